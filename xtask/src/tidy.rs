@@ -10,25 +10,26 @@ use crate::cargo;
 
 /// The layer of each crate: a crate may import crates of lower layers only. Tests are free.
 const LAYERS: &[(&str, u8)] = &[
-    ("stead-api", 0),
-    ("stead-cel", 1),
-    ("stead-store", 1),
-    ("stead-kinds", 2),
-    ("stead-apiserver", 3),
-    ("stead-net", 3),
-    ("stead-control", 4),
-    ("stead-node", 4),
-    ("stead-host", 5),
-    ("stead-stream", 5),
-    ("stead-demo", 5),
-    ("stead-serve", 6),
-    ("stead-cli", 6),
-    ("stead-sim", 6),
-    ("stead", 7),
+    ("stead-json", 0),
+    ("stead-api", 1),
+    ("stead-cel", 2),
+    ("stead-store", 2),
+    ("stead-kinds", 3),
+    ("stead-apiserver", 4),
+    ("stead-net", 4),
+    ("stead-control", 5),
+    ("stead-node", 5),
+    ("stead-host", 6),
+    ("stead-stream", 6),
+    ("stead-demo", 6),
+    ("stead-serve", 7),
+    ("stead-cli", 7),
+    ("stead-sim", 7),
+    ("stead", 8),
 ];
 
 /// Crates that decide: nothing in them may read a clock, use chance or do I/O.
-const PURE: &[&str] = &["api", "cel", "kinds", "store", "apiserver", "control", "node", "net", "sim"];
+const PURE: &[&str] = &["json", "api", "cel", "kinds", "store", "apiserver", "control", "node", "net", "sim"];
 const IMPURE_WORDS: &[&str] = &[
     "Timestamp::now",
     "SystemTime",

@@ -9,7 +9,7 @@
 use std::borrow::Cow;
 
 use jiff::Timestamp;
-use serde_json::{Map, Value};
+use stead_json::{Map, Value};
 
 use crate::schema::KindSchema;
 use crate::status::{Cause, Status};
@@ -72,15 +72,15 @@ impl Write<'_> {
 
     /// Removes fields that nobody can own and fields that the endpoint does not write.
     fn strip(&self, set: &mut FieldSet) {
-        set.0.shift_remove("f:apiVersion");
-        set.0.shift_remove("f:kind");
+        set.0.remove("f:apiVersion");
+        set.0.remove("f:kind");
         if let Some(Value::Object(metadata)) = set.0.get_mut("f:metadata") {
-            metadata.shift_remove(fields::SELF);
+            metadata.remove(fields::SELF);
             for element in UNOWNED_METADATA {
-                metadata.shift_remove(*element);
+                metadata.remove(*element);
             }
             if metadata.is_empty() {
-                set.0.shift_remove("f:metadata");
+                set.0.remove("f:metadata");
             }
         }
         for path in self.ignored {
@@ -89,7 +89,7 @@ impl Write<'_> {
         }
     }
 
-    fn difference(&self, schema: &KindSchema, old: &Map<String, Value>, new: &Map<String, Value>) -> typed::Difference {
+    fn difference(&self, schema: &KindSchema, old: &Map, new: &Map) -> typed::Difference {
         let mut difference = typed::compare(schema, old, new);
         self.strip(&mut difference.changed);
         self.strip(&mut difference.removed);
@@ -103,7 +103,7 @@ fn managed_fields(object: &Value) -> Option<&Value> {
 
 fn take_managed_fields(object: &mut Value) -> Option<Value> {
     let metadata = object.get_mut("metadata")?.as_object_mut()?;
-    metadata.shift_remove("managedFields").filter(|list| !list.is_null())
+    metadata.remove("managedFields").filter(|list| !list.is_null())
 }
 
 fn put_managed_fields(object: &mut Value, list: Option<Value>) {
@@ -112,7 +112,7 @@ fn put_managed_fields(object: &mut Value, list: Option<Value>) {
     };
     let metadata = object.entry("metadata").or_insert_with(|| Value::Object(Map::new()));
     if let Value::Object(metadata) = metadata {
-        metadata.insert("managedFields".to_owned(), list);
+        metadata.insert("managedFields".into(), list);
     }
 }
 
@@ -167,13 +167,13 @@ pub fn track_update(schema: &KindSchema, old: Option<&Value>, new: &mut Value, w
 }
 
 /// Removes the ownership of structs that every object has.
-fn disown_structs(node: &mut Map<String, Value>) {
+fn disown_structs(node: &mut Map) {
     for element in ALWAYS_THERE {
         let Some(Value::Object(child)) = node.get_mut(*element) else { continue };
-        child.shift_remove(fields::SELF);
+        child.remove(fields::SELF);
         disown_structs(child);
         if child.is_empty() {
-            node.shift_remove(*element);
+            node.remove(*element);
         }
     }
 }
@@ -291,14 +291,14 @@ fn canonical(schema: &KindSchema, config: &Value) -> Result<Value, Status> {
     if matches!(schema, KindSchema::Builtin(_)) {
         typed::restore_nulls(config, &mut decoded);
         if let Some(Value::Object(metadata)) = decoded.get_mut("metadata") {
-            metadata.shift_remove("managedFields");
+            metadata.remove("managedFields");
         }
     }
     Ok(decoded)
 }
 
 /// The managedFields entry for all fields of an object without recorded owners.
-fn before_first_apply(schema: &KindSchema, live: &Map<String, Value>, write: &Write) -> Entry {
+fn before_first_apply(schema: &KindSchema, live: &Map, write: &Write) -> Entry {
     let everything = Write { ignored: &[], ..*write };
     let mut owned = everything.difference(schema, &Map::new(), live).changed;
     disown_structs(&mut owned.0);
@@ -408,7 +408,7 @@ fn sync_last_applied(object: &mut Value, config: &Value) {
     if config.pointer("/metadata/annotations").is_some_and(|all| all.get(LAST_APPLIED).is_some())
         && let Some(Value::Object(all)) = config.to_mut().pointer_mut("/metadata/annotations")
     {
-        all.shift_remove(LAST_APPLIED);
+        all.remove(LAST_APPLIED);
     }
     *annotation = Value::String(format!("{config}\n"));
 }

@@ -9,7 +9,7 @@ use std::cell::RefCell;
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
-use serde_json::{Map, Value};
+use stead_json::{Map, Value};
 
 mod lines;
 mod parsed;
@@ -118,7 +118,7 @@ impl<'de> Visitor<'de> for Node<'_> {
             if map.contains_key(&key) {
                 note_duplicate(self.duplicates, &path);
             }
-            map.insert(key, value);
+            map.insert(key.into(), value);
         }
         Ok(Value::Object(map))
     }
@@ -161,7 +161,7 @@ fn go_message(error: &serde_json::Error, body: &[u8]) -> String {
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use serde_json::json;
+    use stead_json::json;
 
     #[test]
     fn duplicate_keys_are_reported_and_the_last_wins() {

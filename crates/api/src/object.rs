@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use bytes::Bytes;
 use jiff::Timestamp;
 use serde::Deserialize;
-use serde_json::Value;
+use stead_json::Value;
 
 use crate::cached_bytes::CachedBytes;
 use crate::protobuf::{self, EncodeError, Message};
@@ -405,7 +405,7 @@ pub fn field_text(value: &Value, path: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     const FIELDS: Fields = Fields {
         selectable: &["spec.nodeName", "status.phase"],

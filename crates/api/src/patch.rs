@@ -7,7 +7,8 @@
 use std::borrow::Cow;
 
 use json_patch::{AddOperation, Patch, PatchOperation};
-use serde_json::{Map, Value};
+use serde_json::Value as Document;
+use stead_json::{Map, Name, Value};
 
 use crate::schema::Schema;
 use crate::status::Status;
@@ -65,9 +66,9 @@ pub fn made_text(made: &Value, patch: &Value) -> String {
 
 fn sorted(made: &Value, touched: &Value) -> Value {
     let (Value::Object(fields), Value::Object(parts)) = (made, touched) else { return made.clone() };
-    let mut names: Vec<&String> = fields.keys().collect();
+    let mut names: Vec<&Name> = fields.keys().collect();
     names.sort();
-    let one = |name: &String| sorted(&fields[name], parts.get(name).unwrap_or(&Value::Null));
+    let one = |name: &Name| sorted(&fields[name], parts.get(name).unwrap_or(&Value::Null));
     Value::Object(names.into_iter().map(|name| (name.clone(), one(name))).collect())
 }
 
@@ -89,7 +90,7 @@ pub fn json_patch(live: &Value, patch: &Value, schema: &Schema) -> Result<Value,
             "Request entity too large: The allowed maximum operations in a JSON patch is {OPERATIONS_MAX}, got {found}"
         )));
     }
-    let mut patched = live.clone();
+    let mut patched = Document::from(live);
     let mut copied = 0;
     for operation in &operations {
         let counted = index::from_the_front(operation, &patched);
@@ -107,33 +108,33 @@ pub fn json_patch(live: &Value, patch: &Value, schema: &Schema) -> Result<Value,
             json_patch::patch(&mut patched, std::slice::from_ref(operation)).map_err(|_| rejected())?;
         }
     }
-    Ok(patched)
+    Ok(Value::from(&patched))
 }
 
 /// Whether the operation is a `test` for null on a missing field. It succeeds in Kubernetes, against the RFC,
 /// and clients that add a first finalizer rely on it.
-fn finds_nothing(operation: &PatchOperation, document: &Value) -> bool {
+fn finds_nothing(operation: &PatchOperation, document: &Document) -> bool {
     let PatchOperation::Test(test) = operation else { return false };
-    let is_field = |parent: &json_patch::jsonptr::Pointer| parent.resolve(document).is_ok_and(Value::is_object);
+    let is_field = |parent: &json_patch::jsonptr::Pointer| parent.resolve(document).is_ok_and(Document::is_object);
     test.value.is_null() && test.path.resolve(document).is_err() && test.path.parent().is_some_and(is_field)
 }
 
 /// `replace` on a missing field acts as `add`, as in Kubernetes but against the RFC.
-fn as_addition(operation: &PatchOperation, document: &Value) -> Option<PatchOperation> {
+fn as_addition(operation: &PatchOperation, document: &Document) -> Option<PatchOperation> {
     let PatchOperation::Replace(replacement) = operation else { return None };
-    let is_field = |parent: &json_patch::jsonptr::Pointer| parent.resolve(document).is_ok_and(Value::is_object);
+    let is_field = |parent: &json_patch::jsonptr::Pointer| parent.resolve(document).is_ok_and(Document::is_object);
     let is_new = replacement.path.resolve(document).is_err() && replacement.path.parent().is_some_and(is_field);
     let (path, value) = (replacement.path.clone(), replacement.value.clone());
     is_new.then_some(PatchOperation::Add(AddOperation { path, value }))
 }
 
 /// The approximate size of a value as JSON, in bytes.
-fn size(value: &Value) -> usize {
+fn size(value: &Document) -> usize {
     match value {
-        Value::Null | Value::Bool(_) | Value::Number(_) => 4,
-        Value::String(text) => text.len() + 2,
-        Value::Array(list) => 2 + list.iter().map(|one| size(one) + 1).sum::<usize>(),
-        Value::Object(map) => 2 + map.iter().map(|(key, one)| key.len() + 4 + size(one)).sum::<usize>(),
+        Document::Null | Document::Bool(_) | Document::Number(_) => 4,
+        Document::String(text) => text.len() + 2,
+        Document::Array(list) => 2 + list.iter().map(|one| size(one) + 1).sum::<usize>(),
+        Document::Object(map) => 2 + map.iter().map(|(key, one)| key.len() + 4 + size(one)).sum::<usize>(),
     }
 }
 
@@ -147,7 +148,7 @@ pub fn merge_patch(live: &Value, patch: &Value) -> Result<Value, Status> {
     Ok(patched)
 }
 
-fn merge_object(target: &mut Value, patch: &Map<String, Value>) {
+fn merge_object(target: &mut Value, patch: &Map) {
     if !target.is_object() {
         *target = Value::Object(Map::new());
     }
@@ -157,7 +158,7 @@ fn merge_object(target: &mut Value, patch: &Map<String, Value>) {
     for (key, value) in patch {
         match value {
             Value::Null => {
-                target.shift_remove(key);
+                target.remove(key);
             }
             Value::Object(inner) => merge_object(target.entry(key.as_str()).or_insert(Value::Null), inner),
             other => {
@@ -171,7 +172,7 @@ fn merge_object(target: &mut Value, patch: &Map<String, Value>) {
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use serde_json::json;
+    use stead_json::json;
 
     fn json_patch(live: &Value, patch: &Value) -> Result<Value, Status> {
         super::json_patch(live, patch, &crate::schema::ANY)

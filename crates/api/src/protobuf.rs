@@ -7,7 +7,7 @@
 //! Guarantees: damaged bytes are errors, never panics; what decodes nests no deeper than the JSON parser allows.
 //! Rule's source: the `generated.proto` files of the API and `k8s.io/apimachinery/pkg/runtime/serializer/protobuf`.
 
-use serde_json::{Map, Value};
+use stead_json::{Map, Value};
 
 mod decode;
 mod encode;
@@ -32,7 +32,7 @@ pub const WATCH_MEDIA_TYPE: &str = "application/vnd.kubernetes.protobuf;stream=w
 const DEPTH_MAX: usize = 120;
 
 /// The members of an object, from its message. `apiVersion` and `kind` are the envelope's.
-pub fn decode(of: &'static Message, bytes: &[u8]) -> Result<Map<String, Value>, DecodeError> {
+pub fn decode(of: &'static Message, bytes: &[u8]) -> Result<Map, DecodeError> {
     let mut map = Map::new();
     decode::message(of, bytes, &mut map, DEPTH_MAX)?;
     Ok(map)

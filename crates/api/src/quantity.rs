@@ -11,7 +11,7 @@ use std::fmt;
 use std::ops::{Add, Sub};
 use std::str::FromStr;
 
-use serde_json::Value;
+use stead_json::Value;
 
 /// Nano units per unit.
 const NANO: i128 = 1_000_000_000;

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use serde_json::Value;
+use stead_json::Value;
 
 use crate::media_type::MediaType;
 use crate::status::Status;

@@ -10,7 +10,7 @@ use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
 use regex::Regex;
-use serde_json::Value;
+use stead_json::Value;
 
 use crate::protobuf;
 
@@ -335,7 +335,7 @@ impl Schema {
 fn fields_from_json(json: &Value) -> Fields {
     let properties = json.get("properties").and_then(Value::as_object);
     let mut named: Vec<(String, Schema)> = properties
-        .map(|properties| properties.iter().map(|(name, one)| (name.clone(), Schema::from_json(one))).collect())
+        .map(|properties| properties.iter().map(|(name, one)| (name.to_string(), Schema::from_json(one))).collect())
         .unwrap_or_default();
     named.sort_by(|a, b| a.0.cmp(&b.0));
     let rest = match json.get("additionalProperties") {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector as TypedSelector;
-use serde_json::Value;
+use stead_json::Value;
 
 use crate::texts::Labels;
 
@@ -170,7 +170,7 @@ impl fmt::Display for FieldSelector {
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use serde_json::json;
+    use stead_json::json;
 
     fn labels(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
         pairs.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()

@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 /// A metav1.Status that reports a failure.
 #[derive(Clone, Debug, PartialEq)]
@@ -200,7 +200,7 @@ impl Status {
 
 impl Details {
     fn to_json(&self) -> Value {
-        let mut out = serde_json::Map::new();
+        let mut out = stead_json::Map::new();
         for (key, text) in [("name", &self.name), ("group", &self.group), ("kind", &self.kind), ("uid", &self.uid)] {
             if !text.is_empty() {
                 out.insert(key.into(), text.as_str().into());
@@ -218,7 +218,7 @@ impl Details {
 
 impl Cause {
     fn to_json(&self) -> Value {
-        let mut out = serde_json::Map::new();
+        let mut out = stead_json::Map::new();
         for (key, text) in [("reason", &self.reason), ("message", &self.message), ("field", &self.field)] {
             if !text.is_empty() {
                 out.insert(key.into(), text.as_str().into());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 /// The fields have the meaning of `UserInfo` in `authentication.k8s.io/v1`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -144,10 +144,10 @@ mod tests {
         };
         assert_eq!(question.url(), "https://hook.ns.svc:443/mutate?timeout=10s");
         let body = question.body("u-1");
-        let review: serde_json::Value = serde_json::from_slice(&body).expect("a review is JSON");
+        let review: stead_json::Value = serde_json::from_slice(&body).expect("a review is JSON");
         assert_eq!(
             review,
-            serde_json::json!({"kind": "AdmissionReview", "apiVersion": "admission.k8s.io/v1",
+            stead_json::json!({"kind": "AdmissionReview", "apiVersion": "admission.k8s.io/v1",
                 "request": {"uid": "u-1", "operation": "CREATE"}})
         );
     }

@@ -4,8 +4,8 @@
 //! Upstream: k8s.io/apiserver/pkg/audit/policy.
 
 use serde::Deserialize;
-use serde_json::Value;
 use stead_api::User;
+use stead_json::Value;
 
 use crate::auth::attributes::Attributes;
 
@@ -165,7 +165,7 @@ fn covers_resource(pattern: &str, asked: &Attributes) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     fn policy(rules: Value) -> Result<Policy, String> {
         Policy::of(&json!({"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "omitStages": ["RequestReceived"],

@@ -14,8 +14,8 @@ mod services;
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
 use stead_api::{User, Verb};
+use stead_json::{Value, json};
 use stead_kinds::{defaulting, gateway, ingress};
 
 pub use delegation::{CONFIG_MAP as DELEGATION, FRONT_PROXY};

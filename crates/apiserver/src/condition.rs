@@ -1,6 +1,6 @@
 //! Conditions of a status.
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 /// Puts a condition in place of the one of its type; an unchanged status keeps its transition time.
 pub(crate) fn set_condition(status: &mut Value, mut condition: Value) {

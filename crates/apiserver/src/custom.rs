@@ -8,10 +8,10 @@ pub(crate) mod definition;
 
 use std::sync::Arc;
 
-use serde_json::Value;
 use stead_api::schema::KindSchema;
 use stead_api::status::FieldErrorKind;
 use stead_api::{Errors, FieldPath, Object};
+use stead_json::Value;
 use stead_kinds::{Kind, Registry, SchemaRef, Subresource};
 use stead_store::Snapshot;
 

@@ -12,9 +12,9 @@ pub(crate) mod extensions;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use stead_api::{Request, Status};
+use stead_json::{Value, json};
 use stead_kinds::{Kind, Registry, Subresource, Verbs};
 
 use crate::codec::accept::{aggregated_version, choose};

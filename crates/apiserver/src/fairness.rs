@@ -103,7 +103,7 @@ mod tests {
     fn a_long_list_takes_more_seats() {
         let mut server = crate::fixture::Server::new();
         for n in 0..1001 {
-            let map = serde_json::json!({"metadata": {"name": format!("m{n}")}});
+            let map = stead_json::json!({"metadata": {"name": format!("m{n}")}});
             server.make("/api/v1/namespaces/default/configmaps", map);
         }
         let of = |line: &str| width(&server.head(), &server.request(line, "").expect("a request"));

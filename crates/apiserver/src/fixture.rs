@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
-use serde_json::{Value, json};
 use stead_api::media_type::Representation;
 use stead_api::request;
 use stead_api::webhook::{HttpResponse, ReviewRequest, ReviewResponse};
 use stead_api::{AuditAnnotations, AuditDetail, Request, User};
+use stead_json::{Value, json};
 use stead_kinds::Registry;
 use stead_store::Store;
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use serde_json::{Value, json};
 use stead_api::media_type::Format;
 use stead_api::protobuf;
 use stead_api::token::TokenClaims;
 use stead_api::webhook::{ReviewRequest, ReviewResponse};
 use stead_api::{AuditAnnotations, Key, Object, Remarks, Request, Resource, Revision, Status};
+use stead_json::{Value, json};
 use stead_kinds::Kind;
 use stead_store::Snapshot;
 

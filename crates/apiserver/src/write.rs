@@ -15,11 +15,11 @@ pub(crate) mod replay;
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
 use stead_api::request::{FieldValidation, PatchType};
 use stead_api::schema::decode::DecodeError;
 use stead_api::webhook::ReviewRequest;
 use stead_api::{Errors, FieldPath, Key, Object, Remarks, Request, Resource, Status, Verb, document, patch};
+use stead_json::{Value, json};
 use stead_kinds::{Kind, SchemaRef, Verbs};
 
 use crate::auth::access;
@@ -104,7 +104,7 @@ fn named_body(request: &Request, kind: &Kind, resource: &Resource) -> Result<Val
         return Err(Status::bad_request(why));
     }
     match body["metadata"].as_object_mut() {
-        Some(meta) if namespace.is_empty() => drop(meta.shift_remove("namespace")),
+        Some(meta) if namespace.is_empty() => drop(meta.remove("namespace")),
         Some(meta) => drop(meta.insert("namespace".into(), json!(namespace))),
         None => {}
     }
@@ -210,8 +210,8 @@ fn update(
             return Err(Status::not_found(kind.group, kind.plural, &resource.name).into());
         }
         if let Some(meta) = body["metadata"].as_object_mut() {
-            meta.shift_remove("resourceVersion");
-            meta.shift_remove("uid");
+            meta.remove("resourceVersion");
+            meta.remove("uid");
         }
         return create_named(ctx, request, kind, body, remarks);
     };
@@ -306,7 +306,8 @@ fn patch(
 fn take_aside(kind: &Kind, part: Part, how: PatchType, body: &Value, live: &mut Value) -> Option<Value> {
     let is_plain = kind.convert.is_none() && kind.schema != SchemaRef::Custom;
     let is_merged = matches!(how, PatchType::Merge | PatchType::Strategic);
-    let is_of_status = |field: &String| matches!(field.as_str(), "status" | "metadata" | "apiVersion" | "kind");
+    let is_of_status =
+        |field: &stead_json::Name| matches!(field.as_str(), "status" | "metadata" | "apiVersion" | "kind");
     let is_apart = part == Part::Status && is_plain && is_merged && body.as_object()?.keys().all(is_of_status);
     is_apart.then(|| live.get_mut("spec").map(Value::take))?
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use http::Method;
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use crate::client::Target;
 use crate::crud::{appears, make_namespace, remove_namespace};

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use http::Method;
 use http_body_util::BodyExt;
-use serde_json::json;
+use stead_json::json;
 
 use crate::client::{Connection, Target};
 use crate::form::item_mark;

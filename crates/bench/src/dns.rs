@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use serde_json::json;
+use stead_json::json;
 use tokio::process::Command;
 
 use crate::client::{Connection, Target};

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use http::Method;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use serde_json::json;
+use stead_json::json;
 
 use crate::client::{Connection, Target};
 use crate::crud::{make_namespace, remove_namespace};

@@ -2,9 +2,9 @@
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
-use serde_json::{Value, json};
 use stead_api::Format;
 use stead_api::protobuf::{self, Envelope, MAGIC, Reader, Wire};
+use stead_json::{Value, json};
 
 use crate::scan::{Frames, Lines};
 

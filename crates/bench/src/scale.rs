@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use http::Method;
-use serde_json::json;
+use stead_json::json;
 
 use crate::client::Target;
 use crate::crud::{make_namespace, remove_namespace};

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 use stead_api::{Key, Request, Target, User, Verb, request::target};
 use stead_apiserver::{Cluster, Reply};
 use stead_control::names::{CLAIM, NAMESPACE, NODE, POD, SERVICE_ACCOUNT, VOLUME};
 use stead_control::{ALL as CONTROLLERS, Controller, Plane};
+use stead_json::{Value, json};
 use stead_store::Record;
 
 use crate::process::ticks;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use http::Method;
 use http_body_util::BodyExt;
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use crate::client::Target;
 use crate::crud::{make_namespace, remove_namespace};

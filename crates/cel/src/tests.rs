@@ -1,5 +1,5 @@
-use serde_json::{Value as Json, json};
 use stead_api::schema::Schema;
+use stead_json::{Value as Json, json};
 
 use crate::{ResultType, Value, VariableType, compile, compile_new, compile_stored};
 

@@ -7,9 +7,9 @@ use std::ops::Deref;
 use std::rc::Rc;
 
 use jiff::Timestamp;
-use serde_json::{Map, Value as Json};
 use stead_api::quantity::Quantity;
 use stead_api::schema::{List, Schema, Shape};
+use stead_json::{Map, Value as Json};
 
 use crate::error::Error;
 use crate::escaping::unescape;
@@ -61,7 +61,7 @@ pub enum Value<'a> {
     Duration(i128),
     Timestamp(Timestamp),
     /// An object or a part of one, with its schema if that is known.
-    Object(&'a Map<String, Json>, Option<&'a Schema>),
+    Object(&'a Map, Option<&'a Schema>),
     Array(&'a [Json], Option<&'a Schema>),
     List(Rc<Vec<Value<'a>>>),
     Map(Rc<BTreeMap<MapKey<'a>, Value<'a>>>),

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use crate::flags::{Addons, Output};
 use crate::table::Table;

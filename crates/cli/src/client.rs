@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
-use serde_json::Value;
+use stead_json::Value;
 
 /// The socket's directory below the data directory. Only its owner may enter it.
 pub const RUN: &str = "run";

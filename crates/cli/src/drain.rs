@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
-use serde_json::Value;
+use stead_json::Value;
 
 use crate::client;
 

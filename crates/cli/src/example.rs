@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
-use serde_json::Value;
 use stead_api::document::parse_yaml_all;
+use stead_json::Value;
 
 use crate::flags::Up;
 use crate::{client, lifecycle, tell};

@@ -30,7 +30,7 @@ impl Running {
     /// When the server does not answer.
     pub fn of(data_dir: &Path) -> Result<Running> {
         let status = client::get(data_dir, "/-/status")?;
-        let settings = serde_json::from_value(status["settings"].clone()).unwrap_or_default();
+        let settings = stead_json::from_value(status["settings"].clone()).unwrap_or_default();
         Ok(Running { settings, is_service: status["service"] == true })
     }
 

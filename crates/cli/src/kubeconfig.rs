@@ -14,7 +14,7 @@ mod place;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use serde_json::Value;
+use stead_json::Value;
 
 use self::own::Own;
 use crate::{complain, tell};

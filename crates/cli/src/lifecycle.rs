@@ -197,7 +197,7 @@ fn end_server(data_dir: &Path, containers: Containers) -> Result<()> {
 /// they are the original's; `stead server --stop` tells the two apart.
 fn has_remains(data_dir: &Path) -> bool {
     let text = fs::read_to_string(data_dir.join("cluster.json")).unwrap_or_default();
-    let config: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+    let config: stead_json::Value = serde_json::from_str(&text).unwrap_or_default();
     config["id"].as_str().is_some_and(|id| Path::new(RUN_DIR).join(id).exists())
 }
 

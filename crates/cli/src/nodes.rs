@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use crate::flags::{Cluster, Nodes, OnNode, Ssh};
 use crate::{client, drain, in_force, lifecycle, profile, tell};

@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use anyhow::{Result, bail};
-use serde_json::Value;
+use stead_json::Value;
 
 use crate::flags::Pause;
 use crate::{client, nodes, tell};
@@ -53,13 +53,13 @@ fn change(asked: &Pause, verb: &str, doing: &str) -> Result<u64> {
 pub fn paused(status: &Value) -> Option<String> {
     let all = status["paused"].as_object().filter(|all| !all.is_empty())?;
     let count: u64 = all.values().filter_map(Value::as_u64).sum();
-    let names: Vec<&str> = all.keys().map(String::as_str).collect();
+    let names: Vec<&str> = all.keys().map(stead_json::Name::as_str).collect();
     Some(format!("{count} containers in: {}; `stead unpause -A` lets them go on", names.join(", ")))
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use stead_json::json;
 
     use super::*;
 

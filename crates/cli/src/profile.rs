@@ -7,7 +7,7 @@ pub mod list;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 
-use serde_json::Value;
+use stead_json::Value;
 
 use crate::flags::{DATA_DIR, ServerFlags};
 
@@ -89,7 +89,7 @@ pub fn description(data_dir: &Path) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use stead_json::json;
 
     use super::*;
 

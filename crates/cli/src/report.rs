@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use anyhow::{Result, bail};
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use crate::{client, tell};
 

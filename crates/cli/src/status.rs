@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Result, bail};
-use serde_json::Value;
+use stead_json::Value;
 
 use crate::{client, pause, tell};
 
@@ -94,7 +94,7 @@ fn ready_pod(pod: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use stead_json::json;
 
     use super::troubles;
 

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use serde_json::Value;
+use stead_json::Value;
 
 use crate::flags::{Cluster, Service};
 use crate::table::Table;
@@ -243,7 +243,7 @@ pub fn tunnel(cluster: &Cluster) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use stead_json::json;
 
     use super::*;
 

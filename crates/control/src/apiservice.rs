@@ -4,9 +4,9 @@
 //! The server sets the condition of APIServices for extension API servers, because only a call shows whether they answer.
 //! Upstream: kube-aggregator pkg/controllers/autoregister and status/local, pkg/controlplane/controller/crdregistration.
 
-use serde_json::{Value, json};
 use stead_api::Key;
 use stead_apiserver::API_SERVICES;
+use stead_json::{Value, json};
 
 use crate::facts;
 use crate::names::CUSTOM_RESOURCE;

@@ -5,9 +5,9 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use ring::hmac;
-use serde_json::json;
 use stead_api::Key;
 use stead_apiserver::auth::bootstrap_token::{NAMESPACE, PREFIX, Token};
+use stead_json::json;
 use stead_store::Event;
 
 use crate::facts;
@@ -69,7 +69,10 @@ fn sign(view: &View, key: &Key) -> Plan {
     let secrets = view.list(SECRET, NAMESPACE).filter(|secret| secret.key.name.starts_with(PREFIX));
     for token in secrets.filter_map(|secret| Token::of(secret)) {
         if token.is_for("signing") && !token.is_expired(view.now) && !token.secret().is_empty() {
-            data.insert(format!("{SIGNATURE}{}", token.id()), json!(signature(&content, &token.id(), &token.secret())));
+            data.insert(
+                format!("{SIGNATURE}{}", token.id()).into(),
+                json!(signature(&content, &token.id(), &token.secret())),
+            );
         }
     }
     if *data != before {

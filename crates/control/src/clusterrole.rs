@@ -3,8 +3,8 @@
 //! Upstream: pkg/controller/clusterroleaggregation.
 
 use k8s_openapi::api::rbac::v1::ClusterRole;
-use serde_json::{Value, json};
 use stead_api::{Key, LabelSelector};
+use stead_json::{Value, json};
 
 use crate::facts;
 use crate::names::CLUSTER_ROLE;

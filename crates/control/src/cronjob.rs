@@ -9,8 +9,8 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, Job};
-use serde_json::{Value, json};
 use stead_api::{Key, Object};
+use stead_json::{Value, json};
 use stead_kinds::cronjob::schedule::{self, Schedule};
 use stead_kinds::job::{has_condition, is_finished};
 use stead_store::Event;
@@ -93,7 +93,7 @@ fn list_active(value: &mut Value, active: Vec<Value>) {
         false => value["status"]["active"] = json!(active),
         true => {
             if let Some(status) = value.get_mut("status").and_then(Value::as_object_mut) {
-                status.shift_remove("active");
+                status.remove("active");
             }
         }
     }

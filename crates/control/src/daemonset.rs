@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetSpec};
 use k8s_openapi::api::core::v1::{Node, Pod, PodSpec};
-use serde_json::json;
 use stead_api::{Key, LabelSelector, Object};
+use stead_json::json;
 use stead_kinds::pod::placement::{node_matches, tolerates};
 use stead_store::Event;
 

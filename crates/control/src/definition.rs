@@ -5,9 +5,9 @@
 //! written again here when they are free.
 //! Upstream: apiextensions-apiserver, pkg/controller/finalizer, pkg/controller/status.
 
-use serde_json::json;
 use stead_api::{Key, intern};
 use stead_apiserver::may_have_its_names;
+use stead_json::json;
 use stead_store::Event;
 
 use crate::facts;

@@ -13,8 +13,8 @@ mod status;
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::Deployment;
-use serde_json::{Value, json};
 use stead_api::{Key, LabelSelector, Object};
+use stead_json::{Value, json};
 use stead_store::Event;
 
 use crate::facts;
@@ -143,7 +143,7 @@ fn find<'a>(desired: &Desired<'a>) -> Sets<'a> {
 fn is_same_template(of_set: &Value, of_deployment: &Value) -> bool {
     let mut template = of_set.clone();
     if let Some(labels) = template["metadata"]["labels"].as_object_mut() {
-        labels.shift_remove(HASH_LABEL);
+        labels.remove(HASH_LABEL);
     }
     template::is_same(&template, of_deployment)
 }

@@ -9,9 +9,9 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use serde_json::{Map, Value, json};
 use stead_api::{IntOrPercent, Key, LabelSelector, Object};
 use stead_apiserver::scale_of;
+use stead_json::{Map, Value, json};
 use stead_store::Event;
 
 use crate::derived::{ControllerRef, PodCounts, selects_single_pods};
@@ -74,7 +74,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let selector = selector(&budget);
     let pods = pods(view, &key.namespace, &selector);
     let disrupted = disrupted(view, key, &budget, &selector, &mut plan);
-    let is_ready = |name: &String| {
+    let is_ready = |name: &str| {
         let pod = view.get(POD, &key.namespace, name);
         pod.is_some_and(|pod| facts::is_ready(&pod.view::<Pod>()))
     };
@@ -145,13 +145,7 @@ fn pods(view: &View, namespace: &str, selector: &LabelSelector) -> Pods {
 }
 
 /// Granted evictions whose pods are not deleted yet.
-fn disrupted(
-    view: &View,
-    key: &Key,
-    budget: &PodDisruptionBudget,
-    selector: &LabelSelector,
-    plan: &mut Plan,
-) -> Map<String, Value> {
+fn disrupted(view: &View, key: &Key, budget: &PodDisruptionBudget, selector: &LabelSelector, plan: &mut Plan) -> Map {
     let mut left = Map::new();
     let granted = budget.status.as_ref().and_then(|s| s.disrupted_pods.as_ref());
     for (name, at) in granted.into_iter().flatten() {
@@ -159,7 +153,7 @@ fn disrupted(
         let pod = view.get(POD, &key.namespace, name);
         let waits = pod.is_some_and(|pod| !pod.meta.is_deleting() && selector.matches(&pod.meta.labels));
         if waits && ends > view.now {
-            left.insert(name.clone(), facts::time(at.0));
+            left.insert(name.into(), facts::time(at.0));
             plan.wake(ends);
         }
     }

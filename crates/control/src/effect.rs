@@ -8,9 +8,9 @@
 use std::fmt;
 
 use jiff::Timestamp;
-use serde_json::json;
 use stead_api::token::LegacyClaims;
 use stead_api::{Request, Target, User};
+use stead_json::json;
 
 use crate::content::{Content, finished};
 

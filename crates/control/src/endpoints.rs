@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Service, ServiceSpec};
-use serde_json::{Value, json};
 use stead_api::{Key, LabelSelector, Object};
+use stead_json::{Value, json};
 use stead_kinds::defaulting;
 
 use crate::endpointslice::{

@@ -17,8 +17,8 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Pod, Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use serde_json::{Value, json};
 use stead_api::{Key, LabelSelector, Object};
+use stead_json::{Value, json};
 use stead_kinds::pod::containers::main_and_sidecars;
 use stead_store::Event;
 

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
 use stead_api::selector::Operator;
 use stead_api::{Key, KindName, LabelSelector, Object};
+use stead_json::{Value, json};
 
 pub use crate::state::{Availability, after, availability, is_finished, is_ready, phase, pod_condition, ready_since};
 pub use crate::status::{list, set_condition, time, whole_seconds};

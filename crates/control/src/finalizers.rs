@@ -1,7 +1,7 @@
 //! The finalizers of objects: a controller adds its own to an object, and removes it when it has cleaned up after the object's deletion.
 
-use serde_json::{Value, json};
 use stead_api::Object;
+use stead_json::{Value, json};
 use stead_kinds::defaulting;
 
 use crate::status::list;

@@ -6,9 +6,9 @@
 use std::fmt::Write as _;
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
 use stead_api::{Key, KindName, Object};
 use stead_apiserver::Cluster;
+use stead_json::{Value, json};
 use stead_kinds::{Registry, gateway};
 use stead_store::Store;
 
@@ -154,7 +154,7 @@ pub fn merge(into: &mut Value, from: &Value) {
         (Value::Object(into), Value::Object(from)) => {
             for (key, value) in from {
                 if value.is_null() {
-                    into.shift_remove(key);
+                    into.remove(key);
                     continue;
                 }
                 merge(into.entry(key.clone()).or_insert(Value::Null), value);
@@ -318,7 +318,7 @@ fn line(world: &World, action: &Action) -> String {
 
 fn diff(old: &Value, new: &Value) -> Value {
     let (Some(before), Some(after)) = (old.as_object(), new.as_object()) else { return new.clone() };
-    let mut out = serde_json::Map::new();
+    let mut out = stead_json::Map::new();
     for (key, value) in after {
         if before.get(key) != Some(value) {
             out.insert(key.clone(), diff(before.get(key).unwrap_or(&Value::Null), value));

@@ -5,8 +5,8 @@
 //! Upstream: apiserver pkg/util/flowcontrol, pkg/registry/flowcontrol/ensurer.
 
 use jiff::SignedDuration;
-use serde_json::{Value, json};
 use stead_api::{Key, Object};
+use stead_json::{Value, json};
 use stead_kinds::flowcontrol::defaults;
 
 use crate::facts;

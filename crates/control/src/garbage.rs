@@ -9,9 +9,9 @@ pub mod pods;
 
 use std::sync::Arc;
 
-use serde_json::Value;
 use stead_api::request::Propagation;
 use stead_api::{Key, Object, OwnerRef};
+use stead_json::Value;
 use stead_store::Event;
 
 use crate::names::CUSTOM_RESOURCE;
@@ -216,7 +216,7 @@ fn unblocking(object: &Object) -> Value {
 #[cfg(test)]
 mod tests {
     use expect_test::{Expect, expect};
-    use serde_json::json;
+    use stead_json::json;
 
     use super::*;
     use crate::fixture::{World, show};

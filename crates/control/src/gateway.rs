@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use serde_json::{Value, json};
 use stead_api::{Key, Object};
+use stead_json::{Value, json};
 use stead_kinds::gateway::{self as kinds, CLASSES, CONTROLLER as OWN, GATEWAYS, GRANTS, GRPC_ROUTES, HTTP_ROUTES};
 use stead_net::gateway::{Fault, Gateway, Listener, Route, RouteKind, Rules, attach, is_own_class, parent};
 use stead_store::Event;

@@ -4,8 +4,8 @@
 //! Without a node that is a loopback address, which is not written. An address from another controller is kept. The own address is removed
 //! when the Ingress changes to another class.
 
-use serde_json::{Value, json};
 use stead_api::Key;
+use stead_json::{Value, json};
 use stead_kinds::ingress::{class_name, is_served, problems};
 use stead_store::Event;
 

@@ -17,8 +17,8 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
-use serde_json::{Value, json};
 use stead_api::{Key, LabelSelector, Object};
+use stead_json::{Value, json};
 use stead_kinds::job::{JOB_NAME, has_condition, is_finished};
 use stead_store::Event;
 
@@ -215,7 +215,7 @@ fn status(
     }
     let mut put = |field: &str, new: Value, is_set: bool| match is_set {
         true => status[field] = new,
-        false => drop(status.as_object_mut().and_then(|map| map.shift_remove(field))),
+        false => drop(status.as_object_mut().and_then(|map| map.remove(field))),
     };
     let count = |number: usize| i32::try_from(number).unwrap_or(i32::MAX);
     let active = count(tally.active);
@@ -244,7 +244,7 @@ fn status(
         plan.note(Note::normal(&object.key, "Resumed", "Job resumed"));
     }
     if suspended && end.is_none() {
-        status.as_object_mut().map(|map| map.shift_remove("startTime"));
+        status.as_object_mut().map(|map| map.remove("startTime"));
     } else if status["startTime"].is_null() {
         status["startTime"] = now.clone();
         if let Some(seconds) = spec.active_deadline_seconds {

@@ -8,8 +8,8 @@
 use std::net::Ipv4Addr;
 
 use k8s_openapi::api::core::v1::Service;
-use serde_json::json;
 use stead_api::{Key, Object};
+use stead_json::json;
 use stead_kinds::gateway::GATEWAYS;
 use stead_store::Event;
 

@@ -8,9 +8,9 @@
 use std::sync::Arc;
 
 use jiff::SignedDuration;
-use serde_json::json;
 use stead_api::{Key, Object};
 use stead_apiserver::{API_SERVICES, extensions};
+use stead_json::json;
 use stead_store::Event;
 
 use crate::content::{Content, finished};
@@ -208,7 +208,7 @@ mod tests {
         told(value, condition)
     }
 
-    fn told(namespace: &serde_json::Value, condition: &str) -> String {
+    fn told(namespace: &stead_json::Value, condition: &str) -> String {
         let all = namespace["status"]["conditions"].as_array().expect("conditions");
         let one = all.iter().find(|one| one["type"] == condition).expect("it is told");
         format!("{} {} {}", one["status"], one["reason"], one["message"]).replace('"', "")

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use serde_json::Value;
 use stead_api::object::Object;
 use stead_api::request::Propagation;
 use stead_api::{Key, KindName};
 use stead_apiserver::Cluster;
+use stead_json::Value;
 use stead_kinds::Registry;
 use stead_store::{Event, Snapshot};
 

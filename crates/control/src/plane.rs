@@ -15,11 +15,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
 use stead_api::request::Propagation;
 use stead_api::webhook::ReviewResponse;
 use stead_api::{Key, KindName, Request, Resource, Revision, Status, User, Verb};
 use stead_apiserver::{Bootstrap, CallPlan, Cluster, Context, Head, Ids, Reply, bootstrap, registry_of, serve_write};
+use stead_json::{Value, json};
 use stead_kinds::Registry;
 use stead_store::{Corrupt, Event, Record, Store};
 

@@ -4,8 +4,8 @@
 //! Upstream: pkg/controller/validatingadmissionpolicystatus.
 
 use k8s_openapi::api::admissionregistration::v1::ValidatingAdmissionPolicy;
-use serde_json::{Value, json};
 use stead_api::Key;
+use stead_json::{Value, json};
 use stead_kinds::admissionpolicy::Policy;
 use stead_kinds::admissionpolicy::type_check::misfits;
 

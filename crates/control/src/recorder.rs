@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event as RecordedEvent;
-use serde_json::{Value, json};
 use stead_api::Object;
+use stead_json::{Value, json};
 use stead_kinds::Registry;
 
 use crate::facts;

@@ -12,8 +12,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec, ReplicationController};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector as TypedSelector;
-use serde_json::{Value, json};
 use stead_api::{Key, KindName, LabelSelector, Object};
+use stead_json::{Value, json};
 use stead_store::Event;
 
 use crate::derived::Replicas;

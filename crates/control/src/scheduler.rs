@@ -24,8 +24,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
-use serde_json::json;
 use stead_api::{Key, Object};
+use stead_json::json;
 use stead_kinds::pod::placement::host_ports;
 
 use context::{CandidateNode, IncomingPod};

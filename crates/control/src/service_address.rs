@@ -6,8 +6,8 @@
 use std::net::IpAddr;
 
 use k8s_openapi::api::networking::v1::IPAddress;
-use serde_json::{Value, json};
 use stead_api::{Key, Object};
+use stead_json::{Value, json};
 use stead_store::Event;
 
 use crate::names::{IP_ADDRESS, SERVICE};

@@ -4,8 +4,8 @@
 //! Upstream: pkg/controller/servicecidrs.
 
 use k8s_openapi::api::networking::v1::ServiceCIDR;
-use serde_json::json;
 use stead_api::{Cidr, Key, Object};
+use stead_json::json;
 use stead_store::Event;
 
 use crate::names::{IP_ADDRESS, SERVICE_CIDR};

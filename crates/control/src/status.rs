@@ -1,7 +1,7 @@
 //! Helpers for statuses: conditions, lists and times.
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 /// A time as `metav1.Time` prints it: whole seconds.
 pub fn time(at: Timestamp) -> Value {

@@ -3,8 +3,8 @@
 //! Earlier releases stored `hostNetwork: false` and other zero values, which Kubernetes omits. Templates that differ only in them are
 //! equal, so no pods are replaced because of them.
 
-use serde_json::{Map, Value};
 use stead_api::schema;
+use stead_json::{Map, Value};
 
 const POD_TEMPLATE: &str = "io.k8s.api.core.v1.PodTemplateSpec";
 
@@ -27,7 +27,7 @@ pub fn stored(template: &Value) -> Value {
 fn may_be_same(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Object(a), Value::Object(b)) => {
-            let covers = |a: &Map<String, Value>, b: &Map<String, Value>| {
+            let covers = |a: &Map, b: &Map| {
                 a.iter().all(|(name, value)| match b.get(name) {
                     Some(other) => may_be_same(value, other),
                     None => is_zero(value),
@@ -53,7 +53,7 @@ fn is_zero(value: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use stead_json::json;
 
     use super::*;
 

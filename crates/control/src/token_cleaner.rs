@@ -9,10 +9,10 @@ use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan};
 use k8s_openapi::api::core::v1::Pod;
-use serde_json::json;
 use stead_api::Key;
 use stead_api::object::Object;
 use stead_apiserver::auth::legacy_tokens::{INVALID_SINCE, LAST_USED, TRACKING};
+use stead_json::json;
 use stead_kinds::pod::references;
 
 use crate::facts;

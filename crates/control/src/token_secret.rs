@@ -4,10 +4,10 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use serde_json::{Value, json};
 use stead_api::Key;
 use stead_api::object::Object;
 use stead_api::token::LegacyClaims;
+use stead_json::{Value, json};
 use stead_store::Event;
 
 use crate::effect::Work;

@@ -1,9 +1,9 @@
 //! APIService: which server handles an API group and version.
 
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
-use serde_json::Value;
 use stead_api::names::{dns1035_label, dns1123_subdomain};
 use stead_api::{Errors, Object};
+use stead_json::Value;
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN};
 use crate::defaulting::{object, object_or_new, set};

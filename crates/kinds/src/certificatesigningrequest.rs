@@ -7,10 +7,10 @@ pub use certificate_request::CertificateRequest;
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestSpec};
-use serde_json::{Value, json};
 use stead_api::names::dns1123_subdomain;
 use stead_api::object::Fields;
 use stead_api::{Errors, Object};
+use stead_json::{Value, json};
 
 use crate::columns::human_duration;
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN};

@@ -2,8 +2,8 @@
 
 pub mod human_duration;
 
-use serde_json::Value;
 use stead_api::Object;
+use stead_json::Value;
 
 /// Computes a cell; the second argument is the current time.
 pub type CellFn = fn(&Object, jiff::Timestamp) -> Value;

@@ -1,7 +1,7 @@
 //! ComponentStatus: the health of the control plane, computed for clients that still ask for it, never stored.
 
-use serde_json::Value;
 use stead_api::Object;
+use stead_json::Value;
 
 use crate::columns::{self, NAME_COLUMN};
 use crate::kind::kind_names;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::ConfigMap;
-use serde_json::Value;
 use stead_api::{Errors, Object};
+use stead_json::Value;
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN};
 use crate::kind::kind_names;
@@ -29,7 +29,7 @@ const DATA_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) fn count(object: &Object, _now: jiff::Timestamp) -> Value {
     let value = object.value();
-    let size = |field: &str| value[field].as_object().map_or(0, serde_json::Map::len);
+    let size = |field: &str| value[field].as_object().map_or(0, stead_json::Map::len);
     (size("data") + size("binaryData")).into()
 }
 
@@ -85,8 +85,8 @@ pub(crate) fn check_frozen<const N: usize>(immutable: Option<bool>, changes: [(&
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
     use stead_api::Key;
+    use stead_json::json;
 
     #[test]
     fn an_immutable_config_map_cannot_change() {

@@ -1,9 +1,9 @@
 //! ControllerRevision: one revision of the pod template of a StatefulSet or DaemonSet (CR-02, CR-06).
 
 use k8s_openapi::api::apps::v1::ControllerRevision;
-use serde_json::Value;
 use stead_api::object::Fields;
 use stead_api::{Errors, Object};
+use stead_json::Value;
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN};
 use crate::kind::kind_names;
@@ -52,8 +52,8 @@ impl Behavior for ControllerRevision {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
     use stead_api::Key;
+    use stead_json::json;
 
     #[test]
     fn the_controller_is_shown_and_the_data_is_immutable() {

@@ -3,9 +3,9 @@
 pub mod schedule;
 
 use k8s_openapi::api::batch::v1::CronJob;
-use serde_json::Value;
 use stead_api::names::dns1123_subdomain;
 use stead_api::{Errors, Object};
+use stead_json::Value;
 
 use crate::columns::human_duration;
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN, wide};
@@ -161,7 +161,7 @@ fn selector(object: &Object, _now: jiff::Timestamp) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     fn errors(change: Value) -> Vec<String> {
         let mut value = json!({"metadata": {"name": "a", "namespace": "b"}, "spec": {"schedule": "*/5 * * * *",

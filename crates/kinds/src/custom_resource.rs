@@ -10,9 +10,9 @@ pub(crate) mod rules;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use serde_json::{Value, json};
 use stead_api::intern;
 use stead_api::object::Fields;
+use stead_json::{Value, json};
 
 use crate::columns::{AGE_COLUMN, NAME_COLUMN};
 use crate::{Cell, Column, Convert, Kind, METADATA, Names, SchemaRef, Subresource};

@@ -12,10 +12,10 @@ mod versions;
 use std::collections::BTreeSet;
 
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
 use stead_api::Errors;
 use stead_api::names::{dns1035_label, dns1123_subdomain};
 use stead_api::schema::formats::is_known;
+use stead_json::{Map, Value, json};
 
 use crate::columns::{CREATED_AT_COLUMN, NAME_COLUMN};
 use crate::defaulting::{each, object, object_or_new, set, set_text};
@@ -204,11 +204,11 @@ fn validate_names(at: Path, names: &Value, errors: &mut Errors) {
     }
 }
 
-fn is_true(fields: &Map<String, Value>, name: &str) -> bool {
+fn is_true(fields: &Map, name: &str) -> bool {
     fields.get(name).is_some_and(|value| value == true)
 }
 
-fn type_of(fields: &Map<String, Value>) -> &str {
+fn type_of(fields: &Map) -> &str {
     fields.get("type").and_then(Value::as_str).unwrap_or("")
 }
 
@@ -221,7 +221,7 @@ fn items<'a>(value: &'a Value, field: &str) -> &'a [Value] {
 }
 
 /// Validates the regular expression in `pattern`.
-fn pattern(at: Path, fields: &Map<String, Value>, errors: &mut Errors) {
+fn pattern(at: Path, fields: &Map, errors: &mut Errors) {
     let Some(pattern) = fields.get("pattern").and_then(Value::as_str) else { return };
     if let Err(why) = stead_api::regexp::compile(pattern) {
         at.child("pattern").invalid(errors, pattern, format!("must be a valid regular expression, but isn't: {why}"));

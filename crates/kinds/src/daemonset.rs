@@ -1,9 +1,9 @@
 //! DaemonSet.
 
 use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetSpec, DaemonSetUpdateStrategy};
-use serde_json::Value;
 use stead_api::object::Fields;
 use stead_api::{Errors, Object};
+use stead_json::Value;
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN, wide};
 use crate::defaulting::{object_or_new, set, set_text};

@@ -1,7 +1,7 @@
 //! Sets defaults in JSON values. Values of a wrong type are left alone for validation to reject.
 
-use serde_json::{Map, Value};
 use stead_api::quantity;
+use stead_json::{Map, Value};
 
 /// The object at a field; None if the value is anything else.
 pub fn object<'a>(value: &'a mut Value, field: &str) -> Option<&'a mut Value> {
@@ -30,7 +30,7 @@ pub fn set(value: &mut Value, field: &str, default: impl Into<Value>) {
     if let Some(fields) = value.as_object_mut()
         && fields.get(field).is_none_or(Value::is_null)
     {
-        fields.insert(field.to_owned(), default.into());
+        fields.insert(field.into(), default.into());
     }
 }
 
@@ -39,7 +39,7 @@ pub fn set_text(value: &mut Value, field: &str, default: &str) {
     if let Some(fields) = value.as_object_mut()
         && fields.get(field).is_none_or(|found| found.is_null() || found == "")
     {
-        fields.insert(field.to_owned(), default.into());
+        fields.insert(field.into(), default.into());
     }
 }
 
@@ -48,7 +48,7 @@ pub fn set_number(value: &mut Value, field: &str, default: i64) {
     if let Some(fields) = value.as_object_mut()
         && fields.get(field).is_none_or(|found| found.is_null() || *found == 0)
     {
-        fields.insert(field.to_owned(), default.into());
+        fields.insert(field.into(), default.into());
     }
 }
 
@@ -57,10 +57,10 @@ pub fn put(value: &mut Value, field: &str, new: Option<Value>) {
     if let Some(fields) = value.as_object_mut() {
         match new {
             Some(new) => {
-                fields.insert(field.to_owned(), new);
+                fields.insert(field.into(), new);
             }
             None => {
-                fields.shift_remove(field);
+                fields.remove(field);
             }
         }
     }

@@ -1,8 +1,8 @@
 //! Deployment.
 
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, DeploymentStrategy};
-use serde_json::Value;
 use stead_api::Errors;
+use stead_json::Value;
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN, wide};
 use crate::defaulting::{object_or_new, set, set_text};
@@ -146,7 +146,7 @@ const COLUMNS: &[Column] = &[
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     #[test]
     fn the_strategy_is_defaulted_and_validated() {

@@ -7,11 +7,11 @@ use k8s_openapi::api::resource::v1::{
     DeviceClaim, DeviceClass, DeviceRequest, DeviceSelector, OpaqueDeviceConfiguration, ResourceClaim,
     ResourceClaimSpec, ResourceClaimTemplate, ResourceSlice,
 };
-use serde_json::{Value, json};
 use stead_api::names::{dns1123_label, dns1123_subdomain};
 use stead_api::object::Fields;
 use stead_api::status::FieldErrorKind;
 use stead_api::{Errors, Object};
+use stead_json::{Value, json};
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN};
 use crate::defaulting::{each, object, object_or_new, set, set_text};
@@ -150,9 +150,9 @@ fn validate_opaque(at: Path, opaque: Option<&OpaqueDeviceConfiguration>, errors:
     let at = at.child("opaque");
     required_name(at.child("driver"), &opaque.driver, dns1123_subdomain, errors);
     match &opaque.parameters.0 {
-        Value::Null => at.child("parameters").required(errors, ""),
-        Value::Object(_) => {}
-        other => at.child("parameters").invalid(errors, other.clone(), "must be a valid JSON object"),
+        serde_json::Value::Null => at.child("parameters").required(errors, ""),
+        serde_json::Value::Object(_) => {}
+        other => at.child("parameters").invalid(errors, other, "must be a valid JSON object"),
     }
 }
 

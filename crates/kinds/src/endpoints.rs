@@ -3,10 +3,10 @@
 use k8s_openapi::api::core::v1::Endpoints;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use serde_json::Value;
 use stead_api::names::{dns1123_label, dns1123_subdomain, qualified_name};
 use stead_api::object::Fields;
 use stead_api::{Errors, Object};
+use stead_json::Value;
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN};
 use crate::defaulting::{each, set, set_text};
@@ -232,8 +232,8 @@ fn addresses(object: &Object, _now: jiff::Timestamp) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
     use stead_api::Key;
+    use stead_json::json;
 
     #[test]
     fn long_lists_are_shortened() {
@@ -244,7 +244,7 @@ mod tests {
         let object = Object::of_value(key, &value, &ENDPOINTSLICE.stored_fields()).expect("an object");
         assert_eq!(addresses(&object, jiff::Timestamp::UNIX_EPOCH), "10.0.0.1,10.0.0.2,10.0.0.3 + 1 more...");
         assert_eq!(ports(&object, jiff::Timestamp::UNIX_EPOCH), "80");
-        let empty = serde_json::from_value(json!({"metadata": {}})).expect("decodes");
+        let empty = stead_json::from_value(json!({"metadata": {}})).expect("decodes");
         assert_eq!(endpoints(&empty), "<none>");
     }
 

@@ -5,10 +5,10 @@ use std::any::Any;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
-use serde_json::{Value, json};
 use stead_api::names::qualified_name;
 use stead_api::object::Fields;
 use stead_api::{Errors, Object};
+use stead_json::{Value, json};
 
 use crate::columns::human_duration;
 use crate::columns::{self, wide};
@@ -84,7 +84,7 @@ const RENAMED: &[(&str, &str)] = &[
 
 fn rename(value: &mut Value, pairs: impl Iterator<Item = (&'static str, &'static str)>) {
     for (from, to) in pairs {
-        if let Some(found) = value.as_object_mut().and_then(|fields| fields.shift_remove(from)) {
+        if let Some(found) = value.as_object_mut().and_then(|fields| fields.remove(from)) {
             put(value, to, Some(found));
         }
     }

@@ -4,8 +4,8 @@
 //! is `default`, the uid is `uid-<name>`, the resourceVersion is 1. A given status is kept. Panics with the
 //! validation errors if the server would reject the object, so that no test passes with an invalid fixture.
 
-use serde_json::{Value, json};
 use stead_api::{Key, Object};
+use stead_json::{Value, json};
 
 use crate::{Kind, Registry};
 

@@ -7,9 +7,9 @@ pub mod defaults;
 use k8s_openapi::api::flowcontrol::v1::{
     FlowSchema, LimitedPriorityLevelConfiguration, PolicyRulesWithSubjects, PriorityLevelConfiguration, Subject,
 };
-use serde_json::{Value, json};
 use stead_api::names::{dns1123_label, dns1123_subdomain};
 use stead_api::{Errors, Object};
+use stead_json::{Value, json};
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN};
 use crate::defaulting::{object, object_or_new, set, set_number, set_text};

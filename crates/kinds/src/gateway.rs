@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::Deserialize;
-use serde_json::{Value, json};
 use stead_api::KindName;
+use stead_json::{Value, json};
 
 use crate::Hooks;
 

@@ -5,9 +5,9 @@ pub mod options;
 pub mod pattern;
 
 use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend, IngressClass, IngressSpec};
-use serde_json::{Value, json};
 use stead_api::names::{dns1035_label, dns1123_subdomain, regex_message};
 use stead_api::{Errors, Object};
+use stead_json::{Value, json};
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN};
 use crate::defaulting::{object, object_or_new, set_text};

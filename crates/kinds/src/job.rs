@@ -4,9 +4,9 @@ pub mod indexes;
 mod validate;
 
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
-use serde_json::{Value, json};
 use stead_api::object::Fields;
 use stead_api::{Errors, Object};
+use stead_json::{Value, json};
 
 use crate::columns::human_duration;
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN, wide};

@@ -4,9 +4,9 @@ use std::any::Any;
 use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 use stead_api::object::{Decode, Fields};
 use stead_api::{Errors, FieldPath, KindName, Object};
+use stead_json::Value;
 
 use crate::columns::{Column, DEFAULT_COLUMNS};
 use crate::defaulting;

@@ -9,7 +9,7 @@
 //! validation, implement [`Behavior`] for its type:
 //!
 //! ```
-//! use serde_json::{Value, json};
+//! use stead_json::{Value, json};
 //! use stead_api::{Errors, FieldPath};
 //! use stead_kinds::{Behavior, Hooks, Kind, Names};
 //!

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{LimitRange, LimitRangeItem};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as QuantityText;
-use serde_json::Value;
 use stead_api::names::qualified_name;
 use stead_api::{Errors, Quantity};
+use stead_json::Value;
 
 use crate::columns::{CREATED_AT_COLUMN, NAME_COLUMN};
 use crate::defaulting::{each, object, object_or_new, quantities, set};
@@ -175,7 +175,7 @@ pub fn items<'a>(range: &'a LimitRange, of: &'a str) -> impl Iterator<Item = &'a
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     fn check(limits: Value) -> (Value, Vec<String>) {
         let mut value = json!({"metadata": {"name": "a", "namespace": "b"}, "spec": {"limits": limits}});

@@ -1,9 +1,9 @@
 //! Namespace.
 
 use k8s_openapi::api::core::v1::Namespace;
-use serde_json::{Value, json};
 use stead_api::Errors;
 use stead_api::object::Fields;
+use stead_json::{Value, json};
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN};
 use crate::defaulting::{object_or_new, put, set};

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Node, NodeStatus};
-use serde_json::{Value, json};
 use stead_api::names::{label_value, qualified_name};
 use stead_api::object::Fields;
 use stead_api::{Errors, Object};
+use stead_json::{Value, json};
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN, wide};
 use crate::defaulting::{object_or_new, quantities, set};
@@ -145,8 +145,8 @@ fn info(object: &Object, field: &str) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
     use stead_api::Key;
+    use stead_json::json;
 
     #[test]
     fn a_cordoned_node_prints_as_unschedulable() {

@@ -1,9 +1,9 @@
 //! PersistentVolume (V-04, V-11, V-24).
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec};
-use serde_json::{Value, json};
 use stead_api::names::dns1123_subdomain;
 use stead_api::{Errors, Object};
+use stead_json::{Value, json};
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN, wide};
 use crate::defaulting::{object, object_or_new, put, quantities, set, set_text};
@@ -95,7 +95,7 @@ impl Behavior for PersistentVolume {
 }
 
 /// The volume sources of a spec.
-fn sources(spec: &PersistentVolumeSpec) -> serde_json::Map<String, Value> {
+fn sources(spec: &PersistentVolumeSpec) -> stead_json::Map {
     let Value::Object(mut fields) = json!(spec) else { return Default::default() };
     fields.retain(|field, _| !NOT_SOURCES.contains(&field.as_str()));
     fields

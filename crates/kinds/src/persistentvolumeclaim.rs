@@ -2,9 +2,9 @@
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as QuantityText;
-use serde_json::{Value, json};
 use stead_api::names::dns1123_subdomain;
 use stead_api::{Errors, Object, Quantity};
+use stead_json::{Value, json};
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN, wide};
 use crate::defaulting::{object, object_or_new, put, quantities, set_text};

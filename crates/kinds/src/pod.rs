@@ -12,9 +12,9 @@ mod update;
 pub use references::references;
 
 use k8s_openapi::api::core::v1::Pod;
-use serde_json::{Value, json};
 use stead_api::Errors;
 use stead_api::object::Fields;
+use stead_json::{Value, json};
 
 use crate::defaulting::{object, object_or_new, put};
 use crate::kind::kind_names;

@@ -1,8 +1,8 @@
 //! PodDisruptionBudget.
 
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use serde_json::{Value, json};
 use stead_api::Errors;
+use stead_json::{Value, json};
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN};
 use crate::defaulting::object_or_new;

@@ -1,8 +1,8 @@
 //! PodTemplate.
 
 use k8s_openapi::api::core::v1::PodTemplate;
-use serde_json::Value;
 use stead_api::Errors;
+use stead_json::Value;
 
 use crate::columns::{self, NAME_COLUMN};
 use crate::kind::kind_names;

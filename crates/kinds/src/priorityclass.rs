@@ -1,8 +1,8 @@
 //! PriorityClass.
 
 use k8s_openapi::api::scheduling::v1::PriorityClass;
-use serde_json::Value;
 use stead_api::Errors;
+use stead_json::Value;
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN};
 use crate::defaulting::set_text;
@@ -73,7 +73,7 @@ impl Behavior for PriorityClass {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     #[test]
     fn system_priorities_are_reserved() {

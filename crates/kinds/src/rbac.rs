@@ -1,8 +1,8 @@
 //! Role, ClusterRole, RoleBinding, ClusterRoleBinding (ID-06).
 
 use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, PolicyRule, Role, RoleBinding, RoleRef, Subject};
-use serde_json::{Value, json};
 use stead_api::{Errors, Object};
+use stead_json::{Value, json};
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN, wide};
 use crate::defaulting::{each, object, put, set_text};

@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde_json::Value;
 use stead_api::object::Fields;
 use stead_api::schema::{self, KindSchema};
 use stead_api::{KindName, Revision, Schema};
+use stead_json::Value;
 
 use crate::custom_resource::rules::{self, CompiledRules};
 use crate::{ALL, Kind, SchemaRef, removed_versions, shipped};

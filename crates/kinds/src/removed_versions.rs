@@ -50,7 +50,7 @@ const fn ingress(group: &'static str, since: (u8, u8)) -> Kind {
     removed(crate::ingress::INGRESS, group, V1BETA1, since, convert)
 }
 
-const fn to(to_stored: fn(&mut serde_json::Value)) -> Convert {
+const fn to(to_stored: fn(&mut stead_json::Value)) -> Convert {
     Convert { from_stored: |_| {}, to_stored }
 }
 
@@ -95,7 +95,7 @@ pub const ALL: &[Kind] = &[
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use stead_json::json;
 
     use super::*;
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{ReplicationController, ReplicationControllerSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
-use serde_json::Value;
 use stead_api::Errors;
 use stead_api::object::Fields;
+use stead_json::Value;
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN, wide};
 use crate::defaulting::{object_or_new, set};
@@ -40,7 +40,7 @@ pub fn selector(spec: &ReplicationControllerSpec) -> LabelSelector {
 }
 
 fn is_empty(value: Option<&Value>) -> bool {
-    value.and_then(Value::as_object).is_none_or(serde_json::Map::is_empty)
+    value.and_then(Value::as_object).is_none_or(stead_json::Map::is_empty)
 }
 
 /// Defaults the labels of a workload to those of its template.
@@ -138,7 +138,7 @@ fn spec_of(object: &stead_api::Object) -> ReplicationControllerSpec {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     fn filled(spec: Value) -> Value {
         let mut value = json!({"metadata": {"name": "a", "namespace": "b"}, "spec": spec});

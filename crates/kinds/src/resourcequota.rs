@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{ResourceQuota, ResourceQuotaSpec, ScopedResourceSelectorRequirement};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as QuantityText;
-use serde_json::{Value, json};
 use stead_api::names::qualified_name;
 use stead_api::{Errors, Object};
+use stead_json::{Value, json};
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN};
 use crate::defaulting::{object, object_or_new, quantities};
@@ -214,7 +214,7 @@ const COLUMNS: &[Column] = &[
 fn amounts(object: &Object, of_limits: bool) -> String {
     let value = object.value();
     let status = &value["status"];
-    let mut names: Vec<(&String, &Value)> = status["hard"].as_object().into_iter().flatten().collect();
+    let mut names: Vec<_> = status["hard"].as_object().into_iter().flatten().collect();
     names.sort_by_key(|(name, _)| name.as_str());
     let chosen = names.into_iter().filter(|(name, _)| name.starts_with("limits.") == of_limits);
     let parts = chosen.map(|(name, hard)| {

@@ -1,9 +1,9 @@
 //! RuntimeClass.
 
 use k8s_openapi::api::node::v1::RuntimeClass;
-use serde_json::{Value, json};
 use stead_api::Errors;
 use stead_api::names::dns1123_label;
+use stead_json::{Value, json};
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN};
 use crate::defaulting::{object, quantities};

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
-use serde_json::Value;
 use stead_api::Errors;
 use stead_api::object::Fields;
+use stead_json::Value;
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN};
 use crate::configmap::{check_frozen, check_key, check_size, count};
@@ -49,7 +49,7 @@ impl Behavior for Secret {
         }
         let Some(data) = object_or_new(new, "data") else { return };
         for (key, value) in plain {
-            let encoded = serde_json::to_value(ByteString(value.as_str().unwrap_or("").as_bytes().to_vec()));
+            let encoded = stead_json::to_value(ByteString(value.as_str().unwrap_or("").as_bytes().to_vec()));
             put(data, &key, encoded.ok());
         }
     }
@@ -117,7 +117,7 @@ fn check_json(secret: &Secret, key: &str, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     fn secret(body: Value) -> (Value, Vec<String>) {
         let mut value = json!({"metadata": {"name": "s", "namespace": "n", "resourceVersion": "1"}});

@@ -6,10 +6,10 @@ mod ports;
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
-use serde_json::{Value, json};
 use stead_api::Errors;
 use stead_api::names::dns1123_subdomain;
 use stead_api::object::Fields;
+use stead_json::{Value, json};
 
 use crate::defaulting::{each, object_or_new, put, set, set_number, set_text};
 use crate::kind::kind_names;

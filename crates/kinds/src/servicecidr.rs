@@ -1,10 +1,10 @@
 //! ServiceCIDR and IPAddress: the ranges of cluster IPs, and the allocated ones.
 
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
-use serde_json::{Value, json};
 use stead_api::names::dns1123_label;
 use stead_api::object::Fields;
 use stead_api::{Errors, Object};
+use stead_json::{Value, json};
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN};
 use crate::kind::kind_names;

@@ -10,7 +10,7 @@ use std::io::{BufRead, BufReader};
 use std::sync::{Arc, OnceLock};
 
 use flate2::read::GzDecoder;
-use serde_json::Value;
+use stead_json::Value;
 
 use crate::Kind;
 use crate::registry::Compiled;
@@ -66,8 +66,8 @@ impl Shipped {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
     use stead_api::{Errors, FieldPath};
+    use stead_json::json;
 
     use super::*;
     use crate::Registry;

@@ -1,10 +1,10 @@
 //! StatefulSet (S-01 … S-20, ST-10, ST-13, X-02, X-12).
 
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetStatus, StatefulSetUpdateStrategy};
-use serde_json::{Map, Value, json};
 use stead_api::Errors;
 use stead_api::names::{dns1123_label, dns1123_subdomain};
 use stead_api::object::Fields;
+use stead_json::{Map, Value, json};
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN, wide};
 use crate::defaulting::{each, object, object_or_new, quantities, set, set_text};

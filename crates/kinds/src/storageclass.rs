@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::TopologySelectorTerm;
 use k8s_openapi::api::storage::v1::StorageClass;
-use serde_json::Value;
 use stead_api::names::qualified_name;
 use stead_api::{Errors, Object};
+use stead_json::Value;
 
 use crate::columns::{self, AGE_COLUMN};
 use crate::defaulting::set_text;
@@ -130,8 +130,8 @@ fn validate_topologies(terms: &[TopologySelectorTerm], errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
     use stead_api::Key;
+    use stead_json::json;
 
     #[test]
     fn duplicate_topology_terms_are_rejected() {

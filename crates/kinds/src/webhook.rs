@@ -11,9 +11,9 @@ use k8s_openapi::api::admissionregistration::v1::{
     MatchCondition, MutatingWebhookConfiguration, RuleWithOperations, ValidatingWebhookConfiguration,
     WebhookClientConfig,
 };
-use serde_json::{Value, json};
 use stead_api::Errors;
 use stead_api::names::{dns1035_label, qualified_name};
+use stead_json::{Value, json};
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN};
 use crate::defaulting::{each, object, object_or_new, set, set_text};

@@ -3,8 +3,8 @@
 
 use k8s_openapi::api::core::v1::{PodSpec, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
-use serde_json::json;
 use stead_api::{Errors, Object};
+use stead_json::json;
 
 use crate::pod_spec::{self, validate_template};
 use crate::validation::{Path, is_empty_selector, label_selector, list, text};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
 use stead_api::{Key, KindName, Object};
+use stead_json::{Value, json};
 use stead_kinds::Registry;
 use stead_store::{Head, Store};
 

@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use serde_json::Value;
 use stead_api::request::{Resource, Verb};
 use stead_api::{Key, Object, Request, Revision};
+use stead_json::Value;
 use stead_store::Snapshot;
 
 use crate::action::{ContainerRef, Credentials, FsStats, Image, PodRef, PodUid, Sandbox, World};

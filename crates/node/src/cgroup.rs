@@ -122,11 +122,11 @@ fn unclaimed_memory(spec: &PodSpec) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     #[test]
     fn a_pod_has_limits_as_a_whole() {
-        let spec: PodSpec = serde_json::from_value(json!({
+        let spec: PodSpec = stead_json::from_value(json!({
             "resources": {"limits": {"cpu": "2", "memory": "1Gi"}, "requests": {"cpu": "1", "memory": "512Mi"}},
             "containers": [{"name": "a", "resources": {"limits": {"memory": "256Mi"}, "requests": {"memory": "256Mi"}}}, {"name": "b"}]
         }))
@@ -141,22 +141,22 @@ mod tests {
         assert_eq!(unclaimed_memory(&spec), 128 << 20);
     }
 
-    fn pod(spec: serde_json::Value) -> Pod {
-        serde_json::from_value(json!({"spec": spec})).unwrap()
+    fn pod(spec: stead_json::Value) -> Pod {
+        stead_json::from_value(json!({"spec": spec})).unwrap()
     }
 
     /// The CPU shares, the CPU quota and the memory limit in GiB of a pod.
-    fn of_whole(spec: serde_json::Value) -> (u64, Option<i64>, Option<u64>) {
+    fn of_whole(spec: stead_json::Value) -> (u64, Option<i64>, Option<u64>) {
         let all = pod_resources(pod(spec).spec.as_ref().unwrap());
         (all.cpu_shares.unwrap(), all.cpu_quota_us, all.memory_bytes.map(|bytes| bytes >> 30))
     }
 
-    fn container(name: &str, cpu: &str, memory: &str) -> serde_json::Value {
+    fn container(name: &str, cpu: &str, memory: &str) -> stead_json::Value {
         let amounts = json!({"cpu": cpu, "memory": memory});
         json!({"name": name, "resources": {"requests": amounts, "limits": amounts}})
     }
 
-    fn sidecar(cpu: &str, memory: &str) -> serde_json::Value {
+    fn sidecar(cpu: &str, memory: &str) -> stead_json::Value {
         let mut sidecar = container("proxy", cpu, memory);
         sidecar["restartPolicy"] = json!("Always");
         sidecar

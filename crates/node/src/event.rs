@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use jiff::{SignedDuration, Timestamp};
-use serde_json::{Value, json};
 use stead_api::request::{PatchType, Resource, Verb};
+use stead_json::{Value, json};
 
 /// How many Events are remembered for counting.
 const REMEMBERED_MAX: usize = 4096;

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
-use serde_json::{Value, json};
 use stead_api::Object;
 use stead_api::request::{PatchType, Resource, Verb};
+use stead_json::{Value, json};
 use stead_store::Snapshot;
 
 use crate::agent::NodeAgent;
@@ -284,7 +284,7 @@ fn conditions(health: &Health, node: &Node, now: Timestamp) -> Vec<Value> {
 
 /// Whether the stored status is the same, except for heartbeat times.
 fn is_same(wanted: &Value, node: &Node) -> bool {
-    let stored = serde_json::to_value(&node.status).unwrap_or_default();
+    let stored = stead_json::to_value(&node.status).unwrap_or_default();
     let pick = |status: &Value| -> Vec<(String, String)> {
         let text = |c: &Value, field: &str| c[field].as_str().unwrap_or_default().to_owned();
         let conditions = status["conditions"].as_array().into_iter().flatten();

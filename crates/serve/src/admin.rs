@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response};
-use serde_json::json;
+use stead_json::json;
 use tokio::sync::oneshot;
 
 use crate::Server;
@@ -52,7 +52,7 @@ pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Option<R
     }
 }
 
-fn status(server: &Server) -> serde_json::Value {
+fn status(server: &Server) -> stead_json::Value {
     let seconds = server.admin.started.elapsed().as_secs();
     let uptime = match seconds {
         0..60 => format!("{seconds} s"),
@@ -82,7 +82,7 @@ fn refusal(code: http::StatusCode, why: &str) -> Response<Out> {
     response
 }
 
-fn json_response(value: serde_json::Value) -> Response<Out> {
+fn json_response(value: stead_json::Value) -> Response<Out> {
     let mut response = Response::new(Out::pieces(vec![Bytes::from(value.to_string())]));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response

@@ -13,11 +13,11 @@ use anyhow::{Context, Result, bail};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 use stead_api::{AuditDetail, Request, Status, Target, User, Verb};
 use stead_apiserver::audit::{Level, Policy, Stage, Verdict};
 use stead_apiserver::auth::access;
 use stead_apiserver::{Attributes, Head, Reply};
+use stead_json::{Value, json};
 
 use crate::clock;
 use sink::Sink;
@@ -156,8 +156,8 @@ impl Trail {
     pub fn failed(&mut self, status: &Status) {
         let mut told = status.to_json();
         if let Some(told) = told.as_object_mut() {
-            told.shift_remove("kind");
-            told.shift_remove("apiVersion");
+            told.remove("kind");
+            told.remove("apiVersion");
         }
         self.event["responseStatus"] = told;
     }
@@ -169,7 +169,7 @@ impl Trail {
             object["items"].as_array_mut().into_iter().flatten().for_each(strip);
         }
         if object["items"].is_null() {
-            object.as_object_mut().map(|map| map.shift_remove("items"));
+            object.as_object_mut().map(|map| map.remove("items"));
         }
         object
     }
@@ -188,7 +188,7 @@ impl Trail {
         if let Some(code) = code {
             event["responseStatus"] = json!({"metadata": {}, "status": "Failure", "code": code});
         }
-        let annotations = event.as_object_mut().and_then(|event| event.shift_remove("annotations"));
+        let annotations = event.as_object_mut().and_then(|event| event.remove("annotations"));
         event["requestReceivedTimestamp"] = time(self.received);
         event["stageTimestamp"] = time(clock::now());
         if let Some(annotations) = annotations {
@@ -218,9 +218,9 @@ fn time(at: Timestamp) -> Value {
 }
 
 fn strip(object: &mut Value) {
-    object["metadata"].as_object_mut().map(|meta| meta.shift_remove("managedFields"));
+    object["metadata"].as_object_mut().map(|meta| meta.remove("managedFields"));
     if object["metadata"].is_null() {
-        object.as_object_mut().map(|map| map.shift_remove("metadata"));
+        object.as_object_mut().map(|map| map.remove("metadata"));
     }
 }
 

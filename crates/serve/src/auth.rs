@@ -98,7 +98,7 @@ pub fn sign(server: &Server, mut plan: SignPlan) -> Result<Reply, Status> {
 pub fn sign_claims(server: &Server, claims: &mut TokenClaims) -> Result<String, Status> {
     claims.iss = server.signer.issuer().name().into();
     claims.jti = server.signer.fresh_id().map_err(|e| Status::internal(e.to_string()))?;
-    let claims = serde_json::to_value(claims).map_err(|e| Status::internal(e.to_string()))?;
+    let claims = stead_json::to_value(claims).map_err(|e| Status::internal(e.to_string()))?;
     server.signer.sign(&claims).map_err(|e| Status::internal(e.to_string()))
 }
 

@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use serde_json::{Value, json};
 use stead_api::Cidr;
+use stead_json::{Value, json};
 use stead_node::{EvictionHard, Threshold};
 
 use crate::files::write_private;

@@ -60,7 +60,7 @@ fn sync_parent(path: &Path) -> io::Result<()> {
 }
 
 /// Parses the YAML of a configuration file. Duplicate keys are errors.
-pub fn parse_yaml(bytes: &[u8]) -> anyhow::Result<serde_json::Value> {
+pub fn parse_yaml(bytes: &[u8]) -> anyhow::Result<stead_json::Value> {
     let document = stead_api::document::parse_yaml(std::str::from_utf8(bytes)?)?;
     match document.duplicates.problems().first() {
         Some(duplicate) => anyhow::bail!("{duplicate}"),

@@ -27,9 +27,9 @@ use http::request::Parts;
 use http::{HeaderMap, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
-use serde_json::Value;
 use stead_api::{AuditDetail, MediaType, Options, Remarks, Request, Status, Target, User, Verb, request};
 use stead_apiserver::{Head, LongList, Reply, WatchPlan};
+use stead_json::Value;
 
 use crate::audit::Trail;
 use crate::fairness::Flow;

@@ -8,7 +8,7 @@ use std::io::Write;
 use std::str::FromStr;
 
 use jiff::Timestamp;
-use serde_json::{Map, Value};
+use stead_json::{Map, Value};
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::{Dispatch, Event, Subscriber};
@@ -106,11 +106,11 @@ where
     }
 }
 
-struct Object(Map<String, Value>);
+struct Object(Map);
 
 impl Object {
     fn set(&mut self, name: &str, value: impl Into<Value>) {
-        self.0.insert(name.to_owned(), value.into());
+        self.0.insert(name.into(), value.into());
     }
 }
 
@@ -179,7 +179,7 @@ mod tests {
     fn collectors_get_one_object_per_line() {
         let options = Options { level: LevelFilter::DEBUG, format: Format::Json };
         let text = logged(options, || tracing::debug!(target: "stead_serve", pods = 3, "two\nlines"));
-        let event: serde_json::Value = serde_json::from_str(&text).unwrap();
+        let event: stead_json::Value = serde_json::from_str(&text).unwrap();
         assert_eq!((event["level"].as_str(), event["target"].as_str()), (Some("DEBUG"), Some("stead_serve")));
         assert_eq!((event["message"].as_str(), event["pods"].as_u64()), (Some("two\nlines"), Some(3)));
         assert!(event["timestamp"].is_string() && text.lines().count() == 1, "{text}");

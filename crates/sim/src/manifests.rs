@@ -1,6 +1,6 @@
 //! The manifests that users apply: workloads with random settings.
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use crate::rng::Rng;
 

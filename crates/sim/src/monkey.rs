@@ -10,9 +10,9 @@ mod wrong;
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
 use stead_api::request::{PatchType, target};
 use stead_api::{KindName, Object, Request, Target, Verb};
+use stead_json::{Value, json};
 
 use crate::Sabotage;
 use crate::manifests::{DATABASES, HOLD, NAMESPACES, SETS};

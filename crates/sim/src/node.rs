@@ -1,8 +1,8 @@
 //! A node: an agent that may crash, a machine that keeps running without it, and the connection to the server.
 
 use jiff::SignedDuration;
-use serde_json::json;
 use stead_api::{Key, Request, Resource, Status, Verb};
+use stead_json::json;
 use stead_node::action::{Action, ContainerRef};
 use stead_node::{Input, NodeAgent, Output, node_user};
 

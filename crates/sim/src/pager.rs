@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
 use stead_api::{Key, KindName, Request, Resource, Revision, Verb};
 use stead_apiserver::{Head, serve_read};
 use stead_control::names::{EVENT, POD};
+use stead_json::Value;
 use stead_store::Snapshot;
 
 use crate::Sabotage;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::{Value, json};
 use stead_api::webhook::ReviewRequest;
 use stead_api::{Key, Request, Revision};
 use stead_apiserver::{CallPlan, Head};
 use stead_control::names::{DEPLOYMENT, REPLICA_SET, STATEFUL_SET};
 use stead_control::{Batch, CallId, Plane};
+use stead_json::{Value, json};
 use stead_node::action::{Action, Machine as Facts};
 use stead_node::{NodeAgent, NodeConfig, node_user};
 

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde_json::{Value, json};
 use stead_api::{Key, Object, intern};
 use stead_control::Plan;
 use stead_control::names::{CLAIM, CONFIG_MAP, NAMESPACE, POD, SERVICE};
+use stead_json::{Value, json};
 use stead_store::{Event, Record, Snapshot};
 
 use crate::checks::{self, Check, Violation, disk};

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use jiff::Timestamp;
-use serde_json::Value;
 use stead_api::{Request, Resource, Revision, Verb};
 use stead_apiserver::{Head, Reply, WatchPlan, serve_read, watch_bookmark, watch_next};
+use stead_json::Value;
 
 use crate::Sabotage;
 use crate::checks::{self, Verdict, Violation, violated};

@@ -3,9 +3,9 @@
 //! It annotates new objects and, while faults are injected, sometimes refuses, fails or is slow. Answers for a crashed server are lost.
 
 use base64::Engine;
-use serde_json::{Value, json};
 use stead_api::webhook::{HttpResponse, ReviewRequest, ReviewResponse};
 use stead_api::{Status, Verb};
+use stead_json::{Value, json};
 
 use crate::checks::Verdict;
 use crate::parts::Waiting;

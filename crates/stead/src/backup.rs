@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use serde_json::Value;
 use stead_api::LabelSelector;
 use stead_cli::flags::{Backup, DATA_DIR, Restore};
 use stead_cli::{client, complain};
 use stead_host::archive;
+use stead_json::Value;
 
 mod part;
 mod schedule;

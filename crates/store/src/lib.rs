@@ -29,8 +29,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use jiff::Timestamp;
-use serde_json::Value;
 use stead_api::{Key, Object, Revision};
+use stead_json::Value;
 
 pub use durable::{Corrupt, Record};
 pub use history::{Event, Expired, History};

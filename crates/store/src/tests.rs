@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
-use serde_json::json;
 use stead_api::object::Fields;
 use stead_api::{Key, KindName, Object};
+use stead_json::json;
 
 use crate::durable::{Record, key_bytes, key_of_bytes, restore};
 use crate::history::{Change, KEPT_FOR, RECENT_MAX};
@@ -194,7 +194,7 @@ fn a_list_can_be_continued_for_five_minutes_and_a_watch_for_longer() {
 /// A pod as a Deployment's are, some four kilobytes long.
 fn real_pod(store: &Store, number: usize, phase: &str) -> Object {
     let field = |n| (format!("f:field-{n}"), json!({".": {}, "f:value": {}}));
-    let fields: serde_json::Map<_, _> = (0..40).map(field).collect();
+    let fields: stead_json::Map = (0..40).map(field).collect();
     let value = json!({"metadata": {"name": format!("web-{number:05}"), "namespace": "d",
         "uid": format!("{:032x}", number as u128 * 0x9e37_79b9_7f4a_7c15_1234_5678), "labels": {"app": "web"},
         "resourceVersion": store.next_revision().to_string(), "managedFields": [{"fieldsV1": fields}]},

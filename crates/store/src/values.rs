@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
-use serde_json::Value;
 use stead_api::{Key, Object, Revision};
+use stead_json::Value;
 
 /// How much JSON the values of one generation stand for, at most; decoded it takes several times the memory.
 const GENERATION_BYTES_MAX: usize = 4 << 20;
@@ -62,8 +62,8 @@ impl Values {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
     use stead_api::object::Fields;
+    use stead_json::json;
 
     fn object(name: &str, revision: u32, content: &str) -> (Object, Value) {
         let value = json!({"metadata": {"name": name, "resourceVersion": revision.to_string()}, "data": content});

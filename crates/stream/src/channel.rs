@@ -180,7 +180,7 @@ impl Resizes {
 impl TerminalSize {
     /// Parses `{"Width":80,"Height":24}` like Go: field names are case-insensitive, missing fields are 0, unknown ones ignored.
     pub(crate) fn parse(text: &[u8]) -> Option<TerminalSize> {
-        let value: serde_json::Value = serde_json::from_slice(text).ok()?;
+        let value: stead_json::Value = serde_json::from_slice(text).ok()?;
         let field = |wanted: &str| match value.as_object()?.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted)) {
             Some((_, number)) => u16::try_from(number.as_u64()?).ok(),
             None => Some(0),

@@ -4,7 +4,7 @@
 //! and nothing for success.
 //! Rule: behaviour row K-07. kubectl takes its exit code from the cause `ExitCode` of the reason `NonZeroExitCode`.
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 /// The result of a remote command.
 #[derive(Clone, Debug, PartialEq)]

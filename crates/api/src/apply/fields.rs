@@ -5,12 +5,12 @@
 //! leads to members. Working on this form saves decoding and encoding the fields of every manager on every
 //! write.
 
-use serde_json::{Map, Value};
+use stead_json::{Map, Name, Value};
 
 /// Marks a node with children as a member of the set.
 pub(super) const SELF: &str = ".";
 
-type Node = Map<String, Value>;
+type Node = Map;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FieldSet(pub(super) Node);
@@ -68,12 +68,17 @@ pub(super) fn is_member(node: &Node) -> bool {
     node.is_empty() || node.contains_key(SELF)
 }
 
+/// The path element of a field: `f:name`.
+pub(super) fn field(name: &str) -> Name {
+    Name::from_iter(["f:", name])
+}
+
 fn marker() -> Value {
     Value::Object(Map::new())
 }
 
 /// Adds a child with the children in `inner`, which contains `.` if the child itself is a member.
-pub(super) fn insert(parent: &mut Node, element: String, mut inner: Node) {
+pub(super) fn insert(parent: &mut Node, element: Name, mut inner: Node) {
     if inner.len() == 1 && inner.contains_key(SELF) {
         inner.clear();
     }
@@ -81,7 +86,7 @@ pub(super) fn insert(parent: &mut Node, element: String, mut inner: Node) {
 }
 
 /// Adds a member without children.
-pub(super) fn insert_leaf(parent: &mut Node, element: String) {
+pub(super) fn insert_leaf(parent: &mut Node, element: Name) {
     parent.insert(element, marker());
 }
 
@@ -99,7 +104,7 @@ fn clean(node: &mut Node) {
 /// Shortens `{".": {}}` to `{}`, which means the same.
 fn collapse(node: &mut Node) {
     if node.len() == 1 {
-        node.shift_remove(SELF);
+        node.remove(SELF);
     }
 }
 
@@ -124,7 +129,7 @@ fn unite(into: &mut Node, from: &Node) {
         let is_one = element != SELF && (is_member(ours) || is_member(theirs));
         unite(ours, theirs);
         if is_one && !ours.is_empty() {
-            ours.insert(SELF.to_owned(), marker());
+            ours.insert(SELF.into(), marker());
             collapse(ours);
         }
     }
@@ -135,15 +140,15 @@ fn subtract(from: &mut Node, gone: &Node) {
         let Value::Object(theirs) = theirs else { continue };
         let Some(Value::Object(ours)) = from.get_mut(element) else { continue };
         let stays = is_member(ours) && !is_member(theirs);
-        ours.shift_remove(SELF);
+        ours.remove(SELF);
         subtract(ours, theirs);
         match (stays, ours.is_empty()) {
             (true, false) => {
-                ours.insert(SELF.to_owned(), marker());
+                ours.insert(SELF.into(), marker());
             }
             (true, true) | (false, false) => {}
             (false, true) => {
-                from.shift_remove(element);
+                from.remove(element);
             }
         }
     }
@@ -155,7 +160,7 @@ fn intersect(a: &Node, b: &Node) -> Node {
         let (Value::Object(ours), Some(Value::Object(theirs))) = (ours, b.get(element)) else { continue };
         let mut inner = intersect(ours, theirs);
         if is_member(ours) && is_member(theirs) {
-            inner.insert(SELF.to_owned(), marker());
+            inner.insert(SELF.into(), marker());
         }
         if !inner.is_empty() {
             insert(&mut common, element.clone(), inner);
@@ -166,9 +171,9 @@ fn intersect(a: &Node, b: &Node) -> Node {
 
 fn remove_tree(node: &mut Node, path: &[&str]) {
     let [first, rest @ ..] = path else { return };
-    let element = format!("f:{first}");
+    let element = field(first);
     if rest.is_empty() {
-        node.shift_remove(&element);
+        node.remove(&element);
         return;
     }
     let Some(Value::Object(child)) = node.get_mut(&element) else { return };
@@ -178,7 +183,7 @@ fn remove_tree(node: &mut Node, path: &[&str]) {
     remove_tree(child, rest);
     collapse(child);
     if child.is_empty() && rest.len() == 1 {
-        node.shift_remove(&element);
+        node.remove(&element);
     }
 }
 
@@ -202,7 +207,7 @@ fn element_text(element: &str) -> String {
         Some(("v", value)) => format!("[={value}]"),
         Some(("i", index)) => format!("[{index}]"),
         Some(("k", keys)) => {
-            let keys: Map<String, Value> = serde_json::from_str(keys).unwrap_or_default();
+            let keys: Map = serde_json::from_str(keys).unwrap_or_default();
             let pairs: Vec<String> = keys.iter().map(|(key, value)| format!("{key}={value}")).collect();
             format!("[{}]", pairs.join(","))
         }
@@ -214,7 +219,7 @@ fn element_text(element: &str) -> String {
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use serde_json::json;
+    use stead_json::json;
 
     fn set(value: Value) -> FieldSet {
         FieldSet::from_value(value)

@@ -1,6 +1,6 @@
 //! The entries of `metadata.managedFields`.
 
-use serde_json::{Map, Value};
+use stead_json::{Map, Value};
 
 use super::fields::FieldSet;
 
@@ -156,11 +156,11 @@ fn cap(entries: &mut Vec<Entry>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     fn entry(manager: &str, time: &str, field: &str) -> Value {
         let mut fields = Map::new();
-        fields.insert(format!("f:{field}"), json!({}));
+        fields.insert(format!("f:{field}").into(), json!({}));
         json!({"manager": manager, "operation": "Update", "apiVersion": "v1", "time": time, "fieldsType": "FieldsV1", "fieldsV1": fields})
     }
 

@@ -1,6 +1,6 @@
 //! Tests of apply and ownership tracking on whole objects.
 
-use serde_json::json;
+use stead_json::json;
 
 use super::*;
 use crate::schema::{Schema, definition};
@@ -75,7 +75,7 @@ fn an_update_owns_only_the_fields_that_it_changes() {
     assert_eq!(bare, second);
     // Removing a field removes it from its owner's entry, and an empty entry goes.
     let mut third = second.clone();
-    third["spec"].as_object_mut().expect("a map").shift_remove("replicas");
+    third["spec"].as_object_mut().expect("a map").remove("replicas");
     track_update(&set(), Some(&second), &mut third, &write("c", 9));
     assert_eq!(owners(&third), [update("a", json!({"f:spec": {"f:serviceName": {}}}))]);
 }
@@ -161,7 +161,7 @@ fn removing_the_last_label_keeps_the_other_metadata() {
     live["metadata"]["creationTimestamp"] = json!("2024-01-01T00:00:00Z");
     let next = applied(Some(&live), json!({"replicas": 1}), "me", 1, false).expect("applies");
     let mut metadata = next["metadata"].clone();
-    metadata.as_object_mut().expect("a map").shift_remove("managedFields");
+    metadata.as_object_mut().expect("a map").remove("managedFields");
     let expected =
         json!({"name": "web", "namespace": "default", "uid": "u", "creationTimestamp": "2024-01-01T00:00:00Z"});
     assert_eq!(metadata, expected);

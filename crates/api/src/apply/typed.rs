@@ -6,13 +6,13 @@
 
 use std::borrow::Cow;
 
-use serde_json::{Map, Value};
+use stead_json::{Map, Name, Value};
 
 use super::fields::{self, FieldSet, SELF};
 use crate::schema::{ANY, Fields, List, Rest, Schema, Shape};
 
-type Object = Map<String, Value>;
-type Node = Map<String, Value>;
+type Object = Map;
+type Node = Map;
 
 /// The unit of ownership of a node: the whole, or its entries.
 pub(super) enum Ownership<'s> {
@@ -114,10 +114,10 @@ fn add_fields(schema: &Schema, value: &Value, node: &mut Node) -> bool {
                 let is_leaf = add_fields(child_schema, child, &mut inner);
                 let is_empty_map = child.as_object().is_some_and(Map::is_empty);
                 if is_leaf || is_empty_map || !is_field {
-                    inner.insert(SELF.to_owned(), Value::Object(Map::new()));
+                    inner.insert(SELF.into(), Value::Object(Map::new()));
                 }
                 if !inner.is_empty() {
-                    fields::insert(node, format!("f:{name}"), inner);
+                    fields::insert(node, fields::field(name), inner);
                 }
             }
             false
@@ -126,8 +126,8 @@ fn add_fields(schema: &Schema, value: &Value, node: &mut Node) -> bool {
             for (element, item) in elements(&ownership, list).into_iter().zip(list) {
                 let mut inner = Node::new();
                 add_fields(items_of(&ownership), item, &mut inner);
-                inner.insert(SELF.to_owned(), Value::Object(Map::new()));
-                fields::insert(node, element, inner);
+                inner.insert(SELF.into(), Value::Object(Map::new()));
+                fields::insert(node, element.into(), inner);
             }
             false
         }
@@ -174,12 +174,12 @@ fn compare_maps(
             continue;
         }
         let (schema, _) = member(declared, name);
-        compare_values(schema, before, Some(after), || format!("f:{name}"), changed, removed);
+        compare_values(schema, before, Some(after), || fields::field(name), changed, removed);
     }
     for (name, before) in old.into_iter().flatten() {
         if new.is_none_or(|new| !new.contains_key(name)) {
             let (schema, _) = member(declared, name);
-            compare_values(schema, Some(before), None, || format!("f:{name}"), changed, removed);
+            compare_values(schema, Some(before), None, || fields::field(name), changed, removed);
         }
     }
 }
@@ -188,7 +188,7 @@ fn compare_values(
     schema: &Schema,
     old: Option<&Value>,
     new: Option<&Value>,
-    element: impl Fn() -> String,
+    element: impl Fn() -> Name,
     changed: &mut Node,
     removed: &mut Node,
 ) {
@@ -220,10 +220,10 @@ fn compare_values(
         }
     }
     if old.is_none() {
-        inner_changed.insert(SELF.to_owned(), Value::Object(Map::new()));
+        inner_changed.insert(SELF.into(), Value::Object(Map::new()));
     }
     if new.is_none() {
-        inner_removed.insert(SELF.to_owned(), Value::Object(Map::new()));
+        inner_removed.insert(SELF.into(), Value::Object(Map::new()));
     }
     if !inner_changed.is_empty() {
         fields::insert(changed, element(), inner_changed);
@@ -256,11 +256,11 @@ fn compare_lists(ownership: &Ownership, old: &[Value], new: &[Value], changed: &
     };
     for (name, item) in new_names.iter().zip(new) {
         let before = find(&old_names, old, name).map(|at| &old[at]);
-        compare_values(items_of(ownership), before, Some(item), || name.clone(), changed, removed);
+        compare_values(items_of(ownership), before, Some(item), || name.into(), changed, removed);
     }
     for (name, item) in old_names.iter().zip(old) {
         if find(&new_names, new, name).is_none() {
-            compare_values(items_of(ownership), Some(item), None, || name.clone(), changed, removed);
+            compare_values(items_of(ownership), Some(item), None, || name.into(), changed, removed);
         }
     }
 }
@@ -389,7 +389,7 @@ fn remove_members(schema: &Schema, value: &mut Value, gone: &Node) {
     match (&ownership, value) {
         (Ownership::Map(declared), Value::Object(map)) => {
             map.retain(|name, child| {
-                let Some(Value::Object(inner)) = gone.get(&format!("f:{name}")) else { return true };
+                let Some(Value::Object(inner)) = gone.get(&fields::field(name)) else { return true };
                 !fields::is_member(inner) && keeps(member(*declared, name).0, child, inner)
             });
         }
@@ -430,7 +430,7 @@ fn name_fields(schema: &Schema, node: &mut Node) {
         };
         name_fields(inner, child);
         if is_field && !child.is_empty() {
-            child.insert(SELF.to_owned(), Value::Object(Map::new()));
+            child.insert(SELF.into(), Value::Object(Map::new()));
         }
     }
 }
@@ -505,7 +505,7 @@ fn check_elements(schema: &Schema, items: &Schema, list: &[Value], path: &str, f
         let Some(element) = element else { continue };
         if seen.contains(&element) {
             let mut one = FieldSet::default();
-            fields::insert_leaf(&mut one.0, element);
+            fields::insert_leaf(&mut one.0, element.into());
             found.push(format!("{path}: duplicate entries for key {}", one.paths().concat()));
             continue;
         }

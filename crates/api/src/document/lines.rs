@@ -62,7 +62,7 @@ fn tokens(json: &[u8]) -> impl Iterator<Item = (u8, bool)> {
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use serde_json::{Value, json};
+    use stead_json::{Value, json};
 
     proptest! {
         #[test]

@@ -1,6 +1,6 @@
 //! The result of parsing JSON or YAML: the value and its duplicate keys, or an error.
 
-use serde_json::Value;
+use stead_json::Value;
 
 /// The maximum number of duplicate keys that are reported.
 pub(super) const DUPLICATES_MAX: usize = 100;

@@ -1,6 +1,6 @@
 //! Prints a JSON value as YAML in block style.
 
-use serde_json::Value;
+use stead_json::Value;
 
 /// The value as a YAML document.
 pub fn print_yaml(value: &Value) -> String {
@@ -65,7 +65,7 @@ fn scalar(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     #[test]
     fn a_printed_kubeconfig_parses_to_the_same_value() {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Tag};
-use serde_json::{Map, Value};
+use stead_json::{Map, Value};
 
 use super::parsed::{DUPLICATES_MAX, Document, Duplicates, ParseError};
 
@@ -68,7 +68,7 @@ fn scan_error(error: &ScanError) -> ParseError {
 enum Open {
     List(Vec<Value>),
     /// The map so far, and the key that waits for its value.
-    Map(Map<String, Value>, Option<DueKey>),
+    Map(Map, Option<DueKey>),
 }
 
 enum DueKey {
@@ -144,16 +144,16 @@ impl Builder {
     }
 }
 
-fn insert(map: &mut Map<String, Value>, name: String, value: Value, line: usize, duplicates: &mut Vec<String>) {
+fn insert(map: &mut Map, name: String, value: Value, line: usize, duplicates: &mut Vec<String>) {
     if map.contains_key(&name) && duplicates.len() < DUPLICATES_MAX {
         duplicates.push(format!("line {line}: key {name:?} already set in map"));
     }
-    map.insert(name, value);
+    map.insert(name.into(), value);
 }
 
 /// Applies a merge key: `<<: *base` or `<<: [*first, *second]`. As upstream, merged keys replace earlier keys
 /// of the map and are replaced by later ones; among several merged maps, the first wins.
-fn merge(map: &mut Map<String, Value>, merged: Value, line: usize, duplicates: &mut Vec<String>) -> Result<(), String> {
+fn merge(map: &mut Map, merged: Value, line: usize, duplicates: &mut Vec<String>) -> Result<(), String> {
     let maps = match merged {
         Value::Array(maps) => maps,
         one => vec![one],
@@ -163,7 +163,7 @@ fn merge(map: &mut Map<String, Value>, merged: Value, line: usize, duplicates: &
             return Err("map merge requires map or sequence of maps as the value".into());
         };
         for (name, value) in merged {
-            insert(map, name, value, line, duplicates);
+            insert(map, name.to_string(), value, line, duplicates);
         }
     }
     Ok(())
@@ -199,7 +199,7 @@ fn scalar(text: Cow<str>, plain: bool, tag: Option<&Tag>) -> Result<Value, Strin
             let value = resolve(text);
             let is_meant = match kind {
                 "bool" => value.is_boolean(),
-                "int" => value.is_i64() || value.is_u64(),
+                "int" => value.is_integer(),
                 "float" => value.is_number(),
                 "null" => value.is_null(),
                 _ => true,
@@ -252,14 +252,14 @@ fn number(text: &str) -> Option<Value> {
     // As upstream, integral floats become integers, because JSON does not distinguish 1.0 from 1.
     match value.fract() == 0.0 && value.abs() < 1e15 {
         true => Some((value as i64).into()),
-        false => serde_json::Number::from_f64(value).map(Value::Number),
+        false => stead_json::Number::from_f64(value).map(Value::Number),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     fn check(text: &str, expected: Value) {
         assert_eq!(parse_yaml(text).map(|one| one.value), Ok(expected), "{text}");

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Deserializer;
 use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use serde_json::{Map, Value};
+use stead_json::{Map, Value};
 
 use super::Meta;
 
@@ -47,12 +47,7 @@ impl<'de> Visitor<'de> for Whole<'_> {
 }
 
 /// Reads the value of a key as far as paths lead through it.
-fn take<'de, A: MapAccess<'de>>(
-    map: &mut A,
-    key: String,
-    paths: &[&str],
-    picked: &mut Map<String, Value>,
-) -> Result<(), A::Error> {
+fn take<'de, A: MapAccess<'de>>(map: &mut A, key: String, paths: &[&str], picked: &mut Map) -> Result<(), A::Error> {
     let rests = paths.iter().filter_map(|path| path.strip_prefix(&*key));
     let deeper: Vec<&str> = rests.filter(|rest| rest.is_empty() || rest.starts_with('.')).collect();
     let value = match () {
@@ -63,7 +58,7 @@ fn take<'de, A: MapAccess<'de>>(
             map.next_value_seed(Part(&deeper))?
         }
     };
-    picked.insert(key, value);
+    picked.insert(key.into(), value);
     Ok(())
 }
 

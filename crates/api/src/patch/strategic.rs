@@ -6,7 +6,7 @@
 //! patch's order, elements that only the server has keep theirs, and the live order determines how the two
 //! interleave. Rule CR-07 depends on it.
 
-use serde_json::{Map, Value};
+use stead_json::{Map, Value};
 
 use crate::schema::{ANY, Schema};
 use crate::status::Status;
@@ -16,7 +16,7 @@ const RETAIN_KEYS: &str = "$retainKeys";
 const SET_ELEMENT_ORDER: &str = "$setElementOrder/";
 const DELETE_FROM_PRIMITIVES: &str = "$deleteFromPrimitiveList/";
 
-type Object = Map<String, Value>;
+type Object = Map;
 
 /// Applies a strategic merge patch to an object with this schema.
 pub fn strategic_merge(live: &Value, patch: &Value, schema: &Schema) -> Result<Value, Status> {
@@ -31,7 +31,7 @@ fn bad_format(of: &str) -> Status {
 }
 
 fn merge_maps(mut live: Object, mut patch: Object, schema: &Schema) -> Result<Object, Status> {
-    match patch.shift_remove(PATCH) {
+    match patch.remove(PATCH) {
         None => {}
         Some(directive) if directive == "replace" => return Ok(patch),
         Some(directive) if directive == "delete" => return Ok(Map::new()),
@@ -45,7 +45,7 @@ fn merge_maps(mut live: Object, mut patch: Object, schema: &Schema) -> Result<Ob
             None => (key.as_str(), false),
         };
         if value.is_null() {
-            live.shift_remove(name);
+            live.remove(name);
             continue;
         }
         let field = schema.field(name).unwrap_or(&ANY);
@@ -61,7 +61,7 @@ fn merge_maps(mut live: Object, mut patch: Object, schema: &Schema) -> Result<Ob
             }
             (_, new) => without_directives(new)?,
         };
-        live.insert(name.to_owned(), merged);
+        live.insert(name.into(), merged);
     }
     Ok(live)
 }
@@ -74,7 +74,7 @@ fn unknown_directive(directive: &Value, map: &Object) -> Status {
 
 /// `$retainKeys` lists all keys that are kept; the patch must not set any other.
 fn retain_keys(live: &mut Object, patch: &mut Object) -> Result<(), Status> {
-    let Some(kept) = patch.shift_remove(RETAIN_KEYS) else {
+    let Some(kept) = patch.remove(RETAIN_KEYS) else {
         return Ok(());
     };
     let Value::Array(kept) = kept else {
@@ -91,10 +91,10 @@ fn retain_keys(live: &mut Object, patch: &mut Object) -> Result<(), Status> {
 
 /// Merges and orders each list with a `$setElementOrder`, and removes both from the patch.
 fn merge_ordered_lists(live: &mut Object, patch: &mut Object, schema: &Schema) -> Result<(), Status> {
-    let ordered: Vec<String> = patch.keys().filter(|key| key.starts_with(SET_ELEMENT_ORDER)).cloned().collect();
+    let ordered: Vec<_> = patch.keys().filter(|key| key.starts_with(SET_ELEMENT_ORDER)).cloned().collect();
     for key in ordered {
         let name = &key[SET_ELEMENT_ORDER.len()..];
-        let Some(Value::Array(order)) = patch.shift_remove(&key) else {
+        let Some(Value::Array(order)) = patch.remove(&key) else {
             return Err(bad_format("setElementOrder list"));
         };
         let field = schema.field(name).unwrap_or(&ANY);
@@ -103,7 +103,7 @@ fn merge_ordered_lists(live: &mut Object, patch: &mut Object, schema: &Schema) -
             // A null or a value of another type deletes or replaces the list, like any other field.
             continue;
         }
-        let changes = match patch.shift_remove(name) {
+        let changes = match patch.remove(name) {
             Some(Value::Array(changes)) => Some(changes),
             _ => None,
         };
@@ -122,7 +122,7 @@ fn merge_ordered_lists(live: &mut Object, patch: &mut Object, schema: &Schema) -
             (_, Some(changes)) => as_list(without_directives(Value::Array(changes))?),
             (None, None) => continue,
         };
-        live.insert(name.to_owned(), Value::Array(in_order(merged, &order, &server_order, merge_key)));
+        live.insert(name.into(), Value::Array(in_order(merged, &order, &server_order, merge_key)));
     }
     Ok(())
 }
@@ -252,7 +252,7 @@ fn in_order(merged: Vec<Value>, order: &[Value], server: &[Value], merge_key: Op
 fn without_directives(value: Value) -> Result<Value, Status> {
     match value {
         Value::Object(mut map) => {
-            match map.shift_remove(PATCH) {
+            match map.remove(PATCH) {
                 None => {}
                 Some(directive) if directive == "replace" => {}
                 Some(directive) if directive == "delete" => return Ok(Value::Object(Map::new())),
@@ -277,7 +277,7 @@ fn without_directives(value: Value) -> Result<Value, Status> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     fn patched(kind: &str, live: Value, patch: Value) -> Result<Value, (u16, String)> {
         let schema = crate::schema::builtin(kind).expect(kind);

@@ -49,7 +49,7 @@ fn make(document: &mut Value, schema: &Schema, path: Option<&Pointer>) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use stead_json::json;
 
     use crate::patch::json_patch;
     use crate::schema::builtin;

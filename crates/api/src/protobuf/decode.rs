@@ -6,7 +6,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
-use serde_json::{Map, Number, Value};
+use stead_json::{Map, Number, Value};
 
 use super::error::DecodeError;
 use super::table::{Field, Many, Message, Type, message as named};
@@ -18,12 +18,7 @@ const SCHEMA: &str = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.J
 const YEAR_0_SECONDS: i64 = -62_167_219_200;
 
 /// Fills `map` with the fields of a message, over what it holds already.
-pub(super) fn message(
-    of: &'static Message,
-    bytes: &[u8],
-    map: &mut Map<String, Value>,
-    depth: usize,
-) -> Result<(), DecodeError> {
+pub(super) fn message(of: &'static Message, bytes: &[u8], map: &mut Map, depth: usize) -> Result<(), DecodeError> {
     let depth = depth.checked_sub(1).ok_or(DecodeError::Depth)?;
     let layout = of.layout();
     let mut reader = Reader::new(bytes);
@@ -38,7 +33,7 @@ pub(super) fn message(
                 let before = map.remove(field.name).unwrap_or_default();
                 let value = one(field, wire, before, depth)?;
                 if !value.is_null() && (field.is_pointer || field.keeps_zero || !is_zero(field.of, &value)) {
-                    map.insert(field.name.to_owned(), value);
+                    map.insert(field.name.into(), value);
                 }
             }
             (Many::List, _) => {
@@ -53,7 +48,7 @@ pub(super) fn message(
                 let (key, value) = entry(field, blob(field.name, wire)?, depth)?;
                 let inner = map.entry(field.name).or_insert_with(|| Value::Object(Map::new()));
                 if let Value::Object(inner) = inner {
-                    inner.insert(key, value);
+                    inner.insert(key.into(), value);
                 }
             }
         }

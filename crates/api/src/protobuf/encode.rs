@@ -287,7 +287,7 @@ impl<'de> Visitor<'de> for One<'_> {
 
     fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
         let One { field, number, keeps_zero, writer } = self;
-        let wrong = || misfit(field.name, serde_json::Value::from(text));
+        let wrong = || misfit(field.name, stead_json::Value::from(text));
         match field.of {
             Type::String if text.is_empty() && !keeps_zero => {}
             Type::String => writer.slice(number, text.as_bytes()),

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 use proptest::test_runner::TestRng;
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use super::table::{Field, Many, Type, messages};
 use super::*;
@@ -71,7 +71,7 @@ impl Maker {
 }
 
 /// Every message, by a generator that knows the table alone: what it makes has no zeros that JSON leaves out.
-fn object(of: &'static Message, maker: &mut Maker, depth: usize) -> Map<String, Value> {
+fn object(of: &'static Message, maker: &mut Maker, depth: usize) -> Map {
     let mut map = Map::new();
     for field in &of.layout().fields {
         if let (true, Type::Message(inner)) = (field.name.is_empty(), field.of) {
@@ -88,7 +88,7 @@ fn object(of: &'static Message, maker: &mut Maker, depth: usize) -> Map<String, 
             Many::List => (0..count).map(|_| value(field, maker, depth - 1)).collect(),
             Many::Map => (0..count).map(|index| (format!("k{index}"), value(field, maker, depth - 1))).collect(),
         };
-        map.insert(field.name.to_owned(), value);
+        map.insert(field.name.into(), value);
     }
     map
 }

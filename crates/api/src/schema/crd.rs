@@ -5,7 +5,7 @@
 //! here unknown constructs are ignored, except an invalid regular expression.
 
 use regex::Regex;
-use serde_json::Value;
+use stead_json::Value;
 
 use super::{Fields, List, OBJECT_META, Rest, Rules, Schema, Shape, definition, list_from_json, strings};
 
@@ -95,7 +95,7 @@ fn default_required_keys(schema: &mut Schema) {
 fn read_fields(json: &Value, preserve: bool, depth: usize) -> Result<Fields, String> {
     let mut named = Vec::new();
     for (name, property) in json.get("properties").and_then(Value::as_object).into_iter().flatten() {
-        named.push((name.clone(), read(property, depth + 1)?));
+        named.push((name.to_string(), read(property, depth + 1)?));
     }
     named.sort_by(|a, b| a.0.cmp(&b.0));
     let rest = match json.get("additionalProperties") {

@@ -4,7 +4,7 @@
 //! quantities, times and base64 to canonical form, and rejects values of a wrong type with Go's message. In
 //! custom resources only `metadata` is typed here; `validate.rs` checks the rest.
 
-use serde_json::{Map, Value};
+use stead_json::{Map, Value};
 
 use super::{Definition, Fields, KindSchema, Rest, Schema, Shape};
 use crate::{quantity, time};
@@ -171,7 +171,7 @@ impl Decoder<'_> {
         &mut self,
         schema: &Schema,
         fields: &Fields,
-        map: &mut Map<String, Value>,
+        map: &mut Map,
         owner: Owner,
         place: &ValuePath,
     ) -> Result<(), DecodeError> {
@@ -404,7 +404,7 @@ fn canonical_base64(text: &mut String) -> Result<(), DecodeError> {
 mod tests {
     use super::super::definition;
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     fn decode(kind: &str, mut value: Value) -> (Value, Result<Vec<String>, String>) {
         let result = definition(kind).expect(kind).decode(&mut value).map_err(|error| error.text);

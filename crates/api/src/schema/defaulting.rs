@@ -3,7 +3,7 @@
 //! A missing field gets its default. A null in a field that is not nullable counts as missing, and is removed
 //! if there is no default. Built-in kinds have their defaults in code, in the crate `kinds`.
 
-use serde_json::Value;
+use stead_json::Value;
 
 use super::{Rest, Schema, Shape};
 
@@ -14,12 +14,12 @@ impl Schema {
                 for (name, field) in &fields.named {
                     let field = field.declared.as_deref().unwrap_or(field);
                     if map.get(name).is_some_and(Value::is_null) && !may_be_null(field) {
-                        map.shift_remove(name);
+                        map.remove(name);
                     }
                     if let Some(default) = &field.default
                         && !map.contains_key(name)
                     {
-                        map.insert(name.clone(), default.clone());
+                        map.insert(name.into(), default.clone());
                     }
                     if let Some(member) = map.get_mut(name) {
                         field.apply_defaults(member);
@@ -58,7 +58,7 @@ fn fill(schema: &Schema, value: &mut Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     #[test]
     fn nested_objects_are_defaulted_as_declared() {

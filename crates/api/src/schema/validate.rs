@@ -1,6 +1,6 @@
 //! Validates a custom resource against its schema; reports all errors at once, with the messages of Kubernetes.
 
-use serde_json::Value;
+use stead_json::Value;
 
 use super::formats::has_format;
 use super::{Fields, List, Rest, Rules, Schema, Shape, type_of};
@@ -136,7 +136,7 @@ fn has_right_type(shape: &Shape, value: &Value) -> bool {
 
 /// JSON has only one number type, so 1.0 is an integer, too.
 fn is_whole(value: &Value) -> bool {
-    value.is_i64() || value.is_u64() || value.as_f64().is_some_and(|number| number.fract() == 0.0)
+    value.is_integer() || value.as_f64().is_some_and(|number| number.fract() == 0.0)
 }
 
 fn shape_name(shape: &Shape) -> &'static str {
@@ -296,7 +296,7 @@ fn plain(value: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     /// Validates the `spec` of a custom resource and prints the errors, one per line.
     fn check(spec_schema: Value, spec: Value, expected: &[&str]) {

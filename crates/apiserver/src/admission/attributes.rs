@@ -1,7 +1,7 @@
 //! `Attributes`: a request as admission policies and webhooks see it.
 
-use serde_json::{Map, Value, json};
 use stead_api::{Object, Request, Status, Verb};
+use stead_json::{Map, Value, json};
 use stead_kinds::Kind;
 
 use crate::subresource::scale;
@@ -165,7 +165,11 @@ fn deletion_options(request: &Request) -> Value {
     options.insert("kind".into(), json!("DeleteOptions"));
     options.insert("apiVersion".into(), json!("meta.k8s.io/v1"));
     let given = request.body.as_object().into_iter().flatten();
-    options.extend(given.filter(|(field, _)| !matches!(field.as_str(), "kind" | "apiVersion")).map(own));
+    options.extend(
+        given
+            .filter(|(field, _)| !matches!(field.as_str(), "kind" | "apiVersion"))
+            .map(|(field, value)| (field.clone(), value.clone())),
+    );
     if let Some(seconds) = request.options.param("gracePeriodSeconds").and_then(|text| text.parse::<i64>().ok()) {
         options.entry("gracePeriodSeconds").or_insert(json!(seconds));
     }
@@ -176,8 +180,4 @@ fn deletion_options(request: &Request) -> Value {
         options.entry("dryRun").or_insert(json!(["All"]));
     }
     Value::Object(options)
-}
-
-fn own((field, value): (&String, &Value)) -> (String, Value) {
-    (field.clone(), value.clone())
 }

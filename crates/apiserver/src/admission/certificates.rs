@@ -1,7 +1,7 @@
 //! CertificateSigningRequests: records the requester, and checks who may approve and sign.
 
-use serde_json::{Value, json};
 use stead_api::{Request, Status};
+use stead_json::{Value, json};
 use stead_kinds::certificatesigningrequest::CertificateRequest;
 
 use crate::Context;
@@ -28,7 +28,7 @@ pub(super) fn requester(_: &mut Context, request: &Request, pending: &mut Pendin
     ] {
         match is_set {
             true => drop(spec.insert(field.into(), value)),
-            false => drop(spec.shift_remove(field)),
+            false => drop(spec.remove(field)),
         }
     }
     Ok(())

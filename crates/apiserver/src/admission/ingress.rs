@@ -1,7 +1,7 @@
 //! Ingresses: the default class, and what the built-in controller does not understand of them.
 
-use serde_json::json;
 use stead_api::{Object, Remarks, Request, Status};
+use stead_json::json;
 use stead_kinds::ingress::{DEFAULT_CLASS, OLD_CLASS, is_served, problems};
 
 use crate::Context;

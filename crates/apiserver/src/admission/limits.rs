@@ -1,8 +1,8 @@
 //! LimitRange: default requests and limits, and bounds for pods, containers and claims.
 
 use k8s_openapi::api::core::v1::{LimitRange, LimitRangeItem};
-use serde_json::{Value, json};
 use stead_api::{Quantity, Remarks, Request, Status};
+use stead_json::{Value, json};
 use stead_kinds::limitrange::items;
 use stead_kinds::pod::qos;
 use stead_kinds::pod::resource_list::{self, ResourceField, ResourceList, of_decoded_map};

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::Pod;
 use serde::Deserialize;
-use serde_json::Value;
 use stead_api::{Object, Request, Resource, Status};
+use stead_json::Value;
 use stead_kinds::Kind;
 use stead_kinds::pod::references;
 
@@ -225,9 +225,9 @@ fn own_node(node: &str, pending: &PendingWrite) -> Option<String> {
 fn forbidden_labels(new: &Value, old: &Value) -> Vec<String> {
     let labels = |value: &'_ Value| value["metadata"]["labels"].as_object().cloned().unwrap_or_default();
     let (new, old) = (labels(new), labels(old));
-    let names: BTreeSet<&String> = new.keys().chain(old.keys()).collect();
+    let names: BTreeSet<_> = new.keys().chain(old.keys()).collect();
     let changed = names.into_iter().filter(|name| new.get(*name) != old.get(*name));
-    changed.filter(|name| is_forbidden(name)).cloned().collect()
+    changed.filter(|name| is_forbidden(name)).map(ToString::to_string).collect()
 }
 
 fn is_forbidden(label: &str) -> bool {

@@ -4,8 +4,8 @@
 //! permission to delete that object, and `blockOwnerDeletion` needs the permission to update the finalizers of the
 //! owner.
 
-use serde_json::Value;
 use stead_api::{Request, Status};
+use stead_json::Value;
 
 use crate::Context;
 use crate::auth::access;

@@ -1,8 +1,8 @@
 //! Pods: service account and token, priority, tolerations and RuntimeClass.
 
 use k8s_openapi::api::core::v1::ServiceAccount;
-use serde_json::{Value, json};
 use stead_api::{Quantity, Request, Status};
+use stead_json::{Value, json};
 
 use crate::Context;
 use crate::write::pending_write::PendingWrite;
@@ -206,7 +206,7 @@ fn same_amounts(left: &Value, right: &Value) -> bool {
             .as_object()
             .into_iter()
             .flatten()
-            .map(|(name, amount)| (name.clone(), Quantity::from_value(amount).ok()))
+            .map(|(name, amount)| (name.to_string(), Quantity::from_value(amount).ok()))
             .collect();
         all.sort_by(|a, b| a.0.cmp(&b.0));
         all

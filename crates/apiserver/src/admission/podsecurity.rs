@@ -7,8 +7,8 @@ mod levels;
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
 use stead_api::{Errors, FieldPath, Object, Remarks, Request, Status};
+use stead_json::Value;
 use stead_store::Snapshot;
 
 use crate::Context;

@@ -10,8 +10,8 @@ mod usage;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use serde_json::{Value, json};
 use stead_api::{Object, Status};
+use stead_json::{Value, json};
 use stead_kinds::Kind;
 use stead_kinds::pod::resource_list::{ResourceList, of_map};
 use stead_store::Snapshot;
@@ -133,7 +133,7 @@ fn store(ctx: &mut Context, quota: &Object, mut value: Value, change: ResourceLi
 pub fn status(spec: &Value, used: &ResourceList) -> Value {
     let mut shown = json!({});
     for (name, _) in spec["hard"].as_object().into_iter().flatten() {
-        shown[name] = json!(used.get(name).copied().unwrap_or(stead_api::Quantity::ZERO).to_string());
+        shown[name] = json!(used.get(name.as_str()).copied().unwrap_or(stead_api::Quantity::ZERO).to_string());
     }
     match spec["hard"].is_null() {
         true => json!({}),

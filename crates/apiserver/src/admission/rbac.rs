@@ -2,8 +2,8 @@
 
 use k8s_openapi::api::rbac::v1::{PolicyRule, RoleRef};
 use serde::Deserialize;
-use serde_json::Value;
 use stead_api::{Request, Status, User};
+use stead_json::Value;
 use stead_store::Snapshot;
 
 use crate::Context;
@@ -47,7 +47,7 @@ fn only_collected(pending: &PendingWrite) -> bool {
     let rest = |value: &Value| {
         let mut value = value.clone();
         for field in ["ownerReferences", "finalizers", "managedFields", "resourceVersion"] {
-            value["metadata"].as_object_mut().map(|meta| meta.shift_remove(field));
+            value["metadata"].as_object_mut().map(|meta| meta.remove(field));
         }
         value
     };

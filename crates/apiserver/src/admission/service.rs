@@ -9,8 +9,8 @@ use std::net::Ipv4Addr;
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
-use serde_json::{Value, json};
 use stead_api::{Cidr, Errors, FieldPath, KindName, Request, Status};
+use stead_json::{Value, json};
 
 use crate::Context;
 use crate::write::pending_write::PendingWrite;

@@ -3,8 +3,8 @@
 //!
 //! Policies and webhooks run in the same order as for stored objects, and can change the object.
 
-use serde_json::Value;
 use stead_api::{Remarks, Request};
+use stead_json::Value;
 use stead_store::Snapshot;
 
 use crate::admission::attributes::Attributes;

@@ -1,8 +1,8 @@
 //! Claims and volumes: default class, resizing (V-03, V-16).
 
 use k8s_openapi::api::storage::v1::StorageClass;
-use serde_json::json;
 use stead_api::{Quantity, Request, Status};
+use stead_json::json;
 use stead_store::Snapshot;
 
 use crate::Context;
@@ -36,7 +36,7 @@ pub(super) fn default_class(ctx: &mut Context, _: &Request, pending: &mut Pendin
 
 /// Only claims of a class that allows it may grow.
 pub(super) fn resize(ctx: &mut Context, _: &Request, pending: &mut PendingWrite) -> Result<(), Status> {
-    let size = |value: &serde_json::Value| -> Option<Quantity> {
+    let size = |value: &stead_json::Value| -> Option<Quantity> {
         value["spec"]["resources"]["requests"]["storage"].as_str()?.parse().ok()
     };
     let (Some(before), Some(after)) = (size(&pending.old_value), size(&pending.new)) else { return Ok(()) };

@@ -5,9 +5,9 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use jiff::Timestamp;
-use serde_json::Value;
 use stead_api::User;
 use stead_api::object::Object;
+use stead_json::Value;
 use stead_store::Snapshot;
 
 pub const TYPE: &str = "bootstrap.kubernetes.io/token";

@@ -109,13 +109,13 @@ mod tests {
         let mut server = crate::fixture::Server::new();
         let rbac = "/apis/rbac.authorization.k8s.io/v1";
         let group = "rbac.authorization.k8s.io";
-        let rules = serde_json::json!([
+        let rules = stead_json::json!([
             {"apiGroups": [""], "resources": ["users"], "resourceNames": ["joe"], "verbs": ["impersonate"]},
             {"apiGroups": [""], "resources": ["groups"], "resourceNames": ["dev"], "verbs": ["impersonate"]},
             {"apiGroups": ["authentication.k8s.io"], "resources": ["userextras/scopes"], "resourceNames": ["view"], "verbs": ["impersonate"]},
             {"apiGroups": ["authentication.k8s.io"], "resources": ["uids"], "resourceNames": ["1"], "verbs": ["impersonate"]}]);
-        server.make(&format!("{rbac}/clusterroles"), serde_json::json!({"metadata": {"name": "acts"}, "rules": rules}));
-        let binding = serde_json::json!({"metadata": {"name": "acts"},
+        server.make(&format!("{rbac}/clusterroles"), stead_json::json!({"metadata": {"name": "acts"}, "rules": rules}));
+        let binding = stead_json::json!({"metadata": {"name": "acts"},
             "roleRef": {"apiGroup": group, "kind": "ClusterRole", "name": "acts"},
             "subjects": [{"apiGroup": group, "kind": "User", "name": "eve"}]});
         server.make(&format!("{rbac}/clusterrolebindings"), binding);

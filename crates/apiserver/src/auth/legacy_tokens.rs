@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
 use stead_api::request::PatchType;
 use stead_api::token::{Credential, LegacyClaims};
 use stead_api::{Request, Resource, User, Verb};
+use stead_json::{Value, json};
 use stead_store::Snapshot;
 
 /// Marks a token as invalid since this day. An administrator removes the label if the token is still needed.

@@ -21,7 +21,7 @@ use crate::bootstrap::default_roles::node_rules;
 const LEASES: &str = "kube-node-lease";
 const MIRROR: &str = "kubernetes.io/config.mirror";
 
-static RULES: LazyLock<Vec<PolicyRule>> = LazyLock::new(|| Vec::deserialize(node_rules()).unwrap_or_default());
+static RULES: LazyLock<Vec<PolicyRule>> = LazyLock::new(|| Vec::deserialize(&node_rules()).unwrap_or_default());
 
 /// The name of the user's node.
 pub(crate) fn node_of(user: &User) -> Option<&str> {

@@ -3,9 +3,9 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::rbac::v1::PolicyRule;
-use serde_json::{Value, json};
 use stead_api::token::{Bound, BoundTo};
 use stead_api::{Errors, FieldPath, Object, Remarks, Request, Resource, Status, TokenClaims, User, Verb};
+use stead_json::{Value, json};
 use stead_kinds::Kind;
 
 use crate::admission::attributes::Attributes as AdmissionAttributes;
@@ -99,7 +99,7 @@ fn reviewed_user(spec: &Value) -> Result<User, Status> {
         name: spec["user"].as_str().unwrap_or_default().to_owned(),
         uid: spec["uid"].as_str().unwrap_or_default().to_owned(),
         groups: texts(&spec["groups"]),
-        extra: serde_json::from_value(spec["extra"].clone()).unwrap_or_default(),
+        extra: stead_json::from_value(spec["extra"].clone()).unwrap_or_default(),
     };
     if user.name.is_empty() && user.groups.is_empty() {
         let mut errors = Errors::default();

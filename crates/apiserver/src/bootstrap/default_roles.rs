@@ -2,7 +2,7 @@
 //!
 //! A rule is `groups | resources | verbs`, words separated by spaces; `core` is the core group.
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 const READ: &str = "get list watch";
 const WRITE: &str = "create delete deletecollection patch update";

@@ -3,7 +3,7 @@
 //!
 //! Upstream: pkg/controlplane/controller/clusterauthenticationtrust.
 
-use serde_json::json;
+use stead_json::json;
 
 use super::facts::Bootstrap;
 use super::maker::{AUTOUPDATE, Maker, RBAC};

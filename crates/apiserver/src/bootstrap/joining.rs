@@ -3,7 +3,7 @@
 //!
 //! The roles are those of Kubernetes; the bindings for bootstrap tokens are those of `kubeadm init`.
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use crate::bootstrap::default_roles::{rule, rules};
 

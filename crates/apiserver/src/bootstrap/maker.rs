@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use serde_json::Value;
 use stead_api::webhook::Replay;
 use stead_api::{Request, Resource, Status, User, Verb};
+use stead_json::Value;
 use stead_kinds::defaulting;
 
 use crate::serve::serve_write;

@@ -1,6 +1,6 @@
 //! An APIService for each group version that the server itself serves, because some clients read them for discovery.
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 /// The priorities of a group and of its version. Clients prefer higher ones.
 const PRIORITIES: &[(&str, i64, i64)] = &[

@@ -4,13 +4,13 @@
 //! schema. Unknown and duplicate fields are collected for `fieldValidation`. Patches other than apply are only parsed:
 //! their result is checked after merging.
 
-use serde_json::{Value, json};
 use stead_api::document::{Document, Duplicates, parse_json, parse_yaml};
 use stead_api::protobuf::{self, Envelope};
 use stead_api::request::PatchType;
 use stead_api::schema::decode::DecodeError;
 use stead_api::schema::{self, KindSchema};
 use stead_api::{Format, Resource, Status, Verb};
+use stead_json::{Value, json};
 use stead_kinds::{Kind, Registry};
 
 use crate::codec::encode::protobuf::message_of;

@@ -9,9 +9,9 @@ pub(crate) mod protobuf;
 
 use bytes::Bytes;
 use jiff::Timestamp;
-use serde_json::json;
 use stead_api::media_type::{Format, Representation};
 use stead_api::{Object, Options, Status};
+use stead_json::json;
 use stead_kinds::Kind;
 
 use crate::codec::table;

@@ -1,6 +1,6 @@
 //! The JSONPath of a custom resource's column: `.spec.replicas`, `.status.conditions[?(@.type=="Ready")].status`, `.a[0]`, `.a['b.c']`.
 
-use serde_json::Value;
+use stead_json::Value;
 
 enum Step<'a> {
     Field(&'a str),
@@ -119,7 +119,7 @@ fn unquoted(text: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     #[test]
     fn paths_find_what_columns_ask_for() {

@@ -6,10 +6,10 @@
 use bytes::Bytes;
 use jiff::Timestamp;
 use serde::Deserialize;
-use serde_json::Value;
 use stead_api::document::{print_lines, print_yaml};
 use stead_api::media_type::{Format, MediaType, Representation};
 use stead_api::{Options, Status, protobuf};
+use stead_json::Value;
 
 use crate::codec::encode;
 use crate::reply::Body;

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use jiff::Timestamp;
-use serde_json::{Value, json};
 use std::sync::Arc;
 use stead_api::{MediaType, Object, Options};
+use stead_json::{Value, json};
 use stead_kinds::columns::human_duration;
 use stead_kinds::{Cell, Column, Kind};
 

@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Value, json};
 use stead_api::names::{label_value, qualified_name};
 use stead_api::webhook::{ReviewRequest, ReviewResponse, WebhookEndpoint};
 use stead_api::{Object, Request, Status};
+use stead_json::{Value, json};
 use stead_kinds::{Kind, Registry, SchemaRef};
 
 use crate::admission::webhook::answer::review;
@@ -276,13 +276,13 @@ fn with_own_metadata(original: &Value, mut converted: Value) -> Result<Value, St
     let mut metadata = original["metadata"].clone();
     for field in ["labels", "annotations"] {
         let Some(own) = metadata.as_object_mut() else { break };
-        own.shift_remove(field);
+        own.remove(field);
         let Some(map) = given[field].as_object().filter(|map| !map.is_empty()) else { continue };
         for (key, value) in map {
             let Some(value) = value.as_str() else {
                 return Err(format!("metadata.{field}.{key} must be a string"));
             };
-            let mut wrong = qualified_name(&if field == "labels" { key.clone() } else { key.to_lowercase() });
+            let mut wrong = qualified_name(&if field == "labels" { key.clone() } else { key.to_lowercase().into() });
             if field == "labels" {
                 wrong.extend(label_value(value));
             }
@@ -290,7 +290,7 @@ fn with_own_metadata(original: &Value, mut converted: Value) -> Result<Value, St
                 return Err(format!("invalid {field}: {key}: {why}"));
             }
         }
-        own.insert(field.to_owned(), json!(map));
+        own.insert(field.into(), json!(map));
     }
     converted["metadata"] = metadata;
     Ok(converted)

@@ -3,8 +3,8 @@
 //! Names are accepted, and the definition is established, in the write that creates it. If another definition uses its
 //! names, that happens in a later status update, once they are free.
 
-use serde_json::{Value, json};
 use stead_api::{Request, Status};
+use stead_json::{Value, json};
 use stead_kinds::customresourcedefinition::approval;
 use stead_store::Snapshot;
 

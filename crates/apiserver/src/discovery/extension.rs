@@ -9,8 +9,8 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
-use serde_json::{Value, json};
 use stead_api::{Object, Request, Resource, User, Verb};
+use stead_json::{Value, json};
 use stead_store::Snapshot;
 
 use crate::subresource::backend;

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value, json};
 use stead_api::{Request, Status};
+use stead_json::{Map, Value, json};
 
 use super::{AGGREGATED_V2, AGGREGATED_V2BETA1, aggregated_type, document, version_rank};
 use crate::discovery::extension::Extension;
@@ -176,12 +176,12 @@ fn add_v3(document: &mut Value, known: &[Known]) {
     let Some(paths) = document["paths"].as_object_mut() else { return };
     for (extension, told) in known {
         if let Some(url) = &told.openapi_v3 {
-            paths.insert(extension.path().trim_start_matches('/').to_owned(), json!({"serverRelativeURL": url}));
+            paths.insert(extension.path().trim_start_matches('/').into(), json!({"serverRelativeURL": url}));
         }
     }
-    let mut sorted: Vec<(String, Value)> = std::mem::take(paths).into_iter().collect();
+    let mut sorted: Vec<_> = std::mem::take(paths).into_iter().collect();
     sorted.sort_by(|a, b| a.0.cmp(&b.0));
-    *paths = sorted.into_iter().collect::<Map<String, Value>>();
+    *paths = sorted.into_iter().collect::<Map>();
 }
 
 fn add_paths(document: &mut Value, known: &[Known]) {

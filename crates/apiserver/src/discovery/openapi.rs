@@ -16,8 +16,8 @@ mod schemas;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use serde_json::{Map, Value, json};
 use stead_api::{Request, Status};
+use stead_json::{Map, Value, json};
 use stead_kinds::{Kind, Registry, SchemaRef};
 
 use crate::codec::accept::best;
@@ -64,7 +64,7 @@ pub(crate) fn v2_with(head: &Head, request: &Request, others: &[(String, &Value)
             for (name, value) in
                 from.iter().filter(|(name, _)| is_ours.is_none_or(|own| name.starts_with(own.as_str())))
             {
-                into.entry(name).or_insert_with(|| value.clone());
+                into.entry(name.clone()).or_insert_with(|| value.clone());
             }
         }
         hash = format!("{:016X}", fnv64(format!("{hash}{other}").as_bytes()));
@@ -163,7 +163,7 @@ fn index(registry: &Registry) -> Value {
         let url = format!("/openapi/v3/{path}?hash={}", hash(registry, &kinds));
         (path, json!({"serverRelativeURL": url}))
     };
-    let paths: Map<String, Value> = group_versions(registry).into_iter().map(entry).collect();
+    let paths: Map = group_versions(registry).into_iter().map(entry).collect();
     json!({"paths": paths})
 }
 

@@ -1,6 +1,6 @@
 //! The document of `/version`, and the hash function for the ETags of documents.
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 /// FNV-1a.
 pub(crate) fn fnv64(bytes: &[u8]) -> u64 {

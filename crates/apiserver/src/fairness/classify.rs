@@ -167,7 +167,7 @@ struct Written<S> {
 fn objects<S: DeserializeOwned>(
     snapshot: &Snapshot,
     kind: &'static str,
-    default: fn(&str) -> Option<serde_json::Value>,
+    default: fn(&str) -> Option<stead_json::Value>,
 ) -> Vec<Written<S>> {
     let stored = snapshot.list(kind, "").filter_map(|object| {
         let OnlySpec { spec } = serde_json::from_slice(&object.json).ok()?;
@@ -176,7 +176,7 @@ fn objects<S: DeserializeOwned>(
     let mut all: Vec<Written<S>> = stored.collect();
     for name in [EXEMPT, CATCH_ALL] {
         if !all.iter().any(|one| one.name == name)
-            && let Some(spec) = default(name).and_then(|value| serde_json::from_value(value).ok())
+            && let Some(spec) = default(name).and_then(|value| stead_json::from_value(value).ok())
         {
             all.push(Written { name: name.to_owned(), uid: String::new(), spec });
         }
@@ -351,7 +351,7 @@ fn method(verb: Verb) -> &'static str {
 mod tests {
     use std::sync::Arc;
 
-    use serde_json::{Value, json};
+    use stead_json::{Value, json};
 
     use super::*;
     use crate::fixture::Server;

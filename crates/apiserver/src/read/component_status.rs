@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
-use serde_json::json;
 use stead_api::object::Fields;
 use stead_api::{Key, KindName, Object};
+use stead_json::json;
 use stead_kinds::Kind;
 
 pub(crate) const STORAGE: KindName = "componentstatuses";

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
 use stead_api::{Object, Revision};
+use stead_json::{Value, json};
 use stead_kinds::Kind;
 use stead_store::Snapshot;
 

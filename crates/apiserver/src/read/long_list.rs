@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use serde_json::json;
 use stead_api::{Key, Object};
+use stead_json::json;
 use stead_kinds::Kind;
 use stead_store::Snapshot;
 
@@ -133,7 +133,7 @@ impl std::fmt::Debug for LongList {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
+    use stead_json::Value;
 
     use crate::codec::present::present;
     use crate::fixture::Server;
@@ -164,7 +164,7 @@ mod tests {
         assert_eq!(empty.len(), 1);
         for (number, size) in [10, 20_000, 20_000, 100, 100_000].into_iter().chain([3_000; 60]).enumerate() {
             let body =
-                serde_json::json!({"metadata": {"name": format!("m{number:03}")}, "data": {"k": "x".repeat(size)}});
+                stead_json::json!({"metadata": {"name": format!("m{number:03}")}, "data": {"k": "x".repeat(size)}});
             let request = server.request(&format!("POST {MAPS}"), &body.to_string()).expect("a request");
             assert!(server.perform(&request).status().is_none());
         }

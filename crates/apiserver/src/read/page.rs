@@ -210,6 +210,6 @@ fn gone_continue(token: &Token) -> Status {
 /// 422 of one forbidden option.
 pub(crate) fn forbidden_option(field: &str, why: &str) -> Status {
     let mut errors = Errors::default();
-    errors.push(FieldErrorKind::Forbidden, &FieldPath::new(field), serde_json::Value::Null, why);
+    errors.push(FieldErrorKind::Forbidden, &FieldPath::new(field), stead_json::Value::Null, why);
     Status::invalid("meta.k8s.io", "ListOptions", "", errors)
 }

@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use jiff::Timestamp;
-use serde_json::{Value, json};
 use stead_api::media_type::{Format, MediaType, Representation};
 use stead_api::webhook::{ReviewRequest, ReviewResponse};
 use stead_api::{Key, Object, Request, Revision, Status, protobuf};
+use stead_json::{Value, json};
 use stead_kinds::{Kind, Registry};
 use stead_store::Event;
 use stead_store::history::{Change, frame};

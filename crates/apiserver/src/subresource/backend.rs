@@ -60,7 +60,7 @@ fn authority(host: &str, port: i32) -> String {
 mod tests {
     use super::*;
     use crate::fixture::Server;
-    use serde_json::{Value, json};
+    use stead_json::{Value, json};
 
     fn server(spec: Value, endpoints: Value) -> Server {
         let mut server = Server::new();

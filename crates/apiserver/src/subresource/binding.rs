@@ -1,7 +1,7 @@
 //! Binding a pod to a node.
 
-use serde_json::json;
 use stead_api::{Remarks, Request, Status};
+use stead_json::json;
 use stead_kinds::Kind;
 
 use crate::admission::attributes::Attributes;
@@ -62,7 +62,7 @@ pub(crate) fn bind(
     set_condition(&mut new["status"], condition);
     // It has its place: none is kept free for it any more.
     if let Some(status) = new["status"].as_object_mut() {
-        status.shift_remove("nominatedNodeName");
+        status.remove("nominatedNodeName");
     }
     let old = Stored { object: pod, value: Some(old) };
     PendingWrite::internal(ctx, *kind, old, new).finish(ctx, request, remarks)?;

@@ -1,8 +1,8 @@
 //! Streams to containers: which node, pod and container a log, exec, attach or port-forward request means (K-06, K-07).
 
 use k8s_openapi::api::core::v1::Pod;
-use serde_json::{Value, json};
 use stead_api::{Remarks, Request, Resource, Status};
+use stead_json::{Value, json};
 use stead_kinds::Kind;
 
 use crate::admission::attributes::Attributes;
@@ -38,11 +38,11 @@ pub(crate) fn with_options(request: &Request, options: &Value) -> Request {
     });
     for (name, value) in options.as_object().into_iter().flatten() {
         match value {
-            Value::Bool(value) => all.push((name.clone(), value.to_string())),
-            Value::String(value) if name == "container" => all.push((name.clone(), value.clone())),
+            Value::Bool(value) => all.push((name.to_string(), value.to_string())),
+            Value::String(value) if name == "container" => all.push((name.to_string(), value.clone())),
             Value::Array(list) => {
                 let texts = list.iter().map(|one| one.as_str().map_or_else(|| one.to_string(), str::to_owned));
-                all.extend(texts.map(|one| (name.clone(), one)));
+                all.extend(texts.map(|one| (name.to_string(), one)));
             }
             _ => {}
         }
@@ -151,11 +151,11 @@ fn container(pod: &Pod, asked: &str) -> Result<String, Status> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
-    fn chosen(containers: serde_json::Value, asked: &str) -> String {
+    fn chosen(containers: stead_json::Value, asked: &str) -> String {
         let pod = json!({"metadata": {"name": "web-0"}, "spec": containers});
-        let pod: Pod = serde_json::from_value(pod).expect("a pod");
+        let pod: Pod = stead_json::from_value(pod).expect("a pod");
         container(&pod, asked).unwrap_or_else(|status| status.message)
     }
 

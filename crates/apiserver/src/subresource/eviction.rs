@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use serde_json::{Value, json};
 use stead_api::{Cause, LabelSelector, Object, Remarks, Request, Status};
+use stead_json::{Value, json};
 use stead_kinds::Kind;
 
 use crate::admission::attributes::Attributes;

@@ -200,8 +200,8 @@ fn of_node(snapshot: &Snapshot, asked: &ProxyTarget) -> Result<ProxiedServer, St
 mod tests {
     use super::*;
     use crate::fixture::{Server, admin, pod};
-    use serde_json::{Value, json};
     use std::sync::Arc;
+    use stead_json::{Value, json};
 
     fn shown(server: &Server, path: &str) -> String {
         let target = stead_api::request::target(path);

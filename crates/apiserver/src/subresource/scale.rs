@@ -1,7 +1,7 @@
 //! The scale subresource: autoscaling/v1 Scale over a kind's own paths (ST-11).
 
-use serde_json::{Value, json};
 use stead_api::{LabelSelector, Object};
+use stead_json::{Value, json};
 use stead_kinds::{Kind, Subresource};
 
 /// Where the kind keeps its replicas: spec, status and selector, as dotted paths.

@@ -1,6 +1,6 @@
 //! What admission adds and forbids, and eviction.
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use crate::fixture::{Server, pod};
 
@@ -269,7 +269,7 @@ fn an_update_that_does_not_say_what_was_filled_in_keeps_it() {
     let mut sent = made.clone();
     let spec = sent["spec"].as_object_mut().expect("a map");
     for field in ["tolerations", "priority", "preemptionPolicy"] {
-        assert!(spec.shift_remove(field).is_some(), "{field}");
+        assert!(spec.remove(field).is_some(), "{field}");
     }
     assert_eq!(server.done("PUT /api/v1/namespaces/default/pods/p", sent)["spec"], made["spec"]);
 }

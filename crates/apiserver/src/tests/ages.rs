@@ -1,6 +1,6 @@
 //! Custom resources that were stored before their schema was what it is, and versions with schemas of their own.
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use crate::fixture::Server;
 

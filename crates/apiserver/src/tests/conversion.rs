@@ -1,6 +1,6 @@
 //! Custom resources in several versions, converted by a webhook that the test plays.
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use crate::fixture::Server;
 

@@ -1,6 +1,6 @@
 //! CustomResourceDefinitions and their resources.
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use crate::fixture::Server;
 

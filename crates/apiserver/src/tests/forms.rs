@@ -1,7 +1,7 @@
 //! Answers in the forms that Accept headers ask for.
 
-use serde_json::{Value, json};
 use stead_api::protobuf::{self, Envelope, Message};
+use stead_json::{Value, json};
 
 use crate::fixture::{Server, pod};
 use crate::{Body, Reply, watch_error, watch_next};

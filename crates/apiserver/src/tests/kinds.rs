@@ -1,6 +1,6 @@
 //! Every kind's whole life, from one table: made, read, listed as a table, patched, its status written, deleted.
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 use stead_kinds::{ALL, Kind, Verbs, removed_versions};
 
 use crate::fixture::{CERTIFICATE_REQUEST, Server, pod};
@@ -247,7 +247,7 @@ fn some_kinds_are_made_by_a_put_and_some_must_name_what_they_replace() {
     ] {
         let (kind, mut object) = made(&mut server, kind);
         let path = path_of(kind, &object);
-        object["metadata"].as_object_mut().expect("metadata").shift_remove("resourceVersion");
+        object["metadata"].as_object_mut().expect("metadata").remove("resourceVersion");
         let why = "metadata.resourceVersion: Invalid value: 0: must be specified for an update";
         let of = if kind.group.is_empty() { kind.plural.to_owned() } else { format!("{}.{}", kind.plural, kind.group) };
         let name = object["metadata"]["name"].clone();

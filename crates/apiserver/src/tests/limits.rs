@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
 use stead_api::User;
+use stead_json::{Value, json};
 
 use crate::Reply;
 use crate::fixture::{Server, pod};

@@ -1,8 +1,8 @@
 //! What the audit log is told of decisions.
 
 use base64::Engine;
-use serde_json::{Value, json};
 use stead_api::AuditDetail;
+use stead_json::{Value, json};
 
 use crate::fixture::{Server, pod};
 

@@ -1,6 +1,6 @@
 //! Manifests of old tutorials.
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use crate::Reply;
 use crate::fixture::{Server, pod};

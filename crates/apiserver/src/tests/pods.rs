@@ -1,7 +1,7 @@
 //! Parts of pods that are changed by way of subresources.
 
 use k8s_openapi::api::core::v1::Pod;
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use crate::fixture::{Server, pod};
 

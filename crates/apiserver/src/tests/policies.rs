@@ -1,6 +1,6 @@
 //! Admission policies.
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use crate::fixture::{Server, pod};
 

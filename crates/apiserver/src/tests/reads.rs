@@ -1,6 +1,6 @@
 //! Get, list, watch, discovery.
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use crate::fixture::{Server, pod};
 use crate::serve_write;

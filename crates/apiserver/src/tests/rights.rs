@@ -3,9 +3,9 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use serde_json::{Value, json};
 use stead_api::token::Credential;
 use stead_api::{TokenClaims, User};
+use stead_json::{Value, json};
 
 use crate::fixture::{Server, admin, pod};
 use crate::{Bootstrap, DEFAULT_AUDIENCE, Reply, bootstrap};

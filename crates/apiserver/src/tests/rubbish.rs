@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 use stead_kinds::Kind;
 
 use crate::Ids;
@@ -62,7 +62,7 @@ fn sample(kind: &Kind) -> Value {
         "statefulsets" => statefulset("a"),
         "deployments" | "replicasets" => {
             let mut body = statefulset("a");
-            body["spec"].as_object_mut().map(|spec| spec.shift_remove("serviceName"));
+            body["spec"].as_object_mut().map(|spec| spec.remove("serviceName"));
             body
         }
         "services" => json!({"spec": {"type": "NodePort", "ports": [{"port": 80}], "selector": {"a": "b"}}}),

@@ -1,6 +1,6 @@
 //! Rules of custom resources: `x-kubernetes-validations`.
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use crate::fixture::Server;
 

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use serde_json::json;
+use stead_json::json;
 
 use crate::fixture::Server;
 use crate::{is_read, serve_read};

@@ -1,6 +1,6 @@
 //! What strict requests are told of their bodies and options, word for word.
 
-use serde_json::json;
+use stead_json::json;
 
 use crate::Reply;
 use crate::fixture::Server;

@@ -1,7 +1,7 @@
 //! What is not stored is admitted like what is.
 
 use base64::Engine;
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use crate::fixture::{Server, pod};
 use crate::{Reply, serve_write};

@@ -1,9 +1,9 @@
 //! Admission webhooks, played by the test.
 
 use base64::Engine;
-use serde_json::{Value, json};
 use stead_api::Remarks;
 use stead_api::webhook::ReviewResponse;
+use stead_json::{Value, json};
 
 use crate::fixture::{Server, pod, statefulset};
 use crate::{CallPlan, Reply};
@@ -82,7 +82,7 @@ fn a_review_says_what_kubernetes_says() {
     let stored = server.get(&format!("{MAPS}/{name}"));
     assert_eq!(stored["metadata"]["uid"], meta["uid"], "what was looked at is what is stored");
     assert_eq!(stored["metadata"]["managedFields"], meta["managedFields"]);
-    let keys: Vec<&String> = validating.as_object().expect("an object").keys().collect();
+    let keys: Vec<_> = validating.as_object().expect("an object").keys().collect();
     let expected = ["uid", "kind", "resource", "requestKind", "requestResource", "name", "namespace", "operation"];
     assert!(expected.iter().all(|one| keys.iter().any(|key| key == one)), "{keys:?}");
     assert!(!keys.iter().any(|key| *key == "subResource"));

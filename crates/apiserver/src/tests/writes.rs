@@ -1,6 +1,6 @@
 //! Create, update, patch, delete.
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use crate::fixture::{Server, pod, statefulset};
 

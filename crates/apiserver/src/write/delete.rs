@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
 use stead_api::request::Propagation;
 use stead_api::{Errors, FieldPath, Object, Remarks, Request, Status};
+use stead_json::{Value, json};
 use stead_kinds::{Kind, SchemaRef};
 
 use crate::admission::attributes::Attributes;
@@ -179,7 +179,7 @@ fn answer(kind: &Kind, deleted: &Deleted) -> Reply {
             let mut status = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success",
                 "details": details});
             if kind.group.is_empty() {
-                status["details"].as_object_mut().map(|details| details.shift_remove("group"));
+                status["details"].as_object_mut().map(|details| details.remove("group"));
             }
             Reply::json(200, status.to_string())
         }
@@ -392,7 +392,7 @@ fn set_finalizers(kind: &Kind, value: &mut Value, options: &DeleteOptions, was_d
     let Some(meta) = value["metadata"].as_object_mut() else { return };
     match names.is_empty() {
         true => {
-            meta.shift_remove("finalizers");
+            meta.remove("finalizers");
         }
         false => {
             meta.insert("finalizers".into(), json!(names));

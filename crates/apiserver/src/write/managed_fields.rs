@@ -2,9 +2,9 @@
 //!
 //! This module determines the fields that an endpoint writes; `stead_api::apply` implements the set operations.
 
-use serde_json::{Value, json};
 use stead_api::apply::{self, Write};
 use stead_api::{Request, Status};
+use stead_json::{Value, json};
 use stead_kinds::Kind;
 
 use crate::Context;

@@ -4,9 +4,9 @@
 //! server's own updates (Leases, statuses). A reserve exists for objects that controllers and agents create (a pod that
 //! replaces a failed one) and for small updates of users (removing a finalizer, scaling down a Deployment).
 
-use serde_json::Value;
 use stead_api::media_type::{Format, Representation};
 use stead_api::{Options, Status, User};
+use stead_json::Value;
 
 use crate::{Context, Reply};
 
@@ -74,7 +74,7 @@ fn length(value: &Value) -> usize {
 mod tests {
     use std::sync::Arc;
 
-    use serde_json::json;
+    use stead_json::json;
     use stead_store::Room;
 
     use super::*;

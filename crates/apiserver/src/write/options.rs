@@ -1,8 +1,8 @@
 //! Validates the options of a write. Reports all errors of a request.
 
-use serde_json::json;
 use stead_api::request::PatchType;
 use stead_api::{Errors, FieldPath, Request, Status, Verb};
+use stead_json::json;
 
 /// The maximum length of a field manager's name.
 const FIELD_MANAGER_MAX: usize = 128;

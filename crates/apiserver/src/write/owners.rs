@@ -1,7 +1,7 @@
 //! Removes duplicate ownerReferences and warns the client.
 
-use serde_json::Value;
 use stead_api::Remarks;
+use stead_json::Value;
 
 /// Removes duplicate references. `when` is a part of the warning: after which step they were found, if not in the
 /// request.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use serde_json::{Map, Value, json};
 use stead_api::{Errors, FieldPath, Key, Object, Request, Status};
+use stead_json::{Map, Value, json};
 use stead_kinds::{Kind, METADATA};
 
 use crate::Context;
@@ -210,14 +210,14 @@ impl PendingWrite {
     }
 }
 
-pub(crate) fn restore(map: &mut Map<String, Value>, field: &str, value: &Value) {
+pub(crate) fn restore(map: &mut Map, field: &str, value: &Value) {
     put(map, field, value.clone());
 }
 
 /// Sets a field, or removes it for null.
-fn put(map: &mut Map<String, Value>, field: &str, value: Value) {
+fn put(map: &mut Map, field: &str, value: Value) {
     match value {
-        Value::Null => drop(map.shift_remove(field)),
+        Value::Null => drop(map.remove(field)),
         value => drop(map.insert(field.into(), value)),
     }
 }

@@ -7,8 +7,8 @@
 use std::any::Any;
 use std::sync::Arc;
 
-use serde_json::{Value, json};
 use stead_api::{Cause, Errors, Key, Object, Remarks, Request, Status};
+use stead_json::{Value, json};
 use stead_kinds::{Kind, Plain, Registry, ValidationScope};
 
 use crate::admission::attributes::Attributes;
@@ -159,18 +159,18 @@ impl PendingWrite {
     fn keep_server_fields(&mut self, ctx: &mut Context) {
         let has_status = self.kind.subresource("status").is_some();
         let Some(meta) = self.new["metadata"].as_object_mut() else { return };
-        meta.shift_remove("selfLink");
+        meta.remove("selfLink");
         // As Kubernetes encodes them. Request bodies were adapted when they were decoded, but changes by controllers
         // may contain empty fields.
         meta.retain(|field, value| !(MAY_BE_EMPTIED.contains(&field.as_str()) && is_empty(value)));
         let Some(old) = &self.old else {
             for field in ["resourceVersion", "deletionTimestamp", "deletionGracePeriodSeconds", "generation"] {
-                meta.shift_remove(field);
+                meta.remove(field);
             }
             meta.insert("name".into(), json!(&*self.key.name));
             match &*self.key.namespace {
                 // A namespace on an object that has none is ignored, as Kubernetes does.
-                "" => meta.shift_remove("namespace"),
+                "" => meta.remove("namespace"),
                 namespace => meta.insert("namespace".into(), json!(namespace)),
             };
             meta.insert("uid".into(), json!(ctx.ids.uid()));
@@ -181,7 +181,7 @@ impl PendingWrite {
             // A kubelet sets the status when it creates its Node.
             let keeps_status = !has_status || self.key.kind == "nodes";
             if !keeps_status && let Some(new) = self.new.as_object_mut() {
-                new.shift_remove("status");
+                new.remove("status");
             }
             return;
         };

@@ -2,7 +2,7 @@
 //!
 //! Upstream: test/integration/scheduler_perf, those of its workloads that have a threshold and concern what this scheduler does.
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 pub struct Workload {
     pub name: &'static str,

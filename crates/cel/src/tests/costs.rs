@@ -1,7 +1,7 @@
 //! Estimated and actual costs, compared with those of Kubernetes 1.36.
 
-use serde_json::{Value as Json, json};
 use stead_api::schema::Schema;
+use stead_json::{Value as Json, json};
 
 use crate::{ResultType, Value, VariableType, compile};
 

@@ -1,7 +1,7 @@
 //! The deepest accepted expressions must not overflow a small stack, since walks over them recurse.
 
-use serde_json::json;
 use stead_api::schema::Schema;
+use stead_json::json;
 
 use crate::{ResultType, Value, VariableType, compile};
 

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use serde_json::{Value, json};
 use stead_api::document::{parse_yaml, print_yaml};
+use stead_json::{Value, json};
 
 use super::owner::{as_owner, real};
 

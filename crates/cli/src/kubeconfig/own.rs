@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 /// The name of the extension.
 const EXTENSION: &str = "stead";

@@ -1,7 +1,7 @@
 //! Prints the clusters with a name: `stead profile list`.
 
 use anyhow::Result;
-use serde_json::json;
+use stead_json::json;
 
 use super::{clusters, description, name_of};
 use crate::flags::Output;

@@ -2,10 +2,10 @@
 //! node that renews its own certificate.
 
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
-use serde_json::json;
 use stead_api::{Key, User};
 use stead_apiserver::Attributes;
 use stead_apiserver::auth::access;
+use stead_json::json;
 use stead_kinds::certificatesigningrequest::CertificateRequest;
 
 use super::{KUBELET_CLIENT, WATCHES, condition, issued, kubelet};

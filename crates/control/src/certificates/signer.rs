@@ -1,8 +1,8 @@
 //! Signs approved requests for the cluster's own signers, or sets the condition `Failed` with the reason.
 
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
-use serde_json::json;
 use stead_api::{Key, Object};
+use stead_json::json;
 use stead_kinds::certificatesigningrequest::CertificateRequest;
 
 use super::{API_SERVER_CLIENT, KUBELET_CLIENT, KUBELET_SERVING, LEGACY_UNKNOWN, WATCHES, condition, issued, kubelet};

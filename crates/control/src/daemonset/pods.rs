@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{PodSpec, Toleration};
-use serde_json::{Value, json};
 use stead_api::Object;
+use stead_json::{Value, json};
 
 use super::nodes::DaemonPod;
 use crate::facts;

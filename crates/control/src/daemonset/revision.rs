@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::DaemonSetSpec;
-use serde_json::{Value, json};
 use stead_api::Object;
+use stead_json::{Value, json};
 
 use super::nodes::Nodes;
 use crate::facts;

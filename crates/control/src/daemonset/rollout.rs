@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::DaemonSetSpec;
-use serde_json::json;
 use stead_api::{IntOrPercent, Object};
+use stead_json::json;
 
 use super::nodes::{DaemonPod, NodePods, Nodes};
 use super::pods::{create, remove};
@@ -18,7 +18,7 @@ pub fn roll(set: &Arc<Object>, spec: &DaemonSetSpec, hash: &str, nodes: &Nodes, 
     }
     let desired = i32::try_from(nodes.desired()).unwrap_or(i32::MAX);
     let rolling = strategy.and_then(|strategy| strategy.rolling_update.as_ref());
-    let amount = |value: Option<serde_json::Value>, default: i32| {
+    let amount = |value: Option<stead_json::Value>, default: i32| {
         let parsed = value.and_then(|value| IntOrPercent::from_value(&value).ok());
         parsed.map_or(default, |amount| amount.of(desired, true))
     };

@@ -3,7 +3,7 @@
 //! Upstream: sync.go `calculateStatus`, progress.go.
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use super::CreatedReplicaSet;
 use super::sets::{Desired, Set, Sets};

@@ -56,7 +56,7 @@ pub struct SliceProperties {
     pub labels: BTreeMap<String, String>,
 }
 
-fn digest(family: &str, ports: &str, endpoint: &serde_json::Value) -> u64 {
+fn digest(family: &str, ports: &str, endpoint: &stead_json::Value) -> u64 {
     let mut hasher = DefaultHasher::new();
     (family, ports, endpoint).hash(&mut hasher);
     hasher.finish()
@@ -237,7 +237,7 @@ fn properties_and_endpoints(slice: &Object) -> (SliceProperties, Vec<(Arc<str>, 
         ports: endpointslice::ports_text(&value["ports"]),
         labels: slice.meta.labels.to_map(),
     };
-    let endpoint = |one: &serde_json::Value| {
+    let endpoint = |one: &stead_json::Value| {
         let pod = one["targetRef"]["name"].as_str().unwrap_or_default();
         (Arc::from(pod), digest(&properties.family, &properties.ports, one))
     };

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use serde_json::{Value, json};
 use stead_api::{Key, Object};
+use stead_json::{Value, json};
 use stead_store::Event;
 
 use super::Derived;

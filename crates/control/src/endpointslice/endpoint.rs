@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Pod, Service, ServicePort, ServiceSpec};
-use serde_json::{Value, json};
 use stead_api::Object;
+use stead_json::{Value, json};
 
 use super::{addresses, hostname, selector, target_port, target_reference};
 use crate::facts;

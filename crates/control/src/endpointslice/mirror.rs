@@ -8,8 +8,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Service;
-use serde_json::{Value, json};
 use stead_api::{Key, LabelSelector, Object};
+use stead_json::{Value, json};
 use stead_store::Event;
 
 use super::{ENDPOINTS_PER_SLICE_MAX, MANAGED_BY_LABEL, SERVICE_NAME_LABEL, is_managed};

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
-use serde_json::json;
 use stead_api::request::Propagation;
 use stead_api::{Key, Object};
+use stead_json::json;
 use stead_store::Event;
 
 use crate::facts;

@@ -1,7 +1,7 @@
 //! Conditions as the Gateway API has them: each says which generation of the object it is about.
 
-use serde_json::{Value, json};
 use stead_api::Object;
+use stead_json::{Value, json};
 use stead_net::gateway::{Fault, Listener};
 
 use crate::facts;

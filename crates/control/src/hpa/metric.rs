@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, MetricSpec, MetricTarget};
-use serde_json::{Value, json};
 use stead_api::{LabelSelector, Object, Quantity};
+use stead_json::{Value, json};
 
 use super::pods::{self, Resource};
 use super::replicas::{Goal, Tolerance, wanted};

@@ -121,7 +121,7 @@ fn bound_by(
 #[cfg(test)]
 mod tests {
     use jiff::SignedDuration;
-    use serde_json::{Value, json};
+    use stead_json::{Value, json};
 
     use super::*;
 
@@ -142,7 +142,7 @@ mod tests {
                 changes: Vec::new(),
                 forgotten: None,
             };
-            let rules = (!rules.is_null()).then(|| serde_json::from_value(rules).expect("rules"));
+            let rules = (!rules.is_null()).then(|| stead_json::from_value(rules).expect("rules"));
             Story { rules, memory, now, current }
         }
 

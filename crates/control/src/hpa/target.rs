@@ -1,9 +1,9 @@
 //! The target of an autoscaler: any object with the scale subresource.
 
 use k8s_openapi::api::autoscaling::v2::CrossVersionObjectReference;
-use serde_json::{Value, json};
 use stead_api::{KindName, LabelSelector};
 use stead_apiserver::scale_of;
+use stead_json::{Value, json};
 
 use crate::plan::View;
 

@@ -1,6 +1,6 @@
 use expect_test::{Expect, expect};
 use jiff::SignedDuration;
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use super::*;
 use crate::fixture::{World, show};

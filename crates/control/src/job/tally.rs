@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::Pod;
-use serde_json::{Value, json};
 use stead_api::Object;
+use stead_json::{Value, json};
 
 use super::indexes;
 use super::policy::{self, Action};

@@ -1,8 +1,8 @@
 //! Tests of the Job controller.
 
 use expect_test::{Expect, expect};
-use serde_json::json;
 use stead_api::Key;
+use stead_json::json;
 
 use super::*;
 use crate::fixture::{World, show};

@@ -1,7 +1,7 @@
 //! The tracking finalizer, which keeps a Job's pods until they are counted.
 
-use serde_json::Value;
 use stead_api::Object;
+use stead_json::Value;
 
 use crate::finalizers;
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
-use serde_json::json;
 use stead_api::Key;
+use stead_json::json;
 use stead_kinds::pod::placement::tolerates;
 use stead_store::Event;
 

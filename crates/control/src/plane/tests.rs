@@ -5,10 +5,10 @@ use std::net::Ipv4Addr;
 use bytes::Bytes;
 use expect_test::expect;
 use jiff::SignedDuration;
-use serde_json::Value;
 use stead_api::Target;
 use stead_api::request::target;
 use stead_api::webhook::ReviewRequest;
+use stead_json::Value;
 use stead_store::Snapshot;
 
 use super::*;

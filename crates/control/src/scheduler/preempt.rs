@@ -15,8 +15,8 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use serde_json::{Value, json};
 use stead_api::{LabelSelector, Object};
+use stead_json::{Value, json};
 
 use super::affinity::TopologyConstraints;
 use super::context::{CandidateNode, IncomingPod, RemovedPod, pods_on, priority};
@@ -243,7 +243,7 @@ pub fn evict(incoming: &IncomingPod, victims: &Victims) -> Plan {
 pub fn nominate(pod: &mut Value, node: &str) {
     let Some(status) = pod["status"].as_object_mut() else { return };
     match node {
-        "" => status.shift_remove("nominatedNodeName"),
+        "" => status.remove("nominatedNodeName"),
         node => status.insert("nominatedNodeName".into(), json!(node)),
     };
 }

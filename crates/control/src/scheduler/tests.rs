@@ -183,7 +183,7 @@ fn a_claim_for_one_pod_is_not_shared_v15() {
 
 #[test]
 fn requests_count_sidecars_and_the_largest_init_container() {
-    let spec = serde_json::from_value(serde_json::json!({
+    let spec = stead_json::from_value(stead_json::json!({
         "containers": [{"name": "a", "resources": {"requests": {"cpu": "1"}}}],
         "initContainers": [
             {"name": "s", "restartPolicy": "Always", "resources": {"requests": {"cpu": "500m"}}},

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
-use serde_json::json;
 use stead_api::Object;
+use stead_json::json;
 use stead_kinds::pod::placement::node_selector_matches;
 
 use super::context::{CandidateNode, IncomingPod};

@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
 use stead_api::{Object, OwnerRef, Quantity};
+use stead_json::{Value, json};
 use stead_kinds::statefulset::{CLAIMS_FOLLOW, DATA_SOURCE, PREDECESSOR};
 
 use super::ordinal::ordinal_in;

@@ -2,7 +2,7 @@
 //!
 //! Rows B-01 … B-09 (identity, claims first), B-15 (revision), B-36 (Events).
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use super::claims;
 use super::ordinal::{POD_INDEX_LABEL, POD_NAME_LABEL};
@@ -69,7 +69,7 @@ fn new_pod(set: &Set, ordinal: i64, revision: &str, template: &Value) -> Value {
     spec["hostname"] = json!(name);
     // Replaces the subdomain of the template, or removes it if the set has no serviceName (S-03, B-03).
     if let Some(fields) = spec.as_object_mut() {
-        fields.shift_remove("subdomain");
+        fields.remove("subdomain");
     }
     if let Some(service) = set.spec().and_then(|s| s.service_name.as_deref()).filter(|name| !name.is_empty()) {
         spec["subdomain"] = json!(service);

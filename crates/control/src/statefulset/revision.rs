@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::ControllerRevision;
-use serde_json::{Map, Value, json};
 use stead_api::Object;
+use stead_json::{Value, json};
 
 use super::pods::Pods;
 use super::set::Set;
@@ -143,15 +143,15 @@ pub fn number(revision: &Object) -> i64 {
 pub fn template(revision: &Object) -> Value {
     let mut template = revision.value()["data"]["spec"]["template"].take();
     if let Some(fields) = template.as_object_mut() {
-        fields.shift_remove("$patch");
+        fields.remove("$patch");
     }
     template
 }
 
 /// Whether a revision contains exactly this template.
 pub fn holds(revision: &Object, template: &Value) -> bool {
-    let revision = revision.view::<ControllerRevision>();
-    let held = revision.data.as_ref().and_then(|data| data.0["spec"]["template"].as_object());
+    let revision = revision.value();
+    let held = revision["data"]["spec"]["template"].as_object();
     let (Some(held), Some(template)) = (held, template.as_object()) else { return false };
     held.len() == template.len() + 1
         && held.get("$patch").is_some_and(|patch| patch == "replace")
@@ -162,26 +162,19 @@ pub fn holds(revision: &Object, template: &Value) -> bool {
 pub fn data_text(template: &Value) -> String {
     let mut template = template.clone();
     template["$patch"] = json!("replace");
-    sort(&json!({"spec": {"template": template}})).to_string()
+    sorted_text(json!({"spec": {"template": template}}))
 }
 
 pub fn data_of(revision: &Object) -> String {
     match &revision.view::<ControllerRevision>().data {
-        Some(data) => sort(&data.0).to_string(),
+        Some(data) => sorted_text(Value::from(&data.0)),
         None => String::new(),
     }
 }
 
-fn sort(value: &Value) -> Value {
-    match value {
-        Value::Object(fields) => {
-            let mut keys: Vec<&String> = fields.keys().collect();
-            keys.sort();
-            Value::Object(keys.into_iter().map(|k| (k.clone(), sort(&fields[k]))).collect::<Map<_, _>>())
-        }
-        Value::Array(items) => Value::Array(items.iter().map(sort).collect()),
-        other => other.clone(),
-    }
+fn sorted_text(mut value: Value) -> String {
+    value.sort_all_objects();
+    value.to_string()
 }
 
 /// B-23: whether the template of a revision equals this one after defaulting.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec};
 use k8s_openapi::api::core::v1::Pod;
-use serde_json::Value;
 use stead_api::{LabelSelector, Object};
+use stead_json::Value;
 
 use crate::derived::selects_single_pods;
 use crate::facts::{self, Availability};

@@ -2,7 +2,7 @@
 //!
 //! Rows ST-01 … ST-09. Unlike Kubernetes (ST-07), `currentRevision` also advances with OnDelete once every pod has the newest revision.
 
-use serde_json::json;
+use stead_json::json;
 
 use super::pods::{Pods, revision};
 use super::revision::Revisions;
@@ -47,7 +47,7 @@ pub fn write(set: &Set, pods: &Pods, revisions: &mut Revisions, plan: &mut Plan)
 
 /// Whether two statuses are equal. A missing count equals zero. Conditions of others do not cause a write, but the next write removes them
 /// (ST-09).
-fn is_same(old: &serde_json::Value, new: &serde_json::Value) -> bool {
+fn is_same(old: &stead_json::Value, new: &stead_json::Value) -> bool {
     let counts =
         ["replicas", "readyReplicas", "currentReplicas", "updatedReplicas", "availableReplicas", "collisionCount"];
     counts.iter().all(|f| old[*f].as_i64().unwrap_or(0) == new[*f].as_i64().unwrap_or(0))

@@ -1,5 +1,5 @@
 use expect_test::{Expect, expect};
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use super::*;
 use crate::fixture::{World, show};

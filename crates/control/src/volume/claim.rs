@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
-use serde_json::{Value, json};
 use stead_api::Object;
+use stead_json::{Value, json};
 
 use super::matching::{self, BIND_COMPLETED, BOUND_BY_CONTROLLER};
 use super::objects::{claim_spec, class_of, default_class, was_told};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec};
-use serde_json::{Value, json};
 use stead_api::{LabelSelector, Object, Quantity};
+use stead_json::{Value, json};
 
 use super::objects::claim_spec;
 use crate::names::VOLUME;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
-use serde_json::json;
 use stead_api::Object;
+use stead_json::json;
 
 use super::objects::{VOLUME_PROTECTION, claim_spec};
 use super::{directory, matching};
@@ -72,8 +72,8 @@ fn set_phase(volume: &Arc<Object>, phase: &str, plan: &mut Plan) {
     if value["status"]["phase"] != phase {
         value["status"]["phase"] = json!(phase);
         if let Some(status) = value["status"].as_object_mut() {
-            status.shift_remove("message");
-            status.shift_remove("reason");
+            status.remove("message");
+            status.remove("reason");
         }
         plan.update_status(VOLUME, value);
     }
@@ -124,10 +124,10 @@ fn give_up(volume: &Arc<Object>, plan: &mut Plan) {
     if volume.meta.annotation(matching::BOUND_BY_CONTROLLER).is_some() {
         let mut value = volume.value();
         if let Some(spec) = value["spec"].as_object_mut() {
-            spec.shift_remove("claimRef");
+            spec.remove("claimRef");
         }
         if let Some(annotations) = value["metadata"]["annotations"].as_object_mut() {
-            annotations.shift_remove(matching::BOUND_BY_CONTROLLER);
+            annotations.remove(matching::BOUND_BY_CONTROLLER);
         }
         plan.update(VOLUME, value);
     }

@@ -8,8 +8,8 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::storage::v1::StorageClass;
-use serde_json::json;
 use stead_api::{Key, Object};
+use stead_json::json;
 
 use super::directory::{COPY_OF, DIRECTORY_MADE, HOSTNAME, PROVISIONED_BY};
 use super::objects::{VOLUME_PROTECTION, claim_spec, was_told};
@@ -58,7 +58,7 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
         // The node was deleted before the volume was created, or the data source is on another one: the scheduler has to select again.
         let mut value = claim.value();
         if let Some(annotations) = value["metadata"]["annotations"].as_object_mut() {
-            annotations.shift_remove(SELECTED_NODE);
+            annotations.remove(SELECTED_NODE);
         }
         return plan.update(CLAIM, value);
     };

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
 use stead_api::{Key, Object, Quantity};
+use stead_json::{Value, json};
 use stead_store::Event;
 
 use super::directory::{COPY_OF, DIRECTORY_MADE, is_directory, node_of, serves, volume_of};

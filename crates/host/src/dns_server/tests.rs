@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use nlink::netlink::namespace::{self, Netns};
 use nlink::netlink::{Connection, Route};
-use serde_json::json;
+use stead_json::json;
 use stead_net::dns::Name;
 use stead_net::fixture::Cluster;
 

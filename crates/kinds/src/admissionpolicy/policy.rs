@@ -2,9 +2,9 @@
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
-use serde_json::Value;
 use stead_api::{Errors, FieldPath};
 use stead_cel::{Program, ResultType};
+use stead_json::Value;
 
 use crate::Behavior;
 use crate::validation::expressions::{self, Scope};

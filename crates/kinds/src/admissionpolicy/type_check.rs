@@ -81,13 +81,13 @@ fn plain(names: &[String]) -> Vec<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     fn found(resource: &str, expression: &str) -> Vec<(String, String)> {
         let rule = json!({"apiGroups": ["apps", ""], "apiVersions": ["v1"], "operations": ["*"], "resources": [resource, "*/scale"]});
         let spec = json!({"matchConstraints": {"resourceRules": [rule]}, "paramKind": {"apiVersion": "v1", "kind": "ConfigMap"},
             "variables": [{"name": "v", "expression": "1"}], "validations": [{"expression": expression}]});
-        misfits(&serde_json::from_value(spec).expect("a policy"), &Registry::with([]))
+        misfits(&stead_json::from_value(spec).expect("a policy"), &Registry::with([]))
     }
 
     #[test]

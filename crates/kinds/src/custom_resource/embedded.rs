@@ -4,11 +4,11 @@
 //! Upstream: apiextensions-apiserver, pkg/apiserver/schema/objectmeta.
 
 use crate::validation::{Path, metadata};
-use serde_json::{Map, Value};
 use stead_api::names::dns1035_label;
 use stead_api::schema::{OBJECT_META, Rest, Schema, Shape, definition};
 use stead_api::status::{FieldError, FieldErrorKind};
 use stead_api::{Errors, FieldPath};
+use stead_json::{Map, Value};
 
 /// Validates the objects in a custom resource, but not the resource itself.
 pub fn validate_inside(schema: &Schema, value: &Value, errors: &mut Errors) {
@@ -34,7 +34,7 @@ pub(crate) fn wrong_type(schema: &Schema, value: &Value, at: &FieldPath) -> Opti
     }
 }
 
-fn wrong_type_of(map: &Map<String, Value>, at: &FieldPath) -> Option<FieldError> {
+fn wrong_type_of(map: &Map, at: &FieldPath) -> Option<FieldError> {
     let wrong = |field: &str, detail: String| {
         let value = map.get(field).cloned().unwrap_or_default();
         let field = at.child(field).to_string();
@@ -81,7 +81,10 @@ pub(crate) fn validate(schema: &Schema, value: &Value, at: &FieldPath, errors: &
 }
 
 /// The fields that can contain embedded objects. References point to built-in types, which contain none.
-fn members<'v>(schema: &'v Schema, value: &'v Value) -> impl Iterator<Item = (&'v String, &'v Value, &'v Schema)> {
+fn members<'v>(
+    schema: &'v Schema,
+    value: &'v Value,
+) -> impl Iterator<Item = (&'v stead_json::Name, &'v Value, &'v Schema)> {
     let fields = schema.fields();
     value.as_object().into_iter().flatten().filter_map(move |(name, member)| {
         let fields = fields?;
@@ -91,7 +94,7 @@ fn members<'v>(schema: &'v Schema, value: &'v Value) -> impl Iterator<Item = (&'
     })
 }
 
-fn validate_object(map: &Map<String, Value>, at: &FieldPath, errors: &mut Errors) {
+fn validate_object(map: &Map, at: &FieldPath, errors: &mut Errors) {
     for field in ["apiVersion", "kind"] {
         let place = at.child(field);
         match map.get(field) {
@@ -126,7 +129,7 @@ fn version_problem(version: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use stead_json::json;
 
     use super::*;
 

@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 
 use crate::validation::Path;
-use serde_json::Value;
 use stead_api::Errors;
 use stead_api::schema::{Schema, Shape};
 use stead_api::status::FieldErrorKind;
 use stead_cel::{CALL_COST_MAX, Error, Program};
+use stead_json::Value;
 
 mod compile;
 
@@ -114,7 +114,7 @@ impl Run<'_> {
                     let old = pair.old.and_then(|old| old.get(name));
                     let below = pair.below(new, old);
                     let known = fields.get(name);
-                    match (rules.named.get(name), &rules.values, known) {
+                    match (rules.named.get(name.as_str()), &rules.values, known) {
                         (Some(rules), _, Some(schema)) => self.node(rules, schema, below, at.child(name))?,
                         (None, Some(rules), Some(schema)) => self.node(rules, schema, below, at.key(name))?,
                         _ => {}

@@ -2,8 +2,8 @@
 //! community must have.
 
 use crate::validation::Path;
-use serde_json::Value;
 use stead_api::Errors;
+use stead_json::Value;
 
 const ANNOTATION: &str = "api-approved.kubernetes.io";
 const DOMAINS: &[&str] = &["k8s.io", "kubernetes.io"];
@@ -80,7 +80,7 @@ fn told(metadata: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     #[test]
     fn protected_groups_need_an_approval_annotation() {

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
 use stead_api::Errors;
 use stead_api::names::dns1035_label;
+use stead_json::Value;
 
 use super::{items, text};
 use crate::defaulting::{object, set, set_text};
@@ -78,7 +78,7 @@ fn validate_reviews(at: Path, versions: &[Value], errors: &mut Errors) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use stead_json::json;
 
     use super::*;
 

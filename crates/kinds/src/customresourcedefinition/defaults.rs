@@ -2,9 +2,9 @@
 //!
 //! Upstream: apiextensions-apiserver, pkg/apiserver/schema/defaulting/validation.go.
 
-use serde_json::Value;
 use stead_api::schema::{Rest, Schema, Shape};
 use stead_api::{Errors, FieldPath};
+use stead_json::Value;
 
 use crate::custom_resource::embedded;
 use crate::validation::Path;
@@ -63,7 +63,7 @@ fn remove_metadata(schema: &Schema, value: &mut Value) {
     match value {
         Value::Object(map) => {
             if schema.embedded {
-                map.shift_remove("metadata");
+                map.remove("metadata");
             }
             for (name, member) in map {
                 if let Some(schema) = schema.fields().and_then(|fields| fields.get(name)) {

@@ -2,8 +2,8 @@
 //!
 //! Upstream: apiextensions-apiserver, pkg/apis/apiextensions/validation.
 
-use serde_json::{Map, Value, json};
 use stead_api::Errors;
+use stead_json::{Map, Value, json};
 
 use super::{is_true, type_of};
 use crate::validation::Path;
@@ -20,7 +20,7 @@ const FORBIDDEN: &[&str] = &[
     "additionalItems",
 ];
 
-pub(super) fn validate(at: Path, fields: &Map<String, Value>, errors: &mut Errors) {
+pub(super) fn validate(at: Path, fields: &Map, errors: &mut Errors) {
     for name in FORBIDDEN {
         if fields.get(*name).is_some_and(|value| !value.is_null()) {
             at.child(name).forbidden(errors, format!("{name} is not supported"));
@@ -64,23 +64,17 @@ pub(super) fn validate(at: Path, fields: &Map<String, Value>, errors: &mut Error
     }
 }
 
-fn text<'v>(fields: &'v Map<String, Value>, name: &str) -> &'v str {
+fn text<'v>(fields: &'v Map, name: &str) -> &'v str {
     fields.get(name).and_then(Value::as_str).unwrap_or("")
 }
 
-fn keys(fields: &Map<String, Value>) -> Vec<&str> {
+fn keys(fields: &Map) -> Vec<&str> {
     let keys = fields.get("x-kubernetes-list-map-keys").and_then(Value::as_array).into_iter().flatten();
     keys.filter_map(Value::as_str).collect()
 }
 
 /// Validates an extension that requires a certain type.
-fn of_type(
-    at: Path,
-    fields: &Map<String, Value>,
-    (extension, kind): (&str, &str),
-    allowed: &[&str],
-    errors: &mut Errors,
-) {
+fn of_type(at: Path, fields: &Map, (extension, kind): (&str, &str), allowed: &[&str], errors: &mut Errors) {
     let found = text(fields, extension);
     if found.is_empty() {
         return;
@@ -97,7 +91,7 @@ fn of_type(
 }
 
 /// Elements of a set must be atomic, since they are compared as a whole.
-fn set_items(at: Path, fields: &Map<String, Value>, errors: &mut Errors) {
+fn set_items(at: Path, fields: &Map, errors: &mut Errors) {
     let Some(items) = fields.get("items").and_then(Value::as_object) else { return };
     let detail = "must be atomic as item of a list with x-kubernetes-list-type=set";
     let extension = match (type_of(items), text(items, "x-kubernetes-list-type"), text(items, "x-kubernetes-map-type"))
@@ -111,7 +105,7 @@ fn set_items(at: Path, fields: &Map<String, Value>, errors: &mut Errors) {
     at.child("items").child(extension).invalid(errors, shown, detail);
 }
 
-fn map_keys(at: Path, fields: &Map<String, Value>, errors: &mut Errors) {
+fn map_keys(at: Path, fields: &Map, errors: &mut Errors) {
     let keys = keys(fields);
     let list = at.child("x-kubernetes-list-map-keys");
     if keys.is_empty() {

@@ -3,8 +3,8 @@
 //!
 //! Upstream: apiextensions-apiserver, pkg/apiserver/schema/{validation,complete}.go.
 
-use serde_json::{Map, Value, json};
 use stead_api::{Errors, FieldPath};
+use stead_json::{Map, Value, json};
 
 use super::{DEPTH_MAX, is_true, pattern};
 use crate::validation::Path;
@@ -28,14 +28,14 @@ const STRUCTURE: &[(&str, &str)] = &[
 ];
 
 /// Validates the combinations of a structural schema node.
-pub(super) fn validate(at: Path, fields: &Map<String, Value>, errors: &mut Errors) {
+pub(super) fn validate(at: Path, fields: &Map, errors: &mut Errors) {
     let may_tell_types = is_true(fields, "x-kubernetes-int-or-string");
     branches(at, fields, may_tell_types, 0, errors);
 }
 
 /// Validates every schema of every combination. For `x-kubernetes-int-or-string`, `anyOf` may list the two
 /// types, also within the first schema of `allOf`.
-fn branches(at: Path, fields: &Map<String, Value>, may_tell_types: bool, depth: usize, errors: &mut Errors) {
+fn branches(at: Path, fields: &Map, may_tell_types: bool, depth: usize, errors: &mut Errors) {
     let integer_or_string = json!([{"type": "integer"}, {"type": "string"}]);
     for combination in ["allOf", "anyOf", "oneOf"] {
         let list = fields

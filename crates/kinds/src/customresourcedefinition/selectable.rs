@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
 use stead_api::Errors;
 use stead_api::status::FieldErrorKind;
+use stead_json::Value;
 
 use super::text;
 use crate::custom_resource::field_path;

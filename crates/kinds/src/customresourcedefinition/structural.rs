@@ -3,8 +3,8 @@
 //!
 //! Upstream: apiextensions-apiserver, pkg/apiserver/schema/validation.go.
 
-use serde_json::{Map, Value, json};
 use stead_api::Errors;
+use stead_json::{Map, Value, json};
 
 use super::{DEPTH_MAX, is_true, pattern, type_of};
 use super::{extensions, nested};
@@ -142,7 +142,7 @@ fn node(at: Path, schema: &Value, level: Level, depth: usize, errors: &mut Error
     }
 }
 
-fn kind(at: Path, fields: &Map<String, Value>, level: Level, errors: &mut Errors) {
+fn kind(at: Path, fields: &Map, level: Level, errors: &mut Errors) {
     let kind = type_of(fields);
     let is_open =
         is_true(fields, "x-kubernetes-int-or-string") || is_true(fields, "x-kubernetes-preserve-unknown-fields");
@@ -164,7 +164,7 @@ fn kind(at: Path, fields: &Map<String, Value>, level: Level, errors: &mut Errors
     }
 }
 
-fn extensions(at: Path, fields: &Map<String, Value>, errors: &mut Errors) {
+fn extensions(at: Path, fields: &Map, errors: &mut Errors) {
     if is_true(fields, "x-kubernetes-int-or-string") {
         for name in ["x-kubernetes-preserve-unknown-fields", "x-kubernetes-embedded-resource"] {
             if is_true(fields, name) {
@@ -188,7 +188,7 @@ fn extensions(at: Path, fields: &Map<String, Value>, errors: &mut Errors) {
 }
 
 /// Validates what the schema declares for apiVersion, kind and metadata.
-fn object_fields(at: Path, fields: &Map<String, Value>, level: Level, errors: &mut Errors) {
+fn object_fields(at: Path, fields: &Map, level: Level, errors: &mut Errors) {
     let properties = at.child("properties");
     let property = |name: &str| fields.get("properties").and_then(|all| all.get(name));
     for (name, wanted) in [("apiVersion", "string"), ("kind", "string"), ("metadata", "object")] {
@@ -205,7 +205,7 @@ fn object_fields(at: Path, fields: &Map<String, Value>, level: Level, errors: &m
     let Some(metadata) = property("metadata").and_then(Value::as_object).filter(|_| level == Level::Root) else {
         return;
     };
-    let is_name = |(name, _): (&String, &Value)| name == "name" || name == "generateName";
+    let is_name = |(name, _): (&stead_json::Name, &Value)| name == "name" || name == "generateName";
     let is_fit = metadata.iter().all(|(field, value)| match field.as_str() {
         "type" | "default" => true,
         "properties" => value.as_object().is_some_and(|map| map.iter().all(is_name)),

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Value, json};
 use stead_api::names::dns1035_label;
 use stead_api::status::FieldError;
 use stead_api::{Errors, Schema};
+use stead_json::{Value, json};
 
 use super::{DEPTH_MAX, items, text};
 use super::{defaults, selectable, structural, validate_names};

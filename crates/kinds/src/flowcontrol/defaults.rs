@@ -3,7 +3,7 @@
 //! The specs contain all defaults, so that they can be compared with stored objects. `exempt` and `catch-all`
 //! are mandatory in both kinds, so that every request matches one.
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 /// If `true`, the server restores the default spec; if `false`, the spec belongs to the users.
 pub const AUTOUPDATE: &str = "apf.kubernetes.io/autoupdate-spec";

@@ -1,6 +1,6 @@
 //! Conversion to autoscaling/v1, which keeps fields that it does not have in annotations, as upstream does.
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use crate::defaulting::put;
 
@@ -14,7 +14,7 @@ fn is_cpu(metric: &Value) -> bool {
 }
 
 fn take(value: &mut Value, part: &str, field: &str) -> Option<Value> {
-    value.get_mut(part)?.as_object_mut()?.shift_remove(field).filter(|found| !found.is_null())
+    value.get_mut(part)?.as_object_mut()?.remove(field).filter(|found| !found.is_null())
 }
 
 fn annotate(value: &mut Value, key: &str, content: &Value) {
@@ -25,7 +25,7 @@ fn annotate(value: &mut Value, key: &str, content: &Value) {
 
 fn annotation(value: &mut Value, key: &str) -> Option<Value> {
     let annotations = value.get_mut("metadata")?.get_mut("annotations")?.as_object_mut()?;
-    let text = annotations.shift_remove(key)?;
+    let text = annotations.remove(key)?;
     if annotations.is_empty() {
         put(&mut value["metadata"], "annotations", None);
     }

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::batch::v1::{Job, JobSpec, JobTemplateSpec, PodFailurePolicyRule, SuccessPolicyRule};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector as TypedSelector;
-use serde_json::{Value, json};
 use stead_api::names::qualified_name;
 use stead_api::status::FieldErrorKind;
 use stead_api::{Errors, LabelSelector, TextMap};
+use stead_json::{Value, json};
 
 use super::{CONTROLLER_UID, JOB_NAME, OLD_LABELS, has_condition};
 use crate::pod_spec::validate_template;

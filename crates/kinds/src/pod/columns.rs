@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStateTerminated, ContainerStatus, Pod, PodSpec, PodStatus};
-use serde_json::Value;
 use stead_api::Object;
+use stead_json::Value;
 
 use super::containers::is_sidecar;
 use crate::Column;

@@ -37,7 +37,7 @@ pub fn class<S: ResourceSpec>(spec: &S) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     #[test]
     fn pod_level_resources_take_precedence() {

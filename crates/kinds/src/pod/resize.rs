@@ -4,8 +4,8 @@
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use serde_json::Value;
 use stead_api::Errors;
+use stead_json::Value;
 
 use super::containers::is_sidecar;
 use super::qos;
@@ -26,7 +26,7 @@ pub fn merged(old: &Value, body: &Value) -> Value {
             }
             for part in ["resources", "resizePolicy"] {
                 match (&given[part], container.as_object_mut()) {
-                    (Value::Null, Some(map)) => drop(map.shift_remove(part)),
+                    (Value::Null, Some(map)) => drop(map.remove(part)),
                     (value, Some(map)) => drop(map.insert(part.into(), value.clone())),
                     (_, None) => {}
                 }

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodSpec, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
-use serde_json::Value;
 use stead_api::Quantity;
+use stead_json::Value;
 
 use super::containers::is_sidecar;
 
@@ -27,7 +27,7 @@ pub enum ResourceField {
 /// Parses a map such as `resources.requests`; ignores malformed quantities.
 pub fn of_map(map: &Value) -> ResourceList {
     let pairs = map.as_object().into_iter().flatten();
-    pairs.filter_map(|(name, text)| Some((name.clone(), Quantity::from_value(text).ok()?))).collect()
+    pairs.filter_map(|(name, text)| Some((name.to_string(), Quantity::from_value(text).ok()?))).collect()
 }
 
 /// The same for a decoded map.
@@ -258,7 +258,7 @@ fn resizable_status<'a>(pod: &'a Pod, container: &Container) -> Option<&'a Conta
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     #[test]
     fn the_maximum_of_init_and_regular_containers_counts() {
@@ -269,7 +269,7 @@ mod tests {
             "initContainers": [sidecar, container("2")]});
         assert_eq!(of_pod(&spec, ResourceField::Requests)["cpu"].to_string(), "2110m");
         assert!(of_pod(&spec, ResourceField::Limits).is_empty());
-        let decoded: PodSpec = serde_json::from_value(spec.clone()).unwrap();
+        let decoded: PodSpec = stead_json::from_value(spec.clone()).unwrap();
         assert_eq!(of_pod(&decoded, ResourceField::Requests), of_pod(&spec, ResourceField::Requests));
     }
 
@@ -292,7 +292,7 @@ mod tests {
                 "status": {"conditions": conditions, "containerStatuses": [{"name": "main", "image": "", "imageID": "",
                     "ready": true, "restartCount": 0, "allocatedResources": {"cpu": applied},
                     "resources": {"requests": {"cpu": applied}}}]}});
-            occupied_by(&serde_json::from_value(pod).unwrap())["cpu"].to_string()
+            occupied_by(&stead_json::from_value(pod).unwrap())["cpu"].to_string()
         };
         assert_eq!(cpu("1", "1", None), "1");
         assert_eq!(cpu("1", "2", None), "2");

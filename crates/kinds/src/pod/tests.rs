@@ -1,5 +1,5 @@
-use serde_json::{Value, json};
 use stead_api::{Key, Object};
+use stead_json::{Value, json};
 
 use super::*;
 use crate::Kind;
@@ -38,7 +38,7 @@ fn a_valid_pod_passes_and_is_pending() {
 
 #[test]
 fn containers_can_have_their_own_restart_policy_and_rules() {
-    let check = |container: serde_json::Value| {
+    let check = |container: stead_json::Value| {
         let mut container = container;
         container["name"] = json!("c");
         container["image"] = json!("x");
@@ -281,7 +281,7 @@ fn the_mirror_annotation_is_immutable() {
 #[test]
 fn init_containers_can_share_a_port() {
     let port = json!({"containerPort": 80, "hostPort": 80});
-    let init = |name: &str, ports: serde_json::Value| json!({"name": name, "image": "x", "ports": ports});
+    let init = |name: &str, ports: stead_json::Value| json!({"name": name, "image": "x", "ports": ports});
     let good = pod(json!({"containers": [{"name": "c", "image": "x", "ports": [port]}],
         "initContainers": [init("a", json!([port])), init("b", json!([port]))]}));
     assert_eq!(errors(&POD, &good, None), Vec::<String>::new());

@@ -3,8 +3,8 @@
 
 use crate::validation::{Path, list, semantically_equal};
 use k8s_openapi::api::core::v1::{Container, PodSpec, Toleration};
-use serde_json::json;
 use stead_api::Errors;
+use stead_json::json;
 
 const ALLOWED: &str = "pod updates may not change fields other than `spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 
@@ -49,11 +49,11 @@ fn copy_images(containers: &mut [Container], before: &[Container]) {
 }
 
 /// The top-level fields that differ, as a diff with `-` and `+` lines.
-fn difference(new: &serde_json::Value, old: &serde_json::Value) -> String {
+fn difference(new: &stead_json::Value, old: &stead_json::Value) -> String {
     let mut lines = Vec::new();
-    let nothing = serde_json::Value::Null;
+    let nothing = stead_json::Value::Null;
     let names = old.as_object().into_iter().chain(new.as_object()).flat_map(|fields| fields.keys());
-    let names: std::collections::BTreeSet<&String> = names.collect();
+    let names: std::collections::BTreeSet<_> = names.collect();
     for name in names {
         let (before, after) = (old.get(name).unwrap_or(&nothing), new.get(name).unwrap_or(&nothing));
         if !semantically_equal(before, after) {
@@ -67,7 +67,7 @@ fn deadline(at: Path, new: Option<i64>, old: Option<i64>, errors: &mut Errors) {
     match (new, old) {
         (Some(new), Some(old)) if new > old => at.invalid(errors, new, "must be less than or equal to previous value"),
         (None, Some(_)) => {
-            at.invalid(errors, serde_json::Value::Null, "must not update from a positive integer to nil value");
+            at.invalid(errors, stead_json::Value::Null, "must not update from a positive integer to nil value");
         }
         _ => {}
     }

@@ -1,7 +1,7 @@
 //! Defaults of PodSpec and PodTemplateSpec, the same as in Kubernetes, so that applying a stored object again
 //! changes nothing.
 
-use serde_json::{Map, Value};
+use stead_json::{Map, Value};
 
 use super::sources;
 use crate::defaulting::{each, object, object_or_new, put, quantities, quantity, set, set_number, set_text};
@@ -235,7 +235,7 @@ fn default_downward_items(source: &mut Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     #[test]
     fn a_minimal_container_gets_the_defaults_of_kubernetes() {

@@ -1,9 +1,9 @@
 //! Validates host namespaces, user namespaces, and the fields that only Linux or only Windows supports.
 
 use k8s_openapi::api::core::v1::{Container, PodSpec};
-use serde_json::{Value, json};
 use stead_api::Errors;
 use stead_api::names::dns1123_subdomain;
+use stead_json::{Value, json};
 
 use super::ephemeral::as_container;
 use crate::validation::{Path, list, text};
@@ -203,7 +203,7 @@ mod tests {
 
     fn faults(spec: Value) -> Vec<String> {
         let mut errors = Errors::default();
-        validate(Path::root("spec"), &serde_json::from_value(spec).unwrap(), &mut errors);
+        validate(Path::root("spec"), &stead_json::from_value(spec).unwrap(), &mut errors);
         errors.0.iter().map(ToString::to_string).collect()
     }
 
@@ -233,7 +233,7 @@ mod tests {
             let mut spec = json!({"hostNetwork": true, "containers": [{"name": "a", "image": "i", "ports": ports}]});
             crate::pod_spec::default_pod_spec(&mut spec);
             let mut errors = Errors::default();
-            let spec = serde_json::from_value(spec).unwrap();
+            let spec = stead_json::from_value(spec).unwrap();
             crate::pod_spec::validate_pod_spec(Path::root("spec"), &spec, &mut errors);
             errors.0.iter().map(ToString::to_string).collect::<Vec<_>>()
         };

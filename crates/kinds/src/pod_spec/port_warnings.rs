@@ -78,7 +78,7 @@ fn go_text(port: &ContainerPort) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use stead_json::json;
 
     use super::*;
 
@@ -90,7 +90,7 @@ mod tests {
                 {"name": "a", "ports": [{"containerPort": 80, "hostPort": 80}, {"containerPort": 53, "protocol": "UDP"}]},
                 {"name": "b", "ports": [{"name": "web", "containerPort": 81, "hostIP": "127.0.0.1"},
                     {"containerPort": 80, "hostPort": 80, "hostIP": "127.0.0.1"}, {"containerPort": 53}]}]});
-        let spec: PodSpec = serde_json::from_value(spec).unwrap();
+        let spec: PodSpec = stead_json::from_value(spec).unwrap();
         let mut warnings = Vec::new();
         of_ports(Path::root("spec"), &spec, &mut warnings);
         let (a, b, init) = ("spec.containers[0].ports", "spec.containers[1].ports", "spec.initContainers[0].ports[0]");

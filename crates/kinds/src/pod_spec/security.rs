@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{AppArmorProfile, PodSpec, SeccompProfile, SecurityContext};
-use serde_json::json;
 use stead_api::Errors;
+use stead_json::json;
 
 use super::windows;
 use crate::validation::{Path, list, one_of, text};

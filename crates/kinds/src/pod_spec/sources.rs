@@ -3,9 +3,9 @@
 //!
 //! They are validated as JSON, since the variants for pods and for PersistentVolumes differ little.
 
-use serde_json::{Value, json};
 use stead_api::Errors;
 use stead_api::names::{dns1123_label, dns1123_subdomain};
+use stead_json::{Value, json};
 
 use crate::defaulting::{object, set, set_text};
 use crate::validation::{Path, local_path, name, required_name};

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{PodDNSConfig, PodSpec, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector as TypedSelector;
-use serde_json::json;
 use stead_api::names::{dns1123_label, dns1123_subdomain, dns1123_subdomain_with_underscores, qualified_name};
 use stead_api::{Errors, LabelSelector};
+use stead_json::json;
 
 use super::{affinity, containers, ephemeral, host, resources, security, volumes};
 use crate::validation::{Path, ip, label_map, list, metadata, name, one_of, required_name, text};

@@ -6,9 +6,9 @@ use k8s_openapi::api::core::v1::{
     DownwardAPIVolumeFile, KeyToPath, ProjectedVolumeSource, ServiceAccountTokenProjection, Volume, VolumeProjection,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use serde_json::json;
 use stead_api::Errors;
 use stead_api::names::dns1123_label;
+use stead_json::json;
 
 use super::sources::Owner;
 use super::{env, sources};

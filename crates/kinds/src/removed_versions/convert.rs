@@ -1,11 +1,11 @@
 //! The conversions of removed versions: their own defaults and field names.
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use crate::defaulting::{each, object, object_or_new, put, set, set_text};
 
 fn take(value: &mut Value, field: &str) -> Option<Value> {
-    value.as_object_mut()?.shift_remove(field).filter(|found| !found.is_null())
+    value.as_object_mut()?.remove(field).filter(|found| !found.is_null())
 }
 
 /// The selector used to default to the template's labels.

@@ -2,8 +2,8 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
-use serde_json::Value;
 use stead_api::Object;
+use stead_json::Value;
 
 use crate::Column;
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN, wide};

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use crate::validation::{Path, list, name, one_of, port, port_number, text};
 use k8s_openapi::api::core::v1::ServiceSpec;
-use serde_json::json;
 use stead_api::Errors;
 use stead_api::names::{dns1123_label, qualified_name};
+use stead_json::json;
 
 const KUBELET_PORT: i32 = 10250;
 

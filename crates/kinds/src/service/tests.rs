@@ -1,5 +1,5 @@
-use serde_json::{Value, json};
 use stead_api::{Key, Object};
+use stead_json::{Value, json};
 
 use super::*;
 

@@ -1,5 +1,5 @@
-use serde_json::{Value, json};
 use stead_api::{Key, Object};
+use stead_json::{Value, json};
 
 use super::*;
 
@@ -209,7 +209,7 @@ fn a_claim_template_replaces_the_volume_of_its_name_s04() {
 #[test]
 fn an_empty_service_name_is_allowed_s05() {
     let mut nameless = set(|_| {});
-    nameless["spec"].as_object_mut().expect("a spec").shift_remove("serviceName");
+    nameless["spec"].as_object_mut().expect("a spec").remove("serviceName");
     assert_eq!(errors(&nameless, None), Vec::<String>::new());
 }
 

@@ -1,7 +1,7 @@
 //! Validates enumerated values and relative paths, and compares values semantically.
 
-use serde_json::Value;
 use stead_api::Errors;
+use stead_json::Value;
 
 use super::Path;
 
@@ -66,7 +66,7 @@ pub fn no_backsteps(at: Path, path: &str, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     #[test]
     fn absent_null_and_empty_are_semantically_equal() {

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
 use stead_api::names::{label_value, qualified_name};
 use stead_api::status::FieldErrorKind;
 use stead_api::{Errors, Object};
+use stead_json::Value;
 
 use crate::validation::Path;
 use crate::validation::names::path_segment;
@@ -220,7 +220,7 @@ mod tests {
     use super::*;
     use crate::configmap::CONFIGMAP;
     use crate::namespace::NAMESPACE;
-    use serde_json::json;
+    use stead_json::json;
 
     fn check(kind: &Kind, metadata: Value) -> Vec<String> {
         let mut errors = Errors::default();

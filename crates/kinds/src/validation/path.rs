@@ -1,8 +1,8 @@
 //! The field path during validation, like `field.Path` in Kubernetes.
 
-use serde_json::Value;
 use stead_api::status::FieldErrorKind;
 use stead_api::{Errors, FieldPath};
+use stead_json::Value;
 
 /// A field path, linked on the stack, so that it allocates only for an error.
 #[derive(Clone, Copy)]

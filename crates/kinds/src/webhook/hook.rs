@@ -6,10 +6,10 @@ use k8s_openapi::api::admissionregistration::v1::{
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
-use serde_json::Value;
 use stead_api::webhook::WebhookEndpoint;
 use stead_api::{Errors, FieldPath};
 use stead_cel::{Program, ResultType};
+use stead_json::Value;
 
 use super::view::{Webhook, Webhooks};
 use crate::Behavior;

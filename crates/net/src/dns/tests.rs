@@ -3,7 +3,7 @@
 use expect_test::{Expect, expect};
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query as Question, ResponseCode};
 use hickory_proto::rr::{self, DNSClass};
-use serde_json::json;
+use stead_json::json;
 
 use super::*;
 use crate::fixture::Cluster;

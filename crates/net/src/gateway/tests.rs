@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 use stead_kinds::gateway::{CLASSES, GATEWAYS, GRANTS, GRPC_ROUTES, HTTP_ROUTES, PathChange, Redirect};
 
 use super::*;
@@ -128,7 +128,7 @@ fn hosts_of_listeners_and_routes_have_to_meet() {
     let snapshot = &cluster.head().snapshot;
     let judged = Gateway::of(snapshot.find(GATEWAYS, "default", "gw").unwrap(), snapshot).unwrap();
     let reason = |name: &str, change: Value| {
-        let reference = serde_json::from_value(change).unwrap();
+        let reference = stead_json::from_value(change).unwrap();
         attach(&route_of(&cluster, name), &reference, &judged, snapshot).err().map(|fault| fault.reason)
     };
     assert_eq!(reason("a", json!({"name": "gw", "sectionName": "one"})), None);

@@ -1,5 +1,5 @@
 use expect_test::{Expect, expect};
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 use stead_kinds::ingress::options::{Affinity, SameSite};
 
 use super::*;
@@ -55,7 +55,7 @@ fn ingress(cluster: &mut Cluster, name: &str, rules: &[&str], annotations: &[(&s
         let (host, kind) = host.strip_suffix('!').map_or((host, "Prefix"), |host| (host, "Exact"));
         json!({"host": host, "http": {"paths": [{"path": path, "pathType": kind, "backend": backend(service)}]}})
     };
-    let annotations: serde_json::Map<String, Value> =
+    let annotations: stead_json::Map =
         annotations.iter().map(|(k, v)| (format!("nginx.ingress.kubernetes.io/{k}"), json!(v))).collect();
     let generation = GENERATION.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
     let body = json!({"metadata": {"annotations": annotations, "generation": generation},

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use expect_test::{Expect, expect};
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use super::*;
 use crate::fixture::Cluster;

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use expect_test::{Expect, expect};
-use serde_json::json;
+use stead_json::json;
 
 use super::*;
 use crate::fixture::Cluster;
@@ -273,7 +273,7 @@ fn a_change_that_does_not_affect_the_rules_is_not_reported() {
 #[test]
 fn host_ports_lead_to_their_pod_as_long_as_it_has_an_ip() {
     let mut cluster = Cluster::new();
-    let pod = |node: &str, ip: &str, phase: &str, ports: serde_json::Value| {
+    let pod = |node: &str, ip: &str, phase: &str, ports: stead_json::Value| {
         json!({"spec": {"nodeName": node, "containers": [{"name": "c", "ports": ports}]},
             "status": {"phase": phase, "podIP": ip}})
     };

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
-use serde_json::{Map, Value, json};
 use stead_api::request::{PatchType, Resource, Verb};
 use stead_api::{Revision, Status};
+use stead_json::{Map, Value, json};
 use stead_store::Snapshot;
 
 use bytes::Bytes;
@@ -346,11 +346,11 @@ fn pod_resource(state: &PodState, subresource: &str) -> Resource {
 }
 
 fn to_value<T: serde::Serialize>(of: &T) -> Value {
-    serde_json::to_value(of).expect("API types have string keys only")
+    stead_json::to_value(of).expect("API types have string keys only")
 }
 
 /// The strategic merge patch that turns the status `stored` into `wanted`.
-fn difference(stored: &Value, wanted: &Value) -> Map<String, Value> {
+fn difference(stored: &Value, wanted: &Value) -> Map {
     let mut patch = Map::new();
     let empty = Map::new();
     let (stored, wanted) = (stored.as_object().unwrap_or(&empty), wanted.as_object().unwrap_or(&empty));

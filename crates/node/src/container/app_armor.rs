@@ -48,10 +48,10 @@ fn of_annotation(text: &str) -> Option<AppArmor> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
-    fn check(pod: serde_json::Value) -> (AppArmor, bool) {
-        let pod: Pod = serde_json::from_value(pod).unwrap();
+    fn check(pod: stead_json::Value) -> (AppArmor, bool) {
+        let pod: Pod = stead_json::from_value(pod).unwrap();
         let container = &pod.spec.as_ref().unwrap().containers[0];
         (profile(&pod, container), refusal(&pod).is_some())
     }

@@ -313,10 +313,10 @@ mod tests {
 
     #[test]
     fn a_service_becomes_its_variables() {
-        let service = serde_json::json!({"metadata": {"name": "my-db"}, "spec": {"clusterIP": "10.96.0.7",
+        let service = stead_json::json!({"metadata": {"name": "my-db"}, "spec": {"clusterIP": "10.96.0.7",
             "ports": [{"name": "sql", "port": 5432}]}});
         let mut variables = BTreeMap::new();
-        add_service(&serde_json::from_value(service).unwrap(), &mut variables);
+        add_service(&stead_json::from_value(service).unwrap(), &mut variables);
         let text: Vec<String> = variables.iter().map(|(k, v)| format!("{k}={v}")).collect();
         expect_test::expect![[r#"
             MY_DB_PORT=tcp://10.96.0.7:5432

@@ -6,7 +6,7 @@
 use k8s_openapi::api::core::v1::Secret;
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use stead_json::{Map, Value};
 
 /// The logins of a pod for one image. They are tried in order until the registry accepts one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -77,7 +77,7 @@ impl Login {
             // The base64 may lack its padding.
             let padded =
                 format!("{}{}", auth.trim_end_matches('='), ["", "", "==", "="][auth.trim_end_matches('=').len() % 4]);
-            let bytes: k8s_openapi::ByteString = serde_json::from_value(Value::String(padded)).ok()?;
+            let bytes: k8s_openapi::ByteString = stead_json::from_value(Value::String(padded)).ok()?;
             let both = String::from_utf8(bytes.0).ok()?;
             let (username, password) = both.split_once(':')?;
             (login.username, login.password) = (username.into(), password.into());
@@ -113,7 +113,7 @@ pub fn logins<'a>(secrets: impl IntoIterator<Item = &'a Secret>, repository: &st
 }
 
 /// `kubernetes.io/dockerconfigjson` or the older `kubernetes.io/dockercfg`.
-fn entries(secret: &Secret) -> Map<String, Value> {
+fn entries(secret: &Secret) -> Map {
     let data = |key: &str| secret.data.as_ref().and_then(|data| data.get(key));
     let auths = match (data(".dockerconfigjson"), data(".dockercfg")) {
         (Some(json), _) => {
@@ -172,7 +172,7 @@ fn label_matches(pattern: &str, label: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     fn secret(name: &str, auths: Value) -> Secret {
         let text = json!({"auths": auths}).to_string();

@@ -1,6 +1,6 @@
 //! Tests of pod admission.
 
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use super::lifecycle::{container, ready, status_of};
 use super::world::World;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use jiff::SignedDuration;
-use serde_json::json;
+use stead_json::json;
 
 use super::world::{Message, Shows, World};
 use crate::Input;

@@ -1,7 +1,7 @@
 //! The directories of provisioned volumes.
 
 use expect_test::expect;
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use super::lifecycle::ready;
 

@@ -1,19 +1,19 @@
 //! Tests of ephemeral containers.
 
 use expect_test::expect;
-use serde_json::json;
+use stead_json::json;
 
 use super::lifecycle::{check, container, ready, simple};
 use super::world::{Shows, World, show};
 use crate::action::{Action, ContainerState};
 
-fn add(world: &mut World, pod: &str, containers: serde_json::Value) {
+fn add(world: &mut World, pod: &str, containers: stead_json::Value) {
     let mut value = world.get("pods", pod).unwrap().value();
     value["spec"]["ephemeralContainers"] = containers;
     world.put("pods", value);
 }
 
-fn statuses(world: &World, pod: &str) -> serde_json::Value {
+fn statuses(world: &World, pod: &str) -> stead_json::Value {
     world.get("pods", pod).unwrap().value()["status"]["ephemeralContainerStatuses"].clone()
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use expect_test::expect;
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use super::lifecycle::{check, container, ready, status_of};
 use super::world::{Shows, World};

@@ -1,7 +1,7 @@
 //! Comparisons with the output of the kubelet: a complete status, a container with all settings, files and error messages.
 
 use expect_test::{Expect, expect};
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use super::world::{World, show};
 use crate::action::{Action, ContainerSpec, NodeFile, SandboxSpec, Volume, VolumeSource};

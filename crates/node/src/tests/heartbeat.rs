@@ -1,7 +1,7 @@
 //! Tests of the Node object and its Lease. A heartbeat that cannot be sent yet never makes the agent wake up in a loop.
 
-use serde_json::json;
 use stead_api::{Key, Object, Status};
+use stead_json::json;
 
 use super::lifecycle::ready;
 use super::world::{Message, Shows, World};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::json;
+use stead_json::json;
 
 use super::lifecycle::{ready, simple, status_of};
 use super::world::{Shows, World};

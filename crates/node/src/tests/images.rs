@@ -1,11 +1,11 @@
 //! Tests of image volumes.
 
 use expect_test::expect;
-use serde_json::json;
+use stead_json::json;
 
 use super::lifecycle::{check, container, ready, status_of};
 
-fn mounting(name: &str, volumes: &[&str]) -> serde_json::Value {
+fn mounting(name: &str, volumes: &[&str]) -> stead_json::Value {
     let mut container = container(name);
     container["volumeMounts"] =
         volumes.iter().map(|volume| json!({"name": volume, "mountPath": format!("/{volume}")})).collect();

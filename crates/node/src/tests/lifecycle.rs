@@ -2,7 +2,7 @@
 
 use expect_test::{Expect, expect};
 use jiff::SignedDuration;
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use super::world::{Shows, World, summary};
 use crate::action::{Hook, ProbeKind, ProbeResult};

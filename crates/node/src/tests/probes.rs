@@ -1,7 +1,7 @@
 //! Tests of probes and lifecycle hooks.
 
 use expect_test::expect;
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use super::lifecycle::{container, ready};
 use super::world::Shows;

@@ -1,7 +1,7 @@
 //! Tests of in-place pod resize.
 
 use expect_test::expect;
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use super::lifecycle::{check, container, ready};
 use super::world::World;

@@ -1,7 +1,7 @@
 //! Tests of `restartPolicyRules`.
 
 use expect_test::expect;
-use serde_json::json;
+use stead_json::json;
 
 use super::lifecycle::{check, container, ready};
 

@@ -1,6 +1,6 @@
 //! Tests of retired nodes, whose containers are still running when the cluster starts without them.
 
-use serde_json::json;
+use stead_json::json;
 
 use super::lifecycle::{container, ready};
 use super::world::{Shows, World};

@@ -1,7 +1,7 @@
 //! Tests of node shutdown.
 
 use jiff::SignedDuration;
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use super::world::{Message, World};
 use crate::Input;

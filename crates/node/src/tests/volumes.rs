@@ -1,7 +1,7 @@
 //! Tests of the volumes that the machine has to mount.
 
 use expect_test::expect;
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use super::lifecycle::{container, ready};
 use crate::action::{Action, Volume};

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::{Map, Value, json};
 use stead_api::request::{PatchType, Resource, Verb};
 use stead_api::{Key, Object, Request, Status, intern};
+use stead_json::{Map, Value, json};
 use stead_store::Store;
 
 use crate::action::{Action, ContainerRef, HookAction, Machine, Observation, ProbeAction};
@@ -308,7 +308,7 @@ impl World {
             return Err(Status::conflict("", "pods", &resource.name, "uid"));
         }
         let mut value = object.value();
-        let mut status: Map<String, Value> = value["status"].as_object().cloned().unwrap_or_default();
+        let mut status: Map = value["status"].as_object().cloned().unwrap_or_default();
         for (field, new) in body["status"].as_object().unwrap() {
             match (field.as_str(), new) {
                 (_, Value::Null) => {

@@ -7,8 +7,8 @@
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
-use serde_json::json;
 use stead_api::{Key, Object};
+use stead_json::json;
 use stead_store::Snapshot;
 
 use crate::action::{Action, HostPathKind, Volume, VolumeSource};

@@ -9,9 +9,9 @@ use std::path::Path;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use serde_json::{Value, json};
 use stead_api::request::{PatchType, Verb};
 use stead_api::{Key, Object};
+use stead_json::{Value, json};
 
 use crate::action::{Action, Failure, PodUid};
 use crate::agent::NodeAgent;

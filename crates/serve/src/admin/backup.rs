@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Instant;
 
 use anyhow::{Context, Result};
-use serde_json::{Value, json};
 use stead_host::Host;
+use stead_json::{Value, json};
 
 use crate::Server;
 use crate::plane_thread::PlaneHandle;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde_json::{Value, json};
 use stead_host::Host;
+use stead_json::{Value, json};
 
 use crate::Server;
 

@@ -1,9 +1,9 @@
 //! The last audit stages of a request: ResponseStarted and ResponseComplete.
 
 use http::{HeaderValue, Response};
-use serde_json::json;
 use stead_api::AuditAnnotations;
 use stead_apiserver::audit::Stage;
+use stead_json::json;
 
 use super::{AUDIT_ID, Trail};
 use crate::http::bodies::Out;

@@ -48,7 +48,7 @@ fn a_server_that_is_never_restarted_renews_all_that_ends() {
     let (authority, front) = (pki.ca_pem(), server.front_proxy.ca_pem());
     assert!(certificates.look(&server, after(9 * 365)).unwrap(), "the authority is renewed");
     assert!(pki.ca_pem().ends_with(&*authority) && pki.ca_pem() != authority);
-    let told = |pem: &str| serde_json::Value::from(pem).to_string();
+    let told = |pem: &str| stead_json::Value::from(pem).to_string();
     wait_for(&server, "default", "kube-root-ca.crt", &told(&pki.ca_pem()));
     let delegation = "extension-apiserver-authentication";
     wait_for(&server, "kube-system", delegation, &told(&pki.ca_pem()));

@@ -7,7 +7,7 @@ use anyhow::Result;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use jiff::Timestamp;
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use crate::auth::pki::Pki;
 use crate::auth::validity::Validity;

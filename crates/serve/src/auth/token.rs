@@ -9,10 +9,10 @@ use ring::rand::{SecureRandom, SystemRandom};
 use ring::signature::{
     ECDSA_P256_SHA256_FIXED, ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair, UnparsedPublicKey,
 };
-use serde_json::{Value, json};
 use stead_api::token::{Credential, LegacyClaims};
 use stead_apiserver::Issuer;
 use stead_apiserver::auth::bootstrap_token;
+use stead_json::{Value, json};
 
 pub struct Signer {
     key: EcdsaKeyPair,
@@ -66,9 +66,9 @@ impl Signer {
         }
         let claims = self.verify(token)?;
         match claims["iss"].as_str()? {
-            issuer if self.issuer.accepts(issuer) => serde_json::from_value(claims).ok().map(Credential::Bound),
+            issuer if self.issuer.accepts(issuer) => stead_json::from_value(claims).ok().map(Credential::Bound),
             LegacyClaims::ISSUER => {
-                let claims = serde_json::from_value(claims).ok()?;
+                let claims = stead_json::from_value(claims).ok()?;
                 Some(Credential::Legacy { claims, token: token.to_owned() })
             }
             _ => None,
@@ -122,7 +122,7 @@ mod tests {
         let others = signer.sign(&json!({"iss": "https://elsewhere"})).unwrap();
         assert_eq!(signer.credential(&others), None);
         let legacy = LegacyClaims::new("n", "s", "a", "u");
-        let of_secret = signer.sign(&serde_json::to_value(&legacy).unwrap()).unwrap();
+        let of_secret = signer.sign(&stead_json::to_value(&legacy).unwrap()).unwrap();
         assert_eq!(
             signer.credential(&of_secret),
             Some(Credential::Legacy { claims: legacy, token: of_secret.clone() })

@@ -9,8 +9,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use serde_json::Value;
 use stead_api::Cidr;
+use stead_json::Value;
 
 use super::Config;
 use super::settle::{moved, moved_range};
@@ -93,7 +93,7 @@ impl Move {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use stead_json::json;
 
     use super::*;
 

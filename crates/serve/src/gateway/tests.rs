@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Weak;
 
 use http::{HeaderMap, Method};
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 use stead_kinds::gateway::{CLASSES, GATEWAYS, HTTP_ROUTES};
 use stead_net::fixture::Cluster;
 

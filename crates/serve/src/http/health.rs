@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderValue, Response, StatusCode};
-use serde_json::json;
 use stead_api::{Request, Status, Target, Verb};
+use stead_json::json;
 
 use crate::Server;
 use crate::http::bodies::{NOT_CACHED, Out};

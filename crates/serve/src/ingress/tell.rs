@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use serde_json::json;
 use stead_api::{Key, Request, Resource, User, Verb};
+use stead_json::json;
 use stead_net::ingress::Table;
 
 use super::passwords;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Weak;
 
 use http::{HeaderMap, Method};
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 use stead_net::fixture::Cluster;
 
 use super::*;
@@ -116,7 +116,7 @@ impl Stage {
 
     /// An Ingress for a host, with these annotations and more in its spec.
     fn ingress(&mut self, host: &str, annotations: &[(&str, &str)], more: Value) {
-        let annotations: serde_json::Map<String, Value> =
+        let annotations: stead_json::Map =
             annotations.iter().map(|(k, v)| (format!("nginx.ingress.kubernetes.io/{k}"), json!(v))).collect();
         let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
         let paths = json!([{"path": "/", "pathType": "Prefix", "backend": backend}]);

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
 use stead_api::{Object, Request, Resource, User, Verb};
+use stead_json::{Value, json};
 use stead_net::proxy::PortUser;
 
 use crate::clock;

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::inotify;
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 use stead_net::proxy::HostPort;
 
 use crate::node::neighbours::own_network;

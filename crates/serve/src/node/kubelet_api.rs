@@ -16,10 +16,10 @@ use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
-use serde_json::{Value, json};
 use stead_api::Status;
 use stead_host::Host;
 use stead_host::usage::Usage;
+use stead_json::{Value, json};
 
 use crate::http::bodies::Out;
 use crate::{Server, clock};

@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Method, Response};
-use serde_json::{Value, json};
 use stead_api::{LabelSelector, Request, Resource, Status};
 use stead_apiserver::{Extension, ExtensionResources, Known};
 use stead_control::{ContainerUsage, Measured, Usage as PodsUsage};
 use stead_host::usage::Usage;
+use stead_json::{Value, json};
 
 use crate::http::bodies::Out;
 use crate::node::kubelet_api::{PodUsage, usage_of_node, usage_of_pods};

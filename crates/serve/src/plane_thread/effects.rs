@@ -20,7 +20,7 @@ pub fn perform(keys: &Keys, effect: Effect) -> Option<Request> {
     let made = match &effect.work {
         Work::Certificate(order) => keys.pki.sign(order),
         Work::Token(claims) => {
-            serde_json::to_value(claims).map_err(Into::into).and_then(|claims| keys.signer.sign(&claims))
+            stead_json::to_value(claims).map_err(Into::into).and_then(|claims| keys.signer.sign(&claims))
         }
         Work::Sweep(_) => Err(anyhow::anyhow!("it takes calls")),
     };

@@ -161,8 +161,8 @@ mod tests {
     use std::sync::Arc;
     use std::sync::mpsc::sync_channel;
 
-    use serde_json::Value;
     use stead_api::{Resource, User, Verb};
+    use stead_json::Value;
 
     use super::*;
 

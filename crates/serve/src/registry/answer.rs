@@ -14,7 +14,7 @@ use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Body;
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use super::blobs::{Out, range};
 use super::digest::hash;

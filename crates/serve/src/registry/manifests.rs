@@ -1,7 +1,7 @@
 //! Manifests: what images consist of, and their tags.
 
 use http::StatusCode;
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 use super::digest::{self, hash, is_digest};
 use super::refusal::Refusal;

@@ -1,7 +1,7 @@
 //! Errors, with the codes of the specification.
 
 use http::StatusCode;
-use serde_json::{Value, json};
+use stead_json::{Value, json};
 
 #[derive(Debug)]
 pub struct Refusal {

@@ -11,8 +11,8 @@ use anyhow::{Context, Result, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ring::rand::SystemRandom;
-use serde_json::Value;
 use stead_api::KindName;
+use stead_json::Value;
 
 use cipher::Cipher;
 
@@ -198,7 +198,7 @@ fn covers(pattern: &str, kind: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     fn seal(providers: Value) -> Result<Seal> {
         Seal::of(&json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration",

@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use serde_json::{Value, json};
 use stead_api::{Key, Revision, intern};
+use stead_json::{Value, json};
 use stead_store::Snapshot;
 
 use super::disk::Disk;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
 use stead_api::request::PatchType;
 use stead_api::{Object, Verb};
 use stead_control::names::{CLAIM, CONFIG_MAP, CUSTOM_RESOURCE, NAMESPACE, NODE, POD};
+use stead_json::{Value, json};
 
 use super::workloads::owner_reference;
 use super::{core, path_of};

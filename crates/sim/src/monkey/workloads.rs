@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
 use stead_api::request::PatchType;
 use stead_api::{Object, Verb};
 use stead_control::names::{DEPLOYMENT, POD, REPLICA_SET, STATEFUL_SET};
+use stead_json::{Value, json};
 
 use super::{apps, core, path_of};
 use crate::manifests::{self, DATABASES, DEPLOYMENTS, IMAGES, REPLICA_SETS, SETS};

@@ -1,10 +1,10 @@
 //! Faults that tests build in: actions that no controller may take. They are not recorded as requests of a user, so that a controller seems
 //! to be responsible.
 
-use serde_json::{Value, json};
 use stead_api::Verb;
 use stead_api::request::PatchType;
 use stead_control::names::{CLAIM, CONFIG_MAP, POD, STATEFUL_SET};
+use stead_json::{Value, json};
 
 use super::{core, path_of};
 use crate::Sabotage;

@@ -9,9 +9,9 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use serde_json::{Value, json};
 use stead_api::{LabelSelector, TextMap};
 use stead_cli::{client, complain, nodes};
+use stead_json::{Value, json};
 
 /// Other objects refer to these, in this order.
 const FIRST: [&str; 4] = ["serviceaccounts", "secrets", "configmaps", "persistentvolumeclaims"];
@@ -144,12 +144,12 @@ fn contents(
 fn fresh(stored: &Stored) -> Value {
     let mut object = stored.object.clone();
     if let Some(object) = object.as_object_mut() {
-        object.shift_remove("status");
+        object.remove("status");
     }
     if let Some(meta) = object["metadata"].as_object_mut() {
-        OLD.iter().for_each(|field| drop(meta.shift_remove(*field)));
+        OLD.iter().for_each(|field| drop(meta.remove(*field)));
         // The finalizers of a new object are its own controllers'.
-        meta.shift_remove("finalizers");
+        meta.remove("finalizers");
     }
     if let Some(annotations) = object["metadata"]["annotations"].as_object_mut() {
         annotations
@@ -158,12 +158,10 @@ fn fresh(stored: &Stored) -> Value {
     if let Some(spec) = object["spec"].as_object_mut() {
         match stored.kind.as_str() {
             "services" if spec.get("clusterIP").is_some_and(|address| address != "None") => {
-                ["clusterIP", "clusterIPs", "healthCheckNodePort"]
-                    .iter()
-                    .for_each(|field| drop(spec.shift_remove(*field)));
+                ["clusterIP", "clusterIPs", "healthCheckNodePort"].iter().for_each(|field| drop(spec.remove(*field)));
             }
-            "pods" => drop(spec.shift_remove("nodeName")),
-            "namespaces" => drop(spec.shift_remove("finalizers")),
+            "pods" => drop(spec.remove("nodeName")),
+            "namespaces" => drop(spec.remove("finalizers")),
             _ => {}
         }
     }

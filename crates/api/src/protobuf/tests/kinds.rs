@@ -4,7 +4,7 @@
 //! always writes comes.
 
 use proptest::prelude::*;
-use serde_json::{Map, Value, json};
+use stead_json::{Map, Value, json};
 
 use super::{Maker, VALUES_MAX};
 use crate::protobuf::{decode, encode_json, message};
@@ -46,7 +46,7 @@ fn made(schema: &Schema, maker: &mut Maker, depth: usize) -> Value {
             };
             for (name, one) in &fields.named {
                 if !(is_whole && matches!(name.as_str(), "apiVersion" | "kind")) && wanted(maker) {
-                    map.insert(name.clone(), made(one, maker, depth - 1));
+                    map.insert(name.into(), made(one, maker, depth - 1));
                 }
             }
             if let Rest::Map(values) = &fields.rest {
@@ -81,7 +81,7 @@ fn difference(path: &str, before: &Value, after: &Value) -> Option<String> {
         (Value::Object(a), Value::Object(b)) => {
             let names = a.keys().chain(b.keys());
             names.into_iter().find_map(|name| {
-                let member = |map: &Map<String, Value>| map.get(name).cloned().unwrap_or_default();
+                let member = |map: &Map| map.get(name).cloned().unwrap_or_default();
                 difference(&format!("{path}.{name}"), &member(a), &member(b))
             })
         }
@@ -105,8 +105,8 @@ proptest! {
             maker.values_left = VALUES_MAX;
             let mut before = made(one.schema(), &mut maker, DEPTH);
             if let Some(map) = before.as_object_mut() {
-                map.shift_remove("apiVersion");
-                map.shift_remove("kind");
+                map.remove("apiVersion");
+                map.remove("kind");
             }
             let failed = |error: &dyn std::fmt::Display| TestCaseError::fail(format!("{}: {error}: {before}", one.name));
             let bytes = encode_json(of, before.to_string().as_bytes()).map_err(|error| failed(&error))?;

@@ -3,7 +3,7 @@
 //!
 //! Upstream: the Pod Security Standards, as `k8s.io/pod-security-admission/policy` checks them.
 
-use serde_json::Value;
+use stead_json::Value;
 use stead_kinds::pod::placement::SAFE_SYSCTLS;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -324,7 +324,8 @@ fn volume_types(pod: &Pod) -> Found {
         let fields = volume.as_object().into_iter().flatten();
         fields.map(|(field, _)| field.clone()).find(|field| !PLAIN_VOLUMES.contains(&field.as_str()))
     };
-    let bad: Vec<(&str, String)> = volumes(pod).filter_map(|(name, volume)| Some((name, source(volume)?))).collect();
+    let bad: Vec<(&str, String)> =
+        volumes(pod).filter_map(|(name, volume)| Some((name, source(volume)?.into()))).collect();
     let names: Vec<&str> = bad.iter().map(|(name, _)| *name).collect();
     let types = distinct(bad.iter().map(|(_, of)| of.clone()));
     let verb = if names.len() == 1 { "uses" } else { "use" };
@@ -381,7 +382,7 @@ fn seccomp_set(pod: &Pod) -> Found {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     #[test]
     fn a_plain_pod_breaks_the_restricted_level_in_four_ways() {

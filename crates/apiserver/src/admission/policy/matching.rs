@@ -2,8 +2,8 @@
 
 use k8s_openapi::api::admissionregistration::v1::{MatchResources, NamedRuleWithOperations};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector as TypedSelector;
-use serde_json::Value;
 use stead_api::LabelSelector;
+use stead_json::Value;
 use stead_kinds::Kind;
 
 use crate::admission::attributes::Attributes;

@@ -3,9 +3,9 @@
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingAdmissionPolicy, MutatingAdmissionPolicyBinding, MutatingAdmissionPolicyBindingSpec,
 };
-use serde_json::{Value, json};
 use stead_api::schema::{self, KindSchema};
 use stead_api::{Request, Status, apply, patch};
+use stead_json::{Value, json};
 use stead_kinds::admissionpolicy::{Mutation, Policy};
 use stead_store::Snapshot;
 

@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::json;
 use stead_api::Remarks;
 use stead_cel::{Program, Value};
+use stead_json::json;
 
 use super::denial::{Denial, MESSAGE_BYTES_MAX};
 use super::variables::Vars;

@@ -3,9 +3,9 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use serde_json::{Value, json};
 use stead_api::Object;
 use stead_cel::Program;
+use stead_json::{Value, json};
 use stead_kinds::Kind;
 use stead_store::Snapshot;
 

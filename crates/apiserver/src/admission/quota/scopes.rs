@@ -1,6 +1,6 @@
 //! Whether a quota's scopes match an object.
 
-use serde_json::Value;
+use stead_json::Value;
 use stead_kinds::Kind;
 use stead_kinds::pod::qos;
 

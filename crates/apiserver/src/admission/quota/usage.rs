@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use serde::Deserialize;
-use serde_json::Value;
 use stead_api::Quantity;
+use stead_json::Value;
 use stead_kinds::Kind;
 use stead_kinds::pod::resource_list::{
     ResourceField, ResourceList, limits_in_force, occupied_by, of_container, of_pod,

@@ -5,8 +5,8 @@
 
 use std::net::IpAddr;
 
-use serde_json::{Value, json};
 use stead_api::{Errors, FieldPath};
+use stead_json::{Value, json};
 
 use super::text;
 

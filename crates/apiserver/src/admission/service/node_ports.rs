@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use serde_json::{Value, json};
 use stead_api::{FieldPath, Status};
+use stead_json::{Value, json};
 
 use super::{others, ports, text};
 use crate::Context;

@@ -2,10 +2,10 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::Value;
 use stead_api::Status;
 use stead_api::status::{Cause, Details};
 use stead_api::webhook::{HttpResponse, ReviewResponse};
+use stead_json::Value;
 
 /// How much of a response body an error message quotes.
 const QUOTED_BYTES_MAX: usize = 2048;
@@ -41,7 +41,9 @@ pub(super) fn read(hook: &str, api_version: &str, is_mutating: bool, answer: &Re
     let annotations = response["auditAnnotations"].as_object().into_iter().flatten();
     let mut verdict = Verdict {
         refusal: None,
-        annotations: annotations.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect(),
+        annotations: annotations
+            .filter_map(|(key, value)| Some((key.to_string(), value.as_str()?.to_owned())))
+            .collect(),
         warnings: warnings.filter_map(|one| one.as_str().map(str::to_owned)).collect(),
         patch: None,
     };
@@ -203,7 +205,7 @@ fn details(value: &Value) -> Option<Box<Details>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     fn read_of(api_version: &str, review: &Value) -> Outcome {
         let said = Ok(HttpResponse { code: 200, body: review.to_string().into() });

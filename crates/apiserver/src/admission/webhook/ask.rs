@@ -1,8 +1,8 @@
 //! Calls one webhook: checks whether it matches, builds the AdmissionReview, and interprets the response.
 
-use serde_json::{Map, Value};
 use stead_api::webhook::ReviewRequest;
 use stead_api::{Remarks, Request, Status};
+use stead_json::{Map, Value};
 use stead_kinds::Kind;
 use stead_kinds::webhook::Hook;
 use stead_store::Snapshot;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
-use serde_json::{Value, json};
 use stead_api::schema::{self, Schema};
 use stead_api::{Remarks, Request, Status, patch};
+use stead_json::{Value, json};
 use stead_kinds::Kind;
 use stead_kinds::webhook::Configured;
 
@@ -131,10 +131,10 @@ fn hide(attributes: &mut Attributes, pending: &PendingWrite) {
     }
     let Some(meta) = attributes.new["metadata"].as_object_mut() else { return };
     for field in NOT_YET_SAID {
-        meta.shift_remove(*field);
+        meta.remove(*field);
     }
     if pending.is_name_generated {
-        meta.shift_remove("name");
+        meta.remove("name");
         attributes.name = "";
     }
 }

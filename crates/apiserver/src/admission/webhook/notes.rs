@@ -3,8 +3,8 @@
 //!
 //! Upstream: `webhookAnnotator` of `plugin/webhook/mutating/dispatcher.go`.
 
-use serde_json::{Value, json};
 use stead_api::Remarks;
+use stead_json::{Value, json};
 use stead_kinds::webhook::Hook;
 
 use super::answer::Verdict;

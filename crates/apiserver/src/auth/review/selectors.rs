@@ -1,9 +1,9 @@
 //! The field and label selectors of a SubjectAccessReview.
 
-use serde_json::Value;
 use stead_api::names::{label_value, qualified_name};
 use stead_api::selector::{FieldTerm, Operator, Requirement, SelectorError};
 use stead_api::{Errors, FieldPath, FieldSelector, LabelSelector};
+use stead_json::Value;
 
 const AT: &str = "spec.resourceAttributes";
 const SELECTORS: [&str; 2] = ["fieldSelector", "labelSelector"];
@@ -167,7 +167,7 @@ fn list(value: &Value) -> &[Value] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use stead_json::json;
 
     #[test]
     fn requirements_are_checked_but_for_operators_of_newer_clients() {

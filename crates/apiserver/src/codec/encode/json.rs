@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
 use stead_api::Object;
 use stead_api::media_type::MediaType;
+use stead_json::{Value, json};
 use stead_kinds::Kind;
 
 /// The object as a value of the version asked for.

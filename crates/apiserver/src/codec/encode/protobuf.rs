@@ -110,7 +110,7 @@ pub(super) fn list(listed: &Listed, media_type: MediaType) -> Result<Vec<Bytes>,
     let number = of.number("items").ok_or_else(unknown)?;
     let maker = Maker::of(kind, media_type)?;
     let mut pieces = Pieces::default();
-    let head = protobuf::encode(of, &serde_json::json!({"metadata": meta.to_json()})).map_err(internal)?;
+    let head = protobuf::encode(of, &stead_json::json!({"metadata": meta.to_json()})).map_err(internal)?;
     pieces.copy(&head);
     let mut before = Writer::default();
     for object in objects.iter(kind) {

@@ -4,7 +4,7 @@
 //! published there without any fields.
 
 use super::dialect::Dialect;
-use serde_json::{Map, Value, json};
+use stead_json::{Map, Value, json};
 
 const PRESERVES: &str = "x-kubernetes-preserve-unknown-fields";
 const EMBEDS: &str = "x-kubernetes-embedded-resource";
@@ -12,7 +12,7 @@ const API_VERSION: &str = "APIVersion defines the versioned schema of this repre
 const KIND: &str = "Kind is a string value representing the REST resource this object represents. Servers may infer this from the endpoint the client submits requests to. Cannot be updated. In CamelCase. More info: https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#types-kinds";
 
 /// A schema as a document of the dialect shows it, with the common fields typed; `metadata` is the schema of theirs.
-pub(super) fn publish(schema: Option<&Value>, dialect: Dialect, metadata: &Value) -> Map<String, Value> {
+pub(super) fn publish(schema: Option<&Value>, dialect: Dialect, metadata: &Value) -> Map {
     let in_v2 = dialect == Dialect::V2;
     match schema {
         Some(Value::Object(schema)) if !(in_v2 && is(schema, PRESERVES)) => {
@@ -28,7 +28,7 @@ pub(super) fn publish(schema: Option<&Value>, dialect: Dialect, metadata: &Value
     }
 }
 
-fn add_properties(schema: &mut Map<String, Value>, metadata: &Value) {
+fn add_properties(schema: &mut Map, metadata: &Value) {
     let properties = schema.entry("properties").or_insert_with(|| json!({}));
     if let Some(properties) = properties.as_object_mut() {
         properties.extend(type_properties());
@@ -36,19 +36,19 @@ fn add_properties(schema: &mut Map<String, Value>, metadata: &Value) {
     }
 }
 
-pub(super) fn type_properties() -> Map<String, Value> {
+pub(super) fn type_properties() -> Map {
     [("apiVersion", API_VERSION), ("kind", KIND)]
         .map(|(name, about)| (name.to_owned(), json!({"type": "string", "description": about})))
         .into_iter()
         .collect()
 }
 
-fn is(schema: &Map<String, Value>, mark: &str) -> bool {
+fn is(schema: &Map, mark: &str) -> bool {
     schema.get(mark) == Some(&Value::Bool(true))
 }
 
 /// What a schema says of its fields, elements and values, each.
-fn below(schema: &mut Map<String, Value>) -> impl Iterator<Item = &mut Map<String, Value>> {
+fn below(schema: &mut Map) -> impl Iterator<Item = &mut Map> {
     schema
         .iter_mut()
         .flat_map(|(key, value)| -> Vec<&mut Value> {
@@ -62,42 +62,42 @@ fn below(schema: &mut Map<String, Value>) -> impl Iterator<Item = &mut Map<Strin
 }
 
 /// Removes what Swagger 2.0 does not support, and what `kubectl` misinterprets.
-fn to_v2(schema: &mut Map<String, Value>) {
+fn to_v2(schema: &mut Map) {
     for junctor in ["allOf", "oneOf", "anyOf", "not"] {
-        schema.shift_remove(junctor);
+        schema.remove(junctor);
     }
     let (is_nullable, preserves) = (is(schema, "nullable"), is(schema, PRESERVES));
-    schema.shift_remove("nullable");
+    schema.remove("nullable");
     if is_nullable || preserves {
-        schema.shift_remove("items");
-        schema.shift_remove("properties");
+        schema.remove("items");
+        schema.remove("properties");
     }
     let kind = schema.get("type").and_then(Value::as_str).unwrap_or_default();
     let misleads = (kind == "array" && !schema.contains_key("items")) || (kind == "object" && preserves);
     if is_nullable || misleads {
-        schema.shift_remove("type");
+        schema.remove("type");
     }
     ask_no_nulls(schema);
     below(schema).for_each(to_v2);
 }
 
 /// A nullable field is not required, because Swagger 2.0 cannot express null.
-fn ask_no_nulls(schema: &mut Map<String, Value>) {
+fn ask_no_nulls(schema: &mut Map) {
     let is_nullable = |schema: Option<&Value>| schema.is_some_and(|schema| schema["nullable"] == true);
     if is_nullable(schema.get("additionalProperties")) {
-        schema.shift_remove("required");
+        schema.remove("required");
         return;
     }
     let properties = schema.get("properties").cloned().unwrap_or_default();
     let Some(required) = schema.get_mut("required").and_then(Value::as_array_mut) else { return };
     required.retain(|name| !is_nullable(name.as_str().and_then(|name| properties.get(name))));
     if required.is_empty() {
-        schema.shift_remove("required");
+        schema.remove("required");
     }
 }
 
 /// Adds the schemas of apiVersion, kind and metadata to embedded objects.
-fn embed(schema: &mut Map<String, Value>, in_v2: bool, metadata: &Value) {
+fn embed(schema: &mut Map, in_v2: bool, metadata: &Value) {
     below(schema).for_each(|one| embed(one, in_v2, metadata));
     if !is(schema, EMBEDS) || (in_v2 && is(schema, PRESERVES)) {
         return;

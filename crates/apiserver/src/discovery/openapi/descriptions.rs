@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::ops::Range;
 
-use serde_json::Value;
+use stead_json::Value;
 
 /// Made by `cargo xtask descriptions`.
 pub(super) static PACKED: &[u8] = include_bytes!("../../../../../schema/descriptions.gz");

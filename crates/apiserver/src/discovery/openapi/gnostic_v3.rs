@@ -2,8 +2,8 @@
 //!
 //! Rule's source: `openapiv3/OpenAPIv3.proto` of gnostic, whose numbers stand here.
 
-use serde_json::Value;
 use stead_api::protobuf::Writer;
+use stead_json::Value;
 
 use super::message::{Member, Of, members, named};
 
@@ -157,7 +157,7 @@ fn security(writer: &mut Writer, value: &Value) {
 mod tests {
     use super::*;
     use crate::discovery::openapi::message::at;
-    use serde_json::json;
+    use stead_json::json;
 
     #[test]
     fn every_part_stands_under_its_number() {

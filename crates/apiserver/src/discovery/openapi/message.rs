@@ -3,8 +3,8 @@
 //! Contract: members without a field are omitted, as gnostic does. A map becomes a list of name-value pairs, and a
 //! value of any type becomes YAML text (JSON is YAML). Alternatives become a message with one field for each.
 
-use serde_json::Value;
 use stead_api::protobuf::Writer;
+use stead_json::Value;
 
 pub(super) type Fill = fn(&mut Writer, &Value);
 

@@ -1,6 +1,6 @@
 //! The paths of a document: one object a URL, one operation a method, derived from the kinds.
 
-use serde_json::{Map, Value, json};
+use stead_json::{Map, Value, json};
 use stead_kinds::{Kind, Subresource, Verbs};
 
 use super::dialect::Dialect;
@@ -65,7 +65,7 @@ pub(super) fn of_kinds(kinds: &[&Kind], components: &mut Components) -> Value {
     Value::Object(paths)
 }
 
-fn add_kind(kind: &Kind, components: &mut Components, paths: &mut Map<String, Value>) {
+fn add_kind(kind: &Kind, components: &mut Components, paths: &mut Map) {
     let base = format!("/{}", base_path(kind.group, kind.version));
     let scope = if kind.namespaced { "/namespaces/{namespace}" } else { "" };
     let collection = format!("{base}{scope}/{}", kind.plural);
@@ -74,7 +74,7 @@ fn add_kind(kind: &Kind, components: &mut Components, paths: &mut Map<String, Va
     let object = components.object(kind);
     if kind.verbs == Verbs::CreateOnly {
         let create = own.create(&object, components.dialect);
-        paths.insert(collection, path_item(kind.namespaced, false, components.dialect, vec![("post", create)]));
+        paths.insert(collection.into(), path_item(kind.namespaced, false, components.dialect, vec![("post", create)]));
         return;
     }
     let list = components.list(kind);
@@ -91,14 +91,14 @@ fn add_kind(kind: &Kind, components: &mut Components, paths: &mut Map<String, Va
     }
     if kind.namespaced {
         let everywhere = vec![("get", own.list(&list, false, components.dialect))];
-        paths.insert(format!("{base}/{}", kind.plural), path_item(false, false, components.dialect, everywhere));
+        paths.insert(format!("{base}/{}", kind.plural).into(), path_item(false, false, components.dialect, everywhere));
     }
-    paths.insert(collection, path_item(kind.namespaced, false, components.dialect, on_collection));
-    paths.insert(item.clone(), path_item(kind.namespaced, true, components.dialect, on_item));
+    paths.insert(collection.into(), path_item(kind.namespaced, false, components.dialect, on_collection));
+    paths.insert(item.as_str().into(), path_item(kind.namespaced, true, components.dialect, on_item));
     for subresource in kind.subresources {
         let operations = subresource_operations(kind, subresource, components);
         let url = format!("{item}/{}", subresource.name());
-        paths.insert(url, path_item(kind.namespaced, true, components.dialect, operations));
+        paths.insert(url.into(), path_item(kind.namespaced, true, components.dialect, operations));
     }
 }
 
@@ -233,7 +233,7 @@ impl Operation<'_> {
         let mut out = Map::new();
         out.insert("tags".into(), json!([self.tag]));
         out.insert("operationId".into(), json!(self.id));
-        let content = |(types, schema): &(&[&str], Value)| -> Map<String, Value> {
+        let content = |(types, schema): &(&[&str], Value)| -> Map {
             types.iter().map(|one| ((*one).to_owned(), json!({"schema": schema}))).collect()
         };
         let mut parameters = self.parameters;
@@ -257,8 +257,7 @@ impl Operation<'_> {
             Dialect::V3 => json!({"description": "OK", "content": content(&self.answer)}),
             Dialect::V2 => json!({"description": "OK", "schema": self.answer.1}),
         };
-        let mut responses: Map<String, Value> =
-            self.codes.iter().map(|code| ((*code).to_owned(), answer.clone())).collect();
+        let mut responses: Map = self.codes.iter().map(|code| ((*code).to_owned(), answer.clone())).collect();
         responses.insert("401".into(), json!({"description": "Unauthorized"}));
         out.insert("responses".into(), Value::Object(responses));
         out.insert("x-kubernetes-action".into(), json!(self.action));
@@ -275,8 +274,7 @@ fn path_item(namespaced: bool, named: bool, dialect: Dialect, operations: Vec<(&
         }
     }
     parameters.push(parameter("pretty", "query", "string", dialect));
-    let mut item: Map<String, Value> =
-        operations.into_iter().map(|(method, operation)| (method.to_owned(), operation)).collect();
+    let mut item: Map = operations.into_iter().map(|(method, operation)| (method.to_owned(), operation)).collect();
     item.insert("parameters".into(), Value::Array(parameters));
     Value::Object(item)
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Map, Value, json};
 use stead_api::schema::{OBJECT_META, definition};
+use stead_json::{Map, Value, json};
 use stead_kinds::{Kind, Registry, SchemaRef};
 
 use super::custom;
@@ -18,7 +18,7 @@ pub(super) struct Components<'a> {
     registry: &'a Registry,
     pub dialect: Dialect,
     descriptions: Descriptions,
-    done: Map<String, Value>,
+    done: Map,
     asked: BTreeSet<String>,
     /// Definitions to print yet.
     pending: Vec<String>,
@@ -50,7 +50,7 @@ impl<'a> Components<'a> {
                 let reference = self.reference(&name);
                 if !self.done.contains_key(&name) {
                     let schema = self.custom(kind);
-                    self.done.insert(name, schema);
+                    self.done.insert(name.into(), schema);
                 }
                 reference
             }
@@ -89,7 +89,7 @@ impl<'a> Components<'a> {
                     let schema = json!({"type": "object", "required": ["items"], "properties": properties,
                         "description": format!("{} is a list of {}", kind.list_kind, kind.kind),
                         "x-kubernetes-group-version-kind": [group_version_kind(kind, kind.list_kind)]});
-                    self.done.insert(name, schema);
+                    self.done.insert(name.into(), schema);
                 }
                 reference
             }
@@ -103,7 +103,7 @@ impl<'a> Components<'a> {
                 continue;
             }
             let printed = self.definition(&name);
-            self.done.insert(name, printed);
+            self.done.insert(name.into(), printed);
         }
         self.done.sort_keys();
         Value::Object(self.done)
@@ -116,7 +116,7 @@ impl<'a> Components<'a> {
 
     /// A reference with additional keys. OpenAPI 3.0 ignores keys beside `$ref`, so the reference is wrapped in
     /// `allOf`.
-    fn with_siblings(&self, reference: Value, mut siblings: Map<String, Value>) -> Value {
+    fn with_siblings(&self, reference: Value, mut siblings: Map) -> Value {
         match (self.dialect, siblings.is_empty()) {
             (_, true) => reference,
             (Dialect::V3, false) => {
@@ -159,7 +159,7 @@ impl<'a> Components<'a> {
 
     fn describe(&self, printed: &mut Value, property: &str, text: Value) {
         let Some(member) = printed.get_mut("properties").and_then(|all| all.get_mut(property)) else { return };
-        let reference = member.as_object_mut().and_then(|map| map.shift_remove("$ref"));
+        let reference = member.as_object_mut().and_then(|map| map.remove("$ref"));
         match reference {
             Some(reference) => {
                 let mut siblings = member.as_object().cloned().unwrap_or_default();
@@ -182,7 +182,7 @@ impl<'a> Components<'a> {
                     printed.insert(key.clone(), self.print(value));
                 }
                 ("properties", Value::Object(properties)) => {
-                    let properties: Map<String, Value> =
+                    let properties: Map =
                         properties.iter().map(|(name, one)| (name.clone(), self.print(one))).collect();
                     printed.insert(key.clone(), Value::Object(properties));
                 }

@@ -1,7 +1,7 @@
 //! Checks that the indexes after many events equal those built from the snapshot (Summed).
 
-use serde_json::{Value, json};
 use stead_api::{KindName, Object};
+use stead_json::{Value, json};
 
 use super::*;
 use crate::fixture::World;

@@ -243,7 +243,7 @@ fn admit(rule: Rule, direction: Direction, allowance: &Allowance, sets: &BTreeMa
 mod tests {
     use std::time::Instant;
 
-    use serde_json::json;
+    use stead_json::json;
     use stead_net::fixture::Cluster;
     use stead_net::policy::Policies;
 

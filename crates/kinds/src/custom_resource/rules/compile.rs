@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Value, json};
 use stead_api::schema::{List, Rest, Schema, Shape};
 use stead_api::status::FieldErrorKind;
 use stead_api::{Errors, FieldPath};
 use stead_cel::{Program, REQUEST_BYTES_MAX, ResultType, VariableType, bytes_min};
+use stead_json::{Value, json};
 
 use super::super::field_path;
 use super::{CompiledRules, Rule};
@@ -130,7 +130,7 @@ impl Compiler<'_> {
                     let all = at.child("properties");
                     let found = self.node(all.key(name), property, known, below(place.uncorrelated));
                     if found.is_needed() {
-                        rules.named.insert(name.clone(), found);
+                        rules.named.insert(name.to_string(), found);
                     }
                 }
                 if let (Rest::Map(values), extra @ Value::Object(_)) = (&fields.rest, &json["additionalProperties"]) {

@@ -3,7 +3,7 @@
 use hickory_proto::op::{Message, MessageType, ResponseCode};
 use hickory_proto::rr::RecordType;
 use proptest::prelude::*;
-use serde_json::json;
+use stead_json::json;
 
 use super::*;
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use serde_json::Value;
 use stead_apiserver::{Extension, ExtensionResources, read_resources};
+use stead_json::Value;
 
 use super::call::ask;
 use crate::Server;

@@ -5,10 +5,10 @@
 use std::sync::Arc;
 
 use http::Method;
-use serde_json::Value;
 use stead_api::User;
 use stead_apiserver::Extension;
 use stead_control::{Content, Effect, Sweep, Work};
+use stead_json::Value;
 
 use super::call::call;
 use crate::Server;

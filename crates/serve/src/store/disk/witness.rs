@@ -14,8 +14,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
-use serde_json::Value;
 use stead_api::{Key, Revision};
+use stead_json::Value;
 
 use super::replay::Replayed;
 use crate::files::write_private;

@@ -1,0 +1,25 @@
+//! JSON values whose copies share what they do not change.
+//!
+//! A write copies an object several times, changes a few fields, and compares the result with the original. [`Map`] is copy-on-write, so
+//! a copy takes constant time, and a comparison skips what both sides share. Otherwise [`Value`] behaves like that of `serde_json` with
+//! `preserve_order`; `tests.rs` holds the two against each other. `serde_json` parses and prints the text.
+//!
+//! Start at `map.rs`. `value.rs` has the accessors, `literal.rs` the `json!` macro, `de.rs` and `ser.rs` the conversions to and from
+//! typed data.
+
+mod convert;
+mod de;
+#[doc(hidden)]
+pub mod literal;
+pub mod map;
+mod ser;
+mod value;
+
+pub use de::from_value;
+pub use map::{Map, Name};
+pub use ser::to_value;
+pub use serde_json::Number;
+pub use value::{Step, Value};
+
+#[cfg(test)]
+mod tests;
