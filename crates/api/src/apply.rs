@@ -143,6 +143,13 @@ pub fn track_update(schema: &KindSchema, old: Option<&Value>, new: &mut Value, w
     if old.is_none() {
         disown_structs(&mut difference.changed.0);
     }
+    // Heartbeats and statuses change the same fields again and again.
+    if let Some(list) =
+        live.filter(|live| difference.removed.is_empty() && sent.as_ref().is_none_or(|sent| sent == *live))
+        && let Some(renewed) = managers::renewed(list, write, &difference.changed)
+    {
+        return put_managed_fields(new, Some(renewed));
+    }
     let sent = sent.and_then(managers::decode).filter(|entries| !entries.is_empty());
     let mut entries = sent.or_else(|| live.cloned().and_then(managers::decode)).unwrap_or_default();
     if old.is_some() && entries.is_empty() {

@@ -5,6 +5,7 @@
 //! protobuf form encoded, when somebody first asks; both are kept for who asks next. An object never changes: a write makes a new one.
 
 use std::any::Any;
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,10 +20,14 @@ use stead_json::Value;
 
 use crate::cached_bytes::CachedBytes;
 use crate::protobuf::{self, EncodeError, Message};
+use crate::stored_json::{Samples, StoredJson};
 use crate::texts::{TextMap, Texts};
-use crate::views::Typed;
+use crate::views::Decoded;
 
 mod pick;
+
+/// The JSON of most objects is shorter.
+const USUAL_BYTES_MAX: usize = 8 << 10;
 
 /// The store's clock: one write is one revision. Its decimal text is `metadata.resourceVersion`.
 pub type Revision = u64;
@@ -75,6 +80,9 @@ impl Deref for Key {
 /// Kinds are interned and namespaces mostly shared, so that comparing two keys of one namespace reads only their names.
 impl Ord for Key {
     fn cmp(&self, other: &Key) -> Ordering {
+        if Arc::ptr_eq(&self.0, &other.0) {
+            return Ordering::Equal;
+        }
         let of_kind = || match std::ptr::eq(self.kind, other.kind) {
             true => Ordering::Equal,
             false => self.kind.cmp(other.kind),
@@ -138,8 +146,6 @@ pub struct OwnerRef {
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Meta {
-    pub name: String,
-    pub namespace: String,
     pub uid: String,
     #[serde(deserialize_with = "revision_text")]
     pub resource_version: Revision,
@@ -226,12 +232,12 @@ pub struct Object {
     pub key: Key,
     pub meta: Meta,
     /// Canonical JSON, resourceVersion included.
-    pub json: Bytes,
+    pub json: StoredJson,
     /// Values of the selectable fields, in the order of `Fields::selectable`; absent fields are empty.
     selected: Texts,
     fields: Fields,
-    typed: Typed,
-    protobuf: OnceLock<CachedBytes>,
+    decoded: Decoded,
+    protobuf: OnceLock<Box<CachedBytes>>,
 }
 
 /// Why bytes are not an object.
@@ -250,10 +256,10 @@ impl Object {
     pub fn of_value(key: Key, value: &Value, fields: &Fields) -> Result<Object, NotAnObject> {
         let fail = |why: String| NotAnObject { key: key.to_string(), why };
         let meta = Meta::deserialize(&value["metadata"]).map_err(|e| fail(e.to_string()))?;
-        let mut json = serde_json::to_vec(value).map_err(|e| fail(e.to_string()))?;
-        // It lives as long as the version; the room for more would, too.
-        json.shrink_to_fit();
-        Ok(Object::assemble(key, meta, json.into(), value, fields))
+        let mut json = Vec::with_capacity(USUAL_BYTES_MAX);
+        value.write_to(&mut json);
+        // It lives as long as the version; spare capacity would, too.
+        Ok(Object::assemble(key, meta, Bytes::copy_from_slice(&json), value, fields))
     }
 
     /// Reads an object back from its stored bytes. Only the metadata and selectable fields are decoded: a start reads everything there is.
@@ -270,9 +276,18 @@ impl Object {
         Ok(Object::assemble(key, meta, json, &value, fields))
     }
 
-    fn assemble(key: Key, meta: Meta, json: Bytes, value: &Value, fields: &Fields) -> Object {
+    fn assemble(key: Key, mut meta: Meta, json: Bytes, value: &Value, fields: &Fields) -> Object {
+        meta.owner_references.shrink_to_fit();
         let selected = fields.selectable.iter().map(|path| selectable_text(value, path)).collect();
-        Object { key, meta, json, selected, fields: *fields, typed: Typed::default(), protobuf: OnceLock::new() }
+        Object {
+            key,
+            meta,
+            json: json.into(),
+            selected,
+            fields: *fields,
+            decoded: Decoded::default(),
+            protobuf: OnceLock::new(),
+        }
     }
 
     /// Under what the object is found in the snapshot's indexes: `spec.nodeName=n1`, `label:app=web`.
@@ -291,9 +306,23 @@ impl Object {
             && self.fields.indexed == other.fields.indexed
     }
 
-    /// The whole object as a value, parsed anew.
+    /// The whole object as a value: a copy of the kept one, or else parsed.
     pub fn value(&self) -> Value {
-        serde_json::from_slice(&self.json).expect("stored bytes were encoded from a value")
+        self.decoded.value().unwrap_or_else(|| {
+            let value = Value::parse(&self.json.bytes()).expect("stored bytes were encoded from a value");
+            self.decoded.set_value(Some(value.clone()));
+            value
+        })
+    }
+
+    /// Frees the kept value of a version that was replaced.
+    pub fn forget_value(&self) {
+        self.decoded.set_value(None);
+    }
+
+    /// Stores the JSON as its difference from that of a similar object, if there is one.
+    pub fn pack(&mut self, samples: &mut Samples) {
+        samples.pack((self.key.kind, self.meta.controller().map(|owner| &owner.uid)), &mut self.json);
     }
 
     /// The object as the message `of`, always the same for one kind: made when it is first asked for, and kept if there
@@ -305,18 +334,18 @@ impl Object {
         if let Some(made) = self.protobuf.get() {
             return Ok(made.bytes().clone());
         }
-        let mut made = protobuf::encode_json(of, &self.json)?;
+        let mut made = protobuf::encode_json(of, &self.json.bytes())?;
         made.shrink_to_fit();
         let made = Bytes::from(made);
         Ok(match CachedBytes::new(made.clone()) {
-            Some(kept) => self.protobuf.get_or_init(|| kept).bytes().clone(),
+            Some(kept) => self.protobuf.get_or_init(|| Box::new(kept)).bytes().clone(),
             None => made,
         })
     }
 
     /// The message, if somebody has asked for it.
     pub fn known_protobuf(&self) -> Option<&Bytes> {
-        self.protobuf.get().map(CachedBytes::bytes)
+        self.protobuf.get().map(|kept| kept.bytes())
     }
 
     pub fn revision(&self) -> Revision {
@@ -334,27 +363,33 @@ impl Object {
     /// When `T` is not the type that the object's kind was declared with. Decoding cannot fail: every write decodes the object
     /// before it is stored.
     pub fn view<T: Any + Send + Sync>(&self) -> Arc<T> {
-        let decode = || (self.fields.decode)(&self.value()).expect("checked against its type when it was written");
-        let typed = self.typed.get(self.view_bytes(), decode);
+        let typed = self.decoded.view().unwrap_or_else(|| self.decode());
         typed.downcast::<T>().unwrap_or_else(|_| panic!("{self:?} is of another type than its reader's"))
     }
 
-    /// Hands over a typed view that the writer has decoded already.
-    pub fn with_view(self, typed: Arc<dyn Any + Send + Sync>) -> Object {
-        self.typed.get(self.view_bytes(), || typed);
+    #[cold]
+    fn decode(&self) -> Arc<dyn Any + Send + Sync> {
+        let value = self.value();
+        let typed = (self.fields.decode)(&value).expect("checked against its type when it was written");
+        self.decoded.keep(Arc::clone(&typed), Some(value), self.decoded_bytes());
+        typed
+    }
+
+    /// Keeps what the writer has decoded already.
+    pub fn with_decoded(self, typed: Arc<dyn Any + Send + Sync>, value: Value) -> Object {
+        self.decoded.keep(typed, Some(value), self.decoded_bytes());
         self
     }
 
-    /// What the decoded view takes, about.
-    fn view_bytes(&self) -> usize {
-        3 * self.json.len()
+    /// What the typed view and the value take, about.
+    fn decoded_bytes(&self) -> usize {
+        5 * self.json.len()
     }
 
     /// How many bytes of memory the version holds, about.
     pub fn weight(&self) -> usize {
         const DECODED_META: usize = 1 << 10;
-        let view = if self.typed.is_there() { self.view_bytes() } else { 0 };
-        DECODED_META + self.json.len() + view
+        DECODED_META + self.json.len() + self.decoded.bytes()
     }
 
     /// The value of a selectable field; `metadata.name` and `metadata.namespace` always are.
@@ -374,7 +409,7 @@ impl fmt::Debug for Object {
 }
 
 /// What a field selector compares: the text of the path, but for the few that Kubernetes reads otherwise.
-fn selectable_text(value: &Value, path: &str) -> String {
+fn selectable_text<'v>(value: &'v Value, path: &str) -> Cow<'v, str> {
     let text = match path {
         // The component of an event, new style or old.
         "source" => field_text(value, "source.component"),
@@ -382,23 +417,23 @@ fn selectable_text(value: &Value, path: &str) -> String {
     };
     match path {
         // Flags are left out of the object when they are false.
-        "spec.hostNetwork" | "spec.unschedulable" if text.is_empty() => "false".to_owned(),
+        "spec.hostNetwork" | "spec.unschedulable" if text.is_empty() => "false".into(),
         "source" if text.is_empty() => field_text(value, "reportingComponent"),
         _ => text,
     }
 }
 
 /// The text of a dotted path in a value: scalars as they print, everything else empty.
-pub fn field_text(value: &Value, path: &str) -> String {
+pub fn field_text<'v>(value: &'v Value, path: &str) -> Cow<'v, str> {
     let mut at = value;
     for part in path.split('.') {
         at = &at[part];
     }
     match at {
-        Value::String(text) => text.clone(),
-        Value::Bool(b) => b.to_string(),
-        Value::Number(n) => n.to_string(),
-        _ => String::new(),
+        Value::String(text) => text.into(),
+        Value::Bool(b) => b.to_string().into(),
+        Value::Number(n) => n.to_string().into(),
+        _ => "".into(),
     }
 }
 
@@ -420,7 +455,7 @@ mod tests {
             "resourceVersion": "7", "labels": {"app": "web"}, "annotations": null}, "spec": {"nodeName": "n1"}});
         let key = Key::new("pods", "b", "a");
         let made = Object::of_value(key.clone(), &value, &FIELDS).unwrap();
-        let read = Object::of_json(key, made.json.clone(), &FIELDS).unwrap();
+        let read = Object::of_json(key, made.json.bytes(), &FIELDS).unwrap();
         assert_eq!(made.meta, read.meta);
         assert_eq!(read.revision(), 7);
         assert_eq!(read.value(), value);
@@ -449,7 +484,7 @@ mod tests {
             "spec": {"ab": -7, "a": {"x": long, "c": true, "b": "\u{e9}\n"}, "d": {"not": "a scalar"}, "y": null}});
         let key = Key::new("events", "b", "a");
         let made = Object::of_value(key.clone(), &value, &fields).unwrap();
-        let read = Object::of_json(key.clone(), made.json.clone(), &fields).unwrap();
+        let read = Object::of_json(key.clone(), made.json.bytes(), &fields).unwrap();
         assert!(made.selected == read.selected);
         assert_eq!((read.field("spec.a.b"), read.field("source")), (Some("\u{e9}\n"), Some("scheduler")));
         for broken in ["{", "{} {}", "[]", "{\"metadata\": {\"labels\": 3}}", "{\"x\": tru}"] {
@@ -463,8 +498,8 @@ mod tests {
             "resourceVersion": "7", "labels": {"app": "web"}, "managedFields": [{"manager": "m"}]}});
         let fields = Fields { selectable: &[], indexed: &[], labels_indexed: true, ..Fields::NONE };
         let made = Object::of_value(Key::new("configmaps", "b", "a"), &value, &fields).unwrap();
-        let read = Object::of_json(made.key.clone(), made.json.clone(), &fields).unwrap();
-        assert_eq!((&made.meta, &made.json), (&read.meta, &read.json));
+        let read = Object::of_json(made.key.clone(), made.json.bytes(), &fields).unwrap();
+        assert_eq!((&made.meta, made.json.bytes()), (&read.meta, read.json.bytes()));
         assert!(made.has_terms_of(&read) && made.terms().eq(read.terms()));
         let key = Key::new("configmaps", "b", "a");
         for rubbish in

@@ -35,7 +35,9 @@ impl<T: AsRef<str>> FromIterator<T> for Texts {
     /// # Panics
     /// From 4 GiB of text on: no request is that large.
     fn from_iter<I: IntoIterator<Item = T>>(texts: I) -> Texts {
-        let (mut joined, mut ends) = (String::new(), Vec::new());
+        let texts: Vec<T> = texts.into_iter().collect();
+        let mut joined = String::with_capacity(texts.iter().map(|text| text.as_ref().len()).sum());
+        let mut ends = Vec::with_capacity(texts.len());
         for text in texts {
             joined.push_str(text.as_ref());
             ends.push(u32::try_from(joined.len()).expect("less than 4 GiB of text"));

@@ -4,10 +4,21 @@ use jiff::Timestamp;
 
 /// With whole seconds, like `metav1.Time`.
 pub fn rfc3339(time: Timestamp) -> String {
-    time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
+    format!("{time:.0}")
 }
 
 /// With microseconds, like `metav1.MicroTime`.
 pub fn rfc3339_micro(time: Timestamp) -> String {
-    time.strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string()
+    format!("{time:.6}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fractions_are_cut_off_and_padded() {
+        let time: Timestamp = "0001-02-03T04:05:06.9000009Z".parse().unwrap();
+        assert_eq!([rfc3339(time), rfc3339_micro(time)], ["0001-02-03T04:05:06Z", "0001-02-03T04:05:06.900000Z"]);
+    }
 }

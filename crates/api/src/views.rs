@@ -1,103 +1,122 @@
-//! Typed views of objects: decoded when they are asked for, and let go when nobody has asked for a while.
+//! The decoded forms of objects, kept while they are used: the typed view, and the JSON value.
 //!
-//! A view takes about three times the memory of its JSON and is needed while its object changes. All of the process's together stay within
-//! a limit. Which of them are there never changes an answer: one that was let go is decoded again.
+//! Each takes several times the memory of the JSON and is needed while its object changes. Those of the whole process stay within a
+//! limit. Which of them are kept never changes an answer: one that was dropped is decoded again.
 
 use std::any::Any;
 use std::collections::VecDeque;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use stead_json::Value;
 
 pub(crate) type View = Arc<dyn Any + Send + Sync>;
 
-/// How many bytes of views are kept, about.
-const BYTES_MAX: usize = 128 << 20;
-/// How many older views are looked at for each new one while there are too many: some are kept because they were used.
-const LOOKS_PER_VIEW: usize = 4;
+/// The memory for decoded forms, about.
+const BYTES_MAX: usize = 64 << 20;
+/// How many older entries are checked for each new one at most.
+const CHECKS_PER_ENTRY: usize = 4;
 
-static HELD: Mutex<Held> = Mutex::new(Held { views: VecDeque::new(), bytes: 0 });
+/// The decoded forms of all objects, in the order in which they are checked. Entries of dropped objects leave when they are checked.
+static ALL: Mutex<VecDeque<Weak<Entry>>> = Mutex::new(VecDeque::new());
+static BYTES: AtomicUsize = AtomicUsize::new(0);
+/// The number of entries in `ALL` whose objects exist.
+static LIVE: AtomicUsize = AtomicUsize::new(0);
 
-/// All views of the process; which were looked at longest ago come first.
-struct Held {
-    views: VecDeque<(Weak<Holder>, usize)>,
+type Entry = Mutex<Option<Box<Forms>>>;
+
+/// The decoded forms of one version of an object.
+#[derive(Default)]
+pub(crate) struct Decoded(std::sync::OnceLock<Arc<Entry>>);
+
+struct Forms {
+    view: View,
+    value: Option<Value>,
     bytes: usize,
+    /// Since the last check.
+    was_used: bool,
 }
 
-/// A version's view, while it is kept.
-#[derive(Default)]
-pub(crate) struct Typed(OnceLock<Arc<Holder>>);
-
-#[derive(Default)]
-struct Holder {
-    view: Mutex<Option<View>>,
-    /// Since it was last looked at whether the view is still needed.
-    was_used: AtomicBool,
-}
-
-impl Typed {
-    /// `bytes`: what the decoded view takes, about.
-    pub fn get(&self, bytes: usize, decode: impl FnOnce() -> View) -> View {
-        let holder = self.0.get_or_init(Arc::default);
-        let mut view = lock(&holder.view);
-        if let Some(view) = &*view {
-            holder.was_used.store(true, Relaxed);
-            return Arc::clone(view);
-        }
-        let decoded = decode();
-        *view = Some(Arc::clone(&decoded));
-        drop(view);
-        let mut held = lock(&HELD);
-        held.views.push_back((Arc::downgrade(holder), bytes));
-        held.bytes += bytes;
-        if held.bytes > BYTES_MAX {
-            let unused = held.take_unused(LOOKS_PER_VIEW);
-            drop(held);
-            drop(unused);
-        }
-        decoded
-    }
-
-    pub fn is_there(&self) -> bool {
-        self.0.get().is_some_and(|holder| lock(&holder.view).is_some())
+impl Drop for Forms {
+    fn drop(&mut self) {
+        BYTES.fetch_sub(self.bytes, Relaxed);
+        LIVE.fetch_sub(1, Relaxed);
     }
 }
 
-impl Held {
-    /// Looks at so many views and takes out those that were not used since the last look; they are dropped without the lock.
-    fn take_unused(&mut self, looks: usize) -> Vec<View> {
-        let mut unused = Vec::new();
-        for _ in 0..looks {
-            let Some((holder, bytes)) = self.views.pop_front() else { break };
-            match holder.upgrade() {
-                Some(holder) if holder.was_used.swap(false, Relaxed) => {
-                    self.views.push_back((Arc::downgrade(&holder), bytes));
-                }
-                Some(holder) => {
-                    self.bytes -= bytes;
-                    unused.extend(lock(&holder.view).take());
-                }
-                None => self.bytes -= bytes,
+impl Decoded {
+    pub fn view(&self) -> Option<View> {
+        self.read(|forms| Some(Arc::clone(&forms.view)))
+    }
+
+    pub fn value(&self) -> Option<Value> {
+        self.read(|forms| forms.value.clone())
+    }
+
+    /// Keeps or drops the value beside a view that is kept.
+    pub fn set_value(&self, value: Option<Value>) {
+        self.read(|forms| std::mem::replace(&mut forms.value, value));
+    }
+
+    fn read<T>(&self, read: impl FnOnce(&mut Forms) -> Option<T>) -> Option<T> {
+        let mut entry = lock(self.0.get()?);
+        let forms = entry.as_mut()?;
+        forms.was_used = true;
+        read(forms)
+    }
+
+    /// `bytes`: what both forms take, about.
+    pub fn keep(&self, view: View, value: Option<Value>, bytes: usize) {
+        let entry = self.0.get_or_init(Arc::default);
+        BYTES.fetch_add(bytes, Relaxed);
+        LIVE.fetch_add(1, Relaxed);
+        if lock(entry).replace(Box::new(Forms { view, value, bytes, was_used: false })).is_some() {
+            return;
+        }
+        let entries = {
+            let mut all = lock(&ALL);
+            all.push_back(Arc::downgrade(entry));
+            all.len()
+        };
+        let has_many_dropped = entries > 4 * LIVE.load(Relaxed);
+        for _ in 0..CHECKS_PER_ENTRY {
+            let is_full = BYTES.load(Relaxed) > BYTES_MAX;
+            if !is_full && !has_many_dropped {
+                return;
             }
+            check_next(is_full);
         }
-        unused
+    }
+
+    /// The memory of what is kept, about.
+    pub fn bytes(&self) -> usize {
+        self.0.get().and_then(|entry| lock(entry).as_ref().map(|forms| forms.bytes)).unwrap_or(0)
     }
 }
 
-/// How many views there are.
+/// Takes the first entry, and puts it last unless its object is gone or its forms are dropped now.
+fn check_next(drops_unused: bool) {
+    let next = lock(&ALL).pop_front();
+    let Some(entry) = next.and_then(|entry| entry.upgrade()) else { return };
+    let unused = lock(&entry).take_if(|forms| drops_unused && !std::mem::take(&mut forms.was_used));
+    if unused.is_none() {
+        lock(&ALL).push_back(Arc::downgrade(&entry));
+    }
+}
+
+/// How many entries one round of [`forget_unused_views`] has to check.
 pub fn views_held() -> usize {
-    lock(&HELD).views.len()
+    lock(&ALL).len()
 }
 
-/// Looks at so many of the views and lets go of those that nobody has asked for since the last look.
-pub fn forget_unused_views(looks: usize) {
-    let mut held = lock(&HELD);
-    let unused = held.take_unused(looks);
-    if held.views.capacity() > 4 * held.views.len() {
-        held.views.shrink_to_fit();
+/// Checks this many entries, and drops the forms that nobody has used since their last check.
+pub fn forget_unused_views(checks: usize) {
+    (0..checks).for_each(|_| check_next(true));
+    let mut all = lock(&ALL);
+    if all.capacity() > 4 * all.len() {
+        all.shrink_to_fit();
     }
-    drop(held);
-    drop(unused);
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -111,28 +130,22 @@ mod tests {
     /// One test, since all views of the process share the limit.
     #[test]
     fn views_go_when_nobody_uses_them_or_there_are_too_many() {
-        let typed = Typed::default();
-        let mut decoded = 0;
-        let mut ask = |typed: &Typed| {
-            typed.get(1, || {
-                decoded += 1;
-                Arc::new(decoded)
-            })
-        };
-        assert!(!typed.is_there());
-        ask(&typed);
-        ask(&typed);
-        // It was used since it was made: the first look leaves it.
+        let decoded = Decoded::default();
+        decoded.keep(Arc::new(()), Some(Value::Bool(true)), 1);
+        assert_eq!(decoded.value(), Some(Value::Bool(true)));
+        // It was used since it was made: the first check leaves it.
         forget_unused_views(views_held());
-        assert!(typed.is_there());
+        assert_eq!(decoded.bytes(), 1);
         forget_unused_views(views_held());
-        assert!(!typed.is_there());
-        assert_eq!(*ask(&typed).downcast::<i32>().unwrap(), 2);
+        assert!(decoded.view().is_none() && decoded.value().is_none());
 
-        let all: Vec<Typed> = (0..64).map(|_| Typed::default()).collect();
-        for typed in &all {
-            typed.get(BYTES_MAX / 8, || Arc::new(()));
-        }
-        assert!(all.iter().filter(|typed| typed.is_there()).count() <= 8);
+        let keep_large = |decoded: &Decoded| decoded.keep(Arc::new(()), None, BYTES_MAX / 8);
+        keep_large(&decoded);
+        (0..1000).for_each(|_| keep_large(&Decoded::default()));
+        assert!(decoded.bytes() > 0 && views_held() < 100, "dropped objects do not count");
+
+        let all: Vec<Decoded> = (0..64).map(|_| Decoded::default()).collect();
+        all.iter().for_each(keep_large);
+        assert!(all.iter().map(Decoded::bytes).sum::<usize>() <= BYTES_MAX);
     }
 }

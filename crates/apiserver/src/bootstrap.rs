@@ -14,6 +14,7 @@ mod services;
 
 use std::sync::Arc;
 
+use stead_api::time::rfc3339;
 use stead_api::{User, Verb};
 use stead_json::{Value, json};
 use stead_kinds::{defaulting, gateway, ingress};
@@ -23,7 +24,6 @@ pub use facts::Bootstrap;
 
 use crate::Context;
 use crate::auth::legacy_tokens;
-use crate::write::pending_write::time_text;
 use maker::{AUTOUPDATE, Maker, RBAC};
 
 /// Creates the initial objects that are missing. Called at every start.
@@ -45,7 +45,7 @@ pub fn bootstrap(ctx: &mut Context, facts: &Bootstrap) {
     make_cluster_info(&mut maker, facts);
     delegation::make(&mut maker, facts);
     maker.missing("", "configmaps", "kube-system", legacy_tokens::tracking(maker.ctx.now));
-    let now = time_text(maker.ctx.now);
+    let now = rfc3339(maker.ctx.now);
     for service in services::api_services(&now) {
         maker.with_status("apiregistration.k8s.io", "apiservices", service);
     }
@@ -225,7 +225,7 @@ fn make_snapshot_class(maker: &mut Maker) {
 /// The ServiceCIDR, for clients that read the range.
 fn make_ranges(maker: &mut Maker) {
     let cidr = maker.ctx.cluster.service_cidr.to_string();
-    let now = time_text(maker.ctx.now);
+    let now = rfc3339(maker.ctx.now);
     let range = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": [cidr]},
         "status": {"conditions": [{"type": "Ready", "status": "True", "lastTransitionTime": now, "reason": "",
             "message": "Kubernetes Service CIDR is ready"}]}});

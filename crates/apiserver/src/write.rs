@@ -274,8 +274,7 @@ fn patch(
         return apply(ctx, request, kind, part, old, remarks);
     }
     let old = old.ok_or_else(|| Status::not_found(kind.group, kind.plural, &resource.name))?;
-    let mut live = live_value(ctx, request, kind, &old)?;
-    let aside = take_aside(kind, part, how, &request.body, &mut live);
+    let live = live_value(ctx, request, kind, &old)?;
     let mut patched = match part {
         Part::Scale => merge(ctx, kind, part, how, &scale::of_value(kind, &live), &request.body)?,
         _ => merge(ctx, kind, part, how, &live, &request.body)?,
@@ -294,30 +293,18 @@ fn patch(
     }
     check_uid(kind, &old, &patched["metadata"])?;
     check_revision(kind, &old, &patched["metadata"], part)?;
-    if let Some(spec) = aside {
-        live["spec"] = spec;
-    }
+
     let old = Stored { value: is_stored_form(ctx, kind, &old).then_some(live), object: old };
     let pending = PendingWrite::change(ctx, request, (kind, part), old, patched)?;
     pending.finish(ctx, request, remarks)
 }
 
-/// Takes the spec out of the way of a patch that is about the status alone: it would be copied and checked, and thrown away.
-fn take_aside(kind: &Kind, part: Part, how: PatchType, body: &Value, live: &mut Value) -> Option<Value> {
-    let is_plain = kind.convert.is_none() && kind.schema != SchemaRef::Custom;
-    let is_merged = matches!(how, PatchType::Merge | PatchType::Strategic);
-    let is_of_status =
-        |field: &stead_json::Name| matches!(field.as_str(), "status" | "metadata" | "apiVersion" | "kind");
-    let is_apart = part == Part::Status && is_plain && is_merged && body.as_object()?.keys().all(is_of_status);
-    is_apart.then(|| live.get_mut("spec").map(Value::take))?
-}
-
 /// The stored object in the version that was asked for.
-fn live_value(ctx: &mut Context, request: &Request, kind: &Kind, old: &Object) -> Result<Value, WriteError> {
+fn live_value(ctx: &Context, request: &Request, kind: &Kind, old: &Object) -> Result<Value, WriteError> {
     match conversion::concerns(ctx.registry, kind, old) {
         true => conversion::of_object(ctx.place(), request, kind, old),
         false => {
-            let mut value = ctx.store.take_value(old);
+            let mut value = old.value();
             encode::json::as_version(kind, &mut value);
             Ok(value)
         }
@@ -394,7 +381,7 @@ fn check_patched(
         _ => merge(ctx, kind, part, how, live, &request.body)
             .map_or_else(|_| String::new(), |made| patch::made_text(&made, &request.body)),
     };
-    let mut unknown = schema.decode(patched).map_err(|error| undecodable(how, shown(), error))?;
+    let mut unknown = schema.decode_changes(patched, live).map_err(|error| undecodable(how, shown(), error))?;
     unknown.sort();
     problems.extend(unknown);
     match request.options.field_validation {

@@ -170,7 +170,9 @@ impl Hooks {
         Hooks {
             default: T::default,
             prepare: T::prepare,
-            decode: |value| match T::deserialize(value).or_else(|_| T::deserialize(&with_times(value))) {
+            decode: |value| match T::deserialize(&without_field_sets(value))
+                .or_else(|_| T::deserialize(&with_times(value)))
+            {
                 Ok(typed) => Ok(Arc::new(typed)),
                 Err(error) => Err(error.to_string()),
             },
@@ -195,6 +197,15 @@ impl Hooks {
             },
         }
     }
+}
+
+/// Nothing reads `managedFields` from a typed object, and they are a third of a pod.
+fn without_field_sets(value: &Value) -> Value {
+    let mut value = value.clone();
+    if let Some(Value::Object(metadata)) = value.get_mut("metadata") {
+        metadata.remove("managedFields");
+    }
+    value
 }
 
 /// Replaces missing required times by Go's zero time, since Kubernetes stores an unset time as null.
@@ -343,7 +354,7 @@ pub enum ValidationScope<'a> {
 
 /// The result of [`Kind::check`].
 pub struct Validated {
-    /// The decoded object, for `Object::with_view`.
+    /// The decoded object, for `Object::with_decoded`.
     pub typed: Arc<dyn Any + Send + Sync>,
     /// Empty if the object is valid.
     pub errors: Errors,

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use jiff::{SignedDuration, Timestamp};
 use stead_api::request::{PatchType, Resource, Verb};
+use stead_api::time::rfc3339;
 use stead_json::{Value, json};
 
 /// How many Events are remembered for counting.
@@ -104,7 +105,7 @@ impl Recorder {
             known.count += 1;
             known.last = now;
             resource.name = known.name.clone();
-            let body = json!({"count": known.count, "lastTimestamp": time(now)});
+            let body = json!({"count": known.count, "lastTimestamp": rfc3339(now)});
             return Some((Verb::Patch(PatchType::Merge), resource, body));
         }
         self.sequence += 1;
@@ -168,18 +169,13 @@ fn body(node: &str, key: &EventKey, name: &str, namespace: &str, now: Timestamp)
         "reason": key.reason,
         "message": key.message,
         "source": {"component": "kubelet", "host": node},
-        "firstTimestamp": time(now),
-        "lastTimestamp": time(now),
+        "firstTimestamp": rfc3339(now),
+        "lastTimestamp": rfc3339(now),
         "count": 1,
         "type": key.r#type,
         "reportingComponent": "kubelet",
         "reportingInstance": node,
     })
-}
-
-/// metav1.Time: whole seconds.
-pub fn time(at: Timestamp) -> String {
-    at.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
 #[cfg(test)]

@@ -11,13 +11,14 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 use stead_api::Object;
 use stead_api::request::{PatchType, Resource, Verb};
+use stead_api::time::rfc3339;
 use stead_json::{Value, json};
 use stead_store::Snapshot;
 
 use crate::agent::NodeAgent;
 use crate::agent::messages::Pending;
 use crate::config::NodeConfig;
-use crate::event::{Event, time};
+use crate::event::Event;
 
 const LEASE_SECONDS: i64 = 40;
 const STATUS_EVERY: SignedDuration = SignedDuration::from_secs(300);
@@ -116,7 +117,7 @@ impl NodeAgent {
         }
         let Some(node) = node.filter(|_| is_due && !self.heartbeat.is_lease_in_flight) else { return };
         self.heartbeat.is_lease_in_flight = true;
-        let renew = now.strftime("%Y-%m-%dT%H:%M:%S%.6fZ").to_string();
+        let renew = stead_api::time::rfc3339_micro(now);
         let name = self.config.name.clone();
         let mut resource = Resource {
             group: "coordination.k8s.io".into(),
@@ -277,7 +278,7 @@ fn conditions(health: &Health, node: &Node, now: Timestamp) -> Vec<Value> {
             let before = old.into_iter().flatten().find(|c| c.type_ == name && c.status == status);
             let since = before.and_then(|c| c.last_transition_time.as_ref()).map_or(now, |t| t.0);
             json!({"type": name, "status": status, "reason": reason, "message": message,
-                "lastHeartbeatTime": time(now), "lastTransitionTime": time(since)})
+                "lastHeartbeatTime": rfc3339(now), "lastTransitionTime": rfc3339(since)})
         })
         .collect()
 }

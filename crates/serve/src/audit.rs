@@ -214,7 +214,7 @@ impl Drop for Trail {
 }
 
 fn time(at: Timestamp) -> Value {
-    json!(at.strftime("%Y-%m-%dT%H:%M:%S%.6fZ").to_string())
+    json!(stead_api::time::rfc3339_micro(at))
 }
 
 fn strip(object: &mut Value) {

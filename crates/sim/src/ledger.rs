@@ -113,7 +113,9 @@ impl Ledger {
             POD => {
                 let node = node_of(object);
                 let given_up = match self.find(NODE, "", &node) {
-                    Some(node) => node.json.windows(OUT_OF_SERVICE.len()).any(|part| part == OUT_OF_SERVICE.as_bytes()),
+                    Some(node) => {
+                        node.json.bytes().windows(OUT_OF_SERVICE.len()).any(|part| part == OUT_OF_SERVICE.as_bytes())
+                    }
                     None => !node.is_empty(),
                 };
                 if given_up {

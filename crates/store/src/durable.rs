@@ -4,9 +4,11 @@
 //! Option<bytes>)` with a revision in one atomic, synced write. The other reads all records back in key order. A stored
 //! key is text: `kind`, namespace and name joined by NUL, which none of them can contain.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use stead_api::object::{Fields, NotAnObject};
-use stead_api::{Key, KindName, Object, Revision, intern};
+use stead_api::{Key, KindName, Object, Revision, Samples, intern};
 
 use crate::snapshot::Snapshot;
 
@@ -55,13 +57,31 @@ pub fn restore(
     records: impl Iterator<Item = Record>,
     fields: impl Fn(KindName) -> Fields,
 ) -> Result<Snapshot, Corrupt> {
-    let mut objects = Vec::new();
+    Ok(Snapshot::restored(revision, decode(revision, records, fields)?.into_iter()))
+}
+
+/// The slow half of [`restore`], which a caller may run for parts of the records in parallel.
+///
+/// # Errors
+/// The first record that does not decode, with its key.
+pub fn decode(
+    revision: Revision,
+    records: impl Iterator<Item = Record>,
+    fields: impl Fn(KindName) -> Fields,
+) -> Result<Vec<Arc<Object>>, Corrupt> {
+    let (mut objects, mut samples, mut namespace) = (Vec::new(), Samples::default(), Arc::<str>::default());
     for record in records {
-        let object = Object::of_json(record.key.clone(), record.json, &fields(record.key.kind))?;
+        // Keys that share the string of their namespace compare faster.
+        if record.key.namespace != namespace {
+            namespace = Arc::clone(&record.key.namespace);
+        }
+        let key = Key::of(record.key.kind, Arc::clone(&namespace), Arc::clone(&record.key.name));
+        let mut object = Object::of_json(key, record.json, &fields(record.key.kind))?;
         if object.revision() > revision {
             return Err(Corrupt::Future { key: record.key, revision: object.revision(), store: revision });
         }
-        objects.push(object);
+        object.pack(&mut samples);
+        objects.push(Arc::new(object));
     }
-    Ok(Snapshot::restored(revision, objects.into_iter()))
+    Ok(objects)
 }

@@ -103,7 +103,7 @@ impl Event {
 
     /// The JSON watch frame of `change()`, encoded once and shared by all watchers.
     pub fn frame(&self) -> Bytes {
-        self.frame.get_or_init(|| frame(self.change(), &self.object.json)).clone()
+        self.frame.get_or_init(|| frame(self.change(), &self.object.json.bytes())).clone()
     }
 }
 

@@ -1,8 +1,8 @@
 //! The store: all objects at one revision, and the recent history.
 //!
 //! Start here. `snapshot.rs` has the current objects and `history.rs` the recent events. `past.rs` lists objects at an
-//! older revision, `packed.rs` compresses old versions, `room.rs` limits the memory for objects, `values.rs`
-//! keeps recently decoded objects, and `durable.rs` defines what is written to disk.
+//! older revision, `packed.rs` compresses old versions, `room.rs` limits the memory for objects, and
+//! `durable.rs` defines what is written to disk.
 //!
 //! Invariants, named as in ARCHITECTURE.md and in the simulator's checks:
 //! - **Ordered**: events come by revision; one write is one revision and one event.
@@ -14,7 +14,6 @@
 //!
 //! The store knows nothing about kinds and refuses no write: the API server decides before what may be written.
 
-mod difference;
 pub mod durable;
 pub mod history;
 mod looked;
@@ -22,22 +21,18 @@ mod packed;
 pub mod past;
 pub mod room;
 pub mod snapshot;
-mod values;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use jiff::Timestamp;
-use stead_api::{Key, Object, Revision};
-use stead_json::Value;
+use stead_api::{Key, Object, Revision, Samples};
 
 pub use durable::{Corrupt, Record};
 pub use history::{Event, Expired, History};
 pub use room::Room;
 pub use snapshot::Snapshot;
-
-use crate::values::Values;
 
 /// The current objects and the recent history, as readers see them. Cloning takes constant time.
 #[derive(Clone, Default)]
@@ -56,7 +51,7 @@ pub struct Store {
     fresh: Vec<Arc<Event>>,
     /// `None`: unlimited.
     room: Option<Room>,
-    values: Values,
+    samples: Samples,
 }
 
 impl Store {
@@ -70,7 +65,6 @@ impl Store {
     /// Sets the current time, so that old events can be dropped.
     pub fn pass(&mut self, now: Timestamp) {
         self.head.history.pass(now, self.head.snapshot.revision());
-        self.values.pass(now);
     }
 
     /// Keeps at most this many events of each kind, however recent they are.
@@ -114,11 +108,13 @@ impl Store {
     ///
     /// # Panics
     /// When the object does not carry `next_revision`: the caller made it for another moment.
-    pub fn put(&mut self, object: Object) -> Arc<Object> {
+    pub fn put(&mut self, mut object: Object) -> Arc<Object> {
         assert_eq!(object.revision(), self.next_revision(), "{object:?} was made for another revision");
+        self.dirty.insert(object.key.clone(), Some(object.json.bytes()));
+        object.pack(&mut self.samples);
         let object = Arc::new(object);
         let old = self.head.snapshot.insert(Arc::clone(&object));
-        self.dirty.insert(object.key.clone(), Some(object.json.clone()));
+        old.iter().for_each(|old| old.forget_value());
         self.record(Event::new(old, Arc::clone(&object), false));
         object
     }
@@ -127,8 +123,9 @@ impl Store {
     ///
     /// # Panics
     /// When `last` does not carry `next_revision`.
-    pub fn remove(&mut self, last: Object) -> Arc<Object> {
+    pub fn remove(&mut self, mut last: Object) -> Arc<Object> {
         assert_eq!(last.revision(), self.next_revision(), "{last:?} was made for another revision");
+        last.pack(&mut self.samples);
         let last = Arc::new(last);
         let old = self.head.snapshot.remove(&last.key, last.revision());
         if old.is_some() {
@@ -136,16 +133,6 @@ impl Store {
             self.record(Event::new(old, Arc::clone(&last), true));
         }
         last
-    }
-
-    /// Keeps the decoded value of a new version for the next change of the object.
-    pub fn keep_value(&mut self, object: &Object, value: Value) {
-        self.values.keep(object, value);
-    }
-
-    /// The object's decoded value, for a change: the one that the last write has kept, or else decoded from its JSON.
-    pub fn take_value(&mut self, object: &Object) -> Value {
-        self.values.take(object).unwrap_or_else(|| object.value())
     }
 
     fn record(&mut self, event: Event) {

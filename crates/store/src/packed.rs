@@ -1,8 +1,8 @@
 //! Compresses old versions of objects: each is stored as its differences from a sample, which is another version of the
 //! same kind.
 //!
-//! The pods of a set, the statuses of an object and the Leases of a node are nearly equal texts, so a version takes a
-//! few hundred bytes instead of ten thousand. A version that resembles no sample becomes a sample itself. Each version
+//! Most versions are packed when they are written (`stead_api::StoredJson`), and are kept as they are. This module compares the others,
+//! such as large ConfigMaps, with their own earlier versions. A version that resembles no sample becomes a sample itself. Each version
 //! can be read without the ones before it.
 
 use std::sync::atomic::AtomicUsize;
@@ -11,10 +11,9 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use imbl::Vector;
+use stead_api::difference::{Places, apply, difference};
 use stead_api::object::Fields;
-use stead_api::{Key, Object, Revision};
-
-use crate::difference::{Places, apply, difference};
+use stead_api::{Key, Object, Revision, StoredJson};
 
 /// How many samples the next version of a kind is compared with.
 const CANDIDATES_MAX: usize = 4;
@@ -22,7 +21,7 @@ const CANDIDATES_MAX: usize = 4;
 const GOOD_PART: usize = 8;
 const USEFUL_PART: usize = 3;
 /// The memory of a version without its bytes, about.
-const VERSION_BYTES: usize = 64;
+const VERSION_BYTES: usize = 112;
 
 /// A version that others are stored as differences from.
 struct Sample {
@@ -55,23 +54,35 @@ impl Drop for Sample {
 /// One version of an object.
 pub struct Version {
     pub revision: Revision,
-    sample: Arc<Sample>,
-    /// `None`: the version is the sample itself.
-    difference: Option<Box<[u8]>>,
+    content: Content,
+}
+
+enum Content {
+    /// The JSON was packed when it was written.
+    AsStored(StoredJson, Fields),
+    /// Without a difference, the version is the sample itself.
+    OfSample(Arc<Sample>, Option<Box<[u8]>>),
 }
 
 impl Version {
     /// Decompresses the object.
     pub fn object(&self, key: &Key) -> Arc<Object> {
-        let Sample { json, fields, .. } = &*self.sample;
-        let json = self.difference.as_ref().map_or_else(|| json.clone(), |it| apply(json, it).into());
+        let (json, fields) = match &self.content {
+            Content::AsStored(json, fields) => (json.bytes(), fields),
+            Content::OfSample(sample, None) => (sample.json.clone(), &sample.fields),
+            Content::OfSample(sample, Some(difference)) => (apply(&sample.json, difference).into(), &sample.fields),
+        };
         let object = Object::of_json(key.clone(), json, fields);
         Arc::new(object.expect("it was an object before it was packed"))
     }
 
     /// The memory of the version without its sample.
     pub fn weight(&self) -> usize {
-        VERSION_BYTES + self.difference.as_ref().map_or(0, |it| it.len())
+        VERSION_BYTES
+            + match &self.content {
+                Content::AsStored(json, _) => json.packed_bytes().unwrap_or(0),
+                Content::OfSample(_, difference) => difference.as_ref().map_or(0, |it| it.len()),
+            }
     }
 }
 
@@ -118,7 +129,15 @@ impl Packer {
     /// Compresses a version. `before` is an earlier version of the same object, if that is still stored.
     pub fn pack(&mut self, object: &Object, before: Option<&Version>) -> Arc<Version> {
         let fields = object.stored_fields();
-        let own = before.map(|before| &before.sample);
+        let version = |content| Arc::new(Version { revision: object.revision(), content });
+        if object.json.packed_bytes().is_some() {
+            return version(Content::AsStored(object.json.clone(), fields));
+        }
+        let json = object.json.bytes();
+        let own = before.and_then(|before| match &before.content {
+            Content::AsStored(..) => None,
+            Content::OfSample(sample, _) => Some(sample),
+        });
         let is_own = |other: &&Candidate| own.is_some_and(|own| Arc::ptr_eq(own, &other.sample));
         let first = own.map(|own| match self.candidates.iter().find(is_own) {
             Some(known) => known.clone(),
@@ -126,11 +145,11 @@ impl Packer {
         });
         let others = self.candidates.iter().filter(|other| !is_own(other)).cloned();
         let is_fit = |one: &Candidate| one.sample.fields.selectable == fields.selectable;
-        let length = object.json.len();
+        let length = json.len();
         let mut best: Option<(Candidate, Vec<u8>)> = None;
         for candidate in first.into_iter().chain(others).filter(is_fit) {
             let most = best.as_ref().map_or(length / USEFUL_PART, |(_, shortest)| shortest.len());
-            if let Some(found) = candidate.difference(&object.json, most) {
+            if let Some(found) = candidate.difference(&json, most) {
                 let is_good = found.len() <= length / GOOD_PART;
                 best = Some((candidate, found));
                 if is_good {
@@ -140,11 +159,11 @@ impl Packer {
         }
         let (candidate, difference) = match best {
             Some((candidate, difference)) => (candidate, Some(difference.into_boxed_slice())),
-            None => (Candidate::new(Arc::new(Sample::new(object.json.clone(), fields, &self.held))), None),
+            None => (Candidate::new(Arc::new(Sample::new(json, fields, &self.held))), None),
         };
         let sample = Arc::clone(&candidate.sample);
         self.prefer(candidate);
-        Arc::new(Version { revision: object.revision(), sample, difference })
+        version(Content::OfSample(sample, difference))
     }
 
     fn prefer(&mut self, candidate: Candidate) {

@@ -5,29 +5,51 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
+use equivalent::{Comparable, Equivalent};
 use imbl::{OrdMap, OrdSet};
 use stead_api::{Key, KindName, Object, Revision};
 
 use crate::looked::Looked;
 
-type TermKey = (KindName, Arc<str>);
+type Index = OrdMap<Arc<str>, OrdSet<Key>>;
+
+/// The objects of one kind. With a tree for each kind, a million Events do not slow down the search for a namespace.
+#[derive(Clone, Default)]
+struct OfKind {
+    objects: OrdMap<Key, Arc<Object>>,
+    terms: Index,
+}
+
+/// A namespace and a name, to search a kind's objects without allocating a key.
+struct Sought<'a>(&'a str, &'a str);
+
+impl Equivalent<Key> for Sought<'_> {
+    fn equivalent(&self, key: &Key) -> bool {
+        self.compare(key).is_eq()
+    }
+}
+
+impl Comparable<Key> for Sought<'_> {
+    fn compare(&self, key: &Key) -> std::cmp::Ordering {
+        (self.0, self.1).cmp(&(&key.namespace, &key.name))
+    }
+}
 
 #[derive(Clone, Default)]
 pub struct Snapshot {
     revision: Revision,
-    objects: OrdMap<Key, Arc<Object>>,
-    owned: OrdMap<Arc<str>, OrdSet<Key>>,
-    terms: OrdMap<TermKey, OrdSet<Key>>,
-    counts: OrdMap<KindName, usize>,
+    /// Only kinds that have objects.
+    kinds: OrdMap<KindName, OfKind>,
+    owned: Index,
     looked: Looked,
 }
 
 impl Snapshot {
     /// Folds restored objects into the state at `revision`.
-    pub fn restored(revision: Revision, objects: impl Iterator<Item = Object>) -> Snapshot {
+    pub fn restored(revision: Revision, objects: impl Iterator<Item = impl Into<Arc<Object>>>) -> Snapshot {
         let mut snapshot = Snapshot::default();
         for object in objects {
-            snapshot.insert(Arc::new(object));
+            snapshot.insert(object.into());
         }
         snapshot.revision = snapshot.revision.max(revision);
         snapshot
@@ -49,11 +71,11 @@ impl Snapshot {
     }
 
     pub fn get(&self, key: &Key) -> Option<&Arc<Object>> {
-        self.objects.get(key)
+        self.kinds.get(key.kind)?.objects.get(key)
     }
 
     pub fn find(&self, kind: KindName, namespace: &str, name: &str) -> Option<&Arc<Object>> {
-        self.objects.get(&Key::new(kind, namespace, name))
+        self.kinds.get(kind)?.objects.get(&Sought(namespace, name))
     }
 
     /// The objects of a kind in key order; an empty namespace means all of them.
@@ -69,97 +91,54 @@ impl Snapshot {
         after: Option<&Key>,
     ) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
         // Most kinds have no objects, and admission lists many of them for every write.
-        let range = self.counts.get(kind).and_then(|_| range_of(kind, namespace, after));
-        let range = range.map(|range| self.objects.range(range));
+        let range = self.kinds.get(kind).and_then(|of| Some(of.objects.range(range_of(kind, namespace, after)?)));
         self.looked.each(range.into_iter().flatten().map(|(_, object)| object))
     }
 
     /// How many objects of a kind there are.
     pub fn count(&self, kind: KindName) -> usize {
-        self.counts.get(kind).copied().unwrap_or(0)
+        self.kinds.get(kind).map_or(0, |of| of.objects.len())
     }
 
     /// All objects, in key order.
     pub fn all(&self) -> impl Iterator<Item = &Arc<Object>> {
-        self.objects.values()
+        self.kinds.values().flat_map(|of| of.objects.values())
     }
 
     /// The kinds that have objects.
     pub fn kinds(&self) -> impl Iterator<Item = KindName> + '_ {
-        self.counts.keys().copied()
+        self.kinds.keys().copied()
     }
 
     /// The objects whose ownerReferences name this uid.
     pub fn owned<'a>(&'a self, uid: &str) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
         let keys = self.owned.get(uid);
-        self.looked.each(keys.into_iter().flatten().filter_map(|key| self.objects.get(key)))
+        self.looked.each(keys.into_iter().flatten().filter_map(|key| self.get(key)))
     }
 
     /// The objects of a kind with an index term: `indexed("pods", "spec.nodeName=n1")`, `indexed("pods", "label:app=web")`.
     pub fn indexed<'a>(&'a self, kind: KindName, term: &str) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
-        let keys = self.terms.get(&(kind, Arc::from(term)));
-        self.looked.each(keys.into_iter().flatten().filter_map(|key| self.objects.get(key)))
+        let keys = self.kinds.get(kind).and_then(|of| of.terms.get(term));
+        self.looked.each(keys.into_iter().flatten().filter_map(|key| self.get(key)))
     }
 
     pub(crate) fn insert(&mut self, object: Arc<Object>) -> Option<Arc<Object>> {
         self.revision = self.revision.max(object.revision());
-        let old = self.objects.insert(object.key.clone(), Arc::clone(&object));
-        self.reindex(old.as_deref(), Some(&object));
+        let of = self.kinds.entry(object.key.kind).or_default();
+        let old = of.objects.insert(object.key.clone(), Arc::clone(&object));
+        reindex(&mut self.owned, &mut of.terms, old.as_deref(), Some(&object));
         old
     }
 
     pub(crate) fn remove(&mut self, key: &Key, revision: Revision) -> Option<Arc<Object>> {
-        let old = self.objects.remove(key)?;
+        let of = self.kinds.get_mut(key.kind)?;
+        let old = of.objects.remove(key)?;
         self.revision = revision;
-        self.reindex(Some(&old), None);
+        reindex(&mut self.owned, &mut of.terms, Some(&old), None);
+        if of.objects.is_empty() {
+            self.kinds.remove(key.kind);
+        }
         Some(old)
-    }
-
-    fn reindex(&mut self, old: Option<&Object>, new: Option<&Object>) {
-        if let (Some(old), Some(new)) = (old, new)
-            && old.meta.owner_references == new.meta.owner_references
-            && old.has_terms_of(new)
-        {
-            return;
-        }
-        let owners = |o: &Object| -> Vec<Arc<str>> {
-            o.meta.owner_references.iter().map(|owner| Arc::from(owner.uid.as_str())).collect()
-        };
-        let terms = |o: &Object| -> Vec<Arc<str>> { o.terms().map(Arc::from).collect() };
-        let (old_owners, new_owners) = (old.map(owners).unwrap_or_default(), new.map(owners).unwrap_or_default());
-        let (old_terms, new_terms) = (old.map(terms).unwrap_or_default(), new.map(terms).unwrap_or_default());
-        if let Some(old) = old {
-            for owner in old_owners.iter().filter(|o| !new_owners.contains(o)) {
-                leave(&mut self.owned, owner, &old.key);
-            }
-            for term in old_terms.iter().filter(|t| !new_terms.contains(t)) {
-                leave(&mut self.terms, &(old.key.kind, Arc::clone(term)), &old.key);
-            }
-        }
-        if let Some(new) = new {
-            for owner in new_owners.into_iter().filter(|o| !old_owners.contains(o)) {
-                self.owned.entry(owner).or_default().insert(new.key.clone());
-            }
-            for term in new_terms.into_iter().filter(|t| !old_terms.contains(t)) {
-                self.terms.entry((new.key.kind, term)).or_default().insert(new.key.clone());
-            }
-        }
-        self.recount(old, new);
-    }
-
-    fn recount(&mut self, old: Option<&Object>, new: Option<&Object>) {
-        match (old, new) {
-            (None, Some(new)) => *self.counts.entry(new.key.kind).or_insert(0) += 1,
-            (Some(old), None) => match self.counts.get(old.key.kind).copied() {
-                Some(1) | None => {
-                    self.counts.remove(old.key.kind);
-                }
-                Some(n) => {
-                    self.counts.insert(old.key.kind, n - 1);
-                }
-            },
-            _ => {}
-        }
     }
 }
 
@@ -181,11 +160,30 @@ pub(crate) fn range_of(kind: KindName, namespace: &str, after: Option<&Key>) -> 
     Some((start, Bound::Excluded(end)))
 }
 
-fn leave<K: Ord + Clone>(index: &mut OrdMap<K, OrdSet<Key>>, term: &K, key: &Key) {
-    let Some(keys) = index.get_mut(term) else { return };
-    keys.remove(key);
-    if keys.is_empty() {
-        index.remove(term);
+fn reindex(owned: &mut Index, terms: &mut Index, old: Option<&Object>, new: Option<&Object>) {
+    let Some(key) = new.or(old).map(|object| &object.key) else { return };
+    let owners = [old, new].map(|object| object.map_or(&[][..], |object| &object.meta.owner_references));
+    if owners[0] != owners[1] {
+        move_key(owned, key, owners.map(|all| all.iter().map(|owner| owner.uid.clone()).collect()));
+    }
+    if old.zip(new).is_none_or(|(old, new)| !old.has_terms_of(new)) {
+        move_key(terms, key, [old, new].map(|object| object.into_iter().flat_map(Object::terms).collect()));
+    }
+}
+
+fn move_key(index: &mut Index, key: &Key, [before, after]: [Vec<String>; 2]) {
+    for term in before.iter().filter(|term| !after.contains(term)) {
+        let Some(keys) = index.get_mut(term.as_str()) else { continue };
+        keys.remove(key);
+        if keys.is_empty() {
+            index.remove(term.as_str());
+        }
+    }
+    for term in after.iter().filter(|term| !before.contains(term)) {
+        match index.get_mut(term.as_str()) {
+            Some(keys) => drop(keys.insert(key.clone())),
+            None => drop(index.insert(term.as_str().into(), OrdSet::unit(key.clone()))),
+        }
     }
 }
 
@@ -193,10 +191,11 @@ impl PartialEq for Snapshot {
     /// Equal content: the same objects, byte for byte, at the same revision.
     fn eq(&self, other: &Snapshot) -> bool {
         self.revision == other.revision
-            && self.objects.len() == other.objects.len()
-            && self.all().zip(other.all()).all(|(a, b)| a.key == b.key && a.json == b.json)
+            && self
+                .all()
+                .map(|one| (&one.key, one.json.bytes()))
+                .eq(other.all().map(|one| (&one.key, one.json.bytes())))
             && self.owned == other.owned
-            && self.terms == other.terms
-            && self.counts == other.counts
+            && self.kinds.values().map(|of| &of.terms).eq(other.kinds.values().map(|of| &of.terms))
     }
 }

@@ -20,7 +20,9 @@ impl FieldSet {
     pub fn from_value(value: Value) -> FieldSet {
         match value {
             Value::Object(mut node) => {
-                clean(&mut node);
+                if !is_clean(&node) {
+                    clean(&mut node);
+                }
                 FieldSet(node)
             }
             _ => FieldSet::default(),
@@ -44,6 +46,11 @@ impl FieldSet {
     /// Removes the members of `other`, but not the members below them.
     pub fn subtract(&mut self, other: &FieldSet) {
         subtract(&mut self.0, &other.0);
+    }
+
+    /// Whether it has every member of `other`.
+    pub fn contains(&self, other: &FieldSet) -> bool {
+        contains(&self.0, &other.0)
     }
 
     /// The members that both sets have.
@@ -90,6 +97,12 @@ pub(super) fn insert_leaf(parent: &mut Node, element: Name) {
     parent.insert(element, marker());
 }
 
+/// Checking first keeps a set shared with the stored object: `clean` copies every node.
+fn is_clean(node: &Node) -> bool {
+    let is_collapsed = |child: &Node| child.len() != 1 || !child.contains_key(SELF);
+    node.values().all(|child| child.as_object().is_some_and(|child| is_collapsed(child) && is_clean(child)))
+}
+
 fn clean(node: &mut Node) {
     node.retain(|_, child| match child {
         Value::Object(child) => {
@@ -108,10 +121,15 @@ fn collapse(node: &mut Node) {
     }
 }
 
+fn is_sorted(node: &Node) -> bool {
+    node.keys().is_sorted() && node.values().filter_map(Value::as_object).all(is_sorted)
+}
+
 fn sort(node: &mut Node) {
-    if !node.keys().is_sorted() {
-        node.sort_keys();
+    if is_sorted(node) {
+        return;
     }
+    node.sort_keys();
     for child in node.values_mut() {
         if let Value::Object(child) = child {
             sort(child);
@@ -152,6 +170,13 @@ fn subtract(from: &mut Node, gone: &Node) {
             }
         }
     }
+}
+
+fn contains(all: &Node, some: &Node) -> bool {
+    some.iter().filter(|(element, _)| *element != SELF).all(|(element, theirs)| {
+        let both = all.get(element).and_then(Value::as_object).zip(theirs.as_object());
+        both.is_some_and(|(ours, theirs)| (is_member(ours) || !is_member(theirs)) && contains(ours, theirs))
+    })
 }
 
 fn intersect(a: &Node, b: &Node) -> Node {

@@ -2,6 +2,7 @@
 
 use stead_json::{Map, Value};
 
+use super::Write;
 use super::fields::FieldSet;
 
 /// The maximum number of update managers; the oldest beyond it are merged into one entry per version.
@@ -53,7 +54,7 @@ impl Entry {
     }
 
     fn into_value(self) -> Value {
-        let mut entry = Map::new();
+        let mut entry = Map::with_capacity(7);
         let operation = match self.operation {
             Operation::Apply => "Apply",
             Operation::Update => "Update",
@@ -106,27 +107,12 @@ pub fn is_reset(list: &Value) -> bool {
 pub fn encode(mut entries: Vec<Entry>) -> Option<Value> {
     entries.retain(|entry| !entry.fields.is_empty());
     cap(&mut entries);
-    let order = |entry: &Entry| {
-        let Entry { operation, time, manager, api_version, subresource, .. } = entry.clone_names();
-        (operation, time, manager, api_version, subresource)
-    };
-    if entries.len() > 1 {
-        entries.sort_by_cached_key(order);
-    }
+    entries.sort_by(|a, b| order(a).cmp(&order(b)));
     if entries.is_empty() { None } else { Some(entries.into_iter().map(Entry::into_value).collect()) }
 }
 
-impl Entry {
-    fn clone_names(&self) -> Entry {
-        Entry {
-            manager: self.manager.clone(),
-            api_version: self.api_version.clone(),
-            subresource: self.subresource.clone(),
-            time: self.time.clone(),
-            operation: self.operation,
-            fields: FieldSet::default(),
-        }
-    }
+fn order(entry: &Entry) -> impl Ord {
+    (entry.operation, &entry.time, &entry.manager, &entry.api_version, &entry.subresource)
 }
 
 /// Merges the oldest update entries of the same version until the limit is met.
@@ -151,6 +137,24 @@ fn cap(entries: &mut Vec<Entry>) {
         into.fields.union(&newer.fields);
         entries.remove(merged);
     }
+}
+
+/// The list after an update of fields that the last entry's manager owns alone already: only that entry's time changes. None for other updates.
+pub fn renewed(list: &Value, write: &Write, changed: &FieldSet) -> Option<Value> {
+    let (last, others) = list.as_array()?.split_last()?;
+    let time = crate::time::rfc3339(write.now);
+    let is_writer = last["operation"] == "Update"
+        && last["manager"] == write.manager
+        && last["apiVersion"] == write.api_version
+        && last["subresource"].as_str().unwrap_or_default() == write.subresource;
+    let fields = |entry: &Value| entry["fieldsV1"].as_object().cloned().map(FieldSet);
+    let is_unaffected = |other| fields(other).is_some_and(|theirs| theirs.intersection(changed).is_empty());
+    let stays_last = last["time"].as_str()? <= time.as_str();
+    (is_writer && stays_last && fields(last)?.contains(changed) && others.iter().all(is_unaffected)).then(|| {
+        let mut list = list.clone();
+        list[others.len()]["time"] = time.into();
+        list
+    })
 }
 
 #[cfg(test)]

@@ -256,7 +256,9 @@ fn compare_lists(ownership: &Ownership, old: &[Value], new: &[Value], changed: &
     };
     for (name, item) in new_names.iter().zip(new) {
         let before = find(&old_names, old, name).map(|at| &old[at]);
-        compare_values(items_of(ownership), before, Some(item), || name.into(), changed, removed);
+        if before != Some(item) {
+            compare_values(items_of(ownership), before, Some(item), || name.into(), changed, removed);
+        }
     }
     for (name, item) in old_names.iter().zip(old) {
         if find(&new_names, new, name).is_none() {

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Deserializer;
 use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use stead_json::{Map, Value};
+use stead_json::{Map, Name, Value};
 
 use super::Meta;
 
@@ -35,7 +35,7 @@ impl<'de> Visitor<'de> for Whole<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(Meta, Value), A::Error> {
         let (mut meta, mut picked) = (None, Map::new());
-        while let Some(key) = map.next_key::<String>()? {
+        while let Some(key) = map.next_key::<Name>()? {
             if key == "metadata" {
                 meta = Some(map.next_value()?);
             } else {
@@ -47,7 +47,7 @@ impl<'de> Visitor<'de> for Whole<'_> {
 }
 
 /// Reads the value of a key as far as paths lead through it.
-fn take<'de, A: MapAccess<'de>>(map: &mut A, key: String, paths: &[&str], picked: &mut Map) -> Result<(), A::Error> {
+fn take<'de, A: MapAccess<'de>>(map: &mut A, key: Name, paths: &[&str], picked: &mut Map) -> Result<(), A::Error> {
     let rests = paths.iter().filter_map(|path| path.strip_prefix(&*key));
     let deeper: Vec<&str> = rests.filter(|rest| rest.is_empty() || rest.starts_with('.')).collect();
     let value = match () {
@@ -58,7 +58,7 @@ fn take<'de, A: MapAccess<'de>>(map: &mut A, key: String, paths: &[&str], picked
             map.next_value_seed(Part(&deeper))?
         }
     };
-    picked.insert(key.into(), value);
+    picked.insert(key, value);
     Ok(())
 }
 
@@ -82,7 +82,7 @@ impl<'de> Visitor<'de> for Part<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
         let mut picked = Map::new();
-        while let Some(key) = map.next_key::<String>()? {
+        while let Some(key) = map.next_key::<Name>()? {
             take(&mut map, key, self.0, &mut picked)?;
         }
         Ok(Value::Object(picked))

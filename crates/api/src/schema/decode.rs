@@ -32,6 +32,8 @@ const PROBLEMS_MAX: usize = 100;
 struct ValuePath<'a> {
     parent: Option<&'a ValuePath<'a>>,
     step: Step<'a>,
+    /// The value at this path in a version that was decoded before.
+    decoded: Option<&'a Value>,
 }
 
 #[derive(Clone, Copy)]
@@ -44,10 +46,15 @@ enum Step<'a> {
 }
 
 impl<'a> ValuePath<'a> {
-    const ROOT: ValuePath<'static> = ValuePath { parent: None, step: Step::Root };
+    const ROOT: ValuePath<'static> = ValuePath { parent: None, step: Step::Root, decoded: None };
 
     fn then(&'a self, step: Step<'a>) -> ValuePath<'a> {
-        ValuePath { parent: Some(self), step }
+        let decoded = self.decoded.and_then(|value| match step {
+            Step::Root => Some(value),
+            Step::Field(name) | Step::Key(name) => value.get(name),
+            Step::Index(index) => value.get(index),
+        });
+        ValuePath { parent: Some(self), step, decoded }
     }
 
     /// `spec.containers[0].name`; without indices and map keys for Go's type errors, which contain only field
@@ -89,6 +96,15 @@ impl Schema {
 }
 
 impl KindSchema {
+    /// The same for a changed copy of a stored object. In a built-in kind, skips the maps that it shares with the original.
+    pub fn decode_changes(&self, value: &mut Value, original: &Value) -> Result<Vec<String>, DecodeError> {
+        let KindSchema::Builtin(definition) = self else { return self.decode(value) };
+        let mut decoder = Decoder { duplicates: &[], problems: Vec::new() };
+        let root = ValuePath { decoded: Some(original), ..ValuePath::ROOT };
+        decoder.value(definition.schema(), value, Some(definition), &root)?;
+        Ok(decoder.problems)
+    }
+
     /// Decodes a whole object in place; see [`Schema::decode`] and [`Definition::decode`].
     pub fn decode(&self, value: &mut Value) -> Result<Vec<String>, DecodeError> {
         match self {
@@ -175,6 +191,9 @@ impl Decoder<'_> {
         owner: Owner,
         place: &ValuePath,
     ) -> Result<(), DecodeError> {
+        if place.decoded.and_then(Value::as_object).is_some_and(|decoded| decoded.is_copy_of(map)) {
+            return Ok(());
+        }
         let mut result = Ok(());
         let is_map = fields.named.is_empty() && matches!(fields.rest, Rest::Map(_));
         map.retain(|name, value| {

@@ -1,5 +1,6 @@
 //! CertificateSigningRequests: records the requester, and checks who may approve and sign.
 
+use stead_api::time::rfc3339;
 use stead_api::{Request, Status};
 use stead_json::{Value, json};
 use stead_kinds::certificatesigningrequest::CertificateRequest;
@@ -7,7 +8,7 @@ use stead_kinds::certificatesigningrequest::CertificateRequest;
 use crate::Context;
 use crate::auth::access;
 use crate::auth::attributes::Attributes;
-use crate::write::pending_write::{PendingWrite, time_text};
+use crate::write::pending_write::PendingWrite;
 
 /// Where the requests are stored.
 pub(super) const REQUESTS: &str = "certificatesigningrequests.certificates.k8s.io";
@@ -95,7 +96,7 @@ fn may(ctx: &Context, request: &Request, signer: &str, verb: &str) -> bool {
 
 /// Conditions carry the time at which they came to be.
 fn stamp(ctx: &Context, pending: &mut PendingWrite) {
-    let now = json!(time_text(ctx.now));
+    let now = json!(rfc3339(ctx.now));
     let old = pending.old_value["status"]["conditions"].clone();
     for condition in pending.new["status"]["conditions"].as_array_mut().into_iter().flatten() {
         let before = old.as_array().into_iter().flatten().find(|one| one["type"] == condition["type"]);

@@ -90,8 +90,9 @@ impl NodeAccess<'_> {
         let wanted = self.wanted;
         let is_known = matches!(wanted.verb, "get" | "create" | "update" | "patch" | "delete");
         require(is_known, "can only get, create, update, patch, or delete a node lease")?;
-        let place = format!("can only access leases in the {LEASES:?} system namespace");
-        require(wanted.namespace == LEASES, &place)?;
+        if wanted.namespace != LEASES {
+            return Err(format!("can only access leases in the {LEASES:?} system namespace"));
+        }
         let is_own = wanted.verb == "create" || wanted.name == self.node;
         require(is_own, "can only access node lease with the same name as the requesting node")
     }
@@ -158,13 +159,13 @@ impl NodeAccess<'_> {
     fn refers(&self, object: &Object) -> bool {
         let wanted = self.wanted;
         let is_here = *object.key.namespace == *wanted.namespace;
+        if wanted.resource == "serviceaccounts" {
+            let account = object.field("spec.serviceAccountName").filter(|name| !name.is_empty());
+            return is_here && account.unwrap_or("default") == wanted.name;
+        }
         let pod = object.view::<Pod>();
         let names = |kind: &str, name: &str| references(&pod).iter().any(|(one, named)| *one == kind && named == name);
         match wanted.resource {
-            "serviceaccounts" => {
-                let account = pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref());
-                is_here && account.unwrap_or("default") == wanted.name
-            }
             "persistentvolumes" => self.volumes(object, &pod).any(|volume| *volume.key.name == *wanted.name),
             "secrets" => {
                 let of_volume = |volume: &Arc<Object>| volume_secrets(volume, wanted.namespace, wanted.name);

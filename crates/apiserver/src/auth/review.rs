@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::rbac::v1::PolicyRule;
+use stead_api::time::rfc3339;
 use stead_api::token::{Bound, BoundTo};
 use stead_api::{Errors, FieldPath, Object, Remarks, Request, Resource, Status, TokenClaims, User, Verb};
 use stead_json::{Value, json};
@@ -80,7 +81,7 @@ fn answer(head: &Head, now: Timestamp, request: &Request, kind: &Kind) -> Result
     body["kind"] = json!(kind.kind);
     body["apiVersion"] = json!(kind.api_version());
     if kind.kind == "SelfSubjectReview" {
-        body["metadata"]["creationTimestamp"] = json!(now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string());
+        body["metadata"]["creationTimestamp"] = json!(rfc3339(now));
     }
     body["status"] = status;
     Ok(Reply::json(201, body.to_string()))
@@ -227,9 +228,9 @@ fn token_request(head: &Head, now: Timestamp, request: &Request, resource: &Reso
     let expires = Timestamp::from_second(issued + seconds).unwrap_or(now);
     let mut review = json!({"kind": "TokenRequest", "apiVersion": "authentication.k8s.io/v1",
         "metadata": {"name": resource.name, "namespace": resource.namespace,
-            "creationTimestamp": now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()},
+            "creationTimestamp": rfc3339(now)},
         "spec": {"audiences": audiences, "expirationSeconds": seconds, "boundObjectRef": spec["boundObjectRef"]},
-        "status": {"token": "", "expirationTimestamp": expires.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()}});
+        "status": {"token": "", "expirationTimestamp": rfc3339(expires)}});
     if review["spec"]["boundObjectRef"].is_null() {
         review["spec"].as_object_mut().map(|spec| spec.remove("boundObjectRef"));
     }

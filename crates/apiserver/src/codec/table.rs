@@ -89,7 +89,7 @@ fn cells(kind: &Kind, object: &Object, now: Timestamp) -> Value {
     let mut cells = Vec::with_capacity(kind.columns.len());
     for column in kind.columns {
         cells.push(match column.cell {
-            Cell::Name => json!(object.meta.name),
+            Cell::Name => json!(*object.key.name),
             Cell::Age => json!(age(object.meta.creation_timestamp, now)),
             Cell::Of(cell) => cell(object, now),
             Cell::Path(path) => {

@@ -3,6 +3,7 @@
 //! Names are accepted, and the definition is established, in the write that creates it. If another definition uses its
 //! names, that happens in a later status update, once they are free.
 
+use stead_api::time::rfc3339;
 use stead_api::{Request, Status};
 use stead_json::{Value, json};
 use stead_kinds::customresourcedefinition::approval;
@@ -11,7 +12,7 @@ use stead_store::Snapshot;
 use super::{DEFINITIONS, text};
 use crate::Context;
 use crate::condition::set_condition;
-use crate::write::pending_write::{PendingWrite, time_text};
+use crate::write::pending_write::PendingWrite;
 
 /// Sets the status of a definition, so that its kind is served from this write on.
 pub(crate) fn establish(ctx: &mut Context, request: &Request, pending: &mut PendingWrite) -> Result<(), Status> {
@@ -32,7 +33,7 @@ pub(crate) fn establish(ctx: &mut Context, request: &Request, pending: &mut Pend
 
 /// Sets the conditions and accepted names.
 pub(crate) fn accept_names(ctx: &mut Context, _: &Request, pending: &mut PendingWrite) -> Result<(), Status> {
-    let now = time_text(ctx.now);
+    let now = rfc3339(ctx.now);
     let conflict = conflict(ctx.store.snapshot(), pending.name(), &pending.new["spec"]);
     let names = pending.new["spec"]["names"].clone();
     let approval = approval::condition(text(&pending.new["spec"], "group"), &pending.new["metadata"]);

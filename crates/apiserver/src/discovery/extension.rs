@@ -9,12 +9,12 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
+use stead_api::time::rfc3339;
 use stead_api::{Object, Request, Resource, User, Verb};
 use stead_json::{Value, json};
 use stead_store::Snapshot;
 
 use crate::subresource::backend;
-use crate::write::pending_write::time_text;
 
 pub const API_SERVICES: &str = "apiservices.apiregistration.k8s.io";
 
@@ -63,7 +63,7 @@ impl Extension {
         let service = spec.service.as_ref()?;
         let conditions = typed.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
         Some(Extension {
-            name: object.meta.name.clone(),
+            name: object.key.name.to_string(),
             group: spec.group.clone().unwrap_or_default(),
             version: spec.version.clone().unwrap_or_default(),
             namespace: service.namespace.clone().unwrap_or_default(),
@@ -152,7 +152,7 @@ pub fn tell_availability(
     let mut value = object.value();
     let mut conditions = value["status"]["conditions"].as_array().cloned().unwrap_or_default();
     let last = conditions.iter().position(|one| one["type"] == "Available");
-    let mut condition = json!({"type": "Available", "status": found.status, "lastTransitionTime": time_text(now),
+    let mut condition = json!({"type": "Available", "status": found.status, "lastTransitionTime": rfc3339(now),
         "reason": found.reason, "message": found.message});
     match last {
         Some(at) => {

@@ -170,8 +170,8 @@ fn objects<S: DeserializeOwned>(
     default: fn(&str) -> Option<stead_json::Value>,
 ) -> Vec<Written<S>> {
     let stored = snapshot.list(kind, "").filter_map(|object| {
-        let OnlySpec { spec } = serde_json::from_slice(&object.json).ok()?;
-        Some(Written { name: object.meta.name.clone(), uid: object.meta.uid.clone(), spec })
+        let OnlySpec { spec } = serde_json::from_slice(&object.json.bytes()).ok()?;
+        Some(Written { name: object.key.name.to_string(), uid: object.meta.uid.clone(), spec })
     });
     let mut all: Vec<Written<S>> = stored.collect();
     for name in [EXEMPT, CATCH_ALL] {

@@ -92,7 +92,7 @@ impl Items {
             piece.extend_from_slice(b",");
         }
         if kind.convert.is_none() && object.json.len() <= COPIED_BYTES_MAX {
-            piece.extend_from_slice(&object.json);
+            object.json.for_each_part(|part| piece.extend_from_slice(part));
             return piece.len() >= PIECE_BYTES;
         }
         let bytes = object_bytes(kind, object);

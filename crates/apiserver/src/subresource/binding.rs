@@ -1,5 +1,6 @@
 //! Binding a pod to a node.
 
+use stead_api::time::rfc3339;
 use stead_api::{Remarks, Request, Status};
 use stead_json::json;
 use stead_kinds::Kind;
@@ -8,7 +9,7 @@ use crate::admission::attributes::Attributes;
 use crate::admission::unstored;
 use crate::condition::set_condition;
 use crate::write::error::WriteError;
-use crate::write::pending_write::{PendingWrite, Stored, time_text};
+use crate::write::pending_write::{PendingWrite, Stored};
 use crate::{Context, Reply, target};
 
 const BINDING: (&str, &str, &str) = ("", "v1", "Binding");
@@ -48,7 +49,7 @@ pub(crate) fn bind(
     if pod.meta.is_deleting() {
         return Err(conflict(format!("pod {name} is being deleted, cannot be assigned to a host")));
     }
-    let old = ctx.store.take_value(&pod);
+    let old = pod.value();
     if let Some(current) = old["spec"]["nodeName"].as_str().filter(|current| !current.is_empty()) {
         return Err(conflict(format!("pod {name} is already assigned to node \"{current}\"")));
     }
@@ -58,14 +59,14 @@ pub(crate) fn bind(
         new["metadata"]["annotations"][key] = value.clone();
     }
     let condition = json!({"type": "PodScheduled", "status": "True", "lastProbeTime": null,
-        "lastTransitionTime": time_text(ctx.now)});
+        "lastTransitionTime": rfc3339(ctx.now)});
     set_condition(&mut new["status"], condition);
     // It has its place: none is kept free for it any more.
     if let Some(status) = new["status"].as_object_mut() {
         status.remove("nominatedNodeName");
     }
     let old = Stored { object: pod, value: Some(old) };
-    PendingWrite::internal(ctx, *kind, old, new).finish(ctx, request, remarks)?;
+    PendingWrite::internal(*kind, old, new).finish(ctx, request, remarks)?;
     Ok(success(201))
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use stead_api::time::rfc3339;
 use stead_api::{Cause, LabelSelector, Object, Remarks, Request, Status};
 use stead_json::{Value, json};
 use stead_kinds::Kind;
@@ -14,7 +15,7 @@ use crate::condition::set_condition;
 use crate::subresource::binding::success;
 use crate::write::delete::{self, DeleteOptions};
 use crate::write::error::WriteError;
-use crate::write::pending_write::{PendingWrite, Stored, time_text};
+use crate::write::pending_write::{PendingWrite, Stored};
 use crate::{Context, Reply, admission, target};
 
 const BUDGETS: &str = "poddisruptionbudgets.policy";
@@ -121,7 +122,7 @@ fn spend_budget(ctx: &mut Context, request: &Request, object: &Arc<Object>, pod:
         )));
     }
     let mut value = budget.value();
-    let now = time_text(ctx.now);
+    let now = rfc3339(ctx.now);
     let left = allowed - 1;
     value["status"]["disruptionsAllowed"] = json!(left);
     value["status"]["disruptedPods"][&*object.key.name] = json!(now);
@@ -148,7 +149,7 @@ fn mark_disrupted(
 ) -> Result<Arc<Object>, Status> {
     let mut value = object.value();
     let condition = json!({"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI",
-        "message": "Eviction API: evicting", "lastProbeTime": null, "lastTransitionTime": time_text(ctx.now)});
+        "message": "Eviction API: evicting", "lastProbeTime": null, "lastTransitionTime": rfc3339(ctx.now)});
     set_condition(&mut value["status"], condition);
     write(ctx, request, kind.storage, object, value)
 }
@@ -163,7 +164,7 @@ fn write(
     let kind = ctx.registry.stored(storage).copied().ok_or_else(Status::no_such_path)?;
     let mut remarks = Remarks::default();
     let old = Stored { object: old, value: None };
-    let pending = PendingWrite::internal(ctx, kind, old, new);
+    let pending = PendingWrite::internal(kind, old, new);
     let written = pending.finish(ctx, request, &mut remarks).map_err(WriteError::into_status)?;
     Ok(written.object)
 }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use stead_api::request::Propagation;
+use stead_api::time::rfc3339;
 use stead_api::{Errors, FieldPath, Object, Remarks, Request, Status};
 use stead_json::{Value, json};
 use stead_kinds::{Kind, SchemaRef};
@@ -17,7 +18,7 @@ use crate::read::listed::ListMeta;
 use crate::read::page;
 use crate::read::select::Selection;
 use crate::write::error::WriteError;
-use crate::write::pending_write::{restore, time_text};
+use crate::write::pending_write::restore;
 use crate::{Context, Reply, admission, custom, target};
 
 const ORPHAN: &str = "orphan";
@@ -352,7 +353,7 @@ fn mark(ctx: &Context, kind: &Kind, value: &mut Value, object: &Object, seconds:
         _ => ctx.now,
     };
     let end = started.checked_add(jiff::SignedDuration::from_secs(seconds)).unwrap_or(ctx.now);
-    value["metadata"]["deletionTimestamp"] = json!(time_text(end));
+    value["metadata"]["deletionTimestamp"] = json!(rfc3339(end));
     value["metadata"]["deletionGracePeriodSeconds"] = json!(seconds);
     if kind.has_generation && !object.meta.is_deleting() {
         value["metadata"]["generation"] = json!(object.meta.generation + 1);

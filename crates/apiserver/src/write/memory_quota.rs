@@ -20,9 +20,12 @@ const OWN: [&str; 2] = ["system:serviceaccount:kube-system:", "system:node:"];
 /// # Errors
 /// The error of Kubernetes for a full etcd, and what to do.
 pub(crate) fn take(ctx: &mut Context, user: &User, old: Option<&Value>, new: &Value) -> Result<(), Status> {
-    let growth = length(new).saturating_sub(old.map_or(0, length));
     let is_own = OWN.iter().any(|prefix| user.name.starts_with(prefix));
-    if old.is_some() && (growth == 0 || is_own) {
+    if old.is_some() && is_own {
+        return Ok(());
+    }
+    let growth = length(new).saturating_sub(old.map_or(0, length));
+    if old.is_some() && growth == 0 {
         return Ok(());
     }
     let is_essential = is_own || old.is_some() && growth <= SMALL_BYTES_MAX;

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use jiff::Timestamp;
 use stead_api::{Errors, FieldPath, Key, Object, Request, Status};
 use stead_json::{Map, Value, json};
 use stead_kinds::{Kind, METADATA};
@@ -86,11 +85,6 @@ pub(crate) struct Stored {
     pub value: Option<Value>,
 }
 
-/// A time as metadata holds it.
-pub(crate) fn time_text(now: Timestamp) -> String {
-    now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
-}
-
 /// The version in which a change is made. For built-in kinds that is the stored version, with the rules of the
 /// requested one. Custom resources stay in the requested version until they are stored, because each version has its
 /// own schema and the conversion may need a webhook.
@@ -137,14 +131,14 @@ impl PendingWrite {
 
     /// A change of one part of `old` to the content of `body`, which is in the served version.
     pub(crate) fn change(
-        ctx: &mut Context,
+        ctx: &Context,
         request: &Request,
         (served, part): (&Kind, Part),
         old: Stored,
         mut body: Value,
     ) -> Result<PendingWrite, WriteError> {
         let kind = decided_kind(ctx, served);
-        let mut pending = PendingWrite { part, ..PendingWrite::internal(ctx, kind, old, Value::Null) };
+        let mut pending = PendingWrite { part, ..PendingWrite::internal(kind, old, Value::Null) };
         let is_older = pending.old.as_ref().is_some_and(|old| ctx.registry.is_older(&kind, old.revision()));
         if kind.is_versioned || is_older {
             pending.old_value = conversion::of_value(ctx.place(), request, &kind, pending.old_value)?;
@@ -173,12 +167,12 @@ impl PendingWrite {
     }
 
     /// A change by the server itself, which takes the new value as it is.
-    pub(crate) fn internal(ctx: &mut Context, kind: Kind, old: Stored, new: Value) -> PendingWrite {
+    pub(crate) fn internal(kind: Kind, old: Stored, new: Value) -> PendingWrite {
         PendingWrite {
             kind,
             part: Part::Internal,
             key: old.object.key.clone(),
-            old_value: old.value.unwrap_or_else(|| ctx.store.take_value(&old.object)),
+            old_value: old.value.unwrap_or_else(|| old.object.value()),
             old: Some(old.object),
             new,
             is_applied: true,

@@ -7,15 +7,16 @@
 use std::any::Any;
 use std::sync::Arc;
 
+use stead_api::time::rfc3339;
 use stead_api::{Cause, Errors, Key, Object, Remarks, Request, Status};
 use stead_json::{Value, json};
-use stead_kinds::{Kind, Plain, Registry, ValidationScope};
+use stead_kinds::{Kind, Registry, ValidationScope};
 
 use crate::admission::attributes::Attributes;
 use crate::admission::{policy, webhook};
 use crate::custom::conversion;
 use crate::write::error::WriteError;
-use crate::write::pending_write::{Part, PendingWrite, restore, time_text};
+use crate::write::pending_write::{Part, PendingWrite, restore};
 use crate::write::{managed_fields, memory_quota, owners};
 use crate::{Context, admission, custom};
 
@@ -70,12 +71,7 @@ impl PendingWrite {
             let object = self.old.ok_or_else(|| Status::internal("an unchanged object has a stored version"))?;
             let object = match conversion::concerns(ctx.registry, &self.kind, &object) {
                 true => Arc::new(conversion::rebuilt(&self.kind, &object, &self.new)?),
-                false => {
-                    if !self.kind.is_versioned && !UNREAD.contains(&self.kind.storage) {
-                        ctx.store.keep_value(&object, self.old_value);
-                    }
-                    object
-                }
+                false => object,
             };
             return Ok(Written { object, created: false });
         }
@@ -174,7 +170,7 @@ impl PendingWrite {
                 namespace => meta.insert("namespace".into(), json!(namespace)),
             };
             meta.insert("uid".into(), json!(ctx.ids.uid()));
-            meta.insert("creationTimestamp".into(), json!(time_text(ctx.now)));
+            meta.insert("creationTimestamp".into(), json!(rfc3339(ctx.now)));
             if self.kind.has_generation {
                 meta.insert("generation".into(), json!(1));
             }
@@ -343,16 +339,14 @@ impl PendingWrite {
         let key = self.old.as_ref().map_or_else(|| sharing_namespace(ctx, &self.key), |old| old.key.clone());
         let mut object = Object::of_value(key, &self.new, &self.kind.stored_fields())
             .map_err(|error| Status::internal(error.to_string()))?;
-        if !typed.is::<Plain>() && !UNREAD.contains(&self.kind.storage) {
-            object = object.with_view(typed);
+        if !UNREAD.contains(&self.kind.storage) {
+            object = object.with_decoded(typed, self.new);
         }
         if dry_run {
             return Ok(Written { object: shown.unwrap_or_else(|| Arc::new(object)), created });
         }
         let object = if completes_deletion { ctx.store.remove(object) } else { ctx.store.put(object) };
-        if !completes_deletion && !UNREAD.contains(&self.kind.storage) {
-            ctx.store.keep_value(&object, self.new);
-        }
+
         custom::after_write(ctx, &object);
         Ok(Written { object: shown.unwrap_or(object), created })
     }

@@ -39,7 +39,7 @@ fn last_occurrence(object: &Object) -> Option<Timestamp> {
         last_timestamp: Option<Timestamp>,
         event_time: Option<Timestamp>,
     }
-    let times: Times = serde_json::from_slice(&object.json).ok()?;
+    let times: Times = serde_json::from_slice(&object.json.bytes()).ok()?;
     times.last_timestamp.or(times.event_time)
 }
 

@@ -67,7 +67,7 @@ impl Machine<'_> {
             if n > 0 {
                 out.push(b',');
             }
-            out.extend_from_slice(&pod.json);
+            out.extend_from_slice(&pod.json.bytes());
         }
         out.extend_from_slice(b"]}\n");
         out.into()
@@ -96,7 +96,7 @@ impl Machine<'_> {
                     .collect();
                 let (cpu, memory) = measured(&pod.usage);
                 let meta = &pod.pod.meta;
-                json!({"podRef": {"name": meta.name, "namespace": meta.namespace, "uid": meta.uid}, "startTime": start,
+                json!({"podRef": {"name": &*pod.pod.key.name, "namespace": &*pod.pod.key.namespace, "uid": meta.uid}, "startTime": start,
                     "containers": containers, "cpu": cpu, "memory": memory})
             })
             .collect();

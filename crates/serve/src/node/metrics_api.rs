@@ -195,7 +195,7 @@ fn nodes(server: &Server, old: &Look, new: &Look) -> Vec<Value> {
 }
 
 fn pods(old: &Look, new: &Look, namespace: &str) -> Vec<Value> {
-    let wanted = both(old, new).filter(|(pod, _)| namespace.is_empty() || pod.pod.meta.namespace == namespace);
+    let wanted = both(old, new).filter(|(pod, _)| namespace.is_empty() || &*pod.pod.key.namespace == namespace);
     let shown = wanted.map(|(pod, containers)| {
         let meta = &pod.pod.meta;
         let window = new.at - old.at;
@@ -203,7 +203,7 @@ fn pods(old: &Look, new: &Look, namespace: &str) -> Vec<Value> {
             .into_iter()
             .map(|(name, then, now)| json!({"name": name, "usage": usage(then, now, window)}))
             .collect();
-        let metadata = json!({"name": meta.name, "namespace": meta.namespace, "creationTimestamp": new.time.to_string(),
+        let metadata = json!({"name": &*pod.pod.key.name, "namespace": &*pod.pod.key.namespace, "creationTimestamp": new.time.to_string(),
             "labels": meta.labels});
         item("PodMetrics", metadata, ("containers", json!(containers)), (old, new))
     });

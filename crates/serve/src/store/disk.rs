@@ -153,7 +153,7 @@ impl Disk {
         self.rotate(revision)?;
         let (dir, seal) = (self.dir.clone(), self.seal.clone());
         let work = move || {
-            let objects = snapshot.all().map(|object| (&object.key, &object.json[..]));
+            let objects = snapshot.all().map(|object| (&object.key, object.json.bytes()));
             let bytes = base::write(&dir, revision, objects, seal.as_deref())?;
             name::forget_before(&dir, revision)?;
             Ok(bytes)
@@ -184,7 +184,7 @@ impl Disk {
     /// Writes everything into a new base: what was stored otherwise is nowhere any more.
     fn rewrite(&mut self, revision: Revision, records: &[Record]) -> Result<()> {
         self.rotate(revision)?;
-        let objects = records.iter().map(|record| (&record.key, &record.json[..]));
+        let objects = records.iter().map(|record| (&record.key, record.json.clone()));
         let bytes = base::write(&self.dir, revision, objects, self.seal.as_deref())?;
         name::forget_before(&self.dir, revision)?;
         self.has_base(bytes);

@@ -43,7 +43,7 @@ pub fn write(directory: &Path, snapshot: &Snapshot) -> Result<usize> {
         let key = key.to_string();
         out.write_all(key.trim_end_matches('}').as_bytes())?;
         out.write_all(OBJECT.as_bytes())?;
-        out.write_all(&object.json)?;
+        out.write_all(&object.json.bytes())?;
         out.write_all(b"}\n")?;
         count += 1;
     }

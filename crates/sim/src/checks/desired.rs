@@ -68,7 +68,7 @@ pub fn is_desired(snapshot: &Snapshot, machines: &[&FakeMachine]) -> Result<(), 
         let claim = object.view::<PersistentVolumeClaim>();
         let is_bound = claim.status.as_ref().and_then(|s| s.phase.as_deref()) == Some("Bound");
         let is_used = snapshot.list(POD, &object.key.namespace).any(|pod| {
-            let needs = pod.json.windows(object.key.name.len()).any(|part| part == object.key.name.as_bytes());
+            let needs = pod.json.bytes().windows(object.key.name.len()).any(|part| part == object.key.name.as_bytes());
             needs && !lacks_claim(snapshot, pod)
         });
         if !is_bound && is_used {

@@ -19,7 +19,7 @@ pub fn durable(published: &Snapshot, disk: &BTreeMap<Key, Bytes>, revision: Revi
     let mut stored = disk.iter();
     for object in published.all() {
         match stored.next() {
-            Some((key, json)) if *key == object.key && is_same(json, &object.json) => {}
+            Some((key, json)) if *key == object.key && is_same(json, &object.json.bytes()) => {}
             other => {
                 return violated(
                     &DURABLE,

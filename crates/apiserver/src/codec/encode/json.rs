@@ -26,7 +26,7 @@ pub(crate) fn as_version(kind: &Kind, value: &mut Value) {
 /// The object's bytes in the version asked for.
 pub(crate) fn object_bytes(kind: &Kind, object: &Object) -> Bytes {
     match kind.convert {
-        None => object.json.clone(),
+        None => object.json.bytes(),
         Some(_) => value_of(kind, object).to_string().into(),
     }
 }
@@ -39,7 +39,8 @@ struct OnlyMetadata<'a> {
 
 /// PartialObjectMetadata of an object.
 pub(crate) fn metadata_bytes(object: &Object, media_type: MediaType) -> Bytes {
-    let metadata = match serde_json::from_slice::<OnlyMetadata>(&object.json) {
+    let json = object.json.bytes();
+    let metadata = match serde_json::from_slice::<OnlyMetadata>(&json) {
         Ok(only) => only.metadata.get(),
         Err(_) => "{}",
     };

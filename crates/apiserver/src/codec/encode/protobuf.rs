@@ -75,7 +75,7 @@ fn metadata(of: &'static Message, object: &Object) -> Result<Bytes, EncodeError>
             writer.slice(METADATA, &metadata);
             Ok(writer.bytes.into())
         }
-        None => protobuf::encode_json(of, &object.json).map(Bytes::from),
+        None => protobuf::encode_json(of, &object.json.bytes()).map(Bytes::from),
     }
 }
 

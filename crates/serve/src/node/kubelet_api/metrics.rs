@@ -58,7 +58,7 @@ pub fn of_resources(server: &Server, host: &Host, node: &str) -> String {
     let pods = usage_of_pods(server, host, node);
     let node = usage_of_node(server, &pods);
     let seconds = |usage: &stead_host::usage::Usage| usage.cpu.as_nanos() as f64 / NANOS;
-    let of_pod = |pod: &PodUsage| format!("namespace=\"{}\",pod=\"{}\"", pod.pod.meta.namespace, pod.pod.meta.name);
+    let of_pod = |pod: &PodUsage| format!("namespace=\"{}\",pod=\"{}\"", &*pod.pod.key.namespace, &*pod.pod.key.name);
     let of_container = |pod: &PodUsage, name: &str| format!("container=\"{name}\",{}", of_pod(pod));
     let mut out = String::new();
     let mut stable = |name: &str, kind: &str, help: &str, values: Vec<(String, f64)>| {

@@ -6,6 +6,7 @@ use std::io::Write;
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use bytes::Bytes;
 use stead_api::{Key, Revision};
 
 use super::format::{HEADER_BYTES, Sort, Writer};
@@ -22,7 +23,7 @@ const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
 pub fn write<'a>(
     dir: &Path,
     revision: Revision,
-    objects: impl Iterator<Item = (&'a Key, &'a [u8])>,
+    objects: impl Iterator<Item = (&'a Key, Bytes)>,
     seal: Option<&Seal>,
 ) -> Result<u64> {
     let mut unfinished = Unfinished::create(dir, Sort::Base, revision)?;
@@ -36,7 +37,7 @@ pub fn write<'a>(
         while frame.bytes() < FRAME_BYTES_MIN
             && let Some((key, json)) = objects.next()
         {
-            put(&mut frame, key, Some(json), seal)?;
+            put(&mut frame, key, Some(&json), seal)?;
         }
         let frame = frame.finish();
         unfinished.file.write_all(&buffer).with_context(|| format!("write a base in {}", dir.display()))?;

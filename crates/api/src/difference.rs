@@ -1,4 +1,4 @@
-//! Delta encoding: a text as its differences from a similar one. `packed.rs` keeps old versions of objects this way.
+//! Delta encoding: a text as its differences from a similar one. Objects and their old versions are kept in memory this way.
 //!
 //! Contract: `apply(base, difference(base, text)) == text`. Both take linear time. A difference alternates between new
 //! bytes and copies from the base. The position of a copy is stored relative to the end of the previous copy, which is
@@ -14,7 +14,7 @@ const NOWHERE: u32 = u32::MAX;
 /// The difference that turns `base` into `text`. `None` if it would be longer than `most`. `places` is the index of
 /// `base`.
 pub fn difference(base: &[u8], places: &Places, text: &[u8], most: usize) -> Option<Vec<u8>> {
-    let mut out = Vec::new();
+    let mut out = Vec::with_capacity(most.min(512));
     // Where the new bytes begin, where the base would continue without them, and the current position.
     let (mut from, mut expected, mut at) = (0, 0, 0);
     while let Some(sought) = word(text, at) {
@@ -40,20 +40,28 @@ pub fn difference(base: &[u8], places: &Places, text: &[u8], most: usize) -> Opt
 }
 
 /// Turns `base` back into the text.
-pub fn apply(base: &[u8], mut difference: &[u8]) -> Vec<u8> {
-    let (mut text, mut expected) = (Vec::with_capacity(base.len() + difference.len()), 0);
+pub fn apply(base: &[u8], difference: &[u8]) -> Vec<u8> {
+    let mut length = 0;
+    for_each_part(base, difference, |part| length += part.len());
+    let mut text = Vec::with_capacity(length);
+    for_each_part(base, difference, |part| text.extend_from_slice(part));
+    text
+}
+
+/// The same, part by part.
+pub fn for_each_part(base: &[u8], mut difference: &[u8], mut take: impl FnMut(&[u8])) {
+    let mut expected = 0;
     loop {
         let length = take_number(&mut difference) as usize;
         let (new, rest) = difference.split_at(length);
-        text.extend_from_slice(new);
+        take(new);
         difference = rest;
         if difference.is_empty() {
-            text.shrink_to_fit();
-            return text;
+            return;
         }
         let place = (expected as i64 + unzigzag(take_number(&mut difference))) as usize;
         let length = take_number(&mut difference) as usize;
-        text.extend_from_slice(&base[place..place + length]);
+        take(&base[place..place + length]);
         expected = place + length;
     }
 }

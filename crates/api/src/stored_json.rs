@@ -1,0 +1,121 @@
+//! The JSON of stored objects in memory: whole, or as its difference from the JSON of a similar object.
+//!
+//! The pods of a set, their Events and the Leases of nodes are nearly equal texts, so a difference takes about a tenth of the memory.
+//! Restoring the text is a few copies from a sample that is in the processor's cache.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::difference::{self, Places};
+
+/// Larger texts stay whole: they rarely resemble each other, and readers can share them without a copy.
+const BYTES_MAX: usize = 32 << 10;
+/// Texts whose lengths differ by less than about this share a sample.
+const LENGTH_STEP: usize = 128;
+/// A difference is used if it is at most this part of the text.
+const USEFUL_PART: usize = 3;
+/// With more samples, the collection starts anew.
+const SAMPLES_MAX: usize = 512;
+
+/// The canonical JSON of one version of an object. Cloning takes constant time.
+#[derive(Clone)]
+pub struct StoredJson(Form);
+
+#[derive(Clone)]
+enum Form {
+    Whole(Bytes),
+    Packed { sample: Arc<Bytes>, difference: Arc<[u8]> },
+}
+
+impl StoredJson {
+    pub fn bytes(&self) -> Bytes {
+        match &self.0 {
+            Form::Whole(text) => text.clone(),
+            Form::Packed { sample, difference } => difference::apply(sample, difference).into(),
+        }
+    }
+
+    /// The text in consecutive parts, for a reader that copies it anyway.
+    pub fn for_each_part(&self, mut take: impl FnMut(&[u8])) {
+        match &self.0 {
+            Form::Whole(text) => take(text),
+            Form::Packed { sample, difference } => difference::for_each_part(sample, difference, take),
+        }
+    }
+
+    #[expect(clippy::len_without_is_empty, reason = "JSON is never empty")]
+    pub fn len(&self) -> usize {
+        let mut length = 0;
+        self.for_each_part(|part| length += part.len());
+        length
+    }
+
+    /// The memory of a packed text, with its share of the sample. `None` if the text is whole.
+    pub fn packed_bytes(&self) -> Option<usize> {
+        let Form::Packed { sample, difference } = &self.0 else { return None };
+        Some(difference.len() + sample.len() / Arc::strong_count(sample))
+    }
+}
+
+impl From<Bytes> for StoredJson {
+    fn from(text: Bytes) -> StoredJson {
+        StoredJson(Form::Whole(text))
+    }
+}
+
+/// The texts that new ones are compared with.
+#[derive(Default)]
+pub struct Samples(BTreeMap<u64, Sample>);
+
+struct Sample {
+    text: Arc<Bytes>,
+    /// Built for the first comparison; most samples of a small cluster never have one.
+    places: Option<Places>,
+}
+
+impl Samples {
+    /// Packs a text if it resembles the sample of its group. Otherwise it stays whole and becomes that sample.
+    pub fn pack(&mut self, group: impl Hash, json: &mut StoredJson) {
+        let Form::Whole(text) = &json.0 else { return };
+        if text.len() > BYTES_MAX {
+            return;
+        }
+        let mut hasher = DefaultHasher::new();
+        (group, text.len() / LENGTH_STEP).hash(&mut hasher);
+        let group = hasher.finish();
+        if let Some(sample) = self.0.get_mut(&group) {
+            let places = sample.places.get_or_insert_with(|| Places::of(&sample.text));
+            if let Some(found) = difference::difference(&sample.text, places, text, text.len() / USEFUL_PART) {
+                json.0 = Form::Packed { sample: Arc::clone(&sample.text), difference: found.into() };
+                return;
+            }
+        } else if self.0.len() >= SAMPLES_MAX {
+            self.0.clear();
+        }
+        self.0.insert(group, Sample { text: Arc::new(text.clone()), places: None });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn similar_texts_take_little_memory_and_read_the_same() {
+        let mut samples = Samples::default();
+        let common: String = (0..300).map(|n| n.to_string()).collect();
+        let texts = [format!("a{common}a"), format!("b{common}b"), "z".repeat(common.len() + 2)].map(Bytes::from);
+        let stored = texts.clone().map(|text| {
+            let mut json = StoredJson::from(text);
+            samples.pack("pods", &mut json);
+            json
+        });
+        assert_eq!(stored.each_ref().map(StoredJson::bytes), texts);
+        assert_eq!(stored.each_ref().map(StoredJson::len), texts.each_ref().map(Bytes::len));
+        assert_eq!(stored.each_ref().map(|json| json.packed_bytes().is_some()), [false, true, false]);
+        assert!(matches!(&stored[1].0, Form::Packed { difference, .. } if difference.len() < 16));
+    }
+}
