@@ -308,16 +308,14 @@ impl Object {
 
     /// The whole object as a value: a copy of the kept one, or else parsed.
     pub fn value(&self) -> Value {
-        self.decoded.value().unwrap_or_else(|| {
-            let value = Value::parse(&self.json.bytes()).expect("stored bytes were encoded from a value");
-            self.decoded.set_value(Some(value.clone()));
-            value
-        })
+        self.decoded
+            .value()
+            .unwrap_or_else(|| Value::parse(&self.json.bytes()).expect("stored bytes were encoded from a value"))
     }
 
-    /// Frees the kept value of a version that was replaced.
-    pub fn forget_value(&self) {
-        self.decoded.set_value(None);
+    /// Frees the decoded forms of a version that was replaced, while their memory is still in the processor's cache.
+    pub fn forget_decoded(&self) {
+        self.decoded.forget();
     }
 
     /// Stores the JSON as its difference from that of a similar object, if there is one.
@@ -371,13 +369,13 @@ impl Object {
     fn decode(&self) -> Arc<dyn Any + Send + Sync> {
         let value = self.value();
         let typed = (self.fields.decode)(&value).expect("checked against its type when it was written");
-        self.decoded.keep(Arc::clone(&typed), Some(value), self.decoded_bytes());
+        self.decoded.keep(Arc::clone(&typed), value, self.decoded_bytes());
         typed
     }
 
     /// Keeps what the writer has decoded already.
     pub fn with_decoded(self, typed: Arc<dyn Any + Send + Sync>, value: Value) -> Object {
-        self.decoded.keep(typed, Some(value), self.decoded_bytes());
+        self.decoded.keep(typed, value, self.decoded_bytes());
         self
     }
 
@@ -386,10 +384,10 @@ impl Object {
         5 * self.json.len()
     }
 
-    /// How many bytes of memory the version holds, about.
+    /// How many bytes of memory the version holds, about. Its decoded forms have a limit of their own.
     pub fn weight(&self) -> usize {
         const DECODED_META: usize = 1 << 10;
-        DECODED_META + self.json.len() + self.decoded.bytes()
+        DECODED_META + self.json.len()
     }
 
     /// The value of a selectable field; `metadata.name` and `metadata.namespace` always are.

@@ -4,7 +4,7 @@
 //! Restoring the text is a few copies from a sample that is in the processor's cache.
 
 use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::Hash;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -83,9 +83,7 @@ impl Samples {
         if text.len() > BYTES_MAX {
             return;
         }
-        let mut hasher = DefaultHasher::new();
-        (group, text.len() / LENGTH_STEP).hash(&mut hasher);
-        let group = hasher.finish();
+        let group = crate::digest((group, text.len() / LENGTH_STEP));
         if let Some(sample) = self.0.get_mut(&group) {
             let places = sample.places.get_or_insert_with(|| Places::of(&sample.text));
             if let Some(found) = difference::difference(&sample.text, places, text, text.len() / USEFUL_PART) {

@@ -21,7 +21,7 @@ const CHECKS_PER_ENTRY: usize = 4;
 /// The decoded forms of all objects, in the order in which they are checked. Entries of dropped objects leave when they are checked.
 static ALL: Mutex<VecDeque<Weak<Entry>>> = Mutex::new(VecDeque::new());
 static BYTES: AtomicUsize = AtomicUsize::new(0);
-/// The number of entries in `ALL` whose objects exist.
+/// The number of entries in `ALL` that have forms.
 static LIVE: AtomicUsize = AtomicUsize::new(0);
 
 type Entry = Mutex<Option<Box<Forms>>>;
@@ -32,7 +32,7 @@ pub(crate) struct Decoded(std::sync::OnceLock<Arc<Entry>>);
 
 struct Forms {
     view: View,
-    value: Option<Value>,
+    value: Value,
     bytes: usize,
     /// Since the last check.
     was_used: bool,
@@ -47,27 +47,27 @@ impl Drop for Forms {
 
 impl Decoded {
     pub fn view(&self) -> Option<View> {
-        self.read(|forms| Some(Arc::clone(&forms.view)))
+        self.read(|forms| Arc::clone(&forms.view))
     }
 
     pub fn value(&self) -> Option<Value> {
         self.read(|forms| forms.value.clone())
     }
 
-    /// Keeps or drops the value beside a view that is kept.
-    pub fn set_value(&self, value: Option<Value>) {
-        self.read(|forms| std::mem::replace(&mut forms.value, value));
+    /// Drops both forms.
+    pub fn forget(&self) {
+        drop(self.0.get().and_then(|entry| lock(entry).take()));
     }
 
-    fn read<T>(&self, read: impl FnOnce(&mut Forms) -> Option<T>) -> Option<T> {
+    fn read<T>(&self, read: impl FnOnce(&Forms) -> T) -> Option<T> {
         let mut entry = lock(self.0.get()?);
         let forms = entry.as_mut()?;
         forms.was_used = true;
-        read(forms)
+        Some(read(forms))
     }
 
     /// `bytes`: what both forms take, about.
-    pub fn keep(&self, view: View, value: Option<Value>, bytes: usize) {
+    pub fn keep(&self, view: View, value: Value, bytes: usize) {
         let entry = self.0.get_or_init(Arc::default);
         BYTES.fetch_add(bytes, Relaxed);
         LIVE.fetch_add(1, Relaxed);
@@ -89,18 +89,21 @@ impl Decoded {
         }
     }
 
-    /// The memory of what is kept, about.
-    pub fn bytes(&self) -> usize {
+    #[cfg(test)]
+    fn bytes(&self) -> usize {
         self.0.get().and_then(|entry| lock(entry).as_ref().map(|forms| forms.bytes)).unwrap_or(0)
     }
 }
 
-/// Takes the first entry, and puts it last unless its object is gone or its forms are dropped now.
+/// Takes the first entry, and puts it last unless its object is gone or its forms are dropped.
 fn check_next(drops_unused: bool) {
     let next = lock(&ALL).pop_front();
     let Some(entry) = next.and_then(|entry| entry.upgrade()) else { return };
-    let unused = lock(&entry).take_if(|forms| drops_unused && !std::mem::take(&mut forms.was_used));
-    if unused.is_none() {
+    let mut kept = lock(&entry);
+    let _unused = kept.take_if(|forms| drops_unused && !std::mem::take(&mut forms.was_used));
+    let stays = kept.is_some();
+    drop(kept);
+    if stays {
         lock(&ALL).push_back(Arc::downgrade(&entry));
     }
 }
@@ -131,7 +134,7 @@ mod tests {
     #[test]
     fn views_go_when_nobody_uses_them_or_there_are_too_many() {
         let decoded = Decoded::default();
-        decoded.keep(Arc::new(()), Some(Value::Bool(true)), 1);
+        decoded.keep(Arc::new(()), Value::Bool(true), 1);
         assert_eq!(decoded.value(), Some(Value::Bool(true)));
         // It was used since it was made: the first check leaves it.
         forget_unused_views(views_held());
@@ -139,7 +142,7 @@ mod tests {
         forget_unused_views(views_held());
         assert!(decoded.view().is_none() && decoded.value().is_none());
 
-        let keep_large = |decoded: &Decoded| decoded.keep(Arc::new(()), None, BYTES_MAX / 8);
+        let keep_large = |decoded: &Decoded| decoded.keep(Arc::new(()), Value::Null, BYTES_MAX / 8);
         keep_large(&decoded);
         (0..1000).for_each(|_| keep_large(&Decoded::default()));
         assert!(decoded.bytes() > 0 && views_held() < 100, "dropped objects do not count");

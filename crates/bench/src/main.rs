@@ -33,14 +33,15 @@ suites: crud watch sets scale apply custom dns idle startup all (crud watch sets
   --context NAME    the context to use (default: the current one)
   --objects N       objects made by crud, apply and custom (default 20000)
   --calls N         gets and patches made by crud (default: as many as objects)
-  --keep            leave crud's objects there
+  --keep            leave crud's objects there, and scale's workloads as they are once they are up
   --workers N       requests in flight (default 64)
   --watchers N      watchers of watch (default 100)
   --changes N       objects made while they watch (default 10000)
   --protobuf        send and ask for protobuf, as Go's controllers do (default: JSON)
   --http2 N         speak HTTP/2, N workers or watchers to a connection (default: HTTP/1.1, a connection for each)
   --pods N          replicas of sets and scale (default 100); scale runs them on the cluster's own nodes (`stead up --fake-nodes N`)
-  --pid N           process of idle, and whose memory crud tells: repeat for servers of several processes
+  --workload NAME   one workload of scale: Deployment, Parallel, OrderedReady or Claims; repeat for more (default: the first three)
+  --pid N           process of idle, and whose memory crud and scale tell: repeat for servers of several processes
   --seconds N       how long idle looks, and each run of dns lasts (default 20)
   --via CMD         what runs dnsperf for dns (`nsenter --net=FILE`: from a pod's network)
   --start CMD       command of startup: returns when the API answers; measured with --stop CMD between runs
@@ -66,6 +67,7 @@ async fn run(args: &[String]) -> Result<()> {
         watchers: 100,
         changes: 10_000,
         pods: 100,
+        workloads: Vec::new(),
         pids: Vec::new(),
         seconds: 20,
         via: None,
@@ -91,6 +93,7 @@ async fn run(args: &[String]) -> Result<()> {
             "--workers" => plan.workers = value()?.parse()?,
             "--watchers" => plan.watchers = value()?.parse()?,
             "--pods" => plan.pods = value()?.parse()?,
+            "--workload" => plan.workloads.push(value()?.to_lowercase()),
             "--pid" => plan.pids.push(value()?.parse()?),
             "--seconds" => plan.seconds = value()?.parse()?,
             "--via" => plan.via = Some(value()?.clone()),

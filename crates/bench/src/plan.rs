@@ -11,6 +11,8 @@ pub struct Plan {
     pub watchers: usize,
     pub changes: usize,
     pub pods: usize,
+    /// The workloads of scale; empty: all.
+    pub workloads: Vec<String>,
     pub pids: Vec<u32>,
     pub seconds: u64,
     pub via: Option<String>,

@@ -4,13 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use http::Method;
+use http_body_util::BodyExt;
 use stead_json::json;
 
 use crate::client::Target;
 use crate::crud::{make_namespace, remove_namespace};
+use crate::form::Events;
 use crate::plan::Plan;
+use crate::process::memory;
 use crate::sets::{Kind, Workload};
 use crate::stats::report;
 
@@ -20,21 +23,107 @@ const BESIDE: &str = "stead-bench-beside";
 /// One write and one read in so much time: a person with kubectl, not a load.
 const PACE: Duration = Duration::from_millis(50);
 
+/// The default of Deployments, so that the rolling updates of both kinds can be compared.
+const MAX_UNAVAILABLE: &str = "25%";
+/// How often somebody else brings up a StatefulSet of three meanwhile.
+const SMALL_SET_PACE: Duration = Duration::from_secs(1);
+const SMALL_SET: Workload =
+    Workload { kind: Kind::StatefulSet("OrderedReady"), pods: 3, namespace: BESIDE, node: None, max_unavailable: None };
+/// How many times a short measurement is repeated.
+const REPEATS: usize = 20;
+
 pub async fn run(target: &Target, plan: &Plan) -> Result<()> {
+    let workloads = chosen(plan)?;
     make_namespace(target, NAMESPACE).await?;
     make_namespace(target, BESIDE).await?;
+    let (begun, mut alone) = (Instant::now(), Vec::new());
+    for _ in 0..REPEATS {
+        alone.push(SMALL_SET.bring_up(target).await?);
+        SMALL_SET.remove(target).await?;
+    }
+    report("set of three alone", REPEATS, begun.elapsed(), &mut alone);
     let is_over = Arc::new(AtomicBool::new(false));
     let others = tokio::spawn(beside(target.clone(), Arc::clone(&is_over)));
+    let sets = tokio::spawn(small_sets(target.clone(), Arc::clone(&is_over)));
     let begun = Instant::now();
-    for kind in [Kind::Deployment, Kind::StatefulSet("Parallel"), Kind::StatefulSet("OrderedReady")] {
-        Workload { kind, pods: plan.pods, namespace: NAMESPACE, node: None }.measure(target).await?;
+    for workload in workloads {
+        workload.report("up", workload.bring_up(target).await?);
+        memory(plan, "with its pods")?;
+        replace_pods(target, &workload).await?;
+        if !plan.keep {
+            workload.update_and_remove(target).await?;
+        }
     }
     is_over.store(true, Ordering::Relaxed);
-    let (mut writes, mut reads) = others.await??;
+    let ((mut writes, mut reads), mut sets) = (others.await??, sets.await??);
     report("single writes meanwhile", writes.len(), begun.elapsed(), &mut writes);
     report("single reads meanwhile", reads.len(), begun.elapsed(), &mut reads);
+    report("set of three meanwhile", sets.len(), begun.elapsed(), &mut sets);
     remove_namespace(target, BESIDE).await?;
-    remove_namespace(target, NAMESPACE).await
+    if plan.keep { Ok(()) } else { remove_namespace(target, NAMESPACE).await }
+}
+
+fn chosen(plan: &Plan) -> Result<Vec<Workload>> {
+    let usual = [Kind::Deployment, Kind::StatefulSet("Parallel"), Kind::StatefulSet("OrderedReady")];
+    let of = |kind| Workload {
+        kind,
+        pods: plan.pods,
+        namespace: NAMESPACE,
+        node: None,
+        max_unavailable: Some(MAX_UNAVAILABLE),
+    };
+    if plan.workloads.is_empty() {
+        return Ok(usual.map(of).into());
+    }
+    let named = |name: &String| {
+        let found = usual.into_iter().chain([Kind::Claims]).map(of).find(|one| one.name() == *name);
+        found.with_context(|| {
+            format!("there is no workload {name}; there are Deployment, Parallel, OrderedReady and Claims")
+        })
+    };
+    plan.workloads.iter().map(named).collect()
+}
+
+/// Deletes some pods one by one, and reports the time from each deletion until a new pod is ready.
+async fn replace_pods(target: &Target, workload: &Workload) -> Result<()> {
+    let pods = format!("/api/v1/namespaces/{NAMESPACE}/pods");
+    let selected = format!("{pods}?labelSelector=app%3D{}", workload.name());
+    let (mut connection, mut watcher) = (target.connect().await?, target.connect().await?);
+    let list = connection.get(&format!("{selected}&limit={REPEATS}")).await?;
+    let since = list["metadata"]["resourceVersion"].as_str().unwrap_or_default();
+    let mut watch = watcher
+        .open(Method::GET, &format!("{selected}&watch=true&resourceVersion={since}"), "", Default::default())
+        .await?;
+    let (begun, mut took, mut events) = (Instant::now(), Vec::new(), Events::of(target.format, 1));
+    for pod in list["items"].as_array().into_iter().flatten() {
+        let (deleted, mut is_replaced) = (Instant::now(), false);
+        connection
+            .delete(&format!("{pods}/{}", pod["metadata"]["name"].as_str().unwrap_or_default()), &json!({}))
+            .await?;
+        while !is_replaced {
+            let frame = watch.frame().await.context("the watch ended before a deleted pod was replaced")??;
+            events.feed(&frame.into_data().unwrap_or_default(), |event| {
+                let mut conditions = event["object"]["status"]["conditions"].as_array().into_iter().flatten();
+                is_replaced |= event["object"]["metadata"]["deletionTimestamp"].is_null()
+                    && conditions.any(|one| one["type"] == "Ready" && one["status"] == "True");
+                Ok(())
+            })?;
+        }
+        took.push(deleted.elapsed());
+    }
+    report(&format!("{} one pod replaced", workload.title()), took.len(), begun.elapsed(), &mut took);
+    Ok(())
+}
+
+/// How long each small StatefulSet took to become ready.
+async fn small_sets(target: Target, is_over: Arc<AtomicBool>) -> Result<Vec<Duration>> {
+    let mut took = Vec::new();
+    while !is_over.load(Ordering::Relaxed) {
+        took.push(SMALL_SET.bring_up(&target).await?);
+        SMALL_SET.remove(&target).await?;
+        tokio::time::sleep(SMALL_SET_PACE).await;
+    }
+    Ok(took)
 }
 
 /// How long each write and each read took.

@@ -23,7 +23,13 @@ pub async fn run(target: &Target, plan: &Plan) -> Result<()> {
     make_namespace(target, NAMESPACE).await?;
     let kubelet = Kubelet::start(target).await?;
     for policy in ["OrderedReady", "Parallel"] {
-        let set = Workload { kind: Kind::StatefulSet(policy), pods: plan.pods, namespace: NAMESPACE, node: Some(NODE) };
+        let set = Workload {
+            kind: Kind::StatefulSet(policy),
+            pods: plan.pods,
+            namespace: NAMESPACE,
+            node: Some(NODE),
+            max_unavailable: None,
+        };
         set.measure(target).await?;
     }
     drop(kubelet);
@@ -36,6 +42,8 @@ pub enum Kind {
     Deployment,
     /// With this podManagementPolicy.
     StatefulSet(&'static str),
+    /// A Parallel StatefulSet with a claim for each pod and a headless Service.
+    Claims,
 }
 
 pub struct Workload {
@@ -44,44 +52,67 @@ pub struct Workload {
     pub namespace: &'static str,
     /// The node for all its pods; None: wherever the scheduler puts them.
     pub node: Option<&'static str>,
+    /// The `maxUnavailable` of a Parallel StatefulSet; None: one pod.
+    pub max_unavailable: Option<&'static str>,
 }
 
 impl Workload {
-    fn title(&self) -> &'static str {
+    pub fn title(&self) -> &'static str {
         match self.kind {
             Kind::Deployment => "Deployment",
             Kind::StatefulSet(policy) => policy,
+            Kind::Claims => "Claims",
         }
     }
 
-    fn name(&self) -> String {
+    pub fn name(&self) -> String {
         self.title().to_lowercase()
     }
 
     fn collection(&self) -> String {
         let plural = match self.kind {
             Kind::Deployment => "deployments",
-            Kind::StatefulSet(_) => "statefulsets",
+            Kind::StatefulSet(_) | Kind::Claims => "statefulsets",
         };
         format!("/apis/apps/v1/namespaces/{}/{plural}", self.namespace)
     }
 
     /// Brings it up, replaces every pod, takes it down, and reports how many pods a second each took.
     pub async fn measure(&self, target: &Target) -> Result<()> {
-        let (pods, path) = (self.pods, format!("{}/{}", self.collection(), self.name()));
-        let mut connection = target.connect().await?;
-        let timed = |what: &str, begun: Instant| {
-            report(&format!("{} {what} (pods)", self.title()), pods, begun.elapsed(), &mut []);
-        };
+        self.report("up", self.bring_up(target).await?);
+        self.update_and_remove(target).await
+    }
 
+    pub fn report(&self, step: &str, took: Duration) {
+        report(&format!("{} {step} (pods)", self.title()), self.pods, took, &mut []);
+    }
+
+    /// Creates it. Returns the time until all its pods were ready.
+    pub async fn bring_up(&self, target: &Target) -> Result<Duration> {
+        let mut connection = target.connect().await?;
+        if matches!(self.kind, Kind::Claims) {
+            let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": self.name()},
+                "spec": {"clusterIP": "None", "selector": {"app": self.name()}, "ports": [{"port": 80}]}});
+            connection.post(&format!("/api/v1/namespaces/{}/services", self.namespace), &service).await?;
+        }
         let begun = Instant::now();
         connection.post(&self.collection(), &self.object()).await?;
-        self.wait(target, |status| status["readyReplicas"] == pods).await?;
-        timed("up", begun);
+        self.wait(target, |status| status["readyReplicas"] == self.pods).await?;
+        Ok(begun.elapsed())
+    }
+
+    fn path(&self) -> String {
+        format!("{}/{}", self.collection(), self.name())
+    }
+
+    /// Replaces every pod and takes it down, and reports both.
+    pub async fn update_and_remove(&self, target: &Target) -> Result<()> {
+        let pods = self.pods;
 
         let begun = Instant::now();
         let patch = json!({"spec": {"template": {"metadata": {"annotations": {"round": "2"}}}}});
-        connection.merge_patch(&path, &patch).await?;
+        // A connection for each step: the server closes idle ones.
+        target.connect().await?.merge_patch(&self.path(), &patch).await?;
         self.wait(target, |status| {
             status["updatedReplicas"] == pods
                 && status["readyReplicas"] == pods
@@ -90,14 +121,22 @@ impl Workload {
                 && status["currentRevision"] == status["updateRevision"]
         })
         .await?;
-        timed("rolling update", begun);
+        self.report("rolling update", begun.elapsed());
+        self.report("down", self.remove(target).await?);
+        Ok(())
+    }
 
+    /// Scales it to zero and deletes it. Returns the time until its pods were gone.
+    pub async fn remove(&self, target: &Target) -> Result<Duration> {
         let begun = Instant::now();
-        connection.merge_patch(&path, &json!({"spec": {"replicas": 0}})).await?;
-        self.wait(target, |status| status["replicas"].as_u64().unwrap_or(0) == 0 && status["observedGeneration"] == 3)
-            .await?;
-        timed("down", begun);
-        connection.delete(&path, &json!({})).await
+        target.connect().await?.merge_patch(&self.path(), &json!({"spec": {"replicas": 0}})).await?;
+        self.wait(target, |status| {
+            ["replicas", "terminatingReplicas"].iter().all(|count| status[count].as_u64().unwrap_or(0) == 0)
+        })
+        .await?;
+        let took = begun.elapsed();
+        target.connect().await?.delete(&self.path(), &json!({})).await?;
+        Ok(took)
     }
 
     fn object(&self) -> Value {
@@ -108,14 +147,23 @@ impl Workload {
             template["spec"]["nodeSelector"] = json!({"kubernetes.io/hostname": node});
         }
         let mut spec = json!({"replicas": self.pods, "selector": {"matchLabels": {"app": name}}, "template": template});
-        let kind = match self.kind {
-            Kind::Deployment => "Deployment",
-            Kind::StatefulSet(policy) => {
-                spec["serviceName"] = json!(name);
-                spec["podManagementPolicy"] = json!(policy);
-                "StatefulSet"
+        let policy = match self.kind {
+            Kind::Deployment => None,
+            Kind::StatefulSet(policy) => Some(policy),
+            Kind::Claims => {
+                spec["volumeClaimTemplates"] = json!([{"metadata": {"name": "data"},
+                    "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}}]);
+                Some("Parallel")
             }
         };
+        if let Some(policy) = policy {
+            spec["serviceName"] = json!(name);
+            spec["podManagementPolicy"] = json!(policy);
+        }
+        if let Some(most) = self.max_unavailable.filter(|_| policy == Some("Parallel")) {
+            spec["updateStrategy"] = json!({"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": most}});
+        }
+        let kind = if policy.is_some() { "StatefulSet" } else { "Deployment" };
         json!({"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": name}, "spec": spec})
     }
 

@@ -72,11 +72,20 @@ pub struct Derived {
 impl Derived {
     /// Builds it from a whole snapshot.
     pub fn of(snapshot: &Snapshot) -> Derived {
-        let mut derived = Derived::default();
-        // With Services first, no pod has to be looked up when a Service is added.
-        let others = snapshot.all().filter(|object| object.key.kind != SERVICE);
-        snapshot.list(SERVICE, "").chain(others).for_each(|object| derived.follow(None, Some(object)));
+        let mut derived = Derived::of_services(snapshot);
+        snapshot.all().filter(|object| object.key.kind != SERVICE).for_each(|object| derived.add(object));
         derived
+    }
+
+    /// Begins with the Services, so that no pod has to be looked up when one of them is added.
+    pub(crate) fn of_services(snapshot: &Snapshot) -> Derived {
+        let mut derived = Derived::default();
+        snapshot.list(SERVICE, "").for_each(|object| derived.add(object));
+        derived
+    }
+
+    pub(crate) fn add(&mut self, object: &Arc<Object>) {
+        self.follow(None, Some(object));
     }
 
     /// Applies one write.

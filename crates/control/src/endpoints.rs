@@ -9,15 +9,15 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Service, ServiceSpec};
-use stead_api::{Key, LabelSelector, Object};
+use stead_api::{Key, Object};
 use stead_json::{Value, json};
 use stead_kinds::defaulting;
 
 use crate::endpointslice::{
-    HEADLESS_LABEL, addresses, hostname, is_managed, may_serve, selector, services_of_pod, target_port,
-    target_reference,
+    HEADLESS_LABEL, addresses, hostname, is_managed, services_of_pod, target_port, target_reference,
 };
 use crate::facts;
+use crate::memory::{Address, Addresses, Memory};
 use crate::names::{ENDPOINTS, POD, SERVICE};
 use crate::plan::{Controller, Plan, Settles, View, Watch};
 
@@ -52,12 +52,29 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         return plan;
     };
     let written = existing.and_then(|existing| existing.meta.annotation(TRIGGER_TIME)?.parse::<Timestamp>().ok());
-    if let Some(due) = written.map(|at| facts::after(at, WRITE_SECONDS)).filter(|due| *due > view.now) {
+    let known = match view.memory {
+        Some(Memory::Endpoints(known)) if known.service == service.revision() => Some(known),
+        _ => None,
+    };
+    let looked = known.filter(|known| known.of_pods.len() > ADDRESSES_AT_ONCE_MAX).map(|known| known.looked_at);
+    if let Some(due) = written.max(looked).map(|at| facts::after(at, WRITE_SECONDS)).filter(|due| *due > view.now) {
         // Until then the pods need not be read either.
         plan.wake(due);
         return plan;
     }
-    let subsets = subsets(view, service, spec);
+    let publishes = spec.publish_not_ready_addresses == Some(true);
+    let pods = view.derived.service_endpoints.pods_of(key).filter(|pod| publishes || !pod.meta.is_deleting());
+    let address_of = |pod: &Arc<Object>| {
+        let same = known.and_then(|known| known.of_pods.get(&pod.revision()).cloned());
+        (pod.revision(), same.unwrap_or_else(|| address(service, spec, pod).map(Arc::new)))
+    };
+    let of_pods: Vec<_> = pods.take(ADDRESSES_MAX).map(address_of).collect();
+    let subsets = subsets(of_pods.iter().filter_map(|(_, address)| address.as_deref()));
+    if of_pods.len() > ADDRESSES_AT_ONCE_MAX || view.memory.is_some() {
+        let of_pods = of_pods.into_iter().collect();
+        plan.remember =
+            Some(Memory::Endpoints(Addresses { looked_at: view.now, service: service.revision(), of_pods }));
+    }
     let mut labels: BTreeMap<&str, &str> = service.meta.labels.iter().collect();
     labels.insert(MANAGED_BY_LABEL, "endpoint-controller");
     if spec.cluster_ip.as_deref() == Some("None") {
@@ -94,53 +111,46 @@ fn count(subsets: &[Value]) -> usize {
     lists.map(|list| facts::list(list).len()).sum()
 }
 
-/// The pods that may be endpoints of a Service (D-14), as a lazy iterator.
-fn pods<'a, 's>(
-    view: &View<'a>,
-    service: &'s Object,
-    selector: &'s LabelSelector,
-) -> impl Iterator<Item = (&'a Arc<Object>, Arc<Pod>)> + use<'a, 's> {
-    let pods = facts::selected(view, POD, &service.key.namespace, selector).filter(|pod| may_serve(pod));
-    pods.map(|object| (object, object.view::<Pod>()))
-}
-
 #[derive(Default)]
 struct Subset {
     ready: BTreeMap<std::net::IpAddr, Value>,
     not_ready: BTreeMap<std::net::IpAddr, Value>,
-    ports: Vec<Value>,
 }
 
-fn subsets(view: &View, service: &Object, spec: &ServiceSpec) -> Vec<Value> {
-    let publishes = spec.publish_not_ready_addresses == Some(true);
-    let is_v6 = spec.ip_families.iter().flatten().next().is_some_and(|family| family == "IPv6");
-    let mut groups: BTreeMap<String, Subset> = BTreeMap::new();
-    let selector = selector(service);
-    let candidates = pods(view, service, &selector).filter(|(o, _)| publishes || !o.meta.is_deleting());
-    for (object, pod) in candidates.take(ADDRESSES_MAX) {
-        let Some(address) = addresses(&pod).into_iter().find(|ip| ip.is_ipv6() == is_v6) else { continue };
-        let ports: Vec<Value> = spec
-            .ports
-            .iter()
-            .flatten()
-            .filter_map(|port| {
-                let mut value =
-                    json!({"port": target_port(port, &pod)?, "protocol": port.protocol.as_deref().unwrap_or("TCP")});
-                if let Some(name) = port.name.as_deref().filter(|name| !name.is_empty()) {
-                    value["name"] = json!(name);
-                }
-                Some(value)
-            })
-            .collect();
-        if ports.is_empty() && spec.ports.iter().flatten().next().is_some() {
-            continue;
-        }
-        let subset = groups.entry(json!(ports).to_string()).or_default();
-        subset.ports = ports;
-        let list = if publishes || facts::is_ready(&pod) { &mut subset.ready } else { &mut subset.not_ready };
-        list.insert(address, entry(service, object, &pod, &address.to_string()));
+fn subsets<'a>(addresses: impl Iterator<Item = &'a Address>) -> Vec<Value> {
+    let mut groups: BTreeMap<&str, Subset> = BTreeMap::new();
+    for address in addresses {
+        let subset = groups.entry(&address.ports).or_default();
+        let list = if address.is_ready { &mut subset.ready } else { &mut subset.not_ready };
+        list.insert(address.ip, address.entry.clone());
     }
-    groups.into_values().map(Subset::into_value).collect()
+    groups.into_iter().map(|(ports, subset)| subset.into_value(ports)).collect()
+}
+
+/// `None` if the pod has no address of the Service's first family, or none of its ports.
+fn address(service: &Object, spec: &ServiceSpec, object: &Object) -> Option<Address> {
+    let pod = object.view::<Pod>();
+    let is_v6 = spec.ip_families.iter().flatten().next().is_some_and(|family| family == "IPv6");
+    let ip = addresses(&pod).into_iter().find(|ip| ip.is_ipv6() == is_v6)?;
+    let ports = spec.ports.iter().flatten().filter_map(|port| {
+        let mut value =
+            json!({"port": target_port(port, &pod)?, "protocol": port.protocol.as_deref().unwrap_or("TCP")});
+        if let Some(name) = port.name.as_deref().filter(|name| !name.is_empty()) {
+            value["name"] = json!(name);
+        }
+        Some(value)
+    });
+    let ports: Vec<Value> = ports.collect();
+    if ports.is_empty() && spec.ports.iter().flatten().next().is_some() {
+        return None;
+    }
+    let is_ready = spec.publish_not_ready_addresses == Some(true) || facts::is_ready(&pod);
+    Some(Address {
+        ip,
+        is_ready,
+        ports: Value::from(ports).to_string(),
+        entry: entry(service, object, &pod, &ip.to_string()),
+    })
 }
 
 fn entry(service: &Object, object: &Object, pod: &Pod, address: &str) -> Value {
@@ -156,15 +166,15 @@ fn entry(service: &Object, object: &Object, pod: &Pod, address: &str) -> Value {
 }
 
 impl Subset {
-    fn into_value(self) -> Value {
+    fn into_value(self, ports: &str) -> Value {
         let mut value = json!({});
         for (field, list) in [("addresses", self.ready), ("notReadyAddresses", self.not_ready)] {
             if !list.is_empty() {
                 value[field] = list.into_values().collect();
             }
         }
-        if !self.ports.is_empty() {
-            value["ports"] = json!(self.ports);
+        if ports != "[]" {
+            value["ports"] = Value::parse(ports.as_bytes()).unwrap_or_default();
         }
         value
     }

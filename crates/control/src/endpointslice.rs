@@ -15,7 +15,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Pod, Service, ServicePort, ServiceSpec};
-use k8s_openapi::api::discovery::v1::EndpointSlice;
+
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use stead_api::{Key, LabelSelector, Object};
 use stead_json::{Value, json};
@@ -30,6 +30,8 @@ use crate::statefulset::Fnv32;
 use endpoint::Endpoint;
 
 pub const ENDPOINTS_PER_SLICE_MAX: usize = 100;
+/// The most slices that one plan fills or corrects, about.
+const SLICES_PER_PLAN_MAX: usize = 4;
 pub const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 const MANAGED_BY_LABEL: &str = "endpointslice.kubernetes.io/managed-by";
 const MANAGED_BY: &str = "endpointslice-controller.k8s.io";
@@ -160,15 +162,30 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     };
     let labels = labels(service, spec);
     let families = endpoint::families(spec);
-    let slices = to_write(view, service, current, &families, &labels);
-    let mut pods: BTreeSet<Arc<str>> = current.outdated_pods().cloned().collect();
-    for slice in slices.iter().filter_map(find) {
-        let typed = slice.view::<EndpointSlice>();
-        let names = typed.endpoints.iter().flatten().filter_map(|one| one.target_ref.as_ref()?.name.as_deref());
-        pods.extend(names.map(Arc::from));
+    let mut pods = next_pods(current);
+    if pods.len() < current.outdated_pods().len() {
+        plan.wake(view.now);
     }
+    let slices = to_write(view, service, current, &pods, &families, &labels);
+    let mut endpoints = Vec::new();
+    for (slice, properties) in slices.iter().filter_map(|name| find(name).zip(current.properties(name))) {
+        for value in facts::list(&slice.value()["endpoints"]) {
+            let pod = endpoint::pod_name(value);
+            // Other endpoints stay as they are, which saves decoding their pods.
+            if current.is_outdated(pod) && current.slices_of(pod).all(|slice| slices.contains(slice)) {
+                pods.insert(pod.into());
+            } else {
+                endpoints.push(Endpoint {
+                    family: properties.family.clone(),
+                    ports: properties.ports.clone(),
+                    value: value.clone(),
+                });
+            }
+        }
+    }
+    endpoints.extend(pods.iter().flat_map(|pod| endpoints_of(view, service, pod)));
     let mut groups: BTreeMap<&str, Groups> = families.iter().map(|family| (family.as_str(), Groups::new())).collect();
-    for endpoint in pods.iter().flat_map(|pod| endpoints_of(view, service, pod)) {
+    for endpoint in endpoints {
         let uid = endpoint.value["targetRef"]["uid"].as_str().unwrap_or_default().to_owned();
         if let Some(groups) = groups.get_mut(endpoint.family.as_str()) {
             groups.entry(endpoint.ports).or_default().insert(uid, endpoint.value);
@@ -187,6 +204,17 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     plan
 }
 
+/// The outdated pods that one plan handles.
+fn next_pods(current: &ServiceEndpoints) -> BTreeSet<Arc<str>> {
+    let mut slices = BTreeSet::new();
+    let fits = |pod: &&Arc<str>| {
+        let has_room = slices.len() < SLICES_PER_PLAN_MAX;
+        slices.extend(current.slices_of(pod));
+        has_room
+    };
+    current.outdated_pods().take(SLICES_PER_PLAN_MAX * ENDPOINTS_PER_SLICE_MAX).take_while(fits).cloned().collect()
+}
+
 fn endpoints_of(view: &View, service: &Object, pod: &str) -> Vec<Endpoint> {
     let Some(pod) = view.get(POD, &service.key.namespace, pod).filter(|pod| may_serve(pod)) else { return Vec::new() };
     let node = view.get(NODE, "", pod.field("spec.nodeName").unwrap_or_default());
@@ -198,12 +226,13 @@ fn to_write(
     view: &View,
     service: &Object,
     current: &ServiceEndpoints,
+    outdated: &BTreeSet<Arc<str>>,
     families: &[String],
     labels: &BTreeMap<String, String>,
 ) -> BTreeSet<Arc<str>> {
     let mut slices: BTreeSet<Arc<str>> = BTreeSet::new();
     let mut new: BTreeMap<SliceProperties, usize> = BTreeMap::new();
-    for pod in current.outdated_pods() {
+    for pod in outdated {
         let mut places = current.slices_of(pod).peekable();
         if places.peek().is_none() {
             for one in endpoints_of(view, service, pod) {

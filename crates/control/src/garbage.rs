@@ -38,7 +38,7 @@ fn woken(view: &View, event: &Event) -> Vec<Key> {
         return dependents_of_kind(view, object);
     }
     if event.deleted {
-        let mut keys: Vec<Key> = view.owned(&object.meta.uid).map(|dependent| dependent.key.clone()).collect();
+        let mut keys: Vec<Key> = view.snapshot.owned_keys(&object.meta.uid).cloned().collect();
         // An owner may be waiting for this object.
         let owners = object.meta.owner_references.iter().filter_map(|owner| owner_of(view, object, owner).existing());
         keys.extend(owners.filter(|owner| owner.meta.is_deleting()).map(|owner| owner.key.clone()));

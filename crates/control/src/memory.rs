@@ -4,9 +4,12 @@
 //! assumption, as the controllers of Kubernetes do after their start (Level).
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
 
 use jiff::Timestamp;
-use stead_api::Object;
+use stead_api::{Object, Revision};
+use stead_json::Value;
 
 use crate::queue::Item;
 
@@ -14,6 +17,7 @@ use crate::queue::Item;
 pub enum Memory {
     Node(NodeHeartbeat),
     Scaling(Scaling),
+    Endpoints(Addresses),
 }
 
 /// The memory of the node lifecycle controller about a node.
@@ -24,6 +28,28 @@ pub struct NodeHeartbeat {
     pub posted: Option<Timestamp>,
     /// When the last of these changes was seen, by the server's clock.
     pub at: Timestamp,
+    /// The revision of the Node, if it was ready and had the right taints.
+    pub healthy: Option<Revision>,
+}
+
+/// The memory about a large Endpoints object, so that unchanged pods need not be decoded again.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Addresses {
+    pub looked_at: Timestamp,
+    /// The version of the Service that the addresses are for.
+    pub service: Revision,
+    /// By the revision of the pod.
+    pub of_pods: BTreeMap<Revision, Option<Arc<Address>>>,
+}
+
+/// What a pod contributes to an Endpoints object.
+#[derive(Debug, PartialEq)]
+pub struct Address {
+    pub ip: IpAddr,
+    pub is_ready: bool,
+    /// As JSON text, by which addresses are grouped.
+    pub ports: String,
+    pub entry: Value,
 }
 
 /// The memory about a HorizontalPodAutoscaler.

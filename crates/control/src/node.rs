@@ -10,6 +10,7 @@ pub mod eviction;
 
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use stead_api::{Key, Object};
@@ -46,6 +47,17 @@ pub const CONTROLLER: Controller = Controller {
 fn reconcile(view: &View, key: &Key) -> Plan {
     let mut plan = Plan::none();
     let Some(object) = view.at(key).filter(|node| !node.meta.is_deleting()) else { return plan };
+    let renewed = renewed(view, object);
+    if let Some(Memory::Node(before)) = view.memory
+        && before.healthy == Some(object.revision())
+        && renewed.is_some()
+        && renewed != before.renewed
+    {
+        // Only the Lease has changed, as it does all the time, so the Node need not be decoded.
+        plan.remember = Some(Memory::Node(NodeHeartbeat { renewed, at: view.now, ..*before }));
+        plan.wake(facts::after(view.now, GRACE_SECONDS));
+        return plan;
+    }
     let node = object.view::<Node>();
     let (heard, grace) = heartbeat(view, object, &node);
     let ends = facts::after(heard.at, grace);
@@ -60,16 +72,23 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     if taint(view, object, &node, &mut plan) {
         return plan;
     }
-    if !crate::state::is_node_ready(&node) {
+    if crate::state::is_node_ready(&node) {
+        plan.remember = Some(Memory::Node(NodeHeartbeat { healthy: Some(object.revision()), ..heard }));
+    } else {
         unready_pods(view, object, &mut plan);
     }
     plan
 }
 
+/// The time in the node's Lease.
+fn renewed(view: &View, node: &Object) -> Option<Timestamp> {
+    let lease = view.get(LEASE, NODE_LEASES, &node.key.name)?.view::<Lease>();
+    lease.spec.as_ref()?.renew_time.as_ref().map(|time| time.0)
+}
+
 /// The last heartbeat of a node, and the seconds after which it counts as lost.
 fn heartbeat(view: &View, object: &Object, node: &Node) -> (NodeHeartbeat, i64) {
-    let lease = view.get(LEASE, NODE_LEASES, &object.key.name);
-    let renewed = lease.and_then(|lease| lease.view::<Lease>().spec.as_ref()?.renew_time.as_ref().map(|t| t.0));
+    let renewed = renewed(view, object);
     let conditions = node.status.as_ref().and_then(|s| s.conditions.as_ref());
     let ready = conditions.into_iter().flatten().find(|c| c.type_ == "Ready");
     let posted = ready.and_then(|c| c.last_heartbeat_time.as_ref()).map(|t| t.0);
@@ -84,7 +103,7 @@ fn heartbeat(view: &View, object: &Object, node: &Node) -> (NodeHeartbeat, i64) 
         _ => first.min(view.now),
     };
     let grace = if renewed.or(posted).is_some() { GRACE_SECONDS } else { STARTUP_GRACE_SECONDS };
-    (NodeHeartbeat { renewed, posted, at }, grace)
+    (NodeHeartbeat { renewed, posted, at, healthy: None }, grace)
 }
 
 /// Sets the conditions to Unknown. Returns whether any has changed.
@@ -143,9 +162,16 @@ fn taint(view: &View, object: &Arc<Object>, node: &Node, plan: &mut Plan) -> boo
             node.spec.as_ref().and_then(|s| s.unschedulable) == Some(true),
         ),
     ];
+    let has = |key: &str, effect: &str| {
+        let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+        taints.any(|taint| taint.key == key && taint.effect == effect)
+    };
+    if wanted.iter().all(|(key, effect, is_wanted)| has(key, effect) == *is_wanted) {
+        return false;
+    }
     let mut value = object.value();
-    let before = facts::list(&value["spec"]["taints"]).to_vec();
-    let mut taints = before.clone();
+    let mut taints = facts::list(&value["spec"]["taints"]).to_vec();
+
     for (key, effect, is_wanted) in wanted {
         let is_it = |taint: &Value| taint["key"] == key && taint["effect"] == effect;
         match (taints.iter().any(is_it), is_wanted) {
@@ -157,9 +183,7 @@ fn taint(view: &View, object: &Arc<Object>, node: &Node, plan: &mut Plan) -> boo
             _ => {}
         }
     }
-    if taints == before {
-        return false;
-    }
+
     defaulting::put_list(&mut value["spec"], "taints", taints);
     plan.update(NODE, value);
     true

@@ -21,7 +21,7 @@ use stead_api::{Key, KindName, Request, Resource, Revision, Status, User, Verb};
 use stead_apiserver::{Bootstrap, CallPlan, Cluster, Context, Head, Ids, Reply, bootstrap, registry_of, serve_write};
 use stead_json::{Value, json};
 use stead_kinds::Registry;
-use stead_store::{Corrupt, Event, Record, Store};
+use stead_store::{Corrupt, Event, Record, Snapshot, Store};
 
 use crate::derived::Derived;
 use crate::effect::Effect;
@@ -38,10 +38,12 @@ mod batch;
 mod renewal;
 mod room;
 mod slice;
+mod startup;
 
 pub use self::batch::{Batch, Released};
 use self::slice::Budget;
 pub use self::slice::{SLICE_COST, WRITE_COST};
+use self::startup::Startup;
 
 /// Identifies a request, for its reply.
 pub type RequestId = u64;
@@ -70,7 +72,8 @@ pub struct Plane {
     replies: Vec<(RequestId, Reply)>,
     budget: Budget,
     now: Timestamp,
-    /// The time of the first step, which wakes every key.
+    startup: Startup,
+    /// The time of the first step.
     started: Option<Timestamp>,
 }
 
@@ -97,12 +100,30 @@ impl Plane {
         records: impl IntoIterator<Item = Record>,
     ) -> Result<Plane, Corrupt> {
         let records: Vec<Record> = records.into_iter().collect();
-        // CustomResourceDefinitions come first, because they define the indexes of custom resources.
+        let registry = Plane::kinds_of(revision, &records)?;
+        let snapshot = stead_store::durable::restore(revision, records.into_iter(), |kind| registry.fields(kind))?;
+        Ok(Plane::of_snapshot(controllers, seed, cluster, registry, snapshot))
+    }
+
+    /// The kinds of a stored cluster. They are needed first, because CustomResourceDefinitions define the indexes of custom resources.
+    ///
+    /// # Errors
+    /// The first corrupt definition.
+    pub fn kinds_of(revision: Revision, records: &[Record]) -> Result<Arc<Registry>, Corrupt> {
         let definitions = records.iter().filter(|r| r.key.kind == CUSTOM_RESOURCE).cloned();
         let built_in = Registry::with([]);
-        let definitions = stead_store::durable::restore(revision, definitions, |kind| built_in.fields(kind))?;
-        let registry = registry_of(&definitions);
-        let snapshot = stead_store::durable::restore(revision, records.into_iter(), |kind| registry.fields(kind))?;
+        Ok(registry_of(&stead_store::durable::restore(revision, definitions, |kind| built_in.fields(kind))?))
+    }
+
+    /// Starts from objects that the caller has decoded with the kinds of [`Plane::kinds_of`].
+    pub fn of_snapshot(
+        controllers: &'static [Controller],
+        seed: u64,
+        cluster: Cluster,
+        registry: Arc<Registry>,
+        snapshot: Snapshot,
+    ) -> Plane {
+        let revision = snapshot.revision();
 
         let mut watchers: BTreeMap<KindName, Vec<(usize, Keys)>> = BTreeMap::new();
         for (index, controller) in controllers.iter().enumerate() {
@@ -111,12 +132,12 @@ impl Plane {
             }
         }
         let any = watchers.remove(ANY).unwrap_or_default();
-        Ok(Plane {
+        Plane {
             recorder: Recorder::default(),
             memories: Memories::default(),
             meter: Meter::default(),
             effects: Vec::new(),
-            derived: Derived::of(&snapshot),
+            derived: Derived::of_services(&snapshot),
             replies: Vec::new(),
             budget: Budget::default(),
             store: Store::restored(snapshot),
@@ -130,8 +151,9 @@ impl Plane {
             queue: Queue::default(),
             parking: Parking::default(),
             now: Timestamp::UNIX_EPOCH,
+            startup: Startup::Counting(None),
             started: None,
-        })
+        }
     }
 
     /// Creates the objects that every cluster has.
@@ -167,7 +189,7 @@ impl Plane {
 
     /// The time of the next step if no request arrives before. It is not in the future while keys are queued.
     pub fn wake_at(&self) -> Option<Timestamp> {
-        if self.started.is_none() || !self.queue.is_idle() || self.parking.has_due_notes() {
+        if !matches!(self.startup, Startup::Done) || !self.queue.is_idle() || self.parking.has_due_notes() {
             Some(self.now)
         } else {
             self.queue.wake_at()
@@ -182,7 +204,8 @@ impl Plane {
     /// The plans of all controllers for all keys that would still write something. Empty once the cluster is stable (Stable). Keys that wait
     /// for a retry or for webhooks are left out. For the simulator and for tests, because it reads everything.
     pub fn plans_left(&self) -> Vec<(&'static str, Key, Plan)> {
-        let view = self.view();
+        let counted = self.startup.is_counting().then(|| Derived::of(self.store.snapshot()));
+        let view = View { derived: counted.as_ref().unwrap_or(&self.derived), ..self.view() };
         let mut items = std::collections::BTreeSet::new();
         for object in self.store.snapshot().all() {
             let event = Event::new(None, Arc::clone(object), false);
@@ -247,19 +270,14 @@ impl Plane {
         }
     }
 
-    fn wake_everything(&mut self) {
-        let all: Vec<Event> =
-            self.store.snapshot().all().map(|object| Event::new(None, Arc::clone(object), false)).collect();
-        for event in &all {
-            self.wake_watchers(event, None);
-        }
-    }
-
     /// Wakes the watchers of all writes since the last call, except the key that is settled after these writes.
     fn dispatch(&mut self, settled: Option<&Item>) {
         let events = self.store.take_events();
-        events.iter().for_each(|event| self.derived.apply(event));
-        events.iter().for_each(|event| self.wake_watchers(event, settled));
+        events.iter().filter(|event| self.startup.has_counted(event.key())).for_each(|event| self.derived.apply(event));
+        if !self.startup.is_counting() {
+            events.iter().for_each(|event| self.wake_watchers(event, settled));
+        }
+        events.iter().filter_map(|event| event.old.as_ref()).for_each(|old| old.forget_decoded());
     }
 
     fn wake_watchers(&mut self, event: &Event, settled: Option<&Item>) {
@@ -268,7 +286,7 @@ impl Plane {
         let woken =
             watchers.flat_map(|(controller, keys)| keys(&view, event).into_iter().map(|key| (*controller, key)));
         let woken: Vec<Item> = woken.filter(|item| settled != Some(item)).collect();
-        woken.into_iter().for_each(|item| self.queue.wake(item));
+        self.queue.wake_all(woken);
     }
 
     /// Records an Event. `{name}` stands for the name of the object that was written last, which may be generated.

@@ -9,12 +9,14 @@
 //! - A failed key is retried after 5 ms, 10 ms, … 1000 s, as in Kubernetes, or as soon as a watched object changes.
 //! - The order depends only on the woken keys and their counted costs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
 use stead_api::Key;
 
+/// The most keys that one event, or the timers of one step, wake at once.
+const WAKES_AT_ONCE_MAX: usize = 1024;
 const BACKOFF_FIRST_MS: i64 = 5;
 const BACKOFF_MAX_MS: i64 = 1_000_000;
 
@@ -71,6 +73,7 @@ pub struct Queue {
     /// The keys that were reconciled in this step, and those of them that woke again.
     reconciled: BTreeSet<Item>,
     woken_again: BTreeSet<Item>,
+    to_wake: VecDeque<Item>,
     timers: BTreeSet<(Timestamp, Item)>,
     timer_of: BTreeMap<Item, Timestamp>,
     failures: BTreeMap<Item, u32>,
@@ -94,6 +97,13 @@ impl Queue {
             metrics.adds += 1;
             metrics.depth += 1;
         }
+    }
+
+    /// Wakes the keys that one event concerns. Of very many, such as the pods of a deleted set, each step wakes a part.
+    pub fn wake_all(&mut self, items: Vec<Item>) {
+        let mut items = items.into_iter();
+        items.by_ref().take(WAKES_AT_ONCE_MAX).for_each(|item| self.wake(item));
+        self.to_wake.extend(items);
     }
 
     fn enqueue(&mut self, (controller, key): Item) -> bool {
@@ -121,7 +131,7 @@ impl Queue {
     }
 
     pub fn is_idle(&self) -> bool {
-        self.queued == 0 && self.woken_again.is_empty()
+        self.queued == 0 && self.woken_again.is_empty() && self.to_wake.is_empty()
     }
 
     /// Begins a step: wakes keys whose timers are due, and allows every key to be reconciled again.
@@ -131,8 +141,12 @@ impl Queue {
             self.summary_writes.clear();
         }
         self.requeue();
+        let part: Vec<Item> = self.to_wake.drain(..self.to_wake.len().min(WAKES_AT_ONCE_MAX)).collect();
+        self.wake_all(part);
+        let kept = self.timers.len().saturating_sub(WAKES_AT_ONCE_MAX);
         while let Some((at, _)) = self.timers.first()
             && *at <= now
+            && self.timers.len() > kept
         {
             let (_, item) = self.timers.pop_first().expect("looked at just now");
             self.timer_of.remove(&item);

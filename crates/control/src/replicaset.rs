@@ -224,8 +224,7 @@ fn to_remove<'a>(view: &View<'a>, set: &Object, pods: &Replicas, most: usize) ->
     let above = set.meta.controller().map(|owner| facts::controlled(view, REPLICA_SET, &owner.uid));
     let siblings = above.into_iter().flatten().filter(|sibling| sibling.key != set.key);
     let related: Vec<&Replicas> = siblings.map(|sibling| view.derived.replicas.of(&sibling.meta.uid)).collect();
-    let on_node = |node: &str| pods.on_node(node) + related.iter().map(|pods| pods.on_node(node)).sum::<usize>();
-    let chosen = pods.to_delete(most, on_node);
+    let chosen = pods.to_delete(most, &related);
     chosen.iter().filter_map(|name| view.get(POD, &set.key.namespace, name)).collect()
 }
 

@@ -39,6 +39,7 @@ use crate::names::{CLAIM, NAMESPACE, NODE, POD, STORAGE_CLASS, VOLUME};
 use crate::plan::{Action, Blame, Controller, Note, Plan, Settles, View, Watch};
 use crate::resources;
 use crate::state::{SCHEDULER, nominated};
+use crate::volume::directory::HOSTNAME;
 
 /// The maximum number of feasible nodes to score.
 const FEASIBLE_NODES_MAX: usize = 32;
@@ -115,6 +116,13 @@ fn named_nodes(spec: &PodSpec) -> Result<Option<BTreeSet<&str>>, &'static str> {
     }
 }
 
+/// The hosts to which the pod's node selector or one of its volumes limits it. Empty if there is no such limit.
+fn required_hostnames(incoming: &IncomingPod) -> Vec<String> {
+    let selected = incoming.spec().node_selector.as_ref().and_then(|labels| labels.get(HOSTNAME));
+    let of_volumes = || incoming.claims.bound.iter().find_map(|(_, volume)| volumes::hostnames(volume));
+    selected.map(|hostname| vec![hostname.clone()]).or_else(of_volumes).unwrap_or_default()
+}
+
 /// Why no node is feasible.
 struct FitError<'a> {
     /// With the number of nodes for each.
@@ -137,6 +145,13 @@ fn select_node<'a>(
         if filter::check(incoming, &candidate, &constraints).is_ok() {
             return Ok(candidate);
         }
+    }
+    // A pod that is tied to a host needs no search. If it does not fit there, the search below collects the reasons.
+    let hosts = required_hostnames(incoming).into_iter().flat_map(|hostname| nodes.with_hostname(&hostname));
+    let candidates = hosts.filter_map(of_name).map(|node| CandidateNode::of(incoming, node));
+    let feasible = candidates.filter(|candidate| filter::check(incoming, candidate, &constraints).is_ok());
+    if let Some(best) = score::best(incoming, feasible.take(FEASIBLE_NODES_MAX).collect(), &constraints) {
+        return Ok(best);
     }
     let mut fit_error = FitError { reasons: Reasons::new(), resolvable: Vec::new() };
     let mut feasible = Vec::new();

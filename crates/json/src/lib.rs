@@ -19,6 +19,7 @@ pub use de::from_value;
 pub use map::{Map, Name};
 pub use ser::to_value;
 pub use serde_json::Number;
+pub use smol_str::SmolStrBuilder as NameBuilder;
 pub use value::{Step, Value};
 
 #[cfg(test)]

@@ -52,7 +52,7 @@ fn stored(registry: &Registry, mut value: Value) -> Object {
     let namespace = value["metadata"]["namespace"].as_str().unwrap_or("");
     let key = Key::new(kind.storage, namespace, &name);
     let object = Object::of_value(key, &value, &kind.stored_fields()).unwrap_or_else(|error| panic!("{error}"));
-    object.with_view(checked.typed)
+    object.with_decoded(checked.typed, value)
 }
 
 fn kind_of<'a>(registry: &'a Registry, value: &Value) -> &'a Kind {

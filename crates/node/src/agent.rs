@@ -43,8 +43,8 @@ pub(crate) struct StatusSync {
     pub is_status_in_flight: bool,
     /// The revision at which the server stored the newest status. Older versions of the pod say nothing about it.
     pub acked: Revision,
-    /// The last status that was sent, as JSON text, which takes a fifth of the memory of a value.
-    pub sent: Option<Box<str>>,
+    /// The digest of the last status that was sent.
+    pub sent: Option<u64>,
     pub is_deletion_in_flight: bool,
     pub is_deletion_done: bool,
     pub failures: u32,
@@ -72,7 +72,10 @@ pub struct NodeAgent {
     /// Whether the machine's state was received. Before that, heads are kept and nothing is planned.
     pub(crate) is_world_known: bool,
     is_adopted: bool,
-    pub(crate) pods: BTreeMap<PodUid, PodState>,
+    pub(crate) pods: BTreeMap<PodUid, Box<PodState>>,
+    pub(crate) usage: admit::NodeUsage,
+    /// The pods whose resize waits for resources.
+    pub(crate) resizing: BTreeSet<PodUid>,
     pub(crate) status_syncs: BTreeMap<PodUid, StatusSync>,
     /// Pods that the API server has, by key.
     pub(crate) by_key: BTreeMap<Key, PodUid>,
@@ -87,6 +90,8 @@ pub struct NodeAgent {
     /// `status.imageID` by the image's id.
     pub(crate) image_ids: BTreeMap<String, String>,
     pub(crate) dirty: BTreeSet<PodUid>,
+    /// While statuses are deferred, the pods that were synced meanwhile.
+    pub(crate) unreported: Option<BTreeSet<PodUid>>,
     wakes: BTreeSet<(Timestamp, PodUid)>,
     wake_of: BTreeMap<PodUid, Timestamp>,
     pub(crate) pending: BTreeMap<RequestId, Pending>,
@@ -125,6 +130,8 @@ impl NodeAgent {
             is_adopted: false,
             image_ids: BTreeMap::new(),
             pods: BTreeMap::new(),
+            usage: admit::NodeUsage::default(),
+            resizing: BTreeSet::new(),
             status_syncs: BTreeMap::new(),
             by_key: BTreeMap::new(),
             by_name: BTreeMap::new(),
@@ -134,6 +141,7 @@ impl NodeAgent {
             token_retry: BTreeMap::new(),
             images: BTreeMap::new(),
             dirty: BTreeSet::new(),
+            unreported: None,
             wakes: BTreeSet::new(),
             wake_of: BTreeMap::new(),
             pending: BTreeMap::new(),
@@ -164,6 +172,10 @@ impl NodeAgent {
             }
             self.sync_node(now, &snapshot);
             self.wake_due(now);
+            if self.dirty.len() > 1 {
+                // The admission of one pod depends on what became of the others.
+                self.dirty.clone().iter().for_each(|uid| self.count_usage(uid, now));
+            }
             while let Some(uid) = self.dirty.pop_first() {
                 self.sync(&uid, &snapshot, now);
             }
@@ -173,6 +185,18 @@ impl NodeAgent {
         }
         self.note_down(now);
         std::mem::take(&mut self.outputs)
+    }
+
+    /// Reports no pod's status until [`NodeAgent::resume_statuses`]. For a machine that performs actions at once: the states in between
+    /// would be outdated before they are sent.
+    pub fn defer_statuses(&mut self) {
+        self.unreported.get_or_insert_default();
+    }
+
+    /// Returns whether statuses were deferred. The next step reports them.
+    pub fn resume_statuses(&mut self) -> bool {
+        self.dirty.extend(self.unreported.take().into_iter().flatten());
+        !self.dirty.is_empty()
     }
 
     /// When to step again with [`Input::Wake`] if no other input comes before.
@@ -189,7 +213,7 @@ impl NodeAgent {
 
     /// Whether a container runs to completion. Fake machines need it to end such containers.
     pub fn runs_to_completion(&self, container: &ContainerRef) -> bool {
-        let pod = self.pods.get(&container.pod).and_then(|state| state.spec.as_deref());
+        let pod = self.pods.get(&container.pod).and_then(|state| state.spec());
         pod.is_some_and(|pod| crate::pod::spec::runs_to_completion(pod, &container.name))
     }
 
@@ -217,6 +241,9 @@ impl NodeAgent {
 
     /// Sets when a pod is synced again.
     pub(crate) fn set_wake(&mut self, uid: &str, at: Option<Timestamp>) {
+        if self.wake_of.get(uid) == at.as_ref() {
+            return;
+        }
         if let Some(old) = self.wake_of.remove(uid) {
             self.wakes.remove(&(old, uid.to_owned()));
         }
@@ -227,11 +254,9 @@ impl NodeAgent {
     }
 
     /// Replaces the snapshot for the next steps by a newer one without changes for this node. Otherwise each of many agents in one process
-    /// would keep an old snapshot in memory.
+    /// would keep an old snapshot in memory. Before the first head, it makes the caller responsible for naming every key of this node as changed.
     pub fn read_from(&mut self, snapshot: Snapshot) {
-        if self.snapshot.is_some() {
-            self.snapshot = Some(snapshot);
-        }
+        self.snapshot = Some(snapshot);
     }
 
     fn head(&mut self, now: Timestamp, snapshot: Snapshot, changed: Option<Vec<Key>>) {
@@ -312,7 +337,8 @@ impl NodeAgent {
             names.push(pod.uid.clone());
         }
         let node_ip = self.config.node_ip;
-        let state = self.pods.entry(pod.uid.clone()).or_insert_with(|| PodState::new(pod.clone(), node_ip, now));
+        let state =
+            self.pods.entry(pod.uid.clone()).or_insert_with(|| Box::new(PodState::new(pod.clone(), node_ip, now)));
         if !pod.name.is_empty() {
             state.pod = pod;
         }
@@ -322,6 +348,7 @@ impl NodeAgent {
     /// Forgets a pod that neither the machine nor the API server has any more. A later pod of the same name may start now.
     pub(crate) fn forget(&mut self, uid: &str) {
         let Some(state) = self.pods.remove(uid) else { return };
+        state.counted.iter().for_each(|needs| self.usage.subtract(needs));
         self.retry_pending_resizes();
         self.status_syncs.remove(uid);
         self.set_wake(uid, None);
@@ -430,7 +457,7 @@ impl NodeAgent {
     /// The state of a container's pod, which is synced after this step.
     pub(crate) fn state_by_container(&mut self, container: &ContainerRef) -> Option<&mut PodState> {
         self.dirty.insert(container.pod.clone());
-        self.pods.get_mut(&container.pod)
+        self.pods.get_mut(&container.pod).map(Box::as_mut)
     }
 }
 
@@ -440,7 +467,7 @@ pub(crate) fn image_id(image: &Image) -> String {
 }
 
 fn field_path(state: &PodState, name: &str) -> String {
-    let spec = state.spec.as_ref().and_then(|p| p.spec.as_ref());
+    let spec = state.spec().and_then(|p| p.spec.as_ref());
     let is_init = spec.is_some_and(|s| s.init_containers.iter().flatten().any(|c| c.name == name));
     let is_ephemeral = state.ephemeral.iter().any(|c| c.name == name);
     let list = match (is_init, is_ephemeral) {

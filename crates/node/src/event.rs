@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use jiff::{SignedDuration, Timestamp};
+use stead_api::digest;
 use stead_api::request::{PatchType, Resource, Verb};
 use stead_api::time::rfc3339;
 use stead_json::{Value, json};
@@ -44,7 +45,7 @@ impl Event {
 }
 
 /// The `involvedObject` of an Event.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, Hash)]
 pub struct InvolvedObject {
     pub kind: &'static str,
     /// Empty for cluster-scoped objects.
@@ -55,7 +56,7 @@ pub struct InvolvedObject {
 }
 
 /// What repetitions of an Event have in common.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Hash)]
 struct EventKey {
     object_ref: InvolvedObject,
     r#type: &'static str,
@@ -66,7 +67,8 @@ struct EventKey {
 /// The object of a recorded Event.
 #[derive(Clone, Debug)]
 struct Recorded {
-    name: String,
+    /// The end of its name.
+    unique: u64,
     count: i32,
     last: Timestamp,
 }
@@ -75,10 +77,12 @@ struct Recorded {
 #[derive(Clone, Debug, Default)]
 pub struct Recorder {
     node: String,
-    recorded: BTreeMap<EventKey, Recorded>,
-    order: VecDeque<EventKey>,
-    /// The rate limit of each object, by uid: tokens left, and when they were last refilled.
-    budgets: BTreeMap<String, (u32, Timestamp)>,
+    /// By the digest of the `EventKey`.
+    recorded: BTreeMap<u64, Recorded>,
+    /// Those digests, oldest first, each with that of its object's uid.
+    order: VecDeque<(u64, u64)>,
+    /// The rate limit of each object, by the digest of its uid: tokens left, and when they were last refilled.
+    budgets: BTreeMap<u64, (u32, Timestamp)>,
     sequence: u64,
 }
 
@@ -101,40 +105,41 @@ impl Recorder {
         let key =
             EventKey { object_ref, r#type: event.r#type, reason: event.reason.clone(), message: event.message.clone() };
         let mut resource = Resource { version: "v1".into(), plural: "events".into(), namespace, ..Resource::default() };
-        if let Some(known) = self.recorded.get_mut(&key).filter(|t| now < t.last + REPEAT_WITHIN) {
+        let name = |unique: u64| format!("{}.{unique:016x}", key.object_ref.name);
+        if let Some(known) = self.recorded.get_mut(&digest(&key)).filter(|t| now < t.last + REPEAT_WITHIN) {
             known.count += 1;
             known.last = now;
-            resource.name = known.name.clone();
+            resource.name = name(known.unique);
             let body = json!({"count": known.count, "lastTimestamp": rfc3339(now)});
             return Some((Verb::Patch(PatchType::Merge), resource, body));
         }
         self.sequence += 1;
         let unique = now.as_nanosecond().unsigned_abs() as u64 ^ (self.sequence << 52);
-        let name = format!("{}.{unique:016x}", key.object_ref.name);
-        let body = body(&self.node, &key, &name, &resource.namespace, now);
-        self.remember(key, Recorded { name, count: 1, last: now });
+        let body = body(&self.node, &key, &name(unique), &resource.namespace, now);
+        self.remember(&key, Recorded { unique, count: 1, last: now });
         Some((Verb::Create, resource, body))
     }
 
     /// Forgets an Event that the server no longer has, so that the next repetition creates a new object.
     pub fn forget(&mut self, name: &str) {
-        self.recorded.retain(|_, recorded| recorded.name != name);
+        let unique = name.rsplit('.').next().and_then(|end| u64::from_str_radix(end, 16).ok());
+        self.recorded.retain(|_, recorded| Some(recorded.unique) != unique);
     }
 
-    fn remember(&mut self, key: EventKey, recorded: Recorded) {
-        if self.recorded.insert(key.clone(), recorded).is_none() {
-            self.order.push_back(key);
+    fn remember(&mut self, key: &EventKey, recorded: Recorded) {
+        if self.recorded.insert(digest(key), recorded).is_none() {
+            self.order.push_back((digest(key), digest(&key.object_ref.uid)));
         }
         while self.order.len() > REMEMBERED_MAX {
-            if let Some(oldest) = self.order.pop_front() {
+            if let Some((oldest, uid)) = self.order.pop_front() {
                 self.recorded.remove(&oldest);
-                self.budgets.remove(&oldest.object_ref.uid);
+                self.budgets.remove(&uid);
             }
         }
     }
 
     fn take_token(&mut self, uid: &str, now: Timestamp) -> bool {
-        let (left, since) = self.budgets.entry(uid.to_owned()).or_insert((BURST, now));
+        let (left, since) = self.budgets.entry(digest(uid)).or_insert((BURST, now));
         let earned = (now.duration_since(*since).as_secs() / REFILL.as_secs()).max(0) as u32;
         if earned > 0 {
             *left = left.saturating_add(earned).min(BURST);

@@ -5,7 +5,7 @@
 
 pub mod disk;
 mod ranking;
-mod storage_limits;
+pub mod storage_limits;
 pub mod thresholds;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,7 @@ impl NodeAgent {
 
     pub(crate) fn disk_seen(&mut self, now: Timestamp, stats: &FsStats) {
         let mut used: BTreeSet<&str> = self.images.keys().map(String::as_str).collect();
-        for pod in self.pods.values() {
+        for pod in self.pods.values().take_while(|_| !stats.images.is_empty()) {
             used.extend(pod.containers.values().flat_map(|all| all.values()).map(|one| one.image_id.as_str()));
             used.extend(pod.runs.values().filter_map(|run| run.image_found()).map(|image| image.id.as_str()));
         }
@@ -45,11 +45,9 @@ impl NodeAgent {
         let has_dead = self.free_ended(now);
         let is_one_going = self.pods.values().any(|pod| pod.evicted.is_some() && !pod.is_emptied);
         self.eviction_signal = judged.must_evict.filter(|_| !is_one_going && !has_dead);
-        let candidates = self.pods.values().filter(|pod| ranking::is_evictable(pod, now));
-        let is_asked_of = |pod: &&PodState| {
-            self.eviction_signal.is_some() || ranking::spec(pod).is_some_and(storage_limits::has_limit)
-        };
-        let pods: Vec<PodUid> = candidates.filter(is_asked_of).map(|pod| pod.pod.uid.clone()).collect();
+        let candidates = self.pods.values().filter(|pod| self.eviction_signal.is_some() || pod.has_storage_limit);
+        let pods: Vec<PodUid> =
+            candidates.filter(|pod| ranking::is_evictable(pod, now)).map(|pod| pod.pod.uid.clone()).collect();
         if !pods.is_empty() {
             self.disk.look_soon(now);
             self.outputs.push(Output::Act(Action::MeasurePods { pods }));
@@ -63,10 +61,11 @@ impl NodeAgent {
         let is_short = self.disk.is_under_pressure();
         let mut has_dead = false;
         for (uid, pod) in &mut self.pods {
-            let has_ended = pod.spec.as_ref().is_some_and(|typed| crate::pod::outcome(pod, typed, now).is_some());
+            let has_ended =
+                |pod: &PodState| pod.spec().is_some_and(|typed| crate::pod::outcome(pod, typed, now).is_some());
             let is_news = is_short && !pod.reclaims_storage;
             pod.reclaims_storage = is_short;
-            if is_news && (has_ended && !pod.is_emptied && pod.sandbox.is_some() || pod.has_dead_containers()) {
+            if is_news && (has_ended(pod) && !pod.is_emptied && pod.sandbox.is_some() || pod.has_dead_containers()) {
                 self.dirty.insert(uid.clone());
                 has_dead = true;
             }
@@ -78,7 +77,7 @@ impl NodeAgent {
     /// shows whether that was enough.
     pub(crate) fn evict_for_disk(&mut self, now: Timestamp, found: &BTreeMap<PodUid, PodDisk>) {
         let wanted = self.eviction_signal.take();
-        let measured = || found.iter().filter_map(|(uid, disk)| Some((self.pods.get(uid)?, disk)));
+        let measured = || found.iter().filter_map(|(uid, disk)| Some((&**self.pods.get(uid)?, disk)));
         let going_on = measured().filter(|(pod, _)| pod.evicted.is_none() && ranking::is_evictable(pod, now));
         let beyond = going_on.filter_map(|(pod, disk)| {
             Some((pod.pod.uid.clone(), storage_limits::exceeded(ranking::spec(pod)?, disk)?))

@@ -62,7 +62,7 @@ pub(crate) fn require(
     now: Timestamp,
     plan: &mut Plan,
 ) {
-    let Some(typed) = &pod.spec else { return };
+    let Some(typed) = pod.spec() else { return };
     let lookup = ImageLookup { pod, typed, container: &container.name, context, now };
     let mut are_volumes_here = true;
     for (waiter, source) in volume::mounted(typed, container) {
@@ -112,7 +112,7 @@ impl ImageLookup<'_> {
 
 /// The `imagePullPolicy` of the container or the `pullPolicy` of the image volume with this name.
 pub(crate) fn policy_for(pod: &PodState, waiter: &str) -> String {
-    let of_volume = pod.spec.as_ref().and_then(|typed| volume::policy(typed, waiter));
+    let of_volume = pod.spec().and_then(|typed| volume::policy(typed, waiter));
     of_volume.or_else(|| pod.container_spec(waiter).map(policy)).unwrap_or_default().to_owned()
 }
 

@@ -37,4 +37,5 @@ pub use agent::NodeAgent;
 pub use agent::messages::{Input, Output, RequestId};
 pub use config::{NodeConfig, Threshold, node_user};
 pub use eviction::thresholds::EvictionHard;
+pub use volume::directory_owner::node_of_directory;
 pub use volume::{DIRECTORY_FINALIZER, DIRECTORY_PROVISIONER};

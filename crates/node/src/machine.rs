@@ -124,7 +124,7 @@ impl FakeMachine {
             }
             Action::RemovePod { pod } => {
                 self.sandboxes.remove(&pod);
-                self.containers.retain(|c, _| c.pod != pod);
+                self.containers_of(&pod).iter().for_each(|container| drop(self.containers.remove(container)));
                 Observation::PodRemoved { pod }
             }
             Action::EnsureContainer(_) => self.start(action, now),
@@ -170,8 +170,7 @@ impl FakeMachine {
             return failed(action, Reason::NotFound, "no such pod".into(), now);
         }
         let is_live = |c: &Container| matches!(c.state, ContainerState::Running { .. });
-        let same = |c: &&ContainerRef| c.pod == reference.pod && c.name == reference.name;
-        if self.containers.iter().any(|(c, state)| same(&c) && is_live(state)) {
+        if self.containers_of(&reference.pod).iter().any(|c| c.name == reference.name && is_live(&self.containers[c])) {
             return failed(action, Reason::CreateContainerError, "another attempt is running".into(), now);
         }
         let container = Container {
@@ -210,9 +209,13 @@ impl FakeMachine {
         self.sandboxes.values_mut().for_each(|s| s.state = SandboxState::NotReady);
     }
 
+    fn containers_of(&self, pod: &str) -> Vec<ContainerRef> {
+        let first = ContainerRef { pod: pod.to_owned(), name: String::new(), attempt: 0 };
+        self.containers.range(first..).map(|(c, _)| c).take_while(|c| c.pod == pod).cloned().collect()
+    }
+
     fn kill_all(&mut self, pod: &str, now: Timestamp) {
-        let all: Vec<ContainerRef> = self.containers.keys().filter(|c| c.pod == pod).cloned().collect();
-        for container in all {
+        for container in self.containers_of(pod) {
             self.end(&container, 137, now);
         }
     }

@@ -64,11 +64,12 @@ impl NodeAgent {
         if !std::mem::replace(&mut self.heartbeat.has_started, true) {
             self.record_node_event(&Event::normal("Starting", "Starting kubelet."), now);
         }
-        self.record_reboot(now, object);
+
         let is_due = self.heartbeat.status_at.is_none_or(|at| at <= now);
         if !is_due && self.heartbeat.checked == Some(object.revision()) {
             return;
         }
+        self.record_reboot(now, object);
         let node = object.view::<Node>();
         if let Some(patch) = meta_patch(&self.config, object) {
             self.heartbeat.is_node_in_flight = true;

@@ -21,7 +21,7 @@ use stead_kinds::pod::containers::is_sidecar;
 
 use self::plan::{Plan, PlanContext};
 use self::spec::post_start;
-use self::state::{EVICTED, HookState, InFlight, Outcome, PodState, Run, Waiting};
+use self::state::{EVICTED, HookState, InFlight, Outcome, PodState, Run, VolumesDigest, Waiting};
 use crate::action::{Action, Container, ContainerState, Exit, Hook, SandboxState};
 use crate::cgroup;
 use crate::container;
@@ -40,7 +40,7 @@ pub fn plan_pod(pod: &PodState, context: &PlanContext, now: Timestamp) -> Plan {
     if pod.in_flight.contains(&InFlight::RemovePod) {
         return plan;
     }
-    match (&pod.object, &pod.spec) {
+    match (&pod.object, pod.spec()) {
         (Some(_), _) if pod.is_fenced || pod.shutdown_at.is_some() => termination::terminate(pod, now, &mut plan),
         (Some(object), Some(typed)) if !object.meta.is_deleting() => match (outcome(pod, typed, now), &typed.spec) {
             (None, Some(spec)) => Running { pod, typed, spec, context, now }.plan(&mut plan),
@@ -216,7 +216,7 @@ impl<'a> Running<'a> {
             return false;
         }
         if let Some(volumes) = wanted {
-            let is_new = pod.volumes_asked.as_deref() != Some(&*volumes) || pod.volumes_retry.is_some();
+            let is_new = pod.volumes_asked != Some(VolumesDigest::of(&volumes)) || pod.volumes_retry.is_some();
             if is_new && !self.waits(pod.volumes_retry.as_ref(), plan) && !pod.in_flight.contains(&InFlight::Volumes) {
                 plan.actions.push(Action::EnsureVolumes { pod: pod.pod.uid.clone(), volumes });
             }

@@ -32,8 +32,9 @@ impl NodeAgent {
     }
 
     pub(crate) fn note_down(&mut self, now: Timestamp) {
-        let is_down =
-            self.kill_all_at.is_some() && self.is_ready() && self.pods.values().all(termination::is_terminated);
+        let is_down = self.kill_all_at.is_some()
+            && self.is_ready()
+            && self.pods.values().all(|pod| termination::is_terminated(pod));
         self.down_since = is_down.then(|| self.down_since.unwrap_or(now));
     }
 
@@ -47,7 +48,7 @@ impl NodeAgent {
             .pods
             .values()
             .filter(|pod| !termination::is_terminated(pod))
-            .filter_map(termination::last_kill_at)
+            .filter_map(|pod| termination::last_kill_at(pod))
             .max();
         Some(last.map_or(kill_at, |at| at.min(kill_at)) + PATIENCE)
     }

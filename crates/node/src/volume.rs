@@ -8,7 +8,7 @@
 //! Upstream: pkg/volume/{configmap,secret,projected,downwardapi,emptydir,hostpath,local,nfs}.
 
 mod copies;
-mod directory_owner;
+pub mod directory_owner;
 pub mod first_mount;
 pub mod reclaim;
 

@@ -1,17 +1,19 @@
 //! The control plane's thread: collects requests, executes them, commits, publishes the new head and sends the replies.
 //!
 //! Guarantees (Durable): replies are sent and a head is published only after their batch is on disk. Requests that
-//! arrive during a commit form the next batch, so they share the cost of a sync. `store/persist.rs` handles errors of
-//! the disk.
+//! arrive during a commit form the next batch, so they share the cost of a sync. `commit.rs` commits and
+//! publishes.
 
 pub mod ask;
 pub(crate) mod effects;
 pub(crate) mod errands;
 
+mod commit;
 mod inbox;
 mod memory;
 mod pace;
 mod passing;
+mod trim;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,14 +32,16 @@ use stead_control::{CallId, Effect, Measured, Plane, QueueMetrics, Work};
 use stead_store::Room;
 use tokio::sync::{Semaphore, watch};
 
+use self::commit::{Commit, Committer};
 pub use self::inbox::Inbox;
 use self::memory::Memory;
 use self::pace::Pace;
 pub use self::passing::{Passing, Reservation};
-use crate::logging::warn;
+use self::trim::Trimmer;
+
 use crate::plane_thread::ask::{Answer, Ask};
 use crate::store::disk::Disk;
-use crate::store::persist::{Outcome, Trouble, persist};
+use crate::store::persist::Trouble;
 
 /// The maximum number of pending writes of clients. More get a 429.
 pub const CLIENT_REQUESTS_MAX: usize = 4096;
@@ -45,17 +49,13 @@ pub const CLIENT_REQUESTS_MAX: usize = 4096;
 const OWN_REQUESTS_MAX: usize = 4096;
 /// The limit of the plane's queue.
 const INBOX_MAX: usize = CLIENT_REQUESTS_MAX + OWN_REQUESTS_MAX;
-/// After this many writes, free memory is returned to the kernel when the plane is idle.
-const WRITES_BEFORE_TRIM: usize = 4096;
-const QUIET_BEFORE_TRIM: Duration = Duration::from_secs(2);
-/// How many views are checked before looking for new requests.
-const VIEWS_AT_ONCE: usize = 512;
+
 /// The id of requests that the shell itself makes.
 const UNANSWERED: u64 = u64::MAX;
 /// The maximum time between two looks at the clock.
 const SLEEP_MAX: Duration = Duration::from_secs(3600);
 
-/// Called for every published batch on the plane's thread, so it must not block.
+/// Called for every published batch before the next one is committed, so it must not block.
 pub type Listener = Box<dyn Fn(&Arc<Head>, &[Key]) + Send + Sync>;
 
 /// What continues after webhook calls.
@@ -69,7 +69,7 @@ pub enum Waiting {
     Usage,
 }
 
-/// Calls webhooks on other threads. Called on the plane's thread.
+/// Calls webhooks on other threads. It must not block.
 pub type Asker = Box<dyn Fn(Waiting) + Send>;
 
 /// While the server starts, calls are queued.
@@ -138,7 +138,7 @@ impl PlaneHandle {
         self.shared.head.load_full()
     }
 
-    /// Submits a request of the server itself. The reply comes on the plane's thread after the commit.
+    /// Submits a request of the server itself. The reply comes after the commit, on the thread that made it.
     pub fn ask(&self, request: Request, answer: Answer) {
         match self.asks.try_send(Ask::Request(Box::new(request), answer)) {
             Ok(()) => {}
@@ -228,6 +228,7 @@ pub fn start(
     disk: Disk,
     perform: Perform,
     first: Vec<Effect>,
+    runs_pods: bool,
 ) -> std::io::Result<(PlaneHandle, JoinHandle<()>)> {
     let (asks, inbox) = sync_channel(INBOX_MAX);
     let shared = Arc::new(Shared {
@@ -240,32 +241,35 @@ pub fn start(
         asking: Mutex::new(Asking::NotYet(Vec::new())),
         queue_metrics: Mutex::new(Vec::new()),
         clients: Arc::new(Semaphore::new(CLIENT_REQUESTS_MAX)),
-        passing: Passing::of_machine(),
+        passing: Passing::of_machine(runs_pods),
     });
     let handle = PlaneHandle { shared: Arc::clone(&shared), asks };
     let thread = std::thread::Builder::new().name("plane".into()).spawn(move || {
         let products = perform_all(first, &shared, &perform);
-        run(plane, disk, inbox, &shared, &perform, products);
+        std::thread::scope(|scope| {
+            let committer = Committer::start(scope, disk, &shared);
+            run(plane, committer, inbox, Memory::new(runs_pods), &shared, &perform, products);
+        });
     })?;
     Ok((handle, thread))
 }
 
 fn run(
     mut plane: Plane,
-    mut disk: Disk,
+    mut committer: Committer,
     inbox: Receiver<Ask>,
+    mut memory: Memory,
     shared: &Shared,
     perform: &Perform,
     mut products: Vec<Request>,
 ) {
     let mut inbox = Inbox::new(inbox);
-    let (mut memory, mut is_short, mut pace) = (Memory::new(), false, Pace::default());
+    let (mut is_short, mut pace) = (false, Pace::default());
     stead_api::limit_cached_bytes(memory.forms_bytes());
-    // A start leaves as much free memory as many writes.
-    let mut untrimmed = WRITES_BEFORE_TRIM;
+    let (mut trimmer, mut has_more) = (Trimmer::default(), false);
     loop {
-        let wake_at = if products.is_empty() { plane.wake_at() } else { Some(Timestamp::MIN) };
-        if !wait_for_work(&mut inbox, wake_at, &mut untrimmed) {
+        let wake_at = if products.is_empty() && !has_more { plane.wake_at() } else { Some(Timestamp::MIN) };
+        if !wait_for_work(&mut inbox, wake_at, &mut trimmer) {
             return;
         }
         let room = memory.room();
@@ -274,50 +278,17 @@ fn run(
         *shared.room.lock().unwrap_or_else(|e| e.into_inner()) = Some(room);
         memory::tell(&room, &mut is_short);
         let mut answers = Vec::new();
-        let goes_on = work(&mut plane, &mut inbox, &mut pace, &mut answers, &mut products);
+        let goes_on = work(&mut plane, &mut inbox, &mut pace, &mut committer, &mut answers, &mut products);
         let batch = plane.take_batch();
         note(shared, plane.queue_metrics());
-        if !batch.writes().is_empty() {
-            let work = (batch.revision(), batch.writes());
-            if persist(&mut disk, work, &mut answers, &mut inbox, &shared.trouble) == Outcome::GivenUp {
-                return;
-            }
-        }
-        untrimmed += batch.writes().len();
-        let keys: Vec<Key> = batch.writes().iter().map(|(key, _)| key.clone()).collect();
-        let released = batch.synced();
-        if !keys.is_empty() {
-            publish(shared, released.head, &keys);
-            shorten(&mut disk, shared);
-            shared.disk_bytes.store(disk.length(), Ordering::Relaxed);
-        }
-        for (id, reply) in released.replies {
-            match (answers.get_mut(id as usize).and_then(Option::take), reply) {
-                (Some(answer), Reply::Call(plan)) => wait(shared, Waiting::Request(plan, answer)),
-                (Some(answer), reply) => answer(reply),
-                (None, Reply::Call(plan)) => wait(shared, Waiting::Request(plan, Box::new(drop))),
-                (None, _) => {}
-            }
-        }
-        products = perform_all(released.effects, shared, perform);
-        for (id, question) in released.calls {
-            wait(shared, Waiting::Own(id, question));
-        }
-        if released.measures {
-            wait(shared, Waiting::Usage);
-        }
+        trimmer.wrote(batch.writes());
+        inbox.look();
+        has_more = goes_on && !is_done(&plane, &inbox);
+        let Some(effects) = committer.commit(Commit { batch, answers }, has_more, &mut inbox) else { return };
+        products = perform_all(effects, shared, perform);
         if !goes_on {
             return;
         }
-    }
-}
-
-/// Starts to compact the store's log if it has grown long.
-fn shorten(disk: &mut Disk, shared: &Shared) {
-    if disk.is_long()
-        && let Err(error) = disk.rebase(shared.head.load().store.snapshot.clone())
-    {
-        warn(format_args!("shorten the store's log: {error:#}; it grows until that works"));
     }
 }
 
@@ -347,33 +318,18 @@ fn wait(shared: &Shared, waiting: Waiting) {
 }
 
 /// Waits for requests or the plane's next timer. Returns false if all handles were dropped.
-fn wait_for_work(inbox: &mut Inbox, wake_at: Option<Timestamp>, untrimmed: &mut usize) -> bool {
+fn wait_for_work(inbox: &mut Inbox, wake_at: Option<Timestamp>, trimmer: &mut Trimmer) -> bool {
     let wait = match wake_at {
         Some(at) => at.duration_since(crate::clock::now()).try_into().unwrap_or(Duration::ZERO).min(SLEEP_MAX),
         None => SLEEP_MAX,
     };
-    let trims = *untrimmed >= WRITES_BEFORE_TRIM && wait > QUIET_BEFORE_TRIM;
-    match inbox.wait(if trims { QUIET_BEFORE_TRIM } else { wait }) {
+    match inbox.wait(wait.min(trimmer.due_in())) {
         Ok(()) => true,
         Err(RecvTimeoutError::Timeout) => {
-            if trims {
-                forget_views(inbox);
-                stead_host::trim_memory();
-                *untrimmed = 0;
-            }
+            trimmer.work_if_due();
             true
         }
         Err(RecvTimeoutError::Disconnected) => false,
-    }
-}
-
-/// Drops unused decoded objects until a request arrives.
-fn forget_views(inbox: &mut Inbox) {
-    // The first check marks a view as unused, the second one drops it if it still is.
-    let mut left = 2 * stead_api::views_held();
-    while left > 0 && inbox.wait(Duration::ZERO) == Err(RecvTimeoutError::Timeout) {
-        stead_api::forget_unused_views(VIEWS_AT_ONCE);
-        left = left.saturating_sub(VIEWS_AT_ONCE);
     }
 }
 
@@ -382,6 +338,7 @@ fn work(
     plane: &mut Plane,
     inbox: &mut Inbox,
     pace: &mut Pace,
+    committer: &mut Committer,
     answers: &mut Vec<Option<Answer>>,
     products: &mut Vec<Request>,
 ) -> bool {
@@ -405,30 +362,15 @@ fn work(
         }
         // Nobody waits for these replies: if a request is rejected, its controller repeats it.
         requests.extend(products.drain(..).map(|request| (UNANSWERED, request)));
-        plane.set_slice(pace.work());
+        plane.set_slice(pace.next_work(inbox.has_nodes()));
         let cost = plane.work(crate::clock::now(), requests);
         pace.went(cost, is_waited_for);
-        let is_done = inbox.is_empty() && plane.wake_at().is_none_or(|at| at > crate::clock::now());
-        if is_done || pace.is_over(inbox.has_users()) {
+        if is_done(plane, inbox) || pace.is_over(inbox.has_users(), committer.is_idle()) {
             return true;
         }
     }
 }
 
-fn publish(shared: &Shared, head: Head, keys: &[Key]) {
-    let head = Arc::new(head);
-    let revision = head.store.snapshot.revision();
-    shared.head.store(Arc::clone(&head));
-    {
-        let kinds = shared.kinds.read().unwrap_or_else(|e| e.into_inner());
-        let mut last = "";
-        for key in keys.iter().filter(|key| std::mem::replace(&mut last, key.kind) != key.kind) {
-            if let Some(sender) = kinds.get(key.kind) {
-                sender.send_replace(revision);
-            }
-        }
-    }
-    for listener in shared.listeners.read().unwrap_or_else(|e| e.into_inner()).iter() {
-        listener(&head, keys);
-    }
+fn is_done(plane: &Plane, inbox: &Inbox) -> bool {
+    inbox.is_empty() && plane.wake_at().is_none_or(|at| at > crate::clock::now())
 }

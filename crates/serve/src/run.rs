@@ -38,7 +38,7 @@ use crate::plane_thread::effects::{self, Keys};
 use crate::preflight::preflight;
 use crate::store::disk::{Disk, Restored};
 use crate::store::encryption::Seal;
-use crate::store::exported;
+use crate::store::{exported, restore};
 use crate::{Server, clock, plane_thread, settings};
 
 /// How long the lock of a killed server may still exist: the kernel needs some time to end a large process.
@@ -174,12 +174,15 @@ pub(crate) fn open_plane(
     let (mut disk, Restored { revision, records }) = Disk::open(&store, seal)?;
     let cluster = cluster(config, pki);
     let signer = token::Signer::new(&pki.token_key, cluster.issuer())?;
-    let mut restored = Plane::restore(crate::auth::random::number()?, cluster, revision, records)?;
+    let registry = Plane::kinds_of(revision, &records)?;
+    let snapshot = restore::snapshot(revision, records, &registry)?;
+    let mut restored =
+        Plane::of_snapshot(stead_control::ALL, crate::auth::random::number()?, cluster, registry, snapshot);
     let first = restored.bootstrap(clock::now(), &facts(config, front_proxy));
     disk.commit(first.revision(), first.writes())?;
     let keys = Keys { pki: pki.clone(), signer };
     let perform = move |effect| effects::perform(&keys, effect);
-    Ok(plane_thread::start(restored, disk, Box::new(perform), first.synced().effects)?)
+    Ok(plane_thread::start(restored, disk, Box::new(perform), first.synced().effects, config.nodes > 0)?)
 }
 
 /// The facts that the control plane's decisions depend on.

@@ -4,3 +4,4 @@ pub mod disk;
 pub(crate) mod encryption;
 pub mod exported;
 pub mod persist;
+pub mod restore;

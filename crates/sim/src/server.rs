@@ -66,6 +66,10 @@ impl World {
             Err(error) => return violated(&checks::FOLD, format!("the records do not restore: {error}")),
         };
         plane.keep_history(self.events_kept);
+        if seed.is_multiple_of(4) {
+            // As in a large cluster: the start takes many slices, and plans are cut off.
+            plane.set_slice(16 * stead_control::WRITE_COST);
+        }
         let head = plane.head();
         disk::fold(&head.store.snapshot, &head.registry, records(&self.server.disk), revision)?;
         disk::named(&plane.plans_left())?;

@@ -326,14 +326,14 @@ fn named_finds_a_plan_that_names_no_uid() {
 #[test]
 fn fold_and_durable_find_a_disk_that_says_something_else() {
     let config = object(CONFIG_MAP, 7, json!({"metadata": {"name": "c", "uid": "c"}}));
-    let record = Record { key: config.key.clone(), json: config.json.clone() };
+    let record = Record { key: config.key.clone(), json: config.json.bytes() };
     let registry = stead_kinds::Registry::with([]);
-    let copy = Object::of_json(config.key.clone(), config.json.clone(), &registry.fields(CONFIG_MAP));
+    let copy = Object::of_json(config.key.clone(), config.json.bytes(), &registry.fields(CONFIG_MAP));
     let published = Snapshot::restored(7, copy.into_iter());
     let name = |verdict: checks::Verdict| verdict.err().map(|violation| violation.check.name);
     assert_eq!(name(disk::fold(&published, &registry, vec![record], 7)), None);
     assert_eq!(name(disk::fold(&published, &registry, Vec::new(), 7)), Some("Fold"));
-    let stored = BTreeMap::from([(config.key.clone(), config.json.clone())]);
+    let stored = BTreeMap::from([(config.key.clone(), config.json.bytes())]);
     assert_eq!(name(disk::durable(&published, &stored, 7)), None);
     assert_eq!(name(disk::durable(&published, &stored, 6)), Some("Durable"));
     let other = BTreeMap::from([(config.key.clone(), Bytes::from_static(b"{}"))]);

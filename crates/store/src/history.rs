@@ -32,6 +32,8 @@ pub const AGED_BYTES_MAX: usize = 32 << 20;
 /// This many events of each kind are not compressed, as long as they do not exceed the memory limit for all kinds.
 pub const RECENT_MAX: usize = 512;
 const RECENT_BYTES_MAX: usize = 16 << 20;
+/// This part of them is compressed at once when they exceed it, because finding the kind takes as long as compressing an event.
+const PACKED_AT_ONCE_PART: usize = 32;
 /// How many events are dropped at once at most. New ones arrive more slowly.
 const FORGOTTEN_AT_ONCE_MAX: usize = 256;
 /// The memory of a compressed event without its versions: the event, and its entries by time and by key.
@@ -131,6 +133,7 @@ pub(crate) struct Packed {
     key: Key,
     revision: Revision,
     deleted: bool,
+    is_chained: bool,
     pub(crate) old: Option<Arc<Version>>,
     object: Arc<Version>,
     weight: usize,
@@ -197,8 +200,10 @@ impl Log {
     fn pack(&mut self) {
         let Some(event) = self.recent.pop_front() else { return };
         self.recent_bytes -= event.weight;
-        let chain = self.chains.entry(event.key().clone()).or_default();
-        let before = chain.back().map(|last| &last.object);
+        // A creation needs no chain, unless the next version is to be compared with this one: its revision tells since when the object exists.
+        let is_chained = event.old.is_some() || event.object.json.packed_bytes().is_none();
+        let chain = is_chained.then(|| self.chains.entry(event.key().clone()).or_default());
+        let before = chain.as_ref().and_then(|chain| chain.back()).map(|last| &last.object);
         let old = event.old.as_ref().map(|old| match before {
             Some(same) if same.revision == old.revision() => (Arc::clone(same), 0),
             _ => {
@@ -211,9 +216,9 @@ impl Log {
         let object = self.packer.pack(&event.object, old.as_deref().or(before.map(Arc::as_ref)));
         let weight = PACKED_BYTES + old_weight.unwrap_or(0) + object.weight();
         let (key, revision, deleted) = (event.key().clone(), event.revision(), event.deleted);
-        let packed = Arc::new(Packed { key, revision, deleted, old, object, weight });
+        let packed = Arc::new(Packed { key, revision, deleted, is_chained, old, object, weight });
         self.packed_bytes += weight;
-        chain.push_back(Arc::clone(&packed));
+        chain.into_iter().for_each(|chain| chain.push_back(Arc::clone(&packed)));
         self.packed.push_back(packed);
     }
 
@@ -227,7 +232,9 @@ impl Log {
         };
         self.packed_bytes -= gone.weight;
         self.dropped = gone.revision;
-        if let Some(chain) = self.chains.get_mut(&gone.key) {
+        if gone.is_chained
+            && let Some(chain) = self.chains.get_mut(&gone.key)
+        {
             chain.pop_front();
             if chain.is_empty() {
                 self.chains.remove(&gone.key);
@@ -241,11 +248,13 @@ impl Log {
 pub struct History {
     /// The start of the history of all kinds: the revision at the restore.
     start: Revision,
-    logs: OrdMap<KindName, Log>,
+    logs: OrdMap<KindName, Arc<Log>>,
     /// Points in time with their last revision.
     moments: Vector<(Timestamp, Revision)>,
     /// Events up to this revision are older than `KEPT_FOR`.
     aged: Revision,
+    /// Up to this revision there is nothing left to drop.
+    forgotten: Revision,
     /// The memory of the events of all kinds, the compressed ones without their samples.
     recent_bytes: usize,
     packed_bytes: usize,
@@ -262,6 +271,7 @@ impl Default for History {
             logs: OrdMap::new(),
             moments: Vector::new(),
             aged: 0,
+            forgotten: 0,
             recent_bytes: 0,
             packed_bytes: 0,
             samples: Arc::default(),
@@ -297,7 +307,7 @@ impl History {
     /// Changes the events of a kind, and updates the totals.
     fn change(&mut self, kind: KindName, change: impl FnOnce(&mut Log)) {
         let (start, samples) = (self.start, &self.samples);
-        let log = self.logs.entry(kind).or_insert_with(|| Log::starting_at(start, samples));
+        let log = Arc::make_mut(self.logs.entry(kind).or_insert_with(|| Arc::new(Log::starting_at(start, samples))));
         let (recent, packed) = (log.recent_bytes, log.packed_bytes);
         change(log);
         self.recent_bytes = self.recent_bytes + log.recent_bytes - recent;
@@ -338,7 +348,7 @@ impl History {
         // Large objects are compressed earlier.
         while self.recent_bytes > RECENT_BYTES_MAX.min(self.bytes_max / 4) {
             let Some(kind) = self.heaviest(|log| log.recent_bytes, |log| log.recent.len() > 1) else { break };
-            self.change(kind, Log::pack);
+            self.change(kind, |log| (0..log.recent.len().div_ceil(PACKED_AT_ONCE_PART)).for_each(|_| log.pack()));
         }
         self.forget();
     }
@@ -348,11 +358,14 @@ impl History {
         for _ in 0..FORGOTTEN_AT_ONCE_MAX {
             let droppable = match self.bytes() {
                 bytes if bytes > self.bytes_max => Revision::MAX,
-                bytes if bytes > AGED_BYTES_MAX.min(self.bytes_max / 4) => self.aged,
+                bytes if bytes > AGED_BYTES_MAX.min(self.bytes_max / 4) && self.aged > self.forgotten => self.aged,
                 _ => return,
             };
             let may = |log: &Log| log.len() > 1 && log.first().is_some_and(|first| first <= droppable);
-            let Some(kind) = self.heaviest(Log::bytes, may) else { return };
+            let Some(kind) = self.heaviest(Log::bytes, may) else {
+                self.forgotten = self.aged;
+                return;
+            };
             self.change(kind, Log::forget);
         }
     }

@@ -114,7 +114,7 @@ impl Store {
         object.pack(&mut self.samples);
         let object = Arc::new(object);
         let old = self.head.snapshot.insert(Arc::clone(&object));
-        old.iter().for_each(|old| old.forget_value());
+
         self.record(Event::new(old, Arc::clone(&object), false));
         object
     }

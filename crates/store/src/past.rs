@@ -44,11 +44,11 @@ impl<'a> Undone<'a> {
         if let Some(unchanged) = now.filter(|object| object.revision() <= self.to) {
             return Some(Then::Kept(unchanged));
         }
-        // Compressed versions are older than the recent events.
+        // Compressed versions are older than the recent events. If the first known version is too new, the object did not exist yet.
         if let Some(version) = self.chains.and_then(|chains| before(chains.get(key)?, self.to)) {
-            return version.map(|version| Then::Packed(key, version));
+            return version.filter(|version| version.revision <= self.to).map(|version| Then::Packed(key, version));
         }
-        self.recent.get(key).copied().unwrap_or(now).map(Then::Kept)
+        self.recent.get(key).copied().unwrap_or(now).filter(|object| object.revision() <= self.to).map(Then::Kept)
     }
 }
 

@@ -39,7 +39,7 @@ impl Comparable<Key> for Sought<'_> {
 pub struct Snapshot {
     revision: Revision,
     /// Only kinds that have objects.
-    kinds: OrdMap<KindName, OfKind>,
+    kinds: OrdMap<KindName, Arc<OfKind>>,
     owned: Index,
     looked: Looked,
 }
@@ -105,6 +105,13 @@ impl Snapshot {
         self.kinds.values().flat_map(|of| of.objects.values())
     }
 
+    /// The same, starting after a key.
+    pub fn all_after<'a>(&'a self, after: Option<&'a Key>) -> impl Iterator<Item = &'a Arc<Object>> {
+        let kinds = self.kinds.range(after.map_or("", |key| key.kind)..);
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        kinds.flat_map(move |(_, of)| of.objects.range::<_, Key>((start, Bound::Unbounded))).map(|(_, object)| object)
+    }
+
     /// The kinds that have objects.
     pub fn kinds(&self) -> impl Iterator<Item = KindName> + '_ {
         self.kinds.keys().copied()
@@ -112,8 +119,12 @@ impl Snapshot {
 
     /// The objects whose ownerReferences name this uid.
     pub fn owned<'a>(&'a self, uid: &str) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
-        let keys = self.owned.get(uid);
-        self.looked.each(keys.into_iter().flatten().filter_map(|key| self.get(key)))
+        self.looked.each(self.owned_keys(uid).filter_map(|key| self.get(key)))
+    }
+
+    /// Their keys, which need no look-ups.
+    pub fn owned_keys<'a>(&'a self, uid: &str) -> impl Iterator<Item = &'a Key> + use<'a> {
+        self.owned.get(uid).into_iter().flatten()
     }
 
     /// The objects of a kind with an index term: `indexed("pods", "spec.nodeName=n1")`, `indexed("pods", "label:app=web")`.
@@ -124,14 +135,14 @@ impl Snapshot {
 
     pub(crate) fn insert(&mut self, object: Arc<Object>) -> Option<Arc<Object>> {
         self.revision = self.revision.max(object.revision());
-        let of = self.kinds.entry(object.key.kind).or_default();
+        let of = Arc::make_mut(self.kinds.entry(object.key.kind).or_default());
         let old = of.objects.insert(object.key.clone(), Arc::clone(&object));
         reindex(&mut self.owned, &mut of.terms, old.as_deref(), Some(&object));
         old
     }
 
     pub(crate) fn remove(&mut self, key: &Key, revision: Revision) -> Option<Arc<Object>> {
-        let of = self.kinds.get_mut(key.kind)?;
+        let of = Arc::make_mut(self.kinds.get_mut(key.kind)?);
         let old = of.objects.remove(key)?;
         self.revision = revision;
         reindex(&mut self.owned, &mut of.terms, Some(&old), None);

@@ -242,16 +242,16 @@ fn paged_the_past_is_what_it_was() {
             let (was, after) = (&then[revision], Key::new("pods", "d", "p3"));
             for after in [None, Some(&after)] {
                 let was: Vec<_> =
-                    was.snapshot.list_after("pods", "d", after).map(|o| (o.key.clone(), o.json.clone())).collect();
+                    was.snapshot.list_after("pods", "d", after).map(|o| (o.key.clone(), o.json.bytes())).collect();
                 let is = head.list_at("pods", "d", after, revision as u64).unwrap().map(|then| then.object());
-                assert_eq!(is.map(|o| (o.key.clone(), o.json.clone())).collect::<Vec<_>>(), was, "at {revision}");
+                assert_eq!(is.map(|o| (o.key.clone(), o.json.bytes())).collect::<Vec<_>>(), was, "at {revision}");
             }
             assert_eq!(head.list_at("pods", "e", None, revision as u64).unwrap().count(), 0);
         }
         // What a watch is told is the same before and after its events were packed.
         let told = |head: &Head, from| -> Vec<_> {
             let events = head.history.since("pods", from).unwrap().take(100);
-            events.map(|event| (event.frame(), event.old.as_ref().map(|old| old.json.clone()))).collect()
+            events.map(|event| (event.frame(), event.old.as_ref().map(|old| old.json.bytes()))).collect()
         };
         let early = then[then.len().saturating_sub(100).max(oldest)].snapshot.revision();
         if let Some(late) = then.iter().rev().find(|head| head.snapshot.revision() == early + 100) {

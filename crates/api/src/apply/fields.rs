@@ -77,7 +77,10 @@ pub(super) fn is_member(node: &Node) -> bool {
 
 /// The path element of a field: `f:name`.
 pub(super) fn field(name: &str) -> Name {
-    Name::from_iter(["f:", name])
+    let mut element = stead_json::NameBuilder::new();
+    element.push_str("f:");
+    element.push_str(name);
+    element.finish()
 }
 
 fn marker() -> Value {

@@ -1,6 +1,6 @@
 //! The entries of `metadata.managedFields`.
 
-use stead_json::{Map, Value};
+use stead_json::{Name, Value};
 
 use super::Write;
 use super::fields::FieldSet;
@@ -54,23 +54,21 @@ impl Entry {
     }
 
     fn into_value(self) -> Value {
-        let mut entry = Map::with_capacity(7);
         let operation = match self.operation {
             Operation::Apply => "Apply",
             Operation::Update => "Update",
         };
-        entry.insert("manager".into(), self.manager.into());
-        entry.insert("operation".into(), operation.into());
-        entry.insert("apiVersion".into(), self.api_version.into());
-        if !self.time.is_empty() {
-            entry.insert("time".into(), self.time.into());
-        }
-        entry.insert("fieldsType".into(), "FieldsV1".into());
-        entry.insert("fieldsV1".into(), self.fields.into_value());
-        if !self.subresource.is_empty() {
-            entry.insert("subresource".into(), self.subresource.into());
-        }
-        Value::Object(entry)
+        let unless_empty = |text: String| (!text.is_empty()).then(|| text.into());
+        let members = [
+            ("manager", Some(self.manager.into())),
+            ("operation", Some(operation.into())),
+            ("apiVersion", Some(self.api_version.into())),
+            ("time", unless_empty(self.time)),
+            ("fieldsType", Some("FieldsV1".into())),
+            ("fieldsV1", Some(self.fields.into_value())),
+            ("subresource", unless_empty(self.subresource)),
+        ];
+        Value::Object(members.into_iter().filter_map(|(name, value)| Some((Name::new_static(name), value?))).collect())
     }
 
     /// The manager as conflict messages name it.
@@ -163,7 +161,7 @@ mod tests {
     use stead_json::json;
 
     fn entry(manager: &str, time: &str, field: &str) -> Value {
-        let mut fields = Map::new();
+        let mut fields = stead_json::Map::new();
         fields.insert(format!("f:{field}").into(), json!({}));
         json!({"manager": manager, "operation": "Update", "apiVersion": "v1", "time": time, "fieldsType": "FieldsV1", "fieldsV1": fields})
     }

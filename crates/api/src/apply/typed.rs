@@ -65,7 +65,7 @@ pub(super) fn keyed_element(item: &Value, keys: &[String], items: &Schema) -> Op
         pairs.push((key, value));
     }
     pairs.sort_by_key(|(key, _)| *key);
-    let mut text = String::from("k:{");
+    let mut text = String::with_capacity(64) + "k:{";
     for (index, (key, value)) in pairs.iter().enumerate() {
         let comma = if index == 0 { "" } else { "," };
         text.push_str(comma);
@@ -168,12 +168,16 @@ fn compare_maps(
     changed: &mut Node,
     removed: &mut Node,
 ) {
+    if old.is_none() {
+        *changed = Node::with_capacity(new.map_or(0, Map::len) + 1);
+    }
     for (name, after) in new.into_iter().flatten() {
         let before = old.and_then(|old| old.get(name));
         if before == Some(after) {
             continue;
         }
-        let (schema, _) = member(declared, name);
+        // Scalars are owned as a whole under every schema.
+        let schema = if after.is_object() || after.is_array() { member(declared, name).0 } else { &ANY };
         compare_values(schema, before, Some(after), || fields::field(name), changed, removed);
     }
     for (name, before) in old.into_iter().flatten() {

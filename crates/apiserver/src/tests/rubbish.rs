@@ -142,7 +142,7 @@ fn rubbish_is_answered() {
     for object in server.store.snapshot().all() {
         let fields = server.registry.fields(object.key.kind);
         let read =
-            stead_api::Object::of_json(object.key.clone(), object.json.clone(), &fields).expect("a stored object");
+            stead_api::Object::of_json(object.key.clone(), object.json.bytes(), &fields).expect("a stored object");
         assert_eq!(read.meta, object.meta);
     }
 }

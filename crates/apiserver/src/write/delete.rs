@@ -314,6 +314,9 @@ pub(crate) fn delete(
     }
     let last = Object::of_value(object.key.clone(), &value, &stored.stored_fields())
         .map_err(|error| Status::internal(error.to_string()))?;
+    // Controllers read the last version of every pod.
+    let typed = (stored.storage == "pods").then(|| (stored.hooks.decode)(&value));
+    let last = if let Some(Ok(typed)) = typed { last.with_decoded(typed, value) } else { last };
     let last = match (options.dry_run, is_gone) {
         (true, _) => Arc::new(last),
         (false, true) => ctx.store.remove(last),

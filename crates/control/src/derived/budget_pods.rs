@@ -67,10 +67,15 @@ fn entry(pod: &Object) -> Entry<'_> {
 
 impl BudgetPods {
     pub(super) fn follow(&mut self, old: Option<&Object>, new: Option<&Object>) {
-        let (old, new) = (old.map(entry), new.map(entry));
-        if old == new {
+        let is_same = |(old, new): (&Object, &Object)| {
+            old.meta.labels == new.meta.labels
+                && old.meta.controller() == new.meta.controller()
+                && PodCounts::of(old) == PodCounts::of(new)
+        };
+        if old.zip(new).is_some_and(is_same) {
             return;
         }
+        let (old, new) = (old.map(entry), new.map(entry));
         if let Some((namespace, group, counts)) = old
             && let Some(groups) = self.0.get_mut(namespace)
         {

@@ -119,7 +119,10 @@ impl Selectors {
         namespace: &'s Arc<str>,
         labels: &'s TextMap,
     ) -> impl Iterator<Item = Key> + use<'s> {
-        terms(labels).flat_map(move |term| self.0.get(kind, namespace, term))
+        // Most namespaces have no object of most kinds.
+        let first = self.0.0.range((kind, Arc::clone(namespace), String::new())..).next();
+        let has_any = first.is_some_and(|((of, within, _), _)| *of == kind && within == namespace);
+        has_any.then(|| terms(labels)).into_iter().flatten().flat_map(move |term| self.0.get(kind, namespace, term))
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The nodes are in a list sorted by name, so that a search can start anywhere.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
@@ -15,6 +15,7 @@ use super::object_version::ObjectVersion;
 use super::read_count;
 use crate::resources::{self, Sums};
 use crate::state::{self, holder, nominated};
+use crate::volume::directory::HOSTNAME;
 
 /// The resources of a node that one pod uses.
 #[derive(Debug)]
@@ -127,6 +128,8 @@ pub struct Nodes {
     #[expect(clippy::vec_box, reason = "a node that comes moves those behind it, and pointers move faster")]
     all: Vec<Box<NodeInfo>>,
     existing: usize,
+    /// The names of the nodes by their hostname label, to which volumes are tied.
+    by_hostname: BTreeMap<String, BTreeSet<Arc<str>>>,
 }
 
 impl Nodes {
@@ -138,6 +141,11 @@ impl Nodes {
     pub fn get(&self, name: &str) -> Option<&NodeInfo> {
         read_count::add(1);
         self.position(name).ok().map(|index| &*self.all[index])
+    }
+
+    /// The names of the nodes with this value of the hostname label.
+    pub fn with_hostname(&self, hostname: &str) -> impl Iterator<Item = &str> + use<'_> {
+        self.by_hostname.get(hostname).into_iter().flatten().map(|name| &**name)
     }
 
     /// All nodes, starting at an index.
@@ -167,7 +175,12 @@ impl Nodes {
         }
     }
 
-    pub fn node(&mut self, name: &str, object: Option<&Arc<Object>>) {
+    pub fn node(&mut self, name: &str, old: Option<&Object>, object: Option<&Arc<Object>>) {
+        for (node, is_added) in [(old, false), (object.map(Arc::as_ref), true)] {
+            if let Some(hostname) = node.and_then(|node| node.meta.label(HOSTNAME)) {
+                super::storage::change(&mut self.by_hostname, &hostname.to_owned(), name.into(), is_added);
+            }
+        }
         self.change(name, |info| info.properties = object.map(NodeProperties::of));
     }
 

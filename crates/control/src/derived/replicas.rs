@@ -1,13 +1,14 @@
 //! The pods of each ReplicaSet, ReplicationController and DaemonSet: their number by state, and the order in which a scale-down deletes them.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ops::Bound;
 use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use stead_api::{LabelSelector, Object, TextMap};
+use stead_json::Name;
 
 use super::by_owner::{ByOwner, OwnedPods};
 use super::counts::{count_down, count_up};
@@ -23,9 +24,9 @@ pub type ReplicasByOwner = ByOwner<Replicas>;
 pub struct Replicas {
     by_labels: BTreeMap<TextMap, LabelGroup>,
     /// The active pods by rank and node.
-    ranks: BTreeMap<Rank, BTreeMap<String, BTreeSet<Age>>>,
+    ranks: BTreeMap<Rank, BTreeMap<Name, BTreeSet<Age>>>,
     /// The number of active pods by node.
-    on_node: BTreeMap<String, usize>,
+    on_node: BTreeMap<Name, usize>,
     /// The number of ready pods by the time since when they are. Unknown times come last.
     ready_since: BTreeMap<Timestamp, usize>,
 }
@@ -80,7 +81,7 @@ pub struct Entry<'o> {
     is_deleting: bool,
     state: State,
     rank: Rank,
-    node: String,
+    node: Name,
     age: Age,
 }
 
@@ -97,7 +98,7 @@ impl<'o> Entry<'o> {
             (false, true) => State::Terminating,
             (false, false) => State::Active,
         };
-        let node = pod.spec.as_ref().and_then(|spec| spec.node_name.clone()).unwrap_or_default();
+        let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_ref()).map(Name::new).unwrap_or_default();
         let is_ready = state::is_ready(&pod);
         let rank = Rank {
             is_scheduled: !node.is_empty(),
@@ -236,24 +237,29 @@ impl Replicas {
         late.fold((0, None), |(count, first), (since, more)| (count + more, first.or(Some(*since))))
     }
 
-    /// The number of active pods on a node.
-    pub fn on_node(&self, node: &str) -> usize {
-        self.on_node.get(node).copied().unwrap_or(0)
-    }
-
-    /// The names of up to `most` pods to delete first. Among pods of equal rank, the ones on nodes with the most related pods come first.
-    pub fn to_delete(&self, most: usize, related: impl Fn(&str) -> usize) -> Vec<Arc<str>> {
+    /// The names of up to `most` pods to delete first. Among pods of equal rank, the ones on nodes with the most pods of this set and its siblings come first.
+    pub fn to_delete(&self, most: usize, siblings: &[&Replicas]) -> Vec<Arc<str>> {
         let mut chosen: Vec<Arc<str>> = Vec::new();
         for nodes in self.ranks.values() {
             if chosen.len() == most {
                 break;
             }
             let mut crowded: BTreeMap<Reverse<usize>, Vec<&BTreeSet<Age>>> = BTreeMap::new();
+            let mut counts: Vec<_> =
+                siblings.iter().chain([&self]).map(|pods| pods.on_node.iter().peekable()).collect();
             for (node, ages) in nodes {
-                crowded.entry(Reverse(related(node))).or_default().push(ages);
+                // All maps are sorted by node, so one pass over them is enough.
+                let related = counts.iter_mut().map(|rest| {
+                    while rest.next_if(|(other, _)| *other < node).is_some() {}
+                    rest.next_if(|(other, _)| *other == node).map_or(0, |(_, count)| *count)
+                });
+                crowded.entry(Reverse(related.sum())).or_default().push(ages);
             }
             for ages in crowded.values() {
                 let left = most - chosen.len();
+                if left == 0 {
+                    break;
+                }
                 chosen.extend(merged(ages).take(left).map(|age| Arc::clone(&age.name)));
             }
         }
@@ -269,10 +275,10 @@ fn since(age: &Age) -> Timestamp {
 fn merged<'p>(nodes: &[&'p BTreeSet<Age>]) -> impl Iterator<Item = &'p Age> {
     let mut rest: Vec<_> = nodes.iter().map(|ages| ages.iter()).collect();
     let firsts = rest.iter_mut().enumerate().filter_map(|(node, ages)| Some((ages.next()?, node)));
-    let mut heads: BTreeSet<(&Age, usize)> = firsts.collect();
+    let mut heads: BinaryHeap<Reverse<(&Age, usize)>> = firsts.map(Reverse).collect();
     std::iter::from_fn(move || {
-        let (age, node) = heads.pop_first()?;
-        heads.extend(rest[node].next().map(|next| (next, node)));
+        let Reverse((age, node)) = heads.pop()?;
+        heads.extend(rest[node].next().map(|next| Reverse((next, node))));
         Some(age)
     })
 }

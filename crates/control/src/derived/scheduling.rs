@@ -33,7 +33,7 @@ impl Scheduling {
                 self.storage.pod(before, after);
             }
             NODE => {
-                self.nodes.node(&key.name, new);
+                self.nodes.node(&key.name, before, new);
                 self.term_counts.node(before, after);
             }
             NAMESPACE => self.term_counts.namespace(&key.name, new, &self.nodes),

@@ -2,12 +2,12 @@
 //! depend on the number of pods of the Service.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hash, Hasher};
+
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Service;
-use k8s_openapi::api::discovery::v1::EndpointSlice;
 use stead_api::{Key, Object};
+use stead_json::Value;
 
 use super::labels::Selectors;
 use super::object_version::ObjectVersion;
@@ -56,15 +56,19 @@ pub struct SliceProperties {
     pub labels: BTreeMap<String, String>,
 }
 
-fn digest(family: &str, ports: &str, endpoint: &stead_json::Value) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    (family, ports, endpoint).hash(&mut hasher);
-    hasher.finish()
+fn digest(family: &str, ports: &str, endpoint: &Value) -> u64 {
+    stead_api::digest((family, ports, endpoint))
 }
 
 impl EndpointsByService {
     pub fn of(&self, service: &Key) -> &ServiceEndpoints {
         self.services.get(service).unwrap_or(&NONE)
+    }
+
+    /// The pods that are endpoints of a Service (D-14), by name.
+    pub fn pods_of(&self, service: &Key) -> impl Iterator<Item = &Arc<Object>> {
+        let pods = self.pods.get(&service.namespace);
+        self.of(service).wanted.keys().filter_map(move |name| Some(&pods?.get(name)?.0))
     }
 
     /// The Services with outdated endpoints.
@@ -79,8 +83,12 @@ impl EndpointsByService {
             POD => self.follow_pod(selectors, old, new),
             SERVICE => self.follow_service(&either.key, old, new),
             ENDPOINT_SLICE => {
-                old.into_iter().for_each(|slice| self.remove_slice(slice));
-                new.into_iter().for_each(|slice| self.add_slice(slice));
+                let (mut old, mut new) = (old.and_then(SliceContent::of), new.and_then(SliceContent::of));
+                if let (Some(old), Some(new)) = (&mut old, &mut new) {
+                    old.leave_out_common(new);
+                }
+                old.into_iter().for_each(|slice| self.remove_slice(&either.key.name, &slice));
+                new.into_iter().for_each(|slice| self.add_slice(&either.key.name, &slice));
             }
             NODE => self.follow_node(&either.key, new),
             _ => {}
@@ -185,32 +193,26 @@ impl EndpointsByService {
         state.update_outdated(pod);
     }
 
-    fn add_slice(&mut self, slice: &Arc<Object>) {
-        let Some(key) = service_of_slice(slice) else { return };
-        let state = self.services.entry(key).or_default();
-        let name = &slice.key.name;
-        let (properties, endpoints) = properties_and_endpoints(slice);
-        state.by_properties.entry(properties.clone()).or_default().insert((endpoints.len(), Arc::clone(name)));
-        state.slices.insert(Arc::clone(name), properties);
-        for (pod, digest) in endpoints {
+    fn add_slice(&mut self, name: &Arc<str>, slice: &SliceContent) {
+        let state = self.services.entry(slice.service.clone()).or_default();
+        state.by_properties.entry(slice.properties.clone()).or_default().insert((slice.count, Arc::clone(name)));
+        state.slices.insert(Arc::clone(name), slice.properties.clone());
+        for (pod, digest) in slice.digests() {
             state.actual.entry(Arc::clone(&pod)).or_default().insert((digest, Arc::clone(name)));
             state.update_outdated(&pod);
         }
     }
 
-    fn remove_slice(&mut self, slice: &Arc<Object>) {
-        let Some(key) = service_of_slice(slice) else { return };
-        let Some(state) = self.services.get_mut(&key) else { return };
-        let name = &slice.key.name;
-        let (properties, endpoints) = properties_and_endpoints(slice);
-        if let Some(slices) = state.by_properties.get_mut(&properties) {
-            slices.remove(&(endpoints.len(), Arc::clone(name)));
+    fn remove_slice(&mut self, name: &Arc<str>, slice: &SliceContent) {
+        let Some(state) = self.services.get_mut(&slice.service) else { return };
+        if let Some(slices) = state.by_properties.get_mut(&slice.properties) {
+            slices.remove(&(slice.count, Arc::clone(name)));
             if slices.is_empty() {
-                state.by_properties.remove(&properties);
+                state.by_properties.remove(&slice.properties);
             }
         }
         state.slices.remove(name);
-        for (pod, digest) in endpoints {
+        for (pod, digest) in slice.digests() {
             if let Some(slices) = state.actual.get_mut(&pod) {
                 slices.remove(&(digest, Arc::clone(name)));
                 if slices.is_empty() {
@@ -219,7 +221,7 @@ impl EndpointsByService {
             }
             state.update_outdated(&pod);
         }
-        self.remove_if_empty(&key);
+        self.remove_if_empty(&slice.service);
     }
 
     fn remove_if_empty(&mut self, service: &Key) {
@@ -229,20 +231,40 @@ impl EndpointsByService {
     }
 }
 
-/// The shared properties of a slice's endpoints, and the pod and the digest of each endpoint.
-fn properties_and_endpoints(slice: &Object) -> (SliceProperties, Vec<(Arc<str>, u64)>) {
-    let value = slice.value();
-    let properties = SliceProperties {
-        family: slice.view::<EndpointSlice>().address_type.clone(),
-        ports: endpointslice::ports_text(&value["ports"]),
-        labels: slice.meta.labels.to_map(),
-    };
-    let endpoint = |one: &stead_json::Value| {
-        let pod = one["targetRef"]["name"].as_str().unwrap_or_default();
-        (Arc::from(pod), digest(&properties.family, &properties.ports, one))
-    };
-    let endpoints = status::list(&value["endpoints"]).iter().map(endpoint).collect();
-    (properties, endpoints)
+/// One version of a managed slice.
+struct SliceContent {
+    service: Key,
+    properties: SliceProperties,
+    count: usize,
+    /// By the name of the pod. Each has one, unless a user has edited the slice.
+    endpoints: BTreeMap<Arc<str>, Vec<Value>>,
+}
+
+impl SliceContent {
+    fn of(slice: &Arc<Object>) -> Option<SliceContent> {
+        let (service, value) = (service_of_slice(slice)?, slice.value());
+        let properties = SliceProperties {
+            family: value["addressType"].as_str().unwrap_or_default().to_owned(),
+            ports: endpointslice::ports_text(&value["ports"]),
+            labels: slice.meta.labels.to_map(),
+        };
+        let (all, mut endpoints) = (status::list(&value["endpoints"]), BTreeMap::<_, Vec<_>>::new());
+        all.iter().for_each(|one| endpoints.entry(endpoint::pod_name(one).into()).or_default().push(one.clone()));
+        Some(SliceContent { service, properties, count: all.len(), endpoints })
+    }
+
+    /// Leaves only the endpoints that differ in the two versions.
+    fn leave_out_common(&mut self, other: &mut SliceContent) {
+        if (&self.service, &self.properties) == (&other.service, &other.properties) {
+            self.endpoints
+                .retain(|pod, ours| other.endpoints.get(pod) != Some(ours) || other.endpoints.remove(pod).is_none());
+        }
+    }
+
+    fn digests(&self) -> impl Iterator<Item = (Arc<str>, u64)> {
+        let SliceProperties { family, ports, .. } = &self.properties;
+        self.endpoints.iter().flat_map(|(pod, all)| all.iter().map(|one| (Arc::clone(pod), digest(family, ports, one))))
+    }
 }
 
 impl ServiceEndpoints {
@@ -256,8 +278,12 @@ impl ServiceEndpoints {
     }
 
     /// The pods whose endpoints are missing, outdated or to be removed.
-    pub fn outdated_pods(&self) -> impl Iterator<Item = &Arc<str>> {
+    pub fn outdated_pods(&self) -> impl ExactSizeIterator<Item = &Arc<str>> {
         self.outdated_pods.iter()
+    }
+
+    pub fn is_outdated(&self, pod: &str) -> bool {
+        self.outdated_pods.contains(pod)
     }
 
     /// The slices with endpoints of a pod.

@@ -280,7 +280,7 @@ fn matching(
     let in_namespace = scheduled.range(Key::new(POD, namespace, "")..);
     let in_namespace = in_namespace.take_while(|(key, _)| namespace.is_empty() || &*key.namespace == namespace);
     for (_, pod) in in_namespace.filter(|(_, pod)| term.counts(namespaces, &pod.0)) {
-        if let Some(node) = holder(&pod.0.view::<Pod>()) {
+        if let Some(node) = pod.0.field("spec.nodeName") {
             counts.change(node, nodes.get(node), term.topology_key(), true);
         }
     }

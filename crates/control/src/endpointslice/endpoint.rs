@@ -17,6 +17,11 @@ pub struct Endpoint {
     pub value: Value,
 }
 
+/// The name of the pod that an endpoint refers to; empty without one.
+pub fn pod_name(endpoint: &Value) -> &str {
+    endpoint["targetRef"]["name"].as_str().unwrap_or_default()
+}
+
 /// The address families of a Service.
 pub fn families(spec: &ServiceSpec) -> Vec<String> {
     spec.ip_families.clone().filter(|families| !families.is_empty()).unwrap_or_else(|| vec!["IPv4".into()])

@@ -65,11 +65,10 @@ fn is_out_of_service(node: &Node) -> bool {
 fn reconcile(view: &View, key: &Key) -> Plan {
     let mut plan = Plan::none();
     let Some(object) = view.at(key) else { return plan };
-    let pod = object.view::<Pod>();
-    let name = pod.spec.as_ref().and_then(|s| s.node_name.as_deref()).unwrap_or_default();
+    let name = object.field("spec.nodeName").unwrap_or_default();
     if !name.is_empty() {
         match view.get(NODE, "", name) {
-            None => of_gone_node(view, object, &pod, &mut plan),
+            None => of_gone_node(view, object, &object.view(), &mut plan),
             Some(node) => {
                 if object.meta.is_deleting() && is_out_of_service(&node.view::<Node>()) {
                     remove(object, &mut plan);
@@ -77,7 +76,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
             }
         }
     }
-    if plan.is_empty() && facts::is_finished(&pod) {
+    if plan.is_empty() && matches!(object.field("status.phase"), Some("Failed" | "Succeeded")) {
         let too_many = view.derived.finished_pods.beyond(FINISHED_PODS_MAX).take(DELETIONS_PER_PLAN_MAX);
         too_many.filter_map(|key| view.at(key)).for_each(|pod| plan.delete(pod));
     }

@@ -45,7 +45,8 @@ fn placed_pod(view: &View, event: &Event) -> Vec<Key> {
     if event.deleted || was_there || name.is_empty() {
         return Vec::new();
     }
-    let found = view.get(NODE, "", &name).filter(|node| !expelling(&node.view::<Node>()).is_empty());
+    let found = view.derived.scheduling.nodes.get(&name).and_then(|info| info.properties.as_ref());
+    let found = found.filter(|node| node.taints.iter().any(|taint| taint.effect == "NoExecute"));
     found.map(|_| event.key().clone()).into_iter().collect()
 }
 

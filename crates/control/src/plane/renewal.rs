@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use stead_apiserver::{Bootstrap, Cluster, tell_authorities};
 
 use super::Plane;
+use super::startup::Startup;
 
 impl Plane {
     /// Takes a renewed certificate authority. The next step updates all objects that contain it.
@@ -13,7 +14,9 @@ impl Plane {
         self.cluster = cluster;
         tell_authorities(&mut self.context(), facts);
         if is_new {
-            self.wake_everything();
+            if !self.startup.is_counting() {
+                self.startup = Startup::Waking(None);
+            }
         }
     }
 }

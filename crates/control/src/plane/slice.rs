@@ -31,16 +31,18 @@ pub struct Budget {
     slice: u64,
     /// The number of reconciliations since the start.
     keys: u64,
+    /// The cost of the passes of `startup.rs`.
+    startup: u64,
 }
 
 impl Default for Budget {
     fn default() -> Budget {
-        Budget { slice: SLICE_COST, keys: 0 }
+        Budget { slice: SLICE_COST, keys: 0, startup: 0 }
     }
 }
 
 impl Plane {
-    /// Sets the budget of the next slices.
+    /// Sets the budget of the next slices. With none, they only apply requests.
     pub fn set_slice(&mut self, cost: u64) {
         self.budget.slice = cost;
     }
@@ -61,21 +63,25 @@ impl Plane {
     /// The cost of all work since the start.
     fn spent(&self) -> u64 {
         let snapshot = self.store.snapshot();
-        snapshot.looked_at() + snapshot.revision() * WRITE_COST + self.budget.keys * KEY_COST
+        snapshot.looked_at() + snapshot.revision() * WRITE_COST + self.budget.keys * KEY_COST + self.budget.startup
     }
 
     /// Reconciles until nothing is queued or the budget is used up.
     pub(super) fn settle(&mut self) {
-        if self.started.is_none() {
-            self.started = Some(self.now);
-            self.wake_everything();
-        }
+        self.started.get_or_insert(self.now);
         self.queue.begin(self.now);
         self.store.pass(self.now);
         for request in self.parking.due_notes(self.now) {
             self.write_note(&request);
         }
         self.dispatch(None);
+        if self.budget.slice == 0 {
+            return;
+        }
+        self.budget.startup += self.start_up(self.budget.slice);
+        if self.startup.is_counting() {
+            return;
+        }
         let end = self.spent() + self.budget.slice;
         let mut reconciles = BTreeMap::new();
         while self.spent() < end {
@@ -98,7 +104,9 @@ impl Plane {
             let view = View { now, memory: self.memory(&item), writes_max, ..self.view() };
             let plan = (self.controllers[item.0].reconcile)(&view, &item.1);
             let planned = self.spent();
-            let settled = self.settles(&item, &plan).then(|| item.clone());
+            // A plan that asks for the next one at once has work left, and must not rest.
+            let is_partial = plan.wake_at.is_some_and(|at| at <= now);
+            let settled = (!is_partial && self.settles(&item, &plan)).then(|| item.clone());
             match (&settled, plan.actions.is_empty()) {
                 (_, true) => {}
                 (Some(_), _) => self.queue.wrote_summary(&item),

@@ -39,6 +39,21 @@ pub fn reaches(volume: &Object, node: &Object) -> bool {
     affinity.is_none_or(|required| node_selector_matches(required, node))
 }
 
+/// The hosts that a volume's node affinity names, if each of its terms names some.
+pub fn hostnames(volume: &Object) -> Option<Vec<String>> {
+    let typed = volume.view::<PersistentVolume>();
+    let mut all = Vec::new();
+    for term in &typed.spec.as_ref()?.node_affinity.as_ref()?.required.as_ref()?.node_selector_terms {
+        let named = term
+            .match_expressions
+            .iter()
+            .flatten()
+            .find(|one| one.key == directory::HOSTNAME && one.operator == "In")?;
+        all.extend(named.values.iter().flatten().cloned());
+    }
+    Some(all)
+}
+
 fn may_provision(incoming: &IncomingPod, claim: &Object, candidate: &CandidateNode) -> bool {
     let typed = claim.view::<PersistentVolumeClaim>();
     let class = typed.spec.as_ref().and_then(|s| s.storage_class_name.as_deref()).unwrap_or_default();

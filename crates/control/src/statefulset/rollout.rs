@@ -22,7 +22,7 @@ pub fn replace(set: &Set, pods: &Pods, revisions: &Revisions, plan: &mut Plan) {
         return;
     }
     let budget = max_unavailable(set).saturating_sub(pods.unavailable(set, &revisions.update));
-    for ordinal in pods.outdated(set, &revisions.update, partition(set), budget) {
+    for ordinal in pods.outdated(set, &revisions.update, partition(set), budget.min(set.view.writes_max)) {
         if let Some(member) = pods.member(set, ordinal) {
             replica::delete(set, &member, plan);
         }

@@ -53,6 +53,8 @@ pub fn node_term_matches(term: &NodeSelectorTerm, node: &Object) -> bool {
 
 fn requirement_matches(requirement: &NodeSelectorRequirement, value: Option<&str>) -> bool {
     let operator = match requirement.operator.as_str() {
+        // The common case of a search, which needs no validation.
+        "In" if !requirement.values.iter().flatten().any(|one| Some(one.as_str()) == value) => return false,
         "In" => Operator::In,
         "NotIn" => Operator::NotIn,
         "Exists" => Operator::Exists,

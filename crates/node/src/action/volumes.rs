@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Hash)]
 pub struct Volume {
     /// The name in `spec.volumes`.
     pub name: String,
@@ -12,7 +12,7 @@ pub struct Volume {
     pub fs_group: Option<FsGroup>,
 }
 
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Hash)]
 pub enum VolumeSource {
     /// An empty directory that lives as long as the pod.
     EmptyDir,
@@ -33,7 +33,7 @@ pub enum VolumeSource {
     Files { files: BTreeMap<String, FileContent> },
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct NfsExport {
     pub server: String,
     pub path: String,
@@ -43,7 +43,7 @@ pub struct NfsExport {
 }
 
 /// `hostPath.type`; the default "" is `Any`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum HostPathKind {
     Any,
     DirectoryOrCreate,
@@ -56,7 +56,7 @@ pub enum HostPathKind {
 }
 
 /// A file of [`VolumeSource::Files`]. Its key there is a relative path without `..`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct FileContent {
     pub data: Vec<u8>,
     /// Permission bits, e.g. 0o644.
@@ -65,7 +65,7 @@ pub struct FileContent {
     pub uid: Option<u32>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct FsGroup {
     pub gid: u32,
     /// `fsGroupChangePolicy: OnRootMismatch`: change nothing if the volume's root directory already has the right group and mode.

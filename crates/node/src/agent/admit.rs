@@ -4,7 +4,7 @@
 //! and its controller may create another.
 //! Upstream: `canAdmitPod` of the kubelet, its predicates and its list of safe sysctls.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod, PodSpec};
@@ -16,16 +16,36 @@ use stead_store::Snapshot;
 use crate::agent::NodeAgent;
 use crate::event::Event;
 use crate::pod::resize::requests;
-use crate::pod::state::{PodState, Rejection};
+use crate::pod::state::{Needs, PodState, Rejection};
 
 const OS_LABEL: &str = "kubernetes.io/os";
 
 /// What the admitted pods use of the node.
-#[derive(Default)]
-struct NodeUsage {
+#[derive(Clone, Default)]
+pub(crate) struct NodeUsage {
     pods: i64,
-    amounts: ResourceList,
-    ports: BTreeSet<PodHostPort>,
+    pub amounts: ResourceList,
+    /// With the number of pods for each.
+    ports: BTreeMap<PodHostPort, u32>,
+}
+
+impl NodeUsage {
+    fn add(&mut self, needs: &Needs) {
+        self.pods += 1;
+        resource_list::add(&mut self.amounts, &needs.requests);
+        needs.ports.iter().for_each(|port| *self.ports.entry(port.clone()).or_default() += 1);
+    }
+
+    pub fn subtract(&mut self, needs: &Needs) {
+        self.pods -= 1;
+        for (name, amount) in &needs.requests {
+            self.amounts.entry(name.clone()).and_modify(|sum| *sum = *sum - *amount);
+        }
+        self.ports.retain(|port, pods| {
+            *pods -= u32::from(needs.ports.contains(port));
+            *pods > 0
+        });
+    }
 }
 
 impl NodeAgent {
@@ -34,13 +54,13 @@ impl NodeAgent {
         let Some(state) = self.pods.get(uid).filter(|state| !state.is_admitted && state.rejected.is_none()) else {
             return;
         };
-        let (Some(object), Some(typed)) = (&state.object, &state.spec) else { return };
+        let (Some(object), Some(typed)) = (&state.object, state.spec()) else { return };
         let is_over = object.meta.is_deleting() || crate::pod::outcome(state, typed, now).is_some();
         let node = snapshot.find("nodes", "", &self.config.name).filter(|_| !is_over && !has_started(state, typed));
         let has_app_armor = self.config.machine.has_app_armor;
         let unprotected = node.filter(|_| !has_app_armor).and_then(|_| crate::container::app_armor::refusal(typed));
         let unprotected = unprotected.map(|why| Rejection::of("AppArmor", why));
-        let rejection = unprotected.or_else(|| node.and_then(|node| rejection(typed, node, &self.usage(now))));
+        let rejection = unprotected.or_else(|| node.and_then(|node| rejection(typed, node, &self.usage)));
         let Some(state) = self.pods.get_mut(uid) else { return };
         state.is_admitted = rejection.is_none();
         if let Some(why) = rejection {
@@ -50,19 +70,23 @@ impl NodeAgent {
         }
     }
 
-    fn usage(&self, now: Timestamp) -> NodeUsage {
-        let known = self.pods.values().filter(|pod| pod.object.is_some());
-        let typed = known.filter_map(|pod| Some((pod, pod.spec.as_ref()?)));
-        let is_taken = |pod: &PodState, typed: &Pod| pod.is_admitted || has_started(pod, typed);
-        let goes_on = |pod: &PodState, typed: &Pod| crate::pod::outcome(pod, typed, now).is_none();
-        let mut usage = NodeUsage::default();
-        let admitted = typed.filter(|(pod, typed)| is_taken(pod, typed) && goes_on(pod, typed));
-        for needs in admitted.filter_map(|(pod, _)| pod.needs()) {
-            usage.pods += 1;
-            resource_list::add(&mut usage.amounts, &needs.requests);
-            usage.ports.extend(needs.ports.iter().cloned());
+    /// Updates the node's usage for a pod that may have changed, so that an admission need not add up all pods.
+    pub(crate) fn count_usage(&mut self, uid: &str, now: Timestamp) {
+        let Some(state) = self.pods.get_mut(uid) else { return };
+        let holds = |typed: &Pod| {
+            state.object.is_some()
+                && (state.is_admitted || has_started(state, typed))
+                && crate::pod::outcome(state, typed, now).is_none()
+        };
+        let needs = state
+            .spec()
+            .filter(|typed| holds(typed))
+            .map(|typed| Needs { requests: requests(typed), ports: host_ports(typed) });
+        if needs != state.counted {
+            state.counted.iter().for_each(|before| self.usage.subtract(before));
+            needs.iter().for_each(|after| self.usage.add(after));
+            state.counted = needs;
         }
-        usage
     }
 }
 
@@ -73,13 +97,14 @@ fn has_started(state: &PodState, typed: &Pod) -> bool {
 
 fn rejection(pod: &Pod, node: &Object, usage: &NodeUsage) -> Option<Rejection> {
     let spec = pod.spec.as_ref()?;
+    let typed = node.view::<Node>();
     wrong_os(spec, node).or_else(|| forbidden_sysctl(spec)).or_else(|| insufficient(pod, node, usage)).or_else(|| {
         let ports = host_ports(pod);
         if !node_matches(spec, node) {
             Some(Rejection::predicate("NodeAffinity", "node(s) didn't match Pod's node affinity/selector"))
-        } else if ports_meet(&ports, &usage.ports) {
+        } else if !ports.is_empty() && ports_meet(&ports, &usage.ports.keys().cloned().collect()) {
             Some(Rejection::predicate("NodePorts", "node(s) didn't have free ports for the requested pod ports"))
-        } else if is_untolerated(spec, &node.view::<Node>()) {
+        } else if is_untolerated(spec, &typed) {
             Some(Rejection::predicate("TaintToleration", "node(s) had untolerated taint(s)"))
         } else {
             None

@@ -69,7 +69,7 @@ impl NodeAgent {
             state.volumes_asked = None;
             state.is_torn_down = false;
             // The containers ended with the earlier sandbox, not by themselves: a reboot causes no back-off.
-            for run in state.runs.values_mut() {
+            for (_, run) in state.runs.iter_mut() {
                 run.restarts = 0;
                 run.restart_at = None;
             }
@@ -133,7 +133,7 @@ impl NodeAgent {
     /// Records the BackOff Event of a container that ended and has to wait before it restarts.
     fn record_backoff(&mut self, now: Timestamp, container: &ContainerRef) {
         let Some(state) = self.pods.get(&container.pod) else { return };
-        let (Some(typed), name) = (&state.spec, &container.name) else { return };
+        let (Some(typed), name) = (state.spec(), &container.name) else { return };
         let waits = state.runs.get(name).and_then(|r| r.restart_at).is_some_and(|at| at > now);
         let is_newest = state.newest(name).is_some_and(|n| n.container.attempt == container.attempt);
         let is_wanted = crate::pod::will_restart(state, typed, name);
@@ -158,7 +158,7 @@ impl NodeAgent {
         let Some(state) = self.state_by_container(container) else { return };
         state.in_flight.remove(&InFlight::Resize(container.name.clone()));
         let allocated = state.container_spec(&container.name).and_then(|c| c.resources.clone());
-        let Some(spec) = state.spec.as_ref().and_then(|pod| pod.spec.as_ref()) else { return };
+        let Some(spec) = state.spec().and_then(|pod| pod.spec.as_ref()) else { return };
         let is_up_to_date = cgroup::resources(allocated.as_ref(), spec) == *resources;
         let Some(run) = self.newest_run(container) else { return };
         run.resize_retry = None;
@@ -237,7 +237,7 @@ impl NodeAgent {
                 continue;
             }
             let is_open = |image: &Arc<Image>| {
-                let (pod, snapshot) = (state.spec.as_ref(), self.snapshot.as_ref());
+                let (pod, snapshot) = (state.spec(), self.snapshot.as_ref());
                 op.is_pull
                     || pod.zip(snapshot).is_some_and(|(pod, snapshot)| image::may_use(pod, name, image, snapshot))
             };

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use stead_api::request::{PatchType, Resource, Verb};
-use stead_api::{Revision, Status};
+use stead_api::{Revision, Status, digest};
 use stead_json::{Map, Value, json};
 use stead_store::Snapshot;
 
@@ -21,7 +21,7 @@ use crate::event::Event;
 use crate::pod::image_update;
 use crate::pod::plan::{ImageWant, Plan, PlanContext};
 use crate::pod::plan_pod;
-use crate::pod::state::{HookState, ImageWait, InFlight, PodState, Stop};
+use crate::pod::state::{HookState, ImageWait, InFlight, PodState, Stop, VolumesDigest};
 use crate::pod::status;
 use crate::pod::termination;
 use crate::token::{Token, TokenKey};
@@ -36,7 +36,8 @@ impl NodeAgent {
         let Some(state) = self.pods.get_mut(uid) else { return };
         state.shutdown_at = shutdown_at;
         self.admit(uid, snapshot, now);
-        self.allocate_resize(uid, now);
+        self.allocate_resize(uid);
+        self.count_usage(uid, now);
         let Some(state) = self.pods.get(uid) else { return };
         if state.object.is_none() && !termination::has_remains(state) && state.in_flight.is_empty() {
             self.forget(uid);
@@ -51,8 +52,22 @@ impl NodeAgent {
         let plan = plan_pod(state, &context, now);
         let mut wake_at = plan.wake_at;
         self.apply(uid, plan, now, &mut wake_at);
+        if let Some(unreported) = &mut self.unreported {
+            unreported.insert(uid.to_owned());
+            return self.set_wake(uid, wake_at);
+        }
         self.sync_status(uid, now, &mut wake_at);
         self.set_wake(uid, wake_at);
+        if let (Some(state), Some(api)) = (self.pods.get_mut(uid), self.status_syncs.get(uid)) {
+            // Otherwise another sync follows soon.
+            let is_current = state
+                .object
+                .as_ref()
+                .is_some_and(|object| object.revision() >= api.acked && !object.meta.is_deleting());
+            if is_current && !api.is_status_in_flight && state.in_flight.is_empty() {
+                state.shrink();
+            }
+        }
     }
 
     fn apply(&mut self, uid: &str, plan: Plan, now: Timestamp, wake_at: &mut Option<Timestamp>) {
@@ -158,7 +173,7 @@ impl NodeAgent {
     fn sync_status(&mut self, uid: &str, now: Timestamp, wake_at: &mut Option<Timestamp>) {
         let api = self.status_syncs.entry(uid.to_owned()).or_default();
         let Some(state) = self.pods.get(uid) else { return };
-        let (Some(object), Some(typed)) = (&state.object, &state.spec) else { return };
+        let (Some(object), Some(typed)) = (&state.object, state.spec()) else { return };
         if api.is_status_in_flight || object.revision() < api.acked {
             return;
         }
@@ -173,10 +188,10 @@ impl NodeAgent {
         let stored = typed.status.as_ref().map(to_value).unwrap_or_else(|| json!({}));
         let difference = difference(&stored, &wanted);
         // The server stored something else than it was sent. Sending the same patch again would change nothing.
-        let is_settled = object.revision() == api.acked && api.sent.as_deref() == Some(&*wanted.to_string());
-        if !difference.is_empty() && !is_settled {
+        let is_settled = || object.revision() == api.acked && api.sent == Some(digest(wanted.to_bytes()));
+        if !difference.is_empty() && !is_settled() {
             api.is_status_in_flight = true;
-            api.sent = Some(wanted.to_string().into());
+            api.sent = Some(digest(wanted.to_bytes()));
             let body = json!({"metadata": {"uid": uid}, "status": difference});
             let resource = pod_resource(state, "status");
             let pending = Pending::Status(uid.to_owned());
@@ -272,7 +287,7 @@ fn issued(state: &mut PodState, action: &Action, now: Timestamp) {
         }
         Action::EnsureVolumes { volumes, .. } => {
             state.in_flight.insert(InFlight::Volumes);
-            state.volumes_asked = Some(volumes.as_slice().into());
+            state.volumes_asked = Some(VolumesDigest::of(volumes));
         }
         Action::StopSandbox { .. } => {
             state.in_flight.insert(InFlight::StopSandbox);

@@ -26,7 +26,7 @@ const HELPFUL_INODES: u64 = 10_000;
 const CRITICAL_PRIORITY: i32 = 2_000_000_000;
 
 pub fn spec(pod: &PodState) -> Option<&PodSpec> {
-    pod.spec.as_ref()?.spec.as_ref()
+    pod.spec()?.spec.as_ref()
 }
 
 fn priority(pod: &PodState) -> i32 {
@@ -36,7 +36,7 @@ fn priority(pod: &PodState) -> i32 {
 /// Whether a pod can be evicted: it is running, has a sandbox and is not critical.
 pub fn is_evictable(pod: &PodState, now: Timestamp) -> bool {
     let goes_on = pod.object.as_ref().is_some_and(|object| !object.meta.is_deleting());
-    let has_ended = pod.spec.as_ref().is_some_and(|typed| pod::outcome(pod, typed, now).is_some());
+    let has_ended = pod.spec().is_some_and(|typed| pod::outcome(pod, typed, now).is_some());
     goes_on && !has_ended && pod.sandbox.is_some() && priority(pod) < CRITICAL_PRIORITY
 }
 

@@ -53,7 +53,7 @@ pub fn resolve_mounts(pod: &PodState, mounts: &mut [Mount]) {
 
 /// Looks up the images of a container's volumes again, because its start failed and they may be gone.
 pub fn forget(pod: &mut PodState, container: &str) {
-    let (Some(typed), Some(spec)) = (pod.spec.clone(), pod.container_spec(container).cloned()) else { return };
+    let (Some(typed), Some(spec)) = (pod.spec().cloned(), pod.container_spec(container).cloned()) else { return };
     for (waiter, _) in mounted(&typed, &spec) {
         pod.run(&waiter).image = ImageWait::Unasked;
     }

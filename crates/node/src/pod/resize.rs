@@ -7,17 +7,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
+use litemap::LiteMap;
 use stead_api::Quantity;
 use stead_kinds::pod::resource_list::{self, ResourceField, ResourceList};
 
 use crate::agent::NodeAgent;
 use crate::config::NodeConfig;
-use crate::pod::state::PodState;
 
 /// The allocated resources, by container.
-pub type AllocatedResources = BTreeMap<String, ResourceRequirements>;
+pub type AllocatedResources = LiteMap<String, ResourceRequirements>;
 
 /// A resize that is not allocated yet.
 #[derive(Clone, Debug)]
@@ -120,27 +119,25 @@ pub fn refusal(pod: &Pod, others: &ResourceList, config: &NodeConfig) -> Option<
 
 impl NodeAgent {
     /// Allocates a pending resize if the node has the resources.
-    pub(crate) fn allocate_resize(&mut self, uid: &str, now: Timestamp) {
-        let Some(asked) = self.pods.get(uid).and_then(|pod| pod.pending_resize.as_ref()) else { return };
-        let holds = |pod: &&PodState| {
-            let typed = pod.spec.as_ref().filter(|_| pod.object.is_some() && pod.pod.uid != uid);
-            typed.is_some_and(|typed| crate::pod::outcome(pod, typed, now).is_none())
-        };
-        let mut others = ResourceList::new();
-        for needs in self.pods.values().filter(holds).filter_map(PodState::needs) {
-            resource_list::add(&mut others, &needs.requests);
-        }
-        let refusal = refusal(&asked.pod, &others, &self.config);
+    pub(crate) fn allocate_resize(&mut self, uid: &str) {
+        self.resizing.remove(uid);
+        let Some(state) = self.pods.get(uid) else { return };
+        let Some(asked) = &state.pending_resize else { return };
+        let mut others = self.usage.clone();
+        state.counted.iter().for_each(|own| others.subtract(own));
+        let refusal = refusal(&asked.pod, &others.amounts, &self.config);
         let Some(state) = self.pods.get_mut(uid) else { return };
         match refusal {
             None => state.allocate_pending(),
-            Some(why) => state.refuse(why),
+            Some(why) => {
+                state.refuse(why);
+                self.resizing.insert(uid.to_owned());
+            }
         }
     }
 
     /// Syncs the pods with a pending resize again, because resources were freed.
     pub(crate) fn retry_pending_resizes(&mut self) {
-        let waiting = self.pods.values().filter(|pod| pod.pending_resize.is_some());
-        self.dirty.extend(waiting.map(|pod| pod.pod.uid.clone()));
+        self.dirty.extend(std::mem::take(&mut self.resizing));
     }
 }

@@ -42,7 +42,7 @@ pub fn can_restart_all(spec: &PodSpec) -> bool {
 
 /// When all containers were last told to restart; `None` if they never were.
 fn restarted_at(pod: &PodState) -> Option<Timestamp> {
-    let spec = pod.spec.as_ref()?.spec.as_ref().filter(|spec| can_restart_all(spec))?;
+    let spec = pod.spec()?.spec.as_ref().filter(|spec| can_restart_all(spec))?;
     let ends = all(spec).flat_map(|container| {
         let attempts = pod.containers.get(&container.name).into_iter().flat_map(|attempts| attempts.values());
         attempts.filter_map(move |attempt| match &attempt.state {

@@ -6,18 +6,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{self as core, Pod};
+use litemap::LiteMap;
+use stead_api::digest;
 use stead_api::{Key, Object};
-use stead_kinds::pod::placement::{PodHostPort, host_ports};
+use stead_kinds::pod::placement::PodHostPort;
 use stead_kinds::pod::resource_list::ResourceList;
 use stead_kinds::pod_spec::ephemeral::as_container;
 
 use crate::action::{
-    Container, ContainerRef, ContainerState, Exit, Failure, Image, PodRef, Sandbox, SandboxState, Volume,
+    Container, ContainerRef, ContainerState, Exit, Failure, Image, PodRef, Sandbox, SandboxState, Volume, VolumeSource,
 };
+use crate::eviction::storage_limits;
 use crate::pod::resize;
 use crate::pod::restart_rules;
 use crate::probe::Probes;
@@ -192,10 +196,28 @@ impl Rejection {
 }
 
 /// What a pod takes of the node.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Needs {
     pub requests: ResourceList,
     pub ports: BTreeSet<PodHostPort>,
+}
+
+/// What the agent remembers of the volumes that it has asked for. Their files would take more memory than the rest of the pod.
+#[derive(Clone, Debug, PartialEq)]
+pub struct VolumesDigest {
+    hash: u64,
+    /// The directories of provisioned volumes.
+    pub directories: Vec<PathBuf>,
+}
+
+impl VolumesDigest {
+    pub fn of(volumes: &[Volume]) -> VolumesDigest {
+        let directory = |volume: &Volume| match &volume.source {
+            VolumeSource::Directory { path } => Some(path.clone()),
+            _ => None,
+        };
+        VolumesDigest { hash: digest(volumes), directories: volumes.iter().filter_map(directory).collect() }
+    }
 }
 
 /// A pod that is on this machine or bound to this node.
@@ -204,22 +226,24 @@ pub struct PodState {
     pub pod: PodRef,
     /// The pod's object in the API server. `None` if it is gone or was never seen.
     pub object: Option<Arc<Object>>,
-    /// The newest typed object with the allocated resources. Kept when the object is gone, for an orderly termination.
-    pub spec: Option<Arc<Pod>>,
-    /// What `spec` takes of the node, computed on first use, because every admission adds it up over all pods.
-    needs: OnceLock<Needs>,
+    /// See [`PodState::spec`].
+    spec: OnceLock<Arc<Pod>>,
+    /// What the node's usage includes for this pod.
+    pub counted: Option<Needs>,
+    /// Whether it has limits on ephemeral storage, so that it has to be measured.
+    pub has_storage_limit: bool,
     /// The ephemeral containers of `spec`, as ordinary ones.
     pub ephemeral: Vec<core::Container>,
     pub sandbox: Option<Sandbox>,
     /// All attempts on the machine, by container name and attempt.
-    /// Boxed, as `runs` are: a map reserves the room of eleven values, and most pods have one.
-    pub containers: BTreeMap<String, BTreeMap<u32, Box<Container>>>,
+    /// Boxed, as `runs` are: a map reserves the room of several values, and most pods have one.
+    pub containers: LiteMap<String, LiteMap<u32, Box<Container>>>,
     /// The volumes of the last `EnsureVolumes`.
-    pub volumes_asked: Option<Arc<[Volume]>>,
+    pub volumes_asked: Option<VolumesDigest>,
     /// The volumes that the machine has confirmed.
-    pub volumes: Option<Arc<[Volume]>>,
+    pub volumes: Option<VolumesDigest>,
     pub in_flight: BTreeSet<InFlight>,
-    pub runs: BTreeMap<String, Box<Run>>,
+    pub runs: LiteMap<String, Box<Run>>,
     pub sandbox_retry: Option<Retry>,
     pub volumes_retry: Option<Retry>,
     pub cleanup_retry: Option<Retry>,
@@ -233,7 +257,7 @@ pub struct PodState {
     pub waiting: BTreeMap<String, Waiting>,
     pub mount_problem: Option<String>,
     /// `status.imageID` by the image's id, for the containers of this pod.
-    pub image_ids: BTreeMap<String, String>,
+    pub image_ids: LiteMap<String, String>,
     /// The ConfigMaps, Secrets and claims whose changes cause a sync.
     pub references: BTreeSet<Key>,
     /// The resources allocated to its containers.
@@ -261,15 +285,16 @@ impl PodState {
             pod,
             node_ip,
             object: None,
-            spec: None,
-            needs: OnceLock::new(),
+            spec: OnceLock::new(),
+            counted: None,
+            has_storage_limit: false,
             ephemeral: Vec::new(),
             sandbox: None,
-            containers: BTreeMap::new(),
+            containers: LiteMap::with_capacity(1),
             volumes_asked: None,
             volumes: None,
             in_flight: BTreeSet::new(),
-            runs: BTreeMap::new(),
+            runs: LiteMap::with_capacity(1),
             sandbox_retry: None,
             volumes_retry: None,
             cleanup_retry: None,
@@ -278,9 +303,9 @@ impl PodState {
             seen_at: now,
             waiting: BTreeMap::new(),
             mount_problem: None,
-            image_ids: BTreeMap::new(),
+            image_ids: LiteMap::with_capacity(1),
             references: BTreeSet::new(),
-            allocated: BTreeMap::new(),
+            allocated: LiteMap::new(),
             pending_resize: None,
             is_admitted: false,
             rejected: None,
@@ -323,15 +348,22 @@ impl PodState {
     }
 
     fn set_spec(&mut self, pod: Arc<Pod>) {
-        if self.spec.as_ref().is_none_or(|old| old.spec != pod.spec) {
-            self.needs = OnceLock::new();
-        }
-        self.spec = Some(pod);
+        self.has_storage_limit = pod.spec.as_ref().is_some_and(storage_limits::has_limit);
+        self.spec = OnceLock::from(pod);
     }
 
-    pub fn needs(&self) -> Option<&Needs> {
-        let pod = self.spec.as_ref()?;
-        Some(self.needs.get_or_init(|| Needs { requests: resize::requests(pod), ports: host_ports(pod) }))
+    /// The newest typed object with the allocated resources. Kept when the object is gone, for an orderly termination.
+    pub fn spec(&self) -> Option<&Arc<Pod>> {
+        self.spec.get().or_else(|| self.object.as_ref().map(|object| self.spec.get_or_init(|| object.view())))
+    }
+
+    /// Frees what the next sync can get again. A typed pod takes several times the memory of the rest of the state.
+    pub fn shrink(&mut self) {
+        if self.object.is_some() && self.pending_resize.is_none() {
+            self.spec.take();
+        }
+        // An emptied set keeps its memory.
+        self.in_flight = self.in_flight.iter().cloned().collect();
     }
 
     /// Allocates the pending resize.
@@ -350,6 +382,8 @@ impl PodState {
 
     /// The pod's object is gone, so what the machine has of it is an orphan.
     pub fn set_gone(&mut self, now: Timestamp) {
+        // Its termination needs the spec.
+        self.spec();
         self.object = None;
         self.ending_since.get_or_insert(now);
     }
@@ -392,21 +426,21 @@ impl PodState {
 
     /// The container's status as the API server has it.
     pub fn api_status(&self, name: &str) -> Option<&core::ContainerStatus> {
-        let status = self.spec.as_ref()?.status.as_ref()?;
+        let status = self.spec()?.status.as_ref()?;
         let lists = [&status.container_statuses, &status.init_container_statuses, &status.ephemeral_container_statuses];
         lists.into_iter().flatten().flatten().find(|s| s.name == name)
     }
 
     /// A container of the spec, including init and ephemeral containers.
     pub fn container_spec(&self, name: &str) -> Option<&core::Container> {
-        let spec = self.spec.as_ref()?.spec.as_ref()?;
+        let spec = self.spec()?.spec.as_ref()?;
         let all = spec.containers.iter().chain(spec.init_containers.iter().flatten()).chain(&self.ephemeral);
         all.into_iter().find(|c| c.name == name)
     }
 
     /// The `targetContainerName` of an ephemeral container.
     pub fn target_of(&self, name: &str) -> Option<&str> {
-        let spec = self.spec.as_ref()?.spec.as_ref()?;
+        let spec = self.spec()?.spec.as_ref()?;
         let found = spec.ephemeral_containers.iter().flatten().find(|c| c.name == name)?;
         found.target_container_name.as_deref().filter(|target| !target.is_empty())
     }

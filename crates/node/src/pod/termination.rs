@@ -62,8 +62,8 @@ pub fn terminate(pod: &PodState, now: Timestamp, plan: &mut Plan) {
 
 /// Whether a pod still has to free its storage: every evicted pod does, and under disk pressure every ended one.
 pub fn must_free_storage(pod: &PodState) -> bool {
-    let told = pod.spec.as_ref().and_then(|typed| typed.status.as_ref()).and_then(|status| status.reason.as_deref());
-    let phase = pod.spec.as_ref().and_then(|typed| typed.status.as_ref()).and_then(|status| status.phase.as_deref());
+    let told = pod.spec().and_then(|typed| typed.status.as_ref()).and_then(|status| status.reason.as_deref());
+    let phase = pod.spec().and_then(|typed| typed.status.as_ref()).and_then(|status| status.phase.as_deref());
     let is_spare = pod.reclaims_storage && matches!(phase, Some("Succeeded" | "Failed"));
     let is_evicted = pod.evicted.is_some() || told == Some(EVICTED);
     (is_evicted || is_spare) && has_remains(pod) && !pod.is_emptied && !pod.in_flight.contains(&InFlight::EmptyPod)
@@ -71,7 +71,7 @@ pub fn must_free_storage(pod: &PodState) -> bool {
 
 /// Readiness probes go on during termination, so that a server can report that it drains connections. Startup and liveness probes stop.
 fn probe_readiness(pod: &PodState, now: Timestamp, plan: &mut Plan) {
-    let Some(spec) = pod.spec.as_ref().and_then(|p| p.spec.as_ref()).filter(|_| pod.object.is_some()) else { return };
+    let Some(spec) = pod.spec().and_then(|p| p.spec.as_ref()).filter(|_| pod.object.is_some()) else { return };
     for container in spec.containers.iter().chain(spec.init_containers.iter().flatten()) {
         let only_readiness = core::Container { liveness_probe: None, startup_probe: None, ..container.clone() };
         let has_started = pod.runs.get(&container.name).is_some_and(|r| r.probes.has_started(container));
@@ -143,7 +143,7 @@ fn grace(pod: &PodState) -> SignedDuration {
     }
     let deletion = pod.object.as_ref().filter(|o| o.meta.is_deleting());
     let deletion = deletion.and_then(|o| o.meta.deletion_grace_period_seconds);
-    let spec = || pod.spec.as_ref()?.spec.as_ref()?.termination_grace_period_seconds;
+    let spec = || pod.spec()?.spec.as_ref()?.termination_grace_period_seconds;
     SignedDuration::from_secs(deletion.or_else(spec).unwrap_or(GRACE_DEFAULT_SECONDS).max(1))
 }
 
@@ -164,7 +164,7 @@ pub fn last_kill_at(pod: &PodState) -> Option<Timestamp> {
 
 /// The containers in the order of SC-03. Those that are not in the spec come first.
 fn stop_order(pod: &PodState) -> Vec<Vec<String>> {
-    let spec = pod.spec.as_ref().and_then(|p: &std::sync::Arc<Pod>| p.spec.as_ref());
+    let spec = pod.spec().and_then(|p: &std::sync::Arc<Pod>| p.spec.as_ref());
     let sidecars: Vec<String> = spec
         .into_iter()
         .flat_map(|s| s.init_containers.iter().flatten())

@@ -493,7 +493,7 @@ fn a_restart_of_the_agent_does_not_disturb_running_pods() {
     world.held = vec!["probe".into()];
     world.boot();
     world.run(1);
-    assert_eq!(world.get("pods", "p").unwrap().json, before.json, "not one status patch");
+    assert_eq!(world.get("pods", "p").unwrap().json.bytes(), before.json.bytes(), "not one status patch");
     check(
         &world,
         expect![[r#"

@@ -241,7 +241,7 @@ impl World {
         let Some(object) = self.get("pods", name) else { return };
         let mut value = object.value();
         let at = self.now + SignedDuration::from_secs(grace);
-        value["metadata"]["deletionTimestamp"] = json!(crate::event::time(at));
+        value["metadata"]["deletionTimestamp"] = json!(stead_api::time::rfc3339(at));
         value["metadata"]["deletionGracePeriodSeconds"] = json!(grace);
         self.put("pods", value);
     }
@@ -266,7 +266,7 @@ impl World {
             (Verb::Create, "serviceaccounts", "token") => {
                 let until = self.now + SignedDuration::from_secs(3600);
                 json!({"status": {"token": format!("t{}", self.store.next_revision()),
-                    "expirationTimestamp": crate::event::time(until)}})
+                    "expirationTimestamp": stead_api::time::rfc3339(until)}})
             }
             (Verb::Create, "nodes" | "leases", _) => {
                 let mut value = request.body.clone();

@@ -47,3 +47,12 @@ pub(crate) fn resource(key: &Key) -> Resource {
         ..Resource::default()
     }
 }
+
+/// The name of the node that has the directory of a volume or a snapshot. `None` for other objects.
+pub fn node_of_directory(object: &Object) -> Option<String> {
+    match object.key.kind {
+        SNAPSHOTS => object.meta.label(MANAGED_BY).map(str::to_owned),
+        VOLUMES => reclaim::hostnames(&object.view())?.next().cloned(),
+        _ => None,
+    }
+}

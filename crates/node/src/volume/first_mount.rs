@@ -73,7 +73,7 @@ impl NodeAgent {
     pub(crate) fn mark_mounted_directories(&mut self, snapshot: &Snapshot) {
         for (key, pod) in std::mem::take(&mut self.reclaim.first_mounts) {
             let Some(pod_state) = self.pods.get(&pod) else { continue };
-            let is_mounted = pod_state.volumes.iter().flat_map(|all| all.iter()).any(|volume| is_at(volume, &key));
+            let is_mounted = pod_state.volumes.iter().flat_map(|all| &all.directories).any(|path| key_of(path) == key);
             match snapshot.get(&key) {
                 Some(object) if is_mounted => self.mark_directory_made(&key, object),
                 Some(_) => drop(self.reclaim.first_mounts.insert(key, pod)),
@@ -87,10 +87,6 @@ impl NodeAgent {
 fn key_of(path: &Path) -> Key {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     Key::new("persistentvolumes", "", &name)
-}
-
-fn is_at(volume: &Volume, key: &Key) -> bool {
-    matches!(&volume.source, VolumeSource::Directory { path } if key_of(path) == *key)
 }
 
 /// Whether a pod has used a volume without the annotation: a container of such a pod has run, or the claim was scheduled for a pod that is

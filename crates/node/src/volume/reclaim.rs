@@ -183,12 +183,12 @@ impl NodeAgent {
 
 /// Whether the volume's node affinity names this node. A volume without node affinity is on every node.
 pub(crate) fn is_on(volume: &PersistentVolume, node: &str) -> bool {
-    let affinity = volume.spec.as_ref().and_then(|s| s.node_affinity.as_ref()).and_then(|a| a.required.as_ref());
-    let Some(required) = affinity else { return true };
-    required.node_selector_terms.iter().any(|term| {
-        let names = |e: &k8s_openapi::api::core::v1::NodeSelectorRequirement| {
-            e.key == "kubernetes.io/hostname" && e.values.iter().flatten().any(|v| v == node)
-        };
-        term.match_expressions.iter().flatten().any(names)
-    })
+    hostnames(volume).is_none_or(|mut names| names.any(|name| name == node))
+}
+
+/// The nodes that a volume's node affinity names, if it has one.
+pub(super) fn hostnames(volume: &PersistentVolume) -> Option<impl Iterator<Item = &String>> {
+    let terms = &volume.spec.as_ref()?.node_affinity.as_ref()?.required.as_ref()?.node_selector_terms;
+    let expressions = terms.iter().flat_map(|term| term.match_expressions.iter().flatten());
+    Some(expressions.filter(|one| one.key == "kubernetes.io/hostname").flat_map(|one| one.values.iter().flatten()))
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use jiff::Timestamp;
-use stead_api::Key;
+use stead_api::{Key, Object};
 use stead_apiserver::Head;
 use stead_node::action::{Action, Machine as Facts, Observation};
 use stead_node::machine::FakeMachine;
@@ -28,7 +28,13 @@ const PODS_MAX: u32 = 10_000;
 /// While so many requests of pretended nodes have no answer, they are told of no changes: they would ask for more than the plane can do.
 const REQUESTS_MAX: usize = 1024;
 /// Of how many changed objects they are told before it is seen what they ask for.
-const CHANGES_AT_ONCE: usize = 256;
+const CHANGES_AT_ONCE: usize = 16;
+/// The kinds whose changes can concern a node.
+const FOLLOWED: [&str; 7] = ["pods", "nodes", "configmaps", "secrets", "persistentvolumeclaims", VOLUMES, SNAPSHOTS];
+const VOLUMES: &str = "persistentvolumes";
+const SNAPSHOTS: &str = "volumesnapshotcontents.snapshot.storage.k8s.io";
+/// The reply to every TokenRequest: no process runs that could use a real token.
+const TOKEN: &str = r#"{"status":{"token":"fake","expirationTimestamp":"2999-01-01T00:00:00Z"}}"#;
 /// How much later than it asked for a node may be woken, so that many renew their leases in one commit.
 const TOGETHER: Duration = Duration::from_millis(500);
 
@@ -39,6 +45,38 @@ struct News {
     changed: Vec<Key>,
     /// By node. No more than the nodes have requests without a reply.
     replies: Vec<(usize, Input)>,
+}
+
+/// The objects that their nodes have not been told of yet.
+#[derive(Default)]
+struct Backlog {
+    /// In the order of their first change, each once.
+    changed: VecDeque<Key>,
+    is_queued: BTreeSet<Key>,
+    /// Those that existed at the start. They wait for a quiet moment, so that they delay no change.
+    restored: Vec<Key>,
+}
+
+impl Backlog {
+    fn add(&mut self, keys: Vec<Key>) {
+        self.changed.extend(keys.into_iter().filter(|key| self.is_queued.insert(key.clone())));
+    }
+
+    /// Whether there are keys to take while this many requests have no reply.
+    fn has_any(&self, requests: usize) -> bool {
+        !self.changed.is_empty() && requests < REQUESTS_MAX || !self.restored.is_empty() && requests < REQUESTS_MAX / 8
+    }
+
+    fn take(&mut self, requests: usize) -> Vec<Key> {
+        if !self.has_any(requests) {
+            return Vec::new();
+        }
+        if self.changed.is_empty() {
+            return self.restored.split_off(self.restored.len().saturating_sub(CHANGES_AT_ONCE));
+        }
+        let first = self.changed.drain(..self.changed.len().min(CHANGES_AT_ONCE));
+        first.filter(|key| self.is_queued.remove(key)).collect()
+    }
 }
 
 struct FakeNode {
@@ -52,7 +90,7 @@ struct Fakes {
     /// The newest, lent to the agents for their steps.
     snapshot: Snapshot,
     index: BTreeMap<String, usize>,
-    /// Which node has a pod.
+    /// Which node has a pod, a volume or a snapshot.
     owner: BTreeMap<Key, usize>,
     /// The ConfigMaps, Secrets and claims that pods refer to, with the pods' nodes and the number of such pods there: a pod may wait for one
     /// of them.
@@ -76,27 +114,19 @@ pub fn start(server: &Arc<Server>, config: &Config) -> Result<()> {
     server.plane.listen(Box::new(move |head, keys| {
         teller.tell(|news| {
             news.head = Some(Arc::clone(head));
-            news.changed.extend_from_slice(keys);
+            news.changed.extend(keys.iter().filter(|key| FOLLOWED.contains(&key.kind)).cloned());
         });
     }));
     let nodes: Vec<FakeNode> = (0..config.fake_nodes).map(|n| fake_node(n, config)).collect();
     let index = nodes.iter().enumerate().map(|(i, node)| (node.name.clone(), i)).collect();
-    let alarm_of = vec![None; nodes.len()];
+    // All are due at once, and register as fast as the plane answers.
+    let alarm_of = vec![Some(Timestamp::UNIX_EPOCH); nodes.len()];
+    let alarms = (0..nodes.len()).map(|node| (Timestamp::UNIX_EPOCH, node)).collect();
     let reach = Reach::new(Arc::downgrade(server));
-    let head = server.plane.head();
-    let snapshot = head.store.snapshot.clone();
-    let (owner, readers, alarms) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
+    let snapshot = server.plane.head().store.snapshot.clone();
+    let (owner, readers) = (BTreeMap::new(), BTreeMap::new());
     let mut fakes = Fakes { nodes, snapshot, index, owner, readers, reach, requests: 0, news, alarms, alarm_of };
     let thread = std::thread::Builder::new().name("fake-nodes".into()).spawn(move || {
-        for node in 0..fakes.nodes.len() {
-            fakes.step(node, Input::World(fakes.nodes[node].machine.observe()));
-            fakes.step(node, Input::Head { snapshot: head.store.snapshot.clone(), changed: None });
-        }
-        for pod in head.store.snapshot.list("pods", "") {
-            let (_, node) = fakes.own(&head, &pod.key);
-            node.into_iter().for_each(|node| fakes.read(&pod.key, node));
-        }
-        drop(head);
         fakes.run();
         fakes.news.close();
     });
@@ -137,11 +167,9 @@ fn fake_node(n: u32, config: &Config) -> FakeNode {
         retired: None,
         name: name.clone(),
     };
-    FakeNode {
-        agent: NodeAgent::new(agent, u64::from(std::process::id())),
-        machine: FakeMachine::new(range.first()),
-        name,
-    }
+    let (mut agent, machine) = (NodeAgent::new(agent, u64::from(std::process::id())), FakeMachine::new(range.first()));
+    agent.step(crate::clock::now(), Input::World(machine.observe()));
+    FakeNode { name, agent, machine }
 }
 
 fn facts() -> Facts {
@@ -163,35 +191,26 @@ fn facts() -> Facts {
 
 impl Fakes {
     fn run(&mut self) {
-        // Each changed object once, however long its nodes are not told of it.
-        let (mut newest, mut changed) = (None, BTreeSet::new());
-        loop {
-            let wait = wait_for(self.alarms.first().map(|(at, _)| *at));
-            let wait = match newest.is_some() && self.requests < REQUESTS_MAX {
-                true => Duration::ZERO,
-                false if wait.is_zero() => wait,
-                false => wait + TOGETHER,
+        let restored = ["pods", VOLUMES, SNAPSHOTS].into_iter().flat_map(|kind| self.snapshot.list(kind, ""));
+        let mut backlog =
+            Backlog { restored: restored.map(|object| object.key.clone()).collect(), ..Backlog::default() };
+        while self.reach.is_there() {
+            let wait = match wait_for(self.alarms.first().map(|(at, _)| *at)) {
+                _ if self.requests >= REQUESTS_MAX => TOGETHER,
+                wait if wait.is_zero() || backlog.has_any(self.requests) => Duration::ZERO,
+                wait => wait + TOGETHER,
             };
             let news = self.news.take(wait).unwrap_or_default();
+            if let Some(head) = news.head {
+                self.snapshot = head.store.snapshot.clone();
+            }
             for (node, reply) in news.replies {
                 self.requests -= 1;
                 self.step(node, reply);
             }
-            newest = news.head.or(newest);
-            changed.extend(news.changed);
-            if self.requests < REQUESTS_MAX
-                && let Some(head) = newest.take()
-            {
-                let next = changed.iter().nth(CHANGES_AT_ONCE).cloned();
-                let rest = next.map(|next| changed.split_off(&next)).unwrap_or_default();
-                let first = std::mem::replace(&mut changed, rest);
-                newest = (!changed.is_empty()).then(|| Arc::clone(&head));
-                self.published(&head, first);
-            }
+            backlog.add(news.changed);
             self.ring();
-            if !self.reach.is_there() {
-                return;
-            }
+            self.published(backlog.take(self.requests));
         }
     }
 
@@ -199,7 +218,7 @@ impl Fakes {
     fn ring(&mut self) {
         let now = crate::clock::now();
         while let Some((at, node)) = self.alarms.first().copied() {
-            if at > now {
+            if at > now || self.requests >= 2 * REQUESTS_MAX {
                 return;
             }
             self.alarms.pop_first();
@@ -209,13 +228,12 @@ impl Fakes {
     }
 
     /// Tells every node of the changes that are its own; a node that has none is not stepped.
-    fn published(&mut self, head: &Head, changed: BTreeSet<Key>) {
-        self.snapshot = head.store.snapshot.clone();
+    fn published(&mut self, changed: Vec<Key>) {
         let mut shares: BTreeMap<usize, Vec<Key>> = BTreeMap::new();
         let mut pods = Vec::new();
         for key in changed {
             if key.kind == "pods" {
-                let (before, now) = self.own(head, &key);
+                let (before, now) = self.own(&key);
                 let moved_to = now.filter(|node| Some(*node) != before);
                 for node in before.into_iter().chain(moved_to) {
                     shares.entry(node).or_default().push(key.clone());
@@ -227,6 +245,9 @@ impl Fakes {
                 && let Some(node) = self.index.get(&*key.name)
             {
                 shares.entry(*node).or_default().push(key);
+            } else if [VOLUMES, SNAPSHOTS].contains(&key.kind) {
+                let (before, now) = self.own(&key);
+                now.or(before).into_iter().for_each(|node| shares.entry(node).or_default().push(key.clone()));
             } else {
                 for ((_, node), _) in self.readers.range((key.clone(), 0)..=(key.clone(), usize::MAX)) {
                     shares.entry(*node).or_default().push(key.clone());
@@ -234,15 +255,18 @@ impl Fakes {
             }
         }
         for (node, keys) in shares {
-            self.step(node, Input::Head { snapshot: head.store.snapshot.clone(), changed: Some(keys) });
+            self.step(node, Input::Head { snapshot: self.snapshot.clone(), changed: Some(keys) });
         }
         pods.iter().for_each(|(pod, node)| self.read(pod, *node));
     }
 
-    /// Notes which node has a pod. Returns the node before and now.
-    fn own(&mut self, head: &Head, key: &Key) -> (Option<usize>, Option<usize>) {
-        let pod = head.store.snapshot.get(key);
-        let node = pod.and_then(|pod| self.index.get(pod.field("spec.nodeName")?)).copied();
+    /// Notes which node has a pod, a volume or a snapshot. Returns the node before and now.
+    fn own(&mut self, key: &Key) -> (Option<usize>, Option<usize>) {
+        let node_of = |object: &Arc<Object>| match key.kind {
+            "pods" => self.index.get(object.field("spec.nodeName")?),
+            _ => self.index.get(&stead_node::node_of_directory(object)?),
+        };
+        let node = self.snapshot.get(key).and_then(node_of).copied();
         let before = match node {
             Some(node) => self.owner.insert(key.clone(), node),
             None => self.owner.remove(key),
@@ -271,13 +295,21 @@ impl Fakes {
 
     /// Steps a node; what its machine answers at once is the next input.
     fn step(&mut self, node: usize, input: Input) {
+        if !matches!(input, Input::Reply(..)) {
+            self.nodes[node].agent.defer_statuses();
+        }
         let mut inputs = VecDeque::from([input]);
         self.nodes[node].agent.read_from(self.snapshot.clone());
-        while let Some(input) = inputs.pop_front() {
+        while let Some(input) =
+            inputs.pop_front().or_else(|| self.nodes[node].agent.resume_statuses().then_some(Input::Wake))
+        {
             let now = crate::clock::now();
             for output in self.nodes[node].agent.step(now, input) {
                 match output {
                     Output::Act(action) => inputs.extend(self.nodes[node].perform(action, now).map(Input::Observed)),
+                    Output::Request(id, request) if request.resource().is_some_and(|of| of.subresource == "token") => {
+                        inputs.push_back(Input::Reply(id, Ok(TOKEN.into())));
+                    }
                     Output::Request(id, request) => {
                         self.requests += 1;
                         let news = Arc::clone(&self.news);

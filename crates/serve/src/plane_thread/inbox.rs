@@ -133,6 +133,10 @@ impl Inbox {
         self.users.count > 0
     }
 
+    pub fn has_nodes(&self) -> bool {
+        self.nodes.count > 0
+    }
+
     fn requests_waiting(&self) -> usize {
         self.leases.count + self.users.count + self.nodes.count
     }

@@ -1,6 +1,6 @@
 //! The server's memory limit, and how much memory is left for objects, which are all kept in memory.
 //!
-//! The limit is that of the process's cgroup and its parents, but at most half of the machine's memory: the rest is for
+//! The limit is that of the process's cgroup and its parents, but at most half of the machine's memory if the rest is for
 //! pods. The actual memory usage of the process is measured, so everything counts.
 
 use std::fs::{self, File};
@@ -12,8 +12,9 @@ use stead_store::Room;
 
 use crate::logging::warn;
 
-/// The server uses at most this fraction of the machine's memory.
-const MACHINE_SHARE: u64 = 2;
+/// The most of the machine's memory that the server uses, in eighths: beside pods, and without a node that runs any.
+const MACHINE_SHARE: u64 = 4;
+const MACHINE_SHARE_ALONE: u64 = 7;
 /// How often the cgroup's limit is read again.
 const LIMIT_AGE: Duration = Duration::from_secs(10);
 /// The minimum time between two attempts to return free memory to the kernel before objects are rejected.
@@ -41,6 +42,7 @@ const HIERARCHIES: [(&str, &str, &[&str]); 3] = [
 ];
 
 pub struct Memory {
+    machine_share: u64,
     limit: u64,
     limit_read: Instant,
     trimmed: Option<Instant>,
@@ -49,13 +51,20 @@ pub struct Memory {
 }
 
 impl Memory {
-    pub fn new() -> Memory {
-        Memory { limit: limit(), limit_read: Instant::now(), trimmed: None, own: File::open("/proc/self/statm").ok() }
+    pub fn new(runs_pods: bool) -> Memory {
+        let machine_share = if runs_pods { MACHINE_SHARE } else { MACHINE_SHARE_ALONE };
+        Memory {
+            machine_share,
+            limit: limit(machine_share),
+            limit_read: Instant::now(),
+            trimmed: None,
+            own: File::open("/proc/self/statm").ok(),
+        }
     }
 
     #[cfg(test)]
     pub fn with_limit(limit: u64) -> Memory {
-        Memory { limit, ..Memory::new() }
+        Memory { limit, ..Memory::new(true) }
     }
 
     /// The memory for the history, which gets less when memory for objects is short.
@@ -92,7 +101,7 @@ impl Memory {
 
     fn share(&mut self, sixteenths: u64) -> u64 {
         if self.limit_read.elapsed() >= LIMIT_AGE {
-            (self.limit, self.limit_read) = (limit(), Instant::now());
+            (self.limit, self.limit_read) = (limit(self.machine_share), Instant::now());
         }
         self.limit / 16 * sixteenths
     }
@@ -141,13 +150,13 @@ pub fn tell(room: &Room, is_short: &mut bool) {
     }
 }
 
-fn limit() -> u64 {
+fn limit(machine_share: u64) -> u64 {
     let machine = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let limits = HIERARCHIES.iter().flat_map(|(controller, root, files)| {
         group_of(&groups, controller).into_iter().flat_map(|group| limits(Path::new(root), group, files))
     });
-    limits.chain(total(&machine).map(|total| total / MACHINE_SHARE)).min().unwrap_or(u64::MAX)
+    limits.chain(total(&machine).map(|total| total / 8 * machine_share)).min().unwrap_or(u64::MAX)
 }
 
 /// The machine's memory in bytes.
@@ -200,7 +209,7 @@ mod tests {
 
     #[test]
     fn what_the_process_takes_is_seen() {
-        let mut memory = Memory::new();
+        let mut memory = Memory::new(true);
         memory.limit = 64 << 30;
         let before = memory.room().bytes;
         // Much more than what tests beside this one take and free meanwhile.

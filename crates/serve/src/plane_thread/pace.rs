@@ -1,7 +1,7 @@
 //! How much work the plane does at once, so that no request waits long.
 //!
 //! The plane counts its work in units. This module measures how many units fit into a time slice on this machine.
-//! Slices continue until a client waits for the commit, or until there is enough for a commit that nobody waits for.
+//! Slices continue until a client waits for the commit, or until the disk is ready for the next one.
 
 use std::time::{Duration, Instant};
 
@@ -10,6 +10,10 @@ const SLICE: Duration = Duration::from_millis(3);
 /// The maximum delay of a commit, with and without waiting clients.
 const WAITED_FOR: Duration = Duration::from_millis(8);
 const UNWAITED: Duration = Duration::from_millis(25);
+
+/// How many slices in a row controllers sit out while requests of nodes queue up. Otherwise they would create pods faster than nodes
+/// start them, and every other pod would wait behind those.
+const SKIPPED_MAX: u32 = 4;
 /// The maximum number of requests of each group per slice.
 const REQUESTS_MAX: usize = 64;
 const REQUESTS_MIN: usize = 4;
@@ -21,12 +25,13 @@ pub struct Pace {
     waits: Option<Instant>,
     /// The measured units of work per millisecond, about.
     speed: u64,
+    skipped: u32,
 }
 
 impl Default for Pace {
     fn default() -> Pace {
         let now = Instant::now();
-        Pace { began: now, slice: now, waits: None, speed: stead_control::WRITE_COST * 4 }
+        Pace { began: now, slice: now, waits: None, skipped: 0, speed: stead_control::WRITE_COST * 4 }
     }
 }
 
@@ -39,8 +44,14 @@ impl Pace {
     }
 
     /// The work budget of the controllers for the next slice.
-    pub fn work(&self) -> u64 {
+    fn work(&self) -> u64 {
         self.speed * SLICE.as_millis() as u64
+    }
+
+    /// The same, or none if controllers sit out this slice.
+    pub fn next_work(&mut self, nodes_wait: bool) -> u64 {
+        self.skipped = if nodes_wait && self.skipped < SKIPPED_MAX { self.skipped + 1 } else { 0 };
+        if self.skipped > 0 { 0 } else { self.work() }
     }
 
     /// The number of requests of each group for the next slice.
@@ -73,10 +84,11 @@ impl Pace {
     }
 
     /// Whether to commit now. `more`: whether more clients wait to be accepted.
-    pub fn is_over(&self, more: bool) -> bool {
+    pub fn is_over(&self, more: bool, is_disk_idle: bool) -> bool {
         match self.waits {
             Some(since) => !more || since.elapsed() >= WAITED_FOR,
-            None => self.began.elapsed() >= UNWAITED,
+            // Nodes wait for it.
+            None => is_disk_idle || self.began.elapsed() >= UNWAITED,
         }
     }
 }

@@ -56,8 +56,8 @@ pub struct Promise<'a> {
 
 impl Passing {
     /// With limits that fit this process.
-    pub fn of_machine() -> Passing {
-        Passing::new(Memory::new())
+    pub fn of_machine(runs_pods: bool) -> Passing {
+        Passing::new(Memory::new(runs_pods))
     }
 
     fn new(memory: Memory) -> Passing {

@@ -234,6 +234,9 @@ fn kind_of(key: &[u8]) -> &str {
 fn open_values(values: BTreeMap<Vec<u8>, Bytes>, seal: Option<&Seal>) -> Result<Vec<Record>> {
     let open = |(key, stored): (Vec<u8>, Bytes)| {
         let named = key_of_bytes(&key)?;
+        if seal.is_none() && !encryption::is_sealed(&stored) {
+            return Ok(Record { key: named, json: stored });
+        }
         let json =
             encryption::open(seal, named.kind, &key, &stored).with_context(|| format!("stored object {named}"))?;
         Ok(Record { key: named, json: json.into() })

@@ -126,7 +126,7 @@ pub fn open(seal: Option<&Seal>, kind: KindName, key: &[u8], stored: &[u8]) -> R
     }
 }
 
-fn is_sealed(stored: &[u8]) -> bool {
+pub fn is_sealed(stored: &[u8]) -> bool {
     stored.starts_with(MARK)
 }
 

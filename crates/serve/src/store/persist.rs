@@ -35,10 +35,10 @@ pub enum Outcome {
 }
 
 /// Makes a batch durable.
-pub fn persist(
+pub fn persist<'a>(
     disk: &mut Disk,
     (revision, writes): (Revision, &[(Key, Option<bytes::Bytes>)]),
-    answers: &mut [Option<Answer>],
+    mut answers: impl Iterator<Item = &'a mut Option<Answer>>,
     inbox: &mut Inbox,
     trouble: &Trouble,
 ) -> Outcome {
@@ -52,7 +52,7 @@ pub fn persist(
     loop {
         if began.elapsed() >= HOLD {
             let unknown = format!("{why}; this write is tried again until then, so look before you repeat it");
-            for answer in answers.iter_mut().filter_map(Option::take) {
+            for answer in answers.by_ref().filter_map(Option::take) {
                 answer(Reply::failure(Status::timeout(&unknown)));
             }
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use stead_api::{Key, Revision};
+use stead_api::{Key, Revision, StoredJson};
 use stead_control::Plan;
 use stead_control::derived::Derived;
 use stead_control::plan::Action;
@@ -19,7 +19,7 @@ pub fn durable(published: &Snapshot, disk: &BTreeMap<Key, Bytes>, revision: Revi
     let mut stored = disk.iter();
     for object in published.all() {
         match stored.next() {
-            Some((key, json)) if *key == object.key && is_same(json, &object.json.bytes()) => {}
+            Some((key, json)) if *key == object.key && is_same(json, &object.json) => {}
             other => {
                 return violated(
                     &DURABLE,
@@ -34,9 +34,11 @@ pub fn durable(published: &Snapshot, disk: &BTreeMap<Key, Bytes>, revision: Revi
     }
 }
 
-/// Compares the bytes only if they are not the same memory, which they usually are.
-fn is_same(one: &Bytes, other: &Bytes) -> bool {
-    (one.as_ptr(), one.len()) == (other.as_ptr(), other.len()) || one == other
+/// Compares without restoring the text, because this runs for every object after every commit.
+fn is_same(on_disk: &[u8], json: &StoredJson) -> bool {
+    let mut rest = Some(on_disk);
+    json.for_each_part(|part| rest = rest.and_then(|rest| rest.strip_prefix(part)));
+    rest == Some(&[])
 }
 
 /// Durable: a reply has no revision that is not on disk.

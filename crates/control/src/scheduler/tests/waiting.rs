@@ -23,7 +23,7 @@ impl Waiters {
         let text: Vec<String> = ["ns default".to_owned(), node].into_iter().chain(pods).collect();
         let world = World::of(&text.join("\n"));
         let snapshot = world.store.snapshot();
-        let records = snapshot.all().map(|o| Record { key: o.key.clone(), json: o.json.clone() }).collect::<Vec<_>>();
+        let records = snapshot.all().map(|o| Record { key: o.key.clone(), json: o.json.bytes() }).collect::<Vec<_>>();
         let plane = Plane::restore_with(ALONE, 1, cluster(), snapshot.revision(), records).expect("sound records");
         let mut waiters = Waiters { plane, now: world.now };
         waiters.step(Vec::new());

@@ -257,7 +257,7 @@ fn durable_a_rebase_that_was_cut_off_loses_nothing() {
     disk.commit(7, &[write("d", Some("{4}"))]).unwrap();
     assert!(disk.earlier_bytes > 0);
     std::mem::forget(disk);
-    base::write(&place.0, 5, [(&Key::new("pods", "d", "b"), &b"{22}"[..])].into_iter(), None).unwrap();
+    base::write(&place.0, 5, [(&Key::new("pods", "d", "b"), "{22}".into())].into_iter(), None).unwrap();
     fs::write(place.file(LOG), old_log).unwrap();
     assert_eq!(place.contents().unwrap(), (7, pods(&[("b", "{22}"), ("d", "{4}")])));
     assert_eq!(place.names(), ["base-00000000000000000005", "log-00000000000000000005"]);

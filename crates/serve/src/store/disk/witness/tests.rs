@@ -83,7 +83,7 @@ fn cluster(name: &str, uid: &str, revision: Revision) -> Data {
     let data = Data::new(name);
     let (mut disk, _) = data.open().unwrap();
     let namespace = namespace(uid);
-    disk.commit(1, &[(namespace.key.clone(), Some(namespace.json.clone()))]).unwrap();
+    disk.commit(1, &[(namespace.key.clone(), Some(namespace.json.bytes()))]).unwrap();
     (2..=revision).for_each(|revision| commit(&mut disk, revision));
     std::mem::forget(disk);
     data
@@ -162,7 +162,7 @@ fn no_moment_of_a_store_is_refused_for_a_witness_that_lags() {
     let (mut disk, _) = data.open().unwrap();
     moments.push((0, data.moment()));
     let mut objects = vec![namespace("one")];
-    disk.commit(1, &[(objects[0].key.clone(), Some(objects[0].json.clone()))]).unwrap();
+    disk.commit(1, &[(objects[0].key.clone(), Some(objects[0].json.bytes()))]).unwrap();
     moments.push((1, data.moment()));
     commit(&mut disk, 2);
     moments.push((2, data.moment()));
@@ -172,7 +172,7 @@ fn no_moment_of_a_store_is_refused_for_a_witness_that_lags() {
     let snapshot = Snapshot::restored(2, objects.into_iter());
     disk.rotate(2).unwrap();
     moments.push((2, data.moment()));
-    let all = snapshot.all().map(|object: &Arc<Object>| (&object.key, &object.json[..]));
+    let all = snapshot.all().map(|object: &Arc<Object>| (&object.key, object.json.bytes()));
     crate::store::disk::base::write(&data.store(), 2, all, None).unwrap();
     moments.push((2, data.moment()));
     crate::store::disk::name::forget_before(&data.store(), 2).unwrap();
