@@ -77,7 +77,7 @@ impl Write<'_> {
         if let Some(Value::Object(metadata)) = set.0.get_mut("f:metadata") {
             metadata.remove(fields::SELF);
             for element in UNOWNED_METADATA {
-                metadata.remove(*element);
+                metadata.remove(element);
             }
             if metadata.is_empty() {
                 set.0.remove("f:metadata");
@@ -176,11 +176,11 @@ pub fn track_update(schema: &KindSchema, old: Option<&Value>, new: &mut Value, w
 /// Removes the ownership of structs that every object has.
 fn disown_structs(node: &mut Map) {
     for element in ALWAYS_THERE {
-        let Some(Value::Object(child)) = node.get_mut(*element) else { continue };
+        let Some(Value::Object(child)) = node.get_mut(element) else { continue };
         child.remove(fields::SELF);
         disown_structs(child);
         if child.is_empty() {
-            node.remove(*element);
+            node.remove(element);
         }
     }
 }

@@ -22,7 +22,7 @@ use crate::cached_bytes::CachedBytes;
 use crate::protobuf::{self, EncodeError, Message};
 use crate::stored_json::{Samples, StoredJson};
 use crate::texts::{TextMap, Texts};
-use crate::views::Decoded;
+use crate::views::{Decoded, FLEETING, LASTING};
 
 mod pick;
 
@@ -208,6 +208,8 @@ pub struct Fields {
     pub indexed: &'static [&'static str],
     /// Whether every label is indexed too.
     pub labels_indexed: bool,
+    /// Whether an object is written several times in a row and then rarely read, so that its decoded forms are not kept for long.
+    pub is_written_in_bursts: bool,
     pub decode: Decode,
 }
 
@@ -217,6 +219,7 @@ impl Fields {
         selectable: &[],
         indexed: &[],
         labels_indexed: false,
+        is_written_in_bursts: false,
         decode: |_| Err("has no typed view".to_owned()),
     };
 }
@@ -369,13 +372,14 @@ impl Object {
     fn decode(&self) -> Arc<dyn Any + Send + Sync> {
         let value = self.value();
         let typed = (self.fields.decode)(&value).expect("checked against its type when it was written");
-        self.decoded.keep(Arc::clone(&typed), value, self.decoded_bytes());
+        self.decoded.keep(&LASTING, Arc::clone(&typed), value, self.decoded_bytes());
         typed
     }
 
     /// Keeps what the writer has decoded already.
     pub fn with_decoded(self, typed: Arc<dyn Any + Send + Sync>, value: Value) -> Object {
-        self.decoded.keep(typed, value, self.decoded_bytes());
+        let cache = if self.fields.is_written_in_bursts { &FLEETING } else { &LASTING };
+        self.decoded.keep(cache, typed, value, self.decoded_bytes());
         self
     }
 

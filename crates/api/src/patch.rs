@@ -251,8 +251,8 @@ mod tests {
         let (Value::Object(old), Value::Object(new)) = (old, new) else {
             return new.clone();
         };
-        let gone = old.keys().filter(|key| !new.contains_key(*key)).map(|key| (key.clone(), Value::Null));
-        let changed = new.iter().filter(|(key, value)| old.get(*key) != Some(value));
+        let gone = old.keys().filter(|key| !new.contains_key(key)).map(|key| (key.clone(), Value::Null));
+        let changed = new.iter().filter(|(key, value)| old.get(key) != Some(value));
         let changed =
             changed.map(|(key, value)| (key.clone(), difference(old.get(key).unwrap_or(&Value::Null), value)));
         Value::Object(gone.chain(changed).collect())

@@ -40,9 +40,7 @@ pub fn decode(of: &'static Message, bytes: &[u8]) -> Result<Map, DecodeError> {
 
 /// The message of an object. `apiVersion` and `kind` are the envelope's; what the table does not know is left out.
 pub fn encode(of: &'static Message, value: &Value) -> Result<Vec<u8>, EncodeError> {
-    let mut writer = Writer::default();
-    encode::message(of, value, &mut writer).map_err(|error| EncodeError(error.to_string()))?;
-    Ok(writer.bytes)
+    encode_json(of, value.to_string().as_bytes())
 }
 
 /// The message of an object's JSON text, without a tree between the two.

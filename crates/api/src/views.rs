@@ -13,16 +13,23 @@ use stead_json::Value;
 
 pub(crate) type View = Arc<dyn Any + Send + Sync>;
 
-/// The memory for decoded forms, about.
-const BYTES_MAX: usize = 64 << 20;
 /// How many older entries are checked for each new one at most.
 const CHECKS_PER_ENTRY: usize = 4;
 
-/// The decoded forms of all objects, in the order in which they are checked. Entries of dropped objects leave when they are checked.
-static ALL: Mutex<VecDeque<Weak<Entry>>> = Mutex::new(VecDeque::new());
-static BYTES: AtomicUsize = AtomicUsize::new(0);
-/// The number of entries in `ALL` that have forms.
-static LIVE: AtomicUsize = AtomicUsize::new(0);
+/// For most forms.
+pub(crate) static LASTING: Cache = Cache::of(64 << 20);
+/// For those of pods that were just written. A pod is written a few times within milliseconds, and then left alone. Freeing its forms
+/// soon is cheaper, because they are still in the processor's cache, and they displace nothing that is needed again.
+pub(crate) static FLEETING: Cache = Cache::of(6 << 20);
+
+pub(crate) struct Cache {
+    /// In the order in which they are checked. Entries whose forms are gone leave when they are checked.
+    entries: Mutex<VecDeque<Weak<Entry>>>,
+    /// The number of entries that have forms, and their memory, about.
+    live: AtomicUsize,
+    bytes: AtomicUsize,
+    bytes_max: usize,
+}
 
 type Entry = Mutex<Option<Box<Forms>>>;
 
@@ -34,14 +41,15 @@ struct Forms {
     view: View,
     value: Value,
     bytes: usize,
+    cache: &'static Cache,
     /// Since the last check.
     was_used: bool,
 }
 
 impl Drop for Forms {
     fn drop(&mut self) {
-        BYTES.fetch_sub(self.bytes, Relaxed);
-        LIVE.fetch_sub(1, Relaxed);
+        self.cache.bytes.fetch_sub(self.bytes, Relaxed);
+        self.cache.live.fetch_sub(1, Relaxed);
     }
 }
 
@@ -67,25 +75,12 @@ impl Decoded {
     }
 
     /// `bytes`: what both forms take, about.
-    pub fn keep(&self, view: View, value: Value, bytes: usize) {
+    pub fn keep(&self, cache: &'static Cache, view: View, value: Value, bytes: usize) {
         let entry = self.0.get_or_init(Arc::default);
-        BYTES.fetch_add(bytes, Relaxed);
-        LIVE.fetch_add(1, Relaxed);
-        if lock(entry).replace(Box::new(Forms { view, value, bytes, was_used: false })).is_some() {
-            return;
-        }
-        let entries = {
-            let mut all = lock(&ALL);
-            all.push_back(Arc::downgrade(entry));
-            all.len()
-        };
-        let has_many_dropped = entries > 4 * LIVE.load(Relaxed);
-        for _ in 0..CHECKS_PER_ENTRY {
-            let is_full = BYTES.load(Relaxed) > BYTES_MAX;
-            if !is_full && !has_many_dropped {
-                return;
-            }
-            check_next(is_full);
+        cache.bytes.fetch_add(bytes, Relaxed);
+        cache.live.fetch_add(1, Relaxed);
+        if lock(entry).replace(Box::new(Forms { view, value, bytes, cache, was_used: false })).is_none() {
+            cache.add(entry);
         }
     }
 
@@ -95,31 +90,55 @@ impl Decoded {
     }
 }
 
-/// Takes the first entry, and puts it last unless its object is gone or its forms are dropped.
-fn check_next(drops_unused: bool) {
-    let next = lock(&ALL).pop_front();
-    let Some(entry) = next.and_then(|entry| entry.upgrade()) else { return };
-    let mut kept = lock(&entry);
-    let _unused = kept.take_if(|forms| drops_unused && !std::mem::take(&mut forms.was_used));
-    let stays = kept.is_some();
-    drop(kept);
-    if stays {
-        lock(&ALL).push_back(Arc::downgrade(&entry));
+impl Cache {
+    const fn of(bytes_max: usize) -> Cache {
+        Cache { entries: Mutex::new(VecDeque::new()), live: AtomicUsize::new(0), bytes: AtomicUsize::new(0), bytes_max }
+    }
+
+    fn add(&self, entry: &Arc<Entry>) {
+        let mut entries = lock(&self.entries);
+        entries.push_back(Arc::downgrade(entry));
+        let has_many_gone = entries.len() > 4 * self.live.load(Relaxed);
+        drop(entries);
+        for _ in 0..CHECKS_PER_ENTRY {
+            let is_full = self.bytes.load(Relaxed) > self.bytes_max;
+            if !is_full && !has_many_gone {
+                return;
+            }
+            self.check_next(is_full);
+        }
+    }
+
+    /// Takes the first entry, and puts it last unless its forms are gone or dropped now.
+    fn check_next(&self, drops_unused: bool) {
+        let next = lock(&self.entries).pop_front();
+        let Some(entry) = next.and_then(|entry| entry.upgrade()) else { return };
+        let mut kept = lock(&entry);
+        let _unused = kept.take_if(|forms| drops_unused && !std::mem::take(&mut forms.was_used));
+        let stays = kept.as_ref().is_some_and(|forms| std::ptr::eq(forms.cache, self));
+        drop(kept);
+        if stays {
+            lock(&self.entries).push_back(Arc::downgrade(&entry));
+        }
+    }
+
+    fn forget_unused(&self, checks: usize) {
+        (0..checks).for_each(|_| self.check_next(true));
+        let mut entries = lock(&self.entries);
+        if entries.capacity() > 4 * entries.len() {
+            entries.shrink_to_fit();
+        }
     }
 }
 
 /// How many entries one round of [`forget_unused_views`] has to check.
 pub fn views_held() -> usize {
-    lock(&ALL).len()
+    lock(&LASTING.entries).len().max(lock(&FLEETING.entries).len())
 }
 
 /// Checks this many entries, and drops the forms that nobody has used since their last check.
 pub fn forget_unused_views(checks: usize) {
-    (0..checks).for_each(|_| check_next(true));
-    let mut all = lock(&ALL);
-    if all.capacity() > 4 * all.len() {
-        all.shrink_to_fit();
-    }
+    [&LASTING, &FLEETING].iter().for_each(|cache| cache.forget_unused(checks));
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -130,22 +149,23 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 mod tests {
     use super::*;
 
-    /// One test, since all views of the process share the limit.
     #[test]
     fn views_go_when_nobody_uses_them_or_there_are_too_many() {
+        const BYTES_MAX: usize = 800;
+        static CACHE: Cache = Cache::of(BYTES_MAX);
         let decoded = Decoded::default();
-        decoded.keep(Arc::new(()), Value::Bool(true), 1);
+        decoded.keep(&CACHE, Arc::new(()), Value::Bool(true), 1);
         assert_eq!(decoded.value(), Some(Value::Bool(true)));
         // It was used since it was made: the first check leaves it.
-        forget_unused_views(views_held());
+        CACHE.forget_unused(1);
         assert_eq!(decoded.bytes(), 1);
-        forget_unused_views(views_held());
+        CACHE.forget_unused(1);
         assert!(decoded.view().is_none() && decoded.value().is_none());
 
-        let keep_large = |decoded: &Decoded| decoded.keep(Arc::new(()), Value::Null, BYTES_MAX / 8);
+        let keep_large = |decoded: &Decoded| decoded.keep(&CACHE, Arc::new(()), Value::Null, BYTES_MAX / 8);
         keep_large(&decoded);
         (0..1000).for_each(|_| keep_large(&Decoded::default()));
-        assert!(decoded.bytes() > 0 && views_held() < 100, "dropped objects do not count");
+        assert!(decoded.bytes() > 0 && lock(&CACHE.entries).len() < 100, "dropped objects do not count");
 
         let all: Vec<Decoded> = (0..64).map(|_| Decoded::default()).collect();
         all.iter().for_each(keep_large);

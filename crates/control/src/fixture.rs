@@ -324,7 +324,7 @@ fn diff(old: &Value, new: &Value) -> Value {
             out.insert(key.clone(), diff(before.get(key).unwrap_or(&Value::Null), value));
         }
     }
-    for key in before.keys().filter(|key| !after.contains_key(*key)) {
+    for key in before.keys().filter(|key| !after.contains_key(key)) {
         out.insert(key.clone(), Value::Null);
     }
     Value::Object(out)

@@ -389,4 +389,16 @@ mod tests {
         assert_eq!(queue.pop(), Some(item(0, "a")));
         assert!(queue.is_idle());
     }
+
+    #[test]
+    fn very_many_keys_wake_in_parts() {
+        let mut queue = Queue::default();
+        queue.wake_all((0..2 * WAKES_AT_ONCE_MAX + 1).map(|n| (0, Key::new("pods", "", &n.to_string()))).collect());
+        let mut parts = Vec::new();
+        while !queue.is_idle() {
+            parts.push(std::iter::from_fn(|| queue.pop()).count());
+            queue.begin(Timestamp::UNIX_EPOCH);
+        }
+        assert_eq!(parts, [WAKES_AT_ONCE_MAX, WAKES_AT_ONCE_MAX, 1]);
+    }
 }

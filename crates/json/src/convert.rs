@@ -66,9 +66,9 @@ macro_rules! equal {
 }
 
 equal! { Value:
-    str, &str, String, Name => |value, text| value.as_str() == Some(&text[..]);
+    str, &str, String, Name => |value, text| value.as_str() == Some(text.as_ref());
     bool => |value, flag| value.as_bool() == Some(*flag);
-    i32, i64, u16, u32, u64, usize => |value, number| *value == Value::from(*number);
+    i32, i64, u16, u32, u64, usize => |value, number| value.eq(&Value::from(*number));
     f64 => |value, number| value.as_f64() == Some(*number);
 }
 

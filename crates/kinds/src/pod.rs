@@ -51,6 +51,7 @@ pub const POD: Kind = Kind {
         ],
         indexed: &["spec.nodeName", "status.nominatedNodeName", "status.phase"],
         labels_indexed: true,
+        is_written_in_bursts: true,
         ..Fields::NONE
     },
     columns: columns::COLUMNS,

@@ -355,17 +355,19 @@ fn work(
             }
         }
         let is_waited_for = inbox.has_users();
+        let slice = pace.next_slice(is_waited_for, inbox.node_requests(), plane.is_starting());
         let mut requests = Vec::new();
-        for (request, answer) in inbox.requests(pace.requests()) {
+        for (request, answer) in inbox.requests(pace.requests(), slice.node_requests) {
             requests.push((answers.len() as u64, *request));
             answers.push(Some(answer));
         }
         // Nobody waits for these replies: if a request is rejected, its controller repeats it.
         requests.extend(products.drain(..).map(|request| (UNANSWERED, request)));
-        plane.set_slice(pace.next_work(inbox.has_nodes()));
+        plane.set_slice(slice.work);
         let cost = plane.work(crate::clock::now(), requests);
         pace.went(cost, is_waited_for);
-        if is_done(plane, inbox) || pace.is_over(inbox.has_users(), committer.is_idle()) {
+        pace.is_busy = !is_done(plane, inbox);
+        if !pace.is_busy || pace.is_over(inbox.has_users(), committer.is_idle()) {
             return true;
         }
     }

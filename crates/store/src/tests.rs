@@ -206,7 +206,7 @@ fn real_pod(store: &Store, number: usize, phase: &str) -> Object {
 fn an_event_of_the_past_takes_a_part_of_its_objects_json() {
     let mut store = Store::default();
     let (mut held, count) = (Vec::new(), RECENT_MAX);
-    for phase in ["Pending", "Running", "Succeeded"] {
+    for phase in ["Pending", "Running", "Unknown", "Succeeded"] {
         for number in 0..count {
             let pod = real_pod(&store, number, phase);
             store.put(pod);
@@ -214,10 +214,10 @@ fn an_event_of_the_past_takes_a_part_of_its_objects_json() {
         held.push(store.head().history.bytes());
     }
     let json = store.snapshot().all().map(|object| object.json.len()).sum::<usize>() / count;
-    // From the second round on the recent events are all changes, so that only packed ones come in addition.
-    let event = (held[2] - held[1]) / count;
+    // In the last round, each event that is packed shares its old version with the event before it.
+    let event = (held[3] - held[2]) / count;
     assert!(json > 1_000 && event * 3 < json, "{event} bytes for an event of a pod that has {json}");
-    assert_eq!(store.head().history.since("pods", 0).unwrap().count(), 3 * count);
+    assert_eq!(store.head().history.since("pods", 0).unwrap().count(), 4 * count);
 }
 
 #[test]

@@ -139,8 +139,7 @@ proptest! {
         for one in messages().iter().filter(|one| !one.layout().is_list) {
             let made = maker.whole(one);
             let encoded = encode(one, &made).map_err(|error| TestCaseError::fail(format!("{}: {error}", one.name)))?;
-            let of_text = encode_json(one, made.to_string().as_bytes());
-            prop_assert_eq!(of_text.as_ref(), Ok(&encoded), "{}", one.name);
+
             let decoded = decode(one, &encoded).map_err(|error| TestCaseError::fail(format!("{}: {error}", one.name)))?;
             prop_assert_eq!(Value::Object(decoded), made, "{}", one.name);
         }

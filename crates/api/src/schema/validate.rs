@@ -102,7 +102,7 @@ impl Schema {
         let Some(map) = value.as_object() else {
             return;
         };
-        for name in self.required.iter().filter(|name| !map.contains_key(*name)) {
+        for name in self.required.iter().filter(|name| !map.contains_key(name)) {
             errors.required(&at.child(name), "");
         }
     }

@@ -226,7 +226,7 @@ fn forbidden_labels(new: &Value, old: &Value) -> Vec<String> {
     let labels = |value: &'_ Value| value["metadata"]["labels"].as_object().cloned().unwrap_or_default();
     let (new, old) = (labels(new), labels(old));
     let names: BTreeSet<_> = new.keys().chain(old.keys()).collect();
-    let changed = names.into_iter().filter(|name| new.get(*name) != old.get(*name));
+    let changed = names.into_iter().filter(|name| new.get(name) != old.get(name));
     changed.filter(|name| is_forbidden(name)).map(ToString::to_string).collect()
 }
 

@@ -13,10 +13,8 @@ impl Plane {
         let is_new = self.cluster.ca_pem != cluster.ca_pem;
         self.cluster = cluster;
         tell_authorities(&mut self.context(), facts);
-        if is_new {
-            if !self.startup.is_counting() {
-                self.startup = Startup::Waking(None);
-            }
+        if is_new && !self.startup.is_counting() {
+            self.startup = Startup::Waking(None);
         }
     }
 }

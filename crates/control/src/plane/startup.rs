@@ -36,6 +36,11 @@ impl Startup {
 }
 
 impl Plane {
+    /// Whether no controller runs yet.
+    pub fn is_starting(&self) -> bool {
+        self.startup.is_counting()
+    }
+
     /// Continues the passes for about this cost. Returns what they have cost. All events have to be dispatched before.
     pub(super) fn start_up(&mut self, budget: u64) -> u64 {
         let mut cost = 0;

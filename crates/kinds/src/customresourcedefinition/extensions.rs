@@ -22,7 +22,7 @@ const FORBIDDEN: &[&str] = &[
 
 pub(super) fn validate(at: Path, fields: &Map, errors: &mut Errors) {
     for name in FORBIDDEN {
-        if fields.get(*name).is_some_and(|value| !value.is_null()) {
+        if fields.get(name).is_some_and(|value| !value.is_null()) {
             at.child(name).forbidden(errors, format!("{name} is not supported"));
         }
     }

@@ -58,7 +58,7 @@ fn nested(at: Path, schema: &Value, may_tell_types: bool, depth: usize, errors: 
         return at.forbidden(errors, format!("schemas may not nest deeper than {DEPTH_MAX}"));
     }
     for (name, why) in STRUCTURE {
-        let is_set = fields.get(*name).is_some_and(|value| !matches!(value, Value::Null | Value::Bool(false)));
+        let is_set = fields.get(name).is_some_and(|value| !matches!(value, Value::Null | Value::Bool(false)));
         if is_set {
             at.child(name).forbidden(errors, *why);
         }

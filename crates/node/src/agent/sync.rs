@@ -401,7 +401,7 @@ fn difference(stored: &Value, wanted: &Value) -> Map {
             }
         }
     }
-    for field in stored.keys().filter(|f| !wanted.contains_key(*f)) {
+    for field in stored.keys().filter(|f| !wanted.contains_key(f)) {
         patch.insert(field.clone(), Value::Null);
     }
     patch

@@ -76,7 +76,7 @@ impl Move {
                 all.iter_mut().map(|one| self.apply(one, rest)).filter(|changed| *changed).count() > 0
             }
             ([name, rest @ ..], Value::Object(fields)) => {
-                fields.get_mut(*name).is_some_and(|field| self.apply(field, rest))
+                fields.get_mut(name).is_some_and(|field| self.apply(field, rest))
             }
             _ => false,
         }

@@ -29,6 +29,9 @@ const PODS_MAX: u32 = 10_000;
 const REQUESTS_MAX: usize = 1024;
 /// Of how many changed objects they are told before it is seen what they ask for.
 const CHANGES_AT_ONCE: usize = 16;
+/// With this many open requests no node is woken, unless it is this late.
+const REQUESTS_FOR_ALARMS_MAX: usize = 128;
+const LATE_MAX: Duration = Duration::from_secs(3);
 /// The kinds whose changes can concern a node.
 const FOLLOWED: [&str; 7] = ["pods", "nodes", "configmaps", "secrets", "persistentvolumeclaims", VOLUMES, SNAPSHOTS];
 const VOLUMES: &str = "persistentvolumes";
@@ -196,8 +199,7 @@ impl Fakes {
             Backlog { restored: restored.map(|object| object.key.clone()).collect(), ..Backlog::default() };
         while self.reach.is_there() {
             let wait = match wait_for(self.alarms.first().map(|(at, _)| *at)) {
-                _ if self.requests >= REQUESTS_MAX => TOGETHER,
-                wait if wait.is_zero() || backlog.has_any(self.requests) => Duration::ZERO,
+                _ if self.next_due().is_some() || backlog.has_any(self.requests) => Duration::ZERO,
                 wait => wait + TOGETHER,
             };
             let news = self.news.take(wait).unwrap_or_default();
@@ -214,13 +216,16 @@ impl Fakes {
         }
     }
 
+    /// The node of the first alarm, if it is to be woken now. Thousands are due at the same time, and would delay all pods if they did not take turns.
+    fn next_due(&self) -> Option<usize> {
+        let (at, node) = *self.alarms.first()?;
+        let late = Duration::try_from(crate::clock::now().duration_since(at)).ok()?;
+        (self.requests < if late > LATE_MAX { 2 * REQUESTS_MAX } else { REQUESTS_FOR_ALARMS_MAX }).then_some(node)
+    }
+
     /// Wakes the nodes whose time has come.
     fn ring(&mut self) {
-        let now = crate::clock::now();
-        while let Some((at, node)) = self.alarms.first().copied() {
-            if at > now || self.requests >= 2 * REQUESTS_MAX {
-                return;
-            }
+        while let Some(node) = self.next_due() {
             self.alarms.pop_first();
             self.alarm_of[node] = None;
             self.step(node, Input::Wake);

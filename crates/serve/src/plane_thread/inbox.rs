@@ -111,30 +111,18 @@ impl Inbox {
         self.others.pop_front()
     }
 
-    /// The requests of the next slice: at most this many of each group.
-    pub fn requests(&mut self, most: usize) -> impl Iterator<Item = Waiting> {
-        let mut lines = [&mut self.leases, &mut self.users, &mut self.nodes].into_iter();
-        let mut line = lines.next();
-        let mut left = most;
-        std::iter::from_fn(move || {
-            loop {
-                let next = if left > 0 { line.as_mut()?.next() } else { None };
-                if next.is_some() {
-                    left -= 1;
-                    return next;
-                }
-                (line, left) = (lines.next(), most);
-                line.as_ref()?;
-            }
-        })
+    /// The requests of the next slice: at most this many for Leases and of users, and of nodes.
+    pub fn requests(&mut self, most: usize, of_nodes: usize) -> impl Iterator<Item = Waiting> {
+        let lines = [(&mut self.leases, most), (&mut self.users, most), (&mut self.nodes, of_nodes)];
+        lines.into_iter().flat_map(|(line, most)| std::iter::from_fn(|| line.next()).take(most))
     }
 
     pub fn has_users(&self) -> bool {
         self.users.count > 0
     }
 
-    pub fn has_nodes(&self) -> bool {
-        self.nodes.count > 0
+    pub fn node_requests(&self) -> usize {
+        self.nodes.count
     }
 
     fn requests_waiting(&self) -> usize {
@@ -153,7 +141,7 @@ impl Inbox {
         if let Some(other) = self.other() {
             return Ok(other);
         }
-        if let Some((request, answer)) = self.requests(1).next() {
+        if let Some((request, answer)) = self.requests(1, 1).next() {
             return Ok(Ask::Request(request, answer));
         }
         self.asks.recv_timeout(until.saturating_duration_since(Instant::now()))
@@ -179,7 +167,7 @@ mod tests {
 
     fn taken(inbox: &mut Inbox, most: usize) -> Vec<String> {
         let name = |(request, _): Waiting| request.resource().map(|of| of.name.clone()).unwrap_or_default();
-        inbox.requests(most).map(name).collect()
+        inbox.requests(most, most).map(name).collect()
     }
 
     #[test]

@@ -17,6 +17,16 @@ const SKIPPED_MAX: u32 = 4;
 /// The maximum number of requests of each group per slice.
 const REQUESTS_MAX: usize = 64;
 const REQUESTS_MIN: usize = 4;
+/// The part of a slice that controllers get when a client's request interrupts their work.
+const SHORT_PART: u64 = 4;
+
+/// What a slice may do beside the requests of users and for Leases.
+#[derive(Debug, PartialEq)]
+pub struct Slice {
+    /// The budget of the controllers.
+    pub work: u64,
+    pub node_requests: usize,
+}
 
 pub struct Pace {
     began: Instant,
@@ -26,12 +36,23 @@ pub struct Pace {
     /// The measured units of work per millisecond, about.
     speed: u64,
     skipped: u32,
+    /// Whether the last slice had requests of users, and whether it left work.
+    had_users: bool,
+    pub is_busy: bool,
 }
 
 impl Default for Pace {
     fn default() -> Pace {
         let now = Instant::now();
-        Pace { began: now, slice: now, waits: None, skipped: 0, speed: stead_control::WRITE_COST * 4 }
+        Pace {
+            began: now,
+            slice: now,
+            waits: None,
+            skipped: 0,
+            had_users: false,
+            is_busy: false,
+            speed: stead_control::WRITE_COST * 4,
+        }
     }
 }
 
@@ -48,10 +69,20 @@ impl Pace {
         self.speed * SLICE.as_millis() as u64
     }
 
-    /// The same, or none if controllers sit out this slice.
-    pub fn next_work(&mut self, nodes_wait: bool) -> u64 {
+    /// Divides the next slice. `is_starting`: controllers do not run yet, and nodes wait so that they soon do.
+    pub fn next_slice(&mut self, users_wait: bool, node_requests: usize, is_starting: bool) -> Slice {
+        // A client's reply should not wait for a whole slice of other work. If clients come all the time, the others get their share.
+        let is_short = users_wait && !self.had_users && self.is_busy;
+        self.had_users = users_wait;
+        if is_short {
+            return Slice { work: self.work() / SHORT_PART, node_requests: 0 };
+        }
+        let nodes_wait = node_requests > self.requests() && !is_starting;
         self.skipped = if nodes_wait && self.skipped < SKIPPED_MAX { self.skipped + 1 } else { 0 };
-        if self.skipped > 0 { 0 } else { self.work() }
+        Slice {
+            work: if self.skipped > 0 { 0 } else { self.work() },
+            node_requests: if is_starting { 1 } else { self.requests() },
+        }
     }
 
     /// The number of requests of each group for the next slice.
@@ -110,5 +141,15 @@ mod tests {
             pace.learn(0, Duration::from_millis(5));
         }
         assert!(pace.work() > 0 && pace.requests() == REQUESTS_MIN);
+    }
+
+    #[test]
+    fn controllers_wait_for_nodes_and_users_but_never_for_long() {
+        let mut pace = Pace { is_busy: true, ..Pace::default() };
+        let (work, node_requests) = (pace.work(), pace.requests());
+        assert_eq!([(); 6].map(|()| pace.next_slice(false, 1000, false).work), [0, 0, 0, 0, work, 0]);
+        assert_eq!(pace.next_slice(true, 1, false), Slice { work: work / SHORT_PART, node_requests: 0 });
+        assert_eq!(pace.next_slice(true, 1, false), Slice { work, node_requests });
+        assert_eq!(pace.next_slice(false, 1000, true), Slice { work, node_requests: 1 });
     }
 }

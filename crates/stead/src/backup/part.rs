@@ -147,7 +147,7 @@ fn fresh(stored: &Stored) -> Value {
         object.remove("status");
     }
     if let Some(meta) = object["metadata"].as_object_mut() {
-        OLD.iter().for_each(|field| drop(meta.remove(*field)));
+        OLD.iter().for_each(|field| drop(meta.remove(field)));
         // The finalizers of a new object are its own controllers'.
         meta.remove("finalizers");
     }
@@ -158,7 +158,7 @@ fn fresh(stored: &Stored) -> Value {
     if let Some(spec) = object["spec"].as_object_mut() {
         match stored.kind.as_str() {
             "services" if spec.get("clusterIP").is_some_and(|address| address != "None") => {
-                ["clusterIP", "clusterIPs", "healthCheckNodePort"].iter().for_each(|field| drop(spec.remove(*field)));
+                ["clusterIP", "clusterIPs", "healthCheckNodePort"].iter().for_each(|field| drop(spec.remove(field)));
             }
             "pods" => drop(spec.remove("nodeName")),
             "namespaces" => drop(spec.remove("finalizers")),

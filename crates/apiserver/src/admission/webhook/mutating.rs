@@ -131,7 +131,7 @@ fn hide(attributes: &mut Attributes, pending: &PendingWrite) {
     }
     let Some(meta) = attributes.new["metadata"].as_object_mut() else { return };
     for field in NOT_YET_SAID {
-        meta.remove(*field);
+        meta.remove(field);
     }
     if pending.is_name_generated {
         meta.remove("name");

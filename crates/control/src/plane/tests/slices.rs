@@ -89,3 +89,61 @@ fn a_large_set_keeps_nobody_waiting() {
     assert!(beside.slices < 4 * alone.slices, "{beside:?} beside a large set, {alone:?} alone");
     assert!(world.snapshot().list(POD, "large").count() < 1_500, "the large set was still growing");
 }
+
+#[test]
+fn requests_are_served_while_controllers_start() {
+    let mut world = with_web(5);
+    world.play();
+    world.restart();
+    world.plane.set_slice(8 * WRITE_COST);
+    // One write in each slice, so that some come before the pass reaches their key and some after.
+    let mut written = 0;
+    while world.plane.is_starting() {
+        let pod = json!({"metadata": {"name": format!("a{written}")}, "spec": web(1)["spec"]["template"]["spec"]});
+        submit(&mut world, "/api/v1/namespaces/default/pods", pod);
+        written += 1;
+    }
+    assert!(written > 3, "{written}");
+    world.plane.set_slice(SLICE_COST);
+    world.settle();
+    assert_eq!(world.snapshot().indexed(POD, "spec.nodeName=n1").count(), 5 + written);
+}
+
+#[test]
+fn a_new_service_of_many_pods_gets_its_endpoints_in_parts() {
+    const PODS: usize = 650;
+    let mut world = World::new();
+    world.node("n1");
+    for n in 0..PODS {
+        let pod = json!({"apiVersion": "v1", "kind": "Pod",
+            "metadata": {"name": format!("p{n}"), "namespace": "default", "uid": format!("u{n}"),
+                "resourceVersion": (world.revision + 1).to_string(), "labels": {"app": "many"}},
+            "spec": {"nodeName": "n1", "containers": [{"name": "main", "image": "x"}]},
+            "status": {"phase": "Running", "podIP": format!("10.244.{}.{}", n / 200, n % 200 + 1)}});
+        world.revision += 1;
+        world.disk.insert(Key::new(POD, "default", &format!("p{n}")), pod.to_bytes().into());
+    }
+    world.restart();
+    let spec = |port: u16| json!({"selector": {"app": "many"}, "ports": [{"port": 80, "targetPort": port}]});
+    world.create("/api/v1/namespaces/default/services", json!({"metadata": {"name": "many"}, "spec": spec(1)}));
+    let with_port = |world: &World, port: u16| -> usize {
+        let slices = world.snapshot().list(crate::names::ENDPOINT_SLICE, "default").map(|slice| slice.value());
+        slices
+            .filter(|slice| slice["ports"][0]["port"] == port)
+            .map(|slice| facts::list(&slice["endpoints"]).len())
+            .sum()
+    };
+    assert_eq!(with_port(&world, 1), PODS);
+    let patch = Verb::Patch(stead_api::PatchType::Merge);
+    world.send(patch, "/api/v1/namespaces/default/services/many", json!({"spec": spec(2)})).unwrap();
+    assert_eq!((with_port(&world, 1), with_port(&world, 2)), (0, PODS));
+
+    world.wait(2);
+    world
+        .send(Verb::Update, "/api/v1/namespaces/default/pods/p7/status", running(world.value(POD, "p7")).body)
+        .unwrap();
+    world.wait(2);
+    let subset = world.value(crate::names::ENDPOINTS, "many")["subsets"][0].take();
+    assert_eq!(subset["addresses"][0]["targetRef"]["name"], "p7");
+    assert_eq!((facts::list(&subset["notReadyAddresses"]).len(), &subset["ports"][0]["port"]), (PODS - 1, &json!(2)));
+}

@@ -53,3 +53,15 @@ fn other_pods_are_known_by_what_is_kept_of_them() {
         assert_eq!(show(&empty, &reconcile(&view, &key)), expected, "{constraints}");
     }
 }
+
+#[test]
+fn a_pod_that_is_tied_to_a_host_needs_no_search() {
+    let nodes = (0..NODES).map(|node| format!("node n{node} label=kubernetes.io/hostname:h{node}\n"));
+    let pod = r#"pod web-0 {"spec":{"containers":[{"name":"x"}],"nodeSelector":{"kubernetes.io/hostname":"h7"}}}"#;
+    let world = World::of(&(nodes.collect::<String>() + pod));
+    let view = world.view();
+    read_count::take();
+    let plan = reconcile(&view, &Key::new(POD, "default", "web-0"));
+    assert_eq!(read_count::take(), 1);
+    assert!(matches!(plan.actions.as_slice(), [Action::Bind { node, .. }] if node == "n7"));
+}
