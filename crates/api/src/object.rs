@@ -415,6 +415,8 @@ fn selectable_text<'v>(value: &'v Value, path: &str) -> Cow<'v, str> {
     let text = match path {
         // The component of an event, new style or old.
         "source" => field_text(value, "source.component"),
+        // Only the second one: the first is `spec.clusterIP`.
+        "spec.clusterIPs" => value["spec"]["clusterIPs"][1].as_str().unwrap_or_default().into(),
         _ => field_text(value, path),
     };
     match path {

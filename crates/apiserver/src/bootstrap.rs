@@ -224,12 +224,14 @@ fn make_snapshot_class(maker: &mut Maker) {
 
 /// The ServiceCIDR, for clients that read the range.
 fn make_ranges(maker: &mut Maker) {
-    let cidr = maker.ctx.cluster.service_cidr.to_string();
+    let cidrs: Vec<String> = maker.ctx.cluster.service_ranges().map(|range| range.to_string()).collect();
     let now = rfc3339(maker.ctx.now);
-    let range = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": [cidr]},
+    let range = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": cidrs},
         "status": {"conditions": [{"type": "Ready", "status": "True", "lastTransitionTime": now, "reason": "",
             "message": "Kubernetes Service CIDR is ready"}]}});
-    maker.with_status("networking.k8s.io", "servicecidrs", range);
+    maker.with_status("networking.k8s.io", "servicecidrs", range.clone());
+    // A cluster may get its second range later.
+    maker.current("networking.k8s.io", "servicecidrs", "", &["spec"], range);
 }
 
 /// The ConfigMap `cluster-info`, which joining machines trust after a bootstrap token has signed it, as with `kubeadm

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use stead_api::Cidr;
+use stead_api::{Cidr, IpNet, Ipv6Net};
 use stead_kinds::Registry;
 use stead_store::{Snapshot, Store};
 
@@ -22,6 +22,8 @@ pub struct Head {
 pub struct Cluster {
     /// The range of cluster IPs.
     pub service_cidr: Cidr,
+    /// The second one of a dual-stack cluster.
+    pub service_cidr_v6: Option<Ipv6Net>,
     /// The range for load balancers, and after it those that the cluster had before. Empty: it gives them no addresses.
     pub balancer_cidrs: Vec<Cidr>,
     pub node_ports: std::ops::RangeInclusive<u16>,
@@ -31,6 +33,11 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// The ranges of cluster IPs, one for each family, the default family first.
+    pub fn service_ranges(&self) -> impl Iterator<Item = IpNet> {
+        std::iter::once(self.service_cidr.into()).chain(self.service_cidr_v6.map(IpNet::V6))
+    }
+
     /// Who issues the service account tokens of this cluster.
     pub fn issuer(&self) -> Issuer {
         Issuer::of_domain(&self.domain)

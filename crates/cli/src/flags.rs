@@ -124,10 +124,10 @@ pub struct ServerFlags {
     /// Run the control plane alone; the same as --nodes 0
     #[arg(long)]
     pub no_node: bool,
-    /// Address range of Services (default: 10.96.0.0/16)
+    /// Address range of Services (default: 10.96.0.0/16); add an IPv6 range after a comma for dual stack
     #[arg(long, value_name = "CIDR")]
     pub service_cidr: Option<String>,
-    /// Address range of pods (default: 10.244.0.0/16)
+    /// Address range of pods (default: 10.244.0.0/16); add an IPv6 range after a comma for dual stack
     #[arg(long, value_name = "CIDR")]
     pub pod_cidr: Option<String>,
     /// Address range of load balancers, which this machine reaches (default: 10.64.0.0/24)

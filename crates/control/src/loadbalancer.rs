@@ -70,6 +70,11 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let Some(range) = Range::for_object(view, key) else { return plan };
     let is_free = |ip: &Ipv4Addr| range.is_free(ip);
     let service = object.view::<Service>();
+    if service.spec.as_ref().and_then(|spec| spec.ip_families.as_ref()).is_some_and(|families| *families == ["IPv6"]) {
+        let why = "Error syncing load balancer: load balancers have IPv4 addresses, and spec.ipFamilies lacks IPv4";
+        plan.note(Note::warning(key, "SyncLoadBalancerFailed", why));
+        return plan;
+    }
     let asked = service.spec.as_ref().and_then(|spec| spec.load_balancer_ip.as_deref()).filter(|ip| !ip.is_empty());
     let wanted = asked.and_then(|ip| ip.parse().ok()).filter(is_free);
     let Some(ip) = wanted.or_else(|| has.filter(is_free)).or_else(|| range.first_free()) else {

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::networking::v1::IPAddress;
 use stead_api::{Key, Object};
 use stead_json::{Value, json};
+use stead_kinds::service::CLUSTER_IP_FIELDS;
 use stead_store::Event;
 
 use crate::names::{IP_ADDRESS, SERVICE};
@@ -29,10 +30,11 @@ pub const CONTROLLER: Controller = Controller {
 
 /// The old and new addresses of a changed Service. None if its address is the same.
 fn of_service(_: &View, event: &Event) -> Vec<Key> {
-    let address = |object: &Object| {
-        object.field("spec.clusterIP").filter(|text| text.parse::<IpAddr>().is_ok()).map(str::to_owned)
+    let addresses = |object: &Object| -> Vec<String> {
+        let texts = CLUSTER_IP_FIELDS.iter().filter_map(|field| object.field(field));
+        texts.filter(|text| text.parse::<IpAddr>().is_ok()).map(str::to_owned).collect()
     };
-    let (old, new) = (event.old.as_deref().and_then(address), address(&event.object));
+    let (old, new) = (event.old.as_deref().map(addresses).unwrap_or_default(), addresses(&event.object));
     if old == new && !event.deleted {
         return Vec::new();
     }
@@ -41,7 +43,8 @@ fn of_service(_: &View, event: &Event) -> Vec<Key> {
 
 fn reconcile(view: &View, key: &Key) -> Plan {
     let mut plan = Plan::none();
-    let holder = view.indexed(SERVICE, &format!("spec.clusterIP={}", key.name)).next();
+    let holder =
+        CLUSTER_IP_FIELDS.iter().find_map(|field| view.indexed(SERVICE, &format!("{field}={}", key.name)).next());
     let existing = view.at(key);
     let ours = existing.filter(|object| object.meta.label(MANAGED_BY) == Some(ALLOCATOR));
     match (holder, existing) {

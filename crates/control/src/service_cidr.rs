@@ -4,7 +4,7 @@
 //! Upstream: pkg/controller/servicecidrs.
 
 use k8s_openapi::api::networking::v1::ServiceCIDR;
-use stead_api::{Cidr, Key, Object};
+use stead_api::{IpNet, Key, Object};
 use stead_json::json;
 use stead_store::Event;
 
@@ -71,16 +71,18 @@ fn reconcile(view: &View, key: &Key) -> Plan {
 /// Whether a Service has an address of this range that is in no other one.
 fn is_in_use(view: &View, object: &Object) -> bool {
     let own = ranges(object);
-    let others: Vec<Cidr> = view
+    let others: Vec<IpNet> = view
         .list(SERVICE_CIDR, "")
         .filter(|other| other.key != object.key && !other.meta.is_deleting())
         .flat_map(|other| ranges(other))
         .collect();
-    let has = |ranges: &[Cidr], name: &str| name.parse().is_ok_and(|ip| ranges.iter().any(|range| range.contains(ip)));
+    let has = |ranges: &[IpNet], name: &str| {
+        name.parse::<std::net::IpAddr>().is_ok_and(|ip| ranges.iter().any(|range| range.contains(&ip)))
+    };
     view.list(IP_ADDRESS, "").any(|address| has(&own, &address.key.name) && !has(&others, &address.key.name))
 }
 
-fn ranges(object: &Object) -> Vec<Cidr> {
+fn ranges(object: &Object) -> Vec<IpNet> {
     let typed = object.view::<ServiceCIDR>();
     let cidrs = typed.spec.as_ref().and_then(|spec| spec.cidrs.as_ref());
     cidrs.into_iter().flatten().filter_map(|range| range.parse().ok()).collect()

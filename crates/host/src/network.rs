@@ -9,7 +9,7 @@
 //!
 //! Guarantees: all calls are idempotent. There is no state file: a restarted server reads what exists from the kernel
 //! and adopts it. Only interfaces, routes and the nftables table with this cluster's id are ever changed.
-//! Assumes: root, and one [`Network`] per cluster id at a time. IPv4 only.
+//! Assumes: root, and one [`Network`] per cluster id at a time.
 //! Everything uses netlink; no other program is run.
 
 mod config;
@@ -20,6 +20,7 @@ mod links;
 pub mod resolver;
 mod rules;
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::mpsc::{Sender, channel};
@@ -27,11 +28,11 @@ use std::sync::{Mutex, OnceLock};
 use std::thread::JoinHandle;
 
 use nlink::netlink::namespace::Netns;
-use stead_api::Cidr;
+use stead_api::{Cidr, IpFamily};
 use stead_net::policy::PolicyRules;
 use stead_net::proxy::Ruleset;
 
-pub use config::{NetworkConfig, NetworkError, NodeRange, PodNet, Use};
+pub use config::{Ipv6Ranges, NetworkConfig, NetworkError, NodeRange, PodNet, Use};
 
 use config::ID_LEN;
 use firewall::Firewall;
@@ -54,7 +55,7 @@ pub struct Network {
 struct State {
     runtime: tokio::runtime::Runtime,
     links: Links,
-    rules: Rules,
+    rules: BTreeMap<IpFamily, Rules>,
     firewall: Option<Firewall>,
     config: NetworkConfig,
 }
@@ -145,21 +146,21 @@ impl Network {
 
     /// Sets what NetworkPolicies allow. It takes effect with the next [`Network::apply`], in the same transaction: after a restart pods are
     /// never open in between.
-    pub fn isolate(&self, policies: &PolicyRules) -> Result<(), NetworkError> {
+    pub fn isolate(&self, family: IpFamily, policies: &PolicyRules) -> Result<(), NetworkError> {
         let policies = policies.clone();
         self.call("set the rules of policies", move |state| {
-            state.rules.policies = policies;
+            rules_of(&mut state.rules, family)?.policies = policies;
             Ok(())
         })
     }
 
     /// Makes the kernel forward Service traffic according to the ruleset, in one transaction. Sends only the
     /// differences to the last ruleset, if the kernel still has that one.
-    pub fn apply(&self, rules: &Ruleset) -> Result<(), NetworkError> {
+    pub fn apply(&self, family: IpFamily, rules: &Ruleset) -> Result<(), NetworkError> {
         let wanted = rules.clone();
         self.call("apply service rules", move |state| {
             let State { runtime, rules, .. } = state;
-            runtime.block_on(rules.apply(wanted))
+            runtime.block_on(rules_of(rules, family)?.apply(wanted))
         })
     }
 
@@ -170,7 +171,9 @@ impl Network {
             let State { runtime, links, rules, config, .. } = state;
             runtime.block_on(async {
                 links.remove_all().await?;
-                rules.remove_all().await?;
+                for table in rules.values_mut() {
+                    table.remove_all().await?;
+                }
                 firewall::close(&config.cluster_id).await
             })?;
             drop(std::fs::remove_file(firewall::notes(&config.run_dir)));
@@ -213,6 +216,11 @@ pub fn uses() -> Result<Vec<Use>, NetworkError> {
     on_separate_thread(|runtime| runtime.block_on(links::uses()))
 }
 
+/// The IPv6 ranges that the machine routes, each with its interface.
+pub fn ipv6_routes() -> Result<Vec<(stead_api::Ipv6Net, String)>, NetworkError> {
+    on_separate_thread(|runtime| runtime.block_on(links::ipv6::routes()))
+}
+
 /// Whether a server of this cluster is running: the link of its DNS server exists exactly as long.
 pub fn is_served(cluster_id: &str) -> bool {
     let link = format!("s{}dns", cluster_id.get(..ID_LEN).unwrap_or(cluster_id));
@@ -240,7 +248,7 @@ impl State {
         let runtime = current_thread_runtime()?;
         let (links, rules) = runtime.block_on(async {
             let links = Links::open(&config).await?;
-            let rules = Rules::open(&config).await?;
+            let rules = Rules::open_all(&config).await?;
             Ok::<_, NetworkError>((links, rules))
         })?;
         Ok(State { runtime, links, rules, firewall: None, config })
@@ -250,6 +258,11 @@ impl State {
 /// 64-bit FNV-1a, for short and stable names of chains and interfaces.
 pub(crate) fn fnv1a(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
+}
+
+fn rules_of(all: &mut BTreeMap<IpFamily, Rules>, family: IpFamily) -> Result<&mut Rules, NetworkError> {
+    all.get_mut(&family)
+        .ok_or_else(|| NetworkError::new("set rules for", family.name(), "the cluster has no such range"))
 }
 
 fn thread_gone(op: &'static str) -> NetworkError {

@@ -66,7 +66,7 @@ macro_rules! equal {
 }
 
 equal! { Value:
-    str, &str, String, Name => |value, text| value.as_str() == Some(text.as_ref());
+    str, &str, String, Name => |value, text| value.as_str().map(str::as_bytes) == Some(text.as_bytes());
     bool => |value, flag| value.as_bool() == Some(*flag);
     i32, i64, u16, u32, u64, usize => |value, number| value.eq(&Value::from(*number));
     f64 => |value, number| value.as_f64() == Some(*number);

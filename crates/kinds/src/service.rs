@@ -22,9 +22,10 @@ pub const SERVICE: Kind = Kind {
     name_rule: names::dns1123_label,
     create_on_update: true,
     subresources: &[Subresource::Status, Subresource::Named("proxy")],
+    not_selectable: &["spec.clusterIPs"],
     fields: Fields {
-        selectable: &["spec.clusterIP", "spec.type"],
-        indexed: &["spec.clusterIP", "spec.type"],
+        selectable: &["spec.clusterIP", "spec.clusterIPs", "spec.type"],
+        indexed: &["spec.clusterIP", "spec.clusterIPs", "spec.type"],
         labels_indexed: false,
         ..Fields::NONE
     },
@@ -420,6 +421,9 @@ fn validate_update(at: Path, new: &ServiceSpec, old: &ServiceSpec, errors: &mut 
         at.child("loadBalancerClass").invalid(errors, class, "may not change once set");
     }
 }
+
+/// The indexed fields with the first and the second cluster IP.
+pub const CLUSTER_IP_FIELDS: [&str; 2] = ["spec.clusterIP", "spec.clusterIPs"];
 
 #[cfg(test)]
 mod tests;

@@ -5,12 +5,12 @@
 //! A slice belongs to the Service in its label `kubernetes.io/service-name` (N-16).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::api::discovery::v1 as discovery;
-use stead_api::{Key, KindName, Object, Revision};
+use stead_api::{IpFamily, Key, KindName, Object, Revision};
 use stead_store::{Event, Expired, Head};
 
 const SERVICES: KindName = "services";
@@ -209,6 +209,17 @@ pub fn endpoints(slice: &discovery::EndpointSlice) -> impl Iterator<Item = Endpo
             hints: endpoint.hints.as_ref(),
         })
     })
+}
+
+/// A pod's address of a family.
+pub fn pod_ip(status: &core::PodStatus, family: IpFamily) -> Option<IpAddr> {
+    let all = status.pod_ip.iter().chain(status.pod_ips.iter().flatten().map(|one| &one.ip));
+    all.into_iter().find_map(|ip| family.address(ip))
+}
+
+/// The `addressType` of the slices that have each pod of a Service once.
+pub fn first_family(spec: &core::ServiceSpec) -> &str {
+    spec.ip_families.iter().flatten().next().map_or(IpFamily::V4.name(), String::as_str)
 }
 
 /// The Service's cluster IPs, from `clusterIPs` or the older `clusterIP`. None for headless Services (N-02) and ExternalNames.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use jiff::SignedDuration;
-use stead_api::{Quantity, User};
+use stead_api::{PodRanges, Quantity, User};
 
 use crate::action::Machine;
 use crate::eviction::thresholds::EvictionHard;
@@ -17,6 +17,8 @@ pub struct NodeConfig {
     pub node_ip: IpAddr,
     /// `spec.podCIDR` of the node. If empty, the agent does not set it.
     pub pod_cidr: String,
+    /// Set in a dual-stack cluster.
+    pub dual_stack: Option<PodRanges>,
     /// The IP of the cluster's DNS Service.
     pub dns_ip: IpAddr,
     /// `cluster.local`
@@ -102,6 +104,11 @@ pub fn provisioner_user() -> Arc<User> {
 }
 
 impl NodeConfig {
+    /// All addresses of the pod or the node with this first one, as text.
+    pub(crate) fn addresses(&self, first: IpAddr) -> Vec<String> {
+        PodRanges::both(self.dual_stack, first).iter().map(ToString::to_string).collect()
+    }
+
     /// The node's capacity of a resource, all of which is allocatable.
     pub fn allocatable(&self, resource: &str) -> Option<Quantity> {
         let bytes = |n: u64| Quantity::from_bytes(i64::try_from(n).unwrap_or(i64::MAX));

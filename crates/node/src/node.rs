@@ -181,10 +181,15 @@ fn labels(config: &NodeConfig) -> BTreeMap<String, String> {
     labels
 }
 
+fn pod_cidrs(config: &NodeConfig) -> Vec<String> {
+    let second = config.dual_stack.zip(config.pod_cidr.parse().ok()).map(|(ranges, own)| ranges.ipv6_range_of(own));
+    std::iter::once(config.pod_cidr.clone()).chain(second.map(|range| range.to_string())).collect()
+}
+
 fn node_object(config: &NodeConfig, health: &Health, now: Timestamp) -> Value {
     let mut spec = json!({});
     if !config.pod_cidr.is_empty() {
-        spec = json!({"podCIDR": config.pod_cidr, "podCIDRs": [config.pod_cidr]});
+        spec = json!({"podCIDR": config.pod_cidr, "podCIDRs": pod_cidrs(config)});
     }
     json!({
         "apiVersion": "v1",
@@ -203,6 +208,10 @@ fn meta_patch(config: &NodeConfig, object: &Object) -> Option<Value> {
     let directory = config.volumes_dir.to_string_lossy();
     let has_directory = object.meta.annotation(VOLUMES_DIRECTORY) == Some(&*directory);
     if missing.is_empty() && has_directory {
+        // The cluster may have become dual-stack since the node registered.
+        if config.dual_stack.is_some() && object.value()["spec"]["podCIDRs"] == json!([config.pod_cidr]) {
+            return Some(json!({"spec": {"podCIDRs": pod_cidrs(config)}}));
+        }
         return None;
     }
     Some(json!({"metadata": {"labels": missing, "annotations": {VOLUMES_DIRECTORY: directory}}}))
@@ -215,14 +224,13 @@ fn node_status(config: &NodeConfig, health: &Health, node: &Node, now: Timestamp
         .filter_map(|name| Some((name, config.allocatable(name)?.to_string())))
         .collect();
     resources.extend(advertised(node));
+    let internal = config.addresses(config.node_ip).into_iter().map(|ip| json!({"type": "InternalIP", "address": ip}));
+    let addresses: Value = internal.chain([json!({"type": "Hostname", "address": config.name})]).collect();
     json!({
         "capacity": resources,
         "allocatable": resources,
         "conditions": conditions(health, node, now),
-        "addresses": [
-            {"type": "InternalIP", "address": config.node_ip},
-            {"type": "Hostname", "address": config.name},
-        ],
+        "addresses": addresses,
         "daemonEndpoints": {"kubeletEndpoint": {"Port": config.port}},
         "nodeInfo": {
             "machineID": machine.machine_id,
@@ -256,6 +264,10 @@ fn status_patch(mut wanted: Value, node: &Node) -> Value {
         for name in stored.into_iter().flat_map(BTreeMap::keys) {
             allocatable.entry(name.as_str()).or_insert(Value::Null);
         }
+    }
+    // The list is merged by type, which would make one address of two.
+    if let Some(addresses) = wanted["addresses"].as_array_mut().filter(|all| all[0]["type"] == all[1]["type"]) {
+        addresses.push(json!({"$patch": "replace"}));
     }
     json!({"status": wanted})
 }

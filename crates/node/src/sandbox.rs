@@ -91,10 +91,11 @@ pub fn hosts(pod: &PodState, typed: &Pod, config: &NodeConfig) -> NodeFile {
         "# Kubernetes-managed hosts file.\n127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n\
          fe00::0\tip6-localnet\nfe00::0\tip6-mcastprefix\nfe00::1\tip6-allnodes\nfe00::2\tip6-allrouters\n",
     );
-    let ip = pod.ip();
-    match names(typed, config) {
-        (name, Some(domain)) => text.push_str(&format!("{ip}\t{name}.{domain}\t{name}\n")),
-        (name, None) => text.push_str(&format!("{ip}\t{name}\n")),
+    for ip in config.addresses(pod.ip()) {
+        match names(typed, config) {
+            (name, Some(domain)) => text.push_str(&format!("{ip}\t{name}.{domain}\t{name}\n")),
+            (name, None) => text.push_str(&format!("{ip}\t{name}\n")),
+        }
     }
     NodeFile::Text(text + &aliases)
 }

@@ -5,7 +5,8 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use stead_api::Cidr;
+use stead_api::{Cidr, Ipv6Net};
+use stead_host::network::Ipv6Ranges;
 use stead_json::{Value, json};
 use stead_node::{EvictionHard, Threshold};
 
@@ -13,6 +14,7 @@ use crate::files::write_private;
 use crate::node::neighbours;
 
 mod balancer;
+pub mod ipv6;
 mod renumber;
 mod settle;
 
@@ -30,6 +32,8 @@ pub struct Options {
     pub no_node: bool,
     pub service_cidr: Option<Cidr>,
     pub pod_cidr: Option<Cidr>,
+    pub service_cidr_v6: Option<Ipv6Net>,
+    pub pod_cidr_v6: Option<Ipv6Net>,
     pub balancer_cidr: Option<Cidr>,
     /// `Some(None)` closes the cluster to other machines again.
     pub listen_address: Option<Option<Ipv4Addr>>,
@@ -53,6 +57,10 @@ pub struct Config {
     pub fake_nodes: u32,
     pub service_cidr: Cidr,
     pub pod_cidr: Cidr,
+    /// The second ranges of a dual-stack cluster.
+    pub ipv6: Option<Ipv6Ranges>,
+    /// Those before, until the stored addresses are changed.
+    pub ipv6_moved_from: Option<Ipv6Ranges>,
     /// The range for load balancers, and after it those that the cluster had before: Services may still have addresses there.
     pub balancer_cidrs: Vec<Cidr>,
     /// The machine's address at which others reach Ingresses and load balancers.
@@ -96,6 +104,8 @@ impl Config {
                 fake_nodes: 0,
                 service_cidr,
                 pod_cidr,
+                ipv6: None,
+                ipv6_moved_from: None,
                 balancer_cidrs: Vec::new(),
                 listen_address: None,
                 dns_ip: options.dns_ip.unwrap_or_else(|| offset(service_cidr, 10)),
@@ -184,6 +194,7 @@ impl Config {
     fn to_json(&self) -> Value {
         json!({"id": self.id, "apiPort": self.api_port, "nodes": self.nodes, "fakeNodes": self.fake_nodes,
             "serviceCidr": self.service_cidr.to_string(), "podCidr": self.pod_cidr.to_string(),
+            "ipv6": self.ipv6.map(ipv6::to_json), "ipv6MovedFrom": self.ipv6_moved_from.map(ipv6::to_json),
             "loadBalancerCidrs": self.balancer_cidrs.iter().map(Cidr::to_string).collect::<Vec<_>>(),
             "listenAddress": self.listen_address, "dnsIp": self.dns_ip.to_string(), "domain": self.domain,
             "evictionHard": self.eviction_hard.to_string(), "encryptionConfig": self.encryption_config,
@@ -200,6 +211,8 @@ impl Config {
             fake_nodes: number("fakeNodes")?.try_into().ok()?,
             service_cidr: text("serviceCidr")?.parse().ok()?,
             pod_cidr: text("podCidr")?.parse().ok()?,
+            ipv6: ipv6::of_json(&value["ipv6"])?,
+            ipv6_moved_from: ipv6::of_json(&value["ipv6MovedFrom"])?,
             balancer_cidrs: {
                 // Earlier versions had none.
                 let ranges = value["loadBalancerCidrs"].as_array().into_iter().flatten();

@@ -131,7 +131,7 @@ impl Front {
         }
         self.threads.open(&doors);
         self.doors = doors;
-        let sockets = self.doors.iter().map(|(place, door)| (*place, Endpoint { ip: node, port: door.port }));
+        let sockets = self.doors.iter().map(|(place, door)| (*place, Endpoint { ip: node.into(), port: door.port }));
         self.detours.set_gateways(sockets);
         if let Some(teller) = &mut self.teller {
             teller.tell_of_secrets(&self.doors.values().flat_map(|door| door.bad()).collect());

@@ -76,6 +76,7 @@ fn open_network(config: &Config, nodes: u32) -> Result<Network> {
         run_dir: stead_host::run_dir(&config.id).join("net"),
         pod_range: config.pod_cidr,
         service_range: config.service_cidr,
+        ipv6: config.ipv6,
         balancer_range: config.balancer_cidrs.first().copied(),
         dns_ip: config.dns_ip,
         nodes,
@@ -232,6 +233,7 @@ fn node_config(n: u32, config: &Config, data_dir: &Path, host: &Host) -> NodeCon
     NodeConfig {
         node_ip: IpAddr::V4(config.node_ip(n)),
         pod_cidr: config.node_cidr(n).to_string(),
+        dual_stack: config.dual_stack(),
         dns_ip: IpAddr::V4(config.dns_ip),
         domain: config.domain.clone(),
         volumes_dir: node_dir(data_dir, &name).join("volumes"),

@@ -6,6 +6,7 @@ use anyhow::{Result, bail};
 use stead_api::names::dns1123_subdomain;
 use stead_node::EvictionHard;
 
+use crate::config::ipv6::ranges_text;
 use crate::config::{Config, DESCRIPTION, Options};
 
 /// Flags by name, with normalized values.
@@ -25,8 +26,8 @@ pub fn of_options(options: &Options) -> Settings {
     let nodes = if options.no_node { Some(0) } else { options.nodes };
     add("--nodes", nodes.map(|nodes| nodes.to_string()));
     add("--fake-nodes", options.fake_nodes.map(|nodes| nodes.to_string()));
-    add("--service-cidr", options.service_cidr.map(|range| range.to_string()));
-    add("--pod-cidr", options.pod_cidr.map(|range| range.to_string()));
+    add("--service-cidr", options.service_cidr.map(|range| ranges_text(range, options.service_cidr_v6)));
+    add("--pod-cidr", options.pod_cidr.map(|range| ranges_text(range, options.pod_cidr_v6)));
     add("--load-balancer-cidr", options.balancer_cidr.map(|range| range.to_string()));
     let listen_address =
         |address: Option<std::net::Ipv4Addr>| address.map_or("none".into(), |address| address.to_string());
@@ -67,6 +68,8 @@ pub fn in_force(options: &Options, config: &Config) -> Settings {
         fake_nodes: Some(config.fake_nodes),
         service_cidr: Some(config.service_cidr),
         pod_cidr: Some(config.pod_cidr),
+        service_cidr_v6: config.ipv6.map(|ranges| ranges.services),
+        pod_cidr_v6: config.ipv6.map(|ranges| ranges.pods),
         balancer_cidr: config.balancer_cidrs.first().copied(),
         listen_address: config.listen_address.map(Some),
         dns_ip: Some(config.dns_ip),

@@ -136,6 +136,7 @@ impl Node {
         NodeConfig {
             name: self.name.clone(),
             node_ip: IpAddr::V4(self.address),
+            dual_stack: None,
             pod_cidr: format!("{}/16", self.network),
             dns_ip: IpAddr::V4(Ipv4Addr::new(10, 96, 0, 10)),
             domain: "cluster.local".into(),

@@ -9,7 +9,8 @@ use anyhow::{Context, Result, anyhow, bail};
 use stead_cli::flags::DATA_DIR;
 use stead_cli::tell;
 use stead_node::EvictionHard;
-use stead_serve::config::{parse_balancer_cidr, parse_cidr, parse_listen_address};
+use stead_serve::config::ipv6::parse_ranges;
+use stead_serve::config::{parse_balancer_cidr, parse_listen_address};
 use stead_serve::{Options, logging};
 
 /// Runs the server, or does what its flags ask for instead.
@@ -104,10 +105,14 @@ fn set(options: &mut Options, flag: &str, value: &str) -> Result<()> {
         "--nodes" => options.nodes = Some(value.parse().with_context(|| wrong("number of nodes"))?),
         "--fake-nodes" => options.fake_nodes = Some(value.parse().with_context(|| wrong("number of nodes"))?),
         "--service-cidr" => {
-            options.service_cidr = Some(parse_cidr(value).with_context(|| wrong("range such as 10.96.0.0/16"))?)
+            let expected = "range such as 10.96.0.0/16 or, with IPv4 first, 10.96.0.0/16,fd00:10:96::/112";
+            let (four, six) = parse_ranges(value).with_context(|| wrong(expected))?;
+            (options.service_cidr, options.service_cidr_v6) = (Some(four), six);
         }
         "--pod-cidr" => {
-            options.pod_cidr = Some(parse_cidr(value).with_context(|| wrong("range such as 10.244.0.0/16"))?)
+            let expected = "range such as 10.244.0.0/16 or, with IPv4 first, 10.244.0.0/16,fd00:10:244::/56";
+            let (four, six) = parse_ranges(value).with_context(|| wrong(expected))?;
+            (options.pod_cidr, options.pod_cidr_v6) = (Some(four), six);
         }
         "--load-balancer-cidr" => {
             options.balancer_cidr =

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
-use stead_api::Cidr;
+use stead_api::{Cidr, Ipv6Net, PodRanges};
 
 /// The network of a cluster on this machine.
 #[derive(Debug, Clone)]
@@ -16,6 +16,8 @@ pub struct NetworkConfig {
     pub pod_range: Cidr,
     /// The range of all Services, for instance `10.96.0.0/16`.
     pub service_range: Cidr,
+    /// The second ranges of a dual-stack cluster.
+    pub ipv6: Option<Ipv6Ranges>,
     /// The range of the load balancer IPs that this cluster gives, for instance `10.64.0.0/24`.
     pub balancer_range: Option<Cidr>,
     /// The address of the DNS Service. The DNS server listens there, in its own network namespace.
@@ -24,7 +26,17 @@ pub struct NetworkConfig {
     pub nodes: Vec<NodeRange>,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Ipv6Ranges {
+    pub pods: Ipv6Net,
+    pub services: Ipv6Net,
+}
+
 impl NetworkConfig {
+    pub fn dual_stack(&self) -> Option<PodRanges> {
+        self.ipv6.map(|ranges| PodRanges { four: self.pod_range, six: ranges.pods })
+    }
+
     /// The common prefix of the host's interfaces to this cluster's pods and its DNS server. No other interfaces have it.
     pub fn link_prefix(&self) -> String {
         format!("s{}", &self.cluster_id[..ID_LEN])

@@ -62,7 +62,12 @@ impl Firewall {
         let failed = |e: std::io::Error| NetworkError::new("watch", "the machine's firewall", e);
         let monitor = Monitor::new().map_err(failed)?;
         let (hold, stop) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC).map_err(|e| failed(e.into()))?;
-        let own = ClusterRules { name: name(&config.cluster_id), link_prefix: config.link_prefix(), api_port };
+        let own = ClusterRules {
+            name: name(&config.cluster_id),
+            link_prefix: config.link_prefix(),
+            api_port,
+            has_ipv6: config.ipv6.is_some(),
+        };
         let notes = notes(&config.run_dir);
         // On this thread, so that the rules exist when the call returns.
         let first = check(&own, &notes);
@@ -86,7 +91,7 @@ impl Drop for Firewall {
 pub async fn close(cluster_id: &str) -> Result<(), NetworkError> {
     let failed = |e| NetworkError::new("take rules out of", "the machine's firewall", e);
     let nft = Connection::<Nftables>::new().map_err(failed)?;
-    let own = ClusterRules { name: name(cluster_id), link_prefix: String::new(), api_port: 0 };
+    let own = ClusterRules { name: name(cluster_id), link_prefix: String::new(), api_port: 0, has_ipv6: true };
     update(&nft, &own, false).await.map(drop).map_err(failed)
 }
 
@@ -161,7 +166,7 @@ fn legacy(own: &ClusterRules) -> Option<String> {
 async fn update(nft: &Connection<Nftables>, own: &ClusterRules, opens: bool) -> nlink::Result<Vec<String>> {
     let mut found: BTreeMap<(String, String), Vec<(ChainInfo, Hook)>> = BTreeMap::new();
     for chain in nft.list_chains().await? {
-        let is_ip = matches!(chain.family, Family::Ip | Family::Inet);
+        let is_ip = matches!(chain.family, Family::Ip | Family::Inet) || own.has_ipv6 && chain.family == Family::Ip6;
         let hook = chain.hook.and_then(Hook::of_number).filter(|_| chain.chain_type == Some(ChainType::Filter));
         if let Some(hook) = hook.filter(|_| is_ip && !chain.table.starts_with(OUR_TABLES)) {
             found.entry((chain.family.to_string(), chain.table.clone())).or_default().push((chain, hook));
@@ -235,7 +240,7 @@ impl Change {
 fn syntax(chain: &ChainInfo) -> Syntax {
     let is_table = ["filter", "mangle", "raw", "security"].contains(&chain.table.as_str());
     let is_chain = ["INPUT", "FORWARD", "OUTPUT"].contains(&chain.name.as_str());
-    if chain.family == Family::Ip && is_table && is_chain { Syntax::Iptables } else { Syntax::Nft }
+    if chain.family != Family::Inet && is_table && is_chain { Syntax::Iptables } else { Syntax::Nft }
 }
 
 #[cfg(test)]

@@ -37,6 +37,12 @@ pub async fn remove(cluster_id: &str, data_dir: &Path) -> Result<(), NetworkErro
     let nodes = addresses.iter().filter(|address| of_cluster.contains(&address.ifindex()));
     let nodes: Vec<IpAddr> = nodes.filter_map(|address| address.primary_address().copied()).collect();
     for known in route.get_routes().await.map_err(failed)? {
+        if let Some(&IpAddr::V6(to)) = known.destination().filter(|_| known.priority() == Some(UNREACHABLE_METRIC))
+            && let Ok(range) = stead_api::Ipv6Net::new(to, known.dst_len())
+            && nodes.iter().any(|node| matches!(node, IpAddr::V6(node) if range.contains(node)))
+        {
+            route.del_route_if_exists(super::links::ipv6::catch_all(range)).await.map_err(failed)?;
+        }
         let is_catch_all = known.priority() == Some(UNREACHABLE_METRIC) && known.oif().is_none();
         if let Some(&IpAddr::V4(to)) = known.destination()
             && is_catch_all
@@ -51,6 +57,8 @@ pub async fn remove(cluster_id: &str, data_dir: &Path) -> Result<(), NetworkErro
     }
     let nft = Connection::<Nftables>::new().map_err(failed)?;
     nft.del_table_if_exists(format!("stead-{cluster_id}").as_str(), Family::Ip).await.map_err(failed)?;
+    // A kernel without IPv6 refuses this, and has no such table.
+    drop(nft.del_table_if_exists(format!("stead-{cluster_id}").as_str(), Family::Ip6).await);
     firewall::close(cluster_id).await
 }
 

@@ -20,13 +20,14 @@ use nlink::netlink::types::addr::Scope;
 use nlink::netlink::types::link::OperState;
 use nlink::netlink::types::route::{RouteProtocol, RouteScope, RouteType};
 use nlink::netlink::{Connection, Route};
-use stead_api::Cidr;
+use stead_api::{Cidr, PodRanges};
 
 use super::config::{ID_LEN, NetworkConfig, NetworkError, PodNet, Use};
 use super::fnv1a;
 use super::ipam::Pool;
 
 mod dns;
+pub mod ipv6;
 
 /// The gateway of all pods. No interface has this address: both sides have static entries with each other's MAC address.
 const GATEWAY: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
@@ -54,6 +55,7 @@ pub struct Links {
     dns: dns::DnsLink,
     pod_range: Cidr,
     service_range: Cidr,
+    dual_stack: Option<PodRanges>,
     nodes: BTreeMap<String, Pool>,
     pods: BTreeMap<String, Ipv4Addr>,
 }
@@ -69,6 +71,7 @@ impl Links {
             dns: dns::DnsLink::new(config),
             pod_range: config.pod_range,
             service_range: config.service_range,
+            dual_stack: config.dual_stack(),
             nodes: BTreeMap::new(),
             pods: BTreeMap::new(),
         };
@@ -105,6 +108,7 @@ impl Links {
         let up = self.route.set_link_up_by_index(index).await;
         up.map_err(|e| fail("bring up", name, e))?;
         self.tell_clients_from_nodes(config, index).await?;
+        self.ensure_own_ipv6(config, index).await?;
 
         let to = |range: Cidr| {
             let route = Ipv4Route::from_addr(range.first(), range.prefix_len()).dev_index(index);
@@ -245,7 +249,12 @@ impl Links {
         let inside: Connection<Route> = Connection::new_in(inside.as_fd()).map_err(failed)?;
         let pod_index = connect_inside(&inside, ip).await.map_err(failed)?;
 
-        disable_ipv6(name);
+        // The DNS server has only an IPv4 address.
+        let dual_stack = self.dual_stack.filter(|_| self.pod_range.contains(ip));
+        match dual_stack {
+            Some(_) => ipv6::enable(name)?,
+            None => disable_ipv6(name),
+        }
         // Needed for replies to 127.0.0.1:nodePort (N-22). The rules drop everything else to 127.0.0.0/8.
         set_sysctl(&format!("net/ipv4/conf/{name}/route_localnet"), "1")?;
         let link = self.link(name).await?;
@@ -258,6 +267,9 @@ impl Links {
         let to_pod =
             Ipv4Route::from_addr(ip, 32).dev_index(index).scope(RouteScope::Link).prefsrc(self.node_ip_for(ip));
         self.route.replace_route(to_pod).await.map_err(failed)?;
+        if let Some(ranges) = dual_stack {
+            self.connect_ipv6(ranges, ip, index, (&inside, pod_index)).await.map_err(failed)?;
+        }
         Ok(index)
     }
 
@@ -334,6 +346,9 @@ impl Links {
         }
         let removed = self.route.del_route_if_exists(catch_all(self.pod_range)).await;
         removed.map_err(|e| fail("remove route", self.pod_range, e))?;
+        if let Some(PodRanges { six, .. }) = self.dual_stack {
+            self.route.del_route_if_exists(ipv6::catch_all(six)).await.map_err(|e| fail("remove route", six, e))?;
+        }
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! Programs Services and NetworkPolicies into the kernel: one nftables table per cluster, and one transaction per [`Ruleset`].
+//! Programs Services and NetworkPolicies into the kernel: one nftables table per cluster and address family, and one transaction per [`Ruleset`].
 //!
 //! Contract: the table `stead-<cluster id>` forwards according to the last applied ruleset, and never to a part of one.
 //! Only Service ports that differ from the last ruleset are sent. Sets with clients (session affinity) are kept as long
@@ -8,6 +8,7 @@
 //! Source: behaviour rows N-01 to N-13, N-22.
 
 mod base;
+mod family;
 mod policy;
 mod port;
 mod table;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 use nlink::netlink::netfilter::{ConntrackFilter, ConntrackStatus, IpProtocol};
 use nlink::netlink::nftables::Verdict;
 use nlink::netlink::{Connection, Netfilter, Nftables};
+use stead_api::IpFamily;
 use stead_net::policy::PolicyRules;
 use stead_net::proxy::{Endpoint, PortId, Protocol, Ruleset, ServicePort};
 
@@ -25,7 +27,7 @@ use super::config::{NetworkConfig, NetworkError};
 use base::Base;
 use policy::Isolation;
 use port::Rendered;
-use table::{AffinitySet, FAMILY, SharedKey, Step};
+use table::{AffinitySet, SharedKey, Step};
 
 /// A number of elements that always fits into one netlink attribute (64 KiB).
 const ELEMENTS_PER_MESSAGE: usize = 256;
@@ -56,13 +58,21 @@ struct Applied {
 type Claims = BTreeMap<SharedKey, BTreeMap<PortId, Option<String>>>;
 
 impl Rules {
-    pub async fn open(config: &NetworkConfig) -> Result<Rules, NetworkError> {
+    /// The rules of each family that the cluster has.
+    pub async fn open_all(config: &NetworkConfig) -> Result<BTreeMap<IpFamily, Rules>, NetworkError> {
+        let mut all = BTreeMap::new();
+        for base in std::iter::once(Base::new(config)).chain(Base::of_ipv6(config)) {
+            all.insert(IpFamily::of(base.pod_range.addr()), Rules::open(base).await?);
+        }
+        Ok(all)
+    }
+
+    async fn open(base: Base) -> Result<Rules, NetworkError> {
         let nft = Connection::<Nftables>::new().map_err(|e| fail("open netlink socket for", "nftables", e))?;
         // The whole table of a large cluster is sent in one message, which may exceed the usual limit of 200 KiB.
         rustix::net::sockopt::set_socket_send_buffer_size_force(nft.socket(), SEND_BUFFER_BYTES)
             .map_err(|e| NetworkError::new("size send buffer for", "nftables", e))?;
-        let mut rules =
-            Rules { nft, base: Base::new(config), policies: PolicyRules::default(), applied: None, handle: None };
+        let mut rules = Rules { nft, base, policies: PolicyRules::default(), applied: None, handle: None };
         if rules.table_handle().await?.is_none() {
             rules.apply(Ruleset::default()).await?;
         }
@@ -119,7 +129,7 @@ impl Rules {
     pub async fn remove_all(&mut self) -> Result<(), NetworkError> {
         self.applied = None;
         let table = self.base.table.as_str();
-        let deleted = self.nft.del_table_if_exists(table, FAMILY).await;
+        let deleted = self.nft.del_table_if_exists(table, self.base.layout.table).await;
         deleted.map_err(|e| fail("delete table", table, e))?;
         Ok(())
     }
@@ -127,24 +137,25 @@ impl Rules {
     /// The handle of the table; `None` if it does not exist.
     async fn table_handle(&self) -> Result<Option<u64>, NetworkError> {
         let table = self.base.table.as_str();
-        let tables = self.nft.list_tables_in(FAMILY).await;
+        let tables = self.nft.list_tables_in(self.base.layout.table).await;
         let tables = tables.map_err(|e| fail("look for table", table, e))?;
         Ok(tables.iter().find(|t| t.name == table).map(|t| t.handle))
     }
 
     async fn commit(&self, steps: Vec<Step>) -> Result<(), NetworkError> {
         let table = self.base.table.as_str();
+        let family = self.base.layout.table;
         let mut batch = self.nft.transaction();
         for step in steps {
             batch = match step {
-                Step::AddTable => batch.add_table(table, FAMILY),
-                Step::DeleteTable => batch.del_table(table, FAMILY),
+                Step::AddTable => batch.add_table(table, family),
+                Step::DeleteTable => batch.del_table(table, family),
                 Step::AddChain(chain) => batch.add_chain(*chain),
-                Step::FlushChain(name) => batch.flush_chain(table, &name, FAMILY),
-                Step::DeleteChain(name) => batch.del_chain(table, &name, FAMILY),
+                Step::FlushChain(name) => batch.flush_chain(table, &name, family),
+                Step::DeleteChain(name) => batch.del_chain(table, &name, family),
                 Step::AddRule(rule) => batch.add_rule(*rule),
                 Step::AddSet(set) => batch.add_set(*set),
-                Step::DeleteSet(name) => batch.del_set(table, &name, FAMILY),
+                Step::DeleteSet(name) => batch.del_set(table, &name, family),
                 Step::AddElements(set, elements) => {
                     elements.chunks(ELEMENTS_PER_MESSAGE).fold(batch, |batch, some| batch.add_set_elements(&set, some))
                 }

@@ -18,6 +18,7 @@ use nlink::netlink::namespace::{self, Netns};
 use nlink::netlink::route::Ipv4Route;
 use nlink::netlink::rule::RuleBuilder;
 use nlink::netlink::{Connection, Nftables, Route};
+use stead_api::IpFamily::V4;
 use stead_net::policy::{Allowance, GroupId, Member, Peer, PortRange};
 use stead_net::proxy::{Guard, Protocol, Ruleset};
 
@@ -109,7 +110,7 @@ fn n_01_a_cluster_ip_is_reachable_from_pods_and_host_and_balances_over_endpoints
     serve(&a, "a", 8080);
     serve(&b, "b", 8080);
     let web = service("10.96.3.4", &[(a_ip, 8080), (b_ip, 8080)]);
-    network.apply(&ruleset(&[("web", &web)])).unwrap();
+    network.apply(V4, &ruleset(&[("web", &web)])).unwrap();
     let vip = ip("10.96.3.4");
     for from in [&client, &machine.host, &a] {
         assert_eq!(answers(from, vip, 80), ["a", "b"]);
@@ -119,15 +120,15 @@ fn n_01_a_cluster_ip_is_reachable_from_pods_and_host_and_balances_over_endpoints
     assert_eq!(ask(&machine.host, ip("10.96.9.9"), 80), Err(ErrorKind::ConnectionRefused));
 
     let only_a = service("10.96.3.4", &[(a_ip, 8080)]);
-    network.apply(&ruleset(&[("web", &only_a)])).unwrap();
+    network.apply(V4, &ruleset(&[("web", &only_a)])).unwrap();
     assert_eq!(answers(&client, vip, 80), ["a"]);
     assert_eq!(ask(&client, vip, 80).unwrap(), "a 10.244.0.3", "the client's address is kept");
     assert_eq!(ask(&a, vip, 80).unwrap(), "a 10.244.0.1", "to itself: by way of the node");
     assert_eq!(ask(&machine.host, vip, 80).unwrap(), "a 10.244.0.1");
 
-    network.apply(&ruleset(&[("web", &service("10.96.3.4", &[]))])).unwrap();
+    network.apply(V4, &ruleset(&[("web", &service("10.96.3.4", &[]))])).unwrap();
     assert_eq!(ask(&client, vip, 80), Err(ErrorKind::ConnectionRefused), "no endpoints");
-    network.apply(&Ruleset::default()).unwrap();
+    network.apply(V4, &Ruleset::default()).unwrap();
     assert_eq!(ask(&client, vip, 80), Err(ErrorKind::ConnectionRefused));
 }
 
@@ -140,19 +141,19 @@ fn n_05_n_22_a_node_port_answers_on_every_address_of_the_machine() {
     serve(&a, "a", 8080);
     let mut web = service("10.96.3.4", &[(a_ip, 8080)]);
     web.node_port = Some(30080);
-    network.apply(&ruleset(&[("web", &web)])).unwrap();
+    network.apply(V4, &ruleset(&[("web", &web)])).unwrap();
     for here in ["127.0.0.1", "192.0.2.2", "10.244.0.1", "10.244.1.1"] {
         assert_eq!(ask(&machine.host, ip(here), 30080).unwrap(), "a 10.244.0.1", "{here}");
     }
     assert_eq!(ask(&outside, ip("192.0.2.2"), 30080).unwrap(), "a 10.244.0.1");
     assert_eq!(ask(&a, ip("10.244.1.1"), 30080).unwrap(), "a 10.244.0.1");
 
-    web.external_ips = vec![ip("203.0.113.7")];
-    network.apply(&ruleset(&[("web", &web)])).unwrap();
+    web.external_ips = vec![ip("203.0.113.7").into()];
+    network.apply(V4, &ruleset(&[("web", &web)])).unwrap();
     assert_eq!(ask(&a, ip("203.0.113.7"), 80).unwrap(), "a 10.244.0.1", "N-06");
 
     web.endpoints.clear();
-    network.apply(&ruleset(&[("web", &web)])).unwrap();
+    network.apply(V4, &ruleset(&[("web", &web)])).unwrap();
     assert_eq!(ask(&outside, ip("192.0.2.2"), 30080), Err(ErrorKind::ConnectionRefused));
     assert_eq!(ask(&a, ip("203.0.113.7"), 80), Err(ErrorKind::ConnectionRefused));
 }
@@ -190,9 +191,9 @@ fn n_08_a_client_keeps_its_endpoint_while_that_exists() {
     let all: Vec<_> = pods.iter().map(|(ip, _)| (*ip, 8080)).collect();
     let mut web = service("10.96.3.4", &all);
     web.affinity_seconds = Some(10800);
-    network.apply(&ruleset(&[("web", &web)])).unwrap();
+    network.apply(V4, &ruleset(&[("web", &web)])).unwrap();
     let (_, client) = pod(&network, "node-0", "client");
-    let vip = web.cluster_ip.unwrap();
+    let vip = ip("10.96.3.4");
     let chosen = answers(&client, vip, 80);
     assert_eq!(chosen.len(), 1);
     let at = ["a", "b", "c"].iter().position(|name| chosen == [*name]).unwrap();
@@ -200,22 +201,22 @@ fn n_08_a_client_keeps_its_endpoint_while_that_exists() {
     // Other endpoints are removed and added: the client keeps its endpoint.
     let mut fewer = web.clone();
     fewer.endpoints = to_endpoints(&all[at..=at]);
-    network.apply(&ruleset(&[("web", &fewer)])).unwrap();
-    network.apply(&ruleset(&[("web", &web)])).unwrap();
+    network.apply(V4, &ruleset(&[("web", &fewer)])).unwrap();
+    network.apply(V4, &ruleset(&[("web", &web)])).unwrap();
     assert_eq!(answers(&client, vip, 80), chosen);
 
     // The client's endpoint is removed: it gets another one and keeps that.
     let mut without = web.clone();
     without.endpoints.remove(at);
-    network.apply(&ruleset(&[("web", &without)])).unwrap();
+    network.apply(V4, &ruleset(&[("web", &without)])).unwrap();
     let second = answers(&client, vip, 80);
     assert_eq!(second.len(), 1);
     assert_ne!(second, chosen);
-    network.apply(&ruleset(&[("web", &web)])).unwrap();
+    network.apply(V4, &ruleset(&[("web", &web)])).unwrap();
     assert_eq!(answers(&client, vip, 80), second);
 
     web.affinity_seconds = None;
-    network.apply(&ruleset(&[("web", &web)])).unwrap();
+    network.apply(V4, &ruleset(&[("web", &web)])).unwrap();
     assert_eq!(answers(&client, vip, 80), ["a", "b", "c"]);
 }
 
@@ -228,14 +229,14 @@ fn n_08_a_client_is_forgotten_after_the_timeout() {
     serve(&pods[1].1, "b", 8080);
     let mut web = service("10.96.3.4", &[(pods[0].0, 8080), (pods[1].0, 8080)]);
     web.affinity_seconds = Some(1);
-    network.apply(&ruleset(&[("web", &web)])).unwrap();
+    network.apply(V4, &ruleset(&[("web", &web)])).unwrap();
     let host = &machine.host;
-    assert_eq!(answers(host, web.cluster_ip.unwrap(), 80).len(), 1);
+    assert_eq!(answers(host, ip("10.96.3.4"), 80).len(), 1);
     let began = Instant::now();
     let mut seen = Vec::new();
     while seen.len() < 2 && began.elapsed() < Duration::from_secs(40) {
         std::thread::sleep(Duration::from_millis(1300));
-        seen.extend(answers(host, web.cluster_ip.unwrap(), 80));
+        seen.extend(answers(host, ip("10.96.3.4"), 80));
         seen.sort();
         seen.dedup();
     }
@@ -265,7 +266,7 @@ fn a_udp_client_of_a_removed_endpoint_gets_another_one() {
         rules
     };
     let all: Vec<_> = pods.iter().map(|(ip, _)| (*ip, 5353)).collect();
-    network.apply(&rules_of(&all)).unwrap();
+    network.apply(V4, &rules_of(&all)).unwrap();
     let (_, client) = pod(&network, "node-1", "client");
     let socket = client.run(|| UdpSocket::bind("0.0.0.0:0")).unwrap().unwrap();
     socket.connect("10.96.3.4:80").unwrap();
@@ -279,7 +280,7 @@ fn a_udp_client_of_a_removed_endpoint_gets_another_one() {
     let first = ask();
     assert_eq!(ask(), first, "one flow keeps its endpoint");
     let (others, other) = if first == "a" { (&all[1..], "b") } else { (&all[..1], "a") };
-    network.apply(&rules_of(others)).unwrap();
+    network.apply(V4, &rules_of(others)).unwrap();
     assert_eq!(ask(), other);
 
     // The same with the endpoints of a node.
@@ -290,10 +291,10 @@ fn a_udp_client_of_a_removed_endpoint_gets_another_one() {
         port.local.insert("node-1".into(), to_endpoints(&[endpoint]));
         rules
     };
-    network.apply(&local_rules(others[0])).unwrap();
+    network.apply(V4, &local_rules(others[0])).unwrap();
     assert_eq!(ask(), other);
     let before = all.iter().find(|endpoint| **endpoint != others[0]).unwrap();
-    network.apply(&local_rules(*before)).unwrap();
+    network.apply(V4, &local_rules(*before)).unwrap();
     assert_eq!(ask(), first);
 }
 
@@ -310,12 +311,12 @@ fn load_balancer_ips_lead_to_pods_for_those_who_may_use_them() {
     let (_, far) = pod(&network, "node-1", "uid-far");
     serve(&a, "a", 8080);
     let mut web = service("10.96.3.4", &[(a_ip, 8080)]);
-    web.external_ips = vec![ip("10.64.0.1")];
-    network.apply(&ruleset(&[("web", &web)])).unwrap();
+    web.external_ips = vec![ip("10.64.0.1").into()];
+    network.apply(V4, &ruleset(&[("web", &web)])).unwrap();
     assert_eq!(ask(&machine.host, ip("10.64.0.1"), 80).unwrap(), "a 10.244.0.1");
     assert_eq!(ask(&machine.host, ip("10.64.0.2"), 80), Err(ErrorKind::ConnectionRefused), "no Service has it");
-    web.guard = Some(Guard { ips: web.external_ips.clone(), sources: vec![range("10.244.1.0/24")] });
-    network.apply(&ruleset(&[("web", &web)])).unwrap();
+    web.guard = Some(Guard { ips: web.external_ips.clone(), sources: vec![range("10.244.1.0/24").into()] });
+    network.apply(V4, &ruleset(&[("web", &web)])).unwrap();
     assert!(is_dropped(&machine.host, ip("10.64.0.1"), 80));
     assert_eq!(ask(&far, ip("10.64.0.1"), 80).unwrap(), "a 10.244.0.1");
 
@@ -344,7 +345,7 @@ fn two_clusters_on_one_machine_do_not_affect_each_other() {
     for (network, vip, endpoint) in [(&one, "10.96.0.5", a_ip), (&two, "10.97.0.5", b_ip)] {
         let mut web = service(vip, &[(endpoint, 8080)]);
         web.node_port = Some(30080);
-        network.apply(&ruleset(&[("web", &web)])).unwrap();
+        network.apply(V4, &ruleset(&[("web", &web)])).unwrap();
     }
     let host = &machine.host;
     assert_eq!(ask(host, ip("10.244.0.1"), 30080).unwrap(), "a 10.244.0.1");
@@ -379,7 +380,7 @@ fn pods_reach_only_the_published_ports_of_another_cluster() {
     web.node_port = Some(30080);
     let mut api = service("10.96.0.1", &[(ip("10.244.0.1"), 6443)]);
     api.port = 443;
-    one.apply(&ruleset(&[("web", &web), ("api", &api)])).unwrap();
+    one.apply(V4, &ruleset(&[("web", &web), ("api", &api)])).unwrap();
     let refused = Err(ErrorKind::ConnectionRefused);
     assert_eq!(ask(&b, a_ip, 8080), refused, "a pod's own address");
     assert_eq!(ask(&b, ip("10.96.0.5"), 80), refused, "a Service's");
@@ -441,12 +442,12 @@ fn rules_stay_in_force_after_a_restart_until_new_ones_replace_them() {
     let (a_ip, a) = pod(&network, "node-0", "uid-a");
     serve(&a, "a", 8080);
     let web = service("10.96.3.4", &[(a_ip, 8080)]);
-    network.apply(&ruleset(&[("web", &web)])).unwrap();
+    network.apply(V4, &ruleset(&[("web", &web)])).unwrap();
     drop(network);
     let network = machine.network();
     assert_eq!(ask(&machine.host, ip("10.96.3.4"), 80).unwrap(), "a 10.244.0.1");
     let moved = service("10.96.7.7", &[(a_ip, 8080)]);
-    network.apply(&ruleset(&[("web", &moved)])).unwrap();
+    network.apply(V4, &ruleset(&[("web", &moved)])).unwrap();
     assert_eq!(ask(&machine.host, ip("10.96.7.7"), 80).unwrap(), "a 10.244.0.1");
     assert_eq!(ask(&machine.host, ip("10.96.3.4"), 80), Err(ErrorKind::ConnectionRefused));
 }
@@ -460,14 +461,14 @@ fn of_two_services_with_one_address_the_first_has_it_until_it_is_deleted() {
     serve(&a, "two", 2);
     let mut one = service("10.96.0.21", &[(a_ip, 1)]);
     let mut two = service("10.96.0.22", &[(a_ip, 2)]);
-    one.external_ips = vec![ip("203.0.113.7")];
-    two.external_ips = vec![ip("203.0.113.7")];
-    network.apply(&ruleset(&[("one", &one), ("two", &two)])).unwrap();
+    one.external_ips = vec![ip("203.0.113.7").into()];
+    two.external_ips = vec![ip("203.0.113.7").into()];
+    network.apply(V4, &ruleset(&[("one", &one), ("two", &two)])).unwrap();
     assert_eq!(answers(&machine.host, ip("10.96.0.22"), 80), ["two"]);
     assert_eq!(answers(&a, ip("203.0.113.7"), 80), ["one"]);
-    network.apply(&ruleset(&[("two", &two)])).unwrap();
+    network.apply(V4, &ruleset(&[("two", &two)])).unwrap();
     assert_eq!(answers(&a, ip("203.0.113.7"), 80), ["two"]);
-    network.apply(&ruleset(&[("one", &one), ("two", &two)])).unwrap();
+    network.apply(V4, &ruleset(&[("one", &one), ("two", &two)])).unwrap();
     assert_eq!(answers(&a, ip("203.0.113.7"), 80), ["one"]);
 }
 
@@ -483,12 +484,12 @@ fn one_of_a_thousand_services_changes_without_the_others() {
         rules.ports.extend(ruleset(&[(&format!("web-{i}"), &web)]).ports);
     }
     let began = Instant::now();
-    network.apply(&rules).unwrap();
+    network.apply(V4, &rules).unwrap();
     let all = began.elapsed();
     let changed = service("10.96.4.1", &[endpoint(7, 1)]);
     rules.ports.extend(ruleset(&[("web-0", &changed)]).ports);
     let began = Instant::now();
-    network.apply(&rules).unwrap();
+    network.apply(V4, &rules).unwrap();
     let one = began.elapsed();
     println!("1000 services {all:?}, one of them {one:?}");
     assert!(one < all / 4, "one change costs {one:?}, all {all:?}");
@@ -510,13 +511,13 @@ fn a_selected_pod_is_reached_only_by_whom_its_policies_name() {
     };
     let rules = |allowed: Vec<Allowance>| Arc::new(BTreeSet::from_iter(allowed));
     let apply = |policies: &PolicyRules| {
-        network.isolate(policies).unwrap();
-        network.apply(&ruleset(&[("web", &service("10.96.3.4", &[(a_ip, 80)]))])).unwrap();
+        network.isolate(V4, policies).unwrap();
+        network.apply(V4, &ruleset(&[("web", &service("10.96.3.4", &[(a_ip, 80)]))])).unwrap();
     };
     let refused = Err(ErrorKind::HostUnreachable);
     let mut policies = PolicyRules::default();
-    policies.ingress.insert(a_ip, rules(vec![allow(Peer::Group(group("b", false)), Some((80, 80)))]));
-    policies.groups.insert(group("b", false), OrdSet::unit(Member { ip: b_ip, port: None }));
+    policies.ingress.insert(a_ip.into(), rules(vec![allow(Peer::Group(group("b", false)), Some((80, 80)))]));
+    policies.groups.insert(group("b", false), OrdSet::unit(Member { ip: b_ip.into(), port: None }));
     apply(&policies);
     assert_eq!(ask(&b, a_ip, 80).unwrap(), "a 10.244.0.3");
     assert_eq!(
@@ -530,9 +531,9 @@ fn a_selected_pod_is_reached_only_by_whom_its_policies_name() {
 
     // Its members change, and so do the rules of another pod.
     policies.groups.insert(group("b", false), OrdSet::new());
-    let port = Member { ip: b_ip, port: Some((Protocol::Tcp, 80)) };
+    let port = Member { ip: b_ip.into(), port: Some((Protocol::Tcp, 80)) };
     policies.groups.insert(group("b:http", true), OrdSet::unit(port));
-    policies.egress.insert(a_ip, rules(vec![allow(Peer::Group(group("b:http", true)), None)]));
+    policies.egress.insert(a_ip.into(), rules(vec![allow(Peer::Group(group("b:http", true)), None)]));
     apply(&policies);
     assert_eq!((ask(&b, a_ip, 80), ask(&a, ip("10.244.0.1"), 6443)), (refused.clone(), refused));
     assert_eq!(ask(&a, b_ip, 80).unwrap(), "b 10.244.0.2");

@@ -61,7 +61,10 @@ impl Backend {
         let Some(service) = entry.service() else { return backend };
         backend.external = external(&service, &key.port);
         let Some(port) = port_name(&service, &key.port) else { return backend };
-        for slice in entry.slices() {
+        // With a selector, each pod is in the slices of both families.
+        let family = service.spec.as_ref().filter(|spec| spec.selector.is_some()).map(crate::catalog::first_family);
+        for slice in entry.slices().into_iter().filter(|slice| family.is_none_or(|family| slice.address_type == family))
+        {
             backend.add(&slice, &port, namespace, snapshot);
         }
         for endpoints in [&mut backend.ready, &mut backend.draining] {

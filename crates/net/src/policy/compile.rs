@@ -1,7 +1,7 @@
 //! Turns one NetworkPolicy into rules that can be asked about a pod.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1 as core;
@@ -10,7 +10,7 @@ use k8s_openapi::api::networking::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector as TypedSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use stead_api::{Cidr, LabelSelector, Object, TextMap};
+use stead_api::{IpFamily, IpNet, LabelSelector, Object, TextMap, address_number};
 use stead_kinds::pod::containers::main_and_sidecars;
 
 use super::rules::{Allowance, Allowed, GroupId, Member, Peer, PortRange};
@@ -18,7 +18,7 @@ use crate::proxy::Protocol;
 
 /// What policies see of a pod that has an address of its own.
 pub struct Pod {
-    pub ip: Ipv4Addr,
+    pub ip: IpAddr,
     pub namespace: Arc<str>,
     pub labels: TextMap,
     /// `None` for the DNS server, which is no pod.
@@ -32,7 +32,7 @@ pub type NamedPort = (String, Protocol, u16);
 impl Pod {
     /// `None` for pods without an address, those that are over, and those in the node's network, which count as the node. `starting` is the
     /// address of a pod whose status does not tell it yet.
-    pub fn read(object: &Object, starting: Option<Ipv4Addr>) -> Option<Pod> {
+    pub fn read(family: IpFamily, object: &Object, starting: Option<IpAddr>) -> Option<Pod> {
         let pod = object.view::<core::Pod>();
         let (spec, status) = (pod.spec.as_ref()?, pod.status.as_ref());
         let is_over = matches!(status.and_then(|status| status.phase.as_deref()), Some("Succeeded" | "Failed"));
@@ -44,7 +44,7 @@ impl Pod {
             Some((name, protocol(port.protocol.as_deref())?, u16::try_from(port.container_port).ok()?))
         };
         Some(Pod {
-            ip: starting.or_else(|| status?.pod_ip.as_deref()?.parse().ok())?,
+            ip: starting.or_else(|| crate::catalog::pod_ip(status?, family))?,
             namespace: Arc::clone(&object.key.namespace),
             labels: object.meta.labels.clone(),
             node: spec.node_name.clone(),
@@ -63,7 +63,7 @@ impl Pod {
 pub struct Group {
     namespaces: Namespaces,
     pods: LabelSelector,
-    within: Option<(Ipv4Addr, Ipv4Addr)>,
+    within: Option<(IpAddr, IpAddr)>,
     port: Option<(String, Protocol)>,
 }
 
@@ -145,11 +145,11 @@ enum Port {
 }
 
 impl Policy {
-    pub fn read(object: &Object) -> Policy {
+    pub fn read(family: IpFamily, object: &Object) -> Policy {
         let policy = object.view::<NetworkPolicy>();
         let none = NetworkPolicySpec::default();
         let spec = policy.spec.as_ref().unwrap_or(&none);
-        let mut draft = Draft { namespace: Arc::clone(&object.key.namespace), groups: BTreeMap::new() };
+        let mut draft = Draft { family, namespace: Arc::clone(&object.key.namespace), groups: BTreeMap::new() };
         let types = spec.policy_types.iter().flatten().collect::<Vec<_>>();
         // By default every policy is about ingress, and about egress if it has rules for that.
         let has_egress = spec.egress.as_ref().is_some_and(|rules| !rules.is_empty());
@@ -196,6 +196,7 @@ impl Policy {
 
 /// A policy in the making.
 struct Draft {
+    family: IpFamily,
     namespace: Arc<str>,
     groups: BTreeMap<GroupId, Group>,
 }
@@ -203,7 +204,7 @@ struct Draft {
 /// The other side of a rule.
 enum Side {
     Anyone,
-    Range(Ipv4Addr, Ipv4Addr),
+    Range(IpAddr, IpAddr),
     Pods(Group),
 }
 
@@ -269,7 +270,7 @@ impl Draft {
         let mut sides = Vec::new();
         for peer in peers {
             if let Some(block) = &peer.ip_block {
-                sides.extend(ranges(block).into_iter().map(|(first, last)| Side::Range(first, last)));
+                sides.extend(ranges(self.family, block).into_iter().map(|(first, last)| Side::Range(first, last)));
                 continue;
             }
             let namespaces = match &peer.namespace_selector {
@@ -322,24 +323,21 @@ fn read_ports(given: &[NetworkPolicyPort]) -> Vec<Port> {
     given.iter().filter_map(read).collect()
 }
 
-/// The addresses of a block without its exceptions. None for IPv6: pods have no such addresses.
-fn ranges(block: &IPBlock) -> Vec<(Ipv4Addr, Ipv4Addr)> {
-    let Ok(whole) = block.cidr.parse::<Cidr>() else { return Vec::new() };
-    let mut except: Vec<Cidr> = block.except.iter().flatten().filter_map(|one| one.parse().ok()).collect();
+/// The addresses of a block without its exceptions. None for a block of the other family.
+fn ranges(family: IpFamily, block: &IPBlock) -> Vec<(IpAddr, IpAddr)> {
+    let Some(whole) = family.range(&block.cidr) else { return Vec::new() };
+    let mut except: Vec<IpNet> = block.except.iter().flatten().filter_map(|one| family.range(one)).collect();
     except.sort();
-    // Wider than an address, since the one after the last has none.
-    let (mut next, last) = (u64::from(u32::from(whole.first())), u64::from(u32::from(whole.last())));
-    let address = |number: u64| Ipv4Addr::from(u32::try_from(number).unwrap_or(u32::MAX));
-    let mut found = Vec::new();
+    let (mut next, mut found) = (whole.network(), Vec::new());
     for gap in except {
-        let (start, end) = (u64::from(u32::from(gap.first())), u64::from(u32::from(gap.last())));
-        if start > next {
-            found.push((address(next), address(start - 1)));
+        if gap.network() > next {
+            found.push((next, family.numbered(address_number(gap.network()) - 1)));
         }
-        next = next.max(end + 1);
+        if gap.broadcast() >= whole.broadcast() {
+            return found;
+        }
+        next = next.max(family.numbered(address_number(gap.broadcast()) + 1));
     }
-    if next <= last {
-        found.push((address(next), address(last)));
-    }
+    found.push((next, whole.broadcast()));
     found
 }

@@ -4,11 +4,11 @@
 //! group that it can belong to; a changed policy or namespace, that for each pod of its namespace. Only a group that is new looks at all pods.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use stead_api::{Key, KindName, Revision, TextMap};
+use stead_api::{IpFamily, Key, KindName, Revision, TextMap};
 use stead_store::{Expired, Head};
 
 use super::compile::{Group, Pod, Policy};
@@ -24,21 +24,22 @@ const DNS_NAMESPACE: &str = "kube-system";
 const DNS_LABEL: (&str, &str) = ("k8s-app", "kube-dns");
 const DNS_PORTS: [(&str, Protocol, u16); 2] = [("dns", Protocol::Udp, 53), ("dns-tcp", Protocol::Tcp, 53)];
 
-/// The policies of a cluster and what follows for the pods of one machine.
+/// The policies of a cluster and what follows for the pods of one machine, in one address family.
 pub struct Policies {
+    family: IpFamily,
     /// The nodes that run on this machine.
     nodes: BTreeSet<String>,
-    dns_ip: Ipv4Addr,
+    dns_ip: IpAddr,
     seen: Option<Revision>,
     policies: BTreeMap<Key, Policy>,
     /// By the namespace of their pods, if that is a single one.
     groups: BTreeMap<Option<Arc<str>>, BTreeMap<GroupId, Group>>,
     /// Under which address each pod is in the rules. Empty without policies.
-    addresses: BTreeMap<Key, Ipv4Addr>,
+    addresses: BTreeMap<Key, IpAddr>,
     /// The same by address: for a moment two pods can have one.
-    holders: BTreeSet<(Ipv4Addr, Key)>,
+    holders: BTreeSet<(IpAddr, Key)>,
     /// The addresses of pods whose status does not tell them yet.
-    starting: BTreeMap<Key, Ipv4Addr>,
+    starting: BTreeMap<Key, IpAddr>,
     rules: PolicyRules,
 }
 
@@ -52,8 +53,9 @@ struct Changes {
 }
 
 impl Policies {
-    pub fn new(nodes: impl IntoIterator<Item = String>, dns_ip: Ipv4Addr) -> Policies {
+    pub fn new(family: IpFamily, nodes: impl IntoIterator<Item = String>, dns_ip: IpAddr) -> Policies {
         Policies {
+            family,
             nodes: nodes.into_iter().collect(),
             dns_ip,
             seen: None,
@@ -85,7 +87,7 @@ impl Policies {
     }
 
     /// Makes the rules of a pod that is about to start: it must not run before they hold. Returns whether any has changed.
-    pub fn expect(&mut self, head: &Head, uid: &str, ip: Ipv4Addr) -> bool {
+    pub fn expect(&mut self, head: &Head, uid: &str, ip: IpAddr) -> bool {
         if self.policies.is_empty() {
             return false;
         }
@@ -109,7 +111,7 @@ impl Policies {
         let is_first = self.policies.is_empty();
         for key in &changes.policies {
             match head.snapshot.get(key) {
-                Some(policy) => drop(self.policies.insert(key.clone(), Policy::read(policy))),
+                Some(policy) => drop(self.policies.insert(key.clone(), Policy::read(self.family, policy))),
                 None => drop(self.policies.remove(key)),
             }
         }
@@ -132,7 +134,7 @@ impl Policies {
             differs |= self.settle(head, &pod);
         }
         if changes.namespaces.iter().any(|name| **name == *DNS_NAMESPACE) {
-            differs |= self.join_groups(head, &self.dns_server());
+            differs |= self.dns_server().is_some_and(|server| self.join_groups(head, &server));
         }
         differs
     }
@@ -159,8 +161,8 @@ impl Policies {
         let pods = head
             .snapshot
             .list(PODS, "")
-            .filter_map(|pod| Pod::read(pod, self.starting.get(&pod.key).copied()))
-            .chain([self.dns_server()]);
+            .filter_map(|pod| Pod::read(self.family, pod, self.starting.get(&pod.key).copied()))
+            .chain(self.dns_server());
         let mut members = vec![OrdSet::new(); fresh.len()];
         for pod in pods {
             let labels = namespace_labels(head, &pod.namespace);
@@ -178,11 +180,11 @@ impl Policies {
     /// Brings all that the rules say of a pod up to date.
     fn settle(&mut self, head: &Head, key: &Key) -> bool {
         let object = head.snapshot.get(key);
-        let told = object.and_then(|object| Pod::read(object, None)).map(|pod| pod.ip);
+        let told = object.and_then(|object| Pod::read(self.family, object, None)).map(|pod| pod.ip);
         if object.is_none() || told.is_some() && told == self.starting.get(key).copied() {
             self.starting.remove(key);
         }
-        let pod = object.and_then(|object| Pod::read(object, self.starting.get(key).copied()));
+        let pod = object.and_then(|object| Pod::read(self.family, object, self.starting.get(key).copied()));
         let mut differs = false;
         let known = self.addresses.get(key).copied();
         if let Some(ip) = known.filter(|ip| pod.as_ref().is_none_or(|pod| pod.ip != *ip)) {
@@ -208,7 +210,7 @@ impl Policies {
     }
 
     /// Removes the address of a pod of this namespace.
-    fn withdraw(&mut self, ip: Ipv4Addr, namespace: &Arc<str>) {
+    fn withdraw(&mut self, ip: IpAddr, namespace: &Arc<str>) {
         set(&mut self.rules.ingress, ip, None);
         set(&mut self.rules.egress, ip, None);
         for (id, _) in possible_groups(&self.groups, namespace) {
@@ -242,15 +244,15 @@ impl Policies {
         (ingress.map(Arc::new), egress.map(Arc::new))
     }
 
-    fn dns_server(&self) -> Pod {
+    fn dns_server(&self) -> Option<Pod> {
         let port = |(name, protocol, number): (&str, Protocol, u16)| (name.to_owned(), protocol, number);
-        Pod {
+        (IpFamily::of(self.dns_ip) == self.family).then(|| Pod {
             ip: self.dns_ip,
             namespace: DNS_NAMESPACE.into(),
             labels: [DNS_LABEL].into_iter().collect(),
             node: None,
             ports: DNS_PORTS.map(port).into(),
-        }
+        })
     }
 }
 
@@ -277,7 +279,7 @@ fn possible_groups<'a>(
     [None, Some(Arc::clone(namespace))].into_iter().filter_map(|place| groups.get(&place)).flatten()
 }
 
-fn set(pods: &mut OrdMap<Ipv4Addr, Allowed>, ip: Ipv4Addr, allowed: Option<Allowed>) -> bool {
+fn set(pods: &mut OrdMap<IpAddr, Allowed>, ip: IpAddr, allowed: Option<Allowed>) -> bool {
     if pods.get(&ip) == allowed.as_ref() {
         return false;
     }
@@ -289,12 +291,7 @@ fn set(pods: &mut OrdMap<Ipv4Addr, Allowed>, ip: Ipv4Addr, allowed: Option<Allow
 }
 
 /// Makes this the only member of the group with its address.
-fn set_member(
-    groups: &mut OrdMap<GroupId, OrdSet<Member>>,
-    group: &GroupId,
-    ip: Ipv4Addr,
-    now: Option<Member>,
-) -> bool {
+fn set_member(groups: &mut OrdMap<GroupId, OrdSet<Member>>, group: &GroupId, ip: IpAddr, now: Option<Member>) -> bool {
     let lowest = Member { ip, port: None };
     let known = groups.get(group).and_then(|members| members.range(lowest..).next().copied());
     let known = known.filter(|member| member.ip == ip);

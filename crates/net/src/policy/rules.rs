@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
@@ -14,9 +14,9 @@ use crate::proxy::Protocol;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PolicyRules {
     /// By address, who may open connections to the pod. Pods that are not here are open.
-    pub ingress: OrdMap<Ipv4Addr, Allowed>,
+    pub ingress: OrdMap<IpAddr, Allowed>,
     /// By address, where the pod may open connections to.
-    pub egress: OrdMap<Ipv4Addr, Allowed>,
+    pub egress: OrdMap<IpAddr, Allowed>,
     /// The pods that [`Peer::Group`] stands for.
     pub groups: OrdMap<GroupId, OrdSet<Member>>,
 }
@@ -42,7 +42,7 @@ pub struct Allowance {
 pub enum Peer {
     Anyone,
     /// From the first to the last address.
-    Range(Ipv4Addr, Ipv4Addr),
+    Range(IpAddr, IpAddr),
     Group(GroupId),
 }
 
@@ -64,13 +64,13 @@ pub struct GroupId {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Member {
-    pub ip: Ipv4Addr,
+    pub ip: IpAddr,
     /// In groups of ports only.
     pub port: Option<(Protocol, u16)>,
 }
 
 impl PolicyRules {
-    pub fn of(&self, direction: Direction) -> &OrdMap<Ipv4Addr, Allowed> {
+    pub fn of(&self, direction: Direction) -> &OrdMap<IpAddr, Allowed> {
         match direction {
             Direction::Ingress => &self.ingress,
             Direction::Egress => &self.egress,

@@ -11,7 +11,7 @@ use crate::fixture::Cluster;
 const POLICIES: &str = "networkpolicies.networking.k8s.io";
 
 fn policies() -> Policies {
-    Policies::new(["n1".to_owned()], Ipv4Addr::new(10, 96, 0, 10))
+    Policies::new(stead_api::IpFamily::V4, ["n1".to_owned()], Ipv4Addr::new(10, 96, 0, 10).into())
 }
 
 fn check(cluster: &Cluster, expected: Expect) {
@@ -244,7 +244,7 @@ fn a_pod_has_its_rules_before_its_status_tells_its_address() {
     };
     cluster.put("pods", "default", "new", body(json!({})));
     let ip = Ipv4Addr::new(10, 244, 0, 7);
-    assert!(!followed.follow(cluster.head()) && followed.expect(cluster.head(), "u", ip));
+    assert!(!followed.follow(cluster.head()) && followed.expect(cluster.head(), "u", ip.into()));
     assert_eq!(followed.rules().to_string(), "10.244.0.7 from nobody\n");
     // Another status of its past life does not take them away.
     cluster.put("pods", "default", "new", body(json!({"podIP": "10.244.0.6"})));

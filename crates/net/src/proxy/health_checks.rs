@@ -1,7 +1,7 @@
 //! What load balancers may ask of the nodes: how many endpoints of a Service with `externalTrafficPolicy: Local` each has (N-10).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use crate::catalog::{self, Entry};
 
@@ -25,9 +25,11 @@ pub fn health_check(entry: &Entry, nodes: &BTreeSet<String>) -> Option<HealthChe
     let port = port.filter(|port| *port > 0)?;
     let slices = entry.proxied_slices();
     // An endpoint of several ports may be in several slices.
-    let mut ready = BTreeMap::<&str, BTreeSet<Ipv4Addr>>::new();
-    for endpoint in
-        slices.iter().filter(|slice| slice.address_type == "IPv4").flat_map(|slice| catalog::endpoints(slice))
+    let mut ready = BTreeMap::<&str, BTreeSet<IpAddr>>::new();
+    for endpoint in slices
+        .iter()
+        .filter(|slice| slice.address_type == catalog::first_family(spec))
+        .flat_map(|slice| catalog::endpoints(slice))
     {
         let node = endpoint.node.filter(|node| endpoint.ready && nodes.contains(*node));
         if let (Some(node), Ok(address)) = (node, endpoint.address.parse()) {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use super::ruleset::Protocol;
 
@@ -11,7 +11,7 @@ use super::ruleset::Protocol;
 pub struct HostPort {
     pub port: u16,
     pub protocol: Protocol,
-    pub address: Option<Ipv4Addr>,
+    pub address: Option<IpAddr>,
 }
 
 /// The object that uses a port: a Service with a node port, or a pod with a host port.

@@ -6,10 +6,10 @@
 //! Upstream: the kubelet's port mappings and the CNI plugin `portmap`, for main containers and sidecars only.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{ContainerPort, Pod};
-use stead_api::{Key, KindName, Object, Revision};
+use stead_api::{IpFamily, Key, KindName, Object, Revision};
 use stead_kinds::pod::containers::main_and_sidecars;
 use stead_store::Head;
 
@@ -20,6 +20,7 @@ const PODS: KindName = "pods";
 
 #[derive(Default)]
 pub struct PortMappings {
+    family: IpFamily,
     seen: Option<Revision>,
     /// The pods with host ports.
     pods: BTreeMap<Key, BTreeSet<PortMapping>>,
@@ -29,13 +30,17 @@ pub struct PortMappings {
 struct PortMapping {
     protocol: Protocol,
     /// `None` stands for every address of the host.
-    host_ip: Option<Ipv4Addr>,
+    host_ip: Option<IpAddr>,
     host_port: u16,
     node: String,
     endpoint: Endpoint,
 }
 
 impl PortMappings {
+    pub fn of(family: IpFamily) -> PortMappings {
+        PortMappings { family, ..PortMappings::default() }
+    }
+
     /// Updates the mappings. Returns whether any has changed.
     pub fn follow(&mut self, head: &Head, nodes: &BTreeSet<String>) -> bool {
         let revision = head.snapshot.revision();
@@ -47,14 +52,14 @@ impl PortMappings {
         let Ok(events) = head.history.since(PODS, seen) else { return self.read_whole(head, nodes) };
         let mut differs = false;
         for event in events {
-            let now = if event.deleted { BTreeSet::new() } else { mappings(&event.object, nodes) };
+            let now = if event.deleted { BTreeSet::new() } else { mappings(self.family, &event.object, nodes) };
             differs |= self.set(event.key().clone(), now);
         }
         differs
     }
 
     fn read_whole(&mut self, head: &Head, nodes: &BTreeSet<String>) -> bool {
-        let pods = head.snapshot.list(PODS, "").map(|pod| (pod.key.clone(), mappings(pod, nodes)));
+        let pods = head.snapshot.list(PODS, "").map(|pod| (pod.key.clone(), mappings(self.family, pod, nodes)));
         let fresh: BTreeMap<_, _> = pods.filter(|(_, mappings)| !mappings.is_empty()).collect();
         let differs = self.pods != fresh;
         self.pods = fresh;
@@ -117,11 +122,15 @@ impl PortMappings {
     }
 }
 
-fn mappings(object: &Object, nodes: &BTreeSet<String>) -> BTreeSet<PortMapping> {
+fn mappings(family: IpFamily, object: &Object, nodes: &BTreeSet<String>) -> BTreeSet<PortMapping> {
+    // Pods of other nodes need not be decoded.
+    if object.field("spec.nodeName").is_some_and(|node| !nodes.contains(node)) {
+        return BTreeSet::new();
+    }
     let pod = object.view::<Pod>();
     let (Some(spec), Some(status)) = (&pod.spec, &pod.status) else { return BTreeSet::new() };
     let is_over = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
-    let ip = status.pod_ip.as_deref().and_then(|ip| ip.parse::<Ipv4Addr>().ok());
+    let ip = crate::catalog::pod_ip(status, family);
     let node = spec.node_name.as_ref().filter(|node| nodes.contains(*node));
     let (Some(ip), Some(node)) = (ip.filter(|_| !is_over && spec.host_network != Some(true)), node) else {
         return BTreeSet::new();
@@ -130,12 +139,13 @@ fn mappings(object: &Object, nodes: &BTreeSet<String>) -> BTreeSet<PortMapping> 
     ports.filter_map(|port| mapping(port, ip, node)).collect()
 }
 
-/// `None` without a host port, and for addresses other than IPv4.
-fn mapping(port: &ContainerPort, ip: Ipv4Addr, node: &str) -> Option<PortMapping> {
+/// `None` without a host port, and for an address of the other family.
+fn mapping(port: &ContainerPort, ip: IpAddr, node: &str) -> Option<PortMapping> {
     let host_port = port.host_port.and_then(|n| u16::try_from(n).ok()).filter(|n| *n > 0)?;
     let host_ip = match port.host_ip.as_deref() {
-        None | Some("" | "0.0.0.0" | "::") => None,
-        Some(text) => Some(text.parse().ok()?),
+        None | Some("" | "::") => None,
+        Some("0.0.0.0") if ip.is_ipv4() => None,
+        Some(text) => Some(IpFamily::of(ip).address(text)?),
     };
     Some(PortMapping {
         protocol: Protocol::parse(port.protocol.as_deref().unwrap_or("TCP"))?,

@@ -1,18 +1,18 @@
 //! Computes the [`Ruleset`] from Services, EndpointSlices and host ports, and updates it with every head.
 //!
-//! Guarantees: the cost of an update is proportional to the changes. Services without an IPv4 cluster IP (headless, ExternalName) have no
+//! Guarantees: the cost of an update is proportional to the changes. Services without a cluster IP of the family (headless, ExternalName) have no
 //! rules (N-02, N-07), nor has the DNS Service, whose address the machine itself serves. Endpoints are selected as upstream: the ready
 //! ones, or if there are none, those that still serve while terminating (N-13). This is decided separately for the cluster and for each
 //! node, as is which endpoints a node prefers by their topology hints (N-12).
 //! Source: behaviour rows N-01 to N-13.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::api::discovery::v1 as discovery;
-use stead_api::KindName;
+use stead_api::{IpFamily, KindName};
 use stead_store::Head;
 
 use super::health_checks::{HealthCheck, health_check};
@@ -27,14 +27,15 @@ const AFFINITY_SECONDS: u32 = 10_800;
 const NODES: KindName = "nodes";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
-/// The rules of one machine.
+/// The rules of one machine for one address family.
 pub struct Proxy {
+    family: IpFamily,
     /// The nodes that run on this machine.
     nodes: BTreeSet<String>,
     /// The zones of these nodes.
     zones: BTreeMap<String, String>,
     /// The cluster IPs that the machine itself serves.
-    own: BTreeSet<Ipv4Addr>,
+    own: BTreeSet<IpAddr>,
     catalog: Catalog,
     port_mappings: PortMappings,
     ports_of: BTreeMap<ServiceKey, Vec<PortId>>,
@@ -43,13 +44,18 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    pub fn new(nodes: impl IntoIterator<Item = String>, own: impl IntoIterator<Item = Ipv4Addr>) -> Proxy {
+    pub fn new(
+        family: IpFamily,
+        nodes: impl IntoIterator<Item = String>,
+        own: impl IntoIterator<Item = IpAddr>,
+    ) -> Proxy {
         Proxy {
+            family,
             nodes: nodes.into_iter().collect(),
             zones: BTreeMap::new(),
             own: own.into_iter().collect(),
             catalog: Catalog::default(),
-            port_mappings: PortMappings::default(),
+            port_mappings: PortMappings::of(family),
             ports_of: BTreeMap::new(),
             health_checks: BTreeMap::new(),
             ruleset: Ruleset::default(),
@@ -124,8 +130,11 @@ impl Proxy {
     fn ports(&self, key: &ServiceKey, entry: &Entry) -> BTreeMap<PortId, ServicePort> {
         let Some(service) = entry.proxied_service() else { return BTreeMap::new() };
         let Some(spec) = &service.spec else { return BTreeMap::new() };
-        let (ips, _) = catalog::cluster_ips(spec);
-        let Some(cluster_ip) = ips.into_iter().find(|ip| !self.own.contains(ip)) else { return BTreeMap::new() };
+        let (four, six) = catalog::cluster_ips(spec);
+        let mut ips = four.into_iter().map(IpAddr::V4).chain(six.into_iter().map(IpAddr::V6));
+        let Some(cluster_ip) = ips.find(|ip| IpFamily::of(*ip) == self.family && !self.own.contains(ip)) else {
+            return BTreeMap::new();
+        };
         let slices = entry.proxied_slices();
         let make = |port: &core::ServicePort| {
             let protocol = Protocol::parse(port.protocol.as_deref().unwrap_or("TCP"))?;
@@ -135,7 +144,7 @@ impl Proxy {
                 port: port.name.clone().unwrap_or_default(),
                 protocol,
             };
-            let found = candidates(&slices, &id.port, protocol);
+            let found = candidates(self.family, &slices, &id.port, protocol);
             Some((id, self.port(&service, spec, port, protocol, cluster_ip, &found)?))
         };
         spec.ports.iter().flatten().filter_map(make).collect()
@@ -147,13 +156,13 @@ impl Proxy {
         spec: &core::ServiceSpec,
         port: &core::ServicePort,
         protocol: Protocol,
-        cluster_ip: Ipv4Addr,
+        cluster_ip: IpAddr,
         candidates: &[Candidate],
     ) -> Option<ServicePort> {
         let kind = spec.type_.as_deref().unwrap_or("ClusterIP");
         let has_node_port = matches!(kind, "NodePort" | "LoadBalancer");
         let node_port = port.node_port.filter(|_| has_node_port).and_then(|p| u16::try_from(p).ok()).filter(|p| *p > 0);
-        let external_ips = external_ips(service, spec, kind);
+        let external_ips = external_ips(self.family, service, spec, kind);
         let internal_local = spec.internal_traffic_policy.as_deref() == Some("Local");
         let is_external = node_port.is_some() || !external_ips.is_empty();
         let external_local = is_external && spec.external_traffic_policy.as_deref() == Some("Local");
@@ -177,7 +186,7 @@ impl Proxy {
             port: u16::try_from(port.port).ok()?,
             node_port,
             external_ips,
-            guard: guard(service, spec, kind),
+            guard: guard(self.family, service, spec, kind),
             affinity_seconds: affinity(spec),
             internal_local,
             external_local,
@@ -204,19 +213,20 @@ struct Candidate<'a> {
 }
 
 fn candidates<'a>(
+    family: IpFamily,
     slices: &'a [Arc<discovery::EndpointSlice>],
     port_name: &str,
     protocol: Protocol,
 ) -> Vec<Candidate<'a>> {
     let mut found = Vec::new();
-    for slice in slices.iter().filter(|s| s.address_type == "IPv4") {
+    for slice in slices.iter().filter(|s| s.address_type == family.name()) {
         for port in slice.ports.iter().flatten() {
             let is_it = port.name.as_deref().unwrap_or_default() == port_name
                 && Protocol::parse(port.protocol.as_deref().unwrap_or("TCP")) == Some(protocol);
             let Some(number) = port.port.filter(|_| is_it).and_then(|p| u16::try_from(p).ok()) else { continue };
             found.extend(catalog::endpoints(slice).filter_map(|e| {
                 Some(Candidate {
-                    endpoint: Endpoint { ip: e.address.parse().ok()?, port: number },
+                    endpoint: Endpoint { ip: family.address(e.address)?, port: number },
                     node: e.node,
                     ready: e.ready,
                     is_last_resort: e.serving && e.terminating,
@@ -259,24 +269,28 @@ fn preferred(candidates: &[Candidate], node: &str, zone: Option<&str>) -> Option
 }
 
 /// `spec.externalIPs`, and the load balancer IPs with mode VIP, which packets still have as destination when they arrive (N-06).
-fn external_ips(service: &core::Service, spec: &core::ServiceSpec, kind: &str) -> Vec<Ipv4Addr> {
-    let given = spec.external_ips.iter().flatten().filter_map(|ip| ip.parse().ok());
-    let ips: BTreeSet<Ipv4Addr> = given.chain(balancer_ips(service, kind)).collect();
+fn external_ips(family: IpFamily, service: &core::Service, spec: &core::ServiceSpec, kind: &str) -> Vec<IpAddr> {
+    let given = spec.external_ips.iter().flatten().filter_map(|ip| family.address(ip));
+    let ips: BTreeSet<IpAddr> = given.chain(balancer_ips(family, service, kind)).collect();
     ips.into_iter().collect()
 }
 
-fn balancer_ips<'a>(service: &'a core::Service, kind: &str) -> impl Iterator<Item = Ipv4Addr> + use<'a> {
+fn balancer_ips<'a>(
+    family: IpFamily,
+    service: &'a core::Service,
+    kind: &str,
+) -> impl Iterator<Item = IpAddr> + use<'a> {
     let status = service.status.as_ref().and_then(|s| s.load_balancer.as_ref());
     let ingress = status.and_then(|b| b.ingress.as_ref()).filter(|_| kind == "LoadBalancer");
     let balanced = ingress.into_iter().flatten().filter(|i| i.ip_mode.as_deref().unwrap_or("VIP") == "VIP");
-    balanced.filter_map(|i| i.ip.as_deref()?.parse().ok())
+    balanced.filter_map(move |i| family.address(i.ip.as_deref()?))
 }
 
-/// Who may use the load balancer IPs; `None` without `loadBalancerSourceRanges`. Ranges of IPv6 admit nobody here.
-fn guard(service: &core::Service, spec: &core::ServiceSpec, kind: &str) -> Option<Guard> {
+/// Who may use the load balancer IPs; `None` without `loadBalancerSourceRanges`. Ranges of the other family admit nobody here.
+fn guard(family: IpFamily, service: &core::Service, spec: &core::ServiceSpec, kind: &str) -> Option<Guard> {
     let ranges = spec.load_balancer_source_ranges.as_ref().filter(|ranges| !ranges.is_empty())?;
-    let ips: Vec<Ipv4Addr> = balancer_ips(service, kind).collect();
-    let sources = ranges.iter().filter_map(|range| range.trim().parse().ok()).collect();
+    let ips: Vec<IpAddr> = balancer_ips(family, service, kind).collect();
+    let sources = ranges.iter().filter_map(|range| family.range(range.trim())).collect();
     (!ips.is_empty()).then_some(Guard { ips, sources })
 }
 

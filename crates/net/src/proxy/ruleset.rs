@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::Arc;
 
-use stead_api::Cidr;
+use stead_api::IpNet;
 
-/// All Service ports that a node forwards.
+/// All Service ports that a node forwards, in one address family.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ruleset {
     /// Shared, so that two similar rulesets need little memory and are cheap to compare.
@@ -35,12 +35,12 @@ pub enum Protocol {
 pub struct ServicePort {
     pub protocol: Protocol,
     /// `None` for a host port.
-    pub cluster_ip: Option<Ipv4Addr>,
+    pub cluster_ip: Option<IpAddr>,
     pub port: u16,
     /// The port on every address of the node (N-05, N-22).
     pub node_port: Option<u16>,
     /// `spec.externalIPs` and the load balancer IPs with mode VIP (N-06).
-    pub external_ips: Vec<Ipv4Addr>,
+    pub external_ips: Vec<IpAddr>,
     /// `loadBalancerSourceRanges`; `None`: everybody may use all addresses.
     pub guard: Option<Guard>,
     /// The timeout of `sessionAffinity: ClientIP` (N-08).
@@ -60,14 +60,14 @@ pub struct ServicePort {
 /// Load balancer IPs that only some clients may use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Guard {
-    pub ips: Vec<Ipv4Addr>,
+    pub ips: Vec<IpAddr>,
     /// The addresses of these clients.
-    pub sources: Vec<Cidr>,
+    pub sources: Vec<IpNet>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Endpoint {
-    pub ip: Ipv4Addr,
+    pub ip: IpAddr,
     pub port: u16,
 }
 
@@ -103,7 +103,7 @@ impl fmt::Display for PortId {
 
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.ip, self.port)
+        std::net::SocketAddr::new(self.ip, self.port).fmt(f)
     }
 }
 

@@ -9,7 +9,7 @@ use super::*;
 use crate::fixture::Cluster;
 
 fn proxy() -> Proxy {
-    Proxy::new(["n1".to_owned(), "n2".to_owned()], [Ipv4Addr::new(10, 96, 0, 10)])
+    Proxy::new(stead_api::IpFamily::V4, ["n1".to_owned(), "n2".to_owned()], [Ipv4Addr::new(10, 96, 0, 10).into()])
 }
 
 fn check(cluster: &Cluster, expected: Expect) {

@@ -184,7 +184,7 @@ impl NodeAgent {
         if is_transient(state, typed, now) {
             return;
         }
-        let wanted = to_value(&status::pod_status(state, typed, now));
+        let wanted = to_value(&status::pod_status(state, typed, &self.config, now));
         let stored = typed.status.as_ref().map(to_value).unwrap_or_else(|| json!({}));
         let difference = difference(&stored, &wanted);
         // The server stored something else than it was sent. Sending the same patch again would change nothing.

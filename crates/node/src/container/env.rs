@@ -165,7 +165,8 @@ fn referenced(
 
 fn this_field(pod: &PodState, typed: &Pod, path: &str, config: &NodeConfig) -> Option<String> {
     match path {
-        "status.podIP" | "status.podIPs" => Some(pod.ip().to_string()),
+        "status.podIPs" => Some(config.addresses(pod.ip()).join(",")),
+        "status.podIP" => Some(pod.ip().to_string()),
         _ => field(typed, path, config),
     }
 }
@@ -183,7 +184,8 @@ pub fn field(typed: &Pod, path: &str, config: &NodeConfig) -> Option<String> {
         "metadata.annotations" => Some(pairs(meta.annotations.as_ref())),
         "spec.nodeName" => text(spec.and_then(|s| s.node_name.as_ref())),
         "spec.serviceAccountName" => text(spec.and_then(|s| s.service_account_name.as_ref())),
-        "status.hostIP" | "status.hostIPs" => Some(config.node_ip.to_string()),
+        "status.hostIPs" => Some(config.addresses(config.node_ip).join(",")),
+        "status.hostIP" => Some(config.node_ip.to_string()),
         _ => {
             let (map, key) = path.strip_suffix("']").and_then(|p| p.split_once("['"))?;
             let map = match map {

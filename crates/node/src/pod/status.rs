@@ -15,6 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use stead_kinds::pod::containers::is_sidecar;
 
 use crate::action::{Container, ContainerState, ContainerUser, Exit};
+use crate::config::NodeConfig;
 use crate::pod::restart_rules;
 use crate::pod::spec::{post_start, qos_class};
 use crate::pod::state::{HookState, Outcome, PodState, container_id};
@@ -22,7 +23,7 @@ use crate::pod::termination;
 use crate::pod::{self, is_initialized};
 
 /// The pod's status as it should be in the API server.
-pub fn pod_status(pod: &PodState, typed: &Pod, now: Timestamp) -> PodStatus {
+pub fn pod_status(pod: &PodState, typed: &Pod, config: &NodeConfig, now: Timestamp) -> PodStatus {
     let old = typed.status.clone().unwrap_or_default();
     let Some(spec) = &typed.spec else { return old };
     let outcome = pod::outcome(pod, typed, now);
@@ -38,10 +39,7 @@ pub fn pod_status(pod: &PodState, typed: &Pod, now: Timestamp) -> PodStatus {
     let is_over = matches!(phase, "Succeeded" | "Failed");
     let conditions = conditions(pod, typed, &old, init.as_deref().unwrap_or_default(), &main, phase, now);
     let ip = if spec.host_network == Some(true) { Some(pod.node_ip) } else { pod.sandbox.as_ref().and_then(|s| s.ip) };
-    let ip = ip
-        .filter(|_| pod.sandbox.is_some())
-        .map(|ip| ip.to_string())
-        .or_else(|| old.pod_ip.clone().filter(|_| is_over));
+    let ip = ip.filter(|_| pod.sandbox.is_some()).or_else(|| old.pod_ip.as_ref().filter(|_| is_over)?.parse().ok());
     let host_ip = pod.node_ip.to_string();
     let ended = outcome.filter(|_| is_over);
     PodStatus {
@@ -52,9 +50,9 @@ pub fn pod_status(pod: &PodState, typed: &Pod, now: Timestamp) -> PodStatus {
         init_container_statuses: init.filter(|all| !all.is_empty()),
         container_statuses: Some(main),
         ephemeral_container_statuses: ephemeral,
-        pod_ips: ip.clone().map(|ip| vec![PodIP { ip }]),
-        pod_ip: ip,
-        host_ips: Some(vec![HostIP { ip: host_ip.clone() }]),
+        pod_ips: ip.map(|ip| config.addresses(ip).into_iter().map(|ip| PodIP { ip }).collect()),
+        pod_ip: ip.map(|ip| ip.to_string()),
+        host_ips: Some(config.addresses(pod.node_ip).into_iter().map(|ip| HostIP { ip }).collect()),
         host_ip: Some(host_ip),
         start_time: old.start_time.clone().or(Some(Time(pod.seen_at))),
         qos_class: Some(qos_class(typed).into()),

@@ -53,6 +53,7 @@ pub fn config() -> NodeConfig {
     NodeConfig {
         name: "n1".into(),
         node_ip: "192.168.0.1".parse().unwrap(),
+        dual_stack: None,
         pod_cidr: "10.244.0.0/24".into(),
         dns_ip: "10.96.0.10".parse().unwrap(),
         domain: "cluster.local".into(),

@@ -4,12 +4,12 @@
 //! the tenth. Only addresses that the cluster has allocated are changed, not those that users wrote into a spec.
 //! Repeating it changes nothing. Certificates, the API's endpoints and IPAddress objects are updated at the start.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use stead_api::Cidr;
+use stead_api::{Cidr, Ipv6Net};
 use stead_json::Value;
 
 use super::Config;
@@ -30,6 +30,7 @@ const PLACES: &[(&str, &[&str])] = &[
 /// The old and the new ranges.
 struct Move {
     ranges: [(Cidr, Cidr); 2],
+    ipv6: Vec<(Ipv6Net, Ipv6Net)>,
 }
 
 /// Changes the store of a cluster that is down.
@@ -38,8 +39,16 @@ struct Move {
 /// When the store cannot be read or written.
 pub fn renumber(dir: &Path, config: &Config) -> Result<()> {
     let store = dir.join("store");
-    let Some((services, pods)) = config.moved_from.filter(|_| store.exists()) else { return Ok(()) };
-    let ranges = Move { ranges: [(services, config.service_cidr), (pods, config.pod_cidr)] };
+    if !store.exists() {
+        return Ok(());
+    }
+    let (services, pods) = config.moved_from.unwrap_or((config.service_cidr, config.pod_cidr));
+    let ipv6 = config
+        .ipv6_moved_from
+        .zip(config.ipv6)
+        .map(|(old, new)| vec![(old.services, new.services), (old.pods, new.pods)]);
+    let ranges =
+        Move { ranges: [(services, config.service_cidr), (pods, config.pod_cidr)], ipv6: ipv6.unwrap_or_default() };
     let seal = config.encryption_config.as_deref().map(Seal::load).transpose()?.map(Arc::new);
     let (mut disk, Restored { revision, records }) = Disk::open(&store, seal)?;
     let next = revision + 1;
@@ -82,9 +91,21 @@ impl Move {
         }
     }
 
+    fn moved_ipv6(&self, part: Ipv6Net) -> Option<Ipv6Net> {
+        let (from, to) = self.ipv6.iter().find(|(from, _)| from.contains(&part))?;
+        let length = if part == *from { to.prefix_len() } else { part.prefix_len() };
+        Ipv6Net::new(to.network() | part.addr() & from.hostmask(), length).ok()
+    }
+
     fn text(&self, text: &str) -> Option<String> {
         if let Ok(address) = text.parse::<Ipv4Addr>() {
             return self.ranges.iter().find_map(|(from, to)| moved(address, *from, *to)).map(|ip| ip.to_string());
+        }
+        if let Ok(address) = text.parse::<Ipv6Addr>() {
+            return self.moved_ipv6(address.into()).map(|moved| moved.addr().to_string());
+        }
+        if let Ok(range) = text.parse() {
+            return self.moved_ipv6(range).map(|moved| moved.to_string());
         }
         let range: Cidr = text.parse().ok()?;
         self.ranges.iter().find_map(|(from, to)| moved_range(range, *from, *to)).map(|range| range.to_string())
@@ -102,6 +123,7 @@ mod tests {
         let range = |text: &str| text.parse().unwrap();
         let ranges = Move {
             ranges: [(range("10.96.0.0/16"), range("10.97.0.0/16")), (range("10.244.0.0/16"), range("172.16.0.0/12"))],
+            ipv6: Default::default(),
         };
         let text = |text: &str| ranges.text(text);
         assert_eq!(text("10.96.0.10").as_deref(), Some("10.97.0.10"));

@@ -55,8 +55,11 @@ pub fn settle(options: &Options, nodes_wanted: bool) -> Result<(Config, TcpListe
     };
     let config =
         Config::under_flags(kept, options, &taken, &fresh_id)?.with_balancers(options, &uses, &taken, &fresh_id)?;
+    let has_containers = crate::node::has_remains(&config);
+    let config = config.with_ipv6(options, has_containers)?;
     // If containers are running, the ranges are in use by this cluster.
-    if nodes_wanted && !crate::node::has_remains(&config) {
+    if nodes_wanted && !has_containers {
+        config.check_ipv6_place()?;
         config.check_place(&uses, &taken, neighbours.as_ref())?;
     }
     let listener = bind_api(config.api_port)?;
@@ -103,11 +106,11 @@ impl Config {
 
     /// Completes an interrupted change of the stored addresses.
     fn finish_move(self, dir: &std::path::Path) -> Result<Config> {
-        if self.moved_from.is_none() {
+        if self.moved_from.is_none() && self.ipv6_moved_from.is_none() {
             return Ok(self);
         }
         super::renumber::renumber(dir, &self).context("give the stored objects their new addresses")?;
-        let config = Config { moved_from: None, ..self };
+        let config = Config { moved_from: None, ipv6_moved_from: None, ..self };
         config.save(dir)?;
         Ok(config)
     }

@@ -10,7 +10,7 @@ use std::net::Ipv4Addr;
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
-use stead_api::Cidr;
+use stead_api::{Cidr, IpNet};
 use stead_net::proxy::{Endpoint, PortId, Protocol, Ruleset, ServicePort};
 
 type Ports = BTreeMap<PortId, Arc<ServicePort>>;
@@ -34,19 +34,20 @@ struct Outside {
 impl Outside {
     /// Adds the address to those of Gateways and load balancers whose ports are free.
     fn open(&self, rules: &mut Ruleset, ingresses: &Ports, gateways: &Ports) {
-        let ingresses = ingresses.values().filter(|port| port.cluster_ip == Some(self.address));
+        let ingresses = ingresses.values().filter(|port| port.cluster_ip == Some(self.address.into()));
         let mut used: BTreeSet<(Protocol, u16)> = ingresses.map(|port| (port.protocol, port.port)).collect();
         let free = gateways.values().filter(|port| used.insert((port.protocol, port.port)));
         let gates: Ports = free
             .flat_map(|port| port.endpoints.iter().map(|to| lead("gateway-of-others", (self.address, port.port), *to)))
             .collect();
         for port in rules.ports.values_mut() {
-            let is_balancer = port.external_ips.iter().any(|ip| self.balancers.iter().any(|range| range.contains(*ip)));
+            let is_balancer =
+                port.external_ips.iter().any(|ip| self.balancers.iter().any(|range| IpNet::from(*range).contains(ip)));
             if is_balancer && used.insert((port.protocol, port.port)) {
                 let port = Arc::make_mut(port);
-                port.external_ips.push(self.address);
+                port.external_ips.push(self.address.into());
                 if let Some(guard) = &mut port.guard {
-                    guard.ips.push(self.address);
+                    guard.ips.push(self.address.into());
                 }
             }
         }
@@ -69,8 +70,9 @@ impl Detours {
 
     /// Leads ports to others of an address, and no more those of before.
     pub fn set(&self, address: Ipv4Addr, ports: &[(u16, u16)]) {
-        let detour =
-            |service, from, port: &u16, to: &u16| lead(service, (from, *port), Endpoint { ip: address, port: *to });
+        let detour = |service, from, port: &u16, to: &u16| {
+            lead(service, (from, *port), Endpoint { ip: address.into(), port: *to })
+        };
         let own = ports.iter().filter(|(port, to)| port != to).map(|(port, to)| detour("ingress", address, port, to));
         let outside = self.outside.get().map(|outside| outside.address);
         let others = outside
@@ -115,7 +117,7 @@ fn lead(service: &str, (address, port): (Ipv4Addr, u16), to: Endpoint) -> (PortI
     let id = PortId { namespace: String::new(), service: service.to_owned(), port: name, protocol: Protocol::Tcp };
     let port = ServicePort {
         protocol: Protocol::Tcp,
-        cluster_ip: Some(address),
+        cluster_ip: Some(address.into()),
         port,
         node_port: None,
         external_ips: Vec::new(),
@@ -153,7 +155,7 @@ mod tests {
         detours.open_to_others(outside, &["10.64.0.0/24".parse().unwrap()]);
         let mut rules = Ruleset::default();
         for (name, port, external) in [("a", 80, balancer), ("b", 81, balancer), ("c", 81, balancer), ("d", 82, own)] {
-            let endpoints = vec![Endpoint { ip: own, port: 8080 }];
+            let endpoints = vec![Endpoint { ip: own.into(), port: 8080 }];
             let id =
                 PortId { namespace: "n".into(), service: name.into(), port: String::new(), protocol: Protocol::Tcp };
             let service = ServicePort {
@@ -161,7 +163,7 @@ mod tests {
                 cluster_ip: None,
                 port,
                 node_port: None,
-                external_ips: vec![external],
+                external_ips: vec![external.into()],
                 guard: None,
                 affinity_seconds: None,
                 internal_local: false,
@@ -189,7 +191,7 @@ mod tests {
         let [own, outside, one, two] =
             [[10, 9, 0, 1], [192, 0, 2, 1], [10, 64, 0, 1], [10, 64, 0, 2]].map(Ipv4Addr::from);
         let detours = Detours::default();
-        let to = |port| Endpoint { ip: own, port };
+        let to = |port| Endpoint { ip: own.into(), port };
         let gateways = [((one, 80), to(4001)), ((one, 81), to(4002)), ((two, 81), to(4003))];
         detours.set_gateways(gateways.into_iter());
         let shown =

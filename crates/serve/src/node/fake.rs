@@ -156,6 +156,7 @@ fn fake_node(n: u32, config: &Config) -> FakeNode {
     let agent = NodeConfig {
         node_ip: IpAddr::V4(config.node_ip(config.nodes + n)),
         pod_cidr: range.to_string(),
+        dual_stack: config.dual_stack(),
         dns_ip: IpAddr::V4(config.dns_ip),
         domain: config.domain.clone(),
         volumes_dir: "/nowhere".into(),

@@ -34,7 +34,7 @@ fn listener(line: &str, protocol: Protocol, state: &str) -> Option<HostPort> {
         return None;
     }
     let address = ipv4(address)?;
-    let address = Some(address).filter(|address| !address.is_unspecified());
+    let address = (!address.is_unspecified()).then_some(address.into());
     Some(HostPort { port: u16::from_str_radix(port, 16).ok()?, protocol, address })
 }
 
@@ -67,10 +67,10 @@ mod tests {
         let (of_one, of_all) = (one.local_addr().unwrap().port(), all.local_addr().unwrap().port());
         let claim = |port, protocol, address| HostPort { port, protocol, address };
         let found = listeners();
-        assert!(found.contains(&claim(of_one, Protocol::Tcp, Some(Ipv4Addr::LOCALHOST))), "{found:?}");
+        assert!(found.contains(&claim(of_one, Protocol::Tcp, Some(Ipv4Addr::LOCALHOST.into()))), "{found:?}");
         assert!(found.contains(&claim(of_all, Protocol::Udp, None)), "{found:?}");
         drop(one);
-        assert!(!listeners().contains(&claim(of_one, Protocol::Tcp, Some(Ipv4Addr::LOCALHOST))));
+        assert!(!listeners().contains(&claim(of_one, Protocol::Tcp, Some(Ipv4Addr::LOCALHOST.into()))));
     }
 
     #[test]

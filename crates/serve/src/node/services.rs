@@ -1,12 +1,13 @@
 //! Implements Services and NetworkPolicies on this machine: updates the kernel's rules after every change, and runs the DNS server.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use stead_api::{IpFamily, PodRanges};
 use stead_host::dns_server::{DnsConfig, DnsServer, Listeners};
 use stead_host::network::{Network, NetworkError};
 use stead_net::dns::ZoneConfig;
@@ -68,8 +69,25 @@ struct News {
 /// A pod that waits for its rules before anything of it runs.
 struct Starting {
     uid: String,
-    ip: Ipv4Addr,
+    /// One for each table.
+    ips: Vec<IpAddr>,
     ready: SyncSender<()>,
+}
+
+/// The rules of one address family.
+struct Table {
+    family: IpFamily,
+    proxy: Proxy,
+    policies: Policies,
+}
+
+impl Table {
+    fn apply(&self, network: &Network, detours: &Detours) -> Result<(), NetworkError> {
+        let services = self.proxy.ruleset();
+        let with_detours = if self.family == IpFamily::V4 { detours.with(services) } else { None };
+        network.isolate(self.family, self.policies.rules())?;
+        network.apply(self.family, with_detours.as_ref().unwrap_or(services))
+    }
 }
 
 impl Services {
@@ -103,8 +121,14 @@ pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>, runt
         }
     }));
     let names = || (0..config.nodes).map(node_name);
-    let addresses = (0..config.nodes).map(|n| config.node_ip(n)).chain([config.dns_ip]);
-    let deciders = (Proxy::new(names(), addresses), Policies::new(names(), config.dns_ip));
+    let addresses = || (0..config.nodes).map(|n| config.node_ip(n)).chain([config.dns_ip]).map(IpAddr::V4);
+    let families = std::iter::once(IpFamily::V4).chain(config.ipv6.map(|_| IpFamily::V6));
+    let table = |family| Table {
+        family,
+        proxy: Proxy::new(family, names(), addresses()),
+        policies: Policies::new(family, names(), config.dns_ip.into()),
+    };
+    let (tables, dual_stack) = (families.map(table).collect(), config.dual_stack());
     let teller = Arc::clone(&news);
     if let Some(address) = config.listen_address {
         server.detours.open_to_others(address, &config.balancer_cidrs);
@@ -113,7 +137,9 @@ pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>, runt
     let teller = Arc::clone(&news);
     network.before_start(move |uid, ip| {
         let (ready, answer) = sync_channel(1);
-        teller.tell(|news| news.starting.push(Starting { uid: uid.to_owned(), ip, ready }));
+        teller.tell(|news| {
+            news.starting.push(Starting { uid: uid.to_owned(), ips: PodRanges::both(dual_stack, ip.into()), ready })
+        });
         answer.recv_timeout(RULES_WITHIN).map_err(|error| NetworkError::new("wait for the rules of pod", uid, error))
     });
     let (plane, network, detours) = (server.plane.clone(), Arc::clone(network), Arc::clone(&server.detours));
@@ -126,7 +152,7 @@ pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>, runt
     let health_checks = HealthChecks::new(runtime.clone(), nodes);
     let inbox = Arc::clone(&news);
     let thread = std::thread::Builder::new().name("services".into()).spawn(move || {
-        keep(deciders, (conflicts, health_checks), &plane, (&network, &detours), &inbox);
+        keep(tables, (conflicts, health_checks), &plane, (&network, &detours), &inbox);
         inbox.close();
     });
     let thread = Some(thread.context("start the services' thread")?);
@@ -147,7 +173,7 @@ fn start_dns(server: &Arc<Server>, config: &Config, network: &Network) -> Result
 /// Applies the rules after every change. Changes that arrive meanwhile are merged. Rules with errors are applied again
 /// later. Pods that start are told when theirs hold.
 fn keep(
-    (mut proxy, mut policies): (Proxy, Policies),
+    mut tables: Vec<Table>,
     (mut conflicts, mut health_checks): (Conflicts, HealthChecks),
     plane: &PlaneHandle,
     (network, detours): (&Network, &Detours),
@@ -159,30 +185,30 @@ fn keep(
     let mut starting = Vec::<Starting>::new();
     loop {
         let head = plane.head();
-        is_due |= proxy.follow(&head.store) | policies.follow(&head.store);
-        for Starting { uid, ip, .. } in &starting {
-            is_due |= policies.expect(&head.store, uid, *ip);
+        for (index, Table { proxy, policies, .. }) in tables.iter_mut().enumerate() {
+            is_due |= proxy.follow(&head.store) | policies.follow(&head.store);
+            for Starting { uid, ips, .. } in &starting {
+                is_due |= policies.expect(&head.store, uid, ips[index]);
+            }
         }
         drop(head);
         let may_differ = is_due || others_differ;
         if is_due {
-            let services = detours.with(proxy.ruleset());
-            let services = services.as_ref().unwrap_or(proxy.ruleset());
-            let applied = network.isolate(policies.rules()).and_then(|()| network.apply(services));
+            let applied = tables.iter().try_for_each(|table| table.apply(network, detours));
             is_due = applied.is_err();
             if let Err(error) = applied {
                 warn(format_args!("the rules of Services and NetworkPolicies could not be applied: {error}"));
             }
         }
-        health_checks.set(proxy.health_checks(), !is_due, plane);
+        health_checks.set(tables[0].proxy.health_checks(), !is_due, plane);
         // Where no policy selects a pod, errors keep none from starting.
-        if !is_due || *policies.rules() == PolicyRules::default() {
+        if !is_due || tables.iter().all(|table| *table.policies.rules() == PolicyRules::default()) {
             for pod in starting.drain(..) {
                 // Who no longer waits needs no answer.
                 let _ = pod.ready.send(());
             }
         }
-        let claims = may_differ.then(|| proxy.host_ports());
+        let claims = may_differ.then(|| tables.iter().rev().flat_map(|table| table.proxy.host_ports()).collect());
         if let Some(claims) = claims.filter(|claims| others_differ || conflicts.differs(claims)) {
             conflicts.look(plane, claims);
         }

@@ -3,9 +3,7 @@
 //! Assumes nothing of the fields: what is wrong in itself is left for validation to tell.
 //! Upstream: `initIPFamilyFields` in pkg/registry/core/service/storage/alloc.go
 
-use std::net::IpAddr;
-
-use stead_api::{Errors, FieldPath};
+use stead_api::{Errors, FieldPath, IpFamily};
 use stead_json::{Value, json};
 
 use super::text;
@@ -104,7 +102,7 @@ fn words<'a>(spec: &'a Value, field: &str) -> Vec<&'a str> {
 }
 
 fn family_of(address: &str) -> Option<&'static str> {
-    Some(if address.parse::<IpAddr>().ok()?.is_ipv4() { "IPv4" } else { "IPv6" })
+    address.parse().ok().map(|address| IpFamily::of(address).name())
 }
 
 /// Whether the fields are valid in themselves.

@@ -70,6 +70,7 @@ pub struct ClusterRules {
     pub name: String,
     pub link_prefix: String,
     pub api_port: u16,
+    pub has_ipv6: bool,
 }
 
 impl ClusterRules {

@@ -66,7 +66,7 @@ fn pods_are_reachable_despite_drop_policies_of_iptables() {
     serve(&outside, "outside", 80);
     let mut web = service("10.96.3.4", &[(a_ip, 80)]);
     web.node_port = Some(30080);
-    scene.network.apply(&ruleset(&[("web", &web)])).unwrap();
+    scene.network.apply(stead_api::IpFamily::V4, &ruleset(&[("web", &web)])).unwrap();
     scene.network.open_firewall(6443, || {}).unwrap();
     assert_eq!(scene.sh("nft list tables"), "table ip stead-aaaaaa\n", "nothing refuses, nothing is changed");
 
@@ -133,20 +133,20 @@ fn service_rules_are_restored_after_a_flush_or_the_reload_of_a_saved_ruleset() {
     let sticky = ServicePort { affinity_seconds: Some(60), ..service("10.96.3.6", &[(a_ip, 80), (a_ip, 81)]) };
     let deserted = service("10.96.3.7", &[]);
     let all = [("early", &early), ("balanced", &balanced), ("sticky", &sticky), ("deserted", &deserted)];
-    scene.network.apply(&ruleset(&all)).unwrap();
+    scene.network.apply(stead_api::IpFamily::V4, &ruleset(&all)).unwrap();
     ask(&b, ip("10.96.3.6"), 80).unwrap_or_default();
     let (tell, told) = std::sync::mpsc::channel();
     scene.network.open_firewall(6443, move || tell.send(()).unwrap_or_default()).unwrap();
     let saved = scene.machine.dir.join("saved");
     scene.sh(&format!("nft list ruleset > {}", saved.display()));
     let wanted = ruleset(&[("web", &web)]);
-    scene.network.apply(&wanted).unwrap();
+    scene.network.apply(stead_api::IpFamily::V4, &wanted).unwrap();
     assert!(told.recv_timeout(Duration::from_millis(300)).is_err(), "our own changes are no news");
     for change in ["nft flush ruleset".to_owned(), format!("nft flush ruleset; nft -f {}", saved.display())] {
         scene.sh(&change);
         told.recv_timeout(Duration::from_secs(20)).expect("it is told");
         assert!(ask_for(&b, ip("10.96.3.4"), 80, Duration::from_millis(300)).is_err(), "{change}: the Service is gone");
-        scene.network.apply(&wanted).unwrap();
+        scene.network.apply(stead_api::IpFamily::V4, &wanted).unwrap();
         assert_eq!(ask(&b, ip("10.96.3.4"), 80).unwrap(), "a 10.244.1.2", "{change}");
         assert!(ask_for(&b, ip("10.96.3.3"), 80, Duration::from_millis(300)).is_err(), "{change}: nor an older one");
     }

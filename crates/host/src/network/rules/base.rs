@@ -7,17 +7,20 @@
 //! publishes, not the addresses of its pods and Services. Each cluster handles the addresses of its own nodes first, in
 //! a hook before the common one, so two clusters may use the same node port.
 
-use nlink::netlink::nftables::types::{CtStatus, FibFlags, FibResult, PacketField};
+use std::net::{IpAddr, Ipv6Addr};
+
+use nlink::netlink::nftables::types::{CtStatus, FibFlags, FibResult};
 use nlink::netlink::nftables::{
     BaseChain, Chain, CmpOp, CtDirection, CtKey, Expr, Field, FilterHook, LookupExpr, Match, MetaKey, NatHook,
     PayloadBase, Priority, Register, Rule, Set, SetKeyType, Value,
 };
 use nlink::netlink::types::route::RouteType;
-use stead_api::Cidr;
+use stead_api::IpNet;
 
+use super::family::{EitherFamily, IPV4, IPV6, Layout, octets};
 use super::policy;
-use super::table::{AffinitySet, FAMILY, SharedKey, SharedSet, Step, chain_name};
-use crate::network::config::{NetworkConfig, NodeRange};
+use super::table::{AffinitySet, SharedKey, SharedSet, Step, chain_name};
+use crate::network::config::NetworkConfig;
 use crate::network::fnv1a;
 use crate::network::links::HOST_MAC;
 
@@ -25,16 +28,15 @@ use crate::network::links::HOST_MAC;
 const AFFINITY_CLIENTS_MAX: u32 = 65_536;
 /// Runs before the common `nat` hooks, for the nodes' own addresses.
 const BEFORE_DSTNAT: Priority = Priority::Custom(-101);
-/// The ICMP code "port unreachable".
-const PORT_UNREACHABLE: u8 = 3;
 
 /// The properties of a cluster's table that do not change.
 pub struct Base {
     pub table: String,
-    pub pod_range: Cidr,
-    pub service_range: Cidr,
-    balancer_range: Option<Cidr>,
-    pub nodes: Vec<NodeRange>,
+    pub layout: Layout,
+    pub pod_range: IpNet,
+    pub service_range: IpNet,
+    balancer_range: Option<IpNet>,
+    pub nodes: Vec<Node>,
     link_prefix: String,
     dns_link: String,
     /// Packets with this mark get the node's address as source. Derived from the cluster's id, so that clusters on one
@@ -42,15 +44,46 @@ pub struct Base {
     pub mark: u32,
 }
 
+/// A node of this machine, in the family of the table.
+pub struct Node {
+    pub name: String,
+    pub ip: IpAddr,
+    pub range: IpNet,
+}
+
 impl Base {
+    /// The table for IPv6, if the cluster has that.
+    pub fn of_ipv6(config: &NetworkConfig) -> Option<Base> {
+        let (ranges, pods) = (config.ipv6?, config.dual_stack()?);
+        let nodes = config.nodes.iter().map(|node| Node {
+            name: node.name.clone(),
+            ip: pods.ipv6_of(node.node_ip()).into(),
+            range: pods.ipv6_range_of(node.range).into(),
+        });
+        Some(Base {
+            layout: IPV6,
+            pod_range: ranges.pods.into(),
+            service_range: ranges.services.into(),
+            balancer_range: None,
+            nodes: nodes.collect(),
+            ..Base::new(config)
+        })
+    }
+
+    /// The table for IPv4.
     pub fn new(config: &NetworkConfig) -> Base {
         let hash = fnv1a(config.cluster_id.as_bytes());
         Base {
             table: format!("stead-{}", config.cluster_id),
-            pod_range: config.pod_range,
-            service_range: config.service_range,
-            balancer_range: config.balancer_range,
-            nodes: config.nodes.clone(),
+            layout: IPV4,
+            pod_range: config.pod_range.into(),
+            service_range: config.service_range.into(),
+            balancer_range: config.balancer_range.map(Into::into),
+            nodes: config
+                .nodes
+                .iter()
+                .map(|node| Node { name: node.name.clone(), ip: node.node_ip().into(), range: node.range.into() })
+                .collect(),
             link_prefix: config.link_prefix(),
             dns_link: config.dns_link(),
             mark: 0x4000_0000 | (hash as u32 & 0x0fff_ffff),
@@ -95,7 +128,7 @@ impl Base {
         let mut rules = Vec::new();
         for hook in ["prerouting-node", "output-node"] {
             for node in &self.nodes {
-                let to_node = self.rule(hook).match_daddr_v4(node.node_ip(), 32);
+                let to_node = self.rule(hook).destination_in(node.ip);
                 rules.push(to_node.jump(chain_name(NODE_PORTS)));
             }
         }
@@ -103,13 +136,19 @@ impl Base {
             rules.push(self.rule(hook).jump(chain_name(SERVICES)));
         }
         let by_address = LookupExpr::new(SharedSet::Addresses.name(), Register::R0);
-        rules
-            .push(with(self.rule(SERVICES), address_and_port()).expr(Expr::Lookup(by_address.dreg(Register::Verdict))));
+        rules.push(
+            with(self.rule(SERVICES), address_and_port(&self.layout))
+                .expr(Expr::Lookup(by_address.dreg(Register::Verdict))),
+        );
+        if self.pod_range.addr().is_ipv6() {
+            // IPv6 cannot route from loopback to a pod. Without this, clients of `localhost` would hang instead of trying IPv4.
+            rules.push(self.rule(SERVICES).match_daddr_v6(Ipv6Addr::LOCALHOST, 128).accept());
+        }
         // The nodes' addresses may lie in the Service range that a user has configured. That range has no node ports.
         let services = self.service_range;
         rules.push(
             self.rule(SERVICES)
-                .match_daddr_v4_not(services.first(), services.prefix_len())
+                .match_daddr_not(services.network(), services.prefix_len())
                 .match_fib_type(FibFlags::DADDR, RouteType::Local)
                 .jump(chain_name(NODE_PORTS)),
         );
@@ -121,18 +160,15 @@ impl Base {
 
     /// Selects the source address of packets.
     fn source_rules(&self) -> Vec<Rule> {
-        let (pods, node) = (self.pod_range, self.nodes[0].node_ip());
+        let (pods, node) = (self.pod_range, self.nodes[0].ip);
         let rule = || self.rule("postrouting");
         vec![
             // The DNS server is on this machine and may see the client's address.
             rule().match_oif(&self.dns_link).accept(),
-            rule().match_mark(self.mark).match_daddr_v4(pods.first(), pods.prefix_len()).snat(node, None),
+            rule().match_mark(self.mark).destination_in(pods).set_source(node),
             rule().match_mark(self.mark).masquerade(),
-            with(rule(), to_itself()).snat(node, None),
-            rule()
-                .match_saddr_v4(pods.first(), pods.prefix_len())
-                .match_daddr_v4_not(pods.first(), pods.prefix_len())
-                .masquerade(),
+            with(rule(), to_itself(&self.layout)).set_source(node),
+            rule().source_in(pods).match_daddr_not(pods.network(), pods.prefix_len()).masquerade(),
         ]
     }
 
@@ -147,34 +183,40 @@ impl Base {
         let from_other_clusters =
             |hook| with(self.rule(hook).then(Match::ne(Field::Iifname, ours.clone())), mac.clone());
         // The original destination, before it was translated.
-        let mask = u32::MAX.checked_shl(32 - u32::from(self.service_range.prefix_len())).unwrap_or(0);
+
         let asked_a_service = vec![
-            Expr::CtDirectional { dreg: Register::R0, key: CtKey::DstIp, direction: CtDirection::Original },
-            masked(mask.to_be_bytes().to_vec()),
-            Expr::Cmp { sreg: Register::R0, op: CmpOp::Eq, data: self.service_range.first().octets().to_vec() },
+            Expr::CtDirectional {
+                dreg: Register::R0,
+                key: self.layout.original_destination,
+                direction: CtDirection::Original,
+            },
+            masked(octets(self.service_range.netmask())),
+            Expr::Cmp { sreg: Register::R0, op: CmpOp::Eq, data: octets(self.service_range.network()) },
         ];
         vec![
             from_other_clusters("filter-forward").match_oif_prefix(&self.link_prefix).jump(chain_name(OTHER_CLUSTERS)),
-            with(self.rule(OTHER_CLUSTERS), not_translated()).reject_icmp(PORT_UNREACHABLE),
-            with(self.rule(OTHER_CLUSTERS), asked_a_service.clone()).reject_icmp(PORT_UNREACHABLE),
-            with(from_other_clusters("filter-input"), asked_a_service).reject_icmp(PORT_UNREACHABLE),
+            with(self.rule(OTHER_CLUSTERS), not_translated()).refuse(&self.layout),
+            with(self.rule(OTHER_CLUSTERS), asked_a_service.clone()).refuse(&self.layout),
+            with(from_other_clusters("filter-input"), asked_a_service).refuse(&self.layout),
         ]
     }
 
     /// Rejects or drops invalid traffic.
     fn guard_rules(&self) -> Vec<Rule> {
-        let mut rules = vec![
+        let input = self.rule("filter-input");
+        let invalid = match self.pod_range {
             // With route_localnet, replies to 127.0.0.1:nodePort are accepted. Nothing else may reach loopback from outside.
-            with(
-                self.rule("filter-input").match_iif_not("lo").match_daddr_v4([127, 0, 0, 0].into(), 8),
-                not_translated(),
-            )
-            .drop(),
-        ];
+            IpNet::V4(_) => with(input.match_iif_not("lo").match_daddr_v4([127, 0, 0, 0].into(), 8), not_translated()),
+            // Policies do not know the link-local addresses of pods.
+            IpNet::V6(pods) => {
+                input.match_iif_prefix(&self.link_prefix).match_saddr_v6_not(pods.network(), pods.prefix_len())
+            }
+        };
+        let mut rules = vec![invalid.drop()];
         for hook in ["filter-input", "filter-forward", "filter-output"] {
             let refused = LookupExpr::new(SharedSet::RefusedAddresses.name(), Register::R0);
             rules.push(
-                with(self.rule(hook), address_and_port()).expr(Expr::Lookup(refused)).reject_icmp(PORT_UNREACHABLE),
+                with(self.rule(hook), address_and_port(&self.layout)).expr(Expr::Lookup(refused)).refuse(&self.layout),
             );
         }
         let ranges = || self.balancer_range.into_iter().chain([self.service_range]);
@@ -184,37 +226,39 @@ impl Base {
             rules.push(
                 self.rule(hook)
                     .match_oif_not(&self.dns_link)
-                    .match_daddr_v4(range.first(), range.prefix_len())
+                    .destination_in(range)
                     .expr(Expr::Fib { dreg: Register::R0, result: FibResult::AddrType, flags: FibFlags::DADDR })
                     .expr(Expr::Cmp {
                         sreg: Register::R0,
                         op: CmpOp::Neq,
                         data: u32::from(RouteType::Local as u8).to_ne_bytes().to_vec(),
                     })
-                    .reject_icmp(PORT_UNREACHABLE),
+                    .refuse(&self.layout),
             );
         }
         let refused = LookupExpr::new(SharedSet::RefusedNodePorts.name(), Register::R0);
         let local = with(self.rule("filter-input"), not_translated());
         let local = with(local, protocol_and_port());
-        rules.push(local.expr(Expr::Lookup(refused)).reject_icmp(PORT_UNREACHABLE));
+        rules.push(local.expr(Expr::Lookup(refused)).refuse(&self.layout));
         rules
     }
 
     pub fn rule(&self, chain: &str) -> Rule {
-        Rule::new(&self.table, chain).family(FAMILY)
+        Rule::new(&self.table, chain).family(self.layout.table)
     }
 
     pub fn chain(&self, name: &str) -> Chain {
-        Chain::new(self.table.as_str(), name).expect("table and chain names are short and without NUL").family(FAMILY)
+        Chain::new(self.table.as_str(), name)
+            .expect("table and chain names are short and without NUL")
+            .family(self.layout.table)
     }
 
     pub fn set(&self, name: &str, key: SetKeyType) -> Set {
-        Set::new(&self.table, name).family(FAMILY).key_type(key)
+        Set::new(&self.table, name).family(self.layout.table).key_type(key)
     }
 
     pub fn affinity_set(&self, set: &AffinitySet) -> Set {
-        self.set(&set.name, SetKeyType::Ipv4Addr)
+        self.set(&set.name, self.layout.key.clone())
             .dynamic()
             .timeout(std::time::Duration::from_secs(set.seconds.into()))
             .size(AFFINITY_CLIENTS_MAX)
@@ -225,8 +269,8 @@ impl Base {
     }
 
     fn shared_set(&self, set: SharedSet) -> Set {
-        use SetKeyType::{Concat, InetProto, InetService, Ipv4Addr};
-        let address = || Concat(vec![Ipv4Addr, InetProto, InetService]);
+        use SetKeyType::{Concat, InetProto, InetService};
+        let address = || Concat(vec![self.layout.key.clone(), InetProto, InetService]);
         let port = || Concat(vec![InetProto, InetService]);
         let make = |key| self.set(set.name(), key);
         match set {
@@ -234,7 +278,7 @@ impl Base {
             SharedSet::NodePorts => make(port()).vmap(),
             SharedSet::RefusedAddresses => make(address()),
             SharedSet::RefusedNodePorts => make(port()),
-            SharedSet::Hairpin => make(Concat(vec![Ipv4Addr, Ipv4Addr])),
+            SharedSet::Hairpin => make(Concat(vec![self.layout.key.clone(); 2])),
         }
     }
 }
@@ -249,19 +293,20 @@ pub fn with(rule: Rule, expressions: Vec<Expr>) -> Rule {
 }
 
 /// Loads destination address, protocol and destination port into the registers, in the format of the address sets' keys.
-pub fn address_and_port() -> Vec<Expr> {
+pub fn address_and_port(layout: &Layout) -> Vec<Expr> {
     vec![
-        load(Register::R0, PayloadBase::Network, 16, 4),
-        meta(Register::Reg32_01, MetaKey::L4Proto),
-        load(Register::Reg32_02, PayloadBase::Transport, 2, 2),
+        load(Register::R0, PayloadBase::Network, layout.source_offset + layout.address_bytes, layout.address_bytes),
+        meta(layout.after_address[0], MetaKey::L4Proto),
+        load(layout.after_address[1], PayloadBase::Transport, 2, 2),
     ]
 }
 
 /// Continues only for packets that a Service has led from a pod to itself.
-pub fn to_itself() -> Vec<Expr> {
+pub fn to_itself(layout: &Layout) -> Vec<Expr> {
+    let Layout { source_offset, address_bytes, .. } = *layout;
     vec![
-        load(Register::R0, PayloadBase::Network, 12, 4),
-        load(Register::Reg32_01, PayloadBase::Network, 16, 4),
+        load(Register::R0, PayloadBase::Network, source_offset, address_bytes),
+        load(layout.after_address[0], PayloadBase::Network, source_offset + address_bytes, address_bytes),
         Expr::Lookup(LookupExpr::new(SharedSet::Hairpin.name(), Register::R0)),
     ]
 }
@@ -295,6 +340,3 @@ pub fn load(dreg: Register, base: PayloadBase, offset: u32, len: u32) -> Expr {
 fn meta(dreg: Register, key: MetaKey) -> Expr {
     Expr::Meta { dreg, key }
 }
-
-// The source address, for rules that match a single field.
-pub const SOURCE: PacketField = PacketField::Ip4Saddr;

@@ -9,19 +9,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet, ordset};
-use nlink::netlink::nftables::types::PacketField;
+
 use nlink::netlink::nftables::{
     CmpOp, CtState, Expr, LookupExpr, PayloadBase, Register, Rule, Set, SetElement, SetKeyType, Verdict,
 };
 use stead_net::policy::{Allowance, Allowed, Direction, GroupId, Member, Peer, PolicyRules, PortRange};
 
 use super::base::{Base, address_and_port, load, to_itself, with};
+use super::family::{EitherFamily, address_element};
 use super::table::{Step, chain_name};
 
 /// The chain that packets pass which are forwarded or meant for this machine.
 const POLICIES: &str = "policies";
-/// The ICMP code "administratively prohibited".
-const PROHIBITED: u8 = 13;
+
 const DIRECTIONS: [Direction; 2] = [Direction::Egress, Direction::Ingress];
 
 /// What the kernel has of them.
@@ -50,9 +50,9 @@ pub fn create(base: &Base, steps: &mut Vec<Step>) {
     let rule = || base.rule(POLICIES);
     let rules = [
         rule().match_ct_state(CtState::ESTABLISHED | CtState::RELATED).then(Verdict::Return),
-        with(rule(), to_itself()).then(Verdict::Return),
-        rule().vmap(PacketField::Ip4Saddr, map(Direction::Egress)),
-        rule().vmap(PacketField::Ip4Daddr, map(Direction::Ingress)),
+        with(rule(), to_itself(&base.layout)).then(Verdict::Return),
+        rule().vmap(base.layout.source, map(Direction::Egress)),
+        rule().vmap(base.layout.destination, map(Direction::Ingress)),
         base.rule("filter-forward").jump(chain_name(POLICIES)),
         base.rule("filter-input").jump(chain_name(POLICIES)),
     ];
@@ -77,7 +77,7 @@ impl Isolation {
                 chains.entry(key.clone()).and_modify(|chain| chain.pods -= 1);
                 left.insert(key);
             }
-            let gone: Vec<_> = pods.gone.iter().map(|(ip, _)| SetElement::ipv4(**ip)).collect();
+            let gone: Vec<_> = pods.gone.iter().map(|(ip, _)| address_element(**ip)).collect();
             if !gone.is_empty() {
                 steps.push(Step::DeleteElements(Box::new(self::pods(base, *direction)), gone));
             }
@@ -132,14 +132,14 @@ impl Isolation {
             let (direction, allowed) = &key;
             let name = chain(*direction, chains[&key].number);
             steps.push(Step::AddChain(Box::new(base.chain(&name))));
-            let admit = |one: &Allowance| admit(base.rule(&name), *direction, one, &sets);
-            let refuse = base.rule(&name).reject_icmp(PROHIBITED);
+            let admit = |one: &Allowance| admit(base, base.rule(&name), *direction, one, &sets);
+            let refuse = (base.layout.prohibit)(base.rule(&name));
             steps.extend(allowed.iter().map(admit).chain([refuse]).map(|rule| Step::AddRule(Box::new(rule))));
         }
         for (direction, pods) in &pods_of {
             let fresh = pods.fresh.iter().map(|(ip, allowed)| {
                 let name = chain(*direction, chains[&(*direction, Allowed::clone(allowed))].number);
-                SetElement::ipv4(**ip).verdict(Verdict::JumpTo(chain_name(&name)))
+                address_element(**ip).verdict(Verdict::JumpTo(chain_name(&name)))
             });
             let fresh: Vec<_> = fresh.collect();
             if !fresh.is_empty() {
@@ -182,7 +182,7 @@ fn map(direction: Direction) -> &'static str {
 }
 
 fn pods(base: &Base, direction: Direction) -> Set {
-    base.set(map(direction), SetKeyType::Ipv4Addr).vmap()
+    base.set(map(direction), base.layout.key.clone()).vmap()
 }
 
 fn chain(direction: Direction, number: u64) -> String {
@@ -194,13 +194,14 @@ fn set(number: u64) -> String {
 }
 
 fn group(base: &Base, id: &GroupId, number: u64) -> Set {
-    use SetKeyType::{Concat, InetProto, InetService, Ipv4Addr};
-    let key = if id.of_ports { Concat(vec![Ipv4Addr, InetProto, InetService]) } else { Ipv4Addr };
+    use SetKeyType::{Concat, InetProto, InetService};
+    let address = base.layout.key.clone();
+    let key = if id.of_ports { Concat(vec![address, InetProto, InetService]) } else { address };
     base.set(&set(number), key)
 }
 
 fn element(member: &Member) -> SetElement {
-    let ip = SetElement::ipv4(member.ip);
+    let ip = address_element(member.ip);
     match member.port {
         Some((protocol, port)) => {
             SetElement::concat([ip, SetElement::inet_proto(protocol.number()), SetElement::port(port)])
@@ -210,16 +211,16 @@ fn element(member: &Member) -> SetElement {
 }
 
 /// Lets a packet go on, to the chain of the other pod.
-fn admit(rule: Rule, direction: Direction, allowance: &Allowance, sets: &BTreeMap<GroupId, u64>) -> Rule {
+fn admit(base: &Base, rule: Rule, direction: Direction, allowance: &Allowance, sets: &BTreeMap<GroupId, u64>) -> Rule {
     let field = match direction {
-        Direction::Ingress => PacketField::Ip4Saddr,
-        Direction::Egress => PacketField::Ip4Daddr,
+        Direction::Ingress => base.layout.source,
+        Direction::Egress => base.layout.destination,
     };
     let rule = match &allowance.peer {
         Peer::Anyone => rule,
-        Peer::Range(first, last) => rule.match_range(field, *first, *last),
+        Peer::Range(first, last) => rule.between(field, *first, *last),
         Peer::Group(id) if id.of_ports => {
-            with(rule, address_and_port()).expr(Expr::Lookup(LookupExpr::new(set(sets[id]), Register::R0)))
+            with(rule, address_and_port(&base.layout)).expr(Expr::Lookup(LookupExpr::new(set(sets[id]), Register::R0)))
         }
         Peer::Group(id) => rule.match_in_set(field, &set(sets[id])),
     };
@@ -292,7 +293,7 @@ mod tests {
             );
         }
         let base = Base::new(&Machine::new().config("aaaaaa", "10.244.0.0/16", "10.96.0.0/16"));
-        let mut policies = Policies::new(["node-0".to_owned()], "10.96.0.10".parse().unwrap());
+        let mut policies = Policies::new(stead_api::IpFamily::V4, ["node-0".to_owned()], "10.96.0.10".parse().unwrap());
         let mut isolation = Isolation::default();
         let mut change = |what: &str, cluster: &Cluster| {
             let begin = Instant::now();

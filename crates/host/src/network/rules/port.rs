@@ -11,10 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use nlink::netlink::nftables::types::FibFlags;
 use nlink::netlink::nftables::{CmpOp, Expr, NumgenKind, Register, Rule};
 use nlink::netlink::types::route::RouteType;
-use stead_api::Cidr;
+use stead_api::IpNet;
 use stead_net::proxy::{Endpoint, PortId, ServicePort};
 
-use super::base::{Base, SOURCE};
+use super::base::Base;
+use super::family::EitherFamily;
 use super::table::{AffinitySet, SharedKey, chain_name};
 use crate::network::fnv1a;
 
@@ -123,8 +124,8 @@ impl Draft<'_> {
             let Some(near) = port.near.get(&node.name) else { continue };
             let pool = self.pool(&format!("near{i}"), near);
             let rule = || base.rule(&chain);
-            from.push(rule().match_saddr_v4(node.range.first(), node.range.prefix_len()).goto(chain_name(&pool)));
-            to.push(rule().match_daddr_v4(node.node_ip(), 32).goto(chain_name(&pool)));
+            from.push(rule().source_in(node.range).goto(chain_name(&pool)));
+            to.push(rule().destination_in(node.ip).goto(chain_name(&pool)));
         }
         from.extend(to);
         from.push(base.rule(&chain).goto(chain_name(&all)));
@@ -137,10 +138,10 @@ impl Draft<'_> {
             return all.to_owned();
         };
         let chain = format!("internal-{}", self.name);
-        let from_machine = self.base.rule(&chain).match_saddr_v4(self.base.nodes[0].node_ip(), 32);
+        let from_machine = self.base.rule(&chain).source_in(self.base.nodes[0].ip);
         let mut rules = vec![from_machine.goto(chain_name(&locals.any))];
         for (node, pool) in self.base.nodes.iter().zip(&locals.by_node) {
-            let from_node = self.base.rule(&chain).match_saddr_v4(node.range.first(), node.range.prefix_len());
+            let from_node = self.base.rule(&chain).source_in(node.range);
             rules.push(from_node.goto(chain_name(pool)));
         }
         rules.push(self.base.rule(&chain).goto(chain_name(&locals.any)));
@@ -166,11 +167,11 @@ impl Draft<'_> {
                 let own = [from_machine().set_mark(base.mark), from_machine().goto(chain_name(all))];
                 let mut to_nodes = Vec::new();
                 for (node, pool) in base.nodes.iter().zip(&locals.by_node) {
-                    let to_node = || rule().match_daddr_v4(node.node_ip(), 32);
+                    let to_node = || rule().destination_in(node.ip);
                     if base.nodes.len() > 1 {
-                        to_nodes.push(to_node().match_saddr_v4(base.nodes[0].range.first(), 32).goto(chain_name(pool)));
+                        to_nodes.push(to_node().source_in(base.nodes[0].range.network()).goto(chain_name(pool)));
                     }
-                    let from_itself = to_node().match_saddr_v4(node.range.first(), node.range.prefix_len());
+                    let from_itself = to_node().source_in(node.range);
                     to_nodes.push(from_itself.goto(chain_name(all)));
                     to_nodes.push(to_node().goto(chain_name(pool)));
                 }
@@ -178,7 +179,7 @@ impl Draft<'_> {
                     1 => rules.extend(own.into_iter().chain(to_nodes)),
                     _ => rules.extend(to_nodes.into_iter().chain(own)),
                 }
-                let from_pod = rule().match_saddr_v4(pods.first(), pods.prefix_len());
+                let from_pod = rule().source_in(pods);
                 rules.push(from_pod.goto(chain_name(all)));
                 rules.push(rule().goto(chain_name(&locals.any)));
             }
@@ -190,8 +191,8 @@ impl Draft<'_> {
     fn guarded_entry(&mut self, entry: &str) -> Option<String> {
         let sources = &self.port.guard.as_ref()?.sources;
         let chain = format!("guard-{}", self.name);
-        let admit = |range: &Cidr| {
-            let from = self.base.rule(&chain).match_saddr_v4(range.first(), range.prefix_len());
+        let admit = |range: &IpNet| {
+            let from = self.base.rule(&chain).source_in(*range);
             from.goto(chain_name(entry))
         };
         let mut rules: Vec<Rule> = sources.iter().map(admit).collect();
@@ -207,7 +208,7 @@ impl Draft<'_> {
             (_, Some(seconds)) => self.sticky(&chain, endpoints, seconds),
             (_, None) => {
                 let translate = |(endpoint, left): (&Endpoint, u32)| {
-                    one_in(left, self.translating(&chain)).dnat(endpoint.ip, Some(endpoint.port))
+                    one_in(left, self.translating(&chain)).set_destination(endpoint.ip, endpoint.port)
                 };
                 endpoints.iter().zip(left(endpoints)).map(translate).collect()
             }
@@ -225,8 +226,8 @@ impl Draft<'_> {
     fn sticky(&mut self, chain: &str, endpoints: &[Endpoint], seconds: u32) -> Vec<Rule> {
         let (mut known, mut chosen) = (Vec::new(), Vec::new());
         for (endpoint, left) in endpoints.iter().zip(left(endpoints)) {
-            let set = format!("clients-{}-{}-{}", self.name, endpoint.ip, endpoint.port);
-            let is_known = self.base.rule(chain).match_in_set(SOURCE, &set);
+            let set = format!("clients-{}-{}-{}", self.name, endpoint.ip, endpoint.port).replace(':', ".");
+            let is_known = self.base.rule(chain).match_in_set(self.base.layout.source, &set);
             let to = self.sticky_endpoint(set, *endpoint, seconds);
             known.push(is_known.goto(chain_name(&to)));
             chosen.push(one_in(left, self.base.rule(chain)).goto(chain_name(&to)));
@@ -236,11 +237,11 @@ impl Draft<'_> {
     }
 
     fn sticky_endpoint(&mut self, set: String, endpoint: Endpoint, seconds: u32) -> String {
-        let chain = format!("endpoint-{}-{}-{}", self.name, endpoint.ip, endpoint.port);
+        let chain = format!("endpoint-{}-{}-{}", self.name, endpoint.ip, endpoint.port).replace(':', ".");
         let affinity = AffinitySet { name: set.clone(), seconds };
         if self.out.affinity.insert(affinity) {
-            let remember = self.base.rule(&chain).update_in_set(SOURCE, &set, None);
-            let translate = self.translating(&chain).dnat(endpoint.ip, Some(endpoint.port));
+            let remember = self.base.rule(&chain).update_in_set(self.base.layout.source, &set, None);
+            let translate = self.translating(&chain).set_destination(endpoint.ip, endpoint.port);
             self.chain(chain.clone(), vec![remember, translate]);
         }
         chain

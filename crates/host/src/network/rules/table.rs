@@ -1,11 +1,11 @@
 //! The steps of a transaction, and the sets that all Service ports of a cluster's table share.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
-use nlink::netlink::nftables::{Chain, ChainName, Family, Rule, Set, SetElement};
+use nlink::netlink::nftables::{Chain, ChainName, Rule, Set, SetElement};
 use stead_net::proxy::Protocol;
 
-pub const FAMILY: Family = Family::Ip;
+use super::family::address_element;
 
 /// One change of a transaction.
 pub enum Step {
@@ -69,11 +69,11 @@ pub struct AffinitySet {
 /// The key of an element in a shared set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SharedKey {
-    Address(Ipv4Addr, Protocol, u16),
+    Address(IpAddr, Protocol, u16),
     NodePort(Protocol, u16),
-    RefusedAddress(Ipv4Addr, Protocol, u16),
+    RefusedAddress(IpAddr, Protocol, u16),
     RefusedNodePort(Protocol, u16),
-    Hairpin(Ipv4Addr),
+    Hairpin(IpAddr),
 }
 
 impl SharedKey {
@@ -91,12 +91,12 @@ impl SharedKey {
         let end = |protocol: Protocol, port| [SetElement::inet_proto(protocol.number()), SetElement::port(port)];
         match self {
             SharedKey::Address(ip, protocol, port) | SharedKey::RefusedAddress(ip, protocol, port) => {
-                SetElement::concat([SetElement::ipv4(ip)].into_iter().chain(end(protocol, port)))
+                SetElement::concat([address_element(ip)].into_iter().chain(end(protocol, port)))
             }
             SharedKey::NodePort(protocol, port) | SharedKey::RefusedNodePort(protocol, port) => {
                 SetElement::concat(end(protocol, port))
             }
-            SharedKey::Hairpin(ip) => SetElement::concat([SetElement::ipv4(ip), SetElement::ipv4(ip)]),
+            SharedKey::Hairpin(ip) => SetElement::concat([address_element(ip), address_element(ip)]),
         }
     }
 }

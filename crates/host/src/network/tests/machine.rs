@@ -44,6 +44,7 @@ impl Machine {
             run_dir: self.dir.join(id),
             pod_range,
             service_range,
+            ipv6: None,
             balancer_range: None,
             dns_ip: service_range.nth(10).unwrap(),
             nodes: vec![node(0), node(1)],
@@ -158,7 +159,7 @@ pub fn answers(netns: &Netns, to: Ipv4Addr, port: u16) -> Vec<String> {
 pub fn service(cluster_ip: &str, endpoints: &[(Ipv4Addr, u16)]) -> ServicePort {
     ServicePort {
         protocol: Protocol::Tcp,
-        cluster_ip: Some(ip(cluster_ip)),
+        cluster_ip: Some(ip(cluster_ip).into()),
         port: 80,
         node_port: None,
         external_ips: Vec::new(),
@@ -173,7 +174,7 @@ pub fn service(cluster_ip: &str, endpoints: &[(Ipv4Addr, u16)]) -> ServicePort {
 }
 
 pub fn to_endpoints(endpoints: &[(Ipv4Addr, u16)]) -> Vec<Endpoint> {
-    endpoints.iter().map(|(ip, port)| Endpoint { ip: *ip, port: *port }).collect()
+    endpoints.iter().map(|(ip, port)| Endpoint { ip: (*ip).into(), port: *port }).collect()
 }
 
 pub fn ruleset(services: &[(&str, &ServicePort)]) -> Ruleset {

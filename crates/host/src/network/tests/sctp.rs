@@ -58,16 +58,16 @@ fn sctp_services_lead_to_their_pods_and_policies_know_their_ports() {
     let port = ServicePort { protocol: Protocol::Sctp, ..service("10.96.3.4", &[(a_ip, 36412)]) };
     let id = PortId { namespace: "core".into(), service: "amf".into(), port: String::new(), protocol: Protocol::Sctp };
     let services = Ruleset { ports: [(id, Arc::new(port))].into() };
-    network.apply(&services).unwrap();
+    network.apply(stead_api::IpFamily::V4, &services).unwrap();
     assert_eq!(arrives(&client, 1001, ("10.96.3.4", 80), &server), Some(36412));
     assert_eq!(arrives(&client, 1002, ("10.96.3.4", 81), &server), None);
 
     let allow = |first, last| {
         let port = Some(PortRange { protocol: Protocol::Sctp, first, last });
         let mut policies = PolicyRules::default();
-        policies.ingress.insert(a_ip, Arc::new(BTreeSet::from([Allowance { peer: Peer::Anyone, port }])));
-        network.isolate(&policies).unwrap();
-        network.apply(&services).unwrap();
+        policies.ingress.insert(a_ip.into(), Arc::new(BTreeSet::from([Allowance { peer: Peer::Anyone, port }])));
+        network.isolate(stead_api::IpFamily::V4, &policies).unwrap();
+        network.apply(stead_api::IpFamily::V4, &services).unwrap();
     };
     allow(36400, 36420);
     assert_eq!(arrives(&client, 1003, ("10.96.3.4", 80), &server), Some(36412));

@@ -20,7 +20,7 @@ fn n_09_n_11_local_traffic_policies_select_endpoints_of_the_node() {
     web.node_port = Some(30080);
     web.external_local = true;
     web.local.insert("node-0".into(), to_endpoints(&[(a_ip, 8080)]));
-    network.apply(&ruleset(&[("web", &web)])).unwrap();
+    network.apply(stead_api::IpFamily::V4, &ruleset(&[("web", &web)])).unwrap();
     assert_eq!(ask(&outside, ip("192.0.2.2"), 30080).unwrap(), "a 192.0.2.9", "the client's own address");
     assert_eq!(ask(&far, ip("10.244.1.1"), 30080).unwrap(), "a 10.244.1.2", "the cluster's own get all endpoints");
     assert_eq!(ask(&near, ip("10.244.0.1"), 30080).unwrap(), "a 10.244.0.3");
@@ -38,11 +38,11 @@ fn n_09_n_11_local_traffic_policies_select_endpoints_of_the_node() {
 
     web.external_local = false;
     web.internal_local = true;
-    network.apply(&ruleset(&[("web", &web)])).unwrap();
+    network.apply(stead_api::IpFamily::V4, &ruleset(&[("web", &web)])).unwrap();
     assert_eq!(ask(&near, ip("10.96.3.4"), 80).unwrap(), "a 10.244.0.3");
     assert!(is_dropped(&far, ip("10.96.3.4"), 80));
     web.local = [("node-1".to_owned(), to_endpoints(&[(a_ip, 8080)]))].into();
-    network.apply(&ruleset(&[("web", &web)])).unwrap();
+    network.apply(stead_api::IpFamily::V4, &ruleset(&[("web", &web)])).unwrap();
     assert!(is_dropped(&near, ip("10.96.3.4"), 80));
     assert_eq!(ask(&machine.host, ip("10.96.3.4"), 80).unwrap(), "a 10.244.0.1", "it has both nodes");
 }
@@ -58,10 +58,10 @@ fn n_12_a_node_uses_the_endpoints_that_it_prefers() {
     serve(&b, "b", 8080);
     let mut web = service("10.96.3.4", &[(a_ip, 8080), (b_ip, 8080)]);
     web.node_port = Some(30080);
-    network.apply(&ruleset(&[("web", &web)])).unwrap();
+    network.apply(stead_api::IpFamily::V4, &ruleset(&[("web", &web)])).unwrap();
     assert_eq!(answers(&client, ip("10.96.3.4"), 80), ["a", "b"]);
     web.near.insert("node-1".into(), to_endpoints(&[(b_ip, 8080)]));
-    network.apply(&ruleset(&[("web", &web)])).unwrap();
+    network.apply(stead_api::IpFamily::V4, &ruleset(&[("web", &web)])).unwrap();
     assert_eq!(answers(&client, ip("10.96.3.4"), 80), ["b"]);
     assert_eq!(answers(&a, ip("10.96.3.4"), 80), ["a", "b"], "its node has no preference");
     assert_eq!(answers(&machine.host, ip("10.244.1.1"), 30080), ["b"], "the node that is asked counts");
