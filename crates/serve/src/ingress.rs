@@ -14,6 +14,7 @@ mod limits;
 mod names;
 mod passwords;
 mod pool;
+mod socket;
 pub(crate) mod tell;
 pub(crate) mod tls;
 mod tunnel;

@@ -12,13 +12,13 @@ use http::HeaderValue;
 use stead_api::Key;
 use stead_net::gateway::{self, Place, Table};
 use tokio::sync::{Semaphore, watch};
-use tokio::task::{AbortHandle, LocalSet};
+use tokio::task::AbortHandle;
 use tokio_rustls::TlsAcceptor;
 
 use super::answer::{Entrance, answer};
 use super::tls::Certificates;
 use crate::ingress::worker::{
-    CONNECTIONS_MAX, HANDSHAKE, HELPERS_MAX, Peer, SWEEP, Shared, WORKERS_MAX, Worker, carry,
+    CONNECTIONS_MAX, HANDSHAKE, Peer, SWEEP, Shared, WORKERS_MAX, Worker, carry, new_runtime,
 };
 use crate::{Server, accept};
 
@@ -120,13 +120,12 @@ impl Drop for Threads {
 }
 
 fn run(common: &Arc<Common>, mut told: watch::Receiver<Option<Doors>>, seed: u64) {
-    let runtime =
-        match tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(HELPERS_MAX).build() {
-            Ok(runtime) => runtime,
-            Err(error) => return tracing::error!("a thread that serves Gateways could not be started: {error}"),
-        };
+    let runtime = match new_runtime() {
+        Ok(runtime) => runtime,
+        Err(error) => return tracing::error!("a thread that serves Gateways could not be started: {error}"),
+    };
     let worker = Rc::new(Worker::new(Arc::clone(&common.forwarding), seed));
-    LocalSet::new().block_on(&runtime, async move {
+    runtime.block_on(async move {
         let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         let mut open: BTreeMap<Place, (Arc<Door>, AbortHandle)> = BTreeMap::new();
         let mut sweep = tokio::time::interval(SWEEP);

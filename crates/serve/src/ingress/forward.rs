@@ -79,6 +79,7 @@ pub async fn forward(
         }
     };
     let may_repeat = is_empty && matches!(asked.parts.method, Method::GET | Method::HEAD | Method::OPTIONS);
+    let original = may_repeat.then(|| asked.parts.headers.clone());
     let mut waiting = Some(head(worker, route, asked, wanted.as_ref()).map(|()| upload));
     let mut last = StatusCode::BAD_GATEWAY;
     // One more for a connection that its pod was just closing.
@@ -95,10 +96,15 @@ pub async fn forward(
         };
         let Some(mut request) = waiting.take() else { break };
         address(&mut request, &line, aim.address, options.protocol);
-        let again = (may_repeat && line.is_used()).then(|| copy(&request));
+        let again = original.as_ref().filter(|_| line.is_used());
         match wait(worker, line, request, options, &progress).await {
             Ok((answer, line)) => return pass_back(answer, line, options, aim.cookie, (switching, progress, seat)),
-            Err(Lost::Broken(unsent)) => waiting = unsent.map(|request| *request).or(again),
+            Err(Lost::Broken(Some(unsent))) => waiting = Some(*unsent),
+            Err(Lost::Broken(None)) => {
+                let Some(headers) = again else { break };
+                asked.parts.headers = headers.clone();
+                waiting = Some(head(worker, route, asked, wanted.as_ref()).map(|()| Upload::Nothing));
+            }
             Err(Lost::Late) => {
                 let waits_for_client = progress.phase.get() == Phase::Client;
                 last = if waits_for_client { StatusCode::REQUEST_TIMEOUT } else { StatusCode::GATEWAY_TIMEOUT };
@@ -221,14 +227,6 @@ pub fn address(request: &mut Request<Upload>, line: &Line, address: SocketAddr, 
     if let Ok(uri) = uri.authority(authority.unwrap_or_else(|| address.to_string())).build() {
         *request.uri_mut() = uri;
     }
-}
-
-fn copy(request: &Request<Upload>) -> Request<Upload> {
-    let mut copy = Request::new(Upload::Nothing);
-    *copy.method_mut() = request.method().clone();
-    *copy.uri_mut() = request.uri().clone();
-    *copy.headers_mut() = request.headers().clone();
-    copy
 }
 
 enum Lost {

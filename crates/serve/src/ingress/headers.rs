@@ -23,24 +23,28 @@ const SCHEME: HeaderName = HeaderName::from_static("x-scheme");
 const ORIGINAL_FOR: HeaderName = HeaderName::from_static("x-original-forwarded-for");
 const ORIGINAL_HOST: HeaderName = HeaderName::from_static("x-original-forwarded-host");
 const PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
+static HOP_BY_HOP: [HeaderName; 8] =
+    [KEEP_ALIVE, PROXY_CONNECTION, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, TE, TRAILER, TRANSFER_ENCODING, UPGRADE];
+/// How many headers [`tell`] adds to every request.
+const ADDED: usize = 8;
 
 /// Takes away what is said between two neighbours only (RFC 9110, 7.6.1).
 pub fn strip(headers: &mut HeaderMap) {
     if let Some(named) = headers.remove(CONNECTION) {
         let named = named.to_str().unwrap_or_default().split(',').map(str::trim);
-        for name in named.filter(|name| !name.eq_ignore_ascii_case("close")) {
+        for name in named.filter(|name| !["close", "keep-alive"].iter().any(|usual| name.eq_ignore_ascii_case(usual))) {
             headers.remove(name);
         }
     }
-    for name in
-        [KEEP_ALIVE, PROXY_CONNECTION, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, TE, TRAILER, TRANSFER_ENCODING, UPGRADE]
-    {
-        headers.remove(name);
+    // Most messages have none of them, and comparing names is cheaper than hashing them.
+    if headers.keys().any(|name| HOP_BY_HOP.contains(name)) {
+        HOP_BY_HOP.iter().for_each(|name| drop(headers.remove(name)));
     }
 }
 
 /// Puts in what the pod is told. `authority` is the host that the client named, `chance` makes a number for the request.
 pub fn tell(headers: &mut HeaderMap, peer: &Peer, authority: &HeaderValue, own: UpstreamNames, chance: [u64; 2]) {
+    headers.reserve(ADDED);
     if let Some(before) = headers.remove(FOR) {
         headers.insert(ORIGINAL_FOR, before);
     }
@@ -51,7 +55,7 @@ pub fn tell(headers: &mut HeaderMap, peer: &Peer, authority: &HeaderValue, own: 
     headers.remove(EXPECT);
     headers.remove(PROXY);
     if !headers.contains_key(REQUEST_ID)
-        && let Ok(id) = HeaderValue::from_str(&format!("{:016x}{:016x}", chance[0], chance[1]))
+        && let Ok(id) = HeaderValue::from_bytes(&hex_digits(chance))
     {
         headers.insert(REQUEST_ID, id);
     }
@@ -68,6 +72,10 @@ pub fn tell(headers: &mut HeaderMap, peer: &Peer, authority: &HeaderValue, own: 
     let vhost = own.vhost.and_then(|vhost| HeaderValue::from_str(vhost).ok());
     headers.insert(HOST, vhost.unwrap_or_else(|| authority.clone()));
     headers.insert(FORWARDED_HOST, authority.clone());
+}
+
+fn hex_digits(numbers: [u64; 2]) -> [u8; 32] {
+    std::array::from_fn(|index| b"0123456789abcdef"[(numbers[index / 16] >> (60 - index % 16 * 4)) as usize % 16])
 }
 
 /// What the Ingress has pods told.

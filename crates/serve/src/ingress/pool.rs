@@ -3,7 +3,7 @@
 //! A worker is one thread, so that nothing here is locked.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
 use super::bodies::Upload;
+use super::socket::Socket;
 use super::worker::Local;
 
 /// How many unused connections a worker keeps, and how long.
@@ -34,9 +35,9 @@ type Unused = (http1::SendRequest<Upload>, Instant);
 
 #[derive(Default)]
 pub struct Pool {
-    idle: RefCell<HashMap<Backend, Vec<Unused>>>,
+    idle: RefCell<BTreeMap<Backend, Vec<Unused>>>,
     /// HTTP/2 carries many requests at once, so that one connection for each pod is enough.
-    shared: RefCell<HashMap<Backend, http2::SendRequest<Upload>>>,
+    shared: RefCell<BTreeMap<Backend, http2::SendRequest<Upload>>>,
 }
 
 /// A connection that is ready for a request.
@@ -101,6 +102,7 @@ impl Pool {
     async fn connect(&self, place: Backend, protocol: Protocol, is_h2: bool) -> Result<Line, NoLine> {
         let stream = TcpStream::connect(place.0).await.map_err(|_| NoLine::Refused)?;
         let _ = stream.set_nodelay(true);
+        let stream = Socket(stream);
         match protocol {
             Protocol::Http | Protocol::Grpc => self.begin(stream, place, is_h2).await,
             Protocol::Https | Protocol::Grpcs => {

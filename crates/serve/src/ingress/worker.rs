@@ -21,9 +21,9 @@ use rustls::ServerConfig;
 use rustls::server::Acceptor;
 use stead_net::ingress::Table;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
+use tokio::runtime::{LocalOptions, LocalRuntime};
 use tokio::sync::{Semaphore, watch};
-use tokio::task::LocalSet;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
@@ -33,6 +33,7 @@ use super::limits::Limits;
 use super::names::Names;
 use super::passwords::Passwords;
 use super::pool::Pool;
+use super::socket::Socket;
 use crate::{Server, accept};
 
 pub const WORKERS_MAX: usize = 16;
@@ -44,7 +45,7 @@ const HEAD: Duration = Duration::from_secs(75);
 /// Requests at once on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 128;
 /// Threads beside each worker, for what takes long: names that the machine looks up, and passwords.
-pub const HELPERS_MAX: usize = 8;
+const HELPERS_MAX: usize = 8;
 pub const SWEEP: Duration = Duration::from_secs(15);
 
 /// What all workers read.
@@ -184,19 +185,26 @@ impl Drop for Workers {
     }
 }
 
+/// The runtime of one worker. A `LocalSet` would put a second queue and a system call between a socket and its task.
+pub fn new_runtime() -> std::io::Result<LocalRuntime> {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .max_blocking_threads(HELPERS_MAX)
+        .build_local(LocalOptions::default())
+}
+
 fn run(
     shared: &Arc<Shared>,
     doors: (net::TcpListener, net::TcpListener),
     mut stopped: watch::Receiver<bool>,
     seed: u64,
 ) {
-    let runtime =
-        match tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(HELPERS_MAX).build() {
-            Ok(runtime) => runtime,
-            Err(error) => return tracing::error!("a thread that serves Ingresses could not be started: {error}"),
-        };
+    let runtime = match new_runtime() {
+        Ok(runtime) => runtime,
+        Err(error) => return tracing::error!("a thread that serves Ingresses could not be started: {error}"),
+    };
     let worker = Rc::new(Worker::new(Arc::clone(shared), seed));
-    LocalSet::new().block_on(&runtime, async move {
+    runtime.block_on(async move {
         let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         for (door, is_https) in [(doors.0, false), (doors.1, true)] {
             match TcpListener::from_std(door) {
@@ -223,19 +231,21 @@ async fn accept(worker: Rc<Worker>, door: TcpListener, is_https: bool, places: A
         async move {
             let Some(mut peer) = Peer::new(address, port, is_https) else { return };
             if !is_https {
-                return serve(worker, stream, peer).await;
+                return Box::pin(serve(worker, Socket(stream), peer)).await;
             }
-            let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE, shake_hands(&worker.shared, stream)).await else {
+            let Ok(Ok(stream)) =
+                Box::pin(tokio::time::timeout(HANDSHAKE, shake_hands(&worker.shared, Socket(stream)))).await
+            else {
                 return;
             };
             peer.certificates = stream.get_ref().1.peer_certificates().and_then(ClientChain::new);
-            serve(worker, stream, peer).await;
+            Box::pin(serve(worker, stream, peer)).await;
         }
     };
     accept::local(&door, &places, connection).await;
 }
 
-async fn shake_hands(shared: &Shared, stream: TcpStream) -> std::io::Result<TlsStream<TcpStream>> {
+async fn shake_hands(shared: &Shared, stream: Socket) -> std::io::Result<TlsStream<Socket>> {
     let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
     let wants_certificate =
         start.client_hello().server_name().is_some_and(|name| shared.client_authorities.load().are_for(name));
