@@ -14,6 +14,7 @@ pub const TEST: &[&str] = &[
     "busybox-static",
     "nginx-light",
     "docker-registry",
+    "skopeo",
     "apache2-utils",
     "nftables",
     "iproute2",
