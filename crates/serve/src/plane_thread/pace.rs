@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 /// The target duration of a slice. New requests wait for its end.
-const SLICE: Duration = Duration::from_millis(3);
+const SLICE: Duration = Duration::from_millis(2);
 /// The maximum delay of a commit, with and without waiting clients.
 const WAITED_FOR: Duration = Duration::from_millis(8);
 const UNWAITED: Duration = Duration::from_millis(25);

@@ -17,7 +17,7 @@ use crate::store::encryption::Seal;
 /// Small, because a reader keeps a whole frame in memory.
 const FRAME_BYTES_MIN: u64 = 256 << 10;
 /// The maximum amount of unsynced data: more would delay the next sync of the log.
-const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
+const UNSYNCED_BYTES_MAX: u64 = 1 << 20;
 
 /// Writes a base. Returns its length when the file has its final name.
 pub fn write<'a>(
