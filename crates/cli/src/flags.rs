@@ -46,6 +46,8 @@ pub enum Command {
     Backup(Backup),
     /// Make a cluster from an archive of `stead backup`
     Restore(Restore),
+    /// Save what is intact of a damaged store
+    Repair(Repair),
     /// Stop containers where they are, until `stead unpause`
     Pause(Pause),
     /// Let paused containers go on
@@ -256,6 +258,18 @@ pub struct Backup {
     /// Go on, and write another one after each such time: 6h, 30m
     #[arg(long, value_name = "TIME", requires = "to", value_parser = interval)]
     pub every: Option<Duration>,
+}
+
+#[derive(Args, Clone, Debug, PartialEq)]
+pub struct Repair {
+    #[command(flatten)]
+    pub cluster: Cluster,
+    /// List what is lost, and change nothing (the default)
+    #[arg(long, conflicts_with = "yes")]
+    pub dry_run: bool,
+    /// Replace the store, and keep the old files beside it
+    #[arg(long)]
+    pub yes: bool,
 }
 
 #[derive(Args, Clone, Debug, PartialEq)]

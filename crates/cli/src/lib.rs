@@ -75,7 +75,7 @@ pub fn run(command: Command) -> Result<()> {
             out::text(format_args!("{text}"));
             Ok(())
         }
-        Command::Image(_) | Command::Backup(_) | Command::Restore(_) | Command::Version => {
+        Command::Image(_) | Command::Backup(_) | Command::Restore(_) | Command::Repair(_) | Command::Version => {
             anyhow::bail!("this command is not the client's")
         }
     }

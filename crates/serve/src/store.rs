@@ -4,4 +4,5 @@ pub mod disk;
 pub(crate) mod encryption;
 pub mod exported;
 pub mod persist;
+pub mod repair;
 pub mod restore;

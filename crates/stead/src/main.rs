@@ -9,6 +9,7 @@ use stead_cli::{Command, complain, out, tell};
 
 mod backup;
 mod image;
+mod repair;
 mod server;
 
 fn main() -> ExitCode {
@@ -36,6 +37,7 @@ fn perform(command: Command) -> Result<()> {
         Command::Image(image) => image::run(&image).map_err(stead_cli::rights::advise),
         Command::Backup(asked) => backup::backup(&asked).map_err(stead_cli::rights::advise),
         Command::Restore(asked) => backup::restore(&asked).map_err(stead_cli::rights::advise),
+        Command::Repair(asked) => repair::run(&asked).map_err(stead_cli::rights::advise),
         Command::Version => {
             tell!("stead {} (Kubernetes {})", env!("CARGO_PKG_VERSION"), stead_serve::KUBERNETES_VERSION);
             Ok(())

@@ -15,6 +15,7 @@ mod format;
 mod log;
 mod name;
 mod replay;
+pub mod salvage;
 #[cfg(test)]
 mod tests;
 mod witness;
@@ -40,6 +41,7 @@ use crate::store::encryption::{self, Seal};
 const LOG_BYTES_MIN: u64 = 16 << 20;
 /// How much longer than its base a log becomes: what is written for bases is at most half of what is written for batches.
 const LOG_PER_BASE: u64 = 2;
+const BASE_NICENESS: i32 = 10;
 
 pub struct Disk {
     dir: PathBuf,
@@ -77,7 +79,8 @@ impl Disk {
         let mut is_current = true;
         let mut replayed = replay::replay(dir, &files, &mut |key, stored| {
             is_current &= seal.as_ref().is_none_or(|seal| seal.writes_so(kind_of(key), stored));
-        })?;
+        })
+        .map_err(advise_repair)?;
         let revision = replayed.revision;
         let values = std::mem::take(&mut replayed.values);
         let records = open_values(values, seal.as_deref())?;
@@ -153,6 +156,8 @@ impl Disk {
         self.rotate(revision)?;
         let (dir, seal) = (self.dir.clone(), self.seal.clone());
         let work = move || {
+            // Nobody waits for a base, and on a small machine it would delay commits. On Linux this changes only the calling thread.
+            let _ = rustix::process::nice(BASE_NICENESS);
             let objects = snapshot.all().map(|object| (&object.key, object.json.bytes()));
             let bytes = base::write(&dir, revision, objects, seal.as_deref())?;
             name::forget_before(&dir, revision)?;
@@ -206,6 +211,13 @@ impl Drop for Disk {
 /// The file that tells what a store held at least.
 pub fn witness_path(store: &Path) -> PathBuf {
     Witness::path(store)
+}
+
+fn advise_repair(error: anyhow::Error) -> anyhow::Error {
+    if error.is::<io::Error>() || error.to_string().ends_with(format::OTHER_VERSION) {
+        return error;
+    }
+    anyhow::anyhow!("{error:#}; `stead repair --dry-run` shows what can be saved")
 }
 
 /// Whether something was done, or not because the disk is read-only.

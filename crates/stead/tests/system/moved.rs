@@ -194,3 +194,31 @@ fn other_users_of_the_machine_see_nothing_of_a_cluster() {
     cluster.kubectl("exec other -- /stead demo get http://localhost:8080/").says("other has counted 1");
     counts(&cluster, 2);
 }
+
+#[test]
+fn a_repaired_store_that_lost_a_claim_keeps_the_data_of_its_volume() {
+    let cluster = counting("repair");
+    cluster.kubectl("create configmap note --from-literal=text=first-text").ok();
+    cluster.kubectl("patch configmap note -p '{\"data\":{\"text\":\"second-text\"}}'").ok();
+    cluster.stead("repair --yes").fails();
+    cluster.stead("down").ok();
+    cluster.stead("repair --yes").says("the store is not damaged");
+    let damage = r"s/second-text/second-test/; s/\(persistentvolumeclaims\x00default\x00data-c-0\){/\1[/g";
+    cluster.sh(&format!("LC_ALL=C sed -i '{damage}' data/store/log-* && cp -a data/store damaged")).ok();
+    crate::lifecycle::one_line(cluster.start(""), "`stead repair --dry-run` shows what can be saved");
+    let report = cluster.stead("repair --dry-run").says("configmaps/default/note goes back to an earlier version");
+    assert!(
+        report.contains("persistentvolumeclaims/default/data-c-0 is lost") && report.contains("gets the policy Retain"),
+        "{report}"
+    );
+    cluster.sh("diff -r damaged data/store").ok();
+
+    cluster.stead("repair --yes").says("the store is repaired");
+    cluster.sh("diff -r damaged data/store.damaged-1").ok();
+    cluster.start("").says("stead is up");
+    assert_eq!(cluster.value("configmap note", "{.data.text}"), "first-text");
+    // A StatefulSet creates a missing claim together with the pod.
+    cluster.kubectl("delete pod c-0").ok();
+    cluster.kubectl("rollout status statefulset/c --timeout=90s").ok();
+    counts(&cluster, 2);
+}

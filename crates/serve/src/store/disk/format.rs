@@ -18,6 +18,7 @@ const RECORD_BYTES: usize = 12;
 const VERSION: u32 = 1;
 const MARK: [u8; 4] = *b"\x00fr\xfe";
 const REMOVED: u32 = u32::MAX;
+pub const OTHER_VERSION: &str = "is of another version of Stead";
 
 /// The type of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,7 +69,7 @@ impl Header {
         }
         match u32_at(bytes, 8) {
             VERSION => Ok(Header { salt: u64_at(bytes, 12), revision: u64_at(bytes, 20) }),
-            _ => Err("is of another version of Stead"),
+            _ => Err(OTHER_VERSION),
         }
     }
 }
@@ -170,19 +171,53 @@ pub type Put<'a> = (&'a [u8], Option<&'a [u8]>);
 pub fn records<'a>(salt: u64, frame: &Frame, mut bytes: &'a [u8]) -> Result<Vec<Put<'a>>, Vec<u8>> {
     let mut records = Vec::new();
     for nth in 0..frame.records {
-        let Some((head, rest)) = bytes.split_first_chunk::<RECORD_BYTES>() else { return Err(Vec::new()) };
-        let lengths = (u32_at(head, 0), u32_at(head, 4));
-        let Some((key, rest)) = rest.split_at_checked(lengths.0 as usize) else { return Err(Vec::new()) };
-        let length = if lengths.1 == REMOVED { 0 } else { lengths.1 as usize };
-        let Some((value, rest)) = rest.split_at_checked(length) else { return Err(key.to_vec()) };
-        let position = Frame { records: nth, ..*frame };
-        if u32_at(head, 8) != record_sum(salt, &position, lengths, key, value) {
-            return Err(key.to_vec());
+        let record = Unchecked::read(bytes).map_err(<[u8]>::to_vec)?;
+        if !record.is_at(salt, frame, nth) {
+            return Err(record.put.0.to_vec());
         }
-        records.push((key, (lengths.1 != REMOVED).then_some(value)));
-        bytes = rest;
+        records.push(record.put);
+        bytes = record.rest;
     }
     if bytes.is_empty() { Ok(records) } else { Err(Vec::new()) }
+}
+
+/// A record whose checksum has not been compared yet.
+pub struct Unchecked<'a> {
+    pub put: Put<'a>,
+    /// The bytes after it.
+    pub rest: &'a [u8],
+    lengths: (u32, u32),
+    sum: u32,
+}
+
+impl<'a> Unchecked<'a> {
+    /// If the record is incomplete, the error is its key, or empty.
+    pub fn read(bytes: &'a [u8]) -> Result<Unchecked<'a>, &'a [u8]> {
+        let (head, rest) = bytes.split_first_chunk::<RECORD_BYTES>().ok_or(&[][..])?;
+        let lengths = (u32_at(head, 0), u32_at(head, 4));
+        let (key, rest) = rest.split_at_checked(lengths.0 as usize).ok_or(&[][..])?;
+        let length = if lengths.1 == REMOVED { 0 } else { lengths.1 as usize };
+        let (value, rest) = rest.split_at_checked(length).ok_or(key)?;
+        Ok(Unchecked { put: (key, (lengths.1 != REMOVED).then_some(value)), rest, lengths, sum: u32_at(head, 8) })
+    }
+
+    /// Whether it is intact, and the record with this index in this frame.
+    pub fn is_at(&self, salt: u64, frame: &Frame, index: u32) -> bool {
+        let (key, value) = self.put;
+        self.sum == record_sum(salt, &Frame { records: index, ..*frame }, self.lengths, key, value.unwrap_or_default())
+    }
+}
+
+/// For a file with a damaged header: a salt that gives the same sums as the lost one, if the bytes start with an intact frame.
+///
+/// Every sum starts with the salt, so only the CRC's state after it matters. Running the CRC backwards over a frame's header finds that.
+pub fn recover_salt(bytes: &[u8]) -> Option<u64> {
+    const POLYNOMIAL: u32 = 0xedb8_8320;
+    let (head, rest) = bytes.split_first_chunk::<FRAME_BYTES>().filter(|(head, _)| head[..4] == MARK)?;
+    let undo_bit = |state: u32, _| if state >> 31 == 1 { (state ^ POLYNOMIAL) << 1 | 1 } else { state << 1 };
+    let undo_byte = |state, byte: &u8| (0..8).fold(state, undo_bit) ^ u32::from(*byte);
+    let salt = u64::from(![0; 8].iter().chain(&head[..32]).rfold(!u32_at(head, 32), undo_byte));
+    Unchecked::read(rest).ok()?.is_at(salt, &Frame::read(salt, head)?, 0).then_some(salt)
 }
 
 /// The checksum covers the content and the position of a record: its frame and its index there.

@@ -369,3 +369,61 @@ fn what_was_plain_goes_when_a_key_comes_even_if_it_is_deleted() {
     drop(disk);
     assert_eq!((place.names(), names.len()), (names, 2));
 }
+
+/// Twelve pods in a base and twelve in the log after it, three to a batch.
+fn two_dozen(place: &TestDir) -> Vec<Record> {
+    let (mut disk, _) = place.open().unwrap();
+    let mut records = Vec::new();
+    for batch in 1..=8 {
+        let writes = [0, 1, 2].map(|n| write(&format!("p{batch}{n}"), Some(&format!("{{{batch}{n}}}"))));
+        disk.commit(batch * 3, &writes).unwrap();
+        records.extend(writes.map(|(key, json)| Record { key, json: json.unwrap() }));
+        if batch == 4 {
+            disk.rewrite(12, &records).unwrap();
+        }
+    }
+    records
+}
+
+#[test]
+fn salvage_loses_at_most_one_record_to_a_damaged_byte_and_reports_it() {
+    let place = TestDir::new("salvage");
+    let all = two_dozen(&place);
+    assert!(salvage::read(&place.0, None).unwrap().is_none());
+    for name in place.names() {
+        let whole = fs::read(place.file(&name)).unwrap();
+        for at in 0..whole.len() {
+            let mut bytes = whole.clone();
+            bytes[at] ^= 1 << (at % 8);
+            fs::write(place.file(&name), bytes).unwrap();
+            let Some(salvage::Salvaged { intact, losses }) = salvage::read(&place.0, None).unwrap() else {
+                assert!(name.starts_with("log") && whole.len() - at <= format::FRAME_BYTES, "{name} at {at}");
+                continue;
+            };
+            assert!(
+                intact.revision == 24 && intact.records.iter().all(|record| all.contains(record)),
+                "{name} at {at}"
+            );
+            assert!(all.len() - intact.records.len() <= losses.len().min(1), "{name} at {at}: {losses:?}");
+        }
+        fs::write(place.file(&name), whole).unwrap();
+    }
+}
+
+#[test]
+fn salvage_reports_missing_files_and_blank_ranges() {
+    let place = TestDir::new("salvage-ranges");
+    let all = two_dozen(&place);
+    let [base, log] = [0, 1].map(|index| place.file(&place.names()[index]));
+    let mut bytes = fs::read(&log).unwrap();
+    let batch = (bytes.len() - HEADER_BYTES - format::FRAME_BYTES) / 4;
+    bytes[..HEADER_BYTES + batch].fill(0);
+    fs::write(log, &bytes[..HEADER_BYTES + 3 * batch]).unwrap();
+    fs::remove_file(base).unwrap();
+    let salvaged = salvage::read(&place.0, None).unwrap().unwrap();
+    assert_eq!(salvaged.intact.records, all[15..21]);
+    assert_eq!(
+        salvaged.losses,
+        ["1 to 12", "13 to 15", "22 to 24"].map(|range| format!("writes of revisions {range} are lost"))
+    );
+}

@@ -96,6 +96,11 @@ impl Witness {
         Ok(())
     }
 
+    /// The newest revision that the store is known to have had.
+    pub fn revision(store: &Path) -> Revision {
+        read(&Witness::path(store)).map_or(0, |claim| claim.revision)
+    }
+
     /// The witness of a store that was found to be whole.
     pub fn open(store: &Path, claim: Claim) -> Witness {
         let mut witness = Witness { path: Witness::path(store), file: None, retry_at: 0, claim, turn: 0 };

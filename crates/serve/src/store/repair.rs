@@ -1,0 +1,99 @@
+//! `stead repair`: replaces a damaged store with one that has its intact objects, and keeps the old files beside it.
+//!
+//! Guarantees: a lost object never costs the data of a volume. Controllers cannot tell a lost claim or owner from a deleted one, so the new
+//! store retains all volumes and snapshots.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use stead_api::{Key, Revision};
+use stead_json::Value;
+use stead_store::Record;
+
+use super::disk::salvage::{self, Salvaged};
+use super::encryption::Seal;
+use crate::config::Config;
+use crate::files::{make_dirs, rename};
+
+/// Clients may have seen revisions that the files no longer have. The new store starts above them, so that those clients list again.
+const REVISIONS_SKIPPED: Revision = 1_000_000_000;
+const CLAIMS: &str = "persistentvolumeclaims";
+
+/// A repair that has changed nothing yet. No server can start while it exists.
+pub struct Repair {
+    pub salvaged: Salvaged,
+    /// The volumes and snapshots whose policy changes to `Retain`.
+    pub retained: Vec<Key>,
+    store: PathBuf,
+    seal: Option<Seal>,
+    _lock: File,
+}
+
+impl Repair {
+    /// `None` if the store is not damaged.
+    ///
+    /// # Errors
+    /// If the cluster is up, or its files cannot be read or decrypted.
+    pub fn plan(data_dir: &Path) -> Result<Option<Repair>> {
+        let config =
+            Config::read(data_dir)?.with_context(|| format!("there is no cluster in {}", data_dir.display()))?;
+        let _lock = crate::run::take_lock(data_dir)?;
+        let seal = config.encryption_config.as_deref().map(Seal::load).transpose()?;
+        let store = data_dir.join("store");
+        let Some(mut salvaged) = salvage::read(&store, seal.as_ref())? else { return Ok(None) };
+        let Salvaged { intact, losses } = &mut salvaged;
+        intact.revision += REVISIONS_SKIPPED;
+        let retained = if losses.is_empty() { Vec::new() } else { retain_data(&mut intact.records, intact.revision)? };
+        Ok(Some(Repair { salvaged, retained, store, seal, _lock }))
+    }
+
+    /// Returns the directory that has the old files.
+    ///
+    /// # Errors
+    /// If the new store cannot be written. The old one is then where it was.
+    pub fn perform(self) -> Result<PathBuf> {
+        let fresh = self.store.with_extension("repaired");
+        if fresh.exists() {
+            fs::remove_dir_all(&fresh).with_context(|| format!("remove {}", fresh.display()))?;
+        }
+        make_dirs(&fresh, 0o700).with_context(|| format!("make {}", fresh.display()))?;
+        salvage::write(&fresh, &self.salvaged.intact, self.seal.as_ref())?;
+        let mut names = (1..u32::MAX).map(|number| self.store.with_extension(format!("damaged-{number}")));
+        let aside = names.find(|name| !name.exists()).context("there is no name left for the old files")?;
+        rename(&self.store, &aside)?;
+        rename(&fresh, &self.store)?;
+        Ok(aside)
+    }
+}
+
+/// Sets the policy of volumes and snapshots to `Retain`, and reserves each volume whose claim is lost for the next claim of that name.
+fn retain_data(records: &mut [Record], revision: Revision) -> Result<Vec<Key>> {
+    let claims: BTreeSet<Key> =
+        records.iter().map(|record| &record.key).filter(|key| key.kind == CLAIMS).cloned().collect();
+    let mut retained = Vec::new();
+    for Record { key, json } in records {
+        let policy = match key.kind {
+            "persistentvolumes" => "persistentVolumeReclaimPolicy",
+            "volumesnapshotcontents.snapshot.storage.k8s.io" => "deletionPolicy",
+            _ => continue,
+        };
+        let mut object: Value = serde_json::from_slice(json).with_context(|| format!("stored object {key}"))?;
+        if object["spec"][policy] != "Retain" {
+            object["spec"][policy] = "Retain".into();
+            retained.push(key.clone());
+        }
+        let part = |name: &str| object["spec"]["claimRef"][name].as_str().unwrap_or_default();
+        if object["status"]["phase"] == "Bound"
+            && !claims.contains(&Key::new(CLAIMS, part("namespace"), part("name")))
+            && let Some(claim) = object["spec"]["claimRef"].as_object_mut()
+        {
+            claim.remove("uid");
+            claim.remove("resourceVersion");
+        }
+        object["metadata"]["resourceVersion"] = revision.to_string().into();
+        *json = object.to_string().into();
+    }
+    Ok(retained)
+}
