@@ -314,6 +314,7 @@ impl Host {
         for uid in record::names_in(&self.paths.sandboxes())? {
             self.stop_sandbox(&uid).map_err(|fault| io::Error::other(fault.message))?;
         }
+        crate::mount::loop_device::detach_below(&self.paths.volumes())?;
         self.cgroups.remove(&self.node_group())?;
         let cluster = format!("/stead-{}", self.config.cluster_id);
         // If other nodes of the cluster are still here, the last one removes the rest.

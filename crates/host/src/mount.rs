@@ -21,6 +21,7 @@ use stead_node::action::{FileContent, FsGroup, HostPathKind, Volume, VolumeSourc
 mod fs_group;
 pub mod idmap;
 pub mod image_volume;
+pub mod loop_device;
 pub mod nfs;
 pub mod overlay;
 mod table;
@@ -87,6 +88,7 @@ pub fn volume_path(volume: &Volume, sandbox: &Path, pod_run: &Path) -> PathBuf {
             path.clone()
         }
         VolumeSource::Block { device } => device.clone(),
+        VolumeSource::Disk { path, .. } => path.join(loop_device::FILE),
     }
 }
 
@@ -101,6 +103,9 @@ pub fn ensure_volume(volume: &Volume, at: &Path, is_in_use: bool, now: Timestamp
             return tmpfs(at, &format!("{root}{size}"), MountFlags::NOSUID | MountFlags::NODEV);
         }
         VolumeSource::Directory { path } => make_persistent_directory(path)?,
+        VolumeSource::Disk { path, bytes } => {
+            return make_persistent_directory(path).and_then(|()| loop_device::ensure(path, *bytes));
+        }
         VolumeSource::Local { path } => match fs::metadata(path) {
             Ok(meta) if meta.is_dir() => {}
             Ok(_) => return Err(io::Error::other(format!("path {:?} is not a directory", path.display().to_string()))),
@@ -161,7 +166,7 @@ fn make_directory(path: &Path, mode: u32) -> io::Result<()> {
 
 /// Creates the directory of a persistent volume and syncs its parents: what is written to it must not be lost because a
 /// power failure removed the directory.
-fn make_persistent_directory(path: &Path) -> io::Result<()> {
+pub fn make_persistent_directory(path: &Path) -> io::Result<()> {
     let kept = path.ancestors().find(|ancestor| ancestor.is_dir()).map(Path::to_path_buf);
     make_directory(path, 0o777)?;
     let made = path.ancestors().take_while(|ancestor| Some(*ancestor) != kept.as_deref());

@@ -56,6 +56,28 @@ pub fn inherited_fd(number: RawFd) -> io::Result<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
+/// The requests of `linux/loop.h` that take no pointer.
+#[derive(Clone, Copy)]
+pub enum LoopRequest<'a> {
+    /// For `/dev/loop-control`. Returns the number of a device.
+    FindFree,
+    Attach(BorrowedFd<'a>),
+    Detach,
+    /// Takes the present size of the file.
+    Resize,
+}
+
+pub fn loop_ioctl(device: BorrowedFd<'_>, request: LoopRequest<'_>) -> io::Result<libc::c_int> {
+    let (number, argument) = match request {
+        LoopRequest::FindFree => (0x4C82, 0),
+        LoopRequest::Attach(file) => (0x4C00, file.as_raw_fd()),
+        LoopRequest::Detach => (0x4C01, 0),
+        LoopRequest::Resize => (0x4C07, 0),
+    };
+    // SAFETY: none of these requests reads or writes memory, and the descriptors are open during the call.
+    check(unsafe { libc::ioctl(device.as_raw_fd(), number, libc::c_long::from(argument)) })
+}
+
 /// The allocator of every program that contains this crate. A write allocates and frees hundreds of small values on one
 /// thread; with the C library's allocator that took a third of the thread's time.
 #[global_allocator]

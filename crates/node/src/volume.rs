@@ -97,7 +97,13 @@ pub fn resolve(
 fn takes_fs_group(volume: &core::Volume, source: &VolumeSource) -> bool {
     let is_read_only = volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only == Some(true));
     !is_read_only
-        && !matches!(source, VolumeSource::HostPath { .. } | VolumeSource::Nfs(_) | VolumeSource::Block { .. })
+        && !matches!(
+            source,
+            VolumeSource::HostPath { .. }
+                | VolumeSource::Nfs(_)
+                | VolumeSource::Block { .. }
+                | VolumeSource::Disk { .. }
+        )
 }
 
 /// When the next token of the pod has to be refreshed. Those that are due are in flight already.
@@ -152,13 +158,13 @@ impl Resolving<'_> {
             return Ok(nfs(export, export.read_only == Some(true), vec![]));
         }
         if let Some(claim) = &volume.persistent_volume_claim {
-            return self.claim(&claim.claim_name, claim.read_only == Some(true));
+            return self.claim(&volume.name, &claim.claim_name, claim.read_only == Some(true));
         }
         if volume.ephemeral.is_some() {
             let pod = self.typed.metadata.name.as_deref().unwrap_or_default();
             let claim = format!("{pod}-{}", volume.name);
             self.check_owner(&claim)?;
-            return self.claim(&claim, false);
+            return self.claim(&volume.name, &claim, false);
         }
         let mut files = Files::new();
         if let Some(map) = &volume.config_map {
@@ -346,7 +352,26 @@ impl Resolving<'_> {
         problem(format!("PVC {namespace}/{claim} was not created for pod {namespace}/{pod} (pod is not owner)"))
     }
 
-    fn claim(&self, name: &str, read_only: bool) -> Result<VolumeSource, VolumeError> {
+    /// V-26: a block volume cannot be mounted, and a file system is no device.
+    fn check_mode(&self, name: &str, is_block: bool) -> Result<(), VolumeError> {
+        let misuses = |container: &core::Container| match is_block {
+            true => container.volume_mounts.iter().flatten().any(|mount| mount.name == name),
+            false => container.volume_devices.iter().flatten().any(|device| device.name == name),
+        };
+        if self
+            .typed
+            .spec
+            .iter()
+            .flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers))
+            .any(misuses)
+        {
+            let (mode, field) = if is_block { ("Block", "volumeMounts") } else { ("Filesystem", "volumeDevices") };
+            return problem(format!("volume {name} has volumeMode {mode}, but is specified in {field}"));
+        }
+        Ok(())
+    }
+
+    fn claim(&self, in_pod: &str, name: &str, read_only: bool) -> Result<VolumeSource, VolumeError> {
         let namespace = self.namespace();
         let snapshot = self.context.snapshot;
         let Some(object) = snapshot.find("persistentvolumeclaims", namespace, name) else {
@@ -372,10 +397,16 @@ impl Resolving<'_> {
         if affinity.zip(node).is_some_and(|(affinity, node)| !node_selector_matches(affinity, node)) {
             return Err(VolumeError::NodeAffinity(object.key.name.to_string()));
         }
-        if is_provisioned(&volume) {
-            return Ok(VolumeSource::Directory { path: directory(self.context.config, &object.key.name) });
-        }
         let is_block = spec.volume_mode.as_deref() == Some("Block");
+        self.check_mode(in_pod, is_block)?;
+        if is_provisioned(&volume) {
+            let path = directory(self.context.config, &object.key.name);
+            if !is_block {
+                return Ok(VolumeSource::Directory { path });
+            }
+            let size = spec.capacity.as_ref().and_then(|all| all.get("storage")?.0.parse::<stead_api::Quantity>().ok());
+            return Ok(VolumeSource::Disk { path, bytes: size.map_or(0, |size| size.value().unsigned_abs()) });
+        }
         if let Some(export) = &spec.nfs {
             return Ok(nfs(export, read_only, mount_options(&volume)));
         }

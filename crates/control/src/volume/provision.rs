@@ -30,9 +30,7 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
         }
     };
     let spec = claim_spec(claim);
-    if spec.volume_mode.as_deref() == Some("Block") {
-        return fail(plan, "block volumes are not supported".into());
-    }
+
     let source = match source::of_claim(view, claim) {
         Ok(source) => source,
         Err(why) => {
@@ -74,7 +72,7 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
         "accessModes": spec.access_modes.unwrap_or_default(),
         "persistentVolumeReclaimPolicy": class.reclaim_policy.as_deref().unwrap_or("Delete"),
         "storageClassName": &*class_object.key.name,
-        "volumeMode": "Filesystem",
+        "volumeMode": spec.volume_mode,
         "hostPath": {"path": format!("{}/{name}", directory.trim_end_matches('/')), "type": "DirectoryOrCreate"},
         "claimRef": matching::reference(claim),
         "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions":

@@ -168,7 +168,7 @@ fn request_content(
             "annotations": {COPY_OF: &*volume.key.name, DIRECTORY_MADE: "false", SIZE: matching::capacity(volume).to_string()},
             "finalizers": [CONTENT_BOUND, DIRECTORY_PROVISIONER]},
         "spec": {"driver": class_value["driver"], "deletionPolicy": class_value["deletionPolicy"],
-            "volumeSnapshotClassName": &*class.key.name, "sourceVolumeMode": "Filesystem",
+            "volumeSnapshotClassName": &*class.key.name, "sourceVolumeMode": claim_spec(claim).volume_mode,
             "source": {"volumeHandle": &*volume.key.name},
             "volumeSnapshotRef": {"apiVersion": API_VERSION, "kind": kind, "namespace": &*key.namespace, "name": &*key.name,
                 "uid": snapshot.meta.uid, "resourceVersion": snapshot.revision().to_string()}}});

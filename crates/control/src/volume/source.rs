@@ -87,6 +87,10 @@ fn of_snapshot<'a>(view: &View<'a>, claim: &Object, name: &str) -> Result<Source
     if !value["spec"]["driver"].as_str().is_some_and(|driver| directory::serves(view, driver)) {
         return Err(format!("snapshot {name} is of another driver"));
     }
+    let mode = value["spec"]["sourceVolumeMode"].as_str().unwrap_or("Filesystem");
+    if claim.value()["spec"]["volumeMode"] != mode {
+        return Err(format!("snapshot {name} has volumeMode {mode}, which a claim cannot change"));
+    }
     let size = Quantity::from_bytes(value["status"]["restoreSize"].as_i64().unwrap_or(0));
     let requested = matching::requested(claim);
     if requested < size {

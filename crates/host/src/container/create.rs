@@ -261,7 +261,12 @@ impl Host {
 
 /// A block volume's device belongs to root in the container, whoever owns it on the node.
 fn device_node(source: &Path, target: &Path, read_only: bool) -> io::Result<DeviceNode> {
-    let meta = fs::metadata(source)?;
+    let mut meta = fs::metadata(source)?;
+    if meta.is_file() {
+        let device = mount::loop_device::attached(source)?.pop();
+        meta =
+            fs::metadata(device.ok_or_else(|| io::Error::other(format!("{} has no loop device", source.display())))?)?;
+    }
     let node = DeviceNode::of(&meta, target.display().to_string());
     Ok(DeviceNode { read_only, mode: 0o660, uid: 0, gid: 0, ..node })
 }

@@ -11,7 +11,7 @@ use stead_node::action::{ContainerRef, CopiedDirectory, Observation, Reason};
 
 use super::Fault;
 use super::gate::Closed;
-use crate::{Host, copy};
+use crate::{Host, copy, mount};
 
 /// The end of a file's name that lists the cgroups which are frozen for a copy, so that a start after a crash lets them go on.
 const FROZEN: &str = "frozen";
@@ -30,7 +30,7 @@ impl Host {
     pub(super) fn delete_directory(&self, path: &Path) -> Result<Observation, Fault> {
         self.require_volume(path, Reason::FailedCleanup)?;
         for path in [path, &copy::partial(path)] {
-            match fs::remove_dir_all(path) {
+            match mount::loop_device::detach_below(path).and_then(|()| fs::remove_dir_all(path)) {
                 Err(e) if e.kind() != io::ErrorKind::NotFound => {
                     let message = format!("delete {}: {e}", path.display());
                     return Err(Fault { reason: Reason::FailedCleanup, message });
@@ -44,7 +44,7 @@ impl Host {
     pub(super) fn copy_directory(&self, from: Option<&Path>, to: &Path) -> Result<Observation, Fault> {
         self.require_volume(to, Reason::ProvisioningFailed)?;
         let Some(from) = from else {
-            let made = fs::create_dir_all(to).map_err(|error| format!("make {}: {error}", to.display()));
+            let made = mount::make_persistent_directory(to).map_err(|error| format!("make {}: {error}", to.display()));
             made.map_err(|message| Fault { reason: Reason::ProvisioningFailed, message })?;
             return Ok(Observation::DirectoryCopied { path: to.to_path_buf(), copied: CopiedDirectory::default() });
         };

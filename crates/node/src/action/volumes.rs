@@ -22,6 +22,8 @@ pub enum VolumeSource {
     HostPath { path: PathBuf, kind: HostPathKind },
     /// The directory of a provisioned volume. Created with mode 0777 if it is missing, and not removed with the pod.
     Directory { path: PathBuf },
+    /// A provisioned block volume: the same directory, with a file of at least this size that containers get as a device.
+    Disk { path: PathBuf, bytes: u64 },
     /// The directory of a `local` volume, which has to exist.
     Local { path: PathBuf },
     /// An export of an NFS server.

@@ -213,7 +213,7 @@ pub struct VolumesDigest {
 impl VolumesDigest {
     pub fn of(volumes: &[Volume]) -> VolumesDigest {
         let directory = |volume: &Volume| match &volume.source {
-            VolumeSource::Directory { path } => Some(path.clone()),
+            VolumeSource::Directory { path } | VolumeSource::Disk { path, .. } => Some(path.clone()),
             _ => None,
         };
         VolumesDigest { hash: digest(volumes), directories: volumes.iter().filter_map(directory).collect() }

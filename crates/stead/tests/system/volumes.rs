@@ -118,3 +118,44 @@ fn a_claim_starts_with_the_contents_of_another(cluster: &Cluster) {
     counts_past(read[0] + 100);
     cluster.kubectl("delete pod writer later").ok();
 }
+
+#[test]
+fn v26_a_block_volume_has_its_size_grows_and_is_cloned() {
+    let cluster = Cluster::up("block");
+    images::load(&cluster, &images::busybox("test/busybox:1"));
+    let create = |name: &str, more: &str, usage: &str| {
+        cluster.apply(&format!(
+            "apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {{name: {name}}}\n\
+             spec: {{accessModes: [ReadWriteOnce], volumeMode: Block, resources: {{requests: {{storage: 4Mi}}}}, {more}}}\n---\n\
+             apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}}}\nspec:\n  terminationGracePeriodSeconds: 1\n  \
+             containers: [{{name: c, image: 'test/busybox:1', command: [sleep, '3600'], {usage}}}]\n  \
+             volumes: [{{name: data, persistentVolumeClaim: {{claimName: {name}}}}}]\n"
+));
+    };
+    let eventually =
+        |command: &str| cluster.sh(&format!("until {command}; do [ $SECONDS -lt 60 ] || exit 1; sleep 0.1; done")).ok();
+    let has_devices = |count: usize| eventually(&format!("[ $(losetup -l | grep -c $PWD/) = {count} ]"));
+    let device = "volumeDevices: [{name: data, devicePath: /dev/data}]";
+    create("raw", "", device);
+    cluster.wait("pod/raw", "condition=Ready");
+    let fill = "kubectl exec raw -- dd if=/dev/zero of=/dev/data bs=1M seek=1 count=5";
+    assert!(cluster.sh(fill).fails().contains("No space left on device"));
+    cluster.kubectl("exec raw -- sh -c 'echo kept | dd of=/dev/data conv=fsync'").ok();
+
+    create("copy", "dataSource: {kind: PersistentVolumeClaim, name: raw}", device);
+    cluster.wait("pod/copy", "condition=Ready");
+    cluster.kubectl("exec copy -- head -c 4 /dev/data").says("kept");
+    has_devices(2);
+    cluster.kubectl("delete pod/copy pvc/copy").ok();
+    has_devices(1);
+
+    cluster.kubectl(r#"patch pvc raw -p '{"spec":{"resources":{"requests":{"storage":"8Mi"}}}}'"#).ok();
+    eventually(fill);
+    create("mounted", "", "volumeMounts: [{name: data, mountPath: /data}]");
+    eventually("kubectl get events | grep 'volume data has volumeMode Block, but is specified in volumeMounts'");
+
+    cluster.stead("down").ok();
+    has_devices(0);
+    cluster.start("").ok();
+    eventually("kubectl exec raw -- head -c 4 /dev/data | grep kept");
+}
