@@ -9,6 +9,7 @@ mod check;
 mod conformance;
 mod descriptions;
 mod gateway;
+mod group_snapshots;
 mod notices;
 mod package;
 mod packages;
@@ -35,6 +36,7 @@ usage: cargo xtask COMMAND
   descriptions        make the texts of kubectl explain
   gateway CRDS CRDS   make the kinds of the Gateway API
   snapshots CRDS      make the kinds of volume snapshots
+  group-snapshots     make the kinds of group snapshots
 ";
 
 fn main() -> ExitCode {
@@ -75,6 +77,7 @@ fn dispatch() -> Result<()> {
         ["protobuf", sources] => protobuf::run(sources.as_ref()),
         ["descriptions"] => descriptions::run(),
         ["gateway", standard, experimental] => gateway::run(standard.as_ref(), experimental.as_ref()),
+        ["group-snapshots"] => group_snapshots::run(),
         ["snapshots", definitions] => snapshots::run(definitions.as_ref()),
         ["help" | "--help"] | [] => {
             print!("{HELP}");

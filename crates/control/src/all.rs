@@ -25,6 +25,7 @@ pub const ALL: &[Controller] = &[
     volume::ephemeral::CONTROLLER,
     volume::CONTROLLER,
     volume::snapshot::CONTROLLER,
+    volume::group_snapshot::CONTROLLER,
     service_address::CONTROLLER,
     service_cidr::CONTROLLER,
     loadbalancer::CONTROLLER,

@@ -67,3 +67,4 @@ pub use plan::{Action, Controller, EventType, Note, Plan, Settles, View, Watch};
 pub use plane::{Batch, Plane, Released, RequestId, WRITE_COST};
 pub use queue::QueueMetrics;
 pub use usage::{ContainerUsage, Measured, Usage};
+pub use volume::group_snapshot;

@@ -14,6 +14,7 @@
 mod claim;
 pub mod directory;
 pub mod ephemeral;
+pub mod group_snapshot;
 pub mod matching;
 mod objects;
 mod persistent;

@@ -3,8 +3,8 @@
 //! Guarantee: once a CustomResourceDefinition of the same name exists, its kind is served in place of the one here, and objects stay. So the
 //! manifests and charts that bring these definitions can be applied and deleted as on any cluster.
 //!
-//! The data is made by `cargo xtask gateway` and `cargo xtask snapshots`. Schemas are only decompressed when somebody uses a kind, so that a cluster without such objects
-//! has no memory for them.
+//! The data is made by `cargo xtask gateway`, `snapshots` and `group-snapshots`. Schemas are only decompressed when somebody uses a kind,
+//! so that a cluster without such objects has no memory for them.
 
 use std::io::{BufRead, BufReader};
 use std::sync::{Arc, OnceLock};
@@ -15,11 +15,17 @@ use stead_json::Value;
 use crate::Kind;
 use crate::registry::Compiled;
 
-static DEFINITIONS: [&str; 2] =
-    [include_str!("../../../schema/gateway.txt"), include_str!("../../../schema/snapshots.txt")];
+static DEFINITIONS: [&str; 3] = [
+    include_str!("../../../schema/gateway.txt"),
+    include_str!("../../../schema/snapshots.txt"),
+    include_str!("../../../schema/group-snapshots.txt"),
+];
 /// For each file of definitions `plural<TAB>schema` lines, gzipped.
-pub static SCHEMAS: [&[u8]; 2] =
-    [include_bytes!("../../../schema/gateway.gz"), include_bytes!("../../../schema/snapshots.gz")];
+pub static SCHEMAS: [&[u8]; 3] = [
+    include_bytes!("../../../schema/gateway.gz"),
+    include_bytes!("../../../schema/snapshots.gz"),
+    include_bytes!("../../../schema/group-snapshots.gz"),
+];
 
 /// One resource with all its versions, which have the same schema.
 pub struct Shipped {

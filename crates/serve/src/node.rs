@@ -11,6 +11,7 @@ pub mod agent_thread;
 pub mod detours;
 mod events;
 pub mod fake;
+pub mod group_snapshots;
 mod health_checks;
 pub(crate) mod host_ports;
 pub mod kubelet_api;

@@ -148,6 +148,7 @@ fn start(options: &Options, follow: Follow) -> Result<Running> {
     drop(guard);
     if config.nodes > 0 {
         crate::ingress::start(&server, config.node_ip(0));
+        crate::node::group_snapshots::start(&server);
         crate::gateway::start(&server, config.node_ip(0), config.balancer_cidrs.first().copied());
     }
     crate::registry::start(&server, dir, runtime.handle());

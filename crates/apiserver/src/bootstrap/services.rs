@@ -26,12 +26,18 @@ const PRIORITIES: &[(&str, i64, i64)] = &[
     ("resource.k8s.io", 15_900, 11),
     ("gateway.networking.k8s.io", 1000, 100),
     ("snapshot.storage.k8s.io", 1000, 100),
+    ("groupsnapshot.storage.k8s.io", 1000, 100),
 ];
 
 /// Every APIService, status included.
 pub(super) fn api_services(now: &str) -> Vec<Value> {
     let v1 = PRIORITIES.iter().map(|(group, priority, version)| api_service(group, "v1", *priority, *version, now));
-    let more = [("autoscaling", "v2", 17_500, 30), ("gateway.networking.k8s.io", "v1beta1", 1000, 90)];
+    let more = [
+        ("autoscaling", "v2", 17_500, 30),
+        ("gateway.networking.k8s.io", "v1beta1", 1000, 90),
+        ("groupsnapshot.storage.k8s.io", "v1beta2", 1000, 90),
+        ("groupsnapshot.storage.k8s.io", "v1beta1", 1000, 80),
+    ];
     v1.chain(more.map(|(group, name, priority, version)| api_service(group, name, priority, version, now))).collect()
 }
 

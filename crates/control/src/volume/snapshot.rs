@@ -7,15 +7,16 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use stead_api::{Key, Object, Quantity};
+use stead_api::{Key, KindName, Object, Quantity};
 use stead_json::{Value, json};
 use stead_store::Event;
 
 use super::directory::{COPY_OF, DIRECTORY_MADE, is_directory, node_of, serves, volume_of};
+use super::group_snapshot::{GROUP_HANDLE, content_key, group_of, members_of};
 use super::matching;
 use super::objects::claim_spec;
 use crate::finalizers;
-use crate::names::{CLAIM, DIRECTORY_PROVISIONER, NODE, SNAPSHOT, SNAPSHOT_CLASS, SNAPSHOT_CONTENT};
+use crate::names::{CLAIM, DIRECTORY_PROVISIONER, GROUP_SNAPSHOT, NODE, SNAPSHOT, SNAPSHOT_CLASS, SNAPSHOT_CONTENT};
 use crate::plan::{Action, Controller, Note, Plan, Settles, View, Watch};
 use crate::status;
 
@@ -25,8 +26,9 @@ pub const CONTROLLER: Controller = Controller {
     watches: &[
         Watch { kind: SNAPSHOT, keys: |_, event| vec![event.key().clone()] },
         Watch { kind: SNAPSHOT_CONTENT, keys: woken_by_content },
-        Watch { kind: SNAPSHOT_CLASS, keys: |view, _| waiting(view, "").collect() },
-        Watch { kind: CLAIM, keys: woken_by_claim },
+        Watch { kind: SNAPSHOT_CLASS, keys: |view, _| waiting(view, SNAPSHOT, "").collect() },
+        Watch { kind: GROUP_SNAPSHOT, keys: members_of },
+        Watch { kind: CLAIM, keys: |view, event| woken_by_claim(view, SNAPSHOT, event) },
     ],
     reconcile: |view, key| {
         let Some(object) = view.at(key) else { return Plan::none() };
@@ -34,7 +36,7 @@ pub const CONTROLLER: Controller = Controller {
     },
 };
 
-const API_VERSION: &str = "snapshot.storage.k8s.io/v1";
+pub(super) const API_VERSION: &str = "snapshot.storage.k8s.io/v1";
 /// The finalizers of a snapshot.
 const AS_SOURCE: &str = "snapshot.storage.kubernetes.io/volumesnapshot-as-source-protection";
 const BOUND: &str = "snapshot.storage.kubernetes.io/volumesnapshot-bound-protection";
@@ -53,16 +55,16 @@ fn woken_by_content(_: &View, event: &Event) -> Vec<Key> {
 }
 
 /// A snapshot may have been waiting for its claim to be bound.
-fn woken_by_claim(view: &View, event: &Event) -> Vec<Key> {
+pub(super) fn woken_by_claim(view: &View, kind: KindName, event: &Event) -> Vec<Key> {
     let is_bound_now =
         matching::is_bound(&event.object) && event.old.as_ref().is_none_or(|old| !matching::is_bound(old));
-    if is_bound_now { waiting(view, &event.key().namespace).collect() } else { Vec::new() }
+    if is_bound_now { waiting(view, kind, &event.key().namespace).collect() } else { Vec::new() }
 }
 
 /// The snapshots that are not complete yet, in a namespace or in all.
-fn waiting<'a>(view: &View<'a>, namespace: &str) -> impl Iterator<Item = Key> + use<'a> {
+pub(super) fn waiting<'a>(view: &View<'a>, kind: KindName, namespace: &str) -> impl Iterator<Item = Key> + use<'a> {
     let is_waiting = |snapshot: &&Arc<Object>| snapshot.value()["status"]["readyToUse"] != true;
-    view.list(SNAPSHOT, namespace).filter(is_waiting).map(|snapshot| snapshot.key.clone())
+    view.list(kind, namespace).filter(is_waiting).map(|snapshot| snapshot.key.clone())
 }
 
 fn sync_snapshot(view: &View, snapshot: &Arc<Object>) -> Plan {
@@ -77,7 +79,7 @@ fn sync_snapshot(view: &View, snapshot: &Arc<Object>) -> Plan {
     let class = class_of(view, snapshot, &value);
     let driver = match (&class, content) {
         (_, Some(content)) => content.value()["spec"]["driver"].as_str().map(str::to_owned),
-        (Ok(class), None) => class.value()["driver"].as_str().map(str::to_owned),
+        (Ok(class), None) => class["driver"].as_str().map(str::to_owned),
         (Err(_), None) => None,
     };
     match (driver, content, &class) {
@@ -86,7 +88,7 @@ fn sync_snapshot(view: &View, snapshot: &Arc<Object>) -> Plan {
             let text = "VolumeSnapshotContent is not bound to the VolumeSnapshot correctly";
             fail(view, snapshot, value, "SnapshotMisbound", text, &mut plan);
         }
-        (_, Some(content), _) => show(snapshot, value, content, &mut plan),
+        (_, Some(content), _) => show(view, snapshot, value, content, &mut plan),
         (_, None, _) if requested.is_some() => {
             fail(view, snapshot, value, "SnapshotContentMissing", "VolumeSnapshotContent is missing", &mut plan);
         }
@@ -101,20 +103,23 @@ fn sync_snapshot(view: &View, snapshot: &Arc<Object>) -> Plan {
     plan
 }
 
-fn content_of<'a>(view: &View<'a>, snapshot: &Object, value: &Value) -> Option<&'a Arc<Object>> {
+pub(super) fn content_of<'a>(view: &View<'a>, snapshot: &Object, value: &Value) -> Option<&'a Arc<Object>> {
     let named = value["spec"]["source"]["volumeSnapshotContentName"].as_str().map(str::to_owned);
     view.get(SNAPSHOT_CONTENT, "", &named.unwrap_or_else(|| format!("snapcontent-{}", snapshot.meta.uid)))
 }
 
-/// The class of a snapshot: the one that it names, or the default class.
-fn class_of<'a>(view: &View<'a>, snapshot: &Object, value: &Value) -> Result<&'a Arc<Object>, String> {
+/// The class of a snapshot: the one that it names, or the default class. A member of a group has the driver and policy of the group.
+fn class_of(view: &View, snapshot: &Object, value: &Value) -> Result<Value, String> {
+    if let Some(content) = group_of(view, snapshot).and_then(|group| view.at(&content_key(&group.meta.uid))) {
+        return Ok(content.value()["spec"].clone());
+    }
     if let Some(name) = value["spec"]["volumeSnapshotClassName"].as_str() {
         let missing = || {
             format!(
                 "failed to retrieve snapshot class {name} from the informer: volumesnapshotclass.snapshot.storage.k8s.io \"{name}\" not found"
             )
         };
-        return view.get(SNAPSHOT_CLASS, "", name).ok_or_else(missing);
+        return view.get(SNAPSHOT_CLASS, "", name).map(|class| class.value()).ok_or_else(missing);
     }
     let is_default = |class: &&Arc<Object>| {
         let driver = class.value()["driver"].as_str().map(str::to_owned);
@@ -122,7 +127,7 @@ fn class_of<'a>(view: &View<'a>, snapshot: &Object, value: &Value) -> Result<&'a
     };
     let mut classes = view.list(SNAPSHOT_CLASS, "").filter(is_default);
     match (classes.next(), classes.next()) {
-        (Some(class), None) => Ok(class),
+        (Some(class), None) => Ok(class.value()),
         (Some(_), Some(_)) => Err(format!("{} default snapshot classes were found", 2 + classes.count())),
         (None, _) => Err(format!("cannot find default snapshot class for {}", snapshot.key.name)),
     }
@@ -141,7 +146,7 @@ fn request_content(
     view: &View,
     snapshot: &Object,
     mut value: Value,
-    class: &Object,
+    class: &Value,
     plan: &mut Plan,
 ) -> Result<(), String> {
     let name = value["spec"]["source"]["persistentVolumeClaimName"].as_str().unwrap_or_default();
@@ -155,23 +160,26 @@ fn request_content(
         return Err(format!("the volume of PVC {name} has another provisioner than the snapshot class"));
     }
     let node = node_of(view, volume).ok_or_else(|| format!("the node with the volume of PVC {name} does not exist"))?;
-    let class_value = class.value();
-    if !finalizers::has(snapshot, BOUND) || value["spec"]["volumeSnapshotClassName"].is_null() {
-        value["spec"]["volumeSnapshotClassName"] = json!(&*class.key.name);
+    let class_name = &class["metadata"]["name"];
+    if !finalizers::has(snapshot, BOUND) || value["spec"]["volumeSnapshotClassName"] != *class_name {
+        value["spec"]["volumeSnapshotClassName"] = class_name.clone();
         [AS_SOURCE, BOUND].iter().for_each(|name| finalizers::add(&mut value, name));
         plan.update(SNAPSHOT, value);
         return Ok(());
     }
     let (kind, key) = ("VolumeSnapshot", &snapshot.key);
-    let content = json!({"apiVersion": API_VERSION, "kind": "VolumeSnapshotContent",
+    let mut content = json!({"apiVersion": API_VERSION, "kind": "VolumeSnapshotContent",
         "metadata": {"name": format!("snapcontent-{}", snapshot.meta.uid), "labels": {MANAGED_BY: &*node.key.name},
             "annotations": {COPY_OF: &*volume.key.name, DIRECTORY_MADE: "false", SIZE: matching::capacity(volume).to_string()},
             "finalizers": [CONTENT_BOUND, DIRECTORY_PROVISIONER]},
-        "spec": {"driver": class_value["driver"], "deletionPolicy": class_value["deletionPolicy"],
-            "volumeSnapshotClassName": &*class.key.name, "sourceVolumeMode": claim_spec(claim).volume_mode,
+        "spec": {"driver": class["driver"], "deletionPolicy": class["deletionPolicy"],
+            "volumeSnapshotClassName": class_name, "sourceVolumeMode": claim_spec(claim).volume_mode,
             "source": {"volumeHandle": &*volume.key.name},
             "volumeSnapshotRef": {"apiVersion": API_VERSION, "kind": kind, "namespace": &*key.namespace, "name": &*key.name,
                 "uid": snapshot.meta.uid, "resourceVersion": snapshot.revision().to_string()}}});
+    if let Some(group) = group_of(view, snapshot) {
+        content["metadata"]["annotations"][GROUP_HANDLE] = json!(&*content_key(&group.meta.uid).name);
+    }
     let text = format!("Waiting for a snapshot {}/{} to be created by the CSI driver.", key.namespace, key.name);
     plan.actions.push(Action::Create {
         kind: SNAPSHOT_CONTENT,
@@ -183,7 +191,7 @@ fn request_content(
 }
 
 /// Copies the status of the content to the snapshot.
-fn show(snapshot: &Object, mut value: Value, content: &Object, plan: &mut Plan) {
+fn show(view: &View, snapshot: &Object, mut value: Value, content: &Object, plan: &mut Plan) {
     let from = content.value();
     let is_ready = from["status"]["readyToUse"] == true;
     let mut status = json!({"boundVolumeSnapshotContentName": &*content.key.name, "readyToUse": is_ready});
@@ -193,6 +201,9 @@ fn show(snapshot: &Object, mut value: Value, content: &Object, plan: &mut Plan) 
     }
     if let Some(bytes) = from["status"]["restoreSize"].as_i64() {
         status["restoreSize"] = json!(Quantity::from_bytes(bytes).to_string());
+    }
+    if let Some(group) = group_of(view, snapshot) {
+        status["volumeGroupSnapshotName"] = json!(&*group.key.name);
     }
     if value["status"] == status {
         return;
@@ -211,13 +222,20 @@ fn show(snapshot: &Object, mut value: Value, content: &Object, plan: &mut Plan) 
     plan.update_status(SNAPSHOT, value);
 }
 
-fn fail(view: &View, snapshot: &Object, mut value: Value, reason: &'static str, text: &str, plan: &mut Plan) {
+pub(super) fn fail(
+    view: &View,
+    snapshot: &Object,
+    mut value: Value,
+    reason: &'static str,
+    text: &str,
+    plan: &mut Plan,
+) {
     if value["status"]["error"]["message"] == text {
         return;
     }
     value["status"]["readyToUse"] = json!(false);
     value["status"]["error"] = json!({"time": status::time(view.now), "message": text});
-    plan.update_status(SNAPSHOT, value);
+    plan.update_status(snapshot.key.kind, value);
     plan.note(Note::warning(&snapshot.key, reason, text));
 }
 
@@ -229,6 +247,10 @@ fn release(view: &View, snapshot: &Arc<Object>, content: Option<&Arc<Object>>, p
             && source.is_some_and(|source| source.kind == "VolumeSnapshot" && source.name == *snapshot.key.name)
     };
     let content = content.filter(|content| refers_to(content, snapshot));
+    if let Some(group) = group_of(view, snapshot).filter(|group| content.is_some() && !group.meta.is_deleting()) {
+        let text = format!("Snapshot belongs to group snapshot {}, and is deleted with it", group.key.name);
+        return plan.note(Note::warning(&snapshot.key, "SnapshotDeletePending", text));
+    }
     if content.is_some() && view.list(CLAIM, &snapshot.key.namespace).any(is_source) {
         plan.note(Note::warning(&snapshot.key, "SnapshotDeletePending", "Snapshot is being used to restore a PVC"));
         plan.retry = true;
@@ -277,6 +299,9 @@ fn sync_content(view: &View, content: &Arc<Object>) -> Plan {
     let Some(handle) = handle.filter(|_| value["status"]["readyToUse"] != true) else { return plan };
     let mut status = json!({"snapshotHandle": handle, "readyToUse": true,
         "creationTime": i64::try_from(view.now.as_nanosecond()).unwrap_or(i64::MAX)});
+    if let Some(group) = content.meta.annotation(GROUP_HANDLE) {
+        status["volumeGroupSnapshotHandle"] = json!(group);
+    }
     if let Some(size) = content.meta.annotation(SIZE).and_then(|size| size.parse::<Quantity>().ok()) {
         status["restoreSize"] = json!(size.value());
     }

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
-use std::path::{Component, Path};
+use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use stead_node::action::{ContainerRef, CopiedDirectory, Observation, Reason};
@@ -54,7 +54,7 @@ impl Host {
         // It is there only if it is complete.
         if !to.exists() {
             let paused = Cell::new(Duration::ZERO);
-            let pause = || Pause::begin(self, from, to, Some(&paused));
+            let pause = || Pause::begin(self, &[from.to_owned()], to, Some(&paused));
             let made = copy::copy(from, to, pause).map_err(|error| {
                 let message = format!("copy {} to {}: {error}", from.display(), to.display());
                 Fault { reason: Reason::ProvisioningFailed, message }
@@ -91,11 +91,44 @@ impl Host {
     /// When one does not stand still.
     pub fn pause_users_of_volumes(&self) -> io::Result<Pause<'_>> {
         let volumes = self.paths.volumes();
-        Pause::begin(self, &volumes, &volumes.join("backup"), None)
+        Pause::begin(self, std::slice::from_ref(&volumes), &volumes.join("backup"), None)
     }
 
-    /// The running containers of pods that have mounted a directory or something in it.
-    fn users_of(&self, directory: &Path) -> io::Result<Vec<ContainerRef>> {
+    /// Begins to copy one volume of a group, in place of what an earlier attempt has left.
+    ///
+    /// # Errors
+    /// When it cannot be copied.
+    pub fn copy_member(&self, from: &str, to: &str, is_unused: bool) -> io::Result<VolumeCopies> {
+        self.delete_member(to)?;
+        let volumes = self.paths.volumes();
+        if is_unused {
+            mount::make_persistent_directory(&volumes.join(from))?;
+        }
+        Ok(VolumeCopies(vec![copy::Copy::begin(&volumes.join(from), &volumes.join(to))?]))
+    }
+
+    /// Deletes a copy that [`Host::copy_member`] has begun.
+    ///
+    /// # Errors
+    /// When it cannot be deleted.
+    pub fn delete_member(&self, name: &str) -> io::Result<()> {
+        self.delete_directory(&self.paths.volumes().join(name))
+            .map(drop)
+            .map_err(|fault| io::Error::other(fault.message))
+    }
+
+    /// Pauses the containers of the pods that use these volumes until the result is dropped.
+    ///
+    /// # Errors
+    /// When one does not stand still.
+    pub fn pause_users_of(&self, names: &[&str]) -> io::Result<Pause<'_>> {
+        let volumes = self.paths.volumes();
+        let directories: Vec<PathBuf> = names.iter().map(|name| volumes.join(name)).collect();
+        Pause::begin(self, &directories, &volumes.join("group"), None)
+    }
+
+    /// The running containers of pods that have mounted one of these directories or something in it.
+    fn users_of(&self, directories: &[PathBuf]) -> io::Result<Vec<ContainerRef>> {
         let state = self.inner.state();
         let running = state.values().filter(|known| known.is_running()).map(|known| known.record.key());
         let mut containers: Vec<ContainerRef> = running.collect();
@@ -103,7 +136,10 @@ impl Host {
         let mut pods = BTreeMap::new();
         for container in &containers {
             if !pods.contains_key(&container.pod) {
-                let uses = self.volumes_of(&container.pod)?.values().any(|place| place.starts_with(directory));
+                let uses = self
+                    .volumes_of(&container.pod)?
+                    .values()
+                    .any(|place| directories.iter().any(|directory| place.starts_with(directory)));
                 pods.insert(container.pod.clone(), uses);
             }
         }
@@ -158,13 +194,18 @@ pub struct Pause<'a> {
     host: &'a Host,
     _closed: Closed<'a>,
     groups: Vec<String>,
-    record: std::path::PathBuf,
+    record: PathBuf,
     begin: Instant,
     lasted: Option<&'a Cell<Duration>>,
 }
 
 impl<'a> Pause<'a> {
-    fn begin(host: &'a Host, volumes: &Path, copy: &Path, lasted: Option<&'a Cell<Duration>>) -> io::Result<Pause<'a>> {
+    fn begin(
+        host: &'a Host,
+        volumes: &[PathBuf],
+        copy: &Path,
+        lasted: Option<&'a Cell<Duration>>,
+    ) -> io::Result<Pause<'a>> {
         let closed = host.gate.close()?;
         let using = host.users_of(volumes)?.into_iter().map(|container| (host.container_group(&container), container));
         // What a person has paused stays so.

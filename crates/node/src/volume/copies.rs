@@ -18,6 +18,8 @@ use crate::volume::first_mount::DIRECTORY_MADE;
 
 /// The volume whose directory a volume starts as a copy of.
 const COPY_OF: &str = "stead.local/copy-of";
+/// Marks the members of a group snapshot. The server copies those together, on all nodes at once.
+const GROUP_HANDLE: &str = "groupsnapshot.storage.k8s.io/volumeGroupSnapshotHandle";
 
 impl NodeAgent {
     /// Starts the copy for a volume that needs one, unless it is under way.
@@ -35,6 +37,9 @@ impl NodeAgent {
             return;
         };
         self.reclaim.copies.insert(key.clone(), source.to_owned());
+        if object.meta.annotation(GROUP_HANDLE).is_some() {
+            return;
+        }
         let step = self.reclaim.steps.entry(key.clone()).or_default();
         if step.is_busy || step.retry_at.is_some() {
             return;

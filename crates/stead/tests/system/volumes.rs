@@ -132,8 +132,7 @@ fn v26_a_block_volume_has_its_size_grows_and_is_cloned() {
              volumes: [{{name: data, persistentVolumeClaim: {{claimName: {name}}}}}]\n"
 ));
     };
-    let eventually =
-        |command: &str| cluster.sh(&format!("until {command}; do [ $SECONDS -lt 60 ] || exit 1; sleep 0.1; done")).ok();
+    let eventually = |command: &str| eventually(&cluster, command);
     let has_devices = |count: usize| eventually(&format!("[ $(losetup -l | grep -c $PWD/) = {count} ]"));
     let device = "volumeDevices: [{name: data, devicePath: /dev/data}]";
     create("raw", "", device);
@@ -158,4 +157,86 @@ fn v26_a_block_volume_has_its_size_grows_and_is_cloned() {
     has_devices(0);
     cluster.start("").ok();
     eventually("kubectl exec raw -- head -c 4 /dev/data | grep kept");
+}
+
+/// Two pods on two nodes count in turns, each into its own volume: at no moment do their counts differ by more than one.
+const TURNS: &str = r#"
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: turn}
+spec:
+  replicas: 2
+  selector: {matchLabels: {app: turn}}
+  template:
+    metadata: {labels: {app: turn}}
+    spec:
+      terminationGracePeriodSeconds: 1
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: turn}}}]
+      containers:
+      - name: c
+        image: test/busybox:1
+        command:
+        - sh
+        - -c
+        - |
+          me=${HOSTNAME#*-}; exec 3<>/pipes/$me 4<>/pipes/$((1 - me))
+          [ $me = 1 ] && echo >&4
+          while read line <&3; do echo >> /data/count; usleep 500; echo >&4; done
+        volumeMounts: [{name: data, mountPath: /data}, {name: pipes, mountPath: /pipes}]
+      volumes: [{name: pipes, hostPath: {path: PIPES}}]
+  volumeClaimTemplates:
+  - metadata: {name: data}
+    spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
+"#;
+
+#[test]
+fn v23_a_group_snapshot_shows_volumes_of_two_nodes_at_one_moment() {
+    let cluster = Cluster::new("group");
+    cluster.start("--nodes 2").ok();
+    images::load(&cluster, &images::busybox("test/busybox:1"));
+    cluster.sh("mkdir pipes && mkfifo pipes/0 pipes/1").ok();
+    cluster.apply(&TURNS.replace("PIPES", &cluster.dir.join("pipes").to_string_lossy()));
+    let counts_past = |count: u64| {
+        eventually(&cluster, &format!("[ $(kubectl exec turn-1 -- cat /data/count | wc -l) -gt {count} ]"));
+    };
+    counts_past(100);
+    for (version, app) in [("v1", "turn"), ("v1beta1", "none")] {
+        cluster.apply(&format!(
+            "apiVersion: groupsnapshot.storage.k8s.io/{version}\nkind: VolumeGroupSnapshot\nmetadata: {{name: {app}}}\n\
+             spec: {{source: {{selector: {{matchLabels: {{app: {app}}}}}}}}}\n"
+        ));
+    }
+    cluster.wait("vgs/turn", "jsonpath={.status.readyToUse}=true");
+    assert_eq!(
+        cluster.value("vgs none", "{.status.error.message}"),
+        "label selector app=none for group snapshot not applied to any PVC"
+    );
+    assert_eq!(cluster.value("vs", "{.items[*].status.volumeGroupSnapshotName}"), "turn turn");
+
+    let members = cluster.value("vs", "{.items[*].metadata.name}");
+    let restore = |name: &str| -> u64 {
+        cluster.apply(&format!(
+            "apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {{name: {name}}}\nspec:\n  accessModes: [ReadWriteOnce]\n  \
+             resources: {{requests: {{storage: 1Mi}}}}\n  dataSource: {{apiGroup: snapshot.storage.k8s.io, kind: VolumeSnapshot, name: {name}}}\n---\n\
+             apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}}}\nspec:\n  restartPolicy: Never\n  \
+             containers: [{{name: c, image: 'test/busybox:1', command: [stat, -c, '%s', /d/count], volumeMounts: [{{name: d, mountPath: /d}}]}}]\n  \
+             volumes: [{{name: d, persistentVolumeClaim: {{claimName: {name}}}}}]\n"
+));
+        cluster.wait(&format!("pod/{name}"), "jsonpath={.status.phase}=Succeeded");
+        cluster.kubectl(&format!("logs {name}")).ok().trim().parse().unwrap()
+    };
+    let counts: Vec<u64> = members.split(' ').map(restore).collect();
+    assert!(counts[1] > 100 && counts[0].abs_diff(counts[1]) <= 1, "{counts:?}");
+    counts_past(counts[1] + 100);
+
+    cluster.kubectl(&format!("delete vs {} --wait=false", members.split(' ').next().unwrap())).ok();
+    eventually(&cluster, "kubectl get events | grep 'belongs to group snapshot turn'");
+    cluster.kubectl("delete vgs --all --timeout=60s").ok();
+    assert_eq!(cluster.sh("kubectl get vs,vsc,vgsc -o name; find data/nodes/*/volumes -name 'snap*'").ok(), "");
+}
+
+fn eventually(cluster: &Cluster, command: &str) {
+    cluster.sh(&format!("until {command}; do [ $SECONDS -lt 60 ] || exit 1; sleep 0.1; done")).ok();
 }

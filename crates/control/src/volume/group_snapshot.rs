@@ -1,0 +1,281 @@
+//! VolumeGroupSnapshots: snapshots of several provisioned volumes at one moment (V-23).
+//!
+//! 1. This controller fixes the volumes in a VolumeGroupSnapshotContent, and creates a VolumeSnapshot for each.
+//! 2. `snapshot.rs` gives those members their contents. Nodes do not copy these, but keep their sources.
+//! 3. This controller lists the members' contents in the status of the group's content.
+//! 4. The server copies all of them during one pause ([`pending_copies`]), and sets `readyToUse` there. Members and group follow.
+//!
+//! Guarantees: no member is ready before all are copied. Groups of other drivers are left to their controllers.
+//! Upstream: external-snapshotter, pkg/common-controller/groupsnapshot_controller_helper.go.
+
+use std::sync::Arc;
+
+use stead_api::{Key, LabelSelector, Object};
+use stead_json::{Value, json};
+use stead_store::{Event, Snapshot};
+
+use super::directory::{COPY_OF, DIRECTORY_MADE, is_directory, serves, volume_of};
+use super::snapshot::{MANAGED_BY, content_of, fail, waiting, woken_by_claim};
+use crate::names::{
+    CLAIM, DIRECTORY_PROVISIONER, GROUP_CLASS, GROUP_CONTENT, GROUP_SNAPSHOT, SNAPSHOT, SNAPSHOT_CONTENT, VOLUME,
+};
+use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
+use crate::{facts, finalizers, status};
+
+pub const CONTROLLER: Controller = Controller {
+    name: "group-snapshot-controller",
+    settles: Settles::Never,
+    watches: &[
+        Watch { kind: GROUP_SNAPSHOT, keys: |_, event| vec![event.key().clone(), content_key(&event.object.meta.uid)] },
+        Watch { kind: GROUP_CONTENT, keys: |_, event| vec![event.key().clone(), group_key(&event.object)] },
+        Watch { kind: GROUP_CLASS, keys: |view, _| waiting(view, GROUP_SNAPSHOT, "").collect() },
+        Watch {
+            kind: SNAPSHOT,
+            keys: |view, event| group_of(view, &event.object).map(|group| group.key.clone()).into_iter().collect(),
+        },
+        Watch { kind: CLAIM, keys: |view, event| woken_by_claim(view, GROUP_SNAPSHOT, event) },
+    ],
+    reconcile: |view, key| {
+        let mut plan = Plan::none();
+        match view.at(key) {
+            Some(group) if key.kind == GROUP_SNAPSHOT => sync_group(view, group, &mut plan),
+            Some(content) => release_content(view, content, &mut plan),
+            None => {}
+        }
+        plan
+    },
+};
+
+/// All pods of a group are paused together, and each volume takes a file descriptor.
+const MEMBERS_MAX: usize = 256;
+const API_VERSION: &str = "groupsnapshot.storage.k8s.io/v1";
+const KIND: &str = "VolumeGroupSnapshot";
+const BOUND: &str = "groupsnapshot.storage.kubernetes.io/volumegroupsnapshot-bound-protection";
+const CONTENT_BOUND: &str = "groupsnapshot.storage.kubernetes.io/volumegroupsnapshotcontent-bound-protection";
+const IS_DEFAULT: &str = "groupsnapshot.storage.kubernetes.io/is-default-class";
+/// On the content of a member: the name of the group's content.
+pub(super) const GROUP_HANDLE: &str = "groupsnapshot.storage.k8s.io/volumeGroupSnapshotHandle";
+
+/// One volume of a group that is still to be copied.
+pub struct MemberCopy {
+    pub node: String,
+    /// The names of the two directories.
+    pub from: String,
+    pub to: String,
+    /// No pod has used the volume yet, so its directory may be missing.
+    pub is_unused: bool,
+}
+
+/// What to copy for the content of a group. `None` if it is complete, not prepared, being deleted or another driver's.
+pub fn pending_copies(snapshot: &Snapshot, content: &Object) -> Option<Vec<MemberCopy>> {
+    let status = &content.value()["status"];
+    let copy = |member: &Value| {
+        let member = snapshot.find(SNAPSHOT_CONTENT, "", member["snapshotHandle"].as_str()?)?;
+        let is_pending = member.meta.annotation(DIRECTORY_MADE) == Some("false") && !member.meta.is_deleting();
+        let volume = snapshot.find(VOLUME, "", member.meta.annotation(COPY_OF).filter(|_| is_pending)?)?;
+        Some(MemberCopy {
+            node: member.meta.label(MANAGED_BY)?.to_owned(),
+            from: volume.key.name.to_string(),
+            to: member.key.name.to_string(),
+            is_unused: volume.meta.annotation(DIRECTORY_MADE) == Some("false"),
+        })
+    };
+    status["volumeSnapshotInfoList"].as_array().filter(|_| status["readyToUse"] != true)?.iter().map(copy).collect()
+}
+
+pub(super) fn content_key(group_uid: &str) -> Key {
+    Key::new(GROUP_CONTENT, "", &format!("groupsnapcontent-{group_uid}"))
+}
+
+fn group_key(content: &Object) -> Key {
+    let reference = &content.value()["spec"]["volumeGroupSnapshotRef"];
+    let part = |name: &str| reference[name].as_str().unwrap_or_default();
+    Key::new(GROUP_SNAPSHOT, part("namespace"), part("name"))
+}
+
+/// The group that a VolumeSnapshot is a member of.
+pub(super) fn group_of<'a>(view: &View<'a>, member: &Object) -> Option<&'a Arc<Object>> {
+    let owner = member.meta.owner_references.iter().find(|owner| owner.kind == KIND)?;
+    view.get(GROUP_SNAPSHOT, &member.key.namespace, &owner.name).filter(|group| group.meta.uid == owner.uid)
+}
+
+/// The members of a group, which may have been waiting for its deletion.
+pub(super) fn members_of(view: &View, event: &Event) -> Vec<Key> {
+    members(view, &event.object).iter().map(|member| member.key.clone()).collect()
+}
+
+fn members<'a>(view: &View<'a>, group: &Object) -> Vec<&'a Arc<Object>> {
+    view.owned(&group.meta.uid)
+        .filter(|one| one.key.kind == SNAPSHOT && one.key.namespace == group.key.namespace)
+        .collect()
+}
+
+fn is_ours(view: &View, content: &Object) -> bool {
+    content.value()["spec"]["driver"].as_str().is_some_and(|driver| serves(view, driver))
+}
+
+fn sync_group(view: &View, group: &Object, plan: &mut Plan) {
+    let value = group.value();
+    let named = value["spec"]["source"]["volumeGroupSnapshotContentName"].as_str();
+    let content =
+        view.at(&named.map_or_else(|| content_key(&group.meta.uid), |name| Key::new(GROUP_CONTENT, "", name)));
+    let outcome = match content {
+        Some(content) if !is_ours(view, content) => Ok(()),
+        _ if group.meta.is_deleting() => return release(view, group, content.filter(|_| named.is_none()), plan),
+        Some(_) if named.is_some() => {
+            Err("a group cannot be bound to an existing content: bind its VolumeSnapshots one by one".into())
+        }
+        None if named.is_some() => Err("VolumeGroupSnapshotContent is missing".into()),
+        Some(content) => follow(view, group, content, plan),
+        None => request_content(view, group, plan),
+    };
+    if let Err(why) = outcome {
+        // Claims may get their labels later.
+        plan.retry = true;
+        fail(view, group, value, "GroupSnapshotContentCreationFailed", &why, plan);
+    }
+}
+
+/// The class that a group names, or the default class. Without either, the built-in driver deletes the data with the group.
+fn class_of(view: &View, group: &Value) -> Result<Value, String> {
+    if let Some(name) = group["spec"]["volumeGroupSnapshotClassName"].as_str() {
+        let missing = || format!("volumegroupsnapshotclass.groupsnapshot.storage.k8s.io \"{name}\" not found");
+        return view.get(GROUP_CLASS, "", name).map(|class| class.value()).ok_or_else(missing);
+    }
+    let classes: Vec<_> =
+        view.list(GROUP_CLASS, "").filter(|class| class.meta.annotation(IS_DEFAULT) == Some("true")).collect();
+    match classes[..] {
+        [] => Ok(json!({"driver": DIRECTORY_PROVISIONER, "deletionPolicy": "Delete"})),
+        [class] => Ok(class.value()),
+        _ => Err(format!("{} default group snapshot classes were found", classes.len())),
+    }
+}
+
+fn request_content(view: &View, group: &Object, plan: &mut Plan) -> Result<(), String> {
+    let (value, key) = (group.value(), &group.key);
+    let class = class_of(view, &value)?;
+    if !class["driver"].as_str().is_some_and(|driver| serves(view, driver)) {
+        return Ok(());
+    }
+    let selector = LabelSelector::from_value(value["spec"]["source"].get("selector")).map_err(|error| error.0)?;
+    let volume = |claim: &Arc<Object>| match volume_of(view, claim) {
+        Some(volume) if is_directory(volume) => Ok(&*volume.key.name),
+        Some(_) => {
+            Err(format!("the volume of PVC {} has another provisioner than the group snapshot class", claim.key.name))
+        }
+        None => Err(format!(
+            "the PVC {} is not yet bound to a PV, will not attempt to take a group snapshot",
+            claim.key.name
+        )),
+    };
+    let volumes =
+        facts::select(view, CLAIM, &key.namespace, &selector).into_iter().map(volume).collect::<Result<Vec<_>, _>>()?;
+    match volumes.len() {
+        0 => return Err(format!("label selector {selector} for group snapshot not applied to any PVC")),
+        1..=MEMBERS_MAX => {}
+        count => return Err(format!("the selector matches {count} claims; a group can have {MEMBERS_MAX}")),
+    }
+    if !finalizers::has(group, BOUND) {
+        plan.update(GROUP_SNAPSHOT, finalizers::with(group, BOUND));
+        return Ok(());
+    }
+    let content = json!({"apiVersion": API_VERSION, "kind": "VolumeGroupSnapshotContent",
+        "metadata": {"name": &*content_key(&group.meta.uid).name, "finalizers": [CONTENT_BOUND]},
+        "spec": {"driver": class["driver"], "deletionPolicy": class["deletionPolicy"],
+            "volumeGroupSnapshotClassName": class["metadata"]["name"], "source": {"volumeHandles": volumes},
+            "volumeGroupSnapshotRef": {"apiVersion": API_VERSION, "kind": KIND, "namespace": &*key.namespace,
+                "name": &*key.name, "uid": group.meta.uid}}});
+    plan.create(GROUP_CONTENT, content);
+    Ok(())
+}
+
+/// Takes the next step for a group that has its content, and shows its state.
+fn follow(view: &View, group: &Object, content: &Object, plan: &mut Plan) -> Result<(), String> {
+    let (mut value, state) = (group.value(), &content.value()["status"]);
+    let mut status = json!({"boundVolumeGroupSnapshotContentName": &*content.key.name, "readyToUse": false});
+    if state["readyToUse"] == true {
+        for member in status::list(&state["volumeSnapshotInfoList"]) {
+            let member = view.get(SNAPSHOT_CONTENT, "", member["snapshotHandle"].as_str().unwrap_or_default());
+            if let Some(member) = member.filter(|member| member.meta.annotation(DIRECTORY_MADE) == Some("false")) {
+                let mut member = member.value();
+                member["metadata"]["annotations"][DIRECTORY_MADE] = json!("true");
+                plan.update(SNAPSHOT_CONTENT, member);
+            }
+        }
+        status["creationTime"] = state["creationTime"].clone();
+        status["readyToUse"] =
+            json!(members(view, group).iter().all(|member| member.value()["status"]["readyToUse"] == true));
+    } else if let Some(why) = state["error"]["message"].as_str() {
+        return Err(why.into());
+    } else {
+        prepare(view, group, content, plan)?;
+    }
+    if value["status"] != status {
+        if status["readyToUse"] == true {
+            let text = format!("GroupSnapshot {}/{} is ready to use.", group.key.namespace, group.key.name);
+            plan.note(Note::normal(&group.key, "GroupSnapshotReady", text));
+        }
+        value["status"] = status;
+        plan.update_status(GROUP_SNAPSHOT, value);
+    }
+    Ok(())
+}
+
+/// Creates the members, and lists their contents once all exist.
+fn prepare(view: &View, group: &Object, content: &Object, plan: &mut Plan) -> Result<(), String> {
+    let mut value = content.value();
+    let (volumes, mut listed) = (status::list(&value["spec"]["source"]["volumeHandles"]), Vec::new());
+    for (index, handle) in volumes.iter().enumerate() {
+        let name = format!("snapshot-{}-{index}", group.meta.uid);
+        let volume = view
+            .get(VOLUME, "", handle.as_str().unwrap_or_default())
+            .ok_or_else(|| format!("persistentvolume {handle} not found"))?;
+        let Some(member) = view.get(SNAPSHOT, &group.key.namespace, &name) else {
+            let member = json!({"apiVersion": super::snapshot::API_VERSION, "kind": "VolumeSnapshot",
+                "metadata": {"name": name, "namespace": &*group.key.namespace,
+                    "ownerReferences": [facts::controller_reference(API_VERSION, KIND, group)]},
+                "spec": {"source": {"persistentVolumeClaimName": volume.value()["spec"]["claimRef"]["name"]}}});
+            plan.create(SNAPSHOT, member);
+            continue;
+        };
+        let state = member.value();
+        if let Some(why) = state["status"]["error"]["message"].as_str() {
+            return Err(why.into());
+        }
+        let own =
+            content_of(view, member, &state).filter(|own| own.meta.annotation(GROUP_HANDLE) == Some(&content.key.name));
+        listed.extend(own.map(|own| json!({"volumeHandle": handle, "snapshotHandle": &*own.key.name})));
+    }
+    let status =
+        json!({"volumeGroupSnapshotHandle": &*content.key.name, "volumeSnapshotInfoList": listed, "readyToUse": false});
+    if listed.len() == volumes.len() && value["status"] != status {
+        value["status"] = status;
+        plan.update_status(GROUP_CONTENT, value);
+    }
+    Ok(())
+}
+
+/// Deletes the members of a deleted group, then its content if the policy says so, and then lets it go.
+fn release(view: &View, group: &Object, content: Option<&Arc<Object>>, plan: &mut Plan) {
+    // The garbage collector first has to set the members free.
+    if finalizers::has(group, "orphan") {
+        return;
+    }
+    let mut left = members(view, group);
+    if left.is_empty() {
+        left.extend(content.filter(|content| content.value()["spec"]["deletionPolicy"] == "Delete"));
+    }
+    left.iter().filter(|one| !one.meta.is_deleting()).for_each(|one| plan.delete(one));
+    if left.is_empty() && finalizers::has(group, BOUND) {
+        plan.update(GROUP_SNAPSHOT, finalizers::without(group, BOUND));
+    }
+}
+
+fn release_content(view: &View, content: &Object, plan: &mut Plan) {
+    let is_bound = view
+        .at(&group_key(content))
+        .is_some_and(|group| !group.meta.is_deleting() && content_key(&group.meta.uid) == content.key);
+    if content.meta.is_deleting() && !is_bound && finalizers::has(content, CONTENT_BOUND) && is_ours(view, content) {
+        plan.update(GROUP_CONTENT, finalizers::without(content, CONTENT_BOUND));
+    }
+}

@@ -1,0 +1,123 @@
+//! Copies the volumes of VolumeGroupSnapshots. A group can span nodes, so no node agent can pause all of its pods.
+//!
+//! Guarantees: all copies of a group come from one pause. Until the group's content is ready, each attempt starts again with all of them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::mpsc::sync_channel;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use jiff::Timestamp;
+use stead_api::request::PatchType;
+use stead_api::{Object, Request, Resource, User, Verb};
+use stead_control::facts::time;
+use stead_control::group_snapshot::{CONTROLLER, MemberCopy, pending_copies};
+use stead_control::names::{GROUP_CLASS, GROUP_CONTENT, SNAPSHOT_CONTENT};
+use stead_host::{Host, VolumeCopies};
+use stead_json::{Value, json};
+
+use crate::keeper::{Kinds, Next, Service};
+use crate::{Server, clock};
+
+/// Each attempt pauses pods, so a failing group is not tried often.
+const RETRY: Duration = Duration::from_secs(60);
+
+static KINDS: Kinds = Kinds { served: GROUP_CONTENT, class: GROUP_CLASS, more: &[] };
+
+pub fn start(server: &Arc<Server>) {
+    crate::keeper::start(server, "group-snapshots", &KINDS, || Box::<Copier>::default());
+}
+
+#[derive(Default)]
+struct Copier {
+    /// When the recent attempts ended, by the uid of the content.
+    tried: BTreeMap<String, Instant>,
+}
+
+impl Service for Copier {
+    fn follow(&mut self, server: &Arc<Server>) -> Next {
+        // While the disk refuses, a status that makes copies final may still be on its way.
+        if server.plane.trouble().is_some() {
+            return Next::Within(RETRY);
+        }
+        self.tried.retain(|_, at| at.elapsed() < RETRY);
+        let next = {
+            let snapshot = &server.plane.head().store.snapshot;
+            let mut due =
+                snapshot.list(GROUP_CONTENT, "").filter(|content| !self.tried.contains_key(&content.meta.uid));
+            due.find_map(|content| Some((Arc::clone(content), pending_copies(snapshot, content)?)))
+        };
+        let Some((content, members)) = next else {
+            return if self.tried.is_empty() { Next::End } else { Next::Within(RETRY) };
+        };
+        let outcome = copy(server, &members);
+        for member in &members {
+            // The node may have deleted a member's directory before the copy created it.
+            let head = server.plane.head();
+            let is_wanted =
+                head.store.snapshot.find(SNAPSHOT_CONTENT, "", &member.to).is_some_and(|own| !own.meta.is_deleting());
+            if (outcome.is_err() || !is_wanted)
+                && let Ok(host) = host(server, &member.node)
+                && let Err(error) = host.delete_member(&member.to)
+            {
+                tracing::warn!("{error}");
+            }
+        }
+        let status = match outcome {
+            Ok(moment) => json!({"readyToUse": true, "creationTime": time(moment), "error": null}),
+            Err(error) => json!({"error": {"message": format!("{error:#}"), "time": time(clock::now())}}),
+        };
+        patch_status(server, &content, &status);
+        self.tried.insert(content.meta.uid.clone(), Instant::now());
+        Next::Within(Duration::ZERO)
+    }
+}
+
+fn host<'a>(server: &'a Server, node: &str) -> Result<&'a Arc<Host>> {
+    server
+        .hosts
+        .get()
+        .and_then(|hosts| hosts.get(node))
+        .with_context(|| format!("node {node} does not run on this machine"))
+}
+
+/// Returns the moment that the copies show.
+fn copy(server: &Server, members: &[MemberCopy]) -> Result<Timestamp> {
+    let (mut copies, mut sources) = (Vec::new(), BTreeMap::<&str, Vec<&str>>::new());
+    for MemberCopy { node, from, to, is_unused } in members {
+        copies.push(
+            host(server, node)?.copy_member(from, to, *is_unused).with_context(|| format!("copy volume {from}"))?,
+        );
+        sources.entry(node).or_default().push(from);
+    }
+    // In the order of the nodes' names, as a backup does, so that neither waits for a node that the other holds.
+    let pauses = sources
+        .iter()
+        .map(|(node, volumes)| Ok(host(server, node)?.pause_users_of(volumes)?))
+        .collect::<Result<Vec<_>>>()?;
+    let moment = clock::now();
+    copies.iter_mut().try_for_each(VolumeCopies::settle)?;
+    drop(pauses);
+    copies.into_iter().try_for_each(|copy| copy.finish().map(drop))?;
+    Ok(moment)
+}
+
+/// Waits for the reply. If the write is refused, the content stays pending.
+fn patch_status(server: &Server, content: &Object, status: &Value) {
+    let (plural, group) = GROUP_CONTENT.split_once('.').unwrap_or_default();
+    let resource = Resource {
+        group: group.into(),
+        version: "v1".into(),
+        plural: plural.into(),
+        name: content.key.name.to_string(),
+        subresource: "status".into(),
+        ..Resource::default()
+    };
+    let body = json!({"metadata": {"uid": content.meta.uid}, "status": status});
+    let request =
+        Request::of(Arc::new(User::controller(CONTROLLER.name)), Verb::Patch(PatchType::Merge), resource, body);
+    let (sender, reply) = sync_channel(1);
+    server.plane.ask(request, Box::new(move |reply| drop(sender.send(reply))));
+    drop(reply.recv());
+}
