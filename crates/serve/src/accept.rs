@@ -9,6 +9,8 @@ use tokio::sync::Semaphore;
 
 /// How long to wait if the process has no free file descriptors.
 pub const OUT_OF_FILES: Duration = Duration::from_millis(100);
+/// With fewer, each new client of a busy thread would wait for a round of all its other connections.
+const ACCEPTED_IN_A_ROW: u64 = 8;
 
 /// The next connection. Its packets are sent at once.
 pub async fn next(listener: &TcpListener) -> (TcpStream, SocketAddr) {
@@ -29,7 +31,7 @@ pub async fn local<F: Future<Output = ()> + 'static>(
     places: &Arc<Semaphore>,
     serve: impl Fn(TcpStream, SocketAddr) -> F,
 ) {
-    loop {
+    for accepted in 1u64.. {
         let Ok(place) = Arc::clone(places).acquire_owned().await else { return };
         let (stream, address) = next(listener).await;
         let serving = serve(stream, address);
@@ -38,6 +40,8 @@ pub async fn local<F: Future<Output = ()> + 'static>(
             serving.await;
         });
         // If many connections come at once, other threads get their share.
-        tokio::task::yield_now().await;
+        if accepted % ACCEPTED_IN_A_ROW == 0 {
+            tokio::task::yield_now().await;
+        }
     }
 }
