@@ -56,6 +56,9 @@ pub(crate) fn read(dir: &Path, seal: Option<&Seal>) -> Result<Option<Salvaged>> 
         let fate = if scan.values.contains_key(key) { "goes back to an earlier version" } else { "is lost" };
         scan.losses.extend(key_of_bytes(key).ok().map(|key| format!("{} {fate}", key.to_string().escape_debug())));
     }
+    if scan.replaced > 0 {
+        scan.losses.push(format!("records that seem to be outdated versions are lost: {}", scan.replaced));
+    }
     let intact = Restored { revision: scan.position, records: open_values(scan.values, seal)? };
     Ok(Some(Salvaged { intact, losses: scan.losses }))
 }
@@ -71,6 +74,8 @@ struct Scan {
     values: BTreeMap<Vec<u8>, Bytes>,
     /// The keys whose newest record is damaged.
     damaged: BTreeSet<Vec<u8>>,
+    /// How many damaged records a later one has replaced. Their keys may be what is damaged, so they count as losses, too.
+    replaced: usize,
     losses: Vec<String>,
     /// What the next frame should have as [`Frame::after`].
     position: u64,
@@ -145,7 +150,7 @@ impl Scan {
                         Some(value) => self.values.insert(key.to_vec(), Bytes::copy_from_slice(value)),
                         None => self.values.remove(key),
                     };
-                    self.damaged.remove(key);
+                    self.replaced += usize::from(self.damaged.remove(key));
                     (next, bytes) = (index + 1, rest);
                 }
                 (record, _) => {
