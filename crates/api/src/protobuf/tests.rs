@@ -202,7 +202,10 @@ fn what_is_wrong_is_told() {
         assert_eq!(decode(of(POD), &bytes(hex)).err(), (hex != "0a0442021007").then_some(expected), "{hex}");
     }
     let wrong = encode(of(POD), &json!({"spec": {"containers": 1}})).expect_err("no list");
-    assert_eq!(wrong.to_string(), "invalid type: integer `1`, expected a list for field containers");
+    assert_eq!(
+        wrong.to_string(),
+        "invalid type: integer `1`, expected a list for field containers at line 1 column 23"
+    );
 }
 
 /// A pod as a StatefulSet's is in a cluster, status and managed fields included: three kilobytes.

@@ -160,7 +160,7 @@ fn every_kind_lives_a_whole_life() {
         }
         let selected = server.get(&format!("{of}?fieldSelector=metadata.name%3D{name}&labelSelector=applied%3Dyes"));
         assert_eq!(selected["items"].as_array().map_or(0, Vec::len), 1, "{at}");
-        for selectable in kind.fields.selectable {
+        for selectable in kind.fields.selectable.iter().filter(|field| !kind.not_selectable.contains(field)) {
             server.get(&format!("{of}?fieldSelector={selectable}%3Dnone"));
         }
         server.done(&format!("DELETE {at}?propagationPolicy=Background"), Value::Null);

@@ -84,6 +84,8 @@ fn sample(kind: &Kind) -> Value {
         "subjectaccessreviews" | "selfsubjectaccessreviews" | "localsubjectaccessreviews" => {
             json!({"spec": {"user": "u", "groups": ["g"], "resourceAttributes": {"verb": "get", "resource": "pods"}}})
         }
+        "volumesnapshotclasses" | "volumegroupsnapshotclasses" => json!({"driver": "d", "deletionPolicy": "Delete"}),
+        "volumegroupsnapshots" => json!({"spec": {"source": {"selector": {"matchLabels": {"a": "b"}}}}}),
         _ => {
             json!({"spec": {}, "data": {"a": "YQ=="}, "endpoints": [{"addresses": ["10.0.0.1"]}], "ports": [{"port": 1}],
             "subsets": [{"addresses": [{"ip": "10.0.0.1"}]}], "provisioner": "x", "value": 1, "addressType": "IPv4",
@@ -113,7 +115,7 @@ fn rubbish_is_answered() {
         let namespace = if kind.namespaced { "/namespaces/default" } else { "" };
         let path = format!("/{group}/{}{namespace}/{}", kind.version, kind.plural);
         let sound = sample(kind);
-        if round % 4 == 0 {
+        if round % 2 == 0 {
             server.ask(&format!("POST {path}"), sound.clone());
         }
         let verb = verbs[(ids.next_u64() % verbs.len() as u64) as usize];

@@ -134,9 +134,9 @@ mod tests {
         for _ in 0..100 {
             pace.learn(50_000, Duration::from_millis(5));
         }
-        assert!((29_000..=30_000).contains(&pace.work()), "{}", pace.work());
+        assert!((19_000..=20_000).contains(&pace.work()), "{}", pace.work());
         pace.learn(50_000, Duration::from_millis(50));
-        assert!(pace.work() < 17_000, "{}", pace.work());
+        assert!(pace.work() < 12_000, "{}", pace.work());
         for _ in 0..100 {
             pace.learn(0, Duration::from_millis(5));
         }
