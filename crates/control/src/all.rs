@@ -24,6 +24,8 @@ pub const ALL: &[Controller] = &[
     scheduler::CONTROLLER,
     volume::ephemeral::CONTROLLER,
     volume::CONTROLLER,
+    volume::attach::CONTROLLER,
+    volume::attributes_class::CONTROLLER,
     volume::snapshot::CONTROLLER,
     volume::group_snapshot::CONTROLLER,
     service_address::CONTROLLER,

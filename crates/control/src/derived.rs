@@ -41,7 +41,7 @@ use std::sync::Arc;
 use stead_api::Object;
 use stead_store::{Event, Snapshot};
 
-use crate::names::{CLAIM, POD, SERVICE};
+use crate::names::{ATTACHMENT, CLAIM, POD, SERVICE};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Derived {
@@ -112,6 +112,7 @@ impl Derived {
                 self.finished_pods.follow(before, after);
                 self.terminating_pods.follow(before, after);
             }
+            ATTACHMENT => self.scheduling.storage.attachment(before, after),
             CLAIM => self.statefulset_claims.follow(before, after),
             _ => {}
         }

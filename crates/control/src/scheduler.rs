@@ -14,6 +14,7 @@
 mod affinity;
 mod claims;
 mod context;
+mod csi;
 mod filter;
 mod preempt;
 mod score;
@@ -35,7 +36,9 @@ use preempt::Outcome;
 use crate::derived::nodes::{NodeInfo, NodeProperties};
 use crate::derived::pending_pods::BINDING_REFUSED;
 use crate::facts;
-use crate::names::{CLAIM, NAMESPACE, NODE, POD, STORAGE_CLASS, VOLUME};
+use crate::names::{
+    ATTACHMENT, CLAIM, CSI_DRIVER, CSI_NODE, NAMESPACE, NODE, POD, STORAGE_CAPACITY, STORAGE_CLASS, VOLUME,
+};
 use crate::plan::{Action, Blame, Controller, Note, Plan, Settles, View, Watch};
 use crate::resources;
 use crate::state::{SCHEDULER, nominated};
@@ -53,6 +56,10 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: CLAIM, keys: wake::by_claim },
         Watch { kind: VOLUME, keys: wake::by_volume },
         Watch { kind: STORAGE_CLASS, keys: |view, _| wake::by_class(view) },
+        Watch { kind: CSI_DRIVER, keys: |view, _| wake::by_class(view) },
+        Watch { kind: CSI_NODE, keys: |view, _| wake::by_class(view) },
+        Watch { kind: STORAGE_CAPACITY, keys: |view, _| wake::by_class(view) },
+        Watch { kind: ATTACHMENT, keys: |view, event| if event.deleted { wake::by_class(view) } else { Vec::new() } },
         Watch { kind: NAMESPACE, keys: wake::by_namespace },
     ],
     reconcile,

@@ -11,12 +11,15 @@
 //! volume's finalizer of that name when it has deleted the directory.
 //! Upstream: pkg/controller/volume/{persistentvolume,pvcprotection,pvprotection}; rows V-03 … V-16.
 
+pub mod attach;
+pub mod attributes_class;
 mod claim;
+mod csi_snapshot;
 pub mod directory;
 pub mod ephemeral;
 pub mod group_snapshot;
 pub mod matching;
-mod objects;
+pub mod objects;
 mod persistent;
 mod provision;
 pub mod snapshot;

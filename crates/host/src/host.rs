@@ -13,6 +13,7 @@ use stead_node::action::{
 
 use crate::cgroup::Cgroups;
 use crate::container::spec;
+use crate::csi::Csi;
 use crate::host::gate::Gate;
 use crate::host::locks::Locks;
 use crate::host::watcher::Watcher;
@@ -70,6 +71,7 @@ pub struct Host {
     pub(crate) images: Arc<ImageStore>,
     pub(crate) locks: Locks,
     pub(crate) gate: Gate,
+    pub(crate) csi: Arc<Csi>,
     pub(crate) inner: Arc<Inner>,
     pub(crate) watcher: Watcher,
 }
@@ -134,6 +136,7 @@ impl Host {
             machine: machine::read(&config.data_dir).map_err(at("read the machine's facts"))?,
             locks: Locks::default(),
             gate: Gate::default(),
+            csi: Csi::open(Arc::clone(&inner)).map_err(at("prepare the directory of CSI drivers"))?,
             config,
             paths,
             cgroups,
@@ -312,8 +315,9 @@ impl Host {
     /// name. Records, logs and volumes stay.
     pub fn leave(&self) -> io::Result<()> {
         for uid in record::names_in(&self.paths.sandboxes())? {
-            self.stop_sandbox(&uid).map_err(|fault| io::Error::other(fault.message))?;
+            self.kill_sandbox(&uid).map_err(|fault| io::Error::other(fault.message))?;
         }
+        mount::unmount(&self.paths.kubelet())?;
         crate::mount::loop_device::detach_below(&self.paths.volumes())?;
         self.cgroups.remove(&self.node_group())?;
         let cluster = format!("/stead-{}", self.config.cluster_id);
@@ -321,6 +325,8 @@ impl Host {
         if self.cgroups.children(&cluster).iter().all(|group| group == "shims") {
             self.cgroups.kill_all(&cluster)?;
             self.cgroups.remove(&cluster)?;
+            // A node without pods has no cgroup, but may have mounts.
+            mount::mounts_below(&self.paths.run)?.iter().try_for_each(|point| mount::unmount(point))?;
             remove_all(&self.paths.run)?;
         }
         Ok(())

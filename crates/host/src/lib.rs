@@ -11,9 +11,11 @@ pub mod archive;
 mod cgroup;
 mod container;
 mod copy;
+mod csi;
 pub mod dns_server;
 #[cfg(test)]
 mod fixture;
+mod grpc;
 mod host;
 mod image;
 pub mod log;

@@ -18,7 +18,7 @@ use rustix::fs::{AtFlags, CWD, Mode, OFlags, ResolveFlags};
 use rustix::mount::{MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags};
 use stead_node::action::{FileContent, FsGroup, HostPathKind, Volume, VolumeSource};
 
-mod fs_group;
+pub mod fs_group;
 pub mod idmap;
 pub mod image_volume;
 pub mod loop_device;
@@ -77,11 +77,11 @@ pub fn mounts_below(path: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(below.into_iter().rev().map(|mount| mount.point).collect())
 }
 
-/// The path of a volume on the node.
+/// The path of a volume on the node, unless `csi.rs` chooses it.
 pub fn volume_path(volume: &Volume, sandbox: &Path, pod_run: &Path) -> PathBuf {
     match &volume.source {
         VolumeSource::EmptyDir => sandbox.join("volumes").join(&volume.name),
-        VolumeSource::Memory { .. } | VolumeSource::Files { .. } | VolumeSource::Nfs(_) => {
+        VolumeSource::Memory { .. } | VolumeSource::Files { .. } | VolumeSource::Nfs(_) | VolumeSource::Csi(_) => {
             pod_run.join("volumes").join(&volume.name)
         }
         VolumeSource::HostPath { path, .. } | VolumeSource::Directory { path } | VolumeSource::Local { path } => {
@@ -114,7 +114,9 @@ pub fn ensure_volume(volume: &Volume, at: &Path, is_in_use: bool, now: Timestamp
             }
             Err(e) => return Err(e),
         },
-        VolumeSource::HostPath { path, kind } => return ensure_host_path(path, *kind),
+        VolumeSource::HostPath { kind, .. } => return ensure_host_path(at, *kind),
+        // Its driver has mounted it.
+        VolumeSource::Csi(_) => return Ok(()),
         VolumeSource::Nfs(export) => return nfs::ensure(export, at),
         VolumeSource::Block { device } => {
             return match fs::metadata(device) {

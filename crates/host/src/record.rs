@@ -7,6 +7,7 @@
 //! <data>/sandboxes/<uid>/containers/<name>/<attempt>/          container.json, config.json, running.json, exit.json,
 //!                                                              upper/, work/, rootfs/, termination-log
 //! <data>/volumes/, <data>/images/                              provisioned volumes; the image store
+//! <data>/kubelet/, <data>/csi.json, <run>/<node>/kubelet/      CSI drivers' files, their volumes, their mounts
 //! <run>/<node>/pods/<uid>/                                     tmpfs of the pod: ns/, shm/, volumes/, sub/
 //! <run>/lc/<id>/, <run>/s/<id>                                 libcontainer's state; the shims' sockets
 //! ```
@@ -71,6 +72,16 @@ impl Paths {
     pub fn logs(&self, pod: &PodRef) -> PathBuf {
         self.data.join("pods").join(format!("{}_{}_{}", pod.namespace, pod.name, pod.uid))
     }
+    /// What CSI drivers have in the kubelet's directory.
+    pub fn kubelet_files(&self) -> PathBuf {
+        self.data.join("kubelet")
+    }
+
+    /// The same directory with their mounts.
+    pub fn kubelet(&self) -> PathBuf {
+        self.node_run.join("kubelet")
+    }
+
     pub fn libcontainer(&self) -> PathBuf {
         self.run.join("lc")
     }

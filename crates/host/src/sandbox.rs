@@ -17,7 +17,9 @@ use std::process::{Command, Stdio};
 use rustix::mount::MountFlags;
 use rustix::process::Uid;
 use rustix::thread::set_thread_res_uid;
-use stead_node::action::{NodeFile, Observation, Reason, Sandbox, SandboxSpec, SandboxState, Volume};
+use stead_node::action::{
+    NodeFile, Observation, Reason, Sandbox, SandboxSpec, SandboxState, Volume, VolumeSource, in_kubelet_root,
+};
 
 use crate::host::Fault;
 use crate::log::directory::LogDirectory;
@@ -198,7 +200,14 @@ impl Host {
         for volume in volumes {
             let fault = |e| fault(&volume.name, e);
             check_name(&volume.name).map_err(fault)?;
-            let at = mount::volume_path(volume, &sandbox, &self.paths.pod_run(uid));
+            let at = match &volume.source {
+                VolumeSource::Csi(csi) => self.csi.publish(uid, csi, volume.fs_group).map_err(fault)?,
+                VolumeSource::HostPath { path, .. } if in_kubelet_root(path).is_some() => {
+                    self.csi.start().map_err(fault)?;
+                    self.csi.translate(path)
+                }
+                _ => mount::volume_path(volume, &sandbox, &self.paths.pod_run(uid)),
+            };
             // Otherwise two pods that start with the same volume could both find it unused.
             let _volume = self.locks.lock(&format!("volume {}", at.display()));
             let is_in_use = places.contains_key(&volume.name) || volume.fs_group.is_some() && self.is_used(&at, uid);
@@ -206,6 +215,13 @@ impl Host {
             if places.insert(volume.name.clone(), at.clone()) != Some(at) {
                 record::write(&sandbox.join("volumes.json"), &places).map_err(fault)?;
             }
+        }
+        let growing = volumes.iter().find_map(|volume| match &volume.source {
+            VolumeSource::Csi(csi) => Some((csi, csi.expansion.as_ref()?)),
+            _ => None,
+        });
+        if let Some((volume, expansion)) = growing {
+            self.csi.expand(uid, volume, expansion)?;
         }
         Ok(Observation::Volumes { pod: uid.to_string() })
     }
@@ -220,6 +236,14 @@ impl Host {
     }
 
     pub(crate) fn stop_sandbox(&self, uid: &str) -> Result<Observation, Fault> {
+        self.kill_sandbox(uid)?;
+        let _pod = self.locks.lock(uid);
+        self.csi.unpublish(uid).map_err(|error| Fault { reason: Reason::FailedKillPod, message: error.to_string() })?;
+        Ok(Observation::SandboxStopped { pod: uid.to_string() })
+    }
+
+    /// Stops all of a pod that needs no CSI driver.
+    pub(crate) fn kill_sandbox(&self, uid: &str) -> Result<(), Fault> {
         let fault = |e: io::Error| Fault { reason: Reason::FailedKillPod, message: format!("error killing pod: {e}") };
         self.kill_containers_of(uid).map_err(fault)?;
         let _pod = self.locks.lock(uid);
@@ -228,8 +252,7 @@ impl Host {
             // A full disk must not prevent a pod from stopping. Without its namespaces the sandbox does not count as ready, either.
             let _ = record::write(&self.paths.sandbox(uid).join("sandbox.json"), &record);
         }
-        self.remove_runtime_state(uid).map_err(fault)?;
-        Ok(Observation::SandboxStopped { pod: uid.to_string() })
+        self.remove_runtime_state(uid).map_err(fault)
     }
 
     /// Removes network, mounts and cgroup. Records and emptyDir volumes are kept.

@@ -288,7 +288,16 @@ impl Behavior for VolumeAttachment {
     }
 }
 
+/// The finalizer that keeps a VolumeAttributesClass while it is in use.
+pub const ATTRIBUTES_CLASS_PROTECTION: &str = "kubernetes.io/vac-protection";
+
 impl Behavior for VolumeAttributesClass {
+    fn prepare(new: &mut Value, old: Option<&Value>) {
+        if old.is_none() {
+            crate::persistentvolumeclaim::add_finalizer(new, ATTRIBUTES_CLASS_PROTECTION);
+        }
+    }
+
     fn validate(&self, old: Option<&Self>, errors: &mut Errors) {
         let lower = |text: &str| qualified_name(&text.to_lowercase());
         required_name(Path::root("driverName"), &self.driver_name, lower, errors);
@@ -307,4 +316,20 @@ impl Behavior for VolumeAttributesClass {
             at.forbidden(errors, "updates to parameters are forbidden.");
         }
     }
+}
+
+/// The SHA-256 of several texts in a row, in hexadecimal. Kubernetes makes the names of CSI objects and paths of it.
+pub fn hashed(parts: &[&str]) -> String {
+    let digest = ring::digest::digest(&ring::digest::SHA256, parts.concat().as_bytes());
+    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The name of the VolumeAttachment of a volume on a node.
+pub fn attachment_name(driver: &str, handle: &str, node: &str) -> String {
+    format!("csi-{}", hashed(&[handle, driver, node]))
+}
+
+/// How `volumesInUse` and `volumesAttached` of a Node name a volume.
+pub fn unique_name(driver: &str, handle: &str) -> String {
+    format!("kubernetes.io/csi/{driver}^{handle}")
 }

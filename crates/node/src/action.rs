@@ -2,7 +2,7 @@
 //!
 //! Guarantees: plain data, no handles. Actions are idempotent: the machine answers a repeated one again but acts only once. So a restarted
 //! agent reads the state of the machine ([`World`]) and plans again. Every action gives exactly one observation; [`Observation::Failed`]
-//! contains the failed action. Only [`Observation::Exited`] and [`Observation::PullProgress`] come without an action.
+//! contains the failed action. Only [`Observation::Exited`], [`Observation::PullProgress`] and [`Observation::Csi`] come without an action.
 //! Assumes: the agent has resolved names, commands, environment, mounts and users (`$(VAR)` to values, claims to directories, named ports
 //! to numbers). Only what needs the files of the image (user names, entrypoint) is left to the host.
 //! Upstream: comparable to the container runtime interface (CRI), plus the kubelet's volume plugins.
@@ -18,9 +18,11 @@ use stead_api::Quantity;
 pub use crate::image::keyring::Credentials;
 pub use crate::image::{Image, ImageConfig};
 
+mod csi;
 mod probes;
 mod volumes;
 
+pub use csi::{CsiDriver, CsiState, CsiVolume, Expansion, KUBELET_DIRECTORIES, KUBELET_ROOT, in_kubelet_root};
 pub use probes::{Hook, HookAction, ProbeAction, ProbeKind, ProbeResult};
 pub use volumes::{Device, FileContent, FsGroup, HostPathKind, Mount, NfsExport, Propagation, Volume, VolumeSource};
 
@@ -135,6 +137,8 @@ pub enum Observation {
         image: String,
     },
     Disk(FsStats),
+    /// Comes whenever it changes, once the node has had a driver.
+    Csi(CsiState),
     PodsOnDisk(BTreeMap<PodUid, PodDisk>),
     PodEmptied {
         pod: PodUid,
@@ -235,6 +239,10 @@ pub enum Reason {
     RunContainerError,
     FailedCreatePodSandBox,
     FailedMount,
+    /// All volumes are mounted, but the driver could not grow one.
+    VolumeResizeFailed,
+    /// The same, and it never will.
+    VolumeResizeInfeasible,
     FailedKillPod,
     /// Removing an image, a container or a directory failed. It is retried.
     FailedCleanup,
@@ -257,6 +265,7 @@ impl Reason {
             Reason::RunContainerError => "RunContainerError",
             Reason::FailedCreatePodSandBox => "FailedCreatePodSandBox",
             Reason::FailedMount => "FailedMount",
+            Reason::VolumeResizeFailed | Reason::VolumeResizeInfeasible => "VolumeResizeFailed",
             Reason::FailedKillPod => "FailedKillPod",
             Reason::FailedCleanup => "FailedCleanup",
             Reason::ProvisioningFailed => "ProvisioningFailed",

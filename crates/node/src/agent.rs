@@ -23,6 +23,7 @@ use crate::eviction::thresholds::DiskSignal;
 use crate::heartbeat::Heartbeat;
 use crate::pod::state::PodState;
 use crate::token::{TokenKey, Tokens, tokens_of};
+use crate::volume::csi_status::CsiStatus;
 use crate::volume::reclaim::ProvisionedVolumes;
 
 /// A look-up or pull of an image, and the containers that wait for it. There is one operation per image at a time.
@@ -65,6 +66,7 @@ pub(crate) struct StatusSync {
 /// | `node.rs` | Node object, Lease, fencing |
 /// | `eviction.rs` | disk pressure, image garbage collection, eviction |
 /// | `volume/reclaim.rs`, `volume/first_mount.rs` | the directories of provisioned volumes |
+/// | `volume/csi_status.rs` | CSINode, volumes in use, expansions |
 /// | `shutdown.rs`, `retired.rs` | a node that shuts down, and one that the cluster was started without |
 pub struct NodeAgent {
     pub(crate) config: NodeConfig,
@@ -102,6 +104,7 @@ pub struct NodeAgent {
     /// The resource for whose sake pods are being measured, because one has to be evicted.
     pub(crate) eviction_signal: Option<DiskSignal>,
     pub(crate) reclaim: ProvisionedVolumes,
+    pub(crate) csi: CsiStatus,
     /// Set when the node shuts down: when the last pod is killed.
     pub(crate) kill_all_at: Option<Timestamp>,
     /// Since when every pod is down; the last statuses may still be on their way.
@@ -148,6 +151,7 @@ impl NodeAgent {
             next_request: seed << 20,
             heartbeat: Heartbeat::default(),
             reclaim: ProvisionedVolumes::default(),
+            csi: CsiStatus::default(),
             kill_all_at: None,
             down_since: None,
             retired_recorded: BTreeSet::new(),
@@ -176,10 +180,12 @@ impl NodeAgent {
                 // The admission of one pod depends on what became of the others.
                 self.dirty.clone().iter().for_each(|uid| self.count_usage(uid, now));
             }
+            self.release_drivers(now);
             while let Some(uid) = self.dirty.pop_first() {
                 self.sync(&uid, &snapshot, now);
             }
             self.reclaim_volumes(now);
+            self.sync_csi(now, &snapshot);
             self.record_retirement(now, &snapshot);
             self.look_at_disk(now);
         }
@@ -205,7 +211,7 @@ impl NodeAgent {
             return None;
         }
         let pods = self.wakes.first().map(|(at, _)| *at);
-        [pods, self.heartbeat.wake_at(&self.config), self.reclaim.wake_at(), self.disk.wake_at()]
+        [pods, self.heartbeat.wake_at(&self.config), self.reclaim.wake_at(), self.disk.wake_at(), self.csi.retry_at]
             .into_iter()
             .flatten()
             .min()
@@ -270,8 +276,14 @@ impl NodeAgent {
                         "pods" => self.pod_changed(now, &snapshot, key),
                         "configmaps" | "secrets" | "persistentvolumeclaims" => {
                             self.dirty.extend(self.users.get(key).into_iter().flatten().cloned());
+                            // The Secrets of a driver are named by the volume, not by the pod.
+                            if key.kind == "secrets" && self.csi.state.is_some() {
+                                self.retry_unmounted();
+                            }
                         }
                         "persistentvolumes" => self.volume_changed(&snapshot, key),
+                        "volumeattachments.storage.k8s.io" | "csidrivers.storage.k8s.io" => self.retry_unmounted(),
+                        "nodes" | "csinodes.storage.k8s.io" if *key.name == *self.config.name => self.csi.is_due = true,
                         "volumesnapshotcontents.snapshot.storage.k8s.io" => self.reclaim.look_at(key.clone()),
                         _ => {}
                     }
@@ -290,6 +302,7 @@ impl NodeAgent {
                 }
                 self.dirty.extend(self.pods.keys().cloned());
                 self.reclaim.look_at_all();
+                self.csi.is_due = true;
             }
         }
         self.snapshot = Some(snapshot);

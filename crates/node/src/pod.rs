@@ -22,7 +22,7 @@ use stead_kinds::pod::containers::is_sidecar;
 use self::plan::{Plan, PlanContext};
 use self::spec::post_start;
 use self::state::{EVICTED, HookState, InFlight, Outcome, PodState, Run, VolumesDigest, Waiting};
-use crate::action::{Action, Container, ContainerState, Exit, Hook, SandboxState};
+use crate::action::{Action, Container, ContainerState, Exit, Hook, SandboxState, VolumeSource};
 use crate::cgroup;
 use crate::container;
 use crate::event::Event;
@@ -30,6 +30,7 @@ use crate::image;
 use crate::probe_action;
 use crate::sandbox;
 use crate::volume;
+use crate::volume::csi::REPUBLISH_SECONDS;
 
 /// Ended attempts that are kept per container beside the newest one, for `kubectl logs --previous`.
 const ENDED_KEPT: usize = 1;
@@ -190,7 +191,7 @@ impl<'a> Running<'a> {
         let pod = self.pod;
         let wanted = match volume::resolve(self.typed, self.context, self.now, &mut plan.tokens) {
             Ok(volumes) => Some(volumes),
-            Err(volume::VolumeError::TokenPending) => None,
+            Err(volume::VolumeError::Pending) => None,
             Err(volume::VolumeError::Mount(problem) | volume::VolumeError::NodeAffinity(problem)) => {
                 plan.mount_problem = Some(problem);
                 None
@@ -216,6 +217,11 @@ impl<'a> Running<'a> {
             return false;
         }
         if let Some(volumes) = wanted {
+            if volumes.iter().any(|one| matches!(&one.source, VolumeSource::Csi(csi) if csi.round.is_some())) {
+                plan.wake(
+                    self.now + SignedDuration::from_secs(REPUBLISH_SECONDS - self.now.as_second() % REPUBLISH_SECONDS),
+                );
+            }
             let is_new = pod.volumes_asked != Some(VolumesDigest::of(&volumes)) || pod.volumes_retry.is_some();
             if is_new && !self.waits(pod.volumes_retry.as_ref(), plan) && !pod.in_flight.contains(&InFlight::Volumes) {
                 plan.actions.push(Action::EnsureVolumes { pod: pod.pod.uid.clone(), volumes });

@@ -7,14 +7,18 @@
 
 use jiff::{SignedDuration, Timestamp};
 
+use crate::action::in_kubelet_root;
 use crate::agent::NodeAgent;
 use crate::agent::messages::Pending;
+use crate::pod::state::PodState;
 use crate::pod::termination;
 
 /// How long the agent waits for the machine and the API server after the last pod should have been killed.
 const PATIENCE: SignedDuration = SignedDuration::from_secs(60);
 /// How long the agent waits for the last status patches when every pod is down. If they fail, the next start finds the same state.
 const LAST_WORDS: SignedDuration = SignedDuration::from_secs(3);
+/// How long CSI drivers stay for a pod that was killed and cannot unmount its volumes.
+const UNMOUNT_WAIT: SignedDuration = SignedDuration::from_secs(20);
 /// The upper bound for grace periods if the shutdown has none.
 const WITHIN_MAX: SignedDuration = SignedDuration::from_hours(24 * 365);
 
@@ -23,6 +27,26 @@ impl NodeAgent {
         let kill_at = now + within.unwrap_or(WITHIN_MAX).clamp(SignedDuration::ZERO, WITHIN_MAX);
         self.kill_all_at = Some(kill_at);
         self.dirty.extend(self.pods.keys().cloned());
+    }
+
+    /// Whether a pod is a running CSI driver that other pods still need to unmount their volumes.
+    pub(crate) fn is_needed_as_driver(&self, uid: &str, now: Timestamp) -> bool {
+        let is_up = |pod: &PodState| {
+            !termination::is_terminated(pod) && termination::last_kill_at(pod).is_none_or(|at| now < at + UNMOUNT_WAIT)
+        };
+        self.csi.state.is_some()
+            && self.pods.get(uid).is_some_and(|pod| pod.shutdown_at.is_none() && pod.is_any_running() && is_driver(pod))
+            && self.pods.values().any(|pod| !is_driver(pod) && is_up(pod))
+    }
+
+    /// Has the drivers terminated once they are no longer needed.
+    pub(crate) fn release_drivers(&mut self, now: Timestamp) {
+        if self.kill_all_at.is_some() || self.config.retired.is_some() {
+            let released =
+                self.pods.iter().filter(|(uid, pod)| pod.shutdown_at.is_none() && !self.is_needed_as_driver(uid, now));
+            let released: Vec<_> = released.map(|(uid, _)| uid.clone()).collect();
+            self.dirty.extend(released);
+        }
     }
 
     /// Whether every pod is down and the API server has their last statuses.
@@ -52,4 +76,14 @@ impl NodeAgent {
             .max();
         Some(last.map_or(kill_at, |at| at.min(kill_at)) + PATIENCE)
     }
+}
+
+/// Whether a pod mounts the directory in which drivers have their sockets.
+fn is_driver(pod: &PodState) -> bool {
+    let volumes = pod.spec().and_then(|pod| pod.spec.as_ref()?.volumes.as_ref());
+    volumes
+        .into_iter()
+        .flatten()
+        .filter_map(|volume| volume.host_path.as_ref())
+        .any(|host| in_kubelet_root(host.path.as_ref()).is_some())
 }

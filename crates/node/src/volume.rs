@@ -8,6 +8,8 @@
 //! Upstream: pkg/volume/{configmap,secret,projected,downwardapi,emptydir,hostpath,local,nfs}.
 
 mod copies;
+pub mod csi;
+pub mod csi_status;
 pub mod directory_owner;
 pub mod first_mount;
 pub mod reclaim;
@@ -27,7 +29,7 @@ use crate::config::NodeConfig;
 use crate::container::env;
 use crate::pod::plan::PlanContext;
 use crate::pod::spec::quantity;
-use crate::token::{TokenKey, tokens_of};
+use crate::token::{Token, TokenKey, tokens_of};
 
 /// The provisioner whose volumes are directories of the node.
 pub const DIRECTORY_PROVISIONER: &str = "stead.local/directory";
@@ -43,8 +45,8 @@ const TOKEN_SECONDS_DEFAULT: i64 = 3600;
 /// Why the volumes cannot be mounted yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VolumeError {
-    /// A service account token was requested.
-    TokenPending,
+    /// A service account token was requested, or the volume is being attached.
+    Pending,
     /// The message of the FailedMount Event.
     Mount(String),
     /// The node affinity of this PersistentVolume does not match the node.
@@ -70,7 +72,7 @@ pub fn resolve(
         })
     });
     let mut volumes = Vec::new();
-    let mut is_token_missing = false;
+    let mut is_pending = false;
     // Image volumes are mounted per container (`image/volume.rs`).
     for volume in spec.into_iter().flat_map(|s| s.volumes.iter().flatten()).filter(|v| v.image.is_none()) {
         let resolving = Resolving { typed, context, now };
@@ -79,7 +81,7 @@ pub fn resolve(
                 let fs_group = fs_group.filter(|_| takes_fs_group(volume, &source));
                 volumes.push(Volume { name: volume.name.clone(), source, fs_group });
             }
-            Err(VolumeError::TokenPending) => is_token_missing = true,
+            Err(VolumeError::Pending) => is_pending = true,
             Err(VolumeError::NodeAffinity(name)) => {
                 let check = format!("MountVolume.NodeAffinity check failed for volume \"{name}\"");
                 return Err(VolumeError::Mount(format!("{check} : no matching NodeSelectorTerms")));
@@ -90,7 +92,7 @@ pub fn resolve(
             }
         }
     }
-    if is_token_missing { Err(VolumeError::TokenPending) } else { Ok(volumes) }
+    if is_pending { Err(VolumeError::Pending) } else { Ok(volumes) }
 }
 
 /// Whether `fsGroup` applies to this volume: not to paths shared with the node or with other machines, nor to read-only claims.
@@ -121,6 +123,7 @@ pub fn is_read_only(typed: &Pod, name: &str) -> bool {
         || volume.projected.is_some()
         || volume.downward_api.is_some()
         || volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only == Some(true))
+        || volume.csi.as_ref().is_some_and(|source| source.read_only == Some(true))
         || volume.nfs.as_ref().is_some_and(|export| export.read_only == Some(true))
 }
 
@@ -157,14 +160,17 @@ impl Resolving<'_> {
         if let Some(export) = &volume.nfs {
             return Ok(nfs(export, export.read_only == Some(true), vec![]));
         }
+        if let Some(source) = &volume.csi {
+            return self.inline_csi(&volume.name, source, wanted);
+        }
         if let Some(claim) = &volume.persistent_volume_claim {
-            return self.claim(&volume.name, &claim.claim_name, claim.read_only == Some(true));
+            return self.claim(&volume.name, &claim.claim_name, claim.read_only == Some(true), wanted);
         }
         if volume.ephemeral.is_some() {
             let pod = self.typed.metadata.name.as_deref().unwrap_or_default();
             let claim = format!("{pod}-{}", volume.name);
             self.check_owner(&claim)?;
-            return self.claim(&volume.name, &claim, false);
+            return self.claim(&volume.name, &claim, false, wanted);
         }
         let mut files = Files::new();
         if let Some(map) = &volume.config_map {
@@ -179,15 +185,15 @@ impl Resolving<'_> {
             self.downward(downward.items.as_deref().unwrap_or_default(), mode, &mut files)?;
         } else if let Some(projected) = &volume.projected {
             let mode = projected.default_mode.unwrap_or(MODE_DEFAULT);
-            let mut is_token_missing = false;
+            let mut is_pending = false;
             for source in projected.sources.iter().flatten() {
                 match self.projection(source, mode, &mut files, wanted) {
-                    Err(VolumeError::TokenPending) => is_token_missing = true,
+                    Err(VolumeError::Pending) => is_pending = true,
                     other => other?,
                 }
             }
-            if is_token_missing {
-                return Err(VolumeError::TokenPending);
+            if is_pending {
+                return Err(VolumeError::Pending);
             }
         } else if volume.git_repo.is_some() {
             return problem(
@@ -236,21 +242,7 @@ impl Resolving<'_> {
         files: &mut Files,
         wanted: &mut Vec<TokenKey>,
     ) -> Result<(), VolumeError> {
-        let spec = self.typed.spec.as_ref();
-        let account = spec.and_then(|s| s.service_account_name.clone()).filter(|a| !a.is_empty());
-        let key = TokenKey {
-            pod_uid: self.typed.metadata.uid.clone().unwrap_or_default(),
-            pod_name: self.typed.metadata.name.clone().unwrap_or_default(),
-            namespace: self.namespace().to_owned(),
-            service_account: account.unwrap_or_else(|| "default".into()),
-            audience: token.audience.clone().unwrap_or_default(),
-            expiration_seconds: token.expiration_seconds.unwrap_or(TOKEN_SECONDS_DEFAULT),
-        };
-        let known = self.context.tokens.get(&key);
-        if known.is_none_or(|t| t.refresh_at() <= self.now) {
-            wanted.push(key);
-        }
-        let Some(known) = known else { return Err(VolumeError::TokenPending) };
+        let known = self.known_token(self.token_key(token.audience.as_deref(), token.expiration_seconds), wanted)?;
         let (uid, is_private) = self.token_owner();
         let mode = if is_private { 0o600 } else { mode };
         add(files, &token.path, known.text.clone().into_bytes(), mode);
@@ -258,6 +250,27 @@ impl Resolving<'_> {
             file.uid = uid;
         }
         Ok(())
+    }
+
+    fn token_key(&self, audience: Option<&str>, seconds: Option<i64>) -> TokenKey {
+        let account = self.typed.spec.as_ref().and_then(|s| s.service_account_name.clone()).filter(|a| !a.is_empty());
+        TokenKey {
+            pod_uid: self.typed.metadata.uid.clone().unwrap_or_default(),
+            pod_name: self.typed.metadata.name.clone().unwrap_or_default(),
+            namespace: self.namespace().to_owned(),
+            service_account: account.unwrap_or_else(|| "default".into()),
+            audience: audience.unwrap_or_default().into(),
+            expiration_seconds: seconds.unwrap_or(TOKEN_SECONDS_DEFAULT),
+        }
+    }
+
+    /// The token that the agent has. A missing or stale one is added to `wanted`.
+    fn known_token(&self, key: TokenKey, wanted: &mut Vec<TokenKey>) -> Result<&Token, VolumeError> {
+        let known = self.context.tokens.get(&key);
+        if known.is_none_or(|t| t.refresh_at() <= self.now) {
+            wanted.push(key);
+        }
+        known.ok_or(VolumeError::Pending)
     }
 
     /// The owner of the token file: the user that all containers run as, if they share one. The file is private (mode 0600) if there is
@@ -371,13 +384,19 @@ impl Resolving<'_> {
         Ok(())
     }
 
-    fn claim(&self, in_pod: &str, name: &str, read_only: bool) -> Result<VolumeSource, VolumeError> {
+    fn claim(
+        &self,
+        in_pod: &str,
+        name: &str,
+        read_only: bool,
+        wanted: &mut Vec<TokenKey>,
+    ) -> Result<VolumeSource, VolumeError> {
         let namespace = self.namespace();
         let snapshot = self.context.snapshot;
-        let Some(object) = snapshot.find("persistentvolumeclaims", namespace, name) else {
+        let Some(stored_claim) = snapshot.find("persistentvolumeclaims", namespace, name) else {
             return problem(format!("persistentvolumeclaim \"{name}\" not found"));
         };
-        let claim = object.view::<PersistentVolumeClaim>();
+        let claim = stored_claim.view::<PersistentVolumeClaim>();
         let volume = claim.spec.as_ref().and_then(|s| s.volume_name.as_deref()).filter(|v| !v.is_empty());
         let is_bound = claim.status.as_ref().and_then(|s| s.phase.as_deref()) == Some("Bound");
         let Some(volume) = volume.filter(|_| is_bound) else {
@@ -406,6 +425,9 @@ impl Resolving<'_> {
             }
             let size = spec.capacity.as_ref().and_then(|all| all.get("storage")?.0.parse::<stead_api::Quantity>().ok());
             return Ok(VolumeSource::Disk { path, bytes: size.map_or(0, |size| size.value().unsigned_abs()) });
+        }
+        if let Some(source) = &spec.csi {
+            return self.persistent_csi(stored_claim, object, source, read_only, wanted);
         }
         if let Some(export) = &spec.nfs {
             return Ok(nfs(export, read_only, mount_options(&volume)));

@@ -177,7 +177,8 @@ pub fn show_observation(observation: &Observation) -> String {
         | Observation::DirectoryCopied { .. }
         | Observation::PodsOnDisk(_)
         | Observation::PodEmptied { .. }
-        | Observation::Disk(_) => "image or directory".into(),
+        | Observation::Csi(_) => "CSI drivers".into(),
+        Observation::Disk(_) => "image or directory".into(),
     }
 }
 

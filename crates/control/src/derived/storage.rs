@@ -7,7 +7,7 @@ use stead_api::{Key, Object, Quantity};
 
 use crate::names::CLAIM;
 use crate::state::claim_names;
-use crate::volume::matching;
+use crate::volume::{attach, matching};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Storage {
@@ -17,6 +17,9 @@ pub struct Storage {
     /// The volumes without a claimRef, by storage class, the smallest ones first.
     free: BTreeMap<String, BTreeSet<(Quantity, Key)>>,
     unbound: BTreeSet<Key>,
+    /// The VolumeAttachments of each volume and of each node.
+    attachments: BTreeMap<Key, BTreeSet<Key>>,
+    csi_volumes: usize,
 }
 
 impl Storage {
@@ -30,6 +33,23 @@ impl Storage {
 
     pub fn free(&self, class: &str) -> impl Iterator<Item = &Key> {
         self.free.get(class).into_iter().flatten().map(|(_, key)| key)
+    }
+
+    pub fn attachments_of(&self, volume_or_node: &Key) -> impl Iterator<Item = &Key> {
+        self.attachments.get(volume_or_node).into_iter().flatten()
+    }
+
+    pub fn has_csi_volumes(&self) -> bool {
+        self.csi_volumes > 0
+    }
+
+    pub fn attachment(&mut self, old: Option<&Object>, new: Option<&Object>) {
+        for (attachment, is_more) in [(old, false), (new, true)] {
+            let Some(attachment) = attachment else { continue };
+            for end in attach::ends_of(attachment) {
+                change(&mut self.attachments, &end, attachment.key.clone(), is_more);
+            }
+        }
     }
 
     pub fn unbound(&self) -> impl Iterator<Item = &Key> {
@@ -67,6 +87,9 @@ impl Storage {
             let Some(volume) = volume else { continue };
             let typed = volume.view::<PersistentVolume>();
             let Some(spec) = &typed.spec else { continue };
+            if spec.csi.is_some() {
+                self.csi_volumes = if is_more { self.csi_volumes + 1 } else { self.csi_volumes - 1 };
+            }
             let key = volume.key.clone();
             match &spec.claim_ref {
                 Some(claim) => {

@@ -57,7 +57,7 @@ fn woken_by_node(view: &View, event: &Event) -> Vec<Key> {
     pods.into_iter().map(|pod| pod.key.clone()).collect()
 }
 
-fn is_out_of_service(node: &Node) -> bool {
+pub fn is_out_of_service(node: &Node) -> bool {
     let taints = node.spec.as_ref().and_then(|s| s.taints.as_ref());
     !is_node_ready(node) && taints.into_iter().flatten().any(|taint| taint.key == OUT_OF_SERVICE)
 }

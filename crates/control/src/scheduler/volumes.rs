@@ -12,6 +12,7 @@ use stead_json::json;
 use stead_kinds::pod::placement::node_selector_matches;
 
 use super::context::{CandidateNode, IncomingPod};
+use super::csi;
 use crate::names::{CLAIM, NODE, STORAGE_CLASS, VOLUME};
 use crate::plan::Plan;
 use crate::state::SELECTED_NODE;
@@ -28,6 +29,16 @@ pub fn check(incoming: &IncomingPod, candidate: &CandidateNode) -> Result<(), &'
         if !has_volume && !may_provision(incoming, claim, candidate) {
             return Err("node(s) didn't find available persistent volumes to bind");
         }
+        // A volume that is being provisioned has taken its share already.
+        if !has_volume
+            && claim.meta.annotation(SELECTED_NODE).is_none()
+            && !csi::has_capacity(&incoming.view, claim, candidate.object())
+        {
+            return Err("node(s) did not have enough free storage");
+        }
+    }
+    if csi::exceeds_limit(incoming, candidate.object()) {
+        return Err("node(s) exceed max volume count");
     }
     Ok(())
 }

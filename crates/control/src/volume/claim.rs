@@ -116,6 +116,7 @@ fn bind_to_any(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
             let provisioner = &class.provisioner;
             if claim.meta.annotation(STORAGE_PROVISIONER) != Some(provisioner) {
                 let mut value = claim.value();
+                value["metadata"]["annotations"]["volume.beta.kubernetes.io/storage-provisioner"] = json!(provisioner);
                 value["metadata"]["annotations"][STORAGE_PROVISIONER] = json!(provisioner);
                 plan.update(CLAIM, value);
             }
@@ -221,8 +222,24 @@ fn keep(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
     if expand(view, claim, volume, plan) {
         return;
     }
-    let status =
+    let mut status =
         json!({"phase": "Bound", "accessModes": pv["spec"]["accessModes"], "capacity": pv["spec"]["capacity"]});
+    if value["status"]["phase"] != "Bound" {
+        if let Some(class) = pv["spec"]["volumeAttributesClassName"].as_str() {
+            status["currentVolumeAttributesClassName"] = json!(class);
+        }
+    } else if pv["spec"]["csi"].is_object() {
+        // From now on the resizer and the node write it: the volume is larger before its file system is.
+        status["capacity"] = value["status"]["capacity"].clone();
+        if matching::capacity(volume) < matching::requested(claim) {
+            tell_once(
+                view,
+                claim,
+                Note::normal(&claim.key, "ExternalExpanding", "waiting for an external controller to expand this PVC"),
+                plan,
+            );
+        }
+    }
     if ["phase", "accessModes", "capacity"].iter().any(|field| value["status"][*field] != status[*field]) {
         set_status(value, status, plan);
     }

@@ -60,7 +60,7 @@ fn finish_deletion(view: &View, volume: &Arc<Object>, plan: &mut Plan) {
     }
 }
 
-fn owner<'a>(view: &View<'a>, volume: &Object) -> Option<&'a Arc<Object>> {
+pub fn owner<'a>(view: &View<'a>, volume: &Object) -> Option<&'a Arc<Object>> {
     let typed = volume.view::<PersistentVolume>();
     let reference = typed.spec.as_ref()?.claim_ref.as_ref()?;
     let claim = view.get(CLAIM, reference.namespace.as_deref()?, reference.name.as_deref()?)?;

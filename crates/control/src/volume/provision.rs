@@ -31,6 +31,24 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
     };
     let spec = claim_spec(claim);
 
+    if spec
+        .data_source_ref
+        .as_ref()
+        .is_some_and(|source| !matches!(source.kind.as_str(), "PersistentVolumeClaim" | "VolumeSnapshot"))
+    {
+        // It fills the volume of a claim of its own, and hands that over.
+        if !was_told(view, claim, "Provisioning") {
+            plan.note(Note::normal(
+                &claim.key,
+                "Provisioning",
+                "Assuming an external populator will provision the volume",
+            ));
+        }
+        return;
+    }
+    if spec.volume_attributes_class_name.as_ref().is_some_and(|name| !name.is_empty()) {
+        return fail(plan, "directories have no attributes: a VolumeAttributesClass needs a CSI driver".into());
+    }
     let source = match source::of_claim(view, claim) {
         Ok(source) => source,
         Err(why) => {

@@ -1,7 +1,7 @@
 //! Snapshots of provisioned volumes: VolumeSnapshots and their VolumeSnapshotContents (V-21, V-22).
 //!
 //! The node copies the directory of the volume to one that has the name of the content, in the same way as for clones (`source.rs`).
-//! Snapshots whose class names another driver are left to the controllers that come with it.
+//! A CSI driver takes the snapshots of its volumes itself (`csi_snapshot.rs`).
 //! Upstream: external-snapshotter, pkg/common-controller and pkg/sidecar-controller.
 
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use stead_store::Event;
 
 use super::directory::{COPY_OF, DIRECTORY_MADE, is_directory, node_of, serves, volume_of};
 use super::group_snapshot::{GROUP_HANDLE, content_key, group_of, members_of};
-use super::matching;
 use super::objects::claim_spec;
+use super::{attach, csi_snapshot, matching};
 use crate::finalizers;
 use crate::names::{CLAIM, DIRECTORY_PROVISIONER, GROUP_SNAPSHOT, NODE, SNAPSHOT, SNAPSHOT_CLASS, SNAPSHOT_CONTENT};
 use crate::plan::{Action, Controller, Note, Plan, Settles, View, Watch};
@@ -38,10 +38,10 @@ pub const CONTROLLER: Controller = Controller {
 
 pub(super) const API_VERSION: &str = "snapshot.storage.k8s.io/v1";
 /// The finalizers of a snapshot.
-const AS_SOURCE: &str = "snapshot.storage.kubernetes.io/volumesnapshot-as-source-protection";
-const BOUND: &str = "snapshot.storage.kubernetes.io/volumesnapshot-bound-protection";
+pub(super) const AS_SOURCE: &str = "snapshot.storage.kubernetes.io/volumesnapshot-as-source-protection";
+pub(super) const BOUND: &str = "snapshot.storage.kubernetes.io/volumesnapshot-bound-protection";
 /// The finalizer that keeps a content while its snapshot exists.
-const CONTENT_BOUND: &str = "snapshot.storage.kubernetes.io/volumesnapshotcontent-bound-protection";
+pub(super) const CONTENT_BOUND: &str = "snapshot.storage.kubernetes.io/volumesnapshotcontent-bound-protection";
 const IS_DEFAULT: &str = "snapshot.storage.kubernetes.io/is-default-class";
 /// The node with the data of a content.
 pub const MANAGED_BY: &str = "snapshot.storage.kubernetes.io/managed-by";
@@ -71,23 +71,31 @@ fn sync_snapshot(view: &View, snapshot: &Arc<Object>) -> Plan {
     let mut plan = Plan::none();
     let value = snapshot.value();
     let content = content_of(view, snapshot, &value);
+    let driver = content.and_then(|content| content.value()["spec"]["driver"].as_str().map(str::to_owned));
+    if driver.as_ref().is_some_and(|driver| csi_snapshot::is_left_to_others(view, driver)) {
+        return plan;
+    }
+    csi_snapshot::release_source(view, snapshot, &mut plan);
     if snapshot.meta.is_deleting() {
+        if let Some(content) = content
+            .filter(|content| refers_to(content, snapshot) && driver.is_some_and(|driver| !serves(view, &driver)))
+        {
+            csi_snapshot::abandon(content, &mut plan);
+        }
         release(view, snapshot, content, &mut plan);
         return plan;
     }
     let requested = value["spec"]["source"]["volumeSnapshotContentName"].as_str();
     let class = class_of(view, snapshot, &value);
-    let driver = match (&class, content) {
-        (_, Some(content)) => content.value()["spec"]["driver"].as_str().map(str::to_owned),
-        (Ok(class), None) => class["driver"].as_str().map(str::to_owned),
-        (Err(_), None) => None,
-    };
+    let driver = driver.or_else(|| class.as_ref().ok()?["driver"].as_str().map(str::to_owned));
     match (driver, content, &class) {
-        (Some(driver), ..) if !serves(view, &driver) => {}
+        (Some(driver), ..) if csi_snapshot::is_left_to_others(view, &driver) => {}
         (_, Some(content), _) if !refers_to(content, snapshot) => {
             let text = "VolumeSnapshotContent is not bound to the VolumeSnapshot correctly";
             fail(view, snapshot, value, "SnapshotMisbound", text, &mut plan);
         }
+        (Some(driver), Some(content), _)
+            if !serves(view, &driver) && csi_snapshot::adopt(snapshot, content, &mut plan) => {}
         (_, Some(content), _) => show(view, snapshot, value, content, &mut plan),
         (_, None, _) if requested.is_some() => {
             fail(view, snapshot, value, "SnapshotContentMissing", "VolumeSnapshotContent is missing", &mut plan);
@@ -121,9 +129,14 @@ fn class_of(view: &View, snapshot: &Object, value: &Value) -> Result<Value, Stri
         };
         return view.get(SNAPSHOT_CLASS, "", name).map(|class| class.value()).ok_or_else(missing);
     }
+    let claim = value["spec"]["source"]["persistentVolumeClaimName"]
+        .as_str()
+        .and_then(|name| view.get(CLAIM, &snapshot.key.namespace, name));
+    let csi = claim.and_then(|claim| attach::csi_of(volume_of(view, claim)?));
+    let fits = |driver: String| csi.as_ref().map_or_else(|| serves(view, &driver), |(own, _)| *own == driver);
     let is_default = |class: &&Arc<Object>| {
         let driver = class.value()["driver"].as_str().map(str::to_owned);
-        class.meta.annotation(IS_DEFAULT) == Some("true") && driver.is_some_and(|driver| serves(view, &driver))
+        class.meta.annotation(IS_DEFAULT) == Some("true") && driver.is_some_and(fits)
     };
     let mut classes = view.list(SNAPSHOT_CLASS, "").filter(is_default);
     match (classes.next(), classes.next()) {
@@ -156,10 +169,21 @@ fn request_content(
     })?;
     let volume = volume_of(view, claim)
         .ok_or_else(|| format!("the PVC {name} is not yet bound to a PV, will not attempt to take a snapshot"))?;
-    if !is_directory(volume) {
+    let driver = class["driver"].as_str().unwrap_or_default();
+    let handle = attach::csi_of(volume).filter(|(own, _)| own == driver).map(|(_, handle)| handle);
+    if handle.is_none() && !(is_directory(volume) && serves(view, driver)) {
         return Err(format!("the volume of PVC {name} has another provisioner than the snapshot class"));
     }
-    let node = node_of(view, volume).ok_or_else(|| format!("the node with the volume of PVC {name} does not exist"))?;
+    let content_name = format!("snapcontent-{}", snapshot.meta.uid);
+    let metadata = if handle.is_some() {
+        csi_snapshot::protect_source(claim, plan);
+        csi_snapshot::metadata(&content_name, snapshot, class)
+    } else {
+        let node =
+            node_of(view, volume).ok_or_else(|| format!("the node with the volume of PVC {name} does not exist"))?;
+        json!({"name": content_name, "labels": {MANAGED_BY: &*node.key.name}, "finalizers": [CONTENT_BOUND, DIRECTORY_PROVISIONER],
+            "annotations": {COPY_OF: &*volume.key.name, DIRECTORY_MADE: "false", SIZE: matching::capacity(volume).to_string()}})
+    };
     let class_name = &class["metadata"]["name"];
     if !finalizers::has(snapshot, BOUND) || value["spec"]["volumeSnapshotClassName"] != *class_name {
         value["spec"]["volumeSnapshotClassName"] = class_name.clone();
@@ -169,12 +193,10 @@ fn request_content(
     }
     let (kind, key) = ("VolumeSnapshot", &snapshot.key);
     let mut content = json!({"apiVersion": API_VERSION, "kind": "VolumeSnapshotContent",
-        "metadata": {"name": format!("snapcontent-{}", snapshot.meta.uid), "labels": {MANAGED_BY: &*node.key.name},
-            "annotations": {COPY_OF: &*volume.key.name, DIRECTORY_MADE: "false", SIZE: matching::capacity(volume).to_string()},
-            "finalizers": [CONTENT_BOUND, DIRECTORY_PROVISIONER]},
+        "metadata": metadata,
         "spec": {"driver": class["driver"], "deletionPolicy": class["deletionPolicy"],
             "volumeSnapshotClassName": class_name, "sourceVolumeMode": claim_spec(claim).volume_mode,
-            "source": {"volumeHandle": &*volume.key.name},
+            "source": {"volumeHandle": handle.as_deref().unwrap_or(&volume.key.name)},
             "volumeSnapshotRef": {"apiVersion": API_VERSION, "kind": kind, "namespace": &*key.namespace, "name": &*key.name,
                 "uid": snapshot.meta.uid, "resourceVersion": snapshot.revision().to_string()}}});
     if let Some(group) = group_of(view, snapshot) {
@@ -204,6 +226,9 @@ fn show(view: &View, snapshot: &Object, mut value: Value, content: &Object, plan
     }
     if let Some(group) = group_of(view, snapshot) {
         status["volumeGroupSnapshotName"] = json!(&*group.key.name);
+    }
+    if let Some(error) = from["status"].get("error") {
+        status["error"] = error.clone();
     }
     if value["status"] == status {
         return;

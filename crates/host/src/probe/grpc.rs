@@ -2,40 +2,27 @@
 //!
 //! Upstream: grpc.health.v1.Health/Check; the kubelet's gRPC prober.
 
-use std::error::Error;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http_body_util::{BodyExt, Full};
-use hyper::{HeaderMap, Request};
-use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
+use crate::grpc::{RpcError, call};
+
 const STATUSES: [&str; 4] = ["UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN"];
-/// The names of gRPC status codes, by number.
-const CODES: [&str; 17] = [
-    "OK",
-    "Canceled",
-    "Unknown",
-    "InvalidArgument",
-    "DeadlineExceeded",
-    "NotFound",
-    "AlreadyExists",
-    "PermissionDenied",
-    "ResourceExhausted",
-    "FailedPrecondition",
-    "Aborted",
-    "OutOfRange",
-    "Unimplemented",
-    "Internal",
-    "Unavailable",
-    "DataLoss",
-    "Unauthenticated",
-];
-const DEADLINE_EXCEEDED: usize = 4;
-const UNIMPLEMENTED: usize = 12;
+
+#[derive(prost::Message)]
+struct HealthCheckRequest {
+    #[prost(string, tag = "1")]
+    service: String,
+}
+
+#[derive(prost::Message)]
+struct HealthCheckResponse {
+    #[prost(uint32, tag = "1")]
+    status: u32,
+}
 
 /// Succeeds if the server reports the service as SERVING.
 pub fn check(address: SocketAddr, service: &str, timeout: Duration) -> Result<(), String> {
@@ -50,94 +37,32 @@ async fn ask(address: SocketAddr, service: &str, timeout: Duration) -> Result<()
         || format!("timeout: failed to connect service \"{address}\" within {length}: context deadline exceeded");
     let stream = timeout_at(until, TcpStream::connect(address)).await;
     let stream = stream.ok().and_then(Result::ok).ok_or_else(unreachable)?;
-    match timeout_at(until, call(stream, address, service)).await {
-        Err(_) => Err(format!("timeout: health rpc did not complete within {length}")),
-        Ok(Err(e)) => Err(format!("error: health rpc probe failed: rpc error: code = Unavailable desc = {e}")),
-        Ok(Ok(answer)) => judge(&answer, &length),
-    }
-}
-
-/// The result of a call: status code, status message and response.
-struct Answer {
-    code: usize,
-    message: String,
-    body: Bytes,
-}
-
-async fn call(stream: TcpStream, address: SocketAddr, service: &str) -> Result<Answer, Box<dyn Error + Send + Sync>> {
-    let (mut sender, connection) =
-        hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
-    // The connection ends with the runtime.
-    tokio::spawn(connection);
-    let request = Request::post(format!("http://{address}/grpc.health.v1.Health/Check"))
-        .header("content-type", "application/grpc")
-        .header("te", "trailers")
-        .header("user-agent", "kube-probe/1.36")
-        .body(Full::new(message(service)))?;
-    let (head, body) = sender.send_request(request).await?.into_parts();
-    let body = body.collect().await?;
-    let trailers = body.trailers().cloned().unwrap_or_default();
-    let text = |name: &str| {
-        let of = |map: &HeaderMap| Some(map.get(name)?.to_str().ok()?.to_owned());
-        of(&trailers).or_else(|| of(&head.headers))
-    };
-    let code = text("grpc-status").and_then(|code| code.parse().ok());
-    let code = code.ok_or_else(|| format!("unexpected HTTP status code received from server: {}", head.status))?;
-    Ok(Answer { code, message: text("grpc-message").unwrap_or_default(), body: body.to_bytes() })
-}
-
-fn judge(answer: &Answer, length: &str) -> Result<(), String> {
-    let message = &answer.message;
-    match answer.code {
-        0 => {}
-        UNIMPLEMENTED => {
-            let what = "this server does not implement the grpc health protocol (grpc.health.v1.Health)";
-            return Err(format!("error: {what}: {message}"));
-        }
-        DEADLINE_EXCEEDED => return Err(format!("timeout: health rpc did not complete within {length}")),
-        code => {
-            let code = CODES.get(code).map_or_else(|| format!("Code({code})"), |name| (*name).to_owned());
-            return Err(format!("error: health rpc probe failed: rpc error: code = {code} desc = {message}"));
-        }
-    }
-    match status_of(&answer.body) {
-        1 => Ok(()),
-        status => {
-            let name = STATUSES.get(status).map_or_else(|| status.to_string(), |name| (*name).to_owned());
+    let (url, request) =
+        (format!("http://{address}/grpc.health.v1.Health/Check"), HealthCheckRequest { service: service.into() });
+    match timeout_at(until, call(stream, &url, super::PROBE_AGENT, &request)).await {
+        Ok(Ok(HealthCheckResponse { status: 1 })) => Ok(()),
+        Ok(Ok(HealthCheckResponse { status })) => {
+            let name = STATUSES.get(status as usize).map_or_else(|| status.to_string(), |name| (*name).to_owned());
             Err(format!("service unhealthy (responded with {name:?})"))
         }
-    }
-}
-
-/// Encodes `HealthCheckRequest { service = 1 }` with the five-byte prefix of gRPC messages.
-fn message(service: &str) -> Bytes {
-    let mut request = Vec::new();
-    if !service.is_empty() {
-        request.push(0x0a);
-        let mut length = service.len();
-        while length > 0x7f {
-            request.push(length as u8 | 0x80);
-            length >>= 7;
+        Err(_) | Ok(Err(RpcError { code: "DeadlineExceeded", .. })) => {
+            Err(format!("timeout: health rpc did not complete within {length}"))
         }
-        request.push(length as u8);
-        request.extend_from_slice(service.as_bytes());
-    }
-    let mut out = vec![0];
-    out.extend_from_slice(&(request.len() as u32).to_be_bytes());
-    out.extend(request);
-    out.into()
-}
-
-/// Decodes `HealthCheckResponse { status = 1 }`. A status of 0 is not sent.
-fn status_of(body: &[u8]) -> usize {
-    match body.get(5..) {
-        Some([0x08, status, ..]) => usize::from(*status),
-        _ => 0,
+        Ok(Err(RpcError { code: "Unimplemented", message })) => {
+            let what = "this server does not implement the grpc health protocol (grpc.health.v1.Health)";
+            Err(format!("error: {what}: {message}"))
+        }
+        Ok(Err(error)) => Err(format!("error: health rpc probe failed: {error}")),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+    use http_body_util::{BodyExt, Full};
+    use hyper::{HeaderMap, Request};
+    use hyper_util::rt::{TokioExecutor, TokioIo};
+
     use super::*;
     use http_body_util::combinators::BoxBody;
     use hyper::Response;

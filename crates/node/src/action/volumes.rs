@@ -28,6 +28,8 @@ pub enum VolumeSource {
     Local { path: PathBuf },
     /// An export of an NFS server.
     Nfs(NfsExport),
+    /// A volume of a CSI driver.
+    Csi(Box<super::CsiVolume>),
     /// A block device of the node, for `volumeDevices`.
     Block { device: PathBuf },
     /// The files of a configMap, secret, downwardAPI or projected volume, on a tmpfs. They are replaced atomically through a `..data`

@@ -51,6 +51,8 @@ pub(crate) enum Pending {
     NodeStatus,
     Lease { renewed_at: Timestamp },
     Reclaim(Key),
+    Csi,
+    Expansion(PodUid),
 }
 
 /// The back-off after a request that failed.

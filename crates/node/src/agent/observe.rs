@@ -24,11 +24,15 @@ impl NodeAgent {
             Observation::Image { image, found } => self.image_answered(now, &image, found.map(Arc::new)),
             Observation::PullProgress { .. } | Observation::ImageRemoved { .. } => {}
             Observation::Sandbox(sandbox) => self.sandbox_made(now, sandbox),
-            Observation::Volumes { pod } => self.with_pod(&pod, |state| {
-                state.in_flight.remove(&InFlight::Volumes);
-                state.volumes = state.volumes_asked.clone();
-                state.volumes_retry = None;
-            }),
+            Observation::Volumes { pod } => {
+                self.report_expansion(now, &pod, None);
+                self.with_pod(&pod, |state| {
+                    state.in_flight.remove(&InFlight::Volumes);
+                    state.volumes = state.volumes_asked.clone();
+                    state.volumes_retry = None;
+                });
+            }
+            Observation::Csi(state) => self.csi_changed(now, state),
             Observation::SandboxStopped { pod } => self.with_pod(&pod, stopped),
             Observation::PodRemoved { pod } => self.pod_removed(&pod),
             Observation::Container(container) => self.container_answered(now, container),
@@ -313,6 +317,7 @@ impl NodeAgent {
                 self.record_pod_event(&spec.pod.uid, &Event::warning("FailedCreatePodSandBox", text), now);
             }
             Action::EnsureVolumes { pod, .. } => {
+                self.report_expansion(now, &pod, Some(&failure));
                 let text = failure.message.clone();
                 self.with_pod(&pod, |state| {
                     state.in_flight.remove(&InFlight::Volumes);

@@ -14,14 +14,14 @@ use stead_store::Snapshot;
 
 use bytes::Bytes;
 
-use crate::action::{Action, Hook};
+use crate::action::{Action, Failure, Hook, Reason};
 use crate::agent::messages::{Output, Pending, RequestId, request_retry};
 use crate::agent::{ImageOp, NodeAgent};
 use crate::event::Event;
 use crate::pod::image_update;
 use crate::pod::plan::{ImageWant, Plan, PlanContext};
 use crate::pod::plan_pod;
-use crate::pod::state::{HookState, ImageWait, InFlight, PodState, Stop, VolumesDigest};
+use crate::pod::state::{HookState, ImageWait, InFlight, PodState, Retry, Stop, VolumesDigest};
 use crate::pod::status;
 use crate::pod::termination;
 use crate::token::{Token, TokenKey};
@@ -33,6 +33,7 @@ impl NodeAgent {
     pub(crate) fn sync(&mut self, uid: &str, snapshot: &Snapshot, now: Timestamp) {
         // Pods of a retired node are terminated too, each with its own grace period.
         let shutdown_at = self.kill_all_at.or(self.config.retired.as_ref().map(|_| Timestamp::MAX));
+        let shutdown_at = shutdown_at.filter(|_| !self.is_needed_as_driver(uid, now));
         let Some(state) = self.pods.get_mut(uid) else { return };
         state.shutdown_at = shutdown_at;
         self.admit(uid, snapshot, now);
@@ -233,6 +234,15 @@ impl NodeAgent {
             Some(Pending::Event(_)) => {}
             Some(other @ (Pending::Node | Pending::NodeStatus | Pending::Lease { .. })) => {
                 self.heartbeat.replied(now, &other, result.err().as_ref());
+            }
+            Some(Pending::Csi) => self.csi.replied(now, result.is_ok()),
+            Some(Pending::Expansion(uid)) => {
+                // Growing the volume again is harmless, and repeats the report.
+                if let (Err(status), Some(state)) = (result, self.pods.get_mut(&uid)) {
+                    let failure = Failure { reason: Reason::VolumeResizeFailed, message: status.message };
+                    state.volumes_retry = Some(Retry::of_machine(state.volumes_retry.as_ref(), failure, now));
+                    self.dirty.insert(uid);
+                }
             }
             Some(Pending::Reclaim(key)) => self.reclaim.replied(now, &key, result.is_ok()),
         }

@@ -19,7 +19,8 @@ use stead_kinds::pod::resource_list::ResourceList;
 use stead_kinds::pod_spec::ephemeral::as_container;
 
 use crate::action::{
-    Container, ContainerRef, ContainerState, Exit, Failure, Image, PodRef, Sandbox, SandboxState, Volume, VolumeSource,
+    Container, ContainerRef, ContainerState, CsiVolume, Exit, Failure, Image, PodRef, Sandbox, SandboxState, Volume,
+    VolumeSource,
 };
 use crate::eviction::storage_limits;
 use crate::pod::resize;
@@ -208,6 +209,8 @@ pub struct VolumesDigest {
     hash: u64,
     /// The directories of provisioned volumes.
     pub directories: Vec<PathBuf>,
+    /// The first volume that has to grow. The machine grows one at a time.
+    pub growing: Option<Box<CsiVolume>>,
 }
 
 impl VolumesDigest {
@@ -216,7 +219,11 @@ impl VolumesDigest {
             VolumeSource::Directory { path } | VolumeSource::Disk { path, .. } => Some(path.clone()),
             _ => None,
         };
-        VolumesDigest { hash: digest(volumes), directories: volumes.iter().filter_map(directory).collect() }
+        let growing = volumes.iter().find_map(|volume| match &volume.source {
+            VolumeSource::Csi(csi) if csi.expansion.is_some() => Some(csi.clone()),
+            _ => None,
+        });
+        VolumesDigest { hash: digest(volumes), growing, directories: volumes.iter().filter_map(directory).collect() }
     }
 }
 

@@ -1,0 +1,77 @@
+//! What CSI drivers allow on a node: how many volumes, and how large.
+//!
+//! Upstream: plugins nodevolumelimits and volumebinding.
+
+use std::collections::BTreeSet;
+
+use stead_api::{Key, LabelSelector, Object, Quantity};
+
+use super::context::IncomingPod;
+use crate::facts;
+use crate::names::{CLAIM, CSI_DRIVER, CSI_NODE, POD, STORAGE_CAPACITY};
+use crate::plan::View;
+use crate::state::{claim_names, holder};
+use crate::volume::objects::class_of;
+use crate::volume::{attach, directory, matching};
+
+/// Whether a volume for the claim fits on the node, if its driver publishes capacities.
+pub fn has_capacity(view: &View, claim: &Object, node: &Object) -> bool {
+    let Some((class, typed)) = class_of(view, claim) else { return true };
+    if view
+        .get(CSI_DRIVER, "", &typed.provisioner)
+        .is_none_or(|driver| driver.value()["spec"]["storageCapacity"] != true)
+    {
+        return true;
+    }
+    view.list(STORAGE_CAPACITY, "").map(|one| one.value()).any(|one| {
+        let room =
+            one.get("maximumVolumeSize").or(one.get("capacity")).and_then(|size| Quantity::from_value(size).ok());
+        one["storageClassName"] == *class.key.name
+            && room.is_some_and(|room| room >= matching::requested(claim))
+            && LabelSelector::from_value(one.get("nodeTopology"))
+                .is_ok_and(|topology| topology.matches(&node.meta.labels))
+    })
+}
+
+/// Whether the pod would bring more volumes of a driver to the node than its CSINode allows.
+pub fn exceeds_limit(incoming: &IncomingPod, node: &Object) -> bool {
+    let (view, claims) = (&incoming.view, &incoming.claims);
+    if claims.bound.is_empty() && claims.waiting.is_empty() {
+        return false;
+    }
+    let Some(drivers) = view.get(CSI_NODE, "", &node.key.name) else { return false };
+    facts::list(&drivers.value()["spec"]["drivers"]).iter().any(|driver| {
+        let (Some(name), Some(limit)) = (driver["name"].as_str(), driver["allocatable"]["count"].as_u64()) else {
+            return false;
+        };
+        let own = claims.bound.iter().map(|(claim, _)| claim).chain(claims.waiting.iter().map(|(claim, _)| claim));
+        let own: BTreeSet<Key> = own.filter_map(|claim| counted(view, claim, name)).collect();
+        if own.is_empty() {
+            return false;
+        }
+        let used = in_use(view, node, name);
+        !own.is_subset(&used) && own.union(&used).count() as u64 > limit
+    })
+}
+
+/// The volumes of a driver that pods of the node use, or that are still attached to it.
+fn in_use(view: &View, node: &Object, driver: &str) -> BTreeSet<Key> {
+    let attached = attach::attachments(view, &node.key).filter(|one| one.value()["spec"]["attacher"] == driver);
+    let mut used: BTreeSet<Key> = attached.map(|one| attach::ends_of(one)[0].clone()).collect();
+    for pod in facts::with_field(view, POD, "spec.nodeName", &node.key.name)
+        .into_iter()
+        .filter(|pod| holder(&pod.view()).is_some())
+    {
+        let names = claim_names(&pod.key.name, &pod.view());
+        used.extend(names.iter().filter_map(|name| counted(view, view.get(CLAIM, &pod.key.namespace, name)?, driver)));
+    }
+    used
+}
+
+/// The volume of a claim, or the claim while it has none, if it is of this driver.
+fn counted(view: &View, claim: &Object, driver: &str) -> Option<Key> {
+    match directory::volume_of(view, claim) {
+        Some(volume) => (attach::csi_of(volume)?.0 == driver).then(|| volume.key.clone()),
+        None => (class_of(view, claim)?.1.provisioner == driver).then(|| claim.key.clone()),
+    }
+}

@@ -1,0 +1,190 @@
+//! The attach/detach controller: a CSI volume has a VolumeAttachment for each node whose pods use it. The driver's attacher does the rest.
+//!
+//! Guarantees: a volume for a single node is attached to the next one only when the last attachment is gone. It is not detached while its
+//! node reports it in use, unless the node is deleted, out of service, or not ready for six minutes and has no pod that uses it.
+//! Upstream: pkg/controller/volume/attachdetach.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use stead_api::{Key, Object};
+use stead_json::{Value, json};
+use stead_kinds::csi::{attachment_name, unique_name};
+use stead_store::Event;
+
+use super::objects::was_told;
+use super::{claim, directory, persistent};
+use crate::facts;
+use crate::garbage::pods::is_out_of_service;
+use crate::names::{ATTACHMENT, CLAIM, CSI_DRIVER, NODE, POD, VOLUME};
+use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
+use crate::state::{claim_names, holder};
+
+const FORCE_DETACH_SECONDS: i64 = 360;
+
+pub const CONTROLLER: Controller = Controller {
+    name: "attachdetach-controller",
+    settles: Settles::Never,
+    watches: &[
+        Watch { kind: POD, keys: woken_by_pod },
+        Watch {
+            kind: VOLUME,
+            keys: |_, event| csi_of(&event.object).map(|_| event.key().clone()).into_iter().collect(),
+        },
+        Watch { kind: ATTACHMENT, keys: woken_by_attachment },
+        Watch { kind: NODE, keys: |view, event| attachments(view, event.key()).flat_map(|one| ends_of(one)).collect() },
+        Watch { kind: CSI_DRIVER, keys: woken_by_driver },
+    ],
+    reconcile: |view, key| {
+        let mut plan = Plan::none();
+        match view.at(key) {
+            Some(node) if key.kind == NODE => list_attached(view, node, &mut plan),
+            Some(volume) => attach_and_detach(view, volume, &mut plan),
+            None => {}
+        }
+        plan
+    },
+};
+
+/// The volume and the node of an attachment.
+pub fn ends_of(attachment: &Object) -> [Key; 2] {
+    let spec = &attachment.value()["spec"];
+    [(VOLUME, &spec["source"]["persistentVolumeName"]), (NODE, &spec["nodeName"])]
+        .map(|(kind, name)| Key::new(kind, "", name.as_str().unwrap_or_default()))
+}
+
+/// The driver and the handle of a CSI volume.
+pub fn csi_of(volume: &Object) -> Option<(String, String)> {
+    let typed = volume.view::<PersistentVolume>();
+    typed.spec.as_ref()?.csi.as_ref().map(|csi| (csi.driver.clone(), csi.volume_handle.clone()))
+}
+
+pub fn attachments<'a>(view: &View<'a>, of: &Key) -> impl Iterator<Item = &'a Arc<Object>> {
+    view.derived.scheduling.storage.attachments_of(of).filter_map(|key| view.at(key))
+}
+
+/// The node on which a pod needs its volumes.
+fn node_of_user(pod: &Object) -> Option<String> {
+    holder(&pod.view()).filter(|_| !claim::is_shut_down(pod)).map(str::to_owned)
+}
+
+fn volumes_of(view: &View, pod: &Object) -> Vec<Key> {
+    let volume = |name: &String| directory::volume_of(view, view.get(CLAIM, &pod.key.namespace, name)?);
+    claim_names(&pod.key.name, &pod.view()).iter().filter_map(volume).map(|volume| volume.key.clone()).collect()
+}
+
+fn woken_by_pod(view: &View, event: &Event) -> Vec<Key> {
+    let has_moved = || event.deleted || event.old.as_deref().and_then(node_of_user) != node_of_user(&event.object);
+    if view.derived.scheduling.storage.has_csi_volumes() && has_moved() {
+        volumes_of(view, &event.object)
+    } else {
+        Vec::new()
+    }
+}
+
+fn woken_by_attachment(view: &View, event: &Event) -> Vec<Key> {
+    let mut keys = ends_of(&event.object).to_vec();
+    if event.deleted {
+        // Another PersistentVolume with the same handle may have relied on it.
+        let pods = facts::with_field(view, POD, "spec.nodeName", &keys[1].name);
+        keys.extend(pods.into_iter().flat_map(|pod| volumes_of(view, pod)));
+    }
+    keys
+}
+
+fn woken_by_driver(view: &View, event: &Event) -> Vec<Key> {
+    let is_its = |volume: &&Arc<Object>| csi_of(volume).is_some_and(|(driver, _)| *driver == *event.key().name);
+    view.list(VOLUME, "").filter(is_its).map(|volume| volume.key.clone()).collect()
+}
+
+fn attach_and_detach(view: &View, volume: &Object, plan: &mut Plan) {
+    let Some((driver, handle)) = csi_of(volume) else { return };
+    let name = &*volume.key.name;
+    let mut users = BTreeMap::<String, Vec<&Arc<Object>>>::new();
+    let is_required =
+        view.get(CSI_DRIVER, "", &driver).is_none_or(|one| one.value()["spec"]["attachRequired"] != false);
+    if let Some(claim) = persistent::owner(view, volume).filter(|_| is_required) {
+        for pod in view.derived.scheduling.storage.users_of(&claim.key).filter_map(|key| view.at(key)) {
+            node_of_user(pod).into_iter().for_each(|node| users.entry(node).or_default().push(pod));
+        }
+    }
+    let mut is_attached = false;
+    for attachment in attachments(view, &volume.key) {
+        let [_, node] = ends_of(attachment);
+        is_attached = true;
+        let is_ours = *attachment.key.name == attachment_name(&driver, &handle, &node.name);
+        let is_surplus = is_ours && !attachment.meta.is_deleting() && !users.contains_key(&*node.name);
+        if is_surplus && view.at(&node).is_none_or(|node| may_detach(view, node, &unique_name(&driver, &handle), plan))
+        {
+            plan.delete(attachment);
+        }
+    }
+    let is_for_many = facts::list(&volume.value()["spec"]["accessModes"])
+        .iter()
+        .any(|mode| mode == "ReadWriteMany" || mode == "ReadOnlyMany");
+    for (node, pods) in users {
+        let attachment = attachment_name(&driver, &handle, &node);
+        let outcome = match view.get(ATTACHMENT, "", &attachment) {
+            Some(known) if known.meta.is_deleting() => continue,
+            Some(known) => match &known.value()["status"] {
+                status if status["attached"] == true => {
+                    Ok(format!("AttachVolume.Attach succeeded for volume \"{name}\""))
+                }
+                status => match status["attachError"]["message"].as_str() {
+                    Some(why) => Err(format!("AttachVolume.Attach failed for volume \"{name}\" : {why}")),
+                    None => continue,
+                },
+            },
+            None if is_attached && !is_for_many => Err(format!("Multi-Attach error for volume \"{name}\" {EXCLUSIVE}")),
+            None => {
+                is_attached = true;
+                plan.create(ATTACHMENT, json!({"apiVersion": "storage.k8s.io/v1", "kind": "VolumeAttachment", "metadata": {"name": attachment},
+                    "spec": {"attacher": driver, "nodeName": node, "source": {"persistentVolumeName": name}}}));
+                continue;
+            }
+        };
+        for pod in pods.into_iter().filter(|pod| pod.field("status.phase") == Some("Pending")) {
+            match &outcome {
+                Ok(_) if was_told(view, pod, "SuccessfulAttachVolume") => {}
+                Ok(text) => plan.note(Note::normal(&pod.key, "SuccessfulAttachVolume", text)),
+                Err(text) => plan.note(Note::warning(&pod.key, "FailedAttachVolume", text)),
+            }
+        }
+    }
+}
+
+const EXCLUSIVE: &str = "Volume is already exclusively attached to one node and can't be attached to another";
+
+fn may_detach(view: &View, node: &Object, volume: &String, plan: &mut Plan) -> bool {
+    let node = node.view::<Node>();
+    let Some(status) = &node.status else { return true };
+    if is_out_of_service(&node) || !status.volumes_in_use.as_ref().is_some_and(|all| all.contains(volume)) {
+        return true;
+    }
+    let unready = status.conditions.iter().flatten().find(|one| one.type_ == "Ready" && one.status != "True");
+    let Some(since) = unready.and_then(|one| one.last_transition_time.as_ref()) else { return false };
+    let at = facts::after(since.0, FORCE_DETACH_SECONDS);
+    if at > view.now {
+        plan.wake(at);
+    }
+    at <= view.now
+}
+
+/// Writes `status.volumesAttached`.
+fn list_attached(view: &View, node: &Object, plan: &mut Plan) {
+    let attached =
+        attachments(view, &node.key).filter(|one| !one.meta.is_deleting() && one.value()["status"]["attached"] == true);
+    let volumes = attached.filter_map(|one| csi_of(view.at(&ends_of(one)[0])?));
+    let list: Vec<Value> =
+        volumes.map(|(driver, handle)| json!({"name": unique_name(&driver, &handle), "devicePath": ""})).collect();
+    let mut value = node.value();
+    if !facts::list(&value["status"]["volumesAttached"])
+        .iter()
+        .map(|one| &one["name"])
+        .eq(list.iter().map(|one| &one["name"]))
+    {
+        stead_kinds::defaulting::put_list(&mut value["status"], "volumesAttached", list);
+        plan.update_status(NODE, value);
+    }
+}
