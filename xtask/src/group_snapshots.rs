@@ -3,6 +3,8 @@
 use anyhow::Result;
 use serde_json::{Value, json};
 
+use crate::openapi::{described, immutable, list, map, object, one_of, policy, text};
+
 pub fn run() -> Result<()> {
     let ready = ("ReadyToUse", "boolean", ".status.readyToUse");
     let class = ("VolumeGroupSnapshotClass", "string", ".spec.volumeGroupSnapshotClassName");
@@ -107,50 +109,4 @@ fn status(mut fields: Value) -> Value {
     fields["error"] = object(&[], json!({"message": text(), "time": time}));
     fields["creationTime"] = time;
     object(&[], fields)
-}
-
-fn object(required: &[&str], fields: Value) -> Value {
-    let mut schema = json!({"type": "object"});
-    schema["properties"] = fields;
-    if !required.is_empty() {
-        schema["required"] = json!(required);
-    }
-    schema
-}
-
-fn one_of((a, first): (&str, Value), (b, second): (&str, Value)) -> Value {
-    let schema = immutable(object(&[], json!({a: first, b: second})));
-    with_rule(schema, &format!("has(self.{a}) != has(self.{b})"), &format!("exactly one of {a} and {b} must be set"))
-}
-
-fn immutable(schema: Value) -> Value {
-    with_rule(schema, "self == oldSelf", "field is immutable")
-}
-
-fn with_rule(mut schema: Value, rule: &str, message: &str) -> Value {
-    let rules = &mut schema["x-kubernetes-validations"];
-    *rules =
-        rules.as_array().into_iter().flatten().cloned().chain([json!({"rule": rule, "message": message})]).collect();
-    schema
-}
-
-fn described(description: &str, mut schema: Value) -> Value {
-    schema["description"] = description.into();
-    schema
-}
-
-fn text() -> Value {
-    json!({"type": "string"})
-}
-
-fn policy() -> Value {
-    json!({"type": "string", "enum": ["Delete", "Retain"]})
-}
-
-fn map() -> Value {
-    json!({"type": "object", "additionalProperties": text()})
-}
-
-fn list(items: Value) -> Value {
-    Value::from_iter([("type", "array".into()), ("items", items)])
 }

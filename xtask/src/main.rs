@@ -4,6 +4,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result, bail};
 
+mod backups;
 mod build;
 mod check;
 mod conformance;
@@ -11,6 +12,7 @@ mod descriptions;
 mod gateway;
 mod group_snapshots;
 mod notices;
+mod openapi;
 mod package;
 mod packages;
 mod protobuf;
@@ -37,6 +39,7 @@ usage: cargo xtask COMMAND
   gateway CRDS CRDS   make the kinds of the Gateway API
   snapshots CRDS      make the kinds of volume snapshots
   group-snapshots     make the kinds of group snapshots
+  backups             make the kinds SetBackup and SetRestore
 ";
 
 fn main() -> ExitCode {
@@ -77,6 +80,7 @@ fn dispatch() -> Result<()> {
         ["protobuf", sources] => protobuf::run(sources.as_ref()),
         ["descriptions"] => descriptions::run(),
         ["gateway", standard, experimental] => gateway::run(standard.as_ref(), experimental.as_ref()),
+        ["backups"] => backups::run(),
         ["group-snapshots"] => group_snapshots::run(),
         ["snapshots", definitions] => snapshots::run(definitions.as_ref()),
         ["help" | "--help"] | [] => {

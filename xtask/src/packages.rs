@@ -24,6 +24,8 @@ pub const TEST: &[&str] = &[
     "openssl",
     "protobuf-compiler",
     "python3-venv",
+    "python3-grpcio",
+    "btrfs-progs",
     "etcd-server",
     "patroni",
     "postgresql-15",

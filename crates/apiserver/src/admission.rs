@@ -4,6 +4,8 @@
 //! subresources. Rows ID-01, ID-04, F-02, V-03, V-13, V-16, N-04, N-05, ID-06.
 
 pub(crate) mod attributes;
+mod dependencies;
+mod hooks;
 pub(crate) mod policy;
 pub(crate) mod unstored;
 pub(crate) mod webhook;
@@ -34,7 +36,17 @@ type Check = fn(&mut Context, &Request, &mut PendingWrite, &mut Remarks) -> Resu
 
 /// The rules that run before validation, by kind and in this order.
 const RULES: &[(&str, &[Rule])] = &[
-    ("pods", &[limits::defaults, pod::service_account, pod::priority, pod::tolerations, pod::runtime_class]),
+    (
+        "pods",
+        &[
+            limits::defaults,
+            pod::service_account,
+            pod::priority,
+            pod::tolerations,
+            pod::runtime_class,
+            hooks::permitted,
+        ],
+    ),
     ("persistentvolumeclaims", &[volume::default_class, volume::resize]),
     ("services", &[service::allocate]),
     ("ingresses.networking.k8s.io", &[ingress::default_class]),
@@ -51,20 +63,22 @@ const RULES: &[(&str, &[Rule])] = &[
 const CHECKS: &[(&str, &[Check])] = &[
     ("pods", &[limits::pod, podsecurity::pod]),
     ("persistentvolumeclaims", &[limits::claim]),
+    ("setbackups.stead.local", &[volume::backup_schedule]),
     ("namespaces", &[podsecurity::namespace]),
-    ("deployments.apps", &[podsecurity::template]),
+    ("deployments.apps", &[podsecurity::template, dependencies::check]),
     ("replicasets.apps", &[podsecurity::template]),
-    ("statefulsets.apps", &[podsecurity::template]),
-    ("daemonsets.apps", &[podsecurity::template]),
+    ("statefulsets.apps", &[podsecurity::template, dependencies::check]),
+    ("daemonsets.apps", &[podsecurity::template, dependencies::check]),
     ("replicationcontrollers", &[podsecurity::template]),
     ("podtemplates", &[podsecurity::template]),
-    ("jobs.batch", &[podsecurity::template]),
+    ("jobs.batch", &[podsecurity::template, dependencies::check]),
     ("cronjobs.batch", &[podsecurity::template]),
     ("ingresses.networking.k8s.io", &[ingress::warn]),
 ];
 
 /// The rules for subresources.
 const PART_RULES: &[(&str, Part, Rule)] = &[
+    ("pods", Part::Status, hooks::permitted),
     (certificates::REQUESTS, Part::Approval, certificates::approve),
     (certificates::REQUESTS, Part::Status, certificates::sign),
     (custom::DEFINITIONS, Part::Status, definition::accept_names),

@@ -20,6 +20,8 @@ pub struct Head {
 /// Facts of the cluster that are fixed at start.
 #[derive(Clone, Debug)]
 pub struct Cluster {
+    /// The range of all pods.
+    pub pod_cidr: Cidr,
     /// The range of cluster IPs.
     pub service_cidr: Cidr,
     /// The second one of a dual-stack cluster.

@@ -56,6 +56,7 @@ impl Server {
             ids: Ids::seeded(1),
             cluster: Cluster {
                 service_cidr: "10.96.0.0/16".parse().expect("a range"),
+                pod_cidr: "10.244.0.0/16".parse().expect("a range"),
                 service_cidr_v6: None,
                 balancer_cidrs: Vec::new(),
                 node_ports: 30000..=32767,

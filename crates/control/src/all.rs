@@ -2,9 +2,9 @@
 
 use crate::plan::Controller;
 use crate::{
-    apiservice, bootstrap_signer, certificates, clusterrole, cronjob, daemonset, definition, deployment, disruption,
-    endpoints, endpointslice, flowcontrol, garbage, gateway, hpa, ingress, job, loadbalancer, namespace, node,
-    policy_types, quota, replicaset, scheduler, service_address, service_cidr, statefulset, token_cleaner,
+    apiservice, backup, bootstrap_signer, certificates, clusterrole, cronjob, daemonset, definition, deployment,
+    disruption, endpoints, endpointslice, flowcontrol, garbage, gateway, hpa, ingress, job, loadbalancer, namespace,
+    node, policy_types, quota, replicaset, scheduler, service_address, service_cidr, statefulset, token_cleaner,
     token_secret, volume,
 };
 
@@ -13,6 +13,8 @@ pub const ALL: &[Controller] = &[
     // Comes first, because pods need the ServiceAccount of their namespace.
     namespace::CONTROLLER,
     statefulset::CONTROLLER,
+    statefulset::address::CONTROLLER,
+    statefulset::lost_volume::CONTROLLER,
     deployment::CONTROLLER,
     replicaset::CONTROLLER,
     replicaset::OF_CONTROLLERS,
@@ -28,6 +30,8 @@ pub const ALL: &[Controller] = &[
     volume::attributes_class::CONTROLLER,
     volume::snapshot::CONTROLLER,
     volume::group_snapshot::CONTROLLER,
+    backup::CONTROLLER,
+    backup::restore::CONTROLLER,
     service_address::CONTROLLER,
     service_cidr::CONTROLLER,
     loadbalancer::CONTROLLER,

@@ -19,9 +19,10 @@ use stead_json::json;
 use stead_kinds::pod::placement::{node_matches, tolerates};
 use stead_store::Event;
 
+use crate::dependencies;
 use crate::facts;
 use crate::names::{DAEMON_SET, NODE, POD};
-use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
+use crate::plan::{ANY, Controller, Note, Plan, Settles, View, Watch};
 use nodes::{DaemonPod, NodePods, Nodes};
 use pods::{create, remove, tolerations};
 
@@ -30,6 +31,7 @@ pub const CONTROLLER: Controller = Controller {
     settles: Settles::AfterStatus,
     watches: &[
         Watch { kind: DAEMON_SET, keys: |_, event| vec![event.key().clone()] },
+        Watch { kind: ANY, keys: |view, event| dependencies::dependents(view, event, DAEMON_SET) },
         Watch { kind: POD, keys: sets_of_pod },
         Watch { kind: NODE, keys: sets_of_node },
     ],
@@ -75,6 +77,9 @@ pub(crate) fn selector(set: &Object) -> LabelSelector {
 fn reconcile(view: &View, key: &Key) -> Plan {
     let mut plan = Plan::none();
     let Some(object) = view.at(key) else { return plan };
+    if let Some(waiting) = dependencies::hold(view, object) {
+        return waiting;
+    }
     let selector = selector(object);
     if selector.is_everything() || selector == LabelSelector::Nothing {
         return plan;

@@ -17,9 +17,10 @@ use stead_api::{Key, LabelSelector, Object};
 use stead_json::{Value, json};
 use stead_store::Event;
 
+use crate::dependencies;
 use crate::facts;
 use crate::names::{DEPLOYMENT, POD, REPLICA_SET};
-use crate::plan::{Action, Controller, Note, Plan, Settles, View, Watch};
+use crate::plan::{ANY, Action, Controller, Note, Plan, Settles, View, Watch};
 use crate::statefulset::Fnv32;
 use crate::template;
 use sets::{DESIRED, Desired, MAX, REVISION, Set, Sets};
@@ -42,6 +43,7 @@ pub const CONTROLLER: Controller = Controller {
     watches: &[
         Watch { kind: DEPLOYMENT, keys: |_, event| vec![event.key().clone()] },
         Watch { kind: REPLICA_SET, keys: deployments_of_set },
+        Watch { kind: ANY, keys: |view, event| dependencies::dependents(view, event, DEPLOYMENT) },
         Watch { kind: POD, keys: deployments_of_pod },
     ],
     reconcile,
@@ -77,6 +79,9 @@ pub(crate) fn selector(deployment: &Object) -> LabelSelector {
 
 fn reconcile(view: &View, key: &Key) -> Plan {
     let Some(object) = view.at(key) else { return Plan::none() };
+    if let Some(waiting) = dependencies::hold(view, object) {
+        return waiting;
+    }
     let typed = object.view::<Deployment>();
     let mut plan = Plan::none();
     let selector = selector(object);

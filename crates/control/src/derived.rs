@@ -23,6 +23,7 @@ mod statefulset_pods;
 pub mod storage;
 pub mod term;
 pub mod term_counts;
+mod waiting;
 
 pub use budget_pods::{BudgetPods, ControllerRef, PodCounts};
 pub use daemonset_nodes::{DaemonSetNodes, NodesByDaemonSet};
@@ -60,6 +61,7 @@ pub struct Derived {
     /// The number of healthy pods, for PodDisruptionBudgets.
     pub budget_pods: BudgetPods,
     pub orphans: Orphans,
+    pub waiting: waiting::Waiting,
     pub selectors: Selectors,
     /// The EndpointSlices of Services, and the pods whose endpoints are outdated.
     pub service_endpoints: EndpointsByService,
@@ -98,6 +100,7 @@ impl Derived {
         let (before, after) = (old.map(Arc::as_ref), new.map(Arc::as_ref));
         self.scheduling.apply(old, new);
         self.dependents.follow(before, after);
+        self.waiting.follow(before, after);
         self.namespace_contents.follow(before, after);
         self.selectors.follow(before, after);
         self.service_endpoints.follow(&self.selectors, old, new);

@@ -22,9 +22,10 @@ use stead_json::{Value, json};
 use stead_kinds::job::{JOB_NAME, has_condition, is_finished};
 use stead_store::Event;
 
+use crate::dependencies;
 use crate::facts;
 use crate::names::{JOB, POD};
-use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
+use crate::plan::{ANY, Controller, Note, Plan, Settles, View, Watch};
 use tally::Tally;
 use tracking::untracked;
 
@@ -35,7 +36,11 @@ pub(crate) use tracking::is_tracked;
 pub const CONTROLLER: Controller = Controller {
     name: "job-controller",
     settles: Settles::Never,
-    watches: &[Watch { kind: JOB, keys: |_, event| vec![event.key().clone()] }, Watch { kind: POD, keys: jobs_of_pod }],
+    watches: &[
+        Watch { kind: JOB, keys: |_, event| vec![event.key().clone()] },
+        Watch { kind: ANY, keys: |view, event| dependencies::dependents(view, event, JOB) },
+        Watch { kind: POD, keys: jobs_of_pod },
+    ],
     reconcile,
 };
 
@@ -90,6 +95,9 @@ impl End {
 
 fn reconcile(view: &View, key: &Key) -> Plan {
     let Some(object) = view.at(key) else { return release_orphans(view, key) };
+    if let Some(waiting) = dependencies::hold(view, object) {
+        return waiting;
+    }
     let job = object.view::<Job>();
     let empty = JobSpec::default();
     let spec = job.spec.as_ref().unwrap_or(&empty);

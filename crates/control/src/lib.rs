@@ -5,6 +5,9 @@
 //!
 //! Start with `plan.rs` (views, plans and actions) and `plane.rs` (the loop). Each controller has a file and a line in `all.rs`.
 
+mod backup;
+mod dependencies;
+mod hook;
 pub mod memory;
 pub mod names;
 pub mod plan;

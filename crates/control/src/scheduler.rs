@@ -18,7 +18,7 @@ mod csi;
 mod filter;
 mod preempt;
 mod score;
-mod volumes;
+pub(crate) mod volumes;
 mod wake;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,17 +7,23 @@
 //! - **Order** (B-10, B-11, B-13): with OrderedReady one pod is created or deleted at a time. Ordinal n is created only when all lower
 //!   ones are available and not terminating. Pods are deleted from the highest ordinal. Scaling comes before updates.
 //! - **AtMostOne** (B-39): a pod is created only if its ordinal has no pod object, not even a terminating or finished one.
-//! - **Kept** (B-29): this controller never deletes claims. A retention policy only sets their owners.
+//! - **Kept** (B-29): this controller never deletes claims. A retention policy only sets their owners. For those of a lost
+//!   node see `lost_volume.rs`.
 //!
 //! Upstream: pkg/controller/statefulset; rows S-*, ST-*, B-*, CR-* of docs/behaviour.md.
 
-mod claims;
+pub mod address;
+pub mod claims;
+mod conditions;
+pub mod in_place;
+pub mod lost_volume;
 pub(crate) mod ordinal;
 mod pods;
 mod replica;
 pub(crate) mod revision;
 mod rollout;
-mod set;
+mod seed;
+pub mod set;
 mod status;
 
 use std::sync::Arc;
@@ -26,9 +32,11 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use stead_api::{Key, LabelSelector, Object};
 use stead_store::Event;
 
+use crate::dependencies;
 use crate::facts;
-use crate::names::{CLAIM, CONTROLLER_REVISION, POD, STATEFUL_SET};
-use crate::plan::{Controller, Plan, Settles, View, Watch};
+use crate::names::{CLAIM, CONTROLLER_REVISION, POD, SET_BACKUP, STATEFUL_SET};
+use crate::plan::{ANY, Controller, Plan, Settles, View, Watch};
+use crate::volume::matching;
 
 use pods::Pods;
 pub(crate) use revision::Fnv32;
@@ -46,9 +54,11 @@ pub const CONTROLLER: Controller = Controller {
     settles: Settles::AfterStatus,
     watches: &[
         Watch { kind: STATEFUL_SET, keys: |_, event| vec![event.key().clone()] },
+        Watch { kind: ANY, keys: |view, event| dependencies::dependents(view, event, STATEFUL_SET) },
         Watch { kind: POD, keys: sets_of_pod },
         Watch { kind: CONTROLLER_REVISION, keys: sets_of_revision },
         Watch { kind: CLAIM, keys: sets_of_claim },
+        Watch { kind: SET_BACKUP, keys: |_, event| vec![seed::set_of(&event.object)] },
     ],
     reconcile,
 };
@@ -79,9 +89,11 @@ fn sets_of_revision(view: &View, event: &Event) -> Vec<Key> {
     facts::selecting(view, STATEFUL_SET, &event.object, selector_of)
 }
 
-/// Wakes the set of a deleted claim, because a pod may wait for the new one (B-08, B-34, B-35).
+/// Wakes the set of a deleted claim, because a pod may wait for the new one (B-08, B-34, B-35). Its status also tells whether claims are ready.
 fn sets_of_claim(view: &View, event: &Event) -> Vec<Key> {
-    let Some((stem, _)) = ordinal::parent_and_ordinal(&event.key().name).filter(|_| event.deleted) else {
+    let is_news =
+        event.deleted || event.old.as_deref().is_some_and(matching::is_ready) != matching::is_ready(&event.object);
+    let Some((stem, _)) = ordinal::parent_and_ordinal(&event.key().name).filter(|_| is_news) else {
         return Vec::new();
     };
     // `a-b-c` can be template `a` of set `b-c`, or `a-b` of `c`.
@@ -121,13 +133,23 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     }
     let pods = Pods::of(&set);
     let Some(mut revisions) = revision::revisions(&set, &mut plan) else { return plan };
-    status::write(&set, &pods, &mut revisions, &mut plan);
-    if !set.object.meta.is_deleting() {
-        let goes_on = keep_replicas(&set, &pods, &revisions, &mut plan) && remove_condemned(&set, &pods, &mut plan);
-        if goes_on && !set.is_on_delete() {
+    let waits_for = (pods.all().is_empty() && set.replicas() > 0).then(|| dependencies::unmet(view, object)).flatten();
+    status::write(&set, &pods, &mut revisions, waits_for.as_deref(), &mut plan);
+    if let Some(what) = waits_for {
+        plan.events.extend((!plan.is_empty()).then(|| set::note(&set, true, dependencies::WAITING, what)));
+    } else if !set.object.meta.is_deleting() {
+        if plan.is_empty() && conditions::roll_back(&set, &revisions, &mut plan) {
+            return plan;
+        }
+        let rolls = !set.is_on_delete() && !set.options.is_paused;
+        if rolls && rollout::replace_stuck(&set, &pods, &revisions, &mut plan) {
+            return plan;
+        }
+        if keep_replicas(&set, &pods, &revisions, &mut plan) && remove_condemned(&set, &pods, &mut plan) && rolls {
             rollout::replace(&set, &pods, &revisions, &mut plan);
         }
-        claims::grow(&set, |template, bytes| pods.first_smaller_claim(template, bytes), &mut plan);
+        in_place::finish(&set, &pods, &revisions, &mut plan);
+        claims::grow(&set, &pods, &mut plan);
     }
     revision::trim(&set, &pods, &revisions, &mut plan);
     plan
@@ -234,6 +256,9 @@ fn remove_condemned(set: &Set, pods: &Pods, plan: &mut Plan) -> bool {
         }
         if set.is_ordered() && !member.is_running_and_available() && pods.first_unhealthy(set) != Some(ordinal) {
             wake_when_available(&member, plan);
+            return false;
+        }
+        if facts::is_ready(&member.pod) && !rollout::has_handed_over(set, &member, plan) {
             return false;
         }
         replica::delete(set, &member, plan);

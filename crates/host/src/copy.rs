@@ -48,6 +48,11 @@ pub fn copy<P>(from: &Path, to: &Path, pause: impl FnOnce() -> io::Result<P>) ->
     copy.finish()
 }
 
+/// Copies a directory that nobody writes to into an existing one.
+pub fn fill(from: &Path, to: &Path) -> io::Result<()> {
+    Copier::default().directory(&File::open(from)?.into(), to, Path::new(""), 0)
+}
+
 /// A copy after its first pass.
 pub struct Copy {
     from: OwnedFd,

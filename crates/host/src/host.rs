@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use jiff::Timestamp;
 use stead_node::action::{
@@ -71,6 +71,8 @@ pub struct Host {
     pub(crate) images: Arc<ImageStore>,
     pub(crate) locks: Locks,
     pub(crate) gate: Gate,
+    /// The nodes of this process in the order of their names, this one included.
+    neighbours: OnceLock<Vec<Weak<Host>>>,
     pub(crate) csi: Arc<Csi>,
     pub(crate) inner: Arc<Inner>,
     pub(crate) watcher: Watcher,
@@ -136,6 +138,7 @@ impl Host {
             machine: machine::read(&config.data_dir).map_err(at("read the machine's facts"))?,
             locks: Locks::default(),
             gate: Gate::default(),
+            neighbours: OnceLock::new(),
             csi: Csi::open(Arc::clone(&inner)).map_err(at("prepare the directory of CSI drivers"))?,
             config,
             paths,
@@ -318,6 +321,10 @@ impl Host {
             self.kill_sandbox(&uid).map_err(|fault| io::Error::other(fault.message))?;
         }
         mount::unmount(&self.paths.kubelet())?;
+        // The next mount sets a limit again. Until then it would keep a full volume from being deleted.
+        record::names_in(&self.paths.volumes())?
+            .iter()
+            .for_each(|name| mount::quota::lift(&self.paths.volumes().join(name)));
         crate::mount::loop_device::detach_below(&self.paths.volumes())?;
         self.cgroups.remove(&self.node_group())?;
         let cluster = format!("/stead-{}", self.config.cluster_id);

@@ -24,6 +24,7 @@ pub mod image_volume;
 pub mod loop_device;
 pub mod nfs;
 pub mod overlay;
+pub mod quota;
 mod table;
 
 pub use overlay::{is_mounted_layer, overlay};
@@ -84,7 +85,7 @@ pub fn volume_path(volume: &Volume, sandbox: &Path, pod_run: &Path) -> PathBuf {
         VolumeSource::Memory { .. } | VolumeSource::Files { .. } | VolumeSource::Nfs(_) | VolumeSource::Csi(_) => {
             pod_run.join("volumes").join(&volume.name)
         }
-        VolumeSource::HostPath { path, .. } | VolumeSource::Directory { path } | VolumeSource::Local { path } => {
+        VolumeSource::HostPath { path, .. } | VolumeSource::Directory { path, .. } | VolumeSource::Local { path } => {
             path.clone()
         }
         VolumeSource::Block { device } => device.clone(),
@@ -102,7 +103,10 @@ pub fn ensure_volume(volume: &Volume, at: &Path, is_in_use: bool, now: Timestamp
             let root = volume.fs_group.map_or("mode=1777".into(), |group| format!("mode=3777,gid={}", group.gid));
             return tmpfs(at, &format!("{root}{size}"), MountFlags::NOSUID | MountFlags::NODEV);
         }
-        VolumeSource::Directory { path } => make_persistent_directory(path)?,
+        VolumeSource::Directory { path, limit } => {
+            make_persistent_directory(path)?;
+            limit.map_or(Ok(()), |bytes| quota::enforce(path, bytes))?;
+        }
         VolumeSource::Disk { path, bytes } => {
             return make_persistent_directory(path).and_then(|()| loop_device::ensure(path, *bytes));
         }

@@ -94,7 +94,10 @@ impl Host {
         if !spec.host_network {
             // After a reboot a pod keeps its address, if that is still free.
             let earlier = self.sandbox_record(uid)?.and_then(|record| record.ip);
-            let pod = self.attach_network(uid, &pins, earlier)?;
+            let pod = self.attach_network(uid, &pins, spec.address.or(earlier))?;
+            if let Some(address) = spec.address.filter(|address| pod.0 != Some(*address)) {
+                return Err(io::Error::other(format!("its stable address {address} is still in use")));
+            }
             ip = pod.0;
             netns = Some(pod.1);
         }

@@ -11,6 +11,7 @@
 mod client;
 pub mod exec;
 mod join;
+pub(crate) mod node_dev;
 mod program;
 pub mod protocol;
 mod trace;
@@ -50,6 +51,7 @@ pub fn main(args: &[String]) -> i32 {
     let result = match args.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
         ["run", dir] => run(Path::new(dir)),
         ["hold", pin, group] => pause::hold(Path::new(pin), group),
+        ["dev", root] => node_dev::main(Path::new(root)),
         ["users"] => user_namespace::main(None),
         ["users", group] => user_namespace::main(Some(group)),
         ["exec", rest @ ..] => return exec::main(rest),

@@ -78,6 +78,23 @@ pub fn loop_ioctl(device: BorrowedFd<'_>, request: LoopRequest<'_>) -> io::Resul
     check(unsafe { libc::ioctl(device.as_raw_fd(), number, libc::c_long::from(argument)) })
 }
 
+/// `BTRFS_IOC_SUBVOL_CREATE`.
+pub fn create_subvolume(parent: BorrowedFd<'_>, name: &[u8]) -> io::Result<()> {
+    // `btrfs_ioctl_vol_args`: an unused descriptor, then the name.
+    let mut arguments = [0u8; 4096];
+    arguments.get_mut(8..8 + name.len()).ok_or(io::ErrorKind::InvalidFilename)?.copy_from_slice(name);
+    // SAFETY: the kernel reads as many bytes as the request's number says, which is the size of the array.
+    check(unsafe { libc::ioctl(parent.as_raw_fd(), 0x5000_940E, arguments.as_ptr()) }).map(drop)
+}
+
+/// `BTRFS_IOC_QGROUP_LIMIT`: limits the bytes that a subvolume refers to.
+pub fn limit_subvolume(subvolume: BorrowedFd<'_>, bytes: u64) -> io::Result<()> {
+    // `btrfs_ioctl_qgroup_limit_args`: the subvolume's own group, the flag for `max_rfer`, and that.
+    let mut arguments: [u64; 6] = [0, 1, bytes, 0, 0, 0];
+    // SAFETY: as above.
+    check(unsafe { libc::ioctl(subvolume.as_raw_fd(), 0x8030_942B, arguments.as_mut_ptr()) }).map(drop)
+}
+
 /// The allocator of every program that contains this crate. A write allocates and frees hundreds of small values on one
 /// thread; with the C library's allocator that took a third of the thread's time.
 #[global_allocator]

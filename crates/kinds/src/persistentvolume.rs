@@ -236,6 +236,13 @@ fn class(object: &Object, _now: jiff::Timestamp) -> Value {
     }
 }
 
+/// On a provisioned volume that all nodes can use: the node that has its directory.
+pub const SHARED_FROM: &str = "stead.local/shared-from";
+/// On a provisioned volume that starts as a copy: the node with the source, if it is another one.
+pub const COPY_FROM: &str = "stead.local/copy-from";
+/// On a provisioned volume whose file system has to enforce its size.
+pub const ENFORCE_SIZE: &str = "stead.local/enforce-size";
+
 #[cfg(test)]
 mod tests {
     use super::*;

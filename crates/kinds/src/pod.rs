@@ -2,6 +2,7 @@
 
 pub mod columns;
 pub mod containers;
+pub mod hook;
 pub mod placement;
 pub mod qos;
 mod references;

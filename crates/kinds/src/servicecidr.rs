@@ -40,7 +40,7 @@ pub const IPADDRESS: Kind = Kind {
             "spec.parentRef.resource",
             "spec.parentRef.group",
         ],
-        indexed: &[],
+        indexed: &["spec.parentRef.name"],
         labels_indexed: false,
         ..Fields::NONE
     },

@@ -1,9 +1,9 @@
-//! Custom resources that are served without being installed: the kinds of the Gateway API, and snapshots of volumes.
+//! Custom resources that are served without being installed: the kinds of the Gateway API, snapshots of volumes, and backups of sets.
 //!
 //! Guarantee: once a CustomResourceDefinition of the same name exists, its kind is served in place of the one here, and objects stay. So the
 //! manifests and charts that bring these definitions can be applied and deleted as on any cluster.
 //!
-//! The data is made by `cargo xtask gateway`, `snapshots` and `group-snapshots`. Schemas are only decompressed when somebody uses a kind,
+//! The data is made by `cargo xtask gateway`, `snapshots`, `group-snapshots` and `backups`. Schemas are only decompressed when somebody uses a kind,
 //! so that a cluster without such objects has no memory for them.
 
 use std::io::{BufRead, BufReader};
@@ -15,16 +15,18 @@ use stead_json::Value;
 use crate::Kind;
 use crate::registry::Compiled;
 
-static DEFINITIONS: [&str; 3] = [
+static DEFINITIONS: [&str; 4] = [
     include_str!("../../../schema/gateway.txt"),
     include_str!("../../../schema/snapshots.txt"),
     include_str!("../../../schema/group-snapshots.txt"),
+    include_str!("../../../schema/backups.txt"),
 ];
 /// For each file of definitions `plural<TAB>schema` lines, gzipped.
-pub static SCHEMAS: [&[u8]; 3] = [
+pub static SCHEMAS: [&[u8]; 4] = [
     include_bytes!("../../../schema/gateway.gz"),
     include_bytes!("../../../schema/snapshots.gz"),
     include_bytes!("../../../schema/group-snapshots.gz"),
+    include_bytes!("../../../schema/backups.gz"),
 ];
 
 /// One resource with all its versions, which have the same schema.

@@ -1,5 +1,8 @@
 //! StatefulSet (S-01 … S-20, ST-10, ST-13, X-02, X-12).
 
+pub mod options;
+pub mod overrides;
+
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetStatus, StatefulSetUpdateStrategy};
 use stead_api::Errors;
 use stead_api::names::{dns1123_label, dns1123_subdomain};
@@ -80,6 +83,7 @@ impl Behavior for StatefulSet {
 
     /// Remembers that the sizes in the claim templates were changed: only then do existing claims follow them.
     fn prepare(new: &mut Value, old: Option<&Value>) {
+        options::remove_pod(new);
         let Some(old) = old else { return };
         let sizes = |set: &Value| {
             let templates = set["spec"]["volumeClaimTemplates"].as_array().into_iter().flatten();
@@ -107,6 +111,9 @@ impl Behavior for StatefulSet {
             }
             validate_spec(at, spec, errors);
         }
+        if old_spec != Some(spec) || old.is_none_or(|old| old.metadata.annotations != self.metadata.annotations) {
+            options::validate(self, errors);
+        }
         if let Some(status) = &self.status {
             let before = old.and_then(|old| old.status.as_ref());
             validate_status(Path::root("status"), status, before, errors);
@@ -116,6 +123,7 @@ impl Behavior for StatefulSet {
     fn warn(&self, _old: Option<&Self>) -> Vec<String> {
         let Some(spec) = &self.spec else { return Vec::new() };
         let mut warnings = workload::warn_of_template(&spec.template);
+        warnings.extend(options::warnings(self));
         let at = Path::root("spec");
         for (index, template) in list(&spec.volume_claim_templates).iter().enumerate() {
             let all = at.child("volumeClaimTemplates");
@@ -168,6 +176,7 @@ fn validate_spec(at: Path, spec: &StatefulSetSpec, errors: &mut Errors) {
     let start = spec.ordinals.as_ref().and_then(|ordinals| ordinals.start);
     not_negative(at.child("ordinals").child("start"), start, errors);
     validate_pods(at, "StatefulSet", &spec.selector, &with_claim_volumes(spec), errors);
+    overrides::validate(at, spec, errors);
 }
 
 /// The pod template with a volume for each claim template, which replaces a volume of the same name (S-04).
@@ -248,7 +257,9 @@ fn validate_update(at: Path, new: &StatefulSetSpec, old: &StatefulSetSpec, error
     same.persistent_volume_claim_retention_policy = old.persistent_volume_claim_retention_policy.clone();
     same.min_ready_seconds = old.min_ready_seconds;
     // Kubernetes forbids this, too. Here new replicas get claims of the new templates, and existing claims grow.
-    if claim_names(new) == claim_names(old) {
+    // Templates can be added or removed, but not renamed: the pods would start again with empty volumes.
+    let (names, before) = (claim_names(new), claim_names(old));
+    if names.is_superset(&before) || names.is_subset(&before) {
         same.volume_claim_templates = old.volume_claim_templates.clone();
     }
     if !semantically_equal(&json!(same), &json!(old)) {
@@ -256,7 +267,7 @@ fn validate_update(at: Path, new: &StatefulSetSpec, old: &StatefulSetSpec, error
     }
 }
 
-fn claim_names(spec: &StatefulSetSpec) -> Vec<Option<&str>> {
+fn claim_names(spec: &StatefulSetSpec) -> std::collections::BTreeSet<Option<&str>> {
     list(&spec.volume_claim_templates).iter().map(|template| template.metadata.name.as_deref()).collect()
 }
 

@@ -1,6 +1,8 @@
 //! What the workload kinds of apps/v1 share: the scale subresource, columns, and the validation of selector and
 //! template.
 
+pub mod dependency;
+
 use k8s_openapi::api::core::v1::{PodSpec, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use stead_api::{Errors, Object};

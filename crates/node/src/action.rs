@@ -281,6 +281,8 @@ pub struct SandboxSpec {
     pub pod: PodRef,
     /// Increases when the sandbox has to be created again, after a reboot or when it died.
     pub attempt: u32,
+    /// The address that the pod must have. `None`: any of its node.
+    pub address: Option<IpAddr>,
     /// Ignored with `host_network`.
     pub hostname: String,
     pub host_network: bool,

@@ -282,7 +282,9 @@ impl NodeAgent {
                             }
                         }
                         "persistentvolumes" => self.volume_changed(&snapshot, key),
-                        "volumeattachments.storage.k8s.io" | "csidrivers.storage.k8s.io" => self.retry_unmounted(),
+                        "volumeattachments.storage.k8s.io"
+                        | "ipaddresses.networking.k8s.io"
+                        | "csidrivers.storage.k8s.io" => self.retry_unmounted(),
                         "nodes" | "csinodes.storage.k8s.io" if *key.name == *self.config.name => self.csi.is_due = true,
                         "volumesnapshotcontents.snapshot.storage.k8s.io" => self.reclaim.look_at(key.clone()),
                         _ => {}

@@ -99,7 +99,7 @@ impl FakeMachine {
                 }
                 let address = Ipv4Addr::from(u32::from(self.network) + self.next_address);
                 self.next_address += 1;
-                let ip = (!spec.host_network).then_some(IpAddr::V4(address));
+                let ip = (!spec.host_network).then_some(spec.address.unwrap_or(IpAddr::V4(address)));
                 let sandbox = Sandbox {
                     pod: spec.pod,
                     attempt: spec.attempt,

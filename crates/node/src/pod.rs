@@ -8,6 +8,7 @@
 
 pub mod image_update;
 pub mod plan;
+pub mod requested_hook;
 pub mod resize;
 pub mod restart_rules;
 pub mod spec;
@@ -209,6 +210,7 @@ impl<'a> Running<'a> {
                 return false;
             }
             if wanted.is_some()
+                && !sandbox::waits_for_address(pod, self.context)
                 && !self.waits(pod.sandbox_retry.as_ref(), plan)
                 && !pod.in_flight.contains(&InFlight::Sandbox)
             {

@@ -2,7 +2,10 @@
 //!
 //! Upstream: `GeneratePodHostNameAndDomain`, network/dns and `ensureHostsFile` of the kubelet.
 
+use std::net::IpAddr;
+
 use k8s_openapi::api::core::v1::{Pod, PodDNSConfig, PodSpec};
+use stead_kinds::statefulset::options::{ADDRESS, STABLE_ADDRESS};
 
 use crate::NodeConfig;
 use crate::action::{NodeFile, SandboxSpec};
@@ -20,6 +23,7 @@ pub fn spec(pod: &PodState, typed: &Pod, spec: &PodSpec, context: &PlanContext, 
     SandboxSpec {
         pod: pod.pod.clone(),
         attempt,
+        address: stable_address(pod, context),
         hostname: hostname(typed, config),
         host_network: spec.host_network == Some(true),
         host_pid: spec.host_pid == Some(true),
@@ -31,6 +35,20 @@ pub fn spec(pod: &PodState, typed: &Pod, spec: &PodSpec, context: &PlanContext, 
         sysctls: sysctls.into_iter().flatten().map(|s| (s.name.clone(), s.value.clone())).collect(),
         resources: cgroup::pod_resources(spec),
     }
+}
+
+/// The stable address of a pod. Anybody can write the annotation, but not the IPAddress.
+fn stable_address(pod: &PodState, context: &PlanContext) -> Option<IpAddr> {
+    let name = pod.object.as_ref()?.meta.annotation(ADDRESS)?;
+    let holder = &context.snapshot.find("ipaddresses.networking.k8s.io", "", name)?.value()["spec"]["parentRef"];
+    name.parse().ok().filter(|_| {
+        holder["resource"] == "pods" && holder["namespace"] == *pod.pod.namespace && holder["name"] == *pod.pod.name
+    })
+}
+
+pub fn waits_for_address(pod: &PodState, context: &PlanContext) -> bool {
+    pod.object.as_ref().is_some_and(|object| object.meta.annotation(STABLE_ADDRESS) == Some("true"))
+        && stable_address(pod, context).is_none()
 }
 
 /// The `handler` of the pod's RuntimeClass. If the class is gone, its name, which no machine has as a handler.

@@ -21,6 +21,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     self as core, ConfigMap, KeyToPath, PersistentVolume, PersistentVolumeClaim, Pod, Secret, VolumeProjection,
 };
+use stead_kinds::persistentvolume::{ENFORCE_SIZE, SHARED_FROM};
 use stead_kinds::pod::placement::node_selector_matches;
 
 use crate::action::{FileContent, FsGroup, HostPathKind, NfsExport, Volume, VolumeSource};
@@ -419,12 +420,15 @@ impl Resolving<'_> {
         let is_block = spec.volume_mode.as_deref() == Some("Block");
         self.check_mode(in_pod, is_block)?;
         if is_provisioned(&volume) {
-            let path = directory(self.context.config, &object.key.name);
-            if !is_block {
-                return Ok(VolumeSource::Directory { path });
-            }
+            let path = directory_on(self.context.config, object.meta.annotation(SHARED_FROM), &object.key.name);
             let size = spec.capacity.as_ref().and_then(|all| all.get("storage")?.0.parse::<stead_api::Quantity>().ok());
-            return Ok(VolumeSource::Disk { path, bytes: size.map_or(0, |size| size.value().unsigned_abs()) });
+            let bytes = size.map_or(0, |size| size.value().unsigned_abs());
+            let limit = object.meta.annotation(ENFORCE_SIZE).map(|_| bytes);
+            return Ok(if is_block {
+                VolumeSource::Disk { path, bytes }
+            } else {
+                VolumeSource::Directory { path, limit }
+            });
         }
         if let Some(source) = &spec.csi {
             return self.persistent_csi(stored_claim, object, source, read_only, wanted);
@@ -446,6 +450,15 @@ impl Resolving<'_> {
 /// or a digit.
 pub fn directory(config: &NodeConfig, volume: &str) -> PathBuf {
     config.volumes_dir.join(volume)
+}
+
+/// The same on this or another node of the machine. The directories of its nodes lie side by side.
+fn directory_on(config: &NodeConfig, node: Option<&str>, volume: &str) -> PathBuf {
+    let other = node.filter(|node| *node != config.name && copies::is_name(node));
+    match other.zip(config.volumes_dir.ancestors().nth(2)) {
+        Some((node, nodes)) => nodes.join(node).join("volumes").join(volume),
+        None => directory(config, volume),
+    }
 }
 
 /// Whether the volume was provisioned here, so that the node creates and deletes its directory.

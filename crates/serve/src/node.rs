@@ -129,6 +129,7 @@ impl Nodes {
             }
         }
         let hosts = nodes.nodes.iter().map(|node| (node.name.clone(), Arc::clone(&node.host))).collect();
+        Host::introduce(&hosts);
         server.hosts.set(hosts).map_err(|_| anyhow::anyhow!("the nodes were started twice"))?;
         if ends.is_none() {
             crate::node::fake::start(server, config)?;

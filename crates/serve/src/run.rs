@@ -190,6 +190,7 @@ pub(crate) fn open_plane(
 pub(crate) fn cluster(config: &Config, pki: &Pki) -> Cluster {
     Cluster {
         service_cidr: config.service_cidr,
+        pod_cidr: config.pod_cidr,
         service_cidr_v6: config.ipv6.map(|ranges| ranges.services),
         balancer_cidrs: match config.nodes {
             // Nothing would answer there.

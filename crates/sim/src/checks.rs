@@ -6,6 +6,7 @@
 
 pub mod desired;
 pub mod disk;
+pub mod extensions;
 pub mod kept;
 pub mod machines;
 pub mod order;
@@ -54,14 +55,16 @@ checks! {
     STABLE = "Stable": "once faults and users stop, the desired state is reached and nothing is written any more";
     AT_MOST_ONE = "AtMostOne": "at most one live container set per pod identity in the whole cluster, unless a user forced it";
     ORDER = "Order": "OrderedReady: web-n is made only when all below are ready; a claim exists before its pod; removal from the top; under Parallel none waits for another";
-    ROLLOUT = "Rollout": "a rolling update takes outdated pods alone, none below the partition, and at most maxUnavailable at a time; below the partition pods are made at the current revision";
+    ROLLOUT = "Rollout": "a rolling update takes outdated pods alone, none below the partition, and of those that are ready at most maxUnavailable at a time; below the partition pods are made at the current revision";
+    LEADER = "Leader": "a rollout takes a leader alone, after its followers and after its switchover; a paused one takes nothing";
+    DEPENDS = "Depends": "a StatefulSet gets its first pod only when those that it depends on are available";
     COUNTED = "Counted": "a ReplicaSet makes a pod only when it has too few, and takes one only when it has too many";
     KEPT = "Kept": "no claim or volume is deleted unless a policy or a user said so; a volume serves one claim, and a claim keeps its volume";
     OWNED = "Owned": "what nobody asked to delete goes with its last owner and never while one lives; orphans stay; an owner deleted in the foreground goes last";
     CLOSED = "Closed": "nothing is made in a namespace that is going or gone, and a namespace goes only when it is empty";
     FINAL = "Final": "an object goes only without finalizers, a deletion is never taken back or put off, and a uid never changes";
     BUDGET = "Budget": "an eviction leaves as many healthy pods as the disruption budget asks for";
-    ADDRESS = "Address": "no two Services have the same address";
+    ADDRESS = "Address": "no two Services have the same address, and an ordinal keeps its stable one";
     BOUNDED = "Bounded": "every queue, history, body, loop and retry has a named limit";
     HEALTHY = "Healthy": "nothing panics, and no request is answered with an internal error";
 }
@@ -96,4 +99,17 @@ fn replicas(set: &StatefulSet) -> i32 {
 pub fn starts_deletion(event: &stead_store::Event) -> bool {
     let was_there = event.old.as_ref().is_some_and(|old| !old.meta.is_deleting());
     was_there && (event.deleted || event.object.meta.is_deleting())
+}
+
+/// An annotation of a StatefulSet under Stead's prefix.
+pub fn option<'s>(set: &'s StatefulSet, name: &str) -> Option<&'s str> {
+    set.metadata.annotations.as_ref()?.get(&format!("stead.local/{name}")).map(String::as_str)
+}
+
+/// The ordinals of the replicas. The simulator's users reserve single ones only.
+pub fn ordinals(set: &StatefulSet) -> Vec<i32> {
+    let is_reserved = |ordinal: &i32| {
+        option(set, "reserve-ordinals").is_some_and(|all| all.split(',').any(|one| one == ordinal.to_string()))
+    };
+    (first_ordinal(set)..).filter(|ordinal| !is_reserved(ordinal)).take(replicas(set) as usize).collect()
 }

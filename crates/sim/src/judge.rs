@@ -47,6 +47,7 @@ impl Ledger {
                 order::of_creation(self, event)?;
                 order::of_removal(self, event)?;
                 order::of_count(self, event)?;
+                checks::extensions::of_pod(self, event)?;
                 rollout::of_creation(self, event)?;
                 rollout::of_removal(self, event, now)
             }

@@ -177,8 +177,8 @@ pub fn show_observation(observation: &Observation) -> String {
         | Observation::DirectoryCopied { .. }
         | Observation::PodsOnDisk(_)
         | Observation::PodEmptied { .. }
-        | Observation::Csi(_) => "CSI drivers".into(),
-        Observation::Disk(_) => "image or directory".into(),
+        | Observation::Csi(_)
+        | Observation::Disk(_) => "image or directory".into(),
     }
 }
 

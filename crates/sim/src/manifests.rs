@@ -90,8 +90,33 @@ pub fn stateful_set(name: &str, rng: &mut Rng) -> Value {
     if rng.percent(15) {
         spec["minReadySeconds"] = json!(1 + rng.below(4));
     }
-    json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": name}, "spec": spec})
+    let mut annotations = json!({});
+    if rng.percent(60) {
+        for (name, value) in OPTIONS.iter().filter(|_| rng.percent(40)).copied().flatten() {
+            annotations[format!("stead.local/{name}").as_str()] = json!(value);
+        }
+        for (name, value) in POD_OPTIONS.iter().filter(|_| rng.percent(30)) {
+            spec["template"]["metadata"]["annotations"][*name] = json!(value);
+        }
+        if name != SETS[0] && rng.percent(30) {
+            annotations["stead.local/depends-on"] = json!(format!("statefulset/{}", SETS[0]));
+        }
+    }
+    json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": name, "annotations": annotations}, "spec": spec})
 }
+
+/// Annotations that go together. Users give pods colours at random, and so move the lead.
+const OPTIONS: &[&[(&str, &str)]] = &[
+    &[("leader-label", "color=red"), ("switchover", "hand-over")],
+    &[("update-policy", "InPlaceIfPossible")],
+    &[("reserve-ordinals", "1,3")],
+    &[("progress-deadline-seconds", "20"), ("auto-rollback", "true")],
+    &[("rollback-passes-partition", "true")],
+];
+const POD_OPTIONS: [(&str, &str); 2] = [
+    ("stead.local/stable-address", "true"),
+    ("stead.local/overrides", "[{ordinals: 1, containers: [{name: main, env: [{name: ONE}]}]}]"),
+];
 
 pub fn deployment(name: &str, rng: &mut Rng) -> Value {
     let labels = json!({"app": name});
@@ -150,7 +175,9 @@ pub fn database(name: &str, size: u64) -> Value {
 
 /// A random change of a StatefulSet, as a merge patch.
 pub fn change(rng: &mut Rng) -> Value {
-    match rng.below(9) {
+    match rng.below(11) {
+        9 => json!({"metadata": {"annotations": {"stead.local/paused": rng.percent(40).to_string()}}}),
+        10 => json!({"metadata": {"annotations": {"stead.local/reserve-ordinals": rng.below(6).to_string()}}}),
         0..3 => json!({"spec": {"replicas": rng.below(5)}}),
         3..6 => {
             let image = *rng.pick(IMAGES).unwrap_or(&"i:1");

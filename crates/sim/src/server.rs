@@ -23,6 +23,7 @@ use crate::world::{Message, World};
 pub fn cluster() -> Cluster {
     Cluster {
         service_cidr: "10.96.0.0/16".parse().expect("a range"),
+        pod_cidr: "172.20.0.0/16".parse().expect("a range"),
         service_cidr_v6: None,
         // Room for two, so that others wait.
         balancer_cidrs: vec!["10.64.0.0/30".parse().expect("a range")],

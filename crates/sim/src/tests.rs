@@ -340,3 +340,48 @@ fn fold_and_durable_find_a_disk_that_says_something_else() {
     assert_eq!(name(disk::durable(&published, &other, 7)), Some("Durable"));
     assert_eq!(name(disk::answered(br#"{"metadata":{"resourceVersion":"8"}}"#, 7)), Some("Durable"));
 }
+
+#[test]
+fn the_checks_find_a_controller_that_ignores_the_options_of_a_set() {
+    let set = |options: Value| {
+        object(
+            "statefulsets.apps",
+            2,
+            json!({"metadata": {"name": "web", "uid": "s", "annotations": options},
+        "spec": {"replicas": 2, "selector": {}, "template": {}}, "status": {"replicas": 2, "updateRevision": "new"}}),
+        )
+    };
+    let pod = |ordinal: u32, revision: &str, mut metadata: Value| {
+        metadata["name"] = json!(format!("web-{ordinal}"));
+        metadata["uid"] = json!(format!("p{ordinal}"));
+        metadata["labels"] = json!({"controller-revision-hash": revision, "leads": (ordinal == 1).to_string()});
+        metadata["ownerReferences"] =
+            json!([{"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "web", "uid": "s", "controller": true}]);
+        let status =
+            json!({"phase": "Running", "podIP": "10.0.0.1", "conditions": [{"type": "Ready", "status": "True"}]});
+        object(POD, 3, json!({"metadata": metadata, "status": status}))
+    };
+    let (leader, deleted) =
+        (pod(1, "old", json!({})), pod(1, "old", json!({"deletionTimestamp": "2026-01-01T00:00:00Z"})));
+    let takes = |options: Value, follower: &str, new: &Arc<Object>| {
+        let before = ledger(&[living_namespace(), set(options), pod(0, follower, json!({})), Arc::clone(&leader)]);
+        judged(&before, &Event::new(Some(Arc::clone(&leader)), Arc::clone(new), false))
+    };
+    let led = || json!({"stead.local/leader-label": "leads=true"});
+    assert_eq!(takes(led(), "new", &deleted), None);
+    assert_eq!(takes(led(), "old", &deleted), Some("Leader"));
+    assert_eq!(takes(led(), "old", &pod(1, "new", json!({}))), Some("Leader"), "in place");
+    assert_eq!(
+        takes(json!({"stead.local/leader-label": "leads=true", "stead.local/switchover": "x"}), "new", &deleted),
+        Some("Leader")
+    );
+    assert_eq!(takes(json!({"stead.local/paused": "true"}), "new", &deleted), Some("Leader"));
+
+    let makes = |options: Value, metadata: Value| {
+        judged(&ledger(&[living_namespace(), set(options)]), &Event::new(None, pod(0, "new", metadata), false))
+    };
+    assert_eq!(makes(json!({}), json!({})), None);
+    assert_eq!(makes(json!({"stead.local/depends-on": "statefulset/db"}), json!({})), Some("Depends"));
+    assert_eq!(makes(json!({"stead.local/reserve-ordinals": "0"}), json!({})), Some("Order"));
+    assert_eq!(makes(json!({}), json!({"annotations": {"stead.local/stable-address": "true"}})), Some("Address"));
+}

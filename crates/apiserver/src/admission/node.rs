@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, Volume};
 use serde::Deserialize;
 use stead_api::{Object, Request, Resource, Status};
 use stead_json::Value;
@@ -103,8 +103,8 @@ pub(crate) fn restrict_token(head: &Head, request: &Request, resource: &Resource
         return refused("node requested token bound to a pod scheduled on a different node");
     }
     let audiences = spec["audiences"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    match audiences.into_iter().find(|one| !one.is_empty() && !head.issuer.accepts(one) && !wants_audience(&typed, one))
-    {
+    let is_wanted = |one: &str| wants_audience(&typed, one) || driver_wants_audience(head, &typed, one);
+    match audiences.into_iter().find(|one| !one.is_empty() && !head.issuer.accepts(one) && !is_wanted(one)) {
         Some(audience) => refused(&format!(
             "audience {audience:?} not found in pod spec volume, {} is not authorized to request tokens for this audience",
             request.user.name
@@ -119,6 +119,32 @@ fn wants_audience(pod: &Pod, audience: &str) -> bool {
     let sources = volumes.flat_map(|v| v.projected.iter().flat_map(|p| p.sources.iter().flatten()));
     let mut asked = sources.filter_map(|source| source.service_account_token.as_ref()?.audience.as_deref());
     asked.any(|one| one == audience)
+}
+
+/// Whether the CSI driver of one of the pod's volumes asks for a token for this audience.
+fn driver_wants_audience(head: &Head, pod: &Pod, audience: &str) -> bool {
+    let snapshot = &head.store.snapshot;
+    let driver_of = |volume: &Volume| {
+        if let Some(inline) = &volume.csi {
+            return Some(inline.driver.clone());
+        }
+        let claim = match &volume.persistent_volume_claim {
+            Some(source) => source.claim_name.clone(),
+            None if volume.ephemeral.is_some() => format!("{}-{}", pod.metadata.name.as_ref()?, volume.name),
+            None => return None,
+        };
+        let claim = snapshot.find("persistentvolumeclaims", pod.metadata.namespace.as_ref()?, &claim)?.value();
+        let volume = snapshot.find("persistentvolumes", "", claim["spec"]["volumeName"].as_str()?)?.value();
+        Some(volume["spec"]["csi"]["driver"].as_str()?.to_owned())
+    };
+    let drivers = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()).filter_map(driver_of);
+    drivers.filter_map(|name| snapshot.find("csidrivers.storage.k8s.io", "", &name)).any(|driver| {
+        driver.value()["spec"]["tokenRequests"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .any(|request| request["audience"] == audience)
+    })
 }
 
 fn node_name(pod: &Value) -> &str {

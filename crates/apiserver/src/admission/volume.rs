@@ -1,8 +1,9 @@
 //! Claims and volumes: default class, resizing (V-03, V-16).
 
 use k8s_openapi::api::storage::v1::StorageClass;
-use stead_api::{Quantity, Request, Status};
+use stead_api::{Errors, FieldPath, Quantity, Remarks, Request, Status};
 use stead_json::json;
+use stead_kinds::cronjob::schedule::Schedule;
 use stead_store::Snapshot;
 
 use crate::Context;
@@ -58,4 +59,18 @@ pub(super) fn resize(ctx: &mut Context, _: &Request, pending: &mut PendingWrite)
     Err(pending.forbidden(
         "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must support resize",
     ))
+}
+
+/// The schema of a SetBackup cannot tell whether its schedule is one.
+pub(super) fn backup_schedule(
+    _: &mut Context,
+    _: &Request,
+    pending: &mut PendingWrite,
+    _: &mut Remarks,
+) -> Result<(), Status> {
+    let schedule = &pending.new["spec"]["schedule"];
+    let Some(Err(why)) = schedule.as_str().map(Schedule::parse) else { return Ok(()) };
+    let mut errors = Errors::default();
+    errors.invalid(&FieldPath::new("spec").child("schedule"), schedule.clone(), why);
+    Err(pending.invalid(errors))
 }

@@ -17,6 +17,7 @@ const VIEW: &[(&str, &str)] = &[
     ),
     ("discovery.k8s.io", "endpointslices"),
     ("events.k8s.io", "events"),
+    ("stead.local", "setbackups setrestores"),
     (
         "apps",
         "controllerrevisions daemonsets daemonsets/status deployments deployments/scale deployments/status replicasets \
@@ -51,6 +52,7 @@ const EDIT: &[(&str, &str, &str)] = &[
     ),
     ("autoscaling", "horizontalpodautoscalers", WRITE),
     ("batch", "cronjobs jobs", WRITE),
+    ("stead.local", "setbackups setrestores", WRITE),
     ("policy", "poddisruptionbudgets", WRITE),
     ("networking.k8s.io", "ingresses networkpolicies", WRITE),
     ("coordination.k8s.io", "leases", WRITE),

@@ -122,6 +122,20 @@ impl NumberSet {
         }
     }
 
+    /// The largest member up to a number that is not in the other set.
+    pub fn previous_without(&self, other: &NumberSet, mut from: i64) -> Option<i64> {
+        loop {
+            let mine = self.previous(from)?;
+            let Some((first, _)) = other.range_of(mine) else { return Some(mine) };
+            from = first - 1;
+        }
+    }
+
+    /// The members in ascending order.
+    pub fn iter(&self) -> impl Iterator<Item = i64> {
+        self.ranges().flat_map(|(first, last)| first..=last)
+    }
+
     /// The number of members in a range.
     pub fn count_in(&self, range: &Range<i64>) -> usize {
         self.ranges_in(range).map(|part| (part.end - part.start) as usize).sum()
@@ -147,6 +161,14 @@ pub fn remove_from<K: Ord>(sets: &mut BTreeMap<K, NumberSet>, of: &K, number: i6
     set.remove(number);
     if set.is_empty() {
         sets.remove(of);
+    }
+}
+
+impl FromIterator<RangeInclusive<i64>> for NumberSet {
+    fn from_iter<I: IntoIterator<Item = RangeInclusive<i64>>>(ranges: I) -> NumberSet {
+        let mut set = NumberSet::default();
+        ranges.into_iter().for_each(|range| set.insert_all(range));
+        set
     }
 }
 

@@ -17,6 +17,8 @@ pub struct StatefulSetClaims(BTreeMap<(Arc<str>, String), TemplateClaims>);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TemplateClaims {
     all: NumberSet,
+    /// Those that are bound and as large as requested.
+    ready: NumberSet,
     owners: BTreeMap<ClaimOwners, NumberSet>,
     /// By the requested size in bytes.
     sizes: BTreeMap<i64, NumberSet>,
@@ -30,9 +32,10 @@ pub struct ClaimOwners {
     pub others: Vec<(String, bool)>,
 }
 
-static NONE: TemplateClaims = TemplateClaims { all: NumberSet::NONE, owners: BTreeMap::new(), sizes: BTreeMap::new() };
+static NONE: TemplateClaims =
+    TemplateClaims { all: NumberSet::NONE, ready: NumberSet::NONE, owners: BTreeMap::new(), sizes: BTreeMap::new() };
 
-type Entry = ((Arc<str>, String), i64, ClaimOwners, i64);
+type Entry = ((Arc<str>, String), i64, ClaimOwners, i64, bool);
 
 fn entry(claim: &Object) -> Option<Entry> {
     let (stem, ordinal) = parent_and_ordinal(&claim.key.name)?;
@@ -40,7 +43,7 @@ fn entry(claim: &Object) -> Option<Entry> {
     let others = owners.iter().filter(|owner| owner.kind != "Pod").map(|owner| (owner.uid.clone(), owner.controller));
     let owners = ClaimOwners { has_pod: owners.iter().any(|owner| owner.kind == "Pod"), others: others.collect() };
     let size = matching::requested(claim).value();
-    Some(((Arc::clone(&claim.key.namespace), stem.to_owned()), ordinal, owners, size))
+    Some(((Arc::clone(&claim.key.namespace), stem.to_owned()), ordinal, owners, size, matching::is_ready(claim)))
 }
 
 impl StatefulSetClaims {
@@ -49,19 +52,23 @@ impl StatefulSetClaims {
         if old == new {
             return;
         }
-        if let Some((id, ordinal, owners, size)) = old
+        if let Some((id, ordinal, owners, size, _)) = old
             && let Some(claims) = self.0.get_mut(&id)
         {
             claims.all.remove(ordinal);
+            claims.ready.remove(ordinal);
             remove_from(&mut claims.owners, &owners, ordinal);
             remove_from(&mut claims.sizes, &size, ordinal);
             if claims.all.is_empty() {
                 self.0.remove(&id);
             }
         }
-        if let Some((id, ordinal, owners, size)) = new {
+        if let Some((id, ordinal, owners, size, is_ready)) = new {
             let claims = self.0.entry(id).or_default();
             claims.all.insert(ordinal);
+            if is_ready {
+                claims.ready.insert(ordinal);
+            }
             claims.owners.entry(owners).or_default().insert(ordinal);
             claims.sizes.entry(size).or_default().insert(ordinal);
         }
@@ -78,9 +85,13 @@ impl TemplateClaims {
         &self.all
     }
 
-    /// The first ordinal whose claim requests less than so many bytes.
-    pub fn first_smaller(&self, bytes: i64) -> Option<i64> {
-        self.sizes.range(..bytes).filter_map(|(_, ordinals)| ordinals.next(0)).min()
+    /// The ordinals whose claims request less than so many bytes.
+    pub fn smaller(&self, bytes: i64) -> impl Iterator<Item = &NumberSet> {
+        self.sizes.range(..bytes).map(|(_, ordinals)| ordinals)
+    }
+
+    pub fn ready(&self) -> &NumberSet {
+        &self.ready
     }
 
     pub fn by_owners(&self) -> impl Iterator<Item = (&ClaimOwners, &NumberSet)> {

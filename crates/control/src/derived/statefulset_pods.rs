@@ -12,6 +12,7 @@ use super::by_owner::{ByOwner, OwnedPods};
 use super::labels;
 use super::number_set::{NumberSet, remove_from};
 use crate::state;
+use crate::statefulset::in_place::UPDATING;
 use crate::statefulset::ordinal::{POD_NAME_LABEL, ordinal_in};
 
 /// By the uid of the StatefulSet.
@@ -50,7 +51,11 @@ pub enum Phase {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PodState {
     pub phase: Phase,
+    /// Not while it is updated in place.
     pub is_ready: bool,
+    pub is_updating: bool,
+    /// It has never been ready, or a container cannot start or keeps crashing.
+    pub is_stuck: bool,
     pub is_terminating: bool,
     /// Whether the pod-name label is correct.
     pub has_name_label: bool,
@@ -78,6 +83,7 @@ impl PodState {
             let rest = claim.and_then(|claim| claim.strip_prefix(volume.name.as_str()));
             rest.and_then(|rest| rest.strip_prefix('-')) == Some(name)
         });
+        let is_updating = object.meta.annotation(UPDATING).is_some();
         PodState {
             phase: match state::phase(pod) {
                 "" => Phase::New,
@@ -86,13 +92,41 @@ impl PodState {
                 "Failed" | "Succeeded" => Phase::Finished,
                 _ => Phase::Unknown,
             },
-            is_ready: state::is_ready(pod),
+            is_ready: state::is_ready(pod) && !is_updating,
+            is_updating,
+            is_stuck: !state::is_ready(pod)
+                && !state::is_finished(pod)
+                && (is_updating || cannot_run(pod) || !was_ready(pod)),
             is_terminating: object.meta.is_deleting(),
             has_name_label: object.meta.label(POD_NAME_LABEL) == Some(name),
             labels: labels::shared(&object.meta.labels),
             claims: own.map(|volume| volume.name.clone()).collect(),
         }
     }
+}
+
+fn cannot_run(pod: &Pod) -> bool {
+    let containers = pod
+        .status
+        .iter()
+        .flat_map(|status| [&status.init_container_statuses, &status.container_statuses])
+        .flatten()
+        .flatten();
+    let mut reasons = containers.filter_map(|one| one.state.as_ref()?.waiting.as_ref()?.reason.as_deref());
+    reasons.any(|reason| !matches!(reason, "ContainerCreating" | "PodInitializing"))
+}
+
+/// Whether a pod that is not ready has been: its condition has changed since the first status. Times are in whole seconds.
+fn was_ready(pod: &Pod) -> bool {
+    let since = state::pod_condition(pod, "Ready").and_then(|ready| ready.last_transition_time.as_ref());
+    let Some((since, status)) = since.zip(pod.status.as_ref()) else { return state::phase(pod) == "Running" };
+    let mut starts = status
+        .container_statuses
+        .iter()
+        .flatten()
+        .filter_map(|one| one.state.as_ref()?.running.as_ref()?.started_at.as_ref());
+    starts.any(|start| start < since)
+        || status.start_time.as_ref().map_or(state::phase(pod) == "Running", |start| state::after(start.0, 1) < since.0)
 }
 
 /// The relevant properties of one pod.

@@ -80,7 +80,7 @@ fn may_provision(incoming: &IncomingPod, claim: &Object, candidate: &CandidateNo
     // A copy of another volume is made on its node. Whatever is wrong with the source is reported when the volume is provisioned.
     if directory::serves(&incoming.view, &class.provisioner)
         && let Ok(Some(source)) = source::of_claim(&incoming.view, claim)
-        && source.node.key != candidate.object().key
+        && source.pinned.is_some_and(|node| node.key != candidate.object().key)
     {
         return false;
     }

@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use stead_api::{Object, OwnerRef, Quantity};
 use stead_json::{Value, json};
-use stead_kinds::statefulset::{CLAIMS_FOLLOW, DATA_SOURCE, PREDECESSOR};
+use stead_kinds::statefulset::{CLAIMS_FOLLOW, DATA_SOURCE, PREDECESSOR, overrides};
 
 use super::ordinal::ordinal_in;
+use super::pods::Pods;
 use super::set::{Member, Set, note};
-use crate::derived::ClaimOwners;
+use crate::derived::{ClaimOwners, NumberSet, TemplateClaims};
 use crate::facts;
 use crate::names::CLAIM;
 use crate::plan::{Action, Plan};
@@ -23,8 +24,10 @@ pub fn find<'a>(set: &Set<'a>, template: &str, ordinal: i64) -> Option<&'a Arc<O
     set.view.get(CLAIM, set.namespace(), &name_of(set, template, ordinal))
 }
 
-/// Creates the missing claims of an ordinal (B-06, B-07, B-35). Existing claims are used unchanged (B-08).
-pub fn create_missing(set: &Set, ordinal: i64, plan: &mut Plan) {
+/// Creates the missing claims of an ordinal (B-06, B-07, B-35). Existing claims are used unchanged (B-08). Returns `false` while they wait for
+/// the data to start with.
+pub fn create_missing(set: &Set, ordinal: i64, plan: &mut Plan) -> bool {
+    let Some(seeds) = super::seed::volumes(set, ordinal, plan) else { return false };
     let pod = set.pod_name(ordinal);
     for (template, value) in set.claim_templates() {
         if find(set, template, ordinal).is_some() {
@@ -32,13 +35,19 @@ pub fn create_missing(set: &Set, ordinal: i64, plan: &mut Plan) {
         }
         let name = name_of(set, template, ordinal);
         let what = |middle: &str| format!("Create Claim {name} {middle}Pod {pod} in StatefulSet {}", set.name());
+        let mut claim = new(set, template, ordinal, value);
+        seeds
+            .iter()
+            .filter(|seed| seed["template"] == template)
+            .for_each(|seed| crate::backup::restore_into(&mut claim, seed));
         plan.actions.push(Action::Create {
             kind: CLAIM,
-            value: new(set, template, ordinal, value),
+            value: claim,
             on_success: Some(note(set, true, "SuccessfulCreate", format!("{} success", what("")))),
             on_failure: Some(note(set, false, "FailedCreate", format!("{} failed error: {{error}}", what("for ")))),
         });
     }
+    true
 }
 
 fn new(set: &Set, name: &str, ordinal: i64, template: &Value) -> Value {
@@ -56,23 +65,46 @@ fn new(set: &Set, name: &str, ordinal: i64, template: &Value) -> Value {
         metadata["ownerReferences"] = json!([set.owner_reference()]);
     }
     let mut spec = template["spec"].clone();
-    if template["metadata"]["annotations"][DATA_SOURCE] == PREDECESSOR && ordinal > set.start() {
-        spec["dataSource"] = json!({"kind": "PersistentVolumeClaim", "name": name_of(set, name, ordinal - 1)});
+    if let Some(size) = overrides::of(&set.value["spec"]["template"])
+        .iter()
+        .find(|one| one.is_for(ordinal))
+        .and_then(|one| one.claims.get(name))
+    {
+        spec["resources"]["requests"]["storage"] = size.clone();
+    }
+    if let Some(before) = predecessor(set, template, ordinal) {
+        spec["dataSource"] = json!({"kind": "PersistentVolumeClaim", "name": name_of(set, name, before)});
     }
     json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": spec})
 }
 
-/// Requests the size of the template for the first claim that is smaller, if the templates were changed. The next plan continues with
-/// the next one. `first_smaller` is the first ordinal whose claim of a template requests less than so many bytes.
-pub fn grow(set: &Set, first_smaller: impl Fn(&str, i64) -> Option<i64>, plan: &mut Plan) {
-    if set.object.meta.annotation(CLAIMS_FOLLOW).is_none() {
-        return;
+/// The replica whose volume a new claim starts as a copy of.
+pub fn predecessor(set: &Set, template: &Value, ordinal: i64) -> Option<i64> {
+    set.wanted.previous(ordinal - 1).filter(|_| template["metadata"]["annotations"][DATA_SOURCE] == PREDECESSOR)
+}
+
+/// The first claim that is smaller than its override says, or than its template if that was changed, with that size.
+fn first_too_small(set: &Set, (name, template): (&str, &Value), claims: &TemplateClaims) -> Option<(i64, Value)> {
+    let smaller = |size: &Value| claims.smaller(Quantity::from_value(size).map_or(0, |size| size.value()));
+    let mut overridden = NumberSet::default();
+    for one in overrides::of(&set.value["spec"]["template"]) {
+        let Some(size) = one.claims.get(name) else { continue };
+        let ordinals: NumberSet = one.ordinals.iter().cloned().collect();
+        if let Some(ordinal) = smaller(size).find_map(|small| small.next_common(&ordinals, 0)) {
+            return Some((ordinal, size.clone()));
+        }
+        one.ordinals.into_iter().for_each(|range| overridden.insert_all(range));
     }
-    for (template, value) in set.claim_templates() {
-        let size = &value["spec"]["resources"]["requests"]["storage"];
-        let Ok(bytes) = Quantity::from_value(size).map(|size| size.value()) else { continue };
-        let smaller = first_smaller(template, bytes);
-        let Some(claim) = smaller.and_then(|ordinal| find(set, template, ordinal)) else { continue };
+    set.object.meta.annotation(CLAIMS_FOLLOW)?;
+    let size = &template["spec"]["resources"]["requests"]["storage"];
+    Some((smaller(size).filter_map(|small| small.next_without(&overridden, 0)).min()?, size.clone()))
+}
+
+/// Grows the first claim that is too small. The next plan continues with the next one.
+pub fn grow(set: &Set, pods: &Pods, plan: &mut Plan) {
+    for (template, (_, claims)) in set.claim_templates().zip(pods.claims()) {
+        let Some((ordinal, size)) = first_too_small(set, template, claims) else { continue };
+        let Some(claim) = find(set, template.0, ordinal) else { continue };
         let name = &claim.key.name;
         let mut value = claim.value();
         value["spec"]["resources"]["requests"]["storage"] = size.clone();

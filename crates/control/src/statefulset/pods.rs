@@ -7,6 +7,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::claims;
+use super::in_place::UPDATING;
+use super::revision::Revisions;
 use super::set::{Member, Set};
 use crate::derived::{NumberSet, Phase, PodState, StatefulSetPods, TemplateClaims};
 use crate::facts;
@@ -49,13 +51,25 @@ impl<'a> Pods<'a> {
             return None;
         }
         let pod = object.view::<Pod>();
-        let availability = facts::availability(&pod, set.min_ready_seconds(), set.view.now);
+        let availability = match object.meta.annotation(UPDATING) {
+            Some(_) => facts::Availability::NotReady,
+            None => facts::availability(&pod, set.min_ready_seconds(), set.view.now),
+        };
         Some(Member { object, pod, ordinal, availability })
     }
 
-    /// The first ordinal whose claim of a template requests less than so many bytes.
-    pub fn first_smaller_claim(&self, template: &str, bytes: i64) -> Option<i64> {
-        self.claims.iter().find(|(name, _)| name == template)?.1.first_smaller(bytes)
+    /// The existing claims, by the name of their template.
+    pub fn claims(&self) -> &[(String, &'a TemplateClaims)] {
+        &self.claims
+    }
+
+    pub fn all(&self) -> &NumberSet {
+        self.pods.all()
+    }
+
+    /// The ordinals of the pods with a matching state, in no order.
+    pub fn with(&self, matches: impl Fn(&PodState) -> bool) -> impl Iterator<Item = i64> {
+        self.states.iter().filter(move |(state, _)| matches(state)).flat_map(|(_, ordinals)| ordinals.iter())
     }
 
     /// The number of pods with a matching state.
@@ -80,14 +94,24 @@ impl<'a> Pods<'a> {
 
     /// The next replica that may need a change: it is missing or finished, lacks a claim or a part of its identity or, with OrderedReady, is
     /// not healthy.
-    pub fn next_in_need(&self, set: &Set, from: i64) -> Option<i64> {
+    pub fn next_in_need(&self, set: &Set, mut from: i64) -> Option<i64> {
+        loop {
+            from = self.next_ordinal_in_need(set, set.wanted.next(from)?);
+            if set.wanted.contains(from) {
+                return Some(from);
+            }
+        }
+    }
+
+    fn next_ordinal_in_need(&self, set: &Set, from: i64) -> i64 {
         let missing = self.pods.all().next_gap(from);
         let blocks_others = |state: &PodState| match set.is_ordered() {
             true => !state.is_healthy(),
             false => state.phase == Phase::Finished && !state.is_terminating,
         };
         let lacks_identity = |state: &PodState| {
-            !state.has_name_label || self.claims.iter().any(|(template, _)| !state.claims.contains(template))
+            !state.has_name_label
+                || set.needs_all_volumes() && self.claims.iter().any(|(template, _)| !state.claims.contains(template))
         };
         let of_states = self.states.iter().filter_map(|(state, ordinals)| {
             if blocks_others(state) || lacks_identity(state) {
@@ -101,40 +125,31 @@ impl<'a> Pods<'a> {
         let misowned = claims
             .filter(|(owners, _)| !claims::suits_policy(set, owners, false))
             .filter_map(|(_, ordinals)| ordinals.next(from));
-        let first = of_states.chain(waiting).chain(misowned).fold(missing, i64::min);
-        (first < set.ordinals().end).then_some(first)
+        of_states.chain(waiting).chain(misowned).fold(missing, i64::min)
     }
 
     /// The first unhealthy pod: first of the replicas, then of the condemned pods.
     pub fn first_unhealthy(&self, set: &Set) -> Option<i64> {
         let unhealthy = || self.states.iter().filter(|(state, _)| !state.is_healthy()).map(|(_, ordinals)| *ordinals);
-        let range = set.ordinals();
-        let replicas = unhealthy().filter_map(|ordinals| ordinals.next(range.start)).min();
-        let others = || unhealthy().filter_map(|ordinals| next_outside(ordinals, &range, 0)).min();
-        replicas.filter(|ordinal| range.contains(ordinal)).or_else(others)
+        let replicas = unhealthy().filter_map(|ordinals| ordinals.next_common(&set.wanted, 0)).min();
+        replicas.or_else(|| unhealthy().filter_map(|ordinals| ordinals.next(0)).min())
     }
 
     /// The highest condemned pod up to an ordinal, that is, a pod outside the range of replicas. With Parallel, terminating ones do not count.
     pub fn last_condemned(&self, set: &Set, from: i64) -> Option<i64> {
-        let range = set.ordinals();
         let states = self.states.iter().filter(|(state, _)| set.is_ordered() || !state.is_terminating);
-        let last = |ordinals: &NumberSet| match ordinals.previous(from)? {
-            ordinal if range.contains(&ordinal) => ordinals.previous(range.start - 1),
-            ordinal => Some(ordinal),
-        };
-        states.filter_map(|(_, ordinals)| last(ordinals)).max()
+        states.filter_map(|(_, ordinals)| ordinals.previous_without(&set.wanted, from)).max()
     }
 
     /// The condemned pods whose claims do not have the owners that the retention policy requires.
     pub fn condemned_with_misowned_claims(&self, set: &Set) -> Vec<i64> {
-        let range = set.ordinals();
         let claims = self.claims.iter().flat_map(|(_, claims)| claims.by_owners());
         let mut found = Vec::new();
         for (_, ordinals) in claims.filter(|(owners, _)| !claims::suits_policy(set, owners, true)) {
             let mut from = 0;
             while let Some(ordinal) = ordinals.next_common(self.pods.all(), from) {
-                match range.contains(&ordinal) {
-                    true => from = range.end,
+                match set.wanted.contains(ordinal) {
+                    true => from = set.wanted.next_gap(ordinal),
                     false => {
                         found.push(ordinal);
                         from = ordinal + 1;
@@ -147,13 +162,24 @@ impl<'a> Pods<'a> {
         found
     }
 
-    /// Up to `most` replicas from the partition on that have another revision and are not being deleted, the highest ones first.
-    pub fn outdated(&self, set: &Set, revision: &str, partition: i64, most: usize) -> Vec<i64> {
-        let range = set.start() + partition..set.ordinals().end;
-        let mut found = Vec::new();
-        for (_, ordinals) in self.states.iter().filter(|(state, _)| is_outdated(state, revision)) {
-            let last = std::iter::successors(ordinals.previous(range.end - 1), |last| ordinals.previous(last - 1));
-            found.extend(last.take_while(|ordinal| range.contains(ordinal)).take(most));
+    /// Up to `most` replicas with a matching state that the rollout has yet to update, the highest ones first.
+    pub fn outdated(
+        &self,
+        set: &Set,
+        revisions: &Revisions,
+        most: usize,
+        matches: impl Fn(&PodState) -> bool,
+    ) -> Vec<i64> {
+        let (mut found, top) = (Vec::new(), set.wanted.previous(i64::MAX).unwrap_or(-1));
+        for (state, ordinals) in
+            self.states.iter().filter(|(state, _)| is_outdated(state, &revisions.update) && matches(state))
+        {
+            let is_withdrawn = revisions.withdrawn.as_deref() == Some(revision(state));
+            let first = set.start() + set.partition().filter(|_| !is_withdrawn).unwrap_or(0);
+            let last = std::iter::successors(ordinals.previous(top), |last| ordinals.previous(last - 1));
+            found.extend(
+                last.take_while(|ordinal| *ordinal >= first).filter(|ordinal| set.wanted.contains(*ordinal)).take(most),
+            );
         }
         found.sort_unstable_by(|a, b| b.cmp(a));
         found.truncate(most);
@@ -162,9 +188,12 @@ impl<'a> Pods<'a> {
 
     /// The number of replicas that are missing, or neither outdated nor available.
     pub fn unavailable(&self, set: &Set, revision: &str) -> usize {
-        let range = set.ordinals();
-        let missing = set.replicas() as usize - self.pods.all().count_in(&range);
-        let others = self.states.iter().filter(|(state, _)| !is_outdated(state, revision));
+        set.wanted.ranges().map(|(first, last)| self.unavailable_in(first..last + 1, revision)).sum()
+    }
+
+    fn unavailable_in(&self, range: Range<i64>, revision: &str) -> usize {
+        let missing = (range.end - range.start) as usize - self.pods.all().count_in(&range);
+        let others = self.states.iter().filter(|(state, _)| state.is_updating || !is_outdated(state, revision));
         let of_state = |(state, ordinals): &(&PodState, &NumberSet)| match state.is_healthy() {
             true => self.waiting.iter().map(|(_, waiting)| ordinals.count_common(waiting, &range)).sum(),
             false => ordinals.count_in(&range),
@@ -179,11 +208,4 @@ pub fn revision(state: &PodState) -> &str {
 
 fn is_outdated(state: &PodState, revision: &str) -> bool {
     self::revision(state) != revision && !state.is_terminating
-}
-
-fn next_outside(ordinals: &NumberSet, range: &Range<i64>, from: i64) -> Option<i64> {
-    ordinals.next(from).and_then(|ordinal| match range.contains(&ordinal) {
-        true => ordinals.next(range.end),
-        false => Some(ordinal),
-    })
 }

@@ -28,7 +28,9 @@ pub fn create(set: &Set, ordinal: i64, revisions: &Revisions, plan: &mut Plan) -
             return false;
         }
     }
-    claims::create_missing(set, ordinal, plan);
+    if !claims::create_missing(set, ordinal, plan) {
+        return false;
+    }
     let (name, template) = revisions.for_ordinal(set, ordinal);
     plan.actions.push(Action::Create {
         kind: POD,
@@ -115,7 +117,7 @@ pub fn repair(set: &Set, member: &Member, plan: &mut Plan) {
                 && volume.persistent_volume_claim.as_ref().is_some_and(|source| source.claim_name == claim)
         })
     };
-    let storage_matches = set.claim_templates().all(|(template, _)| has_volume(template));
+    let storage_matches = !set.needs_all_volumes() || set.claim_templates().all(|(template, _)| has_volume(template));
     if member.object.meta.label(POD_NAME_LABEL) != Some(pod) || !storage_matches {
         let mut value = member.object.value();
         value["metadata"]["labels"][POD_NAME_LABEL] = json!(pod);

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::ControllerRevision;
 use stead_api::Object;
 use stead_json::{Value, json};
+use stead_kinds::statefulset::overrides;
 
 use super::pods::Pods;
 use super::set::Set;
@@ -18,6 +19,8 @@ use crate::plan::Plan;
 
 /// The label of revisions with their hash (CR-03).
 const HASH_LABEL: &str = "controller.kubernetes.io/hash";
+/// On a revision that a rollback has made the newest: the one that was the newest before.
+const WITHDRAWS: &str = "stead.local/withdraws";
 const PREFIX_MAX: usize = 223;
 
 /// The current revision and the update revision.
@@ -27,8 +30,10 @@ pub struct Revisions {
     /// The name of the revision with the set's template.
     pub update: String,
     pub collision_count: i32,
+    /// The revision that a rollback has withdrawn, if its pods are replaced below the partition too.
+    pub withdrawn: Option<String>,
     /// The template of `current`, if it differs from the set's template.
-    current_template: Option<Value>,
+    pub current_template: Option<Value>,
     update_template: Value,
 }
 
@@ -42,8 +47,8 @@ impl Revisions {
     /// The revision and the template for a new pod (B-15).
     pub fn for_ordinal(&self, set: &Set, ordinal: i64) -> (String, Value) {
         match (&self.current_template, needs_current(set, ordinal)) {
-            (Some(template), true) => (self.current.clone(), template.clone()),
-            _ => (self.update.clone(), self.update_template.clone()),
+            (Some(template), true) => (self.current.clone(), overrides::applied(template, ordinal)),
+            _ => (self.update.clone(), overrides::applied(&self.update_template, ordinal)),
         }
     }
 }
@@ -54,12 +59,16 @@ fn needs_current(set: &Set, ordinal: i64) -> bool {
     if set.is_on_delete() {
         return false;
     }
-    let strategy = set.spec().and_then(|s| s.update_strategy.as_ref());
-    let current = match strategy.and_then(|s| s.rolling_update.as_ref()).and_then(|r| r.partition) {
-        Some(partition) => partition,
-        None => set.typed.status.as_ref().and_then(|s| s.current_replicas).unwrap_or(0),
-    };
-    ordinal < set.start() + i64::from(current)
+    let current = set.typed.status.as_ref().and_then(|s| s.current_replicas).filter(|_| counts_current(set));
+    ordinal < set.start() + set.partition().or(current.map(i64::from)).unwrap_or(0)
+}
+
+/// Whether the number of pods at the current revision tells which ones they are: the rollout goes down from the highest, and skips none.
+pub fn counts_current(set: &Set) -> bool {
+    set.partition().is_none()
+        && set.options.leader.is_none()
+        && set.options.reserved.is_empty()
+        && !set.options.is_in_place
 }
 
 /// Finds or creates the revisions of a set. `None` if the plan has to be applied first.
@@ -76,8 +85,11 @@ pub fn revisions(set: &Set, plan: &mut Plan) -> Option<Revisions> {
     let template = set.value["spec"]["template"].clone();
     let newest = all.last();
     let next_number = newest.map_or(1, |r| number(r) + 1);
+    let passes_partition = set.options.rollback_passes_partition || set.options.rolls_back;
+    let mut withdrawn = None;
     let update = match newest {
         Some(newest) if holds(newest, &template) || means_the_same(set, newest, &template) => {
+            withdrawn = newest.meta.annotation(WITHDRAWS);
             newest.key.name.to_string()
         }
         _ => match all.iter().rev().find(|revision| holds(revision, &template)) {
@@ -85,6 +97,10 @@ pub fn revisions(set: &Set, plan: &mut Plan) -> Option<Revisions> {
                 // A rollback: the earlier revision becomes the newest (B-22).
                 let mut value = equal.value();
                 value["revision"] = json!(next_number);
+                withdrawn = newest.map(|newest| &*newest.key.name);
+                if passes_partition || equal.meta.annotation(WITHDRAWS).is_some() {
+                    value["metadata"]["annotations"][WITHDRAWS] = json!(withdrawn);
+                }
                 plan.update(CONTROLLER_REVISION, value);
                 equal.key.name.to_string()
             }
@@ -92,13 +108,18 @@ pub fn revisions(set: &Set, plan: &mut Plan) -> Option<Revisions> {
         },
     };
     let recorded = set.typed.status.as_ref().and_then(|s| s.current_revision.as_deref()).unwrap_or_default();
-    let current = all.iter().find(|r| &*r.key.name == recorded);
+    let withdrawn = withdrawn.filter(|name| {
+        set.partition() > Some(0)
+            && (set.options.rollback_passes_partition || set.options.rolls_back && *name != recorded)
+    });
+    let current = all.iter().find(|r| &*r.key.name == recorded && withdrawn != Some(recorded));
     let current_template = current.filter(|r| *r.key.name != *update).map(|r| self::template(r));
     Some(Revisions {
         current: current.map_or_else(|| update.clone(), |r| r.key.name.to_string()),
         update,
         collision_count,
         current_template,
+        withdrawn: withdrawn.map(str::to_owned),
         update_template: template,
     })
 }
@@ -111,6 +132,7 @@ fn recorded(set: &Set) -> Revisions {
         update: status.update_revision.unwrap_or_default(),
         collision_count: status.collision_count.unwrap_or(0),
         current_template: None,
+        withdrawn: None,
         update_template: Value::Null,
     }
 }

@@ -1,14 +1,15 @@
 //! A StatefulSet and its pods, as all phases use them.
 
-use std::ops::Range;
 use std::sync::Arc;
 
-use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec};
+use k8s_openapi::api::apps::v1::{RollingUpdateStatefulSetStrategy, StatefulSet, StatefulSetSpec};
 use k8s_openapi::api::core::v1::Pod;
 use stead_api::{LabelSelector, Object};
 use stead_json::Value;
+use stead_kinds::statefulset::CLAIMS_FOLLOW;
+use stead_kinds::statefulset::options::{Options, replica_ranges};
 
-use crate::derived::selects_single_pods;
+use crate::derived::{NumberSet, selects_single_pods};
 use crate::facts::{self, Availability};
 use crate::plan::{Note, Plan, View};
 
@@ -25,13 +26,26 @@ pub struct Set<'a> {
     /// The JSON, which has the template exactly as the user wrote it.
     pub value: Value,
     pub selector: LabelSelector,
+    pub options: Options,
+    /// The ordinals of the replicas.
+    pub wanted: NumberSet,
 }
 
 impl<'a> Set<'a> {
     pub fn of(view: View<'a>, object: &'a Arc<Object>) -> Set<'a> {
         let typed = object.view::<StatefulSet>();
         let selector = selector(&typed);
-        Set { view, object, value: object.value(), typed, selector }
+        let mut set = Set {
+            view,
+            object,
+            value: object.value(),
+            options: Options::of(&typed),
+            typed,
+            selector,
+            wanted: NumberSet::NONE,
+        };
+        set.wanted = replica_ranges(set.start(), set.replicas(), &set.options.reserved).into_iter().collect();
+        set
     }
 
     pub fn name(&self) -> &'a str {
@@ -69,9 +83,27 @@ impl<'a> Set<'a> {
         i64::from(self.spec().and_then(|s| s.ordinals.as_ref()).and_then(|o| o.start).unwrap_or(0))
     }
 
-    /// The ordinals of the replicas.
-    pub fn ordinals(&self) -> Range<i64> {
-        self.start()..self.start() + self.replicas()
+    /// The ordinals of the replicas, in ascending order.
+    pub fn replica_ordinals(&self) -> impl Iterator<Item = i64> {
+        self.wanted.iter()
+    }
+
+    pub fn rolling_update(&self) -> Option<&RollingUpdateStatefulSetStrategy> {
+        self.spec()?.update_strategy.as_ref()?.rolling_update.as_ref()
+    }
+
+    pub fn partition(&self) -> Option<i64> {
+        self.rolling_update()?.partition.map(i64::from)
+    }
+
+    /// Whether a pod with these labels leads the others.
+    pub fn is_leader(&self, labels: &stead_api::TextMap) -> bool {
+        self.options.leader.as_ref().is_some_and(|leader| leader.matches(labels))
+    }
+
+    /// Whether a pod has to have a volume of every claim template. One that is older than a template gets its volume when it is replaced.
+    pub fn needs_all_volumes(&self) -> bool {
+        self.object.meta.annotation(CLAIMS_FOLLOW).is_none()
     }
 
     /// Whether the selector can match pods with these shared labels.

@@ -10,9 +10,10 @@ use super::set::Set;
 use crate::derived::{Phase, PodState};
 use crate::names::STATEFUL_SET;
 use crate::plan::Plan;
+use crate::status::list;
 
 /// Writes the status if it has changed. Advances `revisions.current` when the rollout is complete (ST-06).
-pub fn write(set: &Set, pods: &Pods, revisions: &mut Revisions, plan: &mut Plan) {
+pub fn write(set: &Set, pods: &Pods, revisions: &mut Revisions, waits_for: Option<&str>, plan: &mut Plan) {
     let exists = |state: &PodState| state.phase != Phase::New;
     let is_at = |state: &PodState, name: &str| exists(state) && !state.is_terminating && revision(state) == name;
     let replicas = pods.count(exists) as i64;
@@ -24,7 +25,9 @@ pub fn write(set: &Set, pods: &Pods, revisions: &mut Revisions, plan: &mut Plan)
         plan.wake(at);
     }
 
-    if [updated, ready, replicas].iter().all(|n| *n == set.replicas()) {
+    // With a deadline, a revision whose pods never stay ready must not become the one to roll back to.
+    let proven = if set.options.progress_deadline_seconds.is_some() { available } else { ready };
+    if [updated, proven, replicas].iter().all(|n| *n == set.replicas()) {
         current = updated;
         revisions.complete();
     }
@@ -38,6 +41,11 @@ pub fn write(set: &Set, pods: &Pods, revisions: &mut Revisions, plan: &mut Plan)
     status["currentRevision"] = json!(revisions.current);
     status["updateRevision"] = json!(revisions.update);
     status["collisionCount"] = json!(revisions.collision_count);
+    let own = super::conditions::of(set, pods, revisions, waits_for, plan);
+    let of_others = list(&set.value["status"]["conditions"])
+        .iter()
+        .filter(|one| !super::conditions::TYPES.iter().any(|own| one["type"] == *own));
+    status["conditions"] = of_others.cloned().chain(own).collect();
     if !is_same(&set.value["status"], &status) {
         let mut value = set.value.clone();
         value["status"] = status;
@@ -45,11 +53,11 @@ pub fn write(set: &Set, pods: &Pods, revisions: &mut Revisions, plan: &mut Plan)
     }
 }
 
-/// Whether two statuses are equal. A missing count equals zero. Conditions of others do not cause a write, but the next write removes them
-/// (ST-09).
+/// Whether two statuses are equal. A missing count equals zero. Conditions of others do not cause a write (ST-09).
 fn is_same(old: &stead_json::Value, new: &stead_json::Value) -> bool {
     let counts =
         ["replicas", "readyReplicas", "currentReplicas", "updatedReplicas", "availableReplicas", "collisionCount"];
     counts.iter().all(|f| old[*f].as_i64().unwrap_or(0) == new[*f].as_i64().unwrap_or(0))
         && ["observedGeneration", "currentRevision", "updateRevision"].iter().all(|f| old[*f] == new[*f])
+        && list(&new["conditions"]).iter().all(|own| list(&old["conditions"]).contains(own))
 }

@@ -9,11 +9,12 @@ use stead_json::{Value, json};
 use super::matching::{self, BIND_COMPLETED, BOUND_BY_CONTROLLER};
 use super::objects::{claim_spec, class_of, default_class, was_told};
 use super::{directory, provision};
-use crate::finalizers;
-use crate::names::{CLAIM, VOLUME};
+use crate::names::{CLAIM, STORAGE_CLASS, VOLUME};
 use crate::plan::{Note, Plan, View};
 use crate::state::SELECTED_NODE;
+use crate::{facts, finalizers};
 
+const SHARED_CLASS_AFTER_SECONDS: i64 = 3;
 const PROTECTION: &str = "kubernetes.io/pvc-protection";
 pub const STORAGE_PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
 
@@ -129,6 +130,14 @@ fn bind_to_any(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
             "" => {
                 let message = "no persistent volumes available for this claim and no storage class is set";
                 Some(Note::normal(&claim.key, "FailedBinding", message))
+            }
+            // The same manifest may go on with a class or a volume for it.
+            "shared" => {
+                match facts::after(claim.meta.creation_timestamp.unwrap_or(view.now), SHARED_CLASS_AFTER_SECONDS) {
+                    at if at > view.now => plan.wake(at),
+                    _ => plan.create(STORAGE_CLASS, provision::shared_class()),
+                }
+                None
             }
             name => {
                 let message = format!("storageclass.storage.k8s.io \"{name}\" not found");

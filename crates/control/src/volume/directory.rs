@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use stead_api::Object;
+use stead_kinds::persistentvolume::SHARED_FROM;
 
 use super::matching;
 use super::objects::claim_spec;
@@ -44,6 +45,9 @@ pub fn volume_of<'a>(view: &View<'a>, claim: &Object) -> Option<&'a Arc<Object>>
 
 /// The node of a provisioned volume, if it still exists.
 pub fn node_of<'a>(view: &View<'a>, volume: &Object) -> Option<&'a Arc<Object>> {
+    if let Some(home) = volume.meta.annotation(SHARED_FROM) {
+        return view.get(NODE, "", home);
+    }
     let typed = volume.view::<PersistentVolume>();
     let required = typed.spec.as_ref()?.node_affinity.as_ref()?.required.as_ref()?;
     let is_it = |node: &&Arc<Object>| stead_kinds::pod::placement::node_selector_matches(required, node);

@@ -47,7 +47,7 @@ pub const CONTROLLER: Controller = Controller {
 };
 
 /// All pods of a group are paused together, and each volume takes a file descriptor.
-const MEMBERS_MAX: usize = 256;
+pub(crate) const MEMBERS_MAX: usize = 256;
 const API_VERSION: &str = "groupsnapshot.storage.k8s.io/v1";
 const KIND: &str = "VolumeGroupSnapshot";
 const BOUND: &str = "groupsnapshot.storage.kubernetes.io/volumegroupsnapshot-bound-protection";

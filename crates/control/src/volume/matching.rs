@@ -128,3 +128,12 @@ pub fn mismatch(volume: &Object, claim: &Object) -> Option<&'static str> {
     };
     (!selector.matches(&volume.meta.labels)).then_some("selector does not match")
 }
+
+/// Whether a claim is bound and as large as it requests.
+pub fn is_ready(claim: &Object) -> bool {
+    let typed = claim.view::<k8s_openapi::api::core::v1::PersistentVolumeClaim>();
+    let status = typed.status.as_ref().filter(|status| status.phase.as_deref() == Some("Bound"));
+    status
+        .and_then(|status| status.capacity.as_ref()?.get("storage")?.0.parse::<Quantity>().ok())
+        .is_some_and(|size| size >= requested(claim))
+}

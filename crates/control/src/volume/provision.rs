@@ -10,6 +10,7 @@ use std::sync::Arc;
 use k8s_openapi::api::storage::v1::StorageClass;
 use stead_api::{Key, Object};
 use stead_json::json;
+use stead_kinds::persistentvolume::{COPY_FROM, ENFORCE_SIZE, SHARED_FROM};
 
 use super::directory::{COPY_OF, DIRECTORY_MADE, HOSTNAME, PROVISIONED_BY};
 use super::objects::{VOLUME_PROTECTION, claim_spec, was_told};
@@ -61,10 +62,19 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
         return fail(plan, "claim.Spec.Selector is not supported for dynamic provisioning".into());
     }
     let selected = claim.meta.annotation(SELECTED_NODE);
-    let node = match (selected, &source) {
+    let (is_shared, is_limited) = match (switch(class, "shared"), switch(class, "enforceSize")) {
+        (Ok(is_shared), Ok(is_limited)) => (is_shared, is_limited),
+        (Err(why), _) | (_, Err(why)) => return fail(plan, why),
+    };
+    let node = match (selected, source.as_ref().and_then(|source| source.pinned)) {
+        // The first node is the last that a cluster loses.
+        _ if is_shared => view
+            .list(NODE, "")
+            .filter(|node| node.meta.annotation(VOLUMES_DIRECTORY).is_some())
+            .min_by_key(|node| node.meta.label("type") == Some("fake")),
         (Some(name), None) => view.get(NODE, "", name),
-        (Some(name), Some(source)) => Some(source.node).filter(|node| *node.key.name == *name),
-        (None, Some(source)) => Some(source.node),
+        (Some(name), Some(pinned)) => Some(pinned).filter(|node| *node.key.name == *name),
+        (None, Some(pinned)) => Some(pinned),
         (None, None) => any_node(view, claim),
     };
     let Some(node) = node else {
@@ -98,6 +108,16 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
     }});
     if let Some(source) = &source {
         volume["metadata"]["annotations"][COPY_OF] = json!(source.directory);
+        if *source.node != *node.key.name {
+            volume["metadata"]["annotations"][COPY_FROM] = json!(source.node);
+        }
+    }
+    if is_shared {
+        volume["metadata"]["annotations"][SHARED_FROM] = json!(&*node.key.name);
+        stead_kinds::defaulting::put(&mut volume["spec"], "nodeAffinity", None);
+    }
+    if is_limited {
+        volume["metadata"]["annotations"][ENFORCE_SIZE] = json!("true");
     }
     if let Some(options) = class.mount_options.as_ref().filter(|options| !options.is_empty()) {
         volume["spec"]["mountOptions"] = json!(options);
@@ -114,6 +134,19 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
         on_success: Some(success),
         on_failure: Some(Note::warning(&claim.key, "ProvisioningFailed", "{error}")),
     });
+}
+
+fn switch(class: &StorageClass, name: &str) -> Result<bool, String> {
+    let Some(text) = class.parameters.as_ref().and_then(|all| all.get(name)) else { return Ok(false) };
+    text.to_ascii_lowercase()
+        .parse()
+        .map_err(|_| format!("parameter {name} must be \"true\" or \"false\", not {text:?}"))
+}
+
+/// The class `shared`. It is created for the first claim that needs it, so that manifests can bring a class of that name.
+pub fn shared_class() -> stead_json::Value {
+    json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "shared"},
+        "provisioner": DIRECTORY_PROVISIONER, "parameters": {"shared": "true"}, "allowVolumeExpansion": true})
 }
 
 pub fn provisioned(claim: &Key, volume: &str) -> Note {

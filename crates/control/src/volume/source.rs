@@ -1,7 +1,8 @@
 //! The data source of a claim: another claim or a snapshot of its namespace, whose contents the new volume starts with (V-19,
 //! V-20).
 //!
-//! A provisioned volume is a directory on one node, so the copy is made there and the pods of the claim are scheduled there.
+//! A clone is made on the node of its source, so the pods of the claim are scheduled there. A snapshot can be restored on any node, also if its
+//! own is gone.
 //! Upstream: external-provisioner, getPVCSource.
 
 use std::sync::Arc;
@@ -10,14 +11,16 @@ use stead_api::{Object, Quantity};
 
 use super::snapshot::MANAGED_BY;
 use super::{directory, matching};
-use crate::names::{CLAIM, NODE, SNAPSHOT, SNAPSHOT_CONTENT};
+use crate::names::{CLAIM, SNAPSHOT, SNAPSHOT_CONTENT};
 use crate::plan::View;
 
 /// What a new volume is copied from.
 pub struct Source<'a> {
     /// The name of the directory.
     pub directory: String,
-    pub node: &'a Arc<Object>,
+    pub node: String,
+    /// The node on which the copy has to be made.
+    pub pinned: Option<&'a Arc<Object>>,
     /// For people: `claim data`.
     pub name: String,
 }
@@ -68,7 +71,12 @@ fn of_other_claim<'a>(view: &View<'a>, claim: &Object, name: &str, mode: Option<
     let node = directory::node_of(view, volume);
     let node =
         node.ok_or_else(|| format!("the node with the volume of persistentvolumeclaim \"{name}\" does not exist"))?;
-    Ok(Source { directory: volume.key.name.to_string(), node, name: format!("persistentvolumeclaim \"{name}\"") })
+    Ok(Source {
+        directory: volume.key.name.to_string(),
+        node: node.key.name.to_string(),
+        pinned: Some(node),
+        name: format!("persistentvolumeclaim \"{name}\""),
+    })
 }
 
 fn of_snapshot<'a>(view: &View<'a>, claim: &Object, name: &str) -> Result<Source<'a>, String> {
@@ -98,8 +106,7 @@ fn of_snapshot<'a>(view: &View<'a>, claim: &Object, name: &str) -> Result<Source
             "requested volume size {requested} is less than the size {size} for the source snapshot {name}"
         ));
     }
-    let node = view.get(NODE, "", content.meta.label(MANAGED_BY).unwrap_or_default());
-    let node = node.ok_or_else(|| format!("the node with snapshot {name} does not exist"))?;
+    let node = content.meta.label(MANAGED_BY).ok_or_else(|| format!("snapshot {name} is on no node"))?.to_owned();
     let directory = value["status"]["snapshotHandle"].as_str().unwrap_or(&content.key.name).to_owned();
-    Ok(Source { directory, node, name: format!("volumesnapshot \"{name}\"") })
+    Ok(Source { directory, node, pinned: None, name: format!("volumesnapshot \"{name}\"") })
 }

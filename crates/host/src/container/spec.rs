@@ -133,6 +133,14 @@ pub struct BindMount {
 }
 
 impl BindMount {
+    fn is_node_dev(&self) -> bool {
+        self.source == Path::new("/dev") && self.target == self.source
+    }
+
+    fn destination(&self) -> &Path {
+        if self.is_node_dev() { Path::new(crate::shim::node_dev::STAGED) } else { &self.target }
+    }
+
     /// A bind mount of the runtime's own, without mount propagation.
     pub fn own(source: std::path::PathBuf, target: &str, read_only: bool) -> BindMount {
         let target = target.into();
@@ -286,7 +294,8 @@ fn mounts(spec: &ContainerSpec, context: &Context) -> Vec<Value> {
     // A mount point has to be mounted before the mounts below it.
     let mut binds: Vec<&BindMount> = std::iter::once(&shm).chain(context.mounts).collect();
     binds.sort_by_key(|m| m.target.components().count());
-    let overridden = |value: &Value| binds.iter().any(|b| value["destination"] == b.target.display().to_string());
+    let overridden =
+        |value: &Value| binds.iter().any(|b| value["destination"] == b.destination().display().to_string());
     all.retain(|system| !overridden(system));
     let bind_values = binds.iter().map(|b| {
         let propagation = match b.propagation {
@@ -299,7 +308,7 @@ fn mounts(spec: &ContainerSpec, context: &Context) -> Vec<Value> {
         if b.recursive_read_only {
             options.push("rro");
         }
-        json!({"destination": b.target, "type": "bind", "source": b.source, "options": options})
+        json!({"destination": b.destination(), "type": "bind", "source": b.source, "options": options})
     });
     all.extend(bind_values);
     all
@@ -392,6 +401,10 @@ pub fn oci(spec: &ContainerSpec, context: &Context, seccomp_profile: Option<Valu
     if spec.security.no_new_privileges {
         // Set only if true: libcontainer treats any value as true when it decides how to load the seccomp filter.
         config["process"]["noNewPrivileges"] = json!(true);
+    }
+    if context.mounts.iter().any(BindMount::is_node_dev) {
+        config["hooks"] =
+            json!({"createContainer": [{"path": "/proc/self/exe", "args": ["stead", "shim", "dev", context.root]}]});
     }
     let shares = context.mounts.iter().map(|m| m.propagation);
     if let Some(most) = shares.filter(|p| *p != Propagation::None).max_by_key(|p| *p == Propagation::Bidirectional) {

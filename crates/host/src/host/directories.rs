@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Component, Path, PathBuf};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use stead_node::action::{ContainerRef, CopiedDirectory, Observation, Reason};
@@ -17,6 +18,22 @@ use crate::{Host, copy, mount};
 const FROZEN: &str = "frozen";
 
 impl Host {
+    /// Tells the nodes of a process about each other, because they share volumes and copy each other's snapshots.
+    pub fn introduce(hosts: &BTreeMap<String, Arc<Host>>) {
+        for host in hosts.values() {
+            let _ = host.neighbours.set(hosts.values().map(Arc::downgrade).collect());
+        }
+    }
+
+    fn neighbours(&self) -> Vec<Arc<Host>> {
+        self.neighbours.get().into_iter().flatten().filter_map(Weak::upgrade).collect()
+    }
+
+    /// The directories in which pods of this node may have provisioned volumes.
+    fn volume_directories(&self) -> Vec<PathBuf> {
+        self.neighbours().iter().map(|host| host.paths.volumes()).chain([self.paths.volumes()]).collect()
+    }
+
     /// Refuses a path that is not below the directory for volumes.
     fn require_volume(&self, path: &Path, reason: Reason) -> Result<(), Fault> {
         let volumes = self.paths.volumes();
@@ -29,6 +46,7 @@ impl Host {
 
     pub(super) fn delete_directory(&self, path: &Path) -> Result<Observation, Fault> {
         self.require_volume(path, Reason::FailedCleanup)?;
+        mount::quota::lift(path);
         for path in [path, &copy::partial(path)] {
             match mount::loop_device::detach_below(path).and_then(|()| fs::remove_dir_all(path)) {
                 Err(e) if e.kind() != io::ErrorKind::NotFound => {
@@ -48,13 +66,24 @@ impl Host {
             made.map_err(|message| Fault { reason: Reason::ProvisioningFailed, message })?;
             return Ok(Observation::DirectoryCopied { path: to.to_path_buf(), copied: CopiedDirectory::default() });
         };
-        self.require_volume(from, Reason::ProvisioningFailed)?;
+        let neighbours = self.neighbours();
+        let hosts = if neighbours.is_empty() { vec![self] } else { neighbours.iter().map(Arc::as_ref).collect() };
+        hosts
+            .iter()
+            .find(|host| from.starts_with(host.paths.volumes()))
+            .unwrap_or(&self)
+            .require_volume(from, Reason::ProvisioningFailed)?;
         let begin = Instant::now();
         let mut copied = CopiedDirectory::default();
         // It is there only if it is complete.
         if !to.exists() {
             let paused = Cell::new(Duration::ZERO);
-            let pause = || Pause::begin(self, &[from.to_owned()], to, Some(&paused));
+            let pause = || {
+                hosts
+                    .iter()
+                    .map(|host| Pause::begin(host, &[from.to_owned()], Some(&paused)))
+                    .collect::<io::Result<Vec<_>>>()
+            };
             let made = copy::copy(from, to, pause).map_err(|error| {
                 let message = format!("copy {} to {}: {error}", from.display(), to.display());
                 Fault { reason: Reason::ProvisioningFailed, message }
@@ -90,8 +119,7 @@ impl Host {
     /// # Errors
     /// When one does not stand still.
     pub fn pause_users_of_volumes(&self) -> io::Result<Pause<'_>> {
-        let volumes = self.paths.volumes();
-        Pause::begin(self, std::slice::from_ref(&volumes), &volumes.join("backup"), None)
+        Pause::begin(self, &self.volume_directories(), None)
     }
 
     /// Begins to copy one volume of a group, in place of what an earlier attempt has left.
@@ -122,9 +150,9 @@ impl Host {
     /// # Errors
     /// When one does not stand still.
     pub fn pause_users_of(&self, names: &[&str]) -> io::Result<Pause<'_>> {
-        let volumes = self.paths.volumes();
-        let directories: Vec<PathBuf> = names.iter().map(|name| volumes.join(name)).collect();
-        Pause::begin(self, &directories, &volumes.join("group"), None)
+        let directories: Vec<PathBuf> =
+            self.volume_directories().iter().flat_map(|volumes| names.iter().map(|name| volumes.join(name))).collect();
+        Pause::begin(self, &directories, None)
     }
 
     /// The running containers of pods that have mounted one of these directories or something in it.
@@ -200,17 +228,13 @@ pub struct Pause<'a> {
 }
 
 impl<'a> Pause<'a> {
-    fn begin(
-        host: &'a Host,
-        volumes: &[PathBuf],
-        copy: &Path,
-        lasted: Option<&'a Cell<Duration>>,
-    ) -> io::Result<Pause<'a>> {
+    fn begin(host: &'a Host, volumes: &[PathBuf], lasted: Option<&'a Cell<Duration>>) -> io::Result<Pause<'a>> {
         let closed = host.gate.close()?;
         let using = host.users_of(volumes)?.into_iter().map(|container| (host.container_group(&container), container));
         // What a person has paused stays so.
         let (groups, containers): (Vec<_>, Vec<_>) = using.filter(|(group, _)| !host.cgroups.is_frozen(group)).unzip();
-        let record = copy.with_extension(FROZEN);
+        // The gate lets a node have one pause at a time.
+        let record = host.paths.volumes().join("pause").with_extension(FROZEN);
         if !groups.is_empty() {
             fs::write(&record, groups.join("\n"))?;
         }

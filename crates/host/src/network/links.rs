@@ -211,6 +211,12 @@ impl Links {
         if let Some(&ip) = self.pods.get(uid) {
             return Ok(ip);
         }
+        // A stable address is in the range of no node.
+        let is_stable =
+            |ip: &Ipv4Addr| self.pod_range.contains(*ip) && !self.nodes.values().any(|pool| pool.range().contains(*ip));
+        if let Some(ip) = wanted.filter(|ip| is_stable(ip) && !self.pods.values().any(|used| used == ip)) {
+            return Ok(ip);
+        }
         let pool = self.nodes.get_mut(node).ok_or_else(|| fail("find node", node, "it has no pod range here"))?;
         if let Some(ip) = wanted
             && pool.claim(ip)

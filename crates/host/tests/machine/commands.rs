@@ -150,7 +150,7 @@ fn a_pod_can_have_a_user_namespace() {
         let spec = SandboxSpec { user_namespace: true, share_process_namespace: shares, sysctls, ..sandbox(pod) };
         let made = world.perform(Action::EnsureSandbox(Box::new(spec)));
         assert!(matches!(made, Observation::Sandbox(_)), "{made:?}");
-        let directory = VolumeSource::Directory { path: world.dir.join("kept") };
+        let directory = VolumeSource::Directory { limit: None, path: world.dir.join("kept") };
         let fs_group = Some(FsGroup { gid: 2000, only_on_root_mismatch: true });
         let volumes = vec![Volume { name: "v".into(), source: directory, fs_group }];
         world.perform(Action::EnsureVolumes { pod: pod.into(), volumes });
@@ -209,7 +209,7 @@ fn mount_points_behind_symlinks_are_resolved() {
     world.sandbox("uid-1");
     let directory = |name: &str| Volume {
         name: name.into(),
-        source: VolumeSource::Directory { path: world.dir.join(name) },
+        source: VolumeSource::Directory { limit: None, path: world.dir.join(name) },
         fs_group: None,
     };
     let volumes = vec![directory("app"), directory("data")];

@@ -224,6 +224,7 @@ pub fn sandbox(uid: &str) -> SandboxSpec {
         host_ipc: false,
         share_process_namespace: false,
         user_namespace: false,
+        address: None,
         runtime_handler: String::new(),
         resolv_conf: NodeFile::Text("nameserver 10.96.0.10\n".into()),
         sysctls: BTreeMap::new(),

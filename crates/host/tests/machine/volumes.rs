@@ -68,7 +68,8 @@ fn fs_group_is_applied_once_for_all_pods_that_use_a_volume() {
     let database = claim.join("pg");
     let mount = |world: &World, uid: &str, only_on_root_mismatch: bool| {
         let fs_group = Some(FsGroup { gid: 2000, only_on_root_mismatch });
-        let volumes = vec![Volume { fs_group, ..volume("claim", VolumeSource::Directory { path: claim.clone() }) }];
+        let volumes =
+            vec![Volume { fs_group, ..volume("claim", VolumeSource::Directory { limit: None, path: claim.clone() }) }];
         let mounted = world.perform(Action::EnsureVolumes { pod: uid.into(), volumes });
         assert_eq!(mounted, Observation::Volumes { pod: uid.into() });
         std::fs::metadata(&database).map_or(0, |meta| meta.mode() & 0o7777)
@@ -126,7 +127,7 @@ fn volumes_are_shared_by_containers_and_mounted_as_specified() {
             volume("host", VolumeSource::HostPath { path: host.clone(), kind: HostPathKind::DirectoryOrCreate }),
             Volume {
                 fs_group: Some(FsGroup { gid: 2000, only_on_root_mismatch: false }),
-                ..volume("claim", VolumeSource::Directory { path: claim.clone() })
+                ..volume("claim", VolumeSource::Directory { limit: None, path: claim.clone() })
             },
         ],
     );
@@ -349,7 +350,7 @@ fn copies_show_a_volume_at_one_moment() {
     std::fs::create_dir_all(&many).unwrap();
     (0..1000).for_each(|file| std::fs::write(many.join(file.to_string()), "").unwrap());
     world.sandbox("uid-1");
-    ensure(&world, vec![volume("claim", VolumeSource::Directory { path: from.clone() })]);
+    ensure(&world, vec![volume("claim", VolumeSource::Directory { limit: None, path: from.clone() })]);
     let script = "cd /data; i=$(cat 8 || echo 0); while :; do i=$((i+1)); for f in 1 2 3 4 5 6 7 8; do echo $i > new; mv new $f; done; done";
     let start = |attempt| {
         let mut spec = ContainerSpec { mounts: vec![mount("claim", "/data")], ..container("uid-1", "main", script) };

@@ -56,6 +56,8 @@ pub enum ProbeResult {
 pub enum Hook {
     PostStart,
     PreStop,
+    /// A controller has asked for it.
+    Requested,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

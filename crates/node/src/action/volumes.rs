@@ -21,7 +21,8 @@ pub enum VolumeSource {
     /// A path on the node, checked or created according to `hostPath.type`.
     HostPath { path: PathBuf, kind: HostPathKind },
     /// The directory of a provisioned volume. Created with mode 0777 if it is missing, and not removed with the pod.
-    Directory { path: PathBuf },
+    /// With a limit, the file system has to refuse more bytes.
+    Directory { path: PathBuf, limit: Option<u64> },
     /// A provisioned block volume: the same directory, with a file of at least this size that containers get as a device.
     Disk { path: PathBuf, bytes: u64 },
     /// The directory of a `local` volume, which has to exist.

@@ -202,16 +202,22 @@ impl NodeAgent {
         hook: Hook,
         result: Result<Option<String>, String>,
     ) {
-        let Some(run) = self.newest_run(container) else { return };
-        let failed = match hook {
-            Hook::PostStart => {
+        let failed = match (hook, self.newest_run(container)) {
+            (Hook::Requested, _) => {
+                if let Some(hook) = self.state_by_container(container).and_then(|state| state.requested_hook.as_mut()) {
+                    hook.finish(result.err(), now);
+                }
+                return;
+            }
+            (_, None) => return,
+            (Hook::PostStart, Some(run)) => {
                 run.post_start = HookState::Done;
                 if result.is_err() {
                     run.must_restart = Some("FailedPostStartHook".into());
                 }
                 Event::warning("FailedPostStartHook", "PostStartHook failed")
             }
-            Hook::PreStop => {
+            (Hook::PreStop, Some(run)) => {
                 run.pre_stop = HookState::Done;
                 Event::warning("FailedPreStopHook", "PreStopHook failed")
             }

@@ -36,6 +36,7 @@ impl NodeAgent {
         let shutdown_at = shutdown_at.filter(|_| !self.is_needed_as_driver(uid, now));
         let Some(state) = self.pods.get_mut(uid) else { return };
         state.shutdown_at = shutdown_at;
+        self.outputs.extend(crate::pod::requested_hook::begin(state, now).map(Output::Act));
         self.admit(uid, snapshot, now);
         self.allocate_resize(uid);
         self.count_usage(uid, now);
@@ -338,6 +339,7 @@ fn issued(state: &mut PodState, action: &Action, now: Timestamp) {
         Action::FindImage { .. }
         | Action::PullImage { .. }
         | Action::RemoveImage { .. }
+        | Action::RunHook { hook: Hook::Requested, .. }
         | Action::LookAtDisk
         | Action::MeasurePods { .. }
         | Action::DeleteDirectory { .. }

@@ -216,7 +216,7 @@ pub struct VolumesDigest {
 impl VolumesDigest {
     pub fn of(volumes: &[Volume]) -> VolumesDigest {
         let directory = |volume: &Volume| match &volume.source {
-            VolumeSource::Directory { path } | VolumeSource::Disk { path, .. } => Some(path.clone()),
+            VolumeSource::Directory { path, .. } | VolumeSource::Disk { path, .. } => Some(path.clone()),
             _ => None,
         };
         let growing = volumes.iter().find_map(|volume| match &volume.source {
@@ -278,6 +278,7 @@ pub struct PodState {
     pub evicted: Option<String>,
     /// Whether its writable layers and emptyDirs were removed.
     pub is_emptied: bool,
+    pub requested_hook: Option<Box<super::requested_hook::RequestedHook>>,
     /// Whether the node is under disk pressure, so that ended containers and pods free their storage at once.
     pub reclaims_storage: bool,
     /// Whether the pod is stopped because the node's lease has expired and another node may run its replacement.
@@ -318,6 +319,7 @@ impl PodState {
             rejected: None,
             evicted: None,
             is_emptied: false,
+            requested_hook: None,
             reclaims_storage: false,
             is_fenced: false,
             shutdown_at: None,

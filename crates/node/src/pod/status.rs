@@ -323,7 +323,10 @@ fn conditions(
         };
         list.insert("AllContainersRestarting", is);
     }
-    merge(old.conditions.as_deref().unwrap_or_default(), list, typed.metadata.generation, now)
+    super::requested_hook::with_answer(
+        pod,
+        merge(old.conditions.as_deref().unwrap_or_default(), list, typed.metadata.generation, now),
+    )
 }
 
 /// PodResizePending and PodResizeInProgress.

@@ -7,14 +7,15 @@ use std::path::Path;
 
 use jiff::Timestamp;
 use stead_api::{Key, Object};
+use stead_kinds::persistentvolume::COPY_FROM;
 
 use crate::action::{Action, CopiedDirectory, Failure};
 use crate::agent::NodeAgent;
 use crate::agent::messages::Output;
 use crate::event::{Event, InvolvedObject};
-use crate::volume::directory;
 use crate::volume::directory_owner::{DirectoryOwner, SNAPSHOTS, VOLUMES};
 use crate::volume::first_mount::DIRECTORY_MADE;
+use crate::volume::{directory, directory_on};
 
 /// The volume whose directory a volume starts as a copy of.
 const COPY_OF: &str = "stead.local/copy-of";
@@ -26,8 +27,12 @@ impl NodeAgent {
     pub(crate) fn copy_directory(&mut self, key: &Key, object: &Object) {
         let source = object.meta.annotation(COPY_OF).filter(|source| is_name(source));
         let is_made = object.meta.annotation(DIRECTORY_MADE) == Some("true");
-        let is_here = |_: &&str| DirectoryOwner::of(object, &self.config.name).is_here;
-        let Some(source) = source.filter(is_here).filter(|_| !is_made && !object.meta.is_deleting()) else {
+        let (is_here, from_node) =
+            (|| DirectoryOwner::of(object, &self.config.name).is_here, object.meta.annotation(COPY_FROM));
+        let Some(source) = source
+            .filter(|_| is_here() || from_node == Some(&self.config.name))
+            .filter(|_| !is_made && !object.meta.is_deleting())
+        else {
             if let Some(source) = self.reclaim.copies.remove(key) {
                 // Somebody may want to delete it.
                 for kind in [VOLUMES, SNAPSHOTS] {
@@ -37,7 +42,7 @@ impl NodeAgent {
             return;
         };
         self.reclaim.copies.insert(key.clone(), source.to_owned());
-        if object.meta.annotation(GROUP_HANDLE).is_some() {
+        if object.meta.annotation(GROUP_HANDLE).is_some() || !is_here() {
             return;
         }
         let step = self.reclaim.steps.entry(key.clone()).or_default();
@@ -48,7 +53,7 @@ impl NodeAgent {
         if self.reclaim.made.contains(key) {
             return self.mark_directory_made(key, object);
         }
-        let from = self.has_directory(source).then(|| directory(&self.config, source));
+        let from = self.has_directory(source).then(|| directory_on(&self.config, from_node, source));
         self.outputs.push(Output::Act(Action::CopyDirectory { from, to: directory(&self.config, &key.name) }));
     }
 
@@ -98,6 +103,6 @@ impl NodeAgent {
 }
 
 /// Whether this can be the name of a directory beside others.
-fn is_name(text: &str) -> bool {
+pub(super) fn is_name(text: &str) -> bool {
     !text.is_empty() && !text.starts_with('.') && !text.contains('/')
 }

@@ -56,7 +56,7 @@ impl NodeAgent {
         (self.csi.state, self.csi.is_due) = (Some(state), true);
     }
 
-    /// Syncs the pods whose volumes are not mounted: an attachment, a CSIDriver or a Secret has changed.
+    /// Syncs the pods whose volumes are not mounted: an attachment, an address, a CSIDriver or a Secret has changed.
     pub(crate) fn retry_unmounted(&mut self) {
         let waiting = self
             .pods

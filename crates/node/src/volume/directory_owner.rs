@@ -52,7 +52,7 @@ pub(crate) fn resource(key: &Key) -> Resource {
 pub fn node_of_directory(object: &Object) -> Option<String> {
     match object.key.kind {
         SNAPSHOTS => object.meta.label(MANAGED_BY).map(str::to_owned),
-        VOLUMES => reclaim::hostnames(&object.view())?.next().cloned(),
+        VOLUMES => reclaim::hostnames(&object.view())?.first().copied().cloned(),
         _ => None,
     }
 }

@@ -55,7 +55,7 @@ impl NodeAgent {
             let Output::Act(Action::EnsureVolumes { pod, volumes }) = output else { continue };
             let mut checks = Vec::new();
             for volume in volumes.iter() {
-                let (VolumeSource::Directory { path } | VolumeSource::Disk { path, .. }) = &volume.source else {
+                let (VolumeSource::Directory { path, .. } | VolumeSource::Disk { path, .. }) = &volume.source else {
                     continue;
                 };
                 let key = key_of(path);

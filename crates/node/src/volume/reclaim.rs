@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use stead_api::request::{PatchType, Verb};
 use stead_api::{Key, Object};
 use stead_json::{Value, json};
+use stead_kinds::persistentvolume::SHARED_FROM;
 
 use crate::action::{Action, Failure, PodUid};
 use crate::agent::NodeAgent;
@@ -183,12 +184,20 @@ impl NodeAgent {
 
 /// Whether the volume's node affinity names this node. A volume without node affinity is on every node.
 pub(crate) fn is_on(volume: &PersistentVolume, node: &str) -> bool {
-    hostnames(volume).is_none_or(|mut names| names.any(|name| name == node))
+    hostnames(volume).is_none_or(|names| names.into_iter().any(|name| name == node))
 }
 
-/// The nodes that a volume's node affinity names, if it has one.
-pub(super) fn hostnames(volume: &PersistentVolume) -> Option<impl Iterator<Item = &String>> {
+/// The node of a shared volume, or those that a volume's node affinity names, if it has one.
+pub(super) fn hostnames(volume: &PersistentVolume) -> Option<Vec<&String>> {
+    if let Some(home) = volume.metadata.annotations.as_ref().and_then(|all| all.get(SHARED_FROM)) {
+        return Some(vec![home]);
+    }
     let terms = &volume.spec.as_ref()?.node_affinity.as_ref()?.required.as_ref()?.node_selector_terms;
     let expressions = terms.iter().flat_map(|term| term.match_expressions.iter().flatten());
-    Some(expressions.filter(|one| one.key == "kubernetes.io/hostname").flat_map(|one| one.values.iter().flatten()))
+    Some(
+        expressions
+            .filter(|one| one.key == "kubernetes.io/hostname")
+            .flat_map(|one| one.values.iter().flatten())
+            .collect(),
+    )
 }

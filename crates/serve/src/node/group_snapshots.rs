@@ -84,18 +84,16 @@ fn host<'a>(server: &'a Server, node: &str) -> Result<&'a Arc<Host>> {
 
 /// Returns the moment that the copies show.
 fn copy(server: &Server, members: &[MemberCopy]) -> Result<Timestamp> {
-    let (mut copies, mut sources) = (Vec::new(), BTreeMap::<&str, Vec<&str>>::new());
+    let (mut copies, mut sources) = (Vec::new(), Vec::new());
     for MemberCopy { node, from, to, is_unused } in members {
         copies.push(
             host(server, node)?.copy_member(from, to, *is_unused).with_context(|| format!("copy volume {from}"))?,
         );
-        sources.entry(node).or_default().push(from);
+        sources.push(from.as_str());
     }
     // In the order of the nodes' names, as a backup does, so that neither waits for a node that the other holds.
-    let pauses = sources
-        .iter()
-        .map(|(node, volumes)| Ok(host(server, node)?.pause_users_of(volumes)?))
-        .collect::<Result<Vec<_>>>()?;
+    let hosts = server.hosts.get().into_iter().flat_map(BTreeMap::values);
+    let pauses = hosts.map(|host| host.pause_users_of(&sources)).collect::<Result<Vec<_>, _>>()?;
     let moment = clock::now();
     copies.iter_mut().try_for_each(VolumeCopies::settle)?;
     drop(pauses);

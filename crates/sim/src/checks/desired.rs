@@ -95,11 +95,18 @@ fn lacks_claim(snapshot: &Snapshot, pod: &Object) -> bool {
     pod.meta.controller().is_none() && claims.any(|name| snapshot.find(CLAIM, &pod.key.namespace, name).is_none())
 }
 
+fn waits_for_dependency(set: &stead_json::Value) -> bool {
+    set["status"]["conditions"].as_array().into_iter().flatten().any(|one| one["reason"] == "WaitingForDependency")
+}
+
 fn workload_is_desired(object: &Object) -> Result<(), String> {
     let value = match object.key.kind {
         STATEFUL_SET | DEPLOYMENT | REPLICA_SET => object.value(),
         _ => return Ok(()),
     };
+    if waits_for_dependency(&value) {
+        return Ok(());
+    }
     let (spec, status) = (&value["spec"], &value["status"]);
     let wanted = spec["replicas"].as_i64().unwrap_or(1);
     let number = |field: &str| status[field].as_i64().unwrap_or(0);
@@ -112,8 +119,9 @@ fn workload_is_desired(object: &Object) -> Result<(), String> {
         return Err(format!("{} wants {wanted}: {value}", object.key));
     }
     let strategy = &spec["updateStrategy"];
-    let is_whole =
-        strategy["type"] == "RollingUpdate" && strategy["rollingUpdate"]["partition"].as_i64().unwrap_or(0) == 0;
+    let is_whole = value["metadata"]["annotations"]["stead.local/paused"] != "true"
+        && strategy["type"] == "RollingUpdate"
+        && strategy["rollingUpdate"]["partition"].as_i64().unwrap_or(0) == 0;
     if object.key.kind == STATEFUL_SET && is_whole && status["currentRevision"] != status["updateRevision"] {
         return Err(format!("{} has not rolled out: {status}", object.key));
     }
@@ -126,10 +134,12 @@ fn claims_follow_policy(snapshot: &Snapshot, object: &Object) -> Result<(), Stri
     let Some(spec) = &set.spec else { return Ok(()) };
     let policy = spec.persistent_volume_claim_retention_policy.as_ref();
     let is_owned = policy.and_then(|policy| policy.when_deleted.as_deref()) == Some("Delete");
-    let first = super::first_ordinal(&set);
+    if waits_for_dependency(&object.value()) {
+        return Ok(());
+    }
     for template in spec.volume_claim_templates.iter().flatten() {
         let template = template.metadata.name.as_deref().unwrap_or_default();
-        for ordinal in first..first + super::replicas(&set) {
+        for ordinal in super::ordinals(&set) {
             let name = format!("{template}-{}-{ordinal}", object.key.name);
             let claim = snapshot.find(CLAIM, &object.key.namespace, &name);
             let Some(claim) = claim.filter(|claim| !claim.meta.is_deleting()) else { continue };

@@ -7,7 +7,7 @@ use stead_control::names::{CLAIM, POD, REPLICA_SET, STATEFUL_SET};
 use stead_store::Event;
 
 use super::{
-    COUNTED, ORDER, Verdict, first_ordinal, is_finished, is_ordered, is_ready, replicas, starts_deletion, violated,
+    COUNTED, ORDER, Verdict, extensions, is_finished, is_ordered, is_ready, ordinals, starts_deletion, violated,
 };
 use crate::ledger::Ledger;
 
@@ -25,7 +25,10 @@ pub fn of_creation(ledger: &Ledger, event: &Event) -> Verdict {
         }
     }
     let set_name = set.metadata.name.as_deref().unwrap_or_default();
-    for lower in first_ordinal(&set)..ordinal {
+    if !ordinals(&set).contains(&ordinal) {
+        return violated(&ORDER, format!("{} was made and is no replica", pod.key));
+    }
+    for lower in ordinals(&set).into_iter().filter(|lower| *lower < ordinal) {
         let name = format!("{set_name}-{lower}");
         let found = ledger.find(POD, &pod.key.namespace, &name);
         let fine = found.is_some_and(|o| !o.meta.is_deleting() && is_ready(&o.view::<Pod>()));
@@ -42,13 +45,15 @@ pub fn of_removal(ledger: &Ledger, event: &Event) -> Verdict {
     let starts = starts_deletion(event);
     let Some((set, ordinal)) = ledger.set_of(pod).filter(|(set, _)| starts && is_ordered(set)) else { return Ok(()) };
     let is_going = set.metadata.deletion_timestamp.is_some();
-    if is_going || ordinal < first_ordinal(&set) + replicas(&set) || ledger.is_excused(pod) {
+    if is_going || ordinals(&set).contains(&ordinal) || ledger.is_excused(pod) {
         return Ok(());
     }
     let set_name = set.metadata.name.as_deref().unwrap_or_default();
     let higher = ledger.list(POD).find(|other| {
         other.key.namespace == pod.key.namespace
-            && ledger.set_of(other).is_some_and(|(s, n)| n > ordinal && s.metadata.uid == set.metadata.uid)
+            && ledger
+                .set_of(other)
+                .is_some_and(|(s, n)| n > ordinal && !ordinals(&set).contains(&n) && s.metadata.uid == set.metadata.uid)
     });
     match higher {
         Some(higher) => violated(&ORDER, format!("{} of {set_name} goes before {}", pod.key, higher.key)),
@@ -68,10 +73,10 @@ pub fn of_parallel(ledger: &Ledger) -> Verdict {
     for object in ledger.list(STATEFUL_SET).filter(|set| !set.meta.is_deleting()) {
         let set = object.view::<StatefulSet>();
         let namespace = &*object.key.namespace;
-        if is_ordered(&set) || ledger.is_namespace_going(namespace) {
+        if is_ordered(&set) || extensions::has_to_wait(ledger, &set) || ledger.is_namespace_going(namespace) {
             continue;
         }
-        let ordinals = || first_ordinal(&set)..first_ordinal(&set) + replicas(&set);
+        let ordinals = || ordinals(&set).into_iter();
         let pod = |ordinal: i32| ledger.find(POD, namespace, &format!("{}-{ordinal}", object.key.name));
         let is_strange = |pod: &Object| pod.meta.controller().is_none_or(|owner| owner.uid != object.meta.uid);
         // If a pod cannot be created, it is retried later together with the following ones.

@@ -8,20 +8,24 @@ use stead_api::Object;
 use stead_control::names::POD;
 use stead_store::Event;
 
-use super::{ROLLOUT, Verdict, first_ordinal, is_finished, is_ready, replicas, starts_deletion, violated};
+use super::{
+    ROLLOUT, Verdict, extensions, first_ordinal, is_finished, is_ready, option, ordinals, replicas, starts_deletion,
+    violated,
+};
 use crate::ledger::Ledger;
 
-const REVISION: &str = "controller-revision-hash";
+pub const REVISION: &str = "controller-revision-hash";
 
-/// Rollout: checks the deletion of a pod whose ordinal is in its StatefulSet's range. Only a rolling update may be the reason.
+/// Rollout: checks the deletion, or the update in place, of a pod whose ordinal is in its StatefulSet's range. Only a rolling update may be the reason.
 pub fn of_removal(ledger: &Ledger, event: &Event, now: Timestamp) -> Verdict {
-    let pod = &event.object;
-    if !starts_deletion(event) || ledger.is_excused(pod) || is_finished(&pod.view::<Pod>()) {
+    let Some(pod) = &event.old else { return Ok(()) };
+    let is_in_place = pod.meta.label(REVISION) != event.object.meta.label(REVISION);
+    if !(starts_deletion(event) || is_in_place) || ledger.is_excused(&event.object) || is_finished(&pod.view::<Pod>()) {
         return Ok(());
     }
     let Some((set, ordinal)) = ledger.set_of(pod) else { return Ok(()) };
     let index = ordinal - first_ordinal(&set);
-    if set.metadata.deletion_timestamp.is_some() || !(0..replicas(&set)).contains(&index) {
+    if set.metadata.deletion_timestamp.is_some() || !ordinals(&set).contains(&ordinal) {
         return Ok(());
     }
     let newest = newest(&set);
@@ -32,10 +36,17 @@ pub fn of_removal(ledger: &Ledger, event: &Event, now: Timestamp) -> Verdict {
         return violated(&ROLLOUT, format!("{} goes under OnDelete", pod.key));
     };
     let partition = rolling.partition.unwrap_or(0);
-    if index < partition {
+    let may_pass = option(&set, "rollback-passes-partition").or(option(&set, "auto-rollback")).is_some()
+        && extensions::is_withdrawn(ledger, &set, pod);
+    if index < partition && !may_pass {
         return violated(&ROLLOUT, format!("{} goes, below the partition of {partition}", pod.key));
     }
-    let down = (0..replicas(&set)).filter(|other| is_down(ledger, &set, pod, *other, now)).count() as i32;
+    let down = ordinals(&set).into_iter().filter(|other| is_down(ledger, &set, pod, *other, now)).count() as i32;
+    extensions::of_update(ledger, &set, event, down)?;
+    // It serves nobody.
+    if !is_ready(&pod.view()) {
+        return Ok(());
+    }
     let most = max_unavailable(&rolling, replicas(&set));
     if down >= most {
         return violated(&ROLLOUT, format!("{} goes, {down} are down and maxUnavailable is {most}", pod.key));
@@ -62,12 +73,12 @@ pub fn of_creation(ledger: &Ledger, event: &Event) -> Verdict {
     Ok(())
 }
 
-fn newest(set: &StatefulSet) -> &str {
+pub fn newest(set: &StatefulSet) -> &str {
     set.status.as_ref().and_then(|s| s.update_revision.as_deref()).unwrap_or_default()
 }
 
 /// `None` with OnDelete.
-fn rolling(set: &StatefulSet) -> Option<RollingUpdateStatefulSetStrategy> {
+pub fn rolling(set: &StatefulSet) -> Option<RollingUpdateStatefulSetStrategy> {
     let strategy = set.spec.as_ref().and_then(|s| s.update_strategy.as_ref());
     let is_on_delete = strategy.and_then(|s| s.type_.as_deref()) == Some("OnDelete");
     (!is_on_delete).then(|| strategy.and_then(|s| s.rolling_update.clone()).unwrap_or_default())
@@ -87,11 +98,14 @@ fn max_unavailable(rolling: &RollingUpdateStatefulSetStrategy, replicas: i32) ->
 
 /// Whether a pod is missing, terminating, or not available at the newest revision. Outdated pods that are not available do not count,
 /// because replacing them can only help.
-fn is_down(ledger: &Ledger, set: &StatefulSet, like: &Object, index: i32, now: Timestamp) -> bool {
-    let name = format!("{}-{}", set.metadata.name.as_deref().unwrap_or_default(), first_ordinal(set) + index);
+fn is_down(ledger: &Ledger, set: &StatefulSet, like: &Object, ordinal: i32, now: Timestamp) -> bool {
+    let name = format!("{}-{}", set.metadata.name.as_deref().unwrap_or_default(), ordinal);
     let Some(pod) = ledger.find(POD, &like.key.namespace, &name) else { return true };
     let is_outdated = pod.meta.label(REVISION) != Some(newest(set));
-    pod.meta.is_deleting() || (!is_outdated && !is_available(set, &pod.view::<Pod>(), now))
+    let value = pod.value();
+    // After an update in place, the status may still be that of the old container.
+    let is_stale = value["status"]["containerStatuses"][0]["image"] != value["spec"]["containers"][0]["image"];
+    pod.meta.is_deleting() || (!is_outdated && (is_stale || !is_available(set, &pod.view::<Pod>(), now)))
 }
 
 fn is_available(set: &StatefulSet, pod: &Pod, now: Timestamp) -> bool {

@@ -197,11 +197,20 @@ fn claim(
     spec["claimRef"] =
         json!({"kind": "PersistentVolumeClaim", "apiVersion": "v1", "namespace": namespace, "name": name});
     let hostname = object["metadata"]["labels"]["kubernetes.io/hostname"].as_str().unwrap_or(&node.name);
-    spec["nodeAffinity"] = json!({"required": {"nodeSelectorTerms": [{"matchExpressions":
+    let is_shared = spec["nodeAffinity"].is_null();
+    if !is_shared {
+        spec["nodeAffinity"] = json!({"required": {"nodeSelectorTerms": [{"matchExpressions":
         [{"key": "kubernetes.io/hostname", "operator": "In", "values": [hostname]}]}]}});
-    let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "spec": spec, "metadata": {"name": new,
+    }
+    let mut volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "spec": spec, "metadata": {"name": new,
         "annotations": {"pv.kubernetes.io/provisioned-by": PROVISIONER, "stead.local/directory-made": "true"},
         "finalizers": [PROVISIONER]}});
+    if is_shared {
+        volume["metadata"]["annotations"]["stead.local/shared-from"] = json!(node.name);
+    }
+    if let Some(enforced) = old["metadata"]["annotations"].get("stead.local/enforce-size") {
+        volume["metadata"]["annotations"]["stead.local/enforce-size"] = enforced.clone();
+    }
     create(data_dir, "", "persistentvolumes", volume)?;
     fresh["spec"]["volumeName"] = json!(new);
     create(data_dir, namespace, CLAIMS, fresh)

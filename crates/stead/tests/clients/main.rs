@@ -5,6 +5,7 @@
 #[allow(dead_code, reason = "the whole-system tests use the rest")]
 #[path = "../system/cluster.rs"]
 mod cluster;
+mod csi;
 mod debian;
 mod helm;
 #[allow(dead_code, reason = "the whole-system tests use the rest")]

@@ -2,9 +2,10 @@
 //!
 //! Patroni is Debian's, with a client of the API of its own: leases by resourceVersion on an Endpoints object, labels patched on pods.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::{debian, install};
@@ -27,6 +28,7 @@ fn patroni_keeps_a_leader_and_what_was_written() {
     a_dead_server_is_replaced(&cluster);
     a_switchover_is_obeyed(&cluster);
     the_control_plane_may_die(&cluster);
+    it_is_updated_resized_rolled_back_and_shrunk(&cluster);
     nothing_is_lost(&cluster);
 }
 
@@ -151,16 +153,55 @@ fn the_control_plane_may_die(cluster: &Cluster) {
     assert_eq!(state(cluster), before);
 }
 
+/// every version of every pod is replayed afterwards, so that no moment is missed.
+fn it_is_updated_resized_rolled_back_and_shrunk(cluster: &Cluster) {
+    let pods = "/api/v1/namespaces/default/pods?labelSelector=cluster-name=pg";
+    cluster.wait("sts/pg", "condition=Available");
+    let before: Value = serde_json::from_str(&cluster.kubectl(&format!("get --raw '{pods}'")).ok()).unwrap();
+    for change in [
+        "set env sts/pg RELEASE=2",
+        "set resources sts/pg --requests=memory=128Mi",
+        "rollout undo sts/pg --to-revision=1",
+        "annotate sts pg stead.local/remove-pod=pg-1",
+    ] {
+        cluster.kubectl(change).ok();
+        cluster.kubectl("wait sts/pg --for=condition=RolloutComplete --timeout=170s").ok();
+        writes_on(cluster);
+    }
+    cluster.kubectl("get events").says("to hand over");
+    cluster.kubectl("get events").says("in place");
+
+    let since = before["metadata"]["resourceVersion"].as_str().unwrap();
+    let events = cluster.kubectl(&format!("get --raw '{pods}&watch=1&timeoutSeconds=2&resourceVersion={since}'")).ok();
+    let named = |pod: &Value| (pod["metadata"]["name"].to_string(), pod.clone());
+    let mut members: BTreeMap<_, _> = before["items"].as_array().unwrap().iter().map(named).collect();
+    assert!(events.matches("\"DELETED\"").count() >= 7, "{events}");
+    for event in events.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()) {
+        members.extend([named(&event["object"])]);
+        let up = members
+            .values()
+            .filter(|pod| {
+                pod["metadata"]["deletionTimestamp"].is_null() && pod["status"]["containerStatuses"][0]["ready"] == true
+            })
+            .count();
+        let leaders = members
+            .values()
+            .filter(|pod| matches!(pod["metadata"]["labels"]["role"].as_str(), Some("master" | "primary")))
+            .count();
+        assert!(up >= 2 && leaders <= 1, "{up} members are up and {leaders} lead after {event}");
+    }
+}
+
 /// Every number that was accepted is there, on the leader and on the followers.
 fn nothing_is_lost(cluster: &Cluster) {
     let accepted = accepted(cluster);
     cluster.kubectl("delete pod writer").ok();
-    let leader = replicates(cluster, 4);
+    let leader = leader(cluster);
     let there = |pod: &str| -> Vec<u32> {
         let said = query(cluster, pod, "select number from numbers order by number").ok();
         said.lines().filter_map(|line| line.parse().ok()).collect()
     };
-    for pod in ["pg-0", "pg-1", "pg-2"] {
+    for pod in ["pg-0", "pg-2"] {
         eventually(cluster, &format!("{pod} of leader {leader} has every number"), || {
             let there = there(pod);
             let lost: Vec<&u32> = accepted.iter().filter(|number| there.binary_search(number).is_err()).collect();

@@ -212,6 +212,18 @@ impl Cluster {
         self.kubectl(&format!("wait {object} --for='{condition}' --timeout=90s")).ok();
     }
 
+    /// Repeats a shell command until it succeeds.
+    #[track_caller]
+    pub fn eventually(&self, command: &str) {
+        self.sh(&format!("until {command}; do [ $SECONDS -lt 90 ] || exit 1; sleep 0.1; done")).ok();
+    }
+
+    /// Waits for an Event with this text.
+    #[track_caller]
+    pub fn event(&self, text: &str) {
+        self.eventually(&format!("kubectl get events | grep -F '{text}'"));
+    }
+
     /// A value from an object, by JSON path.
     #[track_caller]
     pub fn value(&self, object: &str, path: &str) -> String {

@@ -132,7 +132,7 @@ fn v26_a_block_volume_has_its_size_grows_and_is_cloned() {
              volumes: [{{name: data, persistentVolumeClaim: {{claimName: {name}}}}}]\n"
 ));
     };
-    let eventually = |command: &str| eventually(&cluster, command);
+    let eventually = |command: &str| cluster.eventually(command);
     let has_devices = |count: usize| eventually(&format!("[ $(losetup -l | grep -c $PWD/) = {count} ]"));
     let device = "volumeDevices: [{name: data, devicePath: /dev/data}]";
     create("raw", "", device);
@@ -199,7 +199,7 @@ fn v23_a_group_snapshot_shows_volumes_of_two_nodes_at_one_moment() {
     cluster.sh("mkdir pipes && mkfifo pipes/0 pipes/1").ok();
     cluster.apply(&TURNS.replace("PIPES", &cluster.dir.join("pipes").to_string_lossy()));
     let counts_past = |count: u64| {
-        eventually(&cluster, &format!("[ $(kubectl exec turn-1 -- cat /data/count | wc -l) -gt {count} ]"));
+        cluster.eventually(&format!("[ $(kubectl exec turn-1 -- cat /data/count | wc -l) -gt {count} ]"));
     };
     counts_past(100);
     for (version, app) in [("v1", "turn"), ("v1beta1", "none")] {
@@ -232,11 +232,7 @@ fn v23_a_group_snapshot_shows_volumes_of_two_nodes_at_one_moment() {
     counts_past(counts[1] + 100);
 
     cluster.kubectl(&format!("delete vs {} --wait=false", members.split(' ').next().unwrap())).ok();
-    eventually(&cluster, "kubectl get events | grep 'belongs to group snapshot turn'");
+    cluster.eventually("kubectl get events | grep 'belongs to group snapshot turn'");
     cluster.kubectl("delete vgs --all --timeout=60s").ok();
     assert_eq!(cluster.sh("kubectl get vs,vsc,vgsc -o name; find data/nodes/*/volumes -name 'snap*'").ok(), "");
-}
-
-fn eventually(cluster: &Cluster, command: &str) {
-    cluster.sh(&format!("until {command}; do [ $SECONDS -lt 60 ] || exit 1; sleep 0.1; done")).ok();
 }

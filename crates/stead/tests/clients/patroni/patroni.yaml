@@ -79,7 +79,14 @@ data:
 ---
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {name: pg, labels: {application: patroni, cluster-name: pg}}
+metadata:
+  name: pg
+  labels: {application: patroni, cluster-name: pg}
+  annotations:
+    stead.local/update-policy: InPlaceIfPossible
+    stead.local/leader-label: role in (master, primary)
+    # patronictl exits with 0 also if the switchover fails.
+    stead.local/switchover: patronictl -c /etc/patroni/own/patroni.yaml switchover pg --force | grep Successfully
 spec:
   serviceName: pg-members
   replicas: 3
@@ -101,6 +108,7 @@ spec:
         - {name: PATRONI_KUBERNETES_POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
         - {name: PATRONI_POSTGRESQL_CONNECT_ADDRESS, value: '$(PATRONI_KUBERNETES_POD_IP):5432'}
         - {name: PATRONI_RESTAPI_CONNECT_ADDRESS, value: '$(PATRONI_KUBERNETES_POD_IP):8008'}
+        resources: {requests: {memory: 64Mi}}
         ports: [{containerPort: 8008}, {containerPort: 5432}]
         readinessProbe: {httpGet: {path: /readiness, port: 8008}, periodSeconds: 1}
         volumeMounts:

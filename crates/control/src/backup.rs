@@ -1,0 +1,215 @@
+//! SetBackups: snapshots of the volumes of a StatefulSet, taken between its hooks.
+//!
+//! The phases are Pending, Preparing (`before-snapshot` runs), Copying, Resuming (`after-snapshot` runs), and Ready or Failed.
+//!
+//! Guarantees: a set has one backup under way at a time. Nothing is copied unless the first hook has succeeded in every pod. The second hook
+//! runs whatever has failed, also if the backup is deleted meanwhile.
+
+pub mod restore;
+mod schedule;
+mod snapshots;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use stead_api::{Key, Object, Quantity};
+use stead_json::{Value, json};
+use stead_kinds::defaulting::put;
+use stead_kinds::statefulset::options::Hook;
+use stead_store::Event;
+
+use crate::hook::{self, Outcome};
+use crate::names::{CLAIM, GROUP_SNAPSHOT, POD, SERVICE, SET_BACKUP, SNAPSHOT, STATEFUL_SET};
+use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
+use crate::statefulset::claims;
+use crate::statefulset::set::Set;
+use crate::volume::group_snapshot::MEMBERS_MAX;
+use crate::volume::{directory, matching};
+use crate::{facts, finalizers};
+
+pub const API_VERSION: &str = "stead.local/v1";
+/// Keeps a backup until the pods are resumed.
+const RESUME: &str = "stead.local/resume-pods";
+
+pub const CONTROLLER: Controller = Controller {
+    name: "set-backup-controller",
+    settles: Settles::Never,
+    watches: &[
+        Watch {
+            kind: SET_BACKUP,
+            keys: |view, event| {
+                [vec![event.key().clone()], schedule::of(&event.object), unfinished(view, event)].concat()
+            },
+        },
+        Watch { kind: POD, keys: unfinished },
+        Watch { kind: CLAIM, keys: unfinished },
+        Watch { kind: STATEFUL_SET, keys: unfinished },
+        Watch { kind: SNAPSHOT, keys: unfinished },
+        Watch { kind: GROUP_SNAPSHOT, keys: unfinished },
+    ],
+    reconcile,
+};
+
+fn unfinished(view: &View, event: &Event) -> Vec<Key> {
+    view.derived.waiting.backups_in(&event.key().namespace).cloned().collect()
+}
+
+pub fn phase(object: &Object) -> String {
+    object.value()["status"]["phase"].as_str().unwrap_or("Pending").to_owned()
+}
+
+/// Whether the pods are between the two hooks.
+fn is_under_way(phase: &str) -> bool {
+    matches!(phase, "Preparing" | "Copying" | "Resuming")
+}
+
+/// Writes the status of a backup or a restore, if it has changed.
+fn show(view: &View, object: &Object, mut value: Value, phase: &str, message: Option<String>, plan: &mut Plan) {
+    let mut conditions = facts::list(&value["status"]["conditions"]).to_vec();
+    let is_ready = if phase == "Ready" { "True" } else { "False" };
+    facts::set_condition(
+        &mut conditions,
+        json!({"type": "Ready", "status": is_ready, "reason": phase, "lastTransitionTime": facts::time(view.now)}),
+    );
+    value["status"]["conditions"] = json!(conditions);
+    value["status"]["phase"] = json!(phase);
+    put(&mut value["status"], "message", message.map(Value::from));
+    if value["status"] != object.value()["status"] {
+        plan.update_status(object.key.kind, value);
+    }
+}
+
+fn reconcile(view: &View, key: &Key) -> Plan {
+    let mut plan = Plan::none();
+    let Some(backup) = view.at(key) else { return plan };
+    let (mut value, phase) = (backup.value(), phase(backup));
+    if value["spec"]["schedule"].is_string() {
+        return schedule::reconcile(view, backup);
+    }
+    let is_active = is_under_way(&phase) || phase == "Pending" && !backup.meta.is_deleting();
+    match (is_active, finalizers::has(backup, RESUME)) {
+        (false, true) => plan.update(SET_BACKUP, finalizers::without(backup, RESUME)),
+        (false, false) => {}
+        (true, false) if !backup.meta.is_deleting() => plan.update(SET_BACKUP, finalizers::with(backup, RESUME)),
+        (true, _) => {
+            let (next, message) = advance(view, backup, &phase, &mut value, &mut plan);
+            match (next, &message) {
+                ("Ready", _) => plan.note(Note::normal(key, "BackupReady", "All volumes are copied")),
+                ("Failed", Some(why)) => plan.note(Note::warning(key, "BackupFailed", why)),
+                _ => {}
+            }
+            show(view, backup, value, next, message, &mut plan);
+        }
+    }
+    plan
+}
+
+/// Does the work of a phase. Returns the phase after that, and its message.
+fn advance(
+    view: &View,
+    backup: &Object,
+    phase: &str,
+    value: &mut Value,
+    plan: &mut Plan,
+) -> (&'static str, Option<String>) {
+    let name = value["spec"]["statefulSet"].as_str().unwrap_or_default();
+    let Some(set) = view.get(STATEFUL_SET, &backup.key.namespace, name).map(|set| Set::of(*view, set)) else {
+        return (
+            if phase == "Pending" { "Pending" } else { "Failed" },
+            Some(format!("statefulset \"{name}\" not found")),
+        );
+    };
+    let hooks = &set.options.hooks;
+    let (same, next, outcome) = match phase {
+        "Pending" => return begin(&set, value).map_or_else(|why| ("Pending", Some(why)), |()| ("Preparing", None)),
+        "Resuming" => {
+            let failure = value["status"]["message"].as_str().map(str::to_owned);
+            return match run_in_pods(&set, backup, hooks.after_snapshot.as_ref(), plan) {
+                Ok(false) => ("Resuming", failure),
+                outcome => failure.or(outcome.err()).map_or(("Ready", None), |why| ("Failed", Some(why))),
+            };
+        }
+        _ if backup.meta.is_deleting() => return ("Resuming", Some("the backup was deleted".into())),
+        "Preparing" => ("Preparing", "Copying", run_in_pods(&set, backup, hooks.before_snapshot.as_ref(), plan)),
+        _ => ("Copying", "Resuming", snapshots::take(view, backup, &mut value["status"], plan)),
+    };
+    outcome.map_or_else(|why| ("Resuming", Some(why)), |is_done| (if is_done { next } else { same }, None))
+}
+
+/// Records what is backed up.
+///
+/// # Errors
+/// What the backup has to wait for.
+fn begin(set: &Set, value: &mut Value) -> Result<(), String> {
+    let view = &set.view;
+    let is_rival =
+        |other: &&Arc<Object>| is_under_way(&phase(other)) && other.value()["spec"]["statefulSet"] == set.name();
+    if let Some(other) =
+        view.derived.waiting.backups_in(&set.object.key.namespace).filter_map(|key| view.at(key)).find(is_rival)
+    {
+        return Err(format!("backup {} is under way", other.key.name));
+    }
+    let ordinals: Vec<i64> = match value["spec"]["ordinal"].as_i64() {
+        Some(ordinal) => vec![ordinal],
+        None => set.replica_ordinals().take(MEMBERS_MAX + 1).collect(),
+    };
+    let count = ordinals.len() * set.claim_templates().count();
+    if !(1..=MEMBERS_MAX).contains(&count) {
+        return Err(format!("a backup needs between 1 and {MEMBERS_MAX} claims of volumeClaimTemplates"));
+    }
+    let (mut volumes, mut bytes) = (Vec::new(), 0i64);
+    for ordinal in ordinals {
+        for (template, _) in set.claim_templates() {
+            let claim = claims::name_of(set, template, ordinal);
+            let volume = claims::find(set, template, ordinal).and_then(|claim| directory::volume_of(view, claim));
+            let size = matching::capacity(volume.ok_or_else(|| format!("claim {claim} is not bound"))?);
+            bytes = bytes.saturating_add(size.value());
+            volumes.push(json!({"template": template, "ordinal": ordinal, "claim": claim, "size": size.to_string()}));
+        }
+    }
+    let own = set.object.meta.annotations.iter().filter(|(name, _)| name.starts_with("stead.local/"));
+    let annotations: std::collections::BTreeMap<_, _> = own.collect();
+    value["status"] = json!({"volumes": volumes, "size": Quantity::from_bytes(bytes).to_string(), "startTime": view.now.to_string(),
+        "statefulSet": {"metadata": {"annotations": annotations}, "spec": set.value["spec"]}});
+    if let Some(service) =
+        view.get(SERVICE, set.namespace(), set.value["spec"]["serviceName"].as_str().unwrap_or_default())
+    {
+        value["status"]["service"] = service.value()["spec"].clone();
+    }
+    Ok(())
+}
+
+/// Runs a hook in the pods of a backup. Returns whether it has ended in all, and a failure only then.
+fn run_in_pods(set: &Set, backup: &Object, hook: Option<&Hook>, plan: &mut Plan) -> Result<bool, String> {
+    let Some(hook) = hook else { return Ok(true) };
+    let ordinals: BTreeSet<i64> =
+        facts::list(&backup.value()["status"]["volumes"]).iter().filter_map(|one| one["ordinal"].as_i64()).collect();
+    let (mut is_over, mut failure) = (true, None);
+    // The volumes of a replica without a pod are at rest.
+    let pods = ordinals.into_iter().filter_map(|ordinal| set.view.get(POD, set.namespace(), &set.pod_name(ordinal)));
+    for pod in pods.filter(|pod| facts::is_controlled_by(pod, &set.object.meta.uid)) {
+        match hook::outcome(&set.view, pod, hook, &backup.meta.uid, plan) {
+            Outcome::Succeeded => continue,
+            Outcome::Failed { why, .. } => {
+                failure = failure.or(Some(why));
+                continue;
+            }
+            Outcome::NotRequested => hook::request(&set.view, pod, hook, &backup.meta.uid, plan),
+            Outcome::Running => {}
+        }
+        is_over = false;
+    }
+    failure.filter(|_| is_over).map_or(Ok(is_over), Err)
+}
+
+/// Makes a new claim start with a volume of a backup's status, and at least as large.
+pub fn restore_into(claim: &mut Value, volume: &Value) {
+    let spec = &mut claim["spec"];
+    spec["dataSource"] =
+        json!({"apiGroup": "snapshot.storage.k8s.io", "kind": "VolumeSnapshot", "name": volume["snapshot"]});
+    put(spec, "dataSourceRef", None);
+    let size = &mut spec["resources"]["requests"]["storage"];
+    if Quantity::from_value(size).ok() < Quantity::from_value(&volume["size"]).ok() {
+        *size = volume["size"].clone();
+    }
+}

@@ -1,0 +1,112 @@
+//! Gives each ordinal of a StatefulSet an address of its own, on whichever node its pod runs.
+//!
+//! The addresses come from the last sixteenth of the pod range. An IPAddress object holds each of them for a pod's name, as long as the set
+//! exists and asks for stable addresses. An annotation tells the pod's node, which trusts it only if the IPAddress agrees.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use stead_api::{Cidr, Key, Object};
+use stead_json::json;
+use stead_kinds::statefulset::options::{ADDRESS, STABLE_ADDRESS};
+use stead_store::Event;
+
+use super::ordinal::parent_and_ordinal;
+use crate::facts;
+use crate::names::{IP_ADDRESS, NODE, POD, STATEFUL_SET};
+use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
+
+const MANAGED_BY: &str = "ipaddress.kubernetes.io/managed-by";
+const NAME: &str = "stable-address-controller";
+
+/// Its keys are those of pods, which need not exist.
+pub const CONTROLLER: Controller = Controller {
+    name: NAME,
+    settles: Settles::Never,
+    watches: &[
+        Watch { kind: POD, keys: |_, event| if asks(&event.object) { vec![event.key().clone()] } else { Vec::new() } },
+        Watch { kind: IP_ADDRESS, keys: |_, event| holder(&event.object).into_iter().collect() },
+        Watch { kind: STATEFUL_SET, keys: woken_by_set },
+    ],
+    reconcile,
+};
+
+fn asks(pod: &Object) -> bool {
+    pod.meta.annotation(STABLE_ADDRESS) == Some("true")
+}
+
+fn set_asks(set: &Object) -> bool {
+    set.value()["spec"]["template"]["metadata"]["annotations"][STABLE_ADDRESS] == "true"
+}
+
+fn holder(address: &Object) -> Option<Key> {
+    let part = |path: &str| address.field(path).filter(|_| address.meta.label(MANAGED_BY) == Some(NAME));
+    Some(Key::new(POD, part("spec.parentRef.namespace")?, part("spec.parentRef.name")?))
+}
+
+fn woken_by_set(view: &View, event: &Event) -> Vec<Key> {
+    let has_changed = |old: &&Arc<Object>| event.deleted || old.meta.generation != event.object.meta.generation;
+    if !event
+        .old
+        .as_ref()
+        .filter(has_changed)
+        .is_some_and(|old| set_asks(old) && (event.deleted || !set_asks(&event.object)))
+    {
+        return Vec::new();
+    }
+    view.list(IP_ADDRESS, "")
+        .filter_map(|address| holder(address))
+        .filter(|pod| pod.namespace == event.key().namespace)
+        .collect()
+}
+
+fn reconcile(view: &View, key: &Key) -> Plan {
+    let mut plan = Plan::none();
+    let pod = view.at(key).filter(|pod| asks(pod));
+    let set = parent_and_ordinal(&key.name).and_then(|(set, _)| view.get(STATEFUL_SET, &key.namespace, set));
+    let held = facts::with_field(view, IP_ADDRESS, "spec.parentRef.name", &key.name)
+        .into_iter()
+        .find(|one| holder(one).as_ref() == Some(key));
+    // A copied cluster gets other ranges.
+    let is_in_range = |address: &Object| address.key.name.parse().is_ok_and(|ip| view.cluster.pod_cidr.contains(ip));
+    match (held, pod) {
+        (Some(address), _) if !is_in_range(address) || pod.is_none() && !set.is_some_and(|set| set_asks(set)) => {
+            plan.delete(address)
+        }
+        (Some(address), Some(pod)) if pod.meta.annotation(ADDRESS) != Some(&address.key.name) => {
+            let mut value = pod.value();
+            value["metadata"]["annotations"][ADDRESS] = json!(&*address.key.name);
+            plan.update(POD, value);
+        }
+        (None, Some(pod)) => match free_address(view, pod) {
+            Some(ip) => plan.create(
+                IP_ADDRESS,
+                json!({"apiVersion": "networking.k8s.io/v1", "kind": "IPAddress",
+                "metadata": {"name": ip.to_string(), "labels": {MANAGED_BY: NAME}},
+                "spec": {"parentRef": {"resource": "pods", "namespace": &*key.namespace, "name": &*key.name}}}),
+            ),
+            None => {
+                plan.note(Note::warning(
+                    key,
+                    "NoStableAddress",
+                    format!("The last sixteenth of the pod range {} is used up", view.cluster.pod_cidr),
+                ));
+                plan.retry = true;
+            }
+        },
+        _ => {}
+    }
+    plan
+}
+
+/// The highest free address, or the pod's own if its IPAddress was deleted.
+fn free_address(view: &View, pod: &Object) -> Option<Ipv4Addr> {
+    let range = view.cluster.pod_cidr;
+    let of_nodes: Vec<Cidr> =
+        view.list(NODE, "").filter_map(|node| node.value()["spec"]["podCIDR"].as_str()?.parse().ok()).collect();
+    let all = || (1..range.size() / 16).map(|back| Ipv4Addr::from(u32::from(range.last()) - back));
+    let own = pod.field("status.podIP").and_then(|ip| ip.parse().ok()).filter(|own| all().any(|ip| ip == *own));
+    own.into_iter().chain(all()).find(|ip| {
+        view.get(IP_ADDRESS, "", &ip.to_string()).is_none() && !of_nodes.iter().any(|range| range.contains(*ip))
+    })
+}

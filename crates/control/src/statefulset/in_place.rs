@@ -1,0 +1,195 @@
+//! Updates a pod without replacing it, if only images, CPU, memory, labels and annotations change.
+//!
+//! One write gives the pod its new revision, images and metadata, and marks it. Resources follow through `resize`.
+//! Guarantee: a marked pod counts as unavailable, until its node runs what the spec says and the pod is ready.
+
+use k8s_openapi::api::core::v1::Pod;
+use serde::Deserialize;
+use stead_api::Errors;
+use stead_json::{Value, json};
+use stead_kinds::defaulting::put;
+use stead_kinds::statefulset::options::STABLE_ADDRESS;
+use stead_kinds::statefulset::overrides;
+use stead_kinds::validation::Path;
+
+use super::pods::Pods;
+use super::replica;
+use super::revision::{self, Revisions};
+use super::set::{Member, Set, note};
+use crate::facts;
+use crate::names::{CONTROLLER_REVISION, POD, REVISION_LABEL};
+use crate::plan::{Action, Plan};
+
+/// The mark. Its value has the resources that containers are to get, by name, as JSON.
+pub const UPDATING: &str = "stead.local/updating";
+const CONTAINERS: [&str; 2] = ["containers", "initContainers"];
+
+pub struct Update {
+    pod: Value,
+    /// Whether a container restarts.
+    pub restarts: bool,
+}
+
+/// The update of a pod to the newest revision. `None` if it has to be replaced.
+pub fn prepare(set: &Set, member: &Member, revisions: &Revisions) -> Option<Update> {
+    let name = member
+        .object
+        .meta
+        .label(REVISION_LABEL)
+        .filter(|_| set.options.is_in_place && member.is_running_and_available())?;
+    let old = overrides::applied(
+        &revision::template(set.view.get(CONTROLLER_REVISION, set.namespace(), name)?),
+        member.ordinal,
+    );
+    let (revision, new) = revisions.for_ordinal(set, member.ordinal);
+    if fixed_part(&old) != fixed_part(&new) {
+        return None;
+    }
+    let (mut pod, mut restarts, mut resources) = (member.object.value(), false, json!({}));
+    for field in ["labels", "annotations"] {
+        carry_over(&old["metadata"][field], &new["metadata"][field], &mut pod["metadata"][field]);
+    }
+    for list in CONTAINERS {
+        for (old, new) in facts::list(&old["spec"][list]).iter().zip(facts::list(&new["spec"][list])) {
+            let own = pod["spec"][list].as_array_mut()?.iter_mut().find(|one| one["name"] == new["name"])?;
+            if old["image"] != new["image"] {
+                (own["image"], restarts) = (new["image"].clone(), true);
+            }
+            if old["resources"] != new["resources"] {
+                restarts |= facts::list(&own["resizePolicy"])
+                    .iter()
+                    .any(|policy| policy["restartPolicy"] == "RestartContainer");
+                resources[new["name"].as_str()?] = resized(&old["resources"], &new["resources"], &own["resources"]);
+            }
+        }
+    }
+    let (wanted, mut errors) = (Pod::deserialize(&with_resources(pod.clone(), &resources)).ok()?, Errors::default());
+    stead_kinds::pod::resize::validate(
+        Path::root("spec"),
+        (&wanted, wanted.spec.as_ref()?),
+        member.pod.spec.as_ref()?,
+        &mut errors,
+    );
+    pod["metadata"]["labels"][REVISION_LABEL] = json!(revision);
+    pod["metadata"]["annotations"][UPDATING] = json!(resources.to_string());
+    errors.is_empty().then_some(Update { pod, restarts })
+}
+
+impl Update {
+    pub fn begin(self, set: &Set, member: &Member, plan: &mut Plan) {
+        let what = format!("Update Pod {} in place in StatefulSet {}", member.object.key.name, set.name());
+        plan.actions.push(Action::Update {
+            kind: POD,
+            value: self.pod,
+            on_success: Some(note(set, true, "SuccessfulUpdate", format!("{what} successful"))),
+            on_failure: Some(note(set, false, "FailedUpdate", format!("{what} failed error: {{error}}"))),
+        });
+    }
+}
+
+/// What of a template only a new pod can have. That includes the annotations whose purpose is a restart.
+fn fixed_part(template: &Value) -> (Value, Vec<(&str, &Value)>) {
+    let mut spec = template["spec"].clone();
+    for list in CONTAINERS {
+        let containers = spec.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
+        // An init container that has ended does not run again.
+        for container in containers.filter(|one| list == "containers" || one["restartPolicy"] == "Always") {
+            (container["image"], container["resources"]) = (Value::Null, container["resources"]["claims"].clone());
+        }
+    }
+    let annotations = template["metadata"]["annotations"]
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(name, value)| (name.as_str(), value));
+    let mut fixed: Vec<_> = annotations
+        .filter(|(name, _)| {
+            [STABLE_ADDRESS, "kubectl.kubernetes.io/restartedAt"].contains(name) || name.starts_with("checksum/")
+        })
+        .collect();
+    fixed.sort_by_key(|(name, _)| *name);
+    fixed.push(("", &template["metadata"]["finalizers"]));
+    (spec, fixed)
+}
+
+/// Applies the difference between two maps to a third, which keeps what others have put there.
+fn carry_over(old: &Value, new: &Value, own: &mut Value) {
+    for (name, _) in [old, new].into_iter().filter_map(Value::as_object).flatten() {
+        match new.get(name.as_str()) {
+            Some(value) if old[name.as_str()] != *value => own[name.as_str()] = value.clone(),
+            Some(_) => {}
+            None => put(own, name, None),
+        }
+    }
+}
+
+fn resized(old: &Value, new: &Value, own: &Value) -> Value {
+    // In a pod, a request defaults to the limit.
+    let requests = |resources: &Value| {
+        let mut all = resources["limits"].clone();
+        carry_over(&Value::Null, &resources["requests"], &mut all);
+        all
+    };
+    let mut own = own.clone();
+    carry_over(&old["limits"], &new["limits"], &mut own["limits"]);
+    carry_over(&requests(old), &requests(new), &mut own["requests"]);
+    own.as_object_mut().into_iter().for_each(|parts| parts.retain(|_, part| !part.is_null()));
+    own
+}
+
+fn with_resources(mut pod: Value, resources: &Value) -> Value {
+    for list in CONTAINERS {
+        for container in pod["spec"].get_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
+            if let Some(wanted) = container["name"].as_str().and_then(|name| resources.get(name)) {
+                container["resources"] = wanted.clone();
+            }
+        }
+    }
+    pod
+}
+
+/// Takes the next step for each marked pod.
+pub fn finish(set: &Set, pods: &Pods, revisions: &Revisions, plan: &mut Plan) {
+    for member in
+        pods.with(|state| state.is_updating && !state.is_terminating).filter_map(|ordinal| pods.member(set, ordinal))
+    {
+        let mut pod = member.object.value();
+        let resources: Value = member
+            .object
+            .meta
+            .annotation(UPDATING)
+            .and_then(|text| serde_json::from_str(text).ok())
+            .unwrap_or_default();
+        let wanted = with_resources(pod.clone(), &resources);
+        let is_seen = pod["status"]["observedGeneration"].as_i64() >= Some(member.object.meta.generation);
+        let is_superseded = member.object.meta.label(REVISION_LABEL) != Some(&revisions.update);
+        let has_no_room = is_seen && facts::pod_condition(&member.pod, "PodResizePending").is_some();
+        // A quota may have refused the resources for so long that the template has changed again.
+        if has_no_room || wanted != pod && is_superseded {
+            replica::delete(set, &member, plan);
+        } else if wanted != pod {
+            plan.update_subresource(POD, "resize", wanted);
+        } else if let Some(since) = runs_its_spec_since(&member.pod).filter(|_| is_seen) {
+            match facts::after(since, set.min_ready_seconds().into()) {
+                at if at > set.view.now => plan.wake(at),
+                _ => {
+                    put(&mut pod["metadata"]["annotations"], UPDATING, None);
+                    plan.update(POD, pod);
+                }
+            }
+        }
+    }
+}
+
+/// When the last container started, if the pod is ready with the images and the resources of its spec.
+fn runs_its_spec_since(pod: &Pod) -> Option<jiff::Timestamp> {
+    let (spec, status) = pod.spec.as_ref().zip(pod.status.as_ref())?;
+    let mut since = facts::ready_since(pod).filter(|_| facts::pod_condition(pod, "PodResizeInProgress").is_none())?;
+    let sidecars = spec.init_containers.iter().flatten().filter(|one| stead_kinds::pod::containers::is_sidecar(one));
+    for container in spec.containers.iter().chain(sidecars) {
+        let mut all = [&status.container_statuses, &status.init_container_statuses].into_iter().flatten().flatten();
+        let own = all.find(|one| one.name == container.name && Some(&one.image) == container.image.as_ref())?;
+        since = since.max(own.state.as_ref()?.running.as_ref()?.started_at.as_ref()?.0);
+    }
+    Some(since)
+}

@@ -1,0 +1,106 @@
+//! The data that the new claims of a replica start with: that of its predecessor, or after the loss of its node that of a peer or of a
+//! backup.
+//!
+//! A copy of another replica is a SetBackup of that replica, so the set's hooks run and all its volumes show one moment.
+//! Guarantee: a replica that has lost its volumes never gets empty ones while its set has a policy for that.
+
+use std::sync::Arc;
+
+use stead_api::{Key, Object};
+use stead_json::{Value, json};
+use stead_kinds::statefulset::options::LostVolume;
+
+use super::pods::Pods;
+use super::set::{Set, note};
+use super::{claims, lost_volume};
+use crate::derived::PodState;
+use crate::names::{SET_BACKUP, STATEFUL_SET};
+use crate::plan::Plan;
+use crate::{backup, facts};
+
+const RETRY_SECONDS: i64 = 30;
+
+pub fn set_of(backup: &Object) -> Key {
+    Key::new(STATEFUL_SET, &backup.key.namespace, backup.value()["spec"]["statefulSet"].as_str().unwrap_or_default())
+}
+
+/// The backup that was made to start a replica.
+pub fn find<'a>(set: &Set<'a>, ordinal: i64) -> Option<&'a Arc<Object>> {
+    set.view
+        .get(SET_BACKUP, set.namespace(), &name(set, ordinal))
+        .filter(|seed| facts::is_controlled_by(seed, &set.object.meta.uid))
+}
+
+fn name(set: &Set, ordinal: i64) -> String {
+    format!("{}-seed", set.pod_name(ordinal))
+}
+
+/// The volumes of a backup that the missing claims of a replica start with. `None` while they have to wait for those.
+pub fn volumes(set: &Set, ordinal: i64, plan: &mut Plan) -> Option<Vec<Value>> {
+    let missing = || set.claim_templates().filter(|(name, _)| claims::find(set, name, ordinal).is_none());
+    if set.options.lost_volume != LostVolume::Wait
+        && missing().next().is_some()
+        && !lost_volume::abandoned(set, ordinal).is_empty()
+    {
+        return replacement(set, ordinal, plan);
+    }
+    let hooks = &set.options.hooks;
+    // Without hooks a clone does as well.
+    if hooks.before_snapshot.is_none() && hooks.after_snapshot.is_none() {
+        return Some(Vec::new());
+    }
+    let copied: Vec<(&str, i64)> =
+        missing().filter_map(|(name, template)| Some((name, claims::predecessor(set, template, ordinal)?))).collect();
+    let Some(&(_, before)) = copied.first() else { return Some(Vec::new()) };
+    let source = Pods::of(set).member(set, before).filter(|member| member.is_running_and_available());
+    let mut volumes = copy_of(set, ordinal, source.map(|member| member.ordinal), plan)?;
+    volumes.retain(|volume| copied.iter().any(|(name, _)| volume["template"] == **name));
+    Some(volumes)
+}
+
+/// What takes the place of lost volumes. `None` as long as there is nothing.
+pub fn replacement(set: &Set, ordinal: i64, plan: &mut Plan) -> Option<Vec<Value>> {
+    if set.options.lost_volume == LostVolume::CloneFromPeer {
+        let pods = Pods::of(set);
+        let follower = pods.with(|state| state.is_healthy() && !set.is_leader(&state.labels)).next();
+        return copy_of(set, ordinal, follower.or(pods.with(PodState::is_healthy).next()), plan);
+    }
+    let own = set
+        .view
+        .list(SET_BACKUP, set.namespace())
+        .filter(|one| set_of(one) == set.object.key && !one.meta.is_deleting() && backup::phase(one) == "Ready");
+    let complete = own.filter_map(|one| {
+        let status = &one.value()["status"];
+        let volumes: Vec<Value> =
+            facts::list(&status["volumes"]).iter().filter(|volume| volume["ordinal"] == ordinal).cloned().collect();
+        let has_all = set.claim_templates().all(|(name, _)| volumes.iter().any(|volume| volume["template"] == name));
+        has_all.then_some((status["startTime"].as_str()?.parse::<jiff::Timestamp>().ok()?, volumes))
+    });
+    complete.max_by_key(|(at, _)| *at).map(|(_, volumes)| volumes)
+}
+
+fn copy_of(set: &Set, ordinal: i64, source: Option<i64>, plan: &mut Plan) -> Option<Vec<Value>> {
+    let Some(seed) = find(set, ordinal) else {
+        let source = source?;
+        plan.create(SET_BACKUP, json!({"apiVersion": backup::API_VERSION, "kind": "SetBackup", "spec": {"statefulSet": set.name(), "ordinal": source},
+            "metadata": {"name": name(set, ordinal), "namespace": set.namespace(), "ownerReferences": [set.owner_reference()]}}));
+        plan.note(note(
+            set,
+            true,
+            "Seeding",
+            format!("Copying the volumes of {} for {}", set.pod_name(source), set.pod_name(ordinal)),
+        ));
+        return None;
+    };
+    let (status, again) = (&seed.value()["status"], facts::after(seed.meta.creation_timestamp?, RETRY_SECONDS));
+    match status["phase"].as_str().filter(|_| !seed.meta.is_deleting())? {
+        "Ready" => return Some(facts::list(&status["volumes"]).to_vec()),
+        "Failed" if again <= set.view.now => plan.delete(seed),
+        "Failed" => {
+            plan.note(note(set, false, "FailedSeeding", status["message"].as_str().unwrap_or_default().into()));
+            plan.wake(again);
+        }
+        _ => {}
+    }
+    None
+}

@@ -1,0 +1,146 @@
+//! The volumes of a set: backed up, restored, seeded, added, lost with their node, and limited in size.
+
+use serde_json::{Value, json};
+
+use crate::cluster::Cluster;
+use crate::sets::{claim, cluster, complete, manifest, of_pods, refused, roll_out};
+
+const HOOKS: [(&str, &str); 2] =
+    [("before-snapshot", "touch /data/frozen; test ! -e /log/fail"), ("after-snapshot", r#"["rm", "/data/frozen"]"#)];
+
+fn object(kind: &str, name: &str, spec: Value) -> Value {
+    let mut object = json!({"apiVersion": "stead.local/v1", "kind": kind, "metadata": {"name": name}});
+    object["spec"] = spec;
+    object
+}
+
+#[track_caller]
+fn reaches(cluster: &Cluster, kind: &str, name: &str, spec: Value, phase: &str) {
+    cluster.apply(&object(kind, name, spec).to_string());
+    cluster.wait(&format!("{kind}/{name}"), &format!("jsonpath={{.status.phase}}={phase}"));
+}
+
+/// The files of a pod's volume, and the pods that have started on it.
+fn data(cluster: &Cluster, pod: &str) -> String {
+    cluster.kubectl(&format!("exec {pod} -- sh -c 'ls /data; cat /data/owners' | xargs")).ok().trim().to_owned()
+}
+
+#[test]
+fn x09_a_set_is_backed_up_between_its_hooks_and_restored() {
+    let cluster = cluster("set-backup", 2);
+    cluster.kubectl("create service clusterip db --clusterip=None").ok();
+    roll_out(&cluster, &manifest(&cluster, "db", &HOOKS));
+    reaches(&cluster, "SetBackup", "first", json!({"statefulSet": "db"}), "Ready");
+    cluster.kubectl("get setbackups").says("first db Ready 3Gi");
+    cluster.sh("touch log/fail").ok();
+    reaches(&cluster, "SetBackup", "failed", json!({"statefulSet": "db"}), "Failed");
+    cluster.sh("rm log/fail; kubectl describe setbackup failed").says("before-snapshot failed in pod db-0");
+    assert_eq!(data(&cluster, "db-1"), "owners db-1");
+
+    reaches(&cluster, "SetRestore", "copy", json!({"backup": "first"}), "Ready");
+    assert_eq!(data(&cluster, "copy-1"), "frozen owners db-1 copy-1");
+    assert_eq!(of_pods(&cluster, "db", "metadata.name"), "db-0 db-1 db-2");
+    assert_eq!(cluster.value("service copy", "{.spec.selector.app}"), "copy");
+    reaches(&cluster, "SetRestore", "db", json!({"backup": "first"}), "Pending");
+    cluster.sh("kubectl delete sts db && kubectl delete pvc -l app=db").ok();
+    cluster.wait("setrestore/db", "condition=Ready");
+    assert_eq!(data(&cluster, "db-2"), "frozen owners db-2 db-2");
+
+    refused(
+        &cluster,
+        &object("SetBackup", "often", json!({"statefulSet": "db", "schedule": "daily"})),
+        "spec.schedule",
+    );
+    reaches(
+        &cluster,
+        "SetBackup",
+        "often",
+        json!({"statefulSet": "db", "schedule": "@every 2s", "keep": 2}),
+        "Scheduled",
+    );
+    cluster.eventually("kubectl get setbackups -o name | grep -m1 often- > oldest");
+    cluster.wait("$(cat oldest)", "delete");
+    cluster.kubectl("delete setbackup often").ok();
+    cluster.sh("[ $(kubectl get setbackups | grep -c 'often-.*Ready') -ge 2 ]").ok();
+    cluster.kubectl("delete setbackups --all").ok();
+    cluster.eventually("! ls -d data/nodes/*/volumes/snap*");
+}
+
+#[test]
+fn x03_x08_x15_replicas_get_their_data_from_others() {
+    let cluster = cluster("set-lost", 3);
+    let mut set = manifest(&cluster, "db", &HOOKS);
+    set["spec"]["volumeClaimTemplates"][0]["metadata"]["annotations"] =
+        json!({"stead.local/data-source": "predecessor"});
+    let only = |node: &str| cluster.sh(&format!("kubectl cordon -l kubernetes.io/os && kubectl uncordon {node}")).ok();
+    for replicas in 1..=3 {
+        only(&format!("node-{}", replicas - 1));
+        set["spec"]["replicas"] = json!(replicas);
+        roll_out(&cluster, &set);
+    }
+    assert_eq!(data(&cluster, "db-2"), "frozen owners db-0 db-1 db-2");
+
+    only("node-0 node-1 node-2");
+    set["spec"]["volumeClaimTemplates"].as_array_mut().unwrap().push(claim("wal"));
+    set["spec"]["template"]["spec"]["containers"][0]["volumeMounts"]
+        .as_array_mut()
+        .unwrap()
+        .push(json!({"name": "wal", "mountPath": "/wal"}));
+    roll_out(&cluster, &set);
+    cluster.sh("for pod in db-0 db-1 db-2; do kubectl exec $pod -- touch /wal/$pod; done").ok();
+    reaches(&cluster, "SetBackup", "last", json!({"statefulSet": "db"}), "Ready");
+
+    only("node-0");
+    for (ordinal, policy, wal) in [(2, "RestoreFromBackup", "db-2"), (1, "CloneFromPeer", "db-0")] {
+        let volumes = cluster.value(&format!("pvc data-db-{ordinal} wal-db-{ordinal}"), "{.items[*].spec.volumeName}");
+        cluster.stead("down").ok();
+        cluster.start(&format!("--nodes {ordinal}")).ok();
+        cluster.kubectl(&format!("delete pod db-{ordinal} --force --ignore-not-found")).ok();
+        cluster.eventually(&format!("kubectl get pod db-{ordinal} | grep Pending"));
+        cluster.kubectl(&format!("delete node node-{ordinal} --ignore-not-found")).ok();
+        cluster.kubectl(&format!("annotate sts db stead.local/lost-volume={policy}")).ok();
+        cluster.wait("sts/db", "condition=Available");
+        cluster.kubectl(&format!("exec db-{ordinal} -- ls /wal")).says(wal);
+        assert_eq!(cluster.value(&format!("pv {volumes}"), "{.items[*].status.phase}"), "Released Released");
+        cluster.kubectl("annotate sts db stead.local/lost-volume-").ok();
+    }
+    complete(&cluster, "db");
+    assert_eq!(cluster.value("setbackups", "{.items[*].metadata.name}"), "last");
+}
+
+#[test]
+fn btrfs_enforces_the_size_of_a_claim() {
+    struct Mounted<'a>(&'a Cluster);
+    impl Drop for Mounted<'_> {
+        fn drop(&mut self) {
+            self.0.sh("stead down --data-dir data; umount --lazy data/nodes/node-0/volumes");
+        }
+    }
+    let cluster = cluster("quota", 1);
+    cluster.apply("apiVersion: storage.k8s.io/v1\nkind: StorageClass\nmetadata: {name: limited}\nprovisioner: stead.local/directory\n\
+                   parameters: {enforceSize: 'true'}\nallowVolumeExpansion: true");
+    cluster.sh("truncate -s 1G disk && mkfs.btrfs -q disk && mount -o loop disk data/nodes/node-0/volumes").ok();
+    let _mounted = Mounted(&cluster);
+    let mut set = manifest(&cluster, "db", &[]);
+    set["spec"]["replicas"] = json!(1);
+    set["spec"]["volumeClaimTemplates"][0]["metadata"]["annotations"] =
+        json!({"stead.local/data-source": "predecessor"});
+    set["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"] = json!("limited");
+    cluster.apply(&set.to_string().replace("1Gi", "20Mi"));
+    cluster.event("quotas are off");
+    cluster.sh("btrfs quota enable data/nodes/node-0/volumes").ok();
+    complete(&cluster, "db");
+    let write = |pod: &str, mebibytes: u32| {
+        format!("kubectl exec {pod} -- dd if=/dev/zero of=/data/big bs=1M count={mebibytes} conv=fsync")
+    };
+    assert!(cluster.sh(&write("db-0", 30)).fails().contains("quota exceeded"));
+
+    cluster.apply(&set.to_string().replace("1Gi", "80Mi"));
+    cluster.eventually(&write("db-0", 30));
+    cluster.kubectl("scale sts db --replicas=2").ok();
+    complete(&cluster, "db");
+    assert_eq!(data(&cluster, "db-1"), "big owners db-0 db-1");
+    assert!(cluster.sh(&write("db-1", 100)).fails().contains("quota exceeded"));
+    cluster.kubectl("delete sts,pvc --all").ok();
+    cluster.eventually("! ls -d data/nodes/*/volumes/pvc-*");
+}

@@ -1,0 +1,62 @@
+//! A small StatefulSet on real containers, for the stories of what sets can do beyond Kubernetes.
+
+use serde_json::{Value, json};
+
+use crate::cluster::Cluster;
+use crate::images;
+
+/// A cluster with the images `box:1` and `box:2`.
+pub fn cluster(name: &str, nodes: u32) -> Cluster {
+    let cluster = Cluster::new(name);
+    cluster.start(&format!("--nodes {nodes}")).ok();
+    ["box:1", "box:2"].iter().for_each(|image| images::load(&cluster, &images::busybox(image)));
+    cluster
+}
+
+/// Three pods with a volume each. They note in the test's file `log/NAME` when they stop. `options` are annotations without their prefix.
+pub fn manifest(cluster: &Cluster, name: &str, options: &[(&str, &str)]) -> Value {
+    let annotations: Value = options.iter().map(|(name, value)| (format!("stead.local/{name}"), *value)).collect();
+    let script = format!(
+        "trap 'hostname >> /log/{name}; exit' TERM; hostname >> /data/owners; httpd -h /data; touch /dev/up; sleep 3600 & wait"
+    );
+    let main = json!({"name": "main", "image": "box:1", "imagePullPolicy": "Never", "command": ["sh", "-c", script],
+        "readinessProbe": {"exec": {"command": ["test", "-e", "/dev/up"]}, "periodSeconds": 1},
+        "volumeMounts": [{"name": "data", "mountPath": "/data"}, {"name": "log", "mountPath": "/log"}]});
+    let pod = json!({"containers": [main], "terminationGracePeriodSeconds": 5, "volumes": [{"name": "log", "hostPath": {"path": cluster.dir.join("log")}}]});
+    json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": name, "annotations": annotations},
+        "spec": {"replicas": 3, "serviceName": name, "selector": {"matchLabels": {"app": name}},
+            "template": {"metadata": {"labels": {"app": name}}, "spec": pod}, "volumeClaimTemplates": [claim("data")]}})
+}
+
+pub fn claim(name: &str) -> Value {
+    json!({"metadata": {"name": name}, "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}})
+}
+
+/// Applies a set and waits for its rollout.
+#[track_caller]
+pub fn roll_out(cluster: &Cluster, set: &Value) {
+    cluster.apply(&set.to_string());
+    complete(cluster, set["metadata"]["name"].as_str().unwrap());
+}
+
+#[track_caller]
+pub fn complete(cluster: &Cluster, name: &str) {
+    cluster.wait(&format!("sts/{name}"), "condition=RolloutComplete");
+}
+
+/// A field of each pod of a set.
+#[track_caller]
+pub fn of_pods(cluster: &Cluster, name: &str, path: &str) -> String {
+    cluster.value(&format!("pods -l app={name}"), &format!("{{.items[*].{path}}}"))
+}
+
+/// The lines of the set's log since the last call.
+pub fn take_log(cluster: &Cluster, name: &str) -> String {
+    cluster.sh(&format!("touch log/{name}; xargs < log/{name}; : > log/{name}")).ok().trim().to_owned()
+}
+
+#[track_caller]
+pub fn refused(cluster: &Cluster, manifest: &Value, why: &str) {
+    let said = cluster.feed("kubectl apply -f -", &manifest.to_string()).fails();
+    assert!(said.contains(why), "expected {why:?} in {said}");
+}
