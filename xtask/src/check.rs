@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use anyhow::{Result, bail};
 
-use crate::{build, cargo, packages, run, tidy};
+use crate::{build, cargo, packages, page, run, tidy};
 
 /// Seeds of the simulator in every test run: what takes a few minutes on two cores. A night can have more: `stead-sim --seeds N`.
 const SEEDS: &str = "150";
@@ -15,9 +15,7 @@ const SEEDS: &str = "150";
 pub fn test() -> Result<()> {
     packages::ensure(packages::BUILD)?;
     packages::ensure(packages::TEST)?;
-    if packages::which("npm").is_none() {
-        packages::ensure(packages::JAVASCRIPT)?;
-    }
+    page::install()?;
     if packages::which("kubectl").is_none() {
         bail!(
             "the tests drive the real kubectl (1.30 or later), which is not on this machine: install it and run again"
@@ -40,6 +38,7 @@ pub fn ci() -> Result<()> {
     packages::ensure(packages::BUILD)?;
     step("formatting", || run(&mut cargo(&["fmt", "--all", "--check"])))?;
     step("layers", tidy::run)?;
+    step("dashboard", page::check)?;
     step("lints", || run(&mut cargo(&["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"])))?;
     step("docs", || run(cargo(&["doc", "--workspace", "--no-deps", "--quiet"]).env("RUSTDOCFLAGS", "-D warnings")))?;
     step("licences and dependencies", deny)?;

@@ -15,6 +15,7 @@ mod notices;
 mod openapi;
 mod package;
 mod packages;
+mod page;
 mod protobuf;
 mod schema;
 mod shipped;
@@ -33,6 +34,7 @@ usage: cargo xtask COMMAND
   tidy                layers and habits that the compiler does not check
   sim [FLAGS]         the simulator: --seeds N, --seed S
   bench [FLAGS]       the benchmark (see its --help)
+  page                build the dashboard into dashboard/page.json.gz
   schema DEFINITIONS  make schema/ from the published definitions
   protobuf SOURCES    make the table of protobuf fields
   descriptions        make the texts of kubectl explain
@@ -71,6 +73,7 @@ fn dispatch() -> Result<()> {
             Ok(())
         }
         ["conformance", ref words @ ..] => conformance::test(words),
+        ["page"] => page::write(),
         ["tidy"] => tidy::run(),
         ["sim", ref flags @ ..] => check::simulate(flags),
         ["bench", ref flags @ ..] => {

@@ -29,6 +29,7 @@ pub fn all() -> Result<String> {
     for (text, works) in crates()? {
         out.push_str(&format!("{RULE}{}\n\n{text}", Vec::from_iter(works).join(", ")));
     }
+    out.push_str(&format!("{RULE}The dashboard\n\n{}", crate::page::licences()?));
     for (begins, ends) in C_LIBRARIES {
         let (name, text) = c_library(begins, ends)?;
         out.push_str(&format!("{RULE}{name}\n\n{text}"));

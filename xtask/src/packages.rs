@@ -26,6 +26,7 @@ pub const TEST: &[&str] = &[
     "python3-venv",
     "python3-grpcio",
     "btrfs-progs",
+    "chromium",
     "etcd-server",
     "patroni",
     "postgresql-15",

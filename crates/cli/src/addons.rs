@@ -69,27 +69,15 @@ impl Addon {
         Ok(addon)
     }
 
-    /// What to do instead of enabling an addon that Stead does not have.
-    fn substitute(self) -> Option<&'static str> {
-        match self {
-            Addon::Dashboard => Some(
-                "`stead status` and `kubectl get all -A` show what runs, and the Helm chart of Kubernetes Dashboard can be installed \
-                 as on any cluster",
-            ),
-            _ => None,
-        }
-    }
-
     fn is_enabled(self, data_dir: &Path) -> Result<bool> {
         Ok(match self {
-            Addon::Dashboard => false,
             Addon::Registry => registry_port(data_dir)?.is_some(),
             Addon::DefaultStorageClass => find(data_dir, STORAGE_CLASS)?
                 .is_some_and(|class| class["metadata"]["annotations"][IS_DEFAULT_CLASS] == "true"),
             Addon::Ingress => find(data_dir, INGRESS_CLASS)?.is_some(),
             Addon::MetricsServer => find(data_dir, METRICS)?.is_some(),
-            // It belongs to the server.
-            Addon::StorageProvisioner => true,
+            // They are part of the binary.
+            Addon::Dashboard | Addon::StorageProvisioner => true,
         })
     }
 }
@@ -114,8 +102,8 @@ fn list(data_dir: &Path, output: Option<Output>) -> Result<()> {
         let is_enabled = addon.is_enabled(data_dir)?;
         let status = if is_enabled { "enabled" } else { "disabled" };
         report[addon.name()] = json!({"Profile": own, "Status": status});
-        let maintainer = if addon.substitute().is_some() { "not part of Stead" } else { "built in" };
-        table.row([addon.name().into(), own.clone(), status.into(), maintainer.into()]);
+
+        table.row([addon.name().into(), own.clone(), status.into(), "built in".into()]);
     }
     match output {
         Some(Output::Json) => tell!("{report}"),
@@ -130,8 +118,8 @@ fn list(data_dir: &Path, output: Option<Output>) -> Result<()> {
 /// When Stead has no such addon.
 pub fn enable(data_dir: &Path, name: &str) -> Result<()> {
     let addon = Addon::of_name(name)?;
-    if let Some(substitute) = addon.substitute() {
-        bail!("Stead has no addon '{name}': {substitute}");
+    if addon == Addon::Dashboard {
+        tell!("* To open it, run: stead dashboard{}", in_force::place(data_dir));
     }
     if !addon.is_enabled(data_dir)? {
         match addon {
@@ -155,6 +143,7 @@ fn disable(data_dir: &Path, addon: Addon) -> Result<()> {
     if addon.is_enabled(data_dir)? {
         match addon {
             Addon::Ingress => delete(data_dir, INGRESS_CLASS)?,
+            Addon::Dashboard => tell!("* The dashboard runs only while `stead dashboard` does"),
             Addon::Registry => set_registry_port(data_dir, None)?,
             Addon::DefaultStorageClass => apply(data_dir, STORAGE_CLASS, &default_class(false))?,
             Addon::StorageProvisioner => bail!(

@@ -37,6 +37,8 @@ pub enum Command {
     Try(Up),
     /// Show what runs and what needs attention
     Status(Status),
+    /// Open the dashboard in a browser, and serve it until Ctrl-C
+    Dashboard(Dashboard),
     /// Stop the cluster and keep all data
     #[command(visible_alias = "stop")]
     Down(Down),
@@ -210,6 +212,24 @@ pub struct Status {
     /// Print JSON, for scripts
     #[arg(long, short, value_name = "FORMAT")]
     pub output: Option<Output>,
+    /// Print the status again whenever it has changed
+    #[arg(long, short)]
+    pub watch: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Args)]
+pub struct Dashboard {
+    #[command(flatten)]
+    pub cluster: Cluster,
+    /// Print the link without opening a browser
+    #[arg(long)]
+    pub url: bool,
+    /// Listen on this port of 127.0.0.1 instead of a free one
+    #[arg(long, value_name = "PORT")]
+    pub port: Option<u16>,
+    /// Act as the user of this file's current context
+    #[arg(long, value_name = "FILE")]
+    pub kubeconfig: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

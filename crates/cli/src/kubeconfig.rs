@@ -4,6 +4,7 @@
 //! the files, `entries.rs` decides their content, `edit.rs` writes them as their owners, `merged.rs` records which have the context, and
 //! `own.rs` reads the cluster's own kubeconfig.
 
+pub mod access;
 mod edit;
 mod entries;
 mod merged;

@@ -15,10 +15,12 @@ pub mod kubectl;
 pub mod lifecycle;
 pub mod logs;
 pub mod nodes;
+pub mod ordinals;
 pub mod out;
 pub mod pages;
 pub mod pause;
 pub mod profile;
+pub mod progress;
 pub mod report;
 pub mod rights;
 pub mod service;
@@ -47,10 +49,7 @@ pub fn run(command: Command) -> Result<()> {
             up.minikube.addons.iter().try_for_each(|name| addons::enable(&up.cluster.data_dir, name))
         }
         Command::Try(up) => example::run(&up),
-        Command::Status(status) => match status.output {
-            None => status::run(&status.cluster.data_dir),
-            Some(flags::Output::Json) => report::run(&status.cluster.data_dir),
-        },
+        Command::Status(asked) => status::run(&asked),
         Command::Down(down) => lifecycle::down(&down),
         Command::Delete(delete) => lifecycle::delete(&delete.cluster.data_dir, delete.kubeconfig.as_deref()),
         Command::Service(asked) => urls::run(&asked),
@@ -75,7 +74,12 @@ pub fn run(command: Command) -> Result<()> {
             out::text(format_args!("{text}"));
             Ok(())
         }
-        Command::Image(_) | Command::Backup(_) | Command::Restore(_) | Command::Repair(_) | Command::Version => {
+        Command::Image(_)
+        | Command::Dashboard(_)
+        | Command::Backup(_)
+        | Command::Restore(_)
+        | Command::Repair(_)
+        | Command::Version => {
             anyhow::bail!("this command is not the client's")
         }
     }

@@ -174,7 +174,7 @@ pub fn down(down: &Down) -> Result<()> {
         Containers::Keep => "its containers run on",
         Containers::Stop { .. } => "its data is kept",
     };
-    end_server(data_dir, containers)?;
+    crate::progress::during("stopping", |_| end_server(data_dir, containers))?;
     tell!("stead is down ({} ms); {kept}; `stead up` brings it back", begun.elapsed().as_millis());
     Ok(())
 }

@@ -38,6 +38,11 @@ pub fn complaint(what: Arguments) {
     let _ = writeln!(std::io::stderr(), "{what}");
 }
 
+/// Whether the shell has started this process with `&`. Reading the terminal would then stop it.
+pub fn is_in_background() -> bool {
+    rustix::termios::tcgetpgrp(std::io::stdin()).is_ok_and(|foreground| foreground != rustix::process::getpgrp())
+}
+
 /// Whether writing to standard output failed.
 pub fn has_failed() -> bool {
     HAS_FAILED.load(Ordering::Relaxed)

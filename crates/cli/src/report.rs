@@ -8,25 +8,36 @@ use std::path::Path;
 use anyhow::{Result, bail};
 use stead_json::{Value, json};
 
-use crate::{client, tell};
+use crate::{client, ordinals, tell};
 
 /// # Errors
 /// When the cluster is not up.
 pub fn run(data_dir: &Path) -> Result<()> {
     if !client::is_up(data_dir) {
-        let state = if data_dir.join("store").exists() { "down" } else { "absent" };
-        tell!("{}", json!({"state": state, "dataDir": data_dir.to_string_lossy()}));
+        let report = not_up(data_dir);
+        tell!("{report}");
+        let state = report["state"].as_str().unwrap_or_default();
         bail!("the cluster in {} is {state}; `stead up` starts one", data_dir.display());
     }
+    tell!("{:#}", of(data_dir)?);
+    Ok(())
+}
+
+pub(crate) fn not_up(data_dir: &Path) -> Value {
+    let state = if data_dir.join("store").exists() { "down" } else { "absent" };
+    json!({"state": state, "dataDir": data_dir.to_string_lossy()})
+}
+
+pub(crate) fn of(data_dir: &Path) -> Result<Value> {
     let mut report = client::get(data_dir, "/-/status")?;
     report["state"] = json!("up");
     report["dataDir"] = json!(data_dir.to_string_lossy());
     report["nodes"] = ready(&client::get(data_dir, "/api/v1/nodes")?);
-    report["pods"] = ready(&client::get(data_dir, "/api/v1/pods")?);
+    let pods = client::get(data_dir, "/api/v1/pods")?;
+    report["pods"] = ready(&pods);
     let sets = client::get(data_dir, "/apis/apps/v1/statefulsets")?;
-    report["statefulSets"] = items(&sets).map(set).collect();
-    tell!("{report:#}");
-    Ok(())
+    report["statefulSets"] = ordinals::of_sets(&sets, &pods).into_iter().map(set).collect();
+    Ok(report)
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
@@ -41,9 +52,9 @@ fn ready(list: &Value) -> Value {
     json!({"ready": items(list).filter(is_ready).count(), "total": items(list).count()})
 }
 
-fn set(set: &Value) -> Value {
+fn set((set, pods): (&Value, Vec<ordinals::Ordinal>)) -> Value {
     json!({"namespace": set["metadata"]["namespace"], "name": set["metadata"]["name"],
-        "ready": set["status"]["readyReplicas"].as_u64().unwrap_or(0), "total": set["spec"]["replicas"]})
+        "ready": set["status"]["readyReplicas"].as_u64().unwrap_or(0), "total": set["spec"]["replicas"], "pods": pods})
 }
 
 #[cfg(test)]

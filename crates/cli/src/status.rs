@@ -1,13 +1,78 @@
 //! `stead status`: prints the state of the server, nodes, pods and StatefulSets, and problems that need attention.
 
+use std::io::{IsTerminal, Write};
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use stead_json::Value;
 
-use crate::{client, pause, tell};
+use crate::flags::{Output, Status};
+use crate::ordinals::{self, Ordinal};
+use crate::{client, pause, report, tell};
 
-pub fn run(data_dir: &Path) -> Result<()> {
+const WATCH_PAUSE: Duration = Duration::from_millis(500);
+/// The most pods shown of one set. Those that are not ready come first.
+const PODS_SHOWN_MAX: usize = 20;
+
+pub fn run(asked: &Status) -> Result<()> {
+    let data_dir = &asked.cluster.data_dir;
+    match asked.output {
+        _ if asked.watch => watch(asked),
+        Some(Output::Json) => report::run(data_dir)?,
+        None => tell!("{}", picture(data_dir)?),
+    }
+    Ok(())
+}
+
+/// Goes on while the cluster is down. Ends when nobody reads the output any more.
+fn watch(asked: &Status) {
+    let (data_dir, mut out, mut last) = (&asked.cluster.data_dir, std::io::stdout(), String::new());
+    let redraws = out.is_terminal() && asked.output.is_none();
+    loop {
+        let begun = Instant::now();
+        // Uptime and memory are no news.
+        let (text, news) = if asked.output.is_some() {
+            let report = report::of(data_dir).unwrap_or_else(|_| report::not_up(data_dir));
+            (
+                report.to_string(),
+                ["state", "trouble", "nodes", "pods", "statefulSets"].map(|field| report[field].to_string()).concat(),
+            )
+        } else {
+            let text = picture(data_dir).unwrap_or_else(|error| error.to_string());
+            (format!("{text}\n"), text.split_once('\n').map_or(text.as_str(), |(_, rest)| rest).to_owned())
+        };
+        let clear = if redraws { "\x1b[H\x1b[J" } else { "" };
+        if (redraws || news != last) && writeln!(out, "{clear}{text}").is_err() {
+            return;
+        }
+        last = news;
+        // A large cluster is asked less often.
+        std::thread::sleep(WATCH_PAUSE.max(begun.elapsed() * 10));
+    }
+}
+
+fn pod_lines(namespace: &str, mut pods: Vec<Ordinal>, lines: &mut Vec<String>) {
+    if pods.len() > PODS_SHOWN_MAX {
+        pods.sort_by_key(|pod| pod.state == "Ready");
+    }
+    for pod in pods.iter().take(PODS_SHOWN_MAX) {
+        let Ordinal { name, state, revision, restarts, .. } = pod;
+        let (role, node, old) =
+            (pod.role.unwrap_or("-"), pod.node.unwrap_or("-"), if pod.updated { "" } else { " (old)" });
+        lines.push(format!(
+            "          {namespace}/{name}  {state:8}  {role:7}  {node}  {revision}{old}  {restarts} restarts  {}",
+            pod.claims.join(",")
+        ));
+        lines.extend(pod.problem.iter().map(|problem| format!("problem   {name} {problem}")));
+    }
+    if pods.len() > PODS_SHOWN_MAX {
+        lines.push(format!("          and {} more", pods.len() - PODS_SHOWN_MAX));
+    }
+}
+
+fn picture(data_dir: &Path) -> Result<String> {
+    let mut lines = Vec::new();
     if !client::is_up(data_dir) {
         match data_dir.join("store").exists() {
             true => bail!("the cluster in {} is down; `stead up` starts it", data_dir.display()),
@@ -15,38 +80,44 @@ pub fn run(data_dir: &Path) -> Result<()> {
         }
     }
     let own = client::get(data_dir, "/-/status")?;
-    tell!(
+    lines.push(format!(
         "stead     up {} at {}, pid {}, {} MB",
         own["uptime"].as_str().unwrap_or_default(),
         own["server"].as_str().unwrap_or_default(),
         own["pid"],
         own["memoryMegabytes"]
-    );
-    tell!("data      {}", data_dir.display());
+    ));
+    lines.push(format!("data      {}", data_dir.display()));
     if let Some(trouble) = own["trouble"].as_str() {
-        tell!("trouble   {trouble}");
+        lines.push(format!("trouble   {trouble}"));
     }
     if let Some(paused) = pause::paused(&own) {
-        tell!("paused    {paused}");
+        lines.push(format!("paused    {paused}"));
     }
     for line in firewall(data_dir).lines() {
-        tell!("firewall  {line}");
+        lines.push(format!("firewall  {line}"));
     }
     let nodes = client::get(data_dir, "/api/v1/nodes")?;
-    tell!("nodes     {}", summary(&nodes, ready_node));
+    lines.push(format!("nodes     {}", summary(&nodes, ready_node)));
     for trouble in troubles(&nodes) {
-        tell!("node      {trouble}");
+        lines.push(format!("node      {trouble}"));
     }
     let pods = client::get(data_dir, "/api/v1/pods")?;
-    tell!("pods      {}", summary(&pods, ready_pod));
+    lines.push(format!("pods      {}", summary(&pods, ready_pod)));
     let sets = client::get(data_dir, "/apis/apps/v1/statefulsets")?;
-    for set in sets["items"].as_array().into_iter().flatten() {
+    for (set, ordinals) in ordinals::of_sets(&sets, &pods) {
         let (meta, spec, status) = (&set["metadata"], &set["spec"], &set["status"]);
         let name =
             format!("{}/{}", meta["namespace"].as_str().unwrap_or_default(), meta["name"].as_str().unwrap_or_default());
-        tell!("set       {name} {}/{} ready", status["readyReplicas"].as_u64().unwrap_or(0), spec["replicas"]);
+        lines.push(format!(
+            "set       {name} {}/{} ready",
+            status["readyReplicas"].as_u64().unwrap_or(0),
+            spec["replicas"]
+        ));
+        pod_lines(meta["namespace"].as_str().unwrap_or_default(), ordinals, &mut lines);
     }
-    Ok(())
+    // Messages quote what users wrote, which must not steer the terminal.
+    Ok(lines.iter().map(|line| line.trim_end().replace(char::is_control, " ")).collect::<Vec<_>>().join("\n"))
 }
 
 /// What the server did about the machine's firewall. There is no such file if it did nothing.

@@ -33,6 +33,7 @@ mod xattr;
 pub use cgroup::usage;
 pub use container::exec::{Attach, Exec, ExecRequest, Streams};
 pub use host::directories::VolumeCopies;
+pub use host::disk_usage::usage_of_directory;
 pub use host::{Host, HostConfig, HostError};
 pub use image::built_in::PROGRAMS as BUILT_IN_PROGRAMS;
 pub use image::load::load as load_images;

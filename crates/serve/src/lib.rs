@@ -9,6 +9,7 @@ pub mod audit;
 pub mod auth;
 mod clock;
 pub mod config;
+pub mod dashboard;
 pub mod fairness;
 pub mod files;
 pub mod gateway;

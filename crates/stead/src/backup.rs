@@ -10,6 +10,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use stead_api::LabelSelector;
 use stead_cli::flags::{Backup, DATA_DIR, Restore};
+use stead_cli::progress::during;
 use stead_cli::{client, complain};
 use stead_host::archive;
 use stead_json::Value;
@@ -36,12 +37,13 @@ fn write_archive(asked: &Backup, file: &Path) -> Result<()> {
     let is_stdout = file == Path::new("-");
     ensure!(!is_stdout || !io::stdout().is_terminal(), "a terminal cannot show an archive; name a file, or pipe it on");
     let path = if asked.volumes { "/-/backup?volumes=true" } else { "/-/backup" };
-    let prepared = client::get(&asked.cluster.data_dir, path)?;
+    let prepared = during("preparing the backup", |_| client::get(&asked.cluster.data_dir, path))?;
     let directory = Prepared(prepared["directory"].as_str().context("the server has not prepared a backup")?.into());
     if is_stdout {
-        drop(write(&directory.0, io::stdout().lock())?);
+        drop(during("writing the backup", |_| write(&directory.0, io::stdout().lock()))?);
     } else {
-        write_file(&directory.0, file).with_context(|| format!("write {}", file.display()))?;
+        during("writing the backup", |_| write_file(&directory.0, file))
+            .with_context(|| format!("write {}", file.display()))?;
     }
     // Standard output may be the archive.
     complain!("{}", summary(file, &prepared));

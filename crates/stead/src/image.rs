@@ -1,14 +1,14 @@
 //! `stead image load|pull|ls|rm`: changes the image store in the data directory, whether the cluster is up or down. All nodes share it.
 
 use std::collections::BTreeSet;
-use std::io::{IsTerminal, Write};
+
 use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 use stead_cli::flags::{Cluster, Image, Pull};
-use stead_cli::{complain, out, tell};
+use stead_cli::{out, progress, tell};
 use stead_host::ImageStore;
 use stead_node::action::{self, Credentials};
 
@@ -85,9 +85,9 @@ fn load(store: &ImageStore, file: &str) -> Result<()> {
 }
 
 fn load_archive(store: &ImageStore, file: &str, path: &Path) -> Result<()> {
-    let bar = Bar::new(file);
-    let images = stead_host::load_images(store, path, &|done, all| bar.show(done, all));
-    bar.end();
+    let images = progress::during(&format!("loading {file}"), |bar| {
+        stead_host::load_images(store, path, &|done, all| bar.set(done, all))
+    });
     for image in images.with_context(|| format!("load {file}"))? {
         let names = if image.names.is_empty() { std::slice::from_ref(&image.id) } else { &image.names };
         names.iter().for_each(|name| tell!("loaded {name}"));
@@ -96,10 +96,9 @@ fn load_archive(store: &ImageStore, file: &str, path: &Path) -> Result<()> {
 }
 
 fn fetch(store: &ImageStore, name: &str, credentials: Option<&Credentials>) -> Result<()> {
-    let bar = Bar::new(name);
-    let image = stead_host::pull_image(store, name, credentials, &[], &|done, all| bar.show(done, all));
-    bar.end();
-    let image = image?;
+    let image = progress::during(&format!("pulling {name}"), |bar| {
+        stead_host::pull_image(store, name, credentials, &[], &|done, all| bar.set(done, all))
+    })?;
     tell!("pulled {}", image.names.first().unwrap_or(&image.id));
     Ok(())
 }
@@ -124,34 +123,4 @@ fn table(images: &[action::Image]) -> String {
         }
     }
     out
-}
-
-/// A progress bar, if standard error is a terminal.
-struct Bar {
-    what: String,
-    on: bool,
-}
-
-impl Bar {
-    const CELLS: u64 = 30;
-
-    fn new(what: &str) -> Bar {
-        Bar { what: what.to_owned(), on: std::io::stderr().is_terminal() }
-    }
-
-    fn show(&self, done: u64, all: u64) {
-        if self.on {
-            let filled = (done * Bar::CELLS).checked_div(all).unwrap_or(0).min(Bar::CELLS) as usize;
-            let bar = "=".repeat(filled) + &" ".repeat(Bar::CELLS as usize - filled);
-            let mut terminal = std::io::stderr();
-            let _ = write!(terminal, "\r{} [{bar}] {} of {} MB", self.what, done >> 20, all >> 20);
-            let _ = terminal.flush();
-        }
-    }
-
-    fn end(&self) {
-        if self.on {
-            complain!("");
-        }
-    }
 }

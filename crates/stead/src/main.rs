@@ -8,6 +8,7 @@ use anyhow::Result;
 use stead_cli::{Command, complain, out, tell};
 
 mod backup;
+mod dashboard;
 mod image;
 mod repair;
 mod server;
@@ -38,6 +39,7 @@ fn perform(command: Command) -> Result<()> {
         Command::Backup(asked) => backup::backup(&asked).map_err(stead_cli::rights::advise),
         Command::Restore(asked) => backup::restore(&asked).map_err(stead_cli::rights::advise),
         Command::Repair(asked) => repair::run(&asked).map_err(stead_cli::rights::advise),
+        Command::Dashboard(asked) => dashboard::run(&asked),
         Command::Version => {
             tell!("stead {} (Kubernetes {})", env!("CARGO_PKG_VERSION"), stead_serve::KUBERNETES_VERSION);
             Ok(())

@@ -67,9 +67,9 @@ impl Host {
 
 /// Disk space and inodes used below a directory.
 #[derive(Clone, Copy, Default)]
-struct DiskUsage {
-    bytes: u64,
-    inodes: u64,
+pub struct DiskUsage {
+    pub bytes: u64,
+    pub inodes: u64,
 }
 
 impl std::ops::AddAssign for DiskUsage {
@@ -77,6 +77,11 @@ impl std::ops::AddAssign for DiskUsage {
         self.bytes += other.bytes;
         self.inodes += other.inodes;
     }
+}
+
+/// What a directory takes of the file system that it is on.
+pub fn usage_of_directory(path: &Path) -> std::io::Result<DiskUsage> {
+    Ok(usage_below(path, fs::metadata(path)?.dev()))
 }
 
 /// Measures a directory. Other file systems are skipped: logs may be on another disk, and mounts do not belong to the pod.

@@ -3,6 +3,11 @@
 use anyhow::Result;
 use ring::rand::{SecureRandom, SystemRandom};
 
+/// 128 random bits in hexadecimal.
+pub fn secret() -> Result<String> {
+    Ok(format!("{:016x}{:016x}", number()?, number()?))
+}
+
 /// # Errors
 /// When the system gives no random numbers.
 pub fn number() -> Result<u64> {

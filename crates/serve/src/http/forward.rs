@@ -3,8 +3,6 @@
 //!
 //! Hop-by-hop headers (RFC 9110, 7.6.1) and the client's credentials are not forwarded.
 
-use std::sync::Arc;
-
 use http::header::{
     AUTHORIZATION, CONNECTION, HeaderName, HeaderValue, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, TE, TRAILER,
     TRANSFER_ENCODING, UPGRADE,
@@ -16,9 +14,9 @@ use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 
+use crate::audit;
 use crate::http::bodies::Out;
-use crate::outbound::{Failure, Peer, whole};
-use crate::{Server, audit};
+use crate::outbound::{Failure, Outbound, Peer, whole};
 
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 /// The path of the original request.
@@ -38,12 +36,16 @@ const HOP_BY_HOP: [HeaderName; 9] = [
     UPGRADE,
 ];
 
+/// As an extension of a request: the Authorization header to send in place of the client's.
+#[derive(Clone)]
+pub struct Authorization(pub HeaderValue);
+
 /// Forwards a request to `url` and returns the response. `headers` replaces the headers of the request.
 ///
 /// # Errors
 /// The server does not respond.
 pub async fn forward(
-    server: &Arc<Server>,
+    outbound: &Outbound,
     peer: Peer,
     url: Uri,
     (mut parts, body): (Parts, Incoming),
@@ -59,6 +61,9 @@ pub async fn forward(
     *request.uri_mut() = url;
     *request.version_mut() = Version::HTTP_11;
     *request.headers_mut() = passed_on(parts.headers);
+    if let Some(Authorization(own)) = parts.extensions.remove() {
+        request.headers_mut().insert(AUTHORIZATION, own);
+    }
     if let Some(audit::Peer(client)) = parts.extensions.get::<audit::Peer>() {
         add_forwarded_for(request.headers_mut(), &client.ip().to_string());
     }
@@ -70,7 +75,7 @@ pub async fn forward(
         }
         None => peer,
     };
-    let mut answer = server.outbound.send(&peer, request, None).await?;
+    let mut answer = outbound.send(&peer, request, None).await?;
     if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
         return Ok(switched(&mut answer, client_side));
     }

@@ -48,7 +48,12 @@ pub async fn serve(
     let ProxyPlan { server: target, prefix, path } = stead_apiserver::proxy(&head, request, parts.uri.path(), turn)?;
     drop(head);
     let (scheme, authority) = match target {
-        ProxiedServer::Agent { node } => return crate::node::kubelet_api::serve(server, &node, &path, &parts),
+        ProxiedServer::Agent { node } => {
+            let server = Arc::clone(server);
+            let answer =
+                tokio::task::spawn_blocking(move || crate::node::kubelet_api::serve(&server, &node, &path, &parts));
+            return answer.await.map_err(|error| Status::unavailable(error.to_string()))?;
+        }
         ProxiedServer::Address { scheme, authority } => (scheme, authority),
     };
     let query = parts.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
@@ -86,7 +91,7 @@ async fn pass(
     }
     // Pods are called by their IP addresses, which certificates do not contain.
     let peer = Peer { only_http1: true, ..Peer::of_url(Trust::Anyone) };
-    let answer = forward(server, peer, url, (parts, body)).await;
+    let answer = forward(&server.outbound, peer, url, (parts, body)).await;
     let answer = answer.map_err(|why| Status::unavailable(format!("error trying to reach service: {}", why.why())))?;
     if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
         return Ok(answer);

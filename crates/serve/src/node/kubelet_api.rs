@@ -40,7 +40,11 @@ pub fn serve(server: &Arc<Server>, node: &str, path: &str, parts: &Parts) -> Res
     match path.trim_end_matches('/') {
         "/healthz" | "/healthz/ping" | "/healthz/log" | "/healthz/syncloop" => Ok(plain(StatusCode::OK, "ok")),
         "/pods" => Ok(json_response(machine.pods())),
-        "/stats/summary" => Ok(json_response(machine.summary().to_string().into())),
+        "/stats/summary" => {
+            let volumes_of =
+                parts.uri.query().unwrap_or_default().split('&').find_map(|pair| pair.strip_prefix("volumesOf="));
+            Ok(json_response(machine.summary(volumes_of).to_string().into()))
+        }
         "/metrics" => Ok(text(metrics::CONTENT_TYPE, metrics::of_agent(server, host, node))),
         "/metrics/resource" => Ok(text(metrics::CONTENT_TYPE, metrics::of_resources(server, host, node))),
         path if path == "/logs" || path.starts_with("/logs/") => {
@@ -73,7 +77,21 @@ impl Machine<'_> {
         out.into()
     }
 
-    fn summary(&self) -> Value {
+    /// The use of a claim whose volume is a directory of the node.
+    fn volume(&self, namespace: &str, volume: &Value) -> Option<Value> {
+        let (head, name) = (self.server.plane.head(), volume["persistentVolumeClaim"]["claimName"].as_str()?);
+        let claim = head.store.snapshot.find("persistentvolumeclaims", namespace, name)?.value();
+        let bound = head.store.snapshot.find("persistentvolumes", "", claim["spec"]["volumeName"].as_str()?)?.value();
+        drop(head);
+        let path = ["local", "hostPath"].into_iter().find_map(|source| bound["spec"][source]["path"].as_str())?;
+        let capacity = stead_api::quantity::Quantity::from_value(&bound["spec"]["capacity"]["storage"]).ok()?.value();
+        let usage = stead_host::usage_of_directory(path.as_ref()).ok()?;
+        Some(json!({"name": volume["name"], "pvcRef": {"name": name, "namespace": namespace}, "usedBytes": usage.bytes,
+        "inodesUsed": usage.inodes, "capacityBytes": capacity}))
+    }
+
+    /// Measuring a volume reads all its directories, so only the pod with the UID `volumes_of` gets it.
+    fn summary(&self, volumes_of: Option<&str>) -> Value {
         let now = clock::now().to_string();
         let measured = |usage: &Usage| {
             let cpu =
@@ -96,8 +114,12 @@ impl Machine<'_> {
                     .collect();
                 let (cpu, memory) = measured(&pod.usage);
                 let meta = &pod.pod.meta;
-                json!({"podRef": {"name": &*pod.pod.key.name, "namespace": &*pod.pod.key.namespace, "uid": meta.uid}, "startTime": start,
-                    "containers": containers, "cpu": cpu, "memory": memory})
+                let mut shown = json!({"podRef": {"name": &*pod.pod.key.name, "namespace": &*pod.pod.key.namespace, "uid": meta.uid}, "startTime": start,
+                    "containers": containers, "cpu": cpu, "memory": memory});
+if volumes_of == Some(&meta.uid) {
+let volumes = value["spec"]["volumes"].as_array().into_iter().flatten();
+shown["volume"] = volumes.filter_map(|volume| self.volume(&pod.pod.key.namespace, volume)).collect(); }
+shown
             })
             .collect();
         let (cpu, memory) = measured(&usage_of_node(self.server, &pods));

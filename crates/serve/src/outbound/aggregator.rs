@@ -76,7 +76,7 @@ pub async fn serve(
         return Ok(refusal(StatusCode::SERVICE_UNAVAILABLE, "service unavailable"));
     };
     drop(head);
-    match forward(server, peer, url, (parts, body)).await {
+    match forward(&server.outbound, peer, url, (parts, body)).await {
         Ok(response) => Ok(response),
         Err(Failure::Trust(why)) => Ok(refusal(StatusCode::INTERNAL_SERVER_ERROR, &why)),
         Err(failure) => {

@@ -15,6 +15,7 @@ mod conversion;
 mod counter;
 mod crashes;
 mod daemons;
+mod dashboard;
 mod dual_stack;
 mod encryption;
 mod examples;

@@ -68,7 +68,7 @@ fn notes_for_minikube_work() {
     });
     cluster.stead("addons enable default-storageclass").ok();
     cluster.kubectl("get storageclass").says("standard (default)");
-    assert!(cluster.stead("addons enable dashboard").fails().contains("Stead has no addon 'dashboard'"));
+    cluster.stead("addons enable dashboard").says("The 'dashboard' addon is enabled");
 
     let shell = cluster.sh("stead ssh --data-dir data 'echo \"$((6 * 7))\"; exit 7'");
     assert_eq!((shell.code, shell.out.as_str()), (7, "42\n"), "{shell}");

@@ -1,0 +1,150 @@
+// The first screen: StatefulSets, and beside them nodes, backups and Events.
+
+import { useMemo, useState } from "preact/hooks";
+import { ofNode, restore } from "../actions";
+import { APPS, CORE, type Item, path, STEAD } from "../api";
+import { useLive } from "../live";
+import { age, byName, fullName, holds, newestFirst, ownerOf, type Tone } from "../model";
+import { Actions } from "../parts/Actions";
+import { Badge, Card, Events, Failure } from "../parts/Basics";
+import { SetRow } from "../parts/SetRow";
+import { Virtual } from "../parts/Virtual";
+import { link, linkTo } from "../route";
+
+const SETS_AT_ONCE = 30;
+
+export function Overview({ namespace }: { namespace: string }) {
+  const sets = useLive(path(APPS, "statefulsets", namespace));
+  const pods = useLive(path(CORE, "pods", namespace));
+  const claims = useLive(path(CORE, "persistentvolumeclaims", namespace));
+  const warnings = useLive(path(CORE, "events", namespace), { fieldSelector: "type=Warning" });
+  const [shown, setShown] = useState(SETS_AT_ONCE);
+  const byOwner = useMemo(() => Map.groupBy(pods.items, (pod) => ownerOf(pod)?.uid), [pods]);
+  const claimsByName = useMemo(() => new Map(claims.items.map((claim) => [fullName(claim), claim])), [claims]);
+  const newest = useMemo(
+    () =>
+      new Map(
+        newestFirst(warnings.items)
+          .reverse()
+          .map((event) => [event.involvedObject.uid, event]),
+      ),
+    [warnings],
+  );
+  return (
+    <>
+      <h1>StatefulSets</h1>
+      <div class="columns">
+        <div>
+          <Failure error={sets.error ?? pods.error} />
+          {pods.isLoaded &&
+            byName(sets.items)
+              .slice(0, shown)
+              .map((set) => (
+                <SetRow
+                  key={set.metadata.uid}
+                  set={set}
+                  pods={byOwner.get(set.metadata.uid) ?? []}
+                  claims={claimsByName}
+                  warnings={newest}
+                />
+              ))}
+          {sets.items.length > shown && (
+            <button onClick={() => setShown(shown + SETS_AT_ONCE)}>Show more of the {sets.items.length} sets</button>
+          )}
+          {sets.isLoaded && !sets.items.length && !sets.error && (
+            <p class="card">
+              There is no StatefulSet here yet. <code>stead try</code> creates one.
+            </p>
+          )}
+        </div>
+        <div>
+          <Nodes pods={pods.items} />
+          <Backups namespace={namespace} />
+          <NewestEvents namespace={namespace} />
+        </div>
+      </div>
+    </>
+  );
+}
+
+function nodeState(node: Item): [string, Tone] {
+  if (!holds(node, "Ready")) return ["Not ready", "bad"];
+  if (holds(node, "DiskPressure")) return ["Disk full", "bad"];
+  return node.spec.unschedulable ? ["Cordoned", "busy"] : ["Ready", "good"];
+}
+
+function Nodes({ pods }: { pods: Item[] }) {
+  const nodes = useLive(path(CORE, "nodes"));
+  const byNode = useMemo(() => Map.groupBy(pods, (pod) => pod.spec.nodeName), [pods]);
+  return (
+    <Card title="Nodes">
+      <Failure error={nodes.error} />
+      <Virtual label="List of nodes" items={useMemo(() => byName(nodes.items), [nodes])} rem={4} look="rows">
+        {(node) => {
+          const own = byNode.get(node.metadata.name) ?? [];
+          return (
+            <>
+              <div class="bar">
+                <a href={linkTo(CORE, "nodes", node.metadata)}>{node.metadata.name}</a>
+                <Badge state={nodeState(node)} />
+                <Actions actions={ofNode(node)} />
+              </div>
+              <a class="quiet" href={link("kinds", { plural: "pods", fields: `spec.nodeName=${node.metadata.name}` })}>
+                {own.length} {own.length === 1 ? "pod" : "pods"}
+                {own.length > 0 && ": "}
+                {own
+                  .slice(0, 8)
+                  .map((pod) => pod.metadata.name)
+                  .join(", ")}
+              </a>
+            </>
+          );
+        }}
+      </Virtual>
+    </Card>
+  );
+}
+
+function Backups({ namespace }: { namespace: string }) {
+  const backups = useLive(path(STEAD, "setbackups", namespace)).items;
+  const restores = useLive(path(STEAD, "setrestores", namespace)).items.filter((one) => one.status?.message);
+  if (!backups.length && !restores.length) return null;
+  return (
+    <Card title="Backups">
+      {restores.map((one) => (
+        <p role="status">
+          Restoring {one.metadata.name}: {one.status.message}
+        </p>
+      ))}
+      <Virtual label="List of backups" items={newestFirst(backups)} rem={4} look="rows">
+        {(backup) => {
+          const { phase = "Pending", message, size } = backup.status ?? {};
+          return (
+            <>
+              <div class="bar">
+                <a href={linkTo(STEAD, "setbackups", backup.metadata)}>{backup.metadata.name}</a>
+                <Badge state={[phase, phase === "Ready" ? "good" : phase === "Failed" ? "bad" : "none"]} />
+                {phase === "Ready" && <Actions actions={[restore(backup)]} />}
+              </div>
+              <span class="quiet">
+                {message ??
+                  backup.spec.schedule ??
+                  `${size ?? ""} of ${backup.spec.statefulSet}, ${age(backup.metadata.creationTimestamp)} ago`}
+              </span>
+            </>
+          );
+        }}
+      </Virtual>
+    </Card>
+  );
+}
+
+function NewestEvents({ namespace }: { namespace: string }) {
+  const events = useLive(path(CORE, "events", namespace));
+  return (
+    <Card title="Newest Events">
+      <Failure error={events.error} />
+      <Events events={useMemo(() => newestFirst(events.items).slice(0, 8), [events])} />
+    </Card>
+  );
+}

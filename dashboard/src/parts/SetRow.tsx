@@ -1,0 +1,126 @@
+// A StatefulSet as its row of ordinals, with its rollout and its problems.
+
+import { ofSet } from "../actions";
+import { APPS, CORE, type Item } from "../api";
+import {
+  condition,
+  diagnose,
+  holds,
+  ordinals,
+  type Problem,
+  restarts,
+  revisionOf,
+  roleOf,
+  stateOf,
+  type Tone,
+} from "../model";
+import { linkTo } from "../route";
+import { Actions } from "./Actions";
+import { Advice, Badge, Facts } from "./Basics";
+import { Virtual } from "./Virtual";
+
+const PROBLEMS_SHOWN = 3;
+
+const PROGRESS: Record<string, [string, Tone]> = {
+  RollingOut: ["Rolling out", "busy"],
+  Paused: ["Paused", "none"],
+  WaitingForDeletion: ["Waits for pods to be deleted", "none"],
+  WaitingForDependency: ["Waiting", "busy"],
+  ProgressDeadlineExceeded: ["Stuck", "bad"],
+};
+
+interface Props {
+  set: Item;
+  pods: Item[];
+  /** By namespace and name. */
+  claims: Map<string, Item>;
+  /** The newest warning, by the uid of its object. */
+  warnings: Map<string, Item>;
+}
+
+function problemsOf({ set, pods, warnings }: Props): Problem[] {
+  const all = pods.flatMap((pod) => diagnose(pod, warnings.get(pod.metadata.uid)) ?? []);
+  const [progress, warning] = [condition(set, "Progressing"), warnings.get(set.metadata.uid)];
+  if (progress?.reason === "WaitingForDependency")
+    all.unshift({ what: `${progress.message}.`, next: "Create or repair that first." });
+  if (holds(set, "RolledBack"))
+    all.unshift({
+      what: `${condition(set, "RolledBack").message} because it made no progress.`,
+      next: "Correct it before you apply it again.",
+    });
+  if (warning && !holds(set, "RolloutComplete") && warning.lastTimestamp >= progress?.lastTransitionTime)
+    all.push({ what: warning.message, next: "See the set's Events." });
+  return all;
+}
+
+export function SetRow(props: Props) {
+  const { set, pods, claims } = props;
+  const {
+    metadata: { name, namespace },
+    spec: { replicas },
+    status = {},
+  } = set;
+  const byOrdinal = new Map(pods.map((pod) => [+pod.metadata.name.slice(name.length + 1), pod]));
+  const all = [...new Set([...ordinals(set), ...byOrdinal.keys()])].sort((a, b) => a - b);
+  const [problems, progress, ready] = [
+    problemsOf(props),
+    PROGRESS[condition(set, "Progressing")?.reason],
+    status.readyReplicas ?? 0,
+  ];
+  const volumes = (pod: string) =>
+    (set.spec.volumeClaimTemplates ?? [])
+      .map((template: Item) => {
+        const claim = claims.get(`${namespace}/${template.metadata.name}-${pod}`)?.status;
+        return `${template.metadata.name} ${claim?.capacity?.storage ?? claim?.phase ?? ""}`;
+      })
+      .join(", ");
+  return (
+    <section class="card" aria-label={`StatefulSet ${namespace}/${name}`}>
+      <div class="bar">
+        <h2>
+          <a href={linkTo(APPS, "statefulsets", set.metadata)}>{name}</a>
+        </h2>
+        <span class="quiet">{namespace}</span>
+        <Badge state={[`${ready} of ${replicas} ready`, ready >= replicas ? "good" : "busy"]} />
+        <span role="status">{progress && <Badge state={progress} />}</span>
+        <Actions actions={ofSet(set)} />
+      </div>
+      {progress && (
+        <label class="bar quiet">
+          <progress max={replicas} value={status.updatedReplicas ?? 0} /> {status.updatedReplicas ?? 0} of {replicas}{" "}
+          updated
+        </label>
+      )}
+      <Virtual label={`Pods of ${name}`} items={all} rem={12.5} look="ordinals">
+        {(ordinal) => {
+          const [pod, podName] = [byOrdinal.get(ordinal), `${name}-${ordinal}`];
+          const role = pod && roleOf(set, pod);
+          return (
+            <a class={`ordinal edge-${stateOf(pod)[1]}`} href={linkTo(CORE, "pods", { namespace, name: podName })}>
+              <div>
+                <strong>{podName}</strong> {role && <span class="role">{role}</span>}
+              </div>
+              <Badge state={stateOf(pod)} />
+              <Facts
+                facts={{
+                  Revision:
+                    pod &&
+                    `${revisionOf(pod).slice(name.length + 1, name.length + 7)}${revisionOf(pod) === status.updateRevision ? "" : " (old)"}`,
+                  Restarts: pod && restarts(pod),
+                  Volume: volumes(podName),
+                  Node: pod?.spec.nodeName,
+                }}
+              />
+            </a>
+          );
+        }}
+      </Virtual>
+      <div role="status">
+        {problems.slice(0, PROBLEMS_SHOWN).map((problem) => (
+          <Advice problem={problem} />
+        ))}
+      </div>
+      {problems.length > PROBLEMS_SHOWN && <p class="quiet">And {problems.length - PROBLEMS_SHOWN} more problems.</p>}
+    </section>
+  );
+}

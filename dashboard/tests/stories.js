@@ -1,0 +1,176 @@
+// What people do with the dashboard, on a cluster of two nodes with the StatefulSets `db` and `queue`.
+
+import assert from "node:assert/strict";
+import test from "node:test";
+import { act, browser, follow, inspect, open, press, sees, sh } from "./support.js";
+
+const row = (page, name) => page.getByRole("region", { name: `StatefulSet default/${name}`, exact: true });
+const MARKUP = "<img src=x onerror=alert(1)>";
+
+test("without a sign-in there is nothing to see, and a link works once", async (t) => {
+  const { link, origin, nextLink } = await open(t);
+  const other = await browser.newPage();
+  await other.goto(link);
+  await sees(other, "You are not signed in");
+  for (const token of ["", link.split("=")[1]])
+    assert.equal((await fetch(`${origin}/api/v1/pods`, { headers: { Authorization: `Bearer ${token}` } })).status, 401);
+  await other.goto(await nextLink());
+  await sees(other, "db-0");
+  t.diagnostic(
+    `first paint after ${await other.evaluate(() => performance.getEntriesByName("first-contentful-paint")[0]?.startTime)} ms`,
+  );
+  await other.close();
+});
+
+test("a broken image is explained and rolled back", async (t) => {
+  const { page } = await open(t);
+  sh("kubectl label pod db-0 role=primary && kubectl set image sts/queue main=box:typo");
+  await sees(row(page, "db"), "primary");
+  await sees(row(page, "queue"), "queue-2 cannot get its image");
+  await sees(row(page, "queue"), "1 of 3 updated");
+  assert.match(sh("stead status --data-dir data"), /default\/queue-2 +ErrImageNeverPull[^]*cannot get its image/);
+  await inspect(page, "overview", "light");
+  assert.equal(
+    await act(page, "Roll back", "queue", "Returns to revision 1, with box:1"),
+    "kubectl -n default rollout undo statefulset/queue --to-revision=1",
+  );
+  await sees(row(page, "queue"), "3 of 3 ready");
+});
+
+test("a set is scaled by keyboard, paused, restarted, backed up and restored", async (t) => {
+  const { page } = await open(t);
+  await sees(page, "queue-0");
+  for (let tabs = 0; (await page.evaluate(() => document.activeElement.ariaLabel)) !== "Scale queue"; tabs++) {
+    assert.ok(tabs < 40);
+    await page.keyboard.press("Tab");
+  }
+  await page.keyboard.press("Enter");
+  await sees(page, "Changes nothing");
+  await page.keyboard.press("Control+a");
+  await page.keyboard.type("1");
+  await sees(page, "Stops queue-2, queue-1. Their volumes are kept.");
+  assert.equal(sh("kubectl get sts queue -o jsonpath={.spec.replicas}"), "3");
+  await inspect(page, "dialog");
+  await page.keyboard.press("Enter");
+  await sees(row(page, "queue"), "1 of 1 ready");
+  await act(page, "Pause", "queue", "no further pod");
+  await page.getByRole("button", { name: "Resume queue" }).waitFor();
+  await act(page, "Restart", "queue", "when you resume");
+  await sees(row(page, "queue"), "(old)");
+  await act(page, "Resume", "queue", "outdated");
+  sh("kubectl rollout status sts/queue");
+  const command = await act(page, "Back up", "queue", '"name":"saved"', "saved");
+  assert.match(sh(command.replace("saved", "by-hand")), /by-hand created/);
+  await act(page, "Restore", "saved", "Creates the StatefulSet copy", "copy");
+  await sees(row(page, "copy"), "1 of 1 ready");
+});
+
+test("a pod shows its life, log, terminal and YAML", async (t) => {
+  const { page } = await open(t);
+  sh("kubectl exec db-1 -- dd if=/dev/zero of=/data/rows bs=1M count=64 status=none");
+  await follow(row(page, "db"), /db-1/);
+  for (const text of ["db-1.db.default.svc", /64 MiB of 1 GiB/, "test -e /dev/up", "Pulled"]) await sees(page, text);
+  await inspect(page, "pod", "dark");
+  await follow(page, "Terminal");
+  await press(page, "Start a shell");
+  await sees(page, "/ #");
+  await page.keyboard.type("seq 3000 > /proc/1/fd/1; echo $((6 * 7))$HOSTNAME\n");
+  await sees(page, "42db-1");
+  await follow(page, "Log");
+  await sees(page, /^3000$/);
+  sh("kubectl exec -i db-1 -- sh -c 'cat > /proc/1/fd/1'", `${MARKUP}\n`);
+  await sees(page, MARKUP);
+  await page.getByLabel("Find").fill("777");
+  await sees(page, "3 of 3001 lines");
+  await inspect(page, "log");
+
+  await follow(page, "YAML");
+  const editor = page.getByRole("textbox", { name: "YAML" });
+  await editor.click();
+  const stored = await editor.inputValue();
+  assert.doesNotMatch(stored, /managedFields/);
+  for (const [line, answer] of [
+    ["  lables: {}\n  labels:\n", "unknown field"],
+    ["  labels:\n    edited: here\n", /^\+ +edited: here/],
+  ]) {
+    await editor.fill(stored.replace("  labels:\n", line));
+    await press(page, "Review changes");
+    await sees(page, answer);
+  }
+  await press(page, "Save");
+  await page.locator(".diff").waitFor({ state: "detached" });
+  await press(page, "Delete db-1");
+  await sees(page, "Stops the pod");
+  await page.keyboard.press("Escape");
+  assert.equal(sh("kubectl get pod db-1 -o jsonpath={.metadata.labels.edited}{.metadata.deletionTimestamp}"), "here");
+  await act(page, "Delete", "db-1", "StatefulSet db then replaces it");
+  await page.waitForFunction(() => document.querySelector("textarea")?.value.includes("edited") === false);
+});
+
+test("other kinds, search and the path of a request", async (t) => {
+  const { page } = await open(t);
+  const version = {
+    name: "v1",
+    served: true,
+    storage: true,
+    additionalPrinterColumns: [{ name: "Motto", type: "string", jsonPath: ".motto" }],
+    schema: { openAPIV3Schema: { type: "object", "x-kubernetes-preserve-unknown-fields": true } },
+  };
+  sh(
+    "kubectl apply -f -",
+    JSON.stringify({
+      apiVersion: "apiextensions.k8s.io/v1",
+      kind: "CustomResourceDefinition",
+      metadata: { name: "shops.example.com" },
+      spec: {
+        group: "example.com",
+        scope: "Namespaced",
+        names: { plural: "shops", kind: "Shop" },
+        versions: [version],
+      },
+    }),
+  );
+  await follow(page, "All kinds");
+  await page.getByLabel("Kind").selectOption({ label: "Shop (example.com)" });
+  await sees(page, "Motto");
+  sh(
+    "kubectl apply -f -",
+    JSON.stringify({ apiVersion: "example.com/v1", kind: "Shop", metadata: { name: "front" }, motto: MARKUP }),
+  );
+  await sees(page, MARKUP);
+  await inspect(page, "kinds");
+  sh(
+    "kubectl create service loadbalancer front --tcp=80 && kubectl create ingress front --class=other --rule=shop.example/=front:80",
+  );
+  await page.getByLabel("Search names").fill("FRONT");
+  await page.keyboard.press("Enter");
+  await sees(page, "Shop front");
+  await follow(page, "Service front");
+  await sees(page, "no running pod has the labels app=front");
+  sh("kubectl set selector service front app=db");
+  for (const text of ["shop.example/", "db-2"]) await sees(page, text);
+  await inspect(page, "service", "light");
+});
+
+test("a user with few rights sees and may do only that", async (t) => {
+  sh(`kubectl create sa guest && kubectl create rolebinding guest --clusterrole=view --serviceaccount=default:guest && cp config guest &&
+    kubectl --kubeconfig guest config set-credentials guest --token $(kubectl create token guest) && kubectl --kubeconfig guest config set-context --current --user guest`);
+  const { page } = await open(t, "--kubeconfig", "guest");
+  await sees(row(page, "db"), "db-0");
+  await sees(page, "nodes is forbidden");
+  await press(page, "Restart db");
+  await sees(page.getByRole("dialog"), "cannot patch resource");
+  assert.ok(await page.getByRole("button", { name: "Restart", exact: true }).isDisabled());
+});
+
+test("a drained node is explained, and the page outlasts the server", async (t) => {
+  const { page } = await open(t);
+  const node = sh("kubectl get pod db-0 -o jsonpath={.spec.nodeName}");
+  await act(page, "Drain", node, "db-0");
+  await sees(page, "db-0 waits for its volume");
+  sh("stead down --keep-containers --data-dir data");
+  await sees(page, "No connection");
+  sh("stead up --data-dir data");
+  await act(page, "Uncordon", node, "Lets new pods");
+  await sees(row(page, "db"), "3 of 3 ready");
+});
