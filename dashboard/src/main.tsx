@@ -60,7 +60,7 @@ function App({ user, home }: { user: string; home: string }) {
             location.hash = link("search", { text: event.currentTarget.text.value });
           }}
         >
-          <input type="search" name="text" aria-label="Search names and labels" placeholder="Search names and labels" />
+          <input type="search" name="text" aria-label="Search names and labels" placeholder="Search" />
         </form>
         {namespaces.error ? (
           <input
@@ -116,6 +116,8 @@ async function start() {
   ]);
   return <App user={self.status.userInfo.username} home={everywhere.status.allowed ? "" : session.namespace} />;
 }
+
+addEventListener("hashchange", () => location.hash.startsWith("#code=") && location.reload());
 
 start()
   .catch((error) => (

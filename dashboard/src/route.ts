@@ -21,7 +21,7 @@ export function linkTo(
 export function useRoute(): [string, Parameters] {
   const [hash, setHash] = useState(location.hash);
   useEffect(() => {
-    onhashchange = () => (location.hash.startsWith("#code=") ? location.reload() : setHash(location.hash));
+    onhashchange = () => setHash(location.hash);
     setHash(location.hash);
   }, []);
   const [page, query] = hash.slice(2).split("?");

@@ -73,7 +73,7 @@ test("a pod shows its life, log, terminal and YAML", async (t) => {
   await inspect(page, "pod", "dark");
   await follow(page, "Terminal");
   await press(page, "Start a shell");
-  await sees(page, "/ #");
+  await sees(page, /[~/] #/);
   await page.keyboard.type("seq 3000 > /proc/1/fd/1; echo $((6 * 7))$HOSTNAME\n");
   await sees(page, "42db-1");
   await follow(page, "Log");

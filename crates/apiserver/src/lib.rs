@@ -34,6 +34,7 @@ pub use auth::authenticate::authenticate;
 pub use auth::impersonate::{Impersonation, impersonate};
 pub use auth::issuer::{DEFAULT_AUDIENCE, Issuer};
 pub use auth::legacy_tokens::note_use;
+pub use auth::node_authorizer::node_of;
 pub use bootstrap::{Bootstrap, DELEGATION, FRONT_PROXY, bootstrap, tell_authorities};
 pub use codec::accept::{error_form, negotiate};
 pub use codec::body::{Decoded, decode_body};

@@ -47,12 +47,13 @@ pub struct Answer {
 pub fn open(data_dir: &Path, method: &str, path: &str, content_type: &str, body: &str) -> Result<Answer> {
     let mut stream = connect(data_dir)
         .with_context(|| format!("no cluster runs on {}; start it with `stead up`", data_dir.display()))?;
-    write!(
-        stream,
+    // In one piece: the server may refuse and close as soon as it has the head.
+    let request = format!(
         "{method} {path} HTTP/1.1\r\nHost: stead\r\nConnection: close\r\nUser-Agent: stead\r\nAccept: application/json\r\n\
          Content-Type: {content_type}\r\nContent-Length: {}\r\n\r\n{body}",
         body.len()
-    )?;
+    );
+    stream.write_all(request.as_bytes())?;
     let mut reader = BufReader::new(stream);
     let mut line = String::new();
     reader.read_line(&mut line)?;

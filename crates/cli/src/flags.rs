@@ -8,10 +8,12 @@ use clap::{Args, Parser, Subcommand, ValueEnum, ValueHint};
 
 mod cluster;
 mod daily;
+mod machines;
 mod minikube;
 
 pub use cluster::Cluster;
 pub use daily::{Addons, Kubectl, Logs, Nodes, OnNode, Pause, Profiles, Service, Ssh};
+pub use machines::{Join, Token};
 pub use minikube::MinikubeFlags;
 
 /// The default of `--data-dir`.
@@ -57,6 +59,16 @@ pub enum Command {
     /// Manage the images that the cluster's nodes have
     #[command(subcommand)]
     Image(Image),
+    /// Let other machines join
+    #[command(subcommand)]
+    Token(Token),
+    /// Make this machine a node of another machine's cluster
+    Join(Join),
+    /// Stop this machine's pods and take it out of the cluster that it has joined
+    Leave {
+        #[command(flatten)]
+        cluster: Cluster,
+    },
     /// Print the URLs of Services as this machine reaches them
     Service(Service),
     /// Say at which addresses this machine reaches LoadBalancer Services; they need no tunnel

@@ -44,6 +44,7 @@ pub fn run(command: Command) -> Result<()> {
         rights::check(data_dir)?;
     }
     match command {
+        Command::Up(up) | Command::Try(up) if lifecycle::has_joined(&up.cluster.data_dir) => lifecycle::up_as_node(&up),
         Command::Up(up) => {
             lifecycle::up(&up)?;
             up.minikube.addons.iter().try_for_each(|name| addons::enable(&up.cluster.data_dir, name))
@@ -75,6 +76,9 @@ pub fn run(command: Command) -> Result<()> {
             Ok(())
         }
         Command::Image(_)
+        | Command::Token(_)
+        | Command::Join(_)
+        | Command::Leave { .. }
         | Command::Dashboard(_)
         | Command::Backup(_)
         | Command::Restore(_)

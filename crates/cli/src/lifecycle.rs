@@ -53,6 +53,33 @@ pub fn up(up: &Up) -> Result<Merged> {
     Ok(running)
 }
 
+/// Whether this is the data directory of a machine that has joined another's cluster.
+pub fn has_joined(data_dir: &Path) -> bool {
+    description(data_dir)["joined"].is_object()
+}
+
+fn description(data_dir: &Path) -> stead_json::Value {
+    serde_json::from_slice(&fs::read(data_dir.join("cluster.json")).unwrap_or_default()).unwrap_or_default()
+}
+
+/// Starts the process of such a machine, which has no kubeconfig.
+pub fn up_as_node(up: &Up) -> Result<()> {
+    let data_dir = &up.cluster.data_dir;
+    if !client::is_up(data_dir) {
+        start(up)?;
+    } else if let Some(differences) = in_force::look(up)? {
+        complain!("stead: {differences}");
+    }
+    let own = client::get(data_dir, "/-/status")?;
+    tell!(
+        "stead is up: node {} of {}",
+        own["node"].as_str().unwrap_or_default(),
+        own["server"].as_str().unwrap_or_default()
+    );
+    own["trouble"].as_str().into_iter().for_each(|trouble| complain!("stead: {trouble}"));
+    Ok(())
+}
+
 /// Starts the server and waits until its API answers.
 fn start(up: &Up) -> Result<()> {
     let name = format!("stead-up-{}", std::process::id());
@@ -179,6 +206,15 @@ pub fn down(down: &Down) -> Result<()> {
     Ok(())
 }
 
+/// Stops the process and its pods, and prints nothing about a later start.
+pub fn stop(data_dir: &Path) -> Result<()> {
+    if client::is_up(data_dir) {
+        end_server(data_dir, Containers::Stop { within_seconds: None })
+    } else {
+        stop_remains(data_dir, None).map(drop)
+    }
+}
+
 /// Asks a running server to stop, and waits until its process has exited.
 fn end_server(data_dir: &Path, containers: Containers) -> Result<()> {
     let path = match containers {
@@ -196,9 +232,7 @@ fn end_server(data_dir: &Path, containers: Containers) -> Result<()> {
 /// Whether containers or mounts of a stopped cluster may be left since the last boot. For a copy of a data directory that never started
 /// they are the original's; `stead server --stop` tells the two apart.
 fn has_remains(data_dir: &Path) -> bool {
-    let text = fs::read_to_string(data_dir.join("cluster.json")).unwrap_or_default();
-    let config: stead_json::Value = serde_json::from_str(&text).unwrap_or_default();
-    config["id"].as_str().is_some_and(|id| Path::new(RUN_DIR).join(id).exists())
+    description(data_dir)["id"].as_str().is_some_and(|id| Path::new(RUN_DIR).join(id).exists())
 }
 
 /// Runs `stead server --stop` and returns whether it found anything to stop.
@@ -245,7 +279,9 @@ pub fn delete(data_dir: &Path, config: Option<&Path>) -> Result<()> {
         end_server(data_dir, Containers::Stop { within_seconds: Some(DELETE_GRACE_SECONDS) })?;
         tell!("stead is down ({} ms)", begun.elapsed().as_millis());
     }
-    kubeconfig::remove(config, data_dir)?;
+    if !has_joined(data_dir) {
+        kubeconfig::remove(config, data_dir)?;
+    }
     if !server_task(data_dir, "--forget")?.status()?.success() {
         bail!("{} could not be removed as a whole; run `stead delete` again", data_dir.display());
     }

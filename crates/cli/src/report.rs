@@ -24,7 +24,8 @@ pub fn run(data_dir: &Path) -> Result<()> {
 }
 
 pub(crate) fn not_up(data_dir: &Path) -> Value {
-    let state = if data_dir.join("store").exists() { "down" } else { "absent" };
+    let state =
+        if data_dir.join("store").exists() || crate::lifecycle::has_joined(data_dir) { "down" } else { "absent" };
     json!({"state": state, "dataDir": data_dir.to_string_lossy()})
 }
 
@@ -32,6 +33,9 @@ pub(crate) fn of(data_dir: &Path) -> Result<Value> {
     let mut report = client::get(data_dir, "/-/status")?;
     report["state"] = json!("up");
     report["dataDir"] = json!(data_dir.to_string_lossy());
+    if report["node"].is_string() {
+        return Ok(report);
+    }
     report["nodes"] = ready(&client::get(data_dir, "/api/v1/nodes")?);
     let pods = client::get(data_dir, "/api/v1/pods")?;
     report["pods"] = ready(&pods);
@@ -67,6 +71,9 @@ mod tests {
         let list = json!({"items": [pod("True"), pod("False"), {}]});
         assert_eq!(ready(&list), json!({"ready": 1, "total": 3}));
         let one = json!({"metadata": {"namespace": "n", "name": "db"}, "spec": {"replicas": 3}, "status": {}});
-        assert_eq!(set(&one), json!({"namespace": "n", "name": "db", "ready": 0, "total": 3}));
+        assert_eq!(
+            set((&one, Vec::new())),
+            json!({"namespace": "n", "name": "db", "ready": 0, "total": 3, "pods": []})
+        );
     }
 }

@@ -74,7 +74,7 @@ fn pod_lines(namespace: &str, mut pods: Vec<Ordinal>, lines: &mut Vec<String>) {
 fn picture(data_dir: &Path) -> Result<String> {
     let mut lines = Vec::new();
     if !client::is_up(data_dir) {
-        match data_dir.join("store").exists() {
+        match data_dir.join("store").exists() || crate::lifecycle::has_joined(data_dir) {
             true => bail!("the cluster in {} is down; `stead up` starts it", data_dir.display()),
             false => bail!("there is no cluster in {}; `stead up` makes one", data_dir.display()),
         }
@@ -96,6 +96,14 @@ fn picture(data_dir: &Path) -> Result<String> {
     }
     for line in firewall(data_dir).lines() {
         lines.push(format!("firewall  {line}"));
+    }
+    for machine in own["machines"].as_array().into_iter().flatten() {
+        let [name, address, route] =
+            ["name", "address", "route"].map(|field| machine[field].as_str().unwrap_or_default());
+        lines.push(format!("machine   {name} at {address}: {route}"));
+    }
+    if let Some(node) = own["node"].as_str() {
+        return Ok(format!("{}\njoined    as node {node}", lines.join("\n")));
     }
     let nodes = client::get(data_dir, "/api/v1/nodes")?;
     lines.push(format!("nodes     {}", summary(&nodes, ready_node)));

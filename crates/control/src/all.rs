@@ -40,6 +40,7 @@ pub const ALL: &[Controller] = &[
     endpointslice::mirror::CONTROLLER,
     node::CONTROLLER,
     node::eviction::CONTROLLER,
+    node::fence::CONTROLLER,
     disruption::CONTROLLER,
     quota::CONTROLLER,
     hpa::CONTROLLER,

@@ -18,6 +18,15 @@ pub enum Memory {
     Node(NodeHeartbeat),
     Scaling(Scaling),
     Endpoints(Addresses),
+    Silence(Silence),
+}
+
+/// For how long the Lease of a machine has stayed at one revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Silence {
+    pub lease: Option<Revision>,
+    pub counted_at: Timestamp,
+    pub seconds: i64,
 }
 
 /// The memory of the node lifecycle controller about a node.

@@ -7,6 +7,7 @@
 //! Upstream: pkg/controller/nodelifecycle and tainteviction. Eviction rates (F-09) are not limited.
 
 pub mod eviction;
+pub mod fence;
 
 use std::sync::Arc;
 

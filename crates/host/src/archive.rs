@@ -70,7 +70,7 @@ impl<W: Write> Writer<W> {
         Ok(())
     }
 
-    fn add(&mut self, path: &Path, name: &[u8]) -> io::Result<()> {
+    pub(crate) fn add(&mut self, path: &Path, name: &[u8]) -> io::Result<()> {
         let meta = path.symlink_metadata()?;
         let kind = meta.file_type();
         if kind.is_dir() {

@@ -6,6 +6,7 @@ use crate::record::SandboxRecord;
 
 pub fn container(pod: &str, name: &str, attempt: u32) -> ContainerSpec {
     ContainerSpec {
+        has_fence: false,
         container: ContainerRef { pod: pod.into(), name: name.into(), attempt },
         image_id: String::new(),
         command: vec![],

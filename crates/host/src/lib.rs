@@ -13,6 +13,7 @@ mod container;
 mod copy;
 mod csi;
 pub mod dns_server;
+pub mod fence;
 #[cfg(test)]
 mod fixture;
 mod grpc;

@@ -36,6 +36,7 @@ pub use config::{Ipv6Ranges, NetworkConfig, NetworkError, NodeRange, PodNet, Use
 
 use config::ID_LEN;
 use firewall::Firewall;
+pub use links::peers::{Peer, Way};
 use links::{Links, current_thread_runtime};
 use rules::Rules;
 
@@ -162,6 +163,11 @@ impl Network {
             let State { runtime, rules, .. } = state;
             runtime.block_on(rules_of(rules, family)?.apply(wanted))
         })
+    }
+
+    /// Sets the routes to other machines. Returns for each of them how it is reached, or why it is not.
+    pub fn route_peers(&self, peers: Vec<Peer>) -> Result<Vec<Result<Way, String>>, NetworkError> {
+        self.call("route to other machines", move |state| state.runtime.block_on(state.links.route_peers(&peers)))
     }
 
     /// Removes everything of this cluster: pods, interface, routes and nftables table. For `stead delete`.

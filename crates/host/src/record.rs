@@ -161,6 +161,9 @@ pub struct ShimSpec {
     pub tty: bool,
     pub stdin: bool,
     pub stdin_once: bool,
+    /// The file with the deadline of a container that has a fence.
+    #[serde(default)]
+    pub fence: Option<PathBuf>,
 }
 
 /// `running.json`, written by the shim once the command has started.

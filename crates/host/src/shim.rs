@@ -30,6 +30,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, WaitId, WaitIdOptions};
 
 use crate::cgroup::{Cgroups, devices};
+use crate::fence::Alarm;
 use crate::log::{Stream, Writer};
 use crate::mount::idmap::StagedMounts;
 use crate::mount::{DirFd, nfs};
@@ -102,6 +103,7 @@ fn run(dir: &Path) -> io::Result<()> {
 }
 
 struct Shim {
+    fence: Option<Alarm>,
     record: ContainerRecord,
     cgroups: Cgroups,
     running: RunningRecord,
@@ -127,6 +129,7 @@ impl Shim {
         let record: ContainerRecord = record::read(&dir.join("container.json"))?
             .ok_or_else(|| io::Error::other(format!("no container.json in {}", dir.display())))?;
         let spec = record.shim.clone();
+        let fence = spec.fence.as_deref().map(Alarm::new).transpose()?;
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
         rustix::process::chdir("/")?;
         let cgroups = Cgroups::detect()?;
@@ -151,6 +154,7 @@ impl Shim {
         record::write(&dir.join("running.json"), &running)?;
         let init = rustix::process::pidfd_open(created.pid, PidfdFlags::empty())?;
         Ok(Shim {
+            fence,
             cgroups,
             running,
             init,
@@ -170,6 +174,10 @@ impl Shim {
         let mut buffer = vec![0; 64 << 10];
         loop {
             let ready = self.wait(None)?;
+            if ready.is_fence_due && self.fence.take_if(|alarm| alarm.reset().is_err()).is_some() {
+                let _ = sys::pidfd_kill(self.init.as_fd(), rustix::process::Signal::KILL.as_raw());
+                let _ = self.cgroups.kill_all(&self.record.shim.cgroup);
+            }
             self.copy_outputs(&ready.outputs, &mut buffer);
             if ready.has_init_ended {
                 break;
@@ -212,6 +220,7 @@ impl Shim {
                 fds.push(PollFd::from_borrowed_fd(fd, flags));
             }
         }
+        fds.extend(self.fence.iter().map(|alarm| PollFd::new(&alarm.timer, PollFlags::IN)));
         let timeout = timeout.map(|t| Timespec { tv_sec: t.as_secs() as i64, tv_nsec: i64::from(t.subsec_nanos()) });
         match poll(&mut fds, timeout.as_ref()) {
             Ok(_) => {}
@@ -221,6 +230,7 @@ impl Shim {
         let is_ready = |fd: &PollFd<'_>| !fd.revents().is_empty();
         Ok(Ready {
             has_init_ended: is_ready(&fds[0]),
+            is_fence_due: self.fence.is_some() && fds.last().is_some_and(is_ready),
             has_connection: is_ready(&fds[1]),
             outputs: fds[2..clients_from].iter().map(is_ready).collect(),
             clients: owners
@@ -332,6 +342,7 @@ impl Shim {
 #[derive(Default)]
 struct Ready {
     has_init_ended: bool,
+    is_fence_due: bool,
     has_connection: bool,
     outputs: Vec<bool>,
     clients: Vec<(usize, Event)>,

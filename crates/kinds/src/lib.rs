@@ -72,6 +72,7 @@ pub mod job;
 mod kind;
 pub mod lease;
 pub mod limitrange;
+pub mod machine;
 pub mod namespace;
 pub mod networkpolicy;
 pub mod node;

@@ -84,20 +84,24 @@ impl Behavior for Pod {
             return;
         };
         let old_spec = old.and_then(|old| old.spec.as_ref());
+        let annotations = Path::root("metadata");
+        let annotations = annotations.child("annotations");
+        if let Some(old) = old {
+            pod_spec::security::validate_fixed_annotations(
+                annotations,
+                self.metadata.annotations.as_ref(),
+                old.metadata.annotations.as_ref(),
+                errors,
+            );
+        }
         if old_spec == Some(spec) {
             return;
         }
-        let annotations = Path::root("metadata");
-        let annotations = annotations.child("annotations");
         pod_spec::security::validate_annotations(annotations, self.metadata.annotations.as_ref(), spec, errors);
         validate_pod_spec(at, spec, errors);
         pod_spec::volumes::validate_references(at.child("volumes"), list(&spec.volumes), errors);
         match old_spec {
-            Some(old_spec) => {
-                let before = old.and_then(|old| old.metadata.annotations.as_ref());
-                pod_spec::security::validate_mirror(annotations, self.metadata.annotations.as_ref(), before, errors);
-                update::validate(at, spec, old_spec, errors);
-            }
+            Some(old_spec) => update::validate(at, spec, old_spec, errors),
             None if spec.ephemeral_containers.as_ref().is_some_and(|all| !all.is_empty()) => {
                 at.child("ephemeralContainers").forbidden(errors, "cannot be set on create");
             }

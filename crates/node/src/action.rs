@@ -334,6 +334,8 @@ pub enum SandboxState {
 #[derive(Debug, Clone, PartialEq)]
 pub struct ContainerSpec {
     pub container: ContainerRef,
+    /// Whether the container is killed when the machine's Lease runs out.
+    pub has_fence: bool,
     /// The image's id or name as [`Observation::Image`] gave it.
     pub image_id: String,
     /// `command` and `args` of the pod. Empty ones default to the image's, by the rules of Kubernetes.

@@ -35,7 +35,7 @@ pub struct NodeConfig {
     pub version: String,
     /// The identity of the agent towards the API server: [`node_user`].
     pub user: Arc<User>,
-    /// How long after the last Lease renewal the pods of StatefulSets are stopped. `None` never stops them, which is right for a single
+    /// How long after the last Lease renewal the pods with a fence are stopped. `None` never stops them, which is right for a single
     /// node that runs in one process with the API server.
     pub fence_after: Option<SignedDuration>,
     /// The thresholds for disk pressure and eviction.

@@ -46,6 +46,8 @@ pub fn spec(
     image::volume::resolve_mounts(pod, &mut mounts);
     let has_own_hosts = mounts.iter().any(|m| m.container_path == Path::new("/etc/hosts"));
     Ok(ContainerSpec {
+        has_fence: context.config.fence_after.is_some()
+            && pod.object.as_deref().is_some_and(stead_kinds::machine::has_fence),
         container: ContainerRef {
             pod: pod.pod.uid.clone(),
             name: container.name.clone(),

@@ -6,6 +6,8 @@ use stead_api::{Revision, Status};
 use crate::agent::messages::{Pending, request_retry};
 use crate::config::NodeConfig;
 
+/// A node has to get through soon after an outage of the server, or it is taken for lost.
+const LEASE_RETRY_MAX: SignedDuration = SignedDuration::from_secs(2);
 const LEASE_EVERY: SignedDuration = SignedDuration::from_secs(10);
 
 /// The requests about the Lease and the Node object that are in flight, and when the next ones are due.
@@ -46,13 +48,13 @@ impl Heartbeat {
             (Pending::Lease { renewed_at }, None) => {
                 self.is_lease_in_flight = false;
                 self.lease_failures = 0;
-                self.renewed_at = Some(*renewed_at);
+
                 self.lease_at = Some(*renewed_at + LEASE_EVERY);
             }
             (Pending::Lease { .. }, Some(_)) => {
                 self.is_lease_in_flight = false;
                 self.lease_failures += 1;
-                self.lease_at = Some(now + request_retry(self.lease_failures));
+                self.lease_at = Some(now + request_retry(self.lease_failures).min(LEASE_RETRY_MAX));
             }
             (_, None) => {
                 self.is_node_in_flight = false;

@@ -18,6 +18,7 @@ pub mod config;
 mod container;
 mod event;
 mod eviction;
+pub mod feed;
 mod heartbeat;
 pub mod image;
 pub mod machine;

@@ -1,7 +1,7 @@
 //! The Node object and its Lease, and what the node does when it cannot renew the Lease.
 //!
 //! Guarantees: the node registers whenever its object is missing, so a deleted node comes back. It renews its Lease every 10 s (F-01), and
-//! writes its status when it differs and every 5 minutes. With `fence_after` it stops the pods of StatefulSets once the Lease was not
+//! writes its status when it differs and every 5 minutes. With `fence_after` it stops the pods that have a fence once the Lease was not
 //! renewed for that long (AtMostOne under partitions).
 //! Upstream: pkg/kubelet/nodestatus and component-helpers/apimachinery/lease.
 
@@ -34,7 +34,7 @@ impl NodeAgent {
         let object = snapshot.find("nodes", "", &self.config.name).cloned();
         self.renew_lease(now, snapshot, object.as_deref());
         self.sync_node_object(now, object.as_deref());
-        self.fence(now);
+        self.fence(now, snapshot);
     }
 
     fn sync_node_object(&mut self, now: Timestamp, object: Option<&Object>) {
@@ -139,14 +139,19 @@ impl NodeAgent {
         self.request(pending, Verb::Create, resource, body);
     }
 
-    /// Stops the pods of StatefulSets while the Lease is expired, because another node may run their replacements.
-    fn fence(&mut self, now: Timestamp) {
+    /// Stops the pods with a fence while the Lease is expired, because another node may run their replacements. A renewal counts when the
+    /// snapshot has it: then the snapshot also lacks the pods that the server has deleted before it.
+    fn fence(&mut self, now: Timestamp, snapshot: &Snapshot) {
         let Some(after) = self.config.fence_after else { return };
+        let lease = snapshot
+            .find(LEASES, LEASE_NAMESPACE, &self.config.name)
+            .map(|lease| lease.view::<k8s_openapi::api::coordination::v1::Lease>());
+        self.heartbeat.renewed_at =
+            lease.and_then(|lease| Some(lease.spec.as_ref()?.renew_time.as_ref()?.0)).or(self.heartbeat.renewed_at);
         let is_lost = self.heartbeat.renewed_at.is_some_and(|at| now >= at + after);
         self.heartbeat.is_lost = is_lost;
         for (uid, state) in &mut self.pods {
-            let owner = state.object.as_ref().and_then(|o| o.meta.controller());
-            let is_fenced = is_lost && owner.is_some_and(|o| o.kind == "StatefulSet");
+            let is_fenced = is_lost && state.object.as_deref().is_some_and(stead_kinds::machine::has_fence);
             if state.is_fenced != is_fenced {
                 state.is_fenced = is_fenced;
                 if !is_fenced {

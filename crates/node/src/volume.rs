@@ -397,6 +397,9 @@ impl Resolving<'_> {
         let Some(stored_claim) = snapshot.find("persistentvolumeclaims", namespace, name) else {
             return problem(format!("persistentvolumeclaim \"{name}\" not found"));
         };
+        if self.context.taken_claim == Some(name) {
+            return problem("volume uses the ReadWriteOncePod access mode and is already in use by another pod");
+        }
         let claim = stored_claim.view::<PersistentVolumeClaim>();
         let volume = claim.spec.as_ref().and_then(|s| s.volume_name.as_deref()).filter(|v| !v.is_empty());
         let is_bound = claim.status.as_ref().and_then(|s| s.phase.as_deref()) == Some("Bound");

@@ -22,6 +22,10 @@ pub use down::{Admin, Containers, Down};
 pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Option<Response<Out>> {
     match path {
         "/-/status" => Some(json_response(status(server))),
+        _ if server.machines.link.get().is_some() && !["/-/down", "/-/pause", "/-/unpause"].contains(&path) => {
+            let why = format!("this machine is a node of {}: run the command there", server.admin.url);
+            Some(refusal(http::StatusCode::BAD_REQUEST, &why))
+        }
         "/-/backup" => Some(match backup::prepare(server, query == Some("volumes=true")).await {
             Ok(outcome) => json_response(outcome),
             Err(why) => refusal(http::StatusCode::INTERNAL_SERVER_ERROR, &why),
@@ -61,7 +65,8 @@ fn status(server: &Server) -> stead_json::Value {
         _ => format!("{} d {} h", seconds / 86400, seconds % 86400 / 3600),
     };
     json!({"server": server.admin.url, "uptime": uptime, "pid": std::process::id(), "memoryMegabytes": resident_megabytes(),
-        "paused": pause::paused(server), "uptimeSeconds": seconds, "settings": server.admin.settings.get(), "service": is_service(),
+        "paused": pause::paused(server), "machines": *server.machines.ways.load_full(), "node": server.machines.link.get().map(|link| &link.name),
+        "uptimeSeconds": seconds, "settings": server.admin.settings.get(), "service": is_service(),
         "trouble": server.plane.trouble().map(|why| why.to_string()).or_else(|| server.plane.shortage())})
 }
 
@@ -82,7 +87,7 @@ fn refusal(code: http::StatusCode, why: &str) -> Response<Out> {
     response
 }
 
-fn json_response(value: stead_json::Value) -> Response<Out> {
+pub(crate) fn json_response(value: stead_json::Value) -> Response<Out> {
     let mut response = Response::new(Out::pieces(vec![Bytes::from(value.to_string())]));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response

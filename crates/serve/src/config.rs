@@ -15,9 +15,11 @@ use crate::node::neighbours;
 
 mod balancer;
 pub mod ipv6;
+mod joined;
 mod renumber;
 mod settle;
 
+pub use joined::Joined;
 pub use settle::settle;
 
 /// The flags of a start. `None` keeps the saved value.
@@ -73,6 +75,8 @@ pub struct Config {
     pub encryption_config: Option<PathBuf>,
     /// After a change of ranges: the earlier ranges of Services and pods, until all stored objects have new addresses.
     pub moved_from: Option<(Cidr, Cidr)>,
+    /// Set on a machine that is a node of another's cluster. `api_port` is then the port of that node.
+    pub joined: Option<Joined>,
 }
 
 /// The configuration's file in the data directory.
@@ -113,6 +117,7 @@ impl Config {
                 eviction_hard: EvictionHard::default(),
                 encryption_config: None,
                 moved_from: None,
+                joined: None,
             }
         });
         let fixed = |flag: &str, same: bool| match same || is_new {
@@ -158,8 +163,16 @@ impl Config {
         Ok(())
     }
 
+    /// The name of this machine's n-th node.
+    pub fn node_name(&self, n: u32) -> String {
+        self.joined.as_ref().map_or_else(|| node_name(n), |joined| joined.name.clone())
+    }
+
     /// The n-th node's part of the pod range.
     pub fn node_cidr(&self, n: u32) -> Cidr {
+        if let Some(joined) = &self.joined {
+            return joined.range;
+        }
         let first = offset(self.pod_cidr, n << (32 - NODE_PREFIX));
         Cidr::new(first, NODE_PREFIX).unwrap_or_else(|| Cidr::host(first))
     }
@@ -191,21 +204,22 @@ impl Config {
         write_private(&data_dir.join(DESCRIPTION), format!("{:#}\n", self.to_json()).as_bytes())
     }
 
-    fn to_json(&self) -> Value {
+    pub(crate) fn to_json(&self) -> Value {
         json!({"id": self.id, "apiPort": self.api_port, "nodes": self.nodes, "fakeNodes": self.fake_nodes,
             "serviceCidr": self.service_cidr.to_string(), "podCidr": self.pod_cidr.to_string(),
             "ipv6": self.ipv6.map(ipv6::to_json), "ipv6MovedFrom": self.ipv6_moved_from.map(ipv6::to_json),
             "loadBalancerCidrs": self.balancer_cidrs.iter().map(Cidr::to_string).collect::<Vec<_>>(),
-            "listenAddress": self.listen_address, "dnsIp": self.dns_ip.to_string(), "domain": self.domain,
+            "listenAddress": self.listen_address, "joined": self.joined.as_ref().map(Joined::to_json), "dnsIp": self.dns_ip.to_string(), "domain": self.domain,
             "evictionHard": self.eviction_hard.to_string(), "encryptionConfig": self.encryption_config,
             "movedFrom": self.moved_from.map(|(services, pods)| [services.to_string(), pods.to_string()])})
     }
 
-    fn of_json(value: &Value) -> Option<Config> {
+    pub(crate) fn of_json(value: &Value) -> Option<Config> {
         let text = |name: &str| value[name].as_str();
         let number = |name: &str| value[name].as_u64();
         Some(Config {
             id: text("id")?.to_owned(),
+            joined: if value["joined"].is_null() { None } else { Some(Joined::of_json(&value["joined"])?) },
             api_port: number("apiPort")?.try_into().ok()?,
             nodes: number("nodes")?.try_into().ok()?,
             fake_nodes: number("fakeNodes")?.try_into().ok()?,

@@ -137,11 +137,16 @@ async fn answer<'a>(
     of_errors: &ErrorForm,
     followed: &mut Followed<'a>,
 ) -> Result<Response<Out>, Status> {
+    let peer = match server.machines.link.get() {
+        Some(_) => Some(crate::joined::port::caller(server, peer.as_deref(), &parts)?),
+        None => peer,
+    };
     crate::auth::take_protocol_token(&mut parts.headers)?;
+    let is_of_machines = parts.uri.path().starts_with(crate::machines::PREFIX);
     let extension = crate::outbound::aggregator::route(server, parts.uri.path());
     let is_proxied = extension.is_none() && stead_apiserver::is_proxied(parts.uri.path());
     let is_of_usage = extension.is_none() && crate::node::metrics_api::is_asked(server, parts.uri.path());
-    let is_of_others = extension.is_some() || is_proxied || is_of_usage;
+    let is_of_others = extension.is_some() || is_proxied || is_of_usage || is_of_machines;
     let mut request = understand(server, peer, &parts, is_of_others, followed)?;
     // A request takes no seat while its body is being sent. Otherwise a few slow clients could take all seats.
     let is_coming = !is_of_others && body.is_coming();
@@ -150,6 +155,9 @@ async fn answer<'a>(
     }
     if let Some(extension) = extension {
         return crate::outbound::aggregator::serve(server, &extension, &request, (parts, body.take()?)).await;
+    }
+    if is_of_machines {
+        return crate::machines::serve(server, &request, parts).await;
     }
     if is_of_usage {
         return crate::node::metrics_api::serve(server, &request, &parts.method).await;
@@ -161,9 +169,8 @@ async fn answer<'a>(
         return Ok(response);
     }
     if crate::http::streams::is_upgrade(&request) {
-        let upgrade = parts.extensions.remove::<OnUpgrade>();
         drop(body);
-        return crate::http::streams::upgrade(server, &request, &parts.headers, upgrade, &mut followed.remarks).await;
+        return crate::http::streams::upgrade(server, &request, parts, &mut followed.remarks).await;
     }
     stead_apiserver::negotiate(&server.plane.head().registry, &mut request)?;
     let options = request.options.clone();
@@ -175,6 +182,7 @@ async fn answer<'a>(
     if !bytes.is_empty() {
         decode(&head, &mut request, &bytes, header(&parts.headers, &CONTENT_TYPE))?;
         crate::auth::review(server, &mut request);
+        crate::machines::lend_rights(&head, &mut request);
     }
     if let Some(trail) = &mut followed.trail {
         trail.asked(&request);
@@ -336,7 +344,10 @@ async fn respond(
         }
         Reply::Failure { status, warnings } => Ok(failure(&status, &warnings, of_errors)),
         Reply::Watch(plan) => watch(server, *plan),
-        Reply::Stream(plan) => crate::http::streams::read(server, *plan).await,
+        Reply::Stream(plan) => match crate::machines::Remote::find(server, &plan.node) {
+            Some(node) => node.read(server, &parts.uri).await,
+            None => crate::http::streams::read(server, *plan).await,
+        },
         Reply::Object { .. } | Reply::List { .. } | Reply::Sign(_) | Reply::Noted(..) | Reply::Call(_) => {
             Err(Status::internal("an answer was not put in its form"))
         }

@@ -54,6 +54,7 @@ struct Node {
 }
 
 pub struct Nodes {
+    routes: Option<crate::machines::routes::Routes>,
     nodes: Vec<Node>,
     network: Option<Arc<Network>>,
     services: Option<crate::node::services::Services>,
@@ -70,7 +71,7 @@ pub fn image_store(data_dir: &Path) -> Result<ImageStore> {
 }
 
 fn open_network(config: &Config, nodes: u32) -> Result<Network> {
-    let nodes = (0..nodes).map(|n| NodeRange { name: node_name(n), range: config.node_cidr(n) }).collect();
+    let nodes = (0..nodes).map(|n| NodeRange { name: config.node_name(n), range: config.node_cidr(n) }).collect();
     let network = NetworkConfig {
         cluster_id: config.id.clone(),
         // Not in the data directory, because network namespaces cannot be copied with it.
@@ -94,7 +95,8 @@ impl Nodes {
         runtime: &Handle,
         ends: Option<Containers>,
     ) -> Result<Nodes> {
-        let mut nodes = Nodes { nodes: Vec::new(), network: None, services: None };
+        let mut nodes = Nodes { nodes: Vec::new(), network: None, services: None, routes: None };
+        crate::machines::admission::check_own_nodes(server, config)?;
         let retired: Vec<u32> = node_numbers(data_dir).into_iter().filter(|n| *n >= config.nodes).collect();
         if config.nodes > 0 {
             let network = Arc::new(open_network(config, ranges(config, &retired))?);
@@ -107,6 +109,7 @@ impl Nodes {
                 }
                 services => Some(services?),
             };
+            nodes.routes = Some(crate::machines::routes::start(server, config, &network)?);
             let images = Arc::new(image_store(data_dir)?);
             let place = NodeParts { server, config, data_dir, network: &network, images: &images, runtime };
             for n in 0..config.nodes {
@@ -159,6 +162,7 @@ impl Nodes {
         // In parallel, because pods may need others on another node to stop.
         self.nodes.iter().for_each(|node| node.thread.shut_down(within));
         self.nodes.iter_mut().for_each(|node| node.thread.join());
+        self.routes = None;
         if let Some(services) = self.services.take() {
             services.withdraw();
         }
@@ -207,7 +211,7 @@ fn host_config(
 }
 
 fn start_node(n: u32, place: &NodeParts, ends: Option<Containers>) -> Result<Node> {
-    let name = node_name(n);
+    let name = place.config.node_name(n);
     let news = Arc::new(Mailbox::<News>::default());
     let (unasked, streams) = (Arc::clone(&news), Arc::downgrade(place.server));
     let host = Host::open(place.host_config(&name), move |observation| {
@@ -225,13 +229,14 @@ fn start_node(n: u32, place: &NodeParts, ends: Option<Containers>) -> Result<Nod
     }
     news.tell(|news| news.inputs.push(Input::World(world)));
     let performer = Arc::clone(&host);
-    let machine = Arc::new(move |action| performer.perform(action));
+    let (server, runtime) = (Arc::downgrade(place.server), place.runtime.clone());
+    let machine = Arc::new(move |action| crate::machines::transfer::perform(&server, &runtime, &performer, action));
     let thread = AgentThread::start(agent, machine, place.server, place.runtime, news)?;
     Ok(Node { name, host, thread })
 }
 
 fn node_config(n: u32, config: &Config, data_dir: &Path, host: &Host) -> NodeConfig {
-    let name = node_name(n);
+    let name = config.node_name(n);
     NodeConfig {
         node_ip: IpAddr::V4(config.node_ip(n)),
         pod_cidr: config.node_cidr(n).to_string(),
@@ -245,7 +250,10 @@ fn node_config(n: u32, config: &Config, data_dir: &Path, host: &Host) -> NodeCon
         port: config.api_port,
         version: format!("{}.0+stead", crate::KUBERNETES_VERSION),
         user: node_user(&name),
-        fence_after: None,
+        fence_after: config
+            .joined
+            .is_some()
+            .then(|| jiff::SignedDuration::from_secs(stead_kinds::machine::STOP_AFTER_SECONDS)),
         eviction_hard: config.eviction_hard.clone(),
         retired: (n >= config.nodes).then(|| format!("a start with `stead up --nodes {}`", n + 1)),
         name,
@@ -262,7 +270,7 @@ pub fn sweep(data_dir: &Path) -> Result<()> {
     };
     let network = Arc::new(open_network(&config, ranges(&config, &numbers))?);
     let images = Arc::new(image_store(data_dir)?);
-    let names: Vec<String> = numbers.into_iter().map(node_name).collect();
+    let names: Vec<String> = numbers.into_iter().map(|n| config.node_name(n)).collect();
     let open = |name: &String| Host::open(host_config(data_dir, &config, name, &images, &network), |_| {});
     let hosts = names.iter().map(|name| Ok(Arc::new(open(name)?))).collect::<Result<Vec<_>>>()?;
     hosts.iter().for_each(stop_containers);
@@ -283,7 +291,7 @@ pub fn forget(data_dir: &Path) -> Result<()> {
         }
         _ => sweep(data_dir)?,
     }
-    for name in node_numbers(data_dir).into_iter().map(node_name) {
+    for name in node_numbers(data_dir).into_iter().map(|n| joined_name(data_dir).unwrap_or_else(|| node_name(n))) {
         match LogDirectory::of_machine().remove_node(&node_dir(data_dir, &name)) {
             // The caller reports what is left on such a disk.
             Err(error) if error.kind() == std::io::ErrorKind::ReadOnlyFilesystem => {}
@@ -293,8 +301,15 @@ pub fn forget(data_dir: &Path) -> Result<()> {
     Ok(())
 }
 
+fn joined_name(data_dir: &Path) -> Option<String> {
+    Some(Config::read(data_dir).ok()??.joined?.name)
+}
+
 /// The numbers of all nodes that this cluster has ever had.
 fn node_numbers(data_dir: &Path) -> Vec<u32> {
+    if joined_name(data_dir).is_some() {
+        return vec![0];
+    }
     let entries = std::fs::read_dir(data_dir.join("nodes")).into_iter().flatten().flatten();
     let number = |name: &str| name.rsplit('-').next()?.parse().ok().filter(|n| node_name(*n) == name);
     let mut all: Vec<u32> = entries.filter_map(|entry| number(entry.file_name().to_str()?)).collect();

@@ -103,6 +103,34 @@ struct Shared {
 }
 
 impl PlaneHandle {
+    /// A handle, and the queue of what is asked through it.
+    pub(crate) fn new(head: Head, disk_bytes: u64, runs_pods: bool) -> (PlaneHandle, Receiver<Ask>) {
+        let (asks, inbox) = sync_channel(INBOX_MAX);
+        let shared = Arc::new(Shared {
+            head: ArcSwap::from_pointee(head),
+            kinds: RwLock::new(BTreeMap::new()),
+            listeners: RwLock::new(Vec::new()),
+            trouble: Trouble::empty(),
+            room: Mutex::new(None),
+            disk_bytes: AtomicU64::new(disk_bytes),
+            asking: Mutex::new(Asking::NotYet(Vec::new())),
+            queue_metrics: Mutex::new(Vec::new()),
+            clients: Arc::new(Semaphore::new(CLIENT_REQUESTS_MAX)),
+            passing: Passing::of_machine(runs_pods),
+        });
+        (PlaneHandle { shared, asks }, inbox)
+    }
+
+    /// Publishes a head that the plane of another machine has made durable.
+    pub(crate) fn mirror(&self, head: Head, keys: &[Key]) {
+        commit::publish(&self.shared, head, keys);
+    }
+
+    /// Notes why that plane cannot be reached. Returns whether this is news.
+    pub(crate) fn set_trouble(&self, why: Option<String>) -> bool {
+        self.shared.trouble.swap(why.clone().map(Arc::new)).as_deref() != why.as_ref()
+    }
+
     /// The error if writes are impossible at the moment.
     pub fn trouble(&self) -> Option<Arc<String>> {
         self.shared.trouble.load_full()
@@ -230,20 +258,8 @@ pub fn start(
     first: Vec<Effect>,
     runs_pods: bool,
 ) -> std::io::Result<(PlaneHandle, JoinHandle<()>)> {
-    let (asks, inbox) = sync_channel(INBOX_MAX);
-    let shared = Arc::new(Shared {
-        head: ArcSwap::from_pointee(plane.head()),
-        kinds: RwLock::new(BTreeMap::new()),
-        listeners: RwLock::new(Vec::new()),
-        trouble: Trouble::empty(),
-        room: Mutex::new(None),
-        disk_bytes: AtomicU64::new(disk.length()),
-        asking: Mutex::new(Asking::NotYet(Vec::new())),
-        queue_metrics: Mutex::new(Vec::new()),
-        clients: Arc::new(Semaphore::new(CLIENT_REQUESTS_MAX)),
-        passing: Passing::of_machine(runs_pods),
-    });
-    let handle = PlaneHandle { shared: Arc::clone(&shared), asks };
+    let (handle, inbox) = PlaneHandle::new(plane.head(), disk.length(), runs_pods);
+    let shared = Arc::clone(&handle.shared);
     let thread = std::thread::Builder::new().name("plane".into()).spawn(move || {
         let products = perform_all(first, &shared, &perform);
         std::thread::scope(|scope| {

@@ -50,12 +50,18 @@ const LOCK_PAUSE: Duration = Duration::from_millis(10);
 /// `follow`: updates the users' kubeconfigs.
 pub fn run(options: &Options, follow: Follow) -> Result<()> {
     let mut starter = Starter::connect(options.notify.as_deref());
-    match start(options, follow) {
-        Ok(running) => {
+    let started = match Config::read(&options.data_dir) {
+        Ok(Some(Config { joined: Some(_), .. })) => {
+            crate::joined::start(options).map(|node| Box::new(|| node.until_stopped()) as UntilStopped)
+        }
+        _ => start(options, follow).map(|server| Box::new(|| server.until_stopped()) as UntilStopped),
+    };
+    match started {
+        Ok(until_stopped) => {
             starter.tell("ready");
             drop(starter);
             tell_init();
-            running.until_stopped()
+            until_stopped()
         }
         Err(error) => {
             starter.tell(&format!("error {error:#}"));
@@ -63,6 +69,8 @@ pub fn run(options: &Options, follow: Follow) -> Result<()> {
         }
     }
 }
+
+type UntilStopped = Box<dyn FnOnce() -> Result<()>>;
 
 /// How long the response to `stead down` may take on a busy machine.
 const ANSWERS_LEAVE: Duration = Duration::from_secs(10);
@@ -148,7 +156,7 @@ fn start(options: &Options, follow: Follow) -> Result<Running> {
     drop(guard);
     if config.nodes > 0 {
         crate::ingress::start(&server, config.node_ip(0));
-        crate::node::group_snapshots::start(&server);
+        crate::node::group_snapshots::start(&server, runtime.handle());
         crate::gateway::start(&server, config.node_ip(0), config.balancer_cidrs.first().copied());
     }
     crate::registry::start(&server, dir, runtime.handle());
@@ -252,6 +260,7 @@ pub(crate) fn new_server(
         fairness: crate::fairness::Fairness::follow(plane),
         meter: crate::node::metrics_api::Meter::default(),
         detours: Arc::default(),
+        machines: crate::machines::Machines::default(),
     };
     (Arc::new(server), is_down)
 }
@@ -259,30 +268,37 @@ pub(crate) fn new_server(
 impl Running {
     /// Waits for `stead down` or a signal, then stops in order.
     fn until_stopped(mut self) -> Result<()> {
-        let down = self.runtime.block_on(async {
-            let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
-            let mut interrupt = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::interrupt())?;
-            let down = tokio::select! {
-                down = self.down.recv() => down,
-                _ = terminate.recv() => None,
-                _ = interrupt.recv() => None,
-            };
-            Ok::<_, std::io::Error>(down)
-        })?;
+        let down = self.runtime.block_on(told_to_stop(&mut self.down))?;
         // Init systems restart the server with a signal, so containers keep running. Only `stead down` stops them.
         let containers = down.as_ref().map_or(Containers::Keep, |down| down.containers);
         tracing::info!("the server stops ({containers:?})");
         let stopped = self.nodes.stop(containers);
         self.plane.stop();
         let _ = self.thread.join();
-        if let Some(down) = down {
-            let _ = down.done.send(stopped.as_ref().map_err(|error| format!("{error:#}")).copied());
-            let answers = async { tokio::time::timeout(ANSWERS_LEAVE, down.connections.write()).await.is_ok() };
-            self.runtime.block_on(answers);
-        }
-        self.runtime.shutdown_timeout(CONNECTIONS_END);
-        stopped
+        finish(self.runtime, down, stopped)
     }
+}
+
+/// Waits for `stead down`, or for a signal, which gives `None`.
+pub(crate) async fn told_to_stop(down: &mut mpsc::Receiver<Down>) -> std::io::Result<Option<Down>> {
+    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
+    let mut interrupt = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::interrupt())?;
+    Ok(tokio::select! {
+        down = down.recv() => down,
+        _ = terminate.recv() => None,
+        _ = interrupt.recv() => None,
+    })
+}
+
+/// Answers `stead down` and ends the connections.
+pub(crate) fn finish(runtime: tokio::runtime::Runtime, down: Option<Down>, stopped: Result<()>) -> Result<()> {
+    if let Some(down) = down {
+        let _ = down.done.send(stopped.as_ref().map_err(|error| format!("{error:#}")).copied());
+        let answers = async { tokio::time::timeout(ANSWERS_LEAVE, down.connections.write()).await.is_ok() };
+        runtime.block_on(answers);
+    }
+    runtime.shutdown_timeout(CONNECTIONS_END);
+    stopped
 }
 
 /// Takes the lock of the data directory. The kernel releases it however the process ends.
@@ -303,7 +319,7 @@ pub(crate) fn take_lock(dir: &Path) -> Result<File> {
 }
 
 /// Starts a new session, and redirects the output to the log.
-fn leave_terminal(dir: &Path) -> Result<()> {
+pub(crate) fn leave_terminal(dir: &Path) -> Result<()> {
     let log = File::options().create(true).append(true).mode(0o600).open(dir.join("stead.log"))?;
     let _ = log.set_permissions(fs::Permissions::from_mode(0o600));
     rustix::stdio::dup2_stdout(&log)?;
@@ -312,7 +328,7 @@ fn leave_terminal(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-fn bind_admin(dir: &Path) -> Result<tokio::net::UnixListener> {
+pub(crate) fn bind_admin(dir: &Path) -> Result<tokio::net::UnixListener> {
     let path = dir.join("run/api.sock");
     let _ = fs::remove_file(&path);
     // By file descriptor: a socket's path is limited to 107 bytes, which a data directory may exceed.

@@ -44,4 +44,5 @@ pub struct Server {
     pub meter: Meter,
     pub extensions: Extensions,
     pub detours: Arc<Detours>,
+    pub machines: crate::machines::Machines,
 }

@@ -24,7 +24,10 @@ use crate::store::disk;
 pub fn stop(dir: &Path, within: Option<Duration>) -> Result<bool> {
     let _lock = lock(dir)?;
     let Some(config) = Config::load(dir)?.filter(node::has_remains) else { return Ok(false) };
-    if let Err(error) = in_order(dir, &config, Containers::Stop { within }) {
+    // A machine that has joined stores no pods.
+    if config.joined.is_none()
+        && let Err(error) = in_order(dir, &config, Containers::Stop { within })
+    {
         warn(format_args!("{error:#}; what still runs is stopped without its pods' hooks"));
     }
     node::sweep(dir)?;

@@ -113,7 +113,8 @@ const OPTIONS: &[&[(&str, &str)]] = &[
     &[("progress-deadline-seconds", "20"), ("auto-rollback", "true")],
     &[("rollback-passes-partition", "true")],
 ];
-const POD_OPTIONS: [(&str, &str); 2] = [
+const POD_OPTIONS: [(&str, &str); 3] = [
+    ("stead.local/fence", "true"),
     ("stead.local/stable-address", "true"),
     ("stead.local/overrides", "[{ordinals: 1, containers: [{name: main, env: [{name: ONE}]}]}]"),
 ];

@@ -47,6 +47,9 @@ fn write_archive(asked: &Backup, file: &Path) -> Result<()> {
     }
     // Standard output may be the archive.
     complain!("{}", summary(file, &prepared));
+    if asked.volumes && !client::get(&asked.cluster.data_dir, "/-/status")?["machines"][0].is_null() {
+        complain!("stead: the volumes of other machines are not in this backup");
+    }
     Ok(())
 }
 

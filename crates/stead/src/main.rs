@@ -10,6 +10,7 @@ use stead_cli::{Command, complain, out, tell};
 mod backup;
 mod dashboard;
 mod image;
+mod machines;
 mod repair;
 mod server;
 
@@ -40,6 +41,9 @@ fn perform(command: Command) -> Result<()> {
         Command::Restore(asked) => backup::restore(&asked).map_err(stead_cli::rights::advise),
         Command::Repair(asked) => repair::run(&asked).map_err(stead_cli::rights::advise),
         Command::Dashboard(asked) => dashboard::run(&asked),
+        Command::Token(asked) => machines::token(&asked).map_err(stead_cli::rights::advise),
+        Command::Join(asked) => machines::join(&asked),
+        Command::Leave { cluster } => machines::leave(&cluster).map_err(stead_cli::rights::advise),
         Command::Version => {
             tell!("stead {} (Kubernetes {})", env!("CARGO_PKG_VERSION"), stead_serve::KUBERNETES_VERSION);
             Ok(())

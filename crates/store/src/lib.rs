@@ -135,6 +135,20 @@ impl Store {
         last
     }
 
+    /// Takes over a change from another store, of which this one has a part. `known` is the revision before this batch of changes: an older
+    /// object only comes into view, and that is no event.
+    pub fn mirror(&mut self, known: Revision, object: Object, is_deleted: bool) {
+        let (object, snapshot) = (Arc::new(object), &mut self.head.snapshot);
+        let old = if is_deleted {
+            snapshot.remove(&object.key, object.revision())
+        } else {
+            snapshot.insert(Arc::clone(&object))
+        };
+        if object.revision() > known {
+            self.head.history.push(Arc::new(Event::new(old, object, is_deleted)));
+        }
+    }
+
     fn record(&mut self, event: Event) {
         let event = Arc::new(event);
         self.head.history.push(Arc::clone(&event));

@@ -24,7 +24,7 @@ const MIRROR: &str = "kubernetes.io/config.mirror";
 static RULES: LazyLock<Vec<PolicyRule>> = LazyLock::new(|| Vec::deserialize(&node_rules()).unwrap_or_default());
 
 /// The name of the user's node.
-pub(crate) fn node_of(user: &User) -> Option<&str> {
+pub fn node_of(user: &User) -> Option<&str> {
     let name = user.name.strip_prefix("system:node:")?;
     user.is_in("system:nodes").then_some(name)
 }

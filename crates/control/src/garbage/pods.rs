@@ -105,7 +105,7 @@ fn of_gone_node(view: &View, object: &Arc<Object>, pod: &Pod, plan: &mut Plan) {
     }
 }
 
-fn remove(object: &Object, plan: &mut Plan) {
+pub(crate) fn remove(object: &Object, plan: &mut Plan) {
     plan.actions.push(Action::Delete {
         key: object.key.clone(),
         uid: object.meta.uid.clone(),

@@ -104,7 +104,8 @@ fn fixed_part(template: &Value) -> (Value, Vec<(&str, &Value)>) {
         .map(|(name, value)| (name.as_str(), value));
     let mut fixed: Vec<_> = annotations
         .filter(|(name, _)| {
-            [STABLE_ADDRESS, "kubectl.kubernetes.io/restartedAt"].contains(name) || name.starts_with("checksum/")
+            [STABLE_ADDRESS, stead_kinds::machine::FENCE, "kubectl.kubernetes.io/restartedAt"].contains(name)
+                || name.starts_with("checksum/")
         })
         .collect();
     fixed.sort_by_key(|(name, _)| *name);

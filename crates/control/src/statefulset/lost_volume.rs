@@ -1,13 +1,15 @@
 //! Gives up the volumes of a replica whose node is gone for good, if its set has a policy for that. `seed.rs` fills the new ones.
 //!
-//! Guarantees: a node is lost only if a user has deleted it or marked it out of service. All claims of the replica go, and only when
-//! their replacement is at hand. Their PersistentVolumes stay, with reclaim policy Retain (Kept).
+//! Guarantees: a node is lost only if a user has deleted it or marked it out of service, or if it has fenced the pod.
+//! All claims of the replica go, and only when their replacement is at hand.
+//! Their PersistentVolumes stay, with reclaim policy Retain (Kept).
 
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
 use stead_api::{Key, Object};
 use stead_json::json;
+use stead_kinds::machine::has_fence;
 use stead_kinds::statefulset::options::LostVolume;
 use stead_store::Event;
 
@@ -17,6 +19,7 @@ use super::{claims, seed};
 use crate::facts;
 use crate::garbage::pods::is_out_of_service;
 use crate::names::{CLAIM, NODE, POD, SET_BACKUP, STATEFUL_SET, VOLUME};
+use crate::node::fence::is_fenced;
 use crate::plan::{Controller, Plan, Settles, View, Watch};
 use crate::scheduler::volumes::reaches;
 use crate::volume::directory;
@@ -34,7 +37,11 @@ pub const CONTROLLER: Controller = Controller {
         Watch {
             kind: NODE,
             keys: |view, event| {
-                if event.deleted || is_out_of_service(&event.object.view()) { pending(view, None) } else { Vec::new() }
+                if event.deleted || is_out_of_service(&event.object.view()) || is_fenced(&event.object) {
+                    pending(view, None)
+                } else {
+                    Vec::new()
+                }
             },
         },
         Watch { kind: SET_BACKUP, keys: |view, event| pending(view, Some(&seed::set_of(&event.object))) },
@@ -100,13 +107,13 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     } else if set.options.lost_volume != LostVolume::Wait {
         match facts::after(pod.meta.creation_timestamp.unwrap_or(view.now).max(view.started), LOST_AFTER_SECONDS) {
             at if at > view.now => plan.wake(at),
-            _ => give_up(&set, ordinal, &mut plan),
+            _ => give_up(&set, ordinal, has_fence(pod), &mut plan),
         }
     }
     plan
 }
 
-fn give_up(set: &Set, ordinal: i64, plan: &mut Plan) {
+fn give_up(set: &Set, ordinal: i64, has_fence: bool, plan: &mut Plan) {
     let view = &set.view;
     let claims = set
         .claim_templates()
@@ -117,7 +124,9 @@ fn give_up(set: &Set, ordinal: i64, plan: &mut Plan) {
     let is_lost = |volume: &Object| {
         let has_affinity = volume.value()["spec"]["nodeAffinity"].is_object();
         has_affinity
-            && view.list(NODE, "").all(|node| !reaches(volume, node) || is_out_of_service(&node.view::<Node>()))
+            && view.list(NODE, "").all(|node| {
+                !reaches(volume, node) || is_out_of_service(&node.view::<Node>()) || (has_fence && is_fenced(node))
+            })
     };
     if !bound.iter().any(|(_, volume)| is_marked(volume) || is_lost(volume)) {
         return;

@@ -109,7 +109,9 @@ pub fn mismatch(volume: &Object, claim: &Object) -> Option<&'static str> {
     if capacity(volume) < requested(claim) {
         return Some("requested PV is too small");
     }
-    if or_empty(&has.storage_class_name) != or_empty(&wants.storage_class_name) {
+    // Whoever has written the claim into the volume has chosen it, whatever its class and labels.
+    let is_chosen = names_claim(volume, claim);
+    if !is_chosen && or_empty(&has.storage_class_name) != or_empty(&wants.storage_class_name) {
         return Some("storageClassName does not match");
     }
     if or_empty(&has.volume_attributes_class_name) != or_empty(&wants.volume_attributes_class_name) {
@@ -126,7 +128,7 @@ pub fn mismatch(volume: &Object, claim: &Object) -> Option<&'static str> {
         None => LabelSelector::EVERYTHING,
         given => LabelSelector::from_typed(given.as_ref()).unwrap_or(LabelSelector::Nothing),
     };
-    (!selector.matches(&volume.meta.labels)).then_some("selector does not match")
+    (!is_chosen && !selector.matches(&volume.meta.labels)).then_some("selector does not match")
 }
 
 /// Whether a claim is bound and as large as it requests.

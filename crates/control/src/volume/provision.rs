@@ -10,6 +10,7 @@ use std::sync::Arc;
 use k8s_openapi::api::storage::v1::StorageClass;
 use stead_api::{Key, Object};
 use stead_json::json;
+use stead_kinds::machine::{JOINED, has_joined};
 use stead_kinds::persistentvolume::{COPY_FROM, ENFORCE_SIZE, SHARED_FROM};
 
 use super::directory::{COPY_OF, DIRECTORY_MADE, HOSTNAME, PROVISIONED_BY};
@@ -70,7 +71,7 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
         // The first node is the last that a cluster loses.
         _ if is_shared => view
             .list(NODE, "")
-            .filter(|node| node.meta.annotation(VOLUMES_DIRECTORY).is_some())
+            .filter(|node| node.meta.annotation(VOLUMES_DIRECTORY).is_some() && !has_joined(node))
             .min_by_key(|node| node.meta.label("type") == Some("fake")),
         (Some(name), None) => view.get(NODE, "", name),
         (Some(name), Some(pinned)) => Some(pinned).filter(|node| *node.key.name == *name),
@@ -114,7 +115,9 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
     }
     if is_shared {
         volume["metadata"]["annotations"][SHARED_FROM] = json!(&*node.key.name);
-        stead_kinds::defaulting::put(&mut volume["spec"], "nodeAffinity", None);
+        // Other machines cannot mount the directory.
+        volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"] =
+            json!([{"matchExpressions": [{"key": JOINED, "operator": "DoesNotExist"}]}]);
     }
     if is_limited {
         volume["metadata"]["annotations"][ENFORCE_SIZE] = json!("true");

@@ -71,6 +71,16 @@ impl Host {
             ));
         }
         let (mut mounts, mut devices) = self.mounts_of(spec, &volumes, sandbox, dir)?;
+        for (number, device) in devices.iter().enumerate().filter(|(_, device)| !device.is_in_dev()) {
+            let pin = self.paths.pod_run(&key.pod).join("sub").join(format!(
+                "{}-{}-{}",
+                key.name,
+                key.attempt,
+                spec.mounts.len() + number
+            ));
+            pin_device(device, &pin).map_err(create)?;
+            mounts.push(BindMount::own(pin, &device.path, false));
+        }
         image_volume::add_image_volumes(
             &image.config,
             &root,
@@ -121,6 +131,7 @@ impl Host {
             fallback_to_logs_on_error: spec.termination_message.fallback_to_logs_on_error,
             user: Some(ContainerUser { uid: user.uid, gid: user.gid, groups: spec::groups(spec, &user) }),
             shim: ShimSpec {
+                fence: spec.has_fence.then(|| self.paths.run.join(crate::fence::FILE)),
                 libcontainer_root: self.paths.libcontainer(),
                 socket: self.paths.socket(&self.container_id(key)),
                 cgroup: group,
@@ -269,4 +280,17 @@ fn device_node(source: &Path, target: &Path, read_only: bool) -> io::Result<Devi
     }
     let node = DeviceNode::of(&meta, target.display().to_string());
     Ok(DeviceNode { read_only, mode: 0o660, uid: 0, gid: 0, ..node })
+}
+
+/// Makes a node for the device in a mount of its own, because the pod's file systems forbid devices.
+fn pin_device(device: &DeviceNode, pin: &Path) -> io::Result<()> {
+    use rustix::fs::{CWD, FileType, Mode, makedev};
+    fs::create_dir_all(pin.with_file_name(""))?;
+    mount::unmount(pin)?;
+    let _ = fs::remove_file(pin);
+    let kind = if device.is_block { FileType::BlockDevice } else { FileType::CharacterDevice };
+    rustix::fs::mknodat(CWD, pin, kind, Mode::empty(), makedev(device.major, device.minor))?;
+    rustix::fs::chmod(pin, Mode::from_raw_mode(device.mode))?;
+    rustix::mount::mount_bind(pin, pin)?;
+    Ok(rustix::mount::mount_remount(pin, rustix::mount::MountFlags::BIND, "")?)
 }

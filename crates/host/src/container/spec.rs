@@ -161,6 +161,11 @@ pub struct DeviceNode {
 }
 
 impl DeviceNode {
+    /// libcontainer creates only these. Others are mounted.
+    pub fn is_in_dev(&self) -> bool {
+        Path::new(&self.path).starts_with("/dev")
+    }
+
     /// A device of the machine, with its path in the container.
     pub fn of(meta: &std::fs::Metadata, path: String) -> DeviceNode {
         DeviceNode {
@@ -422,7 +427,7 @@ pub fn oci(spec: &ContainerSpec, context: &Context, seccomp_profile: Option<Valu
     }
     let devices: Vec<Value> = context
         .devices
-        .iter()
+        .iter().filter(|d| d.is_in_dev())
         .map(|d| {
             let kind = if d.is_block { "b" } else { "c" };
             json!({"path": d.path, "type": kind, "major": d.major, "minor": d.minor, "fileMode": d.mode, "uid": d.uid, "gid": d.gid})

@@ -12,10 +12,12 @@ use stead_node::action::{ContainerRef, CopiedDirectory, Observation, Reason};
 
 use super::Fault;
 use super::gate::Closed;
-use crate::{Host, copy, mount};
+use crate::{Host, archive, copy, mount};
 
 /// The end of a file's name that lists the cgroups which are frozen for a copy, so that a start after a crash lets them go on.
 const FROZEN: &str = "frozen";
+/// The name of a directory in the archive that takes it to another machine.
+const SENT: &str = "volume";
 
 impl Host {
     /// Tells the nodes of a process about each other, because they share volumes and copy each other's snapshots.
@@ -92,6 +94,34 @@ impl Host {
                 CopiedDirectory { files: made.files, bytes: made.bytes, took: begin.elapsed(), paused: paused.get() };
         }
         Ok(Observation::DirectoryCopied { path: to.to_path_buf(), copied })
+    }
+
+    /// Writes the directory of a snapshot as an archive, for [`Host::receive_directory`] on another machine.
+    pub fn send_directory(&self, name: &str, out: impl io::Write) -> io::Result<()> {
+        let path = self.paths.volumes().join(name);
+        self.require_volume(&path, Reason::ProvisioningFailed).map_err(|fault| io::Error::other(fault.message))?;
+        let mut archive = archive::Writer::new(io::BufWriter::with_capacity(1 << 20, out));
+        archive.add(&path, SENT.as_bytes())?;
+        archive.finish().map(drop)
+    }
+
+    /// Makes a volume of such an archive. It gets its name when it is complete and on disk.
+    pub fn receive_directory(&self, to: &Path, source: impl io::Read) -> io::Result<()> {
+        self.require_volume(to, Reason::ProvisioningFailed).map_err(|fault| io::Error::other(fault.message))?;
+        let partial = copy::partial(to);
+        crate::record::remove_all(&partial)?;
+        fs::create_dir_all(&partial)?;
+        let receive = || {
+            archive::unpack(source, &partial)?;
+            if !partial.join(SENT).symlink_metadata()?.is_dir() {
+                return Err(io::ErrorKind::NotADirectory.into());
+            }
+            let volumes = fs::File::open(self.paths.volumes())?;
+            rustix::fs::syncfs(&volumes)?;
+            fs::rename(partial.join(SENT), to)?;
+            volumes.sync_all()
+        };
+        receive().and(fs::remove_dir_all(&partial))
     }
 
     /// Begins to copy the directories of all volumes, for a backup. The copies are complete after [`VolumeCopies::finish`].

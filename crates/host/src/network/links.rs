@@ -28,6 +28,7 @@ use super::ipam::Pool;
 
 mod dns;
 pub mod ipv6;
+pub mod peers;
 
 /// The gateway of all pods. No interface has this address: both sides have static entries with each other's MAC address.
 const GATEWAY: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
@@ -174,7 +175,7 @@ impl Links {
     }
 
     fn is_own(&self, link: &LinkMessage) -> bool {
-        link.name().is_some_and(|name| name == self.own || name == self.dns.name)
+        link.name().is_some_and(|name| name == self.own || name == self.dns.name || name == self.tunnel_name())
     }
 
     pub async fn ensure_pod(

@@ -238,6 +238,7 @@ pub fn key(pod: &str, name: &str, attempt: u32) -> ContainerRef {
 
 pub fn container(pod: &str, name: &str, script: &str) -> ContainerSpec {
     ContainerSpec {
+        has_fence: false,
         container: key(pod, name, 0),
         image_id: IMAGE.into(),
         command: vec!["sh".into(), "-c".into(), script.into()],

@@ -7,6 +7,7 @@ use stead_api::Errors;
 use stead_json::json;
 
 use super::windows;
+use crate::machine::FENCE;
 use crate::validation::{Path, list, one_of, text};
 
 fn id(at: Path, id: Option<i64>, errors: &mut Errors) {
@@ -92,14 +93,17 @@ pub fn validate_annotations(
     }
 }
 
-/// Rejects changes to the mirror pod annotation.
-pub fn validate_mirror(
+/// Rejects changes to the mirror pod annotation, and to the fence, of which a node that is cut off would not learn.
+pub fn validate_fixed_annotations(
     at: Path,
     new: Option<&BTreeMap<String, String>>,
     old: Option<&BTreeMap<String, String>>,
     errors: &mut Errors,
 ) {
     let of = |annotations: Option<&BTreeMap<String, String>>| annotations.and_then(|all| all.get(MIRROR)).cloned();
+    if new.and_then(|all| all.get(FENCE)) != old.and_then(|all| all.get(FENCE)) {
+        at.key(FENCE).forbidden(errors, "may not be added, changed or removed; set it in the pod template");
+    }
     match (of(new), of(old)) {
         (new, Some(old)) if new.as_ref() != Some(&old) => {
             at.key(MIRROR).forbidden(errors, "may not remove or update mirror pod annotation");

@@ -10,6 +10,7 @@ use stead_json::{Value, json};
 
 use super::overrides::OVERRIDES;
 use crate::defaulting::put;
+use crate::machine::FENCE;
 use crate::validation::Path;
 
 const PREFIX: &str = "stead.local/";
@@ -103,7 +104,9 @@ impl Options {
             "hook-container" if !has_container(set, text) => return Err("must be a container of the template".into()),
             // A valid one never gets here.
             "remove-pod" => return Err("must be the name of one of the set's replicas".into()),
-            "overrides" | "stable-address" => return Err("belongs in spec.template.metadata.annotations".into()),
+            "overrides" | "stable-address" | "fence" => {
+                return Err("belongs in spec.template.metadata.annotations".into());
+            }
             "hook-container" | "depends-on" | "claims-follow-templates" | "rolled-back" | "restored-by" => {}
             _ => return Ok(false),
         }
@@ -231,6 +234,10 @@ pub(super) fn validate(set: &StatefulSet, errors: &mut Errors) {
     }
     let Some(template) = set.spec.as_ref().map(|spec| &spec.template) else { return };
     let at = Path::root("spec.template.metadata.annotations");
+    let fence = template.metadata.as_ref().and_then(|meta| meta.annotations.as_ref()?.get(FENCE));
+    if let Some(other) = fence.filter(|text| text.parse::<bool>().is_err()) {
+        at.key(FENCE).not_supported(errors, other.as_str(), &["true", "false"]);
+    }
     match template.metadata.as_ref().and_then(|meta| meta.annotations.as_ref()?.get(STABLE_ADDRESS)).map(String::as_str)
     {
         Some("true") if template.spec.as_ref().is_some_and(|pod| pod.host_network == Some(true)) => {
@@ -246,8 +253,8 @@ pub(super) fn warnings(set: &StatefulSet) -> Vec<String> {
     let unknown = own(set).filter(|(name, text)| Options::default().read(set, name, text) == Ok(false));
     let of_pods =
         set.spec.as_ref().and_then(|spec| spec.template.metadata.as_ref()?.annotations.as_ref()).into_iter().flatten();
-    let misplaced =
-        of_pods.filter(|(name, _)| name.starts_with(PREFIX) && *name != STABLE_ADDRESS && *name != OVERRIDES);
+    let misplaced = of_pods
+        .filter(|(name, _)| name.starts_with(PREFIX) && ![STABLE_ADDRESS, OVERRIDES, FENCE].contains(&name.as_str()));
     unknown
         .map(|(name, _)| format!("metadata.annotations[{PREFIX}{name}]: is not known and has no effect"))
         .chain(

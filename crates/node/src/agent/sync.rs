@@ -29,6 +29,9 @@ use crate::token::{Token, TokenKey};
 /// The wait after a failed TokenRequest.
 const TOKEN_RETRY: SignedDuration = SignedDuration::from_secs(1);
 
+/// How often a pod looks whether another has released its claim.
+const CLAIM_RETRY: SignedDuration = SignedDuration::from_secs(1);
+
 impl NodeAgent {
     pub(crate) fn sync(&mut self, uid: &str, snapshot: &Snapshot, now: Timestamp) {
         // Pods of a retired node are terminated too, each with its own grace period.
@@ -50,8 +53,12 @@ impl NodeAgent {
             snapshot,
             tokens: &self.tokens,
             is_name_taken: self.is_name_taken(state),
+            taken_claim: self.taken_claim(state, snapshot),
         };
-        let plan = plan_pod(state, &context, now);
+        let mut plan = plan_pod(state, &context, now);
+        if context.taken_claim.is_some() {
+            plan.wake(now + CLAIM_RETRY);
+        }
         let mut wake_at = plan.wake_at;
         self.apply(uid, plan, now, &mut wake_at);
         if let Some(unreported) = &mut self.unreported {
@@ -70,6 +77,21 @@ impl NodeAgent {
                 state.shrink();
             }
         }
+    }
+
+    /// The scheduler keeps such pods apart, but it does not see those that name their node.
+    fn taken_claim<'a>(&self, state: &'a PodState, snapshot: &Snapshot) -> Option<&'a str> {
+        let has_begun = |pod: &PodState| pod.volumes_asked.is_some() || !pod.containers.is_empty();
+        let mut claims = state
+            .references
+            .iter()
+            .filter(|key| key.kind == "persistentvolumeclaims" && !has_begun(state) && state.ending_since.is_none());
+        let taken = claims.find(|key| {
+            let mut users = self.users.get(*key).into_iter().flatten().filter_map(|uid| self.pods.get(uid));
+            users.any(|pod| has_begun(pod) && !pod.is_torn_down)
+                && snapshot.get(key).is_some_and(|claim| claim.value()["spec"]["accessModes"][0] == "ReadWriteOncePod")
+        });
+        taken.map(|key| &*key.name)
     }
 
     fn apply(&mut self, uid: &str, plan: Plan, now: Timestamp, wake_at: &mut Option<Timestamp>) {

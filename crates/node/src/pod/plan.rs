@@ -19,6 +19,8 @@ pub struct PlanContext<'a> {
     pub tokens: &'a Tokens,
     /// Whether the machine still has an earlier pod of the same namespace and name.
     pub is_name_taken: bool,
+    /// A claim of this pod that is for one pod only, and that another pod of the node has mounted.
+    pub taken_claim: Option<&'a str>,
 }
 
 /// An image that a container needs to start.

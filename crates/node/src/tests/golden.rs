@@ -559,7 +559,7 @@ fn volumes_that_cannot_be_mounted_have_the_kubelets_message() {
 }
 
 #[test]
-fn an_expired_lease_stops_only_the_pods_of_stateful_sets() {
+fn an_expired_lease_stops_only_the_pods_with_a_fence() {
     let mut world = World::new();
     let mut config = super::world::config();
     config.fence_after = Some(jiff::SignedDuration::from_secs(40));
@@ -569,8 +569,7 @@ fn an_expired_lease_stops_only_the_pods_of_stateful_sets() {
     world.pod("free", "u1", spec.clone());
     world.pod("web-0", "u2", spec);
     let mut value = world.get("pods", "web-0").unwrap().value();
-    value["metadata"]["ownerReferences"] =
-        json!([{"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "web", "uid": "s", "controller": true}]);
+    value["metadata"]["annotations"] = json!({"stead.local/fence": "true"});
     world.put("pods", value);
     world.run(1);
     let running = |world: &World| -> Vec<String> { world.machine.running().map(|c| c.container.pod.clone()).collect() };

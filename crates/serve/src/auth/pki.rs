@@ -149,8 +149,13 @@ impl Pki {
     /// # Errors
     /// When the identity is not one of ours.
     pub fn tls(&self, identity: &Identity) -> Result<Arc<ServerConfig>> {
+        Pki::tls_for_clients_of(&self.ca_pem(), identity)
+    }
+
+    /// The same for the clients of another CA.
+    pub fn tls_for_clients_of(ca_pem: &str, identity: &Identity) -> Result<Arc<ServerConfig>> {
         let mut roots = RootCertStore::empty();
-        for certificate in CertificateDer::pem_slice_iter(self.ca_pem().as_bytes()) {
+        for certificate in CertificateDer::pem_slice_iter(ca_pem.as_bytes()) {
             roots.add(certificate?)?;
         }
         let provider = Arc::new(rustls::crypto::ring::default_provider());

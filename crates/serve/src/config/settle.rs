@@ -139,7 +139,7 @@ impl Config {
     }
 
     /// A larger range is no conflict, because the more specific route wins.
-    fn is_hit(&self, known: &Use) -> Option<(&'static str, Cidr)> {
+    pub(crate) fn is_hit(&self, known: &Use) -> Option<(&'static str, Cidr)> {
         let is_within = |range: Cidr| known.range.prefix_len() >= range.prefix_len() && known.range.overlaps(range);
         let is_node = |n: u32| known.range.overlaps(self.node_cidr(n));
         let is_cluster = known.cluster().is_some();

@@ -48,7 +48,10 @@ pub async fn forward(
     outbound: &Outbound,
     peer: Peer,
     url: Uri,
-    (mut parts, body): (Parts, Incoming),
+    (mut parts, body): (
+        Parts,
+        impl http_body::Body<Data = bytes::Bytes, Error: std::error::Error + Send + Sync + 'static> + Send + 'static,
+    ),
 ) -> Result<Response<Out>, Failure> {
     let client_side = parts.extensions.remove::<OnUpgrade>();
     let wanted = upgrade_of(&parts.headers).filter(|_| client_side.is_some());

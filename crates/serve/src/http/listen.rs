@@ -49,9 +49,21 @@ fn connections_max(server: &Server) -> usize {
     usize::try_from((files.current.unwrap_or(u64::MAX) / 2).min(by_memory)).unwrap_or(usize::MAX)
 }
 
+/// The source of a listener's certificate.
+pub trait Serving: Send + Sync + 'static {
+    /// The TLS configuration for a connection to this local address.
+    fn tls(&self, local: Option<std::net::IpAddr>) -> Arc<rustls::ServerConfig>;
+}
+
+impl Serving for Certificates {
+    fn tls(&self, local: Option<std::net::IpAddr>) -> Arc<rustls::ServerConfig> {
+        Certificates::tls(self, local)
+    }
+}
+
 /// Accepts API connections until the process ends. Excess connections are closed immediately, because a waiting client
 /// would not know the reason.
-pub async fn api(server: Arc<Server>, listener: TcpListener, certificates: Arc<Certificates>) {
+pub async fn api(server: Arc<Server>, listener: TcpListener, certificates: Arc<impl Serving>) {
     let places = Arc::new(Semaphore::new(connections_max(&server).min(Semaphore::MAX_PERMITS)));
     loop {
         let (stream, address) = accept::next(&listener).await;

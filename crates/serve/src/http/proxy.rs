@@ -49,6 +49,9 @@ pub async fn serve(
     drop(head);
     let (scheme, authority) = match target {
         ProxiedServer::Agent { node } => {
+            if let Some(node) = crate::machines::Remote::find(server, &node) {
+                return node.pass(server, parts).await;
+            }
             let server = Arc::clone(server);
             let answer =
                 tokio::task::spawn_blocking(move || crate::node::kubelet_api::serve(&server, &node, &path, &parts));

@@ -45,8 +45,7 @@ pub fn is_upgrade(request: &Request) -> bool {
 pub async fn upgrade(
     server: &Arc<Server>,
     request: &Request,
-    headers: &HeaderMap,
-    upgrade: Option<OnUpgrade>,
+    mut parts: http::request::Parts,
     remarks: &mut Remarks,
 ) -> Result<Response<Out>, Status> {
     let (reply, notes) = crate::outbound::webhooks::read(server, &server.plane.head(), request).await.split();
@@ -62,6 +61,10 @@ pub async fn upgrade(
         }
         _ => return Err(Status::no_such_path()),
     };
+    if let Some(node) = crate::machines::Remote::find(server, &plan.node) {
+        return node.pass(server, parts).await;
+    }
+    let (upgrade, headers) = (parts.extensions.remove::<OnUpgrade>(), &parts.headers);
     let upgrade = upgrade.ok_or_else(|| Status::bad_request("unable to upgrade: the connection cannot be upgraded"))?;
     let host = host_of(server, &plan)?;
     match plan.resource.subresource.as_str() {

@@ -178,7 +178,8 @@ impl Reach {
     /// Sends a request. The reply may come immediately or on another thread.
     pub fn ask(&self, request: Request, answer: impl FnOnce(Result<Bytes, Status>) + Send + 'static) {
         let Some(server) = self.0.upgrade() else { return };
-        if stead_apiserver::is_read(&request) {
+        // A mirror cannot answer reads: they are requests for tokens.
+        if server.machines.link.get().is_none() && stead_apiserver::is_read(&request) {
             let head = server.plane.head();
             return match stead_apiserver::serve_read(&head, crate::clock::now(), &request) {
                 Reply::Call(plan) => {

@@ -2,6 +2,8 @@
 //!
 //! Guarantees: all copies of a group come from one pause. Until the group's content is ready, each attempt starts again with all of them.
 
+mod parties;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
@@ -16,21 +18,31 @@ use stead_control::group_snapshot::{CONTROLLER, MemberCopy, pending_copies};
 use stead_control::names::{GROUP_CLASS, GROUP_CONTENT, SNAPSHOT_CONTENT};
 use stead_host::{Host, VolumeCopies};
 use stead_json::{Value, json};
+use tokio::runtime::Handle;
 
+use self::parties::Parties;
+pub use self::parties::take_part;
 use crate::keeper::{Kinds, Next, Service};
 use crate::{Server, clock};
 
 /// Each attempt pauses pods, so a failing group is not tried often.
 const RETRY: Duration = Duration::from_secs(60);
 
+/// How long a machine waits for the others to copy, and, with its pods paused, for them to pause.
+const COPY_WAIT: Duration = Duration::from_secs(3600);
+const PAUSE_WAIT: Duration = Duration::from_secs(10);
+
 static KINDS: Kinds = Kinds { served: GROUP_CONTENT, class: GROUP_CLASS, more: &[] };
 
-pub fn start(server: &Arc<Server>) {
-    crate::keeper::start(server, "group-snapshots", &KINDS, || Box::<Copier>::default());
+pub fn start(server: &Arc<Server>, runtime: &Handle) {
+    let runtime = runtime.clone();
+    crate::keeper::start(server, "group-snapshots", &KINDS, move || {
+        Box::new(Copier { runtime: runtime.clone(), tried: BTreeMap::new() })
+    });
 }
 
-#[derive(Default)]
 struct Copier {
+    runtime: Handle,
     /// When the recent attempts ended, by the uid of the content.
     tried: BTreeMap<String, Instant>,
 }
@@ -51,19 +63,20 @@ impl Service for Copier {
         let Some((content, members)) = next else {
             return if self.tried.is_empty() { Next::End } else { Next::Within(RETRY) };
         };
-        let outcome = copy(server, &members);
-        for member in &members {
-            // The node may have deleted a member's directory before the copy created it.
-            let head = server.plane.head();
-            let is_wanted =
-                head.store.snapshot.find(SNAPSHOT_CONTENT, "", &member.to).is_some_and(|own| !own.meta.is_deleting());
-            if (outcome.is_err() || !is_wanted)
-                && let Ok(host) = host(server, &member.node)
-                && let Err(error) = host.delete_member(&member.to)
-            {
-                tracing::warn!("{error}");
-            }
-        }
+        let (here, elsewhere): (Vec<_>, Vec<_>) = members.iter().partition(|member| host(server, &member.node).is_ok());
+        let mut parties = Parties::default();
+        let outcome = parties
+            .invite(server, &self.runtime, &elsewhere)
+            .and_then(|()| copy(server, &here, &mut |within| parties.meet(within)));
+        // A node may have deleted a member's directory before the copy created it.
+        let head = server.plane.head();
+        let is_wanted = |name: &str| {
+            head.store.snapshot.find(SNAPSHOT_CONTENT, "", name).is_some_and(|own| !own.meta.is_deleting())
+        };
+        let unwanted: Vec<&MemberCopy> =
+            members.iter().filter(|member| outcome.is_err() || !is_wanted(&member.to)).collect();
+        discard(server, &unwanted);
+        parties.dismiss(&unwanted);
         let status = match outcome {
             Ok(moment) => json!({"readyToUse": true, "creationTime": time(moment), "error": null}),
             Err(error) => json!({"error": {"message": format!("{error:#}"), "time": time(clock::now())}}),
@@ -82,8 +95,18 @@ fn host<'a>(server: &'a Server, node: &str) -> Result<&'a Arc<Host>> {
         .with_context(|| format!("node {node} does not run on this machine"))
 }
 
-/// Returns the moment that the copies show.
-fn copy(server: &Server, members: &[MemberCopy]) -> Result<Timestamp> {
+fn discard(server: &Server, members: &[&MemberCopy]) {
+    for member in members {
+        if let Ok(host) = host(server, &member.node)
+            && let Err(error) = host.delete_member(&member.to)
+        {
+            tracing::warn!("{error}");
+        }
+    }
+}
+
+/// Copies the members on this machine, and returns the moment that they show. `meet` waits until all machines have got as far.
+fn copy(server: &Server, members: &[&MemberCopy], meet: &mut dyn FnMut(Duration) -> Result<()>) -> Result<Timestamp> {
     let (mut copies, mut sources) = (Vec::new(), Vec::new());
     for MemberCopy { node, from, to, is_unused } in members {
         copies.push(
@@ -91,13 +114,16 @@ fn copy(server: &Server, members: &[MemberCopy]) -> Result<Timestamp> {
         );
         sources.push(from.as_str());
     }
+    meet(COPY_WAIT)?;
     // In the order of the nodes' names, as a backup does, so that neither waits for a node that the other holds.
     let hosts = server.hosts.get().into_iter().flat_map(BTreeMap::values);
     let pauses = hosts.map(|host| host.pause_users_of(&sources)).collect::<Result<Vec<_>, _>>()?;
+    meet(PAUSE_WAIT)?;
     let moment = clock::now();
     copies.iter_mut().try_for_each(VolumeCopies::settle)?;
     drop(pauses);
     copies.into_iter().try_for_each(|copy| copy.finish().map(drop))?;
+    meet(COPY_WAIT)?;
     Ok(moment)
 }
 

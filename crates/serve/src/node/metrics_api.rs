@@ -44,9 +44,15 @@ fn look(server: &Server) -> Look {
 }
 
 async fn look_aside(server: &Arc<Server>) -> Result<Arc<Look>, Status> {
-    let server = Arc::clone(server);
-    let looked = tokio::task::spawn_blocking(move || look(&server)).await;
-    looked.map(Arc::new).map_err(|error| Status::internal(error.to_string()))
+    let own = Arc::clone(server);
+    let (looked, others) =
+        tokio::join!(tokio::task::spawn_blocking(move || look(&own)), crate::machines::usage::of_all(server));
+    let mut look = looked.map_err(|error| Status::internal(error.to_string()))?;
+    for (node, usage, pods) in others {
+        look.nodes.push((node, usage));
+        look.pods.extend(pods);
+    }
+    Ok(Arc::new(look))
 }
 
 /// Two measurements with enough time between them.

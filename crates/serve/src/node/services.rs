@@ -16,7 +16,7 @@ use stead_net::proxy::Proxy;
 use tokio::runtime::Handle;
 
 use crate::Server;
-use crate::config::{Config, node_name};
+use crate::config::Config;
 use crate::logging::warn;
 use crate::node::detours::Detours;
 use crate::node::health_checks::HealthChecks;
@@ -120,7 +120,7 @@ pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>, runt
             teller.tell(|_| {});
         }
     }));
-    let names = || (0..config.nodes).map(node_name);
+    let names = || (0..config.nodes).map(|n| config.node_name(n));
     let addresses = || (0..config.nodes).map(|n| config.node_ip(n)).chain([config.dns_ip]).map(IpAddr::V4);
     let families = std::iter::once(IpFamily::V4).chain(config.ipv6.map(|_| IpFamily::V6));
     let table = |family| Table {
@@ -148,7 +148,7 @@ pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>, runt
     let lookout =
         Lookout::start(neighbours::directory(), move || teller.tell(|news| news.are_neighbours_changed = true))?;
     let conflicts = Conflicts::new(register.clone());
-    let nodes = (0..config.nodes).map(|n| (IpAddr::V4(config.node_ip(n)), node_name(n))).collect();
+    let nodes = (0..config.nodes).map(|n| (IpAddr::V4(config.node_ip(n)), config.node_name(n))).collect();
     let health_checks = HealthChecks::new(runtime.clone(), nodes);
     let inbox = Arc::clone(&news);
     let thread = std::thread::Builder::new().name("services".into()).spawn(move || {

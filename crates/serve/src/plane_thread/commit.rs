@@ -126,7 +126,7 @@ fn release(shared: &Shared, disk: &mut Disk, Commit { batch, mut answers }: Comm
     released.effects
 }
 
-fn publish(shared: &Shared, head: Head, keys: &[Key]) {
+pub(super) fn publish(shared: &Shared, head: Head, keys: &[Key]) {
     let head = Arc::new(head);
     let revision = head.store.snapshot.revision();
     shared.head.store(Arc::clone(&head));

@@ -43,13 +43,15 @@ fn a_volume_is_made_where_there_is_room(cluster: &Cluster) {
     cluster.apply("apiVersion: storage.k8s.io/v1\nkind: CSIStorageCapacity\nmetadata: {name: room}\nstorageClassName: test\ncapacity: 5Gi\n\
                    nodeTopology: {matchLabels: {example.com/rack: node-1}}");
     cluster.eventually("kubectl describe pvc data | grep 'selected-node: node-1'");
+    cluster.kubectl("cordon node-0").ok();
     let csi = json!({"driver": "test.example.com", "volumeHandle": "one", "nodeStageSecretRef": {"name": "stage", "namespace": "kube-system"}});
-    let spec = json!({"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"], "storageClassName": "test", "csi": csi,
+    let spec = json!({"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"], "storageClassName": "another", "csi": csi,
         "claimRef": {"namespace": "default", "name": "data"}});
     cluster.apply(
         &json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "one"}, "spec": spec}).to_string(),
     );
     attach(cluster, "node-1", "first");
+    cluster.kubectl("uncordon node-0").ok();
     cluster.kubectl("exec first -- sh -c 'echo kept > /v/row'").ok();
     user(cluster, "second", "node-1", "data");
     cluster.wait("pod/second", "condition=Ready");

@@ -109,6 +109,22 @@ fn x03_x08_x15_replicas_get_their_data_from_others() {
 }
 
 #[test]
+fn a_node_gives_a_claim_for_one_pod_to_no_second() {
+    let cluster = cluster("one-pod", 1);
+    let mut set = manifest(&cluster, "db", &[]);
+    set["spec"]["replicas"] = json!(1);
+    set["spec"]["volumeClaimTemplates"][0]["spec"]["accessModes"] = json!(["ReadWriteOncePod"]);
+    roll_out(&cluster, &set);
+    let spec: Value = serde_json::from_str(&cluster.value("pod db-0", "{.spec}")).unwrap();
+    cluster
+        .apply(&json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "second"}, "spec": spec}).to_string());
+    cluster.event("is already in use by another pod");
+    assert_eq!(data(&cluster, "db-0"), "owners db-0");
+    cluster.kubectl("delete sts db").ok();
+    cluster.wait("pod/second", "condition=Ready");
+}
+
+#[test]
 fn btrfs_enforces_the_size_of_a_claim() {
     struct Mounted<'a>(&'a Cluster);
     impl Drop for Mounted<'_> {

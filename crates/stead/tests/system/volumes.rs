@@ -134,14 +134,14 @@ fn v26_a_block_volume_has_its_size_grows_and_is_cloned() {
     };
     let eventually = |command: &str| cluster.eventually(command);
     let has_devices = |count: usize| eventually(&format!("[ $(losetup -l | grep -c $PWD/) = {count} ]"));
-    let device = "volumeDevices: [{name: data, devicePath: /dev/data}]";
+    let device = "volumeDevices: [{name: data, devicePath: /mnt/data}]";
     create("raw", "", device);
     cluster.wait("pod/raw", "condition=Ready");
-    let fill = "kubectl exec raw -- dd if=/dev/zero of=/dev/data bs=1M seek=1 count=5";
+    let fill = "kubectl exec raw -- dd if=/dev/zero of=/mnt/data bs=1M seek=1 count=5";
     assert!(cluster.sh(fill).fails().contains("No space left on device"));
-    cluster.kubectl("exec raw -- sh -c 'echo kept | dd of=/dev/data conv=fsync'").ok();
+    cluster.kubectl("exec raw -- sh -c 'echo kept | dd of=/mnt/data conv=fsync'").ok();
 
-    create("copy", "dataSource: {kind: PersistentVolumeClaim, name: raw}", device);
+    create("copy", "dataSource: {kind: PersistentVolumeClaim, name: raw}", &device.replace("/mnt", "/dev"));
     cluster.wait("pod/copy", "condition=Ready");
     cluster.kubectl("exec copy -- head -c 4 /dev/data").says("kept");
     has_devices(2);
@@ -156,7 +156,7 @@ fn v26_a_block_volume_has_its_size_grows_and_is_cloned() {
     cluster.stead("down").ok();
     has_devices(0);
     cluster.start("").ok();
-    eventually("kubectl exec raw -- head -c 4 /dev/data | grep kept");
+    eventually("kubectl exec raw -- head -c 4 /mnt/data | grep kept");
 }
 
 /// Two pods on two nodes count in turns, each into its own volume: at no moment do their counts differ by more than one.

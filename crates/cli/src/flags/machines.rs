@@ -1,0 +1,46 @@
+//! The flags of the commands that make one cluster of several machines.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+
+use super::Cluster;
+
+#[derive(Clone, Debug, PartialEq, Subcommand)]
+pub enum Token {
+    /// Create a token with which machines can join
+    Create {
+        #[command(flatten)]
+        cluster: Cluster,
+        /// Print the whole command for the other machine
+        #[arg(long)]
+        print_join_command: bool,
+        /// How long the token is valid
+        #[arg(long, value_name = "TIME", default_value = "24h", value_parser = super::interval)]
+        ttl: Duration,
+    },
+}
+
+#[derive(Args, Clone, Debug, PartialEq)]
+pub struct Join {
+    /// The API server
+    #[arg(value_name = "HOST:PORT")]
+    pub server: String,
+    #[command(flatten)]
+    pub cluster: Cluster,
+    /// What `stead token create` has printed
+    #[arg(long, value_name = "TOKEN")]
+    pub token: String,
+    /// The hash of the cluster's CA, by which this machine recognizes the server
+    #[arg(long, alias = "discovery-token-ca-cert-hash", value_name = "HASH")]
+    pub ca_hash: String,
+    /// The name of the node, if it is not to be the host name
+    #[arg(long, value_name = "NAME")]
+    pub node_name: Option<String>,
+    /// The port at which the server calls this machine
+    #[arg(long, value_name = "PORT", default_value = "10250", value_parser = clap::value_parser!(u16).range(1..))]
+    pub api_port: u16,
+    /// Use VXLAN also to machines on the same link
+    #[arg(long)]
+    pub tunnel: bool,
+}

@@ -1,0 +1,120 @@
+//! Routes to the pods of other machines: directly where the machine is on one of our links, otherwise through VXLAN.
+//!
+//! Nothing is learnt or flooded: the MAC address of a machine's end of the tunnel follows from its first node's address. The routes have our
+//! node's address as their source, so the kernel removes them with it.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use nlink::netlink::fdb::FdbEntryBuilder;
+use nlink::netlink::link::VxlanLink;
+use nlink::netlink::neigh::Neighbor;
+use nlink::netlink::route::Ipv4Route;
+use nlink::netlink::types::route::RouteScope;
+use stead_api::Cidr;
+
+use super::{DEFAULT_MTU, Links, MAIN_TABLE, NetworkError, disable_ipv6, fail, mac_of, range_of, set_sysctl};
+
+/// Marks these routes. It is worse than that of a local pod's route, which so wins for a stable address.
+const METRIC: u32 = 8472;
+/// Linux's own default, which flannel uses too.
+const VXLAN_PORT: u16 = 8472;
+/// The inner Ethernet header, VXLAN, UDP and IPv4.
+const VXLAN_OVERHEAD: u32 = 14 + 8 + 8 + 20;
+
+/// Another machine of the cluster.
+#[derive(Clone, Debug)]
+pub struct Peer {
+    pub address: Ipv4Addr,
+    /// The address of its first node.
+    pub node_ip: Ipv4Addr,
+    pub ranges: Vec<Cidr>,
+    /// Use VXLAN on a shared link too.
+    pub wants_tunnel: bool,
+}
+
+/// How a machine is reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Way {
+    Direct,
+    Tunnel,
+}
+
+impl Links {
+    pub(super) fn tunnel_name(&self) -> String {
+        format!("{}vx", self.pod_prefix)
+    }
+
+    pub async fn route_peers(&self, peers: &[Peer]) -> Result<Vec<Result<Way, String>>, NetworkError> {
+        let (mut ways, own) = (Vec::new(), self.node_ip_for(Ipv4Addr::UNSPECIFIED));
+        for peer in peers {
+            ways.push(self.route_peer(own, peer).await.map_err(|error| error.to_string()));
+        }
+        let wanted: BTreeSet<&Cidr> = peers.iter().flat_map(|peer| &peer.ranges).collect();
+        let known = self.route.get_routes_for_table(MAIN_TABLE).await.map_err(|e| fail("read", "routes", e))?;
+        let ours =
+            known.iter().filter(|route| route.priority() == Some(METRIC) && route.prefsrc() == Some(&own.into()));
+        for range in ours
+            .filter_map(|route| range_of(route.destination()?, route.dst_len()))
+            .filter(|range| !wanted.contains(range))
+        {
+            self.route.del_route_if_exists(route_to(range)).await.map_err(|e| fail("remove route", range, e))?;
+        }
+        Ok(ways)
+    }
+
+    async fn route_peer(&self, own: Ipv4Addr, peer: &Peer) -> Result<Way, NetworkError> {
+        let failed = |e| fail("route to", peer.address, e);
+        let path = self.route.lookup_route(peer.address.into()).await.map_err(failed)?;
+        let link = path.oif().unwrap_or_default();
+        let (way, gateway, link) = if path.gateway().is_none() && !peer.wants_tunnel {
+            (Way::Direct, peer.address, link)
+        } else {
+            let (tunnel, mac) = (self.ensure_tunnel(own, link).await?, mac_of(peer.node_ip));
+            self.route
+                .replace_neighbor(Neighbor::with_index_v4(tunnel, peer.node_ip).lladdr(mac).permanent())
+                .await
+                .map_err(failed)?;
+            self.route
+                .replace_fdb(FdbEntryBuilder::new(mac).ifindex(tunnel).dst(peer.address.into()).self_().permanent())
+                .await
+                .map_err(failed)?;
+            (Way::Tunnel, peer.node_ip, tunnel)
+        };
+        for range in &peer.ranges {
+            self.route
+                .replace_route(route_to(*range).gateway(gateway).dev_index(link).onlink().prefsrc(own))
+                .await
+                .map_err(failed)?;
+        }
+        Ok(way)
+    }
+
+    /// The index of the VXLAN interface, whose packets fit through the link `below`.
+    async fn ensure_tunnel(&self, own: Ipv4Addr, below: u32) -> Result<u32, NetworkError> {
+        let name = self.tunnel_name();
+        let failed = |e| fail("create interface", &name, e);
+        let below = self.route.get_link_by_index(below).await.map_err(failed)?;
+        let mtu = below.and_then(|link| link.mtu()).unwrap_or(DEFAULT_MTU).saturating_sub(VXLAN_OVERHEAD);
+        if self.link(&name).await?.is_none() {
+            // All machines of a cluster agree on it, and two clusters on one machine cannot.
+            let vni = u32::from(self.pod_range.first()) >> 8;
+            self.route
+                .add_link(VxlanLink::new(&name, vni).port(VXLAN_PORT).learning(false).address(mac_of(own)).mtu(mtu))
+                .await
+                .map_err(failed)?;
+            disable_ipv6(&name);
+            set_sysctl(&format!("net/ipv4/conf/{name}/route_localnet"), "1")?;
+        }
+        let link = self.link(&name).await?.ok_or_else(|| fail("create interface", &name, "it is gone"))?;
+        if link.mtu() > Some(mtu) {
+            self.route.set_link_mtu_by_index(link.ifindex(), mtu).await.map_err(failed)?;
+        }
+        self.route.set_link_up_by_index(link.ifindex()).await.map_err(failed)?;
+        Ok(link.ifindex())
+    }
+}
+
+fn route_to(range: Cidr) -> Ipv4Route {
+    Ipv4Route::from_addr(range.first(), range.prefix_len()).scope(RouteScope::Universe).metric(METRIC)
+}

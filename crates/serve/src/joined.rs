@@ -1,0 +1,164 @@
+//! The process on a machine that has joined: the node, Service rules and DNS of a server, around a mirror in place of the control plane.
+//!
+//! Guarantees: the mirror is in memory only. So after a restart nothing is started from objects that may be outdated:
+//! the process waits for the server, while its containers run on.
+
+mod follow;
+mod identity;
+mod link;
+mod membership;
+pub mod port;
+
+use std::fs::File;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use stead_apiserver::{Head, Issuer};
+use tokio::sync::mpsc;
+
+use self::follow::News;
+pub use self::identity::authority_hash;
+pub use self::link::Link;
+pub use self::membership::{Invitation, join, leave, new_token};
+use crate::admin::{Containers, Down};
+use crate::auth::front_proxy::FrontProxy;
+use crate::auth::pki::Pki;
+use crate::config::{Config, Options};
+use crate::http::listen;
+use crate::node::Nodes;
+use crate::node::neighbours::Neighbours;
+use crate::plane_thread::PlaneHandle;
+use crate::{Server, run, settings};
+
+/// The flags of `stead up` that are about one machine.
+const FLAGS: [&str; 4] = ["--api-port", "--eviction-hard", "--log-level", "--log-format"];
+/// How long a start waits for the server before it reports that the process runs.
+const FIRST_FRAME_WAIT: Duration = Duration::from_secs(3);
+/// The pods of a deleted Node have to end before the server deletes their objects, which it does after 40 s.
+const REMOVED_GRACE: Duration = Duration::from_secs(20);
+
+pub(crate) struct Running {
+    runtime: tokio::runtime::Runtime,
+    server: Arc<Server>,
+    config: Config,
+    dir: PathBuf,
+    nodes: Option<Nodes>,
+    news: mpsc::Receiver<News>,
+    down: mpsc::Receiver<Down>,
+    _lock: File,
+}
+
+pub(crate) fn start(options: &Options) -> Result<Running> {
+    let dir = &options.data_dir;
+    crate::preflight::preflight(options, true)?;
+    crate::files::make_dirs(&dir.join("run"), 0o700)?;
+    let lock = run::take_lock(dir)?;
+    if options.notify.is_some() {
+        run::leave_terminal(dir)?;
+    }
+    let config = settle(options)?;
+    let listener = crate::preflight::bind_api(config.api_port)?;
+    let joined = config.joined.as_ref().context("this machine has not joined")?;
+    let (pki, link, runtime) = (Pki::open(&dir.join("pki"))?, Arc::new(Link::open(dir, joined)?), run::new_runtime()?);
+    let empty = Head {
+        store: Default::default(),
+        registry: stead_kinds::Registry::with([]).into(),
+        issuer: Issuer::of_domain(&config.domain),
+    };
+    let (plane, asks) = PlaneHandle::new(empty, 0, true);
+    let (server, down) =
+        run::new_server(&plane, &pki, FrontProxy::open(&dir.join("pki"))?, &link.url(""), Instant::now(), None);
+    let _ = server.machines.link.set(Arc::clone(&link));
+    let _ = server
+        .admin
+        .settings
+        .set(settings::in_force(options, &config).into_iter().filter(|(flag, _)| FLAGS.contains(flag)).collect());
+    plane.set_trouble(Some("waiting for the server".into()));
+    link.forward(asks, runtime.handle())?;
+
+    let (guard, (teller, news)) = (runtime.enter(), mpsc::channel(1));
+    listener.set_nonblocking(true)?;
+    let port = Arc::new(port::Port::open(&pki, &joined.caller_authority)?);
+    runtime.spawn(listen::api(Arc::clone(&server), tokio::net::TcpListener::from_std(listener)?, port));
+    runtime.spawn(listen::admin(Arc::clone(&server), run::bind_admin(dir)?));
+    runtime.spawn(identity::keep(Arc::clone(&link), dir.clone()));
+    runtime.spawn(follow::Follower { link, plane, pki, config: config.clone(), joined: joined.clone(), teller }.run());
+    drop(guard);
+
+    let mut running = Running { runtime, server, config, dir: dir.clone(), nodes: None, news, down, _lock: lock };
+    if let Ok(Some(news)) =
+        running.runtime.block_on(async { tokio::time::timeout(FIRST_FRAME_WAIT, running.news.recv()).await })
+    {
+        running.take(news)?;
+    }
+    Ok(running)
+}
+
+fn settle(options: &Options) -> Result<Config> {
+    let dir = &options.data_dir;
+    if let Some(flag) = settings::of_options(options).into_keys().find(|flag| !FLAGS.contains(flag)) {
+        bail!("{flag} is for the server: {} belongs to a machine that has joined another", dir.display());
+    }
+    let neighbours = Neighbours::of_machine()?;
+    ensure!(
+        Config::load(dir)?.is_some(),
+        "{} is a copy of another node's directory, and cannot run beside it",
+        dir.display()
+    );
+    let config = Config::settle(options, &[], "")?;
+    config.save(dir)?;
+    neighbours.add(&config, dir)?;
+    Ok(config)
+}
+
+impl Running {
+    pub fn until_stopped(mut self) -> Result<()> {
+        let down = loop {
+            let event = self.runtime.block_on(async {
+                tokio::select! {
+                    down = run::told_to_stop(&mut self.down) => Ok(down),
+                    Some(news) = self.news.recv() => Err(news),
+                }
+            });
+            match event {
+                Ok(down) => break down?,
+                Err(news) => self.take(news)?,
+            }
+        };
+        let stopped = self.stop(down.as_ref().map_or(Containers::Keep, |down| down.containers));
+        run::finish(self.runtime, down, stopped)
+    }
+
+    fn take(&mut self, news: News) -> Result<()> {
+        match news {
+            News::FirstFrame => {
+                self.nodes = Some(Nodes::start(&self.server, &self.config, &self.dir, self.runtime.handle(), None)?);
+                tracing::info!("this machine is a node of {}", self.server.admin.url);
+                Ok(())
+            }
+            // Agent, rules and DNS all count on revisions that grow.
+            News::WentBack => Err(std::process::Command::new("/proc/self/exe")
+                .arg0("stead")
+                .args(std::env::args_os().skip(1))
+                .exec()
+                .into()),
+            News::Removed => {
+                self.stop(Containers::Stop { within: Some(REMOVED_GRACE) })?;
+                bail!(
+                    "the cluster no longer has this node; its volumes are kept: `stead join` brings it back, `stead delete` removes them"
+                )
+            }
+        }
+    }
+
+    fn stop(&mut self, containers: Containers) -> Result<()> {
+        match (&mut self.nodes, containers) {
+            (Some(nodes), _) => nodes.stop(containers),
+            (None, Containers::Keep) => Ok(()),
+            (None, Containers::Stop { .. }) => crate::node::sweep(&self.dir),
+        }
+    }
+}

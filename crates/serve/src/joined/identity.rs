@@ -1,0 +1,76 @@
+//! The client certificate of a machine: requested as the kubelet does it, first with a bootstrap token and then with the certificate itself.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
+use stead_api::Verb;
+use stead_json::{Value, json};
+
+use super::Link;
+use crate::auth::validity::Validity;
+
+/// Certificate and key in one file, so that a crash cannot leave one without the other.
+const FILE: &str = "node.pem";
+const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
+const APPROVAL_WAIT: Duration = Duration::from_secs(120);
+const APPROVAL_PAUSE: Duration = Duration::from_millis(100);
+const CHECK_EVERY: Duration = Duration::from_secs(600);
+
+pub fn read(dir: &Path) -> Result<String> {
+    std::fs::read_to_string(dir.join(FILE))
+        .with_context(|| format!("read {}; `stead join` makes it", dir.join(FILE).display()))
+}
+
+pub fn save(dir: &Path, pem: &str) -> Result<()> {
+    crate::files::write_private(&dir.join(FILE), pem.as_bytes())
+}
+
+/// A new key with its certificate.
+pub async fn request(link: &Link) -> Result<String> {
+    let (key, mut params) = (KeyPair::generate()?, CertificateParams::default());
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::OrganizationName, "system:nodes");
+    params.distinguished_name.push(DnType::CommonName, format!("system:node:{}", link.name));
+    let body = json!({"apiVersion": "certificates.k8s.io/v1", "kind": "CertificateSigningRequest", "metadata": {"generateName": "csr-"},
+        "spec": {"request": BASE64.encode(params.serialize_request(&key)?.pem()?), "signerName": "kubernetes.io/kube-apiserver-client-kubelet",
+            "usages": ["digital signature", "client auth"]}});
+    let (created, begun) = (link.call(Verb::Create, REQUESTS, &body).await?, Instant::now());
+    let name = created["metadata"]["name"].as_str().unwrap_or_default();
+    while begun.elapsed() < APPROVAL_WAIT {
+        let status = &link.call(Verb::Get, &format!("{REQUESTS}/{name}"), &Value::Null).await?["status"];
+        if let Some(certificate) = status["certificate"].as_str() {
+            return Ok(String::from_utf8(BASE64.decode(certificate)?)? + &key.serialize_pem());
+        }
+        if status["conditions"].as_array().into_iter().flatten().any(|one| one["type"] != "Approved") {
+            break;
+        }
+        tokio::time::sleep(APPROVAL_PAUSE).await;
+    }
+    bail!("the certificate was not issued: see `kubectl describe csr {name}`")
+}
+
+/// Renews the certificate when a third of its time is left.
+pub async fn keep(link: Arc<Link>, dir: PathBuf) {
+    loop {
+        let validity = link.certificate.load_full().and_then(|shown| Validity::of_pem(shown.certificate.as_bytes()));
+        if validity.is_some_and(|validity| validity.is_due(crate::clock::now())) {
+            match request(&link).await.and_then(|pem| save(&dir, &pem).map(|()| link.use_identity(&pem))) {
+                Ok(()) => tracing::info!("the node's certificate is renewed"),
+                Err(error) => tracing::warn!("renew the node's certificate: {error:#}"),
+            }
+        }
+        tokio::time::sleep(CHECK_EVERY).await;
+    }
+}
+
+/// The hash of the public key of the first certificate, as kubeadm writes it.
+pub fn authority_hash(pem: &str) -> Option<String> {
+    let (_, block) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).ok()?;
+    let digest = ring::digest::digest(&ring::digest::SHA256, block.parse_x509().ok()?.public_key().raw);
+    Some(digest.as_ref().iter().fold("sha256:".into(), |text, byte| format!("{text}{byte:02x}")))
+}

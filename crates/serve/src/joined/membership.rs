@@ -1,0 +1,129 @@
+//! `stead join` and `stead leave`, up to the start and after the end of the process.
+//!
+//! Guarantees: the token is sent only to a server that has the CA with the given hash. A join that fails leaves no Node behind.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, bail, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use stead_api::Verb;
+use stead_json::Value;
+
+use super::{Link, identity};
+use crate::auth::random;
+use crate::config::{Config, Joined, Options};
+use crate::machines::PREFIX;
+use crate::outbound::tls_client::Trust;
+use crate::{preflight, run};
+
+pub struct Invitation {
+    pub server: String,
+    pub token: String,
+    pub authority_hash: String,
+    pub name: String,
+    pub port: u16,
+    pub wants_tunnel: bool,
+}
+
+/// The id and the secret of a bootstrap token.
+pub fn new_token() -> Result<(String, String)> {
+    let text = |length| {
+        (0..length)
+            .map(|_| Ok(char::from_digit((random::number()? % 36) as u32, 36).unwrap_or('0')))
+            .collect::<Result<String>>()
+    };
+    Ok((text(6)?, text(16)?))
+}
+
+/// Makes `dir` the data directory of a node. One that was a node of this name before keeps its volumes and images.
+pub fn join(dir: &Path, invitation: &Invitation) -> Result<()> {
+    let Invitation { server, name, .. } = invitation;
+    let faults = [
+        stead_api::names::dns1123_subdomain(name),
+        Vec::from_iter((name.len() > 63).then(|| "must be no more than 63 characters".into())),
+    ]
+    .concat();
+    ensure!(
+        faults.is_empty(),
+        "{name:?} cannot be the name of a node; choose another with --node-name: {}",
+        faults.join("; ")
+    );
+    preflight::preflight(&Options { data_dir: dir.into(), ..Options::default() }, true)?;
+    let (_lock, kept) = (run::take_lock(dir)?, Config::read(dir)?);
+    match kept.as_ref().map(|kept| (&kept.joined, crate::node::has_remains(kept))) {
+        Some((None, _)) => {
+            bail!("{} has a cluster of its own: choose another --data-dir, or `stead delete` it", dir.display())
+        }
+        Some((Some(was), _)) if was.name != *name => {
+            bail!("{} has the volumes of node {}: use that --node-name", dir.display(), was.name)
+        }
+        Some((_, true)) => {
+            bail!("containers of this node still run: `stead up` goes on with them, `stead leave` ends them")
+        }
+        _ => {}
+    }
+    crate::files::make_dirs(&dir.join("run"), 0o700)?;
+    stead_host::check_overlay(&dir.join("run"))?;
+    preflight::bind_api(invitation.port)?;
+    run::new_runtime()?.block_on(async {
+        let authority = discover(invitation).await.with_context(|| format!("connect to {server}"))?;
+        let mut link = Link::new(server, name, Trust::Bundle(authority.as_bytes().into()));
+        link.token = Some(format!("Bearer {}", invitation.token).parse()?);
+        let pem = identity::request(&link)
+            .await
+            .context("sign in with the token, which may have expired (`stead token create` makes another)")?;
+        link.token = None;
+        link.use_identity(&pem);
+        let given = Config::of_json(&link.call(Verb::Create, &format!("{PREFIX}join"), &Value::Null).await?);
+        let Some((joined, given)) = given.and_then(|given| Some((given.joined.clone()?, given))) else {
+            bail!("the server's answer is not understood")
+        };
+        let joined = Joined { server: server.clone(), authority, wants_tunnel: invitation.wants_tunnel, ..joined };
+        let id = kept.map_or(format!("{:06x}", random::number()? & 0xff_ffff), |kept| kept.id);
+        let config = Config { id, api_port: invitation.port, joined: Some(joined.clone()), ..given };
+        let saved = check_ranges(&config).and_then(|()| identity::save(dir, &pem)).and_then(|()| config.save(dir));
+        if saved.is_err() {
+            delete_node(&link, &joined).await?;
+        }
+        saved
+    })
+}
+
+/// The CA from the ConfigMap `cluster-info`, which anybody may read. Nothing else of that answer is believed.
+async fn discover(invitation: &Invitation) -> Result<String> {
+    let link = Link::new(&invitation.server, "", Trust::Anyone);
+    let info = link.call(Verb::Get, "/api/v1/namespaces/kube-public/configmaps/cluster-info", &Value::Null).await?;
+    let config = crate::files::parse_yaml(info["data"]["kubeconfig"].as_str().unwrap_or_default().as_bytes())?;
+    let bundle =
+        BASE64.decode(config["clusters"][0]["cluster"]["certificate-authority-data"].as_str().unwrap_or_default())?;
+    let certificates = x509_parser::pem::Pem::iter_from_buffer(&bundle).map_while(Result::ok);
+    let mut certificates = certificates.map(|one| {
+        format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", BASE64.encode(one.contents))
+    });
+    let pinned = certificates.find(|pem| {
+        identity::authority_hash(pem).is_some_and(|hash| hash.eq_ignore_ascii_case(&invitation.authority_hash))
+    });
+    pinned.context("its CA does not match --ca-hash: it is another cluster, or somebody is in between")
+}
+
+fn check_ranges(config: &Config) -> Result<()> {
+    for known in stead_host::network::uses()? {
+        if let (Some(link), Some((_, range))) = (&known.link, config.is_hit(&known)) {
+            bail!("the cluster's range {range} is in use on this machine, by interface {link}");
+        }
+    }
+    Ok(())
+}
+
+async fn delete_node(link: &Link, joined: &Joined) -> Result<()> {
+    link.call(Verb::Create, &format!("{PREFIX}leave/{}", joined.uid), &Value::Null).await.map(drop)
+}
+
+/// Deletes the Node of a machine whose pods have been stopped.
+pub fn leave(dir: &Path, joined: &Joined) -> Result<()> {
+    let deleted = run::new_runtime()?.block_on(delete_node(&Link::open(dir, joined)?, joined));
+    deleted.with_context(|| {
+        format!("the pods are stopped, but the server was not told; run `kubectl delete node {}` there", joined.name)
+    })
+}

@@ -1,0 +1,63 @@
+//! The port of a machine that has joined. It serves the API server alone, which has authorized the user before.
+
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use anyhow::{Context, Result};
+use http::request::Parts;
+use rustls::ServerConfig;
+use stead_api::{Status, Target, User};
+
+use crate::auth::pki::Pki;
+use crate::auth::validity::Validity;
+use crate::{Server, clock};
+
+/// The name in the certificate of every machine. Each has a CA of its own.
+pub const NAME: &str = "stead-node";
+
+pub struct Port {
+    pki: Pki,
+    callers: String,
+    current: Mutex<(Validity, Arc<ServerConfig>)>,
+}
+
+impl Port {
+    pub fn open(pki: &Pki, callers: &str) -> Result<Port> {
+        Ok(Port { pki: pki.clone(), callers: callers.into(), current: Mutex::new(issue(pki, callers)?) })
+    }
+}
+
+fn issue(pki: &Pki, callers: &str) -> Result<(Validity, Arc<ServerConfig>)> {
+    let identity = pki.server(&[NAME], &[], clock::now())?;
+    Ok((
+        Validity::of_pem(identity.certificate.as_bytes()).context("read the new certificate")?,
+        Pki::tls_for_clients_of(callers, &identity)?,
+    ))
+}
+
+impl crate::http::listen::Serving for Port {
+    fn tls(&self, _: Option<IpAddr>) -> Arc<ServerConfig> {
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        if current.0.is_due(clock::now())
+            && let Ok(renewed) = issue(&self.pki, &self.callers)
+        {
+            *current = renewed;
+        }
+        Arc::clone(&current.1)
+    }
+}
+
+/// The user as whom a request is served from the mirror.
+pub fn caller(server: &Server, peer: Option<&User>, parts: &Parts) -> Result<Arc<User>, Status> {
+    // The aggregator has the same certificate. It always names a user, and an APIService could point it here.
+    peer.filter(|peer| peer.name == stead_apiserver::FRONT_PROXY && !parts.headers.contains_key("x-remote-user"))
+        .ok_or_else(Status::unauthorized)?;
+    let is_served = match stead_api::request::target(parts.uri.path()) {
+        Target::Resource(of) => matches!(
+            (&*of.plural, of.subresource.split('/').next()),
+            ("pods", Some("exec" | "attach" | "portforward" | "log")) | ("nodes", Some("proxy"))
+        ),
+        _ => parts.uri.path().starts_with(crate::machines::PREFIX),
+    };
+    is_served.then(|| Arc::clone(&server.administrator)).ok_or_else(Status::no_such_path)
+}

@@ -1,0 +1,90 @@
+//! What the server and the machines that have joined it ask of each other, below [`PREFIX`]. `joined.rs` is the process on such a machine.
+//!
+//! A node calls the server with its client certificate. The server calls a node with that of the front proxy, and trusts only the CA that
+//! the Node names. Paths and their answers are only ever added to, so that releases can differ.
+
+pub mod admission;
+mod feed;
+pub mod pipe;
+mod remote;
+pub mod routes;
+pub mod transfer;
+pub mod usage;
+
+use std::sync::{Arc, OnceLock};
+
+use arc_swap::ArcSwap;
+use http::Response;
+use http::request::Parts;
+use stead_api::request::PatchType;
+use stead_api::{Request, Status, Verb};
+use stead_apiserver::Head;
+use stead_control::names::{SNAPSHOT_CONTENT, VOLUME};
+use stead_json::Value;
+
+pub use self::remote::Remote;
+use crate::Server;
+use crate::admin::json_response;
+use crate::http::bodies::Out;
+
+pub const PREFIX: &str = "/stead/v1/";
+
+#[derive(Default)]
+pub struct Machines {
+    /// Set on a machine that has joined.
+    pub link: OnceLock<Arc<crate::joined::Link>>,
+    /// How the other machines are reached, for `stead status`.
+    pub ways: ArcSwap<Vec<Value>>,
+}
+
+pub async fn serve(server: &Arc<Server>, request: &Request, parts: Parts) -> Result<Response<Out>, Status> {
+    let route = format!("{} {}", parts.method, &parts.uri.path()[PREFIX.len()..]);
+    let route: Vec<&str> = route.split('/').collect();
+    if let Some(link) = server.machines.link.get() {
+        return match route[..] {
+            ["GET usage"] => usage::of_this_machine(server, &link.name).map(json_response),
+            ["POST snapshots", name] => transfer::send(server, &link.name, name, parts),
+            ["POST group"] => {
+                let server = Arc::clone(server);
+                pipe::accept(parts, move |pipe| crate::node::group_snapshots::take_part(&server, pipe))
+            }
+            _ => Err(Status::no_such_path()),
+        };
+    }
+    let node = stead_apiserver::node_of(&request.user)
+        .ok_or_else(|| Status::new(403, "Forbidden", "this path is for nodes"))?;
+    match route[..] {
+        ["POST join"] => admission::join(server, node).await.map(json_response),
+        ["POST leave", uid] => admission::leave(server, node, uid).await.map(json_response),
+        ["GET feed", uid] => feed::serve(server, node, uid),
+        ["POST sources", volume] => transfer::source(server, node, volume, parts).await,
+        _ => Err(Status::no_such_path()),
+    }
+}
+
+/// Nodes may not write volumes. A node's report about one of its own directories is made in the provisioner's name.
+pub fn lend_rights(head: &Head, request: &mut Request) {
+    let is_report = || {
+        let node = stead_apiserver::node_of(&request.user).filter(|_| request.verb == Verb::Patch(PatchType::Merge))?;
+        let resource = request.resource().filter(|resource| resource.subresource.is_empty())?;
+        let kind = [VOLUME, SNAPSHOT_CONTENT]
+            .into_iter()
+            .find(|kind| kind.split_once('.').unwrap_or((kind, "")) == (&resource.plural, &resource.group))?;
+        Some(stead_node::feed::is_report_of_directory(
+            head.store.snapshot.find(kind, "", &resource.name)?,
+            node,
+            &request.body,
+        ))
+    };
+    if is_report() == Some(true) {
+        request.user = stead_node::config::provisioner_user();
+    }
+}
+
+fn host(server: &Server, node: &str) -> Result<Arc<stead_host::Host>, Status> {
+    server
+        .hosts
+        .get()
+        .and_then(|hosts| hosts.get(node).cloned())
+        .ok_or_else(|| Status::unavailable(format!("node {node} cannot be reached")))
+}

@@ -1,0 +1,58 @@
+//! Sends a machine the frames of `stead_node::feed`. A slow machine gets fewer and larger ones, so nothing queues up.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use http::Response;
+use stead_api::Status;
+use stead_node::feed::{Feed, kinds};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::admission::is_member;
+use crate::Server;
+use crate::http::bodies::Out;
+
+/// After this time without a frame, an empty line shows that the connection works.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// Lets the changes of a busy cluster gather.
+const PAUSE: Duration = Duration::from_millis(5);
+
+pub fn serve(server: &Arc<Server>, node: &str, uid: &str) -> Result<Response<Out>, Status> {
+    if !is_member(&server.plane.head(), node, uid) {
+        return Err(Status::expired(format!("the cluster no longer has the node {node}")));
+    }
+    let (plane, node, uid, place) =
+        (server.plane.clone(), node.to_owned(), uid.to_owned(), server.plane.passing().watch()?);
+    let (frames, body) = mpsc::channel(1);
+    tokio::spawn(async move {
+        let (_place, mut feed, mut due) = (place, Feed::new(&node), Instant::now());
+        let mut changes: Vec<_> = kinds().map(|kind| plane.changes(kind)).collect();
+        // The agent would register again if it saw its Node deleted.
+        while let Ok(room) = frames.reserve().await
+            && let Some(head) = Some(plane.head()).filter(|head| is_member(head, &node, &uid))
+        {
+            let frame = feed.next(&head.store).map(|frame| format!("{frame}\n"));
+            drop(head);
+            if let Some(line) = frame.or_else(|| (due <= Instant::now()).then(|| "\n".into())) {
+                room.send(line.into());
+                due = Instant::now() + SILENCE_MAX;
+            }
+            sleep(PAUSE).await;
+            let mut waits: Vec<_> = changes.iter_mut().map(|kind| Box::pin(kind.changed())).collect();
+            let any = poll_fn(|cx| {
+                if waits.iter_mut().any(|wait| wait.as_mut().poll(cx).is_ready()) {
+                    Poll::Ready(())
+                } else {
+                    Poll::Pending
+                }
+            });
+            let _ = timeout_at(due, any).await;
+            drop(waits);
+            changes.iter_mut().for_each(|kind| kind.mark_unchanged());
+        }
+    });
+    Ok(Response::new(Out::Stream(body)))
+}

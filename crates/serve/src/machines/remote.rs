@@ -1,0 +1,81 @@
+//! The port of a machine that has joined, as the server calls it.
+
+use std::net::SocketAddrV4;
+use std::time::Duration;
+
+use http::request::Parts;
+use http::{Response, Uri};
+use stead_api::{Object, Status};
+use stead_kinds::machine::{AUTHORITY, ENDPOINT, has_joined};
+
+use crate::Server;
+use crate::http::bodies::Out;
+use crate::outbound::Peer;
+use crate::outbound::tls_client::Trust;
+
+/// The only headers that a node gets. A user's name in a header would count, since the server calls as the front proxy.
+const PASSED: [&str; 6] = [
+    "connection",
+    "upgrade",
+    "sec-websocket-key",
+    "sec-websocket-version",
+    "sec-websocket-protocol",
+    "x-stream-protocol-version",
+];
+const ANSWER_WAIT: Duration = Duration::from_secs(30);
+
+pub struct Remote {
+    pub peer: Peer,
+    endpoint: SocketAddrV4,
+}
+
+pub fn endpoint(node: &Object) -> Option<SocketAddrV4> {
+    node.meta.annotation(ENDPOINT).filter(|_| has_joined(node))?.parse().ok()
+}
+
+impl Remote {
+    /// `None` unless the node is another machine and this one is the server.
+    pub fn find(server: &Server, node: &str) -> Option<Remote> {
+        let head = server.plane.head();
+        let node = head.store.snapshot.find("nodes", "", node).filter(|_| server.machines.link.get().is_none())?;
+        let trust = Trust::Bundle(node.meta.annotation(AUTHORITY)?.as_bytes().into());
+        let peer = Peer {
+            trust,
+            server_name: Some(crate::joined::port::NAME.into()),
+            address: None,
+            shown: Some(server.front_proxy.shown()),
+            only_http1: true,
+        };
+        Some(Remote { peer, endpoint: endpoint(node)? })
+    }
+
+    pub fn url(&self, path: &str) -> String {
+        format!("https://{}{path}", self.endpoint)
+    }
+
+    /// Forwards an authorized request without a body, and its upgrade.
+    pub async fn pass(self, server: &Server, mut parts: Parts) -> Result<Response<Out>, Status> {
+        let failed = |why: String| Status::unavailable(format!("error dialing backend: {why}"));
+        let passed = parts.headers.iter().filter(|(name, _)| PASSED.contains(&name.as_str()));
+        parts.headers = passed.map(|(name, value)| (name.clone(), value.clone())).collect();
+        let url = self
+            .url(parts.uri.path_and_query().map_or("/", |path| path.as_str()))
+            .parse()
+            .map_err(|_| Status::no_such_path())?;
+        let answer =
+            crate::http::forward::forward(&server.outbound, self.peer, url, (parts, http_body_util::Empty::new()));
+        let answer = tokio::time::timeout(ANSWER_WAIT, answer)
+            .await
+            .map_err(|_| failed(format!("{}: i/o timeout", self.endpoint)))?;
+        // kubectl would follow a redirect with its user's credentials.
+        Some(answer.map_err(|failure| failed(failure.why()))?)
+            .filter(|answer| !answer.status().is_redirection())
+            .ok_or_else(|| failed("it redirects".into()))
+    }
+
+    pub async fn read(self, server: &Server, uri: &Uri) -> Result<Response<Out>, Status> {
+        let (mut parts, ()) = http::Request::new(()).into_parts();
+        parts.uri = uri.clone();
+        self.pass(server, parts).await
+    }
+}

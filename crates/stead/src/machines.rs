@@ -1,0 +1,79 @@
+//! `stead token create`, `stead join` and `stead leave`.
+
+use anyhow::{Context, Result, ensure};
+use stead_cli::flags::{Cluster, Join, Token, Up};
+use stead_cli::{client, complain, in_force, lifecycle, progress, tell};
+use stead_json::json;
+use stead_serve::config::Config;
+use stead_serve::joined::{self, Invitation};
+
+pub fn token(Token::Create { cluster, print_join_command, ttl }: &Token) -> Result<()> {
+    let (dir, (id, secret)) = (&cluster.data_dir, joined::new_token()?);
+    let data = json!({"token-id": id, "token-secret": secret, "expiration": stead_api::time::rfc3339(jiff::Timestamp::now().checked_add(*ttl)?),
+        "usage-bootstrap-authentication": "true", "usage-bootstrap-signing": "true", "auth-extra-groups": "system:bootstrappers:kubeadm:default-node-token"});
+    let object = json!({"apiVersion": "v1", "kind": "Secret", "type": "bootstrap.kubernetes.io/token", "metadata": {"name": format!("bootstrap-token-{id}")}, "stringData": data});
+    let (code, answer) = client::request(
+        dir,
+        "POST",
+        "/api/v1/namespaces/kube-system/secrets",
+        "application/json",
+        &object.to_string(),
+    )?;
+    ensure!(code == 201, "{}", answer["message"].as_str().unwrap_or("the server refused"));
+    if !print_join_command {
+        tell!("{id}.{secret}");
+        return Ok(());
+    }
+    let config = Config::read(dir)?.context("the cluster has no configuration")?;
+    let hash =
+        joined::authority_hash(&std::fs::read_to_string(dir.join("pki/ca.crt"))?).context("read the cluster's CA")?;
+    let address = config.listen_address.map(Into::into).or_else(|| stead_serve::node::host_addresses().pop());
+    if address.is_none() {
+        complain!("stead: this machine has no default route; replace HOST with its address");
+    }
+    tell!(
+        "stead join {}:{} --token {id}.{secret} --ca-hash {hash}",
+        address.map_or("HOST".into(), |address| address.to_string()),
+        config.api_port
+    );
+    Ok(())
+}
+
+pub fn join(asked: &Join) -> Result<()> {
+    let name = match &asked.node_name {
+        Some(name) => name.clone(),
+        None => std::fs::read_to_string("/proc/sys/kernel/hostname")?,
+    };
+    let server = asked.server.trim_start_matches("https://").trim_end_matches('/');
+    let invitation = Invitation {
+        server: if server.contains(':') { server.into() } else { format!("{server}:6443") },
+        token: asked.token.trim().into(),
+        authority_hash: format!("sha256:{}", asked.ca_hash.trim().trim_start_matches("sha256:")),
+        name: name.trim().to_lowercase(),
+        port: asked.api_port,
+        wants_tunnel: asked.tunnel,
+    };
+    progress::during("joining", |_| joined::join(&std::path::absolute(&asked.cluster.data_dir)?, &invitation))?;
+    lifecycle::up_as_node(&Up {
+        cluster: asked.cluster.clone(),
+        kubeconfig: None,
+        server: Default::default(),
+        minikube: Default::default(),
+    })?;
+    tell!("`stead install-service{}` makes it start at boot", in_force::place(&asked.cluster.data_dir));
+    Ok(())
+}
+
+pub fn leave(cluster: &Cluster) -> Result<()> {
+    let dir = &cluster.data_dir;
+    let joined = Config::read(dir)?
+        .and_then(|config| config.joined)
+        .with_context(|| format!("{} has not joined a cluster", dir.display()))?;
+    progress::during("stopping", |_| lifecycle::stop(dir))?;
+    joined::leave(dir, &joined)?;
+    tell!(
+        "node {} has left; it keeps its volumes for another `stead join`, and `stead delete` removes them",
+        joined.name
+    );
+    Ok(())
+}
