@@ -351,8 +351,13 @@ impl Plane {
             Action::Make { .. } => return Ok(Applied::Written),
             Action::Delete { key, uid, propagation, grace_seconds, .. } => {
                 let removes_at_once = key.kind == POD && grace_seconds == Some(0);
+                let name = self.controllers[controller].name;
+                let has_fence =
+                    || self.store.snapshot().get(&key).is_none_or(|pod| stead_kinds::machine::has_fence(pod));
                 assert!(
-                    !removes_at_once || self.controllers[controller].name == crate::garbage::POD_COLLECTOR,
+                    !removes_at_once
+                        || name == crate::garbage::POD_COLLECTOR
+                        || (name == crate::node::fence::CONTROLLER.name && has_fence()),
                     "AtMostOne: {key} would be removed without its node's consent"
                 );
                 (Verb::Delete, key.kind, "", delete_options(&uid, propagation, grace_seconds), Some(key))

@@ -285,7 +285,16 @@ impl NodeAgent {
                         "volumeattachments.storage.k8s.io"
                         | "ipaddresses.networking.k8s.io"
                         | "csidrivers.storage.k8s.io" => self.retry_unmounted(),
-                        "nodes" | "csinodes.storage.k8s.io" if *key.name == *self.config.name => self.csi.is_due = true,
+                        "nodes" | "csinodes.storage.k8s.io" if *key.name == *self.config.name => {
+                            self.csi.is_due = true;
+                            // The node's labels may match the affinity of a volume now.
+                            self.dirty.extend(
+                                self.pods
+                                    .iter()
+                                    .filter(|(_, pod)| pod.mount_problem.is_some())
+                                    .map(|(uid, _)| uid.clone()),
+                            );
+                        }
                         "volumesnapshotcontents.snapshot.storage.k8s.io" => self.reclaim.look_at(key.clone()),
                         _ => {}
                     }

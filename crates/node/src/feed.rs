@@ -93,9 +93,8 @@ impl Feed {
                 .ok()?
                 .filter(|event| event.old.iter().chain([&event.object]).any(|one| self.sees(one)))
             {
-                let is_new_here = || event.changes_spec() || event.old.as_ref().is_some_and(|old| !self.runs(old));
-                may_name_others |=
-                    [CLAIMS, VOLUMES].contains(&kind) || (kind == "pods" && self.runs(&event.object) && is_new_here());
+                let (ran, runs) = (event.old.as_ref().is_some_and(|old| self.runs(old)), self.runs(&event.object));
+                may_name_others |= [CLAIMS, VOLUMES].contains(&kind) || ran != runs || (runs && event.changes_spec());
                 keys.insert(event.key().clone());
             }
         }

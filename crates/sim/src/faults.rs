@@ -20,7 +20,7 @@ impl World {
             3..6 if self.nodes[node].agent.is_some() => self.crash_agent(node, false),
             6 => self.crash_agent(node, true),
             7..9 if !self.nodes[node].is_cut_off => {
-                let most = if self.rng.percent(25) { 100_000 } else { 8000 };
+                let most = if self.rng.percent(25) { 180_000 } else { 8000 };
                 let span = self.rng.millis(100, most);
                 self.cut_off(node, span);
                 Ok(())

@@ -152,6 +152,7 @@ impl World {
         while let Some(entry) = self.queue.first_entry().filter(|entry| entry.key().0 <= end) {
             let ((at, _), message) = entry.remove_entry();
             self.now = at;
+            self.enforce_fences()?;
             self.deliver(message)?;
             if self.trace.count > MESSAGES_MAX {
                 return violated(&checks::BOUNDED, format!("more than {MESSAGES_MAX} messages"));
@@ -232,7 +233,8 @@ impl World {
     }
 
     /// Checks AtMostOne. Called after everything that may start a container.
-    pub fn check_machines(&self) -> Verdict {
+    pub fn check_machines(&mut self) -> Verdict {
+        self.enforce_fences()?;
         machines::at_most_one(self.nodes.iter().map(|node| &node.machine.fake), &self.ledger)
     }
 }

@@ -7,6 +7,7 @@
 pub mod checks;
 mod clock;
 mod faults;
+mod fence;
 mod history;
 mod judge;
 mod ledger;

@@ -90,6 +90,9 @@ pub fn stateful_set(name: &str, rng: &mut Rng) -> Value {
     if rng.percent(15) {
         spec["minReadySeconds"] = json!(1 + rng.below(4));
     }
+    if rng.percent(50) {
+        spec["template"]["metadata"]["annotations"]["stead.local/fence"] = json!("true");
+    }
     let mut annotations = json!({});
     if rng.percent(60) {
         for (name, value) in OPTIONS.iter().filter(|_| rng.percent(40)).copied().flatten() {
@@ -113,8 +116,7 @@ const OPTIONS: &[&[(&str, &str)]] = &[
     &[("progress-deadline-seconds", "20"), ("auto-rollback", "true")],
     &[("rollback-passes-partition", "true")],
 ];
-const POD_OPTIONS: [(&str, &str); 3] = [
-    ("stead.local/fence", "true"),
+const POD_OPTIONS: [(&str, &str); 2] = [
     ("stead.local/stable-address", "true"),
     ("stead.local/overrides", "[{ordinals: 1, containers: [{name: main, env: [{name: ONE}]}]}]"),
 ];

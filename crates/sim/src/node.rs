@@ -50,7 +50,7 @@ impl World {
         if reboots {
             self.nodes[node].machine.reboot(now);
         }
-        let most = if self.rng.percent(10) { 90_000 } else { 5000 };
+        let most = if self.rng.percent(15) { 180_000 } else { 5000 };
         let wait = self.rng.millis(5, most);
         let life = self.nodes[node].life;
         self.send_in(wait, Message::AgentStart(node, life));
@@ -109,9 +109,12 @@ impl World {
 
     pub fn step_agent(&mut self, node: usize, input: Input) {
         let now = self.clock();
-        let Some(agent) = self.nodes[node].agent.as_mut() else { return };
+        let own = &mut self.nodes[node];
+        let Some(agent) = own.agent.as_mut() else { return };
+        own.fence.note_input(&own.name, &input);
         let outputs = agent.step(now, input);
         for output in outputs {
+            self.nodes[node].fence.note_output(&output, self.now);
             match output {
                 Output::Request(id, request) => self.ask(node, id, request),
                 Output::Act(action) => {
@@ -201,6 +204,17 @@ impl World {
         self.say(&format!("node {node}: {}/{} ends with {code}", short(&container.pod), container.name));
         let wait = self.rng.micros(10, 1000);
         self.send_in(wait, Message::Input(node, life, Box::new(Input::Observed(observation))));
+        Ok(())
+    }
+
+    pub fn enforce_fences(&mut self) -> Verdict {
+        for node in 0..self.nodes.len() {
+            let own = &self.nodes[node];
+            let due =
+                own.machine.fake.running().map(|one| &one.container).filter(|one| own.fence.kills(&one.pod, self.now));
+            let (due, boot): (Vec<_>, _) = (due.cloned().collect(), own.machine.boot);
+            due.iter().try_for_each(|container| self.ends(node, boot, container, 137))?;
+        }
         Ok(())
     }
 

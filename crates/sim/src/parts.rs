@@ -12,6 +12,7 @@ use stead_apiserver::{CallPlan, Head};
 use stead_control::names::{DEPLOYMENT, REPLICA_SET, STATEFUL_SET};
 use stead_control::{Batch, CallId, Plane};
 use stead_json::{Value, json};
+use stead_kinds::machine::{JOINED, STOP_AFTER_SECONDS};
 use stead_node::action::{Action, Machine as Facts};
 use stead_node::{NodeAgent, NodeConfig, node_user};
 
@@ -102,6 +103,7 @@ pub struct Node {
     /// Until when its heads arrive late.
     pub slow_until: Option<Timestamp>,
     pub fence_after: Option<SignedDuration>,
+    pub fence: crate::fence::Fence,
     pub address: Ipv4Addr,
     pub network: Ipv4Addr,
     /// Actions in flight, by consecutive number.
@@ -124,7 +126,8 @@ impl Node {
             cuts: 0,
             newest_head: start_of_time(),
             slow_until: None,
-            fence_after: fences.then(|| SignedDuration::from_secs(35)),
+            fence_after: fences.then(|| SignedDuration::from_secs(STOP_AFTER_SECONDS)),
+            fence: Default::default(),
             address: Ipv4Addr::new(192, 168, 0, number + 1),
             network,
             under_way: BTreeMap::new(),
@@ -156,7 +159,7 @@ impl Node {
                 has_user_namespaces: true,
             },
             max_pods: 110,
-            labels: BTreeMap::new(),
+            labels: self.fence_after.iter().map(|_| (JOINED.into(), "true".into())).collect(),
             port: 10250,
             version: "v1.36.0".into(),
             user: node_user(&self.name),

@@ -35,11 +35,11 @@ fn refuse_cycle(snapshot: &Snapshot, start: &Key, direct: Vec<Dependency>) -> Re
             names.reverse();
             return Err(format!("the dependencies form a cycle: {}", names.join(" -> ")));
         }
-        if !reached_from.contains_key(&key) {
+        if let std::collections::btree_map::Entry::Vacant(first) = reached_from.entry(key.clone()) {
             open.extend(
                 snapshot.get(&key).into_iter().flat_map(|one| dependency::of(one)).map(|next| (key.clone(), next.key)),
             );
-            reached_from.insert(key, from);
+            first.insert(from);
         }
     }
     Ok(())

@@ -14,7 +14,7 @@ use crate::memory::{Memory, Silence};
 use crate::names::{LEASE, NODE, NODE_LEASES, POD};
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
 
-const STEP_SECONDS: i64 = 15;
+const STEP_SECONDS: i64 = 3;
 
 pub const CONTROLLER: Controller = Controller {
     name: "node-fence-controller",
@@ -83,9 +83,9 @@ mod tests {
             };
             looks.iter().fold(None, look).unwrap().seconds
         };
-        assert_eq!(seconds(&[(1, 0), (1, 14), (1, 15), (1, 16), (1, 30)]), 30);
-        assert_eq!(seconds(&[(1, 0), (1, 9000), (1, 9001)]), 15, "the clock jumps ahead");
-        assert_eq!(seconds(&[(1, 9000), (1, 0), (1, 15)]), 15, "the clock is set back");
+        assert_eq!(seconds(&[(1, 0), (1, 2), (1, 3), (1, 4), (1, 6)]), 6);
+        assert_eq!(seconds(&[(1, 0), (1, 9000), (1, 9001)]), 3, "the clock jumps ahead");
+        assert_eq!(seconds(&[(1, 9000), (1, 0), (1, 15)]), 3, "the clock is set back");
         assert_eq!(seconds(&[(1, 0), (1, 15), (2, 30)]), 0, "the Lease is renewed");
     }
 }

@@ -66,7 +66,7 @@ fn a_new_set_gets_a_revision_a_claim_and_its_first_pod_b01_b02_b03_b04_b06_b09_b
     let world = World::of(&format!(r#"sts web {{"spec":{{"replicas":3,"serviceName":"web",{CLAIMS}}}}}"#));
     expect![[r#"
         create ControllerRevision web-5bbb9985
-        status StatefulSet web {"observedGeneration":1,"availableReplicas":0,"currentRevision":"web-5bbb9985","updateRevision":"web-5bbb9985","collisionCount":0}
+        status StatefulSet web {"observedGeneration":1,"availableReplicas":0,"currentRevision":"web-5bbb9985","updateRevision":"web-5bbb9985","collisionCount":0,"conditions":[{"type":"Available","status":"False","reason":"ReplicasUnavailable","lastTransitionTime":"1970-01-12T13:46:40Z"},{"type":"Progressing","status":"True","reason":"RollingOut","lastTransitionTime":"1970-01-12T13:46:40Z"},{"type":"RolloutComplete","status":"False","reason":"RollingOut","lastTransitionTime":"1970-01-12T13:46:40Z"},{"type":"VolumesReady","status":"False","reason":"ClaimsNotBound","lastTransitionTime":"1970-01-12T13:46:40Z"}]}
         create PersistentVolumeClaim data-web-0
         create Pod web-0
     "#]]
@@ -272,13 +272,13 @@ fn status_counts_what_the_rows_say_st01_st02_st03_st04_st05_st06_st09() {
             "{set}\n pod web-0 owner=web ready label=controller-revision-hash:web-OLD\n pod web-1 owner=web running\n pod web-7 owner=web ready deleting"
         ),
         expect![[r#"
-            status StatefulSet web {"observedGeneration":1,"replicas":3,"readyReplicas":2,"currentReplicas":1,"updatedReplicas":1,"availableReplicas":2,"updateRevision":"web-NEW","collisionCount":0}
+            status StatefulSet web {"observedGeneration":1,"replicas":3,"readyReplicas":2,"currentReplicas":1,"updatedReplicas":1,"availableReplicas":2,"updateRevision":"web-NEW","collisionCount":0,"conditions":[{"type":"Available","status":"False","reason":"ReplicasUnavailable","lastTransitionTime":"1970-01-12T13:46:40Z"},{"type":"Progressing","status":"True","reason":"RollingOut","lastTransitionTime":"1970-01-12T13:46:40Z"},{"type":"RolloutComplete","status":"False","reason":"RollingOut","lastTransitionTime":"1970-01-12T13:46:40Z"},{"type":"VolumesReady","status":"True","reason":"ClaimsBound","lastTransitionTime":"1970-01-12T13:46:40Z"}]}
         "#]],
     );
     check_status(
         &format!("{set}\n pod web-0 owner=web ready\n pod web-1 owner=web ready"),
         expect![[r#"
-            status StatefulSet web {"observedGeneration":1,"replicas":2,"readyReplicas":2,"currentReplicas":2,"updatedReplicas":2,"availableReplicas":2,"currentRevision":"web-NEW","updateRevision":"web-NEW","collisionCount":0}
+            status StatefulSet web {"observedGeneration":1,"replicas":2,"readyReplicas":2,"currentReplicas":2,"updatedReplicas":2,"availableReplicas":2,"currentRevision":"web-NEW","updateRevision":"web-NEW","collisionCount":0,"conditions":[{"type":"Available","status":"True","reason":"AllReplicasAvailable","lastTransitionTime":"1970-01-12T13:46:40Z"},{"type":"Progressing","status":"True","reason":"RolloutComplete","lastTransitionTime":"1970-01-12T13:46:40Z"},{"type":"RolloutComplete","status":"True","reason":"RolloutComplete","lastTransitionTime":"1970-01-12T13:46:40Z"},{"type":"VolumesReady","status":"True","reason":"ClaimsBound","lastTransitionTime":"1970-01-12T13:46:40Z"}]}
         "#]],
     );
 }

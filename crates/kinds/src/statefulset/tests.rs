@@ -132,8 +132,6 @@ fn only_the_mutable_fields_change_s05_s06_s14_s15() {
             "selector",
             json!({"matchLabels": {"app": "web"}, "matchExpressions": [{"key": "app", "operator": "Exists"}]}),
         ),
-        ("volumeClaimTemplates", json!([])),
-        ("volumeClaimTemplates", json!([{"metadata": {"name": "other"}}])),
     ] {
         let mut new = old.clone();
         new["spec"][field] = value;

@@ -287,6 +287,7 @@ fn all_settings_of_a_container_reach_its_spec() {
                 name: "main",
                 attempt: 0,
             },
+            has_fence: false,
             image_id: "sha256:i:1",
             command: [
                 "run",
@@ -497,7 +498,7 @@ fn volumes_have_the_files_and_modes_of_their_sources() {
     let actions = actions(&mut world, spec);
     let out: String = volumes(&actions).iter().map(show_volume).collect();
     expect![[r#"
-        made Directory { path: "/data/volumes/made" } Some(FsGroup { gid: 5, only_on_root_mismatch: true })
+        made Directory { path: "/data/volumes/made", limit: None } Some(FsGroup { gid: 5, only_on_root_mismatch: true })
         host HostPath { path: "/mnt", kind: Directory } None
         local Local { path: "/disk" } Some(FsGroup { gid: 5, only_on_root_mismatch: true })
         empty EmptyDir Some(FsGroup { gid: 5, only_on_root_mismatch: true })

@@ -276,6 +276,13 @@ impl World {
                 self.put(kind, value.clone());
                 value
             }
+            (Verb::Patch(_), "leases", _) => {
+                let kind = crate::feed::LEASES;
+                let mut value = self.store.snapshot().list(kind, "").next().unwrap().value();
+                value["spec"] = request.body["spec"].clone();
+                self.put(kind, value.clone());
+                value
+            }
             (Verb::Patch(PatchType::Strategic), "nodes", "status") => {
                 let mut value =
                     self.store.snapshot().find("nodes", "", "n1").map(|node| node.value()).unwrap_or_default();

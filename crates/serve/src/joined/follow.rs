@@ -79,7 +79,8 @@ impl Follower {
                 .await
                 .ok()
                 .context("it is silent")?
-                .context("it has closed the connection")??;
+                .and_then(Result::ok)
+                .context("it has closed the connection")?;
             for part in piece.data_ref().into_iter().flat_map(|data| data.split_inclusive(|byte| *byte == b'\n')) {
                 line.extend_from_slice(part);
                 ensure!(line.len() <= FRAME_BYTES_MAX, "a frame has more than {FRAME_BYTES_MAX} bytes");

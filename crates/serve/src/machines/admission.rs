@@ -41,7 +41,9 @@ pub async fn join(server: &Server, name: &str) -> Result<Value, Status> {
     let range = range.ok_or_else(|| {
         Status::bad_request(format!("the pod range {} has no room for another node", config.pod_cidr))
     })?;
-    let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": {JOINED: "true"}},
+    // A machine that comes back finds pods and volumes that select it by these.
+    let labels = json!({JOINED: "true", "kubernetes.io/hostname": name, "kubernetes.io/os": "linux"});
+    let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels},
         "spec": {"podCIDR": range.to_string(), "podCIDRs": [range.to_string()]}});
     let uid = write(server, Verb::Create, "", node).await?["metadata"]["uid"].as_str().unwrap_or_default().to_owned();
     let joined = Joined {

@@ -216,7 +216,7 @@ fn x10_the_pods_of_lost_machines_end_before_they_are_replaced() {
     let before = (uids("db"), uids("plain"));
 
     site.signal("near", "KILL");
-    cluster.sh("on router nft 'add table cut; add chain cut all { type filter hook forward priority 0; }; add rule cut all ip saddr 192.168.2.2 drop'").ok();
+    cluster.sh("on router nft 'add table cut; add chain cut out { type filter hook forward priority 0; }; add rule cut out ip saddr 192.168.2.2 drop'").ok();
     cluster.sh(&fenced.join(" && ")).ok();
     fenced.iter().for_each(|answers| cluster.eventually(&format!("! {answers}")));
     assert_eq!(uids("db"), before.0, "they have ended, and the server still waits");

@@ -73,7 +73,7 @@ fn the_current_revision_advances_under_on_delete_st07() {
         r#"sts web {"spec":{"updateStrategy":{"type":"OnDelete"}},"status":{"currentRevision":"web-OLD"}}
            pod web-0 owner=web ready"#,
         expect![[r#"
-            status StatefulSet web {"observedGeneration":1,"replicas":1,"readyReplicas":1,"currentReplicas":1,"updatedReplicas":1,"availableReplicas":1,"currentRevision":"web-NEW","updateRevision":"web-NEW","collisionCount":0}
+            status StatefulSet web {"observedGeneration":1,"replicas":1,"readyReplicas":1,"currentReplicas":1,"updatedReplicas":1,"availableReplicas":1,"currentRevision":"web-NEW","updateRevision":"web-NEW","collisionCount":0,"conditions":[{"type":"Available","status":"True","reason":"AllReplicasAvailable","lastTransitionTime":"1970-01-12T13:46:40Z"},{"type":"Progressing","status":"True","reason":"RolloutComplete","lastTransitionTime":"1970-01-12T13:46:40Z"},{"type":"RolloutComplete","status":"True","reason":"RolloutComplete","lastTransitionTime":"1970-01-12T13:46:40Z"},{"type":"VolumesReady","status":"True","reason":"ClaimsBound","lastTransitionTime":"1970-01-12T13:46:40Z"}]}
         "#]],
     );
 }
