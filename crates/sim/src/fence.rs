@@ -32,7 +32,7 @@ impl Fence {
                 self.sent.entry(request.body["spec"]["renewTime"].to_string()).or_insert(now);
             }
             Output::Act(Action::EnsureContainer(spec)) if spec.has_fence => {
-                drop(self.pods.insert(spec.container.pod.clone()))
+                self.pods.insert(spec.container.pod.clone());
             }
             _ => {}
         }

@@ -54,10 +54,10 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     } else if is_lost {
         for pod in facts::with_field(view, POD, "spec.nodeName", &key.name).into_iter().filter(|pod| has_fence(pod)) {
             let text = format!(
-                "Node {} has been silent for {} s, and ends this pod by itself after {KILL_AFTER_SECONDS} s; deleting it, so that it can start elsewhere",
-                key.name, silence.seconds
+                "Node {} has been silent for {} s, and ends pod {}/{} by itself after {KILL_AFTER_SECONDS} s; deleting it, so that it can start elsewhere",
+                key.name, silence.seconds, pod.key.namespace, pod.key.name
             );
-            plan.note(Note::warning(&pod.key, "Fenced", text));
+            plan.note(Note::warning(key, "Fenced", text));
             crate::garbage::pods::remove(pod, &mut plan);
         }
     }
