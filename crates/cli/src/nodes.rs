@@ -29,7 +29,7 @@ pub struct Node {
     pub is_ready: bool,
 }
 
-/// The cluster's nodes, without the simulated ones, the first one first.
+/// The nodes of this machine, without the simulated ones, the first one first.
 ///
 /// # Errors
 /// When the cluster is down.
@@ -40,8 +40,12 @@ pub fn of(data_dir: &Path) -> Result<Vec<Node>> {
     Ok(nodes)
 }
 
+fn has_joined(node: &Value) -> bool {
+    node["metadata"]["labels"]["stead.local/joined"].is_string()
+}
+
 fn node(object: &Value) -> Option<Node> {
-    let name = object["metadata"]["name"].as_str().filter(|name| number(name).is_some())?;
+    let name = object["metadata"]["name"].as_str().filter(|name| number(name).is_some() && !has_joined(object))?;
     let of_kind = |list: &str, kind: &str| {
         let mut all = object["status"][list].as_array().into_iter().flatten();
         all.find(|one| one["type"] == kind).cloned().unwrap_or_default()
@@ -138,6 +142,9 @@ fn add(cluster: &Cluster) -> Result<()> {
     let data_dir = &cluster.data_dir;
     let count = count(data_dir)?;
     let name = format!("node-{count}");
+    if client::get(data_dir, &format!("/api/v1/nodes/{name}")).is_ok_and(|node| has_joined(&node)) {
+        bail!("the next node would be {name}, but another machine has joined under that name");
+    }
     tell!("* Adding node {name} to cluster {} as [worker]", display_name(data_dir));
     lifecycle::restart(&in_force::with_nodes(cluster, count + 1)?)?;
     let begun = Instant::now();

@@ -47,7 +47,9 @@ pub fn install(service: &InstallService) -> Result<()> {
         Some(false) => format!("stead down --keep-containers{place} && systemctl enable --now {unit}"),
     };
     tell!("{file} is written; this starts it, now and at boot: systemctl daemon-reload && {start}");
-    tell!("`stead up{place}` then merges its context into your kubeconfig");
+    if !crate::lifecycle::has_joined(&data_dir) {
+        tell!("`stead up{place}` then merges its context into your kubeconfig");
+    }
     Ok(())
 }
 

@@ -328,8 +328,8 @@ pub fn pin_sub_path(volume: &Path, sub_path: &str, pin: &Path) -> io::Result<()>
     if inner.components().any(|part| !matches!(part, Component::Normal(_) | Component::CurDir)) {
         return Err(io::Error::other(format!("subPath {sub_path:?} must not be absolute or contain '..'")));
     }
-    // Includes the setgid bit of the volume, so that new files belong to its group.
-    let found = open_or_make(volume, inner, fs::metadata(volume)?.mode() & 0o2777)?;
+    // Includes the sticky bit of the volume, and the setgid bit, so that new files belong to its group.
+    let found = open_or_make(volume, inner, fs::metadata(volume)?.mode() & 0o3777)?;
     let is_dir = rustix::fs::FileType::from_raw_mode(rustix::fs::fstat(&found)?.st_mode).is_dir();
     unmount(pin)?;
     if is_dir {

@@ -67,6 +67,7 @@ impl World {
         self.send_in(SignedDuration::from_secs(1), Message::Page);
         self.run_for(SignedDuration::from_secs(2))?;
         self.chaos()?;
+        self.lose_machine()?;
         self.calm()
     }
 
@@ -76,6 +77,29 @@ impl World {
         self.send_in(SignedDuration::from_millis(1), Message::User);
         self.send_in(SignedDuration::from_secs(1), Message::Fault);
         self.run_for(SignedDuration::from_secs(seconds as i64))
+    }
+
+    /// Among other faults a server seldom lives long enough to give a machine up. This one is silent for about that long.
+    fn lose_machine(&mut self) -> Verdict {
+        if self.nodes[0].fence_after.is_none() {
+            return Ok(());
+        }
+        (self.faults, self.users) = (false, false);
+        self.repair();
+        self.run_for(SignedDuration::from_secs(20))?;
+        let has_fences = |node: &Node| {
+            node.machine.fake.running().any(|one| node.fence.kills(&one.container.pod, jiff::Timestamp::MAX))
+        };
+        let Some(node) = self.nodes.iter().position(has_fences) else { return Ok(()) };
+        let span = self.rng.millis(65_000, 100_000);
+        if self.rng.percent(30) {
+            self.cut_off(node, span);
+        } else {
+            self.crash_agent(node, false)?;
+            // This cancels its restart.
+            self.nodes[node].life += 1;
+        }
+        self.run_for(span)
     }
 
     /// Stable: faults stop and are repaired, and the desired state is reached and kept.

@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::Pod;
 use stead_api::{Key, KindName, Object, Revision};
 use stead_apiserver::Head;
 use stead_control::names::{NAMESPACE, NODE, POD, STATEFUL_SET};
+use stead_kinds::machine::{FENCED, has_fence};
 use stead_store::Event;
 
 use crate::checks::{self, Violation, violated};
@@ -74,7 +75,11 @@ impl Ledger {
 
     /// Whether an object may be deleted for reasons other than its controller.
     pub fn is_excused(&self, object: &Object) -> bool {
-        let is_expelled = object.key.kind == POD && is_expelled(object);
+        let node = || self.find(NODE, "", object.field("spec.nodeName").unwrap_or_default());
+        let is_fenced = || {
+            has_fence(object) && node().is_some_and(|node| node.value()["spec"]["taints"].to_string().contains(FENCED))
+        };
+        let is_expelled = object.key.kind == POD && (is_expelled(object) || is_fenced());
         is_expelled || self.is_touched(object) || self.is_namespace_going(&object.key.namespace)
     }
 

@@ -40,6 +40,8 @@ pub enum Sabotage {
     None,
     /// Nodes confirm the deletion of a pod when they have only begun to stop it.
     ConfirmEarly,
+    /// Shims let containers with a fence run on.
+    IgnoreFence,
     /// A crash loses the last batch that was acknowledged.
     LoseLastBatch,
     /// A watch loses frames, repeats them, or delivers them in the wrong order.

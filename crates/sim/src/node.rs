@@ -208,6 +208,9 @@ impl World {
     }
 
     pub fn enforce_fences(&mut self) -> Verdict {
+        if self.sabotage == Sabotage::IgnoreFence {
+            return Ok(());
+        }
         for node in 0..self.nodes.len() {
             let own = &self.nodes[node];
             let due =

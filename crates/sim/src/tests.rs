@@ -52,6 +52,11 @@ fn at_most_one_finds_an_agent_that_confirms_early() {
 }
 
 #[test]
+fn at_most_one_finds_a_shim_that_ignores_its_fence() {
+    is_caught(Sabotage::IgnoreFence, &checks::AT_MOST_ONE);
+}
+
+#[test]
 fn durable_finds_a_disk_that_loses_acknowledged_batches() {
     is_caught(Sabotage::LoseLastBatch, &checks::DURABLE);
 }

@@ -39,7 +39,8 @@ pub fn switched(
             (handshake::events(headers, MessageForm::Binary), Some(Events::Measured))
         }
         Out::Watch(_) => (handshake::events(headers, MessageForm::Text), Some(Events::Lines)),
-        Out::Stream(_) => (handshake::bytes(headers), None),
+        // The second is the log of a pod on another machine.
+        Out::Stream(_) | Out::Passed(_) => (handshake::bytes(headers), None),
         _ => return Ok(response),
     };
     let accepted = accepted.map_err(refused)?;

@@ -58,6 +58,13 @@ fn streams(cluster: &Cluster) {
         cluster.sh(&format!("echo said-{websockets} | KUBECTL_REMOTE_COMMAND_WEBSOCKETS={websockets} kubectl exec -i db-2 -- tee /proc/1/fd/1")).says("said");
         cluster.eventually(&format!("kubectl logs db-2 | grep said-{websockets}"));
     }
+    let upgrade = "-H 'Connection: Upgrade' -H 'Upgrade: websocket' -H 'Sec-WebSocket-Version: 13' -H 'Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA=='";
+    let log = cluster
+        .sh(&format!(
+            "curl -sim 9 --unix-socket data/run/api.sock {upgrade} http://stead/api/v1/namespaces/default/pods/db-2/log"
+        ))
+        .out;
+    assert!(log.starts_with("HTTP/1.1 101") && log.contains("said-true"), "{log}");
     cluster.sh("kubectl cp db-2:/data/owners copied && cat copied").says("db-2");
     cluster.sh("kubectl port-forward db-2 8080:80 >/dev/null & on server curl -s --retry 9 --retry-connrefused 127.0.0.1:8080/owners; kill $!").says("db-2");
     cluster.eventually("kubectl top pod db-2 && kubectl top node far");
