@@ -57,6 +57,8 @@ pub struct KeyParts {
     /// Empty for cluster-scoped objects.
     pub namespace: Arc<str>,
     pub name: Arc<str>,
+    /// The first bytes of the name, big-endian. In a large tree, following the pointer to each name would miss the processor's cache.
+    start: [u128; 2],
 }
 
 impl Key {
@@ -65,7 +67,9 @@ impl Key {
     }
 
     pub fn of(kind: KindName, namespace: Arc<str>, name: Arc<str>) -> Key {
-        Key(Arc::new(KeyParts { kind, namespace, name }))
+        let (mut bytes, length) = ([[0; 16]; 2], name.len().min(32));
+        bytes.as_flattened_mut()[..length].copy_from_slice(&name.as_bytes()[..length]);
+        Key(Arc::new(KeyParts { kind, namespace, name, start: bytes.map(u128::from_be_bytes) }))
     }
 }
 
@@ -79,6 +83,7 @@ impl Deref for Key {
 
 /// Kinds are interned and namespaces mostly shared, so that comparing two keys of one namespace reads only their names.
 impl Ord for Key {
+    #[inline]
     fn cmp(&self, other: &Key) -> Ordering {
         if Arc::ptr_eq(&self.0, &other.0) {
             return Ordering::Equal;
@@ -91,7 +96,10 @@ impl Ord for Key {
             true => Ordering::Equal,
             false => self.namespace.cmp(&other.namespace),
         };
-        of_kind().then_with(of_namespace).then_with(|| self.name.cmp(&other.name))
+        of_kind()
+            .then_with(of_namespace)
+            .then_with(|| self.start.cmp(&other.start))
+            .then_with(|| self.name.cmp(&other.name))
     }
 }
 

@@ -8,6 +8,7 @@ mod by_owner;
 mod counts;
 mod daemonset_nodes;
 mod dependents;
+mod event_ages;
 mod job_pods;
 mod labels;
 pub mod nodes;
@@ -42,7 +43,7 @@ use std::sync::Arc;
 use stead_api::Object;
 use stead_store::{Event, Snapshot};
 
-use crate::names::{ATTACHMENT, CLAIM, POD, SERVICE};
+use crate::names::{ATTACHMENT, CLAIM, EVENT, POD, SERVICE};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Derived {
@@ -67,6 +68,7 @@ pub struct Derived {
     pub service_endpoints: EndpointsByService,
     pub dependents: Dependents,
     pub namespace_contents: NamespaceContents,
+    pub event_ages: event_ages::EventAges,
     pub finished_pods: FinishedPods,
     pub terminating_pods: TerminatingPods,
 }
@@ -116,6 +118,7 @@ impl Derived {
                 self.terminating_pods.follow(before, after);
             }
             ATTACHMENT => self.scheduling.storage.attachment(before, after),
+            EVENT => self.event_ages.follow(before, after),
             CLAIM => self.statefulset_claims.follow(before, after),
             _ => {}
         }

@@ -1,11 +1,10 @@
-//! Deletes Events an hour after their last occurrence.
+//! Deletes Events an hour after their last occurrence. Its keys are namespaces.
 
-use jiff::Timestamp;
-use serde::Deserialize;
-use stead_api::{Key, Object};
+use stead_api::Key;
+use stead_store::Event;
 
 use crate::facts;
-use crate::names::EVENT;
+use crate::names::{EVENT, NAMESPACE};
 use crate::plan::{Controller, Plan, Settles, View, Watch};
 
 const LIVES_SECONDS: i64 = 3600;
@@ -13,34 +12,28 @@ const LIVES_SECONDS: i64 = 3600;
 pub const CONTROLLER: Controller = Controller {
     name: "event-expiry-controller",
     settles: Settles::Always,
-    watches: &[Watch {
-        kind: EVENT,
-        keys: |_, event| if event.deleted { Vec::new() } else { vec![event.key().clone()] },
-    }],
+    watches: &[Watch { kind: EVENT, keys: if_oldest }],
     reconcile,
 };
 
-fn reconcile(view: &View, key: &Key) -> Plan {
-    let mut plan = Plan::none();
-    let Some(object) = view.at(key) else { return plan };
-    let last = last_occurrence(object).max(object.meta.creation_timestamp).unwrap_or(view.now);
-    match facts::after(last, LIVES_SECONDS) {
-        ends if ends <= view.now => plan.delete(object),
-        ends => plan.wake(ends),
-    }
-    plan
+/// For any other Event, the namespace has a timer that is early enough.
+fn if_oldest(view: &View, event: &Event) -> Vec<Key> {
+    let key = event.key();
+    let is_oldest = view.derived.event_ages.oldest_in(&key.namespace).next().is_some_and(|(_, oldest)| oldest == key);
+    Vec::from_iter(is_oldest.then(|| Key::new(NAMESPACE, "", &key.namespace)))
 }
 
-/// The time of the last occurrence. Parses only the times, because this runs for every Event that is written.
-fn last_occurrence(object: &Object) -> Option<Timestamp> {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct Times {
-        last_timestamp: Option<Timestamp>,
-        event_time: Option<Timestamp>,
+fn reconcile(view: &View, namespace: &Key) -> Plan {
+    let mut plan = Plan::none();
+    for (last, key) in view.derived.event_ages.oldest_in(&namespace.name) {
+        let ends = facts::after(last, LIVES_SECONDS);
+        if ends > view.now || plan.actions.len() >= view.writes_max {
+            plan.wake(ends.max(view.now));
+            break;
+        }
+        view.at(key).into_iter().for_each(|event| plan.delete(event));
     }
-    let times: Times = serde_json::from_slice(&object.json.bytes()).ok()?;
-    times.last_timestamp.or(times.event_time)
+    plan
 }
 
 #[cfg(test)]
@@ -51,17 +44,16 @@ mod tests {
     use crate::fixture::{World, show};
 
     #[test]
-    fn an_event_is_deleted_after_an_hour() {
-        let world =
-            World::of("event old created=3600 {\"involvedObject\":{}}\n event new created=600 {\"involvedObject\":{}}");
-        let plan = |name| show(&world, &reconcile(&world.view(), &Key::new(EVENT, "default", name)));
+    fn an_event_is_deleted_an_hour_after_its_last_occurrence() {
+        let world = World::of(
+            r#"event old created=3600 {"involvedObject":{},"message":"\"lastTimestamp\":\"2999-01-01T00:00:00Z\""}
+            event new created=600 {"involvedObject":{}}
+            event repeated created=9000 {"involvedObject":{},"lastTimestamp":"2999-01-01T00:00:00Z"}"#,
+        );
         expect![[r#"
             delete events/default/old
-        "#]]
-        .assert_eq(&plan("old"));
-        expect![[r#"
             wake in 3000 s
         "#]]
-        .assert_eq(&plan("new"));
+        .assert_eq(&show(&world, &reconcile(&world.view(), &Key::new(NAMESPACE, "", "default"))));
     }
 }
