@@ -10,6 +10,7 @@ use crate::{build, cargo, packages, page, run, tidy};
 
 /// Seeds of the simulator in every test run: what takes a few minutes on two cores. A night can have more: `stead-sim --seeds N`.
 const SEEDS: &str = "150";
+const SEEDS_OF_SERVERS: &str = "20000";
 
 /// Installs what the tests need and runs them all.
 pub fn test() -> Result<()> {
@@ -23,7 +24,8 @@ pub fn test() -> Result<()> {
     }
     let binary = build::release()?;
     step("tests", || run(cargo(&["test", "--workspace", "--quiet", "--no-fail-fast"]).env("STEAD_BINARY", &binary)))?;
-    step("simulator", || simulate(&["--seeds", SEEDS]))
+    step("simulator", || simulate(&["--seeds", SEEDS]))?;
+    step("simulator of several servers", || simulate(&["servers", "--seeds", SEEDS_OF_SERVERS]))
 }
 
 /// Runs the simulator. It is built beside the binary, for then both have the same features of their libraries, which are compiled once.

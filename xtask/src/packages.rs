@@ -27,6 +27,7 @@ pub const TEST: &[&str] = &[
     "python3-grpcio",
     "btrfs-progs",
     "chromium",
+    "etcd-client",
     "etcd-server",
     "patroni",
     "postgresql-15",

@@ -19,6 +19,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("stead-net", 4),
     ("stead-control", 5),
     ("stead-node", 5),
+    ("stead-replication", 5),
     ("stead-host", 6),
     ("stead-stream", 6),
     ("stead-demo", 6),
@@ -29,7 +30,8 @@ const LAYERS: &[(&str, u8)] = &[
 ];
 
 /// Crates that decide: nothing in them may read a clock, use chance or do I/O.
-const PURE: &[&str] = &["json", "api", "cel", "kinds", "store", "apiserver", "control", "node", "net", "sim"];
+const PURE: &[&str] =
+    &["json", "api", "cel", "kinds", "store", "apiserver", "control", "node", "net", "replication", "sim"];
 const IMPURE_WORDS: &[&str] = &[
     "Timestamp::now",
     "SystemTime",

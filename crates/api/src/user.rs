@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use stead_json::{Value, json};
 
+/// The name with which the servers of one cluster call each other.
+pub const SERVER: &str = "system:stead:server";
+
 /// The fields have the meaning of `UserInfo` in `authentication.k8s.io/v1`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct User {
@@ -44,6 +47,11 @@ impl User {
             info["extra"] = json!(self.extra);
         }
         info
+    }
+
+    /// Whether this is another server of the cluster.
+    pub fn is_server(&self) -> bool {
+        self.name == SERVER && self.is_in("system:masters")
     }
 
     pub fn is_in(&self, group: &str) -> bool {

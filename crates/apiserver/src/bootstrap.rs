@@ -52,9 +52,10 @@ pub fn bootstrap(ctx: &mut Context, facts: &Bootstrap) {
     make_usage(&mut maker, facts, &now);
 }
 
-/// Updates the objects that contain the cluster's CAs while the server runs. Deleted ones are not created again.
+/// Updates the objects that contain the cluster's CAs or its servers' addresses while the server runs. Deleted ConfigMaps are not created again.
 pub fn tell_authorities(ctx: &mut Context, facts: &Bootstrap) {
     let mut maker = Maker { user: Arc::new(User::controller("stead-bootstrap")), ctx };
+    make_endpoints(&mut maker, facts);
     if maker.ctx.store.snapshot().find("configmaps", "kube-public", "cluster-info").is_some() {
         make_cluster_info(&mut maker, facts);
     }
@@ -252,6 +253,24 @@ fn make_cluster_info(maker: &mut Maker, facts: &Bootstrap) {
     maker.current("", "configmaps", "kube-public", &["data"], map);
 }
 
+/// The endpoints of the Service `kubernetes`.
+fn make_endpoints(maker: &mut Maker, facts: &Bootstrap) {
+    let addresses = || std::iter::once(&facts.api_address).chain(&facts.more_api_addresses).map(ToString::to_string);
+    let ready: Value =
+        addresses().map(|address| json!({"addresses": [address], "conditions": {"ready": true}})).collect();
+    let slice = json!({"metadata": {"name": "kubernetes", "namespace": "default",
+            "labels": {"kubernetes.io/service-name": "kubernetes"}},
+        "addressType": "IPv4",
+        "endpoints": ready,
+        "ports": [{"name": "https", "port": facts.api_port, "protocol": "TCP"}]});
+    maker.current("discovery.k8s.io", "endpointslices", "default", &["endpoints", "ports"], slice);
+    let endpoints = json!({"metadata": {"name": "kubernetes", "namespace": "default",
+            "labels": {"endpointslice.kubernetes.io/skip-mirror": "true"}},
+        "subsets": [{"addresses": addresses().map(|address| json!({"ip": address})).collect::<Value>(),
+            "ports": [{"name": "https", "port": facts.api_port, "protocol": "TCP"}]}]});
+    maker.current("", "endpoints", "default", &["subsets"], endpoints);
+}
+
 fn make_services(maker: &mut Maker, facts: &Bootstrap) {
     let first = maker.ctx.cluster.service_cidr.usable().next();
     let labels = json!({"component": "apiserver", "provider": "kubernetes"});
@@ -259,18 +278,7 @@ fn make_services(maker: &mut Maker, facts: &Bootstrap) {
         "spec": {"type": "ClusterIP", "clusterIP": first,
             "ports": [{"name": "https", "port": 443, "protocol": "TCP", "targetPort": facts.api_port}]}});
     maker.missing("", "services", "default", kubernetes);
-    let address = facts.api_address.to_string();
-    let slice = json!({"metadata": {"name": "kubernetes", "namespace": "default",
-            "labels": {"kubernetes.io/service-name": "kubernetes"}},
-        "addressType": "IPv4",
-        "endpoints": [{"addresses": [address], "conditions": {"ready": true}}],
-        "ports": [{"name": "https", "port": facts.api_port, "protocol": "TCP"}]});
-    maker.current("discovery.k8s.io", "endpointslices", "default", &["endpoints", "ports"], slice);
-    let endpoints = json!({"metadata": {"name": "kubernetes", "namespace": "default",
-            "labels": {"endpointslice.kubernetes.io/skip-mirror": "true"}},
-        "subsets": [{"addresses": [{"ip": address}],
-            "ports": [{"name": "https", "port": facts.api_port, "protocol": "TCP"}]}]});
-    maker.current("", "endpoints", "default", &["subsets"], endpoints);
+    make_endpoints(maker, facts);
     // The nodes serve this address themselves, so the Service has no selector and no endpoints.
     let dns = json!({"metadata": {"name": "kube-dns", "namespace": "kube-system",
             "labels": {"k8s-app": "kube-dns", "kubernetes.io/cluster-service": "true", "kubernetes.io/name": "CoreDNS"}},
@@ -290,6 +298,7 @@ pub(crate) mod tests {
     pub(crate) fn facts(port: u16) -> Bootstrap {
         Bootstrap {
             api_address: Ipv4Addr::new(192, 0, 2, 7),
+            more_api_addresses: Vec::new(),
             api_port: port,
             dns_ip: Ipv4Addr::new(10, 96, 0, 10),
             front_proxy_ca: "FRONT".into(),

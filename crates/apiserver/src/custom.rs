@@ -108,8 +108,13 @@ fn go_type(value: &Value) -> &'static str {
 
 /// Updates the registry after a definition was written.
 pub(crate) fn after_write(ctx: &mut Context, object: &Object) {
+    follow_definitions(ctx.registry, ctx.store.snapshot(), object);
+}
+
+/// The same for any store: `snapshot` has the write of `object`.
+pub fn follow_definitions(registry: &mut Arc<Registry>, snapshot: &Snapshot, object: &Object) {
     if object.key.kind == DEFINITIONS {
-        *ctx.registry = renewed(ctx.registry, ctx.store.snapshot());
+        *registry = renewed(registry, snapshot);
     }
 }
 

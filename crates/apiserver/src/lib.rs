@@ -41,7 +41,7 @@ pub use codec::body::{Decoded, decode_body};
 pub use codec::present::{present, present_failure, takes_long};
 pub use context::{Cluster, Context, Head, Ids};
 pub use custom::definition::may_have_its_names;
-pub use custom::registry_of;
+pub use custom::{follow_definitions, registry_of};
 pub use discovery::extension::{API_SERVICES, Availability, Extension, extensions, tell_availability};
 pub use discovery::extensions::{ExtensionResources, Known, read_resources, with_extensions};
 pub use read::long_list::LongList;

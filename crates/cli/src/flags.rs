@@ -13,7 +13,7 @@ mod minikube;
 
 pub use cluster::Cluster;
 pub use daily::{Addons, Kubectl, Logs, Nodes, OnNode, Pause, Profiles, Service, Ssh};
-pub use machines::{Join, Token};
+pub use machines::{EtcdFlags, Join, Migrate, Token};
 pub use minikube::MinikubeFlags;
 
 /// The default of `--data-dir`.
@@ -69,6 +69,8 @@ pub enum Command {
         #[command(flatten)]
         cluster: Cluster,
     },
+    /// Move a cluster that is down into etcd, or back into its data directory
+    Migrate(Migrate),
     /// Print the URLs of Services as this machine reaches them
     Service(Service),
     /// Say at which addresses this machine reaches LoadBalancer Services; they need no tunnel
@@ -166,6 +168,11 @@ pub struct ServerFlags {
     /// EncryptionConfiguration for the stored objects, with the providers aesgcm, secretbox, aescbc and identity
     #[arg(long, value_name = "FILE", value_parser = absolute, value_hint = ValueHint::FilePath)]
     pub encryption_provider_config: Option<String>,
+    #[command(flatten)]
+    pub etcd: EtcdFlags,
+    /// With --etcd: the name of this server's node (default: the host name)
+    #[arg(long, value_name = "NAME")]
+    pub node_name: Option<String>,
     /// Audit policy (audit.k8s.io/v1); without one nothing is audited
     #[arg(long, value_name = "FILE", value_parser = absolute, value_hint = ValueHint::FilePath)]
     pub audit_policy_file: Option<String>,
@@ -204,6 +211,11 @@ impl ServerFlags {
             ("--domain", &self.domain),
             ("--eviction-hard", &self.eviction_hard),
             ("--encryption-provider-config", &self.encryption_provider_config),
+            ("--etcd", &self.etcd.etcd),
+            ("--etcd-cafile", &self.etcd.etcd_cafile),
+            ("--etcd-certfile", &self.etcd.etcd_certfile),
+            ("--etcd-keyfile", &self.etcd.etcd_keyfile),
+            ("--node-name", &self.node_name),
             ("--audit-policy-file", &self.audit_policy_file),
             ("--audit-log-path", &self.audit_log_path),
             ("--audit-log-maxsize", &self.audit_log_maxsize),

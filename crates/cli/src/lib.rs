@@ -79,6 +79,7 @@ pub fn run(command: Command) -> Result<()> {
         | Command::Token(_)
         | Command::Join(_)
         | Command::Leave { .. }
+        | Command::Migrate(_)
         | Command::Dashboard(_)
         | Command::Backup(_)
         | Command::Restore(_)

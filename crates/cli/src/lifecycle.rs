@@ -58,6 +58,11 @@ pub fn has_joined(data_dir: &Path) -> bool {
     description(data_dir)["joined"].is_object()
 }
 
+/// Whether a cluster has ever started in this data directory.
+pub fn has_cluster(data_dir: &Path) -> bool {
+    data_dir.join("store").exists() || has_joined(data_dir) || description(data_dir)["etcd"].is_object()
+}
+
 fn description(data_dir: &Path) -> stead_json::Value {
     serde_json::from_slice(&fs::read(data_dir.join("cluster.json")).unwrap_or_default()).unwrap_or_default()
 }
@@ -279,6 +284,7 @@ pub fn delete(data_dir: &Path, config: Option<&Path>) -> Result<()> {
         end_server(data_dir, Containers::Stop { within_seconds: Some(DELETE_GRACE_SECONDS) })?;
         tell!("stead is down ({} ms)", begun.elapsed().as_millis());
     }
+    let is_on_etcd = description(data_dir)["etcd"].is_object();
     if !has_joined(data_dir) {
         kubeconfig::remove(config, data_dir)?;
     }
@@ -286,5 +292,8 @@ pub fn delete(data_dir: &Path, config: Option<&Path>) -> Result<()> {
         bail!("{} could not be removed as a whole; run `stead delete` again", data_dir.display());
     }
     tell!("everything below {} is forgotten", data_dir.display());
+    if is_on_etcd {
+        tell!("etcd still has the cluster; once all servers are deleted, `etcdctl del --prefix /stead/` removes it");
+    }
     Ok(())
 }

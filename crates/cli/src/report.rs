@@ -24,8 +24,7 @@ pub fn run(data_dir: &Path) -> Result<()> {
 }
 
 pub(crate) fn not_up(data_dir: &Path) -> Value {
-    let state =
-        if data_dir.join("store").exists() || crate::lifecycle::has_joined(data_dir) { "down" } else { "absent" };
+    let state = if crate::lifecycle::has_cluster(data_dir) { "down" } else { "absent" };
     json!({"state": state, "dataDir": data_dir.to_string_lossy()})
 }
 
@@ -36,10 +35,10 @@ pub(crate) fn of(data_dir: &Path) -> Result<Value> {
     if report["node"].is_string() {
         return Ok(report);
     }
-    report["nodes"] = ready(&client::get(data_dir, "/api/v1/nodes")?);
-    let pods = client::get(data_dir, "/api/v1/pods")?;
+    report["nodes"] = ready(&client::get(data_dir, "/api/v1/nodes?resourceVersion=0")?);
+    let pods = client::get(data_dir, "/api/v1/pods?resourceVersion=0")?;
     report["pods"] = ready(&pods);
-    let sets = client::get(data_dir, "/apis/apps/v1/statefulsets")?;
+    let sets = client::get(data_dir, "/apis/apps/v1/statefulsets?resourceVersion=0")?;
     report["statefulSets"] = ordinals::of_sets(&sets, &pods).into_iter().map(set).collect();
     Ok(report)
 }

@@ -74,7 +74,7 @@ fn pod_lines(namespace: &str, mut pods: Vec<Ordinal>, lines: &mut Vec<String>) {
 fn picture(data_dir: &Path) -> Result<String> {
     let mut lines = Vec::new();
     if !client::is_up(data_dir) {
-        match data_dir.join("store").exists() || crate::lifecycle::has_joined(data_dir) {
+        match crate::lifecycle::has_cluster(data_dir) {
             true => bail!("the cluster in {} is down; `stead up` starts it", data_dir.display()),
             false => bail!("there is no cluster in {}; `stead up` makes one", data_dir.display()),
         }
@@ -97,6 +97,13 @@ fn picture(data_dir: &Path) -> Result<String> {
     for line in firewall(data_dir).lines() {
         lines.push(format!("firewall  {line}"));
     }
+    for server in own["servers"].as_array().into_iter().flatten() {
+        let [name, address] = ["name", "address"].map(|field| server[field].as_str().unwrap_or_default());
+        lines.push(format!(
+            "server    {name} at {address}: {}",
+            if server["leader"] == true { "leads" } else { "follows" }
+        ));
+    }
     for machine in own["machines"].as_array().into_iter().flatten() {
         let [name, address, route] =
             ["name", "address", "route"].map(|field| machine[field].as_str().unwrap_or_default());
@@ -105,14 +112,16 @@ fn picture(data_dir: &Path) -> Result<String> {
     if let Some(node) = own["node"].as_str() {
         return Ok(format!("{}\njoined    as node {node}", lines.join("\n")));
     }
-    let nodes = client::get(data_dir, "/api/v1/nodes")?;
+    // Without etcd a server can still show what it saw last.
+    let list = |path: &str| client::get(data_dir, &format!("{path}?resourceVersion=0"));
+    let nodes = list("/api/v1/nodes")?;
     lines.push(format!("nodes     {}", summary(&nodes, ready_node)));
     for trouble in troubles(&nodes) {
         lines.push(format!("node      {trouble}"));
     }
-    let pods = client::get(data_dir, "/api/v1/pods")?;
+    let pods = list("/api/v1/pods")?;
     lines.push(format!("pods      {}", summary(&pods, ready_pod)));
-    let sets = client::get(data_dir, "/apis/apps/v1/statefulsets")?;
+    let sets = list("/apis/apps/v1/statefulsets")?;
     for (set, ordinals) in ordinals::of_sets(&sets, &pods) {
         let (meta, spec, status) = (&set["metadata"], &set["spec"], &set["status"]);
         let name =

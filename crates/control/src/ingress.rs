@@ -42,9 +42,9 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let mut value = ingress.value();
     let stored = addresses(&value);
     let writer = writer(&value);
-    let wanted = match address(view).filter(|_| is_served) {
+    let wanted = match Some(own_addresses(view)).filter(|own| is_served && !own.is_empty()) {
         _ if !stored.is_empty() && writer == Writer::Other => stored.clone(),
-        Some(address) => vec![json!({"ip": address})],
+        Some(own) => own,
         None if writer == Writer::Own => Vec::new(),
         None => stored.clone(),
     };
@@ -58,12 +58,13 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     plan
 }
 
-/// The address on which the proxy listens.
-fn address(view: &View) -> Option<String> {
-    let slice = view.get(ENDPOINT_SLICE, "default", "kubernetes")?.value();
-    let address = slice["endpoints"][0]["addresses"][0].as_str()?;
-    let is_loopback = address.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback());
-    (!is_loopback).then(|| address.to_owned())
+/// The addresses on which the proxies listen, one for each server.
+fn own_addresses(view: &View) -> Vec<Value> {
+    let slice = view.get(ENDPOINT_SLICE, "default", "kubernetes").map(|slice| slice.value()).unwrap_or_default();
+    let all =
+        slice["endpoints"].as_array().into_iter().flatten().filter_map(|endpoint| endpoint["addresses"][0].as_str());
+    let is_loopback = |address: &&str| address.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    all.filter(|address| !is_loopback(address)).map(|address| json!({"ip": address})).collect()
 }
 
 fn addresses(ingress: &Value) -> Vec<Value> {

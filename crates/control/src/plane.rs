@@ -70,6 +70,8 @@ pub struct Plane {
     /// The effects and the replies since the last batch.
     effects: Vec<Effect>,
     replies: Vec<(RequestId, Reply)>,
+    /// The events since the last batch, if batches are to have them.
+    events: Option<Vec<Arc<Event>>>,
     budget: Budget,
     now: Timestamp,
     startup: Startup,
@@ -123,8 +125,23 @@ impl Plane {
         registry: Arc<Registry>,
         snapshot: Snapshot,
     ) -> Plane {
-        let revision = snapshot.revision();
+        Plane::of_store(controllers, seed, cluster, registry, Store::restored(snapshot))
+    }
 
+    /// Starts from the head of a server that has followed another one so far. Its batches have their events, for those who follow it.
+    pub fn taking_over(seed: u64, cluster: Cluster, head: Head) -> Plane {
+        let plane = Plane::of_store(crate::all::ALL, seed, cluster, head.registry, Store::continued(head.store));
+        Plane { events: Some(Vec::new()), ..plane }
+    }
+
+    fn of_store(
+        controllers: &'static [Controller],
+        seed: u64,
+        cluster: Cluster,
+        registry: Arc<Registry>,
+        store: Store,
+    ) -> Plane {
+        let revision = store.snapshot().revision();
         let mut watchers: BTreeMap<KindName, Vec<(usize, Keys)>> = BTreeMap::new();
         for (index, controller) in controllers.iter().enumerate() {
             for watch in controller.watches {
@@ -137,10 +154,11 @@ impl Plane {
             memories: Memories::default(),
             meter: Meter::default(),
             effects: Vec::new(),
-            derived: Derived::of_services(&snapshot),
+            derived: Derived::of_services(store.snapshot()),
             replies: Vec::new(),
             budget: Budget::default(),
-            store: Store::restored(snapshot),
+            store,
+            events: None,
             registry,
             ids: Ids::seeded(seed ^ revision.wrapping_mul(0x9e37_79b9_7f4a_7c15)),
             cluster,
@@ -259,7 +277,9 @@ impl Plane {
 
     /// The result of all work since the last batch.
     pub fn take_batch(&mut self) -> Batch {
+        self.dispatch(None);
         Batch {
+            events: self.events.as_mut().map(std::mem::take).unwrap_or_default(),
             writes: self.store.take_writes(),
             revision: self.store.snapshot().revision(),
             replies: std::mem::take(&mut self.replies),
@@ -278,6 +298,9 @@ impl Plane {
             events.iter().for_each(|event| self.wake_watchers(event, settled));
         }
         events.iter().filter_map(|event| event.old.as_ref()).for_each(|old| old.forget_decoded());
+        if let Some(of_batch) = &mut self.events {
+            of_batch.extend(events);
+        }
     }
 
     fn wake_watchers(&mut self, event: &Event, settled: Option<&Item>) {

@@ -4,13 +4,15 @@
 
 use stead_api::Object;
 
-/// The label of nodes that do not run in the server's process.
+/// The label of nodes that are machines of their own: all but those in the process of a single server.
 pub const JOINED: &str = "stead.local/joined";
 /// Annotations of those nodes: `IP:PORT` of the machine, the CA of its certificate in PEM, and whether it asks for VXLAN.
 pub const ENDPOINT: &str = "stead.local/endpoint";
 pub const AUTHORITY: &str = "stead.local/authority";
 pub const TUNNEL: &str = "stead.local/tunnel";
 
+/// The annotation of the Node of a server that is one of several: the id of its data directory. Its endpoint is then its API.
+pub const SERVER: &str = "stead.local/server";
 /// The annotation of pods that may run only while their node holds its Lease.
 pub const FENCE: &str = "stead.local/fence";
 /// The taint of a node on which those pods are known to have ended.

@@ -66,7 +66,7 @@ fn status(server: &Server) -> stead_json::Value {
     };
     json!({"server": server.admin.url, "uptime": uptime, "pid": std::process::id(), "memoryMegabytes": resident_megabytes(),
         "paused": pause::paused(server), "machines": *server.machines.ways.load_full(), "node": server.machines.link.get().map(|link| &link.name),
-        "uptimeSeconds": seconds, "settings": server.admin.settings.get(), "service": is_service(),
+        "servers": server.servers.get().map(|servers| servers.status()), "uptimeSeconds": seconds, "settings": server.admin.settings.get(), "service": is_service(),
         "trouble": server.plane.trouble().map(|why| why.to_string()).or_else(|| server.plane.shortage())})
 }
 

@@ -68,7 +68,7 @@ fn authenticated(server: &Server, peer: Option<Arc<User>>, headers: &HeaderMap) 
         let user = stead_apiserver::authenticate(snapshot, now, &credential, issuer, &issuer.accepted());
         let (user, _) = user.map_err(|_| Status::unauthorized())?;
         if let Some(note) = stead_apiserver::note_use(snapshot, now, &credential) {
-            server.plane.ask(note, Box::new(drop));
+            server.plane.ask_leader(note, Box::new(drop));
         }
         return Ok(Arc::new(user));
     }

@@ -10,6 +10,7 @@ use stead_host::network::Ipv6Ranges;
 use stead_json::{Value, json};
 use stead_node::{EvictionHard, Threshold};
 
+use crate::etcd::EtcdOptions;
 use crate::files::write_private;
 use crate::node::neighbours;
 
@@ -18,9 +19,11 @@ pub mod ipv6;
 mod joined;
 mod renumber;
 mod settle;
+mod several;
 
 pub use joined::Joined;
 pub use settle::settle;
+pub use several::OwnNode;
 
 /// The flags of a start. `None` keeps the saved value.
 #[derive(Clone, Debug, Default)]
@@ -43,6 +46,8 @@ pub struct Options {
     pub domain: Option<String>,
     pub eviction_hard: Option<EvictionHard>,
     pub encryption_config: Option<PathBuf>,
+    pub etcd: EtcdOptions,
+    pub node_name: Option<String>,
     /// Counts for this start only.
     pub audit: crate::audit::Options,
     /// Counts for this start only.
@@ -77,6 +82,9 @@ pub struct Config {
     pub moved_from: Option<(Cidr, Cidr)>,
     /// Set on a machine that is a node of another's cluster. `api_port` is then the port of that node.
     pub joined: Option<Joined>,
+    /// Set on a server that is one of several.
+    pub etcd: Option<EtcdOptions>,
+    pub own_node: Option<OwnNode>,
 }
 
 /// The configuration's file in the data directory.
@@ -96,7 +104,12 @@ impl Config {
         Config::under_flags(Config::read(&options.data_dir)?, options, taken, fresh_id)
     }
 
-    fn under_flags(kept: Option<Config>, options: &Options, taken: &[Cidr], fresh_id: &str) -> Result<Config> {
+    pub(crate) fn under_flags(
+        kept: Option<Config>,
+        options: &Options,
+        taken: &[Cidr],
+        fresh_id: &str,
+    ) -> Result<Config> {
         let is_new = kept.is_none();
         let mut config = kept.unwrap_or_else(|| {
             let preferred = [SERVICE_CIDR, POD_CIDR].map(|range| range.parse().expect("our own constants are ranges"));
@@ -118,6 +131,8 @@ impl Config {
                 encryption_config: None,
                 moved_from: None,
                 joined: None,
+                etcd: None,
+                own_node: None,
             }
         });
         let fixed = |flag: &str, same: bool| match same || is_new {
@@ -128,6 +143,8 @@ impl Config {
         fixed("--pod-cidr", options.pod_cidr.is_none_or(|c| c == config.pod_cidr))?;
         fixed("--dns-ip", options.dns_ip.is_none_or(|ip| ip == config.dns_ip))?;
         fixed("--domain", options.domain.as_ref().is_none_or(|d| *d == config.domain))?;
+        config.check_flags_of_several(options)?;
+        config.etcd = options.etcd.over(config.etcd.as_ref())?;
         config.listen_address = options.listen_address.unwrap_or(config.listen_address);
         config.api_port = options.api_port.unwrap_or(config.api_port);
         config.eviction_hard = options.eviction_hard.clone().unwrap_or(config.eviction_hard);
@@ -163,16 +180,27 @@ impl Config {
         Ok(())
     }
 
+    /// Whether this machine is one node with a name and a range that the cluster has given it.
+    pub fn is_machine(&self) -> bool {
+        self.machine().is_some()
+    }
+
+    fn machine(&self) -> Option<(&str, Cidr)> {
+        let joined = self.joined.as_ref().map(|joined| (joined.name.as_str(), joined.range));
+        joined.or(self.own_node.as_ref().map(|own| (own.name.as_str(), own.range)))
+    }
+
     /// The name of this machine's n-th node.
     pub fn node_name(&self, n: u32) -> String {
-        self.joined.as_ref().map_or_else(|| node_name(n), |joined| joined.name.clone())
+        self.machine().map_or_else(|| node_name(n), |(name, _)| name.into())
     }
 
     /// The n-th node's part of the pod range.
     pub fn node_cidr(&self, n: u32) -> Cidr {
-        if let Some(joined) = &self.joined {
-            return joined.range;
-        }
+        self.machine().filter(|_| n == 0).map_or_else(|| self.part_of_pod_range(n), |(_, range)| range)
+    }
+
+    pub(crate) fn part_of_pod_range(&self, n: u32) -> Cidr {
         let first = offset(self.pod_cidr, n << (32 - NODE_PREFIX));
         Cidr::new(first, NODE_PREFIX).unwrap_or_else(|| Cidr::host(first))
     }
@@ -210,6 +238,7 @@ impl Config {
             "ipv6": self.ipv6.map(ipv6::to_json), "ipv6MovedFrom": self.ipv6_moved_from.map(ipv6::to_json),
             "loadBalancerCidrs": self.balancer_cidrs.iter().map(Cidr::to_string).collect::<Vec<_>>(),
             "listenAddress": self.listen_address, "joined": self.joined.as_ref().map(Joined::to_json), "dnsIp": self.dns_ip.to_string(), "domain": self.domain,
+            "etcd": self.etcd.as_ref().map(EtcdOptions::to_json), "ownNode": self.own_node.as_ref().map(OwnNode::to_json),
             "evictionHard": self.eviction_hard.to_string(), "encryptionConfig": self.encryption_config,
             "movedFrom": self.moved_from.map(|(services, pods)| [services.to_string(), pods.to_string()])})
     }
@@ -220,6 +249,8 @@ impl Config {
         Some(Config {
             id: text("id")?.to_owned(),
             joined: if value["joined"].is_null() { None } else { Some(Joined::of_json(&value["joined"])?) },
+            etcd: if value["etcd"].is_null() { None } else { Some(EtcdOptions::of_json(&value["etcd"])?) },
+            own_node: if value["ownNode"].is_null() { None } else { Some(OwnNode::of_json(&value["ownNode"])?) },
             api_port: number("apiPort")?.try_into().ok()?,
             nodes: number("nodes")?.try_into().ok()?,
             fake_nodes: number("fakeNodes")?.try_into().ok()?,

@@ -36,7 +36,8 @@ use crate::fairness::Flow;
 use crate::http::bodies::{NOT_CACHED, Out};
 use crate::http::watch::Watch;
 use crate::metrics::InFlight;
-use crate::{Server, clock};
+use crate::servers::peer::Caller;
+use crate::{Server, clock, servers};
 use upload::Upload;
 
 /// The Cache-Control header of documents that never change.
@@ -114,7 +115,10 @@ fn understand<'a>(
         Some(audit) => {
             let (asker, user) = users.clone().unwrap_or_default();
             let request = read(user);
-            if let Ok(request) = &request {
+            // The server that has passed the request on has audited it.
+            if let Ok(request) = &request
+                && !asker.is_server()
+            {
                 followed.trail = audit.begin(parts, &asker, request);
             }
             users?;
@@ -140,6 +144,17 @@ async fn answer<'a>(
     let peer = match server.machines.link.get() {
         Some(_) => Some(crate::joined::port::caller(server, peer.as_deref(), &parts)?),
         None => peer,
+    };
+    let peer = match Caller::of(peer, &mut parts.headers)? {
+        Caller::Server(other) => Some(other),
+        Caller::Forwarded(_) if server.plane.is_following() => return Err(servers::forward::misdirected()),
+        Caller::Forwarded(user) => user,
+        Caller::Client(user) => {
+            if let Some(response) = among_servers(server, user.as_deref(), &parts, &mut body).await? {
+                return Ok(response);
+            }
+            user
+        }
     };
     crate::auth::take_protocol_token(&mut parts.headers)?;
     let is_of_machines = parts.uri.path().starts_with(crate::machines::PREFIX);
@@ -205,6 +220,26 @@ async fn answer<'a>(
     }
     let response = respond(server, &parts, present(server, reply, options).await, of_errors).await?;
     crate::http::messages::switched(&parts.headers, parts.extensions.remove::<OnUpgrade>(), response)
+}
+
+/// On a server that is one of several: forwards a write unless this server leads, and lets a read wait for the newest write.
+async fn among_servers(
+    server: &Server,
+    user: Option<&User>,
+    parts: &Parts,
+    body: &mut Upload,
+) -> Result<Option<Response<Out>>, Status> {
+    let Some(servers) = server.servers.get() else { return Ok(None) };
+    if !servers::forward::is_for_leader(server, parts) {
+        if servers::forward::must_be_fresh(server, parts) {
+            servers.catch_up().await?;
+        }
+        return Ok(None);
+    }
+    if !server.plane.is_following() {
+        return Ok(None);
+    }
+    servers.forward(user, parts, body.peek(server.plane.passing()).await?).await
 }
 
 /// Has the plane do a request. A collection is deleted page by page, so that nobody waits for the end of thousands.

@@ -28,6 +28,7 @@ use crate::auth::front_proxy::FrontProxy;
 use crate::auth::pki::Pki;
 use crate::config::{Config, Options};
 use crate::http::listen;
+use crate::machines::REMOVED_GRACE;
 use crate::node::Nodes;
 use crate::node::neighbours::Neighbours;
 use crate::plane_thread::PlaneHandle;
@@ -37,8 +38,6 @@ use crate::{Server, run, settings};
 const FLAGS: [&str; 4] = ["--api-port", "--eviction-hard", "--log-level", "--log-format"];
 /// How long a start waits for the server before it reports that the process runs.
 const FIRST_FRAME_WAIT: Duration = Duration::from_secs(3);
-/// The pods of a deleted Node have to end before the server deletes their objects, which it does after 40 s.
-const REMOVED_GRACE: Duration = Duration::from_secs(20);
 
 pub(crate) struct Running {
     runtime: tokio::runtime::Runtime,
@@ -68,16 +67,23 @@ pub(crate) fn start(options: &Options) -> Result<Running> {
         registry: stead_kinds::Registry::with([]).into(),
         issuer: Issuer::of_domain(&config.domain),
     };
-    let (plane, asks) = PlaneHandle::new(empty, 0, true);
-    let (server, down) =
-        run::new_server(&plane, &pki, FrontProxy::open(&dir.join("pki"))?, &link.url(""), Instant::now(), None);
+    let (plane, _) = PlaneHandle::new(empty, 0, true);
+    let (server, down) = run::new_server(
+        &plane,
+        &pki,
+        Arc::new(FrontProxy::open(&dir.join("pki"))?),
+        &link.url(""),
+        Instant::now(),
+        None,
+    );
     let _ = server.machines.link.set(Arc::clone(&link));
     let _ = server
         .admin
         .settings
         .set(settings::in_force(options, &config).into_iter().filter(|(flag, _)| FLAGS.contains(flag)).collect());
     plane.set_trouble(Some("waiting for the server".into()));
-    link.forward(asks, runtime.handle())?;
+    plane.set_following(true);
+    plane.forward_through(link.forwarder(runtime.handle()));
 
     let (guard, (teller, news)) = (runtime.enter(), mpsc::channel(1));
     listener.set_nonblocking(true)?;
@@ -85,7 +91,10 @@ pub(crate) fn start(options: &Options) -> Result<Running> {
     runtime.spawn(listen::api(Arc::clone(&server), tokio::net::TcpListener::from_std(listener)?, port));
     runtime.spawn(listen::admin(Arc::clone(&server), run::bind_admin(dir)?));
     runtime.spawn(identity::keep(Arc::clone(&link), dir.clone()));
-    runtime.spawn(follow::Follower { link, plane, pki, config: config.clone(), joined: joined.clone(), teller }.run());
+    runtime.spawn(
+        follow::Follower { link, plane, pki, dir: dir.clone(), config: config.clone(), joined: joined.clone(), teller }
+            .run(),
+    );
     drop(guard);
 
     let mut running = Running { runtime, server, config, dir: dir.clone(), nodes: None, news, down, _lock: lock };

@@ -5,13 +5,16 @@
 
 pub mod admission;
 mod feed;
+pub mod lease;
+pub mod own_node;
 pub mod pipe;
-mod remote;
+pub(crate) mod remote;
 pub mod routes;
 pub mod transfer;
 pub mod usage;
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use http::Response;
@@ -29,8 +32,13 @@ use crate::http::bodies::Out;
 
 pub const PREFIX: &str = "/stead/v1/";
 
+/// The pods of a deleted Node have to end before the server deletes their objects, which it does after 40 s.
+pub(crate) const REMOVED_GRACE: Duration = Duration::from_secs(20);
+
 #[derive(Default)]
 pub struct Machines {
+    /// Set on a machine with a fence: one that has joined, or a server that is one of several.
+    pub renewals: OnceLock<Arc<lease::Renewals>>,
     /// Set on a machine that has joined.
     pub link: OnceLock<Arc<crate::joined::Link>>,
     /// How the other machines are reached, for `stead status`.
@@ -40,10 +48,15 @@ pub struct Machines {
 pub async fn serve(server: &Arc<Server>, request: &Request, parts: Parts) -> Result<Response<Out>, Status> {
     let route = format!("{} {}", parts.method, &parts.uri.path()[PREFIX.len()..]);
     let route: Vec<&str> = route.split('/').collect();
-    if let Some(link) = server.machines.link.get() {
+    if server.machines.link.get().is_some() || request.user.is_server() {
+        let own = server
+            .hosts
+            .get()
+            .and_then(|hosts| hosts.keys().next())
+            .ok_or_else(|| Status::unavailable("the node is starting"))?;
         return match route[..] {
-            ["GET usage"] => usage::of_this_machine(server, &link.name).map(json_response),
-            ["POST snapshots", name] => transfer::send(server, &link.name, name, parts),
+            ["GET usage"] => usage::of_this_machine(server, own).map(json_response),
+            ["POST snapshots", name] => transfer::send(server, own, name, parts),
             ["POST group"] => {
                 let server = Arc::clone(server);
                 pipe::accept(parts, move |pipe| crate::node::group_snapshots::take_part(&server, pipe))

@@ -97,6 +97,9 @@ impl Nodes {
     ) -> Result<Nodes> {
         let mut nodes = Nodes { nodes: Vec::new(), network: None, services: None, routes: None };
         crate::machines::admission::check_own_nodes(server, config)?;
+        if config.is_machine() {
+            crate::machines::lease::follow(server, config);
+        }
         let retired: Vec<u32> = node_numbers(data_dir).into_iter().filter(|n| *n >= config.nodes).collect();
         if config.nodes > 0 {
             let network = Arc::new(open_network(config, ranges(config, &retired))?);
@@ -251,8 +254,7 @@ fn node_config(n: u32, config: &Config, data_dir: &Path, host: &Host) -> NodeCon
         version: format!("{}.0+stead", crate::KUBERNETES_VERSION),
         user: node_user(&name),
         fence_after: config
-            .joined
-            .is_some()
+            .is_machine()
             .then(|| jiff::SignedDuration::from_secs(stead_kinds::machine::STOP_AFTER_SECONDS)),
         eviction_hard: config.eviction_hard.clone(),
         retired: (n >= config.nodes).then(|| format!("a start with `stead up --nodes {}`", n + 1)),
@@ -291,7 +293,7 @@ pub fn forget(data_dir: &Path) -> Result<()> {
         }
         _ => sweep(data_dir)?,
     }
-    for name in node_numbers(data_dir).into_iter().map(|n| joined_name(data_dir).unwrap_or_else(|| node_name(n))) {
+    for name in node_numbers(data_dir).into_iter().map(|n| machine_name(data_dir).unwrap_or_else(|| node_name(n))) {
         match LogDirectory::of_machine().remove_node(&node_dir(data_dir, &name)) {
             // The caller reports what is left on such a disk.
             Err(error) if error.kind() == std::io::ErrorKind::ReadOnlyFilesystem => {}
@@ -301,13 +303,13 @@ pub fn forget(data_dir: &Path) -> Result<()> {
     Ok(())
 }
 
-fn joined_name(data_dir: &Path) -> Option<String> {
-    Some(Config::read(data_dir).ok()??.joined?.name)
+fn machine_name(data_dir: &Path) -> Option<String> {
+    Config::read(data_dir).ok()?.filter(Config::is_machine).map(|config| config.node_name(0))
 }
 
 /// The numbers of all nodes that this cluster has ever had.
 fn node_numbers(data_dir: &Path) -> Vec<u32> {
-    if joined_name(data_dir).is_some() {
+    if machine_name(data_dir).is_some() {
         return vec![0];
     }
     let entries = std::fs::read_dir(data_dir.join("nodes")).into_iter().flatten().flatten();
@@ -341,6 +343,22 @@ fn stop_containers(host: &Arc<Host>) {
 /// Whether containers or mounts of the cluster may exist. A reboot removes them together with this directory.
 pub fn has_remains(config: &Config) -> bool {
     stead_host::run_dir(&config.id).exists()
+}
+
+/// The default name of a machine's node.
+pub fn host_name() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_lowercase()
+}
+
+pub(crate) fn check_name(name: &str) -> Result<()> {
+    let mut faults = stead_api::names::dns1123_subdomain(name);
+    faults.extend((name.len() > 63).then(|| "must be no more than 63 characters".into()));
+    anyhow::ensure!(
+        faults.is_empty(),
+        "{name:?} cannot be the name of a node; choose another with --node-name: {}",
+        faults.join("; ")
+    );
+    Ok(())
 }
 
 /// The machine's addresses on its default route, for the serving certificate.

@@ -5,6 +5,7 @@
 //! and conditions that users know.
 
 pub mod aggregator;
+pub mod api_client;
 pub mod connection;
 pub mod tls_client;
 pub mod webhooks;
@@ -78,6 +79,9 @@ pub enum Failure {
     Late(String),
     #[error("{call}: {why}")]
     Call { call: String, why: String },
+    /// There was no connection, so nothing was sent.
+    #[error("{call}: {why}")]
+    Dial { call: String, why: String },
     #[error("{call}: the answer is longer than {limit} bytes")]
     TooLong { call: String, limit: usize },
 }
@@ -86,7 +90,7 @@ impl Failure {
     /// The cause, without the method and URL.
     pub fn why(&self) -> String {
         match self {
-            Failure::Call { why, .. } => why.clone(),
+            Failure::Call { why, .. } | Failure::Dial { why, .. } => why.clone(),
             Failure::Late(_) => "context deadline exceeded".into(),
             other => other.to_string(),
         }
@@ -123,7 +127,10 @@ impl Outbound {
             Some(within) => tokio::time::timeout(within, answer).await.map_err(|_| Failure::Late(call.clone()))?,
             None => answer.await,
         };
-        answer.map_err(|error| Failure::Call { call, why: describe(&error) })
+        answer.map_err(|error| match error.is_connect() {
+            true => Failure::Dial { call, why: describe(&error) },
+            false => Failure::Call { call, why: describe(&error) },
+        })
     }
 
     /// Sends a request and reads the whole response, with limits for time and size.
@@ -188,20 +195,14 @@ fn name_of(method: &Method, url: &Uri) -> String {
 }
 
 fn new_pool(peer: &Peer) -> Result<Pool, Failure> {
-    let mut tls = tls_client::client_config(&peer.trust, peer.shown.as_deref()).map_err(Failure::Trust)?;
-    tls.alpn_protocols = match peer.only_http1 {
-        true => vec![b"http/1.1".to_vec()],
-        false => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
-    };
-    let connector = Connector { peer: peer.clone(), tls: Arc::new(tls) };
     let mut builder = Client::builder(TokioExecutor::new());
     builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE).pool_max_idle_per_host(IDLE_CONNECTIONS_MAX);
-    Ok(builder.build(connector))
+    Ok(builder.build(Connector::new(peer)?))
 }
 
 /// Makes connections to one peer.
 #[derive(Clone)]
-struct Connector {
+pub(crate) struct Connector {
     peer: Peer,
     tls: Arc<ClientConfig>,
 }
@@ -209,7 +210,7 @@ struct Connector {
 /// Why there is no connection, in Go's words.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct NotConnected(String);
+pub(crate) struct NotConnected(String);
 
 impl tower_service::Service<Uri> for Connector {
     type Response = Line;
@@ -226,7 +227,16 @@ impl tower_service::Service<Uri> for Connector {
 }
 
 impl Connector {
-    async fn connect(self, url: Uri) -> Result<Line, NotConnected> {
+    pub fn new(peer: &Peer) -> Result<Connector, Failure> {
+        let mut tls = tls_client::client_config(&peer.trust, peer.shown.as_deref()).map_err(Failure::Trust)?;
+        tls.alpn_protocols = match peer.only_http1 {
+            true => vec![b"http/1.1".to_vec()],
+            false => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
+        };
+        Ok(Connector { peer: peer.clone(), tls: Arc::new(tls) })
+    }
+
+    pub async fn connect(self, url: Uri) -> Result<Line, NotConnected> {
         let host = url.host().unwrap_or_default();
         let is_tls = url.scheme_str() != Some("http");
         let port = url.port_u16().unwrap_or(if is_tls { 443 } else { 80 });

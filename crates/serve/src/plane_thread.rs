@@ -7,18 +7,18 @@
 pub mod ask;
 pub(crate) mod effects;
 pub(crate) mod errands;
+pub(crate) mod memory;
 
 mod commit;
 mod inbox;
-mod memory;
 mod pace;
 mod passing;
 mod trim;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, RwLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ use stead_api::webhook::{self, ReviewRequest};
 use stead_api::{Key, KindName, Request, Revision, Status};
 use stead_apiserver::fairness::{REFUSAL, RETRY_SECONDS};
 use stead_apiserver::{Bootstrap, CallPlan, Cluster, Head, Reply};
-use stead_control::{CallId, Effect, Measured, Plane, QueueMetrics, Work};
+use stead_control::{Batch, CallId, Effect, Measured, Plane, QueueMetrics, Work};
 use stead_store::Room;
 use tokio::sync::{Semaphore, watch};
 
@@ -41,6 +41,7 @@ use self::trim::Trimmer;
 
 use crate::plane_thread::ask::{Answer, Ask};
 use crate::store::disk::Disk;
+use crate::store::journal::Journal;
 use crate::store::persist::Trouble;
 
 /// The maximum number of pending writes of clients. More get a 429.
@@ -72,6 +73,9 @@ pub enum Waiting {
 /// Calls webhooks on other threads. It must not block.
 pub type Asker = Box<dyn Fn(Waiting) + Send>;
 
+/// Sends a request to the plane of another machine. It must not block.
+pub type Forwarder = Box<dyn Fn(Request, Answer) + Send + Sync>;
+
 /// While the server starts, calls are queued.
 enum Asking {
     NotYet(Vec<Waiting>),
@@ -87,6 +91,10 @@ pub struct PlaneHandle {
 
 struct Shared {
     head: ArcSwap<Head>,
+    revision: watch::Sender<Revision>,
+    /// Whether the plane runs on another machine at the moment.
+    is_following: AtomicBool,
+    forwarder: OnceLock<Forwarder>,
     kinds: RwLock<BTreeMap<KindName, watch::Sender<Revision>>>,
     listeners: RwLock<Vec<Listener>>,
     trouble: Trouble,
@@ -107,7 +115,10 @@ impl PlaneHandle {
     pub(crate) fn new(head: Head, disk_bytes: u64, runs_pods: bool) -> (PlaneHandle, Receiver<Ask>) {
         let (asks, inbox) = sync_channel(INBOX_MAX);
         let shared = Arc::new(Shared {
+            revision: watch::Sender::new(head.store.snapshot.revision()),
             head: ArcSwap::from_pointee(head),
+            is_following: AtomicBool::new(false),
+            forwarder: OnceLock::new(),
             kinds: RwLock::new(BTreeMap::new()),
             listeners: RwLock::new(Vec::new()),
             trouble: Trouble::empty(),
@@ -124,6 +135,25 @@ impl PlaneHandle {
     /// Publishes a head that the plane of another machine has made durable.
     pub(crate) fn mirror(&self, head: Head, keys: &[Key]) {
         commit::publish(&self.shared, head, keys);
+    }
+
+    /// Whether the plane runs on another machine at the moment.
+    pub fn is_following(&self) -> bool {
+        self.shared.is_following.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_following(&self, is_following: bool) {
+        self.shared.is_following.store(is_following, Ordering::Release);
+    }
+
+    /// Sets how `ask_leader` reaches that plane.
+    pub(crate) fn forward_through(&self, forwarder: Forwarder) {
+        let _ = self.shared.forwarder.set(forwarder);
+    }
+
+    /// Waits until a revision is published.
+    pub async fn reached(&self, revision: Revision) {
+        let _ = self.shared.revision.subscribe().wait_for(|published| *published >= revision).await;
     }
 
     /// Notes why that plane cannot be reached. Returns whether this is news.
@@ -166,8 +196,19 @@ impl PlaneHandle {
         self.shared.head.load_full()
     }
 
-    /// Submits a request of the server itself. The reply comes after the commit, on the thread that made it.
+    /// As `ask`, but to the plane of whichever machine runs it. The request must have no options: only its target and its body are sent.
+    pub fn ask_leader(&self, request: Request, answer: Answer) {
+        match self.shared.forwarder.get().filter(|_| self.is_following()) {
+            Some(forward) => forward(request, answer),
+            None => self.ask(request, answer),
+        }
+    }
+
+    /// Submits a request to the plane of this process. The reply comes after the commit, on the thread that made it.
     pub fn ask(&self, request: Request, answer: Answer) {
+        if self.is_following() {
+            return answer(Reply::failure(not_leading()));
+        }
         match self.asks.try_send(Ask::Request(Box::new(request), answer)) {
             Ok(()) => {}
             Err(TrySendError::Full(Ask::Request(_, answer))) => answer(Reply::failure(too_many())),
@@ -247,45 +288,67 @@ fn too_many() -> Status {
     Status::too_many_requests(REFUSAL, RETRY_SECONDS)
 }
 
-/// Carries out an effect of a batch. Returns the request with its result, unless it failed.
-pub type Perform = Box<dyn Fn(Effect) -> Option<Request> + Send>;
+/// The refusal of a request that was not executed, so that it can be sent again.
+pub(crate) fn not_leading() -> Status {
+    Status::unavailable("this server does not lead; this write was not made").retry_after(1)
+}
 
-/// Starts the thread. `first` is what the first batch asked for.
+/// Carries out an effect of a batch. Returns the request with its result, unless it failed.
+pub type Perform<'a> = &'a dyn Fn(Effect) -> Option<Request>;
+
+/// Starts the thread of a single server. `first` is what the first batch asked for.
 pub fn start(
     plane: Plane,
     disk: Disk,
-    perform: Perform,
+    keys: effects::Keys,
     first: Vec<Effect>,
     runs_pods: bool,
 ) -> std::io::Result<(PlaneHandle, JoinHandle<()>)> {
     let (handle, inbox) = PlaneHandle::new(plane.head(), disk.length(), runs_pods);
     let shared = Arc::clone(&handle.shared);
     let thread = std::thread::Builder::new().name("plane".into()).spawn(move || {
-        let products = perform_all(first, &shared, &perform);
+        let perform = |effect| effects::perform(&keys, effect);
         std::thread::scope(|scope| {
-            let committer = Committer::start(scope, disk, &shared);
-            run(plane, committer, inbox, Memory::new(runs_pods), &shared, &perform, products);
+            let committer = Committer::start(scope, Box::new(disk), &shared);
+            run(plane, committer, &mut Inbox::new(inbox), Memory::new(runs_pods), &shared, &perform, first);
         });
     })?;
     Ok((handle, thread))
 }
 
+/// Commits the first batch and runs the plane on this thread, until it is stopped or the journal takes no more batches.
+pub(crate) fn lead(
+    (plane, batch): (Plane, Batch),
+    journal: Box<dyn Journal>,
+    inbox: &mut Inbox,
+    handle: &PlaneHandle,
+    perform: Perform,
+    runs_pods: bool,
+) {
+    std::thread::scope(|scope| {
+        let mut committer = Committer::start(scope, journal, &handle.shared);
+        if let Some(first) = committer.commit(Commit { batch, answers: Vec::new() }, false, inbox) {
+            run(plane, committer, inbox, Memory::new(runs_pods), &handle.shared, perform, first);
+        }
+    });
+}
+
 fn run(
     mut plane: Plane,
     mut committer: Committer,
-    inbox: Receiver<Ask>,
+    inbox: &mut Inbox,
     mut memory: Memory,
     shared: &Shared,
-    perform: &Perform,
-    mut products: Vec<Request>,
+    perform: Perform,
+    first: Vec<Effect>,
 ) {
-    let mut inbox = Inbox::new(inbox);
+    let mut products = perform_all(first, shared, perform);
     let (mut is_short, mut pace) = (false, Pace::default());
     stead_api::limit_cached_bytes(memory.forms_bytes());
     let (mut trimmer, mut has_more) = (Trimmer::default(), false);
     loop {
         let wake_at = if products.is_empty() && !has_more { plane.wake_at() } else { Some(Timestamp::MIN) };
-        if !wait_for_work(&mut inbox, wake_at, &mut trimmer) {
+        if !wait_for_work(inbox, wake_at, &mut trimmer) {
             return;
         }
         let room = memory.room();
@@ -294,13 +357,13 @@ fn run(
         *shared.room.lock().unwrap_or_else(|e| e.into_inner()) = Some(room);
         memory::tell(&room, &mut is_short);
         let mut answers = Vec::new();
-        let goes_on = work(&mut plane, &mut inbox, &mut pace, &mut committer, &mut answers, &mut products);
+        let goes_on = work(&mut plane, inbox, &mut pace, &mut committer, &mut answers, &mut products);
         let batch = plane.take_batch();
         note(shared, plane.queue_metrics());
         trimmer.wrote(batch.writes());
         inbox.look();
-        has_more = goes_on && !is_done(&plane, &inbox);
-        let Some(effects) = committer.commit(Commit { batch, answers }, has_more, &mut inbox) else { return };
+        has_more = goes_on && !is_done(&plane, inbox);
+        let Some(effects) = committer.commit(Commit { batch, answers }, has_more, inbox) else { return };
         products = perform_all(effects, shared, perform);
         if !goes_on {
             return;
@@ -309,7 +372,7 @@ fn run(
 }
 
 /// The requests with the results of effects that were carried out immediately. Others send theirs later.
-fn perform_all(effects: Vec<Effect>, shared: &Shared, perform: &Perform) -> Vec<Request> {
+fn perform_all(effects: Vec<Effect>, shared: &Shared, perform: Perform) -> Vec<Request> {
     let mut products = Vec::new();
     for effect in effects {
         match effect.work {

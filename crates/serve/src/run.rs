@@ -11,7 +11,7 @@ use std::os::fd::AsRawFd;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::os::unix::net::{SocketAddr, UnixDatagram, UnixStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -34,8 +34,9 @@ use crate::http::listen;
 use crate::logging::warn;
 use crate::node::Nodes;
 use crate::plane_thread::PlaneHandle;
-use crate::plane_thread::effects::{self, Keys};
+use crate::plane_thread::effects::Keys;
 use crate::preflight::preflight;
+use crate::servers::{self, Servers};
 use crate::store::disk::{Disk, Restored};
 use crate::store::encryption::Seal;
 use crate::store::{exported, restore};
@@ -112,6 +113,7 @@ struct Running {
     nodes: Nodes,
     plane: PlaneHandle,
     thread: JoinHandle<()>,
+    servers: Option<Arc<Servers>>,
     down: mpsc::Receiver<Down>,
     /// Held until the process ends.
     _lock: File,
@@ -132,16 +134,23 @@ fn start(options: &Options, follow: Follow) -> Result<Running> {
     if options.notify.is_some() {
         leave_terminal(dir)?;
     }
+    let runtime = new_runtime()?;
+    runtime.block_on(servers::settings::prepare(options))?;
     let (config, listener) = crate::config::settle(options, nodes_wanted)?;
 
     let audit = Audit::open(&options.audit)?;
-    let pki = Pki::open(&dir.join("pki"))?;
-    let front_proxy = FrontProxy::open(&dir.join("pki"))?;
-    let (plane, thread) = open_plane(dir, &config, &pki, &front_proxy)?;
-    let runtime = new_runtime()?;
-    let url = format!("https://127.0.0.1:{}", config.api_port);
-    let (server, down) = new_server(&plane, &pki, front_proxy, &url, started, audit);
+    let parts = PlaneParts::open(dir, &config)?;
+    let (plane, thread, servers) = match config.etcd {
+        Some(_) => servers::start(&config, parts.clone(), runtime.handle())
+            .map(|(servers, thread)| (servers.plane().clone(), thread, Some(servers)))?,
+        None => open_plane(&config, &parts).map(|(plane, thread)| (plane, thread, None))?,
+    };
+    let (url, pki) = (format!("https://127.0.0.1:{}", config.api_port), parts.keys.pki);
+    let (server, down) = new_server(&plane, &pki, parts.front_proxy, &url, started, audit);
+    let _ = servers.clone().map(|servers| server.servers.set(servers));
     let _ = server.admin.data_dir.set(dir.clone());
+    crate::plane_thread::errands::start(&server, runtime.handle());
+    let config = runtime.block_on(crate::machines::own_node::register(&server, config, dir))?;
     let _ = server.admin.settings.set(settings::in_force(options, &config));
     let certificates = Arc::new(Certificates::open(dir, &config, &pki, &url)?);
     let guard = runtime.enter();
@@ -149,7 +158,6 @@ fn start(options: &Options, follow: Follow) -> Result<Running> {
     let listener = tokio::net::TcpListener::from_std(listener)?;
     let admin_socket = bind_admin(dir)?;
     drop(guard);
-    crate::plane_thread::errands::start(&server, runtime.handle());
     let nodes = Nodes::start(&server, &config, dir, runtime.handle(), None)?;
     let guard = runtime.enter();
     crate::outbound::aggregator::start(&server);
@@ -164,34 +172,48 @@ fn start(options: &Options, follow: Follow) -> Result<Running> {
     runtime.spawn(listen::api(Arc::clone(&server), listener, certificates));
     runtime.spawn(listen::admin(server, admin_socket));
     tracing::info!("the API server listens on {url}");
-    Ok(Running { runtime, nodes, plane, thread, down, _lock: lock })
+    Ok(Running { runtime, nodes, plane, thread, servers, down, _lock: lock })
+}
+
+/// What a control plane needs of the data directory besides the store.
+#[derive(Clone)]
+pub(crate) struct PlaneParts {
+    pub dir: PathBuf,
+    pub keys: Keys,
+    pub front_proxy: Arc<FrontProxy>,
+    pub seal: Option<Arc<Seal>>,
+}
+
+impl PlaneParts {
+    pub fn open(dir: &Path, config: &Config) -> Result<PlaneParts> {
+        let pki = Pki::open(&dir.join("pki"))?;
+        let signer = Arc::new(token::Signer::new(&pki.token_key, cluster(config, &pki).issuer())?);
+        Ok(PlaneParts {
+            dir: dir.into(),
+            keys: Keys { pki, signer },
+            front_proxy: Arc::new(FrontProxy::open(&dir.join("pki"))?),
+            seal: config.encryption_config.as_deref().map(Seal::load).transpose()?.map(Arc::new),
+        })
+    }
 }
 
 /// Opens the store and creates the control plane with its initial objects.
-pub(crate) fn open_plane(
-    dir: &Path,
-    config: &Config,
-    pki: &Pki,
-    front_proxy: &FrontProxy,
-) -> Result<(PlaneHandle, JoinHandle<()>)> {
-    let seal = config.encryption_config.as_deref().map(Seal::load).transpose()?.map(Arc::new);
+pub(crate) fn open_plane(config: &Config, parts: &PlaneParts) -> Result<(PlaneHandle, JoinHandle<()>)> {
+    let PlaneParts { dir, keys, front_proxy, seal } = parts.clone();
     let store = dir.join("store");
     if !store.exists() && dir.join("store.redb").exists() {
         bail!("{} was written by an older Stead: start it with that one, or `stead delete` it", dir.display());
     }
-    exported::import(dir, seal.as_ref())?;
+    exported::import(&dir, seal.as_ref())?;
     let (mut disk, Restored { revision, records }) = Disk::open(&store, seal)?;
-    let cluster = cluster(config, pki);
-    let signer = token::Signer::new(&pki.token_key, cluster.issuer())?;
+    let cluster = cluster(config, &keys.pki);
     let registry = Plane::kinds_of(revision, &records)?;
     let snapshot = restore::snapshot(revision, records, &registry)?;
     let mut restored =
         Plane::of_snapshot(stead_control::ALL, crate::auth::random::number()?, cluster, registry, snapshot);
-    let first = restored.bootstrap(clock::now(), &facts(config, front_proxy));
+    let first = restored.bootstrap(clock::now(), &facts(config, &front_proxy));
     disk.commit(first.revision(), first.writes())?;
-    let keys = Keys { pki: pki.clone(), signer };
-    let perform = move |effect| effects::perform(&keys, effect);
-    Ok(plane_thread::start(restored, disk, Box::new(perform), first.synced().effects, config.nodes > 0)?)
+    Ok(plane_thread::start(restored, disk, keys, first.synced().effects, config.nodes > 0)?)
 }
 
 /// The facts that the control plane's decisions depend on.
@@ -215,6 +237,7 @@ pub(crate) fn cluster(config: &Config, pki: &Pki) -> Cluster {
 pub(crate) fn facts(config: &Config, front_proxy: &FrontProxy) -> Bootstrap {
     Bootstrap {
         api_address: api_address(config),
+        more_api_addresses: Vec::new(),
         api_port: config.api_port,
         dns_ip: config.dns_ip,
         front_proxy_ca: front_proxy.ca_pem().to_string(),
@@ -230,7 +253,7 @@ pub(crate) fn new_runtime() -> Result<tokio::runtime::Runtime> {
 pub(crate) fn new_server(
     plane: &PlaneHandle,
     pki: &Pki,
-    front_proxy: FrontProxy,
+    front_proxy: Arc<FrontProxy>,
     url: &str,
     started: Instant,
     audit: Option<Arc<Audit>>,
@@ -261,6 +284,7 @@ pub(crate) fn new_server(
         meter: crate::node::metrics_api::Meter::default(),
         detours: Arc::default(),
         machines: crate::machines::Machines::default(),
+        servers: OnceLock::new(),
     };
     (Arc::new(server), is_down)
 }
@@ -268,12 +292,26 @@ pub(crate) fn new_server(
 impl Running {
     /// Waits for `stead down` or a signal, then stops in order.
     fn until_stopped(mut self) -> Result<()> {
-        let down = self.runtime.block_on(told_to_stop(&mut self.down))?;
+        let failed = async {
+            match &self.servers {
+                Some(servers) => servers.failed().await,
+                None => std::future::pending().await,
+            }
+        };
+        let down = self.runtime.block_on(async {
+            tokio::select! {
+                down = told_to_stop(&mut self.down) => Ok(down?),
+                why = failed => Err(anyhow::anyhow!(why)),
+            }
+        })?;
         // Init systems restart the server with a signal, so containers keep running. Only `stead down` stops them.
         let containers = down.as_ref().map_or(Containers::Keep, |down| down.containers);
         tracing::info!("the server stops ({containers:?})");
         let stopped = self.nodes.stop(containers);
-        self.plane.stop();
+        match &self.servers {
+            Some(servers) => servers.stop(),
+            None => self.plane.stop(),
+        }
         let _ = self.thread.join();
         finish(self.runtime, down, stopped)
     }

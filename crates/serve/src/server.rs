@@ -37,7 +37,7 @@ pub struct Server {
     pub audit: Option<Arc<Audit>>,
     /// The client for outgoing requests.
     pub outbound: Outbound,
-    pub front_proxy: FrontProxy,
+    pub front_proxy: Arc<FrontProxy>,
     pub metrics: Metrics,
     pub fairness: Arc<Fairness>,
     /// The measured resource usage of pods and nodes.
@@ -45,4 +45,6 @@ pub struct Server {
     pub extensions: Extensions,
     pub detours: Arc<Detours>,
     pub machines: crate::machines::Machines,
+    /// Set on a server that is one of several.
+    pub servers: OnceLock<Arc<crate::servers::Servers>>,
 }

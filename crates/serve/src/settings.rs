@@ -36,6 +36,11 @@ pub fn of_options(options: &Options) -> Settings {
     add("--domain", options.domain.clone());
     add("--eviction-hard", options.eviction_hard.as_ref().map(ToString::to_string));
     add("--encryption-provider-config", path(&options.encryption_config));
+    add("--etcd", Some(options.etcd.endpoints_text()).filter(|urls| !urls.is_empty()));
+    add("--etcd-cafile", path(&options.etcd.ca_file));
+    add("--etcd-certfile", path(&options.etcd.cert_file));
+    add("--etcd-keyfile", path(&options.etcd.key_file));
+    add("--node-name", options.node_name.clone());
     add("--audit-policy-file", path(&audit.policy));
     add("--audit-log-path", path(&audit.path));
     add("--audit-log-maxsize", audit.max_size.map(|size| size.to_string()));
@@ -76,6 +81,8 @@ pub fn in_force(options: &Options, config: &Config) -> Settings {
         domain: Some(config.domain.clone()),
         eviction_hard: Some(config.eviction_hard.clone()).filter(|asked| *asked != EvictionHard::default()),
         encryption_config: config.encryption_config.clone(),
+        etcd: config.etcd.clone().unwrap_or_default(),
+        node_name: config.own_node.as_ref().map(|own| own.name.clone()),
         ..options.clone()
     })
 }

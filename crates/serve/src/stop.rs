@@ -12,20 +12,19 @@ use std::{fs, io};
 use anyhow::{Context, Result, bail};
 
 use crate::admin::Containers;
-use crate::auth::front_proxy::FrontProxy;
-use crate::auth::pki::Pki;
 use crate::config::{Config, DESCRIPTION};
 use crate::logging::warn;
 use crate::node::{self, Nodes};
-use crate::run::{new_runtime, new_server, open_plane, take_lock};
+use crate::run::{PlaneParts, new_runtime, new_server, open_plane, take_lock};
 use crate::store::disk;
 
 /// Removes everything of the cluster from the machine except for its files. Returns false if there was nothing.
 pub fn stop(dir: &Path, within: Option<Duration>) -> Result<bool> {
     let _lock = lock(dir)?;
     let Some(config) = Config::load(dir)?.filter(node::has_remains) else { return Ok(false) };
-    // A machine that has joined stores no pods.
+    // A machine that has joined stores no pods, nor does a server on etcd.
     if config.joined.is_none()
+        && config.etcd.is_none()
         && let Err(error) = in_order(dir, &config, Containers::Stop { within })
     {
         warn(format_args!("{error:#}; what still runs is stopped without its pods' hooks"));
@@ -47,11 +46,10 @@ fn lock(dir: &Path) -> Result<File> {
 }
 
 fn in_order(dir: &Path, config: &Config, containers: Containers) -> Result<()> {
-    let pki = Pki::open(&dir.join("pki"))?;
-    let front_proxy = FrontProxy::open(&dir.join("pki"))?;
-    let (plane, thread) = open_plane(dir, config, &pki, &front_proxy)?;
+    let parts = PlaneParts::open(dir, config)?;
+    let (plane, thread) = open_plane(config, &parts)?;
     let runtime = new_runtime()?;
-    let (server, _down) = new_server(&plane, &pki, front_proxy, "", Instant::now(), None);
+    let (server, _down) = new_server(&plane, &parts.keys.pki, parts.front_proxy, "", Instant::now(), None);
     crate::plane_thread::errands::start(&server, runtime.handle());
     let stopped = Nodes::start(&server, config, dir, runtime.handle(), Some(containers))
         .and_then(|mut nodes| nodes.stop(containers));

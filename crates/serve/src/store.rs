@@ -3,6 +3,7 @@
 pub mod disk;
 pub(crate) mod encryption;
 pub mod exported;
+pub mod journal;
 pub mod persist;
 pub mod repair;
 pub mod restore;

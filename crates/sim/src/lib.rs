@@ -5,6 +5,8 @@
 //! invariants), `monkey.rs` (the users) and `faults.rs` (the faults).
 
 pub mod checks;
+pub mod servers;
+
 mod clock;
 mod faults;
 mod fence;

@@ -1,13 +1,13 @@
 //! `stead-sim`: runs the simulator with many seeds.
 //!
 //! `stead-sim [--seeds N] [--seed FIRST] [--jobs N] [--trace]`, and `stead-sim meta [--seeds N] [--seed FIRST]`, which runs each seed twice
-//! and compares the results. Seeds are distributed over threads; each run is single-threaded.
+//! and compares the results. `stead-sim servers` simulates several servers on etcd. Seeds are distributed over threads; each run is single-threaded.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use stead_sim::{Failure, Options, Outcome, run};
+use stead_sim::{Failure, Options, run};
 
-const HELP: &str = "usage: stead-sim [meta] [--seeds N] [--seed FIRST] [--jobs N] [--trace]";
+const HELP: &str = "usage: stead-sim [meta | servers] [--seeds N] [--seed FIRST] [--jobs N] [--trace]";
 
 struct Arguments {
     seeds: u64,
@@ -15,10 +15,11 @@ struct Arguments {
     jobs: u64,
     is_loud: bool,
     is_meta: bool,
+    is_of_servers: bool,
 }
 
 fn arguments() -> Result<Arguments, String> {
-    let mut given = Arguments { seeds: 0, first: 0, jobs: 2, is_loud: false, is_meta: false };
+    let mut given = Arguments { seeds: 0, first: 0, jobs: 2, is_loud: false, is_meta: false, is_of_servers: false };
     let mut is_one = false;
     let mut words = std::env::args().skip(1);
     while let Some(word) = words.next() {
@@ -28,6 +29,7 @@ fn arguments() -> Result<Arguments, String> {
         };
         match word.as_str() {
             "meta" => given.is_meta = true,
+            "servers" => given.is_of_servers = true,
             "--trace" => given.is_loud = true,
             "--seeds" => given.seeds = number()?,
             "--jobs" => given.jobs = number()?.max(1),
@@ -41,15 +43,21 @@ fn arguments() -> Result<Arguments, String> {
     Ok(given)
 }
 
-/// Runs a seed, twice with `meta`.
-fn check(seed: u64, given: &Arguments) -> Result<Outcome, String> {
+/// Runs a seed, twice with `meta`. Returns the two numbers that are added up.
+fn check(seed: u64, given: &Arguments) -> Result<[u64; 2], String> {
+    if given.is_of_servers {
+        return stead_sim::servers::run(seed, None).map(|outcome| [outcome.writes, outcome.terms]);
+    }
     let options = Options { is_loud: given.is_loud, ..Options::default() };
     let text = |failure: Failure| failure.to_string();
     let outcome = run(seed, &options).map_err(text)?;
     if given.is_meta && run(seed, &options).map_err(text)? != outcome {
         return Err(format!("seed {seed} went two ways"));
     }
-    Ok(outcome)
+    if given.seeds == 1 {
+        println!("{outcome:?}");
+    }
+    Ok([outcome.messages, outcome.crashes])
 }
 
 /// Failures have several lines, so they are printed instead of returned.
@@ -59,8 +67,7 @@ fn main() -> Result<(), &'static str> {
         "wrong arguments"
     })?;
     std::panic::set_hook(Box::new(|info| eprintln!("{info}")));
-    let (next, messages, crashes, failed) =
-        (AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0));
+    let (next, totals, failed) = (AtomicU64::new(0), [0, 0].map(AtomicU64::new), AtomicU64::new(0));
     let worker = || {
         loop {
             let number = next.fetch_add(1, Ordering::Relaxed);
@@ -68,12 +75,8 @@ fn main() -> Result<(), &'static str> {
                 return;
             }
             match check(given.first + number, &given) {
-                Ok(outcome) => {
-                    messages.fetch_add(outcome.messages, Ordering::Relaxed);
-                    crashes.fetch_add(outcome.crashes, Ordering::Relaxed);
-                    if given.seeds == 1 {
-                        println!("{outcome:?}");
-                    }
+                Ok(counts) => {
+                    totals.iter().zip(counts).for_each(|(total, count)| _ = total.fetch_add(count, Ordering::Relaxed))
                 }
                 Err(text) => {
                     failed.fetch_add(1, Ordering::Relaxed);
@@ -87,7 +90,8 @@ fn main() -> Result<(), &'static str> {
             scope.spawn(worker);
         }
     });
-    let (messages, crashes, failed) = (messages.into_inner(), crashes.into_inner(), failed.into_inner());
-    println!("{} seeds, {messages} messages, {crashes} crashes, {failed} failed", given.seeds);
+    let ([first, second], failed) = (totals.map(AtomicU64::into_inner), failed.into_inner());
+    let [firsts, seconds] = if given.is_of_servers { ["writes", "terms"] } else { ["messages", "crashes"] };
+    println!("{} seeds, {first} {firsts}, {second} {seconds}, {failed} failed", given.seeds);
     if failed > 0 { Err("not every seed held") } else { Ok(()) }
 }

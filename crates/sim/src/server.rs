@@ -78,6 +78,7 @@ impl World {
         self.server.restored = revision;
         let facts = Bootstrap {
             api_address: Ipv4Addr::new(192, 0, 2, 1),
+            more_api_addresses: Vec::new(),
             api_port: 6443,
             dns_ip: Ipv4Addr::new(10, 96, 0, 10),
             front_proxy_ca: "FRONT".into(),

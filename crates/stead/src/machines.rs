@@ -1,11 +1,14 @@
-//! `stead token create`, `stead join` and `stead leave`.
+//! `stead token create`, `stead join`, `stead leave` and `stead migrate`.
 
 use anyhow::{Context, Result, ensure};
-use stead_cli::flags::{Cluster, Join, Token, Up};
+use stead_cli::flags::{Cluster, Join, Migrate, Token, Up};
 use stead_cli::{client, complain, in_force, lifecycle, progress, tell};
 use stead_json::json;
 use stead_serve::config::Config;
+use stead_serve::etcd::EtcdOptions;
+use stead_serve::etcd::options::parse_endpoints;
 use stead_serve::joined::{self, Invitation};
+use stead_serve::servers::migrate;
 
 pub fn token(Token::Create { cluster, print_join_command, ttl }: &Token) -> Result<()> {
     let (dir, (id, secret)) = (&cluster.data_dir, joined::new_token()?);
@@ -40,10 +43,7 @@ pub fn token(Token::Create { cluster, print_join_command, ttl }: &Token) -> Resu
 }
 
 pub fn join(asked: &Join) -> Result<()> {
-    let name = match &asked.node_name {
-        Some(name) => name.clone(),
-        None => std::fs::read_to_string("/proc/sys/kernel/hostname")?,
-    };
+    let name = asked.node_name.clone().unwrap_or_else(stead_serve::node::host_name);
     let server = asked.server.trim_start_matches("https://").trim_end_matches('/');
     let invitation = Invitation {
         server: if server.contains(':') { server.into() } else { format!("{server}:6443") },
@@ -66,7 +66,14 @@ pub fn join(asked: &Join) -> Result<()> {
 
 pub fn leave(cluster: &Cluster) -> Result<()> {
     let dir = &cluster.data_dir;
-    let joined = Config::read(dir)?
+    let config = Config::read(dir)?;
+    if let Some(server) = config.as_ref().filter(|config| config.etcd.is_some()) {
+        anyhow::bail!(
+            "this machine is a server: `kubectl delete node {}` takes it out of the cluster",
+            server.node_name(0)
+        );
+    }
+    let joined = config
         .and_then(|config| config.joined)
         .with_context(|| format!("{} has not joined a cluster", dir.display()))?;
     progress::during("stopping", |_| lifecycle::stop(dir))?;
@@ -75,5 +82,25 @@ pub fn leave(cluster: &Cluster) -> Result<()> {
         "node {} has left; it keeps its volumes for another `stead join`, and `stead delete` removes them",
         joined.name
     );
+    Ok(())
+}
+
+pub fn migrate(asked: &Migrate) -> Result<()> {
+    let (dir, flags) = (&std::path::absolute(&asked.cluster.data_dir)?, &asked.etcd);
+    let place = in_force::place(dir);
+    if asked.from_etcd {
+        let objects = progress::during("migrating", |_| migrate::from_etcd(dir))?;
+        tell!("{objects} objects are in {}; `stead up{place}` starts the cluster without etcd", dir.display());
+        return Ok(());
+    }
+    let etcd = EtcdOptions {
+        endpoints: parse_endpoints(flags.etcd.as_deref().unwrap_or_default()).context("--etcd")?,
+        ca_file: flags.etcd_cafile.as_ref().map(Into::into),
+        cert_file: flags.etcd_certfile.as_ref().map(Into::into),
+        key_file: flags.etcd_keyfile.as_ref().map(Into::into),
+    };
+    let objects = progress::during("migrating", |_| migrate::to_etcd(dir, &etcd))?;
+    tell!("{objects} objects are in etcd; `stead up{place}` starts this server on it");
+    tell!("the old store is in {}, which you can delete", dir.join(migrate::OLD_STORE).display());
     Ok(())
 }

@@ -44,6 +44,7 @@ fn perform(command: Command) -> Result<()> {
         Command::Token(asked) => machines::token(&asked).map_err(stead_cli::rights::advise),
         Command::Join(asked) => machines::join(&asked),
         Command::Leave { cluster } => machines::leave(&cluster).map_err(stead_cli::rights::advise),
+        Command::Migrate(asked) => machines::migrate(&asked).map_err(stead_cli::rights::advise),
         Command::Version => {
             tell!("stead {} (Kubernetes {})", env!("CARGO_PKG_VERSION"), stead_serve::KUBERNETES_VERSION);
             Ok(())

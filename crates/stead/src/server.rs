@@ -11,6 +11,7 @@ use stead_cli::tell;
 use stead_node::EvictionHard;
 use stead_serve::config::ipv6::parse_ranges;
 use stead_serve::config::{parse_balancer_cidr, parse_listen_address};
+use stead_serve::etcd::options::parse_endpoints;
 use stead_serve::{Options, logging};
 
 /// Runs the server, or does what its flags ask for instead.
@@ -131,6 +132,11 @@ fn set(options: &mut Options, flag: &str, value: &str) -> Result<()> {
             })?)
         }
         "--encryption-provider-config" => options.encryption_config = Some(std::path::absolute(value)?),
+        "--etcd" => options.etcd.endpoints = parse_endpoints(value).context("--etcd")?,
+        "--etcd-cafile" => options.etcd.ca_file = Some(std::path::absolute(value)?),
+        "--etcd-certfile" => options.etcd.cert_file = Some(std::path::absolute(value)?),
+        "--etcd-keyfile" => options.etcd.key_file = Some(std::path::absolute(value)?),
+        "--node-name" => options.node_name = Some(value.trim().to_lowercase()),
         "--audit-policy-file" => options.audit.policy = Some(std::path::absolute(value)?),
         "--audit-log-path" => options.audit.path = Some(std::path::absolute(value)?),
         "--audit-log-maxsize" => {

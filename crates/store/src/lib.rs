@@ -56,10 +56,14 @@ pub struct Store {
 
 impl Store {
     /// Starts from restored objects. The history begins at their revision.
-    pub fn restored(mut snapshot: Snapshot) -> Store {
-        snapshot.count_looks();
-        let history = History::starting_at(snapshot.revision());
-        Store { head: Head { snapshot, history }, ..Store::default() }
+    pub fn restored(snapshot: Snapshot) -> Store {
+        Store::continued(Head { history: History::starting_at(snapshot.revision()), snapshot })
+    }
+
+    /// Starts from the head of another store, with its history.
+    pub fn continued(mut head: Head) -> Store {
+        head.snapshot.count_looks();
+        Store { head, ..Store::default() }
     }
 
     /// Sets the current time, so that old events can be dropped.

@@ -7,6 +7,8 @@ use std::net::Ipv4Addr;
 pub struct Bootstrap {
     /// Where the API server listens, for the EndpointSlice of Service default/kubernetes.
     pub api_address: Ipv4Addr,
+    /// The same for the other servers of the cluster.
+    pub more_api_addresses: Vec<Ipv4Addr>,
     pub api_port: u16,
     /// The address of the Service kube-system/kube-dns.
     pub dns_ip: Ipv4Addr,

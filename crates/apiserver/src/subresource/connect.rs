@@ -19,9 +19,9 @@ pub(crate) fn permit(
     kind: &Kind,
     remarks: &mut Remarks,
 ) -> Result<Option<Value>, WriteError> {
-    let Some(resource) = request.resource().filter(|_| unstored::is_concerned(&head.store.snapshot, request)) else {
-        return Ok(None);
-    };
+    // Another server has run admission for the user before it passed the connection on.
+    let is_concerned = !request.user.is_server() && unstored::is_concerned(&head.store.snapshot, request);
+    let Some(resource) = request.resource().filter(|_| is_concerned) else { return Ok(None) };
     let Some(options) = options(kind, resource, request) else { return Ok(None) };
     let sent = options.1.clone();
     let attributes = Attributes::of_subresource(request, *kind, "CONNECT", options)?;

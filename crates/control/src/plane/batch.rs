@@ -1,9 +1,12 @@
 //! `Batch`: the writes of a step. Its replies and the new head are available only after `synced`.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use stead_api::webhook::ReviewRequest;
 use stead_api::{Key, Revision};
 use stead_apiserver::{Head, Reply};
+use stead_store::Event;
 
 use super::RequestId;
 use crate::effect::Effect;
@@ -13,6 +16,7 @@ use crate::parking::CallId;
 #[must_use]
 pub struct Batch {
     pub(super) writes: Vec<(Key, Option<Bytes>)>,
+    pub(super) events: Vec<Arc<Event>>,
     pub(super) revision: Revision,
     pub(super) replies: Vec<(RequestId, Reply)>,
     pub(super) effects: Vec<Effect>,
@@ -25,6 +29,15 @@ impl Batch {
     /// The new value of every written key, or `None` if it was deleted. They have to be committed together.
     pub fn writes(&self) -> &[(Key, Option<Bytes>)] {
         &self.writes
+    }
+
+    /// Every write in order, also those that a later one has replaced. Empty unless the plane was made by `Plane::taking_over`.
+    pub fn events(&self) -> &[Arc<Event>] {
+        &self.events
+    }
+
+    pub fn has_replies(&self) -> bool {
+        !self.replies.is_empty()
     }
 
     /// The store's revision after these writes, which is committed with them.

@@ -79,6 +79,12 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
         (None, None) => any_node(view, claim),
     };
     let Some(node) = node else {
+        if is_shared && view.list(NODE, "").all(|node| has_joined(node)) {
+            return fail(
+                plan,
+                "shared directories need a single server with a node; use an NFS volume or a CSI driver".into(),
+            );
+        }
         if selected.is_none() {
             return fail(plan, "no node is ready".into());
         }

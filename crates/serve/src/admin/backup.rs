@@ -12,13 +12,13 @@ use stead_host::Host;
 use stead_json::{Value, json};
 
 use crate::Server;
+use crate::config::Config;
 use crate::plane_thread::PlaneHandle;
 use crate::store::exported;
 
 /// The directories of unfinished backups begin with this.
 const PREFIX: &str = "backup-";
-/// What of the data directory a cluster needs beside its objects and volumes.
-const SETTINGS: &str = "cluster.json";
+/// The cluster's keys in the data directory.
 const KEYS: &str = "pki";
 
 /// Prepares a backup. `volumes`: with the contents of all volumes.
@@ -27,6 +27,9 @@ const KEYS: &str = "pki";
 /// When something cannot be copied. Nothing is left of the attempt.
 pub async fn prepare(server: &Server, volumes: bool) -> Result<Value, String> {
     let hosts = server.hosts.get().cloned().unwrap_or_default();
+    if let Some(servers) = server.servers.get() {
+        servers.catch_up().await.map_err(|status| status.message)?;
+    }
     let plane = server.plane.clone();
     let data_dir = server.admin.data_dir.get().cloned().ok_or("the server is still starting")?;
     let work = move || {
@@ -63,7 +66,9 @@ fn copy(plane: &PlaneHandle, hosts: &BTreeMap<String, Arc<Host>>, data_dir: &Pat
         (volumes, bytes) = (volumes + count, bytes + length);
     }
     let objects = exported::write(to, &snapshot)?;
-    fs::copy(data_dir.join(SETTINGS), to.join(SETTINGS)).context("copy the cluster's settings")?;
+    // A backup has its objects, so it is restored as a single server.
+    let config = Config::read(data_dir)?.context("the cluster's settings are missing")?;
+    Config { etcd: None, ..config }.save(to).context("copy the cluster's settings")?;
     copy_keys(&data_dir.join(KEYS), &to.join(KEYS)).context("copy the cluster's keys")?;
     Ok(json!({"directory": to, "objects": objects, "volumes": volumes, "volumeBytes": bytes,
         "pausedMilliseconds": u64::try_from(paused.as_millis()).unwrap_or(u64::MAX), "revision": snapshot.revision()}))

@@ -153,7 +153,12 @@ impl Certificates {
         // If one renewal fails, the others still happen.
         let renewed = [self.pki.renew(now), server.front_proxy.renew(now)];
         if renewed.iter().any(|renewed| matches!(renewed, Ok(true))) {
-            server.plane.renewed(run::cluster(&self.config, &self.pki), run::facts(&self.config, &server.front_proxy));
+            match server.servers.get() {
+                Some(servers) => servers.renewed(),
+                None => server
+                    .plane
+                    .renewed(run::cluster(&self.config, &self.pki), run::facts(&self.config, &server.front_proxy)),
+            }
         }
         let serving = self.renew_serving(now);
         let is_new = own_kubeconfig::keep(&self.data_dir, &self.pki, &self.url, now)?;

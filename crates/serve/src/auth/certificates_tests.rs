@@ -3,9 +3,8 @@
 use jiff::SignedDuration;
 
 use super::*;
-use crate::auth::front_proxy::FrontProxy;
 use crate::config::{Config, Options};
-use crate::run::{new_server, open_plane};
+use crate::run::{PlaneParts, new_server, open_plane};
 
 /// Waits until an object in the published head has a text in it.
 fn wait_for(server: &Server, namespace: &str, name: &str, text: &str) {
@@ -27,9 +26,9 @@ fn a_server_that_is_never_restarted_renews_all_that_ends() {
     let options = Options { data_dir: dir.clone(), no_node: true, ..Options::default() };
     std::fs::create_dir_all(&dir).unwrap();
     let config = Config::settle(&options, &[], "abcdef").unwrap();
-    let pki = Pki::open(&dir.join("pki")).unwrap();
-    let front_proxy = FrontProxy::open(&dir.join("pki")).unwrap();
-    let (plane, thread) = open_plane(&dir, &config, &pki, &front_proxy).unwrap();
+    let parts = PlaneParts::open(&dir, &config).unwrap();
+    let (plane, thread) = open_plane(&config, &parts).unwrap();
+    let (pki, front_proxy) = (parts.keys.pki, parts.front_proxy);
     let url = "https://127.0.0.1:6443";
     let (server, _down) = new_server(&plane, &pki, front_proxy, url, std::time::Instant::now(), None);
     let certificates = Certificates::open(&dir, &config, &pki, url).unwrap();

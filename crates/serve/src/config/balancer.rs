@@ -25,6 +25,10 @@ impl Config {
             // Nothing would answer there.
             return Ok(self);
         }
+        if self.etcd.is_some() && self.id != fresh_id {
+            // All servers have the range that the first one chose.
+            return Ok(self);
+        }
         let is_free = |range: &Cidr| self.is_free(*range, uses);
         let kept = self.balancer_cidrs.first().copied().filter(|_| self.id != fresh_id).filter(is_free);
         let range = match options.balancer_cidr {

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 use stead_api::Cidr;
 use stead_host::network::Use;
 
-use super::{Config, NODE_PREFIX, Options, free_ranges, next_free, offset};
+use super::{Config, NODE_PREFIX, Options, OwnNode, free_ranges, next_free, offset};
 use crate::logging::warn;
 use crate::node::neighbours::{self, Neighbours};
 use crate::preflight::bind_api;
@@ -26,13 +26,17 @@ pub fn settle(options: &Options, nodes_wanted: bool) -> Result<(Config, TcpListe
     if let Some(neighbours) = &neighbours {
         neighbours.forget_gone(kept.as_ref().map(|kept| kept.id.as_str()));
     }
-    let uses = stead_host::network::uses().unwrap_or_default();
-    let mut taken: Vec<Cidr> = uses.iter().map(|known| known.range).collect();
-    taken.extend(neighbours.iter().flat_map(Neighbours::ranges));
-    let fresh_id = format!("{:06x}", crate::auth::random::number()? & 0xff_ffff);
+    let (uses, taken) = in_use(neighbours.as_ref());
+    let fresh_id = fresh_id()?;
 
     let kept = match kept {
         Some(kept) if neighbours::is_copy(neighbours::directory(), &kept, dir) => {
+            if kept.etcd.is_some() {
+                bail!(
+                    "{} is a copy of another server's directory: start a further server with an empty one",
+                    dir.display()
+                );
+            }
             warn(format_args!(
                 "{} is a copy of another cluster: it gets a name and addresses of its own",
                 dir.display()
@@ -71,12 +75,40 @@ pub fn settle(options: &Options, nodes_wanted: bool) -> Result<(Config, TcpListe
     Ok((config, listener))
 }
 
+/// The machine's ranges with their interfaces, and all ranges that a new cluster avoids.
+fn in_use(neighbours: Option<&Neighbours>) -> (Vec<Use>, Vec<Cidr>) {
+    let uses = stead_host::network::uses().unwrap_or_default();
+    let taken =
+        uses.iter().map(|known| known.range).chain(neighbours.into_iter().flat_map(Neighbours::ranges)).collect();
+    (uses, taken)
+}
+
+fn fresh_id() -> Result<String> {
+    Ok(format!("{:06x}", crate::auth::random::number()? & 0xff_ffff))
+}
+
 impl Config {
+    /// The configuration that a new cluster would have on this machine. Nothing is saved.
+    pub(crate) fn propose(options: &Options) -> Result<Config> {
+        let neighbours = (!options.no_node && options.nodes != Some(0)).then(Neighbours::of_machine).transpose()?;
+        let ((uses, taken), id) = (in_use(neighbours.as_ref()), fresh_id()?);
+        Config::under_flags(None, options, &taken, &id)?
+            .with_balancers(options, &uses, &taken, &id)?
+            .with_ipv6(options, false)
+    }
+
     /// The same configuration with other ranges. All addresses keep their offset.
     fn moved_to(self, services: Cidr, pods: Cidr) -> Result<Config> {
         let before = (self.service_cidr, self.pod_cidr);
         if (services, pods) == before {
             return Ok(self);
+        }
+        if self.etcd.is_some() {
+            bail!(
+                "all servers of a cluster on etcd have the ranges {} and {}, and each needs a machine of its own",
+                before.0,
+                before.1
+            );
         }
         for (flag, old, new) in [("--service-cidr", before.0, services), ("--pod-cidr", before.1, pods)] {
             if new.prefix_len() > old.prefix_len() {
@@ -101,7 +133,11 @@ impl Config {
             );
         }
         let dns_ip = offset(services, u32::from(self.dns_ip) - u32::from(before.0.first()));
-        Ok(Config { service_cidr: services, pod_cidr: pods, dns_ip, moved_from: Some(before), ..self })
+        let own_node = self
+            .own_node
+            .clone()
+            .map(|own| OwnNode { range: moved_range(own.range, before.1, pods).unwrap_or(own.range), ..own });
+        Ok(Config { service_cidr: services, pod_cidr: pods, dns_ip, own_node, moved_from: Some(before), ..self })
     }
 
     /// Completes an interrupted change of the stored addresses.

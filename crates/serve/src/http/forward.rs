@@ -128,7 +128,7 @@ fn passed_on(mut headers: HeaderMap) -> HeaderMap {
 }
 
 /// Appends the client's address to X-Forwarded-For.
-fn add_forwarded_for(headers: &mut HeaderMap, client: &str) {
+pub(crate) fn add_forwarded_for(headers: &mut HeaderMap, client: &str) {
     let before: Vec<&str> =
         headers.get_all(FORWARDED_FOR).iter().filter_map(|value| value.to_str().ok()).chain([client]).collect();
     if let Ok(value) = HeaderValue::from_str(&before.join(", ")) {
@@ -141,7 +141,8 @@ fn passed_back(mut headers: HeaderMap) -> HeaderMap {
     headers
 }
 
-fn strip(headers: &mut HeaderMap) {
+/// Removes the headers that belong to one connection.
+pub(crate) fn strip(headers: &mut HeaderMap) {
     let listed: Vec<HeaderName> = headers
         .get_all(CONNECTION)
         .iter()

@@ -28,12 +28,14 @@ pub struct Upload {
     body: Option<Incoming>,
     /// The client waits for `100 Continue`, which the first read sends.
     waits: bool,
+    /// What `peek` has read.
+    peeked: Option<(Bytes, Reservation)>,
 }
 
 impl Upload {
     pub fn new(headers: &HeaderMap, body: Incoming) -> Upload {
         let waits = headers.get(EXPECT).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"100-continue"));
-        Upload { body: Some(body), waits }
+        Upload { body: Some(body), waits, peeked: None }
     }
 
     /// Whether there is unread data.
@@ -54,6 +56,22 @@ impl Upload {
     /// # Errors
     /// 413 if it is too long, 408 if it takes too long, 429 if other requests use the memory.
     pub async fn read(mut self, passing: &Passing) -> Result<(Bytes, Reservation), Status> {
+        match self.peeked.take() {
+            Some(read) => Ok(read),
+            None => self.receive(passing).await,
+        }
+    }
+
+    /// The same, but `read` can still follow.
+    ///
+    /// # Errors
+    /// As `read`.
+    pub async fn peek(&mut self, passing: &Passing) -> Result<Bytes, Status> {
+        let read = self.receive(passing).await?;
+        Ok(self.peeked.insert(read).0.clone())
+    }
+
+    async fn receive(&mut self, passing: &Passing) -> Result<(Bytes, Reservation), Status> {
         let Some(body) = self.body.as_mut().filter(|body| !body.is_end_stream()) else {
             return Ok((Bytes::new(), Reservation::default()));
         };

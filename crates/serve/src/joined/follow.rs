@@ -10,7 +10,7 @@ use stead_api::Verb;
 use stead_api::request::PatchType;
 use stead_apiserver::Head;
 use stead_json::{Value, json};
-use stead_kinds::machine::{AUTHORITY, ENDPOINT, KILL_AFTER_SECONDS, TUNNEL};
+use stead_kinds::machine::{AUTHORITY, ENDPOINT, SERVER, TUNNEL};
 use stead_node::feed;
 use stead_store::Store;
 use tokio::sync::mpsc;
@@ -38,6 +38,7 @@ pub struct Follower {
     pub link: Arc<Link>,
     pub plane: PlaneHandle,
     pub pki: Pki,
+    pub dir: std::path::PathBuf,
     pub config: Config,
     pub joined: Joined,
     pub teller: mpsc::Sender<News>,
@@ -59,7 +60,7 @@ impl Follower {
             if self.plane.set_trouble(Some(text.clone())) {
                 tracing::warn!("{text}");
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY / self.link.switch() as u32).await;
         }
     }
 
@@ -107,7 +108,7 @@ impl Follower {
 
     /// Writes into the Node where this machine is now: at the address from which it reaches the server.
     async fn introduce(&self) -> Result<()> {
-        let mut addresses = tokio::net::lookup_host(&self.joined.server).await?;
+        let mut addresses = tokio::net::lookup_host(self.link.server()).await?;
         let server = addresses
             .find_map(|address| if let SocketAddr::V4(four) = address { Some(four) } else { None })
             .context("it has no IPv4 address")?;
@@ -128,11 +129,12 @@ impl Follower {
     fn publish(&self, store: &mut Store, frame: &Value) -> Result<()> {
         let before = self.plane.head();
         let keys = feed::apply(store, &before.registry, frame).context("a frame is malformed")?;
-        let lease = store.snapshot().find(feed::LEASES, "kube-node-lease", &self.joined.name);
-        if let Some(sent) = lease.and_then(|lease| self.link.take_renewal(&lease.value()))
-            && let Err(error) = stead_host::fence::extend(&self.config.id, sent + KILL_AFTER_SECONDS)
-        {
-            tracing::warn!("pods with a fence will be killed: {error}");
+        if keys.iter().any(|key| key.kind == "nodes") {
+            let servers = store.snapshot().list("nodes", "").filter(|node| node.meta.annotation(SERVER).is_some());
+            let servers = servers.filter_map(|node| Some(crate::machines::remote::endpoint(node)?.to_string()));
+            if let Err(error) = self.link.learn(&self.dir, servers.collect()) {
+                tracing::warn!("{error:#}; the next start may not know all servers");
+            }
         }
         self.plane.mirror(Head { store: store.head().clone(), ..Head::clone(&before) }, &keys);
         if self.plane.set_trouble(None) {

@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use stead_api::Verb;
@@ -39,24 +39,18 @@ pub fn new_token() -> Result<(String, String)> {
 /// Makes `dir` the data directory of a node. One that was a node of this name before keeps its volumes and images.
 pub fn join(dir: &Path, invitation: &Invitation) -> Result<()> {
     let Invitation { server, name, .. } = invitation;
-    let faults = [
-        stead_api::names::dns1123_subdomain(name),
-        Vec::from_iter((name.len() > 63).then(|| "must be no more than 63 characters".into())),
-    ]
-    .concat();
-    ensure!(
-        faults.is_empty(),
-        "{name:?} cannot be the name of a node; choose another with --node-name: {}",
-        faults.join("; ")
-    );
+    crate::node::check_name(name)?;
     preflight::preflight(&Options { data_dir: dir.into(), ..Options::default() }, true)?;
     let (_lock, kept) = (run::take_lock(dir)?, Config::read(dir)?);
-    match kept.as_ref().map(|kept| (&kept.joined, crate::node::has_remains(kept))) {
+    // A server on etcd has no objects of its own, so it can become a plain node.
+    let earlier_name =
+        |kept: &Config| (kept.joined.is_some() || kept.etcd.is_some() && kept.nodes > 0).then(|| kept.node_name(0));
+    match kept.as_ref().map(|kept| (earlier_name(kept), crate::node::has_remains(kept))) {
         Some((None, _)) => {
             bail!("{} has a cluster of its own: choose another --data-dir, or `stead delete` it", dir.display())
         }
-        Some((Some(was), _)) if was.name != *name => {
-            bail!("{} has the volumes of node {}: use that --node-name", dir.display(), was.name)
+        Some((Some(was), _)) if was != *name => {
+            bail!("{} has the volumes of node {}: use that --node-name", dir.display(), was)
         }
         Some((_, true)) => {
             bail!("containers of this node still run: `stead up` goes on with them, `stead leave` ends them")
@@ -82,12 +76,24 @@ pub fn join(dir: &Path, invitation: &Invitation) -> Result<()> {
         let joined = Joined { server: server.clone(), authority, wants_tunnel: invitation.wants_tunnel, ..joined };
         let id = kept.map_or(format!("{:06x}", random::number()? & 0xff_ffff), |kept| kept.id);
         let config = Config { id, api_port: invitation.port, joined: Some(joined.clone()), ..given };
-        let saved = check_ranges(&config).and_then(|()| identity::save(dir, &pem)).and_then(|()| config.save(dir));
+        let saved = check_ranges(&config)
+            .and_then(|()| identity::save(dir, &pem))
+            .and_then(|()| forget_keys(dir))
+            .and_then(|()| config.save(dir));
         if saved.is_err() {
             delete_node(&link, &joined).await?;
         }
         saved
     })
+}
+
+/// A machine that was a server must not keep the keys of the cluster.
+fn forget_keys(dir: &Path) -> Result<()> {
+    if Config::read(dir)?.is_some_and(|kept| kept.etcd.is_some()) {
+        std::fs::remove_dir_all(dir.join("pki"))?;
+        std::fs::remove_file(dir.join("kubeconfig"))?;
+    }
+    Ok(())
 }
 
 /// The CA from the ConfigMap `cluster-info`, which anybody may read. Nothing else of that answer is believed.

@@ -36,7 +36,8 @@ pub async fn join(server: &Server, name: &str) -> Result<Value, Status> {
     }
     let taken: Vec<Cidr> = snapshot.list("nodes", "").filter_map(|node| range_of(node)).collect();
     let parts = 1u32 << (NODE_PREFIX - config.pod_cidr.prefix_len());
-    let mut ranges = (config.nodes + config.fake_nodes..parts - parts.div_ceil(16)).rev().map(|n| config.node_cidr(n));
+    let mut ranges =
+        (config.nodes + config.fake_nodes..parts - parts.div_ceil(16)).rev().map(|n| config.part_of_pod_range(n));
     let range = ranges.find(|range| !taken.iter().any(|other| other.overlaps(*range)));
     let range = range.ok_or_else(|| {
         Status::bad_request(format!("the pod range {} has no room for another node", config.pod_cidr))
@@ -55,15 +56,7 @@ pub async fn join(server: &Server, name: &str) -> Result<Value, Status> {
         authority: String::new(),
         wants_tunnel: false,
     };
-    Ok(Config {
-        joined: Some(joined),
-        nodes: 1,
-        fake_nodes: 0,
-        listen_address: None,
-        encryption_config: None,
-        ..config
-    }
-    .to_json())
+    Ok(Config { joined: Some(joined), nodes: 1, ..config.shared() }.to_json())
 }
 
 pub async fn leave(server: &Server, name: &str, uid: &str) -> Result<Value, Status> {
@@ -92,7 +85,7 @@ pub fn range_of(node: &Object) -> Option<Cidr> {
 /// Refuses to start a node of the server with the name or the range of a machine: two agents would run the same pods.
 pub fn check_own_nodes(server: &Server, config: &Config) -> anyhow::Result<()> {
     for node in
-        server.plane.head().store.snapshot.list("nodes", "").filter(|node| config.joined.is_none() && has_joined(node))
+        server.plane.head().store.snapshot.list("nodes", "").filter(|node| !config.is_machine() && has_joined(node))
     {
         if let Some(n) = (0..config.nodes)
             .find(|n| *config.node_name(*n) == *node.key.name || range_of(node) == Some(config.node_cidr(*n)))

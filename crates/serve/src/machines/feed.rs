@@ -26,12 +26,18 @@ pub fn serve(server: &Arc<Server>, node: &str, uid: &str) -> Result<Response<Out
     }
     let (plane, node, uid, place) =
         (server.plane.clone(), node.to_owned(), uid.to_owned(), server.plane.passing().watch()?);
+    // The machine then asks another server.
+    let is_cut_off = {
+        let servers = server.servers.get().cloned();
+        move || servers.as_ref().is_some_and(|servers| servers.is_cut_off())
+    };
     let (frames, body) = mpsc::channel(1);
     tokio::spawn(async move {
         let (_place, mut feed, mut due) = (place, Feed::new(&node), Instant::now());
         let mut changes: Vec<_> = kinds().map(|kind| plane.changes(kind)).collect();
         // The agent would register again if it saw its Node deleted.
         while let Ok(room) = frames.reserve().await
+            && !is_cut_off()
             && let Some(head) = Some(plane.head()).filter(|head| is_member(head, &node, &uid))
         {
             let frame = feed.next(&head.store).map(|frame| format!("{frame}\n"));

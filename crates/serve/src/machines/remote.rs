@@ -1,4 +1,4 @@
-//! The port of a machine that has joined, as the server calls it.
+//! The port of another machine, as a server calls it.
 
 use std::net::SocketAddrV4;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use http::request::Parts;
 use http::{Response, Uri};
 use stead_api::{Object, Status};
-use stead_kinds::machine::{AUTHORITY, ENDPOINT, has_joined};
+use stead_kinds::machine::{AUTHORITY, ENDPOINT, SERVER, has_joined};
 
 use crate::Server;
 use crate::http::bodies::Out;
@@ -34,19 +34,21 @@ pub fn endpoint(node: &Object) -> Option<SocketAddrV4> {
 }
 
 impl Remote {
-    /// `None` unless the node is another machine and this one is the server.
+    /// `None` unless the node is another machine and this one is a server.
     pub fn find(server: &Server, node: &str) -> Option<Remote> {
+        let is_here =
+            server.machines.link.get().is_some() || server.hosts.get().is_some_and(|hosts| hosts.contains_key(node));
         let head = server.plane.head();
-        let node = head.store.snapshot.find("nodes", "", node).filter(|_| server.machines.link.get().is_none())?;
-        let trust = Trust::Bundle(node.meta.annotation(AUTHORITY)?.as_bytes().into());
-        let peer = Peer {
-            trust,
-            server_name: Some(crate::joined::port::NAME.into()),
-            address: None,
-            shown: Some(server.front_proxy.shown()),
-            only_http1: true,
+        let node = head.store.snapshot.find("nodes", "", node).filter(|_| !is_here)?;
+        let peer = match node.meta.annotation(SERVER) {
+            Some(_) => server.servers.get()?.peer(),
+            None => Peer {
+                server_name: Some(crate::joined::port::NAME.into()),
+                shown: Some(server.front_proxy.shown()),
+                ..Peer::of_url(Trust::Bundle(node.meta.annotation(AUTHORITY)?.as_bytes().into()))
+            },
         };
-        Some(Remote { peer, endpoint: endpoint(node)? })
+        Some(Remote { peer: Peer { only_http1: true, ..peer }, endpoint: endpoint(node)? })
     }
 
     pub fn url(&self, path: &str) -> String {

@@ -84,6 +84,14 @@ fn peers(server: &Server, config: &Config) -> BTreeMap<String, Peer> {
     let (head, mut peers) = (server.plane.head(), BTreeMap::new());
     let snapshot = &head.store.snapshot;
     let server_address = server.machines.link.get().and_then(|link| link.server_address());
+    let asks_for_tunnel = |node: &Object| node.meta.annotation(TUNNEL) == Some("true");
+    let has_tunnel = match &config.joined {
+        Some(joined) => joined.wants_tunnel,
+        None => {
+            config.is_machine()
+                && snapshot.find("nodes", "", &config.node_name(0)).is_some_and(|own| asks_for_tunnel(own))
+        }
+    };
     let machine_of = |node: &Object| if has_joined(node) { node.key.name.to_string() } else { SERVER.into() };
     let is_foreign = |range: &Cidr| {
         config.pod_cidr.contains(range.first()) && !(0..config.nodes).any(|n| config.node_cidr(n).overlaps(*range))
@@ -95,8 +103,7 @@ fn peers(server: &Server, config: &Config) -> BTreeMap<String, Peer> {
             continue;
         };
         let Some(node_ip) = if has_joined(node) { range } else { config.pod_cidr }.nth(1) else { continue };
-        let wants_tunnel =
-            node.meta.annotation(TUNNEL) == Some("true") || config.joined.as_ref().is_some_and(|own| own.wants_tunnel);
+        let wants_tunnel = has_tunnel || asks_for_tunnel(node);
         peers
             .entry(machine_of(node))
             .or_insert(Peer { address, node_ip, wants_tunnel, ranges: Vec::new() })

@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use jiff::Timestamp;
-use stead_api::{Request, Status};
+use stead_api::{Request, Status, Verb};
 use stead_apiserver::{Head, Reply};
 use stead_node::action::{Action, Observation};
 use stead_node::{Input, NodeAgent, Output, RequestId};
@@ -178,8 +178,18 @@ impl Reach {
     /// Sends a request. The reply may come immediately or on another thread.
     pub fn ask(&self, request: Request, answer: impl FnOnce(Result<Bytes, Status>) + Send + 'static) {
         let Some(server) = self.0.upgrade() else { return };
-        // A mirror cannot answer reads: they are requests for tokens.
-        if server.machines.link.get().is_none() && stead_apiserver::is_read(&request) {
+        if let Some(renewals) = server.machines.renewals.get() {
+            renewals.note(&request);
+            // Such a machine stops when its Node is deleted, and must not register it again.
+            if request.verb == Verb::Create
+                && request.resource().is_some_and(|of| of.plural == "nodes")
+                && renewals.is_own(&request)
+            {
+                return answer(Err(Status::expired("the cluster no longer has this node")));
+            }
+        }
+        // Reads are requests for tokens, which only the leader grants.
+        if !server.plane.is_following() && stead_apiserver::is_read(&request) {
             let head = server.plane.head();
             return match stead_apiserver::serve_read(&head, crate::clock::now(), &request) {
                 Reply::Call(plan) => {
@@ -190,7 +200,7 @@ impl Reach {
             };
         }
         let signer = Arc::clone(&server);
-        server.plane.ask(request, Box::new(move |reply| answer(flat(&signer, reply))));
+        server.plane.ask_leader(request, Box::new(move |reply| answer(flat(&signer, reply))));
     }
 }
 

@@ -22,7 +22,7 @@ pub fn warn_of(plane: &PlaneHandle, about: &PortUser, reason: &str, message: &st
         Resource { version: "v1".into(), plural: "events".into(), namespace: namespace.clone(), ..Resource::default() };
     let user = Arc::new(User::controller(SOURCE));
     let event = event(object, kind, reason, message, clock::now());
-    plane.ask(Request::of(user, Verb::Create, resource, event), Box::new(drop));
+    plane.ask_leader(Request::of(user, Verb::Create, resource, event), Box::new(drop));
 }
 
 fn event(about: &Object, kind: &str, reason: &str, message: &str, now: Timestamp) -> Value {

@@ -5,8 +5,8 @@
 mod parties;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -32,6 +32,11 @@ const RETRY: Duration = Duration::from_secs(60);
 const COPY_WAIT: Duration = Duration::from_secs(3600);
 const PAUSE_WAIT: Duration = Duration::from_secs(10);
 
+/// How soon a server that does not lead looks again, because it may have to take over.
+const LEADER_CHECK: Duration = Duration::from_secs(2);
+
+/// The attempt of a deposed leader may still be running when the next leader begins its own.
+static ONE_ATTEMPT_AT_A_TIME: Mutex<()> = Mutex::new(());
 static KINDS: Kinds = Kinds { served: GROUP_CONTENT, class: GROUP_CLASS, more: &[] };
 
 pub fn start(server: &Arc<Server>, runtime: &Handle) {
@@ -63,6 +68,10 @@ impl Service for Copier {
         let Some((content, members)) = next else {
             return if self.tried.is_empty() { Next::End } else { Next::Within(RETRY) };
         };
+        if server.plane.is_following() {
+            return Next::Within(LEADER_CHECK);
+        }
+        let _turn = ONE_ATTEMPT_AT_A_TIME.lock();
         let (here, elsewhere): (Vec<_>, Vec<_>) = members.iter().partition(|member| host(server, &member.node).is_ok());
         let mut parties = Parties::default();
         let outcome = parties

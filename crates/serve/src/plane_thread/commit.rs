@@ -1,6 +1,6 @@
 //! Commits batches, then publishes their heads and sends their replies.
 //!
-//! Guarantees (Durable): batches reach the disk one at a time and in order, because there is one `Disk`, and whoever commits owns it. While
+//! Guarantees (Durable): batches reach the disk one at a time and in order, because there is one `Journal`, and whoever commits owns it. While
 //! the plane has more work, a second thread commits, so that the plane does not wait for the disk. If that fails, the batch returns to the
 //! plane's thread, which retries it (`store/persist.rs`) before the next one.
 
@@ -16,7 +16,7 @@ use stead_control::{Batch, Effect};
 use super::ask::Answer;
 use super::{Inbox, Shared, Waiting, wait};
 use crate::logging::warn;
-use crate::store::disk::Disk;
+use crate::store::journal::Journal;
 use crate::store::persist::{Outcome, persist};
 
 /// A batch, and the callbacks for its replies by request id.
@@ -26,34 +26,34 @@ pub(super) struct Commit {
 }
 
 /// The disk, with the effects of a batch that it took or with the batch that it refused.
-type Returned = (Disk, Result<Vec<Effect>, Commit>);
+type Returned = (Box<dyn Journal>, Result<Vec<Effect>, Commit>);
 
 pub(super) struct Committer<'a> {
     shared: &'a Shared,
     /// `None` while the second thread has the disk.
     here: Option<Returned>,
-    to_thread: SyncSender<(Disk, Commit)>,
+    to_thread: SyncSender<(Box<dyn Journal>, Commit)>,
     from_thread: Receiver<Returned>,
 }
 
 impl<'a> Committer<'a> {
-    pub fn start(scope: &'a Scope<'a, '_>, disk: Disk, shared: &'a Shared) -> Committer<'a> {
-        let (to_thread, commits) = sync_channel::<(Disk, Commit)>(1);
+    pub fn start(scope: &'a Scope<'a, '_>, journal: Box<dyn Journal>, shared: &'a Shared) -> Committer<'a> {
+        let (to_thread, commits) = sync_channel::<(Box<dyn Journal>, Commit)>(1);
         let (results, from_thread) = sync_channel(1);
         let work = move || {
-            for (mut disk, commit) in commits {
-                let result = match disk.commit(commit.batch.revision(), commit.batch.writes()) {
-                    Ok(()) => Ok(release(shared, &mut disk, commit)),
+            for (mut journal, commit) in commits {
+                let result = match journal.commit(&commit.batch) {
+                    Ok(()) => Ok(release(shared, &mut *journal, commit)),
                     Err(_) => Err(commit),
                 };
-                let _ = results.send((disk, result));
+                let _ = results.send((journal, result));
             }
         };
         std::thread::Builder::new()
             .name("commit".into())
             .spawn_scoped(scope, work)
             .expect("the server has just started other threads");
-        Committer { shared, here: Some((disk, Ok(Vec::new()))), to_thread, from_thread }
+        Committer { shared, here: Some((journal, Ok(Vec::new()))), to_thread, from_thread }
     }
 
     /// Whether the last commit has ended.
@@ -65,20 +65,20 @@ impl<'a> Committer<'a> {
     /// Commits a batch after the one before. Returns the effects of the batches that are on disk since the last call, or `None` if the
     /// server was stopped while the disk refused. With `in_background` it does not wait for this batch, and has to be called again soon.
     pub fn commit(&mut self, mut next: Commit, in_background: bool, inbox: &mut Inbox) -> Option<Vec<Effect>> {
-        let (mut disk, last) = self.here.take().or_else(|| self.from_thread.recv().ok())?;
+        let (mut journal, last) = self.here.take().or_else(|| self.from_thread.recv().ok())?;
         let mut effects = match last {
             Ok(effects) => effects,
             Err(refused) => {
                 // If this fails, so does the commit, which reports it.
-                let _ = disk.reopen();
-                self.commit_here(&mut disk, refused, &mut next.answers, inbox)?
+                let _ = journal.reopen();
+                self.commit_here(&mut *journal, refused, &mut next.answers, inbox)?
             }
         };
         if in_background && !next.batch.writes().is_empty() {
-            self.to_thread.send((disk, next)).ok()?;
+            self.to_thread.send((journal, next)).ok()?;
         } else {
-            effects.extend(self.commit_here(&mut disk, next, &mut [], inbox)?);
-            self.here = Some((disk, Ok(Vec::new())));
+            effects.extend(self.commit_here(&mut *journal, next, &mut [], inbox)?);
+            self.here = Some((journal, Ok(Vec::new())));
         }
         Some(effects)
     }
@@ -86,27 +86,26 @@ impl<'a> Committer<'a> {
     /// `behind`: the clients of the following batch, who wait for this one, too.
     fn commit_here(
         &self,
-        disk: &mut Disk,
+        journal: &mut dyn Journal,
         mut commit: Commit,
         behind: &mut [Option<Answer>],
         inbox: &mut Inbox,
     ) -> Option<Vec<Effect>> {
         let (batch, waiting) = (&commit.batch, commit.answers.iter_mut().chain(behind));
-        let is_durable = batch.writes().is_empty()
-            || persist(disk, (batch.revision(), batch.writes()), waiting, inbox, &self.shared.trouble)
-                == Outcome::Durable;
-        is_durable.then(|| release(self.shared, disk, commit))
+        let is_durable = !journal.is_needed_for(batch)
+            || persist(journal, batch, waiting, inbox, &self.shared.trouble) == Outcome::Durable;
+        is_durable.then(|| release(self.shared, journal, commit))
     }
 }
 
 /// Publishes a batch that is on disk, sends its replies and calls, and returns its effects.
-fn release(shared: &Shared, disk: &mut Disk, Commit { batch, mut answers }: Commit) -> Vec<Effect> {
+fn release(shared: &Shared, journal: &mut dyn Journal, Commit { batch, mut answers }: Commit) -> Vec<Effect> {
     let keys: Vec<Key> = batch.writes().iter().map(|(key, _)| key.clone()).collect();
     let released = batch.synced();
     if !keys.is_empty() {
         publish(shared, released.head, &keys);
-        shorten(disk, shared);
-        shared.disk_bytes.store(disk.length(), Ordering::Relaxed);
+        shorten(journal, shared);
+        shared.disk_bytes.store(journal.length(), Ordering::Relaxed);
     }
     for (id, reply) in released.replies {
         match (answers.get_mut(id as usize).and_then(Option::take), reply) {
@@ -130,6 +129,7 @@ pub(super) fn publish(shared: &Shared, head: Head, keys: &[Key]) {
     let head = Arc::new(head);
     let revision = head.store.snapshot.revision();
     shared.head.store(Arc::clone(&head));
+    shared.revision.send_replace(revision);
     {
         let kinds = shared.kinds.read().unwrap_or_else(|e| e.into_inner());
         let mut last = "";
@@ -145,10 +145,8 @@ pub(super) fn publish(shared: &Shared, head: Head, keys: &[Key]) {
 }
 
 /// Starts to compact the store's log if it has grown long.
-fn shorten(disk: &mut Disk, shared: &Shared) {
-    if disk.is_long()
-        && let Err(error) = disk.rebase(shared.head.load().store.snapshot.clone())
-    {
+fn shorten(journal: &mut dyn Journal, shared: &Shared) {
+    if let Err(error) = journal.shorten(&shared.head.load().store.snapshot) {
         warn(format_args!("shorten the store's log: {error:#}; it grows until that works"));
     }
 }

@@ -10,9 +10,10 @@ use crate::auth::token::Signer;
 use crate::logging::warn;
 
 /// The keys of the cluster.
+#[derive(Clone)]
 pub struct Keys {
     pub pki: Pki,
-    pub signer: Signer,
+    pub signer: std::sync::Arc<Signer>,
 }
 
 /// Carries out an effect. Returns the request with its result, or logs the error.

@@ -9,7 +9,8 @@ use std::ops::Bound;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
 use std::time::{Duration, Instant};
 
-use stead_api::Request;
+use stead_api::{Request, Status};
+use stead_apiserver::Reply;
 
 use crate::plane_thread::ask::{Answer, Ask};
 
@@ -131,6 +132,15 @@ impl Inbox {
 
     pub fn is_empty(&self) -> bool {
         self.others.is_empty() && self.requests_waiting() == 0
+    }
+
+    /// Refuses all requests and drops the other messages, which were meant for a plane that has ended.
+    pub fn refuse_all(&mut self, status: &Status) {
+        while let Ok(ask) = self.next_until(Instant::now()) {
+            if let Ask::Request(_, answer) = ask {
+                answer(Reply::failure(status.clone()));
+            }
+        }
     }
 
     /// All messages one by one, until a point in time, for a plane that cannot execute them.

@@ -1,22 +1,22 @@
-//! Commits, however long the disk refuses.
+//! Commits, however long the disk or etcd refuses.
 //!
 //! Guarantees (Durable): a batch that was decided is kept and tried again until the disk takes it; meanwhile nothing of it is seen,
 //! its writers are told after a moment that nobody knows yet, and writes that come later are refused with what to do. Reads go on.
-//! Only `stop` gives up, and then the batch was never acknowledged.
+//! Only `stop` and the end of a leader's term give up, and then the batch was never acknowledged.
 
-use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
-use stead_api::{Key, Revision, Status};
+use stead_api::Status;
 use stead_apiserver::Reply;
+use stead_control::Batch;
 
 use crate::logging::warn;
 use crate::plane_thread::Inbox;
 use crate::plane_thread::ask::{Answer, Ask};
-use crate::store::disk::Disk;
+use crate::store::journal::Journal;
 
 /// How often the disk is asked again.
 const RETRY: Duration = Duration::from_secs(1);
@@ -30,53 +30,63 @@ pub type Trouble = ArcSwapOption<String>;
 #[derive(PartialEq, Eq)]
 pub enum Outcome {
     Durable,
-    /// Asked to stop before the disk took it.
+    /// Asked to stop, or deposed, before it was durable.
     GivenUp,
 }
 
 /// Makes a batch durable.
 pub fn persist<'a>(
-    disk: &mut Disk,
-    (revision, writes): (Revision, &[(Key, Option<bytes::Bytes>)]),
-    mut answers: impl Iterator<Item = &'a mut Option<Answer>>,
+    journal: &mut dyn Journal,
+    batch: &Batch,
+    answers: impl Iterator<Item = &'a mut Option<Answer>>,
     inbox: &mut Inbox,
     trouble: &Trouble,
 ) -> Outcome {
-    let Err(error) = disk.commit(revision, writes) else { return Outcome::Durable };
+    let Err(error) = journal.commit(batch) else { return Outcome::Durable };
+    let mut answers = answers.filter_map(Option::take);
+    let outcome = retry(journal, (batch, error), &mut answers, inbox, trouble);
+    if outcome == Outcome::GivenUp {
+        let unknown =
+            "the server has stopped or no longer leads; this write may have been made, so look before you repeat it";
+        answers.for_each(|answer| answer(Reply::failure(Status::timeout(unknown))));
+    }
+    outcome
+}
+
+fn retry(
+    journal: &mut dyn Journal,
+    (batch, error): (&Batch, anyhow::Error),
+    answers: &mut impl Iterator<Item = Answer>,
+    inbox: &mut Inbox,
+    trouble: &Trouble,
+) -> Outcome {
     // A store that was opened on a read-only disk says first only that it is closed.
-    let error = disk.reopen().err().unwrap_or(error);
-    let why = format!("the disk of {} refuses writes ({error:#}): {}", disk.place().display(), advice(&error));
+    let error = journal.reopen().err().unwrap_or(error);
+    let Some(why) = journal.refusal(&error) else { return Outcome::GivenUp };
     warn(format_args!("{why}; writes wait, reads go on"));
     trouble.store(Some(Arc::new(why.clone())));
     let began = Instant::now();
     loop {
         if began.elapsed() >= HOLD {
             let unknown = format!("{why}; this write is tried again until then, so look before you repeat it");
-            for answer in answers.by_ref().filter_map(Option::take) {
-                answer(Reply::failure(Status::timeout(&unknown)));
-            }
+            answers.by_ref().for_each(|answer| answer(Reply::failure(Status::timeout(&unknown))));
         }
         if !refuse_for(RETRY, &why, inbox) {
             return Outcome::GivenUp;
         }
-        if let Err(error) = disk.reopen() {
+        if let Err(error) = journal.reopen() {
             warn(format_args!("open the store again: {error:#}"));
             continue;
         }
-        if disk.commit(revision, writes).is_ok() {
-            tracing::info!("the disk takes writes again");
-            trouble.store(None);
-            return Outcome::Durable;
+        match journal.commit(batch) {
+            Ok(()) => break,
+            Err(error) if journal.refusal(&error).is_none() => return Outcome::GivenUp,
+            Err(_) => {}
         }
     }
-}
-
-/// What helps against an error of the disk.
-fn advice(error: &anyhow::Error) -> &'static str {
-    match error.downcast_ref::<io::Error>().map(io::Error::kind) {
-        Some(io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => "free space there",
-        _ => "see what the kernel says of it (dmesg), and make it writable again",
-    }
+    tracing::info!("the store takes writes again");
+    trouble.store(None);
+    Outcome::Durable
 }
 
 /// Refuses what comes, for a while. False: it is time to stop.

@@ -38,7 +38,7 @@ pub fn load(cluster: &Cluster, name: &str, packages: &[&str], settings: Value) {
 }
 
 /// An archive of an image as `docker save` writes it, in a directory.
-fn archive(directory: &Path, name: &str, packages: &[&str], settings: Value) -> PathBuf {
+pub fn archive(directory: &Path, name: &str, packages: &[&str], settings: Value) -> PathBuf {
     let layer = directory.join("layer.tar");
     pack(&layer, packages);
     let config = json!({"architecture": "amd64", "os": "linux", "config": settings,

@@ -17,4 +17,7 @@ mod patroni;
 mod postgres;
 mod python;
 mod rabbitmq;
+#[allow(dead_code, reason = "the whole-system tests use the rest")]
+#[path = "../system/rack.rs"]
+mod rack;
 mod rust;

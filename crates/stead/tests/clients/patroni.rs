@@ -8,22 +8,83 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
+use crate::rack::Rack;
 use crate::{debian, install};
 
 /// A leader's lease runs out after 20 s; the rest is for a busy machine.
 const FAILOVER_SECONDS_MAX: u64 = 90;
 
+const IMAGE: &str = "test/patroni:1";
+const PACKAGES: [&str; 2] = ["patroni", "postgresql-15"];
+
+fn settings() -> Value {
+    json!({"Env": ["PATH=/usr/sbin:/usr/bin:/usr/lib/postgresql/15/bin", "LANG=C.UTF-8", "HOME=/tmp"]})
+}
+
+fn manifest() -> String {
+    std::fs::read_to_string(install::sources("patroni").join("patroni.yaml")).expect("it is in the repository")
+}
+
+fn start(cluster: &Cluster, manifest: &str) {
+    cluster.apply(manifest);
+    let first = replicates(cluster, 1);
+    query(cluster, &first, "create table numbers (number int primary key)").ok();
+    writes_on(cluster);
+}
+
+/// Each machine has a member of etcd, a server and a member of the database. The writer is on a fourth one.
+#[test]
+fn patroni_outlives_the_machine_of_its_leader_and_that_of_the_clusters() {
+    let rack = Rack::new("patroni-machines", 3, "");
+    let cluster = &rack.cluster;
+    rack.start_servers("");
+    cluster.sh("on d $(on a stead token create --print-join-command --data-dir a) --node-name d --data-dir d").ok();
+    let image = debian::archive(&cluster.dir, IMAGE, &PACKAGES, settings());
+    ["a", "b", "c", "d"]
+        .iter()
+        .for_each(|dir| drop(cluster.sh(&format!("stead image load {} --data-dir {dir}", image.display())).ok()));
+    cluster.kubectl("cordon d").ok();
+    let apart = json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution":
+        [{"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"cluster-name": "pg"}}}]}});
+    let placed = manifest()
+        .replace("      serviceAccountName:", &format!("      affinity: {apart}\n      serviceAccountName:"))
+        .replace("  terminationGracePeriodSeconds: 0", "  nodeName: d\n  terminationGracePeriodSeconds: 0");
+    start(cluster, &placed);
+
+    let primary = replicates(cluster, 1);
+    let machine = cluster.value(&format!("pod {primary}"), "{.spec.nodeName}");
+    let address = cluster.value(&format!("pod {primary}"), "{.status.podIP}");
+    lose(&rack, &machine, || {
+        eventually(cluster, "another leads", || {
+            Some(leader(cluster)).filter(|now| !now.is_empty() && *now != primary).ok_or_else(String::new)
+        });
+        cluster
+            .sh(&format!("on {machine} curl -sm 5 -o /dev/null -w '%{{http_code}}' {address}:8008/primary"))
+            .says("503");
+    });
+    lose(&rack, rack.leader("a"), || {});
+    nothing_is_lost(cluster);
+}
+
+/// Cuts a machine off until the database takes writes without it.
+fn lose(rack: &Rack, machine: &str, meanwhile: impl FnOnce()) {
+    let cluster = &rack.cluster;
+    rack.ask(if machine == "a" { "b" } else { "a" });
+    rack.connect(machine, false);
+    cluster.eventually("kubectl create configmap alive-$RANDOM --request-timeout 10s");
+    meanwhile();
+    writes_on(cluster);
+    rack.connect(machine, true);
+    cluster.eventually(&format!("via {machine} get pods"));
+    cluster.wait("pods -l cluster-name=pg", "condition=Ready");
+    replicates(cluster, 2);
+}
+
 #[test]
 fn patroni_keeps_a_leader_and_what_was_written() {
     let cluster = Cluster::up("patroni");
-    let settings = json!({"Env": ["PATH=/usr/sbin:/usr/bin:/usr/lib/postgresql/15/bin", "LANG=C.UTF-8", "HOME=/tmp"]});
-    debian::load(&cluster, "test/patroni:1", &["patroni", "postgresql-15"], settings);
-    cluster.apply(
-        &std::fs::read_to_string(install::sources("patroni").join("patroni.yaml")).expect("it is in the repository"),
-    );
-    let first = replicates(&cluster, 1);
-    query(&cluster, &first, "create table numbers (number int primary key)").ok();
-    writes_on(&cluster);
+    debian::load(&cluster, IMAGE, &PACKAGES, settings());
+    start(&cluster, &manifest());
     a_leader_without_place_is_replaced(&cluster);
     a_dead_server_is_replaced(&cluster);
     a_switchover_is_obeyed(&cluster);

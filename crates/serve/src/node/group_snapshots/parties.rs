@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -92,8 +91,7 @@ impl Parties {
 
 /// The side of a machine that has joined. It discards nothing by itself: the server may count on a copy although its answer was lost.
 pub fn take_part(server: &Server, pipe: UnixStream) -> Result<()> {
-    static ONE_ATTEMPT_AT_A_TIME: Mutex<()> = Mutex::new(());
-    let (_turn, mut party) = (ONE_ATTEMPT_AT_A_TIME.lock(), Party(BufReader::new(pipe)));
+    let (_turn, mut party) = (super::ONE_ATTEMPT_AT_A_TIME.lock(), Party(BufReader::new(pipe)));
     let members = party.receive_members()?;
     if let Err(error) = super::copy(server, &Vec::from_iter(&members), &mut |within| {
         party.send(&json!(true)).and_then(|()| party.expect_yes(within))

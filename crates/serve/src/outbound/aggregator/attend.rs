@@ -135,7 +135,8 @@ async fn judge(server: &Arc<Server>, extension: &Extension) -> Availability {
 /// Writes the result into the APIService. Repeats it after conflicts.
 async fn tell(server: &Arc<Server>, name: &str, verdict: &Availability) {
     const ATTEMPTS_MAX: u32 = 5;
-    for attempt in 0..ATTEMPTS_MAX {
+    // The leader's check counts, so that servers which disagree do not overwrite each other.
+    for attempt in (0..ATTEMPTS_MAX).take_while(|_| !server.plane.is_following()) {
         let head = server.plane.head();
         let user = Arc::new(User { name: "system:apiserver".into(), groups: masters(), ..User::default() });
         let write = stead_apiserver::tell_availability(&head.store.snapshot, user, name, clock::now(), verdict);

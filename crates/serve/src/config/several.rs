@@ -1,0 +1,67 @@
+//! The parts of the configuration that concern a server which is one of several.
+
+use anyhow::{Result, ensure};
+use stead_api::Cidr;
+use stead_json::{Value, json};
+
+use super::{Config, Options};
+
+/// The node of such a server. It stays when the cluster leaves etcd, because its volumes are found by its name.
+#[derive(Clone, Debug, PartialEq)]
+pub struct OwnNode {
+    pub name: String,
+    pub range: Cidr,
+}
+
+impl OwnNode {
+    pub(super) fn to_json(&self) -> Value {
+        json!({"name": self.name, "range": self.range.to_string()})
+    }
+
+    pub(super) fn of_json(value: &Value) -> Option<OwnNode> {
+        Some(OwnNode { name: value["name"].as_str()?.into(), range: value["range"].as_str()?.parse().ok()? })
+    }
+}
+
+impl Config {
+    /// What is the same on all machines of the cluster.
+    pub(crate) fn shared(&self) -> Config {
+        Config {
+            fake_nodes: 0,
+            listen_address: None,
+            encryption_config: None,
+            etcd: None,
+            own_node: None,
+            ..self.clone()
+        }
+    }
+
+    /// Refuses what only a single server can have.
+    pub(crate) fn check_for_etcd(&self) -> Result<()> {
+        ensure!(self.nodes <= 1, "a server on etcd has one node, not {}", self.nodes);
+        ensure!(self.ipv6.is_none(), "a cluster on etcd cannot be dual-stack");
+        Ok(())
+    }
+
+    /// Refuses flags with which this server would differ from the others, or from its Node.
+    pub(super) fn check_flags_of_several(&self, options: &Options) -> Result<()> {
+        if self.etcd.is_none() && self.own_node.is_none() {
+            return Ok(());
+        }
+        let nodes = if options.no_node { 0 } else { options.nodes.unwrap_or(self.nodes) };
+        let servers_have = if self.nodes == 0 { "no node: start with --no-node" } else { "one node each" };
+        ensure!(nodes == self.nodes, "the servers of this cluster have {servers_have}");
+        ensure!(
+            options.pod_cidr_v6.is_none() && options.service_cidr_v6.is_none(),
+            "this cluster cannot be dual-stack"
+        );
+        let own = self.own_node.as_ref().map(|node| &node.name);
+        ensure!(
+            options.node_name.is_none() || options.node_name.as_ref() == own,
+            "--node-name cannot change, and needs a node"
+        );
+        let is_same = options.balancer_cidr.is_none_or(|range| self.balancer_cidrs.first() == Some(&range));
+        ensure!(is_same || self.etcd.is_none(), "--load-balancer-cidr cannot change while the cluster is on etcd");
+        Ok(())
+    }
+}

@@ -1,0 +1,131 @@
+//! The node of a server that is, or was, one of several. To the rest of the cluster it is a machine like those that have joined: it has a
+//! name and a part of the pod range of its own, an address in its Node, and a fence.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4, ToSocketAddrs, UdpSocket};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, anyhow, bail};
+use stead_api::request::PatchType;
+use stead_api::{Key, Request, Resource, Status, Verb};
+use stead_json::{Value, json};
+use stead_kinds::machine::{ENDPOINT, JOINED, SERVER};
+use tokio::sync::oneshot;
+
+use super::{PREFIX, admission};
+use crate::Server;
+use crate::admin::{Containers, Down};
+use crate::config::{Config, OwnNode};
+use crate::outbound::api_client;
+
+/// How long a start tries to register the node while the leader changes.
+const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY: Duration = Duration::from_millis(100);
+
+/// Where other machines reach this server: at `--listen-address`, else at the address from which it reaches etcd or its default route.
+pub fn endpoint(config: &Config) -> SocketAddrV4 {
+    let towards = |peer: SocketAddr| {
+        // This sends nothing; it only asks the routing table.
+        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
+        socket.connect(peer).and_then(|()| socket.local_addr()).ok().map(|own| own.ip())
+    };
+    let members = config.etcd.iter().flat_map(|etcd| &etcd.endpoints);
+    let members = members.filter_map(|url| crate::etcd::options::address(url).to_socket_addrs().ok()).flatten();
+    let routed = members.filter_map(towards).chain(crate::node::host_addresses()).find_map(|address| match address {
+        IpAddr::V4(four) if !four.is_loopback() => Some(four),
+        _ => None,
+    });
+    SocketAddrV4::new(config.listen_address.or(routed).unwrap_or(Ipv4Addr::LOCALHOST), config.api_port)
+}
+
+/// Registers the node if the cluster does not have it, and writes this machine's address into it. Returns the configuration with the
+/// node's part of the pod range, which is saved.
+///
+/// # Errors
+/// Another machine has this name, or no leader answers.
+pub async fn register(server: &Arc<Server>, config: Config, dir: &Path) -> Result<Config> {
+    let Some(own) = config.own_node.clone() else { return Ok(config) };
+    let begun = Instant::now();
+    let range = loop {
+        match introduce(server, &config, &own).await? {
+            Ok(range) => break range,
+            Err(status) if (status.code == 409 || status.code >= 500) && begun.elapsed() < PATIENCE => {
+                tokio::time::sleep(RETRY).await
+            }
+            Err(status) => bail!("register node {}: {}", own.name, status.message),
+        }
+    };
+    if range != own.range && crate::node::has_remains(&config) {
+        // Their pods were deleted with the old Node.
+        crate::node::sweep(dir)?;
+    }
+    let config = Config { own_node: Some(OwnNode { range, ..own }), ..config };
+    config.save(dir)?;
+    if let Some(servers) = server.servers.get() {
+        servers.set_pod_address(config.node_ip(0));
+    }
+    stop_when_deleted(server, Key::new("nodes", "", &config.node_name(0)));
+    Ok(config)
+}
+
+/// The inner error may go away.
+async fn introduce(server: &Server, config: &Config, own: &OwnNode) -> Result<Result<stead_api::Cidr, Status>> {
+    if let Some(servers) = server.servers.get()
+        && let Err(status) = servers.catch_up().await
+    {
+        return Ok(Err(status));
+    }
+    let Some(node) = server.plane.head().store.snapshot.find("nodes", "", &own.name).cloned() else {
+        return Ok(create(server, &own.name).await.and(Err(Status::unavailable("its Node has not arrived"))));
+    };
+    let is_own = match node.meta.annotation(SERVER) {
+        // A single server may have been restored from a backup, under another id.
+        Some(id) => id == config.id || config.etcd.is_none(),
+        None => node.meta.annotation(ENDPOINT).is_none(),
+    };
+    if !is_own {
+        bail!(
+            "the cluster has a node {} already: delete that node, or `stead delete` this server and choose another --node-name",
+            own.name
+        );
+    }
+    let range = admission::range_of(&node).with_context(|| format!("node {} has no podCIDR", own.name))?;
+    let annotations = json!({SERVER: config.id, ENDPOINT: endpoint(config).to_string()});
+    let patch = json!({"metadata": {"resourceVersion": node.revision().to_string(), "labels": {JOINED: "true"}, "annotations": annotations}});
+    let resource =
+        Resource { version: "v1".into(), plural: "nodes".into(), name: own.name.clone(), ..Resource::default() };
+    let (sender, reply) = oneshot::channel();
+    let request = Request::of(stead_node::node_user(&own.name), Verb::Patch(PatchType::Merge), resource, patch);
+    server.plane.ask_leader(request, Box::new(move |reply| drop(sender.send(reply))));
+    let reply = reply.await.map_err(|_| anyhow!("the server is shutting down"))?;
+    Ok(reply.status().map_or(Ok(range), |status| Err(status.clone())))
+}
+
+/// Only the leader hands out parts of the pod range, one at a time.
+async fn create(server: &Server, name: &str) -> Result<(), Status> {
+    if let Some(servers) = server.servers.get() {
+        let (method, headers, body) = api_client::encode(Verb::Create, &Value::Null)?;
+        if servers
+            .call(&stead_node::node_user(name), (&method, &format!("{PREFIX}join"), headers), body)
+            .await?
+            .is_some()
+        {
+            return Ok(());
+        }
+    }
+    admission::join(server, name).await.map(drop)
+}
+
+/// A deleted Node takes its machine out of the cluster: its part of the pod range may go to another.
+fn stop_when_deleted(server: &Server, node: Key) {
+    let (down, connections) = (server.admin.down.clone(), Arc::clone(&server.admin.connections));
+    server.plane.listen(Box::new(move |head, keys| {
+        if keys.contains(&node) && head.store.snapshot.get(&node).is_none() {
+            tracing::warn!("the cluster no longer has this node, so this server stops; `stead up` brings it back");
+            let containers = Containers::Stop { within: Some(super::REMOVED_GRACE) };
+            let _ =
+                down.try_send(Down { containers, done: oneshot::channel().0, connections: Arc::clone(&connections) });
+        }
+    }));
+}

@@ -1,0 +1,161 @@
+//! Several servers on one etcd (`stead up --etcd`). `stead_replication` has the protocol; this module has its threads and connections.
+//!
+//! Every server has all objects in memory and answers reads and watches itself. The leader runs the control plane, and the others forward
+//! writes to it (`forward.rs`). `role.rs` switches between the two roles, `session.rs` keeps the lease and knows who leads,
+//! `fresh.rs` lets reads wait for the newest write, and `settings.rs` shares the cluster's ranges and keys.
+
+mod codec;
+pub mod forward;
+mod fresh;
+mod journal;
+mod member;
+pub mod migrate;
+pub mod peer;
+mod role;
+mod session;
+pub mod settings;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, bail};
+use stead_api::Status;
+use stead_json::{Value, json};
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+use self::codec::StoreCodec;
+use self::fresh::Barrier;
+use self::member::Member;
+use self::session::Session;
+use crate::config::Config;
+use crate::etcd::Client;
+use crate::outbound::Outbound;
+use crate::plane_thread::PlaneHandle;
+use crate::run::PlaneParts;
+
+/// The size of the values in etcd, a third of its default limit for a request.
+const PART_BYTES: usize = 512 << 10;
+/// How long a start waits for a first leader. A lease of etcd can outlast an election of its own by several seconds.
+const LEADER_WAIT: Duration = Duration::from_secs(30);
+
+pub struct Servers {
+    etcd: Arc<Client>,
+    plane: PlaneHandle,
+    /// This server as the others see it.
+    own: watch::Sender<Member>,
+    session: watch::Sender<Session>,
+    barrier: Barrier,
+    outbound: Outbound,
+    identity: peer::Identity,
+    /// The last term whose leader has answered this server, and the last one whose leader's process is known to have ended.
+    reached_term: AtomicI64,
+    dead_term: watch::Sender<i64>,
+    is_stopping: watch::Sender<bool>,
+    /// Why this server cannot go on.
+    fault: watch::Sender<Option<String>>,
+}
+
+/// Reads the cluster from etcd, and takes part in it. Returns once there is a leader.
+pub(crate) fn start(
+    config: &Config,
+    parts: PlaneParts,
+    runtime: &Handle,
+) -> Result<(Arc<Servers>, std::thread::JoinHandle<()>)> {
+    if parts.dir.join("store").exists() {
+        bail!("`stead migrate --to-etcd` was interrupted: run it again");
+    }
+    let etcd = Client::new(config.etcd.as_ref().context("this cluster is not on etcd")?)?;
+    let codec = StoreCodec::new(parts.seal.clone());
+    let replica = runtime.block_on(role::load(&etcd, &codec))?;
+    let (plane, asks) = PlaneHandle::new(role::head_of(&replica, config), 0, config.nodes > 0);
+    let (barrier, reads) = Barrier::new();
+    let servers = Arc::new(Servers {
+        etcd,
+        plane,
+        own: watch::Sender::new(Member::of(config)),
+        session: watch::Sender::default(),
+        barrier,
+        outbound: Outbound::default(),
+        identity: peer::Identity::new(&parts.keys.pki)?,
+        reached_term: AtomicI64::new(0),
+        dead_term: watch::Sender::new(0),
+        is_stopping: watch::Sender::new(false),
+        fault: watch::Sender::new(None),
+    });
+    servers.plane.set_following(true);
+    servers.plane.forward_through(forward::forwarder(&servers, runtime));
+    runtime.spawn(session::keep(Arc::clone(&servers)));
+    runtime.spawn(fresh::serve(Arc::clone(&servers.etcd), reads));
+    let role =
+        role::Role { servers: Arc::clone(&servers), config: config.clone(), parts, codec, runtime: runtime.clone() };
+    let thread = std::thread::Builder::new().name("plane".into()).spawn(move || role.run(replica, asks))?;
+    let is_founded = servers.plane.reached(1);
+    runtime.block_on(async { tokio::time::timeout(LEADER_WAIT, is_founded).await }).map_err(|_| {
+        anyhow!(
+            "no server could begin to lead: {}",
+            servers.plane.trouble().as_deref().map_or("etcd is slow", String::as_str)
+        )
+    })?;
+    Ok((servers, thread))
+}
+
+impl Servers {
+    pub(crate) fn plane(&self) -> &PlaneHandle {
+        &self.plane
+    }
+
+    /// Waits until this server shows every write that any server has acknowledged.
+    ///
+    /// # Errors
+    /// etcd does not answer, or this server does not catch up in time.
+    pub async fn catch_up(&self) -> Result<(), Status> {
+        self.barrier.pass(&self.plane).await
+    }
+
+    /// Whether this server has lost its connection to etcd, so that it may not see the newest writes.
+    pub fn is_cut_off(&self) -> bool {
+        self.session.borrow().is_cut_off
+    }
+
+    /// Tells the other servers at which address pods reach this one.
+    pub(crate) fn set_pod_address(&self, address: std::net::Ipv4Addr) {
+        self.own.send_modify(|own| own.pod_address = Some(address));
+    }
+
+    /// Has the leader update the objects that name the CAs.
+    pub(crate) fn renewed(&self) {
+        self.session.send_modify(|_| {});
+    }
+
+    /// The servers for `stead status`.
+    pub fn status(&self) -> Value {
+        let session = self.session.borrow();
+        let shown = |member: &Member| {
+            let is_leader = session.leader.as_ref().is_some_and(|leader| leader.id == member.id);
+            json!({"name": member.name, "address": member.address.to_string(), "leader": is_leader})
+        };
+        session.servers.iter().map(shown).collect()
+    }
+
+    /// Ends the plane's thread after its current batch. It then gives up the lease, so that another server leads at once.
+    pub(crate) fn stop(&self) {
+        self.is_stopping.send_replace(true);
+    }
+
+    /// Completes when this server cannot go on, with the reason.
+    pub(crate) async fn failed(&self) -> String {
+        let mut fault = self.fault.subscribe();
+        let fault = fault.wait_for(Option::is_some).await;
+        fault.ok().and_then(|fault| fault.clone()).unwrap_or_default()
+    }
+
+    /// A leader that has answered before and now refuses connections has ended, so nobody has to wait for its lease to expire. One that
+    /// was never reached may be behind a firewall, and two such servers would depose each other for ever.
+    fn note_refusal(&self, term: i64) {
+        if self.reached_term.load(Ordering::Relaxed) == term {
+            self.dead_term.send_replace(term);
+        }
+    }
+}

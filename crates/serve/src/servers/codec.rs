@@ -1,0 +1,54 @@
+//! Encrypts objects for etcd as for the disk, and decodes a base on all processors.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use stead_api::{KindName, Revision};
+use stead_control::Plane;
+use stead_kinds::Registry;
+use stead_replication::Codec;
+use stead_store::{Record, Snapshot};
+
+use crate::store::encryption::{self, Seal};
+
+#[derive(Clone)]
+pub struct StoreCodec {
+    seal: Option<Arc<Seal>>,
+    has_read_outdated: Arc<AtomicBool>,
+}
+
+impl StoreCodec {
+    pub fn new(seal: Option<Arc<Seal>>) -> StoreCodec {
+        StoreCodec { seal, has_read_outdated: Arc::default() }
+    }
+
+    /// The same codec, which has read nothing yet.
+    pub fn fresh(&self) -> StoreCodec {
+        StoreCodec::new(self.seal.clone())
+    }
+
+    /// Whether a value was read since the last call that the first key of its resource had not encrypted.
+    pub fn take_outdated(&self) -> bool {
+        self.has_read_outdated.swap(false, Ordering::Relaxed)
+    }
+}
+
+impl Codec for StoreCodec {
+    fn encrypt(&self, kind: KindName, key: &[u8], plain: &[u8]) -> Result<Option<Vec<u8>>, String> {
+        self.seal.as_ref().map_or(Ok(None), |seal| seal.seal(kind, key, plain)).map_err(|error| format!("{error:#}"))
+    }
+
+    fn decrypt(&self, kind: KindName, key: &[u8], stored: &[u8]) -> Result<Vec<u8>, String> {
+        if self.seal.as_ref().is_some_and(|seal| !seal.writes_so(kind, stored)) {
+            self.has_read_outdated.store(true, Ordering::Relaxed);
+        }
+        encryption::open(self.seal.as_deref(), kind, key, stored).map_err(|error| format!("{error:#}"))
+    }
+
+    fn restore(&self, revision: Revision, records: Vec<Record>) -> Result<(Snapshot, Arc<Registry>), String> {
+        let registry = Plane::kinds_of(revision, &records).map_err(|error| error.to_string())?;
+        let snapshot =
+            crate::store::restore::snapshot(revision, records, &registry).map_err(|error| error.to_string())?;
+        Ok((snapshot, registry))
+    }
+}
