@@ -7,6 +7,7 @@ pub(crate) mod answer;
 mod auth;
 pub(crate) mod bodies;
 mod client_certificate;
+pub(crate) mod connection;
 mod cors;
 pub(crate) mod forward;
 mod headers;

@@ -17,9 +17,8 @@ use tokio_rustls::TlsAcceptor;
 
 use super::answer::{Entrance, answer};
 use super::tls::Certificates;
-use crate::ingress::worker::{
-    CONNECTIONS_MAX, HANDSHAKE, Peer, SWEEP, Shared, WORKERS_MAX, Worker, carry, new_runtime,
-};
+use crate::ingress::connection::carry;
+use crate::ingress::worker::{CONNECTIONS_MAX, HANDSHAKE, Peer, SWEEP, Shared, WORKERS_MAX, Worker, new_runtime};
 use crate::{Server, accept};
 
 pub type Doors = BTreeMap<Place, Arc<Door>>;

@@ -2,7 +2,6 @@
 //! a request but the table, which never changes.
 
 use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
 use std::future::Future;
 use std::net::{self, IpAddr, SocketAddr};
 use std::rc::Rc;
@@ -12,11 +11,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use arc_swap::ArcSwap;
-use http::{HeaderValue, Request, Response};
-use hyper::body::Incoming;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::conn::auto::Builder;
+use http::HeaderValue;
 use rustls::ServerConfig;
 use rustls::server::Acceptor;
 use stead_net::ingress::Table;
@@ -27,8 +22,8 @@ use tokio::sync::{Semaphore, watch};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::bodies::Answer;
 use super::client_certificate::{ClientAuthorities, ClientChain};
+use super::connection::carry;
 use super::limits::Limits;
 use super::names::Names;
 use super::passwords::Passwords;
@@ -39,11 +34,8 @@ use crate::{Server, accept};
 pub const WORKERS_MAX: usize = 16;
 /// Connections of clients that one worker carries at once.
 pub const CONNECTIONS_MAX: usize = 16_384;
-/// How long a client may take for its handshake, and for its request's head; for the next request, too.
+/// How long a client may take for its handshake.
 pub const HANDSHAKE: Duration = Duration::from_secs(10);
-const HEAD: Duration = Duration::from_secs(75);
-/// Requests at once on one HTTP/2 connection.
-const STREAMS_MAX: u32 = 128;
 /// Threads beside each worker, for what takes long: names that the machine looks up, and passwords.
 const HELPERS_MAX: usize = 8;
 pub const SWEEP: Duration = Duration::from_secs(15);
@@ -260,16 +252,4 @@ async fn serve(worker: Rc<Worker>, stream: impl AsyncRead + AsyncWrite + Unpin +
         async move { Ok(super::answer::answer(&worker, &peer, request).await) }
     };
     carry(stream, answer).await;
-}
-
-/// Carries a connection to its end, with an answer for each of its requests.
-pub async fn carry<F: Future<Output = Result<Response<Answer>, Infallible>> + 'static>(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    answer: impl Fn(Request<Incoming>) -> F + 'static,
-) {
-    let mut builder = Builder::new(Local);
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD);
-    builder.http2().timer(TokioTimer::new()).max_concurrent_streams(STREAMS_MAX).keep_alive_interval(HEAD);
-    // What a client does wrong on its connection ends that connection; there is nobody else to tell.
-    let _ = builder.serve_connection_with_upgrades(TokioIo::new(stream), service_fn(answer)).await;
 }
