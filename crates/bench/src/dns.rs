@@ -1,4 +1,4 @@
-//! The cluster's DNS: Services and endpoints are made, and Debian's `dnsperf` asks for their names.
+//! The cluster's DNS: Services and endpoints are made, and Debian's `dnsperf` asks for their names. Then it asks knot, which gets the same records.
 
 use std::time::Duration;
 
@@ -6,12 +6,14 @@ use anyhow::{Context, Result, ensure};
 use stead_json::json;
 use tokio::process::Command;
 
+use crate::beside::{Daemon, Scratch, output};
 use crate::client::{Connection, Target};
 use crate::crud::{make_namespace, remove_namespace};
 use crate::plan::Plan;
 use crate::stats::report;
 
 const NAMESPACE: &str = "stead-bench-dns";
+const KNOT_PORT: u16 = 18053;
 const SERVICES: usize = 100;
 /// Distinct questions: 400 A of Services, 200 A of endpoints, 150 SRV, 150 PTR, 100 for names that do not exist.
 const QUESTIONS: usize = 1_000;
@@ -27,12 +29,51 @@ pub async fn run(target: &Target, plan: &Plan) -> Result<()> {
     for number in 0..SERVICES {
         addresses.push(service(&mut connection, number).await?);
     }
-    let file = std::env::temp_dir().join(format!("stead-bench-{}.queries", std::process::id()));
-    std::fs::write(&file, questions(&addresses))?;
-    let asked = ask(plan, &server, &file.display().to_string()).await;
-    let _ = std::fs::remove_file(&file);
+    let files = Scratch::new("dns")?;
+    let file = files.write("queries", &questions(&addresses))?;
+    let asked = async {
+        ask(plan, "DNS", (&server, 53), &file).await?;
+        let endpoints = connection.get("/api/v1/namespaces/default/endpoints/kubernetes").await?;
+        let node = endpoints["subsets"][0]["addresses"][0]["ip"].as_str().context("the cluster has no node")?;
+        match knot(&files, node, &addresses).await {
+            Ok(_running) => ask(plan, "knot", (node, KNOT_PORT), &file).await?,
+            Err(error) => println!("no comparison: {error:#}"),
+        }
+        Ok(())
+    };
+    let asked = asked.await;
     remove_namespace(target, NAMESPACE).await?;
     asked
+}
+
+/// Starts knot with one zone that has the records of `service`.
+async fn knot(files: &Scratch, node: &str, addresses: &[Option<String>]) -> Result<Daemon> {
+    let mut records = String::from("$TTL 30\n. SOA ns. admin. 1 60 60 60 30\n. NS ns.\n");
+    for (number, address) in addresses.iter().enumerate() {
+        let name = format!("svc-{number}.{NAMESPACE}.svc.cluster.local.");
+        let of_pod = |n| {
+            format!(
+                "{name} A 192.0.2.{0}\npod-{n}.{name} A 192.0.2.{0}\n_http._tcp.{name} SRV 0 50 80 pod-{n}.{name}\n",
+                number + n
+            )
+        };
+        records += &match address {
+            Some(address) => format!(
+                "{name} A {address}\n{}.in-addr.arpa. PTR {name}\n",
+                Vec::from_iter(address.rsplit('.')).join(".")
+            ),
+            None => of_pod(0) + &of_pod(1),
+        };
+    }
+    let (dir, zone) = (files.0.display(), files.write("zone", &records)?);
+    let settings = format!(
+        "server:\n  rundir: {dir}\n  listen: {node}@{KNOT_PORT}\ndatabase:\n  storage: {dir}\nzone:\n  - domain: .\n    file: {zone}\n"
+    );
+    let daemon =
+        Daemon::start(&["knotd", "-c", &files.write("knot.conf", &settings)?], &format!("{node}:{KNOT_PORT}")).await?;
+    // It listens before it has loaded its zones.
+    output(&["knotc", "-s", &format!("{dir}/knot.sock"), "--blocking", "zone-reload"]).await?;
+    Ok(daemon)
 }
 
 /// Every other Service is headless, with two named endpoints; the address of the others is answered.
@@ -78,9 +119,9 @@ fn questions(addresses: &[Option<String>]) -> String {
     (0..QUESTIONS).map(|n| one(n) + "\n").collect()
 }
 
-async fn ask(plan: &Plan, server: &str, file: &str) -> Result<()> {
-    let seconds = plan.seconds.to_string();
-    let common = ["-s", server, "-d", file, "-c", "20", "-T", "1", "-q", "200", "-l", &seconds];
+async fn ask(plan: &Plan, name: &str, (server, port): (&str, u16), file: &str) -> Result<()> {
+    let (seconds, port) = (plan.seconds.to_string(), port.to_string());
+    let common = ["-s", server, "-p", &port, "-d", file, "-c", "20", "-T", "1", "-q", "200", "-l", &seconds];
     let text = dnsperf(plan, &common).await?;
     let value = |name: &str| -> Result<f64> {
         let line = text.lines().find_map(|line| line.trim().strip_prefix(name)).with_context(|| text.clone())?;
@@ -90,7 +131,7 @@ async fn ask(plan: &Plan, server: &str, file: &str) -> Result<()> {
     let is_right = value("Queries lost:")? == 0.0 && text.contains("(90.") && text.contains("(10.");
     ensure!(is_right, "not all was answered, or not rightly:\n{text}");
     report(
-        "DNS queries (200 in flight)",
+        &format!("{name} queries (200 in flight)"),
         value("Queries completed:")? as usize,
         elapsed(value("Run time (s):")?),
         &mut [],
@@ -101,7 +142,7 @@ async fn ask(plan: &Plan, server: &str, file: &str) -> Result<()> {
     let mut took: Vec<Duration> =
         answered.filter_map(|line| line.split_whitespace().last()?.parse().ok()).map(elapsed).collect();
     let span = elapsed(plan.seconds as f64);
-    report(&format!("DNS at {STEADY_PER_SECOND} per second"), took.len(), span, &mut took);
+    report(&format!("{name} at {STEADY_PER_SECOND} per second"), took.len(), span, &mut took);
     Ok(())
 }
 

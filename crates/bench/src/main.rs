@@ -2,14 +2,16 @@
 //!
 //! Start at `main`; each suite is a file: `crud.rs` (create, get, patch, list), `contract.rs` (server-side apply, custom resources),
 //! `fanout.rs` (watch), `sets.rs` (StatefulSets with a fake kubelet of our own), `scale.rs` (large workloads on the cluster's nodes, and
-//! who waits meanwhile), `dns.rs` (the cluster's DNS, by dnsperf), `process.rs` (start-up, idle memory and CPU).
+//! who waits meanwhile), `dns.rs` (the cluster's DNS beside knot), `ingress.rs` (its proxy beside nginx), `process.rs` (start-up, idle memory and CPU).
 
+mod beside;
 mod client;
 mod contract;
 mod crud;
 mod dns;
 mod fanout;
 mod form;
+mod ingress;
 mod kubelet;
 mod plan;
 mod process;
@@ -28,7 +30,7 @@ use stead_api::Format;
 const HELP: &str = "\
 usage: stead-bench --kubeconfig FILE [FLAGS] SUITE…
        stead-bench scheduler [--percent N] [WORKLOAD…]: Stead's scheduler alone, in this process
-suites: crud watch sets scale apply custom dns idle startup all (crud watch sets)
+suites: crud watch sets scale apply custom dns ingress idle startup all (crud watch sets)
   --beside FILE     measure this cluster after the other in each suite, and print how many times faster the first is
   --context NAME    the context to use (default: the current one)
   --objects N       objects made by crud, apply and custom (default 20000)
@@ -41,8 +43,8 @@ suites: crud watch sets scale apply custom dns idle startup all (crud watch sets
   --http2 N         speak HTTP/2, N workers or watchers to a connection (default: HTTP/1.1, a connection for each)
   --pods N          replicas of sets and scale (default 100); scale runs them on the cluster's own nodes (`stead up --fake-nodes N`)
   --workload NAME   one workload of scale: Deployment, Parallel, OrderedReady or Claims; repeat for more (default: the first three)
-  --pid N           process of idle, and whose memory crud and scale tell: repeat for servers of several processes
-  --seconds N       how long idle looks, and each run of dns lasts (default 20)
+  --pid N           process of idle and ingress, and whose memory crud and scale tell: repeat for servers of several processes
+  --seconds N       how long idle looks, and each run of dns and ingress lasts (default 20)
   --via CMD         what runs dnsperf for dns (`nsenter --net=FILE`: from a pod's network)
   --start CMD       command of startup: returns when the API answers; measured with --stop CMD between runs
   --stop CMD
@@ -141,6 +143,7 @@ async fn measure(suite: &str, target: &Target, plan: &Plan) -> Result<()> {
         "custom" => contract::custom(target, plan).await,
         "sets" => sets::run(target, plan).await,
         "scale" => scale::run(target, plan).await,
+        "ingress" => ingress::run(target, plan).await,
         "dns" => dns::run(target, plan).await,
         "all" => {
             crud::run(target, plan).await?;

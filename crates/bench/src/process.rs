@@ -63,7 +63,8 @@ pub fn memory(plan: &Plan, when: &str) -> Result<()> {
     Ok(())
 }
 
-fn resident(pid: u32) -> Result<u64> {
+/// In kilobytes.
+pub fn resident(pid: u32) -> Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).with_context(|| format!("process {pid}"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
     line.split_whitespace().next().and_then(|kb| kb.parse().ok()).context("no number of VmRSS")
