@@ -3,6 +3,7 @@
 //! Start at `object.rs`, `request.rs` and `status.rs`. Nothing in this crate does I/O, reads the clock or knows
 //! specific kinds.
 
+pub mod admission_output;
 pub mod apply;
 mod architecture;
 mod cached_bytes;
@@ -18,7 +19,6 @@ pub mod patch;
 pub mod protobuf;
 pub mod quantity;
 pub mod regexp;
-pub mod remarks;
 pub mod request;
 pub mod schema;
 pub mod selector;
@@ -31,6 +31,7 @@ pub mod user;
 mod views;
 pub mod webhook;
 
+pub use admission_output::{AdmissionOutput, AuditAnnotations};
 pub use architecture::ARCHITECTURE;
 pub use cached_bytes::limit_cached_bytes;
 pub use cidr::{BadCidr, Cidr};
@@ -40,7 +41,6 @@ pub use ipnet::{IpNet, Ipv6Net};
 pub use media_type::{Format, MediaType};
 pub use object::{Key, KindName, Meta, Object, OwnerRef, Revision, intern};
 pub use quantity::{IntOrPercent, Quantity};
-pub use remarks::{AuditAnnotations, Remarks};
 pub use request::{AuditDetail, Options, PatchType, Request, Resource, Target, Verb};
 pub use schema::Schema;
 pub use selector::{FieldSelector, LabelSelector};

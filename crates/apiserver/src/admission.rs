@@ -22,7 +22,7 @@ mod rbac;
 mod service;
 mod volume;
 
-use stead_api::{Remarks, Request, Status};
+use stead_api::{AdmissionOutput, Request, Status};
 
 use crate::Context;
 use crate::custom::{self, definition};
@@ -32,7 +32,7 @@ pub use volume::default_storage_class;
 
 type Rule = fn(&mut Context, &Request, &mut PendingWrite) -> Result<(), Status>;
 /// A rule that checks a valid object. It can add warnings and audit annotations to the last argument.
-type Check = fn(&mut Context, &Request, &mut PendingWrite, &mut Remarks) -> Result<(), Status>;
+type Check = fn(&mut Context, &Request, &mut PendingWrite, &mut AdmissionOutput) -> Result<(), Status>;
 
 /// The rules that run before validation, by kind and in this order.
 const RULES: &[(&str, &[Rule])] = &[
@@ -96,7 +96,7 @@ pub(crate) fn check(
     ctx: &mut Context,
     request: &Request,
     pending: &mut PendingWrite,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<(), Status> {
     let checks = match pending.part {
         Part::Whole => CHECKS.iter().find(|(storage, _)| *storage == pending.kind.storage).map(|(_, checks)| *checks),
@@ -104,7 +104,7 @@ pub(crate) fn check(
         Part::Resize => Some(&[limits::pod as Check][..]),
         _ => None,
     };
-    checks.unwrap_or_default().iter().try_for_each(|check| check(ctx, request, pending, remarks))
+    checks.unwrap_or_default().iter().try_for_each(|check| check(ctx, request, pending, admission_output))
 }
 
 /// Rules of status and other subresources.

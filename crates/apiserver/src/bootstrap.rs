@@ -7,7 +7,6 @@
 pub(crate) mod default_roles;
 
 mod delegation;
-mod facts;
 mod joining;
 mod maker;
 mod services;
@@ -20,7 +19,7 @@ use stead_json::{Value, json};
 use stead_kinds::{defaulting, gateway, ingress};
 
 pub use delegation::{CONFIG_MAP as DELEGATION, FRONT_PROXY};
-pub use facts::Bootstrap;
+use std::net::Ipv4Addr;
 
 use crate::Context;
 use crate::auth::legacy_tokens;
@@ -28,6 +27,22 @@ use maker::{AUTOUPDATE, Maker, RBAC};
 
 /// Creates the initial objects that are missing. Called at every start.
 ///
+/// What the shell knows and the objects need.
+#[derive(Clone, Debug)]
+pub struct Bootstrap {
+    /// Where the API server listens, for the EndpointSlice of Service default/kubernetes.
+    pub api_address: Ipv4Addr,
+    /// The same for the other servers of the cluster.
+    pub more_api_addresses: Vec<Ipv4Addr>,
+    pub api_port: u16,
+    /// The address of the Service kube-system/kube-dns.
+    pub dns_ip: Ipv4Addr,
+    /// PEM of the CA that signs the client certificate for proxied requests.
+    pub front_proxy_ca: String,
+    /// Whether this server serves `metrics.k8s.io` itself, unless a metrics server does.
+    pub tells_usage: bool,
+}
+
 /// # Panics
 /// When an initial object is refused: they are constants of this file, so that is a mistake in it.
 pub fn bootstrap(ctx: &mut Context, facts: &Bootstrap) {

@@ -43,7 +43,7 @@ pub use context::{Cluster, Context, Head, Ids};
 pub use custom::definition::may_have_its_names;
 pub use custom::{follow_definitions, registry_of};
 pub use discovery::extension::{API_SERVICES, Availability, Extension, extensions, tell_availability};
-pub use discovery::extensions::{ExtensionResources, Known, read_resources, with_extensions};
+pub use discovery::extensions::{DiscoveredExtension, ExtensionResources, read_resources, with_extensions};
 pub use read::long_list::LongList;
 pub use read::watch::{watch_asks, watch_bookmark, watch_error, watch_next, watch_told};
 pub use reply::{Body, CallPlan, Reply, SignPlan, StreamPlan, WatchPlan};

@@ -12,7 +12,7 @@ pub(crate) mod watch;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use stead_api::{Object, Remarks, Request, Status, Target, Verb};
+use stead_api::{AdmissionOutput, Object, Request, Status, Target, Verb};
 use stead_kinds::{Kind, Verbs};
 
 use crate::auth::{access, review};
@@ -28,7 +28,7 @@ pub(crate) fn serve(
     head: &Head,
     now: Timestamp,
     request: &Request,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<Reply, WriteError> {
     let resource = match &request.target {
         Target::Path(_) if request.verb != Verb::Get => return Err(Status::method_not_allowed().into()),
@@ -41,11 +41,11 @@ pub(crate) fn serve(
     let kind = resolve(&head.registry, resource)?;
     access::authorize_request(&head.store.snapshot, request)?;
     if kind.verbs == Verbs::CreateOnly || resource.subresource == "token" {
-        return review::serve(head, now, request, &kind, remarks);
+        return review::serve(head, now, request, &kind, admission_output);
     }
     match (request.verb, resource.subresource.as_str()) {
         (Verb::Connect, _) | (Verb::Get, "log") => {
-            let changed = connect::permit(head, request, &kind, remarks)?;
+            let changed = connect::permit(head, request, &kind, admission_output)?;
             let changed = changed.map(|options| connect::with_options(request, &options));
             Ok(connect::serve(head, changed.as_ref().unwrap_or(request), &kind)?)
         }

@@ -10,7 +10,7 @@ use stead_api::media_type::Format;
 use stead_api::protobuf;
 use stead_api::token::TokenClaims;
 use stead_api::webhook::{ReviewRequest, ReviewResponse};
-use stead_api::{AuditAnnotations, Key, Object, Remarks, Request, Resource, Revision, Status};
+use stead_api::{AdmissionOutput, AuditAnnotations, Key, Object, Request, Resource, Revision, Status};
 use stead_json::{Value, json};
 use stead_kinds::Kind;
 use stead_store::Snapshot;
@@ -246,10 +246,14 @@ impl Reply {
         reply
     }
 
-    pub(crate) fn with_remarks(self, remarks: Remarks) -> Reply {
+    pub(crate) fn with_remarks(self, admission_output: AdmissionOutput) -> Reply {
         let is_open = matches!(self, Reply::Call(_));
-        let reply = self.with_warnings(remarks.warnings);
-        if is_open || remarks.notes.is_empty() { reply } else { Reply::Noted(Box::new(reply), remarks.notes) }
+        let reply = self.with_warnings(admission_output.warnings);
+        if is_open || admission_output.annotations.is_empty() {
+            reply
+        } else {
+            Reply::Noted(Box::new(reply), admission_output.annotations)
+        }
     }
 
     /// The reply without its audit annotations, and these.

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use stead_api::request::{FieldValidation, PatchType};
 use stead_api::schema::decode::DecodeError;
 use stead_api::webhook::ReviewRequest;
-use stead_api::{Errors, FieldPath, Key, Object, Remarks, Request, Resource, Status, Verb, document, patch};
+use stead_api::{AdmissionOutput, Errors, FieldPath, Key, Object, Request, Resource, Status, Verb, document, patch};
 use stead_json::{Value, json};
 use stead_kinds::{Kind, SchemaRef, Verbs};
 
@@ -37,23 +37,25 @@ const GENERATED_NAME_TRIES_MAX: usize = 8;
 /// # Errors
 /// The questions that are open; then nothing was stored.
 pub(crate) fn serve(ctx: &mut Context, request: &Request) -> Result<Reply, Vec<ReviewRequest>> {
-    let mut remarks = Remarks::about(request);
-    match change(ctx, request, &mut remarks) {
-        Ok(reply) => Ok(reply.with_remarks(remarks)),
-        Err(WriteError::Refused(status)) => Ok(Reply::failure(status).with_remarks(remarks)),
+    let mut admission_output = AdmissionOutput::about(request);
+    match change(ctx, request, &mut admission_output) {
+        Ok(reply) => Ok(reply.with_remarks(admission_output)),
+        Err(WriteError::Refused(status)) => Ok(Reply::failure(status).with_remarks(admission_output)),
         Err(WriteError::Asks(questions)) => Err(questions),
     }
 }
 
-fn change(ctx: &mut Context, request: &Request, remarks: &mut Remarks) -> Result<Reply, WriteError> {
+fn change(ctx: &mut Context, request: &Request, admission_output: &mut AdmissionOutput) -> Result<Reply, WriteError> {
     let resource = request.resource().ok_or_else(Status::method_not_allowed)?;
     let kind = target::resolve(ctx.registry, resource)?;
     access::authorize_request(ctx.store.snapshot(), request)?;
     options::check(request)?;
     match kind.verbs {
         Verbs::All => {}
-        Verbs::CreateOnly if kind.storage == "bindings" => return binding::bind_by_body(ctx, request, remarks),
-        Verbs::CreateOnly => return read_again(ctx, request, remarks),
+        Verbs::CreateOnly if kind.storage == "bindings" => {
+            return binding::bind_by_body(ctx, request, admission_output);
+        }
+        Verbs::CreateOnly => return read_again(ctx, request, admission_output),
         Verbs::ReadOnly => return Err(Status::method_not_allowed().into()),
     }
     let is_one = matches!(request.verb, Verb::Update | Verb::Patch(_) | Verb::Delete);
@@ -61,14 +63,16 @@ fn change(ctx: &mut Context, request: &Request, remarks: &mut Remarks) -> Result
         return Err(Status::method_not_allowed().into());
     }
     let written = match (request.verb, resource.subresource.as_str()) {
-        (Verb::Create, "") if resource.name.is_empty() => create(ctx, request, &kind, remarks)?,
-        (Verb::Create, "token") => return read_again(ctx, request, remarks),
-        (Verb::Create, "binding") => return binding::bind(ctx, request, (&kind, &kind), &resource.name, remarks),
-        (Verb::Create, "eviction") => return eviction::evict(ctx, request, &kind, remarks),
-        (Verb::Update, name) => update(ctx, request, &kind, Part::of(name)?, remarks)?,
-        (Verb::Patch(how), name) => patch(ctx, request, &kind, Part::of(name)?, how, remarks)?,
-        (Verb::Delete, "") => return delete::one(ctx, request, &kind, remarks),
-        (Verb::DeleteCollection, "") => return delete::collection(ctx, request, &kind, remarks),
+        (Verb::Create, "") if resource.name.is_empty() => create(ctx, request, &kind, admission_output)?,
+        (Verb::Create, "token") => return read_again(ctx, request, admission_output),
+        (Verb::Create, "binding") => {
+            return binding::bind(ctx, request, (&kind, &kind), &resource.name, admission_output);
+        }
+        (Verb::Create, "eviction") => return eviction::evict(ctx, request, &kind, admission_output),
+        (Verb::Update, name) => update(ctx, request, &kind, Part::of(name)?, admission_output)?,
+        (Verb::Patch(how), name) => patch(ctx, request, &kind, Part::of(name)?, how, admission_output)?,
+        (Verb::Delete, "") => return delete::one(ctx, request, &kind, admission_output),
+        (Verb::DeleteCollection, "") => return delete::collection(ctx, request, &kind, admission_output),
         _ => return Err(Status::method_not_allowed().into()),
     };
     let code = if written.created { 201 } else { 200 };
@@ -79,8 +83,8 @@ fn change(ctx: &mut Context, request: &Request, remarks: &mut Remarks) -> Result
 }
 
 /// What changes nothing, and came here to wait for webhooks.
-fn read_again(ctx: &Context, request: &Request, remarks: &mut Remarks) -> Result<Reply, WriteError> {
-    read::serve(&ctx.head(), ctx.now, request, remarks)
+fn read_again(ctx: &Context, request: &Request, admission_output: &mut AdmissionOutput) -> Result<Reply, WriteError> {
+    read::serve(&ctx.head(), ctx.now, request, admission_output)
 }
 
 /// The body as an object that names itself as the path does.
@@ -112,13 +116,13 @@ fn named_body(request: &Request, kind: &Kind, resource: &Resource) -> Result<Val
 }
 
 /// Refuses or warns of what decoding found, as `fieldValidation` says.
-fn judge(request: &Request, kind: &Kind, remarks: &mut Remarks) -> Result<(), Status> {
+fn judge(request: &Request, kind: &Kind, admission_output: &mut AdmissionOutput) -> Result<(), Status> {
     let problems = &request.strict_problems;
     match request.options.field_validation {
         _ if problems.is_empty() => Ok(()),
         FieldValidation::Ignore => Ok(()),
         FieldValidation::Warn => {
-            remarks.warnings.extend(problems.iter().flat_map(|problem| document::warnings(problem)));
+            admission_output.warnings.extend(problems.iter().flat_map(|problem| document::warnings(problem)));
             Ok(())
         }
         FieldValidation::Strict => Err(Status::bad_request(format!(
@@ -130,7 +134,12 @@ fn judge(request: &Request, kind: &Kind, remarks: &mut Remarks) -> Result<(), St
     }
 }
 
-fn create(ctx: &mut Context, request: &Request, kind: &Kind, remarks: &mut Remarks) -> Result<Written, WriteError> {
+fn create(
+    ctx: &mut Context,
+    request: &Request,
+    kind: &Kind,
+    admission_output: &mut AdmissionOutput,
+) -> Result<Written, WriteError> {
     let resource = request.resource().ok_or_else(Status::method_not_allowed)?;
     if kind.namespaced && resource.namespace.is_empty() {
         return Err(Status::bad_request("an empty namespace may not be set during creation").into());
@@ -139,8 +148,8 @@ fn create(ctx: &mut Context, request: &Request, kind: &Kind, remarks: &mut Remar
     if body["metadata"]["resourceVersion"].as_str().is_some_and(|text| !text.is_empty() && text != "0") {
         return Err(Status::bad_request("resourceVersion should not be set on objects to be created").into());
     }
-    judge(request, kind, remarks)?;
-    create_named(ctx, request, kind, body, remarks)
+    judge(request, kind, admission_output)?;
+    create_named(ctx, request, kind, body, admission_output)
 }
 
 /// Creates an object under its name, or under a generated one.
@@ -149,7 +158,7 @@ fn create_named(
     request: &Request,
     kind: &Kind,
     mut body: Value,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<Written, WriteError> {
     let stem = body["metadata"]["generateName"].as_str().unwrap_or_default().to_owned();
     let is_generated = body["metadata"]["name"].as_str().unwrap_or_default().is_empty() && !stem.is_empty();
@@ -166,7 +175,7 @@ fn create_named(
     let name = body["metadata"]["name"].as_str().unwrap_or_default().to_owned();
     let pending =
         PendingWrite { is_name_generated: is_generated, ..PendingWrite::creation(ctx, kind, &namespace, &name, body)? };
-    pending.finish(ctx, request, remarks)
+    pending.finish(ctx, request, admission_output)
 }
 
 /// A stem leaves room for the suffix in 63 characters.
@@ -188,7 +197,7 @@ fn update(
     request: &Request,
     kind: &Kind,
     part: Part,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<Written, WriteError> {
     let resource = request.resource().ok_or_else(Status::method_not_allowed)?;
     let mut body = named_body(request, kind, resource)?;
@@ -204,7 +213,7 @@ fn update(
         let why = format!("the name of the object ({name}) does not match the name on the URL ({})", resource.name);
         return Err(Status::bad_request(why).into());
     }
-    judge(request, kind, remarks)?;
+    judge(request, kind, admission_output)?;
     let Some(old) = stored(ctx, kind, resource) else {
         if !kind.create_on_update || part != Part::Whole {
             return Err(Status::not_found(kind.group, kind.plural, &resource.name).into());
@@ -213,11 +222,11 @@ fn update(
             meta.remove("resourceVersion");
             meta.remove("uid");
         }
-        return create_named(ctx, request, kind, body, remarks);
+        return create_named(ctx, request, kind, body, admission_output);
     };
     check_preconditions(kind, &old, &body["metadata"], part)?;
     let pending = PendingWrite::change(ctx, request, (kind, part), Stored { object: old, value: None }, body)?;
-    pending.finish(ctx, request, remarks)
+    pending.finish(ctx, request, admission_output)
 }
 
 /// The uid and resourceVersion that a body carries must be those of the stored object.
@@ -266,12 +275,12 @@ fn patch(
     kind: &Kind,
     part: Part,
     how: PatchType,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<Written, WriteError> {
     let resource = request.resource().ok_or_else(Status::method_not_allowed)?;
     let old = stored(ctx, kind, resource);
     if how == PatchType::Apply {
-        return apply(ctx, request, kind, part, old, remarks);
+        return apply(ctx, request, kind, part, old, admission_output);
     }
     let old = old.ok_or_else(|| Status::not_found(kind.group, kind.plural, &resource.name))?;
     let live = live_value(ctx, request, kind, &old)?;
@@ -286,7 +295,7 @@ fn patch(
         map.insert("metadata".into(), json!({}));
     }
     check_identity(&patched, &old)?;
-    check_patched(ctx, request, (kind, part), (how, &live), &mut patched, remarks)?;
+    check_patched(ctx, request, (kind, part), (how, &live), &mut patched, admission_output)?;
     let is_unversioned = patched["metadata"]["resourceVersion"].as_str().is_none_or(str::is_empty);
     if is_unversioned {
         patched["metadata"]["resourceVersion"] = json!(old.revision().to_string());
@@ -296,7 +305,7 @@ fn patch(
 
     let old = Stored { value: is_stored_form(ctx, kind, &old).then_some(live), object: old };
     let pending = PendingWrite::change(ctx, request, (kind, part), old, patched)?;
-    pending.finish(ctx, request, remarks)
+    pending.finish(ctx, request, admission_output)
 }
 
 /// The stored object in the version that was asked for.
@@ -362,7 +371,7 @@ fn check_patched(
     (kind, part): (&Kind, Part),
     (how, live): (PatchType, &Value),
     patched: &mut Value,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<(), Status> {
     let schema = match part {
         Part::Scale => {
@@ -388,7 +397,7 @@ fn check_patched(
         _ if problems.is_empty() => Ok(()),
         FieldValidation::Ignore => Ok(()),
         FieldValidation::Warn => {
-            remarks.warnings.extend(problems);
+            admission_output.warnings.extend(problems);
             Ok(())
         }
         FieldValidation::Strict => {
@@ -412,11 +421,11 @@ fn undecodable(how: PatchType, shown: String, error: DecodeError) -> Status {
 }
 
 /// Refuses or warns of keys that a configuration gives twice; what is unknown in it never gets here.
-fn judge_configuration(request: &Request, remarks: &mut Remarks) -> Result<(), Status> {
+fn judge_configuration(request: &Request, admission_output: &mut AdmissionOutput) -> Result<(), Status> {
     match (request.options.field_validation, request.strict_problems.first()) {
         (FieldValidation::Ignore, _) | (_, None) => Ok(()),
         (FieldValidation::Warn, Some(problem)) => {
-            remarks.warnings.extend(document::warnings(problem));
+            admission_output.warnings.extend(document::warnings(problem));
             Ok(())
         }
         (FieldValidation::Strict, Some(problem)) => {
@@ -433,7 +442,7 @@ fn apply(
     kind: &Kind,
     part: Part,
     old: Option<Arc<Object>>,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<Written, WriteError> {
     let resource = request.resource().ok_or_else(Status::method_not_allowed)?;
     let mut body = named_body(request, kind, resource)?;
@@ -461,19 +470,25 @@ fn apply(
     }
     let live = old.as_ref().map(|old| live_value(ctx, request, kind, old)).transpose()?;
     let merged = managed_fields::apply(ctx, request, kind, part, live.as_ref(), &body)?;
-    judge_configuration(request, remarks)?;
+    judge_configuration(request, admission_output)?;
     // An applied Scale has become a configuration of the object itself.
     let part = if part == Part::Scale { Part::Whole } else { part };
     match old {
         Some(old) => {
             let old = Stored { value: live.filter(|_| is_stored_form(ctx, kind, &old)), object: old };
-            PendingWrite::change(ctx, request, (kind, part), old, merged)?.applied().finish(ctx, request, remarks)
+            PendingWrite::change(ctx, request, (kind, part), old, merged)?.applied().finish(
+                ctx,
+                request,
+                admission_output,
+            )
         }
         None => {
             let namespace = target::namespace_of(kind, resource).to_owned();
-            PendingWrite::creation(ctx, kind, &namespace, &resource.name, merged)?
-                .applied()
-                .finish(ctx, request, remarks)
+            PendingWrite::creation(ctx, kind, &namespace, &resource.name, merged)?.applied().finish(
+                ctx,
+                request,
+                admission_output,
+            )
         }
     }
 }

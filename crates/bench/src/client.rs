@@ -23,7 +23,7 @@ use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use crate::form;
+use crate::media_type;
 
 /// How much of a socket is read at once.
 const READ_BYTES: usize = 256 << 10;
@@ -172,7 +172,7 @@ impl Connection {
             .method(method)
             .uri(uri)
             .header(header::USER_AGENT, "stead-bench")
-            .header(header::ACCEPT, form::accept(self.format));
+            .header(header::ACCEPT, media_type::accept(self.format));
         if !content_type.is_empty() {
             request = request.header(header::CONTENT_TYPE, content_type);
         }
@@ -210,17 +210,17 @@ impl Connection {
     }
 
     pub async fn get(&mut self, path: &str) -> Result<Value> {
-        form::decoded(&self.call(Method::GET, path, "", "").await?)
+        media_type::decoded(&self.call(Method::GET, path, "", "").await?)
     }
 
     /// Makes an object and leaves the answer as it is.
     pub async fn create(&mut self, path: &str, object: &Value) -> Result<Bytes> {
-        let body = form::encoded(self.format, object)?;
+        let body = media_type::encoded(self.format, object)?;
         self.call(Method::POST, path, self.format.media_type(), body).await
     }
 
     pub async fn post(&mut self, path: &str, object: &Value) -> Result<Value> {
-        form::decoded(&self.create(path, object).await?)
+        media_type::decoded(&self.create(path, object).await?)
     }
 
     pub async fn merge_patch(&mut self, path: &str, patch: &Value) -> Result<Bytes> {
@@ -232,7 +232,7 @@ impl Connection {
         let mut options = options.clone();
         options["apiVersion"] = "v1".into();
         options["kind"] = "DeleteOptions".into();
-        let body = form::encoded(self.format, &options)?;
+        let body = media_type::encoded(self.format, &options)?;
         match self.call(Method::DELETE, path, self.format.media_type(), body).await {
             Err(error) if !error.to_string().contains("404") => Err(error),
             _ => Ok(()),

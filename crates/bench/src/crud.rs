@@ -8,7 +8,7 @@ use http_body_util::BodyExt;
 use stead_json::json;
 
 use crate::client::{Connection, Target};
-use crate::form::item_mark;
+use crate::media_type::item_mark;
 use crate::plan::Plan;
 use crate::process::memory;
 use crate::scan::Words;

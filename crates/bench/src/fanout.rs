@@ -12,7 +12,7 @@ use stead_json::json;
 
 use crate::client::{Connection, Target};
 use crate::crud::{make_namespace, remove_namespace};
-use crate::form::Events;
+use crate::media_type::Events;
 use crate::plan::Plan;
 use crate::scan::SAMPLE_EVERY;
 use crate::stats::report;

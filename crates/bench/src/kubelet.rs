@@ -10,7 +10,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::JoinHandle;
 
 use crate::client::{Connection, Target};
-use crate::form::Events;
+use crate::media_type::Events;
 
 pub const NODE: &str = "stead-bench-node";
 /// Connections over which statuses are written.

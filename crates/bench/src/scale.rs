@@ -11,7 +11,7 @@ use stead_json::json;
 
 use crate::client::Target;
 use crate::crud::{make_namespace, remove_namespace};
-use crate::form::Events;
+use crate::media_type::Events;
 use crate::plan::Plan;
 use crate::process::memory;
 use crate::sets::{Kind, Workload};

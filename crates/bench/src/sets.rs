@@ -9,8 +9,8 @@ use stead_json::{Value, json};
 
 use crate::client::Target;
 use crate::crud::{make_namespace, remove_namespace};
-use crate::form::Events;
 use crate::kubelet::{Kubelet, NODE};
+use crate::media_type::Events;
 use crate::plan::Plan;
 use crate::stats::report;
 

@@ -5,7 +5,7 @@
 //! new head leave a batch only through `synced`, with which the caller confirms that the writes are on disk (Durable). `step` does both.
 //!
 //! - **One path**: plans are applied through `serve_write` like requests of users, under the controller's own name. If a write needs
-//!   webhooks, its key waits for them (`parking.rs`).
+//!   webhooks, its key waits for them (`pending_webhooks.rs`).
 //! - **Level**: a plan depends on the snapshot, the key and the time. After a restart every key is reconciled.
 //! - **AtMostOne** (B-39): a pod is stored under its name, so a second one can be created only when the first object is gone. Only the pod
 //!   garbage collector may delete a pod without the confirmation of its node, which `apply` asserts.
@@ -28,7 +28,7 @@ use crate::effect::Effect;
 use crate::facts;
 use crate::memory::{Memories, Memory};
 use crate::names::{CUSTOM_RESOURCE, EVENT, POD};
-use crate::parking::{CallId, Parking};
+use crate::pending_webhooks::{CallId, PendingWebhooks};
 use crate::plan::{ANY, Action, Blame, Controller, Note, Plan, View};
 use crate::queue::{Item, Queue, QueueMetrics};
 use crate::recorder::{Recorder, Write};
@@ -63,7 +63,7 @@ pub struct Plane {
     /// The controllers that watch all kinds.
     any: Vec<(usize, Keys)>,
     queue: Queue,
-    parking: Parking,
+    pending_webhooks: PendingWebhooks,
     recorder: Recorder,
     memories: Memories,
     meter: Meter,
@@ -167,7 +167,7 @@ impl Plane {
             watchers,
             any,
             queue: Queue::default(),
-            parking: Parking::default(),
+            pending_webhooks: PendingWebhooks::default(),
             now: Timestamp::UNIX_EPOCH,
             startup: Startup::Counting(None),
             started: None,
@@ -190,7 +190,7 @@ impl Plane {
 
     /// Takes the response to a webhook call of an earlier batch. The next step continues with it.
     pub fn answer(&mut self, id: CallId, answer: ReviewResponse) {
-        if let Some(item) = self.parking.answer(id, answer) {
+        if let Some(item) = self.pending_webhooks.answer(id, answer) {
             self.queue.wake(item);
         }
     }
@@ -207,7 +207,7 @@ impl Plane {
 
     /// The time of the next step if no request arrives before. It is not in the future while keys are queued.
     pub fn wake_at(&self) -> Option<Timestamp> {
-        if !matches!(self.startup, Startup::Done) || !self.queue.is_idle() || self.parking.has_due_notes() {
+        if !matches!(self.startup, Startup::Done) || !self.queue.is_idle() || self.pending_webhooks.has_due_notes() {
             Some(self.now)
         } else {
             self.queue.wake_at()
@@ -237,8 +237,9 @@ impl Plane {
             let plan = (controller.reconcile)(&view, &key);
             (controller.name, key, plan)
         };
-        let items =
-            items.into_iter().filter(|item| !self.queue.is_failing(item) && self.parking.waits_until(item).is_none());
+        let items = items
+            .into_iter()
+            .filter(|item| !self.queue.is_failing(item) && self.pending_webhooks.waits_until(item).is_none());
         items.map(plan).filter(|(_, _, plan)| !plan.actions.is_empty()).collect()
     }
 
@@ -284,7 +285,7 @@ impl Plane {
             revision: self.store.snapshot().revision(),
             replies: std::mem::take(&mut self.replies),
             effects: std::mem::take(&mut self.effects),
-            calls: self.parking.take_calls(),
+            calls: self.pending_webhooks.take_calls(),
             measures: self.meter.take_ask(),
             head: self.head(),
         }
@@ -388,14 +389,14 @@ impl Plane {
         };
         let is_delete = verb == Verb::Delete;
         let mut request = self.request(controller, verb, kind, subresource, body, deleted)?;
-        request.replay = self.parking.replay(item, verb, &request.target);
+        request.replay = self.pending_webhooks.replay(item, verb, &request.target);
         let reply = serve_write(&mut self.context(), &request);
         if let Reply::Call(call) = reply {
             return Ok(Applied::NeedsWebhooks(call));
         }
         if request.replay.is_some() {
             // The next write makes its own calls.
-            self.parking.forget(item);
+            self.pending_webhooks.forget(item);
         }
         match reply {
             Reply::Failure { status, .. } if is_delete && status.code == 404 => Ok(Applied::Written),
@@ -464,7 +465,7 @@ impl Plane {
 
     fn write_note(&mut self, request: &Request) {
         if let Reply::Call(call) = serve_write(&mut self.context(), request) {
-            self.parking.park_note(call, self.now);
+            self.pending_webhooks.defer_note(call, self.now);
         }
     }
 }

@@ -13,7 +13,7 @@ mod registry;
 mod store;
 mod tar;
 mod tls;
-mod trust;
+mod transport;
 pub mod unpack;
 mod zstd;
 

@@ -18,7 +18,7 @@ mod table;
 pub use attach::{Attached, Route, RouteKind, attach, parent};
 pub use change::{Came, changed, location};
 pub use listener::{Fault, Gateway, Listener, is_own_class};
-pub use matcher::Asked;
+pub use matcher::MatchedRequest;
 pub use router::Router;
 pub use rule::{Filters, Rule, Rules, Target};
 pub use table::{Door, Duplicate, Found, Goal, Hosts, Place, Served, Table};

@@ -80,7 +80,9 @@ impl Replica {
             return Err(Error::WentBack);
         }
         if base != self.base {
-            (self.base, self.log_weight) = (base, 0);
+            // An estimate for the entries that were applied before the base was known.
+            (self.base, self.log_weight) =
+                (base, self.revision().saturating_sub(base.revision) as usize * ENTRY_WEIGHT);
         }
         if base.revision > self.revision() && (self.revision() == 0 || outcome.get(&next).is_none()) {
             let (snapshot, registry) = base.read(etcd, codec, at).await?;

@@ -7,8 +7,8 @@
 mod answer;
 mod copies;
 mod cors;
-mod doors;
 mod headers;
+mod listeners;
 mod tls;
 
 use std::collections::BTreeMap;
@@ -21,12 +21,12 @@ use stead_api::Cidr;
 use stead_net::gateway::{Place, Router, Table};
 use stead_net::proxy::Endpoint;
 
-use self::doors::{Doors, Threads};
+use self::listeners::{Listeners, Threads};
 use crate::Server;
-use crate::ingress::tell::Teller;
+use crate::ingress::events::Teller;
 use crate::keeper::{Kinds, Next, Service};
 use crate::logging::warn;
-use crate::node::detours::Detours;
+use crate::node::redirects::Redirects;
 
 /// How soon it is tried again to listen.
 const LISTEN_AGAIN: Duration = Duration::from_secs(5);
@@ -75,7 +75,7 @@ impl Service for Gateways {
             match Threads::start(Arc::downgrade(server)) {
                 Ok(threads) => {
                     let teller = Teller::new(server.plane.clone(), "gateway-controller");
-                    self.front = Some(Front::new(threads, Arc::clone(&server.detours), Some(teller)));
+                    self.front = Some(Front::new(threads, Arc::clone(&server.redirects), Some(teller)));
                 }
                 Err(error) => warn(format_args!("Gateways are not served: {error:#}")),
             }
@@ -99,8 +99,8 @@ impl Service for Gateways {
 /// The sockets, by what they answer for.
 struct Front {
     threads: Threads,
-    doors: Doors,
-    detours: Arc<Detours>,
+    doors: Listeners,
+    redirects: Arc<Redirects>,
     /// None in tests, which have no plane.
     teller: Option<Teller>,
     /// Whether every place of the table has its socket.
@@ -108,8 +108,8 @@ struct Front {
 }
 
 impl Front {
-    fn new(threads: Threads, detours: Arc<Detours>, teller: Option<Teller>) -> Front {
-        Front { threads, doors: BTreeMap::new(), detours, teller, is_complete: false }
+    fn new(threads: Threads, redirects: Arc<Redirects>, teller: Option<Teller>) -> Front {
+        Front { threads, doors: BTreeMap::new(), redirects, teller, is_complete: false }
     }
 
     /// Serves by this table from now on. Sockets stay for as long as their place is in it.
@@ -123,7 +123,7 @@ impl Front {
                 Some(door) => Arc::clone(door),
                 None => {
                     let listener = TcpListener::bind((node, 0)).with_context(|| format!("listen on {node}"))?;
-                    Arc::new(doors::Door::new(*place, listener, wanted.is_https)?)
+                    Arc::new(listeners::Door::new(*place, listener, wanted.is_https)?)
                 }
             };
             door.show(wanted);
@@ -132,7 +132,7 @@ impl Front {
         self.threads.open(&doors);
         self.doors = doors;
         let sockets = self.doors.iter().map(|(place, door)| (*place, Endpoint { ip: node.into(), port: door.port }));
-        self.detours.set_gateways(sockets);
+        self.redirects.set_gateways(sockets);
         if let Some(teller) = &mut self.teller {
             teller.tell_of_secrets(&self.doors.values().flat_map(|door| door.bad()).collect());
         }
@@ -143,7 +143,7 @@ impl Front {
 
 impl Drop for Front {
     fn drop(&mut self) {
-        self.detours.set_gateways(std::iter::empty());
+        self.redirects.set_gateways(std::iter::empty());
     }
 }
 

@@ -27,7 +27,7 @@ use http::request::Parts;
 use http::{HeaderMap, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
-use stead_api::{AuditDetail, MediaType, Options, Remarks, Request, Status, Target, User, Verb, request};
+use stead_api::{AdmissionOutput, AuditDetail, MediaType, Options, Request, Status, Target, User, Verb, request};
 use stead_apiserver::{Head, LongList, Reply, WatchPlan};
 use stead_json::Value;
 
@@ -35,6 +35,7 @@ use crate::audit::Trail;
 use crate::fairness::Flow;
 use crate::http::bodies::{NOT_CACHED, Out};
 use crate::http::watch::Watch;
+use crate::machines::remote::PassedOn;
 use crate::metrics::InFlight;
 use crate::servers::peer::Caller;
 use crate::{Server, clock, servers};
@@ -57,7 +58,7 @@ pub async fn serve(server: Arc<Server>, peer: Option<Arc<User>>, request: http::
         }
         failure(&status, &[], &of_errors)
     });
-    warn(response.headers_mut(), &followed.remarks.warnings);
+    warn(response.headers_mut(), &followed.admission_output.warnings);
     let private = HeaderValue::from_static(NOT_CACHED);
     response.headers_mut().entry(CACHE_CONTROL).or_insert(private);
     server.metrics.end(followed.counted, response.status().as_u16());
@@ -65,7 +66,7 @@ pub async fn serve(server: Arc<Server>, peer: Option<Arc<User>>, request: http::
         flow.mark(response.headers_mut());
     }
     match followed.trail {
-        Some(trail) => trail.finish(response, followed.remarks.notes),
+        Some(trail) => trail.finish(response, followed.admission_output.annotations),
         None => response,
     }
 }
@@ -97,7 +98,7 @@ struct Followed<'a> {
     counted: Option<InFlight<'a>>,
     flow: Option<Flow<'a>>,
     trail: Option<Trail>,
-    remarks: Remarks,
+    admission_output: AdmissionOutput,
 }
 
 /// Authenticates and parses a request to this server or to an extension.
@@ -146,7 +147,10 @@ async fn answer<'a>(
         None => peer,
     };
     let peer = match Caller::of(peer, &mut parts.headers)? {
-        Caller::Server(other) => Some(other),
+        Caller::Server(other) => {
+            parts.extensions.insert(PassedOn);
+            Some(other)
+        }
         Caller::Forwarded(_) if server.plane.is_following() => return Err(servers::forward::misdirected()),
         Caller::Forwarded(user) => user,
         Caller::Client(user) => {
@@ -178,18 +182,19 @@ async fn answer<'a>(
         return crate::node::metrics_api::serve(server, &request, &parts.method).await;
     }
     if is_proxied {
-        return crate::http::proxy::serve(server, &request, (parts, body.take()?), &mut followed.remarks).await;
+        return crate::http::proxy::serve(server, &request, (parts, body.take()?), &mut followed.admission_output)
+            .await;
     }
     if let Some(response) = crate::http::health::serve_authorized(server, &request)? {
         return Ok(response);
     }
     if crate::http::streams::is_upgrade(&request) {
         drop(body);
-        return crate::http::streams::upgrade(server, &request, parts, &mut followed.remarks).await;
+        return crate::http::streams::upgrade(server, &request, parts, &mut followed.admission_output).await;
     }
     stead_apiserver::negotiate(&server.plane.head().registry, &mut request)?;
     let options = request.options.clone();
-    let (bytes, _place) = body.read(server.plane.passing()).await?;
+    let (bytes, _place) = body.read(server.plane.request_memory()).await?;
     if is_coming {
         admit(server, &request, followed).await?;
     }
@@ -210,7 +215,7 @@ async fn answer<'a>(
         write(server, request).await
     };
     let (reply, notes) = reply.split();
-    followed.remarks.notes = notes;
+    followed.admission_output.annotations = notes;
     let reply = match reply {
         Reply::Sign(plan) => crate::auth::sign(server, *plan)?,
         other => other,
@@ -239,7 +244,7 @@ async fn among_servers(
     if !server.plane.is_following() {
         return Ok(None);
     }
-    servers.forward(user, parts, body.peek(server.plane.passing()).await?).await
+    servers.forward(user, parts, body.peek(server.plane.request_memory()).await?).await
 }
 
 /// Has the plane do a request. A collection is deleted page by page, so that nobody waits for the end of thousands.
@@ -271,7 +276,7 @@ async fn admit(server: &Server, request: &Request, followed: &mut Followed<'_>) 
 /// Encodes a reply. Long ones are encoded on a blocking thread.
 async fn present(server: &Server, reply: Reply, mut options: Options) -> Reply {
     let promise =
-        |options: &Options| server.plane.passing().promise(stead_apiserver::bytes_to_present(&reply, options));
+        |options: &Options| server.plane.request_memory().promise(stead_apiserver::bytes_to_present(&reply, options));
     let mut promised = promise(&options);
     if promised.is_err() && options.media_type.pretty {
         // Long responses are not indented: that only helps people who read short ones.
@@ -380,7 +385,7 @@ async fn respond(
         Reply::Failure { status, warnings } => Ok(failure(&status, &warnings, of_errors)),
         Reply::Watch(plan) => watch(server, *plan),
         Reply::Stream(plan) => match crate::machines::Remote::find(server, &plan.node) {
-            Some(node) => node.read(server, &parts.uri).await,
+            Some(node) => node.read(server, parts).await,
             None => crate::http::streams::read(server, *plan).await,
         },
         Reply::Object { .. } | Reply::List { .. } | Reply::Sign(_) | Reply::Noted(..) | Reply::Call(_) => {
@@ -452,7 +457,7 @@ fn warn(headers: &mut HeaderMap, warnings: &[String]) {
 }
 
 fn watch(server: &Arc<Server>, plan: WatchPlan) -> Result<Response<Out>, Status> {
-    let place = server.plane.passing().watch()?;
+    let place = server.plane.request_memory().watch()?;
     let content_type = plan.content_type();
     let mut response = Response::new(Out::Watch(Box::new((Watch::new(server, plan), place))));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));

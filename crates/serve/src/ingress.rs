@@ -9,6 +9,7 @@ pub(crate) mod bodies;
 mod client_certificate;
 pub(crate) mod connection;
 mod cors;
+pub(crate) mod events;
 pub(crate) mod forward;
 mod headers;
 mod limits;
@@ -16,7 +17,6 @@ mod names;
 mod passwords;
 mod pool;
 mod socket;
-pub(crate) mod tell;
 pub(crate) mod tls;
 mod tunnel;
 pub(crate) mod worker;
@@ -32,13 +32,13 @@ use stead_api::Key;
 use stead_net::ingress::{Router, Table};
 
 use self::client_certificate::ClientAuthorities;
+use self::events::Teller;
 use self::limits::Limits;
-use self::tell::Teller;
 use self::tls::Certificates;
 use self::worker::{Shared, WORKERS_MAX, Workers};
 use crate::Server;
 use crate::keeper::{Kinds, Next, Service};
-use crate::node::detours::Detours;
+use crate::node::redirects::Redirects;
 
 const HTTP: u16 = 80;
 const HTTPS: u16 = 443;
@@ -97,7 +97,7 @@ struct Front {
     bad: BTreeMap<Key, String>,
     /// Ingresses whose clients need a certificate of authorities that cannot be read.
     bad_authorities: BTreeMap<Key, String>,
-    detours: Arc<Detours>,
+    redirects: Arc<Redirects>,
 }
 
 impl Front {
@@ -118,7 +118,7 @@ impl Front {
             teller,
             bad: BTreeMap::new(),
             bad_authorities: BTreeMap::new(),
-            detours: Arc::clone(&server.detours),
+            redirects: Arc::clone(&server.redirects),
         })
     }
 
@@ -168,14 +168,14 @@ impl Front {
         let ports = [(HTTP, http.local_addr()?.port()), (HTTPS, https.local_addr()?.port())];
         let count = std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX);
         let workers = Workers::start(&self.shared, &http, &https, count)?;
-        self.detours.set(address, &ports);
+        self.redirects.set(address, &ports);
         Ok(workers)
     }
 }
 
 impl Drop for Front {
     fn drop(&mut self) {
-        self.detours.set(Ipv4Addr::UNSPECIFIED, &[]);
+        self.redirects.set(Ipv4Addr::UNSPECIFIED, &[]);
     }
 }
 

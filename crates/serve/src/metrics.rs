@@ -6,7 +6,6 @@
 mod family;
 mod flows;
 mod histogram;
-mod labels;
 mod process;
 pub mod table;
 pub mod text;
@@ -22,8 +21,10 @@ use stead_apiserver::Head;
 
 use histogram::Histogram;
 pub use histogram::SeatTimes;
-use labels::Labels;
 use table::Table;
+
+/// Group, version, resource, subresource, scope, verb.
+pub type Labels<'a> = [&'a str; 6];
 
 #[derive(Default)]
 pub struct Metrics {

@@ -8,7 +8,6 @@
 //! stopped before their pods are replaced.
 
 pub mod agent_thread;
-pub mod detours;
 mod events;
 pub mod fake;
 pub mod group_snapshots;
@@ -20,6 +19,7 @@ pub(crate) mod mailbox;
 pub mod metrics_api;
 pub(crate) mod neighbours;
 pub(crate) mod port_conflicts;
+pub mod redirects;
 pub mod services;
 
 use std::net::{IpAddr, Ipv4Addr};

@@ -6,13 +6,13 @@
 
 pub mod ask;
 pub(crate) mod effects;
-pub(crate) mod errands;
 pub(crate) mod memory;
+pub(crate) mod remote_effects;
 
 mod commit;
 mod inbox;
 mod pace;
-mod passing;
+mod request_memory;
 mod trim;
 
 use std::collections::BTreeMap;
@@ -36,7 +36,7 @@ use self::commit::{Commit, Committer};
 pub use self::inbox::Inbox;
 use self::memory::Memory;
 use self::pace::Pace;
-pub use self::passing::{Passing, Reservation};
+pub use self::request_memory::{RequestMemory, Reservation};
 use self::trim::Trimmer;
 
 use crate::plane_thread::ask::{Answer, Ask};
@@ -107,7 +107,7 @@ struct Shared {
     queue_metrics: Mutex<Vec<(&'static str, QueueMetrics)>>,
     /// Limits the number of clients' writes.
     clients: Arc<Semaphore>,
-    passing: Passing,
+    request_memory: RequestMemory,
 }
 
 impl PlaneHandle {
@@ -127,7 +127,7 @@ impl PlaneHandle {
             asking: Mutex::new(Asking::NotYet(Vec::new())),
             queue_metrics: Mutex::new(Vec::new()),
             clients: Arc::new(Semaphore::new(CLIENT_REQUESTS_MAX)),
-            passing: Passing::of_machine(runs_pods),
+            request_memory: RequestMemory::of_machine(runs_pods),
         });
         (PlaneHandle { shared, asks }, inbox)
     }
@@ -177,8 +177,8 @@ impl PlaneHandle {
     }
 
     /// The memory limits of requests and responses.
-    pub fn passing(&self) -> &Passing {
-        &self.shared.passing
+    pub fn request_memory(&self) -> &RequestMemory {
+        &self.shared.request_memory
     }
 
     /// What the store takes on disk.

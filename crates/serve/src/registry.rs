@@ -7,7 +7,7 @@
 mod answer;
 mod blobs;
 mod digest;
-mod door;
+mod listener;
 mod manifests;
 mod refusal;
 mod route;
@@ -23,7 +23,7 @@ use stead_apiserver::Head;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use self::door::Door;
+use self::listener::Door;
 use crate::Server;
 
 /// The port, on the namespace `kube-system`.

@@ -38,7 +38,7 @@ use crate::plane_thread::effects::Keys;
 use crate::preflight::preflight;
 use crate::servers::{self, Servers};
 use crate::store::disk::{Disk, Restored};
-use crate::store::encryption::Seal;
+use crate::store::encryption::Encryption;
 use crate::store::{exported, restore};
 use crate::{Server, clock, plane_thread, settings};
 
@@ -149,7 +149,7 @@ fn start(options: &Options, follow: Follow) -> Result<Running> {
     let (server, down) = new_server(&plane, &pki, parts.front_proxy, &url, started, audit);
     let _ = servers.clone().map(|servers| server.servers.set(servers));
     let _ = server.admin.data_dir.set(dir.clone());
-    crate::plane_thread::errands::start(&server, runtime.handle());
+    crate::plane_thread::remote_effects::start(&server, runtime.handle());
     let config = runtime.block_on(crate::machines::own_node::register(&server, config, dir))?;
     let _ = server.admin.settings.set(settings::in_force(options, &config));
     let certificates = Arc::new(Certificates::open(dir, &config, &pki, &url)?);
@@ -181,7 +181,7 @@ pub(crate) struct PlaneParts {
     pub dir: PathBuf,
     pub keys: Keys,
     pub front_proxy: Arc<FrontProxy>,
-    pub seal: Option<Arc<Seal>>,
+    pub encryption: Option<Arc<Encryption>>,
 }
 
 impl PlaneParts {
@@ -192,20 +192,20 @@ impl PlaneParts {
             dir: dir.into(),
             keys: Keys { pki, signer },
             front_proxy: Arc::new(FrontProxy::open(&dir.join("pki"))?),
-            seal: config.encryption_config.as_deref().map(Seal::load).transpose()?.map(Arc::new),
+            encryption: config.encryption_config.as_deref().map(Encryption::load).transpose()?.map(Arc::new),
         })
     }
 }
 
 /// Opens the store and creates the control plane with its initial objects.
 pub(crate) fn open_plane(config: &Config, parts: &PlaneParts) -> Result<(PlaneHandle, JoinHandle<()>)> {
-    let PlaneParts { dir, keys, front_proxy, seal } = parts.clone();
+    let PlaneParts { dir, keys, front_proxy, encryption } = parts.clone();
     let store = dir.join("store");
     if !store.exists() && dir.join("store.redb").exists() {
         bail!("{} was written by an older Stead: start it with that one, or `stead delete` it", dir.display());
     }
-    exported::import(&dir, seal.as_ref())?;
-    let (mut disk, Restored { revision, records }) = Disk::open(&store, seal)?;
+    exported::import(&dir, encryption.as_ref())?;
+    let (mut disk, Restored { revision, records }) = Disk::open(&store, encryption)?;
     let cluster = cluster(config, &keys.pki);
     let registry = Plane::kinds_of(revision, &records)?;
     let snapshot = restore::snapshot(revision, records, &registry)?;
@@ -282,7 +282,7 @@ pub(crate) fn new_server(
         metrics: crate::metrics::Metrics::default(),
         fairness: crate::fairness::Fairness::follow(plane),
         meter: crate::node::metrics_api::Meter::default(),
-        detours: Arc::default(),
+        redirects: Arc::default(),
         machines: crate::machines::Machines::default(),
         servers: OnceLock::new(),
     };

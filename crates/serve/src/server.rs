@@ -13,8 +13,8 @@ use crate::auth::token::Signer;
 use crate::fairness::Fairness;
 use crate::http::streams::Ends;
 use crate::metrics::Metrics;
-use crate::node::detours::Detours;
 use crate::node::metrics_api::Meter;
+use crate::node::redirects::Redirects;
 use crate::outbound::Outbound;
 use crate::outbound::aggregator::Extensions;
 use crate::plane_thread::PlaneHandle;
@@ -43,7 +43,7 @@ pub struct Server {
     /// The measured resource usage of pods and nodes.
     pub meter: Meter,
     pub extensions: Extensions,
-    pub detours: Arc<Detours>,
+    pub redirects: Arc<Redirects>,
     pub machines: crate::machines::Machines,
     /// Set on a server that is one of several.
     pub servers: OnceLock<Arc<crate::servers::Servers>>,

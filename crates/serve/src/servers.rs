@@ -67,7 +67,7 @@ pub(crate) fn start(
         bail!("`stead migrate --to-etcd` was interrupted: run it again");
     }
     let etcd = Client::new(config.etcd.as_ref().context("this cluster is not on etcd")?)?;
-    let codec = StoreCodec::new(parts.seal.clone());
+    let codec = StoreCodec::new(parts.encryption.clone());
     let replica = runtime.block_on(role::load(&etcd, &codec))?;
     let (plane, asks) = PlaneHandle::new(role::head_of(&replica, config), 0, config.nodes > 0);
     let (barrier, reads) = Barrier::new();

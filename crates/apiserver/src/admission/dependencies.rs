@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use stead_api::{Errors, Key, Remarks, Request, Status};
+use stead_api::{AdmissionOutput, Errors, Key, Request, Status};
 use stead_kinds::validation::Path;
 use stead_kinds::workload::dependency::{self, DEPENDS_ON, Dependency};
 use stead_store::Snapshot;
@@ -10,7 +10,12 @@ use stead_store::Snapshot;
 use crate::Context;
 use crate::write::pending_write::PendingWrite;
 
-pub(super) fn check(ctx: &mut Context, _: &Request, pending: &mut PendingWrite, _: &mut Remarks) -> Result<(), Status> {
+pub(super) fn check(
+    ctx: &mut Context,
+    _: &Request,
+    pending: &mut PendingWrite,
+    _: &mut AdmissionOutput,
+) -> Result<(), Status> {
     let new = &pending.new["metadata"]["annotations"][DEPENDS_ON];
     let Some(text) = new.as_str().filter(|_| *new != pending.old_value["metadata"]["annotations"][DEPENDS_ON]) else {
         return Ok(());

@@ -1,6 +1,6 @@
 //! Ingresses: the default class, and what the built-in controller does not understand of them.
 
-use stead_api::{Object, Remarks, Request, Status};
+use stead_api::{AdmissionOutput, Object, Request, Status};
 use stead_json::json;
 use stead_kinds::ingress::{DEFAULT_CLASS, OLD_CLASS, is_served, problems};
 
@@ -30,13 +30,13 @@ pub(super) fn warn(
     ctx: &mut Context,
     _: &Request,
     pending: &mut PendingWrite,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<(), Status> {
     let fields = ctx.registry.fields(pending.key.kind);
     let Ok(ingress) = Object::of_value(pending.key.clone(), &pending.new, &fields) else { return Ok(()) };
     let snapshot = ctx.store.snapshot();
     if is_served(&ingress, |class| snapshot.find(CLASSES, "", class).map(|class| &**class)) {
-        remarks.warn_once(&problems(&ingress));
+        admission_output.warn_once(&problems(&ingress));
     }
     Ok(())
 }

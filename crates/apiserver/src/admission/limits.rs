@@ -1,7 +1,7 @@
 //! LimitRange: default requests and limits, and bounds for pods, containers and claims.
 
 use k8s_openapi::api::core::v1::{LimitRange, LimitRangeItem};
-use stead_api::{Quantity, Remarks, Request, Status};
+use stead_api::{AdmissionOutput, Quantity, Request, Status};
 use stead_json::{Value, json};
 use stead_kinds::limitrange::items;
 use stead_kinds::pod::qos;
@@ -62,7 +62,12 @@ fn fill(container: &mut Value, item: &LimitRangeItem, what: &str) -> Vec<String>
 }
 
 /// Rejects pods that exceed a bound, in one container or in total.
-pub(super) fn pod(ctx: &mut Context, _: &Request, pending: &mut PendingWrite, _: &mut Remarks) -> Result<(), Status> {
+pub(super) fn pod(
+    ctx: &mut Context,
+    _: &Request,
+    pending: &mut PendingWrite,
+    _: &mut AdmissionOutput,
+) -> Result<(), Status> {
     if !pending.is_creation() && pending.part != Part::Resize {
         return Ok(());
     }
@@ -92,7 +97,12 @@ pub(super) fn pod(ctx: &mut Context, _: &Request, pending: &mut PendingWrite, _:
 }
 
 /// Refuses claims that are too small or too large.
-pub(super) fn claim(ctx: &mut Context, _: &Request, pending: &mut PendingWrite, _: &mut Remarks) -> Result<(), Status> {
+pub(super) fn claim(
+    ctx: &mut Context,
+    _: &Request,
+    pending: &mut PendingWrite,
+    _: &mut AdmissionOutput,
+) -> Result<(), Status> {
     let requests = resource_list::of_map(&pending.new["spec"]["resources"]["requests"]);
     for range in ranges(ctx, &pending.key.namespace) {
         let mut faults = Vec::new();

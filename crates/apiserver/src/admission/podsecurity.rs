@@ -7,7 +7,7 @@ mod levels;
 
 use std::collections::BTreeMap;
 
-use stead_api::{Errors, FieldPath, Object, Remarks, Request, Status};
+use stead_api::{AdmissionOutput, Errors, FieldPath, Object, Request, Status};
 use stead_json::Value;
 use stead_store::Snapshot;
 
@@ -85,7 +85,7 @@ pub(super) fn pod(
     ctx: &mut Context,
     _: &Request,
     pending: &mut PendingWrite,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<(), Status> {
     if !pending.is_creation() && pending.part != Part::EphemeralContainers {
         return Ok(());
@@ -93,13 +93,13 @@ pub(super) fn pod(
     let Some(namespace) = namespace_of(ctx.store.snapshot(), pending) else { return Ok(()) };
     let spec = &pending.new["spec"];
     let enforced = Policy::of(&namespace, "enforce");
-    remarks.note(|| (format!("{PREFIX}enforce-policy"), enforced.to_string()));
-    note(&namespace, spec, remarks);
+    admission_output.note(|| (format!("{PREFIX}enforce-policy"), enforced.to_string()));
+    note(&namespace, spec, admission_output);
     let broken = enforced.violations(spec);
     if !broken.is_empty() {
         return Err(pending.forbidden(&format!("violates PodSecurity \"{enforced}\": {}", broken.join(", "))));
     }
-    warn(&namespace, spec, remarks);
+    warn(&namespace, spec, admission_output);
     Ok(())
 }
 
@@ -110,16 +110,16 @@ fn would_violate(namespace: &Object, mode: &str, spec: &Value) -> Option<String>
     (!broken.is_empty()).then(|| format!("would violate PodSecurity \"{policy}\": {}", broken.join(", ")))
 }
 
-fn note(namespace: &Object, spec: &Value, remarks: &mut Remarks) {
-    if remarks.is_noted()
+fn note(namespace: &Object, spec: &Value, admission_output: &mut AdmissionOutput) {
+    if admission_output.is_noted()
         && let Some(why) = would_violate(namespace, "audit", spec)
     {
-        remarks.note(|| (format!("{PREFIX}audit-violations"), why));
+        admission_output.note(|| (format!("{PREFIX}audit-violations"), why));
     }
 }
 
-fn warn(namespace: &Object, spec: &Value, remarks: &mut Remarks) {
-    remarks.warnings.extend(would_violate(namespace, "warn", spec));
+fn warn(namespace: &Object, spec: &Value, admission_output: &mut AdmissionOutput) {
+    admission_output.warnings.extend(would_violate(namespace, "warn", spec));
 }
 
 /// Adds audit annotations and warnings for a pod template that violates the namespace's policy.
@@ -127,7 +127,7 @@ pub(super) fn template(
     ctx: &mut Context,
     _: &Request,
     pending: &mut PendingWrite,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<(), Status> {
     let Some(namespace) = namespace_of(ctx.store.snapshot(), pending) else { return Ok(()) };
     if ["warn", "audit"].iter().all(|mode| Policy::of(&namespace, mode).level == Level::Privileged) {
@@ -142,8 +142,8 @@ pub(super) fn template(
     };
     let template = of(&pending.new);
     if pending.is_creation() || of(&pending.old_value) != template {
-        note(&namespace, &template["spec"], remarks);
-        warn(&namespace, &template["spec"], remarks);
+        note(&namespace, &template["spec"], admission_output);
+        warn(&namespace, &template["spec"], admission_output);
     }
     Ok(())
 }
@@ -153,7 +153,7 @@ pub(super) fn namespace(
     ctx: &mut Context,
     _: &Request,
     pending: &mut PendingWrite,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<(), Status> {
     check_labels(pending)?;
     let Some(before) = &pending.old else { return Ok(()) };
@@ -174,13 +174,13 @@ pub(super) fn namespace(
         }
     }
     if !broken.is_empty() {
-        remarks.warnings.push(format!(
+        admission_output.warnings.push(format!(
             "existing pods in namespace {:?} violate the new PodSecurity enforce level \"{new}\"",
             &*pending.key.name
         ));
     }
     for (why, pods) in broken {
-        remarks.warnings.push(match pods.as_slice() {
+        admission_output.warnings.push(match pods.as_slice() {
             [one] => format!("{one}: {why}"),
             [first, _] => format!("{first} (and 1 other pod): {why}"),
             [first, rest @ ..] => format!("{first} (and {} other pods): {why}", rest.len()),

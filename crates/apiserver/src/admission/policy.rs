@@ -17,7 +17,7 @@ mod variables;
 use k8s_openapi::api::admissionregistration::v1::{
     ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding, ValidatingAdmissionPolicyBindingSpec,
 };
-use stead_api::{Remarks, Request, Status};
+use stead_api::{AdmissionOutput, Request, Status};
 use stead_kinds::admissionpolicy::Policy;
 use stead_store::Snapshot;
 
@@ -45,12 +45,12 @@ pub(crate) fn validate(
     ctx: &Context,
     request: &Request,
     pending: &PendingWrite,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<(), Status> {
     if !are_used(ctx.store.snapshot()) {
         return Ok(());
     }
-    Attributes::of(request, pending).map_or(Ok(()), |attributes| look_at(ctx.place(), &attributes, remarks))
+    Attributes::of(request, pending).map_or(Ok(()), |attributes| look_at(ctx.place(), &attributes, admission_output))
 }
 
 /// Whether there are any validating policies.
@@ -62,7 +62,11 @@ pub(crate) fn are_used(snapshot: &Snapshot) -> bool {
 ///
 /// # Errors
 /// As `validate`.
-pub(crate) fn look_at(place: ReadContext, attributes: &Attributes, remarks: &mut Remarks) -> Result<(), Status> {
+pub(crate) fn look_at(
+    place: ReadContext,
+    attributes: &Attributes,
+    admission_output: &mut AdmissionOutput,
+) -> Result<(), Status> {
     let snapshot = place.snapshot;
     if !are_used(snapshot) || UNSEEN_GROUPS.contains(&attributes.kind.group) {
         return Ok(());
@@ -78,10 +82,10 @@ pub(crate) fn look_at(place: ReadContext, attributes: &Attributes, remarks: &mut
             }
             let found = ask(place, attributes, &policy, &typed.spec, &mut annotations);
             let names = (&*object.key.name, &*binding.key.name);
-            let refused = judge(attributes, names, &typed.spec.validation_actions, found, remarks);
+            let refused = judge(attributes, names, &typed.spec.validation_actions, found, admission_output);
             refusal = refusal.or(refused);
         }
-        annotations.tell(&object.key.name, remarks);
+        annotations.tell(&object.key.name, admission_output);
     }
     refusal.map_or(Ok(()), Err)
 }
@@ -92,18 +96,18 @@ fn judge(
     (policy, binding): (&str, &str),
     actions: &[String],
     denials: Vec<Denial>,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Option<Status> {
     let has = |action: &str| actions.iter().any(|one| one == action);
     for denial in denials.iter().filter(|denial| !denial.always) {
         if has("Warn") {
             let message = &denial.message;
-            remarks.warnings.push(format!(
+            admission_output.warnings.push(format!(
                 "Validation failed for ValidatingAdmissionPolicy '{policy}' with binding '{binding}': {message}"
             ));
         }
         if has("Audit") {
-            notes::failure(remarks, (policy, binding), actions, denial);
+            notes::failure(admission_output, (policy, binding), actions, denial);
         }
     }
     let denial = denials.into_iter().find(|denial| denial.always || has("Deny"))?;

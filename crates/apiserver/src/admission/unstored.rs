@@ -3,7 +3,7 @@
 //!
 //! Policies and webhooks run in the same order as for stored objects, and can change the object.
 
-use stead_api::{Remarks, Request};
+use stead_api::{AdmissionOutput, Request};
 use stead_json::Value;
 use stead_store::Snapshot;
 
@@ -24,20 +24,20 @@ pub(crate) fn is_concerned(snapshot: &Snapshot, request: &Request) -> bool {
 pub(crate) fn admit(
     place: ReadContext,
     mut attributes: Attributes,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<Value, WriteError> {
     let asks = webhook::is_concerned(place.snapshot, attributes.request);
     policy::mutate_unstored(place, &mut attributes)?;
     if asks {
         let before = attributes.new.clone();
-        webhook::mutate_unstored(place, &mut attributes, remarks)?;
+        webhook::mutate_unstored(place, &mut attributes, admission_output)?;
         if attributes.new != before {
             policy::mutate_unstored_again(place, &mut attributes)?;
         }
     }
-    policy::look_at(place, &attributes, remarks)?;
+    policy::look_at(place, &attributes, admission_output)?;
     if asks {
-        webhook::validate(place, &attributes, remarks)?;
+        webhook::validate(place, &attributes, admission_output)?;
     }
     Ok(attributes.new)
 }

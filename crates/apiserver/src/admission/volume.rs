@@ -1,7 +1,7 @@
 //! Claims and volumes: default class, resizing (V-03, V-16).
 
 use k8s_openapi::api::storage::v1::StorageClass;
-use stead_api::{Errors, FieldPath, Quantity, Remarks, Request, Status};
+use stead_api::{AdmissionOutput, Errors, FieldPath, Quantity, Request, Status};
 use stead_json::json;
 use stead_kinds::cronjob::schedule::Schedule;
 use stead_store::Snapshot;
@@ -66,7 +66,7 @@ pub(super) fn backup_schedule(
     _: &mut Context,
     _: &Request,
     pending: &mut PendingWrite,
-    _: &mut Remarks,
+    _: &mut AdmissionOutput,
 ) -> Result<(), Status> {
     let schedule = &pending.new["spec"]["schedule"];
     let Some(Err(why)) = schedule.as_str().map(Schedule::parse) else { return Ok(()) };

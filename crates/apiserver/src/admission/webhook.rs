@@ -12,7 +12,7 @@ mod mutating;
 mod notes;
 
 use k8s_openapi::api::admissionregistration::v1::{MutatingWebhookConfiguration, ValidatingWebhookConfiguration};
-use stead_api::Remarks;
+use stead_api::AdmissionOutput;
 use stead_kinds::webhook::Configured;
 
 use crate::admission::attributes::Attributes;
@@ -28,7 +28,11 @@ pub(crate) use mutating::{Course, mutate};
 ///
 /// # Errors
 /// The first rejection, or the calls that are still to be made.
-pub(crate) fn validate(place: ReadContext, attributes: &Attributes, remarks: &mut Remarks) -> Result<(), WriteError> {
+pub(crate) fn validate(
+    place: ReadContext,
+    attributes: &Attributes,
+    admission_output: &mut AdmissionOutput,
+) -> Result<(), WriteError> {
     let mut open = Vec::new();
     let mut refusal = None;
     let mut concerned = 0;
@@ -37,11 +41,11 @@ pub(crate) fn validate(place: ReadContext, attributes: &Attributes, remarks: &mu
         for hook in &configured.hooks {
             match ask(place, attributes, &object.key.to_string(), hook)? {
                 Said::Nothing => continue,
-                Said::Ignored => notes::failed_open(remarks, hook, concerned),
+                Said::Ignored => notes::failed_open(admission_output, hook, concerned),
                 Said::Failed(status) => return Err(status.into()),
                 Said::Unknown(question) => open.push(question),
                 Said::HookAnswer(told) => {
-                    notes::told(remarks, hook, &told.verdict);
+                    notes::told(admission_output, hook, &told.verdict);
                     refusal = refusal.or(told.verdict.refusal);
                 }
             }
@@ -62,7 +66,7 @@ pub(crate) fn validate(place: ReadContext, attributes: &Attributes, remarks: &mu
 pub(crate) fn mutate_unstored(
     place: ReadContext,
     attributes: &mut Attributes,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<(), WriteError> {
     let mut index = 0;
     for object in place.snapshot.list(MUTATING, "") {
@@ -71,17 +75,17 @@ pub(crate) fn mutate_unstored(
         for hook in &configured.hooks {
             let turn = Turn { key: &key, hook, round: 0, index };
             index += 1;
-            let Some(told) = hear(place, attributes, &turn, remarks)? else { continue };
+            let Some(told) = hear(place, attributes, &turn, admission_output)? else { continue };
             let patch = told.verdict.patch.as_ref();
             if patch.is_some() && attributes.new.is_null() {
-                turn.mutated(remarks, false);
+                turn.mutated(admission_output, false);
                 return Err(mutating::not_supported(&hook.name).into());
             }
             let patched = patch.map(|patch| mutating::patched(None, &told.shown, patch)).transpose()?;
             let patched = patched.filter(|patched| *patched != attributes.new);
-            turn.mutated(remarks, patched.is_some());
+            turn.mutated(admission_output, patched.is_some());
             if let Some(patch) = patch {
-                turn.patched(remarks, patch);
+                turn.patched(admission_output, patch);
             }
             if let Some(patched) = patched {
                 attributes.new = patched;

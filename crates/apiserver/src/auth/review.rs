@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::rbac::v1::PolicyRule;
 use stead_api::time::rfc3339;
 use stead_api::token::{Bound, BoundTo};
-use stead_api::{Errors, FieldPath, Object, Remarks, Request, Resource, Status, TokenClaims, User, Verb};
+use stead_api::{AdmissionOutput, Errors, FieldPath, Object, Request, Resource, Status, TokenClaims, User, Verb};
 use stead_json::{Value, json};
 use stead_kinds::Kind;
 
@@ -35,7 +35,7 @@ pub(crate) fn serve(
     now: Timestamp,
     request: &Request,
     kind: &Kind,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<Reply, WriteError> {
     if request.verb != Verb::Create {
         return Err(Status::method_not_allowed().into());
@@ -46,7 +46,7 @@ pub(crate) fn serve(
     let is_token = request.resource().is_some_and(|resource| resource.subresource == "token");
     let asked = if is_token { TOKEN_REQUEST } else { (kind.group, kind.version, kind.kind) };
     let attributes = AdmissionAttributes::of_subresource(request, *kind, "CREATE", (asked, request.body.clone()))?;
-    let body = unstored::admit(head.place(), attributes, remarks)?;
+    let body = unstored::admit(head.place(), attributes, admission_output)?;
     Ok(answer(head, now, &Request { body, ..request.clone() }, kind)?)
 }
 

@@ -5,7 +5,7 @@
 
 use stead_json::json;
 
-use super::facts::Bootstrap;
+use super::Bootstrap;
 use super::maker::{AUTOUPDATE, Maker, RBAC};
 
 /// The ConfigMap in kube-system that extension API servers read.

@@ -27,10 +27,16 @@ pub struct ExtensionResources {
 }
 
 /// An extension server with its discovery data.
-pub type Known = (Extension, ExtensionResources);
+pub type DiscoveredExtension = (Extension, ExtensionResources);
 
 /// Adds the extensions to a local response. Only called if there are any.
-pub fn with_extensions(head: &Head, request: &Request, path: &str, local: Reply, known: &[Known]) -> Reply {
+pub fn with_extensions(
+    head: &Head,
+    request: &Request,
+    path: &str,
+    local: Reply,
+    known: &[DiscoveredExtension],
+) -> Reply {
     let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
     let media = || aggregated_type(&request.accept);
     match (parts.as_slice(), &local) {
@@ -86,7 +92,7 @@ fn in_order(groups: &mut [Value], priorities: &BTreeMap<String, i64>, name: impl
     groups.sort_by_key(|group| place(group).0);
 }
 
-fn add_groups(head: &Head, document: &mut Value, known: &[Known]) {
+fn add_groups(head: &Head, document: &mut Value, known: &[DiscoveredExtension]) {
     let Some(groups) = document["groups"].as_array_mut() else { return };
     for (extension, _) in known.iter().filter(|(extension, _)| !extension.group.is_empty()) {
         match groups.iter_mut().find(|group| group["name"] == extension.group.as_str()) {
@@ -108,7 +114,7 @@ fn version_of(extension: &Extension) -> Value {
 }
 
 /// Adds a version to a group and prefers the one with the highest priority.
-fn add_version(group: &mut Value, extension: &Extension, known: &[Known]) {
+fn add_version(group: &mut Value, extension: &Extension, known: &[DiscoveredExtension]) {
     let version = version_of(extension);
     let Some(versions) = group["versions"].as_array_mut() else { return };
     if !versions.contains(&version) {
@@ -122,7 +128,7 @@ fn add_version(group: &mut Value, extension: &Extension, known: &[Known]) {
 }
 
 /// Versions are sorted by the priority of their APIService, then by name.
-fn rank(group: &str, version: &str, known: &[Known]) -> (i32, (u8, u64, u64)) {
+fn rank(group: &str, version: &str, known: &[DiscoveredExtension]) -> (i32, (u8, u64, u64)) {
     /// The version priority of custom resources.
     const LOCAL: i32 = 100;
     let own = known.iter().find(|(one, _)| one.group == group && one.version == version);
@@ -130,7 +136,7 @@ fn rank(group: &str, version: &str, known: &[Known]) -> (i32, (u8, u64, u64)) {
 }
 
 /// `/apis/GROUP`. `None` if the local response is complete.
-fn group(name: &str, local: &Reply, known: &[Known]) -> Option<Reply> {
+fn group(name: &str, local: &Reply, known: &[DiscoveredExtension]) -> Option<Reply> {
     let ours: Vec<&Extension> = known.iter().map(|(one, _)| one).filter(|one| one.group == name).collect();
     let first = ours.first()?;
     let mut value = match local {
@@ -147,7 +153,7 @@ fn group(name: &str, local: &Reply, known: &[Known]) -> Option<Reply> {
     Some(document("application/json", value))
 }
 
-fn add_aggregated(head: &Head, document: &mut Value, media: &str, known: &[Known]) {
+fn add_aggregated(head: &Head, document: &mut Value, media: &str, known: &[DiscoveredExtension]) {
     debug_assert!([AGGREGATED_V2, AGGREGATED_V2BETA1].contains(&media), "one of the two forms");
     let Some(items) = document["items"].as_array_mut() else { return };
     for (extension, told) in known.iter().filter(|(extension, _)| !extension.group.is_empty()) {
@@ -172,7 +178,7 @@ fn add_aggregated(head: &Head, document: &mut Value, media: &str, known: &[Known
     in_order(items, &priorities(head), |item| text(&item["metadata"]["name"]));
 }
 
-fn add_v3(document: &mut Value, known: &[Known]) {
+fn add_v3(document: &mut Value, known: &[DiscoveredExtension]) {
     let Some(paths) = document["paths"].as_object_mut() else { return };
     for (extension, told) in known {
         if let Some(url) = &told.openapi_v3 {
@@ -184,7 +190,7 @@ fn add_v3(document: &mut Value, known: &[Known]) {
     *paths = sorted.into_iter().collect::<Map>();
 }
 
-fn add_paths(document: &mut Value, known: &[Known]) {
+fn add_paths(document: &mut Value, known: &[DiscoveredExtension]) {
     let Some(paths) = document["paths"].as_array_mut() else { return };
     for (extension, _) in known {
         let group = format!("/apis/{}", extension.group);
@@ -284,7 +290,7 @@ mod tests {
     }
 
     /// A server with its APIService for each extension, and an answer with them.
-    fn asked(accept: &str, path: &str, known: &[Known]) -> (u16, Value) {
+    fn asked(accept: &str, path: &str, known: &[DiscoveredExtension]) -> (u16, Value) {
         let mut server = Server::new();
         for (one, _) in known {
             let object = json!({"metadata": {"name": one.name}, "spec": {"group": one.group, "version": one.version,

@@ -6,7 +6,6 @@
 
 mod custom;
 mod descriptions;
-mod dialect;
 mod gnostic;
 mod gnostic_v3;
 mod message;
@@ -24,9 +23,15 @@ use crate::codec::accept::best;
 use crate::discovery::version::{fnv64, version};
 use crate::reply::Body;
 use crate::{Head, Reply};
-use dialect::Dialect;
 use paths::base_path;
 use schemas::Components;
+
+/// Which of the two specifications a document is written in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Dialect {
+    V2,
+    V3,
+}
 
 const JSON: &str = "application/json";
 /// The second is the old name of the third. kubectl uses it.
@@ -117,7 +122,6 @@ fn group_versions(registry: &Registry) -> Vec<(String, Vec<&Kind>)> {
 static PRINTER: &[&str] = &[
     env!("CARGO_PKG_VERSION"),
     include_str!("openapi.rs"),
-    include_str!("openapi/dialect.rs"),
     include_str!("openapi/gnostic.rs"),
     include_str!("openapi/gnostic_v3.rs"),
     include_str!("openapi/message.rs"),

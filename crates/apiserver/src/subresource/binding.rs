@@ -1,7 +1,7 @@
 //! Binding a pod to a node.
 
 use stead_api::time::rfc3339;
-use stead_api::{Remarks, Request, Status};
+use stead_api::{AdmissionOutput, Request, Status};
 use stead_json::json;
 use stead_kinds::Kind;
 
@@ -15,11 +15,15 @@ use crate::{Context, Reply, target};
 const BINDING: (&str, &str, &str) = ("", "v1", "Binding");
 
 /// POST bindings: the older way, which names the pod in the body.
-pub(crate) fn bind_by_body(ctx: &mut Context, request: &Request, remarks: &mut Remarks) -> Result<Reply, WriteError> {
+pub(crate) fn bind_by_body(
+    ctx: &mut Context,
+    request: &Request,
+    admission_output: &mut AdmissionOutput,
+) -> Result<Reply, WriteError> {
     let pods = *ctx.registry.find("", "v1", "pods").ok_or_else(Status::no_such_path)?;
     let bindings = *ctx.registry.find("", "v1", "bindings").ok_or_else(Status::no_such_path)?;
     let name = request.body["metadata"]["name"].as_str().unwrap_or_default().to_owned();
-    bind(ctx, request, (&bindings, &pods), &name, remarks)
+    bind(ctx, request, (&bindings, &pods), &name, admission_output)
 }
 
 /// POST pods/{name}/binding: the only way a pod gets a node. `asked` is the kind that the request names.
@@ -28,14 +32,14 @@ pub(crate) fn bind(
     request: &Request,
     (asked, kind): (&Kind, &Kind),
     name: &str,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<Reply, WriteError> {
     let resource = request.resource().ok_or_else(Status::method_not_allowed)?;
     let namespace = target::namespace_of(kind, resource);
     let found = ctx.store.snapshot().find(kind.storage, namespace, name).cloned();
     let pod = found.ok_or_else(|| Status::not_found(kind.group, kind.plural, name))?;
     let attributes = Attributes::of_subresource(request, *asked, "CREATE", (BINDING, request.body.clone()))?;
-    let body = &unstored::admit(ctx.place(), attributes, remarks)?;
+    let body = &unstored::admit(ctx.place(), attributes, admission_output)?;
     let node = body["target"]["name"].as_str().unwrap_or_default();
     if node.is_empty() {
         return Err(Status::bad_request("Required value: target.name").into());
@@ -66,7 +70,7 @@ pub(crate) fn bind(
         status.remove("nominatedNodeName");
     }
     let old = Stored { object: pod, value: Some(old) };
-    PendingWrite::internal(*kind, old, new).finish(ctx, request, remarks)?;
+    PendingWrite::internal(*kind, old, new).finish(ctx, request, admission_output)?;
     Ok(success(201))
 }
 

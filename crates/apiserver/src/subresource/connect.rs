@@ -1,7 +1,7 @@
 //! Streams to containers: which node, pod and container a log, exec, attach or port-forward request means (K-06, K-07).
 
 use k8s_openapi::api::core::v1::Pod;
-use stead_api::{Remarks, Request, Resource, Status};
+use stead_api::{AdmissionOutput, Request, Resource, Status};
 use stead_json::{Value, json};
 use stead_kinds::Kind;
 
@@ -17,7 +17,7 @@ pub(crate) fn permit(
     head: &Head,
     request: &Request,
     kind: &Kind,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<Option<Value>, WriteError> {
     // Another server has run admission for the user before it passed the connection on.
     let is_concerned = !request.user.is_server() && unstored::is_concerned(&head.store.snapshot, request);
@@ -25,7 +25,7 @@ pub(crate) fn permit(
     let Some(options) = options(kind, resource, request) else { return Ok(None) };
     let sent = options.1.clone();
     let attributes = Attributes::of_subresource(request, *kind, "CONNECT", options)?;
-    let admitted = unstored::admit(head.place(), attributes, remarks)?;
+    let admitted = unstored::admit(head.place(), attributes, admission_output)?;
     Ok((admitted != sent).then_some(admitted))
 }
 

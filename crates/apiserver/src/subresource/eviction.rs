@@ -5,7 +5,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use stead_api::time::rfc3339;
-use stead_api::{Cause, LabelSelector, Object, Remarks, Request, Status};
+use stead_api::{AdmissionOutput, Cause, LabelSelector, Object, Request, Status};
 use stead_json::{Value, json};
 use stead_kinds::Kind;
 
@@ -29,7 +29,7 @@ pub(crate) fn evict(
     ctx: &mut Context,
     request: &Request,
     kind: &Kind,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<Reply, WriteError> {
     let resource = request.resource().ok_or_else(Status::method_not_allowed)?;
     let given = request.body["metadata"]["name"].as_str().unwrap_or_default();
@@ -41,7 +41,7 @@ pub(crate) fn evict(
     let object = found.ok_or_else(|| Status::not_found(kind.group, kind.plural, &resource.name))?;
     admission::node::restrict_removal(request, kind, &object, "evict")?;
     let attributes = Attributes::of_subresource(request, *kind, "CREATE", (EVICTION, request.body.clone()))?;
-    let body = unstored::admit(ctx.place(), attributes, remarks)?;
+    let body = unstored::admit(ctx.place(), attributes, admission_output)?;
     let mut options = DeleteOptions::read(&body["deleteOptions"], request)?;
     // Checked before the pod is changed: a rejected eviction must not change anything, and a granted one changes the
     // pod's resourceVersion.
@@ -162,9 +162,9 @@ fn write(
     new: Value,
 ) -> Result<Arc<Object>, Status> {
     let kind = ctx.registry.stored(storage).copied().ok_or_else(Status::no_such_path)?;
-    let mut remarks = Remarks::default();
+    let mut admission_output = AdmissionOutput::default();
     let old = Stored { object: old, value: None };
     let pending = PendingWrite::internal(kind, old, new);
-    let written = pending.finish(ctx, request, &mut remarks).map_err(WriteError::into_status)?;
+    let written = pending.finish(ctx, request, &mut admission_output).map_err(WriteError::into_status)?;
     Ok(written.object)
 }

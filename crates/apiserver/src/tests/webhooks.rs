@@ -1,7 +1,7 @@
 //! Admission webhooks, played by the test.
 
 use base64::Engine;
-use stead_api::Remarks;
+use stead_api::AdmissionOutput;
 use stead_api::webhook::ReviewResponse;
 use stead_json::{Value, json};
 
@@ -324,7 +324,7 @@ fn connections_are_looked_at_before_they_are_made() {
     assert_eq!((&asked["operation"], &asked["subResource"]), (&json!("CONNECT"), &json!("exec")));
     assert_eq!((&asked["kind"]["kind"], &asked["options"]), (&json!("PodExecOptions"), &Value::Null));
     let proxied = server.request(&format!("{path}/proxy/metrics"), "").expect("a request");
-    let plan = crate::permit_connection(&server.head(), server.now, &proxied, &mut Remarks::default())
+    let plan = crate::permit_connection(&server.head(), server.now, &proxied, &mut AdmissionOutput::default())
         .expect("somebody is asked");
     let asked: Value = serde_json::from_slice(&call(plan).questions[0].request).expect("JSON");
     assert_eq!(asked["object"], json!({"kind": "PodProxyOptions", "apiVersion": "v1", "path": "/metrics"}));

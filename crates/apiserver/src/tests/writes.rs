@@ -418,7 +418,7 @@ fn what_is_deprecated_or_ignored_is_told() {
     let mut server = Server::new();
     let told = |server: &mut Server, of: &str, body: Value| {
         let reply = server.reply(&format!("POST /api/v1/namespaces/default/{of}"), &body.to_string());
-        super::old::warnings(&reply)
+        super::removed_versions::warnings(&reply)
     };
     let service = json!({"metadata": {"name": "a"}, "spec": {"clusterIP": "None", "ports": [{"port": 80}],
         "externalIPs": ["192.0.2.1"], "trafficDistribution": "PreferClose"}});

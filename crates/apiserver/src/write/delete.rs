@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use stead_api::request::Propagation;
 use stead_api::time::rfc3339;
-use stead_api::{Errors, FieldPath, Object, Remarks, Request, Status};
+use stead_api::{AdmissionOutput, Errors, FieldPath, Object, Request, Status};
 use stead_json::{Value, json};
 use stead_kinds::{Kind, SchemaRef};
 
@@ -150,13 +150,13 @@ pub(crate) fn one(
     ctx: &mut Context,
     request: &Request,
     kind: &Kind,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<Reply, WriteError> {
     let resource = request.resource().ok_or_else(Status::method_not_allowed)?;
     let options = DeleteOptions::of(request)?;
     let found = ctx.store.snapshot().find(kind.storage, target::namespace_of(kind, resource), &resource.name).cloned();
     let object = found.ok_or_else(|| Status::not_found(kind.group, kind.plural, &resource.name))?;
-    permit(ctx, request, kind, &object, remarks)?;
+    permit(ctx, request, kind, &object, admission_output)?;
     let shown = conversion::shown(ctx.place(), request, kind, vec![Arc::clone(&object)])?;
     let deleted = delete(ctx, kind, object, &options)?;
     let deleted = match (&deleted, shown.first()) {
@@ -167,7 +167,7 @@ pub(crate) fn one(
     };
     let warns = kind.storage == "jobs.batch" && options.propagation.is_none();
     if warns {
-        remarks.warnings.insert(0, JOB_WARNING.to_owned());
+        admission_output.warnings.insert(0, JOB_WARNING.to_owned());
     }
     Ok(answer(kind, &deleted))
 }
@@ -193,7 +193,7 @@ pub(crate) fn collection(
     ctx: &mut Context,
     request: &Request,
     kind: &Kind,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<Reply, WriteError> {
     if kind.storage == "namespaces" {
         return Err(Status::method_not_allowed().into());
@@ -211,7 +211,7 @@ pub(crate) fn collection(
     let (objects, shown): (Vec<_>, Vec<_>) =
         objects.into_iter().zip(shown).filter(|(_, shown)| before.is_none() || selection.matches(shown)).unzip();
     let mut last = Vec::with_capacity(objects.len());
-    permit_all(ctx, request, kind, &objects, remarks)?;
+    permit_all(ctx, request, kind, &objects, admission_output)?;
     for (object, shown) in objects.into_iter().zip(shown) {
         let deleted = Arc::clone(delete(ctx, kind, object, &options)?.object());
         last.push(if kind.schema == SchemaRef::Custom { with_metadata(kind, &shown, &deleted)? } else { deleted });
@@ -242,7 +242,7 @@ fn permit(
     request: &Request,
     kind: &Kind,
     object: &Object,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<(), WriteError> {
     admission::node::restrict_removal(request, kind, object, "delete")?;
     if !unstored::is_concerned(ctx.store.snapshot(), request) {
@@ -254,7 +254,7 @@ fn permit(
         false => (ctx.registry.stored(kind.storage).copied().unwrap_or(*kind), object.value()),
     };
     match Attributes::deletion(request, of, (object, old), is_dry_run) {
-        Some(attributes) => unstored::admit(ctx.place(), attributes, remarks).map(drop),
+        Some(attributes) => unstored::admit(ctx.place(), attributes, admission_output).map(drop),
         None => Ok(()),
     }
 }
@@ -265,11 +265,11 @@ fn permit_all(
     request: &Request,
     kind: &Kind,
     objects: &[Arc<Object>],
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<(), WriteError> {
     let mut open = Vec::new();
     for object in objects {
-        match permit(ctx, request, kind, object, remarks) {
+        match permit(ctx, request, kind, object, admission_output) {
             Ok(()) => {}
             Err(WriteError::Asks(questions)) => open.extend(questions),
             Err(refused) => return Err(refused),

@@ -8,7 +8,7 @@ use std::any::Any;
 use std::sync::Arc;
 
 use stead_api::time::rfc3339;
-use stead_api::{Cause, Errors, Key, Object, Remarks, Request, Status};
+use stead_api::{AdmissionOutput, Cause, Errors, Key, Object, Request, Status};
 use stead_json::{Value, json};
 use stead_kinds::{Kind, Registry, ValidationScope};
 
@@ -45,27 +45,27 @@ impl PendingWrite {
         mut self,
         ctx: &mut Context,
         request: &Request,
-        remarks: &mut Remarks,
+        admission_output: &mut AdmissionOutput,
     ) -> Result<Written, WriteError> {
         self.check_namespace(ctx)?;
         self.keep_server_fields(ctx);
-        owners::keep_one_of_each(&mut self.new, "", remarks);
+        owners::keep_one_of_each(&mut self.new, "", admission_output);
         self.admit(ctx, request)?;
-        self.mutate(ctx, request, remarks)?;
-        owners::keep_one_of_each(&mut self.new, " after mutating admission happens", remarks);
+        self.mutate(ctx, request, admission_output)?;
+        owners::keep_one_of_each(&mut self.new, " after mutating admission happens", admission_output);
         // As upstream, before validating policies run. Also before the object is decoded, because nodes read the
         // generation from that.
         self.count_generation();
-        let typed = self.validate(ctx, remarks)?;
-        admission::check(ctx, request, &mut self, remarks)?;
-        policy::validate(ctx, request, &self, remarks)?;
+        let typed = self.validate(ctx, admission_output)?;
+        admission::check(ctx, request, &mut self, admission_output)?;
+        policy::validate(ctx, request, &self, admission_output)?;
         if !self.is_applied {
             managed_fields::track(ctx, request, &mut self);
         }
         if webhook::is_concerned(ctx.store.snapshot(), request)
             && let Some(attributes) = Attributes::of(request, &self)
         {
-            webhook::validate(ctx.place(), &attributes, remarks)?;
+            webhook::validate(ctx.place(), &attributes, admission_output)?;
         }
         if self.is_unchanged(ctx.registry) {
             let object = self.old.ok_or_else(|| Status::internal("an unchanged object has a stored version"))?;
@@ -104,18 +104,23 @@ impl PendingWrite {
     }
 
     /// Runs mutating policies and webhooks, and reinvokes earlier ones after changes.
-    fn mutate(&mut self, ctx: &mut Context, request: &Request, remarks: &mut Remarks) -> Result<(), WriteError> {
+    fn mutate(
+        &mut self,
+        ctx: &mut Context,
+        request: &Request,
+        admission_output: &mut AdmissionOutput,
+    ) -> Result<(), WriteError> {
         let mut course = webhook::Course::default();
         let mut is_changed = policy::mutate(ctx, request, self)?;
         self.fill_in_again(ctx.registry, is_changed);
-        if !webhook::mutate(ctx, request, self, &mut course, remarks)? {
+        if !webhook::mutate(ctx, request, self, &mut course, admission_output)? {
             return Ok(());
         }
         self.admit(ctx, request)?;
         is_changed = policy::mutate_again(ctx, request, self)?;
         self.fill_in_again(ctx.registry, is_changed);
         if course.goes_on(&self.new) {
-            webhook::mutate(ctx, request, self, &mut course, remarks)?;
+            webhook::mutate(ctx, request, self, &mut course, admission_output)?;
         }
         Ok(())
     }
@@ -210,7 +215,11 @@ impl PendingWrite {
     }
 
     /// Validates the object and reports all errors. Keeps the decoded object for readers.
-    fn validate(&self, ctx: &Context, remarks: &mut Remarks) -> Result<Arc<dyn Any + Send + Sync>, Status> {
+    fn validate(
+        &self,
+        ctx: &Context,
+        admission_output: &mut AdmissionOutput,
+    ) -> Result<Arc<dyn Any + Send + Sync>, Status> {
         let typed = (self.kind.hooks.decode)(&self.new).map_err(|why| {
             let (kind, version) = (self.kind.kind, self.kind.version);
             Status::bad_request(format!("{kind} in version \"{version}\" cannot be handled as a {kind}: {why}"))
@@ -223,7 +232,7 @@ impl PendingWrite {
             warnings.clear();
             errors = self.mistakes(ctx, &*typed, (Some(&old), &old_value), &mut warnings);
         }
-        remarks.warnings.extend(warnings);
+        admission_output.warnings.extend(warnings);
         if errors.is_empty() { Ok(typed) } else { Err(self.invalid(errors)) }
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use stead_api::webhook::{Replay, ReviewRequest};
-use stead_api::{Remarks, Request, Resource, Status, Verb};
+use stead_api::{AdmissionOutput, Request, Resource, Status, Verb};
 
 use crate::admission::webhook;
 use crate::auth::access;
@@ -62,18 +62,23 @@ pub(crate) fn read(head: &Head, now: Timestamp, request: &Request) -> Reply {
     if request.replay.as_ref().is_some_and(|replay| !replay.asks_nobody && left(request, replay, now).is_none()) {
         return too_late();
     }
-    let mut remarks = Remarks::about(request);
-    let reply = read::serve(head, now, request, &mut remarks);
-    reply.unwrap_or_else(|error| reply_to(error, now, request)).with_remarks(remarks)
+    let mut admission_output = AdmissionOutput::about(request);
+    let reply = read::serve(head, now, request, &mut admission_output);
+    reply.unwrap_or_else(|error| reply_to(error, now, request)).with_remarks(admission_output)
 }
 
 /// Authorization and admission of a connection that `serve_read` does not handle. Returns a rejection, webhook calls,
 /// or nothing.
-pub fn permit_connection(head: &Head, now: Timestamp, request: &Request, remarks: &mut Remarks) -> Option<Reply> {
+pub fn permit_connection(
+    head: &Head,
+    now: Timestamp,
+    request: &Request,
+    admission_output: &mut AdmissionOutput,
+) -> Option<Reply> {
     let resource = request.resource()?;
     let kind = head.registry.find(&resource.group, &resource.version, &resource.plural)?;
     let permitted = access::authorize_request(&head.store.snapshot, request).map_err(WriteError::from);
-    let permitted = permitted.and_then(|()| connect::permit(head, request, kind, remarks));
+    let permitted = permitted.and_then(|()| connect::permit(head, request, kind, admission_output));
     permitted.err().map(|error| reply_to(error, now, request))
 }
 

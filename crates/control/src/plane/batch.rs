@@ -10,7 +10,7 @@ use stead_store::Event;
 
 use super::RequestId;
 use crate::effect::Effect;
-use crate::parking::CallId;
+use crate::pending_webhooks::CallId;
 
 /// The writes of a step, and the outputs that may leave the control plane once the writes are on disk.
 #[must_use]

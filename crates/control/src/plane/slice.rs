@@ -71,7 +71,7 @@ impl Plane {
         self.started.get_or_insert(self.now);
         self.queue.begin(self.now);
         self.store.pass(self.now);
-        for request in self.parking.due_notes(self.now) {
+        for request in self.pending_webhooks.due_notes(self.now) {
             self.write_note(&request);
         }
         self.dispatch(None);
@@ -95,11 +95,11 @@ impl Plane {
                 self.queue.failed(item, self.now);
                 continue;
             }
-            if let Some(until) = self.parking.waits_until(&item) {
+            if let Some(until) = self.pending_webhooks.waits_until(&item) {
                 self.queue.wake_later(item, until);
                 continue;
             }
-            let now = self.parking.began(&item).unwrap_or(self.now);
+            let now = self.pending_webhooks.began(&item).unwrap_or(self.now);
             let writes_max = usize::try_from((end - before) / WRITE_COST).unwrap_or(usize::MAX).max(1);
             let view = View { now, memory: self.memory(&item), writes_max, ..self.view() };
             let plan = (self.controllers[item.0].reconcile)(&view, &item.1);
@@ -144,7 +144,7 @@ impl Plane {
                     }
                 }
                 Ok(Applied::NeedsWebhooks(call)) => {
-                    let until = self.parking.park(item, call, self.now);
+                    let until = self.pending_webhooks.defer(item, call, self.now);
                     return self.queue.wake_later(item.clone(), until);
                 }
                 Err(status) => {
@@ -160,11 +160,11 @@ impl Plane {
                 }
             }
             if actions.peek().is_some() && self.spent() >= end {
-                self.parking.forget(item);
+                self.pending_webhooks.forget(item);
                 return self.queue.wake(item.clone());
             }
         }
-        self.parking.forget(item);
+        self.pending_webhooks.forget(item);
         for note in &plan.events {
             self.record(item.0, note);
         }

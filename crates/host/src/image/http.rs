@@ -18,7 +18,7 @@ use ureq::{Agent, Body, Proxy};
 use crate::image::ImageError;
 use crate::image::proxy::Proxies;
 use crate::image::tls::TlsConnector;
-use crate::image::trust;
+use crate::image::transport;
 
 const REDIRECTS_MAX: usize = 10;
 const EXPLANATION_BYTES_MAX: u64 = 16 << 10;
@@ -96,7 +96,7 @@ impl Client {
                         Method::Head => "Head",
                         Method::Post(_) => "Post",
                     };
-                    let why = |e| format!("failed to do request: {verb} \"{url}\": {}", trust::describe_error(&e));
+                    let why = |e| format!("failed to do request: {verb} \"{url}\": {}", transport::describe_error(&e));
                     return outcome.map_err(|e| ImageError::Unreachable(why(e)));
                 }
             }

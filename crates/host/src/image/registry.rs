@@ -19,7 +19,7 @@ use crate::image::ImageError;
 use crate::image::http::{Client, Method, RetryPolicy, explain};
 use crate::image::load::{Descriptor, Manifest};
 use crate::image::sha256;
-use crate::image::trust::{self, Transport};
+use crate::image::transport::{self, Transport};
 
 const DOCUMENT_BYTES_MAX: u64 = 16 << 20;
 
@@ -45,7 +45,7 @@ impl Registry {
         retry: RetryPolicy,
     ) -> Result<Registry, ImageError> {
         let host = if name.registry == "docker.io" { "registry-1.docker.io" } else { &name.registry };
-        let Transport { scheme, tls } = trust::transport(host, certs, insecure)?;
+        let Transport { scheme, tls } = transport::transport(host, certs, insecure)?;
         Ok(Registry {
             client: Client::new(tls, retry),
             base: format!("{scheme}://{host}/v2/{}", name.repository),
@@ -111,7 +111,7 @@ impl Registry {
                 }
                 Err(_) if tries < self.client.retry.tries => tries += 1,
                 Err(e) => {
-                    let why = trust::describe_error(&e);
+                    let why = transport::describe_error(&e);
                     return Err(ImageError::Unreachable(format!("failed to read the registry's answer: {why}")));
                 }
             }

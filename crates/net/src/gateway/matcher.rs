@@ -34,7 +34,7 @@ enum Text {
 }
 
 /// A request as matches see it.
-pub struct Asked<'a> {
+pub struct MatchedRequest<'a> {
     pub method: &'a str,
     /// As `ingress::path::normalize` gives it.
     pub path: &'a str,
@@ -89,7 +89,7 @@ impl Match {
         (kind, Reverse(length), self.method.is_none(), Reverse(self.headers.len()), Reverse(self.query.len()))
     }
 
-    pub fn is_for(&self, asked: &Asked) -> bool {
+    pub fn is_for(&self, asked: &MatchedRequest) -> bool {
         self.path.matcher.matches(asked.path)
             && self.method.as_ref().is_none_or(|method| method == asked.method)
             && self.headers.iter().all(|(name, text)| (asked.header)(name).is_some_and(|value| text.matches(&value)))

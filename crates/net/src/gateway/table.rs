@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use super::attach::covers;
-use super::matcher::{Asked, Match, Rank};
+use super::matcher::{Match, MatchedRequest, Rank};
 use super::rule::Rule;
 use crate::ingress::{self, Backend, Certificate};
 
@@ -117,7 +117,7 @@ impl Hosts {
     }
 
     /// The first rule that a request fits. The closest host comes first.
-    pub fn find(&self, host: &str, asked: &Asked) -> Option<Found<'_>> {
+    pub fn find(&self, host: &str, asked: &MatchedRequest) -> Option<Found<'_>> {
         let suffixes = host.match_indices('.').filter(|(dot, _)| *dot > 0).map(|(dot, _)| &host[dot..]);
         let wildcards = suffixes.filter_map(|suffix| self.wildcard.get(suffix));
         let lists = self.exact.get(host).into_iter().chain(wildcards).chain([&self.any]);

@@ -46,7 +46,7 @@ fn lead(table: &Table, line: &str) -> String {
     let header = |name: &str| headers.iter().find(|(known, _)| *known == name).map(|(_, value)| Cow::Borrowed(*value));
     let door = table.doors.get(&(ADDRESS.into(), 80)).expect("the Gateway has a door");
     let Some(listener) = door.listener(host) else { return "no listener".into() };
-    let Some(found) = listener.hosts.find(host, &Asked { method, path, query, header: &header }) else {
+    let Some(found) = listener.hosts.find(host, &MatchedRequest { method, path, query, header: &header }) else {
         return "404".into();
     };
     let pods = |route: &std::sync::Arc<crate::ingress::Route>| match table.backends.backend(route.goal) {

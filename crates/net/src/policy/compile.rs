@@ -149,7 +149,8 @@ impl Policy {
         let policy = object.view::<NetworkPolicy>();
         let none = NetworkPolicySpec::default();
         let spec = policy.spec.as_ref().unwrap_or(&none);
-        let mut draft = Draft { family, namespace: Arc::clone(&object.key.namespace), groups: BTreeMap::new() };
+        let mut builder =
+            PolicyBuilder { family, namespace: Arc::clone(&object.key.namespace), groups: BTreeMap::new() };
         let types = spec.policy_types.iter().flatten().collect::<Vec<_>>();
         // By default every policy is about ingress, and about egress if it has rules for that.
         let has_egress = spec.egress.as_ref().is_some_and(|rules| !rules.is_empty());
@@ -158,18 +159,18 @@ impl Policy {
         let ingress = is_about("Ingress", true).then(|| {
             let mut ingress = Ingress::default();
             for rule in spec.ingress.iter().flatten() {
-                draft.ingress(list(&rule.from), list(&rule.ports), &mut ingress);
+                builder.ingress(list(&rule.from), list(&rule.ports), &mut ingress);
             }
             ingress
         });
         let egress = is_about("Egress", has_egress).then(|| {
             let mut allowed = BTreeSet::new();
             for rule in spec.egress.iter().flatten() {
-                draft.egress(list(&rule.to), list(&rule.ports), &mut allowed);
+                builder.egress(list(&rule.to), list(&rule.ports), &mut allowed);
             }
             Arc::new(allowed)
         });
-        Policy { selects: selector(spec.pod_selector.as_ref()), ingress, egress, groups: draft.groups }
+        Policy { selects: selector(spec.pod_selector.as_ref()), ingress, egress, groups: builder.groups }
     }
 
     pub fn selects(&self, pod: &Pod) -> bool {
@@ -195,7 +196,7 @@ impl Policy {
 }
 
 /// A policy in the making.
-struct Draft {
+struct PolicyBuilder {
     family: IpFamily,
     namespace: Arc<str>,
     groups: BTreeMap<GroupId, Group>,
@@ -208,7 +209,7 @@ enum Side {
     Pods(Group),
 }
 
-impl Draft {
+impl PolicyBuilder {
     fn ingress(&mut self, from: &[NetworkPolicyPeer], ports: &[NetworkPolicyPort], into: &mut Ingress) {
         let ports = read_ports(ports);
         for side in self.sides(from) {

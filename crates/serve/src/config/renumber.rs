@@ -15,7 +15,7 @@ use stead_json::Value;
 use super::Config;
 use super::settle::{moved, moved_range};
 use crate::store::disk::{Disk, Restored};
-use crate::store::encryption::Seal;
+use crate::store::encryption::Encryption;
 
 /// The paths of allocated addresses; `*` means each element of a list.
 const PLACES: &[(&str, &[&str])] = &[
@@ -49,8 +49,8 @@ pub fn renumber(dir: &Path, config: &Config) -> Result<()> {
         .map(|(old, new)| vec![(old.services, new.services), (old.pods, new.pods)]);
     let ranges =
         Move { ranges: [(services, config.service_cidr), (pods, config.pod_cidr)], ipv6: ipv6.unwrap_or_default() };
-    let seal = config.encryption_config.as_deref().map(Seal::load).transpose()?.map(Arc::new);
-    let (mut disk, Restored { revision, records }) = Disk::open(&store, seal)?;
+    let encryption = config.encryption_config.as_deref().map(Encryption::load).transpose()?.map(Arc::new);
+    let (mut disk, Restored { revision, records }) = Disk::open(&store, encryption)?;
     let next = revision + 1;
     let mut writes = Vec::new();
     for record in records {

@@ -1,4 +1,4 @@
-//! A request to a Gateway from its head to its answer: find the listener and the rule, apply the filters, pass it on.
+//! Answers a request to a Gateway: finds the listener and the rule, applies the filters and forwards the request.
 
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use http::uri::PathAndQuery;
 use http::{Request, Response, StatusCode, Uri};
 use hyper::body::{Body, Incoming};
-use stead_net::gateway::{Asked, Came, Door, Found, Goal, Place, Served, Table, changed, location};
+use stead_net::gateway::{Came, Door, Found, Goal, MatchedRequest, Place, Served, Table, changed, location};
 use stead_net::ingress::Ticket;
 use tokio::time::{Instant, timeout_at};
 
@@ -89,10 +89,10 @@ fn find<'a>(listener: &'a Served, host: &str, asked: &ClientRequest) -> Option<F
         Some(values.fold(Cow::Borrowed(first), |all, value| Cow::Owned(format!("{all},{value}"))))
     };
     let (method, query) = (asked.parts.method.as_str(), asked.parts.uri.query().unwrap_or_default());
-    listener.hosts.find(host, &Asked { method, path: asked.path(), query, header: &header })
+    listener.hosts.find(host, &MatchedRequest { method, path: asked.path(), query, header: &header })
 }
 
-/// The target of a request: that of the client's cookie, else one by chance, each as often as its weight says. None: nowhere.
+/// The target of a request: that of the client's cookie, else one at random, each as often as its weight says. None: nowhere.
 fn choose(worker: &Worker, table: &Table, goal: &Goal, asked: &ClientRequest) -> Option<usize> {
     let targets = &goal.rule.targets;
     let known = targets.first().map(|target| &target.options.affinity).filter(|affinity| affinity.is_on);
@@ -105,7 +105,7 @@ fn choose(worker: &Worker, table: &Table, goal: &Goal, asked: &ClientRequest) ->
         }
     }
     let sum: u64 = targets.iter().map(|target| u64::from(target.weight)).sum();
-    let mut rest = worker.chance().checked_rem(sum)?;
+    let mut rest = worker.random().checked_rem(sum)?;
     let place = targets.iter().position(|target| {
         let is_it = rest < u64::from(target.weight);
         rest = rest.saturating_sub(u64::from(target.weight));

@@ -30,7 +30,7 @@ pub fn send(
     let mut taps = Taps::default();
     for copy in goal.copies.iter().filter(|copy| copy.target.is_none_or(|target| target == place)) {
         let (share, all) = copy.share;
-        if worker.chance() % u64::from(all) >= u64::from(share) {
+        if worker.random() % u64::from(all) >= u64::from(share) {
             continue;
         }
         let Some(seat) = Seat::take() else { return };

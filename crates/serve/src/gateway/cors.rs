@@ -1,4 +1,4 @@
-//! What browsers are told about pages of other origins, as the CORS filter says.
+//! The CORS filter of HTTPRoutes.
 
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,

@@ -1,4 +1,4 @@
-//! Which certificate a client of a Gateway is shown: one of the listener whose hostname is the closest to the name that it asks for.
+//! Chooses a Gateway's certificate: that of the listener whose hostname matches the client's SNI name best.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

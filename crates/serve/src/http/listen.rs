@@ -45,7 +45,7 @@ fn connections_max(server: &Server) -> usize {
     if setrlimit(Resource::Nofile, more).is_ok() {
         files = more;
     }
-    let by_memory = server.plane.passing().request_bytes() / CONNECTION_BYTES;
+    let by_memory = server.plane.request_memory().request_bytes() / CONNECTION_BYTES;
     usize::try_from((files.current.unwrap_or(u64::MAX) / 2).min(by_memory)).unwrap_or(usize::MAX)
 }
 

@@ -16,7 +16,7 @@ use http::request::Parts;
 use http::{HeaderMap, Method, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use stead_api::{Remarks, Request, Status};
+use stead_api::{AdmissionOutput, Request, Status};
 use stead_apiserver::{ProxiedServer, ProxyPlan};
 use tokio::sync::mpsc;
 
@@ -39,12 +39,12 @@ pub async fn serve(
     server: &Arc<Server>,
     request: &Request,
     (parts, body): (Parts, Incoming),
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<Response<Out>, Status> {
     static TURN: AtomicUsize = AtomicUsize::new(0);
     let turn = TURN.fetch_add(1, Ordering::Relaxed);
     let head = server.plane.head();
-    crate::outbound::webhooks::permit(server, &head, request, remarks).await?;
+    crate::outbound::webhooks::permit(server, &head, request, admission_output).await?;
     let ProxyPlan { server: target, prefix, path } = stead_apiserver::proxy(&head, request, parts.uri.path(), turn)?;
     drop(head);
     let (scheme, authority) = match target {

@@ -12,7 +12,7 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use stead_api::{Remarks, Request, Status, Verb};
+use stead_api::{AdmissionOutput, Request, Status, Verb};
 use stead_apiserver::{LogQuery, Reply, StreamPlan};
 use stead_host::log::{LogFollow, LogOptions};
 use stead_host::{ExecRequest, Host, Streams as HostStreams};
@@ -46,17 +46,17 @@ pub async fn upgrade(
     server: &Arc<Server>,
     request: &Request,
     mut parts: http::request::Parts,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<Response<Out>, Status> {
     let (reply, notes) = crate::outbound::webhooks::read(server, &server.plane.head(), request).await.split();
-    remarks.notes = notes;
+    admission_output.annotations = notes;
     let plan = match reply {
         Reply::Stream(mut plan) => {
-            remarks.warnings = std::mem::take(&mut plan.warnings);
+            admission_output.warnings = std::mem::take(&mut plan.warnings);
             *plan
         }
         Reply::Failure { status, warnings } => {
-            remarks.warnings = warnings;
+            admission_output.warnings = warnings;
             return Err(*status);
         }
         _ => return Err(Status::no_such_path()),

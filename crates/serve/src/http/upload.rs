@@ -16,7 +16,7 @@ use hyper::body::Incoming;
 use stead_api::Status;
 use stead_apiserver::codec::body::BODY_BYTES_MAX;
 
-use crate::plane_thread::{Passing, Reservation};
+use crate::plane_thread::{RequestMemory, Reservation};
 
 /// How long a client can take to send a body.
 const ARRIVAL: Duration = Duration::from_secs(60);
@@ -55,10 +55,10 @@ impl Upload {
     ///
     /// # Errors
     /// 413 if it is too long, 408 if it takes too long, 429 if other requests use the memory.
-    pub async fn read(mut self, passing: &Passing) -> Result<(Bytes, Reservation), Status> {
+    pub async fn read(mut self, request_memory: &RequestMemory) -> Result<(Bytes, Reservation), Status> {
         match self.peeked.take() {
             Some(read) => Ok(read),
-            None => self.receive(passing).await,
+            None => self.receive(request_memory).await,
         }
     }
 
@@ -66,12 +66,12 @@ impl Upload {
     ///
     /// # Errors
     /// As `read`.
-    pub async fn peek(&mut self, passing: &Passing) -> Result<Bytes, Status> {
-        let read = self.receive(passing).await?;
+    pub async fn peek(&mut self, request_memory: &RequestMemory) -> Result<Bytes, Status> {
+        let read = self.receive(request_memory).await?;
         Ok(self.peeked.insert(read).0.clone())
     }
 
-    async fn receive(&mut self, passing: &Passing) -> Result<(Bytes, Reservation), Status> {
+    async fn receive(&mut self, request_memory: &RequestMemory) -> Result<(Bytes, Reservation), Status> {
         let Some(body) = self.body.as_mut().filter(|body| !body.is_end_stream()) else {
             return Ok((Bytes::new(), Reservation::default()));
         };
@@ -80,7 +80,7 @@ impl Upload {
         }
         self.waits = false;
         let length = body.size_hint().upper().map_or(BODY_BYTES_MAX, |length| length as usize);
-        let place = passing.receive(length).await?;
+        let place = request_memory.receive(length).await?;
         let read = tokio::time::timeout(ARRIVAL, Limited::new(&mut *body, BODY_BYTES_MAX).collect()).await;
         let bytes = match read {
             Ok(Ok(collected)) => collected.to_bytes(),
@@ -89,7 +89,7 @@ impl Upload {
             Err(_) => return Err(Status::new(408, "Timeout", "the body did not arrive in time")),
         };
         self.body = None;
-        let place = passing.enter(place, bytes.len()).await;
+        let place = request_memory.enter(place, bytes.len()).await;
         Ok((bytes, place))
     }
 }

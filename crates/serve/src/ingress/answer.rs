@@ -1,4 +1,4 @@
-//! A request to the Ingress proxy from its head to its answer: find the rule, turn away or redirect who is not to come in, pass on the rest.
+//! Answers a request to the Ingress proxy: finds the rule, then refuses, redirects or forwards the request.
 //!
 //! Status codes and the order of the checks are nginx's.
 

@@ -1,4 +1,4 @@
-//! Who may come in: passwords (`auth-type: basic`), and another server's word for it (`auth-url`).
+//! Authenticates clients of an Ingress, by password (`auth-type: basic`) or at another server (`auth-url`).
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Bodies on their way through the Ingress proxy: piece by piece, with limits for their length and for silence.
+//! Streams request and response bodies through the Ingress proxy, with limits for their length and for idle time.
 
 use std::cell::Cell;
 use std::future::Future;

@@ -1,4 +1,4 @@
-//! Carries a client's connection, in HTTP/1 or HTTP/2, to its end.
+//! Serves a client's connection, in HTTP/1 or HTTP/2.
 //!
 //! An HTTP/1 connection that has been idle for a second gives up its parser and buffers, some twenty kilobytes, and gets new ones with its
 //! next request. One timer for each connection does that and ends it after `HEAD`, so a request costs no timer of its own.
@@ -40,7 +40,7 @@ pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Stream for T {}
 
 /// Answers each request of a connection. What a client does wrong ends its connection; there is nobody else to tell.
-pub async fn carry<F: Future<Output = Result<Response<Answer>, Infallible>> + 'static>(
+pub async fn serve_connection<F: Future<Output = Result<Response<Answer>, Infallible>> + 'static>(
     stream: impl Stream,
     answer: impl Fn(Request<Incoming>) -> F + 'static,
 ) {
@@ -50,15 +50,15 @@ pub async fn carry<F: Future<Output = Result<Response<Answer>, Infallible>> + 's
         let Ok(true) = timeout_at(deadline, poll_fn(|cx| wire.poll_more(cx))).await else { return };
     }
     if wire.unread.starts_with(HTTP2_PREFACE) {
-        return Box::pin(carry_http2(wire, answer)).await;
+        return Box::pin(serve_http2(wire, answer)).await;
     }
-    while let Some(idle) = Box::pin(carry_http1(wire, &answer, &mut deadline)).await {
+    while let Some(idle) = Box::pin(serve_http1(wire, &answer, &mut deadline)).await {
         wire = idle;
         let Ok(true) = timeout_at(deadline, poll_fn(|cx| wire.poll_more(cx))).await else { return };
     }
 }
 
-async fn carry_http2<F: Future<Output = Result<Response<Answer>, Infallible>> + 'static>(
+async fn serve_http2<F: Future<Output = Result<Response<Answer>, Infallible>> + 'static>(
     wire: Wire<impl Stream>,
     answer: impl Fn(Request<Incoming>) -> F + 'static,
 ) {
@@ -68,7 +68,7 @@ async fn carry_http2<F: Future<Output = Result<Response<Answer>, Infallible>> + 
 }
 
 /// Returns the connection once it is idle, with what has come of the next request. `deadline` is when that has to be complete.
-async fn carry_http1<S: Stream, F: Future<Output = Result<Response<Answer>, Infallible>>>(
+async fn serve_http1<S: Stream, F: Future<Output = Result<Response<Answer>, Infallible>>>(
     wire: Wire<S>,
     answer: &impl Fn(Request<Incoming>) -> F,
     deadline: &mut Instant,
@@ -237,7 +237,7 @@ mod tests {
             .build_local(Default::default());
         runtime.unwrap().block_on(async {
             let (near, far) = tokio::io::duplex(1024);
-            tokio::task::spawn_local(carry(far, |request| async move {
+            tokio::task::spawn_local(serve_connection(far, |request| async move {
                 let times = request.uri().query().map_or(1, |times| times.parse().unwrap());
                 let text = request.uri().path().repeat(times);
                 // As a pod that answers before it has read everything.

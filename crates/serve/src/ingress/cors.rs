@@ -1,4 +1,4 @@
-//! What browsers are told about pages of other origins.
+//! The CORS headers of Ingresses (`enable-cors`).
 
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,

@@ -1,4 +1,4 @@
-//! Passing a request on to a pod, and its answer back.
+//! Forwards a request to a pod, and returns its response.
 //!
 //! A pod that does not take the connection is left out, and the next one asked. What may have been read by a pod is not sent again, but for
 //! requests that change nothing and came over a connection which the pod was just closing.
@@ -19,12 +19,12 @@ use super::answer::{ClientRequest, page};
 use super::bodies::{Answer, Download, Phase, Progress, Taps, Upload};
 use super::headers::{UpstreamNames, strip, tell, upgrade_of};
 use super::limits::Seat;
-use super::pool::{Line, NoLine, Returning};
+use super::pool::{ConnectError, PodConnection, Returning};
 use super::tunnel;
 use super::worker::Worker;
 
 /// A pod, and what the client is told of the choice.
-struct Aim {
+struct Upstream {
     address: SocketAddr,
     identity: u64,
     cookie: Option<HeaderValue>,
@@ -60,11 +60,11 @@ pub async fn forward(
         Some(place) => {
             let server = worker.shared.server.upgrade();
             let found = Box::pin(worker.names.find(server.as_deref(), place, options.connect_timeout)).await;
-            found.map(|address| Aim { address, identity: 0, cookie: None })
+            found.map(|address| Upstream { address, identity: 0, cookie: None })
         }
         None => choose(worker, route, &backend, asked, &client, &failed),
     };
-    let Some(mut aim) = first else {
+    let Some(mut upstream) = first else {
         return page(StatusCode::SERVICE_UNAVAILABLE);
     };
     let wanted = upgrade_of(&asked.parts.headers, asked.parts.version);
@@ -84,21 +84,23 @@ pub async fn forward(
     let mut last = StatusCode::BAD_GATEWAY;
     // One more for a connection that its pod was just closing.
     for _ in 0..=options.tries.min(backend.all().count() as u32) {
-        let line = match worker.pool.line(aim.address, options.protocol, options.connect_timeout).await {
+        let line = match worker.pool.line(upstream.address, options.protocol, options.connect_timeout).await {
             Ok(line) => line,
             Err(why) => {
-                last = if why == NoLine::Late { StatusCode::GATEWAY_TIMEOUT } else { StatusCode::BAD_GATEWAY };
-                failed.push(aim.identity);
+                last = if why == ConnectError::Late { StatusCode::GATEWAY_TIMEOUT } else { StatusCode::BAD_GATEWAY };
+                failed.push(upstream.identity);
                 let Some(next) = choose(worker, route, &backend, asked, &client, &failed) else { break };
-                aim = next;
+                upstream = next;
                 continue;
             }
         };
         let Some(mut request) = waiting.take() else { break };
-        address(&mut request, &line, aim.address, options.protocol);
+        address(&mut request, &line, upstream.address, options.protocol);
         let again = original.as_ref().filter(|_| line.is_used());
         match wait(worker, line, request, options, &progress).await {
-            Ok((answer, line)) => return pass_back(answer, line, options, aim.cookie, (switching, progress, seat)),
+            Ok((answer, line)) => {
+                return pass_back(answer, line, options, upstream.cookie, (switching, progress, seat));
+            }
             Err(Lost::Broken(Some(unsent))) => waiting = Some(*unsent),
             Err(Lost::Broken(None)) => {
                 let Some(headers) = again else { break };
@@ -134,7 +136,7 @@ fn variant(
             return Some(Arc::clone(backend));
         }
     }
-    let is_for = canary.is_for(|name| asked.header(name), |name| asked.cookie(name), worker.chance());
+    let is_for = canary.is_for(|name| asked.header(name), |name| asked.cookie(name), worker.random());
     if is_for { other.filter(|backend| !backend.open().is_empty()).or(main) } else { main }.cloned()
 }
 
@@ -146,16 +148,16 @@ fn choose(
     asked: &ClientRequest,
     client: &Client,
     failed: &[u64],
-) -> Option<Aim> {
+) -> Option<Upstream> {
     let options = &route.settings.options;
-    let plain = |endpoint: &Endpoint| Aim { address: endpoint.address, identity: endpoint.identity, cookie: None };
+    let plain = |endpoint: &Endpoint| Upstream { address: endpoint.address, identity: endpoint.identity, cookie: None };
     if let Some(pod) = &options.pod {
         let host = asked.host();
         let name = pod.replace('*', host.split('.').next().unwrap_or_default());
         return backend.of_pod(&name).filter(|endpoint| !failed.contains(&endpoint.identity)).map(plain);
     }
     if options.affinity.is_on {
-        let choice = backend.sticky(&options.affinity, client.ticket, (worker.turn(), worker.chance()), failed)?;
+        let choice = backend.sticky(&options.affinity, client.ticket, (worker.turn(), worker.random()), failed)?;
         let cookie = choice.ticket.and_then(|ticket| {
             let expires = options.affinity.expires.map(in_seconds);
             let agent = client.agent.as_ref().and_then(|agent| agent.to_str().ok());
@@ -163,7 +165,7 @@ fn choose(
             HeaderValue::from_str(&set_cookie(&options.affinity, ticket, route.cookie_path(), expires.as_deref(), seen))
                 .ok()
         });
-        return Some(Aim { cookie, ..plain(choice.endpoint) });
+        return Some(Upstream { cookie, ..plain(choice.endpoint) });
     }
     let key = options.hash_by.map(|by| match by {
         HashBy::Address => digest(&asked.peer.address.to_string()),
@@ -203,7 +205,7 @@ pub fn head(worker: &Worker, route: &Route, asked: &mut ClientRequest, wanted: O
         headers.insert(UPGRADE, protocol.clone());
     }
     let told = UpstreamNames { vhost: options.upstream_vhost.as_deref(), prefix: options.forwarded_prefix.as_deref() };
-    tell(&mut headers, asked.peer, &asked.authority, told, [worker.chance(), worker.chance()]);
+    tell(&mut headers, asked.peer, &asked.authority, told, [worker.random(), worker.random()]);
     let mut request = Request::new(());
     *request.method_mut() = asked.parts.method.clone();
     *request.uri_mut() = uri;
@@ -212,8 +214,8 @@ pub fn head(worker: &Worker, route: &Route, asked: &mut ClientRequest, wanted: O
 }
 
 /// HTTP/2 names the server in the address, HTTP/1.1 in a header.
-pub fn address(request: &mut Request<Upload>, line: &Line, address: SocketAddr, protocol: Protocol) {
-    let Line::Many(_) = line else { return };
+pub fn address(request: &mut Request<Upload>, line: &PodConnection, address: SocketAddr, protocol: Protocol) {
+    let PodConnection::Many(_) = line else { return };
     if request.uri().authority().is_some() {
         // It is sent again.
         return;
@@ -238,7 +240,7 @@ enum Lost {
 /// Sends a request and waits for the answer's head, for as long as something moves.
 async fn wait(
     worker: &Worker,
-    line: Line,
+    line: PodConnection,
     request: Request<Upload>,
     options: &Options,
     progress: &Progress,

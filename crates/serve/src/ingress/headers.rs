@@ -1,4 +1,4 @@
-//! What a pod is told of who asks, in the headers that ingress-nginx sets.
+//! Sets the headers that describe the client to the pod, as ingress-nginx does.
 
 use http::header::{
     CONNECTION, EXPECT, HOST, HeaderName, HeaderValue, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, TE, TRAILER,
@@ -42,8 +42,8 @@ pub fn strip(headers: &mut HeaderMap) {
     }
 }
 
-/// Puts in what the pod is told. `authority` is the host that the client named, `chance` makes a number for the request.
-pub fn tell(headers: &mut HeaderMap, peer: &Peer, authority: &HeaderValue, own: UpstreamNames, chance: [u64; 2]) {
+/// Puts in what the pod is told. `authority` is the host that the client named, `random` makes a number for the request.
+pub fn tell(headers: &mut HeaderMap, peer: &Peer, authority: &HeaderValue, own: UpstreamNames, random: [u64; 2]) {
     headers.reserve(ADDED);
     if let Some(before) = headers.remove(FOR) {
         headers.insert(ORIGINAL_FOR, before);
@@ -55,7 +55,7 @@ pub fn tell(headers: &mut HeaderMap, peer: &Peer, authority: &HeaderValue, own: 
     headers.remove(EXPECT);
     headers.remove(PROXY);
     if !headers.contains_key(REQUEST_ID)
-        && let Ok(id) = HeaderValue::from_bytes(&hex_digits(chance))
+        && let Ok(id) = HeaderValue::from_bytes(&hex_digits(random))
     {
         headers.insert(REQUEST_ID, id);
     }

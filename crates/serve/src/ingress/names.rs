@@ -1,4 +1,4 @@
-//! Servers that Ingresses name and that are no pods of their backend.
+//! Resolves the names of servers that are not pods of a backend, such as those of ExternalName Services.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -14,11 +14,11 @@ use crate::Server;
 const FRESH: Duration = Duration::from_secs(5);
 const NAMES_MAX: usize = 256;
 
-type Known = HashMap<(String, u16), (SocketAddr, Instant)>;
+type Resolved = HashMap<(String, u16), (SocketAddr, Instant)>;
 
 /// The addresses that a worker found lately.
 #[derive(Default)]
-pub struct Names(RefCell<Known>);
+pub struct Names(RefCell<Resolved>);
 
 impl Names {
     /// None: nobody knows the name, or nobody says so in time.

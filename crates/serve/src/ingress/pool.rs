@@ -41,7 +41,7 @@ pub struct Pool {
 }
 
 /// A connection that is ready for a request.
-pub enum Line {
+pub enum PodConnection {
     One { sender: http1::SendRequest<Upload>, place: Backend, is_used: bool },
     Many(http2::SendRequest<Upload>),
 }
@@ -55,7 +55,7 @@ pub struct Returning {
 
 /// Why there is no connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoLine {
+pub enum ConnectError {
     Refused,
     Late,
 }
@@ -69,23 +69,28 @@ pub struct NoAnswer {
 impl Pool {
     /// # Errors
     /// When the pod does not take the connection, or not in time.
-    pub async fn line(&self, address: SocketAddr, protocol: Protocol, within: Duration) -> Result<Line, NoLine> {
+    pub async fn line(
+        &self,
+        address: SocketAddr,
+        protocol: Protocol,
+        within: Duration,
+    ) -> Result<PodConnection, ConnectError> {
         let place = (address, protocol as u8);
         let is_h2 = matches!(protocol, Protocol::Grpc | Protocol::Grpcs);
         if is_h2 {
             let shared = self.shared.borrow().get(&place).filter(|sender| !sender.is_closed()).cloned();
             if let Some(sender) = shared {
-                return Ok(Line::Many(sender));
+                return Ok(PodConnection::Many(sender));
             }
         }
         while let Some(mut sender) = self.take(&place) {
             // It is ready at once, or closes.
             if sender.is_ready() || matches!(timeout(within, sender.ready()).await, Ok(Ok(()))) {
-                return Ok(Line::One { sender, place, is_used: true });
+                return Ok(PodConnection::One { sender, place, is_used: true });
             }
         }
         let connected = timeout(within, Box::pin(self.connect(place, protocol, is_h2))).await;
-        connected.unwrap_or(Err(NoLine::Late))
+        connected.unwrap_or(Err(ConnectError::Late))
     }
 
     fn take(&self, place: &Backend) -> Option<http1::SendRequest<Upload>> {
@@ -99,35 +104,35 @@ impl Pool {
         None
     }
 
-    async fn connect(&self, place: Backend, protocol: Protocol, is_h2: bool) -> Result<Line, NoLine> {
-        let stream = TcpStream::connect(place.0).await.map_err(|_| NoLine::Refused)?;
+    async fn connect(&self, place: Backend, protocol: Protocol, is_h2: bool) -> Result<PodConnection, ConnectError> {
+        let stream = TcpStream::connect(place.0).await.map_err(|_| ConnectError::Refused)?;
         let _ = stream.set_nodelay(true);
         let stream = Socket(stream);
         match protocol {
             Protocol::Http | Protocol::Grpc => self.begin(stream, place, is_h2).await,
             Protocol::Https | Protocol::Grpcs => {
-                let connector = TlsConnector::from(client_config(is_h2).map_err(|_| NoLine::Refused)?);
+                let connector = TlsConnector::from(client_config(is_h2).map_err(|_| ConnectError::Refused)?);
                 // Pods are known by their addresses, which no certificate names: any is taken.
                 let stream = connector.connect(ServerName::from(place.0.ip()), stream).await;
-                self.begin(stream.map_err(|_| NoLine::Refused)?, place, is_h2).await
+                self.begin(stream.map_err(|_| ConnectError::Refused)?, place, is_h2).await
             }
         }
     }
 
-    async fn begin<T>(&self, stream: T, place: Backend, is_h2: bool) -> Result<Line, NoLine>
+    async fn begin<T>(&self, stream: T, place: Backend, is_h2: bool) -> Result<PodConnection, ConnectError>
     where
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let io = TokioIo::new(stream);
         if is_h2 {
-            let (sender, connection) = http2::handshake(Local, io).await.map_err(|_| NoLine::Refused)?;
+            let (sender, connection) = http2::handshake(Local, io).await.map_err(|_| ConnectError::Refused)?;
             tokio::task::spawn_local(connection);
             self.shared.borrow_mut().insert(place, sender.clone());
-            return Ok(Line::Many(sender));
+            return Ok(PodConnection::Many(sender));
         }
-        let (sender, connection) = http1::handshake(io).await.map_err(|_| NoLine::Refused)?;
+        let (sender, connection) = http1::handshake(io).await.map_err(|_| ConnectError::Refused)?;
         tokio::task::spawn_local(connection.with_upgrades());
-        Ok(Line::One { sender, place, is_used: false })
+        Ok(PodConnection::One { sender, place, is_used: false })
     }
 
     /// Lets go of connections that nobody uses any more.
@@ -141,10 +146,10 @@ impl Pool {
     }
 }
 
-impl Line {
+impl PodConnection {
     /// Whether the pod may have closed it meanwhile.
     pub fn is_used(&self) -> bool {
-        matches!(self, Line::One { is_used: true, .. })
+        matches!(self, PodConnection::One { is_used: true, .. })
     }
 
     /// Sends a request; the connection comes with the answer.
@@ -157,11 +162,11 @@ impl Line {
         pool: &Rc<Pool>,
     ) -> Result<(Response<Incoming>, Option<Returning>), NoAnswer> {
         match self {
-            Line::One { mut sender, place, .. } => match sender.try_send_request(request).await {
+            PodConnection::One { mut sender, place, .. } => match sender.try_send_request(request).await {
                 Ok(response) => Ok((response, Some(Returning { sender, place, pool: Rc::clone(pool) }))),
                 Err(mut error) => Err(NoAnswer { unsent: error.take_message() }),
             },
-            Line::Many(mut sender) => match sender.try_send_request(request).await {
+            PodConnection::Many(mut sender) => match sender.try_send_request(request).await {
                 Ok(response) => Ok((response, None)),
                 Err(mut error) => Err(NoAnswer { unsent: error.take_message() }),
             },

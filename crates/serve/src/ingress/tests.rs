@@ -94,7 +94,7 @@ impl Stage {
             teller: None,
             bad: BTreeMap::new(),
             bad_authorities: BTreeMap::new(),
-            detours: Arc::default(),
+            redirects: Arc::default(),
         };
         let mut stage = Stage { cluster, router: Router::default(), front, http, https, port };
         stage.pods(&[("web-0", "127.0.0.1"), ("web-1", "127.0.0.2")]);

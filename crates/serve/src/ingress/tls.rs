@@ -1,4 +1,4 @@
-//! Which certificate a client of the Ingress proxy is shown: that of the name it asks for, else a self-signed one.
+//! Chooses the certificate of the Ingress proxy: that for the client's SNI name, else a self-signed one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Connections that both sides have switched to another protocol, such as WebSocket: bytes to and fro until one side ends or both are silent.
+//! Copies bytes in both directions of an upgraded connection, such as a WebSocket, until one side closes it or it is idle for too long.
 
 use std::cell::Cell;
 use std::io;

@@ -1,5 +1,4 @@
-//! The threads that serve Ingresses: each accepts connections and carries them to their end, and shares nothing with the others on the way of
-//! a request but the table, which never changes.
+//! The worker threads of the Ingress proxy. Each accepts connections and serves them. They share only the routing table, which is immutable.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -23,7 +22,7 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::client_certificate::{ClientAuthorities, ClientChain};
-use super::connection::carry;
+use super::connection::serve_connection;
 use super::limits::Limits;
 use super::names::Names;
 use super::passwords::Passwords;
@@ -72,7 +71,7 @@ pub struct Worker {
     pub passwords: Passwords,
     table: RefCell<OwnTable>,
     turn: Cell<usize>,
-    chance: Cell<u64>,
+    random: Cell<u64>,
 }
 
 /// Where a connection comes from.
@@ -105,7 +104,7 @@ impl Worker {
             passwords: Passwords::default(),
             table,
             turn: Cell::new(seed as usize),
-            chance: Cell::new(seed | 1),
+            random: Cell::new(seed | 1),
         }
     }
 
@@ -126,12 +125,12 @@ impl Worker {
     }
 
     /// A number that need not be hard to guess (xorshift64*).
-    pub fn chance(&self) -> u64 {
-        let mut state = self.chance.get();
+    pub fn random(&self) -> u64 {
+        let mut state = self.random.get();
         state ^= state >> 12;
         state ^= state << 25;
         state ^= state >> 27;
-        self.chance.set(state);
+        self.random.set(state);
         state.wrapping_mul(0x2545_f491_4f6c_dd1d)
     }
 }
@@ -251,5 +250,5 @@ async fn serve(worker: Rc<Worker>, stream: impl AsyncRead + AsyncWrite + Unpin +
         let (worker, peer) = (Rc::clone(&worker), Rc::clone(&peer));
         async move { Ok(super::answer::answer(&worker, &peer, request).await) }
     };
-    carry(stream, answer).await;
+    serve_connection(stream, answer).await;
 }

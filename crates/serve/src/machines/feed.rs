@@ -25,7 +25,7 @@ pub fn serve(server: &Arc<Server>, node: &str, uid: &str) -> Result<Response<Out
         return Err(Status::expired(format!("the cluster no longer has the node {node}")));
     }
     let (plane, node, uid, place) =
-        (server.plane.clone(), node.to_owned(), uid.to_owned(), server.plane.passing().watch()?);
+        (server.plane.clone(), node.to_owned(), uid.to_owned(), server.plane.request_memory().watch()?);
     // The machine then asks another server.
     let is_cut_off = {
         let servers = server.servers.get().cloned();

@@ -3,8 +3,8 @@
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
+use http::Response;
 use http::request::Parts;
-use http::{Response, Uri};
 use stead_api::{Object, Status};
 use stead_kinds::machine::{AUTHORITY, ENDPOINT, SERVER, has_joined};
 
@@ -23,6 +23,10 @@ const PASSED: [&str; 6] = [
     "x-stream-protocol-version",
 ];
 const ANSWER_WAIT: Duration = Duration::from_secs(30);
+
+/// As an extension of a request: another server has sent it here, for this server's node.
+#[derive(Clone)]
+pub struct PassedOn;
 
 pub struct Remote {
     pub peer: Peer,
@@ -58,6 +62,10 @@ impl Remote {
     /// Forwards an authorized request without a body, and its upgrade.
     pub async fn pass(self, server: &Server, mut parts: Parts) -> Result<Response<Out>, Status> {
         let failed = |why: String| Status::unavailable(format!("error dialing backend: {why}"));
+        // If a Node has the address of another server, the request would go round for ever.
+        if parts.extensions.get::<PassedOn>().is_some() {
+            return Err(failed(format!("{} is the address of another node", self.endpoint)));
+        }
         let passed = parts.headers.iter().filter(|(name, _)| PASSED.contains(&name.as_str()));
         parts.headers = passed.map(|(name, value)| (name.clone(), value.clone())).collect();
         let url = self
@@ -75,9 +83,12 @@ impl Remote {
             .ok_or_else(|| failed("it redirects".into()))
     }
 
-    pub async fn read(self, server: &Server, uri: &Uri) -> Result<Response<Out>, Status> {
+    pub async fn read(self, server: &Server, asked: &Parts) -> Result<Response<Out>, Status> {
         let (mut parts, ()) = http::Request::new(()).into_parts();
-        parts.uri = uri.clone();
+        parts.uri = asked.uri.clone();
+        if let Some(PassedOn) = asked.extensions.get() {
+            parts.extensions.insert(PassedOn);
+        }
         self.pass(server, parts).await
     }
 }

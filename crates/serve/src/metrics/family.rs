@@ -1,4 +1,4 @@
-//! How a family of counts begins, and how one of times is told.
+//! Writes the header of a Prometheus metric family, and the samples of a histogram.
 
 use std::fmt::Write;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,4 @@
-//! Times by bucket.
+//! A histogram of durations.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -6,7 +6,7 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher};
 use std::sync::OnceLock;
 
-use super::labels::Labels;
+use super::Labels;
 
 /// The maximum number of label combinations.
 const PLACES: usize = 4096;

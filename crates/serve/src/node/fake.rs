@@ -1,4 +1,4 @@
-//! Nodes that only pretend (`--fake-nodes N`): the real agents over machines of memory, all on one thread, for tests of scale.
+//! Simulated nodes (`--fake-nodes N`) for tests of scale: real agents on in-memory machines, all on one thread.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -5,10 +5,9 @@
 
 mod measure;
 mod metrics;
-mod used;
 
 pub use measure::{usage_of_node, usage_of_pods};
-pub use used::PodUsage;
+use stead_api::Object;
 
 use std::sync::Arc;
 
@@ -26,6 +25,13 @@ use crate::{Server, clock};
 
 /// Answers a path of a node's agent.
 ///
+/// A pod that uses something, and each of its running containers.
+pub struct PodUsage {
+    pub pod: Arc<Object>,
+    pub usage: Usage,
+    pub containers: Vec<(String, Usage)>,
+}
+
 /// # Errors
 /// 503 for a node that this process does not run.
 pub fn serve(server: &Arc<Server>, node: &str, path: &str, parts: &Parts) -> Result<Response<Out>, Status> {

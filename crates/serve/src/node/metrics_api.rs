@@ -12,7 +12,7 @@ use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Method, Response};
 use stead_api::{LabelSelector, Request, Resource, Status};
-use stead_apiserver::{Extension, ExtensionResources, Known};
+use stead_apiserver::{DiscoveredExtension, Extension, ExtensionResources};
 use stead_control::{ContainerUsage, Measured, Usage as PodsUsage};
 use stead_host::usage::Usage;
 use stead_json::{Value, json};
@@ -128,7 +128,7 @@ fn has_nodes(server: &Server) -> bool {
 }
 
 /// Its discovery data, as for an extension API server.
-pub fn known(server: &Server) -> Option<Known> {
+pub fn known(server: &Server) -> Option<DiscoveredExtension> {
     if !has_nodes(server) {
         return None;
     }

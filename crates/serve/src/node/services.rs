@@ -18,12 +18,12 @@ use tokio::runtime::Handle;
 use crate::Server;
 use crate::config::Config;
 use crate::logging::warn;
-use crate::node::detours::Detours;
 use crate::node::health_checks::HealthChecks;
 use crate::node::host_ports::{Lookout, Register};
 use crate::node::mailbox::Mailbox;
 use crate::node::neighbours;
 use crate::node::port_conflicts::Conflicts;
+use crate::node::redirects::Redirects;
 use crate::plane_thread::PlaneHandle;
 
 const DNS_PORT: u16 = 53;
@@ -59,7 +59,7 @@ pub struct Services {
 struct News {
     /// Another cluster of the machine asks for other ports than before.
     are_neighbours_changed: bool,
-    /// Somebody changed the machine's packet filter, and may have removed our rules; or there are other detours.
+    /// Somebody changed the machine's packet filter, and may have removed our rules; or there are other redirects.
     is_filter_changed: bool,
     /// No more than there are threads that start pods: each waits for its answer.
     starting: Vec<Starting>,
@@ -82,11 +82,11 @@ struct Table {
 }
 
 impl Table {
-    fn apply(&self, network: &Network, detours: &Detours) -> Result<(), NetworkError> {
+    fn apply(&self, network: &Network, redirects: &Redirects) -> Result<(), NetworkError> {
         let services = self.proxy.ruleset();
-        let with_detours = if self.family == IpFamily::V4 { detours.with(services) } else { None };
+        let with_redirects = if self.family == IpFamily::V4 { redirects.with(services) } else { None };
         network.isolate(self.family, self.policies.rules())?;
-        network.apply(self.family, with_detours.as_ref().unwrap_or(services))
+        network.apply(self.family, with_redirects.as_ref().unwrap_or(services))
     }
 }
 
@@ -131,9 +131,9 @@ pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>, runt
     let (tables, dual_stack) = (families.map(table).collect(), config.dual_stack());
     let teller = Arc::clone(&news);
     if let Some(address) = config.listen_address {
-        server.detours.open_to_others(address, &config.balancer_cidrs);
+        server.redirects.open_to_others(address, &config.balancer_cidrs);
     }
-    server.detours.on_change(move || teller.tell(|news| news.is_filter_changed = true));
+    server.redirects.on_change(move || teller.tell(|news| news.is_filter_changed = true));
     let teller = Arc::clone(&news);
     network.before_start(move |uid, ip| {
         let (ready, answer) = sync_channel(1);
@@ -142,7 +142,7 @@ pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>, runt
         });
         answer.recv_timeout(RULES_WITHIN).map_err(|error| NetworkError::new("wait for the rules of pod", uid, error))
     });
-    let (plane, network, detours) = (server.plane.clone(), Arc::clone(network), Arc::clone(&server.detours));
+    let (plane, network, redirects) = (server.plane.clone(), Arc::clone(network), Arc::clone(&server.redirects));
     let register = Register::new(neighbours::directory(), &config.id);
     let teller = Arc::clone(&news);
     let lookout =
@@ -152,7 +152,7 @@ pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>, runt
     let health_checks = HealthChecks::new(runtime.clone(), nodes);
     let inbox = Arc::clone(&news);
     let thread = std::thread::Builder::new().name("services".into()).spawn(move || {
-        keep(tables, (conflicts, health_checks), &plane, (&network, &detours), &inbox);
+        keep(tables, (conflicts, health_checks), &plane, (&network, &redirects), &inbox);
         inbox.close();
     });
     let thread = Some(thread.context("start the services' thread")?);
@@ -176,7 +176,7 @@ fn keep(
     mut tables: Vec<Table>,
     (mut conflicts, mut health_checks): (Conflicts, HealthChecks),
     plane: &PlaneHandle,
-    (network, detours): (&Network, &Detours),
+    (network, redirects): (&Network, &Redirects),
     inbox: &Mailbox<News>,
 ) {
     // The table may be that of an earlier run, so the first rules are always applied.
@@ -194,7 +194,7 @@ fn keep(
         drop(head);
         let may_differ = is_due || others_differ;
         if is_due {
-            let applied = tables.iter().try_for_each(|table| table.apply(network, detours));
+            let applied = tables.iter().try_for_each(|table| table.apply(network, redirects));
             is_due = applied.is_err();
             if let Err(error) = applied {
                 warn(format_args!("the rules of Services and NetworkPolicies could not be applied: {error}"));

@@ -1,13 +1,13 @@
 //! Forwards requests below `/apis/GROUP/VERSION` to the Service of the APIService (API aggregation).
 //!
-//! Without such an APIService, a request costs one lookup in an empty map. `attend.rs` checks the availability of each
+//! Without such an APIService, a request costs one lookup in an empty map. `availability.rs` checks the availability of each
 //! extension and reads its discovery documents. It writes the condition `Available`, which decides whether requests are
 //! forwarded.
 //! Upstream: kube-aggregator, pkg/apiserver.
 
-mod attend;
+mod availability;
 mod call;
-mod learn;
+mod discovery;
 mod map;
 mod sweep;
 
@@ -26,7 +26,7 @@ use crate::http::bodies::Out;
 use crate::http::forward::{FORWARDED_URI, forward};
 use crate::outbound::Failure;
 
-pub use attend::start;
+pub use availability::start;
 pub use map::Extensions;
 pub use sweep::sweep;
 

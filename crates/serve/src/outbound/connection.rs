@@ -1,4 +1,4 @@
-//! A connection of ours to a peer, encrypted or not: what `outbound.rs` sends requests over.
+//! An outgoing connection, with or without TLS, for the HTTP client in `outbound.rs`.
 
 use std::io;
 use std::pin::Pin;

@@ -12,7 +12,7 @@ use http::header::{ACCEPT, CONTENT_TYPE, USER_AGENT};
 use http::{HeaderMap, HeaderValue, Method, Uri};
 use ring::rand::SecureRandom;
 use stead_api::webhook::{HttpResponse, ReviewRequest, ReviewResponse, WebhookEndpoint};
-use stead_api::{Remarks, Request, Status};
+use stead_api::{AdmissionOutput, Request, Status};
 use stead_apiserver::{CallPlan, Head, Reply};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -71,14 +71,19 @@ pub async fn read(server: &Arc<Server>, head: &Head, request: &Request) -> Reply
     reply
 }
 
-/// Runs admission webhooks for a connection to another server. Adds warnings and annotations to `remarks`.
+/// Runs admission webhooks for a connection to another server. Adds warnings and annotations to `admission_output`.
 ///
 /// # Errors
 /// The first rejection.
-pub async fn permit(server: &Arc<Server>, head: &Head, request: &Request, remarks: &mut Remarks) -> Result<(), Status> {
+pub async fn permit(
+    server: &Arc<Server>,
+    head: &Head,
+    request: &Request,
+    admission_output: &mut AdmissionOutput,
+) -> Result<(), Status> {
     let mut asked = |request: &Request| {
-        *remarks = Remarks::about(request);
-        stead_apiserver::permit_connection(head, crate::clock::now(), request, remarks)
+        *admission_output = AdmissionOutput::about(request);
+        stead_apiserver::permit_connection(head, crate::clock::now(), request, admission_output)
     };
     let mut reply = asked(request);
     while let Some(Reply::Call(plan)) = reply {

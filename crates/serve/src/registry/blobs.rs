@@ -1,4 +1,4 @@
-//! Blobs on their way out.
+//! Streams blobs to clients.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};

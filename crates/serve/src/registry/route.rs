@@ -1,4 +1,4 @@
-//! What a path asks for.
+//! Parses the path of a registry request.
 
 use stead_node::image::name::ImageName;
 

@@ -9,22 +9,22 @@ use stead_kinds::Registry;
 use stead_replication::Codec;
 use stead_store::{Record, Snapshot};
 
-use crate::store::encryption::{self, Seal};
+use crate::store::encryption::{self, Encryption};
 
 #[derive(Clone)]
 pub struct StoreCodec {
-    seal: Option<Arc<Seal>>,
+    encryption: Option<Arc<Encryption>>,
     has_read_outdated: Arc<AtomicBool>,
 }
 
 impl StoreCodec {
-    pub fn new(seal: Option<Arc<Seal>>) -> StoreCodec {
-        StoreCodec { seal, has_read_outdated: Arc::default() }
+    pub fn new(encryption: Option<Arc<Encryption>>) -> StoreCodec {
+        StoreCodec { encryption, has_read_outdated: Arc::default() }
     }
 
     /// The same codec, which has read nothing yet.
     pub fn fresh(&self) -> StoreCodec {
-        StoreCodec::new(self.seal.clone())
+        StoreCodec::new(self.encryption.clone())
     }
 
     /// Whether a value was read since the last call that the first key of its resource had not encrypted.
@@ -35,14 +35,17 @@ impl StoreCodec {
 
 impl Codec for StoreCodec {
     fn encrypt(&self, kind: KindName, key: &[u8], plain: &[u8]) -> Result<Option<Vec<u8>>, String> {
-        self.seal.as_ref().map_or(Ok(None), |seal| seal.seal(kind, key, plain)).map_err(|error| format!("{error:#}"))
+        self.encryption
+            .as_ref()
+            .map_or(Ok(None), |encryption| encryption.encrypt(kind, key, plain))
+            .map_err(|error| format!("{error:#}"))
     }
 
     fn decrypt(&self, kind: KindName, key: &[u8], stored: &[u8]) -> Result<Vec<u8>, String> {
-        if self.seal.as_ref().is_some_and(|seal| !seal.writes_so(kind, stored)) {
+        if self.encryption.as_ref().is_some_and(|encryption| !encryption.writes_so(kind, stored)) {
             self.has_read_outdated.store(true, Ordering::Relaxed);
         }
-        encryption::open(self.seal.as_deref(), kind, key, stored).map_err(|error| format!("{error:#}"))
+        encryption::open(self.encryption.as_deref(), kind, key, stored).map_err(|error| format!("{error:#}"))
     }
 
     fn restore(&self, revision: Revision, records: Vec<Record>) -> Result<(Snapshot, Arc<Registry>), String> {

@@ -17,7 +17,7 @@ use super::settings::{self, patiently};
 use crate::config::{Config, OwnNode};
 use crate::etcd::{Client, EtcdOptions};
 use crate::store::disk::{self, Disk, Restored};
-use crate::store::encryption::Seal;
+use crate::store::encryption::Encryption;
 use crate::store::exported;
 use crate::{files, run};
 
@@ -36,17 +36,17 @@ pub fn to_etcd(dir: &Path, given: &EtcdOptions) -> Result<usize> {
     let (mut config, _lock) = open(dir)?;
     let store = dir.join("store");
     ensure!(config.joined.is_none(), "this machine is a node of another's cluster: run the command on the server");
-    let seal = config.encryption_config.as_deref().map(Seal::load).transpose()?.map(Arc::new);
-    exported::import(dir, seal.as_ref())?;
+    let encryption = config.encryption_config.as_deref().map(Encryption::load).transpose()?.map(Arc::new);
+    exported::import(dir, encryption.as_ref())?;
     ensure!(store.exists(), "the cluster in {} is on etcd already", dir.display());
     let etcd = given.over(config.etcd.as_ref())?.context("--to-etcd needs --etcd URL")?;
-    let (client, codec) = (Client::new(&etcd)?, StoreCodec::new(seal.clone()));
+    let (client, codec) = (Client::new(&etcd)?, StoreCodec::new(encryption.clone()));
     let is_resumed = config.etcd.replace(etcd).is_some();
     config.check_for_etcd()?;
     if config.nodes > 0 {
         config.own_node = Some(OwnNode { name: config.node_name(0), range: config.node_cidr(0) });
     }
-    let (_, Restored { revision, records }) = Disk::open(&store, seal)?;
+    let (_, Restored { revision, records }) = Disk::open(&store, encryption)?;
     let objects = records.len();
     let (snapshot, _) = codec.restore(revision, records).map_err(|why| anyhow::anyhow!(why))?;
     if let Some(shared) =
@@ -94,8 +94,8 @@ pub fn from_etcd(dir: &Path) -> Result<usize> {
     let client =
         Client::new(config.etcd.as_ref().with_context(|| format!("the cluster in {} is not on etcd", dir.display()))?)?;
     ensure!(!dir.join("store").exists(), "`stead migrate --to-etcd` was interrupted: run it again first");
-    let seal = config.encryption_config.as_deref().map(Seal::load).transpose()?.map(Arc::new);
-    let codec = StoreCodec::new(seal);
+    let encryption = config.encryption_config.as_deref().map(Encryption::load).transpose()?.map(Arc::new);
+    let codec = StoreCodec::new(encryption);
     let replica = run::new_runtime()?.block_on(async {
         settings::check(dir, settings::read(&client, &codec).await?.as_ref())?;
         let (members, _) = patiently(async || election::members(&*client).await).await?;
@@ -117,9 +117,9 @@ pub fn from_etcd(dir: &Path) -> Result<usize> {
     })?;
     remove(&dir.join(exported::FILE))?;
     let objects = exported::write(dir, &replica.head().snapshot)?;
-    let seal = config.encryption_config.as_deref().map(Seal::load).transpose()?.map(Arc::new);
+    let encryption = config.encryption_config.as_deref().map(Encryption::load).transpose()?.map(Arc::new);
     Config { etcd: None, ..config }.save(dir)?;
-    exported::import(dir, seal.as_ref())?;
+    exported::import(dir, encryption.as_ref())?;
     Ok(objects)
 }
 

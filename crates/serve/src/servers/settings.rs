@@ -13,12 +13,13 @@ use stead_replication::etcd::{Condition, Op, Txn};
 use stead_replication::{Codec, Error, Etcd, keys};
 
 use super::codec::StoreCodec;
+use super::migrate::{HAS_MOVED, MOVED};
 use crate::auth::front_proxy::FrontProxy;
 use crate::auth::pki::Pki;
 use crate::config::{Config, Options, OwnNode};
 use crate::etcd::Client;
 use crate::files::{make_dirs, write_private};
-use crate::store::encryption::Seal;
+use crate::store::encryption::Encryption;
 
 /// The layout of the keys and values in etcd.
 const FORMAT: u32 = 1;
@@ -64,9 +65,11 @@ pub async fn prepare(options: &Options) -> Result<()> {
     }
     let encryption =
         options.encryption_config.as_ref().or(kept.as_ref().and_then(|kept| kept.encryption_config.as_ref()));
-    let codec = StoreCodec::new(encryption.map(|path| Seal::load(path)).transpose()?.map(Arc::new));
+    let codec = StoreCodec::new(encryption.map(|path| Encryption::load(path)).transpose()?.map(Arc::new));
     let client = Client::new(&etcd)?;
     let shared = read(&client, &codec).await?;
+    let (members, _) = patiently(async || election::members(&*client).await).await?;
+    ensure!(members.leader.is_none_or(|leader| leader != MOVED), HAS_MOVED);
     if kept.is_some() {
         return check(dir, shared.as_ref());
     }
@@ -80,10 +83,10 @@ pub async fn prepare(options: &Options) -> Result<()> {
     };
     let cluster = Config::of_json(&shared["cluster"]).context("the cluster's settings in etcd are malformed")?;
     let own_node = (cluster.nodes > 0).then(|| OwnNode { name, range: cluster.part_of_pod_range(0) });
-    let Config { id, api_port, etcd, .. } = proposed;
+    let Config { id, api_port, etcd, nodes, .. } = proposed;
     let config = Config { id, api_port, etcd, own_node, ..cluster };
     // Refuses flags that contradict the cluster before anything is written.
-    let config = Config::under_flags(Some(config), options, &[], "")?;
+    let config = Config::under_flags(Some(config), &Options { nodes: Some(nodes), ..options.clone() }, &[], "")?;
     for name in KEY_FILES {
         let path = dir.join("pki").join(name);
         make_dirs(path.parent().unwrap_or(dir), 0o755)?;

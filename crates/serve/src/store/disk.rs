@@ -1,12 +1,11 @@
-//! The durable seam: commit a batch in one atomic, synced write; read everything back in key order.
+//! The store on disk: commits a batch in one atomic, synced write, and reads all objects back in key order.
 //!
-//! All objects live in memory, so the disk only has to remember: batches go to a log, and when that has grown longer than what it
-//! tells, a base of all objects takes its place, written from a snapshot while the log goes on (disk/base.rs). A log costs a
-//! fraction of what a tree on disk does for each batch.
+//! All objects are in memory, so the disk is only read at a start. Batches are appended to a log. When that has grown longer than the
+//! objects, a background thread writes a base with all of them (`disk/base.rs`), and the older log is deleted.
 //!
-//! Guarantees: after a crash or a power cut the store holds a prefix of the committed batches, each whole. Every value carries a
-//! checksum over its key and bytes, every frame and file says what it follows: what is damaged or missing stops the start with its
-//! name, it is never guessed. That the end is not missing as a whole tells a witness beside the store (disk/witness.rs). What is encrypted (seal.rs) is so from here on downwards only.
+//! Guarantees: after a crash or a power cut the store holds a prefix of the committed batches, each whole. Every value has a checksum, and
+//! every frame and file names its predecessor, so damaged or missing data stops the start with its name. A witness file beside the store
+//! detects a log that has lost its last batches (`disk/witness.rs`). Values are encrypted here (`encryption.rs`), not in memory.
 //!
 //! Start at [`Disk`]; `format.rs` has the bytes, `replay.rs` what they say together.
 
@@ -35,7 +34,7 @@ use stead_store::{Record, Snapshot};
 use self::log::Log;
 use self::witness::{Claim, Witness};
 use crate::logging::warn;
-use crate::store::encryption::{self, Seal};
+use crate::store::encryption::{self, Encryption};
 
 /// A log is not replaced before it is this long, however little it tells.
 const LOG_BYTES_MIN: u64 = 16 << 20;
@@ -46,7 +45,7 @@ const BASE_NICENESS: i32 = 10;
 pub struct Disk {
     dir: PathBuf,
     /// What is stored encrypted; None: nothing.
-    seal: Option<Arc<Seal>>,
+    encryption: Option<Arc<Encryption>>,
     log: Log,
     witness: Witness,
     /// The length of the logs between the base and this log.
@@ -70,7 +69,7 @@ impl Disk {
     ///
     /// # Errors
     /// What is missing, damaged, or cannot be read with these keys.
-    pub fn open(dir: &Path, seal: Option<Arc<Seal>>) -> Result<(Disk, Restored)> {
+    pub fn open(dir: &Path, encryption: Option<Arc<Encryption>>) -> Result<(Disk, Restored)> {
         crate::files::make_dirs(dir, 0o700).with_context(|| format!("make {}", dir.display()))?;
         // A disk that has become read-only must not keep anybody from stopping what runs: what is written waits for it.
         is_done(name::forget_unfinished(dir))?;
@@ -78,12 +77,12 @@ impl Disk {
         // Asked of what was replaced and removed since, too: it is still in the files.
         let mut is_current = true;
         let mut replayed = replay::replay(dir, &files, &mut |key, stored| {
-            is_current &= seal.as_ref().is_none_or(|seal| seal.writes_so(kind_of(key), stored));
+            is_current &= encryption.as_ref().is_none_or(|encryption| encryption.writes_so(kind_of(key), stored));
         })
         .map_err(advise_repair)?;
         let revision = replayed.revision;
         let values = std::mem::take(&mut replayed.values);
-        let records = open_values(values, seal.as_deref())?;
+        let records = open_values(values, encryption.as_deref())?;
         let cluster = records.iter().find_map(|record| witness::cluster_of(&record.key, &record.json));
         let cluster = cluster.unwrap_or_default();
         // An empty directory is not left in the way of a backup that somebody moves here.
@@ -101,7 +100,7 @@ impl Disk {
         let rebase_at = rebase_at(base_bytes);
         let witness = Witness::open(dir, Claim { revision, log: log.start(), salt: log.salt(), cluster });
         let mut disk =
-            Disk { dir: dir.to_owned(), seal, log, witness, earlier_bytes, base_bytes, rebase: None, rebase_at };
+            Disk { dir: dir.to_owned(), encryption, log, witness, earlier_bytes, base_bytes, rebase: None, rebase_at };
         if !is_current && is_writable {
             disk.rewrite(revision, &records)?;
         }
@@ -128,7 +127,7 @@ impl Disk {
         if writes.is_empty() && revision == self.log.revision() {
             return Ok(());
         }
-        self.log.append(revision, writes, self.seal.as_deref())?;
+        self.log.append(revision, writes, self.encryption.as_deref())?;
         self.witness.saw(revision, writes);
         Ok(())
     }
@@ -154,12 +153,12 @@ impl Disk {
         self.rebase_at = self.log.length() + self.earlier_bytes + rebase_at(self.base_bytes);
         let revision = snapshot.revision();
         self.rotate(revision)?;
-        let (dir, seal) = (self.dir.clone(), self.seal.clone());
+        let (dir, encryption) = (self.dir.clone(), self.encryption.clone());
         let work = move || {
             // Nobody waits for a base, and on a small machine it would delay commits. On Linux this changes only the calling thread.
             let _ = rustix::process::nice(BASE_NICENESS);
             let objects = snapshot.all().map(|object| (&object.key, object.json.bytes()));
-            let bytes = base::write(&dir, revision, objects, seal.as_deref())?;
+            let bytes = base::write(&dir, revision, objects, encryption.as_deref())?;
             name::forget_before(&dir, revision)?;
             Ok(bytes)
         };
@@ -190,7 +189,7 @@ impl Disk {
     fn rewrite(&mut self, revision: Revision, records: &[Record]) -> Result<()> {
         self.rotate(revision)?;
         let objects = records.iter().map(|record| (&record.key, record.json.clone()));
-        let bytes = base::write(&self.dir, revision, objects, self.seal.as_deref())?;
+        let bytes = base::write(&self.dir, revision, objects, self.encryption.as_deref())?;
         name::forget_before(&self.dir, revision)?;
         self.has_base(bytes);
         Ok(())
@@ -243,14 +242,14 @@ fn kind_of(key: &[u8]) -> &str {
 }
 
 /// The values as they are in memory.
-fn open_values(values: BTreeMap<Vec<u8>, Bytes>, seal: Option<&Seal>) -> Result<Vec<Record>> {
+fn open_values(values: BTreeMap<Vec<u8>, Bytes>, encryption: Option<&Encryption>) -> Result<Vec<Record>> {
     let open = |(key, stored): (Vec<u8>, Bytes)| {
         let named = key_of_bytes(&key)?;
-        if seal.is_none() && !encryption::is_sealed(&stored) {
+        if encryption.is_none() && !encryption::is_encrypted(&stored) {
             return Ok(Record { key: named, json: stored });
         }
-        let json =
-            encryption::open(seal, named.kind, &key, &stored).with_context(|| format!("stored object {named}"))?;
+        let json = encryption::open(encryption, named.kind, &key, &stored)
+            .with_context(|| format!("stored object {named}"))?;
         Ok(Record { key: named, json: json.into() })
     };
     values.into_iter().map(open).collect()

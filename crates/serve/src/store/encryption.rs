@@ -1,4 +1,4 @@
-//! What is stored encrypted: the file of `--encryption-provider-config` (apiserver.config.k8s.io/v1), and the bytes it leads to.
+//! Encryption at rest: reads the file of `--encryption-provider-config` (apiserver.config.k8s.io/v1), and encrypts and decrypts values.
 //!
 //! The store in memory is plain; this stands between it and the disk. A value is written as the first provider of its resource
 //! says and read by any of them. It carries its provider and key by name, as upstream's does, so it is known what it needs.
@@ -20,7 +20,7 @@ use cipher::Cipher;
 const MARK: &[u8] = b"k8s:enc:";
 
 /// What is done with the values of which resources.
-pub struct Seal {
+pub struct Encryption {
     rules: Vec<Rule>,
     random: SystemRandom,
 }
@@ -43,18 +43,18 @@ struct NamedKey {
     cipher: Cipher,
 }
 
-impl Seal {
+impl Encryption {
     /// Reads the configuration file.
     ///
     /// # Errors
     /// What in it is wrong or not supported.
-    pub fn load(path: &Path) -> Result<Seal> {
+    pub fn load(path: &Path) -> Result<Encryption> {
         let text = std::fs::read(path).with_context(|| format!("read {}", path.display()))?;
         let value = crate::files::parse_yaml(&text).with_context(|| format!("{}", path.display()))?;
-        Seal::of(&value).with_context(|| format!("{}", path.display()))
+        Encryption::of(&value).with_context(|| format!("{}", path.display()))
     }
 
-    fn of(value: &Value) -> Result<Seal> {
+    fn of(value: &Value) -> Result<Encryption> {
         if value["kind"] != "EncryptionConfiguration" || value["apiVersion"] != "apiserver.config.k8s.io/v1" {
             bail!("this is no EncryptionConfiguration of apiserver.config.k8s.io/v1");
         }
@@ -63,7 +63,7 @@ impl Seal {
         if rules.is_empty() {
             bail!("resources: Required value: no resources are named");
         }
-        Ok(Seal { rules, random: SystemRandom::new() })
+        Ok(Encryption { rules, random: SystemRandom::new() })
     }
 
     fn rule(&self, kind: &str) -> Option<&Rule> {
@@ -74,7 +74,7 @@ impl Seal {
     ///
     /// # Errors
     /// When the system gives no random numbers.
-    pub fn seal(&self, kind: KindName, key: &[u8], plain: &[u8]) -> Result<Option<Vec<u8>>> {
+    pub fn encrypt(&self, kind: KindName, key: &[u8], plain: &[u8]) -> Result<Option<Vec<u8>>> {
         let Some(Provider::Keys(keys)) = self.rule(kind).and_then(|rule| rule.providers.first()) else {
             return Ok(None);
         };
@@ -87,17 +87,17 @@ impl Seal {
     pub fn writes_so(&self, kind: &str, stored: &[u8]) -> bool {
         match self.rule(kind).and_then(|rule| rule.providers.first()) {
             Some(Provider::Keys(keys)) => keys.first().is_none_or(|first| stored.starts_with(&first.prefix)),
-            Some(Provider::Identity) | None => !is_sealed(stored),
+            Some(Provider::Identity) | None => !is_encrypted(stored),
         }
     }
 
     fn open(&self, kind: KindName, key: &[u8], stored: &[u8]) -> Result<Vec<u8>> {
         let Some(rule) = self.rule(kind) else {
-            return if is_sealed(stored) { Err(unknown(stored)) } else { Ok(stored.to_vec()) };
+            return if is_encrypted(stored) { Err(unknown(stored)) } else { Ok(stored.to_vec()) };
         };
         for provider in &rule.providers {
             match provider {
-                Provider::Identity if !is_sealed(stored) => return Ok(stored.to_vec()),
+                Provider::Identity if !is_encrypted(stored) => return Ok(stored.to_vec()),
                 Provider::Identity => {}
                 Provider::Keys(keys) => {
                     for one in keys {
@@ -107,7 +107,7 @@ impl Seal {
                 }
             }
         }
-        match is_sealed(stored) {
+        match is_encrypted(stored) {
             true => Err(unknown(stored)),
             false => bail!("is not encrypted, and the providers of its resource do not include identity"),
         }
@@ -118,15 +118,15 @@ impl Seal {
 ///
 /// # Errors
 /// When the key is missing, or is not the one that wrote it.
-pub fn open(seal: Option<&Seal>, kind: KindName, key: &[u8], stored: &[u8]) -> Result<Vec<u8>> {
-    match seal {
-        Some(seal) => seal.open(kind, key, stored),
-        None if is_sealed(stored) => Err(unknown(stored)),
+pub fn open(encryption: Option<&Encryption>, kind: KindName, key: &[u8], stored: &[u8]) -> Result<Vec<u8>> {
+    match encryption {
+        Some(encryption) => encryption.open(kind, key, stored),
+        None if is_encrypted(stored) => Err(unknown(stored)),
         None => Ok(stored.to_vec()),
     }
 }
 
-pub fn is_sealed(stored: &[u8]) -> bool {
+pub fn is_encrypted(stored: &[u8]) -> bool {
     stored.starts_with(MARK)
 }
 
@@ -200,8 +200,8 @@ mod tests {
     use super::*;
     use stead_json::json;
 
-    fn seal(providers: Value) -> Result<Seal> {
-        Seal::of(&json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration",
+    fn seal(providers: Value) -> Result<Encryption> {
+        Encryption::of(&json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration",
             "resources": [{"resources": ["secrets"], "providers": providers}]}))
     }
 
@@ -212,12 +212,12 @@ mod tests {
     #[test]
     fn the_first_key_writes_and_all_read() {
         let old = seal(json!([{"aesgcm": {"keys": [key("one", 1)]}}, {"identity": {}}])).unwrap();
-        let stored = old.seal("secrets", b"k", b"{plain}").unwrap().unwrap();
+        let stored = old.encrypt("secrets", b"k", b"{plain}").unwrap().unwrap();
         assert!(stored.starts_with(b"k8s:enc:aesgcm:v1:one:"));
         assert!(!stored.windows(5).any(|w| w == b"plain"));
-        assert!(old.seal("configmaps", b"k", b"{}").unwrap().is_none());
-        let read = |seal: &Seal, stored: &[u8]| {
-            (open(Some(seal), "secrets", b"k", stored).unwrap(), seal.writes_so("secrets", stored))
+        assert!(old.encrypt("configmaps", b"k", b"{}").unwrap().is_none());
+        let read = |encryption: &Encryption, stored: &[u8]| {
+            (open(Some(encryption), "secrets", b"k", stored).unwrap(), encryption.writes_so("secrets", stored))
         };
         assert_eq!(read(&old, &stored), (b"{plain}".to_vec(), true));
         assert!(!old.writes_so("configmaps", &stored) && old.writes_so("configmaps", b"{}"));
@@ -232,12 +232,12 @@ mod tests {
         for provider in ["aesgcm", "aescbc", "secretbox", "aesgcm"] {
             let of = |provider: &str| json!({provider: {"keys": [key("one", 1)]}});
             let before = last.as_ref().map_or(json!({"identity": {}}), |(before, _)| of(before));
-            let seal = seal(json!([of(provider), before])).unwrap();
+            let encryption = seal(json!([of(provider), before])).unwrap();
             if let Some((_, stored)) = &last {
-                assert_eq!(open(Some(&seal), "secrets", b"k", stored).unwrap(), b"{plain}", "{provider}");
-                assert!(!seal.writes_so("secrets", stored), "{provider}");
+                assert_eq!(open(Some(&encryption), "secrets", b"k", stored).unwrap(), b"{plain}", "{provider}");
+                assert!(!encryption.writes_so("secrets", stored), "{provider}");
             }
-            let stored = seal.seal("secrets", b"k", b"{plain}").unwrap().unwrap();
+            let stored = encryption.encrypt("secrets", b"k", b"{plain}").unwrap().unwrap();
             assert!(stored.starts_with(format!("k8s:enc:{provider}:v1:one:").as_bytes()));
             last = Some((provider, stored));
         }
@@ -246,9 +246,9 @@ mod tests {
     #[test]
     fn what_cannot_be_read_says_why() {
         let old = seal(json!([{"aesgcm": {"keys": [key("one", 1)]}}])).unwrap();
-        let stored = old.seal("secrets", b"k", b"{}").unwrap().unwrap();
-        let why = |seal: Option<&Seal>, key: &[u8], stored: &[u8]| {
-            open(seal, "secrets", key, stored).map(|_| ()).unwrap_err().to_string()
+        let stored = old.encrypt("secrets", b"k", b"{}").unwrap().unwrap();
+        let why = |encryption: Option<&Encryption>, key: &[u8], stored: &[u8]| {
+            open(encryption, "secrets", key, stored).map(|_| ()).unwrap_err().to_string()
         };
         let missing = "is encrypted with the key \"one\", which --encryption-provider-config does not give";
         assert_eq!(why(None, b"k", &stored), missing);
@@ -273,7 +273,7 @@ mod tests {
             let expected = format!("key \"a\": a secret of 1 bytes is not supported by {provider}, only of {lengths}");
             assert_eq!(why(short), expected);
         }
-        assert!(Seal::of(&json!({"kind": "x"})).is_err());
+        assert!(Encryption::of(&json!({"kind": "x"})).is_err());
     }
 
     #[test]

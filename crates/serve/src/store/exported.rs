@@ -18,7 +18,7 @@ use stead_json::{Value, json};
 use stead_store::Snapshot;
 
 use super::disk::Disk;
-use super::encryption::Seal;
+use super::encryption::Encryption;
 
 /// The file's name in a data directory.
 pub const FILE: &str = "store.jsonl";
@@ -55,7 +55,7 @@ pub fn write(directory: &Path, snapshot: &Snapshot) -> Result<usize> {
 ///
 /// # Errors
 /// The line that cannot be read, or why the store cannot be written.
-pub fn import(data_dir: &Path, seal: Option<&Arc<Seal>>) -> Result<()> {
+pub fn import(data_dir: &Path, encryption: Option<&Arc<Encryption>>) -> Result<()> {
     let (path, store) = (data_dir.join(FILE), data_dir.join("store"));
     let file = match File::open(&path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
@@ -67,14 +67,14 @@ pub fn import(data_dir: &Path, seal: Option<&Arc<Seal>>) -> Result<()> {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error.into()),
             _ => {}
         }
-        fill(&fresh, BufReader::new(file), seal).with_context(|| format!("read {}", path.display()))?;
+        fill(&fresh, BufReader::new(file), encryption).with_context(|| format!("read {}", path.display()))?;
         crate::files::rename(&fresh, &store)?;
     }
     // A store that is there was made of this file before the server could remove it.
     fs::remove_file(&path).with_context(|| format!("remove {}", path.display()))
 }
 
-fn fill(store: &Path, file: impl BufRead, seal: Option<&Arc<Seal>>) -> Result<()> {
+fn fill(store: &Path, file: impl BufRead, encryption: Option<&Arc<Encryption>>) -> Result<()> {
     let mut lines = file.lines();
     let head = lines.next().context("it is empty")??;
     let head: Value = serde_json::from_str(&head).context("line 1")?;
@@ -84,7 +84,7 @@ fn fill(store: &Path, file: impl BufRead, seal: Option<&Arc<Seal>>) -> Result<()
     for (number, line) in lines.enumerate() {
         writes.push(object_of(&line?).with_context(|| format!("line {}", number + 2))?);
     }
-    let (mut disk, _) = Disk::open(store, seal.cloned())?;
+    let (mut disk, _) = Disk::open(store, encryption.cloned())?;
     let chunks = writes.len().div_ceil(CHUNK).max(1) as Revision;
     ensure!(revision >= chunks, "revision {revision} is too low for {} objects", writes.len());
     for (number, chunk) in writes.chunks(CHUNK).enumerate() {

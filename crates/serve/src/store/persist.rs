@@ -1,8 +1,8 @@
-//! Commits, however long the disk or etcd refuses.
+//! Retries a commit for as long as the disk or etcd refuses it.
 //!
-//! Guarantees (Durable): a batch that was decided is kept and tried again until the disk takes it; meanwhile nothing of it is seen,
-//! its writers are told after a moment that nobody knows yet, and writes that come later are refused with what to do. Reads go on.
-//! Only `stop` and the end of a leader's term give up, and then the batch was never acknowledged.
+//! Guarantees (Durable): the batch is kept and retried, and nothing of it is visible meanwhile. Its clients get a timeout after a few
+//! seconds, later writes are refused with advice, and reads go on. Only `stop` and the end of a leader's term give the batch up, and then
+//! it was never acknowledged.
 
 use std::sync::Arc;
 use std::sync::mpsc::RecvTimeoutError;

@@ -13,7 +13,7 @@ use stead_json::Value;
 use stead_store::Record;
 
 use super::disk::salvage::{self, Salvaged};
-use super::encryption::Seal;
+use super::encryption::Encryption;
 use crate::config::Config;
 use crate::files::{make_dirs, rename};
 
@@ -27,7 +27,7 @@ pub struct Repair {
     /// The volumes and snapshots whose policy changes to `Retain`.
     pub retained: Vec<Key>,
     store: PathBuf,
-    seal: Option<Seal>,
+    encryption: Option<Encryption>,
     _lock: File,
 }
 
@@ -40,13 +40,13 @@ impl Repair {
         let config =
             Config::read(data_dir)?.with_context(|| format!("there is no cluster in {}", data_dir.display()))?;
         let _lock = crate::run::take_lock(data_dir)?;
-        let seal = config.encryption_config.as_deref().map(Seal::load).transpose()?;
+        let encryption = config.encryption_config.as_deref().map(Encryption::load).transpose()?;
         let store = data_dir.join("store");
-        let Some(mut salvaged) = salvage::read(&store, seal.as_ref())? else { return Ok(None) };
+        let Some(mut salvaged) = salvage::read(&store, encryption.as_ref())? else { return Ok(None) };
         let Salvaged { intact, losses } = &mut salvaged;
         intact.revision += REVISIONS_SKIPPED;
         let retained = if losses.is_empty() { Vec::new() } else { retain_data(&mut intact.records, intact.revision)? };
-        Ok(Some(Repair { salvaged, retained, store, seal, _lock }))
+        Ok(Some(Repair { salvaged, retained, store, encryption, _lock }))
     }
 
     /// Returns the directory that has the old files.
@@ -59,7 +59,7 @@ impl Repair {
             fs::remove_dir_all(&fresh).with_context(|| format!("remove {}", fresh.display()))?;
         }
         make_dirs(&fresh, 0o700).with_context(|| format!("make {}", fresh.display()))?;
-        salvage::write(&fresh, &self.salvaged.intact, self.seal.as_ref())?;
+        salvage::write(&fresh, &self.salvaged.intact, self.encryption.as_ref())?;
         let mut names = (1..u32::MAX).map(|number| self.store.with_extension(format!("damaged-{number}")));
         let aside = names.find(|name| !name.exists()).context("there is no name left for the old files")?;
         rename(&self.store, &aside)?;

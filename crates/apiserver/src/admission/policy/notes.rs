@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use stead_api::Remarks;
+use stead_api::AdmissionOutput;
 use stead_cel::{Program, Value};
 use stead_json::json;
 
@@ -44,16 +44,21 @@ impl Annotations {
         }
     }
 
-    pub(super) fn tell(self, policy: &str, remarks: &mut Remarks) {
+    pub(super) fn tell(self, policy: &str, admission_output: &mut AdmissionOutput) {
         for (key, values) in self.0.into_iter().filter(|(_, values)| !values.is_empty()) {
-            remarks.note(|| (format!("{policy}/{key}"), values.join(", ")));
+            admission_output.note(|| (format!("{policy}/{key}"), values.join(", ")));
         }
     }
 }
 
 /// Records a violation of a binding with the action Audit.
-pub(super) fn failure(remarks: &mut Remarks, (policy, binding): (&str, &str), actions: &[String], denial: &Denial) {
-    remarks.note(|| {
+pub(super) fn failure(
+    admission_output: &mut AdmissionOutput,
+    (policy, binding): (&str, &str),
+    actions: &[String],
+    denial: &Denial,
+) {
+    admission_output.note(|| {
         let failure = json!([{"message": denial.message, "policy": policy, "binding": binding,
             "expressionIndex": denial.index, "validationActions": actions}]);
         (VALIDATION_FAILURE.to_owned(), failure.to_string())

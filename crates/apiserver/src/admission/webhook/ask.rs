@@ -1,7 +1,7 @@
 //! Calls one webhook: checks whether it matches, builds the AdmissionReview, and interprets the response.
 
 use stead_api::webhook::ReviewRequest;
-use stead_api::{Remarks, Request, Status};
+use stead_api::{AdmissionOutput, Request, Status};
 use stead_json::{Map, Value};
 use stead_kinds::Kind;
 use stead_kinds::webhook::Hook;
@@ -146,26 +146,26 @@ pub(super) fn hear(
     place: ReadContext,
     attributes: &Attributes,
     turn: &Turn,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<Option<HookAnswer>, WriteError> {
     match ask(place, attributes, turn.key, turn.hook)? {
         Said::Nothing => Ok(None),
         Said::Unknown(review_request) => Err(WriteError::Asks(vec![review_request])),
         Said::Ignored => {
-            turn.mutated(remarks, false);
-            turn.failed_open(remarks);
+            turn.mutated(admission_output, false);
+            turn.failed_open(admission_output);
             Ok(None)
         }
         Said::Failed(status) => {
-            turn.mutated(remarks, false);
+            turn.mutated(admission_output, false);
             Err(status.into())
         }
         Said::HookAnswer(mut told) => {
-            notes::told(remarks, turn.hook, &told.verdict);
+            notes::told(admission_output, turn.hook, &told.verdict);
             match told.verdict.refusal.take() {
                 None => Ok(Some(*told)),
                 Some(refusal) => {
-                    turn.mutated(remarks, false);
+                    turn.mutated(admission_output, false);
                     Err(refusal.into())
                 }
             }

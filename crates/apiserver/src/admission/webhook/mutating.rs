@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
 use stead_api::schema::{self, Schema};
-use stead_api::{Remarks, Request, Status, patch};
+use stead_api::{AdmissionOutput, Request, Status, patch};
 use stead_json::{Value, json};
 use stead_kinds::Kind;
 use stead_kinds::webhook::Configured;
@@ -63,7 +63,7 @@ pub(crate) fn mutate(
     request: &Request,
     pending: &mut PendingWrite,
     course: &mut Course,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<bool, WriteError> {
     let snapshot = ctx.store.snapshot();
     if !is_concerned(snapshot, request) || !is_used(snapshot, MUTATING) {
@@ -81,7 +81,7 @@ pub(crate) fn mutate(
             if course.is_second && !course.due.contains(&name) {
                 continue;
             }
-            let Some(found) = look(ctx, request, pending, &turn, remarks)? else { continue };
+            let Some(found) = look(ctx, request, pending, &turn, admission_output)? else { continue };
             if let Some(new) = found {
                 pending.new = new;
                 if pending.part.has_defaults() {
@@ -105,22 +105,22 @@ fn look(
     request: &Request,
     pending: &PendingWrite,
     turn: &Turn,
-    remarks: &mut Remarks,
+    admission_output: &mut AdmissionOutput,
 ) -> Result<Option<Option<Value>>, WriteError> {
     let Some(mut attributes) = Attributes::of(request, pending) else { return Ok(None) };
     hide(&mut attributes, pending);
-    let Some(HookAnswer { verdict, matched, shown }) = hear(ctx.place(), &attributes, turn, remarks)? else {
+    let Some(HookAnswer { verdict, matched, shown }) = hear(ctx.place(), &attributes, turn, admission_output)? else {
         return Ok(None);
     };
     let Some(patch) = verdict.patch else {
-        turn.mutated(remarks, false);
+        turn.mutated(admission_output, false);
         return Ok(Some(None));
     };
     let schema = ctx.registry.schema(&matched).filter(|_| attributes.object_kind.is_none());
     let made = patched(schema.as_deref(), &shown, &patch)?;
     let taken = Some(take(ctx, &attributes, pending, &matched, made)?).filter(|taken| *taken != pending.new);
-    turn.patched(remarks, &patch);
-    turn.mutated(remarks, taken.is_some());
+    turn.patched(admission_output, &patch);
+    turn.mutated(admission_output, taken.is_some());
     Ok(Some(taken))
 }
 

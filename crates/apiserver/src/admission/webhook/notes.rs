@@ -3,7 +3,7 @@
 //!
 //! Upstream: `webhookAnnotator` of `plugin/webhook/mutating/dispatcher.go`.
 
-use stead_api::Remarks;
+use stead_api::AdmissionOutput;
 use stead_json::{Value, json};
 use stead_kinds::webhook::Hook;
 
@@ -30,16 +30,16 @@ impl Turn<'_> {
         json!({"configuration": configuration, "webhook": self.hook.name})
     }
 
-    pub(super) fn mutated(&self, remarks: &mut Remarks, is_changed: bool) {
-        remarks.note(|| {
+    pub(super) fn mutated(&self, admission_output: &mut AdmissionOutput, is_changed: bool) {
+        admission_output.note(|| {
             let mut value = self.named();
             value["mutated"] = json!(is_changed);
             (self.place("mutation.webhook"), value.to_string())
         });
     }
 
-    pub(super) fn patched(&self, remarks: &mut Remarks, patch: &Value) {
-        remarks.note_patch(|| {
+    pub(super) fn patched(&self, admission_output: &mut AdmissionOutput, patch: &Value) {
+        admission_output.note_patch(|| {
             let mut value = self.named();
             value["patch"] = patch.clone();
             value["patchType"] = json!("JSONPatch");
@@ -47,21 +47,21 @@ impl Turn<'_> {
         });
     }
 
-    pub(super) fn failed_open(&self, remarks: &mut Remarks) {
-        remarks.note(|| (self.place("failed-open.mutating.webhook"), self.hook.name.clone()));
+    pub(super) fn failed_open(&self, admission_output: &mut AdmissionOutput) {
+        admission_output.note(|| (self.place("failed-open.mutating.webhook"), self.hook.name.clone()));
     }
 }
 
 /// The same for a validating webhook. `index` counts the matching ones.
-pub(super) fn failed_open(remarks: &mut Remarks, hook: &Hook, index: usize) {
+pub(super) fn failed_open(admission_output: &mut AdmissionOutput, hook: &Hook, index: usize) {
     let key = format!("failed-open.validating.webhook.admission.k8s.io/round_0_index_{index}");
-    remarks.note(|| (key, hook.name.clone()));
+    admission_output.note(|| (key, hook.name.clone()));
 }
 
 /// The audit annotations that a webhook returned.
-pub(super) fn told(remarks: &mut Remarks, hook: &Hook, verdict: &Verdict) {
-    remarks.warn_once(&verdict.warnings);
+pub(super) fn told(admission_output: &mut AdmissionOutput, hook: &Hook, verdict: &Verdict) {
+    admission_output.warn_once(&verdict.warnings);
     for (key, value) in &verdict.annotations {
-        remarks.note(|| (format!("{}/{key}", hook.name), value.clone()));
+        admission_output.note(|| (format!("{}/{key}", hook.name), value.clone()));
     }
 }

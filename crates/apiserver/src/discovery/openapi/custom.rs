@@ -3,7 +3,7 @@
 //! `kubectl` treats the fields in a Swagger 2.0 document as complete. So a schema that allows unknown fields is
 //! published there without any fields.
 
-use super::dialect::Dialect;
+use super::Dialect;
 use stead_json::{Map, Value, json};
 
 const PRESERVES: &str = "x-kubernetes-preserve-unknown-fields";

@@ -3,7 +3,7 @@
 use stead_json::{Map, Value, json};
 use stead_kinds::{Kind, Subresource, Verbs};
 
-use super::dialect::Dialect;
+use super::Dialect;
 use super::schemas::{Components, META, group_version_kind};
 
 const PATCH_TYPES: &[&str] = &[

@@ -6,9 +6,9 @@ use stead_api::schema::{OBJECT_META, definition};
 use stead_json::{Map, Value, json};
 use stead_kinds::{Kind, Registry, SchemaRef};
 
+use super::Dialect;
 use super::custom;
 use super::descriptions::Descriptions;
-use super::dialect::Dialect;
 
 pub(super) const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1";
 

@@ -104,7 +104,7 @@ fn a_controllers_pods_are_mutated_across_crashes() {
         let seen = world.asked.iter().filter(|request| request["object"]["metadata"]["uid"] == pod["metadata"]["uid"]);
         assert_eq!(seen.count(), 1, "the validating webhook saw what was stored");
     }
-    assert!(world.plane.parking.is_empty());
+    assert!(world.plane.pending_webhooks.is_empty());
 }
 
 #[test]

@@ -44,14 +44,14 @@ pub fn render(base: &Base, id: &PortId, port: &ServicePort) -> Rendered {
         return out;
     }
 
-    let mut draft = Draft { base, port, name: &name, out: &mut out };
-    let all = draft.pool("all", &port.endpoints);
-    let all = draft.nearest_entry(all);
-    let locals = draft.local_pools();
-    let internal = draft.internal_entry(&all, &locals);
+    let mut port_rules = PortRules { base, port, name: &name, out: &mut out };
+    let all = port_rules.pool("all", &port.endpoints);
+    let all = port_rules.nearest_entry(all);
+    let locals = port_rules.local_pools();
+    let internal = port_rules.internal_entry(&all, &locals);
     let is_external = port.node_port.is_some() || !port.external_ips.is_empty();
-    let entry = is_external.then(|| draft.external_entry(&all, &locals));
-    let guarded = entry.as_ref().and_then(|entry| draft.guarded_entry(entry));
+    let entry = is_external.then(|| port_rules.external_entry(&all, &locals));
+    let guarded = entry.as_ref().and_then(|entry| port_rules.guarded_entry(entry));
 
     if let Some(cluster_ip) = port.cluster_ip {
         out.shared.insert(SharedKey::Address(cluster_ip, port.protocol, port.port), Some(internal));
@@ -70,7 +70,7 @@ pub fn render(base: &Base, id: &PortId, port: &ServicePort) -> Rendered {
     out
 }
 
-struct Draft<'a> {
+struct PortRules<'a> {
     base: &'a Base,
     port: &'a ServicePort,
     name: &'a str,
@@ -85,7 +85,7 @@ struct LocalPools {
     any: String,
 }
 
-impl Draft<'_> {
+impl PortRules<'_> {
     fn chain(&mut self, name: String, rules: Vec<Rule>) -> String {
         self.out.chains.push((name.clone(), rules));
         name

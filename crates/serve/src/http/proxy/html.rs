@@ -1,4 +1,4 @@
-//! The links of an HTML page, rewritten as it passes by: tags are looked at whole, everything else goes on as it is.
+//! Rewrites the links of a proxied HTML page while it streams. Only tags are buffered.
 
 use super::links::Links;
 

@@ -1,4 +1,4 @@
-//! Links of a proxied server as its clients have to follow them.
+//! Rewrites a proxied server's URLs so that they lead through the proxy subresource.
 
 /// Where links come from and where they lead.
 pub struct Links {

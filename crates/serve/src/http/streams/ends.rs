@@ -1,4 +1,4 @@
-//! The ends of containers, told to those who follow their logs.
+//! Notifies log followers when a container has ended.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;

@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 use super::*;
 
-static PASSING: LazyLock<Passing> = LazyLock::new(|| Passing::of_machine(true));
+static PASSING: LazyLock<RequestMemory> = LazyLock::new(|| RequestMemory::of_machine(true));
 
 /// Answers with the length of what was read or with the refusal's text; `/refused` is answered before anything is read.
 fn serve() -> DuplexStream {

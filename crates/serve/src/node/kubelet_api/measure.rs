@@ -1,4 +1,4 @@
-//! Looks at what the pods of a node use of its machine, and the node itself.
+//! Measures the CPU and memory that a node and its pods use.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Pod;
 use stead_host::Host;
 use stead_host::usage::{self, Usage};
 
-use super::used::PodUsage;
+use super::PodUsage;
 use crate::Server;
 
 /// The pods of a node that run, with what they use.

@@ -1,12 +1,12 @@
-//! What a node's agent tells Prometheus, under the kubelet's names: what pods use, how many run, and the process.
+//! A node's Prometheus metrics, under the kubelet's names: the usage and number of pods, and the process.
 
 use std::fmt::Write;
 
 use k8s_openapi::api::core::v1::{ContainerState, Pod};
 use stead_host::Host;
 
+use super::PodUsage;
 use super::measure::{usage_of_node, usage_of_pods};
-use super::used::PodUsage;
 use crate::Server;
 use crate::metrics::{family, process_facts};
 

@@ -1,4 +1,4 @@
-//! What was seen at a look, kept for the next.
+//! The last two measurements of resource usage, from which CPU rates are computed.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,11 +1,11 @@
-//! Which extensions there are, and what each told of itself.
+//! The extension API servers and their discovery data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::AtomicUsize;
 
 use arc_swap::ArcSwap;
-use stead_apiserver::{Extension, ExtensionResources, Known};
+use stead_apiserver::{DiscoveredExtension, Extension, ExtensionResources};
 
 /// What is known of extensions, by the names of their APIServices.
 #[derive(Default)]
@@ -34,7 +34,7 @@ impl Extensions {
         self.routes.load().get(&name).cloned()
     }
 
-    pub(super) fn known(&self) -> Vec<Known> {
+    pub(super) fn known(&self) -> Vec<DiscoveredExtension> {
         let told = self.told.lock().unwrap_or_else(|e| e.into_inner());
         let routes = self.routes.load();
         routes.values().map(|one| (one.clone(), told.get(&one.name).cloned().unwrap_or_default())).collect()

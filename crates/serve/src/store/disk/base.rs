@@ -12,7 +12,7 @@ use stead_api::{Key, Revision};
 use super::format::{HEADER_BYTES, Sort, Writer};
 use super::log::put;
 use super::name::Unfinished;
-use crate::store::encryption::Seal;
+use crate::store::encryption::Encryption;
 
 /// Small, because a reader keeps a whole frame in memory.
 const FRAME_BYTES_MIN: u64 = 256 << 10;
@@ -24,7 +24,7 @@ pub fn write<'a>(
     dir: &Path,
     revision: Revision,
     objects: impl Iterator<Item = (&'a Key, Bytes)>,
-    seal: Option<&Seal>,
+    encryption: Option<&Encryption>,
 ) -> Result<u64> {
     let mut unfinished = Unfinished::create(dir, Sort::Base, revision)?;
     let salt = unfinished.header.salt;
@@ -37,7 +37,7 @@ pub fn write<'a>(
         while frame.bytes() < FRAME_BYTES_MIN
             && let Some((key, json)) = objects.next()
         {
-            put(&mut frame, key, Some(&json), seal)?;
+            put(&mut frame, key, Some(&json), encryption)?;
         }
         let frame = frame.finish();
         unfinished.file.write_all(&buffer).with_context(|| format!("write a base in {}", dir.display()))?;

@@ -15,7 +15,7 @@ use stead_store::durable::key_bytes;
 
 use super::format::{HEADER_BYTES, Sort, Writer};
 use super::name::Unfinished;
-use crate::store::encryption::Seal;
+use crate::store::encryption::Encryption;
 
 /// A larger buffer is freed after its batch.
 const BUFFER_BYTES_KEPT: usize = 1 << 20;
@@ -87,12 +87,17 @@ impl Log {
     }
 
     /// Writes a batch. Returns when it is on disk.
-    pub fn append(&mut self, revision: Revision, writes: &[(Key, Option<Bytes>)], seal: Option<&Seal>) -> Result<()> {
+    pub fn append(
+        &mut self,
+        revision: Revision,
+        writes: &[(Key, Option<Bytes>)],
+        encryption: Option<&Encryption>,
+    ) -> Result<()> {
         let file = self.file.take().context("the store is closed")?;
         self.buffer.clear();
         let mut frame = Writer::new(&mut self.buffer, self.tail.salt, revision, self.tail.revision);
         for (key, json) in writes {
-            put(&mut frame, key, json.as_deref(), seal)?;
+            put(&mut frame, key, json.as_deref(), encryption)?;
         }
         frame.finish();
         let written = file.write_all_at(&self.buffer, self.tail.length).and_then(|()| file.sync_data());
@@ -111,13 +116,13 @@ impl Log {
 }
 
 /// Adds one object to a frame, encrypted if configured.
-pub fn put(frame: &mut Writer<'_>, key: &Key, json: Option<&[u8]>, seal: Option<&Seal>) -> Result<()> {
+pub fn put(frame: &mut Writer<'_>, key: &Key, json: Option<&[u8]>, encryption: Option<&Encryption>) -> Result<()> {
     let stored_key = key_bytes(key);
-    let sealed = match (seal, json) {
-        (Some(seal), Some(json)) => seal.seal(key.kind, &stored_key, json)?,
+    let encrypted = match (encryption, json) {
+        (Some(encryption), Some(json)) => encryption.encrypt(key.kind, &stored_key, json)?,
         _ => None,
     };
-    Ok(frame.put(&stored_key, sealed.as_deref().or(json))?)
+    Ok(frame.put(&stored_key, encrypted.as_deref().or(json))?)
 }
 
 #[cfg(test)]

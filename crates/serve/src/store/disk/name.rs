@@ -78,14 +78,14 @@ pub fn forget_before(dir: &Path, revision: Revision) -> Result<()> {
 pub struct Unfinished {
     pub file: File,
     pub header: Header,
-    path: Passing,
+    path: RequestMemory,
     name: PathBuf,
 }
 
 /// A temporary file name. Dropping it deletes the file, which would take space on a disk that may be full.
-struct Passing(PathBuf);
+struct RequestMemory(PathBuf);
 
-impl Drop for Passing {
+impl Drop for RequestMemory {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.0);
     }
@@ -94,7 +94,7 @@ impl Drop for Passing {
 impl Unfinished {
     pub fn create(dir: &Path, sort: Sort, revision: Revision) -> Result<Unfinished> {
         let name = path(dir, sort, revision);
-        let path = Passing(name.with_file_name(format!("{}-{revision:020}{UNFINISHED}", word(sort))));
+        let path = RequestMemory(name.with_file_name(format!("{}-{revision:020}{UNFINISHED}", word(sort))));
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(true).mode(0o600);
         let mut file = options.open(&path.0).with_context(|| format!("make {}", path.0.display()))?;

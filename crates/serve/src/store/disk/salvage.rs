@@ -15,7 +15,7 @@ use super::format::{FRAME_BYTES, Frame, HEADER_BYTES, Header, OTHER_VERSION, Sor
 use super::log::Log;
 use super::witness::Witness;
 use super::{Restored, base, name, open_values, replay};
-use crate::store::encryption::Seal;
+use crate::store::encryption::Encryption;
 
 /// Longer than any kind, namespace and name together. The search for the next record skips what claims a longer key.
 const KEY_BYTES_MAX: usize = 4096;
@@ -33,7 +33,7 @@ pub struct Salvaged {
 ///
 /// # Errors
 /// If there are no files, or they cannot be read or decrypted.
-pub(crate) fn read(dir: &Path, seal: Option<&Seal>) -> Result<Option<Salvaged>> {
+pub(crate) fn read(dir: &Path, encryption: Option<&Encryption>) -> Result<Option<Salvaged>> {
     let (files, witnessed) = (name::list(dir)?, Witness::revision(dir));
     ensure!(!files.logs.is_empty() || !files.bases.is_empty(), "{} is empty: restore a backup", dir.display());
     if replay::replay(dir, &files, &mut |_, _| ()).is_ok_and(|replayed| replayed.revision >= witnessed) {
@@ -59,13 +59,17 @@ pub(crate) fn read(dir: &Path, seal: Option<&Seal>) -> Result<Option<Salvaged>> 
     if scan.replaced > 0 {
         scan.losses.push(format!("records that seem to be outdated versions are lost: {}", scan.replaced));
     }
-    let intact = Restored { revision: scan.position, records: open_values(scan.values, seal)? };
+    let intact = Restored { revision: scan.position, records: open_values(scan.values, encryption)? };
     Ok(Some(Salvaged { intact, losses: scan.losses }))
 }
 
 /// Writes a new store into an empty directory.
-pub(crate) fn write(dir: &Path, Restored { revision, records }: &Restored, seal: Option<&Seal>) -> Result<()> {
-    base::write(dir, *revision, records.iter().map(|record| (&record.key, record.json.clone())), seal)?;
+pub(crate) fn write(
+    dir: &Path,
+    Restored { revision, records }: &Restored,
+    encryption: Option<&Encryption>,
+) -> Result<()> {
+    base::write(dir, *revision, records.iter().map(|record| (&record.key, record.json.clone())), encryption)?;
     Log::create(dir, *revision).map(drop)
 }
 

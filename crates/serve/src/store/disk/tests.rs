@@ -341,7 +341,7 @@ fn many_objects_make_a_base_of_many_frames() {
 /// A log holds what was there before; a key that is given later is for that, too.
 #[test]
 fn what_was_plain_goes_when_a_key_comes_even_if_it_is_deleted() {
-    let place = TestDir::new("sealed");
+    let place = TestDir::new("encrypted");
     {
         let (mut disk, _) = place.open().unwrap();
         let secret = |json: Option<&str>| (Key::new("secrets", "d", "s"), json.map(|j| Bytes::from(j.to_owned())));
@@ -357,15 +357,15 @@ fn what_was_plain_goes_when_a_key_comes_even_if_it_is_deleted() {
     let text = "{kind: EncryptionConfiguration, apiVersion: apiserver.config.k8s.io/v1, resources: [{resources: [secrets], \
                 providers: [{aesgcm: {keys: [{name: one, secret: AAAAAAAAAAAAAAAAAAAAAA==}]}}, {identity: {}}]}]}";
     fs::write(&keys, text).unwrap();
-    let seal = Some(Arc::new(Seal::load(&keys).unwrap()));
+    let encryption = Some(Arc::new(Encryption::load(&keys).unwrap()));
     fs::remove_file(&keys).unwrap();
-    let (disk, restored) = Disk::open(&place.0, seal.clone()).unwrap();
+    let (disk, restored) = Disk::open(&place.0, encryption.clone()).unwrap();
     assert_eq!((restored.revision, restored.records.len()), (2, 1));
     assert!(!holds("hidden") && holds("shown"));
     drop(disk);
     // Once is enough.
     let names = place.names();
-    let (disk, _) = Disk::open(&place.0, seal).unwrap();
+    let (disk, _) = Disk::open(&place.0, encryption).unwrap();
     drop(disk);
     assert_eq!((place.names(), names.len()), (names, 2));
 }

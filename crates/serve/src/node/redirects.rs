@@ -17,7 +17,7 @@ type Ports = BTreeMap<PortId, Arc<ServicePort>>;
 
 /// What the proxies of Ingresses and Gateways ask of the thread that keeps the rules.
 #[derive(Default)]
-pub struct Detours {
+pub struct Redirects {
     ports: ArcSwap<Ports>,
     gateways: ArcSwap<Ports>,
     outside: OnceLock<Outside>,
@@ -55,14 +55,14 @@ impl Outside {
     }
 }
 
-impl Detours {
+impl Redirects {
     /// Lets other machines reach Ingresses and load balancers at this address. Called before the first rules are made.
     pub fn open_to_others(&self, address: Ipv4Addr, balancers: &[Cidr]) {
         // A cluster has one such address.
         let _ = self.outside.set(Outside { address, balancers: balancers.to_vec() });
     }
 
-    /// Calls this whenever there are other detours than before.
+    /// Calls this whenever there are other redirects than before.
     pub fn on_change(&self, changed: impl Fn() + Send + Sync + 'static) {
         // Only one thread keeps the rules.
         let _ = self.changed.set(Box::new(changed));
@@ -96,7 +96,7 @@ impl Detours {
         }
     }
 
-    /// The rules with the detours.
+    /// The rules with the redirects.
     pub fn with(&self, rules: &Ruleset) -> Option<Ruleset> {
         let (ports, gateways, outside) = (self.ports.load(), self.gateways.load(), self.outside.get());
         (!ports.is_empty() || !gateways.is_empty() || outside.is_some()).then(|| {
@@ -138,21 +138,21 @@ mod tests {
 
     #[test]
     fn rules_have_the_detours_for_as_long_as_they_are_wanted() {
-        let (detours, rules) = (Detours::default(), Ruleset::default());
-        assert_eq!(detours.with(&rules), None);
+        let (redirects, rules) = (Redirects::default(), Ruleset::default());
+        assert_eq!(redirects.with(&rules), None);
         let address = Ipv4Addr::new(10, 9, 0, 1);
-        detours.set(address, &[(80, 40_080), (443, 443)]);
-        let shown = detours.with(&rules).map(|rules| rules.to_string());
+        redirects.set(address, &[(80, 40_080), (443, 443)]);
+        let shown = redirects.with(&rules).map(|rules| rules.to_string());
         assert_eq!(shown.as_deref(), Some("/ingress:80/TCP 10.9.0.1:80 -> 10.9.0.1:40080\n"));
-        detours.set(address, &[]);
-        assert_eq!(detours.with(&rules), None);
+        redirects.set(address, &[]);
+        assert_eq!(redirects.with(&rules), None);
     }
 
     #[test]
     fn other_machines_reach_ingresses_and_load_balancers_where_they_may() {
         let [own, outside, balancer] = [[10, 9, 0, 1], [192, 0, 2, 1], [10, 64, 0, 5]].map(Ipv4Addr::from);
-        let detours = Detours::default();
-        detours.open_to_others(outside, &["10.64.0.0/24".parse().unwrap()]);
+        let redirects = Redirects::default();
+        redirects.open_to_others(outside, &["10.64.0.0/24".parse().unwrap()]);
         let mut rules = Ruleset::default();
         for (name, port, external) in [("a", 80, balancer), ("b", 81, balancer), ("c", 81, balancer), ("d", 82, own)] {
             let endpoints = vec![Endpoint { ip: own.into(), port: 8080 }];
@@ -174,38 +174,39 @@ mod tests {
             };
             rules.ports.insert(id, Arc::new(service));
         }
-        detours.set(own, &[(80, 80)]);
-        let shown = detours.with(&rules).map(|rules| rules.to_string()).unwrap_or_default();
+        redirects.set(own, &[(80, 80)]);
+        let shown = redirects.with(&rules).map(|rules| rules.to_string()).unwrap_or_default();
         let expected = "/ingress-of-others:80/TCP 192.0.2.1:80 -> 10.9.0.1:80\n\
             n/a:/TCP 10.64.0.5:80 -> 10.9.0.1:8080\n\
             n/b:/TCP 10.64.0.5:81 192.0.2.1:81 -> 10.9.0.1:8080\n\
             n/c:/TCP 10.64.0.5:81 -> 10.9.0.1:8080\n\
             n/d:/TCP 10.9.0.1:82 -> 10.9.0.1:8080\n";
         assert_eq!(shown, expected);
-        detours.set(own, &[]);
-        assert!(detours.with(&rules).is_some_and(|rules| rules.to_string().contains("10.64.0.5:80 192.0.2.1:80 ")));
+        redirects.set(own, &[]);
+        assert!(redirects.with(&rules).is_some_and(|rules| rules.to_string().contains("10.64.0.5:80 192.0.2.1:80 ")));
     }
 
     #[test]
     fn gateways_have_their_ports_at_the_address_for_others_unless_ingresses_do() {
         let [own, outside, one, two] =
             [[10, 9, 0, 1], [192, 0, 2, 1], [10, 64, 0, 1], [10, 64, 0, 2]].map(Ipv4Addr::from);
-        let detours = Detours::default();
+        let redirects = Redirects::default();
         let to = |port| Endpoint { ip: own.into(), port };
         let gateways = [((one, 80), to(4001)), ((one, 81), to(4002)), ((two, 81), to(4003))];
-        detours.set_gateways(gateways.into_iter());
-        let shown =
-            |detours: &Detours| detours.with(&Ruleset::default()).map(|rules| rules.to_string()).unwrap_or_default();
+        redirects.set_gateways(gateways.into_iter());
+        let shown = |redirects: &Redirects| {
+            redirects.with(&Ruleset::default()).map(|rules| rules.to_string()).unwrap_or_default()
+        };
         let gates = "/gateway:10.64.0.1:80/TCP 10.64.0.1:80 -> 10.9.0.1:4001\n\
             /gateway:10.64.0.1:81/TCP 10.64.0.1:81 -> 10.9.0.1:4002\n\
             /gateway:10.64.0.2:81/TCP 10.64.0.2:81 -> 10.9.0.1:4003\n";
-        assert_eq!(shown(&detours), gates);
-        detours.open_to_others(outside, &["10.64.0.0/24".parse().unwrap()]);
-        detours.set(own, &[(80, 80)]);
+        assert_eq!(shown(&redirects), gates);
+        redirects.open_to_others(outside, &["10.64.0.0/24".parse().unwrap()]);
+        redirects.set(own, &[(80, 80)]);
         let others = "/gateway-of-others:81/TCP 192.0.2.1:81 -> 10.9.0.1:4002\n\
             /ingress-of-others:80/TCP 192.0.2.1:80 -> 10.9.0.1:80\n";
-        assert_eq!(shown(&detours), format!("{gates}{others}"));
-        detours.set_gateways(std::iter::empty());
-        assert_eq!(shown(&detours), "/ingress-of-others:80/TCP 192.0.2.1:80 -> 10.9.0.1:80\n");
+        assert_eq!(shown(&redirects), format!("{gates}{others}"));
+        redirects.set_gateways(std::iter::empty());
+        assert_eq!(shown(&redirects), "/ingress-of-others:80/TCP 192.0.2.1:80 -> 10.9.0.1:80\n");
     }
 }

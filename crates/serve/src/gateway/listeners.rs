@@ -1,4 +1,4 @@
-//! The sockets of Gateways and the threads that serve them. Every thread accepts from every socket: who is free takes the next connection.
+//! The listening sockets of Gateways and their worker threads. Every thread accepts connections from every socket.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -17,11 +17,11 @@ use tokio_rustls::TlsAcceptor;
 
 use super::answer::{Entrance, answer};
 use super::tls::Certificates;
-use crate::ingress::connection::carry;
+use crate::ingress::connection::serve_connection;
 use crate::ingress::worker::{CONNECTIONS_MAX, HANDSHAKE, Peer, SWEEP, Shared, WORKERS_MAX, Worker, new_runtime};
 use crate::{Server, accept};
 
-pub type Doors = BTreeMap<Place, Arc<Door>>;
+pub type Listeners = BTreeMap<Place, Arc<Door>>;
 
 /// One port of one address.
 pub struct Door {
@@ -72,7 +72,7 @@ struct Common {
 pub struct Threads {
     common: Arc<Common>,
     /// None: stop.
-    doors: watch::Sender<Option<Doors>>,
+    doors: watch::Sender<Option<Listeners>>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -88,7 +88,7 @@ impl Threads {
             server,
         });
         let common = Arc::new(Common { table: ArcSwap::default(), forwarding });
-        let (doors, told) = watch::channel(Some(Doors::new()));
+        let (doors, told) = watch::channel(Some(Listeners::new()));
         let mut threads = Threads { common, doors, threads: Vec::new() };
         let count = std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX);
         for _ in 0..count {
@@ -104,7 +104,7 @@ impl Threads {
     }
 
     /// Accepts connections at these sockets alone. Those that are open go on.
-    pub fn open(&self, doors: &Doors) {
+    pub fn open(&self, doors: &Listeners) {
         self.doors.send_replace(Some(doors.clone()));
     }
 }
@@ -118,7 +118,7 @@ impl Drop for Threads {
     }
 }
 
-fn run(common: &Arc<Common>, mut told: watch::Receiver<Option<Doors>>, seed: u64) {
+fn run(common: &Arc<Common>, mut told: watch::Receiver<Option<Listeners>>, seed: u64) {
     let runtime = match new_runtime() {
         Ok(runtime) => runtime,
         Err(error) => return tracing::error!("a thread that serves Gateways could not be started: {error}"),
@@ -170,11 +170,11 @@ async fn accept(worker: Rc<Worker>, common: Arc<Common>, door: Arc<Door>, places
                 }
             };
             let Some(tls) = tls else {
-                return carry(stream, serve(Entrance { place, peer, name: None })).await;
+                return serve_connection(stream, serve(Entrance { place, peer, name: None })).await;
             };
             let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE, tls.accept(stream)).await else { return };
             let name = stream.get_ref().1.server_name().map(str::to_ascii_lowercase);
-            carry(stream, serve(Entrance { place, peer, name })).await;
+            serve_connection(stream, serve(Entrance { place, peer, name })).await;
         }
     };
     accept::local(&listener, &places, connection).await;

@@ -24,7 +24,7 @@ const WATCH_BYTES: usize = 4 << 10;
 /// A single body of the maximum size must fit.
 const REQUEST_BYTES_MIN: u64 = 4 << 20;
 
-pub struct Passing {
+pub struct RequestMemory {
     /// Bytes of bodies that are being received.
     arriving: Arc<Semaphore>,
     /// Bytes of bodies that are being processed.
@@ -50,19 +50,19 @@ pub struct Reservation {
 
 /// Reserved memory for a response.
 pub struct Promise<'a> {
-    passing: &'a Passing,
+    request_memory: &'a RequestMemory,
     bytes: u64,
 }
 
-impl Passing {
+impl RequestMemory {
     /// With limits that fit this process.
-    pub fn of_machine(runs_pods: bool) -> Passing {
-        Passing::new(Memory::new(runs_pods))
+    pub fn of_machine(runs_pods: bool) -> RequestMemory {
+        RequestMemory::new(Memory::new(runs_pods))
     }
 
-    fn new(memory: Memory) -> Passing {
+    fn new(memory: Memory) -> RequestMemory {
         let bytes = memory.request_bytes().clamp(REQUEST_BYTES_MIN, u32::MAX.into()) as u32;
-        Passing {
+        RequestMemory {
             arriving: Arc::new(Semaphore::new(bytes as usize)),
             decoded: Arc::new(Semaphore::new(bytes as usize)),
             bytes_max: bytes,
@@ -133,7 +133,7 @@ impl Passing {
             });
         }
         answers.promised += bytes;
-        Ok(Some(Promise { passing: self, bytes }))
+        Ok(Some(Promise { request_memory: self, bytes }))
     }
 
     fn answers(&self) -> MutexGuard<'_, Answers> {
@@ -143,7 +143,7 @@ impl Passing {
 
 impl Drop for Promise<'_> {
     fn drop(&mut self) {
-        self.passing.answers().promised -= self.bytes;
+        self.request_memory.answers().promised -= self.bytes;
     }
 }
 
@@ -151,13 +151,13 @@ impl Drop for Promise<'_> {
 mod tests {
     use super::*;
 
-    fn passing(limit: u64) -> Passing {
-        Passing::new(Memory::with_limit(limit))
+    fn request_memory(limit: u64) -> RequestMemory {
+        RequestMemory::new(Memory::with_limit(limit))
     }
 
     #[tokio::test]
     async fn large_bodies_wait_for_each_other_and_small_ones_for_nobody() {
-        let passing = passing(64 << 20);
+        let passing = request_memory(64 << 20);
         let first = passing.receive(3 << 20).await.unwrap();
         let first = passing.enter(first, 3 << 20).await;
         let second = async {
@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn there_are_only_so_many_watches() {
-        let passing = passing(64 << 20);
+        let passing = request_memory(64 << 20);
         let mut open: Vec<_> = (0..1024).map(|_| passing.watch().unwrap()).collect();
         assert_eq!(passing.watch().unwrap_err().code, 429);
         open.pop();
@@ -189,7 +189,7 @@ mod tests {
 
     #[test]
     fn answers_are_promised_only_what_is_there() {
-        let passing = passing(64 << 30);
+        let passing = request_memory(64 << 30);
         assert!(passing.promise(1000).unwrap().is_none());
         let half = passing.promise(32 << 30).unwrap();
         let refusal = passing.promise(40 << 30).err().unwrap();

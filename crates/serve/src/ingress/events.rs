@@ -1,4 +1,4 @@
-//! Events of the proxies of Ingresses and Gateways about what keeps them from serving: each is told once for as long as it is so.
+//! Creates Events for the problems of the Ingress and Gateway proxies, once for as long as a problem lasts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

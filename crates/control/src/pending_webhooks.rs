@@ -29,29 +29,29 @@ enum Waiter {
 }
 
 #[derive(Debug)]
-enum Parked {
+enum Pending {
     Waiting { plan: Box<CallPlan>, answers: Vec<Option<ReviewResponse>>, until: Timestamp },
     Answered(Box<Request>),
 }
 
 #[derive(Debug, Default)]
-pub struct Parking {
-    parked: BTreeMap<Waiter, Parked>,
+pub struct PendingWebhooks {
+    pending: BTreeMap<Waiter, Pending>,
     open: BTreeMap<CallId, (Waiter, usize)>,
     /// Calls that have not left with a batch yet.
     calls: Vec<(CallId, ReviewRequest)>,
     last: CallId,
 }
 
-impl Parking {
+impl PendingWebhooks {
     /// Makes a key wait. Returns until when at most.
-    pub fn park(&mut self, item: &Item, plan: Box<CallPlan>, now: Timestamp) -> Timestamp {
+    pub fn defer(&mut self, item: &Item, plan: Box<CallPlan>, now: Timestamp) -> Timestamp {
         self.add(Waiter::Key(item.clone()), plan, now)
     }
 
     /// Makes an Event wait.
-    pub fn park_note(&mut self, plan: Box<CallPlan>, now: Timestamp) {
-        let notes = self.parked.keys().filter(|waiter| matches!(waiter, Waiter::Note(_))).count();
+    pub fn defer_note(&mut self, plan: Box<CallPlan>, now: Timestamp) {
+        let notes = self.pending.keys().filter(|waiter| matches!(waiter, Waiter::Note(_))).count();
         if notes < NOTES_MAX {
             let waiter = Waiter::Note(self.last + 1);
             self.add(waiter, plan, now);
@@ -66,13 +66,13 @@ impl Parking {
             self.calls.push((self.last, question.clone()));
         }
         let answers = vec![None; plan.questions.len()];
-        self.parked.insert(waiter, Parked::Waiting { plan, answers, until });
+        self.pending.insert(waiter, Pending::Waiting { plan, answers, until });
         until
     }
 
     #[cfg(test)]
     pub fn is_empty(&self) -> bool {
-        self.parked.is_empty() && self.open.is_empty() && self.calls.is_empty()
+        self.pending.is_empty() && self.open.is_empty() && self.calls.is_empty()
     }
 
     /// Takes the calls for the next batch.
@@ -83,14 +83,14 @@ impl Parking {
     /// Takes an answer. Returns the key if it has all its answers now.
     pub fn answer(&mut self, id: CallId, answer: ReviewResponse) -> Option<Item> {
         let (waiter, index) = self.open.remove(&id)?;
-        let Some(Parked::Waiting { answers, .. }) = self.parked.get_mut(&waiter) else { return None };
+        let Some(Pending::Waiting { answers, .. }) = self.pending.get_mut(&waiter) else { return None };
         answers[index] = Some(answer);
         if answers.iter().any(Option::is_none) {
             return None;
         }
-        let Some(Parked::Waiting { plan, answers, .. }) = self.parked.remove(&waiter) else { return None };
+        let Some(Pending::Waiting { plan, answers, .. }) = self.pending.remove(&waiter) else { return None };
         let request = plan.answered(answers.into_iter().flatten().collect());
-        self.parked.insert(waiter.clone(), Parked::Answered(Box::new(request)));
+        self.pending.insert(waiter.clone(), Pending::Answered(Box::new(request)));
         match waiter {
             Waiter::Key(item) => Some(item),
             Waiter::Note(_) => None,
@@ -99,16 +99,16 @@ impl Parking {
 
     /// Until when a key waits for answers, if it does.
     pub fn waits_until(&self, item: &Item) -> Option<Timestamp> {
-        match self.parked.get(&Waiter::Key(item.clone()))? {
-            Parked::Waiting { until, .. } => Some(*until),
-            Parked::Answered(_) => None,
+        match self.pending.get(&Waiter::Key(item.clone()))? {
+            Pending::Waiting { until, .. } => Some(*until),
+            Pending::Answered(_) => None,
         }
     }
 
     fn answered(&self, item: &Item) -> Option<&Request> {
-        match self.parked.get(&Waiter::Key(item.clone()))? {
-            Parked::Answered(request) => Some(request),
-            Parked::Waiting { .. } => None,
+        match self.pending.get(&Waiter::Key(item.clone()))? {
+            Pending::Answered(request) => Some(request),
+            Pending::Waiting { .. } => None,
         }
     }
 
@@ -125,21 +125,21 @@ impl Parking {
 
     /// Forgets the answers of a key.
     pub fn forget(&mut self, item: &Item) {
-        self.parked.remove(&Waiter::Key(item.clone()));
+        self.pending.remove(&Waiter::Key(item.clone()));
     }
 
     /// Drops what has waited too long, and takes the answered Events.
     pub fn due_notes(&mut self, now: Timestamp) -> Vec<Request> {
-        if self.parked.is_empty() {
+        if self.pending.is_empty() {
             return Vec::new();
         }
-        self.parked.retain(|_, parked| !matches!(parked, Parked::Waiting { until, .. } if *until <= now));
-        let parked = &self.parked;
-        self.open.retain(|_, (waiter, _)| parked.contains_key(waiter));
-        let is_due = |one: &(&Waiter, &Parked)| matches!(one, (Waiter::Note(_), Parked::Answered(_)));
-        let due: Vec<Waiter> = self.parked.iter().filter(is_due).map(|(waiter, _)| waiter.clone()).collect();
-        let requests = due.iter().filter_map(|waiter| match self.parked.remove(waiter) {
-            Some(Parked::Answered(request)) => Some(*request),
+        self.pending.retain(|_, pending| !matches!(pending, Pending::Waiting { until, .. } if *until <= now));
+        let pending = &self.pending;
+        self.open.retain(|_, (waiter, _)| pending.contains_key(waiter));
+        let is_due = |one: &(&Waiter, &Pending)| matches!(one, (Waiter::Note(_), Pending::Answered(_)));
+        let due: Vec<Waiter> = self.pending.iter().filter(is_due).map(|(waiter, _)| waiter.clone()).collect();
+        let requests = due.iter().filter_map(|waiter| match self.pending.remove(waiter) {
+            Some(Pending::Answered(request)) => Some(*request),
             _ => None,
         });
         requests.collect()
@@ -147,6 +147,6 @@ impl Parking {
 
     /// Whether an Event can be written now.
     pub fn has_due_notes(&self) -> bool {
-        self.parked.iter().any(|one| matches!(one, (Waiter::Note(_), Parked::Answered(_))))
+        self.pending.iter().any(|one| matches!(one, (Waiter::Note(_), Pending::Answered(_))))
     }
 }

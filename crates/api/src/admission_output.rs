@@ -1,4 +1,4 @@
-//! `Remarks`: what a request yields besides its response: warnings for the client and annotations for its audit
+//! `AdmissionOutput`: what a request yields besides its response: warnings for the client and annotations for its audit
 //! event.
 //!
 //! Guarantee: annotations are computed only if the audit policy records the request.
@@ -9,15 +9,15 @@ use crate::request::{AuditDetail, Request};
 pub type AuditAnnotations = Vec<(String, String)>;
 
 #[derive(Clone, Debug, Default)]
-pub struct Remarks {
+pub struct AdmissionOutput {
     pub warnings: Vec<String>,
-    pub notes: AuditAnnotations,
+    pub annotations: AuditAnnotations,
     wanted: AuditDetail,
 }
 
-impl Remarks {
-    pub fn about(request: &Request) -> Remarks {
-        Remarks { wanted: request.noted, ..Remarks::default() }
+impl AdmissionOutput {
+    pub fn about(request: &Request) -> AdmissionOutput {
+        AdmissionOutput { wanted: request.noted, ..AdmissionOutput::default() }
     }
 
     /// Adds warnings that are not there yet.
@@ -49,9 +49,9 @@ impl Remarks {
             return;
         }
         let (key, value) = make();
-        let is_new = !self.notes.iter().any(|(known, _)| *known == key);
+        let is_new = !self.annotations.iter().any(|(known, _)| *known == key);
         if is_new && is_key(&key) {
-            self.notes.push((key, value));
+            self.annotations.push((key, value));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The socket and its thread. Files are read and written there, so that nobody else of the server waits for them.
+//! The registry's socket and its thread, which also does all its file I/O, so that large layers delay no other request.
 
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, TcpListener};

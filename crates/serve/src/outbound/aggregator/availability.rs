@@ -15,7 +15,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::call::{ask, masters};
-use super::learn;
+use super::discovery;
 use crate::plane_thread::PlaneHandle;
 use crate::{Server, clock};
 
@@ -102,7 +102,7 @@ async fn attend(server: Weak<Server>, name: String) {
             let verdict = judge(&server, &seen.declared).await;
             tell(&server, &name, &verdict).await;
             let answers = verdict.status == "True";
-            learn::learn(&server, &seen.declared, answers).await;
+            discovery::learn(&server, &seen.declared, answers).await;
             pause = if answers { RETRY_FIRST } else { (pause * 2).min(RETRY_SLOWEST) };
             (news, seen, if answers { RESYNC } else { pause })
         };
