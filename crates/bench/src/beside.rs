@@ -60,6 +60,10 @@ impl Drop for Daemon {
     fn drop(&mut self) {
         // SIGKILL would leave its workers behind.
         let _ = std::process::Command::new("kill").args(self.0.id().map(|pid| pid.to_string())).status();
+        // Its files are removed next.
+        while let Ok(None) = self.0.try_wait() {
+            std::thread::sleep(Duration::from_millis(10));
+        }
     }
 }
 

@@ -48,7 +48,7 @@ pub async fn run(target: &Target, plan: &Plan) -> Result<()> {
 
 /// Starts knot with one zone that has the records of `service`.
 async fn knot(files: &Scratch, node: &str, addresses: &[Option<String>]) -> Result<Daemon> {
-    let mut records = String::from("$TTL 30\n. SOA ns. admin. 1 60 60 60 30\n. NS ns.\n");
+    let mut records = String::from("$TTL 30\n. SOA ns. admin. 1 60 60 60 30\n. NS ns.\nns. A 192.0.2.1\n");
     for (number, address) in addresses.iter().enumerate() {
         let name = format!("svc-{number}.{NAMESPACE}.svc.cluster.local.");
         let of_pod = |n| {

@@ -9,6 +9,7 @@ pub(crate) mod bodies;
 mod client_certificate;
 pub(crate) mod connection;
 mod cors;
+mod direct;
 pub(crate) mod events;
 pub(crate) mod forward;
 mod headers;

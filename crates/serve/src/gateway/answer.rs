@@ -129,8 +129,6 @@ async fn within(timeout: Option<Duration>, passed: impl Future<Output = Response
     let Some(limit) = timeout else { return passed.await };
     let until = Instant::now() + limit;
     let Ok(mut response) = timeout_at(until, passed).await else { return page(StatusCode::GATEWAY_TIMEOUT) };
-    if let Answer::Passed(download) = response.body_mut() {
-        download.until = Some(until);
-    }
+    response.body_mut().cut_off_at(until);
     response
 }

@@ -110,10 +110,14 @@ async fn admitted(
     if let Some(answer) = client_certificate::refuse(worker, &route.settings, asked) {
         return answer;
     }
-    if !is_enough && let Err(answer) = auth::admit(worker, &route.settings, asked).await {
+    let has_authentication = options.basic_auth.is_on || options.external_auth.url.is_some();
+    if !is_enough
+        && has_authentication
+        && let Err(answer) = Box::pin(auth::admit(worker, &route.settings, asked)).await
+    {
         return answer;
     }
-    if !is_welcome && !options.basic_auth.is_on && options.external_auth.url.is_none() {
+    if !is_welcome && !has_authentication {
         return page(StatusCode::FORBIDDEN);
     }
     forward::forward(worker, table, route, asked, body, seat).await

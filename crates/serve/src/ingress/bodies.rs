@@ -159,10 +159,20 @@ impl Body for Upload {
 /// What a client gets.
 pub enum Answer {
     Whole(Option<Bytes>),
-    Passed(Download),
+    Passed(Box<Download>),
+    Direct(Box<super::direct::Body>),
 }
 
 impl Answer {
+    /// Ends the body with an error unless it is complete by then.
+    pub fn cut_off_at(&mut self, until: Instant) {
+        match self {
+            Answer::Whole(_) => {}
+            Answer::Passed(download) => download.until = Some(until),
+            Answer::Direct(body) => body.until = Some(until),
+        }
+    }
+
     pub fn text(text: impl Into<Bytes>) -> Answer {
         Answer::Whole(Some(text.into()).filter(|text| !text.is_empty()))
     }
@@ -192,6 +202,7 @@ impl Body for Answer {
         match self.get_mut() {
             Answer::Whole(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
             Answer::Passed(download) => download.poll(cx),
+            Answer::Direct(body) => body.poll(cx).map(|data| data.transpose().map(|data| Ok(Frame::data(data?)))),
         }
     }
 
@@ -199,6 +210,7 @@ impl Body for Answer {
         match self {
             Answer::Whole(bytes) => bytes.is_none(),
             Answer::Passed(download) => download.body.is_end_stream(),
+            Answer::Direct(body) => body.left() == Some(0),
         }
     }
 
@@ -206,6 +218,7 @@ impl Body for Answer {
         match self {
             Answer::Whole(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64)),
             Answer::Passed(download) => download.body.size_hint(),
+            Answer::Direct(body) => body.left().map(SizeHint::with_exact).unwrap_or_default(),
         }
     }
 }

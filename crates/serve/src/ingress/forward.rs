@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use http::header::{CONNECTION, HOST, HeaderValue, SET_COOKIE, TE, UPGRADE, USER_AGENT};
-use http::{Method, Request, Response, StatusCode, Uri, Version};
+use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
 use hyper::body::{Body, Incoming};
 use hyper::upgrade::OnUpgrade;
 use stead_kinds::ingress::options::{HashBy, Options, Protocol};
@@ -17,7 +17,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::answer::{ClientRequest, page};
 use super::bodies::{Answer, Download, Phase, Progress, Taps, Upload};
-use super::headers::{UpstreamNames, strip, tell, upgrade_of};
+use super::direct::Failure;
+use super::headers::{UpstreamNames, strip, tell, upgrade_of, write};
 use super::limits::Seat;
 use super::pool::{ConnectError, PodConnection, Returning};
 use super::tunnel;
@@ -55,18 +56,133 @@ pub async fn forward(
     let Some(backend) = variant(worker, table, route, asked, client.ticket) else {
         return page(StatusCode::SERVICE_UNAVAILABLE);
     };
-    let mut failed = Vec::new();
     let first = match &backend.external {
         Some(place) => {
             let server = worker.shared.server.upgrade();
             let found = Box::pin(worker.names.find(server.as_deref(), place, options.connect_timeout)).await;
             found.map(|address| Upstream { address, identity: 0, cookie: None })
         }
-        None => choose(worker, route, &backend, asked, &client, &failed),
+        None => choose(worker, route, &backend, asked, &client, &[]),
     };
-    let Some(mut upstream) = first else {
+    let Some(upstream) = first else {
         return page(StatusCode::SERVICE_UNAVAILABLE);
     };
+    let mut tries = Tries { backend, client, upstream, failed: Vec::new(), status: StatusCode::BAD_GATEWAY };
+    let headers = &asked.parts.headers;
+    let is_plain = options.protocol == Protocol::Http && !headers.contains_key(UPGRADE) && !headers.contains_key(TE);
+    if is_plain && body.is_end_stream() && is_safe(&asked.parts.method) {
+        return forward_directly(worker, route, asked, &mut tries, seat).await;
+    }
+    Box::pin(forward_any(worker, route, asked, body, tries, seat)).await
+}
+
+/// The pods that a request has been offered to.
+struct Tries {
+    backend: Arc<Backend>,
+    client: Client,
+    /// The next one.
+    upstream: Upstream,
+    failed: Vec<u64>,
+    /// The response if no further try succeeds.
+    status: StatusCode,
+}
+
+impl Tries {
+    /// One more than the pods, for a connection that its pod was just closing.
+    fn most(&self, options: &Options) -> u32 {
+        options.tries.min(self.backend.all().count() as u32) + 1
+    }
+
+    /// Leaves out the pod that has not taken the connection. Returns whether there is another.
+    fn next(&mut self, worker: &Worker, route: &Route, asked: &ClientRequest, why: ConnectError) -> bool {
+        self.status = if why == ConnectError::Late { StatusCode::GATEWAY_TIMEOUT } else { StatusCode::BAD_GATEWAY };
+        self.failed.push(self.upstream.identity);
+        choose(worker, route, &self.backend, asked, &self.client, &self.failed)
+            .map(|next| self.upstream = next)
+            .is_some()
+    }
+}
+
+/// Whether a request changes nothing, so that it can be sent again.
+fn is_safe(method: &Method) -> bool {
+    matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)
+}
+
+async fn forward_directly(
+    worker: &Worker,
+    route: &Route,
+    asked: &mut ClientRequest<'_>,
+    tries: &mut Tries,
+    seat: Option<Seat>,
+) -> Response<Answer> {
+    let (options, is_head) = (&route.settings.options, asked.parts.method == Method::HEAD);
+    let request = encode(worker, route, asked);
+    let mut room = HeaderMap::new();
+    for _ in 0..tries.most(options) {
+        let mut connection = match worker.pool.direct(tries.upstream.address, options.connect_timeout).await {
+            Ok(connection) => connection,
+            Err(why) if tries.next(worker, route, asked, why) => continue,
+            Err(_) => break,
+        };
+        let is_used = connection.used_at.is_some();
+        // The response takes over the memory of the request's headers, and hyper passes it on to the next request.
+        if room.capacity() == 0 {
+            room = std::mem::take(&mut asked.parts.headers);
+            room.clear();
+        }
+        match connection.exchange(&request, is_head, options.read_timeout, &mut room).await {
+            Ok(mut head) => {
+                strip(head.response.headers_mut());
+                if let Some(cookie) = tries.upstream.cookie.take() {
+                    head.response.headers_mut().append(SET_COOKIE, cookie);
+                }
+                return head.with_body(connection, &worker.pool, options.read_timeout, seat);
+            }
+            Err(Failure::Closed) if is_used => {}
+            Err(Failure::Closed | Failure::Malformed) => break,
+            Err(Failure::Late) => return page(StatusCode::GATEWAY_TIMEOUT),
+        }
+    }
+    page(tries.status)
+}
+
+/// The same as [`head`], as the bytes of HTTP/1.1.
+fn encode(worker: &Worker, route: &Route, asked: &ClientRequest) -> Vec<u8> {
+    let (rewritten, mut out) = (rewritten(route, asked), Vec::with_capacity(1024));
+    let target = rewritten.as_ref().and_then(Uri::path_and_query).map_or(asked.uri(), |target| target.as_str());
+    [asked.parts.method.as_str(), " ", target, " HTTP/1.1\r\n"]
+        .into_iter()
+        .for_each(|part| out.extend_from_slice(part.as_bytes()));
+    let random = [worker.random(), worker.random()];
+    write(
+        &mut out,
+        &asked.parts.headers,
+        asked.peer,
+        &asked.authority,
+        upstream_names(&route.settings.options),
+        random,
+    );
+    out.extend_from_slice(b"\r\n");
+    out
+}
+
+fn rewritten(route: &Route, asked: &ClientRequest) -> Option<Uri> {
+    route.rewritten(asked.path(), asked.parts.uri.query())?.parse().ok()
+}
+
+fn upstream_names(options: &Options) -> UpstreamNames<'_> {
+    UpstreamNames { vhost: options.upstream_vhost.as_deref(), prefix: options.forwarded_prefix.as_deref() }
+}
+
+async fn forward_any(
+    worker: &Rc<Worker>,
+    route: &Route,
+    asked: &mut ClientRequest<'_>,
+    body: Incoming,
+    mut tries: Tries,
+    seat: Option<Seat>,
+) -> Response<Answer> {
+    let options = &route.settings.options;
     let wanted = upgrade_of(&asked.parts.headers, asked.parts.version);
     let switching = asked.parts.extensions.remove::<OnUpgrade>().filter(|_| wanted.is_some());
     let is_empty = body.is_end_stream();
@@ -78,28 +194,21 @@ pub async fn forward(
             Upload::Passed { body, left: options.body_max, progress: Rc::clone(&progress), taps }
         }
     };
-    let may_repeat = is_empty && matches!(asked.parts.method, Method::GET | Method::HEAD | Method::OPTIONS);
+    let may_repeat = is_empty && is_safe(&asked.parts.method);
     let original = may_repeat.then(|| asked.parts.headers.clone());
     let mut waiting = Some(head(worker, route, asked, wanted.as_ref()).map(|()| upload));
-    let mut last = StatusCode::BAD_GATEWAY;
-    // One more for a connection that its pod was just closing.
-    for _ in 0..=options.tries.min(backend.all().count() as u32) {
-        let line = match worker.pool.line(upstream.address, options.protocol, options.connect_timeout).await {
+    for _ in 0..tries.most(options) {
+        let line = match worker.pool.line(tries.upstream.address, options.protocol, options.connect_timeout).await {
             Ok(line) => line,
-            Err(why) => {
-                last = if why == ConnectError::Late { StatusCode::GATEWAY_TIMEOUT } else { StatusCode::BAD_GATEWAY };
-                failed.push(upstream.identity);
-                let Some(next) = choose(worker, route, &backend, asked, &client, &failed) else { break };
-                upstream = next;
-                continue;
-            }
+            Err(why) if tries.next(worker, route, asked, why) => continue,
+            Err(_) => break,
         };
         let Some(mut request) = waiting.take() else { break };
-        address(&mut request, &line, upstream.address, options.protocol);
+        address(&mut request, &line, tries.upstream.address, options.protocol);
         let again = original.as_ref().filter(|_| line.is_used());
         match wait(worker, line, request, options, &progress).await {
             Ok((answer, line)) => {
-                return pass_back(answer, line, options, upstream.cookie, (switching, progress, seat));
+                return pass_back(answer, line, options, tries.upstream.cookie, (switching, progress, seat));
             }
             Err(Lost::Broken(Some(unsent))) => waiting = Some(*unsent),
             Err(Lost::Broken(None)) => {
@@ -109,12 +218,12 @@ pub async fn forward(
             }
             Err(Lost::Late) => {
                 let waits_for_client = progress.phase.get() == Phase::Client;
-                last = if waits_for_client { StatusCode::REQUEST_TIMEOUT } else { StatusCode::GATEWAY_TIMEOUT };
+                tries.status = if waits_for_client { StatusCode::REQUEST_TIMEOUT } else { StatusCode::GATEWAY_TIMEOUT };
                 break;
             }
         }
     }
-    page(if progress.phase.get() == Phase::TooLong { StatusCode::PAYLOAD_TOO_LARGE } else { last })
+    page(if progress.phase.get() == Phase::TooLong { StatusCode::PAYLOAD_TOO_LARGE } else { tries.status })
 }
 
 /// The backend of the route, or that of its canary.
@@ -189,8 +298,7 @@ fn in_seconds(seconds: i64) -> String {
 /// The head of the request as the pod gets it, still without an address.
 pub fn head(worker: &Worker, route: &Route, asked: &mut ClientRequest, wanted: Option<&HeaderValue>) -> Request<()> {
     let options = &route.settings.options;
-    let rewritten = route.rewritten(asked.path(), asked.parts.uri.query());
-    let uri = rewritten.and_then(|uri| uri.parse().ok()).unwrap_or_else(|| match asked.parts.uri.authority() {
+    let uri = rewritten(route, asked).unwrap_or_else(|| match asked.parts.uri.authority() {
         None => asked.parts.uri.clone(),
         Some(_) => asked.uri().parse().unwrap_or_default(),
     });
@@ -204,8 +312,7 @@ pub fn head(worker: &Worker, route: &Route, asked: &mut ClientRequest, wanted: O
         headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
         headers.insert(UPGRADE, protocol.clone());
     }
-    let told = UpstreamNames { vhost: options.upstream_vhost.as_deref(), prefix: options.forwarded_prefix.as_deref() };
-    tell(&mut headers, asked.peer, &asked.authority, told, [worker.random(), worker.random()]);
+    tell(&mut headers, asked.peer, &asked.authority, upstream_names(options), [worker.random(), worker.random()]);
     let mut request = Request::new(());
     *request.method_mut() = asked.parts.method.clone();
     *request.uri_mut() = uri;
@@ -285,7 +392,16 @@ fn pass_back(
     }
     let mut response = answer.map(|body| {
         let silence = options.read_timeout;
-        Answer::Passed(Download { body, line, upload, silence, until: None, timer: None, _seat: seat, is_read: false })
+        Answer::Passed(Box::new(Download {
+            body,
+            line,
+            upload,
+            silence,
+            until: None,
+            timer: None,
+            _seat: seat,
+            is_read: false,
+        }))
     });
     strip(response.headers_mut());
     if let Some(cookie) = cookie {

@@ -1,8 +1,8 @@
 //! Sets the headers that describe the client to the pod, as ingress-nginx does.
 
 use http::header::{
-    CONNECTION, EXPECT, HOST, HeaderName, HeaderValue, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, TE, TRAILER,
-    TRANSFER_ENCODING, UPGRADE,
+    CONNECTION, CONTENT_LENGTH, EXPECT, HOST, HeaderName, HeaderValue, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, TE,
+    TRAILER, TRANSFER_ENCODING, UPGRADE,
 };
 use http::{HeaderMap, Version};
 
@@ -74,6 +74,57 @@ pub fn tell(headers: &mut HeaderMap, peer: &Peer, authority: &HeaderValue, own: 
     headers.insert(FORWARDED_HOST, authority.clone());
 }
 
+/// Writes the headers that [`strip`] and [`tell`] would leave of a request without a body, as HTTP/1.1 has them.
+pub fn write(
+    out: &mut Vec<u8>,
+    headers: &HeaderMap,
+    peer: &Peer,
+    authority: &HeaderValue,
+    own: UpstreamNames,
+    random: [u64; 2],
+) {
+    static REPLACED: [HeaderName; 10] =
+        [HOST, CONNECTION, CONTENT_LENGTH, EXPECT, PROXY, REAL_IP, PORT, PROTO, FORWARDED_SCHEME, SCHEME];
+    let mut put = |name: &HeaderName, value: &[u8]| {
+        [name.as_str().as_bytes(), b": ", value, b"\r\n"].into_iter().for_each(|part| out.extend_from_slice(part));
+    };
+    let valid = |text: Option<&str>| HeaderValue::from_str(text?).ok();
+    let (prefix, named) = (valid(own.prefix), headers.get(CONNECTION).and_then(|named| named.to_str().ok()));
+    let is_named = |name: &HeaderName| named.is_some_and(|named| named.split(',').any(|one| name == one.trim()));
+    let kept = |name: &HeaderName| headers.get(name).filter(|_| !is_named(name));
+    put(&HOST, valid(own.vhost).as_ref().unwrap_or(authority).as_bytes());
+    let mut has_id = false;
+    for (name, value) in
+        headers.iter().filter(|(name, _)| !REPLACED.contains(name) && !HOP_BY_HOP.contains(name) && !is_named(name))
+    {
+        let is_replaced = *name == FOR
+            || *name == FORWARDED_HOST
+            || *name == ORIGINAL_FOR && kept(&FOR).is_some()
+            || *name == ORIGINAL_HOST && kept(&FORWARDED_HOST).is_some()
+            || *name == PREFIX && prefix.is_some();
+        if !is_replaced {
+            has_id |= *name == REQUEST_ID;
+            put(name, value.as_bytes());
+        }
+    }
+    let scheme: &[u8] = if peer.is_https { b"https" } else { b"http" };
+    let id = hex_digits(random);
+    let added = [
+        (ORIGINAL_FOR, kept(&FOR).map(HeaderValue::as_bytes)),
+        (ORIGINAL_HOST, kept(&FORWARDED_HOST).map(HeaderValue::as_bytes)),
+        (REQUEST_ID, (!has_id).then_some(&id[..])),
+        (REAL_IP, Some(peer.text.as_bytes())),
+        (FOR, Some(peer.text.as_bytes())),
+        (PORT, Some(peer.port.as_bytes())),
+        (PROTO, Some(scheme)),
+        (FORWARDED_SCHEME, Some(scheme)),
+        (SCHEME, Some(scheme)),
+        (PREFIX, prefix.as_ref().map(HeaderValue::as_bytes)),
+        (FORWARDED_HOST, Some(authority.as_bytes())),
+    ];
+    added.iter().for_each(|(name, value)| value.iter().for_each(|value| put(name, value)));
+}
+
 fn hex_digits(numbers: [u64; 2]) -> [u8; 32] {
     std::array::from_fn(|index| b"0123456789abcdef"[(numbers[index / 16] >> (60 - index % 16 * 4)) as usize % 16])
 }
@@ -136,5 +187,27 @@ mod tests {
                 "x-scheme: https",
             ]
         );
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn both_ways_give_a_pod_the_same_headers(chosen in proptest::collection::vec((0..20usize, 0..20usize), 0..8), is_own: bool) {
+            let names = "accept connection cookie expect host keep-alive proxy proxy-authorization upgrade x-forwarded-for x-forwarded-host \
+                x-forwarded-port x-forwarded-prefix x-forwarded-proto x-forwarded-scheme x-original-forwarded-for x-original-forwarded-host \
+                x-real-ip x-request-id x-scheme";
+            let names: Vec<&str> = names.split_whitespace().collect();
+            let mut headers: HeaderMap = chosen.iter().map(|(name, value)| (names[*name].parse().unwrap(), names[*value].parse().unwrap())).collect();
+            let peer = Peer::new("192.0.2.1:9".parse().unwrap(), HeaderValue::from_static("80"), is_own).unwrap();
+            let own = UpstreamNames { vhost: is_own.then_some("inner"), prefix: is_own.then_some("/app") };
+            let (authority, mut written) = (HeaderValue::from_static("shop.example"), Vec::new());
+            write(&mut written, &headers, &peer, &authority, own, [1, 2]);
+            strip(&mut headers);
+            tell(&mut headers, &peer, &authority, own, [1, 2]);
+            let mut expected: Vec<String> = headers.iter().map(|(name, value)| format!("{name}: {}", value.to_str().unwrap())).collect();
+            let mut written: Vec<&str> = str::from_utf8(&written).unwrap().lines().collect();
+            expected.sort();
+            written.sort_unstable();
+            proptest::prop_assert_eq!(written, expected);
+        }
     }
 }

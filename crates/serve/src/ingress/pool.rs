@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
 use super::bodies::Upload;
+use super::direct;
 use super::socket::Socket;
 use super::worker::Local;
 
@@ -34,8 +35,10 @@ type Backend = (SocketAddr, u8);
 type Unused = (http1::SendRequest<Upload>, Instant);
 
 #[derive(Default)]
+#[expect(clippy::vec_box, reason = "a connection moves in and out with every request")]
 pub struct Pool {
     idle: RefCell<BTreeMap<Backend, Vec<Unused>>>,
+    direct: RefCell<BTreeMap<SocketAddr, Vec<Box<direct::Connection>>>>,
     /// HTTP/2 carries many requests at once, so that one connection for each pod is enough.
     shared: RefCell<BTreeMap<Backend, http2::SendRequest<Upload>>>,
 }
@@ -93,6 +96,29 @@ impl Pool {
         connected.unwrap_or(Err(ConnectError::Late))
     }
 
+    /// The same for `direct.rs`.
+    ///
+    /// # Errors
+    /// As above.
+    pub async fn direct(&self, address: SocketAddr, within: Duration) -> Result<Box<direct::Connection>, ConnectError> {
+        let idle = || self.direct.borrow_mut().get_mut(&address)?.pop();
+        if let Some(connection) = std::iter::from_fn(idle).find(|connection| connection.is_quiet()) {
+            return Ok(connection);
+        }
+        let connected = Box::pin(timeout(within, TcpStream::connect(address))).await.map_err(|_| ConnectError::Late)?;
+        let stream = connected.map_err(|_| ConnectError::Refused)?;
+        let _ = stream.set_nodelay(true);
+        Ok(direct::Connection::new(stream, address))
+    }
+
+    pub fn keep_direct(&self, connection: Box<direct::Connection>) {
+        let mut direct = self.direct.borrow_mut();
+        let idle = direct.entry(connection.address).or_default();
+        if idle.len() < IDLE_MAX {
+            idle.push(connection);
+        }
+    }
+
     fn take(&self, place: &Backend) -> Option<http1::SendRequest<Upload>> {
         let mut idle = self.idle.borrow_mut();
         let of_place = idle.get_mut(place)?;
@@ -140,6 +166,12 @@ impl Pool {
         let now = Instant::now();
         self.idle.borrow_mut().retain(|_, idle| {
             idle.retain(|(sender, since)| !sender.is_closed() && now.duration_since(*since) < IDLE);
+            !idle.is_empty()
+        });
+        self.direct.borrow_mut().retain(|_, idle| {
+            idle.retain(|connection| {
+                connection.is_quiet() && connection.used_at.is_some_and(|at| now.duration_since(at) < IDLE)
+            });
             !idle.is_empty()
         });
         self.shared.borrow_mut().retain(|_, sender| !sender.is_closed());

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::net::{self, IpAddr, SocketAddr};
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
@@ -14,7 +15,6 @@ use http::HeaderValue;
 use rustls::ServerConfig;
 use rustls::server::Acceptor;
 use stead_net::ingress::Table;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::runtime::{LocalOptions, LocalRuntime};
 use tokio::sync::{Semaphore, watch};
@@ -22,7 +22,7 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::client_certificate::{ClientAuthorities, ClientChain};
-use super::connection::serve_connection;
+use super::connection::{Stream, serve_connection};
 use super::limits::Limits;
 use super::names::Names;
 use super::passwords::Passwords;
@@ -217,38 +217,36 @@ fn run(
 
 async fn accept(worker: Rc<Worker>, door: TcpListener, is_https: bool, places: Arc<Semaphore>) {
     let port = HeaderValue::from_static(if is_https { "443" } else { "80" });
-    let connection = |stream, address| {
-        let (worker, port) = (Rc::clone(&worker), port.clone());
-        async move {
-            let Some(mut peer) = Peer::new(address, port, is_https) else { return };
-            if !is_https {
-                return Box::pin(serve(worker, Socket(stream), peer)).await;
-            }
-            let Ok(Ok(stream)) =
-                Box::pin(tokio::time::timeout(HANDSHAKE, shake_hands(&worker.shared, Socket(stream)))).await
-            else {
-                return;
-            };
-            peer.certificates = stream.get_ref().1.peer_certificates().and_then(ClientChain::new);
-            Box::pin(serve(worker, stream, peer)).await;
+    // Boxed, so that a connection without TLS does not take the memory of one with it.
+    let connection = |stream, address| -> Pin<Box<dyn Future<Output = ()>>> {
+        match (Peer::new(address, port.clone(), is_https), Rc::clone(&worker)) {
+            (None, _) => Box::pin(async {}),
+            (Some(peer), worker) if is_https => Box::pin(serve_https(worker, Socket(stream), peer)),
+            (Some(peer), worker) => Box::pin(serve(worker, Socket(stream), Rc::new(peer))),
         }
     };
     accept::local(&door, &places, connection).await;
 }
 
-async fn shake_hands(shared: &Shared, stream: Socket) -> std::io::Result<TlsStream<Socket>> {
+async fn serve_https(worker: Rc<Worker>, stream: Socket, mut peer: Peer) {
+    let Ok(Ok(stream)) = Box::pin(tokio::time::timeout(HANDSHAKE, shake_hands(&worker.shared, stream))).await else {
+        return;
+    };
+    peer.certificates = stream.get_ref().1.peer_certificates().and_then(ClientChain::new);
+    serve(worker, stream, Rc::new(peer)).await;
+}
+
+async fn shake_hands(shared: &Shared, stream: Socket) -> std::io::Result<Box<TlsStream<Socket>>> {
     let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
     let wants_certificate =
         start.client_hello().server_name().is_some_and(|name| shared.client_authorities.load().are_for(name));
     let (all, mutual) = shared.tls.as_ref().ok_or(std::io::ErrorKind::Unsupported)?;
-    start.into_stream(Arc::clone(if wants_certificate { mutual } else { all })).await
+    start.into_stream(Arc::clone(if wants_certificate { mutual } else { all })).await.map(Box::new)
 }
 
-async fn serve(worker: Rc<Worker>, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, peer: Peer) {
-    let peer = Rc::new(peer);
-    let answer = move |request| {
+fn serve(worker: Rc<Worker>, stream: impl Stream, peer: Rc<Peer>) -> impl Future<Output = ()> {
+    serve_connection(stream, move |request| {
         let (worker, peer) = (Rc::clone(&worker), Rc::clone(&peer));
         async move { Ok(super::answer::answer(&worker, &peer, request).await) }
-    };
-    serve_connection(stream, answer).await;
+    })
 }
