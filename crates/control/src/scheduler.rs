@@ -1,7 +1,8 @@
 //! The scheduler: binds pods to nodes, or records why they are unschedulable.
 //!
 //! Each key is a pod. The scheduler filters the nodes, scores the feasible ones, and binds the pod to the best one. If a claim of the pod
-//! waits for its first consumer, it gets the node first (V-06). The volume controller then binds the claim, and the scheduler the pod.
+//! waits for its first consumer, the pod is nominated to the node and counts there, and the claim gets the node (V-06).
+//! The volume controller then binds the claim, and the scheduler the pod.
 //!
 //! Guarantees: a pod is bound once, because the API server refuses to bind it again. Two pods never get the same resources, because each
 //! decision is a function of the newest snapshot. At most `FEASIBLE_NODES_MAX` nodes are scored (Bounded); the search starts at a node that
@@ -29,11 +30,11 @@ use stead_api::{Key, Object};
 use stead_json::json;
 use stead_kinds::pod::placement::host_ports;
 
-use context::{CandidateNode, IncomingPod};
+use context::{CandidateNode, IncomingPod, RemovedPod};
 use filter::{Reason, Reasons};
 use preempt::Outcome;
 
-use crate::derived::nodes::{NodeInfo, NodeProperties};
+use crate::derived::nodes::{NodeInfo, NodeProperties, PodUsage};
 use crate::derived::pending_pods::BINDING_REFUSED;
 use crate::facts;
 use crate::names::{
@@ -41,7 +42,7 @@ use crate::names::{
 };
 use crate::plan::{Action, Blame, Controller, Note, Plan, Settles, View, Watch};
 use crate::resources;
-use crate::state::{SCHEDULER, nominated};
+use crate::state::{SCHEDULER, assumed, nominated};
 use crate::volume::directory::HOSTNAME;
 
 /// The maximum number of feasible nodes to score.
@@ -87,10 +88,14 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     }
     let claims = match claims::claims(view, object, &pod) {
         Ok(claims) => claims,
+        // The volume controller is in the middle of binding a claim.
+        Err(why) if why == claims::UNBOUND && assumed(&pod).is_some() => return Plan::none(),
         Err(why) => return record_unresolvable(view, object, &why),
     };
     let requests = resources::Sums::of(&resources::requests(spec));
-    let (ports, removed) = (host_ports(&pod), BTreeMap::new());
+    let itself =
+        assumed(&pod).map(|_| (key.clone(), RemovedPod { object, usage: Arc::new(PodUsage::of(object, &pod)) }));
+    let (ports, removed) = (host_ports(&pod), BTreeMap::from_iter(itself));
     let incoming = IncomingPod { view: *view, object, pod: Arc::clone(&pod), requests, ports, claims, removed };
     let named = match named_nodes(spec) {
         Ok(named) => named,
@@ -196,6 +201,17 @@ fn bind(incoming: &IncomingPod, candidate: &CandidateNode) -> Plan {
     let mut plan = Plan::none();
     let node = &*candidate.info.name;
     if !incoming.claims.waiting.is_empty() {
+        if assumed(&incoming.pod) != Some(node) {
+            let mut value = incoming.object.value();
+            let others = facts::list(&value["status"]["conditions"])
+                .iter()
+                .filter(|one| one["type"] != "PodScheduled")
+                .cloned()
+                .collect();
+            stead_kinds::defaulting::put_list(&mut value["status"], "conditions", others);
+            preempt::nominate(&mut value, node);
+            plan.update_status(POD, value);
+        }
         volumes::promise(incoming, candidate, &mut plan);
         return plan;
     }

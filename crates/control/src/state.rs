@@ -71,6 +71,20 @@ pub fn holder(pod: &Pod) -> Option<&str> {
     (!is_finished(pod)).then_some(node)
 }
 
+/// The node that the scheduler has chosen for a pod whose volumes are being provisioned there. Other pods must not take its place meanwhile:
+/// the volumes would tie it to a node on which it no longer fits.
+pub fn assumed(pod: &Pod) -> Option<&str> {
+    let is_unschedulable = || {
+        pod_condition(pod, "PodScheduled").is_some_and(|condition| condition.reason.as_deref() == Some("Unschedulable"))
+    };
+    nominated(pod).filter(|_| holder(pod).is_none() && !is_finished(pod) && uses_claims(pod) && !is_unschedulable())
+}
+
+/// The node on which the scheduler counts a pod.
+pub fn placed(pod: &Pod) -> Option<&str> {
+    holder(pod).or_else(|| assumed(pod))
+}
+
 /// The names of the claims that a pod's volumes use. The claim of an ephemeral volume is `<pod>-<volume>`.
 pub fn claim_names(pod_name: &str, pod: &Pod) -> Vec<String> {
     let volumes = pod.spec.as_ref().and_then(|s| s.volumes.as_ref());

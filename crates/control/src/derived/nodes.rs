@@ -14,7 +14,7 @@ use super::counts::{count_down, count_up};
 use super::object_version::ObjectVersion;
 use super::read_count;
 use crate::resources::{self, Sums};
-use crate::state::{self, holder, nominated};
+use crate::state::{self, assumed, nominated, placed};
 use crate::volume::directory::HOSTNAME;
 
 /// The resources of a node that one pod uses.
@@ -118,7 +118,7 @@ pub struct NodeInfo {
     /// `None` if the node does not exist but pods are bound to it.
     pub properties: Option<NodeProperties>,
     pub usage: NodeUsage,
-    /// The number of unscheduled pods that have nominated this node.
+    /// The number of unscheduled pods that have nominated this node and are not in `usage`.
     pub nominations: u32,
 }
 
@@ -192,7 +192,7 @@ impl Nodes {
         }
         let apply = |nodes: &mut Nodes, object: &Object, is_added: bool| {
             let pod = object.view::<Pod>();
-            if let Some(node) = holder(&pod) {
+            if let Some(node) = placed(&pod) {
                 let usage = PodUsage::of(object, &pod);
                 nodes.change(node, |info| if is_added { info.usage.add(&usage) } else { info.usage.subtract(&usage) });
             } else if let Some(node) = active_nomination(&pod) {
@@ -219,5 +219,6 @@ fn holds_the_same(old: &Object, new: &Object) -> bool {
         && !resource_list::is_resizing(&after)
         && state::is_finished(&before) == state::is_finished(&after)
         && active_nomination(&before) == active_nomination(&after)
+        && assumed(&before) == assumed(&after)
         && old.meta.controller() == new.meta.controller()
 }

@@ -15,7 +15,7 @@ use super::object_version::ObjectVersion;
 use super::read_count;
 use super::term::{IndexKey, NamespaceObjects, Role, Term, TermId, terms};
 use crate::names::POD;
-use crate::state::{self, holder};
+use crate::state::{self, placed};
 
 /// The number of pods by node and by topology domain.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -119,7 +119,7 @@ impl Topology {
 pub struct TermCounts {
     all: BTreeMap<TermId, TermCount>,
     topologies: BTreeMap<String, Topology>,
-    /// The scheduled pods that have not finished.
+    /// The scheduled pods that have not finished, and those that wait for their volumes.
     scheduled: BTreeMap<Key, ObjectVersion>,
     pub namespaces: NamespaceObjects,
 }
@@ -280,7 +280,8 @@ fn matching(
     let in_namespace = scheduled.range(Key::new(POD, namespace, "")..);
     let in_namespace = in_namespace.take_while(|(key, _)| namespace.is_empty() || &*key.namespace == namespace);
     for (_, pod) in in_namespace.filter(|(_, pod)| term.counts(namespaces, &pod.0)) {
-        if let Some(node) = pod.0.field("spec.nodeName") {
+        let field = |name| pod.0.field(name).filter(|node| !node.is_empty());
+        if let Some(node) = field("spec.nodeName").or_else(|| field("status.nominatedNodeName")) {
             counts.change(node, nodes.get(node), term.topology_key(), true);
         }
     }
@@ -300,7 +301,7 @@ impl<'o> PodVersion<'o> {
 
     /// The node whose resources the pod uses.
     fn node(&self) -> Option<&str> {
-        holder(&self.pod)
+        placed(&self.pod)
     }
 
     /// Whether both versions count the same.

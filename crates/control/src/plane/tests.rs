@@ -12,7 +12,7 @@ use stead_json::Value;
 use stead_store::Snapshot;
 
 use super::*;
-use crate::fixture::cluster;
+use crate::fixture::{bootstrap_facts, cluster};
 use crate::names::*;
 
 mod monkey;
@@ -49,15 +49,7 @@ impl World {
             asked: Vec::new(),
             measures: false,
         };
-        let facts = Bootstrap {
-            api_address: Ipv4Addr::new(192, 0, 2, 1),
-            more_api_addresses: Vec::new(),
-            api_port: 6443,
-            dns_ip: Ipv4Addr::new(10, 96, 0, 10),
-            front_proxy_ca: "FRONT".into(),
-            tells_usage: true,
-        };
-        let batch = world.plane.bootstrap(now, &facts);
+        let batch = world.plane.bootstrap(now, &bootstrap_facts());
         world.commit(batch);
         world.settle();
         world

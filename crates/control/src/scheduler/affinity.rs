@@ -13,7 +13,7 @@ use super::context::{CandidateNode, IncomingPod};
 use crate::derived::nodes::{NodeInfo, NodeProperties};
 use crate::derived::term::{Role, Term, terms};
 use crate::derived::term_counts::{DomainCounts, TermCount};
-use crate::state::holder;
+use crate::state::placed;
 
 pub const NO_AFFINITY: &str = "node(s) didn't match pod affinity rules";
 const NO_ANTI_AFFINITY: &str = "node(s) didn't match pod anti-affinity rules";
@@ -185,7 +185,7 @@ fn remaining<'a>(
     for removed_pod in incoming.removed.values() {
         let object = removed_pod.object;
         let pod = object.view::<Pod>();
-        let info = holder(&pod).and_then(|node| incoming.view.derived.scheduling.nodes.get(node));
+        let info = placed(&pod).and_then(|node| incoming.view.derived.scheduling.nodes.get(node));
         let domain =
             info.and_then(|info| info.properties.as_ref()).and_then(|properties| properties.label(topology_key));
         if let Some(domain) = domain.filter(|_| is_counted(object, &pod)) {

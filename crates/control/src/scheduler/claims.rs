@@ -13,6 +13,8 @@ use crate::plan::View;
 use crate::state::{SELECTED_NODE, claim_names, holder};
 use crate::volume::matching;
 
+pub const UNBOUND: &str = "pod has unbound immediate PersistentVolumeClaims";
+
 /// The claims of a pod, all of which exist.
 #[derive(Clone)]
 pub struct Claims<'a> {
@@ -54,7 +56,7 @@ pub fn claims<'a>(view: &View<'a>, object: &Object, pod: &Pod) -> Result<Claims<
             claims.selected_node = claims.selected_node.or(claim.meta.annotation(SELECTED_NODE).map(str::to_owned));
             claims.waiting.push((claim, matching::candidates(view, claim)));
         } else {
-            return Err("pod has unbound immediate PersistentVolumeClaims".into());
+            return Err(UNBOUND.into());
         }
     }
     Ok(claims)

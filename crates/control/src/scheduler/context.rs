@@ -14,7 +14,7 @@ use crate::facts;
 use crate::names::POD;
 use crate::plan::View;
 use crate::resources::Sums;
-use crate::state::holder;
+use crate::state::{assumed, placed};
 
 /// The pod to schedule, with the values that all filters need.
 #[derive(Clone)]
@@ -25,7 +25,7 @@ pub(crate) struct IncomingPod<'a> {
     pub requests: Sums,
     pub ports: BTreeSet<PodHostPort>,
     pub claims: Claims<'a>,
-    /// The pods that a preemption would delete.
+    /// The pods that a preemption would delete, and this pod itself if it is counted on a node already.
     pub removed: BTreeMap<Key, RemovedPod<'a>>,
 }
 
@@ -38,7 +38,7 @@ pub(crate) struct RemovedPod<'a> {
 
 impl RemovedPod<'_> {
     pub fn is_from(&self, info: &NodeInfo) -> bool {
-        holder(&self.object.view::<Pod>()) == Some(&*info.name)
+        placed(&self.object.view::<Pod>()) == Some(&*info.name)
     }
 }
 
@@ -105,6 +105,7 @@ fn is_nominated_before(incoming: &IncomingPod, other: &Object, pod: &Pod) -> boo
     let is_scheduled = pod.spec.as_ref().is_some_and(|s| s.node_name.as_deref().is_some_and(|n| !n.is_empty()));
     other.key != incoming.object.key
         && !is_scheduled
+        && assumed(pod).is_none()
         && !facts::is_finished(pod)
         && !other.meta.is_deleting()
         && priority(pod) >= incoming.priority()
@@ -113,9 +114,11 @@ fn is_nominated_before(incoming: &IncomingPod, other: &Object, pod: &Pod) -> boo
 
 /// The pods that use resources of a node, and those that have nominated it.
 pub(crate) fn pods_on<'a>(incoming: &IncomingPod<'a>, info: &NodeInfo) -> Vec<(&'a Arc<Object>, Arc<Pod>)> {
-    let scheduled = facts::with_field(&incoming.view, POD, "spec.nodeName", &info.name).into_iter();
+    let with = |field| facts::with_field(&incoming.view, POD, field, &info.name);
+    let waiting = with("status.nominatedNodeName").into_iter().filter(|object| assumed(&object.view()).is_some());
+    let scheduled = with("spec.nodeName").into_iter().chain(waiting);
     let scheduled = scheduled
         .map(|object| (object, object.view::<Pod>()))
-        .filter(|(object, pod)| holder(pod).is_some() && !incoming.removed.contains_key(&object.key));
+        .filter(|(object, pod)| placed(pod).is_some() && !incoming.removed.contains_key(&object.key));
     scheduled.chain(nominating_pods(incoming, info)).collect()
 }

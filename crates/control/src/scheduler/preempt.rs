@@ -25,7 +25,7 @@ use crate::derived::nodes::{NodeInfo, NodeProperties, PodUsage};
 use crate::facts;
 use crate::names::{DISRUPTION_BUDGET, POD};
 use crate::plan::{Note, Plan};
-use crate::state::{SCHEDULER, nominated};
+use crate::state::{SCHEDULER, assumed, nominated};
 
 /// The maximum number of candidate nodes to compare.
 const NODES_MAX: usize = 32;
@@ -229,7 +229,9 @@ pub fn evict(incoming: &IncomingPod, victims: &Victims) -> Plan {
         let message = format!("Preempted by pod {uid} on node {node}");
         plan.delete_noted(victim.object, Some(Note::normal(&victim.object.key, "Preempted", message)), None);
     }
-    for other in facts::with_field(&incoming.view, POD, "status.nominatedNodeName", node) {
+    // Pods that wait for their volumes there were counted as if they ran.
+    let others = facts::with_field(&incoming.view, POD, "status.nominatedNodeName", node).into_iter();
+    for other in others.filter(|other| assumed(&other.view()).is_none()) {
         if priority(&other.view::<Pod>()) < incoming.priority() {
             let mut value = other.value();
             nominate(&mut value, "");

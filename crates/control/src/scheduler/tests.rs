@@ -3,6 +3,7 @@ use expect_test::{Expect, expect};
 use super::*;
 use crate::fixture::{World, show};
 
+mod assumed;
 mod cost;
 mod waiting;
 

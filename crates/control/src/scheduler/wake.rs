@@ -11,7 +11,7 @@ use stead_store::Event;
 
 use crate::derived::pending_pods::{is_pending, is_same_class};
 use crate::plan::View;
-use crate::state::{SELECTED_NODE, holder, is_node_ready, nominated};
+use crate::state::{SELECTED_NODE, assumed, holder, is_node_ready, nominated};
 use crate::volume::matching;
 
 pub fn by_pod(view: &View, event: &Event) -> Vec<Key> {
@@ -47,9 +47,13 @@ pub fn by_pod(view: &View, event: &Event) -> Vec<Key> {
             let still = nominated(&pod).filter(|_| is_still_pending);
             Some(node) != current_node.or(still)
         });
-    if frees_resources || frees_nominated_node {
+    let assumed_node = assumed(&pod).filter(|_| !event.deleted);
+    let frees_assumed_node = assumed(&before).is_some_and(|node| Some(node) != current_node.or(assumed_node));
+    if frees_resources || frees_nominated_node || frees_assumed_node {
         woken.extend(pending.first_pods().cloned());
-    } else if current_node.is_some() && holder(&before).is_none() {
+    } else if current_node.is_some() && holder(&before).is_none()
+        || assumed_node.is_some() && assumed(&before).is_none()
+    {
         // The scheduled pod may satisfy the affinity or a spread constraint of others.
         woken.extend(pending.first_dependent_pods().cloned());
     }
