@@ -122,7 +122,7 @@ impl Client {
                 Err(Error::Unavailable(why)) => why,
                 outcome => return outcome,
             },
-            () = given_up(&mut attempts, attempt) => "another call has failed".into(),
+            () = given_up(&mut attempts, attempt) => "no answer".into(),
             () = tokio::time::sleep(within) => {
                 self.timeouts.fetch_add(1, Ordering::Relaxed);
                 "no answer in time".into()

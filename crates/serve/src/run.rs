@@ -36,7 +36,7 @@ use crate::node::Nodes;
 use crate::plane_thread::PlaneHandle;
 use crate::plane_thread::effects::Keys;
 use crate::preflight::preflight;
-use crate::servers::{self, Servers};
+use crate::servers::{self, Membership};
 use crate::store::disk::{Disk, Restored};
 use crate::store::encryption::Encryption;
 use crate::store::{exported, restore};
@@ -107,13 +107,17 @@ fn tell_init() {
     }
 }
 
+enum PlaneThread {
+    Alone(PlaneHandle, JoinHandle<()>),
+    AmongServers(Membership),
+}
+
 /// A started server.
 struct Running {
+    /// Before the runtime, which it needs until it is dropped.
+    plane: PlaneThread,
     runtime: tokio::runtime::Runtime,
     nodes: Nodes,
-    plane: PlaneHandle,
-    thread: JoinHandle<()>,
-    servers: Option<Arc<Servers>>,
     down: mpsc::Receiver<Down>,
     /// Held until the process ends.
     _lock: File,
@@ -140,14 +144,17 @@ fn start(options: &Options, follow: Follow) -> Result<Running> {
 
     let audit = Audit::open(&options.audit)?;
     let parts = PlaneParts::open(dir, &config)?;
-    let (plane, thread, servers) = match config.etcd {
-        Some(_) => servers::start(&config, parts.clone(), runtime.handle())
-            .map(|(servers, thread)| (servers.plane().clone(), thread, Some(servers)))?,
-        None => open_plane(&config, &parts).map(|(plane, thread)| (plane, thread, None))?,
+    let thread = match config.etcd {
+        Some(_) => PlaneThread::AmongServers(servers::start(&config, parts.clone(), runtime.handle())?),
+        None => open_plane(&config, &parts).map(|(plane, thread)| PlaneThread::Alone(plane, thread))?,
+    };
+    let (plane, servers) = match &thread {
+        PlaneThread::Alone(plane, _) => (plane, None),
+        PlaneThread::AmongServers(membership) => (membership.servers.plane(), Some(Arc::clone(&membership.servers))),
     };
     let (url, pki) = (format!("https://127.0.0.1:{}", config.api_port), parts.keys.pki);
-    let (server, down) = new_server(&plane, &pki, parts.front_proxy, &url, started, audit);
-    let _ = servers.clone().map(|servers| server.servers.set(servers));
+    let (server, down) = new_server(plane, &pki, parts.front_proxy, &url, started, audit);
+    let _ = servers.map(|servers| server.servers.set(servers));
     let _ = server.admin.data_dir.set(dir.clone());
     crate::plane_thread::remote_effects::start(&server, runtime.handle());
     let config = runtime.block_on(crate::machines::own_node::register(&server, config, dir))?;
@@ -172,7 +179,7 @@ fn start(options: &Options, follow: Follow) -> Result<Running> {
     runtime.spawn(listen::api(Arc::clone(&server), listener, certificates));
     runtime.spawn(listen::admin(server, admin_socket));
     tracing::info!("the API server listens on {url}");
-    Ok(Running { runtime, nodes, plane, thread, servers, down, _lock: lock })
+    Ok(Running { plane: thread, runtime, nodes, down, _lock: lock })
 }
 
 /// What a control plane needs of the data directory besides the store.
@@ -293,9 +300,9 @@ impl Running {
     /// Waits for `stead down` or a signal, then stops in order.
     fn until_stopped(mut self) -> Result<()> {
         let failed = async {
-            match &self.servers {
-                Some(servers) => servers.failed().await,
-                None => std::future::pending().await,
+            match &self.plane {
+                PlaneThread::AmongServers(membership) => membership.servers.failed().await,
+                PlaneThread::Alone(..) => std::future::pending().await,
             }
         };
         let down = self.runtime.block_on(async {
@@ -308,11 +315,13 @@ impl Running {
         let containers = down.as_ref().map_or(Containers::Keep, |down| down.containers);
         tracing::info!("the server stops ({containers:?})");
         let stopped = self.nodes.stop(containers);
-        match &self.servers {
-            Some(servers) => servers.stop(),
-            None => self.plane.stop(),
+        match self.plane {
+            PlaneThread::AmongServers(membership) => drop(membership),
+            PlaneThread::Alone(plane, thread) => {
+                plane.stop();
+                let _ = thread.join();
+            }
         }
-        let _ = self.thread.join();
         finish(self.runtime, down, stopped)
     }
 }

@@ -35,8 +35,9 @@ use crate::outbound::Outbound;
 use crate::plane_thread::PlaneHandle;
 use crate::run::PlaneParts;
 
-/// The size of the values in etcd, a third of its default limit for a request.
-const PART_BYTES: usize = 512 << 10;
+/// The size of the values in etcd. A request may have 1.5 MiB, but etcd rewrites the neighbours of a value with it, so that larger ones
+/// waste its space.
+const PART_BYTES: usize = 128 << 10;
 /// How long a start waits for a first leader. A lease of etcd can outlast an election of its own by several seconds.
 const LEADER_WAIT: Duration = Duration::from_secs(30);
 
@@ -57,12 +58,22 @@ pub struct Servers {
     fault: watch::Sender<Option<String>>,
 }
 
+/// A server that takes part in its cluster. Dropping this ends the plane's thread after its current batch. That thread then gives up the
+/// lease, so that another server leads at once, also if this one has failed to start.
+pub(crate) struct Membership {
+    pub servers: Arc<Servers>,
+    thread: Option<std::thread::JoinHandle<()>>,
+}
+
+impl Drop for Membership {
+    fn drop(&mut self) {
+        self.servers.is_stopping.send_replace(true);
+        self.thread.take().map(std::thread::JoinHandle::join);
+    }
+}
+
 /// Reads the cluster from etcd, and takes part in it. Returns once there is a leader.
-pub(crate) fn start(
-    config: &Config,
-    parts: PlaneParts,
-    runtime: &Handle,
-) -> Result<(Arc<Servers>, std::thread::JoinHandle<()>)> {
+pub(crate) fn start(config: &Config, parts: PlaneParts, runtime: &Handle) -> Result<Membership> {
     if parts.dir.join("store").exists() {
         bail!("`stead migrate --to-etcd` was interrupted: run it again");
     }
@@ -91,6 +102,7 @@ pub(crate) fn start(
     let role =
         role::Role { servers: Arc::clone(&servers), config: config.clone(), parts, codec, runtime: runtime.clone() };
     let thread = std::thread::Builder::new().name("plane".into()).spawn(move || role.run(replica, asks))?;
+    let membership = Membership { servers: Arc::clone(&servers), thread: Some(thread) };
     let is_founded = servers.plane.reached(1);
     runtime.block_on(async { tokio::time::timeout(LEADER_WAIT, is_founded).await }).map_err(|_| {
         anyhow!(
@@ -98,7 +110,7 @@ pub(crate) fn start(
             servers.plane.trouble().as_deref().map_or("etcd is slow", String::as_str)
         )
     })?;
-    Ok((servers, thread))
+    Ok(membership)
 }
 
 impl Servers {
@@ -119,6 +131,12 @@ impl Servers {
         self.session.borrow().is_cut_off
     }
 
+    /// Completes when that is so.
+    pub fn until_cut_off(&self) -> impl Future<Output = ()> + use<> {
+        let mut session = self.session.subscribe();
+        async move { drop(session.wait_for(|session| session.is_cut_off).await) }
+    }
+
     /// Tells the other servers at which address pods reach this one.
     pub(crate) fn set_pod_address(&self, address: std::net::Ipv4Addr) {
         self.own.send_modify(|own| own.pod_address = Some(address));
@@ -137,11 +155,6 @@ impl Servers {
             json!({"name": member.name, "address": member.address.to_string(), "leader": is_leader})
         };
         session.servers.iter().map(shown).collect()
-    }
-
-    /// Ends the plane's thread after its current batch. It then gives up the lease, so that another server leads at once.
-    pub(crate) fn stop(&self) {
-        self.is_stopping.send_replace(true);
     }
 
     /// Completes when this server cannot go on, with the reason.

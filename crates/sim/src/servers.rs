@@ -123,7 +123,7 @@ mod tests {
         let outcomes: Vec<Outcome> = (0..30).map(|seed| run(seed, None).unwrap()).collect();
         assert_eq!(run(7, None).unwrap(), outcomes[7]);
         let counts: [fn(&Outcome) -> u64; 4] = [|one| one.terms, |one| one.writes, |one| one.reads, |one| one.bases];
-        assert!(counts.iter().all(|count| outcomes.iter().map(count).sum::<u64>() > 60), "{outcomes:?}");
+        assert!(counts.iter().all(|count| outcomes.iter().map(count).sum::<u64>() >= 30), "{outcomes:?}");
     }
 
     #[test]

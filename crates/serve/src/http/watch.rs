@@ -32,6 +32,8 @@ pub struct Watch {
     /// Whether there may be more events without waiting.
     is_behind: bool,
     end: Pin<Box<Sleep>>,
+    /// Completes when this server, one of several, no longer learns of writes. The client then has to ask another.
+    cut_off: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     bookmarks: Option<Interval>,
     /// The pending conversion webhook for the next frames.
     asking: Option<Asking>,
@@ -51,6 +53,7 @@ impl Watch {
             is_behind: true,
             end: Box::pin(sleep(Duration::from_secs(seconds))),
             bookmarks: wants_bookmarks.then(|| interval_at(Instant::now() + BOOKMARK_EVERY, BOOKMARK_EVERY)),
+            cut_off: server.servers.get().map(|servers| Box::pin(servers.until_cut_off()) as _),
             asking: None,
             is_over: false,
         }
@@ -127,7 +130,8 @@ impl Watch {
 
     /// A bookmark if one is due, and a last one at the end of the watch.
     fn poll_clock(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        self.is_over = self.end.as_mut().poll(cx).is_ready();
+        self.is_over = self.end.as_mut().poll(cx).is_ready()
+            || self.cut_off.as_mut().is_some_and(|cut_off| cut_off.as_mut().poll(cx).is_ready());
         if self.asking.is_some() {
             // No bookmark while objects are being converted.
             return if self.is_over { Poll::Ready(None) } else { Poll::Pending };

@@ -119,7 +119,7 @@ impl Journal for EtcdJournal {
 /// What the operator can do about an error of etcd.
 pub(super) fn advice(error: &Error) -> &'static str {
     match error {
-        Error::NoSpace => "raise its --quota-backend-bytes or run `etcdctl defrag`, then `etcdctl alarm disarm`",
+        Error::NoSpace => "restart its members with a larger --quota-backend-bytes, then run `etcdctl alarm disarm`",
         Error::Refused(_) => "the user of --etcd-certfile needs to read and write the prefix /stead/",
         _ => "see `etcdctl endpoint health --cluster`",
     }

@@ -95,7 +95,7 @@ pub fn from_etcd(dir: &Path) -> Result<usize> {
         Client::new(config.etcd.as_ref().with_context(|| format!("the cluster in {} is not on etcd", dir.display()))?)?;
     ensure!(!dir.join("store").exists(), "`stead migrate --to-etcd` was interrupted: run it again first");
     let encryption = config.encryption_config.as_deref().map(Encryption::load).transpose()?.map(Arc::new);
-    let codec = StoreCodec::new(encryption);
+    let codec = StoreCodec::new(encryption.clone());
     let replica = run::new_runtime()?.block_on(async {
         settings::check(dir, settings::read(&client, &codec).await?.as_ref())?;
         let (members, _) = patiently(async || election::members(&*client).await).await?;
@@ -117,9 +117,12 @@ pub fn from_etcd(dir: &Path) -> Result<usize> {
     })?;
     remove(&dir.join(exported::FILE))?;
     let objects = exported::write(dir, &replica.head().snapshot)?;
-    let encryption = config.encryption_config.as_deref().map(Encryption::load).transpose()?.map(Arc::new);
+    // It is the sign that a store has existed, and a new one is refused while it is there. A start would write it again.
+    let kubeconfig = fs::read(dir.join("kubeconfig")).ok();
+    remove(&dir.join("kubeconfig"))?;
     Config { etcd: None, ..config }.save(dir)?;
     exported::import(dir, encryption.as_ref())?;
+    kubeconfig.map(|bytes| files::write_private(&dir.join("kubeconfig"), &bytes)).transpose()?;
     Ok(objects)
 }
 

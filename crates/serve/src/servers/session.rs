@@ -66,6 +66,8 @@ async fn hold(servers: &Servers, lease: &mut Option<LeaseId>, heard: &mut Instan
         Some(id) => etcd.renew(id).await.map(|()| id)?,
         None => *lease.insert(etcd.grant(LEASE_SECONDS).await?),
     };
+    // Known before a key has it, so that a server which stops now revokes it.
+    servers.session.send_if_modified(|session| session.lease.replace(id) != Some(id));
     // Beside the other calls, which may wait longer than the lease lasts.
     let renewals = async {
         loop {

@@ -4,6 +4,7 @@
 //! [`Rack::ask`] has named. A machine's data directory and its node have the machine's name. etcd asks for client certificates.
 
 use std::process::Child;
+use std::sync::Mutex;
 
 use crate::cluster::Cluster;
 
@@ -31,8 +32,9 @@ done"#;
 
 pub struct Rack {
     pub cluster: Cluster,
-    /// The members of etcd, on the first machines.
-    members: Vec<Child>,
+    /// The machines with a member of etcd, and their processes.
+    members: &'static [&'static str],
+    processes: Mutex<Vec<Child>>,
 }
 
 pub fn address(machine: &str) -> String {
@@ -42,9 +44,18 @@ pub fn address(machine: &str) -> String {
 impl Rack {
     /// Starts etcd with this many members and more flags, and no server.
     pub fn new(name: &str, members: usize, flags: &str) -> Rack {
-        let cluster = Cluster::new(name);
-        cluster.sh(SETUP).ok();
-        let machines = &SERVERS[..members];
+        let rack = Rack { cluster: Cluster::new(name), members: &SERVERS[..members], processes: Mutex::default() };
+        rack.cluster.sh(SETUP).ok();
+        rack.ask("a");
+        rack.start_etcd(flags);
+        rack.cluster.eventually(&rack.etcdctl("endpoint health"));
+        rack
+    }
+
+    /// Starts the members, after killing those that run.
+    pub fn start_etcd(&self, flags: &str) {
+        self.kill_etcd();
+        let (cluster, machines) = (&self.cluster, self.members);
         let peers: Vec<String> =
             machines.iter().map(|machine| format!("{machine}=http://{}:2380", address(machine))).collect();
         let start = |machine: &&str| {
@@ -61,16 +72,20 @@ impl Rack {
                 .spawn()
                 .expect("sh starts")
         };
-        let members = machines.iter().map(start).collect();
-        let rack = Rack { cluster, members };
-        rack.ask("a");
-        rack.cluster.eventually(&rack.etcdctl("endpoint health"));
-        rack
+        self.processes.lock().unwrap().extend(machines.iter().map(start));
+    }
+
+    fn kill_etcd(&self) {
+        self.processes
+            .lock()
+            .unwrap()
+            .drain(..)
+            .for_each(|mut member| drop(member.kill().and_then(|()| member.wait())));
     }
 
     fn endpoints(&self) -> String {
         let urls: Vec<String> =
-            SERVERS[..self.members.len()].iter().map(|machine| format!("https://{}:2379", address(machine))).collect();
+            self.members.iter().map(|machine| format!("https://{}:2379", address(machine))).collect();
         urls.join(",")
     }
 
@@ -130,9 +145,7 @@ impl Drop for Rack {
             );
         }
         self.cluster.sh("for m in a b c d; do on switch ip link set to-$m master lan; done; for m in d c b a; do on $m stead delete --data-dir $m; done");
-        for member in &mut self.members {
-            let _ = member.kill().and_then(|()| member.wait());
-        }
+        self.kill_etcd();
         self.cluster.sh("umount net-*");
     }
 }

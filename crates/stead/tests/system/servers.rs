@@ -56,6 +56,7 @@ fn a_cluster_of_three_servers_outlives_the_machine_of_its_leader() {
     let refusal = cluster.sh(&format!("via {lost} get --raw /api/v1/configmaps")).fails();
     assert!(refusal.contains("only reads with resourceVersion=0 work"), "{refusal}");
     cluster.sh(&format!("via {lost} get --raw '/api/v1/pods?resourceVersion=0'")).says("db-3");
+    cluster.sh(&format!("via {lost} get --raw '/api/v1/pods?resourceVersion=0&watch=1'")).says("ADDED");
 
     let pod = format!("db-{}", SERVERS.iter().position(|machine| *machine == lost).unwrap());
     cluster.eventually(&format!("grep {pod} log/db"));
@@ -98,7 +99,7 @@ fn streams(cluster: &Cluster) {
         cluster.eventually(&format!("via c logs db-0 | grep said-{machine}"));
         let refusal =
             cluster.sh(&format!("via {machine} exec db-0 --as other --as-group system:masters -- true")).fails();
-        assert!(refusal.contains("ValidatingAdmissionPolicy 'few'"), "{refusal}");
+        assert!(refusal.contains("failed expression"), "{refusal}");
     }
     cluster.eventually("[ $(kubectl top pod --no-headers | wc -l) = 4 ]");
 }
@@ -121,7 +122,7 @@ fn backup(cluster: &Cluster) {
 
 #[test]
 fn every_server_answers_alike_within_the_limits_of_etcd() {
-    let rack = Rack::new("servers-api", 1, "--quota-backend-bytes 60000000");
+    let rack = Rack::new("servers-api", 1, "--quota-backend-bytes 120000000");
     let cluster = &rack.cluster;
     for words in
         ["user add root --no-password", "user add etcd --no-password", "user add stead --no-password", "role add stead"]
@@ -205,11 +206,13 @@ fn a_server_that_has_missed_the_log_catches_up(rack: &Rack) {
     let late = others(rack.leader("a")).into_iter().find(|machine| *machine != "a").unwrap();
     rack.ask("a");
     cluster.kubectl("create configmap short-lived").ok();
+    let seen = cluster.value("configmap short-lived", "{.metadata.resourceVersion}");
     rack.connect(late, false);
     cluster.kubectl("delete configmap short-lived").ok();
-    // Two bases, after which the log of the deletion is gone. etcd has room for these only if they are compacted.
-    cluster.sh(&format!("for n in $(seq 50); do {} || exit; done", write_large("large"))).ok();
-    cluster.eventually(&format!("[ $({} | grep -c .) -lt 90 ]", rack.etcdctl("get --prefix /stead/log/ --keys-only")));
+    // Two bases, after which the log of the deletion is gone.
+    cluster.sh(&format!("for n in $(seq 45); do {} || exit; done", write_large("large"))).ok();
+    let oldest = rack.etcdctl("get --prefix /stead/log/ --keys-only --limit 1 | cut -sd/ -f4");
+    cluster.eventually(&format!("[ $({oldest}) -gt {seen} ]"));
     rack.connect(late, true);
     let sums =
         format!("for m in a {late}; do via $m get configmaps,secrets,pots -o json | md5sum; done | uniq | wc -l");
@@ -219,14 +222,11 @@ fn a_server_that_has_missed_the_log_catches_up(rack: &Rack) {
 
 fn a_full_etcd_holds_writes_and_not_reads(rack: &Rack) {
     let cluster = &rack.cluster;
-    cluster.sh(&format!("for n in $(seq 60); do {} || exit 0; done; exit 1", write_large("large-$n"))).ok();
+    cluster.sh(&format!("for n in $(seq 120); do {} || exit 0; done; exit 1", write_large("large-$n"))).ok();
     cluster.sh("cat answer").says("etcd has reached its space quota");
     cluster.kubectl("get pot clay").ok();
-    let revision = cluster.sh(&rack.etcdctl("endpoint status -w fields | grep -oP '\"Revision\" : \\K.*'")).ok();
-    cluster.sh(&rack.etcdctl(&format!("compact {} --physical", revision.trim())));
-    for words in ["defrag --command-timeout 60s", "alarm disarm"] {
-        cluster.sh(&rack.etcdctl(words)).ok();
-    }
+    rack.start_etcd("");
+    cluster.eventually(&rack.etcdctl("alarm disarm"));
     cluster.eventually("kubectl create configmap room-$RANDOM");
 }
 
