@@ -16,6 +16,7 @@ use super::Config;
 use super::settle::{moved, moved_range};
 use crate::store::disk::{Disk, Restored};
 use crate::store::encryption::Encryption;
+use crate::store::exported;
 
 /// The paths of allocated addresses; `*` means each element of a list.
 const PLACES: &[(&str, &[&str])] = &[
@@ -38,6 +39,9 @@ struct Move {
 /// # Errors
 /// When the store cannot be read or written.
 pub fn renumber(dir: &Path, config: &Config) -> Result<()> {
+    let encryption = config.encryption_config.as_deref().map(Encryption::load).transpose()?.map(Arc::new);
+    // A restored backup has no store before its first start.
+    exported::import(dir, encryption.as_ref())?;
     let store = dir.join("store");
     if !store.exists() {
         return Ok(());
@@ -49,7 +53,6 @@ pub fn renumber(dir: &Path, config: &Config) -> Result<()> {
         .map(|(old, new)| vec![(old.services, new.services), (old.pods, new.pods)]);
     let ranges =
         Move { ranges: [(services, config.service_cidr), (pods, config.pod_cidr)], ipv6: ipv6.unwrap_or_default() };
-    let encryption = config.encryption_config.as_deref().map(Encryption::load).transpose()?.map(Arc::new);
     let (mut disk, Restored { revision, records }) = Disk::open(&store, encryption)?;
     let next = revision + 1;
     let mut writes = Vec::new();

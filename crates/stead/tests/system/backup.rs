@@ -57,3 +57,16 @@ fn a_cluster_comes_back_from_its_backup() {
     cluster.sh("head -c 3000 all.tar.gz > cut.tar.gz; stead restore cut.tar.gz --data-dir other 2>&1").fails();
     assert_eq!(cluster.sh("ls other").ok(), "");
 }
+
+#[test]
+fn a_backup_restored_beside_its_cluster_gets_addresses_of_its_own() {
+    let (original, copy) = (Cluster::up("backup-original"), Cluster::new("backup-copy"));
+    original.kubectl("create service clusterip db --tcp 5432").ok();
+    let archive = original.data().with_file_name("saved.tar");
+    original.sh(&format!("stead backup {} --data-dir data", archive.display())).ok();
+    copy.sh(&format!("stead restore {} --data-dir data", archive.display())).ok();
+    copy.start("").ok();
+    for (object, path) in [("service db", "{.spec.clusterIP}"), ("node node-0", "{.spec.podCIDR}")] {
+        assert_ne!(copy.value(object, path), original.value(object, path), "{object}");
+    }
+}
