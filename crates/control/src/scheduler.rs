@@ -87,9 +87,12 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         return plan;
     }
     let claims = match claims::claims(view, object, &pod) {
-        Ok(claims) => claims,
         // The volume controller is in the middle of binding a claim.
+        Ok(claims) if assumed(&pod).is_some() && claims.bound.iter().any(|(claim, _)| claims::awaits_status(claim)) => {
+            return Plan::none();
+        }
         Err(why) if why == claims::UNBOUND && assumed(&pod).is_some() => return Plan::none(),
+        Ok(claims) => claims,
         Err(why) => return record_unresolvable(view, object, &why),
     };
     let requests = resources::Sums::of(&resources::requests(spec));

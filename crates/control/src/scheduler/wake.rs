@@ -86,8 +86,13 @@ pub fn by_node(view: &View, event: &Event) -> Vec<Key> {
 /// Wakes the pods of a claim if it is created, deleted or bound, or loses its selected node.
 pub fn by_claim(view: &View, event: &Event) -> Vec<Key> {
     let claim = &event.object;
-    let state =
-        |c: &Arc<Object>| (matching::is_bound(c), c.meta.is_deleting(), c.meta.annotation(SELECTED_NODE).is_some());
+    let state = |c: &Arc<Object>| {
+        (
+            (matching::is_bound(c), super::claims::awaits_status(c)),
+            c.meta.is_deleting(),
+            c.meta.annotation(SELECTED_NODE).is_some(),
+        )
+    };
     let same = event.old.as_ref().is_some_and(|old| {
         let (before, after) = (state(old), state(claim));
         // The scheduler itself selects the node.

@@ -47,3 +47,14 @@ fn pods_that_cannot_share_a_node_get_their_volumes_on_different_ones() {
         assert_eq!(selected_nodes(7, spec.clone()), all, "{spec}");
     }
 }
+
+#[test]
+fn a_pod_is_bound_once_the_status_of_its_claim_is_bound() {
+    let pod = POD_WITH_CLAIM.replace(r#"{"spec""#, r#"{"status":{"nominatedNodeName":"a"},"spec""#);
+    let world = |phase: &str| {
+        let claim = json!({"spec": {"volumeName": "disk"}, "status": {"phase": phase}});
+        format!("node a\n {pod}\n pv disk\n pvc data annotation=pv.kubernetes.io/bind-completed:yes {claim}")
+    };
+    check(&world("Pending"), expect![""]);
+    check(&world("Bound"), expect!["bind pods/default/web-0 to a\n"]);
+}
