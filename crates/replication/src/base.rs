@@ -125,10 +125,11 @@ pub async fn replace(
     if (old.term, old.revision) >= (term, snapshot.revision()) {
         return Ok((old, outcome.revision));
     }
-    let conditions = [election::holds(term), Condition::WrittenAt(keys::BASE.into(), written_at)];
+    let while_base_is_of = |written_at| [election::holds(term), Condition::WrittenAt(keys::BASE.into(), written_at)];
     let own = keys::base_prefix(term, snapshot.revision());
     let unfinished = Op::Delete { from: keys::end_of(&old.prefix()), to: own.clone() };
-    guarded(etcd, &conditions, vec![unfinished]).await?;
+    // Writing the key again fences the earlier attempts: otherwise one could still commit a base whose parts are deleted here.
+    let conditions = while_base_is_of(guarded(etcd, &while_base_is_of(written_at), vec![old.put(), unfinished]).await?);
     let new = upload(etcd, codec, snapshot, (term, &conditions), part_bytes).await?;
     let older_bases = Op::Delete { from: keys::BASES.into(), to: own };
     let log_from = if keeps_log { old.revision } else { new.revision };

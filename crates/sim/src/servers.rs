@@ -127,6 +127,13 @@ mod tests {
     }
 
     #[test]
+    fn a_late_attempt_commits_no_base_whose_parts_were_deleted() {
+        for seed in [107, 180, 1278] {
+            run(seed, None).unwrap();
+        }
+    }
+
+    #[test]
     fn each_sabotage_is_caught() {
         for (sabotage, invariant) in [
             (Sabotage::NoConditions, "Durable"),
