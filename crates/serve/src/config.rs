@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
 use stead_api::{Cidr, Ipv6Net};
@@ -13,6 +14,7 @@ use stead_node::{EvictionHard, Threshold};
 use crate::etcd::EtcdOptions;
 use crate::files::write_private;
 use crate::node::neighbours;
+use crate::store::encryption::Encryption;
 
 mod balancer;
 pub mod ipv6;
@@ -188,6 +190,11 @@ impl Config {
     fn machine(&self) -> Option<(&str, Cidr)> {
         let joined = self.joined.as_ref().map(|joined| (joined.name.as_str(), joined.range));
         joined.or(self.own_node.as_ref().map(|own| (own.name.as_str(), own.range)))
+    }
+
+    /// Reads the keys that encrypt the store, if it is encrypted.
+    pub(crate) fn encryption(&self) -> Result<Option<Arc<Encryption>>> {
+        Ok(self.encryption_config.as_deref().map(Encryption::load).transpose()?.map(Arc::new))
     }
 
     /// The name of this machine's n-th node.

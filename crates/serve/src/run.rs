@@ -199,7 +199,7 @@ impl PlaneParts {
             dir: dir.into(),
             keys: Keys { pki, signer },
             front_proxy: Arc::new(FrontProxy::open(&dir.join("pki"))?),
-            encryption: config.encryption_config.as_deref().map(Encryption::load).transpose()?.map(Arc::new),
+            encryption: config.encryption()?,
         })
     }
 }

@@ -6,7 +6,6 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::Path;
-use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use stead_api::{Cidr, Ipv6Net};
@@ -15,7 +14,6 @@ use stead_json::Value;
 use super::Config;
 use super::settle::{moved, moved_range};
 use crate::store::disk::{Disk, Restored};
-use crate::store::encryption::Encryption;
 use crate::store::exported;
 
 /// The paths of allocated addresses; `*` means each element of a list.
@@ -39,7 +37,7 @@ struct Move {
 /// # Errors
 /// When the store cannot be read or written.
 pub fn renumber(dir: &Path, config: &Config) -> Result<()> {
-    let encryption = config.encryption_config.as_deref().map(Encryption::load).transpose()?.map(Arc::new);
+    let encryption = config.encryption()?;
     // A restored backup has no store before its first start.
     exported::import(dir, encryption.as_ref())?;
     let store = dir.join("store");

@@ -4,7 +4,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use stead_kinds::persistentvolume::SHARED_FROM;
@@ -17,7 +16,6 @@ use super::settings::{self, patiently};
 use crate::config::{Config, OwnNode};
 use crate::etcd::{Client, EtcdOptions};
 use crate::store::disk::{self, Disk, Restored};
-use crate::store::encryption::Encryption;
 use crate::store::exported;
 use crate::{files, run};
 
@@ -36,7 +34,7 @@ pub fn to_etcd(dir: &Path, given: &EtcdOptions) -> Result<usize> {
     let (mut config, _lock) = open(dir)?;
     let store = dir.join("store");
     ensure!(config.joined.is_none(), "this machine is a node of another's cluster: run the command on the server");
-    let encryption = config.encryption_config.as_deref().map(Encryption::load).transpose()?.map(Arc::new);
+    let encryption = config.encryption()?;
     exported::import(dir, encryption.as_ref())?;
     ensure!(store.exists(), "the cluster in {} is on etcd already", dir.display());
     let etcd = given.over(config.etcd.as_ref())?.context("--to-etcd needs --etcd URL")?;
@@ -94,7 +92,7 @@ pub fn from_etcd(dir: &Path) -> Result<usize> {
     let client =
         Client::new(config.etcd.as_ref().with_context(|| format!("the cluster in {} is not on etcd", dir.display()))?)?;
     ensure!(!dir.join("store").exists(), "`stead migrate --to-etcd` was interrupted: run it again first");
-    let encryption = config.encryption_config.as_deref().map(Encryption::load).transpose()?.map(Arc::new);
+    let encryption = config.encryption()?;
     let codec = StoreCodec::new(encryption.clone());
     let replica = run::new_runtime()?.block_on(async {
         settings::check(dir, settings::read(&client, &codec).await?.as_ref())?;
