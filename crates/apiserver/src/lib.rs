@@ -18,6 +18,7 @@ pub mod discovery;
 pub mod fairness;
 pub mod read;
 pub mod reply;
+pub mod rollout_pause;
 mod serve;
 mod subresource;
 mod target;

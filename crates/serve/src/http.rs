@@ -28,7 +28,7 @@ use http::{HeaderMap, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use stead_api::{AdmissionOutput, AuditDetail, MediaType, Options, Request, Status, Target, User, Verb, request};
-use stead_apiserver::{Head, LongList, Reply, WatchPlan};
+use stead_apiserver::{Head, LongList, Reply, WatchPlan, rollout_pause};
 use stead_json::Value;
 
 use crate::audit::Trail;
@@ -204,10 +204,16 @@ async fn answer<'a>(
         crate::auth::review(server, &mut request);
         crate::machines::lend_rights(&head, &mut request);
     }
+    let command = header(&parts.headers, &HeaderName::from_static(rollout_pause::COMMAND_HEADER));
+    let pauses_set = rollout_pause::concerns(command, &request);
+    if pauses_set {
+        rollout_pause::translate_patch(&mut request);
+    }
     if let Some(trail) = &mut followed.trail {
         trail.asked(&request);
     }
-    let reply = if stead_apiserver::is_read(&request) {
+    let is_read = stead_apiserver::is_read(&request);
+    let reply = if is_read {
         let reply = crate::outbound::webhooks::read(server, &head, &request).await;
         crate::outbound::aggregator::complete(server, &head, &request, reply)
     } else {
@@ -223,6 +229,7 @@ async fn answer<'a>(
     if let Some(trail) = &mut followed.trail {
         trail.answered(&reply);
     }
+    let reply = if pauses_set && is_read { rollout_pause::as_deployment(reply) } else { reply };
     let response = respond(server, &parts, present(server, reply, options).await, of_errors).await?;
     crate::http::messages::switched(&parts.headers, parts.extensions.remove::<OnUpgrade>(), response)
 }

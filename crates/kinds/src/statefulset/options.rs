@@ -14,6 +14,7 @@ use crate::machine::FENCE;
 use crate::validation::Path;
 
 const PREFIX: &str = "stead.local/";
+pub const PAUSED: &str = "stead.local/paused";
 pub const RESERVE_ORDINALS: &str = "stead.local/reserve-ordinals";
 const REMOVE_POD: &str = "stead.local/remove-pod";
 /// Set by the controller: `GENERATION/REVISION`, the generation that an automatic rollback made and the revision that it withdrew.

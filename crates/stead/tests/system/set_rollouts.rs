@@ -132,8 +132,18 @@ fn x14_x17_x20_a_rollout_pauses_and_a_rollback_passes_the_partition() {
         of_pods(&cluster, "db", "metadata.deletionTimestamp") + &of_pods(&cluster, "db", IMAGES),
         "box:1 box:1 box:1"
     );
-    cluster.kubectl("annotate sts db stead.local/paused-").ok();
+    assert!(cluster.kubectl("rollout pause sts/db").fails().contains(r#"statefulsets.apps "db" is already paused"#));
+    cluster.kubectl("rollout resume sts/db").says("statefulset.apps/db resumed");
     complete(&cluster, "db");
+    assert!(cluster.kubectl("rollout resume sts/db").fails().contains(r#"statefulsets.apps "db" is not paused"#));
+
+    // A Deployment of the same name is not meant.
+    cluster.kubectl("create deployment db --image=box:1 --replicas=0").ok();
+    cluster.kubectl("rollout pause statefulset db").says("statefulset.apps/db paused");
+    assert_eq!(cluster.value("sts db", r"{.metadata.annotations.stead\.local/paused}"), "true");
+    assert_eq!(cluster.value("deployment db", "{.spec.paused}"), "");
+    assert!(cluster.kubectl("rollout resume statefulsets").fails().contains("resuming is not supported"));
+    cluster.kubectl("rollout resume sts/db").ok();
 
     cluster.kubectl(r#"patch sts db -p '{"spec":{"updateStrategy":{"rollingUpdate":{"partition":2}}}}'"#).ok();
     cluster.kubectl("rollout undo sts/db").ok();

@@ -160,8 +160,6 @@ fn history_and_undo_b22_cr07_k10_k11_k12_k13_k14(cluster: &Cluster) {
     cluster.kubectl("rollout restart statefulset/web").says("statefulset.apps/web restarted");
     rolled_out(cluster);
     assert!(!set(cluster, "{.spec.template.metadata.annotations.kubectl\\.kubernetes\\.io/restartedAt}").is_empty());
-    let paused = cluster.kubectl("rollout pause statefulset/web").fails();
-    assert!(paused.contains("pausing is not supported"), "{paused}");
 }
 
 fn phased_rollout_b21(cluster: &Cluster) {
