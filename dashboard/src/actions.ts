@@ -103,7 +103,7 @@ export function ofSet(set: Item): Action[] {
       verb: isPaused ? "Resume" : "Pause",
       plan: () => ({
         effect: isPaused ? "Updates the pods that are outdated." : "Updates no further pod. All pods keep running.",
-        command: kubectl(set, "annotate", "--overwrite", target, `stead.local/paused${isPaused ? "-" : "=true"}`),
+        command: kubectl(set, "rollout", isPaused ? "resume" : "pause", target),
         write: patch({ metadata: { annotations: { "stead.local/paused": isPaused ? null : "true" } } }),
       }),
     },

@@ -23,6 +23,15 @@ export const timeOf = (event: Item): string =>
 export const newestFirst = (items: Item[]): Item[] =>
   items.toSorted((a, b) => +b.metadata.resourceVersion - +a.metadata.resourceVersion);
 
+/** The first of `newestFirst`, for long lists: numbers sort many times faster than objects. */
+export function newest(items: Item[], count: number): Item[] {
+  const oldestShown =
+    Float64Array.from(items, (item) => +item.metadata.resourceVersion)
+      .sort()
+      .at(-count) ?? 0;
+  return newestFirst(items.filter((item) => +item.metadata.resourceVersion >= oldestShown));
+}
+
 const collator = new Intl.Collator("en", { numeric: true });
 export const byName = (items: Item[]): Item[] => items.toSorted((a, b) => collator.compare(fullName(a), fullName(b)));
 

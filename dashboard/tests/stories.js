@@ -16,10 +16,24 @@ test("without a sign-in there is nothing to see, and a link works once", async (
     assert.equal((await fetch(`${origin}/api/v1/pods`, { headers: { Authorization: `Bearer ${token}` } })).status, 401);
   await other.goto(await nextLink());
   await sees(other, "db-0");
-  t.diagnostic(
-    `first paint after ${await other.evaluate(() => performance.getEntriesByName("first-contentful-paint")[0]?.startTime)} ms`,
-  );
   await other.close();
+});
+
+test("the first paint needs nothing but the page itself", async (t) => {
+  const { nextLink } = await open(t);
+  const times = [];
+  for (const isBlocked of [true, false, false, false, false, false]) {
+    const page = await browser.newPage();
+    if (isBlocked) await page.route("**/assets/**", () => {});
+    await page.goto(await nextLink(), { waitUntil: "commit" });
+    const paint = await page.waitForFunction(
+      () => performance.getEntriesByName("first-contentful-paint")[0]?.startTime,
+    );
+    if (isBlocked) assert.equal(await page.evaluate(() => getComputedStyle(document.body).margin), "0px");
+    else times.push(Math.round(await paint.jsonValue()));
+    await page.close();
+  }
+  t.diagnostic(`first paint after ${times.sort((a, b) => a - b).join(", ")} ms`);
 });
 
 test("a broken image is explained and rolled back", async (t) => {

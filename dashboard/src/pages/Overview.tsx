@@ -4,7 +4,7 @@ import { useMemo, useState } from "preact/hooks";
 import { ofNode, restore } from "../actions";
 import { APPS, CORE, type Item, path, STEAD } from "../api";
 import { useLive } from "../live";
-import { age, byName, fullName, holds, newestFirst, ownerOf, type Tone } from "../model";
+import { age, byName, fullName, holds, newest, newestFirst, ownerOf, type Tone } from "../model";
 import { Actions } from "../parts/Actions";
 import { Badge, Card, Events, Failure } from "../parts/Basics";
 import { SetRow } from "../parts/SetRow";
@@ -21,7 +21,7 @@ export function Overview({ namespace }: { namespace: string }) {
   const [shown, setShown] = useState(SETS_AT_ONCE);
   const byOwner = useMemo(() => Map.groupBy(pods.items, (pod) => ownerOf(pod)?.uid), [pods]);
   const claimsByName = useMemo(() => new Map(claims.items.map((claim) => [fullName(claim), claim])), [claims]);
-  const newest = useMemo(
+  const newestWarnings = useMemo(
     () =>
       new Map(
         newestFirst(warnings.items)
@@ -45,7 +45,7 @@ export function Overview({ namespace }: { namespace: string }) {
                   set={set}
                   pods={byOwner.get(set.metadata.uid) ?? []}
                   claims={claimsByName}
-                  warnings={newest}
+                  warnings={newestWarnings}
                 />
               ))}
           {sets.items.length > shown && (
@@ -144,7 +144,7 @@ function NewestEvents({ namespace }: { namespace: string }) {
   return (
     <Card title="Newest Events">
       <Failure error={events.error} />
-      <Events events={useMemo(() => newestFirst(events.items).slice(0, 8), [events])} />
+      <Events events={useMemo(() => newest(events.items, 8), [events])} />
     </Card>
   );
 }

@@ -1,22 +1,28 @@
 // A list that draws only the items in view. All items have the same size.
 
 import type { ComponentChildren } from "preact";
-import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 
 /** Drawn beyond each edge, so that the Tab key always finds a next item. */
 const SPARE = 4;
 
 /** The items in view of a scrolling element whose items take `rem` each. */
 export function useWindow(count: number, rem: number, isAcross = false) {
-  const [offset, setOffset] = useState(0);
-  const pixels = rem * parseFloat(getComputedStyle(document.documentElement).fontSize);
+  // The number of items before the view, so that scrolling within an item draws nothing.
+  const [passed, setPassed] = useState(0);
+  const pixels = rem * useMemo(() => parseFloat(getComputedStyle(document.documentElement).fontSize), []);
   const length =
     Math.ceil(Math.max(isAcross ? innerWidth : innerHeight, isAcross ? screen.width : screen.height) / pixels) +
     2 * SPARE;
-  const first = Math.max(0, Math.min(Math.floor(offset / pixels) - SPARE, count - length));
+  const first = Math.max(0, Math.min(passed - SPARE, count - length));
   const onScroll = ({ currentTarget }: { currentTarget: HTMLElement }) =>
-    setOffset(isAcross ? currentTarget.scrollLeft : currentTarget.scrollTop);
+    setPassed(Math.floor((isAcross ? currentTarget.scrollLeft : currentTarget.scrollTop) / pixels));
   return { first, end: Math.min(count, first + length), onScroll };
+}
+
+/** Draws an item again only when the list's owner has been drawn again, not when the list scrolls. */
+function Content<T>({ item, draw }: { item: T; draw: (item: T) => ComponentChildren }) {
+  return <>{useMemo(() => draw(item), [item, draw])}</>;
 }
 
 interface Props<T> {
@@ -47,7 +53,7 @@ export function Virtual<T>({ label, items, rem, look, follows, children }: Props
             aria-posinset={first + index + 1}
             aria-setsize={items.length}
           >
-            {children(item)}
+            <Content item={item} draw={children} />
           </li>
         ))}
       </ul>

@@ -21,7 +21,7 @@ impl Page {
     pub fn file(&self, path: &str) -> Result<Option<Response<Out>>> {
         let path = if path == "/" { "/index.html" } else { path };
         let Some(text) = self.0.get(path) else { return Ok(None) };
-        // For the style sheets that the terminal generates.
+        // For the style sheet in the page, and those that the terminal generates.
         let nonce = random::secret()?;
         let mut file = match path.rsplit('.').next() {
             Some("html") => response("text/html; charset=utf-8", text.replace("STYLE_NONCE", &nonce)),
