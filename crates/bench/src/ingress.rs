@@ -21,7 +21,8 @@ const SERVER_PORT: u16 = 18080;
 /// For HTTP and HTTPS.
 const NGINX_PORTS: [u16; 2] = [18081, 18443];
 const ROUNDS: usize = 7;
-const IDLE_CONNECTIONS: usize = 5000;
+/// The connections that warm a proxy up, and those whose memory is measured.
+const IDLE_CONNECTIONS: [usize; 2] = [3000, 13_000];
 
 pub async fn run(target: &Target, plan: &Plan) -> Result<()> {
     ensure!(!plan.pids.is_empty(), "ingress needs --pid N");
@@ -145,11 +146,11 @@ async fn first_cookie(address: &str) -> Result<String> {
     anyhow::bail!("the Ingress does not answer at {address}")
 }
 
-/// What one more connection takes that has had a request. They come in groups, and the first half warms the process up.
+/// What one more connection takes that has had a request. They come in small groups.
 async fn idle_bytes(address: &str, pids: &[u32]) -> Result<u64> {
     let (mut open, mut kilobytes) = (Vec::new(), Vec::new());
-    for _ in 0..2 {
-        for number in 0..IDLE_CONNECTIONS {
+    for count in IDLE_CONNECTIONS {
+        for number in 0..count {
             open.push(ask(address).await?.0);
             if number % 50 == 0 {
                 tokio::time::sleep(Duration::from_millis(100)).await;
@@ -158,7 +159,7 @@ async fn idle_bytes(address: &str, pids: &[u32]) -> Result<u64> {
         tokio::time::sleep(Duration::from_secs(4)).await;
         kilobytes.push(pids.iter().map(|pid| resident(*pid)).sum::<Result<u64>>()?);
     }
-    Ok(kilobytes[1].saturating_sub(kilobytes[0]) * 1024 / IDLE_CONNECTIONS as u64)
+    Ok(kilobytes[1].saturating_sub(kilobytes[0]) * 1024 / IDLE_CONNECTIONS[1] as u64)
 }
 
 /// Requests per second, median and 99th percentile in milliseconds, and the proxy's processor time for a request in microseconds.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// How long to wait if the process has no free file descriptors.
 pub const OUT_OF_FILES: Duration = Duration::from_millis(100);
@@ -31,14 +31,26 @@ pub async fn local<F: Future<Output = ()> + 'static>(
     places: &Arc<Semaphore>,
     serve: impl Fn(TcpStream, SocketAddr) -> F,
 ) {
-    for accepted in 1u64.. {
-        let Ok(place) = Arc::clone(places).acquire_owned().await else { return };
-        let (stream, address) = next(listener).await;
+    let spawn = |stream, address, place| {
         let serving = serve(stream, address);
         tokio::task::spawn_local(async move {
             let _place = place;
             serving.await;
         });
+    };
+    with_places(listener, places, spawn).await;
+}
+
+/// Hands each connection to `serve` with its place, which has to be kept as long as the connection.
+pub async fn with_places(
+    listener: &TcpListener,
+    places: &Arc<Semaphore>,
+    serve: impl Fn(TcpStream, SocketAddr, OwnedSemaphorePermit),
+) {
+    for accepted in 1u64.. {
+        let Ok(place) = Arc::clone(places).acquire_owned().await else { return };
+        let (stream, address) = next(listener).await;
+        serve(stream, address, place);
         // If many connections come at once, other threads get their share.
         if accepted % ACCEPTED_IN_A_ROW == 0 {
             tokio::task::yield_now().await;

@@ -15,6 +15,7 @@ pub(crate) mod forward;
 mod headers;
 mod limits;
 mod names;
+mod parking;
 mod passwords;
 mod pool;
 mod socket;

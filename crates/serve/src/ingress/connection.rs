@@ -2,6 +2,7 @@
 //!
 //! An HTTP/1 connection that has been idle for a second gives up its parser and buffers, some twenty kilobytes, and gets new ones with its
 //! next request. One timer for each connection does that and ends it after `HEAD`, so a request costs no timer of its own.
+//! Without TLS, it gives up its task as well (`parking.rs`).
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -44,17 +45,44 @@ pub async fn serve_connection<F: Future<Output = Result<Response<Answer>, Infall
     stream: impl Stream,
     answer: impl Fn(Request<Incoming>) -> F + 'static,
 ) {
+    serve(stream, answer, false).await;
+}
+
+/// A connection between two requests, of which nothing is buffered.
+pub struct Idle<S> {
+    pub stream: S,
+    /// When it has been idle for too long.
+    pub deadline: Instant,
+}
+
+/// The same, but returns the connection once it is idle.
+pub async fn serve_until_idle<S: Stream, F: Future<Output = Result<Response<Answer>, Infallible>> + 'static>(
+    stream: S,
+    answer: impl Fn(Request<Incoming>) -> F + 'static,
+) -> Option<Idle<S>> {
+    serve(stream, answer, true).await
+}
+
+async fn serve<S: Stream, F: Future<Output = Result<Response<Answer>, Infallible>> + 'static>(
+    stream: S,
+    answer: impl Fn(Request<Incoming>) -> F + 'static,
+    returns_idle: bool,
+) -> Option<Idle<S>> {
     let mut wire = Wire { stream, unread: Bytes::new(), is_flushing: Arc::default() };
     let mut deadline = Instant::now() + HEAD;
     while wire.unread.len() < HTTP2_PREFACE.len() && HTTP2_PREFACE.starts_with(&wire.unread) {
-        let Ok(true) = timeout_at(deadline, poll_fn(|cx| wire.poll_more(cx))).await else { return };
+        let Ok(true) = timeout_at(deadline, poll_fn(|cx| wire.poll_more(cx))).await else { return None };
     }
     if wire.unread.starts_with(HTTP2_PREFACE) {
-        return Box::pin(serve_http2(wire, answer)).await;
+        Box::pin(serve_http2(wire, answer)).await;
+        return None;
     }
-    while let Some(idle) = Box::pin(serve_http1(wire, &answer, &mut deadline)).await {
-        wire = idle;
-        let Ok(true) = timeout_at(deadline, poll_fn(|cx| wire.poll_more(cx))).await else { return };
+    loop {
+        wire = Box::pin(serve_http1(wire, &answer, &mut deadline)).await?;
+        if returns_idle && wire.unread.is_empty() {
+            return Some(Idle { stream: wire.stream, deadline });
+        }
+        let Ok(true) = timeout_at(deadline, poll_fn(|cx| wire.poll_more(cx))).await else { return None };
     }
 }
 
@@ -76,8 +104,8 @@ async fn serve_http1<S: Stream, F: Future<Output = Result<Response<Answer>, Infa
     let (activity, is_flushing) = (Rc::new(Activity::default()), Arc::clone(&wire.is_flushing));
     let service = service_fn(|request: Request<Incoming>| {
         let open = Open::new(&activity, &request);
-        let answer = answer(request);
-        async move { answer.await.map(|response| response.map(|answer| Counted { answer, _open: open })) }
+        // The future of the answer is large. Made in here, it is not copied into this one.
+        async move { answer(request).await.map(|response| response.map(|answer| Counted { answer, _open: open })) }
     });
     let mut connection =
         http1::Builder::new().header_read_timeout(None).serve_connection(TokioIo::new(wire), service).with_upgrades();

@@ -155,13 +155,7 @@ mod tests {
             .iter()
             .map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)))
             .collect();
-        let peer = Peer {
-            address: [192, 0, 2, 7].into(),
-            text: HeaderValue::from_static("192.0.2.7"),
-            is_https: true,
-            port: HeaderValue::from_static("443"),
-            certificates: None,
-        };
+        let peer = Peer::new("192.0.2.7:9".parse().unwrap(), HeaderValue::from_static("443"), true).unwrap();
         tell(
             &mut headers,
             &peer,

@@ -30,7 +30,11 @@ impl AsyncWrite for Socket {
         match parts {
             [only] => self.poll_write(cx, only),
             [head, body] if head.len() + body.len() <= JOINED_BYTES_MAX => {
-                self.poll_write(cx, &[&**head, &**body].concat())
+                let mut room = [0; JOINED_BYTES_MAX];
+                let joined = &mut room[..head.len() + body.len()];
+                joined[..head.len()].copy_from_slice(head);
+                joined[head.len()..].copy_from_slice(body);
+                self.poll_write(cx, joined)
             }
             _ => Pin::new(&mut self.0).poll_write_vectored(cx, parts),
         }

@@ -1,9 +1,9 @@
 //! The worker threads of the Ingress proxy. Each accepts connections and serves them. They share only the routing table, which is immutable.
 
 use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
 use std::future::Future;
 use std::net::{self, IpAddr, SocketAddr};
-use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
@@ -11,20 +11,23 @@ use std::time::Duration;
 
 use anyhow::Result;
 use arc_swap::ArcSwap;
-use http::HeaderValue;
+use http::{HeaderValue, Request, Response};
+use hyper::body::Incoming;
 use rustls::ServerConfig;
 use rustls::server::Acceptor;
 use stead_net::ingress::Table;
 use tokio::net::TcpListener;
 use tokio::runtime::{LocalOptions, LocalRuntime};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use super::bodies::Answer;
 use super::client_certificate::{ClientAuthorities, ClientChain};
-use super::connection::{Stream, serve_connection};
+use super::connection::serve_connection;
 use super::limits::Limits;
 use super::names::Names;
+use super::parking::Parking;
 use super::passwords::Passwords;
 use super::pool::Pool;
 use super::socket::Socket;
@@ -83,6 +86,8 @@ pub struct Peer {
     /// The port that the client came to.
     pub port: HeaderValue,
     pub certificates: Option<ClientChain>,
+    /// Its place among the connections of the worker, unless its task holds that.
+    pub place: Option<OwnedSemaphorePermit>,
 }
 
 impl Peer {
@@ -90,7 +95,7 @@ impl Peer {
     pub fn new(address: SocketAddr, port: HeaderValue, is_https: bool) -> Option<Peer> {
         let address = address.ip().to_canonical();
         let text = HeaderValue::from_str(&address.to_string()).ok()?;
-        Some(Peer { address, text, is_https, port, certificates: None })
+        Some(Peer { address, text, is_https, port, certificates: None, place: None })
     }
 }
 
@@ -197,10 +202,15 @@ fn run(
     let worker = Rc::new(Worker::new(Arc::clone(shared), seed));
     runtime.block_on(async move {
         let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        let parking = match Parking::start() {
+            Ok(parking) => parking,
+            Err(error) => return tracing::error!("a thread that serves Ingresses could not be started: {error}"),
+        };
         for (door, is_https) in [(doors.0, false), (doors.1, true)] {
             match TcpListener::from_std(door) {
                 Ok(door) => {
-                    drop(tokio::task::spawn_local(accept(Rc::clone(&worker), door, is_https, Arc::clone(&places))))
+                    let (worker, parking) = (Rc::clone(&worker), Rc::clone(&parking));
+                    tokio::task::spawn_local(accept(worker, parking, door, is_https, Arc::clone(&places)));
                 }
                 Err(error) => tracing::error!("a socket for Ingresses could not be used: {error}"),
             }
@@ -215,17 +225,20 @@ fn run(
     });
 }
 
-async fn accept(worker: Rc<Worker>, door: TcpListener, is_https: bool, places: Arc<Semaphore>) {
+async fn accept(worker: Rc<Worker>, parking: Rc<Parking>, door: TcpListener, is_https: bool, places: Arc<Semaphore>) {
     let port = HeaderValue::from_static(if is_https { "443" } else { "80" });
-    // Boxed, so that a connection without TLS does not take the memory of one with it.
-    let connection = |stream, address| -> Pin<Box<dyn Future<Output = ()>>> {
-        match (Peer::new(address, port.clone(), is_https), Rc::clone(&worker)) {
-            (None, _) => Box::pin(async {}),
-            (Some(peer), worker) if is_https => Box::pin(serve_https(worker, Socket(stream), peer)),
-            (Some(peer), worker) => Box::pin(serve(worker, Socket(stream), Rc::new(peer))),
+    let serve = |stream, address, place| {
+        let Some(mut peer) = Peer::new(address, port.clone(), is_https) else { return };
+        peer.place = Some(place);
+        match is_https {
+            true => drop(tokio::task::spawn_local(serve_https(Rc::clone(&worker), Socket(stream), peer))),
+            false => {
+                let (worker, peer) = (Rc::clone(&worker), Rc::new(peer));
+                parking.serve(stream, move |request| answer(Rc::clone(&worker), Rc::clone(&peer), request));
+            }
         }
     };
-    accept::local(&door, &places, connection).await;
+    accept::with_places(&door, &places, serve).await;
 }
 
 async fn serve_https(worker: Rc<Worker>, stream: Socket, mut peer: Peer) {
@@ -233,7 +246,8 @@ async fn serve_https(worker: Rc<Worker>, stream: Socket, mut peer: Peer) {
         return;
     };
     peer.certificates = stream.get_ref().1.peer_certificates().and_then(ClientChain::new);
-    serve(worker, stream, Rc::new(peer)).await;
+    let peer = Rc::new(peer);
+    serve_connection(stream, move |request| answer(Rc::clone(&worker), Rc::clone(&peer), request)).await;
 }
 
 async fn shake_hands(shared: &Shared, stream: Socket) -> std::io::Result<Box<TlsStream<Socket>>> {
@@ -244,9 +258,10 @@ async fn shake_hands(shared: &Shared, stream: Socket) -> std::io::Result<Box<Tls
     start.into_stream(Arc::clone(if wants_certificate { mutual } else { all })).await.map(Box::new)
 }
 
-fn serve(worker: Rc<Worker>, stream: impl Stream, peer: Rc<Peer>) -> impl Future<Output = ()> {
-    serve_connection(stream, move |request| {
-        let (worker, peer) = (Rc::clone(&worker), Rc::clone(&peer));
-        async move { Ok(super::answer::answer(&worker, &peer, request).await) }
-    })
+async fn answer(
+    worker: Rc<Worker>,
+    peer: Rc<Peer>,
+    request: Request<Incoming>,
+) -> Result<Response<Answer>, Infallible> {
+    Ok(super::answer::answer(&worker, &peer, request).await)
 }
