@@ -422,6 +422,7 @@ fn work(
     products: &mut Vec<Request>,
 ) -> bool {
     pace.begin();
+    let mut has_only_events = true;
     loop {
         inbox.look();
         while let Some(other) = inbox.other() {
@@ -437,6 +438,7 @@ fn work(
         let slice = pace.next_slice(is_waited_for, inbox.node_requests(), plane.is_starting());
         let mut requests = Vec::new();
         for (request, answer) in inbox.requests(pace.requests(), slice.node_requests) {
+            has_only_events &= inbox::is_node_event(&request);
             requests.push((answers.len() as u64, *request));
             answers.push(Some(answer));
         }
@@ -446,6 +448,11 @@ fn work(
         let cost = plane.work(crate::clock::now(), requests);
         pace.went(cost, is_waited_for);
         pace.is_busy = !is_done(plane, inbox);
+        // Nobody waits for a node's Events, and the status that follows them should not wait for their sync.
+        let lingers = has_only_events && !answers.is_empty() && is_idle(plane);
+        if lingers && pace.linger(|left| inbox.wait(left).is_ok()) {
+            continue;
+        }
         if !pace.is_busy || pace.is_over(inbox.has_users(), committer.is_idle()) {
             return true;
         }
@@ -453,5 +460,9 @@ fn work(
 }
 
 fn is_done(plane: &Plane, inbox: &Inbox) -> bool {
-    inbox.is_empty() && plane.wake_at().is_none_or(|at| at > crate::clock::now())
+    inbox.is_empty() && is_idle(plane)
+}
+
+fn is_idle(plane: &Plane) -> bool {
+    plane.wake_at().is_none_or(|at| at > crate::clock::now())
 }

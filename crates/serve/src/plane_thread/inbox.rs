@@ -20,6 +20,15 @@ const NODES: &str = "system:nodes";
 /// A request and the callback for its reply.
 pub type Waiting = (Box<Request>, Answer);
 
+fn is_of_node(request: &Request) -> bool {
+    request.user.groups.iter().any(|group| group == NODES)
+}
+
+/// Whether a node records an Event.
+pub fn is_node_event(request: &Request) -> bool {
+    request.resource().is_some_and(|of| of.plural == "events") && is_of_node(request)
+}
+
 /// Requests by user.
 #[derive(Default)]
 struct Turns {
@@ -78,7 +87,7 @@ impl Inbox {
         let is_lease = request.resource().is_some_and(|of| (&*of.group, &*of.plural) == LEASES);
         let line = match () {
             () if is_lease => &mut self.leases,
-            () if request.user.groups.iter().any(|group| group == NODES) => &mut self.nodes,
+            () if is_of_node(&request) => &mut self.nodes,
             () => &mut self.users,
         };
         line.push(request, answer);

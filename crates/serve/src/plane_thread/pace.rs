@@ -10,6 +10,8 @@ const SLICE: Duration = Duration::from_millis(2);
 /// The maximum delay of a commit, with and without waiting clients.
 const WAITED_FOR: Duration = Duration::from_millis(8);
 const UNWAITED: Duration = Duration::from_millis(25);
+/// How long a commit that nobody waits for is put off, so that it shares its sync with the next request.
+const LINGER: Duration = Duration::from_millis(2);
 
 /// How many slices in a row controllers sit out while requests of nodes queue up. Otherwise they would create pods faster than nodes
 /// start them, and every other pod would wait behind those.
@@ -114,6 +116,13 @@ impl Pace {
         self.speed = next.max(stead_control::WRITE_COST / 8);
     }
 
+    /// Lets `wait` wait for further requests, and returns whether one came. The wait is not a part of the next slice.
+    pub fn linger(&mut self, wait: impl FnOnce(Duration) -> bool) -> bool {
+        let has_more = LINGER.checked_sub(self.began.elapsed()).is_some_and(wait);
+        self.slice = Instant::now();
+        has_more
+    }
+
     /// Whether to commit now. `more`: whether more clients wait to be accepted.
     pub fn is_over(&self, more: bool, is_disk_idle: bool) -> bool {
         match self.waits {
@@ -141,6 +150,14 @@ mod tests {
             pace.learn(0, Duration::from_millis(5));
         }
         assert!(pace.work() > 0 && pace.requests() == REQUESTS_MIN);
+    }
+
+    #[test]
+    fn a_commit_lingers_for_a_limited_time_from_its_beginning() {
+        let mut pace = Pace { began: Instant::now() + Duration::from_secs(60), ..Pace::default() };
+        assert!(pace.linger(|left| left == LINGER));
+        pace.began = Instant::now() - LINGER * 2;
+        assert!(!pace.linger(|_| true));
     }
 
     #[test]
