@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// Every controller. Their order is the order within a round.
-pub const ALL: &[Controller] = &[
+pub static ALL: &[Controller] = &[
     // Comes first, because pods need the ServiceAccount of their namespace.
     namespace::CONTROLLER,
     statefulset::CONTROLLER,

@@ -55,7 +55,7 @@ const fn to(to_stored: fn(&mut stead_json::Value)) -> Convert {
 }
 
 /// All removed versions.
-pub const ALL: &[Kind] = &[
+pub static ALL: &[Kind] = &[
     deployment(EXTENSIONS, V1BETA1, (8, 16), to(convert::extensions_deployment)),
     removed(crate::replicaset::REPLICASET, EXTENSIONS, V1BETA1, (8, 16), to(convert::selector)),
     removed(crate::daemonset::DAEMONSET, EXTENSIONS, V1BETA1, (8, 16), to(convert::extensions_daemonset)),
