@@ -100,6 +100,13 @@ pub fn limit_subvolume(subvolume: BorrowedFd<'_>, bytes: u64) -> io::Result<()> 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// Asks the kernel to back these addresses with huge pages, or no longer. It may do neither.
+pub fn advise_huge_pages(addresses: std::ops::Range<usize>, is_wanted: bool) {
+    let advice = if is_wanted { libc::MADV_HUGEPAGE } else { libc::MADV_NOHUGEPAGE };
+    // SAFETY: this advice changes neither contents nor protection, and addresses that are not mapped are an error.
+    unsafe { libc::madvise(addresses.start as *mut libc::c_void, addresses.len(), advice) };
+}
+
 /// Returns unused memory to the kernel, for instance after the start or a burst of requests.
 pub fn trim_memory() {
     // SAFETY: any argument is valid, and the allocator takes its own locks.

@@ -2,7 +2,7 @@
 //!
 //! A write copies an object several times, changes a few fields, and compares the result with the original. [`Map`] is copy-on-write, so
 //! a copy takes constant time, and a comparison skips what both sides share. Otherwise [`Value`] behaves like that of `serde_json` with
-//! `preserve_order`; `tests.rs` holds the two against each other. `serde_json` parses and prints the text.
+//! `preserve_order`; `tests.rs` holds the two against each other. `serde_json` parses the text, and `print.rs` writes it.
 //!
 //! Start at `map.rs`. `value.rs` has the accessors, `literal.rs` the `json!` macro, `de.rs` and `ser.rs` the conversions to and from
 //! typed data.
@@ -12,6 +12,7 @@ mod de;
 #[doc(hidden)]
 pub mod literal;
 pub mod map;
+mod print;
 mod ser;
 mod value;
 

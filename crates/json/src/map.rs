@@ -19,11 +19,20 @@ type Member = (Name, Value);
 #[derive(Clone, Default)]
 pub struct Map(Option<Arc<Members>>);
 
-#[derive(Clone, Default)]
+#[derive(Default)]
 struct Members {
     list: Vec<Member>,
     /// The position of each name in `list`. Empty while the list is short.
     index: BTreeMap<Name, usize>,
+}
+
+impl Clone for Members {
+    /// Members are copied for a change, which often adds one or two.
+    fn clone(&self) -> Members {
+        let mut list = Vec::with_capacity(self.list.len() + 2);
+        list.extend_from_slice(&self.list);
+        Members { list, index: self.index.clone() }
+    }
 }
 
 impl Members {

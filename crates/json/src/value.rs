@@ -64,7 +64,7 @@ impl Value {
 
     /// Appends the compact JSON text.
     pub fn write_to(&self, text: &mut Vec<u8>) {
-        serde_json::to_writer(text, self).expect("names are strings, and writing to memory cannot fail");
+        crate::print::print(self, text);
     }
 
     /// # Errors

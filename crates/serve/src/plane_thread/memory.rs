@@ -88,6 +88,7 @@ impl Memory {
     pub fn room(&mut self) -> Room {
         let (objects, essential) = (self.share(OBJECTS_SHARE), self.share(ESSENTIAL_SHARE));
         let used = self.used_at_most(objects.saturating_sub(SHORT_BYTES));
+        stead_host::adapt_page_size(used);
         let bytes = objects.saturating_sub(used);
         Room { bytes, reserve: essential.saturating_sub(used) - bytes, limit: self.limit }
     }

@@ -1,5 +1,6 @@
 //! Decodes the stored records into a snapshot, on all processors: in a large cluster this is most of a start.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::sync_channel;
 use std::sync::{Mutex, PoisonError};
 
@@ -20,9 +21,11 @@ pub fn snapshot(revision: Revision, records: Vec<Record>, registry: &Registry) -
         return durable::restore(revision, records.into_iter(), fields);
     }
     let threads = std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX);
-    let records = Mutex::new(records.into_iter());
+    let (records, decoded_bytes) = (Mutex::new(records.into_iter()), AtomicU64::new(0));
     let next_part = || {
         let part: Vec<Record> = records.lock().unwrap_or_else(PoisonError::into_inner).by_ref().take(PART).collect();
+        let bytes = part.iter().map(|record| record.json.len() as u64).sum();
+        stead_host::adapt_page_size(decoded_bytes.fetch_add(bytes, Ordering::Relaxed));
         (!part.is_empty()).then(|| durable::decode(revision, part.into_iter(), fields))
     };
     std::thread::scope(|scope| {
