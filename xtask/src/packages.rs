@@ -32,6 +32,15 @@ pub const TEST: &[&str] = &[
     "patroni",
     "postgresql-15",
     "rabbitmq-server",
+    "mariadb-server",
+    "mariadb-backup",
+    "ncat",
+    "libzookeeper-java",
+    "default-jre-headless",
+    "qemu-system-x86",
+    "kmod",
+    "nfs-kernel-server",
+    "xfsprogs",
 ];
 
 /// Needed by the tests where the machine has no Node.js of its own.

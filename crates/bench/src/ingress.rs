@@ -2,12 +2,17 @@
 //!
 //! nginx does the same work as the Ingress: it finds the server by a cookie, keeps its connections to it, and sets the same headers.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::{ClientConfig, RootCertStore};
 use stead_json::json;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
 
 use crate::beside::{Daemon, Scratch, median, output};
 use crate::client::Target;
@@ -30,7 +35,7 @@ pub async fn run(target: &Target, plan: &Plan) -> Result<()> {
     let address = endpoints["subsets"][0]["addresses"][0]["ip"].as_str().context("the cluster has no node")?;
     let files = Scratch::new("ingress")?;
     let [key, certificate] = ["key", "crt"].map(|name| files.0.join(name).display().to_string());
-    let new_key = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=bench.example -addext subjectAltName=DNS:bench.example";
+    let new_key = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=bench.example -addext subjectAltName=DNS:bench.example -addext basicConstraints=CA:FALSE";
     output(&[Vec::from_iter(new_key.split(' ')), vec!["-keyout", &key, "-out", &certificate]].concat()).await?;
     let server = format!("server {{ listen {address}:{SERVER_PORT}; return 200 'ok'; }}");
     let _server = nginx(&files, ("server", "1"), &server, &format!("{address}:{SERVER_PORT}")).await?;
@@ -44,9 +49,13 @@ pub async fn run(target: &Target, plan: &Plan) -> Result<()> {
     make_ingress(target, address, &certificate, &key).await?;
     let cookie = format!("Cookie: {}", first_cookie(address).await?);
     let sides = [("Stead", [80, 443], plan.pids.clone()), ("nginx", NGINX_PORTS, proxy.pids())];
-    for (name, ports, pids) in &sides {
-        let bytes = idle_bytes(&format!("{address}:{}", ports[0]), pids).await?;
-        println!("{:<34} {bytes:>12} bytes", format!("an idle connection, {name}"));
+    let tls = trusting(&certificate)?;
+    for (name, [http, https], pids) in &sides {
+        let (http, https) = (format!("{address}:{http}"), format!("{address}:{https}"));
+        let plain = idle_bytes(pids, async || ask(TcpStream::connect(&http).await?).await).await?;
+        println!("{:<34} {plain:>12} bytes", format!("an idle connection, {name}"));
+        let connect = async || ask(tls.connect(HOST.try_into()?, TcpStream::connect(&https).await?).await?).await;
+        println!("{:<34} {:>12} bytes", format!("an idle TLS connection, {name}"), idle_bytes(pids, connect).await?);
     }
     for (index, scheme) in ["http", "https"].into_iter().enumerate() {
         let mut runs = [Vec::new(), Vec::new()];
@@ -127,17 +136,28 @@ async fn make_ingress(target: &Target, address: &str, certificate: &str, key: &s
 }
 
 /// Sends one request, and returns the connection with the answer.
-async fn ask(address: &str) -> Result<(TcpStream, String)> {
-    let (mut stream, mut answer) = (TcpStream::connect(address).await?, Vec::with_capacity(1024));
+async fn ask<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) -> Result<(S, String)> {
+    let mut answer = Vec::with_capacity(1024);
     stream.write_all(format!("GET / HTTP/1.1\r\nHost: {HOST}\r\n\r\n").as_bytes()).await?;
     stream.read_buf(&mut answer).await?;
     Ok((stream, String::from_utf8(answer)?))
 }
 
+fn trusting(certificate: &str) -> Result<TlsConnector> {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(certificate)?)?;
+    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    Ok(Arc::new(builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth())
+        .into())
+}
+
 /// Waits until the Ingress is served.
 async fn first_cookie(address: &str) -> Result<String> {
     for _ in 0..100 {
-        let answer = ask(&format!("{address}:80")).await.map(|(_, answer)| answer).unwrap_or_default();
+        let answer = async { ask(TcpStream::connect((address, 80)).await?).await }
+            .await
+            .map(|(_, answer)| answer)
+            .unwrap_or_default();
         if let Some(cookie) = answer.lines().find_map(|line| line.strip_prefix("set-cookie: ")?.split(';').next()) {
             return Ok(cookie.into());
         }
@@ -147,11 +167,11 @@ async fn first_cookie(address: &str) -> Result<String> {
 }
 
 /// What one more connection takes that has had a request. They come in small groups.
-async fn idle_bytes(address: &str, pids: &[u32]) -> Result<u64> {
+async fn idle_bytes<S>(pids: &[u32], connect: impl AsyncFn() -> Result<(S, String)>) -> Result<u64> {
     let (mut open, mut kilobytes) = (Vec::new(), Vec::new());
     for count in IDLE_CONNECTIONS {
         for number in 0..count {
-            open.push(ask(address).await?.0);
+            open.push(connect().await?.0);
             if number % 50 == 0 {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }

@@ -2,6 +2,8 @@
 //!
 //! Guarantees: an addon is called enabled only if the cluster's objects say that it works.
 
+mod wireguard;
+
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -37,17 +39,19 @@ enum Addon {
     MetricsServer,
     Registry,
     StorageProvisioner,
+    WireGuard,
 }
 
 impl Addon {
     /// In the order of their names.
-    const ALL: [Addon; 6] = [
+    const ALL: [Addon; 7] = [
         Addon::Dashboard,
         Addon::DefaultStorageClass,
         Addon::Ingress,
         Addon::MetricsServer,
         Addon::Registry,
         Addon::StorageProvisioner,
+        Addon::WireGuard,
     ];
 
     fn name(self) -> &'static str {
@@ -58,6 +62,7 @@ impl Addon {
             Addon::MetricsServer => "metrics-server",
             Addon::Registry => "registry",
             Addon::StorageProvisioner => "storage-provisioner",
+            Addon::WireGuard => "wireguard",
         }
     }
 
@@ -76,6 +81,7 @@ impl Addon {
                 .is_some_and(|class| class["metadata"]["annotations"][IS_DEFAULT_CLASS] == "true"),
             Addon::Ingress => find(data_dir, INGRESS_CLASS)?.is_some(),
             Addon::MetricsServer => find(data_dir, METRICS)?.is_some(),
+            Addon::WireGuard => wireguard::is_enabled(data_dir)?,
             // They are part of the binary.
             Addon::Dashboard | Addon::StorageProvisioner => true,
         })
@@ -125,6 +131,7 @@ pub fn enable(data_dir: &Path, name: &str) -> Result<()> {
         match addon {
             Addon::Ingress => enable_ingress(data_dir)?,
             Addon::Registry => enable_registry(data_dir)?,
+            Addon::WireGuard => wireguard::enable(data_dir)?,
             Addon::DefaultStorageClass => apply(data_dir, STORAGE_CLASS, &default_class(true))?,
             _ => bail!("the cluster has no {name}: it works on nodes that run containers; `stead node add` adds one"),
         }
@@ -145,6 +152,7 @@ fn disable(data_dir: &Path, addon: Addon) -> Result<()> {
             Addon::Ingress => delete(data_dir, INGRESS_CLASS)?,
             Addon::Dashboard => tell!("* The dashboard runs only while `stead dashboard` does"),
             Addon::Registry => set_registry_port(data_dir, None)?,
+            Addon::WireGuard => wireguard::disable(data_dir)?,
             Addon::DefaultStorageClass => apply(data_dir, STORAGE_CLASS, &default_class(false))?,
             Addon::StorageProvisioner => bail!(
                 "'{name}' is built in and cannot be disabled; `stead addons disable default-storageclass` has claims without a class \
@@ -158,12 +166,20 @@ fn disable(data_dir: &Path, addon: Addon) -> Result<()> {
 }
 
 fn registry_port(data_dir: &Path) -> Result<Option<u16>> {
-    let system = find(data_dir, SYSTEM)?.unwrap_or_default();
-    Ok(system["metadata"]["annotations"][REGISTRY_PORT].as_str().and_then(|port| port.parse().ok()))
+    Ok(system_annotation(data_dir, REGISTRY_PORT)?.and_then(|port| port.parse().ok()))
 }
 
 fn set_registry_port(data_dir: &Path, port: Option<u16>) -> Result<()> {
-    let patch = json!({"metadata": {"annotations": {REGISTRY_PORT: port.map(|port| port.to_string())}}}).to_string();
+    annotate_system(data_dir, REGISTRY_PORT, port.map(|port| port.to_string()).as_deref())
+}
+
+fn system_annotation(data_dir: &Path, name: &str) -> Result<Option<String>> {
+    let system = find(data_dir, SYSTEM)?.unwrap_or_default();
+    Ok(system["metadata"]["annotations"][name].as_str().map(str::to_owned))
+}
+
+fn annotate_system(data_dir: &Path, name: &str, value: Option<&str>) -> Result<()> {
+    let patch = json!({"metadata": {"annotations": {name: value}}}).to_string();
     match client::request(data_dir, "PATCH", SYSTEM, "application/merge-patch+json", &patch)? {
         (200..=299, _) => Ok(()),
         (_, refusal) => refused(&refusal),
@@ -191,8 +207,7 @@ fn enable_registry(data_dir: &Path) -> Result<()> {
 
 /// Makes the class again that a new cluster has: the controller serves while it is there.
 fn enable_ingress(data_dir: &Path) -> Result<()> {
-    let system = find(data_dir, SYSTEM)?.unwrap_or_default();
-    if system["metadata"]["annotations"][HAS_INGRESS].is_null() {
+    if system_annotation(data_dir, HAS_INGRESS)?.is_none() {
         let place = in_force::place(data_dir);
         bail!(
             "the server that runs is of a version without an Ingress controller; this starts the present one: stead down \

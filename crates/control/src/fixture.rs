@@ -82,6 +82,7 @@ impl World {
             memory: None,
             measured: None,
             writes_max: usize::MAX,
+            events_max: usize::MAX,
         }
     }
 

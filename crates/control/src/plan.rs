@@ -36,6 +36,8 @@ pub struct View<'a> {
     pub measured: Option<&'a Measured>,
     /// How many writes of the plan will be made; the rest would be planned again.
     pub writes_max: usize,
+    /// How many Events the server has memory for.
+    pub events_max: usize,
 }
 
 /// Controllers read the snapshot through these, so that tests can count what they look at.

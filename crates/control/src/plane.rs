@@ -269,6 +269,7 @@ impl Plane {
             memory: None,
             measured: self.meter.last(),
             writes_max: usize::MAX,
+            events_max: crate::garbage::expiry::events_max(self.store.room()),
         }
     }
 
@@ -452,6 +453,7 @@ impl Plane {
             memory: None,
             measured: None,
             writes_max: usize::MAX,
+            events_max: crate::garbage::expiry::events_max(self.store.room()),
         };
         let (verb, value) = match self.recorder.write(&view, source, note, &about, id) {
             Some(Write::Create(value)) => (Verb::Create, value),

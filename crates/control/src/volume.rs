@@ -14,11 +14,13 @@
 pub mod attach;
 pub mod attributes_class;
 mod claim;
+mod csi_group_snapshot;
 mod csi_snapshot;
 pub mod directory;
 pub mod ephemeral;
 pub mod group_snapshot;
 pub mod matching;
+mod nfs;
 pub mod objects;
 mod persistent;
 mod provision;

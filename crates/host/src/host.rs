@@ -186,6 +186,11 @@ impl Host {
             Action::LookAtDisk => self.look_at_disk(),
             Action::MeasurePods { pods } => Ok(Observation::PodsOnDisk(self.measure_pods(pods))),
             Action::EmptyPod { pod } => self.empty_pod(pod),
+            Action::ChangeNfsDirectory { volume, share, subdirectory, change } => {
+                mount::nfs_directory::change(share, subdirectory, *change, &self.paths.sandboxes())
+                    .map(|()| Observation::NfsDirectoryChanged { volume: volume.clone(), change: *change })
+                    .map_err(|message| Fault { reason: Reason::ProvisioningFailed, message })
+            }
             Action::DeleteDirectory { path } => self.delete_directory(path),
             Action::CopyDirectory { from, to } => self.copy_directory(from.as_deref(), to),
         };

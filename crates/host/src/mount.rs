@@ -3,7 +3,7 @@
 //!
 //! Guarantees: functions named "ensure" change nothing if everything is as requested. The files of one volume are
 //! replaced atomically, by the symlink `..data`. A subPath cannot leave its volume, whatever symlinks a container
-//! creates there: the kernel resolves it with the volume as root, and the result is pinned by a bind mount.
+//! creates there: the kernel refuses to resolve it beyond the volume, and the result is pinned by a bind mount.
 //! Upstream: the kubelet's AtomicWriter, SetVolumeOwnership, hostPath type checks and subPath handling.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +23,7 @@ pub mod idmap;
 pub mod image_volume;
 pub mod loop_device;
 pub mod nfs;
+pub mod nfs_directory;
 pub mod overlay;
 pub mod quota;
 mod table;
@@ -329,7 +330,11 @@ pub fn pin_sub_path(volume: &Path, sub_path: &str, pin: &Path) -> io::Result<()>
         return Err(io::Error::other(format!("subPath {sub_path:?} must not be absolute or contain '..'")));
     }
     // Includes the sticky bit of the volume, and the setgid bit, so that new files belong to its group.
-    let found = open_or_make(volume, inner, fs::metadata(volume)?.mode() & 0o3777)?;
+    let mode = fs::metadata(volume)?.mode() & 0o3777;
+    let found = resolve_or_make(volume, inner, mode, ResolveFlags::BENEATH).map_err(|error| match error.kind() {
+        io::ErrorKind::CrossesDevices => io::Error::other(format!("subPath {sub_path:?} is not within the volume")),
+        _ => error,
+    })?;
     let is_dir = rustix::fs::FileType::from_raw_mode(rustix::fs::fstat(&found)?.st_mode).is_dir();
     unmount(pin)?;
     if is_dir {
@@ -345,9 +350,13 @@ pub fn pin_sub_path(volume: &Path, sub_path: &str, pin: &Path) -> io::Result<()>
 
 /// Opens a path with `root` as `/`. Missing components are created as directories.
 pub fn open_or_make(root: &Path, inner: &Path, mode: u32) -> io::Result<OwnedFd> {
+    resolve_or_make(root, inner, mode, ResolveFlags::IN_ROOT)
+}
+
+fn resolve_or_make(root: &Path, inner: &Path, mode: u32, confinement: ResolveFlags) -> io::Result<OwnedFd> {
     let flags = OFlags::PATH | OFlags::CLOEXEC;
     let root = rustix::fs::openat(CWD, root, flags | OFlags::DIRECTORY, Mode::empty())?;
-    let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
+    let resolve = confinement | ResolveFlags::NO_MAGICLINKS;
     let open = |path: &Path| {
         let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
         rustix::fs::openat2(&root, path, flags, Mode::empty(), resolve)
@@ -445,8 +454,12 @@ mod tests {
         fs::write(dir.join("secret"), "no").unwrap();
         symlink("../../secret", dir.join("volume/escape")).unwrap();
         assert!(pin_sub_path(&dir.join("volume"), "../secret", &dir.join("pin")).is_err());
-        // The symlink is resolved with the volume as root, where no `secret` exists.
-        assert!(pin_sub_path(&dir.join("volume"), "escape", &dir.join("pin")).is_err());
+        symlink("..", dir.join("volume/up")).unwrap();
+        symlink("/", dir.join("volume/top")).unwrap();
+        for link in ["escape", "up", "top"] {
+            let error = pin_sub_path(&dir.join("volume"), link, &dir.join("pin")).unwrap_err();
+            assert_eq!(error.to_string(), format!("subPath {link:?} is not within the volume"));
+        }
         pin_sub_path(&dir.join("volume"), "real/made", &dir.join("pin")).unwrap();
         fs::write(dir.join("pin/f"), "x").unwrap();
         assert_eq!(fs::read_to_string(dir.join("volume/real/made/f")).unwrap(), "x");

@@ -37,6 +37,7 @@ pub use config::{Ipv6Ranges, NetworkConfig, NetworkError, NodeRange, PodNet, Use
 use config::ID_LEN;
 use firewall::Firewall;
 pub use links::peers::{Peer, Way};
+pub use links::wireguard::PublicKey;
 use links::{Links, current_thread_runtime};
 use rules::Rules;
 
@@ -165,9 +166,22 @@ impl Network {
         })
     }
 
-    /// Sets the routes to other machines. Returns for each of them how it is reached, or why it is not.
-    pub fn route_peers(&self, peers: Vec<Peer>) -> Result<Vec<Result<Way, String>>, NetworkError> {
-        self.call("route to other machines", move |state| state.runtime.block_on(state.links.route_peers(&peers)))
+    /// Sets the routes to other machines. Returns for each of them how it is reached, or why it is not. With `encrypt`, a machine is reached
+    /// through the interface of [`Network::ensure_wireguard`] or not at all.
+    pub fn route_peers(&self, peers: Vec<Peer>, encrypt: bool) -> Result<Vec<Result<Way, String>>, NetworkError> {
+        self.call("route to other machines", move |state| {
+            state.runtime.block_on(state.links.route_peers(&peers, encrypt))
+        })
+    }
+
+    /// Creates the WireGuard interface, unless it exists.
+    pub fn ensure_wireguard(&self) -> Result<PublicKey, NetworkError> {
+        self.call("set up WireGuard", |state| state.runtime.block_on(state.links.ensure_wireguard()))
+    }
+
+    /// Removes that interface with its key and its routes. It is no error if there is none.
+    pub fn remove_wireguard(&self) -> Result<(), NetworkError> {
+        self.call("remove WireGuard", |state| state.runtime.block_on(state.links.remove_wireguard()))
     }
 
     /// Removes everything of this cluster: pods, interface, routes and nftables table. For `stead delete`.

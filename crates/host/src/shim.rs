@@ -57,6 +57,7 @@ pub fn main(args: &[String]) -> i32 {
         ["users", group] => user_namespace::main(Some(group)),
         ["exec", rest @ ..] => return exec::main(rest),
         ["nfs", rest @ ..] => return nfs::main(rest),
+        ["nfs-directory", rest @ ..] => return crate::mount::nfs_directory::main(rest),
         _ => Err(io::Error::other("this is an internal command of the server")),
     };
     match result {

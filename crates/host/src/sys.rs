@@ -95,6 +95,71 @@ pub fn limit_subvolume(subvolume: BorrowedFd<'_>, bytes: u64) -> io::Result<()> 
     check(unsafe { libc::ioctl(subvolume.as_raw_fd(), 0x8030_942B, arguments.as_mut_ptr()) }).map(drop)
 }
 
+/// `struct fsxattr` as words: the flags are the first, and the project is the fourth.
+fn file_attributes(file: BorrowedFd<'_>) -> io::Result<[u32; 7]> {
+    let mut attributes = [0; 7];
+    // SAFETY: `FS_IOC_FSGETXATTR` writes as many bytes as its number says, which is the size of the array.
+    check(unsafe { libc::ioctl(file.as_raw_fd(), 0x801C_581F, attributes.as_mut_ptr()) })?;
+    Ok(attributes)
+}
+
+/// The project whose quota a file counts against.
+pub fn project_of(file: BorrowedFd<'_>) -> io::Result<u32> {
+    Ok(file_attributes(file)?[3])
+}
+
+/// Puts a directory into a project, with all that is created in it from now on.
+pub fn set_project(directory: BorrowedFd<'_>, project: u32) -> io::Result<()> {
+    const INHERIT: u32 = 0x200;
+    let mut attributes = file_attributes(directory)?;
+    (attributes[0], attributes[3]) = (attributes[0] | INHERIT, project);
+    // SAFETY: `FS_IOC_FSSETXATTR` reads as many bytes as its number says, which is the size of the array.
+    check(unsafe { libc::ioctl(directory.as_raw_fd(), 0x401C_5820, attributes.as_ptr()) }).map(drop)
+}
+
+/// Room for `struct if_dqblk`, which is nine such words, and for `struct fs_quota_statv`, which is twenty.
+type QuotaWords = [u64; 20];
+
+/// quotactl_fd(2) for the project quotas of the file system that has this file.
+fn project_quota(file: BorrowedFd<'_>, command: u32, project: u32, words: &mut QuotaWords) -> io::Result<()> {
+    const PROJECTS: u32 = 2;
+    let command = command << 8 | PROJECTS;
+    // SAFETY: the commands below read or write one of the two structures, for which the array has room.
+    let result =
+        unsafe { libc::syscall(libc::SYS_quotactl_fd, file.as_raw_fd(), command, project, words.as_mut_ptr()) };
+    if result == -1 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
+/// `Q_XGETQSTATV`: whether the file system refuses what exceeds a project's limit, and does not only count it.
+pub fn enforces_project_quotas(file: BorrowedFd<'_>) -> bool {
+    const ENFORCED: u16 = 1 << 5;
+    let mut words = QuotaWords::default();
+    // The first byte is the version of the structure, and the third and fourth are its flags.
+    words[0] = u64::from_ne_bytes([1, 0, 0, 0, 0, 0, 0, 0]);
+    let is_known = project_quota(file, 0x5808, 0, &mut words).is_ok();
+    let [_, _, low, high, ..] = words[0].to_ne_bytes();
+    is_known && u16::from_ne_bytes([low, high]) & ENFORCED != 0
+}
+
+/// `Q_GETQUOTA`: whether a project has files or limits.
+pub fn is_project_used(file: BorrowedFd<'_>, project: u32) -> io::Result<bool> {
+    let mut words = QuotaWords::default();
+    match project_quota(file, 0x80_0007, project, &mut words) {
+        // XFS answers so for a project that it does not know.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        answer => answer.map(|()| words[..6].iter().any(|word| *word != 0)),
+    }
+}
+
+/// `Q_SETQUOTA`: sets the hard limit of a project's blocks. 0 means none.
+pub fn limit_project(file: BorrowedFd<'_>, project: u32, bytes: u64) -> io::Result<()> {
+    const BLOCK_LIMITS_ARE_VALID: u32 = 1;
+    let mut words = QuotaWords::default();
+    let [a, b, c, d] = BLOCK_LIMITS_ARE_VALID.to_ne_bytes();
+    (words[0], words[8]) = (bytes.div_ceil(1024), u64::from_ne_bytes([a, b, c, d, 0, 0, 0, 0]));
+    project_quota(file, 0x80_0008, project, &mut words)
+}
+
 /// The allocator of every program that contains this crate. A write allocates and frees hundreds of small values on one
 /// thread; with the C library's allocator that took a third of the thread's time.
 #[global_allocator]

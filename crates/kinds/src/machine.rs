@@ -11,6 +11,12 @@ pub const ENDPOINT: &str = "stead.local/endpoint";
 pub const AUTHORITY: &str = "stead.local/authority";
 pub const TUNNEL: &str = "stead.local/tunnel";
 
+/// The annotation of the namespace `kube-system` for the addon `wireguard`: `prepare` asks machines for their keys, `true` has them encrypt.
+pub const WIREGUARD: &str = "stead.local/wireguard";
+/// Annotations of nodes meanwhile: the public key of the machine in base64, or why it has none.
+pub const WIREGUARD_KEY: &str = "stead.local/wireguard-key";
+pub const WIREGUARD_ERROR: &str = "stead.local/wireguard-error";
+
 /// The annotation of the Node of a server that is one of several: the id of its data directory. Its endpoint is then its API.
 pub const SERVER: &str = "stead.local/server";
 /// The annotation of pods that may run only while their node holds its Lease.

@@ -1,5 +1,7 @@
 //! PersistentVolume (V-04, V-11, V-24).
 
+pub mod nfs;
+
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec};
 use stead_api::names::dns1123_subdomain;
 use stead_api::{Errors, Object};
@@ -92,6 +94,12 @@ impl Behavior for PersistentVolume {
         let message = "The Recycle reclaim policy is deprecated. Instead, the recommended approach is to use dynamic provisioning";
         vec![format!("spec.persistentVolumeReclaimPolicy: {message}")]
     }
+}
+
+/// The name of a volume's class, or "" (V-04). The annotation of early releases of Kubernetes takes precedence over the field.
+pub fn class_name(volume: &PersistentVolume) -> &str {
+    let annotation = volume.metadata.annotations.as_ref().and_then(|all| all.get(CLASS_ANNOTATION));
+    annotation.or(volume.spec.as_ref().and_then(|spec| spec.storage_class_name.as_ref())).map_or("", String::as_str)
 }
 
 /// The volume sources of a spec.

@@ -24,7 +24,9 @@ mod volumes;
 
 pub use csi::{CsiDriver, CsiState, CsiVolume, Expansion, KUBELET_DIRECTORIES, KUBELET_ROOT, in_kubelet_root};
 pub use probes::{Hook, HookAction, ProbeAction, ProbeKind, ProbeResult};
-pub use volumes::{Device, FileContent, FsGroup, HostPathKind, Mount, NfsExport, Propagation, Volume, VolumeSource};
+pub use volumes::{
+    Device, FileContent, FsGroup, HostPathKind, Mount, NfsChange, NfsExport, Propagation, Volume, VolumeSource,
+};
 
 /// `metadata.uid` of a pod.
 pub type PodUid = String;
@@ -95,6 +97,8 @@ pub enum Action {
     /// The containers that use the volume are paused for a moment, so that the copy shows it at one time. Answers
     /// [`Observation::DirectoryCopied`], also if the copy was made before.
     CopyDirectory { from: Option<PathBuf>, to: PathBuf },
+    /// Create or remove the directory of a provisioned NFS volume. Answers [`Observation::NfsDirectoryChanged`], also if that was done before.
+    ChangeNfsDirectory { volume: String, share: NfsExport, subdirectory: String, change: NfsChange },
 }
 
 /// The state of the file system with the images, containers and volumes.
@@ -180,6 +184,10 @@ pub enum Observation {
     },
     DirectoryDeleted {
         path: PathBuf,
+    },
+    NfsDirectoryChanged {
+        volume: String,
+        change: NfsChange,
     },
     DirectoryCopied {
         path: PathBuf,

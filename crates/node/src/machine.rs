@@ -149,6 +149,7 @@ impl FakeMachine {
             Action::RunHook { container, hook, .. } => {
                 Observation::HookDone { container, hook, result: Ok(None), at: now }
             }
+            Action::ChangeNfsDirectory { volume, change, .. } => Observation::NfsDirectoryChanged { volume, change },
             Action::DeleteDirectory { path } => {
                 self.directories.remove(&path);
                 Observation::DirectoryDeleted { path }

@@ -12,6 +12,7 @@ pub mod csi;
 pub mod csi_status;
 pub mod directory_owner;
 pub mod first_mount;
+mod nfs;
 pub mod reclaim;
 
 use std::collections::BTreeMap;
@@ -159,7 +160,7 @@ impl Resolving<'_> {
             return host_path(host);
         }
         if let Some(export) = &volume.nfs {
-            return Ok(nfs(export, export.read_only == Some(true), vec![]));
+            return Ok(self.nfs(export, export.read_only == Some(true), vec![]));
         }
         if let Some(source) = &volume.csi {
             return self.inline_csi(&volume.name, source, wanted);
@@ -366,6 +367,11 @@ impl Resolving<'_> {
         problem(format!("PVC {namespace}/{claim} was not created for pod {namespace}/{pod} (pod is not owner)"))
     }
 
+    fn nfs(&self, export: &core::NFSVolumeSource, read_only: bool, options: Vec<String>) -> VolumeSource {
+        let server = nfs::address_of(self.context.snapshot, &self.context.config.domain, &export.server);
+        VolumeSource::Nfs(NfsExport { server, path: export.path.clone(), read_only, options })
+    }
+
     /// V-26: a block volume cannot be mounted, and a file system is no device.
     fn check_mode(&self, name: &str, is_block: bool) -> Result<(), VolumeError> {
         let misuses = |container: &core::Container| match is_block {
@@ -437,7 +443,7 @@ impl Resolving<'_> {
             return self.persistent_csi(stored_claim, object, source, read_only, wanted);
         }
         if let Some(export) = &spec.nfs {
-            return Ok(nfs(export, read_only, mount_options(&volume)));
+            return Ok(self.nfs(export, read_only, mount_options(&volume)));
         }
         match (&spec.local, &spec.host_path) {
             (Some(local), _) if is_block => Ok(VolumeSource::Block { device: local.path.clone().into() }),
@@ -468,10 +474,6 @@ fn directory_on(config: &NodeConfig, node: Option<&str>, volume: &str) -> PathBu
 pub fn is_provisioned(volume: &PersistentVolume) -> bool {
     let by = volume.metadata.annotations.as_ref().and_then(|a| a.get(PROVISIONED_BY));
     by.map(String::as_str) == Some(DIRECTORY_PROVISIONER)
-}
-
-fn nfs(export: &core::NFSVolumeSource, read_only: bool, options: Vec<String>) -> VolumeSource {
-    VolumeSource::Nfs(NfsExport { server: export.server.clone(), path: export.path.clone(), read_only, options })
 }
 
 /// The deprecated annotation takes precedence over the field.

@@ -12,6 +12,7 @@ pub(crate) mod remote;
 pub mod routes;
 pub mod transfer;
 pub mod usage;
+mod wireguard;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

@@ -110,7 +110,7 @@ fn failure_of(action: Action, now: Timestamp, rng: &mut Rng) -> Observation {
         Action::EnsureContainer(_) if rng.percent(50) => Reason::CreateContainerError,
         Action::EnsureContainer(_) => Reason::RunContainerError,
         Action::StopContainer { .. } | Action::StopSandbox { .. } | Action::RemovePod { .. } => Reason::FailedKillPod,
-        Action::CopyDirectory { .. } => Reason::ProvisioningFailed,
+        Action::CopyDirectory { .. } | Action::ChangeNfsDirectory { .. } => Reason::ProvisioningFailed,
         Action::RemoveImage { .. }
         | Action::RemoveContainer { .. }
         | Action::ResizeContainer { .. }
@@ -143,6 +143,9 @@ pub fn show(action: &Action) -> String {
         Action::RemoveContainer { container } => format!("remove {}", of(container)),
         Action::Probe { container, kind, .. } => format!("probe {} {kind:?}", of(container)),
         Action::RunHook { container, hook, .. } => format!("hook {} {hook:?}", of(container)),
+        Action::ChangeNfsDirectory { share, subdirectory, change, .. } => {
+            format!("{change:?} {subdirectory} in {}:{}", share.server, share.path)
+        }
         Action::DeleteDirectory { path } => format!("delete {}", path.display()),
         Action::CopyDirectory { to, .. } => format!("copy to {}", to.display()),
     }
@@ -178,6 +181,7 @@ pub fn show_observation(observation: &Observation) -> String {
         | Observation::PodsOnDisk(_)
         | Observation::PodEmptied { .. }
         | Observation::Csi(_)
+        | Observation::NfsDirectoryChanged { .. }
         | Observation::Disk(_) => "image or directory".into(),
     }
 }

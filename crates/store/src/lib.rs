@@ -86,6 +86,11 @@ impl Store {
         self.room = Some(room);
     }
 
+    /// What is left of it. `None` if there is no limit.
+    pub fn room(&self) -> Option<Room> {
+        self.room
+    }
+
     /// Reserves memory for an object whose JSON grows by `growth` bytes. If there is not enough, the error is what is
     /// left.
     pub fn take_room(&mut self, growth: usize, is_essential: bool) -> Result<(), Room> {

@@ -4,6 +4,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use stead_api::{AdmissionOutput, Errors, FieldPath, Quantity, Request, Status};
 use stead_json::json;
 use stead_kinds::cronjob::schedule::Schedule;
+use stead_kinds::persistentvolumeclaim::CLASS_ANNOTATION;
 use stead_store::Snapshot;
 
 use crate::Context;
@@ -25,7 +26,7 @@ pub fn default_storage_class(snapshot: &Snapshot) -> Option<String> {
 /// A claim that names no class gets the default one; an empty name means none.
 pub(super) fn default_class(ctx: &mut Context, _: &Request, pending: &mut PendingWrite) -> Result<(), Status> {
     let has_class = !pending.new["spec"]["storageClassName"].is_null()
-        || !pending.new["metadata"]["annotations"]["volume.beta.kubernetes.io/storage-class"].is_null();
+        || !pending.new["metadata"]["annotations"][CLASS_ANNOTATION].is_null();
     if !pending.is_creation() || has_class {
         return Ok(());
     }
@@ -47,7 +48,13 @@ pub(super) fn resize(ctx: &mut Context, _: &Request, pending: &mut PendingWrite)
     if pending.old_value["status"]["phase"] != "Bound" {
         return Err(pending.forbidden("Only bound persistent volume claims can be expanded"));
     }
-    let class = pending.old_value["spec"]["storageClassName"].as_str().unwrap_or_default();
+    let class = [
+        &pending.old_value["spec"]["storageClassName"],
+        &pending.old_value["metadata"]["annotations"][CLASS_ANNOTATION],
+    ]
+    .into_iter()
+    .find_map(|name| name.as_str())
+    .unwrap_or_default();
     let allows = ctx
         .store
         .snapshot()

@@ -25,6 +25,11 @@ impl EventAges {
         }
     }
 
+    /// The number of Events in a namespace, and of namespaces that have any.
+    pub fn counts(&self, namespace: &str) -> (usize, usize) {
+        (self.0.get(namespace).map_or(0, BTreeSet::len), self.0.len())
+    }
+
     /// The Events of a namespace with their last occurrence, the oldest first.
     pub fn oldest_in(&self, namespace: &str) -> impl Iterator<Item = (Timestamp, &Key)> {
         let entries = self.0.get(namespace).into_iter().flatten();

@@ -98,7 +98,7 @@ impl Storage {
                     change(&mut self.volumes, &claim, key, is_more);
                 }
                 None => {
-                    let class = spec.storage_class_name.clone().unwrap_or_default();
+                    let class = stead_kinds::persistentvolume::class_name(&typed).to_owned();
                     change(&mut self.free, &class, (matching::capacity(volume), key), is_more);
                 }
             }

@@ -21,6 +21,7 @@ const KEY_COST: u64 = 25;
 /// The default budget of a slice.
 pub const SLICE_COST: u64 = 512 * WRITE_COST;
 /// The share of the controllers that a new pod waits for, compared to others. So pods get their volumes and nodes before more are created.
+/// Old Events are deleted with the same share, or that could not keep up with new pods.
 const POD_START_SHARE: u64 = 6;
 /// The most reconciliations of one key in a slice.
 pub const RECONCILES_PER_KEY_MAX: u32 = 256;
@@ -115,7 +116,8 @@ impl Plane {
             self.perform(&item, plan, end.max(planned + (planned - before)));
             self.dispatch(settled.as_ref());
             let starts_pods =
-                [crate::state::SCHEDULER, crate::volume::CONTROLLER.name].contains(&self.controllers[item.0].name);
+                [crate::state::SCHEDULER, crate::volume::CONTROLLER.name, crate::garbage::expiry::CONTROLLER.name]
+                    .contains(&self.controllers[item.0].name);
             let share = if starts_pods { POD_START_SHARE } else { 1 };
             self.queue.charge(&item, (self.spent() - before) / share);
         }

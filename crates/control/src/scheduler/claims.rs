@@ -75,7 +75,7 @@ fn rivals(view: &View, claim: &Key, pod: &Object) -> impl Iterator<Item = Key> {
 }
 
 pub fn waits_for_consumer(view: &View, claim: &PersistentVolumeClaim) -> bool {
-    let class = claim.spec.as_ref().and_then(|s| s.storage_class_name.as_deref()).unwrap_or_default();
+    let class = stead_kinds::persistentvolumeclaim::class_name(claim).unwrap_or_default();
     view.get(STORAGE_CLASS, "", class).is_some_and(|class| {
         class.view::<StorageClass>().volume_binding_mode.as_deref() == Some("WaitForFirstConsumer")
     })

@@ -67,7 +67,7 @@ pub fn hostnames(volume: &Object) -> Option<Vec<String>> {
 
 fn may_provision(incoming: &IncomingPod, claim: &Object, candidate: &CandidateNode) -> bool {
     let typed = claim.view::<PersistentVolumeClaim>();
-    let class = typed.spec.as_ref().and_then(|s| s.storage_class_name.as_deref()).unwrap_or_default();
+    let class = stead_kinds::persistentvolumeclaim::class_name(&typed).unwrap_or_default();
     let Some(class) = incoming.view.get(STORAGE_CLASS, "", class) else { return false };
     let class = class.view::<StorageClass>();
     if class.provisioner == "kubernetes.io/no-provisioner" {

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use stead_api::Object;
+use stead_apiserver::admission::default_storage_class;
 use stead_json::{Value, json};
 
 use super::matching::{self, BIND_COMPLETED, BOUND_BY_CONTROLLER};
-use super::objects::{claim_spec, class_of, default_class, was_told};
-use super::{directory, provision};
-use crate::names::{CLAIM, STORAGE_CLASS, VOLUME};
+use super::objects::{claim_spec, class_name, class_of, was_told};
+use super::{directory, nfs, provision};
+use crate::names::{CLAIM, DIRECTORY_PROVISIONER, STORAGE_CLASS, VOLUME};
 use crate::plan::{Note, Plan, View};
 use crate::state::SELECTED_NODE;
 use crate::{facts, finalizers};
@@ -56,13 +57,13 @@ pub fn is_shut_down(pod: &Object) -> bool {
 
 fn bind(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
     let spec = claim_spec(claim);
-    if spec.storage_class_name.is_none()
+    if class_name(claim).is_none()
         && spec.volume_name.as_deref().unwrap_or_default().is_empty()
-        && let Some(class) = default_class(view)
+        && let Some(class) = default_storage_class(view.snapshot)
     {
         // V-03: also applies to claims that are older than the default class.
         let mut value = claim.value();
-        value["spec"]["storageClassName"] = json!(&*class.key.name);
+        value["spec"]["storageClassName"] = json!(class);
         plan.update(CLAIM, value);
         return;
     }
@@ -112,6 +113,9 @@ fn bind_to_any(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
         Some((object, class)) if directory::serves(view, &class.provisioner) => {
             return provision::provision(view, claim, object, class, plan);
         }
+        Some((object, class)) if nfs::serves(view, &class.provisioner) => {
+            return nfs::provision(view, claim, object, class, plan);
+        }
         Some((_, class)) if class.provisioner == "kubernetes.io/no-provisioner" => None,
         Some((_, class)) => {
             let provisioner = &class.provisioner;
@@ -126,7 +130,7 @@ fn bind_to_any(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
             );
             Some(Note::normal(&claim.key, "ExternalProvisioning", message))
         }
-        None => match claim_spec(claim).storage_class_name.unwrap_or_default().as_str() {
+        None => match class_name(claim).unwrap_or_default().as_str() {
             "" => {
                 let message = "no persistent volumes available for this claim and no storage class is set";
                 Some(Note::normal(&claim.key, "FailedBinding", message))
@@ -189,8 +193,10 @@ fn bind_to(claim: &Arc<Object>, volume: &Arc<Object>, plan: &mut Plan) {
     if !directory::is_complete(volume) {
         return pending(claim, plan);
     }
-    if volume.meta.annotation(directory::COPY_OF).is_some() {
-        plan.note(provision::provisioned(&claim.key, &volume.key.name));
+    if nfs::is_provisioned(volume) {
+        plan.note(provision::provisioned(&claim.key, &volume.key.name, nfs::PROVISIONER));
+    } else if volume.meta.annotation(directory::COPY_OF).is_some() {
+        plan.note(provision::provisioned(&claim.key, &volume.key.name, DIRECTORY_PROVISIONER));
     }
     if !matching::is_reserved_for(volume, claim) {
         plan.update(VOLUME, matching::reserved(volume, claim));
@@ -256,7 +262,7 @@ fn keep(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
 
 /// V-16: expands a volume. For a directory only the recorded size changes. Returns whether the volume has to be written.
 fn expand(view: &View, claim: &Object, volume: &Arc<Object>, plan: &mut Plan) -> bool {
-    let is_directory = directory::is_directory(volume);
+    let is_directory = directory::is_directory(volume) || nfs::is_provisioned(volume);
     let allows = class_of(view, claim).is_some_and(|(_, class)| class.allow_volume_expansion == Some(true));
     let too_small = matching::mismatch(volume, claim) == Some("requested PV is too small");
     if !(is_directory && allows && too_small) {

@@ -20,11 +20,15 @@ pub const COPY_OF: &str = "stead.local/copy-of";
 /// The label of nodes by which volumes name theirs.
 pub const HOSTNAME: &str = "kubernetes.io/hostname";
 
-/// Whether this provisioner, or driver of snapshots, is the built-in one. It also answers to the name of the CSI project's example driver, which
-/// tutorials use, unless that driver is installed.
+/// Whether this provisioner, or driver of snapshots, is the built-in one. It also answers to the names that tutorials use: that of minikube's
+/// provisioner, and that of the CSI project's example driver unless that driver is installed.
 pub fn serves(view: &View, provisioner: &str) -> bool {
     const EXAMPLE: &str = "hostpath.csi.k8s.io";
-    provisioner == DIRECTORY_PROVISIONER || (provisioner == EXAMPLE && view.get(CSI_DRIVER, "", EXAMPLE).is_none())
+    match provisioner {
+        DIRECTORY_PROVISIONER | "k8s.io/minikube-hostpath" => true,
+        EXAMPLE => view.get(CSI_DRIVER, "", EXAMPLE).is_none(),
+        _ => false,
+    }
 }
 
 /// Whether a volume is such a directory.
@@ -32,9 +36,10 @@ pub fn is_directory(volume: &Object) -> bool {
     volume.meta.annotation(PROVISIONED_BY) == Some(DIRECTORY_PROVISIONER)
 }
 
-/// Whether the contents of a volume are complete: it is no copy, or its node has made it.
+/// Whether the contents of a volume are complete: it is neither a copy nor in an NFS share, or its node has made it.
 pub fn is_complete(volume: &Object) -> bool {
-    volume.meta.annotation(COPY_OF).is_none() || volume.meta.annotation(DIRECTORY_MADE) == Some("true")
+    let is_made_first = volume.meta.annotation(COPY_OF).is_some() || super::nfs::is_provisioned(volume);
+    !is_made_first || volume.meta.annotation(DIRECTORY_MADE) == Some("true")
 }
 
 /// The volume that a claim is bound to.

@@ -5,7 +5,7 @@
 //! 3. This controller lists the members' contents in the status of the group's content.
 //! 4. The server copies all of them during one pause ([`pending_copies`]), and sets `readyToUse` there. Members and group follow.
 //!
-//! Guarantees: no member is ready before all are copied. Groups of other drivers are left to their controllers.
+//! Guarantees: no member is ready before all are copied. A CSI driver takes the groups of its volumes itself (`csi_group_snapshot.rs`).
 //! Upstream: external-snapshotter, pkg/common-controller/groupsnapshot_controller_helper.go.
 
 use std::sync::Arc;
@@ -14,6 +14,9 @@ use stead_api::{Key, LabelSelector, Object};
 use stead_json::{Value, json};
 use stead_store::{Event, Snapshot};
 
+use super::attach::csi_of;
+use super::csi_group_snapshot;
+use super::csi_snapshot::is_left_to_others;
 use super::directory::{COPY_OF, DIRECTORY_MADE, is_directory, serves, volume_of};
 use super::snapshot::{MANAGED_BY, content_of, fail, waiting, woken_by_claim};
 use crate::names::{
@@ -53,7 +56,7 @@ const KIND: &str = "VolumeGroupSnapshot";
 const BOUND: &str = "groupsnapshot.storage.kubernetes.io/volumegroupsnapshot-bound-protection";
 const CONTENT_BOUND: &str = "groupsnapshot.storage.kubernetes.io/volumegroupsnapshotcontent-bound-protection";
 const IS_DEFAULT: &str = "groupsnapshot.storage.kubernetes.io/is-default-class";
-/// On the content of a member: the name of the group's content.
+/// On the content of a member: the name of the group's content, or the group's handle at its CSI driver.
 pub(super) const GROUP_HANDLE: &str = "groupsnapshot.storage.k8s.io/volumeGroupSnapshotHandle";
 
 /// One volume of a group that is still to be copied.
@@ -120,7 +123,11 @@ fn sync_group(view: &View, group: &Object, plan: &mut Plan) {
     let content =
         view.at(&named.map_or_else(|| content_key(&group.meta.uid), |name| Key::new(GROUP_CONTENT, "", name)));
     let outcome = match content {
-        Some(content) if !is_ours(view, content) => Ok(()),
+        Some(content)
+            if content.value()["spec"]["driver"].as_str().is_some_and(|driver| is_left_to_others(view, driver)) =>
+        {
+            Ok(())
+        }
         _ if group.meta.is_deleting() => return release(view, group, content.filter(|_| named.is_none()), plan),
         Some(_) if named.is_some() => {
             Err("a group cannot be bound to an existing content: bind its VolumeSnapshots one by one".into())
@@ -154,15 +161,16 @@ fn class_of(view: &View, group: &Value) -> Result<Value, String> {
 fn request_content(view: &View, group: &Object, plan: &mut Plan) -> Result<(), String> {
     let (value, key) = (group.value(), &group.key);
     let class = class_of(view, &value)?;
-    if !class["driver"].as_str().is_some_and(|driver| serves(view, driver)) {
+    let driver = class["driver"].as_str().unwrap_or_default();
+    if is_left_to_others(view, driver) {
         return Ok(());
     }
     let selector = LabelSelector::from_value(value["spec"]["source"].get("selector")).map_err(|error| error.0)?;
     let volume = |claim: &Arc<Object>| match volume_of(view, claim) {
-        Some(volume) if is_directory(volume) => Ok(&*volume.key.name),
-        Some(_) => {
-            Err(format!("the volume of PVC {} has another provisioner than the group snapshot class", claim.key.name))
-        }
+        Some(volume) if is_directory(volume) && serves(view, driver) => Ok(volume.key.name.to_string()),
+        Some(volume) => csi_of(volume).filter(|(own, _)| own == driver).map(|(_, handle)| handle).ok_or_else(|| {
+            format!("the volume of PVC {} has another provisioner than the group snapshot class", claim.key.name)
+        }),
         None => Err(format!(
             "the PVC {} is not yet bound to a PV, will not attempt to take a group snapshot",
             claim.key.name
@@ -179,12 +187,13 @@ fn request_content(view: &View, group: &Object, plan: &mut Plan) -> Result<(), S
         plan.update(GROUP_SNAPSHOT, finalizers::with(group, BOUND));
         return Ok(());
     }
-    let content = json!({"apiVersion": API_VERSION, "kind": "VolumeGroupSnapshotContent",
+    let mut content = json!({"apiVersion": API_VERSION, "kind": "VolumeGroupSnapshotContent",
         "metadata": {"name": &*content_key(&group.meta.uid).name, "finalizers": [CONTENT_BOUND]},
         "spec": {"driver": class["driver"], "deletionPolicy": class["deletionPolicy"],
             "volumeGroupSnapshotClassName": class["metadata"]["name"], "source": {"volumeHandles": volumes},
             "volumeGroupSnapshotRef": {"apiVersion": API_VERSION, "kind": KIND, "namespace": &*key.namespace,
                 "name": &*key.name, "uid": group.meta.uid}}});
+    csi_group_snapshot::name_secret(&mut content, group, &class);
     plan.create(GROUP_CONTENT, content);
     Ok(())
 }
@@ -193,7 +202,14 @@ fn request_content(view: &View, group: &Object, plan: &mut Plan) -> Result<(), S
 fn follow(view: &View, group: &Object, content: &Object, plan: &mut Plan) -> Result<(), String> {
     let (mut value, state) = (group.value(), &content.value()["status"]);
     let mut status = json!({"boundVolumeGroupSnapshotContentName": &*content.key.name, "readyToUse": false});
-    if state["readyToUse"] == true {
+    let are_members_ready = || members(view, group).iter().all(|member| member.value()["status"]["readyToUse"] == true);
+    if let Some(why) = state["error"]["message"].as_str().filter(|_| state["readyToUse"] != true) {
+        return Err(why.into());
+    } else if !is_ours(view, content) {
+        let has_members = csi_group_snapshot::create_members(view, group, content, plan)?;
+        state.get("creationTime").into_iter().for_each(|time| status["creationTime"] = time.clone());
+        status["readyToUse"] = json!(has_members && state["readyToUse"] == true && are_members_ready());
+    } else if state["readyToUse"] == true {
         for member in status::list(&state["volumeSnapshotInfoList"]) {
             let member = view.get(SNAPSHOT_CONTENT, "", member["snapshotHandle"].as_str().unwrap_or_default());
             if let Some(member) = member.filter(|member| member.meta.annotation(DIRECTORY_MADE) == Some("false")) {
@@ -203,10 +219,7 @@ fn follow(view: &View, group: &Object, content: &Object, plan: &mut Plan) -> Res
             }
         }
         status["creationTime"] = state["creationTime"].clone();
-        status["readyToUse"] =
-            json!(members(view, group).iter().all(|member| member.value()["status"]["readyToUse"] == true));
-    } else if let Some(why) = state["error"]["message"].as_str() {
-        return Err(why.into());
+        status["readyToUse"] = json!(are_members_ready());
     } else {
         prepare(view, group, content, plan)?;
     }
@@ -231,11 +244,7 @@ fn prepare(view: &View, group: &Object, content: &Object, plan: &mut Plan) -> Re
             .get(VOLUME, "", handle.as_str().unwrap_or_default())
             .ok_or_else(|| format!("persistentvolume {handle} not found"))?;
         let Some(member) = view.get(SNAPSHOT, &group.key.namespace, &name) else {
-            let member = json!({"apiVersion": super::snapshot::API_VERSION, "kind": "VolumeSnapshot",
-                "metadata": {"name": name, "namespace": &*group.key.namespace,
-                    "ownerReferences": [facts::controller_reference(API_VERSION, KIND, group)]},
-                "spec": {"source": {"persistentVolumeClaimName": volume.value()["spec"]["claimRef"]["name"]}}});
-            plan.create(SNAPSHOT, member);
+            plan.create(SNAPSHOT, new_member(group, &name, volume));
             continue;
         };
         let state = member.value();
@@ -255,10 +264,20 @@ fn prepare(view: &View, group: &Object, content: &Object, plan: &mut Plan) -> Re
     Ok(())
 }
 
+pub(super) fn new_member(group: &Object, name: &str, volume: &Object) -> Value {
+    json!({"apiVersion": super::snapshot::API_VERSION, "kind": "VolumeSnapshot",
+        "metadata": {"name": name, "namespace": &*group.key.namespace,
+            "ownerReferences": [facts::controller_reference(API_VERSION, KIND, group)]},
+        "spec": {"source": {"persistentVolumeClaimName": volume.value()["spec"]["claimRef"]["name"]}}})
+}
+
 /// Deletes the members of a deleted group, then its content if the policy says so, and then lets it go.
 fn release(view: &View, group: &Object, content: Option<&Arc<Object>>, plan: &mut Plan) {
     // The garbage collector first has to set the members free.
     if finalizers::has(group, "orphan") {
+        return;
+    }
+    if content.is_some_and(|content| !is_ours(view, content) && csi_group_snapshot::abandon(content, plan)) {
         return;
     }
     let mut left = members(view, group);

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec};
 use stead_api::{LabelSelector, Object, Quantity};
 use stead_json::{Value, json};
 
-use super::objects::claim_spec;
+use super::objects::{claim_spec, class_name};
 use crate::names::VOLUME;
 use crate::plan::View;
 
@@ -72,7 +72,7 @@ pub fn candidates<'a>(view: &View<'a>, claim: &Object) -> Vec<&'a Arc<Object>> {
             && volume.view::<PersistentVolume>().spec.as_ref().is_some_and(|s| s.claim_ref.is_none())
             && mismatch(volume, claim).is_none()
     };
-    let class = claim_spec(claim).storage_class_name.unwrap_or_default();
+    let class = class_name(claim).unwrap_or_default();
     view.derived.scheduling.storage.free(&class).filter_map(|key| view.snapshot.get(key)).filter(is_free).collect()
 }
 
@@ -111,7 +111,7 @@ pub fn mismatch(volume: &Object, claim: &Object) -> Option<&'static str> {
     }
     // Whoever has written the claim into the volume has chosen it, whatever its class and labels.
     let is_chosen = names_claim(volume, claim);
-    if !is_chosen && or_empty(&has.storage_class_name) != or_empty(&wants.storage_class_name) {
+    if !is_chosen && stead_kinds::persistentvolume::class_name(&typed) != or_empty(&class_name(claim)) {
         return Some("storageClassName does not match");
     }
     if or_empty(&has.volume_attributes_class_name) != or_empty(&wants.volume_attributes_class_name) {

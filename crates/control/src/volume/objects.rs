@@ -17,18 +17,13 @@ pub fn claim_spec(claim: &Object) -> k8s_openapi::api::core::v1::PersistentVolum
     claim.view::<PersistentVolumeClaim>().spec.clone().unwrap_or_default()
 }
 
-/// The default storage class: the newest one that is marked as default, then by name (V-03).
-pub fn default_class<'a>(view: &View<'a>) -> Option<&'a Arc<Object>> {
-    let is_default =
-        |class: &&Arc<Object>| class.meta.annotation("storageclass.kubernetes.io/is-default-class") == Some("true");
-    view.list(STORAGE_CLASS, "").filter(is_default).min_by_key(|class| {
-        let age = class.meta.creation_timestamp.map(std::cmp::Reverse);
-        (age, class.key.name.clone())
-    })
+/// The name of a claim's class. `None` asks for the default class, and "" for none.
+pub fn class_name(claim: &Object) -> Option<String> {
+    stead_kinds::persistentvolumeclaim::class_name(&claim.view()).map(str::to_owned)
 }
 
 pub fn class_of<'a>(view: &View<'a>, claim: &Object) -> Option<(&'a Arc<Object>, Arc<StorageClass>)> {
-    let name = claim_spec(claim).storage_class_name.unwrap_or_default();
+    let name = class_name(claim).unwrap_or_default();
     let class = view.get(STORAGE_CLASS, "", &name)?;
     Some((class, class.view::<StorageClass>()))
 }

@@ -7,13 +7,16 @@ use stead_api::Object;
 use stead_json::json;
 
 use super::objects::{VOLUME_PROTECTION, claim_spec};
-use super::{directory, matching};
+use super::{directory, matching, nfs};
 use crate::finalizers;
 use crate::names::{CLAIM, DIRECTORY_PROVISIONER, VOLUME};
 use crate::plan::{Note, Plan, View};
 
 pub fn reconcile(view: &View, volume: &Arc<Object>) -> Plan {
     let mut plan = Plan::none();
+    if nfs::hand_over(view, volume, &mut plan) {
+        return plan;
+    }
     if volume.meta.is_deleting() {
         finish_deletion(view, volume, &mut plan);
         return plan;
@@ -54,7 +57,10 @@ fn finish_deletion(view: &View, volume: &Arc<Object>, plan: &mut Plan) {
     }
     if finalizers::has(volume, VOLUME_PROTECTION) {
         plan.update(VOLUME, finalizers::without(volume, VOLUME_PROTECTION));
-    } else if finalizers::has(volume, DIRECTORY_PROVISIONER) && directory::node_of(view, volume).is_none() {
+    } else if finalizers::has(volume, DIRECTORY_PROVISIONER)
+        && !nfs::is_provisioned(volume)
+        && directory::node_of(view, volume).is_none()
+    {
         // The node of the directory is gone, so nobody can delete it.
         plan.update(VOLUME, finalizers::without(volume, DIRECTORY_PROVISIONER));
     }
@@ -90,7 +96,7 @@ fn release(volume: &Arc<Object>, plan: &mut Plan) {
     let provisioner = volume.meta.annotation(directory::PROVISIONED_BY);
     match (policy, provisioner) {
         ("Retain", _) => {}
-        ("Delete", Some(DIRECTORY_PROVISIONER)) => plan.delete(volume),
+        ("Delete", Some(DIRECTORY_PROVISIONER | nfs::PROVISIONER)) => plan.delete(volume),
         // An external provisioner deletes its own volumes.
         ("Delete", Some(_)) => {}
         ("Delete", None) if phase != "Failed" => {
@@ -118,7 +124,7 @@ fn fail(volume: &Arc<Object>, reason: &'static str, message: &str, plan: &mut Pl
 
 /// Handles a volume whose intended claim was bound to another one.
 fn give_up(volume: &Arc<Object>, plan: &mut Plan) {
-    if directory::is_directory(volume) {
+    if directory::is_directory(volume) || nfs::is_provisioned(volume) {
         return plan.delete(volume);
     }
     if volume.meta.annotation(matching::BOUND_BY_CONTROLLER).is_some() {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::storage::v1::StorageClass;
 use stead_api::{Key, Object};
-use stead_json::json;
+use stead_json::{Value, json};
 use stead_kinds::machine::{JOINED, has_joined};
 use stead_kinds::persistentvolume::{COPY_FROM, ENFORCE_SIZE, SHARED_FROM};
 
@@ -21,33 +21,12 @@ use crate::plan::{Action, Note, Plan, View};
 use crate::state::SELECTED_NODE;
 
 pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class: &StorageClass, plan: &mut Plan) {
-    let name = format!("pvc-{}", claim.meta.uid);
-    if view.get(VOLUME, "", &name).is_some() {
+    let name = volume_name(claim);
+    if view.get(VOLUME, "", &name).is_some() || waits_for_populator(view, claim, plan) {
         return;
     }
-    let fail = |plan: &mut Plan, why: String| {
-        let message = format!("failed to provision volume with StorageClass \"{}\": {why}", class_object.key.name);
-        if !was_told(view, claim, "ProvisioningFailed") {
-            plan.note(Note::warning(&claim.key, "ProvisioningFailed", message));
-        }
-    };
+    let fail = |plan: &mut Plan, why: String| report_failure(view, claim, class_object, &why, plan);
     let spec = claim_spec(claim);
-
-    if spec
-        .data_source_ref
-        .as_ref()
-        .is_some_and(|source| !matches!(source.kind.as_str(), "PersistentVolumeClaim" | "VolumeSnapshot"))
-    {
-        // It fills the volume of a claim of its own, and hands that over.
-        if !was_told(view, claim, "Provisioning") {
-            plan.note(Note::normal(
-                &claim.key,
-                "Provisioning",
-                "Assuming an external populator will provision the volume",
-            ));
-        }
-        return;
-    }
     if spec.volume_attributes_class_name.as_ref().is_some_and(|name| !name.is_empty()) {
         return fail(plan, "directories have no attributes: a VolumeAttributesClass needs a CSI driver".into());
     }
@@ -82,7 +61,7 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
         if is_shared && view.list(NODE, "").all(|node| has_joined(node)) {
             return fail(
                 plan,
-                "shared directories need a single server with a node; use an NFS volume or a CSI driver".into(),
+                "shared directories need a single server with a node; create the class with the provisioner nfs.csi.k8s.io".into(),
             );
         }
         if selected.is_none() {
@@ -99,20 +78,11 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
         return fail(plan, format!("node \"{}\" has not told its directory for volumes", node.key.name));
     };
     let hostname = node.meta.label(HOSTNAME).unwrap_or(&node.key.name);
-    let mut volume = json!({"apiVersion": "v1", "kind": "PersistentVolume",
-    "metadata": {"name": name, "annotations": {PROVISIONED_BY: DIRECTORY_PROVISIONER, DIRECTORY_MADE: "false"},
-        "finalizers": [VOLUME_PROTECTION, DIRECTORY_PROVISIONER]},
-    "spec": {
-        "capacity": {"storage": matching::requested(claim).to_string()},
-        "accessModes": spec.access_modes.unwrap_or_default(),
-        "persistentVolumeReclaimPolicy": class.reclaim_policy.as_deref().unwrap_or("Delete"),
-        "storageClassName": &*class_object.key.name,
-        "volumeMode": spec.volume_mode,
-        "hostPath": {"path": format!("{}/{name}", directory.trim_end_matches('/')), "type": "DirectoryOrCreate"},
-        "claimRef": matching::reference(claim),
-        "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions":
-            [{"key": HOSTNAME, "operator": "In", "values": [hostname]}]}]}},
-    }});
+    let mut volume = new_volume(claim, class_object, class, DIRECTORY_PROVISIONER);
+    volume["spec"]["hostPath"] =
+        json!({"path": format!("{}/{name}", directory.trim_end_matches('/')), "type": "DirectoryOrCreate"});
+    volume["spec"]["nodeAffinity"] = json!({"required": {"nodeSelectorTerms": [{"matchExpressions":
+        [{"key": HOSTNAME, "operator": "In", "values": [hostname]}]}]}});
     if let Some(source) = &source {
         volume["metadata"]["annotations"][COPY_OF] = json!(source.directory);
         if *source.node != *node.key.name {
@@ -128,21 +98,60 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
     if is_limited {
         volume["metadata"]["annotations"][ENFORCE_SIZE] = json!("true");
     }
-    if let Some(options) = class.mount_options.as_ref().filter(|options| !options.is_empty()) {
-        volume["spec"]["mountOptions"] = json!(options);
-    }
     let success = match &source {
         Some(source) => {
             Note::normal(&claim.key, "Provisioning", format!("Volume {name} is being copied from {}", source.name))
         }
-        None => provisioned(&claim.key, &name),
+        None => provisioned(&claim.key, &name, DIRECTORY_PROVISIONER),
     };
-    plan.actions.push(Action::Create {
-        kind: VOLUME,
-        value: volume,
-        on_success: Some(success),
-        on_failure: Some(Note::warning(&claim.key, "ProvisioningFailed", "{error}")),
-    });
+    plan.actions.push(creation(claim, volume, success));
+}
+
+pub fn volume_name(claim: &Object) -> String {
+    format!("pvc-{}", claim.meta.uid)
+}
+
+/// Whether the claim's data source is of a populator, which fills the volume of a claim of its own and hands that over.
+pub fn waits_for_populator(view: &View, claim: &Object, plan: &mut Plan) -> bool {
+    let waits = claim_spec(claim)
+        .data_source_ref
+        .is_some_and(|source| !matches!(source.kind.as_str(), "PersistentVolumeClaim" | "VolumeSnapshot"));
+    if waits && !was_told(view, claim, "Provisioning") {
+        plan.note(Note::normal(&claim.key, "Provisioning", "Assuming an external populator will provision the volume"));
+    }
+    waits
+}
+
+pub fn report_failure(view: &View, claim: &Object, class: &Object, why: &str, plan: &mut Plan) {
+    if !was_told(view, claim, "ProvisioningFailed") {
+        let message = format!("failed to provision volume with StorageClass \"{}\": {why}", class.key.name);
+        plan.note(Note::warning(&claim.key, "ProvisioningFailed", message));
+    }
+}
+
+/// The volume for a claim, without its source.
+pub fn new_volume(claim: &Object, class_object: &Object, class: &StorageClass, provisioner: &str) -> Value {
+    let spec = claim_spec(claim);
+    let mut volume = json!({"apiVersion": "v1", "kind": "PersistentVolume",
+    "metadata": {"name": volume_name(claim), "annotations": {PROVISIONED_BY: provisioner, DIRECTORY_MADE: "false"},
+        "finalizers": [VOLUME_PROTECTION, DIRECTORY_PROVISIONER]},
+    "spec": {
+        "capacity": {"storage": matching::requested(claim).to_string()},
+        "accessModes": spec.access_modes.unwrap_or_default(),
+        "persistentVolumeReclaimPolicy": class.reclaim_policy.as_deref().unwrap_or("Delete"),
+        "storageClassName": &*class_object.key.name,
+        "volumeMode": spec.volume_mode,
+        "claimRef": matching::reference(claim),
+    }});
+    if let Some(options) = class.mount_options.as_ref().filter(|options| !options.is_empty()) {
+        volume["spec"]["mountOptions"] = json!(options);
+    }
+    volume
+}
+
+pub fn creation(claim: &Object, volume: Value, success: Note) -> Action {
+    let on_failure = Some(Note::warning(&claim.key, "ProvisioningFailed", "{error}"));
+    Action::Create { kind: VOLUME, value: volume, on_success: Some(success), on_failure }
 }
 
 fn switch(class: &StorageClass, name: &str) -> Result<bool, String> {
@@ -153,13 +162,13 @@ fn switch(class: &StorageClass, name: &str) -> Result<bool, String> {
 }
 
 /// The class `shared`. It is created for the first claim that needs it, so that manifests can bring a class of that name.
-pub fn shared_class() -> stead_json::Value {
+pub fn shared_class() -> Value {
     json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "shared"},
         "provisioner": DIRECTORY_PROVISIONER, "parameters": {"shared": "true"}, "allowVolumeExpansion": true})
 }
 
-pub fn provisioned(claim: &Key, volume: &str) -> Note {
-    let message = format!("Successfully provisioned volume {volume} using {DIRECTORY_PROVISIONER}");
+pub fn provisioned(claim: &Key, volume: &str, provisioner: &str) -> Note {
+    let message = format!("Successfully provisioned volume {volume} using {provisioner}");
     Note::normal(claim, "ProvisioningSucceeded", message)
 }
 

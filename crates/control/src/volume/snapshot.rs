@@ -200,7 +200,12 @@ fn request_content(
             "volumeSnapshotRef": {"apiVersion": API_VERSION, "kind": kind, "namespace": &*key.namespace, "name": &*key.name,
                 "uid": snapshot.meta.uid, "resourceVersion": snapshot.revision().to_string()}}});
     if let Some(group) = group_of(view, snapshot) {
-        content["metadata"]["annotations"][GROUP_HANDLE] = json!(&*content_key(&group.meta.uid).name);
+        let key = content_key(&group.meta.uid);
+        let of_driver = view
+            .at(&key)
+            .filter(|_| handle.is_some())
+            .map(|all| all.value()["status"]["volumeGroupSnapshotHandle"].clone());
+        content["metadata"]["annotations"][GROUP_HANDLE] = of_driver.unwrap_or_else(|| json!(&*key.name));
     }
     let text = format!("Waiting for a snapshot {}/{} to be created by the CSI driver.", key.namespace, key.name);
     plan.actions.push(Action::Create {

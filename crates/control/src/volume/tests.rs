@@ -76,7 +76,7 @@ fn a_waiting_claim_is_provisioned_on_the_node_of_its_pod_v06_v09() {
     let Some(crate::plan::Action::Create { value, on_success, .. }) = plan.actions.into_iter().next() else {
         panic!("no volume")
     };
-    expect![[r#"{"apiVersion":"v1","kind":"PersistentVolume","metadata":{"name":"pvc-pvc-data","annotations":{"pv.kubernetes.io/provisioned-by":"stead.local/directory","stead.local/directory-made":"false"},"finalizers":["kubernetes.io/pv-protection","stead.local/directory"]},"spec":{"capacity":{"storage":"1Gi"},"accessModes":["ReadWriteOnce"],"persistentVolumeReclaimPolicy":"Delete","storageClassName":"standard","volumeMode":"Filesystem","hostPath":{"path":"/vols/pvc-pvc-data","type":"DirectoryOrCreate"},"claimRef":{"kind":"PersistentVolumeClaim","namespace":"default","name":"data","uid":"pvc-data","apiVersion":"v1","resourceVersion":"3"},"nodeAffinity":{"required":{"nodeSelectorTerms":[{"matchExpressions":[{"key":"kubernetes.io/hostname","operator":"In","values":["n1"]}]}]}}}}"#]].assert_eq(&value.to_string());
+    expect![[r#"{"apiVersion":"v1","kind":"PersistentVolume","metadata":{"name":"pvc-pvc-data","annotations":{"pv.kubernetes.io/provisioned-by":"stead.local/directory","stead.local/directory-made":"false"},"finalizers":["kubernetes.io/pv-protection","stead.local/directory"]},"spec":{"capacity":{"storage":"1Gi"},"accessModes":["ReadWriteOnce"],"persistentVolumeReclaimPolicy":"Delete","storageClassName":"standard","volumeMode":"Filesystem","claimRef":{"kind":"PersistentVolumeClaim","namespace":"default","name":"data","uid":"pvc-data","apiVersion":"v1","resourceVersion":"3"},"hostPath":{"path":"/vols/pvc-pvc-data","type":"DirectoryOrCreate"},"nodeAffinity":{"required":{"nodeSelectorTerms":[{"matchExpressions":[{"key":"kubernetes.io/hostname","operator":"In","values":["n1"]}]}]}}}}"#]].assert_eq(&value.to_string());
     expect!["Successfully provisioned volume pvc-pvc-data using stead.local/directory"]
         .assert_eq(&on_success.expect("a note").message);
     check(
@@ -257,4 +257,96 @@ fn a_directory_volume_can_be_expanded_if_its_class_allows_v16() {
             event persistentvolumeclaims/default/data Normal VolumeResizeSuccessful: Resize volume disk succeeded
         "#]],
     );
+}
+
+#[test]
+fn the_annotation_of_early_releases_names_the_class_v03() {
+    check(
+        &format!(
+            r#"sc standard annotation=storageclass.kubernetes.io/is-default-class:true
+               pv plain
+               pv quick annotation=volume.beta.kubernetes.io/storage-class:fast
+               {PVC} annotation=volume.beta.kubernetes.io/storage-class:fast"#
+        ),
+        "pvc/data",
+        expect![[r#"
+            update PersistentVolume quick {"metadata":{"annotations":{"pv.kubernetes.io/bound-by-controller":"yes"}},"spec":{"claimRef":{"kind":"PersistentVolumeClaim","namespace":"default","name":"data","uid":"pvc-data","apiVersion":"v1","resourceVersion":"4"}}}
+            update PersistentVolumeClaim data {"metadata":{"annotations":{"pv.kubernetes.io/bound-by-controller":"yes","pv.kubernetes.io/bind-completed":"yes"}},"spec":{"volumeName":"quick"}}
+        "#]],
+    );
+}
+
+#[test]
+fn an_nfs_class_is_served_unless_its_parameters_are_wrong() {
+    let plan_of = |parameters: &str| {
+        let world = World::of(&format!(
+            "node n1\nsc standard {{\"provisioner\":\"nfs.csi.k8s.io\",\"parameters\":{{{parameters}}}}}\n{PVC} {OF_CLASS}"
+        ));
+        show(&world, &(CONTROLLER.reconcile)(&world.view(), &Key::new(CLAIM, "default", "data")))
+    };
+    let all = [
+        r#""Server":"nas","share":"exports//k8s/","subDir":"${pvc.metadata.namespace}/${pvc.metadata.name}""#,
+        r#""share":"/exports""#,
+        r#""server":"nas","subDir":"a/../..""#,
+        r#""server":"nas","subDir":"./""#,
+        r#""server":"nas","onDelete":"shred""#,
+        r#""server":"nas","mountPermissions":"rwx""#,
+        r#""server":"nas","path":"/exports""#,
+    ];
+    expect![[r#"
+        create PersistentVolume pvc-pvc-data
+        event persistentvolumeclaims/default/data Warning ProvisioningFailed: failed to provision volume with StorageClass "standard": server is a required parameter
+        event persistentvolumeclaims/default/data Warning ProvisioningFailed: failed to provision volume with StorageClass "standard": invalid subDir "a/../..": it has to be a directory within the share
+        event persistentvolumeclaims/default/data Warning ProvisioningFailed: failed to provision volume with StorageClass "standard": invalid subDir "./": it has to be a directory within the share
+        event persistentvolumeclaims/default/data Warning ProvisioningFailed: failed to provision volume with StorageClass "standard": onDelete must be delete, retain or archive, not "shred"
+        event persistentvolumeclaims/default/data Warning ProvisioningFailed: failed to provision volume with StorageClass "standard": invalid mountPermissions rwx in storage class
+        event persistentvolumeclaims/default/data Warning ProvisioningFailed: failed to provision volume with StorageClass "standard": invalid parameter "path" in storage class
+    "#]].assert_eq(&all.map(plan_of).concat());
+}
+
+#[test]
+fn the_deletion_of_an_nfs_directory_moves_only_from_a_node_that_is_gone() {
+    let moves = |nodes: &str, state: &str| {
+        let world = World::of(&format!(
+            "node up\n{nodes}\npv v annotation=pv.kubernetes.io/provisioned-by:stead.local/nfs annotation=stead.local/nfs-managed-by:down \
+             finalizer=stead.local/directory {state}"
+        ));
+        show(&world, &(CONTROLLER.reconcile)(&world.view(), &Key::new(VOLUME, "", "v"))).contains(r#"managed-by":"up""#)
+    };
+    let down = r#"node down {"status":{"conditions":[{"type":"Ready","status":"Unknown"}]}}"#;
+    let made = "annotation=stead.local/directory-made:true";
+    assert!(moves(down, ""), "the directory is still to be created");
+    assert!(!moves("node down", ""));
+    assert!(moves(down, &format!(r#"{made} {{"status":{{"phase":"Released"}}}}"#)));
+    assert!(!moves(down, &format!("{made} deleting")));
+    assert!(moves("node other {\"metadata\":{\"labels\":{\"type\":\"fake\"}}}", &format!("{made} deleting")));
+}
+
+#[test]
+fn the_members_of_a_csi_group_follow_the_report_of_the_driver_v23() {
+    let world = World::of(
+        r#"pv disk {"spec":{"csi":{"driver":"d","volumeHandle":"h"},"claimRef":{"namespace":"default","name":"data"}}}"#,
+    );
+    let object = |kind, namespace, value: stead_json::Value| {
+        Object::of_value(Key::new(kind, namespace, "g"), &value, &stead_api::object::Fields::NONE).unwrap()
+    };
+    let group = object(crate::names::GROUP_SNAPSHOT, "default", stead_json::json!({"metadata": {"uid": "u"}}));
+    let plan_for = |handle: &str| {
+        let status = stead_json::json!({"volumeSnapshotInfoList": [{"volumeHandle": handle, "snapshotHandle": "s"}]});
+        let content = stead_json::json!({"metadata": {}, "spec": {"driver": "d"}, "status": status});
+        let mut plan = Plan::none();
+        let outcome = csi_group_snapshot::create_members(
+            &world.view(),
+            &group,
+            &object(crate::names::GROUP_CONTENT, "", content),
+            &mut plan,
+        );
+        format!("{outcome:?}\n{}", show(&world, &plan))
+    };
+    expect![[r#"
+        Ok(false)
+        create VolumeSnapshot snapshot-beba745afae8503925089cc2f3cc9b87e849e81c07531e83c5c341a63bcaaed9
+        Err("no PersistentVolume has the handle other")
+    "#]]
+    .assert_eq(&(plan_for("h") + &plan_for("other")));
 }

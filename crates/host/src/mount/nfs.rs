@@ -37,17 +37,20 @@ pub fn ensure(export: &NfsExport, at: &Path) -> io::Result<()> {
         return Ok(());
     }
     fs::create_dir_all(at)?;
+    attach(export, at).inspect_err(|_| drop(fs::remove_dir(at)))
+}
+
+/// Mounts the share on a directory that exists.
+pub(super) fn attach(export: &NfsExport, at: &Path) -> io::Result<()> {
     let mut command = Command::new("/proc/self/exe");
     let access = if export.read_only { "ro" } else { "rw" };
     command.args(["shim", "nfs", &export.server, &export.path, access, &export.options.join(",")]).arg(at);
-    run(command, MOUNT_WAIT).map_err(|why| {
-        let _ = fs::remove_dir(at);
-        io::Error::other(format!("mount failed: {}: {why}", source(&export.server, &export.path)))
-    })
+    run(command, MOUNT_WAIT)
+        .map_err(|why| io::Error::other(format!("mount failed: {}: {why}", source(&export.server, &export.path))))
 }
 
 /// Runs a command, and kills it after a timeout. The error is what it wrote to stderr.
-fn run(mut command: Command, timeout: Duration) -> Result<(), String> {
+pub(super) fn run(mut command: Command, timeout: Duration) -> Result<(), String> {
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).current_dir("/").env_clear();
     let mut child = command.spawn().map_err(|e| e.to_string())?;
     let pid = Pid::from_child(&child);

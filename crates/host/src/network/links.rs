@@ -29,6 +29,7 @@ use super::ipam::Pool;
 mod dns;
 pub mod ipv6;
 pub mod peers;
+pub mod wireguard;
 
 /// The gateway of all pods. No interface has this address: both sides have static entries with each other's MAC address.
 const GATEWAY: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
@@ -175,7 +176,9 @@ impl Links {
     }
 
     fn is_own(&self, link: &LinkMessage) -> bool {
-        link.name().is_some_and(|name| name == self.own || name == self.dns.name || name == self.tunnel_name())
+        link.name().is_some_and(|name| {
+            [&self.own, &self.dns.name, &self.tunnel_name(), &self.wireguard_name()].iter().any(|own| *own == name)
+        })
     }
 
     pub async fn ensure_pod(

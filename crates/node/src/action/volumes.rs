@@ -47,6 +47,17 @@ pub struct NfsExport {
     pub options: Vec<String>,
 }
 
+/// What to do with a directory in an NFS share.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NfsChange {
+    Create {
+        mode: u32,
+    },
+    /// Rename it to `archived-NAME`.
+    Archive,
+    Delete,
+}
+
 /// `hostPath.type`; the default "" is `Any`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum HostPathKind {

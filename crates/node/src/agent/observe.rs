@@ -47,6 +47,9 @@ impl NodeAgent {
                 state.in_flight.remove(&InFlight::EmptyPod);
                 state.is_emptied = true;
             }),
+            Observation::NfsDirectoryChanged { volume, change } => {
+                self.nfs_directory_changed(now, &volume, change, Ok(()))
+            }
             Observation::DirectoryDeleted { path } => self.directory_deleted(&path),
             Observation::DirectoryCopied { path, copied } => self.directory_copied(now, &path, &copied),
             Observation::Failed { action, failure, at: _ } => self.failed(now, *action, failure),
@@ -360,6 +363,9 @@ impl NodeAgent {
                 }
             }
             Action::RunHook { container, hook, .. } => self.hook_done(now, &container, hook, Err(failure.message)),
+            Action::ChangeNfsDirectory { volume, change, .. } => {
+                self.nfs_directory_changed(now, &volume, change, Err(failure))
+            }
             Action::DeleteDirectory { path } => self.directory_not_deleted(now, &path, failure),
             Action::CopyDirectory { to, .. } => self.directory_not_copied(now, &to, failure),
         }

@@ -365,6 +365,7 @@ fn issued(state: &mut PodState, action: &Action, now: Timestamp) {
         | Action::LookAtDisk
         | Action::MeasurePods { .. }
         | Action::DeleteDirectory { .. }
+        | Action::ChangeNfsDirectory { .. }
         | Action::CopyDirectory { .. } => {}
     }
 }

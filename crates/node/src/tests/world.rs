@@ -445,6 +445,9 @@ pub fn show(action: &Action) -> String {
             };
             format!("hook {} {hook:?} {what}", of(container))
         }
+        Action::ChangeNfsDirectory { share, subdirectory, change, .. } => {
+            format!("{change:?} {subdirectory} in {}:{}", share.server, share.path)
+        }
         Action::DeleteDirectory { path } => format!("delete {}", path.display()),
         Action::CopyDirectory { from, to } => format!("copy {from:?} to {}", to.display()),
     }

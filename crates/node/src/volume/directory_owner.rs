@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::PersistentVolume;
 use stead_api::request::Resource;
 use stead_api::{Key, KindName, Object};
+use stead_kinds::persistentvolume::nfs;
 
 use super::{is_provisioned, reclaim};
 
@@ -30,7 +31,8 @@ impl DirectoryOwner {
         let volume = object.view::<PersistentVolume>();
         let policy = volume.spec.as_ref().and_then(|s| s.persistent_volume_reclaim_policy.as_deref());
         DirectoryOwner {
-            is_here: is_provisioned(&volume) && reclaim::is_on(&volume, node),
+            is_here: (is_provisioned(&volume) || object.meta.annotation(nfs::MANAGED_BY).is_some())
+                && reclaim::is_on(&volume, node),
             is_deleted: policy == Some("Delete"),
         }
     }

@@ -13,6 +13,7 @@ use stead_api::request::{PatchType, Verb};
 use stead_api::{Key, Object};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::SHARED_FROM;
+use stead_kinds::persistentvolume::nfs::MANAGED_BY;
 
 use crate::action::{Action, Failure, PodUid};
 use crate::agent::NodeAgent;
@@ -119,6 +120,7 @@ impl NodeAgent {
     fn reclaim_one(&mut self, key: &Key, object: &Object) {
         self.load_directory_made(key, object);
         self.copy_directory(key, object);
+        self.create_nfs_directory(key, object);
         let finalizers = &object.meta.finalizers;
         let is_ours = finalizers.iter().any(|f| f == DIRECTORY_FINALIZER);
         let is_protected = finalizers.iter().any(|f| PROTECTIONS.contains(&f.as_str()));
@@ -137,11 +139,14 @@ impl NodeAgent {
             return;
         }
         step.is_busy = true;
-        if owner.is_deleted && !step.is_deleted {
-            let path = directory(&self.config, &key.name);
-            self.outputs.push(Output::Act(Action::DeleteDirectory { path }));
-        } else {
-            self.clear_finalizer(key, object);
+        let is_due = owner.is_deleted && !step.is_deleted;
+        let deletion = match object.meta.annotation(MANAGED_BY) {
+            Some(_) => self.nfs_deletion(object),
+            None => Some(Action::DeleteDirectory { path: directory(&self.config, &key.name) }),
+        };
+        match deletion.filter(|_| is_due) {
+            Some(action) => self.outputs.push(Output::Act(action)),
+            None => self.clear_finalizer(key, object),
         }
     }
 
@@ -187,9 +192,11 @@ pub(crate) fn is_on(volume: &PersistentVolume, node: &str) -> bool {
     hostnames(volume).is_none_or(|names| names.into_iter().any(|name| name == node))
 }
 
-/// The node of a shared volume, or those that a volume's node affinity names, if it has one.
+/// The node of a shared or provisioned NFS volume, or those that a volume's node affinity names, if it has one.
 pub(super) fn hostnames(volume: &PersistentVolume) -> Option<Vec<&String>> {
-    if let Some(home) = volume.metadata.annotations.as_ref().and_then(|all| all.get(SHARED_FROM)) {
+    if let Some(home) =
+        volume.metadata.annotations.as_ref().and_then(|all| all.get(SHARED_FROM).or(all.get(MANAGED_BY)))
+    {
         return Some(vec![home]);
     }
     let terms = &volume.spec.as_ref()?.node_affinity.as_ref()?.required.as_ref()?.node_selector_terms;

@@ -8,11 +8,13 @@ use std::time::Duration;
 use stead_api::{Cidr, Object};
 use stead_host::network::{Network, Peer, Way};
 use stead_json::json;
-use stead_kinds::machine::{TUNNEL, has_joined};
+use stead_kinds::machine::{TUNNEL, WIREGUARD_KEY, has_joined};
 use stead_kinds::statefulset::options::ADDRESS;
+use stead_store::Snapshot;
 
 use super::admission::range_of;
 use super::remote::endpoint;
+use super::wireguard::{self, Stage};
 use crate::Server;
 use crate::config::Config;
 use crate::node::mailbox::Mailbox;
@@ -41,7 +43,12 @@ pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>) -> s
     server.plane.listen(Box::new(move |head, keys| {
         let has_peers = weak.upgrade().is_some_and(|server| !server.machines.ways.load().is_empty());
         let matters = |key: &stead_api::Key| match key.kind {
-            "nodes" => head.store.snapshot.get(key).map_or(has_peers, |node| has_joined(node)),
+            "nodes" => head
+                .store
+                .snapshot
+                .get(key)
+                .map_or(has_peers, |node| has_joined(node) || node.meta.annotation(WIREGUARD_KEY).is_some()),
+            "namespaces" => &*key.name == "kube-system",
             "pods" => {
                 has_peers && head.store.snapshot.get(key).is_some_and(|pod| pod.meta.annotation(ADDRESS).is_some())
             }
@@ -63,26 +70,27 @@ pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>) -> s
 
 /// Returns when to do it again.
 fn apply(server: &Server, config: &Config, network: &Network) -> Duration {
-    let peers = peers(server, config);
-
+    let snapshot = server.plane.head().store.snapshot.clone();
+    let is_told = wireguard::reconcile(server, config, network, &snapshot);
+    let (peers, stage) = (peers(server, config, &snapshot), Stage::of(&snapshot));
     let ways = network
-        .route_peers(peers.values().cloned().collect())
+        .route_peers(peers.values().cloned().collect(), stage == Stage::On)
         .unwrap_or_else(|error| vec![Err(error.to_string()); peers.len()]);
     let shown = peers.iter().zip(&ways).map(|((name, peer), way)| {
         let route = match way {
             Ok(Way::Direct) => "direct",
             Ok(Way::Tunnel) => "VXLAN",
+            Ok(Way::WireGuard) => "WireGuard",
             Err(why) => why,
         };
         json!({"name": name, "address": peer.address, "route": route})
     });
     server.machines.ways.store(Arc::new(shown.collect()));
-    if peers.is_empty() { Duration::MAX } else { REFRESH }
+    if peers.is_empty() && is_told && stage == Stage::Off { Duration::MAX } else { REFRESH }
 }
 
-fn peers(server: &Server, config: &Config) -> BTreeMap<String, Peer> {
-    let (head, mut peers) = (server.plane.head(), BTreeMap::new());
-    let snapshot = &head.store.snapshot;
+fn peers(server: &Server, config: &Config, snapshot: &Snapshot) -> BTreeMap<String, Peer> {
+    let mut peers = BTreeMap::new();
     let server_address = server.machines.link.get().and_then(|link| link.server_address());
     let asks_for_tunnel = |node: &Object| node.meta.annotation(TUNNEL) == Some("true");
     let has_tunnel = match &config.joined {
@@ -106,7 +114,13 @@ fn peers(server: &Server, config: &Config) -> BTreeMap<String, Peer> {
         let wants_tunnel = has_tunnel || asks_for_tunnel(node);
         peers
             .entry(machine_of(node))
-            .or_insert(Peer { address, node_ip, wants_tunnel, ranges: Vec::new() })
+            .or_insert(Peer {
+                address,
+                node_ip,
+                wants_tunnel,
+                wireguard_key: wireguard::key_of(node),
+                ranges: Vec::new(),
+            })
             .ranges
             .push(range);
     }

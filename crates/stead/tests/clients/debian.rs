@@ -32,18 +32,33 @@ const ALWAYS: &[&str] = &["bash", "coreutils", "dash", "grep", "libc-bin", "mawk
 pub fn load(cluster: &Cluster, name: &str, packages: &[&str], settings: Value) {
     let directory = cluster.dir.join("image");
     fs::create_dir_all(&directory).expect("the scratch directory is writable");
-    let image = archive(&directory, name, packages, settings);
+    let image = archive(&directory, &[name], packages, None, settings);
     cluster.stead(&format!("image load {}", image.display())).says("loaded ");
     fs::remove_dir_all(directory).expect("the scratch directory is writable");
 }
 
-/// An archive of an image as `docker save` writes it, in a directory.
-pub fn archive(directory: &Path, name: &str, packages: &[&str], settings: Value) -> PathBuf {
+/// An archive of an image as `docker save` writes it, in a directory. The files in `programs` become those of `/usr/local/bin`.
+pub fn archive(
+    directory: &Path,
+    names: &[&str],
+    packages: &[&str],
+    programs: Option<&Path>,
+    settings: Value,
+) -> PathBuf {
     let layer = directory.join("layer.tar");
     pack(&layer, packages);
+    if let Some(programs) = programs {
+        tar(Command::new("tar")
+            .arg("-rf")
+            .arg(&layer)
+            .arg(r"--transform=s,^\.,usr/local/bin,")
+            .arg("-C")
+            .arg(programs)
+            .arg("."));
+    }
     let config = json!({"architecture": "amd64", "os": "linux", "config": settings,
         "rootfs": {"type": "layers", "diff_ids": [sha256(&layer)]}});
-    let manifest = json!([{"Config": "config.json", "RepoTags": [name], "Layers": ["layer.tar"]}]);
+    let manifest = json!([{"Config": "config.json", "RepoTags": names, "Layers": ["layer.tar"]}]);
     fs::write(directory.join("config.json"), config.to_string()).expect("the scratch directory is writable");
     fs::write(directory.join("manifest.json"), manifest.to_string()).expect("the scratch directory is writable");
     let image = directory.join("image.tar");

@@ -39,7 +39,7 @@ fn patroni_outlives_the_machine_of_its_leader_and_that_of_the_clusters() {
     let cluster = &rack.cluster;
     rack.start_servers("");
     cluster.sh("on d $(on a stead token create --print-join-command --data-dir a) --node-name d --data-dir d").ok();
-    let image = debian::archive(&cluster.dir, IMAGE, &PACKAGES, settings());
+    let image = debian::archive(&cluster.dir, &[IMAGE], &PACKAGES, None, settings());
     ["a", "b", "c", "d"]
         .iter()
         .for_each(|dir| drop(cluster.sh(&format!("stead image load {} --data-dir {dir}", image.display())).ok()));

@@ -39,6 +39,15 @@ pub fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("crates/stead has two parents").to_owned()
 }
 
+/// A folder of manifests that others wrote, if it is beside the checkout.
+pub fn shared_manifests(name: &str) -> Option<PathBuf> {
+    let folder = repository().join("../shared/manifests").join(name);
+    if !folder.is_dir() {
+        println!("skipped: {} does not exist", folder.display());
+    }
+    folder.canonicalize().ok()
+}
+
 /// What a command did.
 #[derive(Debug)]
 pub struct Outcome {

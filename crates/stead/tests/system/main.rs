@@ -51,6 +51,7 @@ mod pulls;
 mod rack;
 mod reboot;
 mod registry;
+mod registry_process;
 mod servers;
 mod set_identity;
 mod set_rollouts;

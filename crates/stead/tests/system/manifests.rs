@@ -3,24 +3,12 @@
 //!
 //! The manifests are not part of the repository: they are expected beside the checkout, and the stories are skipped without.
 
-use std::path::PathBuf;
-
-use crate::cluster::{Cluster, repository};
+use crate::cluster::{Cluster, shared_manifests};
 use crate::images;
-
-/// A folder of manifests, if it is there.
-fn folder(name: &str) -> Option<PathBuf> {
-    let folder = repository().join("../shared/manifests").join(name);
-    if !folder.is_dir() {
-        println!("skipped: {} does not exist", folder.display());
-        return None;
-    }
-    folder.canonicalize().ok()
-}
 
 #[test]
 fn the_tutorial_of_kubernetes_io_runs_unchanged() {
-    let Some(folder) = folder("kubernetes-website-web") else { return };
+    let Some(folder) = shared_manifests("kubernetes-website-web") else { return };
     let cluster = Cluster::up("tutorial");
     images::load(&cluster, &images::nginx(&["registry.k8s.io/nginx-slim:0.7", "registry.k8s.io/nginx-slim:0.24"]));
     let apply = |file: &str| cluster.kubectl(&format!("apply -f {}", folder.join(file).display())).ok();
@@ -83,7 +71,7 @@ fn tutorial_scaling_and_updates(cluster: &Cluster) {
 
 #[test]
 fn the_stateful_service_of_the_book_runs_unchanged() {
-    let Some(folder) = folder("k8spatterns-stateful-service") else { return };
+    let Some(folder) = shared_manifests("k8spatterns-stateful-service") else { return };
     let cluster = Cluster::up("book");
     images::load(&cluster, &images::random_generator("k8spatterns/random-generator:1.0"));
     for file in ["pvs.yml", "service.yml", "statefulset.yml", "service-nodeport.yml"] {

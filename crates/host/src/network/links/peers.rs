@@ -1,4 +1,5 @@
-//! Routes to the pods of other machines: directly where the machine is on one of our links, otherwise through VXLAN.
+//! Routes to the pods of other machines: directly where the machine is on one of our links, otherwise through VXLAN, and
+//! through WireGuard alone where the cluster encrypts.
 //!
 //! Nothing is learnt or flooded: the MAC address of a machine's end of the tunnel follows from its first node's address. The routes have our
 //! node's address as their source, so the kernel removes them with it.
@@ -13,6 +14,7 @@ use nlink::netlink::route::Ipv4Route;
 use nlink::netlink::types::route::RouteScope;
 use stead_api::Cidr;
 
+use super::wireguard::{self, PublicKey};
 use super::{DEFAULT_MTU, Links, MAIN_TABLE, NetworkError, disable_ipv6, fail, mac_of, range_of, set_sysctl};
 
 /// Marks these routes. It is worse than that of a local pod's route, which so wins for a stable address.
@@ -31,6 +33,7 @@ pub struct Peer {
     pub ranges: Vec<Cidr>,
     /// Use VXLAN on a shared link too.
     pub wants_tunnel: bool,
+    pub wireguard_key: Option<PublicKey>,
 }
 
 /// How a machine is reached.
@@ -38,6 +41,7 @@ pub struct Peer {
 pub enum Way {
     Direct,
     Tunnel,
+    WireGuard,
 }
 
 impl Links {
@@ -45,12 +49,21 @@ impl Links {
         format!("{}vx", self.pod_prefix)
     }
 
-    pub async fn route_peers(&self, peers: &[Peer]) -> Result<Vec<Result<Way, String>>, NetworkError> {
+    pub async fn route_peers(&self, peers: &[Peer], encrypt: bool) -> Result<Vec<Result<Way, String>>, NetworkError> {
         let (mut ways, own) = (Vec::new(), self.node_ip_for(Ipv4Addr::UNSPECIFIED));
+        let keyed: Vec<_> = peers.iter().filter_map(|peer| Some((peer.wireguard_key?, peer))).collect();
+        let introduced = if encrypt { self.set_wireguard_peers(&keyed).await } else { Ok(()) };
         for peer in peers {
-            ways.push(self.route_peer(own, peer).await.map_err(|error| error.to_string()));
+            ways.push(match &introduced {
+                Err(error) => Err(error.to_string()),
+                Ok(()) if !encrypt => self.route_peer(own, peer).await.map_err(|error| error.to_string()),
+                Ok(()) if peer.wireguard_key.is_none() => Err("not reached: it has no WireGuard key".into()),
+                Ok(()) => self.route_encrypted(own, peer).await.map_err(|error| error.to_string()),
+            });
         }
-        let wanted: BTreeSet<&Cidr> = peers.iter().flat_map(|peer| &peer.ranges).collect();
+        // After an error the route of before stays, unless it would carry plain text.
+        let routed = peers.iter().zip(&ways).filter(|(_, way)| way.is_ok() || !encrypt);
+        let wanted: BTreeSet<&Cidr> = routed.flat_map(|(peer, _)| &peer.ranges).collect();
         let known = self.route.get_routes_for_table(MAIN_TABLE).await.map_err(|e| fail("read", "routes", e))?;
         let ours =
             known.iter().filter(|route| route.priority() == Some(METRIC) && route.prefsrc() == Some(&own.into()));
@@ -88,6 +101,22 @@ impl Links {
                 .map_err(failed)?;
         }
         Ok(way)
+    }
+
+    async fn route_encrypted(&self, own: Ipv4Addr, peer: &Peer) -> Result<Way, NetworkError> {
+        let failed = |e| fail("route to", peer.address, e);
+        let below = self.route.lookup_route(peer.address.into()).await.map_err(failed)?.oif().unwrap_or_default();
+        let below = self.route.get_link_by_index(below).await.map_err(failed)?;
+        let mtu = below.and_then(|link| link.mtu()).unwrap_or(DEFAULT_MTU).saturating_sub(wireguard::OVERHEAD);
+        let name = self.wireguard_name();
+        let link = self.link(&name).await?.ok_or_else(|| fail("find interface", &name, "it is gone"))?;
+        if link.mtu() > Some(mtu) {
+            self.route.set_link_mtu_by_index(link.ifindex(), mtu).await.map_err(failed)?;
+        }
+        for range in &peer.ranges {
+            self.route.replace_route(route_to(*range).dev_index(link.ifindex()).prefsrc(own)).await.map_err(failed)?;
+        }
+        Ok(Way::WireGuard)
     }
 
     /// The index of the VXLAN interface, whose packets fit through the link `below`.

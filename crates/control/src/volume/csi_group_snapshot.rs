@@ -1,0 +1,75 @@
+//! Group snapshots of CSI volumes. The driver's snapshotter takes the group first, and this controller then creates a member for each volume.
+//!
+//! Upstream: external-snapshotter, pkg/common-controller/groupsnapshot_controller_helper.go.
+
+use stead_api::Object;
+use stead_json::{Value, json};
+use stead_kinds::csi::hashed;
+
+use super::attach::csi_of;
+use super::group_snapshot::new_member;
+use super::snapshot::content_of;
+use crate::names::{GROUP_CONTENT, SNAPSHOT, SNAPSHOT_CONTENT, VOLUME};
+use crate::plan::{Plan, View};
+use crate::status;
+
+/// Lets the snapshotter delete the data of a deleted content.
+const BEING_DELETED: &str = "groupsnapshot.storage.kubernetes.io/volumegroupsnapshot-being-deleted";
+
+/// Names the Secret of the class in a new content.
+pub fn name_secret(content: &mut Value, group: &Object, class: &Value) {
+    for part in ["name", "namespace"] {
+        let parameter = format!("csi.storage.k8s.io/group-snapshotter-secret-{part}");
+        let Some(template) = class["parameters"][parameter.as_str()].as_str() else { continue };
+        let text = template
+            .replace("${volumegroupsnapshotcontent.name}", content["metadata"]["name"].as_str().unwrap_or_default())
+            .replace("${volumegroupsnapshot.namespace}", &group.key.namespace);
+        // The user chooses the name of a group, which must not select a namespace.
+        let text = if part == "name" { text.replace("${volumegroupsnapshot.name}", &group.key.name) } else { text };
+        let annotation = format!("groupsnapshot.storage.kubernetes.io/deletion-secret-{part}");
+        content["metadata"]["annotations"][annotation.as_str()] = json!(text);
+    }
+}
+
+/// Creates a member for each snapshot that the driver has reported, and copies the report to the member's content. Returns whether all exist.
+pub fn create_members(view: &View, group: &Object, content: &Object, plan: &mut Plan) -> Result<bool, String> {
+    let value = content.value();
+    let (reports, mut are_all_there) = (status::list(&value["status"]["volumeSnapshotInfoList"]), true);
+    for report in reports {
+        let handle = report["volumeHandle"].as_str().unwrap_or_default();
+        let name = format!("snapshot-{}", hashed(&[&group.meta.uid, handle]));
+        let Some(member) = view.get(SNAPSHOT, &group.key.namespace, &name) else {
+            let is_it = |(driver, own): (String, String)| value["spec"]["driver"] == *driver && own == handle;
+            let volume = view.list(VOLUME, "").find(|volume| csi_of(volume).is_some_and(is_it));
+            let volume = volume.ok_or_else(|| format!("no PersistentVolume has the handle {handle}"))?;
+            plan.create(SNAPSHOT, new_member(group, &name, volume));
+            are_all_there = false;
+            continue;
+        };
+        let Some(own) = content_of(view, member, &member.value()) else { continue };
+        let mut own = own.value();
+        let mut wanted = json!({"volumeGroupSnapshotHandle": value["status"]["volumeGroupSnapshotHandle"]});
+        for field in ["snapshotHandle", "creationTime", "restoreSize", "readyToUse"] {
+            report.get(field).into_iter().for_each(|told| wanted[field] = told.clone());
+        }
+        // The snapshotter itself finds out when a member becomes ready later.
+        if own["status"]["snapshotHandle"].is_null()
+            || wanted["readyToUse"] == true && own["status"]["readyToUse"] != true
+        {
+            own["status"] = wanted;
+            plan.update_status(SNAPSHOT_CONTENT, own);
+        }
+    }
+    Ok(are_all_there && !reports.is_empty())
+}
+
+/// Tells the snapshotter that a content has lost its group. Returns whether that takes a write.
+pub fn abandon(content: &Object, plan: &mut Plan) -> bool {
+    let is_due = content.meta.annotation(BEING_DELETED).is_none();
+    if is_due {
+        let mut value = content.value();
+        value["metadata"]["annotations"][BEING_DELETED] = json!("yes");
+        plan.update(GROUP_CONTENT, value);
+    }
+    is_due
+}

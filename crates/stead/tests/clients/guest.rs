@@ -1,0 +1,148 @@
+//! A virtual machine with Debian's kernel, for what the kernel of a test machine may lack: NFS, project quotas and WireGuard.
+//!
+//! QEMU emulates it in software, without a network. It sees this machine's files through an overlay, so it changes none of them.
+//! It also shows that Stead runs on an older kernel and with cgroup v2 alone.
+
+mod nfs;
+mod quotas;
+mod wireguard;
+
+use std::cell::RefCell;
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::path::{Path, PathBuf};
+use std::process::{Child, ChildStdout, Command, Stdio};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+use crate::cluster::{Cluster, Outcome, binary};
+use crate::{images, install};
+
+/// Emulation is slow, and slower with other tests beside.
+const WAIT_SECONDS: u32 = 240;
+
+pub struct Guest {
+    process: RefCell<Child>,
+    answers: RefCell<BufReader<ChildStdout>>,
+    /// Only its scratch directory is used.
+    place: Cluster,
+}
+
+impl Guest {
+    /// Boots a machine whose working directory has the image `box:1` as `box.tar`.
+    pub fn boot(name: &str) -> Guest {
+        let (kernel, place) = (kernel(), Cluster::new(name));
+        let image = images::archive(&place.dir, &images::busybox("box:1"));
+        let root = "local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap";
+        let words = format!(
+            "console=ttyS0 panic=-1 mitigations=off quiet KERNEL={} AGENT={}",
+            kernel.display(),
+            install::sources("guest").join("agent.sh").display()
+        );
+        let mut process = Command::new("qemu-system-x86_64")
+            .args("-accel tcg -cpu max -smp 2 -m 3G -nodefaults -nic none -display none -no-reboot".split(' '))
+            .args(["-virtfs", root, "-append", &words, "-kernel", "vmlinuz", "-initrd", "initrd"])
+            .args(["-serial", &format!("file:{}/console", place.dir.display()), "-serial", "stdio"])
+            .current_dir(&kernel)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("the package qemu-system-x86 is installed");
+        let answers = RefCell::new(BufReader::new(process.stdout.take().expect("it is a pipe")));
+        let guest = Guest { process: RefCell::new(process), answers, place };
+        assert_eq!(guest.answer(), "ready");
+        let kubectl = guest.place.sh("command -v kubectl").ok();
+        let (binary, image) = (binary().display(), image.display());
+        guest
+            .sh(&format!("ln -s {binary} bin/stead && ln -s {} bin/kubectl && ln -s {image} box.tar", kubectl.trim()))
+            .ok();
+        guest
+    }
+
+    /// Starts a cluster in the directory `data`.
+    pub fn up(&self) {
+        self.sh("stead up --data-dir data --eviction-hard 'nodefs.available<1Mi' && stead image load box.tar --data-dir data").ok();
+    }
+
+    /// Joins a second machine, `near`. The server is 192.168.1.1 on the link `lan`, and `near COMMAND` runs a command over there.
+    pub fn join(&self) {
+        self.sh(r#"set -e
+            touch net uts; unshare --net=net --uts=uts sh -c 'hostname near; ip link set lo up'
+            printf '#!/bin/sh\nexec nsenter --net=$HOME/net --uts=$HOME/uts "$@"' > bin/near; chmod +x bin/near
+            ip link add lan up type veth peer name eth0 netns $HOME/net; ip address add 192.168.1.1/24 dev lan
+            ip route add default via 192.168.1.254
+            near sh -c 'ip address add 192.168.1.2/24 dev eth0; ip link set eth0 up; ip route add default via 192.168.1.254'"#)
+            .ok();
+        self.up();
+        self.sh("near $(stead token create --print-join-command --data-dir data) --data-dir near").ok();
+        self.sh("stead image load box.tar --data-dir near").ok();
+        self.wait("node/node-0 node/near", "condition=Ready");
+    }
+
+    pub fn sh(&self, command: &str) -> Outcome {
+        let mut process = self.process.borrow_mut();
+        writeln!(process.stdin.as_mut().expect("it is a pipe"), "{}", STANDARD.encode(command)).expect("QEMU runs");
+        drop(process);
+        let answer = self.answer();
+        let [code, out, err] = answer.split(':').collect::<Vec<_>>()[..] else { panic!("{command}: {answer}") };
+        let text = |part: &str| String::from_utf8_lossy(&STANDARD.decode(part).expect("it is base64")).into_owned();
+        Outcome { command: command.into(), code: code.parse().expect("it is a number"), out: text(out), err: text(err) }
+    }
+
+    fn answer(&self) -> String {
+        let mut line = String::new();
+        let length = self.answers.borrow_mut().read_line(&mut line).expect("the answer is text");
+        assert!(
+            length > 0,
+            "the machine ended:\n{}",
+            fs::read_to_string(self.place.dir.join("console")).unwrap_or_default()
+        );
+        line.trim_end().into()
+    }
+
+    #[track_caller]
+    pub fn apply(&self, manifest: &str) {
+        self.sh(&format!("kubectl apply -f - <<'END'\n{manifest}\nEND")).ok();
+    }
+
+    #[track_caller]
+    pub fn wait(&self, objects: &str, condition: &str) {
+        self.sh(&format!("kubectl wait {objects} --for='{condition}' --timeout={WAIT_SECONDS}s")).ok();
+    }
+
+    /// Repeats a shell command until it succeeds, and returns its output.
+    #[track_caller]
+    pub fn eventually(&self, command: &str) -> String {
+        let retry = format!("[ $SECONDS -lt {WAIT_SECONDS} ] || {{ cat last; exit 1; }}; sleep 0.5");
+        self.sh(&format!("until {{ {command}; }} > last; do {retry}; done; cat last")).ok()
+    }
+}
+
+impl Drop for Guest {
+    fn drop(&mut self) {
+        if std::thread::panicking() && self.process.borrow_mut().try_wait().is_ok_and(|status| status.is_none()) {
+            eprintln!("{}", self.sh("kubectl get nodes,pods,pvc,pv -o wide; kubectl events | tail -30; tail -n 20 */stead.log; dmesg | tail"));
+        }
+        let mut process = self.process.borrow_mut();
+        let _ = process.kill().and_then(|()| process.wait());
+    }
+}
+
+/// A pod that sleeps, with the volume at `/data`.
+pub fn pod(name: &str, node: &str, volume: &str) -> String {
+    format!(
+        "---\napiVersion: v1\nkind: Pod\nmetadata: {{name: {name}, labels: {{name: {name}}}}}\nspec: {{nodeSelector: {{kubernetes.io/hostname: {node}}}, \
+         terminationGracePeriodSeconds: 0, volumes: [{{name: data, {volume}}}], \
+         containers: [{{name: box, image: 'box:1', command: [sleep, '9999'], volumeMounts: [{{name: data, mountPath: /data}}]}}]}}\n"
+    )
+}
+
+/// The directory with `vmlinuz`, `initrd` and the modules. The package is unpacked there, not installed.
+fn kernel() -> PathBuf {
+    let script = install::sources("guest").join("kernel.sh");
+    install::installed("kernel", &script, |place: &Path| {
+        fs::create_dir_all(place).expect("the target directory is writable");
+        install::run(Command::new("bash").arg(&script).current_dir(place));
+    })
+}

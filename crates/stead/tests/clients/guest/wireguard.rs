@@ -1,0 +1,58 @@
+//! The addon `wireguard` encrypts the traffic between pods of different machines.
+
+use super::{Guest, pod};
+
+/// Counts the packets on the link between the machines that have the address of a pod, and those of WireGuard.
+const COUNTERS: &str = "nft -f - <<'END'
+table netdev watch { counter plain {}; counter encrypted {}
+  chain arriving { type filter hook ingress device lan priority 0; ip saddr 10.244.0.0/16 counter name plain; udp dport 51821 counter name encrypted; }
+}
+END";
+
+#[test]
+fn pods_of_different_machines_talk_through_wireguard() {
+    let guest = Guest::boot("wireguard");
+    guest.join();
+    let service = "---\napiVersion: v1\nkind: Service\nmetadata: {name: web}\n\
+                   spec: {type: NodePort, selector: {name: web}, ports: [{port: 80, nodePort: 30080}]}";
+    guest.apply(&[&pod("client", "node-0", "emptyDir: {}"), &pod("web", "near", "emptyDir: {}"), service].concat());
+    guest.wait("pods --all", "condition=Ready");
+    guest.sh("kubectl exec web -- sh -c 'head -c 300000 /dev/urandom > /data/file; httpd -h /data'").ok();
+    guest.sh(COUNTERS).ok();
+    // Large answers have to fit the MTU. The last request comes from outside the pod range, and is masqueraded.
+    let fetch = "kubectl exec client -- timeout 20 wget -q -O - http://web/file | wc -c; curl -s -m 20 http://192.168.1.1:30080/file | wc -c";
+    let packets = || {
+        guest.sh("nft reset counters table netdev watch").ok();
+        assert_eq!(guest.sh(fetch).ok(), "300000\n300000\n");
+        ["plain", "encrypted"]
+            .map(|name| !guest.sh(&format!("nft list counter netdev watch {name}")).ok().contains("packets 0 "))
+    };
+    let routes_are = |way: &str| {
+        guest.eventually(&format!(
+            "stead status --data-dir data | grep ': {way}$' && stead status --data-dir near | grep ': {way}$'"
+        ));
+    };
+
+    guest.sh("mkdir -p /etc/modprobe.d; echo 'install wireguard /bin/false' > /etc/modprobe.d/none.conf").ok();
+    let refusal = guest.sh("stead addons enable wireguard --data-dir data").fails();
+    assert!(refusal.contains("cannot encrypt: the kernel has no WireGuard"), "{refusal}");
+    assert_eq!(packets(), [true, false]);
+    guest.sh("rm /etc/modprobe.d/none.conf").ok();
+    guest.eventually("! kubectl get nodes -o json | grep wireguard-error");
+
+    guest.sh("stead addons enable wireguard --data-dir data").says("The 'wireguard' addon is enabled");
+    routes_are("WireGuard");
+    assert_eq!(packets(), [false, true]);
+
+    // A machine that boots has a new key.
+    let key = "kubectl get node near -o jsonpath='{.metadata.annotations.stead\\.local/wireguard-key}'";
+    let before = guest.sh(key).ok();
+    guest.sh("near ip link delete $(near ip -o link show type wireguard | cut -d: -f2)").ok();
+    guest.eventually(&format!("[ $({key}) != {before} ] && curl -s -m 2 -o /dev/null http://192.168.1.1:30080/file"));
+    assert_eq!(packets(), [false, true]);
+
+    guest.sh("stead addons disable wireguard --data-dir data").ok();
+    routes_are("direct");
+    assert_eq!(packets(), [true, false]);
+    assert_eq!(guest.sh("ip -o link show type wireguard; near ip -o link show type wireguard").ok(), "");
+}
