@@ -193,7 +193,11 @@ impl<'a> Running<'a> {
         let wanted = match volume::resolve(self.typed, self.context, self.now, &mut plan.tokens) {
             Ok(volumes) => Some(volumes),
             Err(volume::VolumeError::Pending) => None,
-            Err(volume::VolumeError::Mount(problem) | volume::VolumeError::NodeAffinity(problem)) => {
+            Err(
+                volume::VolumeError::Mount(problem)
+                | volume::VolumeError::NodeAffinity(problem)
+                | volume::VolumeError::NoDevice(problem),
+            ) => {
                 plan.mount_problem = Some(problem);
                 None
             }

@@ -53,6 +53,8 @@ pub enum VolumeError {
     Mount(String),
     /// The node affinity of this PersistentVolume does not match the node.
     NodeAffinity(String),
+    /// Why a PersistentVolume with volumeMode Block cannot be a device.
+    NoDevice(String),
 }
 
 /// All volumes of a pod with their contents. Adds missing and stale tokens to `wanted`.
@@ -87,6 +89,10 @@ pub fn resolve(
             Err(VolumeError::NodeAffinity(name)) => {
                 let check = format!("MountVolume.NodeAffinity check failed for volume \"{name}\"");
                 return Err(VolumeError::Mount(format!("{check} : no matching NodeSelectorTerms")));
+            }
+            Err(VolumeError::NoDevice(why)) => {
+                let unmounted = format!("Unable to attach or mount volumes: unmounted volumes=[{}]", volume.name);
+                return Err(VolumeError::Mount(format!("{unmounted}: {why}")));
             }
             Err(VolumeError::Mount(why)) => {
                 let text = format!("MountVolume.SetUp failed for volume \"{}\" : {why}", volume.name);
@@ -443,6 +449,9 @@ impl Resolving<'_> {
             return self.persistent_csi(stored_claim, object, source, read_only, wanted);
         }
         if let Some(export) = &spec.nfs {
+            if is_block {
+                return Err(VolumeError::NoDevice("NFS does not support volumeMode Block".into()));
+            }
             return Ok(self.nfs(export, read_only, mount_options(&volume)));
         }
         match (&spec.local, &spec.host_path) {

@@ -128,9 +128,15 @@ fn sync_group(view: &View, group: &Object, plan: &mut Plan) {
         {
             Ok(())
         }
-        _ if group.meta.is_deleting() => return release(view, group, content.filter(|_| named.is_none()), plan),
+        _ if group.meta.is_deleting() => {
+            let is_its =
+                |content: &&Arc<Object>| named.is_none() || !is_ours(view, content) && refers_to(content, group);
+            return release(view, group, content.filter(is_its), plan);
+        }
+        Some(content) if named.is_some() && !is_ours(view, content) => adopt(view, group, content, plan),
         Some(_) if named.is_some() => {
-            Err("a group cannot be bound to an existing content: bind its VolumeSnapshots one by one".into())
+            Err("a group of directories cannot be bound to an existing content: bind its VolumeSnapshots one by one"
+                .into())
         }
         None if named.is_some() => Err("VolumeGroupSnapshotContent is missing".into()),
         Some(content) => follow(view, group, content, plan),
@@ -141,6 +147,28 @@ fn sync_group(view: &View, group: &Object, plan: &mut Plan) {
         plan.retry = true;
         fail(view, group, value, "GroupSnapshotContentCreationFailed", &why, plan);
     }
+}
+
+fn refers_to(content: &Object, group: &Object) -> bool {
+    let uid = content.value()["spec"]["volumeGroupSnapshotRef"]["uid"].as_str().unwrap_or_default().to_owned();
+    group_key(content) == group.key && (uid.is_empty() || uid == group.meta.uid)
+}
+
+/// Binds a content that somebody made for an existing group of a CSI driver. Its members are that person's to create.
+fn adopt(view: &View, group: &Object, content: &Object, plan: &mut Plan) -> Result<(), String> {
+    if !refers_to(content, group) {
+        return Err("VolumeGroupSnapshotContent is not bound to the VolumeGroupSnapshot correctly".into());
+    }
+    if !finalizers::has(group, BOUND) {
+        plan.update(GROUP_SNAPSHOT, finalizers::with(group, BOUND));
+        return Ok(());
+    }
+    let mut bound = finalizers::with(content, CONTENT_BOUND);
+    if bound["spec"]["volumeGroupSnapshotRef"]["uid"] != *group.meta.uid && !content.meta.is_deleting() {
+        bound["spec"]["volumeGroupSnapshotRef"]["uid"] = json!(group.meta.uid);
+        plan.update(GROUP_CONTENT, bound);
+    }
+    follow(view, group, content, plan)
 }
 
 /// The class that a group names, or the default class. Without either, the built-in driver deletes the data with the group.
@@ -206,7 +234,8 @@ fn follow(view: &View, group: &Object, content: &Object, plan: &mut Plan) -> Res
     if let Some(why) = state["error"]["message"].as_str().filter(|_| state["readyToUse"] != true) {
         return Err(why.into());
     } else if !is_ours(view, content) {
-        let has_members = csi_group_snapshot::create_members(view, group, content, plan)?;
+        let is_adopted = value["spec"]["source"]["selector"].is_null();
+        let has_members = is_adopted || csi_group_snapshot::create_members(view, group, content, plan)?;
         state.get("creationTime").into_iter().for_each(|time| status["creationTime"] = time.clone());
         status["readyToUse"] = json!(has_members && state["readyToUse"] == true && are_members_ready());
     } else if state["readyToUse"] == true {

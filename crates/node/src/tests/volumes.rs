@@ -52,6 +52,7 @@ fn fs_group_applies_to_the_same_volumes_as_upstream() {
         resolved(&claim, &json!({"hostPath": {"path": "/mnt/a"}})),
         resolved(&claim, &nfs),
         resolved(&json!({"nfs": {"server": "s", "path": "/a", "readOnly": true}}), &local),
+        resolved(&claim, &json!({"nfs": {"server": "s", "path": "/a"}, "volumeMode": "Block"})),
         resolved(&claim, &elsewhere),
         resolved(&json!({"ephemeral": {"volumeClaimTemplate": {"spec": {}}}}), &local),
     ];
@@ -65,6 +66,7 @@ fn fs_group_applies_to_the_same_volumes_as_upstream() {
         HostPath { path: "/mnt/a", kind: Any }
         Nfs(NfsExport { server: "s", path: "/a", read_only: false, options: ["nfsvers=4.1"] })
         Nfs(NfsExport { server: "s", path: "/a", read_only: true, options: [] })
+        Unable to attach or mount volumes: unmounted volumes=[v]: NFS does not support volumeMode Block
         MountVolume.NodeAffinity check failed for volume "pv" : no matching NodeSelectorTerms
         MountVolume.SetUp failed for volume "v" : PVC ns/p-v was not created for pod ns/p (pod is not owner)
     "#]].assert_eq(&(lines.join("\n") + "\n"));
