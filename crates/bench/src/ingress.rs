@@ -52,9 +52,9 @@ pub async fn run(target: &Target, plan: &Plan) -> Result<()> {
     let tls = trusting(&certificate)?;
     for (name, [http, https], pids) in &sides {
         let (http, https) = (format!("{address}:{http}"), format!("{address}:{https}"));
-        let plain = idle_bytes(pids, async || ask(TcpStream::connect(&http).await?).await).await?;
+        let plain = idle_bytes(pids, async || ask(dial(&http).await?).await).await?;
         println!("{:<34} {plain:>12} bytes", format!("an idle connection, {name}"));
-        let connect = async || ask(tls.connect(HOST.try_into()?, TcpStream::connect(&https).await?).await?).await;
+        let connect = async || ask(tls.connect(HOST.try_into()?, dial(&https).await?).await?).await;
         println!("{:<34} {:>12} bytes", format!("an idle TLS connection, {name}"), idle_bytes(pids, connect).await?);
     }
     for (index, scheme) in ["http", "https"].into_iter().enumerate() {
@@ -133,6 +133,13 @@ async fn make_ingress(target: &Target, address: &str, certificate: &str, key: &s
         connection.create(&format!("/{root}/{version}/namespaces/{NAMESPACE}/{plural}"), &object).await?;
     }
     Ok(())
+}
+
+async fn dial(address: &str) -> Result<TcpStream> {
+    let stream = TcpStream::connect(address).await?;
+    // Otherwise the request after a handshake waits for a delayed acknowledgement.
+    stream.set_nodelay(true)?;
+    Ok(stream)
 }
 
 /// Sends one request, and returns the connection with the answer.
