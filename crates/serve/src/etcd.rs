@@ -7,7 +7,7 @@
 mod messages;
 pub mod options;
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use prost::Message;
 use stead_replication::etcd::{EtcdRevision, KeyValue, LeaseId, Outcome, Txn};
 use stead_replication::{Error, Etcd, keys};
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 
 use self::messages as wire;
 pub use self::options::EtcdOptions;
@@ -31,13 +32,17 @@ use crate::outbound::{Connector, Peer};
 const LEASE_WAIT: Duration = Duration::from_millis(600);
 /// Transactions can be large. If the member is gone, a renewal of the lease notices it sooner.
 const CALL_WAIT: Duration = Duration::from_secs(5);
+/// How long a connection to one member may take before the next member is tried beside it.
+const HEAD_START: Duration = Duration::from_millis(100);
 const MESSAGE_BYTES_MAX: usize = 1 << 30;
 
 pub struct Client {
     endpoints: Vec<Uri>,
     connector: Connector,
-    /// Counts the connections that have failed. The current member is this number modulo the number of endpoints.
+    /// Counts the connections that have failed.
     attempt: watch::Sender<usize>,
+    /// The current member is this number modulo the number of endpoints.
+    member: AtomicUsize,
     current: Mutex<Option<Connection>>,
     connecting: tokio::sync::Mutex<()>,
     timeouts: AtomicU32,
@@ -58,6 +63,7 @@ impl Client {
             endpoints: options.endpoints.clone(),
             connector,
             attempt: watch::Sender::new(0),
+            member: AtomicUsize::new(0),
             current: Mutex::default(),
             connecting: tokio::sync::Mutex::default(),
             timeouts: AtomicU32::new(0),
@@ -128,16 +134,18 @@ impl Client {
                 "no answer in time".into()
             }
         };
+        let member = self.member.load(Ordering::Relaxed);
         self.attempt.send_if_modified(|now| {
             let is_current = *now == attempt;
             *now += usize::from(is_current);
+            self.member.fetch_add(usize::from(is_current), Ordering::Relaxed);
             is_current
         });
-        Err(Error::Unavailable(format!("etcd at {}: {why}", options::address(self.endpoint(attempt)))))
+        Err(Error::Unavailable(format!("etcd at {}: {why}", options::address(self.endpoint(member)))))
     }
 
-    fn endpoint(&self, attempt: usize) -> &Uri {
-        &self.endpoints[attempt % self.endpoints.len()]
+    fn endpoint(&self, member: usize) -> &Uri {
+        &self.endpoints[member % self.endpoints.len()]
     }
 
     async fn open(&self, attempt: usize, method: &str, message: &impl Message) -> Result<Answers, Error> {
@@ -145,14 +153,16 @@ impl Client {
         body.put_u8(0);
         body.put_u32(message.encoded_len() as u32);
         message.encode(&mut body).map_err(|error| Error::Refused(error.to_string()))?;
-        let request = Request::post(format!("{}etcdserverpb.{method}", self.endpoint(attempt)))
+        let mut sender = self.sender(attempt).await?;
+        let endpoint = self.endpoint(self.member.load(Ordering::Relaxed));
+        let request = Request::post(format!("{endpoint}etcdserverpb.{method}"))
             .header("content-type", "application/grpc")
             .header("te", "trailers")
             // A member that has lost its quorum then refuses at once, and ends watches.
             .header("hasleader", "true")
             .body(Full::new(body.freeze()))
             .map_err(|error| Error::Refused(error.to_string()))?;
-        let (head, body) = self.sender(attempt).await?.send_request(request).await.map_err(unavailable)?.into_parts();
+        let (head, body) = sender.send_request(request).await.map_err(unavailable)?.into_parts();
         if !head.status.is_success() {
             return Err(Error::Unavailable(format!("it answers {}, which is not gRPC", head.status)));
         }
@@ -174,12 +184,34 @@ impl Client {
         if let Some(sender) = known() {
             return Ok(sender);
         }
-        let line = self.connector.clone().connect(self.endpoint(attempt).clone()).await.map_err(unavailable)?;
-        let (sender, connection) = http2::handshake(TokioExecutor::new(), line).await.map_err(unavailable)?;
-        tokio::spawn(connection);
+        let sender = self.connect().await?;
         *self.current.lock().unwrap_or_else(PoisonError::into_inner) =
             Some(Connection { attempt, sender: sender.clone() });
         Ok(sender)
+    }
+
+    /// Connects to the current member, or to a later one that answers sooner: a lost machine does not even refuse.
+    async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, Error> {
+        let (first, mut tries) = (self.member.load(Ordering::Relaxed), JoinSet::new());
+        for nth in 0..self.endpoints.len() {
+            let (connector, endpoint) = (self.connector.clone(), self.endpoint(first + nth).clone());
+            tries.spawn(async move {
+                tokio::time::sleep(HEAD_START * nth as u32).await;
+                (nth, connector.connect(endpoint).await)
+            });
+        }
+        while let Some(Ok((nth, outcome))) = tries.join_next().await {
+            let line = match outcome {
+                Ok(line) => line,
+                Err(error) if nth == 0 => return Err(unavailable(error)),
+                Err(_) => continue,
+            };
+            self.member.store(first + nth, Ordering::Relaxed);
+            let (sender, connection) = http2::handshake(TokioExecutor::new(), line).await.map_err(unavailable)?;
+            tokio::spawn(connection);
+            return Ok(sender);
+        }
+        Err(unavailable("the server is shutting down"))
     }
 }
 

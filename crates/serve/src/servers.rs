@@ -2,7 +2,7 @@
 //!
 //! Every server has all objects in memory and answers reads and watches itself. The leader runs the control plane, and the others forward
 //! writes to it (`forward.rs`). `role.rs` switches between the two roles, `session.rs` keeps the lease and knows who leads,
-//! `fresh.rs` lets reads wait for the newest write, and `settings.rs` shares the cluster's ranges and keys.
+//! `watchdog.rs` notices a lost leader, `fresh.rs` lets reads wait for the newest write, and `settings.rs` shares the cluster's ranges and keys.
 
 mod codec;
 pub mod forward;
@@ -14,6 +14,7 @@ pub mod peer;
 mod role;
 mod session;
 pub mod settings;
+mod watchdog;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -50,7 +51,7 @@ pub struct Servers {
     barrier: Barrier,
     outbound: Outbound,
     identity: peer::Identity,
-    /// The last term whose leader has answered this server, and the last one whose leader's process is known to have ended.
+    /// The last term whose leader has answered this server, and the last one whose leader has stopped doing so.
     reached_term: AtomicI64,
     dead_term: watch::Sender<i64>,
     is_stopping: watch::Sender<bool>,
@@ -98,6 +99,7 @@ pub(crate) fn start(config: &Config, parts: PlaneParts, runtime: &Handle) -> Res
     servers.plane.set_following(true);
     servers.plane.forward_through(forward::forwarder(&servers, runtime));
     runtime.spawn(session::keep(Arc::clone(&servers)));
+    runtime.spawn(watchdog::run(Arc::clone(&servers)));
     runtime.spawn(fresh::serve(Arc::clone(&servers.etcd), reads));
     let role =
         role::Role { servers: Arc::clone(&servers), config: config.clone(), parts, codec, runtime: runtime.clone() };
@@ -164,9 +166,9 @@ impl Servers {
         fault.ok().and_then(|fault| fault.clone()).unwrap_or_default()
     }
 
-    /// A leader that has answered before and now refuses connections has ended, so nobody has to wait for its lease to expire. One that
-    /// was never reached may be behind a firewall, and two such servers would depose each other for ever.
-    fn note_refusal(&self, term: i64) {
+    /// A leader that has answered before and now refuses connections or is silent is lost, so nobody has to wait for its lease to expire.
+    /// One that was never reached may be behind a firewall, and two such servers would depose each other for ever.
+    fn note_loss(&self, term: i64) {
         if self.reached_term.load(Ordering::Relaxed) == term {
             self.dead_term.send_replace(term);
         }

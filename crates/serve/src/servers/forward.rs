@@ -134,7 +134,7 @@ impl Servers {
                 Err(failure @ Failure::Dial { .. }) => {
                     why = format!("the leader cannot be reached: {}", failure.why());
                     if why.ends_with("connection refused") {
-                        self.note_refusal(term);
+                        self.note_loss(term);
                     }
                 }
                 Err(failure) => return Err(unknown(&failure.why())),

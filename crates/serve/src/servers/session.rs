@@ -12,7 +12,7 @@ use super::Servers;
 use super::member::Member;
 use crate::etcd::Watch;
 
-/// The shortest lease that etcd grants with its default election timeout. It bounds how long a lost machine holds up writes.
+/// The shortest lease that etcd grants with its default election timeout. It ends the term of a leader that is cut off from etcd.
 const LEASE_SECONDS: i64 = 2;
 const RENEW_EVERY: Duration = Duration::from_millis(400);
 const RETRY: Duration = Duration::from_millis(50);

@@ -1,4 +1,4 @@
-//! The leader of three servers is killed again and again, while clients write, read and watch at all of them.
+//! The leader of three servers is killed again and again, while clients write, read and watch at all of them. Or its machine is lost.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -165,4 +165,28 @@ fn no_acknowledged_write_is_lost_and_watches_go_on() {
         outages[KILLS - 1]
     );
     assert!(outages[KILLS / 2] < Duration::from_secs(3));
+}
+
+#[test]
+fn a_lost_leader_is_replaced_before_its_lease_expires() {
+    // etcd extends every lease after an election of its own, so waiting for the lease takes four seconds at least.
+    const LEASE_EXPIRES: Duration = Duration::from_secs(4);
+    let rack = Rack::new("failover-machine", 3, "");
+    rack.start_servers("--no-node");
+    let rounds = std::env::var("STEAD_LOSSES").map_or(3, |rounds| rounds.parse().expect("it is a number"));
+    let lose_leader = |_| {
+        let lost = rack.leader("a");
+        let other = SERVERS.into_iter().find(|other| *other != lost).unwrap();
+        let outage = rack.lose(lost, other);
+        let successor = rack.leader(other);
+        rack.connect(lost, true);
+        rack.cluster.eventually(&format!("via {lost} create configmap back-$RANDOM"));
+        rack.cluster.eventually(&rack.etcdctl("endpoint health"));
+        assert_eq!(rack.leader(lost), successor, "a server that comes back deposes nobody");
+        outage
+    };
+    let mut outages: Vec<Duration> = (0..rounds).map(lose_leader).collect();
+    outages.sort();
+    println!("writes went on after {outages:.2?}");
+    assert!(outages[0] < LEASE_EXPIRES, "{outages:?}");
 }

@@ -5,6 +5,7 @@
 
 use std::process::Child;
 use std::sync::Mutex;
+use std::time::{Duration, Instant};
 
 use crate::cluster::Cluster;
 
@@ -125,6 +126,20 @@ impl Rack {
         let status = self.cluster.sh(&format!("stead status --data-dir {seen_by}")).ok();
         let leads = |machine: &&str| status.contains(&format!("{}:6443: leads", address(machine)));
         SERVERS.into_iter().find(leads).unwrap_or_else(|| self.leader(seen_by))
+    }
+
+    /// Cuts a machine off after its member has become the leader of etcd. Returns the time until another server acknowledges a write.
+    pub fn lose(&self, machine: &str, other: &str) -> Duration {
+        let member = self.etcdctl(&format!("member list | grep ', {machine},' | cut -d, -f1"));
+        self.cluster.eventually(&self.etcdctl(&format!("move-leader $({member})")));
+        let write = format!(
+            "curl -sf --unix-socket {other}/run/api.sock http://stead/api/v1/namespaces/default/configmaps \
+             -H 'Content-Type: application/json' -d '{{\"metadata\": {{\"generateName\": \"after-\"}}}}'"
+        );
+        let begun = Instant::now();
+        self.connect(machine, false);
+        self.cluster.eventually(&write);
+        begun.elapsed()
     }
 
     /// Cuts a machine off, with its member of etcd, or connects it again. Its own link stays up, as when a switch fails.

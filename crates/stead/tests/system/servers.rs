@@ -1,7 +1,5 @@
 //! Several servers on a real etcd: they share a cluster, lose machines and their quorum, and move between the two stores.
 
-use std::time::Instant;
-
 use serde_json::json;
 
 use crate::cluster::Cluster;
@@ -42,10 +40,7 @@ fn a_cluster_of_three_servers_outlives_the_machine_of_its_leader() {
     cluster.tells(&[("traffic", traffic), ("streams", streams), ("ingress", ingress), ("backup", backup)]);
 
     let uids = of_pods(cluster, "db", "metadata.uid");
-    let begun = Instant::now();
-    rack.connect(lost, false);
-    cluster.eventually("kubectl create configmap after-$RANDOM --request-timeout 10s");
-    println!("writes went on {:?} after the loss of the leader's machine", begun.elapsed());
+    println!("writes went on {:?} after the loss of the leader's machine", rack.lose(lost, others(lost)[0]));
     assert_ne!(rack.leader(others(lost)[0]), lost);
     cluster.eventually(
         "[ $(kubectl get endpointslice kubernetes -o jsonpath='{.endpoints[*].addresses[0]}' | wc -w) = 2 ]",
