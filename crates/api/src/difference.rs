@@ -102,8 +102,14 @@ fn word(bytes: &[u8], at: usize) -> Option<u64> {
 
 /// The length of the common prefix.
 fn common(a: &[u8], b: &[u8]) -> usize {
-    let words = a.chunks_exact(MATCH_BYTES).zip(b.chunks_exact(MATCH_BYTES)).take_while(|(a, b)| a == b).count();
-    let same = words * MATCH_BYTES;
+    let mut same = 0;
+    for (a, b) in a.as_chunks::<MATCH_BYTES>().0.iter().zip(b.as_chunks().0) {
+        let differing = u64::from_le_bytes(*a) ^ u64::from_le_bytes(*b);
+        if differing != 0 {
+            return same + differing.trailing_zeros() as usize / 8;
+        }
+        same += MATCH_BYTES;
+    }
     same + a[same..].iter().zip(&b[same..]).take_while(|(a, b)| a == b).count()
 }
 

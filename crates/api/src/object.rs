@@ -29,6 +29,9 @@ mod pick;
 /// The JSON of most objects is shorter.
 const USUAL_BYTES_MAX: usize = 8 << 10;
 
+/// Selectors compare only the second of these addresses: the first is `spec.clusterIP`.
+const CLUSTER_IPS: &str = "spec.clusterIPs";
+
 /// The store's clock: one write is one revision. Its decimal text is `metadata.resourceVersion`.
 pub type Revision = u64;
 
@@ -270,7 +273,8 @@ impl Object {
         let mut json = Vec::with_capacity(USUAL_BYTES_MAX);
         value.write_to(&mut json);
         // It lives as long as the version; spare capacity would, too.
-        Ok(Object::assemble(key, meta, Bytes::copy_from_slice(&json), value, fields))
+        let texts = read_paths(fields).map(|path| path_text(value, path)).collect();
+        Ok(Object::assemble(key, meta, Bytes::copy_from_slice(&json), texts, fields))
     }
 
     /// Reads an object back from its stored bytes. Only the metadata and selectable fields are decoded: a start reads everything there is.
@@ -279,22 +283,26 @@ impl Object {
     /// When the bytes are not JSON with metadata.
     pub fn of_json(key: Key, json: Bytes, fields: &Fields) -> Result<Object, NotAnObject> {
         let fail = |why: String| NotAnObject { key: key.to_string(), why };
-        // An event's source is told in one of two places.
-        let also: &[&str] = if fields.selectable.contains(&"source") { &["reportingComponent"] } else { &[] };
-        let paths: Vec<&str> = fields.selectable.iter().chain(also).copied().collect();
+        let paths: Vec<&str> = read_paths(fields).collect();
         let text = std::str::from_utf8(&json).map_err(|e| fail(e.to_string()))?;
-        let (meta, value) = pick::pick(text, &paths).map_err(|e| fail(e.to_string()))?;
-        Ok(Object::assemble(key, meta, json, &value, fields))
+        let (meta, texts) = pick::pick(text, &paths).map_err(|e| fail(e.to_string()))?;
+        Ok(Object::assemble(key, meta, json.clone(), texts, fields))
     }
 
-    fn assemble(key: Key, mut meta: Meta, json: Bytes, value: &Value, fields: &Fields) -> Object {
+    /// `texts` are those at `read_paths`.
+    fn assemble(key: Key, mut meta: Meta, json: Bytes, texts: Vec<Cow<str>>, fields: &Fields) -> Object {
         meta.owner_references.shrink_to_fit();
-        let selected = fields.selectable.iter().map(|path| selectable_text(value, path)).collect();
+        let selected = fields.selectable.iter().zip(&texts).map(|(path, text)| match (*path, &**text) {
+            // Flags are left out of the object when they are false.
+            ("spec.hostNetwork" | "spec.unschedulable", "") => "false",
+            ("source", "") => &texts[texts.len() - 1],
+            (_, text) => text,
+        });
         Object {
             key,
             meta,
             json: json.into(),
-            selected,
+            selected: selected.collect(),
             fields: *fields,
             decoded: Decoded::default(),
             protobuf: OnceLock::new(),
@@ -418,30 +426,26 @@ impl fmt::Debug for Object {
     }
 }
 
-/// What a field selector compares: the text of the path, but for the few that Kubernetes reads otherwise.
-fn selectable_text<'v>(value: &'v Value, path: &str) -> Cow<'v, str> {
-    let text = match path {
-        // The component of an event, new style or old.
-        "source" => field_text(value, "source.component"),
-        // Only the second one: the first is `spec.clusterIP`.
-        "spec.clusterIPs" => value["spec"]["clusterIPs"][1].as_str().unwrap_or_default().into(),
-        _ => field_text(value, path),
-    };
+/// The paths from which the selectable fields are read. An Event's source is told in one of two places, of which the newer one comes last.
+fn read_paths(fields: &Fields) -> impl Iterator<Item = &'static str> {
+    let paths = fields.selectable.iter().map(|path| if *path == "source" { "source.component" } else { path });
+    paths.chain(fields.selectable.contains(&"source").then_some("reportingComponent"))
+}
+
+fn path_text<'v>(value: &'v Value, path: &str) -> Cow<'v, str> {
     match path {
-        // Flags are left out of the object when they are false.
-        "spec.hostNetwork" | "spec.unschedulable" if text.is_empty() => "false".into(),
-        "source" if text.is_empty() => field_text(value, "reportingComponent"),
-        _ => text,
+        CLUSTER_IPS => scalar_text(&value["spec"]["clusterIPs"][1]),
+        _ => field_text(value, path),
     }
 }
 
 /// The text of a dotted path in a value: scalars as they print, everything else empty.
 pub fn field_text<'v>(value: &'v Value, path: &str) -> Cow<'v, str> {
-    let mut at = value;
-    for part in path.split('.') {
-        at = &at[part];
-    }
-    match at {
+    scalar_text(path.split('.').fold(value, |at, part| &at[part]))
+}
+
+fn scalar_text(value: &Value) -> Cow<'_, str> {
+    match value {
         Value::String(text) => text.into(),
         Value::Bool(b) => b.to_string().into(),
         Value::Number(n) => n.to_string().into(),
@@ -501,6 +505,27 @@ mod tests {
         assert_eq!((read.field("spec.a.b"), read.field("source")), (Some("\u{e9}\n"), Some("scheduler")));
         for broken in ["{", "{} {}", "[]", "{\"metadata\": {\"labels\": 3}}", "{\"x\": tru}"] {
             assert!(Object::of_json(key.clone(), Bytes::from_static(broken.as_bytes()), &fields).is_err(), "{broken}");
+        }
+    }
+
+    #[test]
+    fn a_start_selects_what_the_write_has_selected() {
+        let selectable = &["spec.clusterIPs", "spec.a", "spec.a.b", "spec.c.d", "source", "spec.hostNetwork"];
+        let (fields, key) = (Fields { selectable, ..Fields::NONE }, Key::new("services", "b", "a"));
+        let cases = [
+            (json!({"clusterIPs": ["1", "::1", "x"], "a": 2.5, "c.d": "no path"}), ["::1", "2.5", "", ""]),
+            (json!({"clusterIPs": ["1"], "a": {"b": 7}, "c": {"d": ["", "list"]}}), ["", "", "7", ""]),
+            (
+                json!({"clusterIPs": [], "a": "text", "": {"a": "no"}, "c": {"dd": 1, "d": true}}),
+                ["", "text", "", "true"],
+            ),
+        ];
+        for (spec, wanted) in cases {
+            let value = json!({"metadata": {}, "spec": spec, "source": {"component": "k"}, "reportingComponent": "r"});
+            let made = Object::of_value(key.clone(), &value, &fields).unwrap();
+            let read = Object::of_json(key.clone(), made.json.bytes(), &fields).unwrap();
+            assert!(made.selected == read.selected, "{value}");
+            assert!(read.selected == wanted.into_iter().chain(["k", "false"]).collect(), "{value}");
         }
     }
 

@@ -37,12 +37,20 @@ pub fn key_bytes(key: &Key) -> Vec<u8> {
 
 /// The key behind stored bytes.
 pub fn key_of_bytes(bytes: &[u8]) -> Result<Key, Corrupt> {
+    key_after(None, bytes)
+}
+
+/// The same for one of many keys in their order. It shares its kind and namespace with the previous key, if they are equal.
+pub fn key_after(previous: Option<&Key>, bytes: &[u8]) -> Result<Key, Corrupt> {
     let wrong = || Corrupt::Key(String::from_utf8_lossy(bytes).into_owned());
     let text = std::str::from_utf8(bytes).map_err(|_| wrong())?;
     let mut parts = text.split('\0');
     match (parts.next(), parts.next(), parts.next(), parts.next()) {
         (Some(kind), Some(namespace), Some(name), None) if !kind.is_empty() && !name.is_empty() => {
-            Ok(Key::new(intern(kind), namespace, name))
+            Ok(match previous.filter(|key| key.kind == kind && &*key.namespace == namespace) {
+                Some(key) => Key::of(key.kind, Arc::clone(&key.namespace), name.into()),
+                None => Key::new(intern(kind), namespace, name),
+            })
         }
         _ => Err(wrong()),
     }
@@ -75,7 +83,10 @@ pub fn decode(
         if record.key.namespace != namespace {
             namespace = Arc::clone(&record.key.namespace);
         }
-        let key = Key::of(record.key.kind, Arc::clone(&namespace), Arc::clone(&record.key.name));
+        let key = match Arc::ptr_eq(&record.key.namespace, &namespace) {
+            true => record.key.clone(),
+            false => Key::of(record.key.kind, Arc::clone(&namespace), Arc::clone(&record.key.name)),
+        };
         let mut object = Object::of_json(key, record.json, &fields(record.key.kind))?;
         if object.revision() > revision {
             return Err(Corrupt::Future { key: record.key, revision: object.revision(), store: revision });

@@ -1,119 +1,179 @@
-//! Reads of an object's JSON what the machinery needs, and passes over the rest: a start reads everything there is.
+//! Reads the metadata and a few fields of an object's JSON, and skips the rest: a start does this for every object.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use serde::Deserializer;
 use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use stead_json::{Map, Name, Value};
+use stead_json::Value;
 
-use super::Meta;
+use super::{CLUSTER_IPS, Meta, scalar_text};
 
-/// The metadata, and a value that has nothing but these dotted paths.
-pub fn pick(json: &str, paths: &[&str]) -> serde_json::Result<(Meta, Value)> {
-    let mut from = serde_json::Deserializer::from_str(json);
-    let picked = Whole(paths).deserialize(&mut from)?;
+/// The metadata, and the text at each dotted path as `path_text` gives it.
+pub fn pick<'de>(json: &'de str, paths: &[&str]) -> serde_json::Result<(Meta, Vec<Cow<'de, str>>)> {
+    let (paths, more) = paths.split_at(paths.len().min(u64::BITS as usize));
+    let (mut from, mut texts) = (serde_json::Deserializer::from_str(json), vec![Cow::Borrowed(""); paths.len()]);
+    let position = Position { paths, matching: (0..paths.len()).map(|index| 1 << index).sum(), offset: 0 };
+    let meta = from.deserialize_map(Root(Field { position, texts: &mut texts }))?;
     from.end()?;
-    Ok(picked)
+    if !more.is_empty() {
+        texts.extend(pick(json, more)?.1);
+    }
+    Ok((meta, texts))
 }
 
-struct Whole<'a>(&'a [&'a str]);
+/// A place in the JSON, as far as the paths are concerned.
+#[derive(Clone, Copy)]
+struct Position<'a> {
+    paths: &'a [&'a str],
+    /// A bit for each path that leads to this place or through it.
+    matching: u64,
+    /// Where the next member's name begins in those paths.
+    offset: usize,
+}
 
-impl<'de> DeserializeSeed<'de> for Whole<'_> {
-    type Value = (Meta, Value);
+impl<'a> Position<'a> {
+    fn matching(self) -> impl Iterator<Item = (usize, &'a str)> {
+        self.paths.iter().copied().enumerate().filter(move |(index, _)| self.matching >> index & 1 == 1)
+    }
 
-    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<(Meta, Value), D::Error> {
-        from.deserialize_map(self)
+    fn member(self, name: &str) -> Position<'a> {
+        let end = self.offset + name.len();
+        let leads_there = |path: &[u8]| {
+            path.get(end).is_none_or(|next| *next == b'.')
+                && path.get(self.offset..end) == Some(name.as_bytes())
+                && !name.contains('.')
+        };
+        let matching = self.matching().filter(|(_, path)| leads_there(path.as_bytes())).map(|(index, _)| 1 << index);
+        Position { matching: matching.sum(), offset: end + 1, ..self }
     }
 }
 
-impl<'de> Visitor<'de> for Whole<'_> {
-    type Value = (Meta, Value);
+/// Reads the name of a member. Returns its position, and whether it is `metadata`.
+impl<'de, 'a> DeserializeSeed<'de> for Position<'a> {
+    type Value = (Position<'a>, bool);
+
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
+        from.deserialize_str(self)
+    }
+}
+
+impl<'a> Visitor<'_> for Position<'a> {
+    type Value = (Position<'a>, bool);
+
+    fn expecting(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        f.write_str("a name")
+    }
+
+    fn visit_str<E>(self, name: &str) -> Result<Self::Value, E> {
+        Ok((self.member(name), name == "metadata"))
+    }
+}
+
+struct Root<'a, 'de>(Field<'a, 'de>);
+
+impl<'de> Visitor<'de> for Root<'_, 'de> {
+    type Value = Meta;
 
     fn expecting(&self, f: &mut fmt::Formatter) -> fmt::Result {
         f.write_str("an object")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(Meta, Value), A::Error> {
-        let (mut meta, mut picked) = (None, Map::new());
-        while let Some(key) = map.next_key::<Name>()? {
-            if key == "metadata" {
-                meta = Some(map.next_value()?);
-            } else {
-                take(&mut map, key, self.0, &mut picked)?;
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Meta, A::Error> {
+        let mut meta = None;
+        while let Some((position, is_metadata)) = map.next_key_seed(self.0.position)? {
+            match is_metadata {
+                true => meta = Some(map.next_value()?),
+                false => map.next_value_seed(Field { position, texts: self.0.texts })?,
             }
         }
-        Ok((meta.ok_or_else(|| A::Error::missing_field("metadata"))?, Value::Object(picked)))
+        meta.ok_or_else(|| A::Error::missing_field("metadata"))
     }
 }
 
-/// Reads the value of a key as far as paths lead through it.
-fn take<'de, A: MapAccess<'de>>(map: &mut A, key: Name, paths: &[&str], picked: &mut Map) -> Result<(), A::Error> {
-    let rests = paths.iter().filter_map(|path| path.strip_prefix(&*key));
-    let deeper: Vec<&str> = rests.filter(|rest| rest.is_empty() || rest.starts_with('.')).collect();
-    let value = match () {
-        () if deeper.is_empty() => return map.next_value::<IgnoredAny>().map(drop),
-        () if deeper.contains(&"") => map.next_value()?,
-        () => {
-            let deeper: Vec<&str> = deeper.iter().filter_map(|rest| rest.strip_prefix('.')).collect();
-            map.next_value_seed(Part(&deeper))?
+/// Reads a value as far as paths lead into it.
+struct Field<'a, 'de> {
+    position: Position<'a>,
+    texts: &'a mut [Cow<'de, str>],
+}
+
+impl<'de> Field<'_, 'de> {
+    /// Gives the text to the paths that end here.
+    fn found<E>(self, text: Cow<'de, str>) -> Result<(), E> {
+        for (index, _) in self.position.matching().filter(|(_, path)| path.len() < self.position.offset) {
+            self.texts[index] = text.clone();
         }
-    };
-    picked.insert(key, value);
-    Ok(())
-}
+        Ok(())
+    }
 
-/// A value on the way to a path's end; what is no map there has nothing that is looked for.
-struct Part<'a>(&'a [&'a str]);
-
-impl<'de> DeserializeSeed<'de> for Part<'_> {
-    type Value = Value;
-
-    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Value, D::Error> {
-        from.deserialize_any(self)
+    fn found_scalar<E>(self, scalar: impl Into<Value>) -> Result<(), E> {
+        self.found(scalar_text(&scalar.into()).into_owned().into())
     }
 }
 
-impl<'de> Visitor<'de> for Part<'_> {
-    type Value = Value;
+impl<'de> DeserializeSeed<'de> for Field<'_, 'de> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<(), D::Error> {
+        match self.position.matching {
+            0 => from.deserialize_ignored_any(IgnoredAny).map(drop),
+            _ => from.deserialize_any(self),
+        }
+    }
+}
+
+impl<'de> Visitor<'de> for Field<'_, 'de> {
+    type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter) -> fmt::Result {
         f.write_str("a value")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
-        let mut picked = Map::new();
-        while let Some(key) = map.next_key::<Name>()? {
-            take(&mut map, key, self.0, &mut picked)?;
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        while let Some((position, _)) = map.next_key_seed(self.position)? {
+            map.next_value_seed(Field { position, texts: self.texts })?;
         }
-        Ok(Value::Object(picked))
+        Ok(())
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
+        if self.position.matching().any(|(_, path)| path == CLUSTER_IPS)
+            && items.next_element::<IgnoredAny>()?.is_some()
+        {
+            match items.next_element::<Value>()? {
+                Some(second) => self.found_scalar(second)?,
+                None => return Ok(()),
+            }
+        }
         while items.next_element::<IgnoredAny>()?.is_some() {}
-        Ok(Value::Null)
+        Ok(())
     }
 
-    fn visit_unit<E>(self) -> Result<Value, E> {
-        Ok(Value::Null)
+    fn visit_unit<E>(self) -> Result<(), E> {
+        Ok(())
     }
 
-    fn visit_bool<E>(self, _: bool) -> Result<Value, E> {
-        Ok(Value::Null)
+    fn visit_bool<E>(self, flag: bool) -> Result<(), E> {
+        self.found_scalar(flag)
     }
 
-    fn visit_i64<E>(self, _: i64) -> Result<Value, E> {
-        Ok(Value::Null)
+    fn visit_i64<E>(self, number: i64) -> Result<(), E> {
+        self.found_scalar(number)
     }
 
-    fn visit_u64<E>(self, _: u64) -> Result<Value, E> {
-        Ok(Value::Null)
+    fn visit_u64<E>(self, number: u64) -> Result<(), E> {
+        self.found_scalar(number)
     }
 
-    fn visit_f64<E>(self, _: f64) -> Result<Value, E> {
-        Ok(Value::Null)
+    fn visit_f64<E>(self, number: f64) -> Result<(), E> {
+        self.found_scalar(number)
     }
 
-    fn visit_str<E>(self, _: &str) -> Result<Value, E> {
-        Ok(Value::Null)
+    fn visit_borrowed_str<E>(self, text: &'de str) -> Result<(), E> {
+        self.found(text.into())
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<(), E> {
+        self.found(text.to_owned().into())
     }
 }

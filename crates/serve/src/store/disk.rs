@@ -28,7 +28,7 @@ use std::thread::JoinHandle;
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use stead_api::{Key, Revision};
-use stead_store::durable::key_of_bytes;
+use stead_store::durable::key_after;
 use stead_store::{Record, Snapshot};
 
 use self::log::Log;
@@ -243,8 +243,10 @@ fn kind_of(key: &[u8]) -> &str {
 
 /// The values as they are in memory.
 fn open_values(values: BTreeMap<Vec<u8>, Bytes>, encryption: Option<&Encryption>) -> Result<Vec<Record>> {
+    let mut previous = None;
     let open = |(key, stored): (Vec<u8>, Bytes)| {
-        let named = key_of_bytes(&key)?;
+        let named = key_after(previous.as_ref(), &key)?;
+        previous = Some(named.clone());
         if encryption.is_none() && !encryption::is_encrypted(&stored) {
             return Ok(Record { key: named, json: stored });
         }

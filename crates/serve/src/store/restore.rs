@@ -21,11 +21,12 @@ pub fn snapshot(revision: Revision, records: Vec<Record>, registry: &Registry) -
         return durable::restore(revision, records.into_iter(), fields);
     }
     let threads = std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX);
-    let (records, decoded_bytes) = (Mutex::new(records.into_iter()), AtomicU64::new(0));
+    // The records are in memory already, and the objects come on top.
+    let used_bytes = AtomicU64::new(bytes_of(&records));
+    let records = Mutex::new(records.into_iter());
     let next_part = || {
         let part: Vec<Record> = records.lock().unwrap_or_else(PoisonError::into_inner).by_ref().take(PART).collect();
-        let bytes = part.iter().map(|record| record.json.len() as u64).sum();
-        stead_host::adapt_page_size(decoded_bytes.fetch_add(bytes, Ordering::Relaxed));
+        stead_host::adapt_page_size(used_bytes.fetch_add(bytes_of(&part), Ordering::Relaxed));
         (!part.is_empty()).then(|| durable::decode(revision, part.into_iter(), fields))
     };
     std::thread::scope(|scope| {
@@ -38,6 +39,10 @@ pub fn snapshot(revision: Revision, records: Vec<Record>, registry: &Registry) -
         let snapshot = Snapshot::restored(revision, objects.flatten());
         corrupt.map_or(Ok(snapshot), Err)
     })
+}
+
+fn bytes_of(records: &[Record]) -> u64 {
+    records.iter().map(|record| record.json.len() as u64).sum()
 }
 
 #[cfg(test)]

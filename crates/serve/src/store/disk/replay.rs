@@ -34,6 +34,8 @@ pub struct Replayed {
     pub salts: Vec<(Revision, u64)>,
     /// The end of the last log. `None` if there is no log, and so no store.
     pub tail: Option<Tail>,
+    /// The length of all records so far, including replaced ones.
+    read_bytes: u64,
 }
 
 /// Called with every key and value in the files, including replaced ones.
@@ -117,6 +119,8 @@ impl Replayed {
 
     fn fold(&mut self, reader: &Reader, frame: &Frame, seen: Seen<'_>) -> Result<(), Damage> {
         let puts = records(reader.header.salt, frame, &reader.bytes).map_err(|key| Damage { key })?;
+        self.read_bytes += frame.bytes;
+        stead_host::adapt_page_size(self.read_bytes);
         for (key, value) in puts {
             let Some(value) = value else {
                 self.values.remove(key);
