@@ -3,33 +3,23 @@
 //! Upstream: external-snapshotter, pkg/common-controller/groupsnapshot_controller_helper.go.
 
 use stead_api::Object;
-use stead_json::{Value, json};
+use stead_json::json;
 use stead_kinds::csi::hashed;
 
 use super::attach::csi_of;
+use super::csi_snapshot::Names;
 use super::group_snapshot::new_member;
 use super::snapshot::content_of;
 use crate::names::{GROUP_CONTENT, SNAPSHOT, SNAPSHOT_CONTENT, VOLUME};
 use crate::plan::{Plan, View};
 use crate::status;
 
-/// Lets the snapshotter delete the data of a deleted content.
-const BEING_DELETED: &str = "groupsnapshot.storage.kubernetes.io/volumegroupsnapshot-being-deleted";
-
-/// Names the Secret of the class in a new content.
-pub fn name_secret(content: &mut Value, group: &Object, class: &Value) {
-    for part in ["name", "namespace"] {
-        let parameter = format!("csi.storage.k8s.io/group-snapshotter-secret-{part}");
-        let Some(template) = class["parameters"][parameter.as_str()].as_str() else { continue };
-        let text = template
-            .replace("${volumegroupsnapshotcontent.name}", content["metadata"]["name"].as_str().unwrap_or_default())
-            .replace("${volumegroupsnapshot.namespace}", &group.key.namespace);
-        // The user chooses the name of a group, which must not select a namespace.
-        let text = if part == "name" { text.replace("${volumegroupsnapshot.name}", &group.key.name) } else { text };
-        let annotation = format!("groupsnapshot.storage.kubernetes.io/deletion-secret-{part}");
-        content["metadata"]["annotations"][annotation.as_str()] = json!(text);
-    }
-}
+pub const GROUP: Names = Names {
+    kind: "volumegroupsnapshot",
+    content: GROUP_CONTENT,
+    annotations: "groupsnapshot.storage.kubernetes.io",
+    secret_parameters: "csi.storage.k8s.io/group-snapshotter-secret",
+};
 
 /// Creates a member for each snapshot that the driver has reported, and copies the report to the member's content. Returns whether all exist.
 pub fn create_members(view: &View, group: &Object, content: &Object, plan: &mut Plan) -> Result<bool, String> {
@@ -61,15 +51,4 @@ pub fn create_members(view: &View, group: &Object, content: &Object, plan: &mut 
         }
     }
     Ok(are_all_there && !reports.is_empty())
-}
-
-/// Tells the snapshotter that a content has lost its group. Returns whether that takes a write.
-pub fn abandon(content: &Object, plan: &mut Plan) -> bool {
-    let is_due = content.meta.annotation(BEING_DELETED).is_none();
-    if is_due {
-        let mut value = content.value();
-        value["metadata"]["annotations"][BEING_DELETED] = json!("yes");
-        plan.update(GROUP_CONTENT, value);
-    }
-    is_due
 }

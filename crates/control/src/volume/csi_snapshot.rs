@@ -2,7 +2,7 @@
 //!
 //! Upstream: external-snapshotter, pkg/common-controller.
 
-use stead_api::Object;
+use stead_api::{KindName, Object};
 use stead_json::{Value, json};
 
 use super::directory::serves;
@@ -11,8 +11,23 @@ use crate::finalizers;
 use crate::names::{CLAIM, CUSTOM_RESOURCE, SNAPSHOT, SNAPSHOT_CONTENT};
 use crate::plan::{Plan, View};
 
-/// Lets the snapshotter delete the data of a deleted content.
-const BEING_DELETED: &str = "snapshot.storage.kubernetes.io/volumesnapshot-being-deleted";
+/// The names by which the snapshotter knows single snapshots or groups.
+pub struct Names {
+    /// The kind in lower case.
+    pub kind: &'static str,
+    pub content: KindName,
+    /// The prefixes of a content's annotations, and of the parameters with which a class names its Secret.
+    pub annotations: &'static str,
+    pub secret_parameters: &'static str,
+}
+
+pub const SINGLE: Names = Names {
+    kind: "volumesnapshot",
+    content: SNAPSHOT_CONTENT,
+    annotations: "snapshot.storage.kubernetes.io",
+    secret_parameters: "csi.storage.k8s.io/snapshotter-secret",
+};
+
 /// Keeps a claim until its snapshots are ready.
 const CLAIM_AS_SOURCE: &str = "snapshot.storage.kubernetes.io/pvc-as-source-protection";
 
@@ -24,20 +39,23 @@ pub fn is_left_to_others(view: &View, driver: &str) -> bool {
 /// The metadata of a new content, with the Secret that its class names.
 pub fn metadata(name: &str, snapshot: &Object, class: &Value) -> Value {
     let mut metadata = json!({"name": name, "finalizers": [CONTENT_BOUND]});
-    for part in ["name", "namespace"] {
-        if let Some(template) =
-            class["parameters"][format!("csi.storage.k8s.io/snapshotter-secret-{part}").as_str()].as_str()
-        {
-            let text = template
-                .replace("${volumesnapshotcontent.name}", name)
-                .replace("${volumesnapshot.namespace}", &snapshot.key.namespace);
-            // The user chooses the name of a snapshot, which must not select a namespace.
-            let text = if part == "name" { text.replace("${volumesnapshot.name}", &snapshot.key.name) } else { text };
-            metadata["annotations"][format!("snapshot.storage.kubernetes.io/deletion-secret-{part}").as_str()] =
-                json!(text);
-        }
-    }
+    name_secret(&SINGLE, &mut metadata, snapshot, class);
     metadata
+}
+
+/// Names the Secret of the class in the metadata of a new content.
+pub fn name_secret(names: &Names, metadata: &mut Value, snapshot: &Object, class: &Value) {
+    let variable = |name: &str| format!("${{{}{name}}}", names.kind);
+    for part in ["name", "namespace"] {
+        let parameter = format!("{}-{part}", names.secret_parameters);
+        let Some(template) = class["parameters"][parameter.as_str()].as_str() else { continue };
+        let text = template
+            .replace(&variable("content.name"), metadata["name"].as_str().unwrap_or_default())
+            .replace(&variable(".namespace"), &snapshot.key.namespace);
+        // The user chooses the name of a snapshot, which must not select a namespace.
+        let text = if part == "name" { text.replace(&variable(".name"), &snapshot.key.name) } else { text };
+        metadata["annotations"][format!("{}/deletion-secret-{part}", names.annotations).as_str()] = json!(text);
+    }
 }
 
 /// Binds a content that somebody made for an existing snapshot of the driver. Returns whether that takes a write.
@@ -55,13 +73,16 @@ pub fn adopt(snapshot: &Object, content: &Object, plan: &mut Plan) -> bool {
     !plan.actions.is_empty()
 }
 
-/// Tells the snapshotter that a content has lost its snapshot.
-pub fn abandon(content: &Object, plan: &mut Plan) {
-    if content.meta.annotation(BEING_DELETED).is_none() {
+/// Lets the snapshotter delete the data of a content that has lost its snapshot. Returns whether that takes a write.
+pub fn abandon(names: &Names, content: &Object, plan: &mut Plan) -> bool {
+    let annotation = format!("{}/{}-being-deleted", names.annotations, names.kind);
+    let is_due = content.meta.annotation(&annotation).is_none();
+    if is_due {
         let mut value = content.value();
-        value["metadata"]["annotations"][BEING_DELETED] = json!("yes");
-        plan.update(SNAPSHOT_CONTENT, value);
+        value["metadata"]["annotations"][annotation.as_str()] = json!("yes");
+        plan.update(names.content, value);
     }
+    is_due
 }
 
 pub fn protect_source(claim: &Object, plan: &mut Plan) {

@@ -16,7 +16,7 @@ use stead_store::{Event, Snapshot};
 
 use super::attach::csi_of;
 use super::csi_group_snapshot;
-use super::csi_snapshot::is_left_to_others;
+use super::csi_snapshot::{self, is_left_to_others};
 use super::directory::{COPY_OF, DIRECTORY_MADE, is_directory, serves, volume_of};
 use super::snapshot::{MANAGED_BY, content_of, fail, waiting, woken_by_claim};
 use crate::names::{
@@ -221,7 +221,7 @@ fn request_content(view: &View, group: &Object, plan: &mut Plan) -> Result<(), S
             "volumeGroupSnapshotClassName": class["metadata"]["name"], "source": {"volumeHandles": volumes},
             "volumeGroupSnapshotRef": {"apiVersion": API_VERSION, "kind": KIND, "namespace": &*key.namespace,
                 "name": &*key.name, "uid": group.meta.uid}}});
-    csi_group_snapshot::name_secret(&mut content, group, &class);
+    csi_snapshot::name_secret(&csi_group_snapshot::GROUP, &mut content["metadata"], group, &class);
     plan.create(GROUP_CONTENT, content);
     Ok(())
 }
@@ -306,7 +306,9 @@ fn release(view: &View, group: &Object, content: Option<&Arc<Object>>, plan: &mu
     if finalizers::has(group, "orphan") {
         return;
     }
-    if content.is_some_and(|content| !is_ours(view, content) && csi_group_snapshot::abandon(content, plan)) {
+    if content.is_some_and(|content| {
+        !is_ours(view, content) && csi_snapshot::abandon(&csi_group_snapshot::GROUP, content, plan)
+    }) {
         return;
     }
     let mut left = members(view, group);

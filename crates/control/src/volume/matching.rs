@@ -80,7 +80,7 @@ pub fn candidates<'a>(view: &View<'a>, claim: &Object) -> Vec<&'a Arc<Object>> {
 pub fn promised<'a>(view: &View<'a>, claim: &Object) -> Option<&'a Arc<Object>> {
     // A volume that was provisioned for the claim is found by its name.
     let names = |volume: &&Arc<Object>| !volume.meta.is_deleting() && names_claim(volume, claim);
-    if let Some(own) = view.get(VOLUME, "", &format!("pvc-{}", claim.meta.uid)).filter(names) {
+    if let Some(own) = view.get(VOLUME, "", &super::provision::volume_name(claim)).filter(names) {
         return Some(own);
     }
     view.derived.scheduling.storage.volumes_for(&claim.key).filter_map(|key| view.snapshot.get(key)).find(names)

@@ -80,7 +80,7 @@ fn sync_snapshot(view: &View, snapshot: &Arc<Object>) -> Plan {
         if let Some(content) = content
             .filter(|content| refers_to(content, snapshot) && driver.is_some_and(|driver| !serves(view, &driver)))
         {
-            csi_snapshot::abandon(content, &mut plan);
+            csi_snapshot::abandon(&csi_snapshot::SINGLE, content, &mut plan);
         }
         release(view, snapshot, content, &mut plan);
         return plan;
