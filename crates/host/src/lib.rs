@@ -13,9 +13,11 @@ mod container;
 mod copy;
 mod csi;
 pub mod dns_server;
+mod error_text;
 pub mod fence;
 #[cfg(test)]
 mod fixture;
+mod fnv;
 mod grpc;
 mod host;
 mod huge_pages;
@@ -34,6 +36,7 @@ mod xattr;
 
 pub use cgroup::usage;
 pub use container::exec::{Attach, Exec, ExecRequest, Streams};
+pub use error_text::error_text;
 pub use host::directories::VolumeCopies;
 pub use host::disk_usage::usage_of_directory;
 pub use host::{Host, HostConfig, HostError};
@@ -47,4 +50,4 @@ pub use mount::overlay::check_overlay;
 pub use network::Network;
 pub use record::run_dir;
 pub use shim::protocol::resize as resize_terminal;
-pub use sys::trim_memory;
+pub use sys::{map_code_page_by_page, trim_memory};

@@ -275,11 +275,6 @@ impl State {
     }
 }
 
-/// 64-bit FNV-1a, for short and stable names of chains and interfaces.
-pub(crate) fn fnv1a(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
-}
-
 fn rules_of(all: &mut BTreeMap<IpFamily, Rules>, family: IpFamily) -> Result<&mut Rules, NetworkError> {
     all.get_mut(&family)
         .ok_or_else(|| NetworkError::new("set rules for", family.name(), "the cluster has no such range"))

@@ -410,16 +410,6 @@ fn create(dir: &Path, record: &ContainerRecord, cgroups: &Cgroups) -> io::Result
     Ok(Created { pid, outputs, stdin })
 }
 
-/// Joins the messages of an error and its causes, without repetitions.
 fn describe(error: &dyn std::error::Error) -> io::Error {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(inner) = source {
-        let inner_text = inner.to_string();
-        if !text.contains(&inner_text) {
-            text = format!("{text}: {inner_text}");
-        }
-        source = inner.source();
-    }
-    io::Error::other(text)
+    io::Error::other(crate::error_text(error))
 }

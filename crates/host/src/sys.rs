@@ -4,6 +4,7 @@
 #![allow(unsafe_code)]
 
 use std::io;
+use std::ops::Range;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 
 /// Which process [`fork_single_threaded`] has returned in.
@@ -166,7 +167,7 @@ pub fn limit_project(file: BorrowedFd<'_>, project: u32, bytes: u64) -> io::Resu
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Asks the kernel to back these addresses with huge pages, or no longer. It may do neither.
-pub fn advise_huge_pages(addresses: std::ops::Range<usize>, is_wanted: bool) {
+pub fn advise_huge_pages(addresses: Range<usize>, is_wanted: bool) {
     let advice = if is_wanted { libc::MADV_HUGEPAGE } else { libc::MADV_NOHUGEPAGE };
     // SAFETY: this advice changes neither contents nor protection, and addresses that are not mapped are an error.
     unsafe { libc::madvise(addresses.start as *mut libc::c_void, addresses.len(), advice) };
@@ -176,35 +177,62 @@ pub fn advise_huge_pages(addresses: std::ops::Range<usize>, is_wanted: bool) {
 pub fn trim_memory() {
     // SAFETY: any argument is valid, and the allocator takes its own locks.
     unsafe { libmimalloc_sys::mi_collect(true) };
-    // SAFETY: the callback has the required type and keeps no pointer.
-    unsafe { libc::dl_iterate_phdr(Some(drop_code_pages), std::ptr::null_mut()) };
+    // Starting touches many pages of code that are never used again. The others are read from the file again when needed.
+    for pages in constant_pages() {
+        // SAFETY: whole pages of a private file mapping that are never writable and were not written before, either
+        // (relocated data is in segments with PF_W). Reading them again gives the same bytes.
+        unsafe { libc::madvise(pages.start as *mut libc::c_void, pages.len(), libc::MADV_DONTNEED) };
+    }
 }
 
-/// Drops the pages of this program's code and constants from memory. Starting touches many that are never used again;
-/// the others are read from the file again when needed, a few pages at a time.
-unsafe extern "C" fn drop_code_pages(
-    object: *mut libc::dl_phdr_info,
-    _size: libc::size_t,
-    _data: *mut libc::c_void,
-) -> libc::c_int {
-    const PAGE: usize = 4096;
-    // SAFETY: the C library passes its description of a loaded object, which lives as long as the object.
-    let (base, segments) = unsafe {
-        let object = &*object;
-        (object.dlpi_addr as usize, std::slice::from_raw_parts(object.dlpi_phdr, object.dlpi_phnum.into()))
-    };
-    let constant = segments.iter().filter(|s| s.p_type == libc::PT_LOAD && s.p_flags & libc::PF_W == 0);
-    for segment in constant {
-        let start = (base + segment.p_vaddr as usize).next_multiple_of(PAGE);
-        let end = (base + segment.p_vaddr as usize + segment.p_filesz as usize) / PAGE * PAGE;
-        if start < end {
-            // SAFETY: whole pages of a private file mapping that are never writable and were not written before, either
-            // (relocated data is in segments with PF_W). Reading them again gives the same bytes.
-            unsafe { libc::madvise(start as *mut libc::c_void, end - start, libc::MADV_DONTNEED) };
-        }
+/// While the returned descriptor is open, the kernel maps only those pages of this program that are used, and not 15 or more neighbours with
+/// each. A process that never rests for long would otherwise hold half of its binary. Needs Linux 6.7.
+///
+/// The only switch for that is a registration with userfaultfd(2). No page is ever protected, so no fault waits for the descriptor.
+pub fn map_code_page_by_page() -> io::Result<OwnedFd> {
+    const USER_MODE_ONLY: libc::c_int = 1;
+    const VERSION: u64 = 0xaa;
+    const FEATURE_WP_ASYNC: u64 = 1 << 15;
+    const MODE_WP: u64 = 2;
+    // SAFETY: the call takes nothing but flags.
+    let fd = unsafe { libc::syscall(libc::SYS_userfaultfd, libc::O_CLOEXEC | USER_MODE_ONLY) };
+    let fd = check(RawFd::try_from(fd).map_err(io::Error::other)?)?;
+    // SAFETY: created above, and nothing else owns it.
+    let faults = unsafe { OwnedFd::from_raw_fd(fd) };
+    let mut api = [VERSION, FEATURE_WP_ASYNC, 0];
+    // SAFETY: the words are `struct uffdio_api`, which UFFDIO_API reads and writes.
+    check(unsafe { libc::ioctl(fd, libc::_IOWR::<[u64; 3]>(0xaa, 0x3f), &mut api) })?;
+    for pages in constant_pages() {
+        let mut register = [pages.start as u64, pages.len() as u64, MODE_WP, 0];
+        // SAFETY: the words are `struct uffdio_register`, which UFFDIO_REGISTER reads and writes. It changes no memory of the range.
+        check(unsafe { libc::ioctl(fd, libc::_IOWR::<[u64; 4]>(0xaa, 0), &mut register) })?;
     }
-    // Stop after the first object, which is the program itself. A static binary has no others.
-    1
+    Ok(faults)
+}
+
+/// The addresses of the whole pages that hold this program's code and constants.
+fn constant_pages() -> Vec<Range<usize>> {
+    unsafe extern "C" fn collect(object: *mut libc::dl_phdr_info, _: usize, found: *mut libc::c_void) -> libc::c_int {
+        // SAFETY: the C library passes its description of a loaded object, which lives as long as the object, and the vector below.
+        let (base, segments, found) = unsafe {
+            let object = &*object;
+            let segments = std::slice::from_raw_parts(object.dlpi_phdr, object.dlpi_phnum.into());
+            (object.dlpi_addr as usize, segments, &mut *found.cast::<Vec<Range<usize>>>())
+        };
+        let page = rustix::param::page_size();
+        let constant = segments.iter().filter(|s| s.p_type == libc::PT_LOAD && s.p_flags & libc::PF_W == 0);
+        let ranges = constant.map(|segment| {
+            let start = base + segment.p_vaddr as usize;
+            start.next_multiple_of(page)..(start + segment.p_filesz as usize) / page * page
+        });
+        found.extend(ranges.filter(|pages| !pages.is_empty()));
+        // Stop after the first object, which is the program itself. A static binary has no others.
+        1
+    }
+    let mut found = Vec::new();
+    // SAFETY: the callback has the required type and keeps no pointer.
+    unsafe { libc::dl_iterate_phdr(Some(collect), (&raw mut found).cast()) };
+    found
 }
 
 /// Ignores SIGPIPE, so that a disconnected client does not end the shim, or restores the default, which child processes inherit.
@@ -325,4 +353,35 @@ pub fn attach_device_program(group: BorrowedFd<'_>, program: BorrowedFd<'_>) -> 
 
 fn check(result: libc::c_int) -> io::Result<libc::c_int> {
     if result == -1 { Err(io::Error::last_os_error()) } else { Ok(result) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn code_is_mapped_page_by_page_where_the_kernel_can() {
+        // Constants that nothing else reads.
+        static UNREAD: [u8; 1 << 20] = [1; 1 << 20];
+        let _faults = match map_code_page_by_page() {
+            Ok(faults) => faults,
+            Err(error) => {
+                return assert!(
+                    matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EINVAL | libc::EPERM)),
+                    "{error}"
+                );
+            }
+        };
+        trim_memory();
+        let (middle, page) = (&std::hint::black_box(&UNREAD)[UNREAD.len() / 2], rustix::param::page_size());
+        assert_eq!(*middle, 1);
+        let pagemap = std::fs::File::open("/proc/self/pagemap").unwrap();
+        let is_mapped = |number: usize| {
+            let mut entry = [0; 8];
+            std::os::unix::fs::FileExt::read_exact_at(&pagemap, &mut entry, number as u64 * 8).unwrap();
+            u64::from_ne_bytes(entry) >> 63 == 1
+        };
+        let own = std::ptr::from_ref(middle).addr() / page;
+        assert_eq!([own - 1, own + 1].map(is_mapped), [false, false]);
+    }
 }

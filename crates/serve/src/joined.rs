@@ -125,6 +125,8 @@ fn settle(options: &Options) -> Result<Config> {
 
 impl Running {
     pub fn until_stopped(mut self) -> Result<()> {
+        // Heartbeats touch a few pages all over the binary. An older kernel maps 15 MB more for them, which it can take back.
+        let _page_by_page = stead_host::map_code_page_by_page();
         let down = loop {
             let event = self.runtime.block_on(async {
                 tokio::select! {

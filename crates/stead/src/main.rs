@@ -71,7 +71,7 @@ fn report(outcome: Result<()>) -> ExitCode {
         Ok(()) if !out::has_failed() => ExitCode::SUCCESS,
         Ok(()) => ExitCode::FAILURE,
         Err(error) => {
-            complain!("stead: {error:#}");
+            complain!("stead: {}", stead_host::error_text(&*error));
             ExitCode::FAILURE
         }
     }

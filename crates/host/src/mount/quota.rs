@@ -14,7 +14,7 @@ use std::sync::{Mutex, PoisonError};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
-use crate::network::fnv1a;
+use crate::fnv::fnv1a;
 use crate::{copy, record, sys};
 
 /// The inode of the root of every subvolume.

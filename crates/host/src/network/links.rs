@@ -23,8 +23,8 @@ use nlink::netlink::{Connection, Route};
 use stead_api::{Cidr, PodRanges};
 
 use super::config::{ID_LEN, NetworkConfig, NetworkError, PodNet, Use};
-use super::fnv1a;
 use super::ipam::Pool;
+use crate::fnv::fnv1a;
 
 mod dns;
 pub mod ipv6;

@@ -23,7 +23,7 @@ pub fn run(asked: &Backup, directory: &Path) -> Result<()> {
         begin += every;
         sleep(begin.saturating_duration_since(Instant::now()));
         if let Err(error) = write(asked, directory) {
-            complain!("stead: {error:#}");
+            complain!("stead: {}", stead_host::error_text(&*error));
         }
     }
     Ok(())

@@ -85,6 +85,8 @@ fn archives_load_by_every_way_and_tell_their_names() {
     cluster.sh("printf 'password: hunter2 %0600d' 0 > notes").ok();
     let damaged = cluster.stead("image load notes").fails();
     assert!(damaged.contains("notes is damaged, or no archive of images") && !damaged.contains("hunter2"), "{damaged}");
+    let missing = cluster.stead("image load ./missing.tar").fails();
+    assert_eq!(missing.matches("No such file").count(), 1, "{missing}");
 }
 
 #[test]

@@ -20,8 +20,8 @@ use stead_api::IpNet;
 use super::family::{EitherFamily, IPV4, IPV6, Layout, octets};
 use super::policy;
 use super::table::{AffinitySet, SharedKey, SharedSet, Step, chain_name};
+use crate::fnv::fnv1a;
 use crate::network::config::NetworkConfig;
-use crate::network::fnv1a;
 use crate::network::links::HOST_MAC;
 
 /// The maximum number of clients in a session affinity set. Further clients are balanced without affinity.

@@ -17,7 +17,7 @@ use stead_net::proxy::{Endpoint, PortId, ServicePort};
 use super::base::Base;
 use super::family::EitherFamily;
 use super::table::{AffinitySet, SharedKey, chain_name};
-use crate::network::fnv1a;
+use crate::fnv::fnv1a;
 
 /// The chains and set elements of one Service port.
 #[derive(Default)]
