@@ -7,14 +7,19 @@ use anyhow::{Context, Result};
 
 use crate::{cargo, packages, run};
 
+/// Builds the fully optimised binary and returns its path.
+pub fn release() -> Result<PathBuf> {
+    with_profile("release")
+}
+
 /// Builds the static binary and returns its path.
 ///
 /// The flag for static linking goes to the last crate alone, so that the others need no second build. The built-in image is the binary, which
 /// therefore must not need libraries.
-pub fn release() -> Result<PathBuf> {
+fn with_profile(profile: &str) -> Result<PathBuf> {
     packages::ensure(packages::BUILD)?;
     println!("building stead (a few minutes the first time)");
-    let binary = ["rustc", "--release", "--package", "stead", "--bin", "stead"];
+    let binary = ["rustc", "--profile", profile, "--package", "stead", "--bin", "stead"];
     let mut build = cargo(&binary);
     build.args(["--", "-C", "target-feature=+crt-static"]);
     if cfg!(target_arch = "x86_64") {
@@ -23,7 +28,7 @@ pub fn release() -> Result<PathBuf> {
         build.args(["-C", "link-arg=-Wl,-z,pack-relative-relocs,--icf=all"]);
     }
     run(&mut build)?;
-    Ok(target_dir()?.join("release/stead"))
+    Ok(target_dir()?.join(profile).join("stead"))
 }
 
 /// Builds and starts a cluster with the example.
@@ -32,8 +37,8 @@ pub fn try_it(flags: &[&str]) -> Result<()> {
     run(Command::new(binary).arg("try").args(flags))
 }
 
-pub fn install() -> Result<()> {
-    let binary = release()?;
+pub fn install(profile: &str) -> Result<()> {
+    let binary = with_profile(profile)?;
     // A rename, so that a running server keeps its file.
     std::fs::copy(&binary, "/usr/local/bin/.stead.new").context("write to /usr/local/bin; are you root?")?;
     std::fs::rename("/usr/local/bin/.stead.new", "/usr/local/bin/stead")?;

@@ -1,5 +1,6 @@
 //! `test` and `ci`: exactly what must pass.
 
+use std::panic::resume_unwind;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Instant;
@@ -11,40 +12,70 @@ use crate::{build, cargo, packages, page, run, tidy};
 /// Seeds of the simulator in every test run: what takes a few minutes on two cores. A night can have more: `stead-sim --seeds N`.
 const SEEDS: &str = "150";
 const SEEDS_OF_SERVERS: &str = "20000";
+const TESTS: [&str; 4] = ["test", "--workspace", "--quiet", "--no-fail-fast"];
+
+type Work<'a> = &'a (dyn Fn() -> Result<()> + Sync);
 
 /// Installs what the tests need and runs them all.
 pub fn test() -> Result<()> {
-    packages::ensure(packages::BUILD)?;
-    packages::ensure(packages::TEST)?;
-    page::install()?;
+    test_after(&page::install, &|| Ok(()))
+}
+
+/// All that continuous integration demands.
+pub fn ci() -> Result<()> {
+    step("formatting", || run(&mut cargo(&["fmt", "--all", "--check"])))?;
+    step("layers", tidy::run)?;
+    let downloads = || {
+        step("dashboard", page::check)?;
+        step("licences and dependencies", deny)
+    };
+    let lints = || {
+        let clippy = ["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"];
+        step("lints", || run(&mut cargo(&clippy)))?;
+        step("docs", || run(cargo(&["doc", "--workspace", "--no-deps", "--quiet"]).env("RUSTDOCFLAGS", "-D warnings")))
+    };
+    test_after(&downloads, &lints)
+}
+
+/// Installations, optimised builds and other builds go side by side, since each of them leaves processors idle.
+fn test_after(downloads: Work, lints: Work) -> Result<()> {
     if packages::which("kubectl").is_none() {
         bail!(
             "the tests drive the real kubectl (1.30 or later), which is not on this machine: install it and run again"
         );
     }
-    let binary = build::release()?;
-    step("tests", || run(cargo(&["test", "--workspace", "--quiet", "--no-fail-fast"]).env("STEAD_BINARY", &binary)))?;
-    step("simulator", || simulate(&["--seeds", SEEDS]))?;
-    step("simulator of several servers", || simulate(&["servers", "--seeds", SEEDS_OF_SERVERS]))
+    packages::ensure(packages::BUILD)?;
+    side_by_side(&[
+        &|| packages::ensure(packages::TEST).and_then(|()| downloads()),
+        &|| step("optimised builds", || build::release().and_then(|_| build_simulator()).map(drop)),
+        &|| lints().and_then(|()| step("build of the tests", || run(cargo(&TESTS).arg("--no-run")))),
+    ])?;
+    let (binary, simulator) = (build::release()?, build_simulator()?);
+    // It takes the processor time that the other tests leave while they wait.
+    let simulate = |flags: &[&str]| run(Command::new("nice").args(["-n", "19"]).arg(&simulator).args(flags));
+    side_by_side(&[&|| step("tests", || run(cargo(&TESTS).env("STEAD_BINARY", &binary))), &|| {
+        step("simulator", || simulate(&["--seeds", SEEDS]))?;
+        step("simulator of several servers", || simulate(&["servers", "--seeds", SEEDS_OF_SERVERS]))
+    }])
 }
 
-/// Runs the simulator. It is built beside the binary, for then both have the same features of their libraries, which are compiled once.
+/// Waits for all, and returns the first error.
+fn side_by_side(all: &[Work]) -> Result<()> {
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = all.iter().map(|work| scope.spawn(work)).collect();
+        threads.into_iter().try_for_each(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)))
+    })
+}
+
 pub fn simulate(flags: &[&str]) -> Result<()> {
+    run(Command::new(build_simulator()?).args(flags))
+}
+
+/// It is built beside the binary, for then both have the same features of their libraries, which are compiled once.
+fn build_simulator() -> Result<PathBuf> {
     let packages = ["--package", "stead", "--package", "stead-sim", "--bin", "stead-sim"];
     run(cargo(&["build", "--release", "--quiet"]).args(packages))?;
-    run(Command::new(build::target_dir()?.join("release/stead-sim")).args(flags))
-}
-
-/// All that continuous integration demands.
-pub fn ci() -> Result<()> {
-    packages::ensure(packages::BUILD)?;
-    step("formatting", || run(&mut cargo(&["fmt", "--all", "--check"])))?;
-    step("layers", tidy::run)?;
-    step("dashboard", page::check)?;
-    step("lints", || run(&mut cargo(&["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"])))?;
-    step("docs", || run(cargo(&["doc", "--workspace", "--no-deps", "--quiet"]).env("RUSTDOCFLAGS", "-D warnings")))?;
-    step("licences and dependencies", deny)?;
-    test()
+    Ok(build::target_dir()?.join("release/stead-sim"))
 }
 
 fn deny() -> Result<()> {
@@ -84,7 +115,7 @@ fn install_deny() -> Result<PathBuf> {
 fn step(name: &str, work: impl FnOnce() -> Result<()>) -> Result<()> {
     println!("== {name}");
     let begun = Instant::now();
-    work()?;
+    work().inspect_err(|_| println!("== {name}: failed"))?;
     println!("== {name}: passed in {} s", begun.elapsed().as_secs());
     Ok(())
 }

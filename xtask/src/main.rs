@@ -26,7 +26,7 @@ const HELP: &str = "\
 usage: cargo xtask COMMAND
   try [FLAGS]         build, start a cluster and bring up the example (flags are those of `stead try`)
   build               build target/release/stead, one static binary
-  install             build it and copy it to /usr/local/bin
+  install [--quick]   build it and copy it to /usr/local/bin; --quick optimises less
   package [FLAGS]     build it and make an archive, a Debian package and their checksums (see its --help)
   test                install what the tests need and run them all: unit, whole-system, simulator
   ci                  test, and formatting, lints, licences, docs and layers
@@ -60,7 +60,8 @@ fn dispatch() -> Result<()> {
     match words[..] {
         ["try", ref flags @ ..] => build::try_it(flags),
         ["build"] => build::release().map(|binary| println!("{}", binary.display())),
-        ["install"] => build::install(),
+        ["install"] => build::install("release"),
+        ["install", "--quick"] => build::install("quick"),
         ["package", "help" | "--help" | "-h"] => {
             print!("{}", package::USAGE);
             Ok(())
