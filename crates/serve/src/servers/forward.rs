@@ -28,7 +28,7 @@ use crate::plane_thread::{Forwarder, not_leading};
 /// How long a write waits for a leader.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(10);
-/// The answer of a leader that has just been replaced may still be on its way.
+/// The answer of a leader that has just been replaced may still be on its way, unless that leader is lost.
 const LAST_ANSWERS: Duration = Duration::from_millis(200);
 
 /// Whether only the leader can answer a request. The others are reads, or go to pods, nodes and extension servers.
@@ -123,7 +123,10 @@ impl Servers {
             let is_replaced = async { drop(session.wait_for(|seen| seen.term != term || seen.is_cut_off).await) };
             let answer = tokio::select! {
                 answer = &mut answer => answer,
-                () = is_replaced => timeout(LAST_ANSWERS, answer).await.map_err(|_| unknown("it no longer leads"))?,
+                () = is_replaced => {
+                    let wait = if *self.dead_term.borrow() == term { Duration::ZERO } else { LAST_ANSWERS };
+                    timeout(wait, answer).await.map_err(|_| unknown("it no longer leads"))?
+                }
             };
             match answer {
                 Ok(answer) if answer.status() == StatusCode::MISDIRECTED_REQUEST => {}

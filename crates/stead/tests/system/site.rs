@@ -46,8 +46,11 @@ impl Site {
         self.cluster.sh(&format!("on server stead up {}", self.cluster.flags())).ok();
     }
 
+    /// With `STEAD_NODE_BINARY`, machines join with another release than the server's.
     pub fn join(&self, machine: &str) -> String {
-        format!("on {machine} {} --node-name {machine} --data-dir {machine}", self.join_command)
+        let binary = std::env::var("STEAD_NODE_BINARY").unwrap_or_else(|_| "stead".into());
+        let command = self.join_command.replacen("stead", &binary, 1);
+        format!("on {machine} {command} --node-name {machine} --data-dir {machine}")
     }
 
     /// Sends a signal to the process of a data directory.
