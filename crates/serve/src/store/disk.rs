@@ -19,10 +19,10 @@ pub mod salvage;
 mod tests;
 mod witness;
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 use anyhow::{Context, Result, bail};
@@ -75,9 +75,11 @@ impl Disk {
         is_done(name::forget_unfinished(dir))?;
         let files = name::list(dir)?;
         // Asked of what was replaced and removed since, too: it is still in the files.
-        let mut is_current = true;
-        let mut replayed = replay::replay(dir, &files, &mut |key, stored| {
-            is_current &= encryption.as_ref().is_none_or(|encryption| encryption.writes_so(kind_of(key), stored));
+        let is_outdated = AtomicBool::new(false);
+        let mut replayed = replay::replay(dir, &files, &|key, stored| {
+            if encryption.as_ref().is_some_and(|encryption| !encryption.writes_so(kind_of(key), stored)) {
+                is_outdated.store(true, Ordering::Relaxed);
+            }
         })
         .map_err(advise_repair)?;
         let revision = replayed.revision;
@@ -101,7 +103,7 @@ impl Disk {
         let witness = Witness::open(dir, Claim { revision, log: log.start(), salt: log.salt(), cluster });
         let mut disk =
             Disk { dir: dir.to_owned(), encryption, log, witness, earlier_bytes, base_bytes, rebase: None, rebase_at };
-        if !is_current && is_writable {
+        if is_outdated.into_inner() && is_writable {
             disk.rewrite(revision, &records)?;
         }
         Ok((disk, Restored { revision, records }))
@@ -242,7 +244,10 @@ fn kind_of(key: &[u8]) -> &str {
 }
 
 /// The values as they are in memory.
-fn open_values(values: BTreeMap<Vec<u8>, Bytes>, encryption: Option<&Encryption>) -> Result<Vec<Record>> {
+fn open_values(
+    values: impl IntoIterator<Item = (Vec<u8>, Bytes)>,
+    encryption: Option<&Encryption>,
+) -> Result<Vec<Record>> {
     let mut previous = None;
     let open = |(key, stored): (Vec<u8>, Bytes)| {
         let named = key_after(previous.as_ref(), &key)?;

@@ -1,4 +1,4 @@
-//! Reads the store's files: the last base, then the logs after it, frame by frame.
+//! Reads the store's files: the last base and the logs after it, side by side and frame by frame.
 //!
 //! Guarantees: the result contains all batches up to some point, each completely. Only the end of the last log may be
 //! incomplete, because only there can an unacknowledged write have been interrupted. Every other inconsistency is an
@@ -7,14 +7,17 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, Read};
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use stead_api::Revision;
 use stead_store::durable::key_of_bytes;
 
-use super::format::{FRAME_BYTES, Frame, HEADER_BYTES, Header, Sort, records};
+use super::format::{FRAME_BYTES, Frame, HEADER_BYTES, Header, Put, Sort, records};
 use super::log::Tail;
 use super::name::{self, Files};
 
@@ -24,8 +27,8 @@ const READ_BYTES: usize = 256 << 10;
 #[derive(Default)]
 pub struct Replayed {
     pub revision: Revision,
-    /// By key, as they are stored.
-    pub values: BTreeMap<Vec<u8>, Bytes>,
+    /// In the order of their keys, as they are stored.
+    pub values: Vec<(Vec<u8>, Bytes)>,
     /// The length of the base; zero without one.
     pub base_bytes: u64,
     /// The length of the logs before the last.
@@ -34,57 +37,67 @@ pub struct Replayed {
     pub salts: Vec<(Revision, u64)>,
     /// The end of the last log. `None` if there is no log, and so no store.
     pub tail: Option<Tail>,
-    /// The length of all records so far, including replaced ones.
-    read_bytes: u64,
 }
 
 /// Called with every key and value in the files, including replaced ones.
-pub type Seen<'a> = &'a mut dyn FnMut(&[u8], &[u8]);
+pub type Seen<'a> = &'a (dyn Fn(&[u8], &[u8]) + Sync);
 
 /// Reads a store's directory.
 ///
 /// # Errors
 /// What is missing or damaged, with the key where it can be told.
 pub fn replay(dir: &Path, files: &Files, seen: Seen<'_>) -> Result<Replayed> {
-    let mut replayed = Replayed::default();
-    if let Some(base) = files.bases.last() {
-        replayed.read_base(&name::path(dir, Sort::Base, *base), seen)?;
-    }
-    let start = replayed.revision;
-    let logs: Vec<Revision> = files.logs.iter().copied().filter(|log| *log >= start).collect();
-    if logs.first() != Some(&start) && (!logs.is_empty() || !files.bases.is_empty()) {
-        bail!("{} is missing", name::path(dir, Sort::Log, start).display());
-    }
-    for (nth, log) in logs.iter().enumerate() {
-        let path = name::path(dir, Sort::Log, *log);
-        if *log != replayed.revision {
-            bail!("between revisions {} and {log} a log is missing before {}", replayed.revision, path.display());
-        }
-        replayed.earlier_bytes += replayed.tail.take().map_or(0, |tail| tail.length);
-        replayed.read_log(path, nth + 1 == logs.len(), seen)?;
-    }
+    let values = &Values { by_key: Mutex::default(), read_bytes: AtomicU64::new(0), seen };
+    let base = files.bases.last().map(|base| name::path(dir, Sort::Base, *base));
+    let reader = base.as_ref().map(|path| Reader::open(path, Sort::Base)).transpose()?;
+    let revision = reader.as_ref().map_or(0, |reader| reader.header.revision);
+    let mut replayed = Replayed { revision, ..Replayed::default() };
+    std::thread::scope(|scope| {
+        let base = base.zip(reader).map(|(path, reader)| scope.spawn(move || read_base(&path, reader, values)));
+        let logs = replayed.read_logs(dir, files, values);
+        replayed.base_bytes = base.map_or(Ok(0), |base| base.join().unwrap_or_else(|panic| resume_unwind(panic)))?;
+        logs
+    })?;
+    let by_key = std::mem::take(&mut *values.by_key.lock().unwrap_or_else(PoisonError::into_inner));
+    replayed.values = by_key.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
     Ok(replayed)
 }
 
-impl Replayed {
-    fn read_base(&mut self, path: &Path, seen: Seen<'_>) -> Result<()> {
-        let mut reader = Reader::open(path, Sort::Base)?;
-        self.revision = reader.header.revision;
-        loop {
-            let frame = reader.next()?.map_err(|damage| damage.error(path))?;
-            if frame.after != self.values.len() as u64 || frame.revision != self.revision {
-                bail!("{} is damaged: its parts do not belong together", path.display());
-            }
-            if frame.records == 0 && reader.left == 0 {
-                break;
-            }
-            self.fold(&reader, &frame, seen).map_err(|damage| damage.error(path))?;
+/// Returns the length of the file.
+fn read_base(path: &Path, mut reader: Reader, values: &Values) -> Result<u64> {
+    let mut count = 0;
+    loop {
+        let frame = reader.next()?.map_err(|damage| damage.error(path))?;
+        if frame.after != count || frame.revision != reader.header.revision {
+            bail!("{} is damaged: its parts do not belong together", path.display());
         }
-        self.base_bytes = reader.at;
+        if frame.records == 0 && reader.left == 0 {
+            return Ok(reader.at);
+        }
+        values.fold(Sort::Base, &reader, &frame).map_err(|damage| damage.error(path))?;
+        count += u64::from(frame.records);
+    }
+}
+
+impl Replayed {
+    fn read_logs(&mut self, dir: &Path, files: &Files, values: &Values) -> Result<()> {
+        let start = self.revision;
+        let logs: Vec<Revision> = files.logs.iter().copied().filter(|log| *log >= start).collect();
+        if logs.first() != Some(&start) && (!logs.is_empty() || !files.bases.is_empty()) {
+            bail!("{} is missing", name::path(dir, Sort::Log, start).display());
+        }
+        for (nth, log) in logs.iter().enumerate() {
+            let path = name::path(dir, Sort::Log, *log);
+            if *log != self.revision {
+                bail!("between revisions {} and {log} a log is missing before {}", self.revision, path.display());
+            }
+            self.earlier_bytes += self.tail.take().map_or(0, |tail| tail.length);
+            self.read_log(path, nth + 1 == logs.len(), values)?;
+        }
         Ok(())
     }
 
-    fn read_log(&mut self, path: PathBuf, is_last: bool, seen: Seen<'_>) -> Result<()> {
+    fn read_log(&mut self, path: PathBuf, is_last: bool, values: &Values) -> Result<()> {
         let mut reader = Reader::open(&path, Sort::Log)?;
         let (salt, start) = (reader.header.salt, reader.header.revision);
         if start != self.revision {
@@ -102,7 +115,7 @@ impl Replayed {
                         self.revision
                     )
                 }
-                Ok(frame) => self.fold(&reader, &frame, seen).map(|()| frame),
+                Ok(frame) => values.fold(Sort::Log, &reader, &frame).map(|()| frame),
                 Err(damage) => Err(damage),
             };
             match whole {
@@ -116,18 +129,32 @@ impl Replayed {
         self.tail = Some(Tail { path, salt, start, revision: self.revision, length });
         Ok(())
     }
+}
 
-    fn fold(&mut self, reader: &Reader, frame: &Frame, seen: Seen<'_>) -> Result<(), Damage> {
+/// What the threads have read so far.
+struct Values<'a> {
+    /// `None`: a log has removed the key, so the base must not add it.
+    by_key: Mutex<BTreeMap<Vec<u8>, Option<Bytes>>>,
+    read_bytes: AtomicU64,
+    seen: Seen<'a>,
+}
+
+impl Values<'_> {
+    /// Adds the records of a frame. Those of a log replace others, and those of the base never do.
+    fn fold(&self, sort: Sort, reader: &Reader, frame: &Frame) -> Result<(), Damage> {
         let puts = records(reader.header.salt, frame, &reader.bytes).map_err(|key| Damage { key })?;
-        self.read_bytes += frame.bytes;
-        stead_host::adapt_page_size(self.read_bytes);
-        for (key, value) in puts {
-            let Some(value) = value else {
-                self.values.remove(key);
-                continue;
-            };
-            seen(key, value);
-            self.values.insert(key.to_vec(), Bytes::copy_from_slice(value));
+        stead_host::adapt_page_size(self.read_bytes.fetch_add(frame.bytes, Ordering::Relaxed));
+        // Copying takes most of the time, and needs no lock.
+        let copy = |(key, value): Put| {
+            (key.to_vec(), value.inspect(|value| (self.seen)(key, value)).map(Bytes::copy_from_slice))
+        };
+        let copies: Vec<_> = puts.into_iter().map(copy).collect();
+        let mut by_key = self.by_key.lock().unwrap_or_else(PoisonError::into_inner);
+        for (key, value) in copies {
+            match sort {
+                Sort::Log => drop(by_key.insert(key, value)),
+                Sort::Base => _ = by_key.entry(key).or_insert(value),
+            }
         }
         Ok(())
     }

@@ -36,7 +36,7 @@ pub struct Salvaged {
 pub(crate) fn read(dir: &Path, encryption: Option<&Encryption>) -> Result<Option<Salvaged>> {
     let (files, witnessed) = (name::list(dir)?, Witness::revision(dir));
     ensure!(!files.logs.is_empty() || !files.bases.is_empty(), "{} is empty: restore a backup", dir.display());
-    if replay::replay(dir, &files, &mut |_, _| ()).is_ok_and(|replayed| replayed.revision >= witnessed) {
+    if replay::replay(dir, &files, &|_, _| ()).is_ok_and(|replayed| replayed.revision >= witnessed) {
         return Ok(None);
     }
     let mut scan = Scan::default();

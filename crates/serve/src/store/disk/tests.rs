@@ -336,6 +336,14 @@ fn many_objects_make_a_base_of_many_frames() {
     let (revision, found) = place.contents().unwrap();
     assert_eq!((revision, found.len()), (1000, 1000));
     assert_eq!(found[999].0, "pods/d/p0999");
+
+    // This log is read long before the end of the base, and still has the last word.
+    let (mut disk, _) = place.open().unwrap();
+    disk.commit(1003, &[write("p0000", None), write("p0998", Some("new")), write("p0999", None)]).unwrap();
+    drop(disk);
+    let (revision, found) = place.contents().unwrap();
+    assert_eq!((revision, found.len(), &*found[0].0), (1003, 998, "pods/d/p0001"));
+    assert_eq!(found[997..], pods(&[("p0998", "new")]));
 }
 
 /// A log holds what was there before; a key that is given later is for that, too.
