@@ -1,7 +1,7 @@
 //! `test` and `ci`: exactly what must pass.
 
 use std::panic::resume_unwind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
@@ -51,12 +51,23 @@ fn test_after(downloads: Work, lints: Work) -> Result<()> {
         &|| lints().and_then(|()| step("build of the tests", || run(cargo(&TESTS).arg("--no-run")))),
     ])?;
     let (binary, simulator) = (build::release()?, build_simulator()?);
-    // It takes the processor time that the other tests leave while they wait.
-    let simulate = |flags: &[&str]| run(Command::new("nice").args(["-n", "19"]).arg(&simulator).args(flags));
-    side_by_side(&[&|| step("tests", || run(cargo(&TESTS).env("STEAD_BINARY", &binary))), &|| {
+    let simulate = |flags: &[&str]| run(in_idle_time(&simulator).args(flags));
+    let simulations = || {
         step("simulator", || simulate(&["--seeds", SEEDS]))?;
         step("simulator of several servers", || simulate(&["servers", "--seeds", SEEDS_OF_SERVERS]))
-    }])
+    };
+    side_by_side(&[&|| step("tests", || run(cargo(&TESTS).env("STEAD_BINARY", &binary))), &simulations])
+}
+
+/// A program that gets only the processor time which the other tests leave while they wait.
+///
+/// The kernel may share time equally among sessions whatever their processes' priority, and each server of a test has one. So the program
+/// gets a session with a priority of its own. Ctrl-C does not reach that, so it ends with its parent.
+fn in_idle_time(program: &Path) -> Command {
+    let script = r#"[ ! -w /proc/self/autogroup ] || echo 19 > /proc/self/autogroup; exec nice -n 19 "$0" "$@""#;
+    let mut command = Command::new("setsid");
+    command.args(["setpriv", "--pdeathsig", "KILL", "sh", "-c", script]).arg(program);
+    command
 }
 
 /// Waits for all, and returns the first error.

@@ -35,7 +35,7 @@ pub use admission_output::{AdmissionOutput, AuditAnnotations};
 pub use architecture::ARCHITECTURE;
 pub use cached_bytes::limit_cached_bytes;
 pub use cidr::{BadCidr, Cidr};
-pub use digest::digest;
+pub use digest::{digest, fnv1a, mix};
 pub use dual_stack::{IpFamily, PodRanges, address_number};
 pub use ipnet::{IpNet, Ipv6Net};
 pub use media_type::{Format, MediaType};

@@ -1,6 +1,6 @@
 //! Validates object names, label keys and label values, with the messages of Kubernetes.
 //!
-//! Each function returns one message per violation and none for a valid name; the caller adds the field path.
+//! Each check returns one message per violation and none for a valid name; the caller adds the field path.
 
 const LABEL_1123: &str = "[a-z0-9]([-a-z0-9]*[a-z0-9])?";
 const LABEL_1035: &str = "[a-z]([-a-z0-9]*[a-z0-9])?";
@@ -143,6 +143,17 @@ pub fn label_value(text: &str) -> Vec<String> {
         ));
     }
     messages
+}
+
+/// The text of a version 4 UUID that is made of two random numbers.
+pub fn uuid(high: u64, low: u64) -> String {
+    let (version, variant) = (0x4000 | high & 0xfff, 0x8000 | low >> 48 & 0x3fff);
+    format!(
+        "{:08x}-{:04x}-{version:04x}-{variant:04x}-{:012x}",
+        high >> 32,
+        high >> 16 & 0xffff,
+        low & 0xffff_ffff_ffff
+    )
 }
 
 #[cfg(test)]

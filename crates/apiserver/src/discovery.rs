@@ -13,12 +13,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use stead_api::{Request, Status};
+use stead_api::{Request, Status, fnv1a};
 use stead_json::{Value, json};
 use stead_kinds::{Kind, Registry, Subresource, Verbs};
 
 use crate::codec::accept::{aggregated_version, choose};
-use crate::discovery::version::{fnv64, version};
+use crate::discovery::version::version;
 use crate::reply::Body;
 use crate::{Head, Reply};
 
@@ -94,7 +94,7 @@ fn aggregated_type(accept: &str) -> Option<&'static str> {
 
 fn document(content_type: &'static str, value: Value) -> Reply {
     let bytes: Bytes = value.to_string().into();
-    let etag = Some(format!("\"{:016X}\"", fnv64(&bytes)));
+    let etag = Some(format!("\"{:016X}\"", fnv1a(&bytes)));
     Reply::Body(Body { content_type: content_type.into(), etag, ..Body::json(200, bytes) })
 }
 

@@ -40,6 +40,7 @@ pub use bootstrap::{Bootstrap, DELEGATION, FRONT_PROXY, bootstrap, tell_authorit
 pub use codec::accept::{error_form, negotiate};
 pub use codec::body::{Decoded, decode_body};
 pub use codec::present::{present, present_failure, takes_long};
+pub use condition::put_condition;
 pub use context::{Cluster, Context, Head, Ids};
 pub use custom::definition::may_have_its_names;
 pub use custom::{follow_definitions, registry_of};

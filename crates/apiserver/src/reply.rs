@@ -246,7 +246,7 @@ impl Reply {
         reply
     }
 
-    pub(crate) fn with_remarks(self, admission_output: AdmissionOutput) -> Reply {
+    pub(crate) fn with_admission_output(self, admission_output: AdmissionOutput) -> Reply {
         let is_open = matches!(self, Reply::Call(_));
         let reply = self.with_warnings(admission_output.warnings);
         if is_open || admission_output.annotations.is_empty() {

@@ -39,8 +39,8 @@ const GENERATED_NAME_TRIES_MAX: usize = 8;
 pub(crate) fn serve(ctx: &mut Context, request: &Request) -> Result<Reply, Vec<ReviewRequest>> {
     let mut admission_output = AdmissionOutput::about(request);
     match change(ctx, request, &mut admission_output) {
-        Ok(reply) => Ok(reply.with_remarks(admission_output)),
-        Err(WriteError::Refused(status)) => Ok(Reply::failure(status).with_remarks(admission_output)),
+        Ok(reply) => Ok(reply.with_admission_output(admission_output)),
+        Err(WriteError::Refused(status)) => Ok(Reply::failure(status).with_admission_output(admission_output)),
         Err(WriteError::Asks(questions)) => Err(questions),
     }
 }

@@ -1,3 +1,5 @@
+//! Tests of compiling and evaluating expressions.
+
 use stead_api::schema::Schema;
 use stead_json::{Value as Json, json};
 

@@ -11,24 +11,18 @@ use k8s_openapi::api::core::v1::Event as RecordedEvent;
 use stead_api::Object;
 use stead_json::{Value, json};
 use stead_kinds::Registry;
+use stead_kinds::event::record::{NewEvent, SpamFilter, reference};
 
 use crate::facts;
 use crate::names::EVENT;
 use crate::plan::{Note, View};
 
-const BURST_MAX: i64 = 25;
-const REFILL_SECONDS: i64 = 300;
 /// The most budgets to keep. The fullest ones are dropped first.
 const BUDGETS_MAX: usize = 4096;
 
 #[derive(Default)]
 pub struct Recorder {
-    budgets: BTreeMap<(&'static str, String), Budget>,
-}
-
-struct Budget {
-    left: i64,
-    refilled: Timestamp,
+    budgets: BTreeMap<(&'static str, String), SpamFilter>,
 }
 
 /// The write that records a note.
@@ -54,22 +48,12 @@ impl Recorder {
 
     fn may_write(&mut self, source: &'static str, uid: &str, now: Timestamp) -> bool {
         if self.budgets.len() >= BUDGETS_MAX {
-            self.budgets.retain(|_, b| facts::after(b.refilled, REFILL_SECONDS) > now && b.left < BURST_MAX - 5);
+            self.budgets.retain(|_, budget| budget.is_busy(now));
         }
         if self.budgets.len() >= BUDGETS_MAX {
             self.budgets.clear();
         }
-        let budget = self.budgets.entry((source, uid.to_owned())).or_insert(Budget { left: BURST_MAX, refilled: now });
-        let refills = now.duration_since(budget.refilled).as_secs() / REFILL_SECONDS;
-        if refills > 0 {
-            budget.left = (budget.left + refills).min(BURST_MAX);
-            budget.refilled = now;
-        }
-        if budget.left == 0 {
-            return false;
-        }
-        budget.left -= 1;
-        true
+        self.budgets.entry((source, uid.to_owned())).or_insert(SpamFilter::new(now)).allows(now)
     }
 }
 
@@ -85,32 +69,9 @@ fn similar<'a>(view: &View<'a>, source: &str, note: &Note, about: &Object) -> Op
 }
 
 fn new_event(registry: &Registry, source: &'static str, note: &Note, about: &Object, now: Timestamp, id: u64) -> Value {
-    let kind = registry.stored(about.key.kind);
-    let namespace = if about.key.namespace.is_empty() { "default" } else { &*about.key.namespace };
-    let name: String = about.key.name.chars().take(236).collect();
-    let mut involved = json!({
-        "kind": kind.map(|k| k.kind).unwrap_or_default(),
-        "name": &*about.key.name,
-        "uid": about.meta.uid,
-        "apiVersion": kind.map(|k| k.api_version()).unwrap_or_default(),
-        "resourceVersion": about.revision().to_string(),
-    });
-    if !about.key.namespace.is_empty() {
-        involved["namespace"] = json!(&*about.key.namespace);
-    }
-    json!({
-        "apiVersion": "v1",
-        "kind": "Event",
-        "metadata": {"name": format!("{name}.{id:016x}"), "namespace": namespace},
-        "involvedObject": involved,
-        "reason": note.reason,
-        "message": note.message,
-        "source": {"component": source},
-        "firstTimestamp": facts::time(now),
-        "lastTimestamp": facts::time(now),
-        "count": 1,
-        "type": note.r#type.name(),
-        "reportingComponent": source,
-        "reportingInstance": "",
-    })
+    let (api_version, kind) = registry.stored(about.key.kind).map(|of| (of.api_version(), of.kind)).unwrap_or_default();
+    let mut involved = reference((&api_version, kind), &about.key.namespace, &about.key.name, &about.meta.uid);
+    involved["resourceVersion"] = json!(about.revision().to_string());
+    let (r#type, reason, message) = (note.r#type.name(), note.reason, &note.message);
+    NewEvent { about: involved, r#type, reason, message, component: source, host: "" }.body(id, now)
 }

@@ -5,7 +5,7 @@ use stead_json::{Value, json};
 
 /// A time as `metav1.Time` prints it: whole seconds.
 pub fn time(at: Timestamp) -> Value {
-    json!(whole_seconds(at).to_string())
+    json!(stead_api::time::rfc3339(at))
 }
 
 pub fn whole_seconds(at: Timestamp) -> Timestamp {
@@ -14,19 +14,13 @@ pub fn whole_seconds(at: Timestamp) -> Timestamp {
 
 /// Sets a condition, and keeps `lastTransitionTime` if its status is unchanged. Returns whether anything has changed.
 pub fn set_condition(conditions: &mut Vec<Value>, new: Value) -> bool {
-    let Some(old) = conditions.iter_mut().find(|c| c["type"] == new["type"]) else {
-        conditions.push(new);
-        return true;
-    };
-    let mut new = new;
-    if old["status"] == new["status"] && !old["lastTransitionTime"].is_null() {
-        new["lastTransitionTime"] = old["lastTransitionTime"].clone();
+    let old = conditions.iter().find(|old| old["type"] == new["type"]);
+    let is_changed =
+        old.is_none_or(|old| ["status", "reason", "message"].iter().any(|field| old[*field] != new[*field]));
+    if is_changed {
+        stead_apiserver::put_condition(conditions, new);
     }
-    let same = ["status", "reason", "message"].iter().all(|f| old[*f] == new[*f]);
-    if !same {
-        *old = new;
-    }
-    !same
+    is_changed
 }
 
 /// A value as a list, empty if it is absent.

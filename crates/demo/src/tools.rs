@@ -33,8 +33,7 @@ pub fn request(method: &str, url: &str, body: &str) -> Result<()> {
 /// Prints which of N shards a key belongs to: its FNV-1a hash modulo N.
 pub fn shard(key: &str, shards: &str) -> Result<()> {
     let shards: u64 = shards.parse().ok().filter(|n| *n > 0).context("the number of shards must be above zero")?;
-    let hash = key.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |h, b| (h ^ u64::from(b)).wrapping_mul(0x0100_0000_01b3));
-    say!("{}", hash % shards);
+    say!("{}", stead_api::fnv1a(key.as_bytes()) % shards);
     Ok(())
 }
 

@@ -17,7 +17,6 @@ mod error_text;
 pub mod fence;
 #[cfg(test)]
 mod fixture;
-mod fnv;
 mod grpc;
 mod host;
 mod huge_pages;

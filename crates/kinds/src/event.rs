@@ -1,6 +1,8 @@
 //! Event: stored as core/v1, also served as events.k8s.io/v1, where fields have other names and validation is
 //! stricter.
 
+pub mod record;
+
 use std::any::Any;
 
 use jiff::Timestamp;

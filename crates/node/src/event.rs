@@ -11,11 +11,10 @@ use stead_api::digest;
 use stead_api::request::{PatchType, Resource, Verb};
 use stead_api::time::rfc3339;
 use stead_json::{Value, json};
+use stead_kinds::event::record::{self, NewEvent, SpamFilter};
 
 /// How many Events are remembered for counting.
 const REMEMBERED_MAX: usize = 4096;
-const BURST: u32 = 25;
-const REFILL: SignedDuration = SignedDuration::from_secs(300);
 /// A repetition after this time becomes a new object.
 const REPEAT_WITHIN: SignedDuration = SignedDuration::from_secs(3600);
 
@@ -81,8 +80,8 @@ pub struct Recorder {
     recorded: BTreeMap<u64, Recorded>,
     /// Those digests, oldest first, each with that of its object's uid.
     order: VecDeque<(u64, u64)>,
-    /// The rate limit of each object, by the digest of its uid: tokens left, and when they were last refilled.
-    budgets: BTreeMap<u64, (u32, Timestamp)>,
+    /// The rate limit of each object, by the digest of its uid.
+    budgets: BTreeMap<u64, SpamFilter>,
     sequence: u64,
 }
 
@@ -98,24 +97,23 @@ impl Recorder {
         event: &Event,
         now: Timestamp,
     ) -> Option<(Verb, Resource, Value)> {
-        if !self.take_token(&object_ref.uid, now) {
+        if !self.budgets.entry(digest(&object_ref.uid)).or_insert(SpamFilter::new(now)).allows(now) {
             return None;
         }
         let namespace = if object_ref.namespace.is_empty() { "default" } else { &object_ref.namespace }.to_owned();
         let key =
             EventKey { object_ref, r#type: event.r#type, reason: event.reason.clone(), message: event.message.clone() };
         let mut resource = Resource { version: "v1".into(), plural: "events".into(), namespace, ..Resource::default() };
-        let name = |unique: u64| format!("{}.{unique:016x}", key.object_ref.name);
         if let Some(known) = self.recorded.get_mut(&digest(&key)).filter(|t| now < t.last + REPEAT_WITHIN) {
             known.count += 1;
             known.last = now;
-            resource.name = name(known.unique);
+            resource.name = record::name(&key.object_ref.name, known.unique);
             let body = json!({"count": known.count, "lastTimestamp": rfc3339(now)});
             return Some((Verb::Patch(PatchType::Merge), resource, body));
         }
         self.sequence += 1;
         let unique = now.as_nanosecond().unsigned_abs() as u64 ^ (self.sequence << 52);
-        let body = body(&self.node, &key, &name(unique), &resource.namespace, now);
+        let body = body(&self.node, &key, unique, now);
         self.remember(&key, Recorded { unique, count: 1, last: now });
         Some((Verb::Create, resource, body))
     }
@@ -137,50 +135,17 @@ impl Recorder {
             }
         }
     }
-
-    fn take_token(&mut self, uid: &str, now: Timestamp) -> bool {
-        let (left, since) = self.budgets.entry(digest(uid)).or_insert((BURST, now));
-        let earned = (now.duration_since(*since).as_secs() / REFILL.as_secs()).max(0) as u32;
-        if earned > 0 {
-            *left = left.saturating_add(earned).min(BURST);
-            *since = now;
-        }
-        match left.checked_sub(1) {
-            Some(rest) => {
-                *left = rest;
-                true
-            }
-            None => false,
-        }
-    }
 }
 
-fn body(node: &str, key: &EventKey, name: &str, namespace: &str, now: Timestamp) -> Value {
-    let object_ref = &key.object_ref;
-    let api_version = if object_ref.kind == "VolumeSnapshot" { "snapshot.storage.k8s.io/v1" } else { "v1" };
-    let mut involved =
-        json!({"kind": object_ref.kind, "name": object_ref.name, "uid": object_ref.uid, "apiVersion": api_version});
-    if !object_ref.namespace.is_empty() {
-        involved["namespace"] = json!(object_ref.namespace);
+fn body(node: &str, key: &EventKey, unique: u64, now: Timestamp) -> Value {
+    let InvolvedObject { kind, namespace, name, uid, field_path } = &key.object_ref;
+    let api_version = if *kind == "VolumeSnapshot" { "snapshot.storage.k8s.io/v1" } else { "v1" };
+    let mut about = record::reference((api_version, kind), namespace, name, uid);
+    if let Some(path) = field_path {
+        about["fieldPath"] = json!(path);
     }
-    if let Some(path) = &object_ref.field_path {
-        involved["fieldPath"] = json!(path);
-    }
-    json!({
-        "apiVersion": "v1",
-        "kind": "Event",
-        "metadata": {"name": name, "namespace": namespace},
-        "involvedObject": involved,
-        "reason": key.reason,
-        "message": key.message,
-        "source": {"component": "kubelet", "host": node},
-        "firstTimestamp": rfc3339(now),
-        "lastTimestamp": rfc3339(now),
-        "count": 1,
-        "type": key.r#type,
-        "reportingComponent": "kubelet",
-        "reportingInstance": node,
-    })
+    let EventKey { r#type, reason, message, .. } = key;
+    NewEvent { about, r#type, reason, message, component: "kubelet", host: node }.body(unique, now)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@
 //! stopped before their pods are replaced.
 
 pub mod agent_thread;
-mod events;
+pub(crate) mod events;
 pub mod fake;
 pub mod group_snapshots;
 mod health_checks;

@@ -18,14 +18,12 @@ pub struct Trace {
 
 impl Trace {
     pub fn starting_at(start: Timestamp) -> Trace {
-        Trace { start, last: VecDeque::new(), hash: 0xcbf2_9ce4_8422_2325, count: 0, is_loud: false }
+        Trace { start, last: VecDeque::new(), hash: 0, count: 0, is_loud: false }
     }
 
     pub fn say(&mut self, now: Timestamp, text: &str) {
         let line = format!("{:>12.6}s  {text}", now.duration_since(self.start).as_secs_f64());
-        for byte in line.as_bytes() {
-            self.hash = (self.hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-        }
+        self.hash = stead_api::digest((self.hash, &line));
         self.count += 1;
         if self.is_loud {
             println!("{line}");

@@ -113,8 +113,8 @@ fn one(field: &Field, wire: Wire, before: Value, depth: usize) -> Result<Value, 
         (Type::Message(inner), wire) => nested(inner, blob(name, wire)?, before, depth)?,
         (Type::Quantity, wire) => quantity(name, blob(name, wire)?)?,
         (Type::IntOrString, wire) => int_or_string(name, blob(name, wire)?)?,
-        (Type::Time, wire) => time(name, blob(name, wire)?, "%Y-%m-%dT%H:%M:%SZ")?,
-        (Type::MicroTime, wire) => time(name, blob(name, wire)?, "%Y-%m-%dT%H:%M:%S.%6fZ")?,
+        (Type::Time, wire) => time(name, blob(name, wire)?, crate::time::rfc3339)?,
+        (Type::MicroTime, wire) => time(name, blob(name, wire)?, crate::time::rfc3339_micro)?,
         (Type::Json, wire) => json(name, blob(name, wire)?, depth)?,
         (Type::SchemaOrArray | Type::SchemaOrBool | Type::SchemaOrStrings, wire) => {
             schema_or(field.of, name, blob(name, wire)?, depth)?
@@ -196,7 +196,7 @@ fn int_or_string(field: &str, bytes: &[u8]) -> Result<Value, DecodeError> {
     Ok(if is_string { Value::from(text) } else { Value::from(int) })
 }
 
-fn time(field: &str, bytes: &[u8], form: &str) -> Result<Value, DecodeError> {
+fn time(field: &str, bytes: &[u8], print: fn(Timestamp) -> String) -> Result<Value, DecodeError> {
     if bytes.is_empty() {
         return Ok(Value::Null);
     }
@@ -213,7 +213,7 @@ fn time(field: &str, bytes: &[u8], form: &str) -> Result<Value, DecodeError> {
     // RFC 3339 has no years before 0.
     let is_written = seconds >= YEAR_0_SECONDS && (0..1_000_000_000).contains(&nanos);
     let moment = Timestamp::new(seconds, nanos).ok().filter(|_| is_written).ok_or_else(|| invalid(field, "time"))?;
-    Ok(Value::from(moment.strftime(form).to_string()))
+    Ok(Value::from(print(moment)))
 }
 
 /// The bytes of field 1, as JSON.

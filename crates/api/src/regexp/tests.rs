@@ -1,3 +1,5 @@
+//! Tests of regular expressions.
+
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;

@@ -15,12 +15,12 @@ mod schemas;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use stead_api::{Request, Status};
+use stead_api::{Request, Status, fnv1a};
 use stead_json::{Map, Value, json};
 use stead_kinds::{Kind, Registry, SchemaRef};
 
 use crate::codec::accept::best;
-use crate::discovery::version::{fnv64, version};
+use crate::discovery::version::version;
 use crate::reply::Body;
 use crate::{Head, Reply};
 use paths::base_path;
@@ -72,7 +72,7 @@ pub(crate) fn v2_with(head: &Head, request: &Request, others: &[(String, &Value)
                 into.entry(name.clone()).or_insert_with(|| value.clone());
             }
         }
-        hash = format!("{:016X}", fnv64(format!("{hash}{other}").as_bytes()));
+        hash = format!("{:016X}", fnv1a(format!("{hash}{other}").as_bytes()));
     }
     in_form(request, (V2_TYPES, gnostic::encode), all, hash)
 }
@@ -133,11 +133,11 @@ static PRINTER: &[&str] = &[
 fn seed() -> u64 {
     static SEED: OnceLock<u64> = OnceLock::new();
     *SEED.get_or_init(|| {
-        let parts = PRINTER.iter().map(|text| fnv64(text.as_bytes()));
+        let parts = PRINTER.iter().map(|text| fnv1a(text.as_bytes()));
         let facts = [stead_api::schema::facts().as_bytes(), descriptions::PACKED].into_iter();
-        let facts = facts.chain(stead_kinds::shipped::SCHEMAS).map(fnv64);
+        let facts = facts.chain(stead_kinds::shipped::SCHEMAS).map(fnv1a);
         let all: Vec<u8> = parts.chain(facts).flat_map(u64::to_be_bytes).collect();
-        fnv64(&all)
+        fnv1a(&all)
     })
 }
 
@@ -154,7 +154,7 @@ fn hash(registry: &Registry, kinds: &[&Kind]) -> String {
             text.extend(registry.custom_schema(kind).map(|schema| schema.to_string()));
         }
     }
-    format!("{:016X}", fnv64(text.as_bytes()))
+    format!("{:016X}", fnv1a(text.as_bytes()))
 }
 
 fn hash_of_all(registry: &Registry) -> String {

@@ -1,11 +1,6 @@
-//! The document of `/version`, and the hash function for the ETags of documents.
+//! The document of `/version`.
 
 use stead_json::{Value, json};
-
-/// FNV-1a.
-pub(crate) fn fnv64(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
-}
 
 /// The document of `/version`.
 pub(crate) fn version() -> Value {

@@ -139,15 +139,7 @@ impl FlowSchema {
 
 /// FNV-1a, and a last mixing so that every bit counts.
 fn mixed(parts: &[&[u8]]) -> u64 {
-    let mut hash = 0xcbf2_9ce4_8422_2325_u64;
-    for part in parts {
-        for byte in part.iter().chain(&[0xff]) {
-            hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
-        }
-    }
-    hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    hash ^ (hash >> 31)
+    stead_api::mix(stead_api::fnv1a(parts.iter().flat_map(|part| part.iter().chain(&[0xff]))))
 }
 
 /// The part of the object that is needed here. The rest need not stay decoded.

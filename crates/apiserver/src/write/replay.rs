@@ -64,7 +64,7 @@ pub(crate) fn read(head: &Head, now: Timestamp, request: &Request) -> Reply {
     }
     let mut admission_output = AdmissionOutput::about(request);
     let reply = read::serve(head, now, request, &mut admission_output);
-    reply.unwrap_or_else(|error| reply_to(error, now, request)).with_remarks(admission_output)
+    reply.unwrap_or_else(|error| reply_to(error, now, request)).with_admission_output(admission_output)
 }
 
 /// Authorization and admission of a connection that `serve_read` does not handle. Returns a rejection, webhook calls,

@@ -1,3 +1,5 @@
+//! Tests of the controllers of certificate requests.
+
 use expect_test::{Expect, expect};
 use stead_api::Key;
 

@@ -1,3 +1,5 @@
+//! Tests of the Deployment controller.
+
 use expect_test::{Expect, expect};
 
 use super::*;

@@ -1,3 +1,5 @@
+//! Tests of the status of Gateways and routes.
+
 use expect_test::{Expect, expect};
 
 use super::*;

@@ -1,3 +1,5 @@
+//! Tests of the autoscaler.
+
 use expect_test::{Expect, expect};
 use jiff::SignedDuration;
 use stead_json::{Value, json};

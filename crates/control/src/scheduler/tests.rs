@@ -1,3 +1,5 @@
+//! Tests of the scheduler.
+
 use expect_test::{Expect, expect};
 
 use super::*;

@@ -1,3 +1,5 @@
+//! Tests of the StatefulSet controller.
+
 use expect_test::{Expect, expect};
 use stead_json::{Value, json};
 

@@ -1,3 +1,5 @@
+//! Tests of the volume controllers.
+
 use expect_test::{Expect, expect};
 
 use super::*;

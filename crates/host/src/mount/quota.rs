@@ -14,7 +14,6 @@ use std::sync::{Mutex, PoisonError};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
-use crate::fnv::fnv1a;
 use crate::{copy, record, sys};
 
 /// The inode of the root of every subvolume.
@@ -96,7 +95,7 @@ fn own_project(directory: &Path) -> Option<u32> {
 
 /// An id without files and limits. The search begins at a hash of the name, so that clusters on one file system do not race for an id.
 fn free_project(file_system: &File, directory: &Path) -> io::Result<u32> {
-    let hash = fnv1a(directory.as_os_str().as_bytes()) as u32;
+    let hash = stead_api::fnv1a(directory.as_os_str().as_bytes()) as u32;
     for project in FIRST_PROJECT + hash % FIRST_PROJECT..u32::MAX {
         if !sys::is_project_used(file_system.as_fd(), project)? {
             return Ok(project);

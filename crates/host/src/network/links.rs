@@ -24,7 +24,6 @@ use stead_api::{Cidr, PodRanges};
 
 use super::config::{ID_LEN, NetworkConfig, NetworkError, PodNet, Use};
 use super::ipam::Pool;
-use crate::fnv::fnv1a;
 
 mod dns;
 pub mod ipv6;
@@ -475,7 +474,7 @@ fn parse_alias(link: &LinkMessage) -> Option<(String, Ipv4Addr)> {
 
 /// Eight characters that represent a pod's uid in its interface name: 40 bits of its FNV-1a hash.
 fn short_hash(text: &str) -> String {
-    let hash = fnv1a(text.as_bytes());
+    let hash = stead_api::fnv1a(text.as_bytes());
     let digits = b"0123456789abcdefghijklmnopqrstuv";
     (0..8).map(|i| char::from(digits[(hash >> (i * 5) & 31) as usize])).collect()
 }

@@ -1,3 +1,5 @@
+//! Tests of the kind Service.
+
 use stead_api::{Key, Object};
 use stead_json::{Value, json};
 

@@ -9,9 +9,10 @@
 
 use std::fmt::{self, Write as _};
 
+use stead_api::mix;
 use stead_kinds::ingress::options::{Affinity, SameSite};
 
-use super::backend::{Backend, Endpoint, highest, mix};
+use super::backend::{Backend, Endpoint, highest};
 
 /// How many keys are tried until one ranks the chosen pod first.
 const KEYS_TRIED_MAX: u64 = 4096;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::api::discovery::v1 as discovery;
+use stead_api::{fnv1a, mix};
 use stead_store::Snapshot;
 
 use crate::catalog::{Catalog, Entry, ServiceKey};
@@ -177,13 +178,5 @@ pub(super) fn highest<'a>(endpoints: impl Iterator<Item = &'a Endpoint>, key: u6
 
 /// A digest that stays the same from one start to the next (FNV-1a, mixed).
 pub fn digest(text: &str) -> u64 {
-    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
-    mix(text.bytes().fold(0xcbf2_9ce4_8422_2325, step))
-}
-
-/// Spreads a number over all bits (the finalizer of splitmix64).
-pub fn mix(number: u64) -> u64 {
-    let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    number ^ (number >> 31)
+    mix(fnv1a(text.as_bytes()))
 }

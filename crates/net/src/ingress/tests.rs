@@ -1,3 +1,5 @@
+//! Tests of the routing table of Ingresses.
+
 use expect_test::{Expect, expect};
 use stead_json::{Value, json};
 use stead_kinds::ingress::options::{Affinity, SameSite};

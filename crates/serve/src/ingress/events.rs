@@ -1,15 +1,13 @@
 //! Creates Events for the problems of the Ingress and Gateway proxies, once for as long as a problem lasts.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
-use stead_api::{Key, Request, Resource, User, Verb};
-use stead_json::json;
+use stead_api::Key;
 use stead_net::ingress::Table;
 
 use super::passwords;
-use crate::clock;
 use crate::logging::warn;
+use crate::node::events::warning;
 use crate::plane_thread::PlaneHandle;
 
 /// Whom an Event is about, its reason and its text.
@@ -72,25 +70,11 @@ impl Teller {
     fn tell(&self, (about, reason, message): &Found) {
         let head = self.plane.head();
         let Some(object) = head.store.snapshot.get(about) else { return };
-        let (api_version, kind) = match about.kind {
+        let kind = match about.kind {
             "secrets" => ("v1", "Secret"),
             _ => ("networking.k8s.io/v1", "Ingress"),
         };
-        let now = clock::now();
-        let name: String = about.name.chars().take(236).collect();
-        let unique = now.as_nanosecond().unsigned_abs() as u64;
-        let at = stead_control::facts::time(now);
-        let event = json!({"apiVersion": "v1", "kind": "Event",
-            "metadata": {"name": format!("{name}.{unique:016x}"), "namespace": &*about.namespace},
-            "involvedObject": {"apiVersion": api_version, "kind": kind, "namespace": &*about.namespace, "name": &*about.name,
-                "uid": object.meta.uid},
-            "reason": reason, "message": message, "type": "Warning", "count": 1,
-            "source": {"component": self.source}, "firstTimestamp": at, "lastTimestamp": at,
-            "reportingComponent": self.source, "reportingInstance": ""});
-        let namespace = about.namespace.to_string();
-        let resource = Resource { version: "v1".into(), plural: "events".into(), namespace, ..Resource::default() };
-        self.plane
-            .ask(Request::of(Arc::new(User::controller(self.source)), Verb::Create, resource, event), Box::new(drop));
+        self.plane.ask(warning(self.source, kind, object, reason, message), Box::new(drop));
     }
 }
 

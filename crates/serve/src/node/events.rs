@@ -1,10 +1,9 @@
-//! Events about Services and pods whose ports cannot be served as they ask.
+//! Warnings of the proxies, for instance about Services and pods whose ports cannot be served as they ask.
 
 use std::sync::Arc;
 
-use jiff::Timestamp;
 use stead_api::{Object, Request, Resource, User, Verb};
-use stead_json::{Value, json};
+use stead_kinds::event::record::{NewEvent, reference};
 use stead_net::proxy::PortUser;
 
 use crate::clock;
@@ -18,23 +17,15 @@ pub fn warn_of(plane: &PlaneHandle, about: &PortUser, reason: &str, message: &st
     let plural = if *kind == "Pod" { "pods" } else { "services" };
     let head = plane.head();
     let Some(object) = head.store.snapshot.find(plural, namespace, name) else { return };
-    let resource =
-        Resource { version: "v1".into(), plural: "events".into(), namespace: namespace.clone(), ..Resource::default() };
-    let user = Arc::new(User::controller(SOURCE));
-    let event = event(object, kind, reason, message, clock::now());
-    plane.ask_leader(Request::of(user, Verb::Create, resource, event), Box::new(drop));
+    plane.ask_leader(warning(SOURCE, ("v1", kind), object, reason, message), Box::new(drop));
 }
 
-fn event(about: &Object, kind: &str, reason: &str, message: &str, now: Timestamp) -> Value {
-    let name: String = about.key.name.chars().take(236).collect();
-    let unique = now.as_nanosecond().unsigned_abs() as u64;
-    let at = stead_control::facts::time(now);
-    let namespace = &*about.key.namespace;
-    json!({"apiVersion": "v1", "kind": "Event",
-        "metadata": {"name": format!("{name}.{unique:016x}"), "namespace": namespace},
-        "involvedObject": {"apiVersion": "v1", "kind": kind, "namespace": namespace, "name": &*about.key.name,
-            "uid": about.meta.uid},
-        "reason": reason, "message": message, "type": "Warning", "count": 1,
-        "source": {"component": SOURCE}, "firstTimestamp": at, "lastTimestamp": at,
-        "reportingComponent": SOURCE, "reportingInstance": ""})
+/// The request that records a warning about an object with this apiVersion and kind.
+pub fn warning(component: &'static str, kind: (&str, &str), object: &Object, reason: &str, message: &str) -> Request {
+    let (now, namespace) = (clock::now(), object.key.namespace.to_string());
+    let about = reference(kind, &namespace, &object.key.name, &object.meta.uid);
+    let event = NewEvent { about, r#type: "Warning", reason, message, component, host: "" };
+    let body = event.body(now.as_nanosecond().unsigned_abs() as u64, now);
+    let resource = Resource { version: "v1".into(), plural: "events".into(), namespace, ..Resource::default() };
+    Request::of(Arc::new(User::controller(component)), Verb::Create, resource, body)
 }

@@ -146,15 +146,8 @@ fn fresh_uid() -> String {
     let mut bytes = [0; 16];
     // Without random bytes the uid is not unique, which does no harm.
     let _ = ring::rand::SystemRandom::new().fill(&mut bytes);
-    let hex = u128::from_be_bytes(bytes);
-    format!(
-        "{:08x}-{:04x}-4{:03x}-{:04x}-{:012x}",
-        (hex >> 96) as u32,
-        (hex >> 80) as u16,
-        (hex >> 64) as u16 & 0xfff,
-        0x8000 | ((hex >> 48) as u16 & 0x3fff),
-        hex & 0xffff_ffff_ffff
-    )
+    let random = u128::from_be_bytes(bytes);
+    stead_api::names::uuid((random >> 64) as u64, random as u64)
 }
 
 #[cfg(test)]

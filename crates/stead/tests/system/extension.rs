@@ -14,11 +14,6 @@ use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
-use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::WebPkiClientVerifier;
-use rustls::{RootCertStore, ServerConfig};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -46,11 +41,11 @@ impl ExtensionServer {
     /// `front_proxy_ca`: the authority whose certificates vouch for callers. `name`: the Service's name in its namespace.
     pub fn start(name: &str, front_proxy_ca: &str) -> ExtensionServer {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let (tls, ca_pem) = tls(name, front_proxy_ca);
+        let (tls, ca_pem) = crate::tls::acceptor(&[name], Some(front_proxy_ca));
         let listener = runtime.block_on(TcpListener::bind("0.0.0.0:0")).unwrap();
         let address = SocketAddr::new(machine_address(), listener.local_addr().unwrap().port());
         let state = Arc::new(State { flunders: Mutex::default(), events: broadcast::channel(64).0 });
-        runtime.spawn(accept(listener, TlsAcceptor::from(tls), state));
+        runtime.spawn(accept(listener, tls, state));
         ExtensionServer { address, ca_pem, runtime: Some(runtime) }
     }
 }
@@ -68,31 +63,6 @@ fn machine_address() -> std::net::IpAddr {
     let socket = std::net::UdpSocket::bind("0.0.0.0:0").unwrap();
     socket.connect("192.0.2.254:9").expect("this machine has a route to the outside");
     socket.local_addr().unwrap().ip()
-}
-
-fn tls(name: &str, front_proxy_ca: &str) -> (Arc<ServerConfig>, String) {
-    let authority_key = KeyPair::generate().unwrap();
-    let mut authority = CertificateParams::default();
-    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let ca_pem = authority.self_signed(&authority_key).unwrap().pem();
-    let issuer = Issuer::new(authority, authority_key);
-    let key = KeyPair::generate().unwrap();
-    let certificate = CertificateParams::new(vec![name.to_owned()]).unwrap().signed_by(&key, &issuer).unwrap();
-    let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_slice(front_proxy_ca.as_bytes()).unwrap()).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider)).build().unwrap();
-    let mut config = ServerConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .unwrap()
-        .with_client_cert_verifier(verifier)
-        .with_single_cert(
-            vec![certificate.der().clone()],
-            PrivateKeyDer::from_pem_slice(key.serialize_pem().as_bytes()).unwrap(),
-        )
-        .unwrap();
-    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    (Arc::new(config), ca_pem)
 }
 
 async fn accept(listener: TcpListener, tls: TlsAcceptor, state: Arc<State>) {

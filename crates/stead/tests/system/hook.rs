@@ -1,8 +1,7 @@
 //! A webhook server, as an operator would write one: TLS with a certificate of its own authority, reviews in, answers out.
 
 use std::convert::Infallible;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::Arc;
+use std::net::SocketAddr;
 
 use base64::Engine;
 use bytes::Bytes;
@@ -12,10 +11,6 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
-use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
-use rustls::ServerConfig;
-use rustls::pki_types::PrivateKeyDer;
-use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
@@ -35,10 +30,10 @@ impl HookServer {
     /// Listens under `127.0.0.1` and under the address of this machine, with a certificate for these names, too.
     pub fn start(names: &[&str], play: Play) -> HookServer {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let (tls, ca_pem) = tls(names);
+        let (tls, ca_pem) = crate::tls::acceptor(&[names, &["127.0.0.1"]].concat(), None);
         let listener = runtime.block_on(TcpListener::bind("0.0.0.0:0")).unwrap();
         let port = listener.local_addr().unwrap().port();
-        runtime.spawn(accept(listener, TlsAcceptor::from(tls), play));
+        runtime.spawn(accept(listener, tls, play));
         let ca_bundle = base64::engine::general_purpose::STANDARD.encode(ca_pem);
         HookServer { port, ca_bundle, runtime: Some(runtime) }
     }
@@ -57,24 +52,6 @@ impl Drop for HookServer {
             runtime.shutdown_background();
         }
     }
-}
-
-fn tls(names: &[&str]) -> (Arc<ServerConfig>, String) {
-    let authority_key = KeyPair::generate().unwrap();
-    let mut authority = CertificateParams::default();
-    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let ca_pem = authority.self_signed(&authority_key).unwrap().pem();
-    let issuer = Issuer::new(authority, authority_key);
-    let key = KeyPair::generate().unwrap();
-    let loopback = IpAddr::from(Ipv4Addr::LOCALHOST).to_string();
-    let all: Vec<String> = names.iter().map(ToString::to_string).chain([loopback]).collect();
-    let certificate = CertificateParams::new(all).unwrap().signed_by(&key, &issuer).unwrap();
-    let private = PrivateKeyDer::from_pem_slice(key.serialize_pem().as_bytes()).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
-    let mut config = builder.with_no_client_auth().with_single_cert(vec![certificate.der().clone()], private).unwrap();
-    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    (Arc::new(config), ca_pem)
 }
 
 async fn accept(listener: TcpListener, tls: TlsAcceptor, play: Play) {

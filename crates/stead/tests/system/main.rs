@@ -62,6 +62,7 @@ mod site;
 mod statefulset;
 mod stopping;
 mod text;
+mod tls;
 mod tokens;
 mod volumes;
 mod webhooks;

@@ -1,3 +1,5 @@
+//! Tests of following logs.
+
 use std::fs::{self, File};
 use std::io::Write;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -20,7 +20,6 @@ use stead_api::IpNet;
 use super::family::{EitherFamily, IPV4, IPV6, Layout, octets};
 use super::policy;
 use super::table::{AffinitySet, SharedKey, SharedSet, Step, chain_name};
-use crate::fnv::fnv1a;
 use crate::network::config::NetworkConfig;
 use crate::network::links::HOST_MAC;
 
@@ -72,7 +71,7 @@ impl Base {
 
     /// The table for IPv4.
     pub fn new(config: &NetworkConfig) -> Base {
-        let hash = fnv1a(config.cluster_id.as_bytes());
+        let hash = stead_api::fnv1a(config.cluster_id.as_bytes());
         Base {
             table: format!("stead-{}", config.cluster_id),
             layout: IPV4,

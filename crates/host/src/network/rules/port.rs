@@ -17,7 +17,6 @@ use stead_net::proxy::{Endpoint, PortId, ServicePort};
 use super::base::Base;
 use super::family::EitherFamily;
 use super::table::{AffinitySet, SharedKey, chain_name};
-use crate::fnv::fnv1a;
 
 /// The chains and set elements of one Service port.
 #[derive(Default)]
@@ -30,7 +29,7 @@ pub struct Rendered {
 
 pub fn render(base: &Base, id: &PortId, port: &ServicePort) -> Rendered {
     let mut out = Rendered::default();
-    let name = format!("{:016x}", fnv1a(id.to_string().as_bytes()));
+    let name = format!("{:016x}", stead_api::fnv1a(id.to_string().as_bytes()));
     let external = port.external_ips.iter().copied();
     if port.endpoints.is_empty() && port.local.values().all(Vec::is_empty) {
         for ip in external.chain(port.cluster_ip) {

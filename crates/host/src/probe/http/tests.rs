@@ -1,3 +1,5 @@
+//! Tests of HTTP probes.
+
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::sync::Arc;

@@ -1,3 +1,5 @@
+//! Tests of the queues of a priority level.
+
 use tokio::task::JoinSet;
 
 use super::*;

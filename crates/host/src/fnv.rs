@@ -1,5 +1,0 @@
-//! 64-bit FNV-1a, for short names and numbers that stay the same in every release: chains, interfaces and quota projects.
-
-pub(crate) fn fnv1a(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
-}
