@@ -10,14 +10,17 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, Uri};
 use stead_replication::committed;
 use stead_replication::election::Term;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Servers;
+use crate::outbound::Outbound;
 
 const PING_EVERY: Duration = Duration::from_millis(200);
 /// With the confirmation, a leader may stall for as long as its lease allows.
 const SILENCE_MAX: Duration = Duration::from_millis(1300);
 const CONFIRMATION: Duration = Duration::from_millis(300);
+/// After the silence, enough for two rounds of an election of etcd.
+const ELECTION_MAX: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_millis(20);
 const ANSWER_BYTES_MAX: usize = 4096;
 
@@ -40,15 +43,18 @@ pub(super) async fn run(servers: Arc<Servers>) {
 /// Never returns.
 async fn watch(servers: &Servers, term: Term, leader: Option<Uri>) {
     let Some(leader) = leader else { return std::future::pending().await };
+    let mut outbound = Outbound::default();
     loop {
-        if answers(servers, &leader, SILENCE_MAX).await {
+        if answers(servers, &outbound, &leader, SILENCE_MAX).await {
             servers.reached_term.store(term, Ordering::Relaxed);
-        } else if servers.reached_term.load(Ordering::Relaxed) == term {
-            // It may be this server that is cut off, so the silence has to go on after etcd has answered.
-            while committed(&*servers.etcd).await.is_err() {
-                sleep(RETRY).await;
-            }
-            if !answers(servers, &leader, CONFIRMATION).await {
+        } else {
+            // It may be this server that is cut off. So the silence has to go on after etcd has answered, and on a new connection:
+            // the old one waits ever longer before it sends again.
+            outbound = Outbound::default();
+            if timeout(ELECTION_MAX, until_etcd_answers(servers)).await.is_err() {
+                // By now the lease tells more than a server whose network is just coming back.
+                servers.reached_term.store(0, Ordering::Relaxed);
+            } else if !answers(servers, &outbound, &leader, CONFIRMATION).await {
                 servers.note_loss(term);
             }
         }
@@ -56,12 +62,18 @@ async fn watch(servers: &Servers, term: Term, leader: Option<Uri>) {
     }
 }
 
+async fn until_etcd_answers(servers: &Servers) {
+    while committed(&*servers.etcd).await.is_err() {
+        sleep(RETRY).await;
+    }
+}
+
 /// Whether the leader answers within a time. A connection that fails is tried again until then.
-async fn answers(servers: &Servers, leader: &Uri, within: Duration) -> bool {
+async fn answers(servers: &Servers, outbound: &Outbound, leader: &Uri, within: Duration) -> bool {
     let (peer, until) = (servers.peer(), Instant::now() + within);
     while let Some(left) = until.checked_duration_since(Instant::now()) {
         let ping = (Method::GET, leader.clone(), HeaderMap::new());
-        if servers.outbound.exchange(&peer, ping, Bytes::new(), left, ANSWER_BYTES_MAX).await.is_ok() {
+        if outbound.exchange(&peer, ping, Bytes::new(), left, ANSWER_BYTES_MAX).await.is_ok() {
             return true;
         }
         sleep(RETRY).await;

@@ -190,3 +190,19 @@ fn a_lost_leader_is_replaced_before_its_lease_expires() {
     println!("writes went on after {outages:.2?}");
     assert!(outages[0] < LEASE_EXPIRES, "{outages:?}");
 }
+
+#[test]
+fn a_follower_that_was_cut_off_does_not_take_the_leader_for_lost() {
+    let rack = Rack::new("failover-follower", 1, "");
+    rack.start_servers("--no-node");
+    let leader = rack.leader("a");
+    // The only member of etcd is on machine a.
+    let follower = if leader == "b" { "c" } else { "b" };
+    let write = format!("via {follower} create configmap note-$RANDOM");
+    rack.cluster.eventually(&write);
+    rack.connect(follower, false);
+    rack.cluster.eventually(&format!("stead status --data-dir {follower} | grep 'trouble .*etcd'"));
+    rack.connect(follower, true);
+    rack.cluster.eventually(&write);
+    assert_eq!(rack.leader(follower), leader);
+}
