@@ -272,8 +272,8 @@ impl Object {
         let meta = Meta::deserialize(&value["metadata"]).map_err(|e| fail(e.to_string()))?;
         let mut json = Vec::with_capacity(USUAL_BYTES_MAX);
         value.write_to(&mut json);
-        // It lives as long as the version; spare capacity would, too.
         let texts = read_paths(fields).map(|path| path_text(value, path)).collect();
+        // The JSON lives as long as the version; spare capacity would, too.
         Ok(Object::assemble(key, meta, Bytes::copy_from_slice(&json), texts, fields))
     }
 
