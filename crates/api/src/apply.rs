@@ -14,6 +14,7 @@ use stead_json::{Map, Value};
 use crate::schema::KindSchema;
 use crate::status::{Cause, Status};
 
+mod created;
 mod fields;
 mod managers;
 mod typed;
@@ -135,6 +136,10 @@ pub fn track_update(schema: &KindSchema, old: Option<&Value>, new: &mut Value, w
     let Value::Object(after) = &*new else {
         return;
     };
+    if old.is_none() && sent.is_none() {
+        let creator = write.entry(Operation::Update, created::fields(schema, after, write));
+        return put_managed_fields(new, managers::encode(vec![creator]));
+    }
     let mut difference = write.difference(schema, before, after);
     if difference.is_empty() && sent.as_ref().is_none_or(|sent| live == Some(sent)) {
         put_managed_fields(new, sent.or_else(|| live.cloned()));
@@ -417,7 +422,7 @@ fn sync_last_applied(object: &mut Value, config: &Value) {
     {
         all.remove(LAST_APPLIED);
     }
-    *annotation = Value::String(format!("{config}\n"));
+    *annotation = format!("{config}\n").into();
 }
 
 #[cfg(test)]

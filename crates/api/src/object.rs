@@ -6,11 +6,8 @@
 
 use std::any::Any;
 use std::borrow::Cow;
-use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::fmt;
-use std::hash::{Hash, Hasher};
-use std::ops::Deref;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
@@ -24,13 +21,18 @@ use crate::stored_json::{Samples, StoredJson};
 use crate::texts::{TextMap, Texts};
 use crate::views::{Decoded, FLEETING, LASTING};
 
+mod key;
 mod pick;
+
+pub use key::{Key, KeyParts, Sought};
 
 /// The JSON of most objects is shorter.
 const USUAL_BYTES_MAX: usize = 8 << 10;
 
 /// Selectors compare only the second of these addresses: the first is `spec.clusterIP`.
 const CLUSTER_IPS: &str = "spec.clusterIPs";
+
+const LABEL_TERM: &str = "label:";
 
 /// The store's clock: one write is one revision. Its decimal text is `metadata.resourceVersion`.
 pub type Revision = u64;
@@ -48,95 +50,6 @@ pub fn intern(name: &str) -> &'static str {
     let leaked: &'static str = Box::leak(name.to_owned().into_boxed_str());
     names.insert(leaked);
     leaked
-}
-
-/// Where an object is stored. Orders by kind, then namespace, then name: a list is a range. A pointer, since every index holds it.
-#[derive(Clone, Eq)]
-pub struct Key(Arc<KeyParts>);
-
-#[derive(PartialEq, Eq, Hash)]
-pub struct KeyParts {
-    pub kind: KindName,
-    /// Empty for cluster-scoped objects.
-    pub namespace: Arc<str>,
-    pub name: Arc<str>,
-    /// The first bytes of the name, big-endian. In a large tree, following the pointer to each name would miss the processor's cache.
-    start: [u128; 2],
-}
-
-impl Key {
-    pub fn new(kind: KindName, namespace: &str, name: &str) -> Key {
-        Key::of(kind, namespace.into(), name.into())
-    }
-
-    pub fn of(kind: KindName, namespace: Arc<str>, name: Arc<str>) -> Key {
-        let (mut bytes, length) = ([[0; 16]; 2], name.len().min(32));
-        bytes.as_flattened_mut()[..length].copy_from_slice(&name.as_bytes()[..length]);
-        Key(Arc::new(KeyParts { kind, namespace, name, start: bytes.map(u128::from_be_bytes) }))
-    }
-}
-
-impl Deref for Key {
-    type Target = KeyParts;
-
-    fn deref(&self) -> &KeyParts {
-        &self.0
-    }
-}
-
-/// Kinds are interned and namespaces mostly shared, so that comparing two keys of one namespace reads only their names.
-impl Ord for Key {
-    #[inline]
-    fn cmp(&self, other: &Key) -> Ordering {
-        if Arc::ptr_eq(&self.0, &other.0) {
-            return Ordering::Equal;
-        }
-        let of_kind = || match std::ptr::eq(self.kind, other.kind) {
-            true => Ordering::Equal,
-            false => self.kind.cmp(other.kind),
-        };
-        let of_namespace = || match Arc::ptr_eq(&self.namespace, &other.namespace) {
-            true => Ordering::Equal,
-            false => self.namespace.cmp(&other.namespace),
-        };
-        of_kind()
-            .then_with(of_namespace)
-            .then_with(|| self.start.cmp(&other.start))
-            .then_with(|| self.name.cmp(&other.name))
-    }
-}
-
-impl Hash for Key {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        self.0.hash(state);
-    }
-}
-
-impl PartialOrd for Key {
-    fn partial_cmp(&self, other: &Key) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl PartialEq for Key {
-    fn eq(&self, other: &Key) -> bool {
-        Arc::ptr_eq(&self.0, &other.0) || self.0 == other.0
-    }
-}
-
-impl fmt::Display for Key {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &*self.namespace {
-            "" => write!(f, "{}/{}", self.kind, self.name),
-            namespace => write!(f, "{}/{}/{}", self.kind, namespace, self.name),
-        }
-    }
-}
-
-impl fmt::Debug for Key {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
 }
 
 /// An entry of `metadata.ownerReferences`.
@@ -309,12 +222,20 @@ impl Object {
         }
     }
 
-    /// Under what the object is found in the snapshot's indexes: `spec.nodeName=n1`, `label:app=web`.
-    pub fn terms(&self) -> impl Iterator<Item = String> {
-        let indexed = self.fields.indexed.iter().filter_map(|path| Some((path, self.field(path)?)));
-        let indexed = indexed.filter(|(_, text)| !text.is_empty()).map(|(path, text)| format!("{path}={text}"));
-        let labels = self.fields.labels_indexed.then_some(&self.meta.labels);
-        indexed.chain(labels.into_iter().flat_map(|labels| labels.iter().map(|(k, v)| format!("label:{k}={v}"))))
+    /// Under what the object is found in the snapshot's indexes, each in the parts of its text: `spec.nodeName=n1`, `label:app=web`.
+    pub fn terms(&self) -> impl Iterator<Item = [&str; 4]> {
+        let indexed = self.fields.indexed.iter().filter_map(|path| Some(["", path, "=", self.field(path)?]));
+        let labels = self.fields.labels_indexed.then_some(&self.meta.labels).into_iter().flat_map(TextMap::iter);
+        indexed.filter(|[.., text]| !text.is_empty()).chain(labels.map(|(key, value)| [LABEL_TERM, key, "=", value]))
+    }
+
+    /// Whether one of its terms has this text.
+    pub fn has_term(&self, term: &str) -> bool {
+        let Some((name, text)) = term.split_once('=') else { return false };
+        match name.strip_prefix(LABEL_TERM) {
+            Some(key) => self.fields.labels_indexed && self.meta.label(key) == Some(text),
+            None => !text.is_empty() && self.fields.indexed.contains(&name) && self.field(name) == Some(text),
+        }
     }
 
     /// Whether another version is found under the same terms.
@@ -441,12 +362,17 @@ fn path_text<'v>(value: &'v Value, path: &str) -> Cow<'v, str> {
 
 /// The text of a dotted path in a value: scalars as they print, everything else empty.
 pub fn field_text<'v>(value: &'v Value, path: &str) -> Cow<'v, str> {
-    scalar_text(path.split('.').fold(value, |at, part| &at[part]))
+    // Paths are so short that this is faster than the search of `split`.
+    let (mut at, mut rest) = (value, path);
+    while let Some(dot) = rest.bytes().position(|byte| byte == b'.') {
+        (at, rest) = (&at[&rest[..dot]], &rest[dot + 1..]);
+    }
+    scalar_text(&at[rest])
 }
 
 fn scalar_text(value: &Value) -> Cow<'_, str> {
     match value {
-        Value::String(text) => text.into(),
+        Value::String(text) => text.as_str().into(),
         Value::Bool(b) => b.to_string().into(),
         Value::Number(n) => n.to_string().into(),
         _ => "".into(),
@@ -475,7 +401,9 @@ mod tests {
         assert_eq!(made.meta, read.meta);
         assert_eq!(read.revision(), 7);
         assert_eq!(read.value(), value);
-        assert_eq!(read.terms().collect::<Vec<_>>(), ["spec.nodeName=n1", "label:app=web"]);
+        assert_eq!(read.terms().map(|parts| parts.concat()).collect::<Vec<_>>(), ["spec.nodeName=n1", "label:app=web"]);
+        let asked = ["spec.nodeName=n1", "label:app=web", "spec.nodeName=n2", "label:app=", "app=web"];
+        assert_eq!(asked.map(|term| read.has_term(term)), [true, true, false, false, false]);
         assert_eq!(read.field("status.phase"), Some(""));
         assert_eq!(read.field("spec.other"), None);
     }

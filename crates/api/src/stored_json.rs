@@ -27,14 +27,14 @@ pub struct StoredJson(Form);
 #[derive(Clone)]
 enum Form {
     Whole(Bytes),
-    Packed { sample: Arc<Bytes>, difference: Arc<[u8]> },
+    Packed { sample: Arc<Bytes>, difference: Arc<[u8]>, length: u32 },
 }
 
 impl StoredJson {
     pub fn bytes(&self) -> Bytes {
         match &self.0 {
             Form::Whole(text) => text.clone(),
-            Form::Packed { sample, difference } => difference::apply(sample, difference).into(),
+            Form::Packed { sample, difference, .. } => difference::apply(sample, difference).into(),
         }
     }
 
@@ -42,20 +42,21 @@ impl StoredJson {
     pub fn for_each_part(&self, mut take: impl FnMut(&[u8])) {
         match &self.0 {
             Form::Whole(text) => take(text),
-            Form::Packed { sample, difference } => difference::for_each_part(sample, difference, take),
+            Form::Packed { sample, difference, .. } => difference::for_each_part(sample, difference, take),
         }
     }
 
     #[expect(clippy::len_without_is_empty, reason = "JSON is never empty")]
     pub fn len(&self) -> usize {
-        let mut length = 0;
-        self.for_each_part(|part| length += part.len());
-        length
+        match &self.0 {
+            Form::Whole(text) => text.len(),
+            Form::Packed { length, .. } => *length as usize,
+        }
     }
 
     /// The memory of a packed text, with its share of the sample. `None` if the text is whole.
     pub fn packed_bytes(&self) -> Option<usize> {
-        let Form::Packed { sample, difference } = &self.0 else { return None };
+        let Form::Packed { sample, difference, .. } = &self.0 else { return None };
         Some(difference.len() + sample.len() / Arc::strong_count(sample))
     }
 }
@@ -87,7 +88,11 @@ impl Samples {
         if let Some(sample) = self.0.get_mut(&group) {
             let places = sample.places.get_or_insert_with(|| Places::of(&sample.text));
             if let Some(found) = difference::difference(&sample.text, places, text, text.len() / USEFUL_PART) {
-                json.0 = Form::Packed { sample: Arc::clone(&sample.text), difference: found.into() };
+                json.0 = Form::Packed {
+                    sample: Arc::clone(&sample.text),
+                    difference: found.into(),
+                    length: text.len() as u32,
+                };
                 return;
             }
         } else if self.0.len() >= SAMPLES_MAX {

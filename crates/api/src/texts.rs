@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use stead_json::Text;
 
 /// A list of texts.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -147,7 +148,7 @@ impl<'de> Deserialize<'de> for TextMap {
             }
 
             fn visit_map<A: serde::de::MapAccess<'de>>(self, mut map: A) -> Result<TextMap, A::Error> {
-                let mut entries: Vec<(String, String)> = Vec::with_capacity(map.size_hint().unwrap_or(0).min(64));
+                let mut entries: Vec<(Text, Text)> = Vec::with_capacity(map.size_hint().unwrap_or(0).min(64));
                 while let Some(entry) = map.next_entry()? {
                     entries.push(entry);
                 }

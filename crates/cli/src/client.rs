@@ -25,7 +25,7 @@ pub fn request(data_dir: &Path, method: &str, path: &str, content_type: &str, bo
     let mut answer = open(data_dir, method, path, content_type, body)?;
     let mut text = String::new();
     answer.body.take(ANSWER_BYTES_MAX).read_to_string(&mut text).context("read the server's answer")?;
-    let value = serde_json::from_str(&text).unwrap_or(Value::String(text));
+    let value = serde_json::from_str(&text).unwrap_or(Value::from(text));
     Ok((std::mem::take(&mut answer.code), value))
 }
 

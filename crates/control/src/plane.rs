@@ -41,7 +41,7 @@ mod slice;
 mod startup;
 
 pub use self::batch::{Batch, Released};
-use self::slice::Budget;
+use self::slice::{Budget, Scope};
 pub use self::slice::{SLICE_COST, WRITE_COST};
 use self::startup::Startup;
 
@@ -178,7 +178,7 @@ impl Plane {
     pub fn bootstrap(&mut self, now: Timestamp, facts: &Bootstrap) -> Batch {
         self.now = self.now.max(now);
         bootstrap(&mut self.context(), facts);
-        self.settle();
+        self.settle(Scope::AllKeys);
         self.take_batch()
     }
 

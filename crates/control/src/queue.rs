@@ -7,6 +7,7 @@
 //!   step begins, so that a controller handles many changed pods of a set together.
 //! - A key whose plans only write a summary, such as the status of a set, rests between reconciliations while it changes constantly.
 //! - A failed key is retried after 5 ms, 10 ms, … 1000 s, as in Kubernetes, or as soon as a watched object changes.
+//! - While requests are followed through, only the keys that they wake are taken, in the order in which they woke.
 //! - The order depends only on the woken keys and their counted costs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -74,6 +75,8 @@ pub struct Queue {
     reconciled: BTreeSet<Item>,
     woken_again: BTreeSet<Item>,
     to_wake: VecDeque<Item>,
+    /// The keys that woke since `follow`. They are queued like all others, too.
+    followed: Option<VecDeque<Item>>,
     timers: BTreeSet<(Timestamp, Item)>,
     timer_of: BTreeMap<Item, Timestamp>,
     failures: BTreeMap<Item, u32>,
@@ -91,6 +94,9 @@ impl Queue {
             return self.wake_later(item, until);
         }
         let controller = item.0;
+        if let Some(followed) = &mut self.followed {
+            followed.push_back(item.clone());
+        }
         let is_new = if self.reconciled.contains(&item) { self.woken_again.insert(item) } else { self.enqueue(item) };
         if is_new {
             let metrics = self.metrics_of(controller);
@@ -137,6 +143,7 @@ impl Queue {
     /// Begins a step: wakes keys whose timers are due, and allows every key to be reconciled again.
     pub fn begin(&mut self, now: Timestamp) {
         self.now = now;
+        self.followed = None;
         if self.summary_writes.values().all(|entry| now.duration_since(entry.last) > REST) {
             self.summary_writes.clear();
         }
@@ -161,8 +168,37 @@ impl Queue {
         }
     }
 
+    /// Limits the rest of this step to the keys that wake from now on.
+    pub fn follow(&mut self) {
+        self.followed = Some(VecDeque::new());
+    }
+
     /// Takes the next key and removes its timer, because its reconciliation sets a new one.
     pub fn pop(&mut self) -> Option<Item> {
+        let item = if self.followed.is_some() { self.next_followed() } else { self.next_of_flows() }?;
+        self.metrics_of(item.0).depth -= 1;
+        if let Some(at) = self.timer_of.remove(&item) {
+            self.timers.remove(&(at, item.clone()));
+        }
+        self.reconciled.insert(item.clone());
+        Some(item)
+    }
+
+    fn next_followed(&mut self) -> Option<Item> {
+        loop {
+            let item = self.followed.as_mut()?.pop_front()?;
+            let flow = self.flows.get_mut(&(item.0, Arc::clone(&item.1.namespace)));
+            if flow.is_some_and(|flow| flow.round.remove(&item.1) || flow.next_round.remove(&item.1)) {
+                self.queued -= 1;
+                return Some(item);
+            }
+            if self.woken_again.remove(&item) {
+                return Some(item);
+            }
+        }
+    }
+
+    fn next_of_flows(&mut self) -> Option<Item> {
         if self.queued == 0 {
             self.requeue();
         }
@@ -179,13 +215,7 @@ impl Queue {
                 continue;
             };
             self.queued -= 1;
-            let item = (id.0, key);
-            self.metrics_of(item.0).depth -= 1;
-            if let Some(at) = self.timer_of.remove(&item) {
-                self.timers.remove(&(at, item.clone()));
-            }
-            self.reconciled.insert(item.clone());
-            return Some(item);
+            return Some((id.0, key));
         }
         None
     }

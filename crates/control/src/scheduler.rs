@@ -169,7 +169,7 @@ fn select_node<'a>(
         return Ok(best);
     }
     let mut fit_error = FitError { reasons: Reasons::new(), resolvable: Vec::new() };
-    let mut feasible = Vec::new();
+    let mut feasible = Vec::with_capacity(FEASIBLE_NODES_MAX);
     let mut look = |node: (&'a NodeInfo, &'a NodeProperties)| {
         let candidate = CandidateNode::of(incoming, node);
         match filter::check(incoming, &candidate, &constraints) {
@@ -193,7 +193,7 @@ fn select_node<'a>(
         None => {
             let uid = incoming.object.meta.uid.bytes();
             let start = uid.fold(0usize, |hash, b| hash.wrapping_mul(31).wrapping_add(b.into()));
-            let _ = nodes.starting_at(start).all(look);
+            let _ = nodes.scattered_from(start).all(look);
         }
     }
     score::best(incoming, feasible, &constraints).ok_or(fit_error)

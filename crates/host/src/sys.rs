@@ -1,7 +1,9 @@
-//! System calls without a safe wrapper. This is the only file of the project with unsafe code.
+//! System calls without a safe wrapper. This is the only module of the project with unsafe code.
 //!
 //! Guarantees: every call states why it is sound; errors are `io::Error`.
 #![allow(unsafe_code)]
+
+pub mod allocator;
 
 use std::io;
 use std::ops::Range;
@@ -161,11 +163,6 @@ pub fn limit_project(file: BorrowedFd<'_>, project: u32, bytes: u64) -> io::Resu
     project_quota(file, 0x80_0008, project, &mut words)
 }
 
-/// The allocator of every program that contains this crate. A write allocates and frees hundreds of small values on one
-/// thread; with the C library's allocator that took a third of the thread's time.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 /// Asks the kernel to back these addresses with huge pages, or no longer. It may do neither.
 pub fn advise_huge_pages(addresses: Range<usize>, is_wanted: bool) {
     let advice = if is_wanted { libc::MADV_HUGEPAGE } else { libc::MADV_NOHUGEPAGE };
@@ -175,6 +172,7 @@ pub fn advise_huge_pages(addresses: Range<usize>, is_wanted: bool) {
 
 /// Returns unused memory to the kernel, for instance after the start or a burst of requests.
 pub fn trim_memory() {
+    allocator::release_cached_blocks();
     // SAFETY: any argument is valid, and the allocator takes its own locks.
     unsafe { libmimalloc_sys::mi_collect(true) };
     // Starting touches many pages of code that are never used again. The others are read from the file again when needed.

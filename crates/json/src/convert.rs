@@ -17,8 +17,8 @@ from! {
     i8, i16, i32, i64, u8, u16, u32, u64, usize => |number| Value::Number(number.into());
     f64 => |number| Number::from_f64(number).map_or(Value::Null, Value::Number);
     Number => |number| Value::Number(number);
-    String => |text| Value::String(text);
-    &str, Name, std::borrow::Cow<'_, str> => |text| Value::String(text.into());
+    Name => |text| Value::String(text);
+    &str, String, std::borrow::Cow<'_, str> => |text| Value::String(text.into());
     Map => |map| Value::Object(map);
     &serde_json::Value => |other| crate::to_value(other).expect("JSON converts to JSON");
 }

@@ -4,7 +4,7 @@
 //! a copy takes constant time, and a comparison skips what both sides share. Otherwise [`Value`] behaves like that of `serde_json` with
 //! `preserve_order`; `tests.rs` holds the two against each other. `serde_json` parses the text, and `print.rs` writes it.
 //!
-//! Start at `map.rs`. `value.rs` has the accessors, `literal.rs` the `json!` macro, `de.rs` and `ser.rs` the conversions to and from
+//! Start at `map.rs`, whose storage is in `members.rs`. `value.rs` has the accessors, `literal.rs` the `json!` macro, `de.rs` and `ser.rs` the conversions to and from
 //! typed data.
 
 mod convert;
@@ -12,6 +12,7 @@ mod de;
 #[doc(hidden)]
 pub mod literal;
 pub mod map;
+mod members;
 mod print;
 mod ser;
 mod value;
@@ -21,7 +22,7 @@ pub use map::{Map, Name};
 pub use ser::to_value;
 pub use serde_json::Number;
 pub use smol_str::SmolStrBuilder as NameBuilder;
-pub use value::{Step, Value};
+pub use value::{Step, Text, Value};
 
 #[cfg(test)]
 mod tests;

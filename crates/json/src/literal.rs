@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::{Map, Value};
+use crate::{Map, Text, Value};
 
 /// A value in JSON's own syntax. Any serializable expression can stand for a value, and any string expression for a name.
 #[macro_export]
@@ -103,6 +103,12 @@ impl Direct for str {
 impl Direct for String {
     fn direct(&self) -> Value {
         self.as_str().into()
+    }
+}
+
+impl Direct for Text {
+    fn direct(&self) -> Value {
+        Value::String(self.clone())
     }
 }
 

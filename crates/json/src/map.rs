@@ -1,117 +1,40 @@
 //! `Map`: the members of a JSON object in the order of their insertion, shared between copies until one of them changes.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::sync::Arc;
 
 use crate::Value;
+use crate::members::{Member, Members};
 
 /// The name of a member. Copying it never allocates.
 pub type Name = smol_str::SmolStr;
 
-/// Up to this many members are searched one by one, which is faster than an index.
-const UNINDEXED_MAX: usize = 48;
-
-type Member = (Name, Value);
-
 /// A JSON object. Equality and hashes ignore the order of the members.
 #[derive(Clone, Default)]
-pub struct Map(Option<Arc<Members>>);
-
-#[derive(Default)]
-struct Members {
-    list: Vec<Member>,
-    /// The position of each name in `list`. Empty while the list is short.
-    index: BTreeMap<Name, usize>,
-}
-
-impl Clone for Members {
-    /// Members are copied for a change, which often adds one or two.
-    fn clone(&self) -> Members {
-        let mut list = Vec::with_capacity(self.list.len() + 2);
-        list.extend_from_slice(&self.list);
-        Members { list, index: self.index.clone() }
-    }
-}
-
-impl Members {
-    fn position(&self, name: &str) -> Option<usize> {
-        match self.index.is_empty() {
-            true => self.list.iter().position(|(other, _)| other.as_str() == name),
-            false => self.index.get(name).copied(),
-        }
-    }
-
-    /// Appends a member whose name is new.
-    fn push(&mut self, name: Name, value: Value) {
-        if !self.index.is_empty() {
-            self.index.insert(name.clone(), self.list.len());
-        }
-        self.list.push((name, value));
-        if self.index.is_empty() && self.list.len() > UNINDEXED_MAX {
-            self.reindex();
-        }
-    }
-
-    fn insert(&mut self, name: Name, value: Value) -> Option<Value> {
-        let Some(at) = self.position(&name) else {
-            self.push(name, value);
-            return None;
-        };
-        Some(std::mem::replace(&mut self.list[at].1, value))
-    }
-
-    fn reindex(&mut self) {
-        if self.list.len() > UNINDEXED_MAX {
-            self.index = self.list.iter().enumerate().map(|(at, (name, _))| (name.clone(), at)).collect();
-        } else if !self.index.is_empty() {
-            self.index.clear();
-        }
-    }
-}
+pub struct Map(Members);
 
 impl Map {
     pub const fn new() -> Map {
-        Map(None)
+        Map(Members::None)
     }
 
     pub fn with_capacity(capacity: usize) -> Map {
-        Map((capacity > 0).then(|| Arc::new(Members { list: Vec::with_capacity(capacity), index: BTreeMap::new() })))
+        Map(Members::with_capacity(capacity))
     }
 
     /// Of members with the same name, the last one gives the value and the first one the position.
     pub fn of_members(list: Vec<(Name, Value)>) -> Map {
-        if list.is_empty() {
-            return Map::new();
-        }
-        let is_new = |at: usize| list[..at].iter().all(|(name, _)| name.as_str() != list[at].0.as_str());
-        let mut members = Members::default();
-        if list.len() <= UNINDEXED_MAX && (1..list.len()).all(is_new) {
-            members.list = list;
-        } else {
-            list.into_iter().for_each(|(name, value)| drop(members.insert(name, value)));
-        }
-        Map(Some(Arc::new(members)))
+        Map(Members::of(list))
     }
 
     #[inline]
     pub(crate) fn members(&self) -> &[Member] {
-        self.0.as_ref().map_or(&[], |members| &members.list)
-    }
-
-    /// The members for a change, copied first if another map shares them.
-    fn unshared(&mut self) -> &mut Members {
-        Arc::make_mut(self.0.get_or_insert_default())
-    }
-
-    fn position(&self, name: &str) -> Option<usize> {
-        self.0.as_ref()?.position(name)
+        self.0.list()
     }
 
     /// Whether one map is an unchanged copy of the other. Maps for which this is false may still be equal.
     pub fn is_copy_of(&self, other: &Map) -> bool {
-        matches!((&self.0, &other.0), (Some(a), Some(b)) if Arc::ptr_eq(a, b))
+        !self.is_empty() && std::ptr::eq(self.members(), other.members())
     }
 
     #[inline]
@@ -125,34 +48,29 @@ impl Map {
     }
 
     pub fn get(&self, name: &str) -> Option<&Value> {
-        self.position(name).map(|at| &self.members()[at].1)
+        self.0.position(name).map(|at| &self.members()[at].1)
     }
 
     pub fn get_key_value(&self, name: &str) -> Option<(&Name, &Value)> {
-        self.position(name).map(|at| &self.members()[at]).map(|(name, value)| (name, value))
+        self.0.position(name).map(|at| &self.members()[at]).map(|(name, value)| (name, value))
     }
 
     pub fn get_mut(&mut self, name: &str) -> Option<&mut Value> {
-        self.position(name).map(|at| &mut self.unshared().list[at].1)
+        self.0.position(name).map(|at| &mut self.0.list_mut()[at].1)
     }
 
     pub fn contains_key(&self, name: &str) -> bool {
-        self.position(name).is_some()
+        self.0.position(name).is_some()
     }
 
     /// Returns the value that it replaces. An existing member keeps its position.
     pub fn insert(&mut self, name: Name, value: Value) -> Option<Value> {
-        self.unshared().insert(name, value)
+        self.0.insert(name, value)
     }
 
     /// Removes a member. The others keep their order.
     pub fn remove(&mut self, name: &str) -> Option<Value> {
-        let at = self.position(name)?;
-        let members = self.unshared();
-        if members.index.remove(name).is_some() {
-            members.index.values_mut().filter(|later| **later > at).for_each(|later| *later -= 1);
-        }
-        Some(members.list.remove(at).1)
+        self.0.position(name).map(|at| self.0.remove(at))
     }
 
     pub fn entry(&mut self, name: impl Into<Name>) -> Entry<'_> {
@@ -160,25 +78,16 @@ impl Map {
     }
 
     pub fn clear(&mut self) {
-        self.0 = None;
+        self.0 = Members::None;
     }
 
     pub fn retain(&mut self, mut keep: impl FnMut(&Name, &mut Value) -> bool) {
-        let before = self.len();
-        if before > 0 {
-            let members = self.unshared();
-            members.list.retain_mut(|(name, value)| keep(name, value));
-            if members.list.len() < before {
-                members.reindex();
-            }
-        }
+        self.0.retain(&mut keep);
     }
 
     pub fn sort_keys(&mut self) {
         if !self.keys().is_sorted() {
-            let members = self.unshared();
-            members.list.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
-            members.reindex();
+            self.0.sort();
         }
     }
 
@@ -188,7 +97,7 @@ impl Map {
     }
 
     pub fn iter_mut(&mut self) -> IterMut<'_> {
-        IterMut(if self.is_empty() { [].iter_mut() } else { self.unshared().list.iter_mut() })
+        IterMut(self.0.list_mut().iter_mut())
     }
 
     pub fn keys(&self) -> impl DoubleEndedIterator<Item = &Name> + ExactSizeIterator + Clone {
@@ -216,12 +125,12 @@ impl<'a> Entry<'a> {
     }
 
     pub fn or_insert_with(self, value: impl FnOnce() -> Value) -> &'a mut Value {
-        let members = self.map.unshared();
+        let members = &mut self.map.0;
         let at = members.position(&self.name).unwrap_or_else(|| {
-            members.push(self.name, value());
-            members.list.len() - 1
+            members.push((self.name, value()));
+            members.list().len() - 1
         });
-        &mut members.list[at].1
+        &mut members.list_mut()[at].1
     }
 }
 
@@ -277,7 +186,7 @@ impl IntoIterator for Map {
     type IntoIter = std::vec::IntoIter<(Name, Value)>;
 
     fn into_iter(self) -> Self::IntoIter {
-        self.0.map(|members| Arc::unwrap_or_clone(members).list).unwrap_or_default().into_iter()
+        self.0.into_list().into_iter()
     }
 }
 

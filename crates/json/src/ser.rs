@@ -214,10 +214,10 @@ impl ser::SerializeMap for Members {
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
         let name = match key.serialize(Builder)? {
             Value::String(text) => text,
-            scalar @ (Value::Number(_) | Value::Bool(_)) => scalar.to_string(),
+            scalar @ (Value::Number(_) | Value::Bool(_)) => scalar.to_string().into(),
             _ => return Err(Error::custom("key must be a string")),
         };
-        self.parts.push((name.into(), Value::Null));
+        self.parts.push((name, Value::Null));
         Ok(())
     }
 

@@ -40,7 +40,9 @@ proptest! {
     fn changes_agree_with_serde_json_and_leave_copies_alone(changes in prop::collection::vec((0..40u8, 0..90u8), 0..250)) {
         let (mut ours, mut theirs) = (Map::new(), serde_json::Map::new());
         for (step, (change, name)) in changes.into_iter().enumerate() {
-            let (copy, before) = (ours.clone(), json!(ours).to_string());
+            // Without a copy, the map is changed in place.
+            let copy = if step % 3 == 0 { ours.clone() } else { Map::new() };
+            let before = json!(copy).to_string();
             let name = name.to_string();
             prop_assert_eq!(ours.get(&name).map(Into::into), theirs.get(&name).cloned());
             match change {
@@ -58,6 +60,18 @@ proptest! {
             }
             prop_assert_eq!(json!(ours).to_string(), serde_json::to_string(&theirs).unwrap());
             prop_assert_eq!(json!(copy).to_string(), before);
+        }
+    }
+}
+
+#[test]
+fn names_differ_in_any_byte() {
+    for length in 1..30 {
+        let name = "a".repeat(length);
+        let map = json!({name: 1});
+        assert_eq!(map[&name], 1);
+        for at in 0..length {
+            assert!(map[format!("{}b{}", &name[..at], &name[at + 1..])].is_null(), "{at} of {length}");
         }
     }
 }

@@ -4,13 +4,16 @@ use std::fmt;
 
 use crate::{Map, Name, Number};
 
+/// A JSON string. Short ones need no allocation, and copies of long ones share it.
+pub type Text = smol_str::SmolStr;
+
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub enum Value {
     #[default]
     Null,
     Bool(bool),
     Number(Number),
-    String(String),
+    String(Text),
     Array(Vec<Value>),
     Object(Map),
 }

@@ -17,7 +17,7 @@ mod trim;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
+use std::sync::mpsc::{RecvTimeoutError, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex, OnceLock, RwLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -28,12 +28,12 @@ use stead_api::webhook::{self, ReviewRequest};
 use stead_api::{Key, KindName, Request, Revision, Status};
 use stead_apiserver::fairness::{REFUSAL, RETRY_SECONDS};
 use stead_apiserver::{Bootstrap, CallPlan, Cluster, Head, Reply};
-use stead_control::{Batch, CallId, Effect, Measured, Plane, QueueMetrics, Work};
+use stead_control::{Batch, CallId, Effect, Measured, Plane, QueueMetrics, WRITE_COST, Work};
 use stead_store::Room;
 use tokio::sync::{Semaphore, watch};
 
 use self::commit::{Commit, Committer};
-pub use self::inbox::Inbox;
+pub use self::inbox::{Inbox, is_of_large_set};
 use self::memory::Memory;
 use self::pace::Pace;
 pub use self::request_memory::{RequestMemory, Reservation};
@@ -90,7 +90,7 @@ pub struct PlaneHandle {
 }
 
 struct Shared {
-    head: ArcSwap<Head>,
+    head: Arc<ArcSwap<Head>>,
     revision: watch::Sender<Revision>,
     /// Whether the plane runs on another machine at the moment.
     is_following: AtomicBool,
@@ -112,11 +112,11 @@ struct Shared {
 
 impl PlaneHandle {
     /// A handle, and the queue of what is asked through it.
-    pub(crate) fn new(head: Head, disk_bytes: u64, runs_pods: bool) -> (PlaneHandle, Receiver<Ask>) {
-        let (asks, inbox) = sync_channel(INBOX_MAX);
+    pub(crate) fn new(head: Head, disk_bytes: u64, runs_pods: bool) -> (PlaneHandle, Inbox) {
+        let (asks, receiver) = sync_channel(INBOX_MAX);
         let shared = Arc::new(Shared {
             revision: watch::Sender::new(head.store.snapshot.revision()),
-            head: ArcSwap::from_pointee(head),
+            head: Arc::new(ArcSwap::from_pointee(head)),
             is_following: AtomicBool::new(false),
             forwarder: OnceLock::new(),
             kinds: RwLock::new(BTreeMap::new()),
@@ -129,6 +129,7 @@ impl PlaneHandle {
             clients: Arc::new(Semaphore::new(CLIENT_REQUESTS_MAX)),
             request_memory: RequestMemory::of_machine(runs_pods),
         });
+        let inbox = Inbox::new(receiver, Arc::clone(&shared.head));
         (PlaneHandle { shared, asks }, inbox)
     }
 
@@ -304,13 +305,13 @@ pub fn start(
     first: Vec<Effect>,
     runs_pods: bool,
 ) -> std::io::Result<(PlaneHandle, JoinHandle<()>)> {
-    let (handle, inbox) = PlaneHandle::new(plane.head(), disk.length(), runs_pods);
+    let (handle, mut inbox) = PlaneHandle::new(plane.head(), disk.length(), runs_pods);
     let shared = Arc::clone(&handle.shared);
     let thread = std::thread::Builder::new().name("plane".into()).spawn(move || {
         let perform = |effect| effects::perform(&keys, effect);
         std::thread::scope(|scope| {
             let committer = Committer::start(scope, Box::new(disk), &shared);
-            run(plane, committer, &mut Inbox::new(inbox), Memory::new(runs_pods), &shared, &perform, first);
+            run(plane, committer, &mut inbox, Memory::new(runs_pods), &shared, &perform, first);
         });
     })?;
     Ok((handle, thread))
@@ -342,6 +343,7 @@ fn run(
     perform: Perform,
     first: Vec<Effect>,
 ) {
+    let _cache = stead_host::BlockCache::for_this_thread();
     let mut products = perform_all(first, shared, perform);
     let (mut is_short, mut pace) = (false, Pace::default());
     stead_api::limit_cached_bytes(memory.forms_bytes());
@@ -368,6 +370,7 @@ fn run(
         if !goes_on {
             return;
         }
+        pace.stand_aside(|length| inbox.wait_for_user(if has_more { length } else { Duration::ZERO }));
     }
 }
 
@@ -445,7 +448,12 @@ fn work(
         // Nobody waits for these replies: if a request is rejected, its controller repeats it.
         requests.extend(products.drain(..).map(|request| (UNANSWERED, request)));
         plane.set_slice(slice.work);
-        let cost = plane.work(crate::clock::now(), requests);
+        let run = if slice.follows_through { Plane::follow_through } else { Plane::work };
+        let own_cost = requests.len() as u64 * WRITE_COST;
+        let cost = run(plane, crate::clock::now(), requests);
+        if slice.follows_through && cost >= own_cost + WRITE_COST {
+            pace.expect_next_step();
+        }
         pace.went(cost, is_waited_for);
         pace.is_busy = !is_done(plane, inbox);
         // Nobody waits for a node's Events, and the status that follows them should not wait for their sync.

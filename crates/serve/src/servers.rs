@@ -81,7 +81,7 @@ pub(crate) fn start(config: &Config, parts: PlaneParts, runtime: &Handle) -> Res
     let etcd = Client::new(config.etcd.as_ref().context("this cluster is not on etcd")?)?;
     let codec = StoreCodec::new(parts.encryption.clone());
     let replica = runtime.block_on(role::load(&etcd, &codec))?;
-    let (plane, asks) = PlaneHandle::new(role::head_of(&replica, config), 0, config.nodes > 0);
+    let (plane, inbox) = PlaneHandle::new(role::head_of(&replica, config), 0, config.nodes > 0);
     let (barrier, reads) = Barrier::new();
     let servers = Arc::new(Servers {
         etcd,
@@ -103,7 +103,7 @@ pub(crate) fn start(config: &Config, parts: PlaneParts, runtime: &Handle) -> Res
     runtime.spawn(fresh::serve(Arc::clone(&servers.etcd), reads));
     let role =
         role::Role { servers: Arc::clone(&servers), config: config.clone(), parts, codec, runtime: runtime.clone() };
-    let thread = std::thread::Builder::new().name("plane".into()).spawn(move || role.run(replica, asks))?;
+    let thread = std::thread::Builder::new().name("plane".into()).spawn(move || role.run(replica, inbox))?;
     let membership = Membership { servers: Arc::clone(&servers), thread: Some(thread) };
     let is_founded = servers.plane.reached(1);
     runtime.block_on(async { tokio::time::timeout(LEADER_WAIT, is_founded).await }).map_err(|_| {

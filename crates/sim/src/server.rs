@@ -162,7 +162,11 @@ impl World {
         let inbox = std::mem::take(&mut self.server.inbox);
         let (senders, requests): (Vec<Sender>, Vec<Request>) = inbox.into_iter().unzip();
         let requests = (0..).zip(requests).collect();
-        let batch = plane.step(now, requests);
+        // As a busy server does for its clients. What stays queued then is handled after the next alarm.
+        let follows_through = !senders.is_empty() && plane.head().store.snapshot.revision().is_multiple_of(3);
+        let run = if follows_through { Plane::follow_through } else { Plane::work };
+        run(plane, now, requests);
+        let batch = plane.take_batch();
         if batch.writes().is_empty() {
             let durable = (Vec::new(), batch.synced());
             self.publish(durable, senders, false)?;

@@ -7,21 +7,23 @@ use std::sync::Arc;
 
 use equivalent::{Comparable, Equivalent};
 use imbl::{OrdMap, OrdSet};
-use stead_api::{Key, KindName, Object, Revision};
+use stead_api::{Key, KindName, Object, Revision, fnv1a};
 
 use crate::looked::Looked;
 
-type Index = OrdMap<Arc<str>, OrdSet<Key>>;
+/// Keys by the uid of an owner.
+type Owned = OrdMap<Arc<str>, OrdSet<Key>>;
+/// Keys by the digest of a term. Numbers are compared and copied without following a pointer. Readers check the term itself.
+type Terms = OrdMap<u64, OrdSet<Key>>;
 
 /// The objects of one kind. With a tree for each kind, a million Events do not slow down the search for a namespace.
 #[derive(Clone, Default)]
 struct OfKind {
     objects: OrdMap<Key, Arc<Object>>,
-    terms: Index,
+    terms: Terms,
 }
 
-/// A namespace and a name, to search a kind's objects without allocating a key.
-struct Sought<'a>(&'a str, &'a str);
+struct Sought<'a>(stead_api::object::Sought<'a>);
 
 impl Equivalent<Key> for Sought<'_> {
     fn equivalent(&self, key: &Key) -> bool {
@@ -31,7 +33,7 @@ impl Equivalent<Key> for Sought<'_> {
 
 impl Comparable<Key> for Sought<'_> {
     fn compare(&self, key: &Key) -> std::cmp::Ordering {
-        (self.0, self.1).cmp(&(&key.namespace, &key.name))
+        self.0.compare(key)
     }
 }
 
@@ -40,7 +42,7 @@ pub struct Snapshot {
     revision: Revision,
     /// Only kinds that have objects.
     kinds: OrdMap<KindName, Arc<OfKind>>,
-    owned: Index,
+    owned: Owned,
     looked: Looked,
 }
 
@@ -75,7 +77,7 @@ impl Snapshot {
     }
 
     pub fn find(&self, kind: KindName, namespace: &str, name: &str) -> Option<&Arc<Object>> {
-        self.kinds.get(kind)?.objects.get(&Sought(namespace, name))
+        self.kinds.get(kind)?.objects.get(&Sought(stead_api::object::Sought::new(namespace, name)))
     }
 
     /// The objects of a kind in key order; an empty namespace means all of them.
@@ -122,6 +124,11 @@ impl Snapshot {
         self.looked.each(self.owned_keys(uid).filter_map(|key| self.get(key)))
     }
 
+    /// How many they are.
+    pub fn count_owned(&self, uid: &str) -> usize {
+        self.owned.get(uid).map_or(0, OrdSet::len)
+    }
+
     /// Their keys, which need no look-ups.
     pub fn owned_keys<'a>(&'a self, uid: &str) -> impl Iterator<Item = &'a Key> + use<'a> {
         self.owned.get(uid).into_iter().flatten()
@@ -129,8 +136,11 @@ impl Snapshot {
 
     /// The objects of a kind with an index term: `indexed("pods", "spec.nodeName=n1")`, `indexed("pods", "label:app=web")`.
     pub fn indexed<'a>(&'a self, kind: KindName, term: &str) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
-        let keys = self.kinds.get(kind).and_then(|of| of.terms.get(term));
-        self.looked.each(keys.into_iter().flatten().filter_map(|key| self.get(key)))
+        let found =
+            self.kinds.get(kind).and_then(|of| Some((of, of.terms.get(&fnv1a(term.as_bytes()))?, term.to_owned())));
+        self.looked.each(found.into_iter().flat_map(|(of, keys, term)| {
+            keys.iter().filter_map(|key| of.objects.get(key)).filter(move |object| object.has_term(&term))
+        }))
     }
 
     pub(crate) fn insert(&mut self, object: Arc<Object>) -> Option<Arc<Object>> {
@@ -171,29 +181,30 @@ pub(crate) fn range_of(kind: KindName, namespace: &str, after: Option<&Key>) -> 
     Some((start, Bound::Excluded(end)))
 }
 
-fn reindex(owned: &mut Index, terms: &mut Index, old: Option<&Object>, new: Option<&Object>) {
+fn reindex(owned: &mut Owned, terms: &mut Terms, old: Option<&Object>, new: Option<&Object>) {
     let Some(key) = new.or(old).map(|object| &object.key) else { return };
     let owners = [old, new].map(|object| object.map_or(&[][..], |object| &object.meta.owner_references));
     if owners[0] != owners[1] {
-        move_key(owned, key, owners.map(|all| all.iter().map(|owner| owner.uid.clone()).collect()));
+        move_key(owned, key, owners.map(|all| all.iter().map(|owner| owner.uid.as_str().into()).collect()));
     }
     if old.zip(new).is_none_or(|(old, new)| !old.has_terms_of(new)) {
-        move_key(terms, key, [old, new].map(|object| object.into_iter().flat_map(Object::terms).collect()));
+        let digest = |parts: [&str; 4]| fnv1a(parts.iter().flat_map(|part| part.as_bytes()));
+        move_key(terms, key, [old, new].map(|object| object.into_iter().flat_map(Object::terms).map(digest).collect()));
     }
 }
 
-fn move_key(index: &mut Index, key: &Key, [before, after]: [Vec<String>; 2]) {
+fn move_key<T: Ord + Clone>(index: &mut OrdMap<T, OrdSet<Key>>, key: &Key, [before, after]: [Vec<T>; 2]) {
     for term in before.iter().filter(|term| !after.contains(term)) {
-        let Some(keys) = index.get_mut(term.as_str()) else { continue };
+        let Some(keys) = index.get_mut(term) else { continue };
         keys.remove(key);
         if keys.is_empty() {
-            index.remove(term.as_str());
+            index.remove(term);
         }
     }
-    for term in after.iter().filter(|term| !before.contains(term)) {
-        match index.get_mut(term.as_str()) {
+    for term in after.into_iter().filter(|term| !before.contains(term)) {
+        match index.get_mut(&term) {
             Some(keys) => drop(keys.insert(key.clone())),
-            None => drop(index.insert(term.as_str().into(), OrdSet::unit(key.clone()))),
+            None => drop(index.insert(term, OrdSet::unit(key.clone()))),
         }
     }
 }

@@ -65,17 +65,16 @@ pub(super) fn keyed_element(item: &Value, keys: &[String], items: &Schema) -> Op
         pairs.push((key, value));
     }
     pairs.sort_by_key(|(key, _)| *key);
-    let mut text = String::with_capacity(64) + "k:{";
+    let mut text = Vec::with_capacity(64);
+    text.extend_from_slice(b"k:{");
     for (index, (key, value)) in pairs.iter().enumerate() {
-        let comma = if index == 0 { "" } else { "," };
-        text.push_str(comma);
-        text.push('"');
-        text.push_str(key);
-        text.push_str("\":");
-        text.push_str(&value.to_string());
+        text.extend_from_slice(if index == 0 { b"\"" } else { b",\"" });
+        text.extend_from_slice(key.as_bytes());
+        text.extend_from_slice(b"\":");
+        value.write_to(&mut text);
     }
-    text.push('}');
-    Some(text)
+    text.push(b'}');
+    String::from_utf8(text).ok()
 }
 
 /// The path elements of a list's items. An item without its keys is identified by its index.

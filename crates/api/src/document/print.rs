@@ -58,7 +58,7 @@ fn scalar(text: &str) -> String {
     if starts && !word && text.chars().all(plain) && !text.ends_with(':') {
         text.to_owned()
     } else {
-        Value::String(text.to_owned()).to_string()
+        Value::from(text).to_string()
     }
 }
 

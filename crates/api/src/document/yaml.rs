@@ -172,7 +172,7 @@ fn merge(map: &mut Map, merged: Value, line: usize, duplicates: &mut Vec<String>
 /// Keys are resolved like values and then printed as JSON: `yes: 1` becomes `"true": 1`.
 fn key_text(value: Value) -> Result<String, String> {
     match value {
-        Value::String(name) => Ok(name),
+        Value::String(name) => Ok(name.into()),
         Value::Array(_) | Value::Object(_) => Err("a map key must be a scalar".into()),
         Value::Null => Err("unsupported map key: null".into()),
         Value::Bool(_) | Value::Number(_) => Ok(value.to_string()),
@@ -189,10 +189,10 @@ fn count_nodes(value: &Value) -> usize {
 
 fn scalar(text: Cow<str>, plain: bool, tag: Option<&Tag>) -> Result<Value, String> {
     let Some(tag) = tag.filter(|tag| tag.is_yaml_core_schema()) else {
-        return Ok(if plain { resolve(text) } else { Value::String(text.into_owned()) });
+        return Ok(if plain { resolve(text) } else { Value::from(text) });
     };
     match tag.suffix.as_str() {
-        "str" => Ok(Value::String(text.into_owned())),
+        "str" => Ok(Value::from(text)),
         "binary" => Err("!!binary is not supported".into()),
         kind => {
             let shown = text.clone().into_owned();
@@ -218,7 +218,7 @@ fn resolve(text: Cow<str>) -> Value {
         other if other.starts_with(|c: char| c.is_ascii_digit() || "+-.".contains(c)) => number(other),
         _ => None,
     };
-    known.unwrap_or_else(|| Value::String(text.into_owned()))
+    known.unwrap_or_else(|| Value::from(text))
 }
 
 fn number(text: &str) -> Option<Value> {

@@ -247,10 +247,20 @@ fn in_order(merged: Vec<Value>, order: &[Value], server: &[Value], merge_key: Op
     result
 }
 
+/// Whether a value has neither directives nor null members, so that it needs no copy.
+fn is_plain(value: &Value) -> bool {
+    match value {
+        Value::Object(map) => map.iter().all(|(key, one)| !key.starts_with('$') && !one.is_null() && is_plain(one)),
+        Value::Array(list) => list.iter().all(is_plain),
+        _ => true,
+    }
+}
+
 /// A value that is new to the object: there is nothing for nulls to delete or directives to act on, so both are
 /// dropped.
 fn without_directives(value: Value) -> Result<Value, Status> {
     match value {
+        plain if is_plain(&plain) => Ok(plain),
         Value::Object(mut map) => {
             match map.remove(PATCH) {
                 None => {}
@@ -258,7 +268,7 @@ fn without_directives(value: Value) -> Result<Value, Status> {
                 Some(directive) if directive == "delete" => return Ok(Value::Object(Map::new())),
                 Some(directive) => return Err(unknown_directive(&directive, &map)),
             }
-            let mut plain = Map::new();
+            let mut plain = Map::with_capacity(map.len());
             for (key, value) in map {
                 if !value.is_null() && !key.starts_with('$') {
                     plain.insert(key, without_directives(value)?);

@@ -4,7 +4,7 @@
 //! quantities, times and base64 to canonical form, and rejects values of a wrong type with Go's message. In
 //! custom resources only `metadata` is typed here; `validate.rs` checks the rest.
 
-use stead_json::{Map, Value};
+use stead_json::{Map, Text, Value};
 
 use super::{Definition, Fields, KindSchema, Rest, Schema, Shape};
 use crate::{quantity, time};
@@ -362,7 +362,7 @@ fn canonical_quantity(value: &mut Value) -> Result<(), DecodeError> {
     };
     let canonical = quantity::canonical(&text).map_err(|error| DecodeError::new(error.to_string()))?;
     if value.as_str() != Some(&canonical) {
-        *value = Value::String(canonical);
+        *value = canonical.into();
     }
     Ok(())
 }
@@ -392,13 +392,13 @@ fn canonical_time(value: &mut Value, form: TimeForm) -> Result<(), DecodeError> 
         TimeForm::Micros => time::rfc3339_micro(parsed),
     };
     if *text != canonical {
-        *text = canonical;
+        *text = canonical.into();
     }
     Ok(())
 }
 
 /// Standard base64 with padding, as Go's decoder demands; line breaks are removed.
-fn canonical_base64(text: &mut String) -> Result<(), DecodeError> {
+fn canonical_base64(text: &mut Text) -> Result<(), DecodeError> {
     let mut count = 0usize;
     let mut padding = 0usize;
     for (at, byte) in text.bytes().enumerate() {
@@ -414,7 +414,7 @@ fn canonical_base64(text: &mut String) -> Result<(), DecodeError> {
         return Err(DecodeError::new(format!("illegal base64 data at input byte {}", text.len() - text.len() % 4)));
     }
     if count < text.len() {
-        text.retain(|letter| !matches!(letter, '\r' | '\n'));
+        *text = text.replace(['\r', '\n'], "").into();
     }
     Ok(())
 }

@@ -103,7 +103,7 @@ fn bracket(inner: &str) -> Option<Step<'_>> {
         let (left, right) = condition.split_once("==")?;
         let wanted = right.trim();
         let wanted = match unquoted(wanted) {
-            Some(text) => Value::String(text.to_owned()),
+            Some(text) => Value::from(text),
             None => serde_json::from_str(wanted).ok()?,
         };
         return Some(Step::Where(left.trim().strip_prefix('@')?, wanted));

@@ -39,7 +39,7 @@ pub(crate) fn with_options(request: &Request, options: &Value) -> Request {
     for (name, value) in options.as_object().into_iter().flatten() {
         match value {
             Value::Bool(value) => all.push((name.to_string(), value.to_string())),
-            Value::String(value) if name == "container" => all.push((name.to_string(), value.clone())),
+            Value::String(value) if name == "container" => all.push((name.to_string(), value.to_string())),
             Value::Array(list) => {
                 let texts = list.iter().map(|one| one.as_str().map_or_else(|| one.to_string(), str::to_owned));
                 all.extend(texts.map(|one| (name.to_string(), one)));

@@ -37,7 +37,7 @@ pub(crate) fn of_value(kind: &Kind, value: &Value) -> Value {
         scale["spec"]["replicas"] = json!(replicas);
     }
     let text = match at(value, selector) {
-        Value::String(text) => text.clone(),
+        Value::String(text) => text.to_string(),
         Value::Null => String::new(),
         // A ReplicationController's selector is the map itself.
         labels if kind.storage == "replicationcontrollers" => {

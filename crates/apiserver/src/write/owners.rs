@@ -6,6 +6,9 @@ use stead_json::Value;
 /// Removes duplicate references. `when` is a part of the warning: after which step they were found, if not in the
 /// request.
 pub(crate) fn keep_one_of_each(object: &mut Value, when: &str, admission_output: &mut AdmissionOutput) {
+    if object["metadata"]["ownerReferences"].get(1).is_none() {
+        return;
+    }
     let Some(owners) = object.pointer_mut("/metadata/ownerReferences").and_then(Value::as_array_mut) else { return };
     let mut kept: Vec<Value> = Vec::with_capacity(owners.len());
     let mut twice = Vec::new();

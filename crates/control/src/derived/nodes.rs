@@ -148,11 +148,20 @@ impl Nodes {
         self.by_hostname.get(hostname).into_iter().flatten().map(|name| &**name)
     }
 
-    /// All nodes, starting at an index.
-    pub fn starting_at(&self, start: usize) -> impl Iterator<Item = (&NodeInfo, &NodeProperties)> {
-        let (before, after) = self.all.split_at(if self.all.is_empty() { 0 } else { start % self.all.len() });
-        let all = after.iter().chain(before).inspect(|_| read_count::add(1));
-        all.filter_map(|info| Some((&**info, info.properties.as_ref()?)))
+    /// All nodes, by name.
+    pub fn iter(&self) -> impl Iterator<Item = (&NodeInfo, &NodeProperties)> {
+        self.all.iter().filter_map(|info| with_properties(info))
+    }
+
+    /// All nodes for a search that ends early, beginning at an index. In a large cluster it leaps through the list, because nodes with similar
+    /// names are often alike: full, tainted, or in one zone.
+    pub fn scattered_from(&self, start: usize) -> impl Iterator<Item = (&NodeInfo, &NodeProperties)> {
+        /// A prime above any number of nodes, so that the leaps reach each node once.
+        const LEAP: usize = 2_654_435_761;
+        const IN_ORDER_MAX: usize = 64;
+        let count = self.all.len();
+        let leap = if count > IN_ORDER_MAX { LEAP % count } else { 1 };
+        (0..count).filter_map(move |step| with_properties(&self.all[(start % count + step * leap) % count]))
     }
 
     fn position(&self, name: &str) -> Result<usize, usize> {
@@ -206,6 +215,11 @@ impl Nodes {
             apply(self, old, false);
         }
     }
+}
+
+fn with_properties(info: &NodeInfo) -> Option<(&NodeInfo, &NodeProperties)> {
+    read_count::add(1);
+    Some((info, info.properties.as_ref()?))
 }
 
 fn active_nomination(pod: &Pod) -> Option<&str> {

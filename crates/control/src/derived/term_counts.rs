@@ -241,7 +241,7 @@ impl TermCounts {
             let key = term.topology_key();
             let topology = self.topologies.entry(key.to_owned()).or_insert_with(|| {
                 let mut topology = Topology::default();
-                nodes.starting_at(0).for_each(|(_, properties)| topology.change_domain(properties.label(key), true));
+                nodes.iter().for_each(|(_, properties)| topology.change_domain(properties.label(key), true));
                 topology
             });
             topology.users += 1;

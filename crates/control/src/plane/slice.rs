@@ -26,6 +26,14 @@ const POD_START_SHARE: u64 = 6;
 /// The most reconciliations of one key in a slice.
 pub const RECONCILES_PER_KEY_MAX: u32 = 256;
 
+/// Which keys a slice reconciles.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    AllKeys,
+    /// Directly or through the writes of controllers.
+    WokenByRequests,
+}
+
 #[derive(Debug)]
 pub struct Budget {
     /// The budget of a slice.
@@ -50,6 +58,15 @@ impl Plane {
 
     /// Applies requests and runs controllers for one slice. Returns its cost.
     pub fn work(&mut self, now: Timestamp, requests: Vec<(RequestId, Request)>) -> u64 {
+        self.run_slice(now, requests, Scope::AllKeys)
+    }
+
+    /// The same, but controllers handle only what follows from these requests. All other keys stay queued.
+    pub fn follow_through(&mut self, now: Timestamp, requests: Vec<(RequestId, Request)>) -> u64 {
+        self.run_slice(now, requests, Scope::WokenByRequests)
+    }
+
+    fn run_slice(&mut self, now: Timestamp, requests: Vec<(RequestId, Request)>, scope: Scope) -> u64 {
         // Time never goes back, even if the clock does.
         self.now = self.now.max(now);
         let before = self.spent();
@@ -57,7 +74,7 @@ impl Plane {
             let reply = serve_write(&mut self.context(), &request);
             self.replies.push((id, reply));
         }
-        self.settle();
+        self.settle(scope);
         self.spent() - before
     }
 
@@ -68,9 +85,12 @@ impl Plane {
     }
 
     /// Reconciles until nothing is queued or the budget is used up.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn settle(&mut self, scope: Scope) {
         self.started.get_or_insert(self.now);
         self.queue.begin(self.now);
+        if scope == Scope::WokenByRequests {
+            self.queue.follow();
+        }
         self.store.pass(self.now);
         for request in self.pending_webhooks.due_notes(self.now) {
             self.write_note(&request);

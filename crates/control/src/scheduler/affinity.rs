@@ -216,7 +216,7 @@ impl<'a> Spread<'a> {
             }
             None => {
                 let mut counts: BTreeMap<&str, i64> = BTreeMap::new();
-                for (info, properties) in incoming.view.derived.scheduling.nodes.starting_at(0) {
+                for (info, properties) in incoming.view.derived.scheduling.nodes.iter() {
                     let Some(domain) = properties.label(pods.topology_key) else { continue };
                     if is_eligible(incoming, all, constraint, properties) {
                         *counts.entry(domain).or_insert(0) += i64::from(pods.on_node(incoming, info, entry));

@@ -100,7 +100,7 @@ fn is_ready(view: &View, name: &str) -> bool {
 
 /// A node of the server if there is one, because a cluster loses that last.
 fn ready_node<'a>(view: &View<'a>) -> Option<&'a str> {
-    let ready = view.derived.scheduling.nodes.starting_at(0).filter(|(_, node)| node.is_ready);
+    let ready = view.derived.scheduling.nodes.iter().filter(|(_, node)| node.is_ready);
     let best = ready
         .map(|(_, node)| &node.object.0)
         .min_by_key(|node| (node.meta.label("type") == Some("fake"), has_joined(node)));

@@ -77,7 +77,7 @@ impl Login {
             // The base64 may lack its padding.
             let padded =
                 format!("{}{}", auth.trim_end_matches('='), ["", "", "==", "="][auth.trim_end_matches('=').len() % 4]);
-            let bytes: k8s_openapi::ByteString = stead_json::from_value(Value::String(padded)).ok()?;
+            let bytes: k8s_openapi::ByteString = stead_json::from_value(Value::from(padded)).ok()?;
             let both = String::from_utf8(bytes.0).ok()?;
             let (username, password) = both.split_once(':')?;
             (login.username, login.password) = (username.into(), password.into());

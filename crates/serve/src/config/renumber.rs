@@ -76,7 +76,7 @@ impl Move {
         match (path, value) {
             ([], Value::String(text)) => match self.text(text) {
                 Some(moved) if moved != *text => {
-                    *text = moved;
+                    *text = moved.into();
                     true
                 }
                 _ => false,

@@ -19,6 +19,7 @@ use crate::Server;
 use crate::config::Config;
 use crate::node::agent_thread::{Reach, wait_for};
 use crate::node::mailbox::Mailbox;
+use crate::plane_thread::is_of_large_set;
 
 /// What a pretended node says it has: enough for the pods of any test.
 const CPUS: u32 = 64;
@@ -28,7 +29,7 @@ const PODS_MAX: u32 = 10_000;
 /// While so many requests of pretended nodes have no answer, they are told of no changes: they would ask for more than the plane can do.
 const REQUESTS_MAX: usize = 1024;
 /// Of how many changed objects they are told before it is seen what they ask for.
-const CHANGES_AT_ONCE: usize = 16;
+const CHANGES_AT_ONCE: usize = 4;
 /// With this many open requests no node is woken, unless it is this late.
 const REQUESTS_FOR_ALARMS_MAX: usize = 128;
 const LATE_MAX: Duration = Duration::from_secs(3);
@@ -53,7 +54,8 @@ struct News {
 /// The objects that their nodes have not been told of yet.
 #[derive(Default)]
 struct Backlog {
-    /// In the order of their first change, each once.
+    /// In the order of their first change, each once. Real nodes work side by side, so the pods of a large set must not delay others.
+    of_small_sets: VecDeque<Key>,
     changed: VecDeque<Key>,
     is_queued: BTreeSet<Key>,
     /// Those that existed at the start. They wait for a quiet moment, so that they delay no change.
@@ -61,23 +63,28 @@ struct Backlog {
 }
 
 impl Backlog {
-    fn add(&mut self, keys: Vec<Key>) {
-        self.changed.extend(keys.into_iter().filter(|key| self.is_queued.insert(key.clone())));
+    fn add(&mut self, keys: Vec<Key>, snapshot: &Snapshot) {
+        for key in keys.into_iter().filter(|key| self.is_queued.insert(key.clone())) {
+            let is_small = key.kind == "pods" && snapshot.get(&key).is_some_and(|pod| !is_of_large_set(snapshot, pod));
+            if is_small { &mut self.of_small_sets } else { &mut self.changed }.push_back(key);
+        }
     }
 
     /// Whether there are keys to take while this many requests have no reply.
     fn has_any(&self, requests: usize) -> bool {
-        !self.changed.is_empty() && requests < REQUESTS_MAX || !self.restored.is_empty() && requests < REQUESTS_MAX / 8
+        !self.is_queued.is_empty() && requests < REQUESTS_MAX
+            || !self.restored.is_empty() && requests < REQUESTS_MAX / 8
     }
 
     fn take(&mut self, requests: usize) -> Vec<Key> {
         if !self.has_any(requests) {
             return Vec::new();
         }
-        if self.changed.is_empty() {
+        if self.is_queued.is_empty() {
             return self.restored.split_off(self.restored.len().saturating_sub(CHANGES_AT_ONCE));
         }
-        let first = self.changed.drain(..self.changed.len().min(CHANGES_AT_ONCE));
+        let line = if self.of_small_sets.is_empty() { &mut self.changed } else { &mut self.of_small_sets };
+        let first = line.drain(..line.len().min(CHANGES_AT_ONCE));
         first.filter(|key| self.is_queued.remove(key)).collect()
     }
 }
@@ -195,6 +202,7 @@ fn facts() -> Facts {
 
 impl Fakes {
     fn run(&mut self) {
+        let _cache = stead_host::BlockCache::for_this_thread();
         let restored = ["pods", VOLUMES, SNAPSHOTS].into_iter().flat_map(|kind| self.snapshot.list(kind, ""));
         let mut backlog =
             Backlog { restored: restored.map(|object| object.key.clone()).collect(), ..Backlog::default() };
@@ -211,7 +219,7 @@ impl Fakes {
                 self.requests -= 1;
                 self.step(node, reply);
             }
-            backlog.add(news.changed);
+            backlog.add(news.changed, &self.snapshot);
             self.ring();
             self.published(backlog.take(self.requests));
         }

@@ -102,6 +102,8 @@ impl<'a> Committer<'a> {
 fn release(shared: &Shared, journal: &mut dyn Journal, Commit { batch, mut answers }: Commit) -> Vec<Effect> {
     let keys: Vec<Key> = batch.writes().iter().map(|(key, _)| key.clone()).collect();
     let released = batch.synced();
+    // Freeing what only the last head holds takes a while, so it comes after the replies.
+    let _last_head = shared.head.load_full();
     if !keys.is_empty() {
         publish(shared, released.head, &keys);
         shorten(journal, shared);

@@ -2,26 +2,41 @@
 //!
 //! Guarantees: Leases come first, so that no node seems dead because of a high load. Users come before nodes, whose
 //! requests mostly report the past. Users take turns, and so do nodes, so that thousands of requests of one do not
-//! delay the single request of another. The requests of one user keep their order.
+//! delay the single request of another. The requests of one user keep their order, with one exception: while nodes
+//! report on the pods of a large set, their reports on other pods count as those of users.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
 use std::time::{Duration, Instant};
 
-use stead_api::{Request, Status};
-use stead_apiserver::Reply;
+use arc_swap::ArcSwap;
+use stead_api::{Object, Request, Status};
+use stead_apiserver::{Head, Reply};
+use stead_store::Snapshot;
 
 use crate::plane_thread::ask::{Answer, Ask};
 
 const LEASES: (&str, &str) = ("coordination.k8s.io", "leases");
 const NODES: &str = "system:nodes";
+/// An owner with more dependents is a large set.
+const SMALL_SET_MAX: usize = 64;
+/// For how long after a report on a large set the reports on other pods go first.
+const OVERTAKE_FOR: Duration = Duration::from_millis(100);
+/// With this many waiting requests of users, no report joins them. Thousands of small sets would crowd users out.
+const USERS_FOR_OVERTAKING_MAX: usize = 4;
 
 /// A request and the callback for its reply.
 pub type Waiting = (Box<Request>, Answer);
 
 fn is_of_node(request: &Request) -> bool {
     request.user.groups.iter().any(|group| group == NODES)
+}
+
+/// Whether a pod has so many siblings that nobody waits for this one in particular.
+pub fn is_of_large_set(snapshot: &Snapshot, pod: &Object) -> bool {
+    pod.meta.controller().is_some_and(|owner| snapshot.count_owned(&owner.uid) > SMALL_SET_MAX)
 }
 
 /// Whether a node records an Event.
@@ -69,16 +84,21 @@ pub struct Inbox {
     leases: Turns,
     users: Turns,
     nodes: Turns,
+    published: Arc<ArcSwap<Head>>,
+    /// When a node last reported on a pod of a large set.
+    large_set_seen: Option<Instant>,
 }
 
 impl Inbox {
-    pub fn new(asks: Receiver<Ask>) -> Inbox {
+    pub fn new(asks: Receiver<Ask>, published: Arc<ArcSwap<Head>>) -> Inbox {
         Inbox {
             asks,
             others: VecDeque::new(),
             leases: Turns::default(),
             users: Turns::default(),
             nodes: Turns::default(),
+            published,
+            large_set_seen: None,
         }
     }
 
@@ -87,10 +107,22 @@ impl Inbox {
         let is_lease = request.resource().is_some_and(|of| (&*of.group, &*of.plural) == LEASES);
         let line = match () {
             () if is_lease => &mut self.leases,
-            () if is_of_node(&request) => &mut self.nodes,
+            () if is_of_node(&request) && !self.overtakes(&request) => &mut self.nodes,
             () => &mut self.users,
         };
         line.push(request, answer);
+    }
+
+    /// Whether a node's request goes before those about large sets.
+    fn overtakes(&mut self, request: &Request) -> bool {
+        let Some(resource) = request.resource().filter(|of| of.plural == "pods") else { return false };
+        let head = self.published.load();
+        let Some(pod) = head.store.snapshot.find("pods", &resource.namespace, &resource.name) else { return false };
+        if is_of_large_set(&head.store.snapshot, pod) {
+            self.large_set_seen = Some(Instant::now());
+            return false;
+        }
+        self.users.count < USERS_FOR_OVERTAKING_MAX && self.large_set_seen.is_some_and(|at| at.elapsed() < OVERTAKE_FOR)
     }
 
     /// Waits for a message or a timeout.
@@ -103,6 +135,16 @@ impl Inbox {
             self.sort(ask);
         }
         Ok(())
+    }
+
+    /// Waits for a user's request, a message that is no request, or a timeout.
+    pub fn wait_for_user(&mut self, length: Duration) {
+        let until = Instant::now() + length;
+        while !self.has_users() && self.others.is_empty() && self.requests_waiting() < super::INBOX_MAX {
+            let Some(left) = until.checked_duration_since(Instant::now()) else { return };
+            let Ok(ask) = self.asks.recv_timeout(left) else { return };
+            self.sort(ask);
+        }
     }
 
     /// Receives and sorts the messages that have arrived.
@@ -169,11 +211,11 @@ impl Inbox {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::sync::mpsc::sync_channel;
 
-    use stead_api::{Resource, User, Verb};
-    use stead_json::Value;
+    use stead_api::object::Fields;
+    use stead_api::{Key, Resource, User, Verb};
+    use stead_json::{Value, json};
 
     use super::*;
 
@@ -192,7 +234,7 @@ mod tests {
     #[test]
     fn a_single_request_does_not_wait_for_thousands_of_others() {
         let (sender, receiver) = sync_channel(5_000);
-        let mut inbox = Inbox::new(receiver);
+        let mut inbox = Inbox::new(receiver, Arc::default());
         for number in 0..2_000 {
             sender
                 .send(ask(&format!("system:node:n{}", number % 9), NODES, "pods", &format!("status-{number}")))
@@ -212,5 +254,31 @@ mod tests {
         assert_eq!(rest.len(), 2 * (2_000 - 3) - 1);
         assert!(inbox.is_empty() && !inbox.has_users());
         assert_eq!(inbox.wait(Duration::ZERO), Err(RecvTimeoutError::Timeout));
+    }
+
+    #[test]
+    fn a_report_on_a_small_set_overtakes_those_on_a_large_one() {
+        let pods = [("large", SMALL_SET_MAX + 1), ("small", 9)].into_iter().flat_map(|(set, size)| {
+            let owner = json!({"apiVersion": "v1", "kind": "Set", "name": set, "uid": set, "controller": true});
+            let pod = json!({"metadata": {"ownerReferences": [owner]}});
+            let keys = (0..size).map(move |number| Key::new("pods", "", &format!("{set}-{number}")));
+            keys.map(move |key| Object::of_value(key, &pod, &Fields::NONE).unwrap())
+        });
+        let mut head = Head::default();
+        head.store.snapshot = Snapshot::restored(1, pods);
+        let (sender, receiver) = sync_channel(100);
+        let mut inbox = Inbox::new(receiver, Arc::new(ArcSwap::from_pointee(head)));
+        let report = |inbox: &mut Inbox, pod: &str| {
+            sender.send(ask("system:node:n", NODES, "pods", pod)).unwrap();
+            inbox.look();
+        };
+        report(&mut inbox, "small-0");
+        assert!(!inbox.has_users(), "there is nothing to overtake");
+        report(&mut inbox, "large-0");
+        // However slow this test runs.
+        inbox.large_set_seen = inbox.large_set_seen.map(|at| at + Duration::from_secs(3600));
+        (1..=5).for_each(|number| report(&mut inbox, &format!("small-{number}")));
+        let order = ["small-1", "small-2", "small-3", "small-4", "small-0", "large-0", "small-5"];
+        assert_eq!(taken(&mut inbox, 10), order);
     }
 }

@@ -1,7 +1,11 @@
 //! How much work the plane does at once, so that no request waits long.
 //!
 //! The plane counts its work in units. This module measures how many units fit into a time slice on this machine.
-//! Slices continue until a client waits for the commit, or until the disk is ready for the next one.
+//! Slices continue until a client waits for the commit, or until they have collected enough for one.
+//!
+//! A client that finds the plane busy gets a slice of its own, in which controllers handle only what its request causes. If they had
+//! something to do, the next step of that workload is likely to follow at once, and other work stands aside for it: for a few
+//! milliseconds, and for a fifth of the time at most.
 
 use std::time::{Duration, Instant};
 
@@ -10,6 +14,9 @@ const SLICE: Duration = Duration::from_millis(2);
 /// The maximum delay of a commit, with and without waiting clients.
 const WAITED_FOR: Duration = Duration::from_millis(8);
 const UNWAITED: Duration = Duration::from_millis(25);
+/// How much work a busy plane collects for a commit that no client waits for. After each commit, the next writes copy the parts of the
+/// snapshot that they change, so fewer commits make writes cheaper.
+const COLLECTED: Duration = Duration::from_millis(12);
 /// How long a commit that nobody waits for is put off, so that it shares its sync with the next request.
 const LINGER: Duration = Duration::from_millis(2);
 
@@ -19,8 +26,13 @@ const SKIPPED_MAX: u32 = 4;
 /// The maximum number of requests of each group per slice.
 const REQUESTS_MAX: usize = 64;
 const REQUESTS_MIN: usize = 4;
-/// The part of a slice that controllers get when a client's request interrupts their work.
+/// The part of a slice that controllers get beside a client's request while they start.
 const SHORT_PART: u64 = 4;
+/// How long other work waits for the next step of a small workload.
+const ASIDE: Duration = Duration::from_millis(5);
+/// It stands aside for one in so many parts of the time, and for so long at once.
+const ASIDE_PARTS: u32 = 5;
+const ASIDE_AT_ONCE_MAX: Duration = Duration::from_millis(40);
 
 /// What a slice may do beside the requests of users and for Leases.
 #[derive(Debug, PartialEq)]
@@ -28,6 +40,8 @@ pub struct Slice {
     /// The budget of the controllers.
     pub work: u64,
     pub node_requests: usize,
+    /// Whether controllers handle only what the requests of this slice cause.
+    pub follows_through: bool,
 }
 
 pub struct Pace {
@@ -35,6 +49,10 @@ pub struct Pace {
     slice: Instant,
     /// Since when a client waits for this commit.
     waits: Option<Instant>,
+    /// When the last slice began, if it followed a request through and controllers had something to do.
+    followed: Option<Instant>,
+    /// When other work will have made up for the time that it stood aside.
+    made_up_at: Instant,
     /// The measured units of work per millisecond, about.
     speed: u64,
     skipped: u32,
@@ -50,6 +68,8 @@ impl Default for Pace {
             began: now,
             slice: now,
             waits: None,
+            followed: None,
+            made_up_at: now,
             skipped: 0,
             had_users: false,
             is_busy: false,
@@ -73,18 +93,34 @@ impl Pace {
 
     /// Divides the next slice. `is_starting`: controllers do not run yet, and nodes wait so that they soon do.
     pub fn next_slice(&mut self, users_wait: bool, node_requests: usize, is_starting: bool) -> Slice {
-        // A client's reply should not wait for a whole slice of other work. If clients come all the time, the others get their share.
-        let is_short = users_wait && !self.had_users && self.is_busy;
+        // If clients come all the time, the others get their share.
+        let follows_through = users_wait && !self.had_users && self.is_busy && !is_starting;
         self.had_users = users_wait;
-        if is_short {
-            return Slice { work: self.work() / SHORT_PART, node_requests: 0 };
+        if follows_through {
+            return Slice { work: self.work(), node_requests: 0, follows_through };
         }
         let nodes_wait = node_requests > self.requests() && !is_starting;
         self.skipped = if nodes_wait && self.skipped < SKIPPED_MAX { self.skipped + 1 } else { 0 };
+        let part = if users_wait && is_starting { SHORT_PART } else { 1 };
         Slice {
-            work: if self.skipped > 0 { 0 } else { self.work() },
+            work: if self.skipped > 0 { 0 } else { self.work() / part },
             node_requests: if is_starting { 1 } else { self.requests() },
+            follows_through,
         }
+    }
+
+    /// Reports, before `went`, that the slice has followed a request through and that controllers had something to do.
+    pub fn expect_next_step(&mut self) {
+        self.followed = Some(self.slice);
+    }
+
+    /// Lets `wait` wait for a client, if the next step of a workload is expected and other work has had its share.
+    pub fn stand_aside(&mut self, wait: impl FnOnce(Duration)) {
+        let is_affordable = |since: &Instant| self.made_up_at < *since + ASIDE_AT_ONCE_MAX * (ASIDE_PARTS - 1);
+        let Some(since) = self.followed.take().filter(is_affordable) else { return };
+        wait(ASIDE);
+        self.made_up_at = self.made_up_at.max(since) + since.elapsed() * ASIDE_PARTS;
+        self.had_users = false;
     }
 
     /// The number of requests of each group for the next slice.
@@ -127,8 +163,7 @@ impl Pace {
     pub fn is_over(&self, more: bool, is_disk_idle: bool) -> bool {
         match self.waits {
             Some(since) => !more || since.elapsed() >= WAITED_FOR,
-            // Nodes wait for it.
-            None => is_disk_idle || self.began.elapsed() >= UNWAITED,
+            None => self.began.elapsed() >= if is_disk_idle { COLLECTED } else { UNWAITED },
         }
     }
 }
@@ -165,8 +200,35 @@ mod tests {
         let mut pace = Pace { is_busy: true, ..Pace::default() };
         let (work, node_requests) = (pace.work(), pace.requests());
         assert_eq!([(); 6].map(|()| pace.next_slice(false, 1000, false).work), [0, 0, 0, 0, work, 0]);
-        assert_eq!(pace.next_slice(true, 1, false), Slice { work: work / SHORT_PART, node_requests: 0 });
-        assert_eq!(pace.next_slice(true, 1, false), Slice { work, node_requests });
-        assert_eq!(pace.next_slice(false, 1000, true), Slice { work, node_requests: 1 });
+        assert_eq!(pace.next_slice(false, 1000, true), Slice { work, node_requests: 1, follows_through: false });
+        assert_eq!(pace.next_slice(true, 1, false), Slice { work, node_requests: 0, follows_through: true });
+        let next = pace.next_slice(true, 1, false);
+        assert!(!next.follows_through && next.work > 0 && (1..=node_requests).contains(&next.node_requests));
+    }
+
+    #[test]
+    fn other_work_stands_aside_for_a_few_steps_in_a_row_but_not_for_ever() {
+        let mut pace = Pace { is_busy: true, ..Pace::default() };
+        pace.stand_aside(|_| panic!("no step is expected"));
+        let mut steps = 0;
+        while pace.next_slice(true, 0, false).follows_through {
+            steps += 1;
+            assert!(steps < 100);
+            // Each step takes at least this long.
+            pace.slice = Instant::now() - ASIDE;
+            pace.expect_next_step();
+            pace.stand_aside(drop);
+        }
+        assert!(steps > 1, "{steps}");
+    }
+
+    #[test]
+    fn a_commit_collects_work_unless_a_client_waits() {
+        let mut pace = Pace { began: Instant::now() + Duration::from_secs(60), ..Pace::default() };
+        assert!(!pace.is_over(false, true));
+        pace.went(0, true);
+        assert!(pace.is_over(false, false));
+        pace = Pace { began: Instant::now() - COLLECTED, ..Pace::default() };
+        assert!(pace.is_over(false, true));
     }
 }

@@ -5,7 +5,6 @@
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -22,7 +21,6 @@ use super::journal::{EtcdJournal, advice};
 use super::session::Session;
 use crate::config::Config;
 use crate::etcd::Client;
-use crate::plane_thread::ask::Ask;
 use crate::plane_thread::memory::Memory;
 use crate::plane_thread::{self, Inbox, effects};
 use crate::run::PlaneParts;
@@ -59,8 +57,8 @@ pub(super) fn head_of(replica: &Replica, config: &Config) -> Head {
 }
 
 impl Role {
-    pub fn run(self, mut replica: Replica, asks: Receiver<Ask>) {
-        let (servers, mut inbox) = (&self.servers, Inbox::new(asks));
+    pub fn run(self, mut replica: Replica, mut inbox: Inbox) {
+        let servers = &self.servers;
         loop {
             let term = match self.runtime.block_on(self.follow_until_elected(&mut replica, &mut inbox)) {
                 Ok(Some(term)) => term,

@@ -91,6 +91,32 @@ fn a_large_set_keeps_nobody_waiting() {
 }
 
 #[test]
+fn a_request_is_followed_through_while_all_other_work_waits() {
+    let mut world = World::new();
+    world.node("n1");
+    world.plane.set_slice(SLICE);
+    let large = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "large"}, "spec": {"replicas": 60,
+        "selector": {"matchLabels": {"app": "large"}}, "template": {"metadata": {"labels": {"app": "large"}},
+            "spec": {"containers": [{"name": "main", "image": "stead.local/demo:1"}]}}}});
+    submit(&mut world, "/apis/apps/v1/namespaces/default/deployments", large);
+    let large_pods = |world: &World| world.snapshot().indexed(POD, "label:app=large").count();
+    let before = large_pods(&world);
+    assert!(before < 60);
+
+    let Target::Resource(sets) = target("/apis/apps/v1/namespaces/default/statefulsets") else { unreachable!() };
+    let user = User { name: "admin".into(), groups: vec!["system:masters".into()], ..User::default() };
+    world.plane.follow_through(world.now, vec![(1, Request::of(Arc::new(user), Verb::Create, sets, web(3)))]);
+    let batch = world.plane.take_batch();
+    world.commit(batch);
+    assert_eq!(world.value(POD, "web-0")["spec"]["nodeName"], "n1");
+    assert_eq!(large_pods(&world), before);
+
+    world.settle();
+    assert_eq!(large_pods(&world), 60);
+    assert!(world.plane.queue_metrics().all(|(_, metrics)| metrics.depth == 0));
+}
+
+#[test]
 fn requests_are_served_while_controllers_start() {
     let mut world = with_web(5);
     world.play();

@@ -65,3 +65,19 @@ fn a_pod_that_is_tied_to_a_host_needs_no_search() {
     assert_eq!(read_count::take(), 1);
     assert!(matches!(plan.actions.as_slice(), [Action::Bind { node, .. }] if node == "n7"));
 }
+
+#[test]
+fn a_long_run_of_unfit_nodes_is_not_searched_through() {
+    let node = |number| format!(r#"node n{number:04} {{"spec":{{"unschedulable":{}}}}}"#, number < 500);
+    let pod = |number| format!(r#"pod web-{number} {{"spec":{{"containers":[{{"name":"x"}}]}}}}"#);
+    let world = World::of(&(0..1000).map(node).chain((0..20).map(pod)).collect::<Vec<_>>().join("\n"));
+    let view = world.view();
+    for number in 0..20 {
+        read_count::take();
+        let plan = reconcile(&view, &Key::new(POD, "default", &format!("web-{number}")));
+        assert!(read_count::take() < 3 * FEASIBLE_NODES_MAX);
+        assert!(matches!(plan.actions.as_slice(), [Action::Bind { node, .. }] if node.as_str() >= "n0500"));
+    }
+    let nodes = view.derived.scheduling.nodes.scattered_from(77).map(|(info, _)| &info.name);
+    assert_eq!(nodes.collect::<BTreeSet<_>>().len(), 1000, "a search to the end reaches every node");
+}

@@ -1,0 +1,221 @@
+//! The allocator of every program that contains this crate: mimalloc, and on threads that ask for it a cache of freed blocks.
+//!
+//! A write allocates and frees hundreds of small values on one thread; with the C library's allocator that took a third of the thread's
+//! time. mimalloc hands out all free blocks of a page before it reuses one, so in a large heap most new values miss the processor's cache.
+//! [`BlockCache`] hands out the block that was freed last.
+//!
+//! Invariant: every block comes from mimalloc, and a small one has room for its size rounded up to a whole word. So any thread can free
+//! any block, with or without a cache.
+//!
+//! The fast paths use no generic helpers such as `?`: this crate is optimised for size, and would call the unoptimised copies of its
+//! dependencies.
+
+use std::alloc::{GlobalAlloc, Layout};
+use std::cell::Cell;
+use std::ptr::{NonNull, null_mut};
+
+use mimalloc::MiMalloc;
+
+const WORD: usize = 8;
+/// Larger blocks are rare, and are not cached.
+const SMALL_BYTES_MAX: usize = 1024;
+/// How many blocks of each size a thread keeps: 4 MiB in all at most.
+const KEPT_MAX: usize = 63;
+
+#[global_allocator]
+static ALLOCATOR: Allocator = Allocator;
+
+struct Allocator;
+
+/// The free blocks of one size.
+struct Stack {
+    length: Cell<usize>,
+    blocks: [Cell<*mut u8>; KEPT_MAX],
+}
+
+/// By the number of words in a block.
+type Stacks = [Stack; SMALL_BYTES_MAX / WORD + 1];
+
+thread_local! {
+    static STACKS: Cell<Option<NonNull<Stacks>>> = const { Cell::new(None) };
+}
+
+/// While it lives, the thread that made it reuses the blocks that it frees.
+pub struct BlockCache(NonNull<Stacks>);
+
+impl BlockCache {
+    /// # Panics
+    /// When the thread has one already.
+    pub fn for_this_thread() -> BlockCache {
+        assert!(STACKS.get().is_none(), "a thread has one cache of blocks");
+        let empty = |_| Stack { length: Cell::new(0), blocks: [const { Cell::new(null_mut()) }; KEPT_MAX] };
+        let stacks = NonNull::from(Box::leak(Box::new(std::array::from_fn(empty))));
+        STACKS.set(Some(stacks));
+        BlockCache(stacks)
+    }
+}
+
+impl Drop for BlockCache {
+    fn drop(&mut self) {
+        release_cached_blocks();
+        STACKS.set(None);
+        // SAFETY: it was made by `Box::leak`, and the only other pointer to it is gone. The type is not `Send`, so this is its thread.
+        drop(unsafe { Box::from_raw(self.0.as_ptr()) });
+    }
+}
+
+/// Returns the blocks that this thread keeps to mimalloc.
+pub fn release_cached_blocks() {
+    for size in (WORD..=SMALL_BYTES_MAX).step_by(WORD) {
+        for block in std::iter::repeat_with(|| take_cached(size)).take_while(|block| !block.is_null()) {
+            // SAFETY: the block is mimalloc's, and nobody uses it.
+            unsafe { libmimalloc_sys::mi_free(block.cast()) };
+        }
+    }
+}
+
+/// mimalloc aligns every block to a word.
+#[inline(always)]
+fn is_small(size: usize, align: usize) -> bool {
+    size <= SMALL_BYTES_MAX && align <= WORD
+}
+
+#[inline(always)]
+fn words(size: usize) -> usize {
+    size.div_ceil(WORD)
+}
+
+/// This thread's stack for small blocks of a size. It must not be kept beyond the call into the allocator.
+#[inline(always)]
+fn stack<'a>(size: usize) -> Option<&'a Stack> {
+    match STACKS.get() {
+        // SAFETY: the pointer is set only while this thread's `BlockCache` owns the stacks.
+        Some(stacks) => Some(&unsafe { stacks.as_ref() }[words(size)]),
+        None => None,
+    }
+}
+
+/// Null if there is none.
+#[inline(always)]
+fn take_cached(size: usize) -> *mut u8 {
+    match stack(size) {
+        Some(stack) if stack.length.get() > 0 => {
+            stack.length.set(stack.length.get() - 1);
+            stack.blocks[stack.length.get()].get()
+        }
+        _ => null_mut(),
+    }
+}
+
+/// Returns false if there is no room.
+#[inline(always)]
+fn keep_cached(block: *mut u8, size: usize) -> bool {
+    match stack(size) {
+        Some(stack) if stack.length.get() < KEPT_MAX => {
+            stack.blocks[stack.length.get()].set(block);
+            stack.length.set(stack.length.get() + 1);
+            true
+        }
+        _ => false,
+    }
+}
+
+// SAFETY: see the invariant above. A block is in a cache only between its release and its next use, and nothing here unwinds.
+unsafe impl GlobalAlloc for Allocator {
+    #[inline(always)]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        if !is_small(layout.size(), layout.align()) {
+            // SAFETY: the caller's promises are passed on.
+            return unsafe { MiMalloc.alloc(layout) };
+        }
+        let cached = take_cached(layout.size());
+        if cached.addr() != 0 {
+            return cached;
+        }
+        // SAFETY: any size is valid.
+        unsafe { libmimalloc_sys::mi_malloc(words(layout.size()) * WORD).cast() }
+    }
+
+    #[inline(always)]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        match is_small(layout.size(), layout.align()) {
+            // SAFETY: any size is valid.
+            true => unsafe { libmimalloc_sys::mi_zalloc(words(layout.size()) * WORD).cast() },
+            // SAFETY: the caller's promises are passed on.
+            false => unsafe { MiMalloc.alloc_zeroed(layout) },
+        }
+    }
+
+    #[inline(always)]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        if !(is_small(layout.size(), layout.align()) && keep_cached(block, layout.size())) {
+            // SAFETY: the block is mimalloc's, and the caller gives it up.
+            unsafe { MiMalloc.dealloc(block, layout) };
+        }
+    }
+
+    #[inline(always)]
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        if !is_small(size, layout.align()) {
+            // SAFETY: the caller's promises are passed on.
+            return unsafe { MiMalloc.realloc(block, layout, size) };
+        }
+        if words(layout.size()) == words(size) {
+            return block;
+        }
+        // SAFETY: the caller promises that the new layout is valid. Both blocks have room for the copied bytes, and are distinct.
+        unsafe {
+            let new = self.alloc(Layout::from_size_align_unchecked(size, layout.align()));
+            if !new.is_null() {
+                new.copy_from_nonoverlapping(block, if size < layout.size() { size } else { layout.size() });
+                self.dealloc(block, layout);
+            }
+            new
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_block_that_was_freed_last_is_used_first() {
+        let _cache = BlockCache::for_this_thread();
+        let (first, second) = (vec![1u8; 41], vec![2u8; 48]);
+        let addresses = [second.as_ptr(), first.as_ptr()];
+        drop((first, second));
+        let again = [vec![3u8; 44], vec![4u8; 48]];
+        assert_eq!(again.each_ref().map(|block| block.as_ptr()), addresses);
+    }
+
+    #[test]
+    fn blocks_keep_their_contents_while_they_are_resized_and_passed_between_threads() {
+        let churn = |mut blocks: Vec<Vec<u8>>, seed: u64| {
+            for step in 0..20_000 {
+                let chance = stead_api::mix(seed << 32 | step) as usize;
+                let (index, size) = (chance % blocks.len(), (chance >> 16) % (2 * SMALL_BYTES_MAX));
+                let block = &mut blocks[index];
+                assert!(block.iter().all(|byte| usize::from(*byte) == index), "seed {seed}, step {step}");
+                if step % 3 == 0 {
+                    *block = vec![0; size];
+                    assert!(block.iter().all(|byte| *byte == 0));
+                    block.fill(index as u8);
+                }
+                block.resize((chance >> 32) % (2 * SMALL_BYTES_MAX), index as u8);
+                block.shrink_to_fit();
+                let wide = vec![step.into(); 3];
+                assert!(<*const u128>::is_aligned(std::hint::black_box(wide.as_ptr())));
+            }
+            blocks
+        };
+        let mut blocks = vec![Vec::new(); 200];
+        for seed in 0..4 {
+            let thread = std::thread::spawn(move || {
+                let _cache = (seed % 2 == 0).then(BlockCache::for_this_thread);
+                churn(blocks, seed)
+            });
+            blocks = thread.join().unwrap();
+        }
+    }
+}
