@@ -138,8 +138,7 @@ fn file_faults(file: &Path) -> Result<Vec<String>> {
         faults.push(format!("{shown} has {lines} lines, more than {LINES_MAX}: one idea a file"));
     }
     let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-    if !shown.trim_end_matches(".rs").ends_with(UNSAFE_MODULE)
-        && !shown.starts_with(&format!("{UNSAFE_MODULE}/"))
+    if !Path::new(&shown).with_extension("").starts_with(UNSAFE_MODULE)
         && shown.starts_with("crates/")
         && code.lines().any(|line| line.contains("unsafe {") || line.contains("unsafe fn"))
     {

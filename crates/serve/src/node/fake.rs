@@ -54,8 +54,9 @@ struct News {
 /// The objects that their nodes have not been told of yet.
 #[derive(Default)]
 struct Backlog {
-    /// In the order of their first change, each once. Real nodes work side by side, so the pods of a large set must not delay others.
+    /// Pods that go first. Real nodes work side by side, so the pods of a large set must not delay them.
     of_small_sets: VecDeque<Key>,
+    /// All other objects. Both lines are in the order of the first change, and have each key once.
     changed: VecDeque<Key>,
     is_queued: BTreeSet<Key>,
     /// Those that existed at the start. They wait for a quiet moment, so that they delay no change.
@@ -66,7 +67,8 @@ impl Backlog {
     fn add(&mut self, keys: Vec<Key>, snapshot: &Snapshot) {
         for key in keys.into_iter().filter(|key| self.is_queued.insert(key.clone())) {
             let is_small = key.kind == "pods" && snapshot.get(&key).is_some_and(|pod| !is_of_large_set(snapshot, pod));
-            if is_small { &mut self.of_small_sets } else { &mut self.changed }.push_back(key);
+            let line = if is_small { &mut self.of_small_sets } else { &mut self.changed };
+            line.push_back(key);
         }
     }
 
