@@ -204,8 +204,8 @@ mod tests {
                 }
                 block.resize((chance >> 32) % (2 * SMALL_BYTES_MAX), index as u8);
                 block.shrink_to_fit();
-                let wide = vec![step.into(); 3];
-                assert!(<*const u128>::is_aligned(std::hint::black_box(wide.as_ptr())));
+                let wide = Box::new([u128::from(step); 3]);
+                assert!(std::hint::black_box(wide.as_ptr()).is_aligned());
             }
             blocks
         };
