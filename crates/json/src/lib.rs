@@ -4,8 +4,8 @@
 //! a copy takes constant time, and a comparison skips what both sides share. Otherwise [`Value`] behaves like that of `serde_json` with
 //! `preserve_order`; `tests.rs` holds the two against each other. `serde_json` parses the text, and `print.rs` writes it.
 //!
-//! Start at `map.rs`, whose storage is in `members.rs`. `value.rs` has the accessors, `literal.rs` the `json!` macro, `de.rs` and `ser.rs` the conversions to and from
-//! typed data.
+//! Start at `map.rs`, whose storage is in `members.rs`. `value.rs` has the accessors, `literal.rs` the `json!` macro, `de.rs` and
+//! `ser.rs` the conversions to and from typed data.
 
 mod convert;
 mod de;

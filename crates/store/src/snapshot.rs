@@ -23,6 +23,7 @@ struct OfKind {
     terms: Terms,
 }
 
+/// Gives the search key the traits that the trees ask for.
 struct Sought<'a>(stead_api::object::Sought<'a>);
 
 impl Equivalent<Key> for Sought<'_> {
