@@ -11,6 +11,7 @@ use crate::cargo;
 /// The layer of each crate: a crate may import crates of lower layers only. Tests are free.
 const LAYERS: &[(&str, u8)] = &[
     ("rust-criu", 0),
+    ("stead-allocator", 0),
     ("stead-json", 0),
     ("stead-api", 1),
     ("stead-cel", 2),
@@ -48,8 +49,8 @@ const IMPURE_WORDS: &[&str] = &[
 
 /// The longest a file may be, with its tests.
 const LINES_MAX: usize = 600;
-/// The only module with unsafe code.
-const UNSAFE_MODULE: &str = "crates/host/src/sys";
+/// The only files with unsafe code.
+const UNSAFE_FILES: [&str; 2] = ["crates/host/src/sys.rs", "crates/allocator/src/lib.rs"];
 /// The page of the rules that comments and tests name by number.
 const RULES_PAGE: &str = "docs/behaviour.md";
 
@@ -138,11 +139,11 @@ fn file_faults(file: &Path) -> Result<Vec<String>> {
         faults.push(format!("{shown} has {lines} lines, more than {LINES_MAX}: one idea a file"));
     }
     let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-    if !Path::new(&shown).with_extension("").starts_with(UNSAFE_MODULE)
+    if !UNSAFE_FILES.contains(&shown.as_str())
         && shown.starts_with("crates/")
         && code.lines().any(|line| line.contains("unsafe {") || line.contains("unsafe fn"))
     {
-        faults.push(format!("{shown} has unsafe code, which belongs into {UNSAFE_MODULE}.rs"));
+        faults.push(format!("{shown} has unsafe code, which belongs into {}", UNSAFE_FILES[0]));
     }
     let is_pure = PURE.iter().any(|name| shown.starts_with(&format!("crates/{name}/src")));
     if is_pure && !is_test {

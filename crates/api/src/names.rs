@@ -148,14 +148,12 @@ pub fn label_value(text: &str) -> Vec<String> {
 /// The text of a version 4 UUID that is made of two random numbers.
 pub fn uuid(high: u64, low: u64) -> String {
     let (version, variant) = (0x4000 | high & 0xfff, 0x8000 | low >> 48 & 0x3fff);
-    let groups = [(high >> 32, 8), (high >> 16, 4), (version, 4), (variant, 4), (low, 12)];
-    let mut text = String::with_capacity(37);
-    for (number, digits) in groups {
-        let digit = |place: u32| char::from(b"0123456789abcdef"[(number >> (4 * place) & 0xf) as usize]);
-        text.extend((0..digits).rev().map(digit).chain(['-']));
-    }
-    text.pop();
-    text
+    format!(
+        "{:08x}-{:04x}-{version:04x}-{variant:04x}-{:012x}",
+        high >> 32,
+        high >> 16 & 0xffff,
+        low & 0xffff_ffff_ffff
+    )
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ pub fn run(args: &[String]) -> Result<()> {
         names => (100, names),
     };
     // As the plane's thread in a server.
-    let _cache = stead_host::BlockCache::for_this_thread();
+    let _cache = stead_allocator::BlockCache::for_this_thread();
     let is_chosen = |workload: &&Workload| names.is_empty() || names.iter().any(|name| name == workload.name);
     let chosen: Vec<&Workload> = workloads::ALL.iter().filter(is_chosen).collect();
     let all = || workloads::ALL.iter().map(|workload| workload.name).collect::<Vec<_>>().join(" ");

@@ -49,6 +49,12 @@ impl From<Answer> for Reply {
 
 /// Serves until SIGTERM or SIGINT. `answer` runs on the only thread, and may block to write to disk.
 pub fn serve<R: Into<Reply>>(port: u16, answer: impl Fn(Ask) -> R + Send + Sync + 'static) -> Result<()> {
+    run(port, Arc::new(move |ask| answer(ask).into()))
+}
+
+type Handler = Arc<dyn Fn(Ask) -> Reply + Send + Sync>;
+
+fn run(port: u16, answer: Handler) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate())?;
@@ -56,7 +62,7 @@ pub fn serve<R: Into<Reply>>(port: u16, answer: impl Fn(Ask) -> R + Send + Sync 
         let listener = listen(port).await?;
         say!("{} listens on port {port}", crate::lesson::own_name());
         tokio::select! {
-            () = accept(listener, Arc::new(move |ask| answer(ask).into())) => {}
+            () = accept(listener, answer) => {}
             _ = terminate.recv() => say!("{} was told to stop", crate::lesson::own_name()),
             _ = interrupt.recv() => say!("{} was interrupted", crate::lesson::own_name()),
         }
@@ -72,7 +78,7 @@ async fn listen(port: u16) -> Result<TcpListener> {
     TcpListener::bind(("0.0.0.0", port)).await.with_context(|| format!("listen on port {port}"))
 }
 
-async fn accept(listener: TcpListener, answer: Arc<impl Fn(Ask) -> Reply + Send + Sync + 'static>) {
+async fn accept(listener: TcpListener, answer: Handler) {
     loop {
         let Ok((stream, from)) = listener.accept().await else { continue };
         let client = from.ip().to_canonical();
@@ -87,7 +93,7 @@ async fn accept(listener: TcpListener, answer: Arc<impl Fn(Ask) -> Reply + Send 
 async fn handle(
     request: Request<Incoming>,
     client: IpAddr,
-    answer: Arc<impl Fn(Ask) -> Reply>,
+    answer: Handler,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let (parts, body) = request.into_parts();
     let cookies = parts.headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());

@@ -410,6 +410,7 @@ fn create(dir: &Path, record: &ContainerRecord, cgroups: &Cgroups) -> io::Result
     Ok(Created { pid, outputs, stdin })
 }
 
+/// The error with all its causes.
 fn describe(error: &dyn std::error::Error) -> io::Error {
     io::Error::other(crate::error_text(error))
 }

@@ -1,9 +1,7 @@
-//! System calls without a safe wrapper. This is the only module of the project with unsafe code.
+//! System calls without a safe wrapper. Besides the allocator, only this module has unsafe code.
 //!
 //! Guarantees: every call states why it is sound; errors are `io::Error`.
 #![allow(unsafe_code)]
-
-pub mod allocator;
 
 use std::io;
 use std::ops::Range;
@@ -172,9 +170,7 @@ pub fn advise_huge_pages(addresses: Range<usize>, is_wanted: bool) {
 
 /// Returns unused memory to the kernel, for instance after the start or a burst of requests.
 pub fn trim_memory() {
-    allocator::release_cached_blocks();
-    // SAFETY: any argument is valid, and the allocator takes its own locks.
-    unsafe { libmimalloc_sys::mi_collect(true) };
+    stead_allocator::trim();
     // Starting touches many pages of code that are never used again. The others are read from the file again when needed.
     for pages in constant_pages() {
         // SAFETY: whole pages of a private file mapping that are never writable and were not written before, either

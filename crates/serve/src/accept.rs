@@ -4,13 +4,20 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::task;
 
 /// How long to wait if the process has no free file descriptors.
 pub const OUT_OF_FILES: Duration = Duration::from_millis(100);
 /// With fewer, each new client of a busy thread would wait for a round of all its other connections.
 const ACCEPTED_IN_A_ROW: u64 = 8;
+
+/// A connection with or without TLS.
+pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Stream for T {}
 
 /// The next connection. Its packets are sent at once.
 pub async fn next(listener: &TcpListener) -> (TcpStream, SocketAddr) {
@@ -33,7 +40,7 @@ pub async fn local<F: Future<Output = ()> + 'static>(
 ) {
     let spawn = |stream, address, place| {
         let serving = serve(stream, address);
-        tokio::task::spawn_local(async move {
+        task::spawn_local(async move {
             let _place = place;
             serving.await;
         });

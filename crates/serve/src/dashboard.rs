@@ -25,6 +25,7 @@ use self::sessions::Sessions;
 use crate::http::bodies::Out;
 use crate::http::forward::{Authorization, forward};
 use crate::outbound::{Outbound, Peer};
+use crate::task;
 
 /// Browsers cannot set the headers of a WebSocket, so the page sends its token and asks for tables as subprotocols.
 const SESSION_PROTOCOL: &str = "stead.session.";
@@ -68,7 +69,7 @@ impl Dashboard {
                 let dashboard = Arc::clone(self);
                 let service = hyper::service::service_fn(move |request| Arc::clone(&dashboard).answer(request));
                 let mut builder = hyper::server::conn::http1::Builder::new();
-                tokio::spawn(
+                task::spawn(
                     builder.timer(TokioTimer::new()).serve_connection(TokioIo::new(stream), service).with_upgrades(),
                 );
             }

@@ -17,7 +17,6 @@ use http::{HeaderMap, Request, Uri};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
-use hyper_util::rt::TokioExecutor;
 use prost::Message;
 use stead_replication::etcd::{EtcdRevision, KeyValue, LeaseId, Outcome, Txn};
 use stead_replication::{Error, Etcd, keys};
@@ -27,6 +26,7 @@ use tokio::task::JoinSet;
 use self::messages as wire;
 pub use self::options::EtcdOptions;
 use crate::outbound::{Connector, Peer};
+use crate::task;
 
 /// Short enough to renew a lease at another member before it expires. It doubles with each failure in a row, up to eight times.
 const LEASE_WAIT: Duration = Duration::from_millis(600);
@@ -207,8 +207,8 @@ impl Client {
                 Err(_) => continue,
             };
             self.member.store(first + nth, Ordering::Relaxed);
-            let (sender, connection) = http2::handshake(TokioExecutor::new(), line).await.map_err(unavailable)?;
-            tokio::spawn(connection);
+            let (sender, connection) = http2::handshake(task::Executor, line).await.map_err(unavailable)?;
+            task::spawn(connection);
             return Ok(sender);
         }
         Err(unavailable("the server is shutting down"))

@@ -38,7 +38,7 @@ use crate::http::watch::Watch;
 use crate::machines::remote::PassedOn;
 use crate::metrics::InFlight;
 use crate::servers::peer::Caller;
-use crate::{Server, clock, servers};
+use crate::{Server, clock, servers, task};
 use upload::Upload;
 
 /// The Cache-Control header of documents that never change.
@@ -300,7 +300,7 @@ async fn present(server: &Server, reply: Reply, mut options: Options) -> Reply {
         return encode(reply);
     }
     let _turn = server.fairness.encoding.acquire().await;
-    let encoded = tokio::task::spawn_blocking(move || encode(reply)).await;
+    let encoded = task::spawn_blocking(move || encode(reply)).await;
     encoded.unwrap_or_else(|error| Reply::failure(Status::internal(error.to_string())))
 }
 

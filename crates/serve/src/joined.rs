@@ -32,7 +32,7 @@ use crate::machines::REMOVED_GRACE;
 use crate::node::Nodes;
 use crate::node::neighbours::Neighbours;
 use crate::plane_thread::PlaneHandle;
-use crate::{Server, run, settings};
+use crate::{Server, run, settings, task};
 
 /// The flags of `stead up` that are about one machine.
 const FLAGS: [&str; 4] = ["--api-port", "--eviction-hard", "--log-level", "--log-format"];
@@ -88,10 +88,14 @@ pub(crate) fn start(options: &Options) -> Result<Running> {
     let (guard, (teller, news)) = (runtime.enter(), mpsc::channel(1));
     listener.set_nonblocking(true)?;
     let port = Arc::new(port::Port::open(&pki, &joined.caller_authority)?);
-    runtime.spawn(listen::api(Arc::clone(&server), tokio::net::TcpListener::from_std(listener)?, port));
-    runtime.spawn(listen::admin(Arc::clone(&server), run::bind_admin(dir)?));
-    runtime.spawn(identity::keep(Arc::clone(&link), dir.clone()));
-    runtime.spawn(
+    task::spawn_on(
+        runtime.handle(),
+        listen::api(Arc::clone(&server), tokio::net::TcpListener::from_std(listener)?, port),
+    );
+    task::spawn_on(runtime.handle(), listen::admin(Arc::clone(&server), run::bind_admin(dir)?));
+    task::spawn_on(runtime.handle(), identity::keep(Arc::clone(&link), dir.clone()));
+    task::spawn_on(
+        runtime.handle(),
         follow::Follower { link, plane, pki, dir: dir.clone(), config: config.clone(), joined: joined.clone(), teller }
             .run(),
     );

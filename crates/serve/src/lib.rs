@@ -32,6 +32,7 @@ pub mod servers;
 pub mod settings;
 pub mod stop;
 pub mod store;
+mod task;
 
 pub use config::Options;
 pub use run::run;

@@ -23,7 +23,7 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use hyper_util::client::legacy::{Client, Error as ClientError};
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use hyper_util::rt::TokioTimer;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
@@ -31,6 +31,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::outbound::connection::{Line, Socket};
 use crate::outbound::tls_client::{Shown, Trust};
+use crate::task;
 
 /// The timeout for a connection including its TLS handshake.
 const DIAL: Duration = Duration::from_secs(30);
@@ -195,7 +196,7 @@ fn name_of(method: &Method, url: &Uri) -> String {
 }
 
 fn new_pool(peer: &Peer) -> Result<Pool, Failure> {
-    let mut builder = Client::builder(TokioExecutor::new());
+    let mut builder = Client::builder(task::Executor);
     builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE).pool_max_idle_per_host(IDLE_CONNECTIONS_MAX);
     Ok(builder.build(Connector::new(peer)?))
 }

@@ -85,7 +85,7 @@ async fn serve(stream: impl Socket + 'static, shown: String) {
             Ok::<_, std::convert::Infallible>(Response::new(Full::new(Bytes::from(text))))
         }
     });
-    let _ = Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await;
+    let _ = Builder::new(task::Executor).serve_connection(TokioIo::new(stream), service).await;
 }
 
 async fn post(outbound: &Outbound, peer: &Peer, url: &str) -> Result<String, String> {

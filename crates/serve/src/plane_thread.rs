@@ -343,7 +343,7 @@ fn run(
     perform: Perform,
     first: Vec<Effect>,
 ) {
-    let _cache = stead_host::BlockCache::for_this_thread();
+    let _cache = stead_allocator::BlockCache::for_this_thread();
     let mut products = perform_all(first, shared, perform);
     let (mut is_short, mut pace) = (false, Pace::default());
     stead_api::limit_cached_bytes(memory.forms_bytes());

@@ -25,6 +25,7 @@ use tokio::sync::watch;
 
 use self::listener::Door;
 use crate::Server;
+use crate::task;
 
 /// The port, on the namespace `kube-system`.
 pub const PORT: &str = "stead.local/registry-port";
@@ -42,7 +43,7 @@ pub fn start(server: &Arc<Server>, directory: &Path, runtime: &Handle) {
             port.send_if_modified(|port| std::mem::replace(port, new) != new);
         }
     }));
-    runtime.spawn(keep(directory.join("registry"), wanted));
+    task::spawn_on(runtime, keep(directory.join("registry"), wanted));
 }
 
 fn port(head: &Head) -> Option<u16> {
@@ -73,6 +74,6 @@ async fn keep(directory: PathBuf, mut wanted: watch::Receiver<Option<u16>>) {
             () = tokio::time::sleep(LISTEN_AGAIN), if is_missing => {}
         }
         // Its thread ends before another one listens.
-        let _ = tokio::task::spawn_blocking(move || drop(opened)).await;
+        let _ = task::spawn_blocking(move || drop(opened)).await;
     }
 }

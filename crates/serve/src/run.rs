@@ -40,7 +40,7 @@ use crate::servers::{self, Membership};
 use crate::store::disk::{Disk, Restored};
 use crate::store::encryption::Encryption;
 use crate::store::{exported, restore};
-use crate::{Server, clock, plane_thread, settings};
+use crate::{Server, clock, plane_thread, settings, task};
 
 /// How long the lock of a killed server may still exist: the kernel needs some time to end a large process.
 const DYING_WAIT: Duration = Duration::from_secs(2);
@@ -175,9 +175,9 @@ fn start(options: &Options, follow: Follow) -> Result<Running> {
         crate::gateway::start(&server, config.node_ip(0), config.balancer_cidrs.first().copied());
     }
     crate::registry::start(&server, dir, runtime.handle());
-    runtime.spawn(certificates::keep(Arc::clone(&certificates), Arc::downgrade(&server), follow));
-    runtime.spawn(listen::api(Arc::clone(&server), listener, certificates));
-    runtime.spawn(listen::admin(server, admin_socket));
+    task::spawn_on(runtime.handle(), certificates::keep(Arc::clone(&certificates), Arc::downgrade(&server), follow));
+    task::spawn_on(runtime.handle(), listen::api(Arc::clone(&server), listener, certificates));
+    task::spawn_on(runtime.handle(), listen::admin(server, admin_socket));
     tracing::info!("the API server listens on {url}");
     Ok(Running { plane: thread, runtime, nodes, down, _lock: lock })
 }

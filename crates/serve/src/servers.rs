@@ -35,6 +35,7 @@ use crate::etcd::Client;
 use crate::outbound::Outbound;
 use crate::plane_thread::PlaneHandle;
 use crate::run::PlaneParts;
+use crate::task;
 
 /// The size of the values in etcd. A request may have 1.5 MiB, but etcd rewrites the neighbours of a value with it, so that larger ones
 /// waste its space.
@@ -98,9 +99,9 @@ pub(crate) fn start(config: &Config, parts: PlaneParts, runtime: &Handle) -> Res
     });
     servers.plane.set_following(true);
     servers.plane.forward_through(forward::forwarder(&servers, runtime));
-    runtime.spawn(session::keep(Arc::clone(&servers)));
-    runtime.spawn(watchdog::run(Arc::clone(&servers)));
-    runtime.spawn(fresh::serve(Arc::clone(&servers.etcd), reads));
+    task::spawn_on(runtime, session::keep(Arc::clone(&servers)));
+    task::spawn_on(runtime, watchdog::run(Arc::clone(&servers)));
+    task::spawn_on(runtime, fresh::serve(Arc::clone(&servers.etcd), reads));
     let role =
         role::Role { servers: Arc::clone(&servers), config: config.clone(), parts, codec, runtime: runtime.clone() };
     let thread = std::thread::Builder::new().name("plane".into()).spawn(move || role.run(replica, inbox))?;

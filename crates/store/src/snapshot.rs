@@ -5,8 +5,8 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use equivalent::{Comparable, Equivalent};
 use imbl::{OrdMap, OrdSet};
+use stead_api::object::Sought;
 use stead_api::{Key, KindName, Object, Revision, fnv1a};
 
 use crate::looked::Looked;
@@ -21,21 +21,6 @@ type Terms = OrdMap<u64, OrdSet<Key>>;
 struct OfKind {
     objects: OrdMap<Key, Arc<Object>>,
     terms: Terms,
-}
-
-/// Gives the search key the traits that the trees ask for.
-struct Sought<'a>(stead_api::object::Sought<'a>);
-
-impl Equivalent<Key> for Sought<'_> {
-    fn equivalent(&self, key: &Key) -> bool {
-        self.compare(key).is_eq()
-    }
-}
-
-impl Comparable<Key> for Sought<'_> {
-    fn compare(&self, key: &Key) -> std::cmp::Ordering {
-        self.0.compare(key)
-    }
 }
 
 #[derive(Clone, Default)]
@@ -78,7 +63,7 @@ impl Snapshot {
     }
 
     pub fn find(&self, kind: KindName, namespace: &str, name: &str) -> Option<&Arc<Object>> {
-        self.kinds.get(kind)?.objects.get(&Sought(stead_api::object::Sought::new(namespace, name)))
+        self.kinds.get(kind)?.objects.get(&Sought::new(namespace, name))
     }
 
     /// The objects of a kind in key order; an empty namespace means all of them.

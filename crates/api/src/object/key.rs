@@ -6,6 +6,8 @@ use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 use std::sync::Arc;
 
+use equivalent::{Comparable, Equivalent};
+
 use super::KindName;
 
 /// Where an object is stored. Orders by kind, then namespace, then name: a list is a range. A pointer, since every index holds it.
@@ -57,9 +59,17 @@ impl<'a> Sought<'a> {
     pub fn new(namespace: &'a str, name: &'a str) -> Sought<'a> {
         Sought { namespace, name, start: start_of(name) }
     }
+}
 
+impl Equivalent<Key> for Sought<'_> {
+    fn equivalent(&self, key: &Key) -> bool {
+        self.compare(key).is_eq()
+    }
+}
+
+impl Comparable<Key> for Sought<'_> {
     #[inline]
-    pub fn compare(&self, key: &Key) -> Ordering {
+    fn compare(&self, key: &Key) -> Ordering {
         compare(self.namespace, &key.namespace)
             .then_with(|| self.start.cmp(&key.start))
             .then_with(|| compare(self.name, &key.name))

@@ -156,11 +156,8 @@ impl Nodes {
     /// All nodes for a search that ends early, beginning at an index. In a large cluster it leaps through the list, because nodes with similar
     /// names are often alike: full, tainted, or in one zone.
     pub fn scattered_from(&self, start: usize) -> impl Iterator<Item = (&NodeInfo, &NodeProperties)> {
-        /// A prime above any number of nodes, so that the leaps reach each node once.
-        const LEAP: usize = 2_654_435_761;
-        const IN_ORDER_MAX: usize = 64;
         let count = self.all.len();
-        let leap = if count > IN_ORDER_MAX { LEAP % count } else { 1 };
+        let leap = leap_through(count);
         (0..count).filter_map(move |step| with_properties(&self.all[(start % count + step * leap) % count]))
     }
 
@@ -217,6 +214,19 @@ impl Nodes {
     }
 }
 
+/// A step that reaches each of so many nodes once. Near the golden section, it spreads the first steps most evenly over the list.
+fn leap_through(count: usize) -> usize {
+    const IN_ORDER_MAX: usize = 64;
+    if count <= IN_ORDER_MAX {
+        return 1;
+    }
+    (count * 618 / 1000..count).find(|leap| greatest_common_divisor(count, *leap) == 1).unwrap_or(1)
+}
+
+fn greatest_common_divisor(a: usize, b: usize) -> usize {
+    if b == 0 { a } else { greatest_common_divisor(b, a % b) }
+}
+
 fn with_properties(info: &NodeInfo) -> Option<(&NodeInfo, &NodeProperties)> {
     read_count::add(1);
     Some((info, info.properties.as_ref()?))
@@ -235,4 +245,21 @@ fn holds_the_same(old: &Object, new: &Object) -> bool {
         && active_nomination(&before) == active_nomination(&after)
         && assumed(&before) == assumed(&after)
         && old.meta.controller() == new.meta.controller()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::leap_through;
+
+    #[test]
+    fn leaps_reach_each_node_once_and_avoid_neighbours() {
+        for count in (65..300).chain([5_000, 15_000]) {
+            let leap = leap_through(count);
+            let reached: BTreeSet<usize> = (0..count).map(|step| step * leap % count).collect();
+            assert_eq!(reached.len(), count);
+            assert!((count / 2..count * 3 / 4).contains(&leap), "a leap of {leap} through {count} nodes");
+        }
+    }
 }

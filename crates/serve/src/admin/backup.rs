@@ -15,6 +15,7 @@ use crate::Server;
 use crate::config::Config;
 use crate::plane_thread::PlaneHandle;
 use crate::store::exported;
+use crate::task;
 
 /// The directories of unfinished backups begin with this.
 const PREFIX: &str = "backup-";
@@ -39,7 +40,7 @@ pub async fn prepare(server: &Server, volumes: bool) -> Result<Value, String> {
         let hosts = if volumes { hosts } else { BTreeMap::new() };
         copy(&plane, &hosts, &data_dir, &directory).inspect_err(|_| drop(fs::remove_dir_all(&directory)))
     };
-    match tokio::task::spawn_blocking(work).await {
+    match task::spawn_blocking(work).await {
         Ok(outcome) => outcome.map_err(|error| format!("{error:#}")),
         Err(error) => Err(error.to_string()),
     }

@@ -7,6 +7,7 @@ use stead_host::Host;
 use stead_json::{Value, json};
 
 use crate::Server;
+use crate::task;
 
 fn hosts(server: &Server) -> impl Iterator<Item = &Arc<Host>> {
     server.hosts.get().into_iter().flat_map(BTreeMap::values)
@@ -30,7 +31,7 @@ pub async fn set(server: &Server, is_paused: bool, query: &str) -> Result<Value,
     let names = query.split('&').filter_map(|pair| pair.strip_prefix("namespace="));
     let names: Vec<String> = names.map(stead_api::request::decode_plus).collect();
     let hosts: Vec<Arc<Host>> = hosts(server).cloned().collect();
-    let change = tokio::task::spawn_blocking(move || {
+    let change = task::spawn_blocking(move || {
         let names = Some(&names[..]).filter(|names| !names.is_empty());
         let change = |host: &Arc<Host>| if is_paused { host.pause(names) } else { host.unpause(names) };
         hosts.iter().map(change).sum::<std::io::Result<usize>>()

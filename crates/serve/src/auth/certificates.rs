@@ -20,7 +20,7 @@ use crate::auth::pki::Pki;
 use crate::auth::validity::Validity;
 use crate::config::Config;
 use crate::logging::warn;
-use crate::{Server, node, run};
+use crate::{Server, node, run, task};
 
 /// How often certificates are checked, which takes microseconds.
 const PAUSE: Duration = Duration::from_secs(60);
@@ -178,7 +178,7 @@ pub async fn keep(certificates: Arc<Certificates>, server: Weak<Server>, follow:
     while let Some(server) = server.upgrade() {
         let own = Arc::clone(&certificates);
         let follows = looks.is_multiple_of(LOOKS_PER_FOLLOW) || !said.is_empty();
-        let look = tokio::task::spawn_blocking(move || {
+        let look = task::spawn_blocking(move || {
             let is_new = own.look(&server, Timestamp::now())?;
             if is_new || follows { follow(&own.data_dir) } else { Ok(()) }
         });

@@ -13,6 +13,7 @@ use crate::ingress::answer::ClientRequest;
 use crate::ingress::bodies::{Taps, Upload};
 use crate::ingress::forward::{address, head};
 use crate::ingress::worker::Worker;
+use crate::task;
 
 /// Copies that are under way at once. Requests that come meanwhile are not copied.
 const COPIES_MAX: usize = 1024;
@@ -39,7 +40,7 @@ pub fn send(
         let upload = if has_body { taps.add() } else { Upload::Nothing };
         let request = head(worker, &copy.route, &mut twin, None).map(|()| upload);
         let (worker, table, route) = (Rc::clone(worker), Arc::clone(table), Arc::clone(&copy.route));
-        tokio::task::spawn_local(async move {
+        task::spawn_local(async move {
             let _seat = seat;
             deliver(&worker, &table, &route, request).await;
         });

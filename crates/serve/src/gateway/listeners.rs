@@ -17,9 +17,10 @@ use tokio_rustls::TlsAcceptor;
 
 use super::answer::{Entrance, answer};
 use super::tls::Certificates;
+use crate::accept::Stream;
 use crate::ingress::connection::serve_connection;
 use crate::ingress::worker::{CONNECTIONS_MAX, HANDSHAKE, Peer, SWEEP, Shared, WORKERS_MAX, Worker, new_runtime};
-use crate::{Server, accept};
+use crate::{Server, accept, task};
 
 pub type Listeners = BTreeMap<Place, Arc<Door>>;
 
@@ -139,7 +140,7 @@ fn run(common: &Arc<Common>, mut told: watch::Receiver<Option<Listeners>>, seed:
             });
             for (place, door) in wanted.into_iter().filter(|(place, _)| !open.contains_key(place)).collect::<Vec<_>>() {
                 let accepting = accept(Rc::clone(&worker), Arc::clone(common), Arc::clone(&door), Arc::clone(&places));
-                open.insert(place, (door, tokio::task::spawn_local(accepting).abort_handle()));
+                open.insert(place, (door, task::spawn_local(accepting).abort_handle()));
             }
             tokio::select! {
                 changed = told.changed() => if changed.is_err() { return },
@@ -162,19 +163,20 @@ async fn accept(worker: Rc<Worker>, common: Arc<Common>, door: Arc<Door>, places
         let (place, tls) = (door.place, door.tls.as_ref().map(|(tls, _)| tls.clone()));
         async move {
             let Some(peer) = Peer::new(address, port, tls.is_some()) else { return };
-            let serve = |entrance: Entrance| {
-                let entrance = Rc::new(entrance);
-                move |request| {
-                    let (worker, common, entrance) = (Rc::clone(&worker), Arc::clone(&common), Rc::clone(&entrance));
-                    async move { Ok(answer(&worker, common.table.load_full(), &entrance, request).await) }
+            let (stream, name): (Box<dyn Stream>, _) = match tls {
+                None => (Box::new(stream), None),
+                Some(tls) => {
+                    let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE, tls.accept(stream)).await else { return };
+                    let name = stream.get_ref().1.server_name().map(str::to_ascii_lowercase);
+                    (Box::new(stream), name)
                 }
             };
-            let Some(tls) = tls else {
-                return serve_connection(stream, serve(Entrance { place, peer, name: None })).await;
+            let entrance = Rc::new(Entrance { place, peer, name });
+            let serve = move |request| {
+                let (worker, common, entrance) = (Rc::clone(&worker), Arc::clone(&common), Rc::clone(&entrance));
+                async move { Ok(answer(&worker, common.table.load_full(), &entrance, request).await) }
             };
-            let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE, tls.accept(stream)).await else { return };
-            let name = stream.get_ref().1.server_name().map(str::to_ascii_lowercase);
-            serve_connection(stream, serve(Entrance { place, peer, name })).await;
+            serve_connection(stream, serve).await;
         }
     };
     accept::local(&listener, &places, connection).await;

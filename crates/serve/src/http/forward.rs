@@ -17,6 +17,7 @@ use hyper_util::rt::TokioIo;
 use crate::audit;
 use crate::http::bodies::Out;
 use crate::outbound::{Failure, Outbound, Peer, whole};
+use crate::task;
 
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 /// The path of the original request.
@@ -103,7 +104,7 @@ fn switched(answer: &mut Response<Incoming>, client_side: Option<OnUpgrade>) -> 
     *response.headers_mut() = answer.headers().clone();
     let peer_side = hyper::upgrade::on(answer);
     if let Some(client_side) = client_side {
-        tokio::spawn(async move {
+        task::spawn(async move {
             let (Ok(client), Ok(peer)) = tokio::join!(client_side, peer_side) else { return };
             let (mut client, mut peer) = (TokioIo::new(client), TokioIo::new(peer));
             let _ = tokio::io::copy_bidirectional(&mut client, &mut peer).await;

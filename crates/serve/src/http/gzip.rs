@@ -10,6 +10,7 @@ use http::header::ACCEPT_ENCODING;
 use tokio::sync::mpsc::{Receiver, channel};
 
 use crate::http::bodies::PIECE_TIME_MAX;
+use crate::task;
 
 /// Smaller responses are not compressed.
 const PLAIN_BYTES_MAX: u64 = 128 << 10;
@@ -31,11 +32,11 @@ pub fn is_due(headers: &HeaderMap, path: &str, length: u64) -> bool {
 /// stopped reading.
 pub fn pack(pieces: impl Iterator<Item = Bytes> + Send + 'static) -> Receiver<Option<Bytes>> {
     let (sender, receiver) = channel(1);
-    tokio::spawn(async move {
+    task::spawn(async move {
         let mut packed = Packed::new(pieces);
         loop {
             let work = move || (packed.next(), packed);
-            let Ok((piece, rest)) = tokio::task::spawn_blocking(work).await else { return };
+            let Ok((piece, rest)) = task::spawn_blocking(work).await else { return };
             packed = rest;
             let is_over = piece.is_none();
             let sent = tokio::time::timeout(PIECE_TIME_MAX, sender.send(piece)).await;

@@ -6,20 +6,20 @@ use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use rustix::net::sockopt;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use stead_api::User;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 
+use crate::accept::Stream;
 use crate::audit::Peer;
 use crate::auth::certificates::Certificates;
 use crate::auth::pki;
-use crate::{Server, accept, http};
+use crate::{Server, accept, http, task};
 
 /// How long a client can take for its TLS handshake.
 const HANDSHAKE: Duration = Duration::from_secs(10);
@@ -69,7 +69,7 @@ pub async fn api(server: Arc<Server>, listener: TcpListener, certificates: Arc<i
         let (stream, address) = accept::next(&listener).await;
         let Ok(place) = Arc::clone(&places).try_acquire_owned() else { continue };
         let (server, certificates) = (Arc::clone(&server), Arc::clone(&certificates));
-        tokio::spawn(async move {
+        task::spawn(async move {
             let _place = place;
             // Without keepalive, watches of a crashed machine would stay open.
             let _ = sockopt::set_socket_keepalive(&stream, true);
@@ -80,7 +80,7 @@ pub async fn api(server: Arc<Server>, listener: TcpListener, certificates: Arc<i
             let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await else { return };
             let certificates = stream.get_ref().1.peer_certificates();
             let peer = certificates.and_then(|chain| pki::user_of(chain.first()?)).map(Arc::new);
-            connection(server, stream, peer, Peer(address)).await;
+            connection(server, Box::new(stream), peer, Origin::Network(Peer(address))).await;
         });
     }
 }
@@ -92,44 +92,45 @@ pub async fn admin(server: Arc<Server>, listener: UnixListener) {
             tokio::time::sleep(accept::OUT_OF_FILES).await;
             continue;
         };
-        let peer = Some(Arc::clone(&server.administrator));
-        tokio::spawn(connection_of_admin(Arc::clone(&server), stream, peer));
+        let server = Arc::clone(&server);
+        task::spawn(async move {
+            let _open = server.admin.connections.read().await;
+            let administrator = Some(Arc::clone(&server.administrator));
+            connection(Arc::clone(&server), Box::new(stream), administrator, Origin::AdminSocket).await;
+        });
     }
 }
 
-async fn connection(
-    server: Arc<Server>,
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    peer: Option<Arc<User>>,
-    from: Peer,
-) {
+/// Where a connection comes from.
+#[derive(Clone, Copy)]
+enum Origin {
+    Network(Peer),
+    /// Only this socket serves the routes of `admin.rs`.
+    AdminSocket,
+}
+
+async fn connection(server: Arc<Server>, stream: Box<dyn Stream>, peer: Option<Arc<User>>, origin: Origin) {
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
-        request.extensions_mut().insert(from);
         let (server, peer) = (Arc::clone(&server), peer.clone());
-        async move { Ok::<_, Infallible>(http::serve(server, peer, request).await) }
+        async move {
+            match origin {
+                Origin::Network(from) => _ = request.extensions_mut().insert(from),
+                Origin::AdminSocket => {
+                    let uri = request.uri().clone();
+                    if let Some(response) = Box::pin(crate::admin::serve(&server, uri.path(), uri.query())).await {
+                        return Ok::<_, Infallible>(response);
+                    }
+                }
+            }
+            Ok(http::serve(server, peer, request).await)
+        }
     });
     // An error ends the connection. There is nobody else to report it to.
     let _ = builder().serve_connection_with_upgrades(TokioIo::new(stream), service).await;
 }
 
-async fn connection_of_admin(server: Arc<Server>, stream: tokio::net::UnixStream, peer: Option<Arc<User>>) {
-    let connections = Arc::clone(&server.admin.connections);
-    let _open = connections.read().await;
-    let service = service_fn(move |request: hyper::Request<Incoming>| {
-        let (server, peer) = (Arc::clone(&server), peer.clone());
-        async move {
-            let path = request.uri().path().to_owned();
-            if let Some(response) = crate::admin::serve(&server, &path, request.uri().query()).await {
-                return Ok::<_, Infallible>(response);
-            }
-            Ok(http::serve(server, peer, request).await)
-        }
-    });
-    let _ = builder().serve_connection_with_upgrades(TokioIo::new(stream), service).await;
-}
-
-fn builder() -> Builder<TokioExecutor> {
-    let mut builder = Builder::new(TokioExecutor::new());
+fn builder() -> Builder<task::Executor> {
+    let mut builder = Builder::new(task::Executor);
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD);
     builder
         .http2()

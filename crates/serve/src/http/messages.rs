@@ -17,6 +17,7 @@ use stead_stream::handshake::{self, Refusal};
 use stead_stream::{MessageForm, send_messages};
 
 use crate::http::bodies::Out;
+use crate::task;
 
 /// The length prefix of a protobuf event.
 const LENGTH_BYTES: usize = 4;
@@ -46,7 +47,7 @@ pub fn switched(
     let accepted = accepted.map_err(refused)?;
     let upgrade = upgrade.ok_or_else(|| Status::bad_request("unable to upgrade: the connection cannot be upgraded"))?;
     let mut messages = Messages { out: response.into_body(), rest: Bytes::new(), events };
-    tokio::spawn(async move {
+    task::spawn(async move {
         let Ok(socket) = upgrade.await else { return };
         // Watches usually end with a disconnected client.
         let _ = send_messages(TokioIo::new(socket), accepted.protocol, |cx| messages.poll_next(cx)).await;

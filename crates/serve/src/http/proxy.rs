@@ -25,6 +25,7 @@ use crate::http::bodies::Out;
 use crate::http::forward::{FORWARDED_URI, forward, upgrade_of};
 use crate::outbound::Peer;
 use crate::outbound::tls_client::Trust;
+use crate::task;
 use html::Rewriter;
 use links::Links;
 
@@ -53,8 +54,7 @@ pub async fn serve(
                 return node.pass(server, parts).await;
             }
             let server = Arc::clone(server);
-            let answer =
-                tokio::task::spawn_blocking(move || crate::node::kubelet_api::serve(&server, &node, &path, &parts));
+            let answer = task::spawn_blocking(move || crate::node::kubelet_api::serve(&server, &node, &path, &parts));
             return answer.await.map_err(|error| Status::unavailable(error.to_string()))?;
         }
         ProxiedServer::Address { scheme, authority } => (scheme, authority),
@@ -141,7 +141,7 @@ fn is_plain_page(headers: &HeaderMap) -> bool {
 
 fn rewrite_page(mut page: Incoming, links: Links) -> mpsc::Receiver<Bytes> {
     let (sender, receiver) = mpsc::channel(PIECES_MAX);
-    tokio::spawn(async move {
+    task::spawn(async move {
         let mut rewriter = Rewriter::new(links);
         while let Some(Ok(frame)) = page.frame().await {
             let Ok(piece) = frame.into_data() else { continue };

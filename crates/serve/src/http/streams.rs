@@ -28,6 +28,7 @@ use tokio::sync::mpsc;
 use crate::Server;
 use crate::http::bodies::Out;
 use crate::http::messages::refused;
+use crate::task;
 
 mod ends;
 
@@ -74,7 +75,7 @@ pub async fn upgrade(
                 PortForwardProtocol::WebSocket { .. } => ports_of(&plan.request)?,
                 PortForwardProtocol::Spdy | PortForwardProtocol::SpdyInWebSocket => Vec::new(),
             };
-            tokio::spawn(forward(host, plan, upgrade, accepted.protocol, ports));
+            task::spawn(forward(host, plan, upgrade, accepted.protocol, ports));
             Ok(switching(accepted.headers))
         }
         subresource @ ("exec" | "attach") => {
@@ -88,7 +89,7 @@ pub async fn upgrade(
             }
             let accepted = handshake::remote_command(headers).map_err(refused)?;
             let session = Session { host, container, streams, command: is_exec.then_some(command) };
-            tokio::spawn(session.run(upgrade, accepted.protocol));
+            task::spawn(session.run(upgrade, accepted.protocol));
             Ok(switching(accepted.headers))
         }
         _ => Err(Status::no_such_path()),
@@ -169,7 +170,7 @@ impl Session {
         let mut exec = blocking(move || host.exec(&container, &request)).await?;
         let streams = exec.take_streams();
         if let (Some(resizes), Some(terminal)) = (client.resizes.take(), exec.terminal()?) {
-            tokio::spawn(follow_sizes(resizes, move |width, height| {
+            task::spawn(follow_sizes(resizes, move |width, height| {
                 stead_host::resize_terminal(&terminal, width, height).is_ok()
             }));
         }
@@ -184,7 +185,7 @@ impl Session {
         let streams = std::mem::replace(&mut attach.streams, HostStreams { stdin: None, stdout: None, stderr: None });
         if let Some(resizes) = client.resizes.take() {
             let control = std::sync::Mutex::new(attach);
-            tokio::spawn(follow_sizes(resizes, move |width, height| {
+            task::spawn(follow_sizes(resizes, move |width, height| {
                 control.lock().is_ok_and(|mut control| control.resize(width, height).is_ok())
             }));
         }
@@ -203,7 +204,7 @@ impl Session {
 /// Copies between the client's streams and the process's until the process's outputs end.
 async fn carry(client: &mut RemoteCommand, streams: HostStreams) {
     let input = match (client.stdin.take(), streams.stdin) {
-        (Some(from), Some(to)) => Some(tokio::spawn(feed(from, to))),
+        (Some(from), Some(to)) => Some(task::spawn(feed(from, to))),
         _ => None,
     };
     tokio::join!(drain(streams.stdout, client.stdout.take()), drain(streams.stderr, client.stderr.take()));
@@ -235,7 +236,7 @@ async fn follow_sizes(mut sizes: Resizes, set: impl Fn(u16, u16) -> bool) {
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+    task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
 /// Carries forwarded connections into the pod until the client is gone.
@@ -249,7 +250,7 @@ async fn forward(
     let Ok(socket) = upgrade.await else { return };
     let mut session = PortForward::start(TokioIo::new(socket), protocol, &ports, &Options::default());
     while let Some(connection) = session.next().await {
-        tokio::spawn(forward_one(Arc::clone(&host), plan.pod_uid.clone(), connection));
+        task::spawn(forward_one(Arc::clone(&host), plan.pod_uid.clone(), connection));
     }
 }
 
@@ -317,7 +318,7 @@ pub async fn read(server: &Arc<Server>, plan: StreamPlan) -> Result<Response<Out
     let log = LogFollow::open(&path, options, ended).await;
     let mut log = log.map_err(|error| Status::internal(format!("the log cannot be read: {error}")))?;
     let (sender, receiver) = mpsc::channel::<Bytes>(LOG_CHUNKS_MAX);
-    tokio::spawn(async move {
+    task::spawn(async move {
         loop {
             tokio::select! {
                 chunk = log.next() => match chunk {

@@ -17,6 +17,7 @@ use stead_api::Status;
 use stead_apiserver::codec::body::BODY_BYTES_MAX;
 
 use crate::plane_thread::{RequestMemory, Reservation};
+use crate::task;
 
 /// How long a client can take to send a body.
 const ARRIVAL: Duration = Duration::from_secs(60);
@@ -102,7 +103,7 @@ impl Drop for Upload {
     fn drop(&mut self) {
         let body = self.body.take().filter(|body| !self.waits && !body.is_end_stream());
         if let (Some(body), Ok(runtime)) = (body, tokio::runtime::Handle::try_current()) {
-            runtime.spawn(tokio::time::timeout(ARRIVAL, ignore(body)));
+            task::spawn_on(&runtime, tokio::time::timeout(ARRIVAL, ignore(body)));
         }
     }
 }

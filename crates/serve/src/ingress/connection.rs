@@ -26,7 +26,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::bodies::Answer;
-use super::worker::Local;
+use crate::accept::Stream;
+use crate::task;
 
 /// How long a client may take for the head of its first request, and of each next one.
 const HEAD: Duration = Duration::from_secs(75);
@@ -36,9 +37,6 @@ const LOOK_RARELY: Duration = Duration::from_secs(10);
 /// Requests at once on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 128;
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-
-pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
-impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Stream for T {}
 
 /// Answers each request of a connection. What a client does wrong ends its connection; there is nobody else to tell.
 pub async fn serve_connection<F: Future<Output = Result<Response<Answer>, Infallible>> + 'static>(
@@ -90,7 +88,7 @@ async fn serve_http2<F: Future<Output = Result<Response<Answer>, Infallible>> + 
     wire: Wire<impl Stream>,
     answer: impl Fn(Request<Incoming>) -> F + 'static,
 ) {
-    let mut builder = http2::Builder::new(Local);
+    let mut builder = http2::Builder::new(task::LocalExecutor);
     builder.timer(TokioTimer::new()).max_concurrent_streams(STREAMS_MAX).keep_alive_interval(HEAD);
     let _ = builder.serve_connection(TokioIo::new(wire), service_fn(answer)).await;
 }

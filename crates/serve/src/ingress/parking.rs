@@ -16,13 +16,13 @@ use hyper::body::Incoming;
 use rustix::event::{Timespec, epoll};
 use tokio::io::unix::AsyncFd;
 use tokio::net::TcpStream;
-use tokio::task::spawn_local;
 use tokio::time::{Instant, interval};
 
 use super::bodies::Answer;
 use super::connection::{Idle, serve_until_idle};
 use super::socket::Socket;
 use super::worker::SWEEP;
+use crate::task;
 
 const RESUMED_AT_ONCE: usize = 64;
 
@@ -53,7 +53,7 @@ impl Parking {
     pub fn start() -> io::Result<Rc<Parking>> {
         let epoll = AsyncFd::new(epoll::create(epoll::CreateFlags::CLOEXEC)?)?;
         let parking = Rc::new(Parking { epoll, parked: RefCell::default() });
-        spawn_local(Rc::clone(&parking).watch());
+        task::spawn_local(Rc::clone(&parking).watch());
         Ok(parking)
     }
 
@@ -64,7 +64,7 @@ impl Parking {
         answer: impl Fn(Request<Incoming>) -> F + Clone + 'static,
     ) {
         let parking = Rc::clone(self);
-        spawn_local(async move {
+        task::spawn_local(async move {
             if let Some(Idle { stream: Socket(stream), deadline }) =
                 serve_until_idle(Socket(stream), answer.clone()).await
             {

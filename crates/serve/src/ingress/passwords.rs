@@ -13,6 +13,8 @@ use md5::{Digest, Md5};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 use sha_crypt::{Sha256Params, Sha512Params, sha256_crypt_b64, sha512_crypt_b64};
 
+use crate::task;
+
 /// Right passwords that one worker remembers.
 const PROVEN_MAX: usize = 4096;
 /// What a stored password may ask for. A higher cost would take seconds of each attempt.
@@ -40,7 +42,7 @@ impl Passwords {
             return true;
         }
         let (stored, password) = (stored.to_owned(), password.to_owned());
-        if !tokio::task::spawn_blocking(move || is_right(&stored, &password)).await.unwrap_or(false) {
+        if !task::spawn_blocking(move || is_right(&stored, &password)).await.unwrap_or(false) {
             return false;
         }
         let mut proven = self.proven.borrow_mut();

@@ -24,7 +24,7 @@ use tokio_rustls::TlsConnector;
 use super::bodies::Upload;
 use super::direct;
 use super::socket::Socket;
-use super::worker::Local;
+use crate::task;
 
 /// How many unused connections a worker keeps, and how long.
 const IDLE_MAX: usize = 320;
@@ -151,13 +151,14 @@ impl Pool {
     {
         let io = TokioIo::new(stream);
         if is_h2 {
-            let (sender, connection) = http2::handshake(Local, io).await.map_err(|_| ConnectError::Refused)?;
-            tokio::task::spawn_local(connection);
+            let (sender, connection) =
+                http2::handshake(task::LocalExecutor, io).await.map_err(|_| ConnectError::Refused)?;
+            task::spawn_local(connection);
             self.shared.borrow_mut().insert(place, sender.clone());
             return Ok(PodConnection::Many(sender));
         }
         let (sender, connection) = http1::handshake(io).await.map_err(|_| ConnectError::Refused)?;
-        tokio::task::spawn_local(connection.with_upgrades());
+        task::spawn_local(connection.with_upgrades());
         Ok(PodConnection::One { sender, place, is_used: false })
     }
 

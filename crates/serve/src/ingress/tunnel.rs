@@ -13,10 +13,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, copy_bidirectional};
 use tokio::time::{Instant, sleep_until};
 
 use super::limits::Seat;
+use crate::task;
 
 /// Joins two ends in the background.
 pub fn join(client: OnUpgrade, pod: OnUpgrade, silence: Duration, seat: Option<Seat>) {
-    tokio::task::spawn_local(async move {
+    task::spawn_local(async move {
         let _seat = seat;
         let (Ok(client), Ok(pod)) = tokio::join!(client, pod) else { return };
         let heard = Rc::new(Cell::new(Instant::now()));

@@ -2,7 +2,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
-use std::future::Future;
 use std::net::{self, IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
@@ -31,7 +30,7 @@ use super::parking::Parking;
 use super::passwords::Passwords;
 use super::pool::Pool;
 use super::socket::Socket;
-use crate::{Server, accept};
+use crate::{Server, accept, task};
 
 pub const WORKERS_MAX: usize = 16;
 /// Connections of clients that one worker carries at once.
@@ -51,16 +50,6 @@ pub struct Shared {
     pub client_authorities: ArcSwap<ClientAuthorities>,
     /// For calls to authentication servers.
     pub server: Weak<Server>,
-}
-
-/// Runs what a connection needs beside itself on the connection's own thread.
-#[derive(Clone, Copy)]
-pub struct Local;
-
-impl<F: Future + 'static> hyper::rt::Executor<F> for Local {
-    fn execute(&self, future: F) {
-        tokio::task::spawn_local(future);
-    }
 }
 
 /// The table as one thread holds it. Threads that count references to one thing hinder each other, so that each has a count of its own.
@@ -210,7 +199,7 @@ fn run(
             match TcpListener::from_std(door) {
                 Ok(door) => {
                     let (worker, parking) = (Rc::clone(&worker), Rc::clone(&parking));
-                    tokio::task::spawn_local(accept(worker, parking, door, is_https, Arc::clone(&places)));
+                    task::spawn_local(accept(worker, parking, door, is_https, Arc::clone(&places)));
                 }
                 Err(error) => tracing::error!("a socket for Ingresses could not be used: {error}"),
             }
@@ -231,7 +220,7 @@ async fn accept(worker: Rc<Worker>, parking: Rc<Parking>, door: TcpListener, is_
         let Some(mut peer) = Peer::new(address, port.clone(), is_https) else { return };
         peer.place = Some(place);
         match is_https {
-            true => drop(tokio::task::spawn_local(serve_https(Rc::clone(&worker), Socket(stream), peer))),
+            true => drop(task::spawn_local(serve_https(Rc::clone(&worker), Socket(stream), peer))),
             false => {
                 let (worker, peer) = (Rc::clone(&worker), Rc::new(peer));
                 parking.serve(stream, move |request| answer(Rc::clone(&worker), Rc::clone(&peer), request));

@@ -21,6 +21,7 @@ use crate::outbound::api_client::{self, ANSWER_BYTES_MAX, path_of};
 use crate::outbound::tls_client::{Shown, Trust};
 use crate::outbound::{Outbound, Peer};
 use crate::plane_thread::Forwarder;
+use crate::task;
 
 /// In the data directory: `HOST:PORT` of the cluster's other servers as last known, one in a line.
 const SERVERS: &str = "servers";
@@ -136,7 +137,7 @@ impl Link {
         let (link, runtime) = (Arc::clone(self), runtime.clone());
         Box::new(move |request, answer| {
             let link = Arc::clone(&link);
-            runtime.spawn(async move {
+            task::spawn_on(&runtime, async move {
                 answer(link.perform(&request).await.map_or_else(Reply::failure, |body| Reply::json(200, body)))
             });
         })

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::admission::is_member;
 use crate::Server;
 use crate::http::bodies::Out;
+use crate::task;
 
 /// After this time without a frame, an empty line shows that the connection works.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
@@ -32,7 +33,7 @@ pub fn serve(server: &Arc<Server>, node: &str, uid: &str) -> Result<Response<Out
         move || servers.as_ref().is_some_and(|servers| servers.is_cut_off())
     };
     let (frames, body) = mpsc::channel(1);
-    tokio::spawn(async move {
+    task::spawn(async move {
         let (_place, mut feed, mut due) = (place, Feed::new(&node), Instant::now());
         let mut changes: Vec<_> = kinds().map(|kind| plane.changes(kind)).collect();
         // The agent would register again if it saw its Node deleted.

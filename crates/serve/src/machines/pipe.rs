@@ -13,6 +13,7 @@ use stead_api::Status;
 
 use crate::http::bodies::Out;
 use crate::outbound::{Outbound, Peer, whole};
+use crate::task;
 
 const PROTOCOL: &str = "stead";
 /// How long a read or a write may wait, unless its caller sets another limit.
@@ -33,7 +34,7 @@ pub fn accept(
     let upgrade =
         parts.extensions.remove::<OnUpgrade>().ok_or_else(|| Status::bad_request("Upgrade request required"))?;
     let pipe = bridge(upgrade).map_err(|error| Status::internal(error.to_string()))?;
-    tokio::task::spawn_blocking(move || work(pipe).inspect_err(|error| tracing::warn!("{}: {error:#}", parts.uri)));
+    task::spawn_blocking(move || work(pipe).inspect_err(|error| tracing::warn!("{}: {error:#}", parts.uri)));
     let response = Response::builder()
         .status(StatusCode::SWITCHING_PROTOCOLS)
         .header(CONNECTION, "Upgrade")
@@ -47,7 +48,7 @@ fn bridge(upgrade: OnUpgrade) -> std::io::Result<UnixStream> {
     near.set_write_timeout(Some(STALL_MAX))?;
     far.set_nonblocking(true)?;
     let mut far = tokio::net::UnixStream::from_std(far)?;
-    tokio::spawn(
+    task::spawn(
         async move { tokio::io::copy_bidirectional(&mut TokioIo::new(upgrade.await.ok()?), &mut far).await.ok() },
     );
     Ok(near)

@@ -204,7 +204,7 @@ fn facts() -> Facts {
 
 impl Fakes {
     fn run(&mut self) {
-        let _cache = stead_host::BlockCache::for_this_thread();
+        let _cache = stead_allocator::BlockCache::for_this_thread();
         let restored = ["pods", VOLUMES, SNAPSHOTS].into_iter().flat_map(|kind| self.snapshot.list(kind, ""));
         let mut backlog =
             Backlog { restored: restored.map(|object| object.key.clone()).collect(), ..Backlog::default() };

@@ -28,6 +28,7 @@ use crate::accept;
 use crate::logging::warn;
 use crate::node::events::warn_of;
 use crate::plane_thread::PlaneHandle;
+use crate::task;
 
 /// The header with the number of endpoints, by which load balancers can share out their traffic.
 const WEIGHT: &str = "X-Load-Balancing-Endpoint-Weight";
@@ -118,7 +119,7 @@ impl HealthChecks {
             nodes: Arc::clone(&self.nodes),
             are_rules_applied: Arc::clone(&self.are_rules_applied),
         };
-        Ok(OpenPort { check, task: self.runtime.spawn(serve(listener, Arc::new(answers))).abort_handle() })
+        Ok(OpenPort { check, task: task::spawn_on(&self.runtime, serve(listener, Arc::new(answers))).abort_handle() })
     }
 }
 

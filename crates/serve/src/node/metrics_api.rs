@@ -19,7 +19,7 @@ use stead_json::{Value, json};
 
 use crate::http::bodies::Out;
 use crate::node::kubelet_api::{PodUsage, usage_of_node, usage_of_pods};
-use crate::{Server, clock};
+use crate::{Server, clock, task};
 
 mod looks;
 
@@ -46,7 +46,7 @@ fn look(server: &Server) -> Look {
 async fn look_aside(server: &Arc<Server>) -> Result<Arc<Look>, Status> {
     let own = Arc::clone(server);
     let (looked, others) =
-        tokio::join!(tokio::task::spawn_blocking(move || look(&own)), crate::machines::usage::of_all(server));
+        tokio::join!(task::spawn_blocking(move || look(&own)), crate::machines::usage::of_all(server));
     let mut look = looked.map_err(|error| Status::internal(error.to_string()))?;
     for (node, usage, pods) in others {
         look.nodes.push((node, usage));

@@ -11,13 +11,14 @@ use crate::Server;
 use crate::node::metrics_api;
 use crate::outbound::{aggregator, webhooks};
 use crate::plane_thread::Waiting;
+use crate::task;
 
 /// Starts to carry out these effects.
 pub fn start(server: &Arc<Server>, runtime: &Handle) {
     let (server, runtime) = (Arc::downgrade(server), runtime.clone());
     let plane = server.upgrade().map(|server| server.plane.clone());
     let doer = move |waiting| {
-        runtime.spawn(go_on(Weak::clone(&server), waiting));
+        task::spawn_on(&runtime, go_on(Weak::clone(&server), waiting));
     };
     if let Some(plane) = plane {
         plane.ask_through(Box::new(doer));
@@ -34,14 +35,14 @@ async fn go_on(server: Weak<Server>, waiting: Waiting) {
         Waiting::Usage => {
             let measured = metrics_api::measured(&server).await;
             let plane = server.plane.clone();
-            let _ = tokio::task::spawn_blocking(move || plane.measured(measured)).await;
+            let _ = task::spawn_blocking(move || plane.measured(measured)).await;
         }
         Waiting::Sweep(effect) => aggregator::sweep(&server, *effect).await,
         Waiting::Own(id, review_request) => {
             let said = webhooks::ask(&server, &review_request).await;
             let plane = server.plane.clone();
             // Blocks while the plane's queue is full.
-            let _ = tokio::task::spawn_blocking(move || plane.answer(id, said)).await;
+            let _ = task::spawn_blocking(move || plane.answer(id, said)).await;
         }
     }
 }

@@ -24,6 +24,7 @@ use crate::http::bodies::Out;
 use crate::http::forward::{add_forwarded_for, strip};
 use crate::outbound::{Failure, api_client, whole};
 use crate::plane_thread::{Forwarder, not_leading};
+use crate::task;
 
 /// How long a write waits for a leader.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
@@ -159,7 +160,7 @@ pub(super) fn forwarder(servers: &Arc<Servers>, runtime: &Handle) -> Forwarder {
     let (servers, runtime) = (Arc::downgrade(servers), runtime.clone());
     Box::new(move |request, answer| {
         let servers = Weak::clone(&servers);
-        runtime.spawn(async move {
+        task::spawn_on(&runtime, async move {
             let Some(servers) = servers.upgrade() else { return };
             match ask(&servers, &request).await {
                 Ok(Some(body)) => answer(Reply::json(200, body)),

@@ -24,7 +24,7 @@ use crate::etcd::Client;
 use crate::plane_thread::memory::Memory;
 use crate::plane_thread::{self, Inbox, effects};
 use crate::run::PlaneParts;
-use crate::{clock, run};
+use crate::{clock, run, task};
 
 const RETRY: Duration = Duration::from_millis(100);
 /// How often a follower drops old events, and refuses requests that reached the queue while it was being deposed.
@@ -171,7 +171,7 @@ impl Role {
         inbox.refuse_all(&plane_thread::not_leading());
         servers.plane.set_trouble(None);
         servers.plane.set_following(false);
-        let minder = self.runtime.spawn(mind(Arc::clone(servers), self.config.clone(), parts.clone(), term));
+        let minder = task::spawn_on(&self.runtime, mind(Arc::clone(servers), self.config.clone(), parts.clone(), term));
         let perform = |effect| effects::perform(&parts.keys, effect);
         plane_thread::lead((plane, first), Box::new(journal), inbox, &servers.plane, &perform, self.config.nodes > 0);
         servers.plane.set_following(true);
@@ -190,13 +190,13 @@ async fn mind(servers: Arc<Servers>, config: Config, parts: PlaneParts, term: Te
         }
         let (plane, cluster, facts) =
             (servers.plane.clone(), run::cluster(&config, &parts.keys.pki), facts(&config, &parts, &seen));
-        let _ = tokio::task::spawn_blocking(move || plane.renewed(cluster, facts)).await;
+        let _ = task::spawn_blocking(move || plane.renewed(cluster, facts)).await;
         tokio::select! {
             _ = session.changed() => {}
             _ = is_stopping.changed() => {}
         }
     }
-    let _ = tokio::task::spawn_blocking(move || servers.plane.stop()).await;
+    let _ = task::spawn_blocking(move || servers.plane.stop()).await;
 }
 
 /// The Service `kubernetes` leads to all servers that have the leader's port, since its endpoints share one.

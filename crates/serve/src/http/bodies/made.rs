@@ -9,6 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::task::AbortHandle;
 
+use crate::task;
+
 /// How long a client can take for a piece. Kubernetes allows the same time for the whole response.
 pub const PIECE_TIME_MAX: Duration = Duration::from_secs(60);
 
@@ -39,7 +41,7 @@ impl Made {
 
     fn within(pieces: Pieces, time: Duration) -> Made {
         let slot = Arc::new(Mutex::new(Slot { pieces: Some(pieces), is_read: true }));
-        let watcher = tokio::spawn(let_go(Arc::downgrade(&slot), time)).abort_handle();
+        let watcher = task::spawn(let_go(Arc::downgrade(&slot), time)).abort_handle();
         Made { slot, watcher }
     }
 

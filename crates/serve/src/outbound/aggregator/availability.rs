@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::call::{ask, masters};
 use super::discovery;
 use crate::plane_thread::PlaneHandle;
-use crate::{Server, clock};
+use crate::{Server, clock, task};
 
 /// The interval for available extensions.
 const RESYNC: Duration = Duration::from_secs(30);
@@ -28,7 +28,7 @@ const RETRY_SLOWEST: Duration = Duration::from_secs(30);
 /// Follows the APIServices for as long as the server lives.
 pub fn start(server: &Arc<Server>) {
     let changes = server.plane.changes(API_SERVICES);
-    tokio::spawn(follow(Arc::downgrade(server), changes));
+    task::spawn(follow(Arc::downgrade(server), changes));
 }
 
 async fn follow(server: Weak<Server>, mut changes: watch::Receiver<Revision>) {
@@ -47,7 +47,7 @@ async fn follow(server: Weak<Server>, mut changes: watch::Receiver<Revision>) {
                 stays
             });
             for name in routes.keys() {
-                let task = || tokio::spawn(attend(Arc::downgrade(&server), name.clone())).abort_handle();
+                let task = || task::spawn(attend(Arc::downgrade(&server), name.clone())).abort_handle();
                 attended.entry(name.clone()).or_insert_with(task);
             }
             server.extensions.routes.store(Arc::new(routes));

@@ -6,9 +6,7 @@
 //!
 //! Invariant: every block comes from mimalloc, and a small one has room for its size rounded up to a whole word. So any thread can free
 //! any block, with or without a cache.
-//!
-//! The fast paths use no generic helpers such as `?`: this crate is optimised for size, and would call the unoptimised copies of its
-//! dependencies.
+#![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
@@ -64,8 +62,15 @@ impl Drop for BlockCache {
     }
 }
 
+/// Returns unused memory to the kernel, including the blocks that this thread keeps.
+pub fn trim() {
+    release_cached_blocks();
+    // SAFETY: any argument is valid, and mimalloc takes its own locks.
+    unsafe { libmimalloc_sys::mi_collect(true) };
+}
+
 /// Returns the blocks that this thread keeps to mimalloc.
-pub fn release_cached_blocks() {
+fn release_cached_blocks() {
     for size in (WORD..=SMALL_BYTES_MAX).step_by(WORD) {
         for block in std::iter::repeat_with(|| take_cached(size)).take_while(|block| !block.is_null()) {
             // SAFETY: the block is mimalloc's, and nobody uses it.
@@ -75,28 +80,21 @@ pub fn release_cached_blocks() {
 }
 
 /// mimalloc aligns every block to a word.
-#[inline(always)]
 fn is_small(size: usize, align: usize) -> bool {
     size <= SMALL_BYTES_MAX && align <= WORD
 }
 
-#[inline(always)]
 fn words(size: usize) -> usize {
     size.div_ceil(WORD)
 }
 
 /// This thread's stack for small blocks of a size. It must not be kept beyond the call into the allocator.
-#[inline(always)]
 fn stack<'a>(size: usize) -> Option<&'a Stack> {
-    match STACKS.get() {
-        // SAFETY: the pointer is set only while this thread's `BlockCache` owns the stacks.
-        Some(stacks) => Some(&unsafe { stacks.as_ref() }[words(size)]),
-        None => None,
-    }
+    // SAFETY: the pointer is set only while this thread's `BlockCache` owns the stacks.
+    STACKS.get().map(|stacks| &unsafe { stacks.as_ref() }[words(size)])
 }
 
 /// Null if there is none.
-#[inline(always)]
 fn take_cached(size: usize) -> *mut u8 {
     match stack(size) {
         Some(stack) if stack.length.get() > 0 => {
@@ -108,7 +106,6 @@ fn take_cached(size: usize) -> *mut u8 {
 }
 
 /// Returns false if there is no room.
-#[inline(always)]
 fn keep_cached(block: *mut u8, size: usize) -> bool {
     match stack(size) {
         Some(stack) if stack.length.get() < KEPT_MAX => {
@@ -122,21 +119,21 @@ fn keep_cached(block: *mut u8, size: usize) -> bool {
 
 // SAFETY: see the invariant above. A block is in a cache only between its release and its next use, and nothing here unwinds.
 unsafe impl GlobalAlloc for Allocator {
-    #[inline(always)]
+    #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         if !is_small(layout.size(), layout.align()) {
             // SAFETY: the caller's promises are passed on.
             return unsafe { MiMalloc.alloc(layout) };
         }
         let cached = take_cached(layout.size());
-        if cached.addr() != 0 {
+        if !cached.is_null() {
             return cached;
         }
         // SAFETY: any size is valid.
         unsafe { libmimalloc_sys::mi_malloc(words(layout.size()) * WORD).cast() }
     }
 
-    #[inline(always)]
+    #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         match is_small(layout.size(), layout.align()) {
             // SAFETY: any size is valid.
@@ -146,7 +143,7 @@ unsafe impl GlobalAlloc for Allocator {
         }
     }
 
-    #[inline(always)]
+    #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         if !(is_small(layout.size(), layout.align()) && keep_cached(block, layout.size())) {
             // SAFETY: the block is mimalloc's, and the caller gives it up.
@@ -154,7 +151,7 @@ unsafe impl GlobalAlloc for Allocator {
         }
     }
 
-    #[inline(always)]
+    #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         if !is_small(size, layout.align()) {
             // SAFETY: the caller's promises are passed on.
@@ -167,7 +164,7 @@ unsafe impl GlobalAlloc for Allocator {
         unsafe {
             let new = self.alloc(Layout::from_size_align_unchecked(size, layout.align()));
             if !new.is_null() {
-                new.copy_from_nonoverlapping(block, if size < layout.size() { size } else { layout.size() });
+                new.copy_from_nonoverlapping(block, size.min(layout.size()));
                 self.dealloc(block, layout);
             }
             new
