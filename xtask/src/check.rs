@@ -13,6 +13,8 @@ use crate::{build, cargo, packages, page, run, tidy};
 const SEEDS: &str = "150";
 const SEEDS_OF_SERVERS: &str = "20000";
 const TESTS: [&str; 4] = ["test", "--workspace", "--quiet", "--no-fail-fast"];
+/// Whole-system tests mostly wait for containers and timers, so a small machine runs more of them at once than it has processors.
+const SYSTEM_TESTS_AT_ONCE_MIN: usize = 4;
 
 type Work<'a> = &'a (dyn Fn() -> Result<()> + Sync);
 
@@ -45,18 +47,33 @@ fn test_after(downloads: Work, lints: Work) -> Result<()> {
         );
     }
     packages::ensure(packages::BUILD)?;
-    side_by_side(&[
-        &|| packages::ensure(packages::TEST).and_then(|()| downloads()),
-        &|| step("optimised builds", || build::release().and_then(|_| build_simulator()).map(drop)),
-        &|| lints().and_then(|()| step("build of the tests", || run(cargo(&TESTS).arg("--no-run")))),
-    ])?;
+    let installations = || packages::ensure(packages::TEST).and_then(|()| downloads());
+    let test_builds = || lints().and_then(|()| step("build of the tests", || run(cargo(&TESTS).arg("--no-run"))));
+    let unit_tests = || {
+        side_by_side(&[&installations, &test_builds])?;
+        step("unit tests", || run(cargo(&TESTS).args(["--lib", "--bins"])))?;
+        step("examples in docs", || run(cargo(&TESTS).arg("--doc")))
+    };
+    let optimised_builds = || step("optimised builds", || build::release().and_then(|_| build_simulator()).map(drop));
+    side_by_side(&[&unit_tests, &optimised_builds])?;
     let (binary, simulator) = (build::release()?, build_simulator()?);
     let simulate = |flags: &[&str]| run(in_idle_time(&simulator).args(flags));
     let simulations = || {
         step("simulator", || simulate(&["--seeds", SEEDS]))?;
         step("simulator of several servers", || simulate(&["servers", "--seeds", SEEDS_OF_SERVERS]))
     };
-    side_by_side(&[&|| step("tests", || run(cargo(&TESTS).env("STEAD_BINARY", &binary))), &simulations])
+    side_by_side(&[&|| step("whole-system tests", || system_tests(&binary)), &simulations])
+}
+
+/// Runs the tests in the crates' `tests` folders.
+fn system_tests(binary: &Path) -> Result<()> {
+    let mut tests = cargo(&TESTS);
+    tests.args(["--test", "*"]).env("STEAD_BINARY", binary);
+    if std::env::var_os("RUST_TEST_THREADS").is_none() {
+        let at_once = std::thread::available_parallelism()?.get().max(SYSTEM_TESTS_AT_ONCE_MIN);
+        tests.env("RUST_TEST_THREADS", at_once.to_string());
+    }
+    run(&mut tests)
 }
 
 /// A program that gets only the processor time which the other tests leave while they wait.
