@@ -108,6 +108,8 @@ pub struct Options {
     pub timeout_seconds: Option<u64>,
     pub allow_bookmarks: bool,
     pub send_initial_events: Option<bool>,
+    /// Selects only objects that are being deleted. The server sets this; there is no such parameter.
+    pub terminating_only: bool,
     pub dry_run: bool,
     pub field_manager: String,
     pub force: bool,

@@ -14,6 +14,7 @@ pub mod codec;
 mod condition;
 pub mod context;
 pub mod custom;
+pub mod delete_wait;
 pub mod discovery;
 pub mod fairness;
 pub mod read;

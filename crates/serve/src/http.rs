@@ -28,7 +28,7 @@ use http::{HeaderMap, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use stead_api::{AdmissionOutput, AuditDetail, MediaType, Options, Request, Status, Target, User, Verb, request};
-use stead_apiserver::{Head, LongList, Reply, WatchPlan, rollout_pause};
+use stead_apiserver::{Head, LongList, Reply, WatchPlan, delete_wait, rollout_pause};
 use stead_json::Value;
 
 use crate::audit::Trail;
@@ -205,6 +205,7 @@ async fn answer<'a>(
         crate::machines::lend_rights(&head, &mut request);
     }
     let command = header(&parts.headers, &HeaderName::from_static(rollout_pause::COMMAND_HEADER));
+    delete_wait::hide_replacement(command, &mut request);
     let pauses_set = rollout_pause::concerns(command, &request);
     if pauses_set {
         rollout_pause::translate_patch(&mut request);

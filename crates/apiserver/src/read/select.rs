@@ -16,6 +16,7 @@ pub struct Selection {
     pub namespace: String,
     pub labels: LabelSelector,
     pub fields: FieldSelector,
+    pub terminating_only: bool,
 }
 
 impl Selection {
@@ -46,7 +47,7 @@ impl Selection {
             fields.terms.push(stead_api::selector::FieldTerm { field: "metadata.name".into(), equal: true, value });
         }
         let namespace = if kind.namespaced { resource.namespace } else { String::new() };
-        Ok(Selection { namespace, labels, fields })
+        Ok(Selection { namespace, labels, fields, terminating_only: options.terminating_only })
     }
 
     /// The part of the selection that can be evaluated on stored objects, if the rest has to wait until a webhook has
@@ -59,16 +60,17 @@ impl Selection {
         }
         let mut fields = self.fields.clone();
         fields.terms.retain(|term| stays(&term.field));
-        Some(Selection { namespace: self.namespace.clone(), labels: LabelSelector::EVERYTHING, fields })
+        Some(Selection { labels: LabelSelector::EVERYTHING, fields, ..self.clone() })
     }
 
     /// Whether all objects of the namespace are selected.
     pub fn is_everything(&self) -> bool {
-        self.labels.is_everything() && self.fields.is_everything()
+        self.labels.is_everything() && self.fields.is_everything() && !self.terminating_only
     }
 
     pub fn matches(&self, object: &Object) -> bool {
         (self.namespace.is_empty() || *self.namespace == *object.key.namespace)
+            && (!self.terminating_only || object.meta.is_deleting())
             && self.labels.matches(&object.meta.labels)
             && self.fields.matches_by(|field| object.field(field))
     }
