@@ -39,8 +39,10 @@ mod tests {
         hide_replacement(command, &mut request);
         match server.perform(&request) {
             Reply::Watch(mut plan) => server.frames(&mut plan).iter().any(|frame| frame.starts_with("ADDED a@")),
-            Reply::List { listed, .. } => listed.objects.iter(&listed.kind).next().is_some(),
-            other => panic!("{other:?}"),
+            list => {
+                let list: Value = serde_json::from_slice(&list.flat().1).unwrap();
+                !list["items"].as_array().expect("a list").is_empty()
+            }
         }
     }
 
