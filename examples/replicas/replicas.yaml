@@ -31,7 +31,7 @@ data:
     ordinal=${HOSTNAME##*-}
     if [ "$ordinal" = 0 ]; then
       echo "$PGPASSWORD" > /tmp/password
-      initdb --pgdata=/data/new --encoding=UTF8 --locale=C --auth-host=scram-sha-256 --pwfile=/tmp/password > /dev/null
+      initdb --pgdata=/data/new --encoding=UTF8 --locale=C --auth-host=scram-sha-256 --pwfile=/tmp/password --auth-local=trust > /dev/null
       echo "host all,replication all all scram-sha-256" >> /data/new/pg_hba.conf
       echo "made a new database"
     else
