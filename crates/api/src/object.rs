@@ -253,6 +253,14 @@ impl Object {
             .unwrap_or_else(|| Value::parse(&self.json.bytes()).expect("stored bytes were encoded from a value"))
     }
 
+    /// The value that the next version is made from. Controllers compare both versions of a pod, so it is decoded once for them, too.
+    pub fn value_to_change(&self) -> Value {
+        if self.fields.is_written_in_bursts && self.decoded.view().is_none() {
+            self.decode();
+        }
+        self.value()
+    }
+
     /// Frees the decoded forms of a version that was replaced, while their memory is still in the processor's cache.
     pub fn forget_decoded(&self) {
         self.decoded.forget();
@@ -406,6 +414,15 @@ mod tests {
         assert_eq!(asked.map(|term| read.has_term(term)), [true, true, false, false, false]);
         assert_eq!(read.field("status.phase"), Some(""));
         assert_eq!(read.field("spec.other"), None);
+    }
+
+    #[test]
+    fn a_pod_that_changes_is_decoded_once() {
+        let fields = Fields { is_written_in_bursts: true, decode: |_| Ok(Arc::new(())), ..FIELDS };
+        let value = json!({"metadata": {"name": "a"}});
+        let object = Object::of_value(Key::new("pods", "b", "a"), &value, &fields).unwrap();
+        assert_eq!(object.value_to_change(), value);
+        assert!(object.decoded.view().is_some());
     }
 
     #[test]

@@ -313,7 +313,7 @@ fn live_value(ctx: &Context, request: &Request, kind: &Kind, old: &Object) -> Re
     match conversion::concerns(ctx.registry, kind, old) {
         true => conversion::of_object(ctx.place(), request, kind, old),
         false => {
-            let mut value = old.value();
+            let mut value = old.value_to_change();
             encode::json::as_version(kind, &mut value);
             Ok(value)
         }

@@ -291,7 +291,8 @@ pub(crate) fn delete(
         return Err(Status::forbidden("", "namespaces", &object.key.name, why));
     }
     let stored = ctx.registry.stored(kind.storage).copied().unwrap_or(*kind);
-    let mut value = object.value();
+    let before = object.value_to_change();
+    let mut value = before.clone();
     let was_deleting = object.meta.is_deleting();
     let grace = grace_seconds(&stored, &value, options);
     set_finalizers(&stored, &mut value, options, was_deleting);
@@ -306,7 +307,7 @@ pub(crate) fn delete(
     if stored.storage == "namespaces" {
         value["status"]["phase"] = json!("Terminating");
     }
-    if !is_gone && value == object.value() {
+    if !is_gone && value == before {
         return Ok(Deleted::Waiting(object));
     }
     if !options.dry_run {

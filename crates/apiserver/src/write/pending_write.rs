@@ -172,7 +172,7 @@ impl PendingWrite {
             kind,
             part: Part::Internal,
             key: old.object.key.clone(),
-            old_value: old.value.unwrap_or_else(|| old.object.value()),
+            old_value: old.value.unwrap_or_else(|| old.object.value_to_change()),
             old: Some(old.object),
             new,
             is_applied: true,

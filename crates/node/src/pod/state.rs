@@ -329,7 +329,10 @@ impl PodState {
     /// Takes a new version of the pod's object.
     pub fn set_object(&mut self, object: Arc<Object>, now: Timestamp) {
         let typed = object.view::<Pod>();
-        self.reset_changed_images(&typed);
+        // A terminating pod starts no container, so its last version need not be decoded for the comparison.
+        if !object.meta.is_deleting() {
+            self.reset_changed_images(&typed);
+        }
         let ephemeral = typed.spec.iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten());
         self.ephemeral = ephemeral.map(as_container).collect();
         self.set_typed(typed);
