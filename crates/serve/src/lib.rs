@@ -33,6 +33,7 @@ pub mod settings;
 pub mod stop;
 pub mod store;
 mod task;
+mod vital_thread;
 
 pub use config::Options;
 pub use run::run;

@@ -307,7 +307,7 @@ pub fn start(
 ) -> std::io::Result<(PlaneHandle, JoinHandle<()>)> {
     let (handle, mut inbox) = PlaneHandle::new(plane.head(), disk.length(), runs_pods);
     let shared = Arc::clone(&handle.shared);
-    let thread = std::thread::Builder::new().name("plane".into()).spawn(move || {
+    let thread = crate::vital_thread::spawn("plane", move || {
         let perform = |effect| effects::perform(&keys, effect);
         std::thread::scope(|scope| {
             let committer = Committer::start(scope, Box::new(disk), &shared);

@@ -104,7 +104,7 @@ pub(crate) fn start(config: &Config, parts: PlaneParts, runtime: &Handle) -> Res
     task::spawn_on(runtime, fresh::serve(Arc::clone(&servers.etcd), reads));
     let role =
         role::Role { servers: Arc::clone(&servers), config: config.clone(), parts, codec, runtime: runtime.clone() };
-    let thread = std::thread::Builder::new().name("plane".into()).spawn(move || role.run(replica, inbox))?;
+    let thread = crate::vital_thread::spawn("plane", move || role.run(replica, inbox))?;
     let membership = Membership { servers: Arc::clone(&servers), thread: Some(thread) };
     let is_founded = servers.plane.reached(1);
     runtime.block_on(async { tokio::time::timeout(LEADER_WAIT, is_founded).await }).map_err(|_| {

@@ -138,7 +138,7 @@ pub fn start(server: &Arc<Server>, config: &Config) -> Result<()> {
     let snapshot = server.plane.head().store.snapshot.clone();
     let (owner, readers) = (BTreeMap::new(), BTreeMap::new());
     let mut fakes = Fakes { nodes, snapshot, index, owner, readers, reach, requests: 0, news, alarms, alarm_of };
-    let thread = std::thread::Builder::new().name("fake-nodes".into()).spawn(move || {
+    let thread = crate::vital_thread::spawn("fake-nodes", move || {
         fakes.run();
         fakes.news.close();
     });

@@ -151,7 +151,7 @@ pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>, runt
     let nodes = (0..config.nodes).map(|n| (IpAddr::V4(config.node_ip(n)), config.node_name(n))).collect();
     let health_checks = HealthChecks::new(runtime.clone(), nodes);
     let inbox = Arc::clone(&news);
-    let thread = std::thread::Builder::new().name("services".into()).spawn(move || {
+    let thread = crate::vital_thread::spawn("services", move || {
         keep(tables, (conflicts, health_checks), &plane, (&network, &redirects), &inbox);
         inbox.close();
     });
