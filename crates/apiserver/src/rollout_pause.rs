@@ -11,9 +11,6 @@ use stead_kinds::statefulset::options::PAUSED;
 
 use crate::Reply;
 
-/// The header in which kubectl names its command.
-pub const COMMAND_HEADER: &str = "kubectl-command";
-
 /// Whether one of the two commands gets or patches a StatefulSet.
 pub fn concerns(command: &str, request: &Request) -> bool {
     matches!(command, "kubectl rollout pause" | "kubectl rollout resume")

@@ -41,6 +41,8 @@ use crate::servers::peer::Caller;
 use crate::{Server, clock, servers, task};
 use upload::Upload;
 
+/// The header in which kubectl names its command.
+const KUBECTL_COMMAND: HeaderName = HeaderName::from_static("kubectl-command");
 /// The Cache-Control header of documents that never change.
 const CACHE_FOREVER: &str = "public, immutable, max-age=31536000";
 /// How many objects of a collection the plane deletes in one go: users who come meanwhile wait for their end.
@@ -204,7 +206,7 @@ async fn answer<'a>(
         crate::auth::review(server, &mut request);
         crate::machines::lend_rights(&head, &mut request);
     }
-    let command = header(&parts.headers, &HeaderName::from_static(rollout_pause::COMMAND_HEADER));
+    let command = header(&parts.headers, &KUBECTL_COMMAND);
     delete_wait::hide_replacement(command, &mut request);
     let pauses_set = rollout_pause::concerns(command, &request);
     if pauses_set {

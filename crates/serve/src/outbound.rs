@@ -29,7 +29,8 @@ use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use crate::outbound::connection::{Line, Socket};
+use crate::accept::Stream;
+use crate::outbound::connection::Line;
 use crate::outbound::tls_client::{Shown, Trust};
 use crate::task;
 
@@ -254,7 +255,7 @@ impl Connector {
         let shaken = shaken.map_err(|_| NotConnected("net/http: TLS handshake timeout".into()))?;
         let stream = shaken.map_err(|error| NotConnected(refused(&error, name)))?;
         let is_h2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-        Ok(Line::new(Box::new(stream) as Box<dyn Socket>, is_h2))
+        Ok(Line::new(Box::new(stream) as Box<dyn Stream>, is_h2))
     }
 }
 
@@ -322,5 +323,4 @@ fn describe(error: &ClientError) -> String {
 }
 
 #[cfg(test)]
-#[path = "outbound_tests.rs"]
 mod tests;

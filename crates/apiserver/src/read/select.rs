@@ -60,7 +60,7 @@ impl Selection {
         }
         let mut fields = self.fields.clone();
         fields.terms.retain(|term| stays(&term.field));
-        Some(Selection { labels: LabelSelector::EVERYTHING, fields, ..self.clone() })
+        Some(Selection { namespace: self.namespace.clone(), labels: LabelSelector::EVERYTHING, fields, ..*self })
     }
 
     /// Whether all objects of the namespace are selected.

@@ -193,5 +193,4 @@ pub async fn keep(certificates: Arc<Certificates>, server: Weak<Server>, follow:
 }
 
 #[cfg(test)]
-#[path = "certificates_tests.rs"]
 mod tests;

@@ -7,18 +7,16 @@ use std::task::{Context, Poll};
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
 
-pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
+use crate::accept::Stream;
 
 pub struct Line {
-    socket: TokioIo<Box<dyn Socket>>,
+    socket: TokioIo<Box<dyn Stream>>,
     is_h2: bool,
 }
 
 impl Line {
-    pub fn new(socket: Box<dyn Socket>, is_h2: bool) -> Line {
+    pub fn new(socket: Box<dyn Stream>, is_h2: bool) -> Line {
         Line { socket: TokioIo::new(socket), is_h2 }
     }
 }

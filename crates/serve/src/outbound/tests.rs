@@ -71,7 +71,7 @@ async fn echo(tls: Option<Arc<ServerConfig>>) -> Echo {
     Echo { address, connections }
 }
 
-async fn serve(stream: impl Socket + 'static, shown: String) {
+async fn serve(stream: impl Stream, shown: String) {
     let service = service_fn(move |request: Request<Incoming>| {
         let shown = shown.clone();
         async move {
