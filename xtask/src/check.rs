@@ -3,16 +3,18 @@
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::OnceLock;
 use std::time::Instant;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 
 use crate::{build, cargo, packages, page, run, tidy};
 
 /// Seeds of the simulator in every test run: what takes a few minutes on two cores. A night can have more: `stead-sim --seeds N`.
 const SEEDS: &str = "150";
 const SEEDS_OF_SERVERS: &str = "20000";
-const TESTS: [&str; 4] = ["test", "--workspace", "--quiet", "--no-fail-fast"];
+/// Has cargo compile the workspace's crates with lints and docs.
+const STRICT: [&str; 2] = ["--config", "build.rustc-workspace-wrapper='xtask/strict-rustc'"];
 /// Whole-system tests mostly wait for containers and timers, so a small machine runs more of them at once than it has processors.
 const SYSTEM_TESTS_AT_ONCE_MIN: usize = 4;
 
@@ -20,7 +22,7 @@ type Work<'a> = &'a (dyn Fn() -> Result<()> + Sync);
 
 /// Installs what the tests need and runs them all.
 pub fn test() -> Result<()> {
-    test_after(&page::install, &|| Ok(()))
+    test_after(&page::install, &[])
 }
 
 /// All that continuous integration demands.
@@ -31,16 +33,11 @@ pub fn ci() -> Result<()> {
         step("dashboard", page::check)?;
         step("licences and dependencies", deny)
     };
-    let lints = || {
-        let clippy = ["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"];
-        step("lints", || run(&mut cargo(&clippy)))?;
-        step("docs", || run(cargo(&["doc", "--workspace", "--no-deps", "--quiet"]).env("RUSTDOCFLAGS", "-D warnings")))
-    };
-    test_after(&downloads, &lints)
+    test_after(&downloads, &STRICT)
 }
 
 /// Installations, optimised builds and other builds go side by side, since each of them leaves processors idle.
-fn test_after(downloads: Work, lints: Work) -> Result<()> {
+fn test_after(downloads: Work, cargo_flags: &[&str]) -> Result<()> {
     if packages::which("kubectl").is_none() {
         bail!(
             "the tests drive the real kubectl (1.30 or later), which is not on this machine: install it and run again"
@@ -48,11 +45,16 @@ fn test_after(downloads: Work, lints: Work) -> Result<()> {
     }
     packages::ensure(packages::BUILD)?;
     let installations = || packages::ensure(packages::TEST).and_then(|()| downloads());
-    let test_builds = || lints().and_then(|()| step("build of the tests", || run(cargo(&TESTS).arg("--no-run"))));
+    let workspace = |command: &[&str]| cargo(&[command, &["--workspace", "--quiet"], cargo_flags].concat());
+    let tests = |which: &[&str]| workspace(&[&["test", "--no-fail-fast"], which].concat());
+    let test_builds = || step("build of the tests", || run(&mut workspace(&["build", "--all-targets"])));
+    // A failed unit test does not end the run, so that one run shows all failures.
+    let unit_results = OnceLock::new();
     let unit_tests = || {
         side_by_side(&[&installations, &test_builds])?;
-        step("unit tests", || run(cargo(&TESTS).args(["--lib", "--bins"])))?;
-        step("examples in docs", || run(cargo(&TESTS).arg("--doc")))
+        let units = step("unit tests", || run(&mut tests(&["--lib", "--bins"])));
+        let _ = unit_results.set(units.and(step("examples in docs", || run(&mut tests(&["--doc"])))));
+        Ok(())
     };
     let optimised_builds = || step("optimised builds", || build::release().and_then(|_| build_simulator()).map(drop));
     side_by_side(&[&unit_tests, &optimised_builds])?;
@@ -62,13 +64,14 @@ fn test_after(downloads: Work, lints: Work) -> Result<()> {
         step("simulator", || simulate(&["--seeds", SEEDS]))?;
         step("simulator of several servers", || simulate(&["servers", "--seeds", SEEDS_OF_SERVERS]))
     };
-    side_by_side(&[&|| step("whole-system tests", || system_tests(&binary)), &simulations])
+    let whole_system = || step("whole-system tests", || system_tests(tests(&["--test", "*"]), &binary));
+    side_by_side(&[&whole_system, &simulations])?;
+    unit_results.into_inner().context("the unit tests did not run")?
 }
 
 /// Runs the tests in the crates' `tests` folders.
-fn system_tests(binary: &Path) -> Result<()> {
-    let mut tests = cargo(&TESTS);
-    tests.args(["--test", "*"]).env("STEAD_BINARY", binary);
+fn system_tests(mut tests: Command, binary: &Path) -> Result<()> {
+    tests.env("STEAD_BINARY", binary);
     if std::env::var_os("RUST_TEST_THREADS").is_none() {
         let at_once = std::thread::available_parallelism()?.get().max(SYSTEM_TESTS_AT_ONCE_MIN);
         tests.env("RUST_TEST_THREADS", at_once.to_string());
