@@ -1,6 +1,6 @@
 //! Builds the static binary, installs it, and starts the example with it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -16,19 +16,21 @@ pub fn release() -> Result<PathBuf> {
 ///
 /// The flag for static linking goes to the last crate alone, so that the others need no second build. The built-in image is the binary, which
 /// therefore must not need libraries.
-fn with_profile(profile: &str) -> Result<PathBuf> {
+pub fn with_profile(profile: &str) -> Result<PathBuf> {
     packages::ensure(packages::BUILD)?;
     println!("building stead (a few minutes the first time)");
     let binary = ["rustc", "--profile", profile, "--package", "stead", "--bin", "stead"];
-    let mut build = cargo(&binary);
-    build.args(["--", "-C", "target-feature=+crt-static"]);
-    if cfg!(target_arch = "x86_64") {
-        // Less to read at every start and to hold while idle: relative relocations in a few bytes, functions that are alike once. It takes
-        // LLD, which is Rust's linker on this architecture only.
-        build.args(["-C", "link-arg=-Wl,-z,pack-relative-relocs,--icf=all"]);
-    }
-    run(&mut build)?;
+    run(cargo(&binary).arg("--").args(static_linking()))?;
     Ok(target_dir()?.join(profile).join("stead"))
+}
+
+/// The compiler's flags for a static binary.
+pub fn static_linking() -> &'static [&'static str] {
+    const STATIC: &str = "-Ctarget-feature=+crt-static";
+    // Less to read at every start and to hold while idle: relative relocations in a few bytes, functions that are alike once. It takes
+    // LLD, which is Rust's linker on this architecture only.
+    const COMPACT: &str = "-Clink-arg=-Wl,-z,pack-relative-relocs,--icf=all";
+    if cfg!(target_arch = "x86_64") { &[STATIC, COMPACT] } else { &[STATIC] }
 }
 
 /// Builds and starts a cluster with the example.
@@ -37,10 +39,9 @@ pub fn try_it(flags: &[&str]) -> Result<()> {
     run(Command::new(binary).arg("try").args(flags))
 }
 
-pub fn install(profile: &str) -> Result<()> {
-    let binary = with_profile(profile)?;
+pub fn install(binary: &Path) -> Result<()> {
     // A rename, so that a running server keeps its file.
-    std::fs::copy(&binary, "/usr/local/bin/.stead.new").context("write to /usr/local/bin; are you root?")?;
+    std::fs::copy(binary, "/usr/local/bin/.stead.new").context("write to /usr/local/bin; are you root?")?;
     std::fs::rename("/usr/local/bin/.stead.new", "/usr/local/bin/stead")?;
     println!("/usr/local/bin/stead is there; try `stead up`");
     Ok(())

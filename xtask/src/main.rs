@@ -16,6 +16,7 @@ mod openapi;
 mod package;
 mod packages;
 mod page;
+mod profiled;
 mod protobuf;
 mod schema;
 mod shipped;
@@ -25,8 +26,8 @@ mod tidy;
 const HELP: &str = "\
 usage: cargo xtask COMMAND
   try [FLAGS]         build, start a cluster and bring up the example (flags are those of `stead try`)
-  build               build target/release/stead, one static binary
-  install [--quick]   build it and copy it to /usr/local/bin; --quick optimises less
+  build [--profiled]  build one static binary and print its path; --profiled builds twice, for a faster one
+  install [FLAG]      build it and copy it to /usr/local/bin; --quick optimises less, --profiled more
   package [FLAGS]     build it and make an archive, a Debian package and their checksums (see its --help)
   test                install what the tests need and run them all: unit, whole-system, simulator
   ci                  test, and formatting, lints, licences, docs and layers
@@ -60,8 +61,10 @@ fn dispatch() -> Result<()> {
     match words[..] {
         ["try", ref flags @ ..] => build::try_it(flags),
         ["build"] => build::release().map(|binary| println!("{}", binary.display())),
-        ["install"] => build::install("release"),
-        ["install", "--quick"] => build::install("quick"),
+        ["build", "--profiled"] => profiled::build().map(|binary| println!("{}", binary.display())),
+        ["install"] => build::install(&build::release()?),
+        ["install", "--quick"] => build::install(&build::with_profile("quick")?),
+        ["install", "--profiled"] => build::install(&profiled::build()?),
         ["package", "help" | "--help" | "-h"] => {
             print!("{}", package::USAGE);
             Ok(())
