@@ -2,7 +2,7 @@
 //!
 //! Guarantees: the JSON bytes are canonical (they carry `apiVersion`, `kind` and the version's own `resourceVersion`), are encoded
 //! once and are what every get, list and watch sends; the decoded metadata agrees with them. The typed view is decoded, and the
-//! protobuf form encoded, when somebody first asks; both are kept for who asks next. An object never changes: a write makes a new one.
+//! protobuf form encoded, when somebody first asks; both are cached. An object never changes: a write makes a new one.
 
 use std::any::Any;
 use std::borrow::Cow;
@@ -298,7 +298,7 @@ impl Object {
         self.meta.resource_version
     }
 
-    /// What it takes to read the version back from its JSON, for who only looks at it: nothing is indexed.
+    /// The fields with which this version is decoded again for readers. Nothing is indexed.
     pub fn stored_fields(&self) -> Fields {
         Fields { indexed: &[], labels_indexed: false, ..self.fields }
     }

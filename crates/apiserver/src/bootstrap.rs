@@ -7,8 +7,8 @@
 pub(crate) mod default_roles;
 
 mod delegation;
+mod installer;
 mod joining;
-mod maker;
 mod services;
 
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use std::net::Ipv4Addr;
 
 use crate::Context;
 use crate::auth::legacy_tokens;
-use maker::{AUTOUPDATE, Maker, RBAC};
+use installer::{AUTOUPDATE, Installer, RBAC};
 
 /// Creates the initial objects that are missing. Called at every start.
 ///
@@ -46,53 +46,53 @@ pub struct Bootstrap {
 /// # Panics
 /// When an initial object is refused: they are constants of this file, so that is a mistake in it.
 pub fn bootstrap(ctx: &mut Context, facts: &Bootstrap) {
-    let mut maker = Maker { user: Arc::new(User::controller("stead-bootstrap")), ctx };
+    let mut installer = Installer { user: Arc::new(User::controller("stead-bootstrap")), ctx };
     for name in ["default", "kube-system", "kube-public", "kube-node-lease"] {
-        maker.missing("", "namespaces", "", json!({"metadata": {"name": name}}));
+        installer.missing("", "namespaces", "", json!({"metadata": {"name": name}}));
     }
-    make_roles(&mut maker);
-    make_classes(&mut maker);
-    make_ingress_class(&mut maker);
-    make_gateway_classes(&mut maker);
-    make_snapshot_class(&mut maker);
-    make_services(&mut maker, facts);
-    make_ranges(&mut maker);
-    make_cluster_info(&mut maker, facts);
-    delegation::make(&mut maker, facts);
-    maker.missing("", "configmaps", "kube-system", legacy_tokens::tracking(maker.ctx.now));
-    let now = rfc3339(maker.ctx.now);
+    make_roles(&mut installer);
+    make_classes(&mut installer);
+    make_ingress_class(&mut installer);
+    make_gateway_classes(&mut installer);
+    make_snapshot_class(&mut installer);
+    make_services(&mut installer, facts);
+    make_ranges(&mut installer);
+    make_cluster_info(&mut installer, facts);
+    delegation::make(&mut installer, facts);
+    installer.missing("", "configmaps", "kube-system", legacy_tokens::tracking(installer.ctx.now));
+    let now = rfc3339(installer.ctx.now);
     for service in services::api_services(&now) {
-        maker.with_status("apiregistration.k8s.io", "apiservices", service);
+        installer.with_status("apiregistration.k8s.io", "apiservices", service);
     }
-    make_usage(&mut maker, facts, &now);
+    make_usage(&mut installer, facts, &now);
 }
 
 /// Updates the objects that contain the cluster's CAs or its servers' addresses while the server runs. Deleted ConfigMaps are not created again.
 pub fn tell_authorities(ctx: &mut Context, facts: &Bootstrap) {
-    let mut maker = Maker { user: Arc::new(User::controller("stead-bootstrap")), ctx };
-    make_endpoints(&mut maker, facts);
-    if maker.ctx.store.snapshot().find("configmaps", "kube-public", "cluster-info").is_some() {
-        make_cluster_info(&mut maker, facts);
+    let mut installer = Installer { user: Arc::new(User::controller("stead-bootstrap")), ctx };
+    make_endpoints(&mut installer, facts);
+    if installer.ctx.store.snapshot().find("configmaps", "kube-public", "cluster-info").is_some() {
+        make_cluster_info(&mut installer, facts);
     }
-    if maker.ctx.store.snapshot().find("configmaps", "kube-system", delegation::CONFIG_MAP).is_some() {
-        delegation::make(&mut maker, facts);
+    if installer.ctx.store.snapshot().find("configmaps", "kube-system", delegation::CONFIG_MAP).is_some() {
+        delegation::make(&mut installer, facts);
     }
 }
 
 /// The APIService of `metrics.k8s.io`. One that refers to another server is not changed.
-fn make_usage(maker: &mut Maker, facts: &Bootstrap, now: &str) {
+fn make_usage(installer: &mut Installer, facts: &Bootstrap, now: &str) {
     let service = services::usage(now);
     if facts.tells_usage {
-        return maker.with_status("apiregistration.k8s.io", "apiservices", service);
+        return installer.with_status("apiregistration.k8s.io", "apiservices", service);
     }
-    let stored = maker.stored("apiregistration.k8s.io", "apiservices", "", &service);
+    let stored = installer.stored("apiregistration.k8s.io", "apiservices", "", &service);
     if stored.is_some_and(|stored| stored["spec"]["service"].is_null()) {
-        let gone = maker.ask(Verb::Delete, "apiregistration.k8s.io", "apiservices", "", service);
+        let gone = installer.ask(Verb::Delete, "apiregistration.k8s.io", "apiservices", "", service);
         gone.unwrap_or_else(|status| panic!("a local APIService stays: {status}"));
     }
 }
 
-fn make_roles(maker: &mut Maker) {
+fn make_roles(installer: &mut Installer) {
     let metadata = |name: &str| {
         json!({"name": name, "labels": {"kubernetes.io/bootstrapping": "rbac-defaults"},
             "annotations": {AUTOUPDATE: "true"}})
@@ -110,7 +110,7 @@ fn make_roles(maker: &mut Maker) {
         } else {
             "rules"
         };
-        maker.kept(RBAC, "clusterroles", "", field, role);
+        installer.kept(RBAC, "clusterroles", "", field, role);
     }
     for (name, groups) in default_roles::BINDINGS {
         let subjects: Vec<Value> =
@@ -119,42 +119,42 @@ fn make_roles(maker: &mut Maker) {
             json!({"metadata": metadata(name), "roleRef": {"apiGroup": RBAC, "kind": "ClusterRole", "name": name}});
         defaulting::put_list(&mut binding, "subjects", subjects);
         match groups.is_empty() {
-            true => maker.kept(RBAC, "clusterrolebindings", "", "subjects", binding),
-            false => maker.missing(RBAC, "clusterrolebindings", "", binding),
+            true => installer.kept(RBAC, "clusterrolebindings", "", "subjects", binding),
+            false => installer.missing(RBAC, "clusterrolebindings", "", binding),
         }
     }
     let account = json!({"kind": "ServiceAccount", "name": "directory-provisioner", "namespace": "kube-system"});
     let binding = json!({"metadata": {"name": "stead:directory-provisioner"}, "subjects": [account],
         "roleRef": {"apiGroup": RBAC, "kind": "ClusterRole", "name": "stead:directory-provisioner"}});
-    maker.missing(RBAC, "clusterrolebindings", "", binding);
+    installer.missing(RBAC, "clusterrolebindings", "", binding);
     let name = "system:controller:certificate-controller";
     let account = json!({"kind": "ServiceAccount", "name": "certificate-controller", "namespace": "kube-system"});
     let binding = json!({"metadata": metadata(name), "subjects": [account],
         "roleRef": {"apiGroup": RBAC, "kind": "ClusterRole", "name": name}});
-    maker.missing(RBAC, "clusterrolebindings", "", binding);
+    installer.missing(RBAC, "clusterrolebindings", "", binding);
     for (name, role, group) in joining::CLUSTER_BINDINGS {
         let binding = json!({"metadata": {"name": name},
             "subjects": [{"apiGroup": RBAC, "kind": "Group", "name": group}],
             "roleRef": {"apiGroup": RBAC, "kind": "ClusterRole", "name": role}});
-        maker.missing(RBAC, "clusterrolebindings", "", binding);
+        installer.missing(RBAC, "clusterrolebindings", "", binding);
     }
     for local in joining::locals() {
         let mut role = json!({"metadata": metadata(local.name), "rules": local.rules});
         role["metadata"]["namespace"] = json!(local.namespace);
-        maker.kept(RBAC, "roles", local.namespace, "rules", role.clone());
+        installer.kept(RBAC, "roles", local.namespace, "rules", role.clone());
         let binding = json!({"metadata": role["metadata"], "subjects": [local.subject],
             "roleRef": {"apiGroup": RBAC, "kind": "Role", "name": local.name}});
-        maker.missing(RBAC, "rolebindings", local.namespace, binding);
+        installer.missing(RBAC, "rolebindings", local.namespace, binding);
     }
 }
 
-fn make_classes(maker: &mut Maker) {
+fn make_classes(installer: &mut Installer) {
     // A local directory exists on one node, so the claim waits until its pod is scheduled. Expansion costs nothing.
     let standard = json!({"metadata": {"name": "standard",
             "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
         "provisioner": "stead.local/directory", "reclaimPolicy": "Delete", "volumeBindingMode": "WaitForFirstConsumer",
         "allowVolumeExpansion": true});
-    maker.missing("storage.k8s.io", "storageclasses", "", standard);
+    installer.missing("storage.k8s.io", "storageclasses", "", standard);
     let critical = [
         (
             "system-node-critical",
@@ -169,7 +169,7 @@ fn make_classes(maker: &mut Maker) {
     ];
     for (name, value, description) in critical {
         let class = json!({"metadata": {"name": name}, "value": value, "description": description});
-        maker.missing("scheduling.k8s.io", "priorityclasses", "", class);
+        installer.missing("scheduling.k8s.io", "priorityclasses", "", class);
     }
 }
 
@@ -178,16 +178,16 @@ const HAS_INGRESS_CLASS: &str = "stead.local/ingress-class";
 
 /// The class of the built-in Ingress controller. It is made once: whoever deletes it turns the controller off, also for later starts.
 ///
-/// It bears the marks by which Helm takes over what it did not make, for the release name and namespace of the chart's own manual: else the
-/// chart of ingress-nginx could not be installed.
-fn make_ingress_class(maker: &mut Maker) {
+/// It has the labels and annotations with which Helm adopts an existing object, for the release name and namespace in the manual of
+/// ingress-nginx. Otherwise that chart could not be installed.
+fn make_ingress_class(installer: &mut Installer) {
     let system = json!({"metadata": {"name": "kube-system"}});
-    let Some(mut system) = maker.stored("", "namespaces", "", &system) else { return };
+    let Some(mut system) = installer.stored("", "namespaces", "", &system) else { return };
     if !system["metadata"]["annotations"][HAS_INGRESS_CLASS].is_null() {
         return;
     }
     let has_default = {
-        let mut classes = maker.ctx.store.snapshot().list("ingressclasses.networking.k8s.io", "");
+        let mut classes = installer.ctx.store.snapshot().list("ingressclasses.networking.k8s.io", "");
         classes.any(|class| class.meta.annotation(ingress::DEFAULT_CLASS) == Some("true"))
     };
     let class = json!({"metadata": {"name": "nginx",
@@ -195,37 +195,37 @@ fn make_ingress_class(maker: &mut Maker) {
             "annotations": {ingress::DEFAULT_CLASS: (!has_default).to_string(),
                 "meta.helm.sh/release-name": "ingress-nginx", "meta.helm.sh/release-namespace": "ingress-nginx"}},
         "spec": {"controller": ingress::CONTROLLER}});
-    maker.missing("networking.k8s.io", "ingressclasses", "", class);
+    installer.missing("networking.k8s.io", "ingressclasses", "", class);
     system["metadata"]["annotations"][HAS_INGRESS_CLASS] = json!("nginx");
     // Refused, it is asked for again at the next start.
-    let _ = maker.ask(Verb::Update, "", "namespaces", "", system);
+    let _ = installer.ask(Verb::Update, "", "namespaces", "", system);
 }
 
 /// Says on namespace `kube-system` that the cluster has had its GatewayClasses.
 const HAS_GATEWAY_CLASSES: &str = "stead.local/gateway-classes";
 
 /// The classes of the built-in controller of Gateways, made once like the IngressClass.
-fn make_gateway_classes(maker: &mut Maker) {
+fn make_gateway_classes(installer: &mut Installer) {
     let system = json!({"metadata": {"name": "kube-system"}});
-    let Some(mut system) = maker.stored("", "namespaces", "", &system) else { return };
+    let Some(mut system) = installer.stored("", "namespaces", "", &system) else { return };
     if !system["metadata"]["annotations"][HAS_GATEWAY_CLASSES].is_null() {
         return;
     }
     for class in gateway::classes() {
         // An installed definition may refuse it, and the class may be there.
-        let _ = maker.ask(Verb::Create, gateway::GROUP, "gatewayclasses", "", class);
+        let _ = installer.ask(Verb::Create, gateway::GROUP, "gatewayclasses", "", class);
     }
     system["metadata"]["annotations"][HAS_GATEWAY_CLASSES] = json!("stead,example");
-    let _ = maker.ask(Verb::Update, "", "namespaces", "", system);
+    let _ = installer.ask(Verb::Update, "", "namespaces", "", system);
 }
 
 /// Says on namespace `kube-system` that the cluster has had its VolumeSnapshotClass.
 const HAS_SNAPSHOT_CLASS: &str = "stead.local/snapshot-class";
 
 /// The default class of snapshots, made once like the IngressClass.
-fn make_snapshot_class(maker: &mut Maker) {
+fn make_snapshot_class(installer: &mut Installer) {
     let system = json!({"metadata": {"name": "kube-system"}});
-    let Some(mut system) = maker.stored("", "namespaces", "", &system) else { return };
+    let Some(mut system) = installer.stored("", "namespaces", "", &system) else { return };
     if !system["metadata"]["annotations"][HAS_SNAPSHOT_CLASS].is_null() {
         return;
     }
@@ -233,43 +233,43 @@ fn make_snapshot_class(maker: &mut Maker) {
             "annotations": {"snapshot.storage.kubernetes.io/is-default-class": "true"}},
         "driver": "stead.local/directory", "deletionPolicy": "Delete"});
     // An installed definition may refuse it, and the class may be there.
-    let _ = maker.ask(Verb::Create, "snapshot.storage.k8s.io", "volumesnapshotclasses", "", class);
+    let _ = installer.ask(Verb::Create, "snapshot.storage.k8s.io", "volumesnapshotclasses", "", class);
     system["metadata"]["annotations"][HAS_SNAPSHOT_CLASS] = json!("standard");
-    let _ = maker.ask(Verb::Update, "", "namespaces", "", system);
+    let _ = installer.ask(Verb::Update, "", "namespaces", "", system);
 }
 
 /// The ServiceCIDR, for clients that read the range.
-fn make_ranges(maker: &mut Maker) {
-    let cidrs: Vec<String> = maker.ctx.cluster.service_ranges().map(|range| range.to_string()).collect();
-    let now = rfc3339(maker.ctx.now);
+fn make_ranges(installer: &mut Installer) {
+    let cidrs: Vec<String> = installer.ctx.cluster.service_ranges().map(|range| range.to_string()).collect();
+    let now = rfc3339(installer.ctx.now);
     let range = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": cidrs},
         "status": {"conditions": [{"type": "Ready", "status": "True", "lastTransitionTime": now, "reason": "",
             "message": "Kubernetes Service CIDR is ready"}]}});
-    maker.with_status("networking.k8s.io", "servicecidrs", range.clone());
+    installer.with_status("networking.k8s.io", "servicecidrs", range.clone());
     // A cluster may get its second range later.
-    maker.current("networking.k8s.io", "servicecidrs", "", &["spec"], range);
+    installer.current("networking.k8s.io", "servicecidrs", "", &["spec"], range);
 }
 
 /// The ConfigMap `cluster-info`, which joining machines trust after a bootstrap token has signed it, as with `kubeadm
 /// init`.
-fn make_cluster_info(maker: &mut Maker, facts: &Bootstrap) {
+fn make_cluster_info(installer: &mut Installer, facts: &Bootstrap) {
     use base64::Engine;
-    let authority = base64::engine::general_purpose::STANDARD.encode(&maker.ctx.cluster.ca_pem);
+    let authority = base64::engine::general_purpose::STANDARD.encode(&installer.ctx.cluster.ca_pem);
     let kubeconfig = format!(
         "apiVersion: v1\nclusters:\n- cluster:\n    certificate-authority-data: {authority}\n    server: \
          https://{}:{}\n  name: \"\"\ncontexts: null\ncurrent-context: \"\"\nkind: Config\npreferences: {{}}\nusers: null\n",
         facts.api_address, facts.api_port
     );
     let mut map = json!({"metadata": {"name": "cluster-info", "namespace": "kube-public"}, "data": {}});
-    if let Some(stored) = maker.stored("", "configmaps", "kube-public", &map) {
+    if let Some(stored) = installer.stored("", "configmaps", "kube-public", &map) {
         map["data"] = stored["data"].clone();
     }
     map["data"]["kubeconfig"] = json!(kubeconfig);
-    maker.current("", "configmaps", "kube-public", &["data"], map);
+    installer.current("", "configmaps", "kube-public", &["data"], map);
 }
 
 /// The endpoints of the Service `kubernetes`.
-fn make_endpoints(maker: &mut Maker, facts: &Bootstrap) {
+fn make_endpoints(installer: &mut Installer, facts: &Bootstrap) {
     let addresses = || std::iter::once(&facts.api_address).chain(&facts.more_api_addresses).map(ToString::to_string);
     let ready: Value =
         addresses().map(|address| json!({"addresses": [address], "conditions": {"ready": true}})).collect();
@@ -278,29 +278,29 @@ fn make_endpoints(maker: &mut Maker, facts: &Bootstrap) {
         "addressType": "IPv4",
         "endpoints": ready,
         "ports": [{"name": "https", "port": facts.api_port, "protocol": "TCP"}]});
-    maker.current("discovery.k8s.io", "endpointslices", "default", &["endpoints", "ports"], slice);
+    installer.current("discovery.k8s.io", "endpointslices", "default", &["endpoints", "ports"], slice);
     let endpoints = json!({"metadata": {"name": "kubernetes", "namespace": "default",
             "labels": {"endpointslice.kubernetes.io/skip-mirror": "true"}},
         "subsets": [{"addresses": addresses().map(|address| json!({"ip": address})).collect::<Value>(),
             "ports": [{"name": "https", "port": facts.api_port, "protocol": "TCP"}]}]});
-    maker.current("", "endpoints", "default", &["subsets"], endpoints);
+    installer.current("", "endpoints", "default", &["subsets"], endpoints);
 }
 
-fn make_services(maker: &mut Maker, facts: &Bootstrap) {
-    let first = maker.ctx.cluster.service_cidr.usable().next();
+fn make_services(installer: &mut Installer, facts: &Bootstrap) {
+    let first = installer.ctx.cluster.service_cidr.usable().next();
     let labels = json!({"component": "apiserver", "provider": "kubernetes"});
     let kubernetes = json!({"metadata": {"name": "kubernetes", "namespace": "default", "labels": labels},
         "spec": {"type": "ClusterIP", "clusterIP": first,
             "ports": [{"name": "https", "port": 443, "protocol": "TCP", "targetPort": facts.api_port}]}});
-    maker.missing("", "services", "default", kubernetes);
-    make_endpoints(maker, facts);
+    installer.missing("", "services", "default", kubernetes);
+    make_endpoints(installer, facts);
     // The nodes serve this address themselves, so the Service has no selector and no endpoints.
     let dns = json!({"metadata": {"name": "kube-dns", "namespace": "kube-system",
             "labels": {"k8s-app": "kube-dns", "kubernetes.io/cluster-service": "true", "kubernetes.io/name": "CoreDNS"}},
         "spec": {"type": "ClusterIP", "clusterIP": facts.dns_ip.to_string(), "ports": [
             {"name": "dns", "port": 53, "protocol": "UDP", "targetPort": 53},
             {"name": "dns-tcp", "port": 53, "protocol": "TCP", "targetPort": 53}]}});
-    maker.missing("", "services", "kube-system", dns);
+    installer.missing("", "services", "kube-system", dns);
 }
 
 #[cfg(test)]

@@ -40,7 +40,7 @@ impl Cluster {
         std::iter::once(self.service_cidr.into()).chain(self.service_cidr_v6.map(IpNet::V6))
     }
 
-    /// Who issues the service account tokens of this cluster.
+    /// The issuer of the service account tokens of this cluster.
     pub fn issuer(&self) -> Issuer {
         Issuer::of_domain(&self.domain)
     }

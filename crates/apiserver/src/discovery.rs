@@ -1,13 +1,13 @@
 //! Generates the discovery documents from the registry (ID-10, K-24).
 //!
 //! Contract: `/api`, `/apis`, the group and version documents and aggregated discovery (v2 and v2beta1) list exactly
-//! what is served. The ETag is a hash of the document. `discovery/extensions.rs` adds extension API servers.
+//! what is served. The ETag is a hash of the document. `discovery/aggregated.rs` adds extension API servers.
 
 pub(crate) mod extension;
 pub(crate) mod openapi;
 pub(crate) mod version;
 
-pub(crate) mod extensions;
+pub(crate) mod aggregated;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;

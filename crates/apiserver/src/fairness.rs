@@ -17,7 +17,7 @@ use std::time::Duration;
 use stead_api::{Options, Request, Verb};
 
 pub use classify::{Classifier, FLOW_SCHEMAS, FlowSchema, Level, PRIORITY_LEVELS};
-pub use limits::{Limits, SEATS, Standing, least_served};
+pub use limits::{Demand, Limits, SEATS, least_served};
 pub use queues::{Queues, Shape, Ticket};
 
 use crate::Head;

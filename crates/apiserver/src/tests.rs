@@ -1,21 +1,21 @@
 //! Requests in, replies out.
 
 mod admitted;
-mod ages;
+mod audit;
+mod authorization;
 mod conversion;
 mod custom;
-mod forms;
+mod invalid_input;
 mod kinds;
 mod limits;
+mod media_types;
 mod nodes;
-mod notes;
 mod pods;
 mod policies;
 mod reads;
 mod removed_versions;
-mod rights;
-mod rubbish;
 mod rules;
+mod schema_changes;
 mod speed;
 mod strict;
 mod unstored;

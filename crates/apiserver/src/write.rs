@@ -384,7 +384,7 @@ fn check_patched(
         (convert.to_stored)(patched);
     }
     let mut problems = request.strict_problems.clone();
-    // Made again for who is refused, instead of a copy for everybody.
+    // Only an error shows the patched object, so it is merged again then instead of copied for every request.
     let shown = || match how {
         PatchType::Strategic => patch::go_text(&request.body),
         _ => merge(ctx, kind, part, how, live, &request.body)

@@ -1,4 +1,4 @@
-//! What the richer parts of the API cost beside plain writes: server-side apply, and custom resources that CEL rules judge.
+//! Measures server-side apply, and writes of custom resources with CEL rules.
 
 use std::time::Duration;
 

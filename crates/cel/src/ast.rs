@@ -27,7 +27,7 @@ impl Expr {
     pub fn is_chain(&self) -> bool {
         match &self.node {
             Node::Ident(_) => true,
-            Node::Select(select) => select.how != How::Presence,
+            Node::Select(select) => select.how != SelectKind::Presence,
             Node::Call(call) => matches!(call.name.as_str(), "_[_]" | "_[?_]" | "_?_:_"),
             _ => false,
         }
@@ -104,12 +104,12 @@ pub(crate) enum Literal {
 pub(crate) struct Select {
     pub operand: Box<Expr>,
     pub field: String,
-    pub how: How,
+    pub how: SelectKind,
 }
 
 /// The kind of field selection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum How {
+pub(crate) enum SelectKind {
     /// `a.b`
     Value,
     /// `has(a.b)`
@@ -212,7 +212,9 @@ pub(crate) fn wrong_pattern(call: &Call, is_new: bool) -> Option<String> {
 pub(crate) fn dotted(expr: &Expr) -> Option<String> {
     match &expr.node {
         Node::Ident(name) => Some(name.clone()),
-        Node::Select(Select { operand, field, how: How::Value }) => Some(format!("{}.{field}", dotted(operand)?)),
+        Node::Select(Select { operand, field, how: SelectKind::Value }) => {
+            Some(format!("{}.{field}", dotted(operand)?))
+        }
         _ => None,
     }
 }

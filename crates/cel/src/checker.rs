@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::ast::{Expr, How, Literal};
+use crate::ast::{Expr, Literal, SelectKind};
 use crate::expanded::{Expanded, Loop, Node};
 use crate::functions;
 use crate::lexer::Fault;
@@ -113,7 +113,7 @@ impl<'s> Checker<'s> {
         Type::Dyn
     }
 
-    fn select(&mut self, at: usize, operand: &Expanded<'_>, name: &str, how: How) -> Type<'s> {
+    fn select(&mut self, at: usize, operand: &Expanded<'_>, name: &str, how: SelectKind) -> Type<'s> {
         let operand = self.check(operand);
         let operand = self.vars.resolve(&operand, false);
         let (is_optional, operand) = match operand {
@@ -137,9 +137,9 @@ impl<'s> Checker<'s> {
             }
         };
         match how {
-            How::Presence => Type::Bool,
-            How::Value if !is_optional => self.vars.resolve(&field, false),
-            How::Optional | How::Value => Type::Optional(Arc::new(self.vars.resolve(&field, false))),
+            SelectKind::Presence => Type::Bool,
+            SelectKind::Value if !is_optional => self.vars.resolve(&field, false),
+            SelectKind::Optional | SelectKind::Value => Type::Optional(Arc::new(self.vars.resolve(&field, false))),
         }
     }
 

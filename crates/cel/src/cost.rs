@@ -4,7 +4,7 @@
 //! Guarantee: estimates equal those of Kubernetes exactly, even where upstream's result is odd, because they
 //! decide which definitions are accepted. Upstream: cel-go's checker/cost.go.
 
-use crate::ast::{How, Literal};
+use crate::ast::{Literal, SelectKind};
 use crate::checker::Checked;
 use crate::expanded::{Expanded, Loop, Node};
 use crate::types::{Signature, Type};
@@ -147,16 +147,16 @@ impl<'s, 'e> Coster<'_, 's, 'e> {
         sum
     }
 
-    fn select(&mut self, part: &Expanded<'e>, operand: &Expanded<'e>, field: &'e str, how: How) -> Range {
+    fn select(&mut self, part: &Expanded<'e>, operand: &Expanded<'e>, field: &'e str, how: SelectKind) -> Range {
         let cost = self.cost(operand);
         match how {
             // `has()` is free.
-            How::Presence => cost,
-            How::Optional => {
+            SelectKind::Presence => cost,
+            SelectKind::Optional => {
                 self.sizes[part.id] = self.size(part);
                 cost.add(Range::fixed(1))
             }
-            How::Value => {
+            SelectKind::Value => {
                 self.paths[part.id] = Some(self.path(operand).then(field));
                 let is_free = matches!(self.type_of(operand), Type::Dyn | Type::Wrong | Type::Optional(_));
                 if is_free { cost } else { cost.add(Range::fixed(1)) }

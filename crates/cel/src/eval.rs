@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use crate::ast::{Bind, BindKind, Call, Expr, How, Literal, Node, Select};
+use crate::ast::{Bind, BindKind, Call, Expr, Literal, Node, Select, SelectKind};
 use crate::cost::{LIST_COST, MAP_COST, STRUCT_COST};
 use crate::error::{Error, Result};
 use crate::functions;
@@ -188,7 +188,7 @@ impl<'a> Run<'a> {
         };
         let found = member(&operand, &select.field)?;
         match (found, &operand) {
-            (found, _) if is_optional || select.how == How::Optional => Ok(Value::Optional(found.map(Rc::new))),
+            (found, _) if is_optional || select.how == SelectKind::Optional => Ok(Value::Optional(found.map(Rc::new))),
             (Some(found), _) => Ok(found),
             (None, Value::Struct(_)) => Ok(Value::Null),
             (None, _) => Err(Error::failed(format!("no such key: {}", select.field))),

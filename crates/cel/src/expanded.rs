@@ -4,7 +4,7 @@
 //! The evaluator runs macros directly, which is faster. Upstream: cel-go's parser/macro.go, cel/library.go and
 //! ext/comprehensions.go.
 
-use crate::ast::{self, Bind, BindKind, Expr, Fold, FoldKind, How, Literal};
+use crate::ast::{self, Bind, BindKind, Expr, Fold, FoldKind, Literal, SelectKind};
 use crate::lexer::Fault;
 
 /// The maximum number of subexpressions: `optMap` duplicates its receiver, so nested macros grow exponentially.
@@ -33,7 +33,7 @@ pub(crate) struct Expanded<'e> {
 pub(crate) enum Node<'e> {
     Literal(&'e Literal),
     Ident(&'e str),
-    Select { operand: Box<Expanded<'e>>, field: &'e str, how: How },
+    Select { operand: Box<Expanded<'e>>, field: &'e str, how: SelectKind },
     Call { name: &'e str, target: Option<Box<Expanded<'e>>>, args: Vec<Expanded<'e>> },
     List(Vec<(Expanded<'e>, bool)>),
     Map(Vec<(Expanded<'e>, Expanded<'e>, bool)>),

@@ -1,6 +1,6 @@
 //! Macro calls: `has`, comprehensions with one and two variables, `cel.bind`, `optMap`, `optFlatMap`.
 
-use crate::ast::{Bind, BindKind, Expr, Fold, FoldKind, How, Node, call, dotted, expr};
+use crate::ast::{Bind, BindKind, Expr, Fold, FoldKind, Node, SelectKind, call, dotted, expr};
 use crate::functions;
 use crate::lexer::Fault;
 
@@ -9,8 +9,8 @@ pub(crate) fn global(at: usize, name: &str, mut args: Vec<Expr>) -> Result<Expr,
     if name == "has" && args.len() == 1 {
         let arg = args.remove(0);
         return match arg.node {
-            Node::Select(mut select) if select.how == How::Value => {
-                select.how = How::Presence;
+            Node::Select(mut select) if select.how == SelectKind::Value => {
+                select.how = SelectKind::Presence;
                 Ok(expr(at, Node::Select(select)))
             }
             _ => Err((arg.at, "invalid argument to has() macro".into())),

@@ -1,6 +1,6 @@
 //! The parser: a recursive descent over the tokens.
 
-use crate::ast::{Call, Expr, How, Literal, Node, Select, call, dotted, expr};
+use crate::ast::{Call, Expr, Literal, Node, Select, SelectKind, call, dotted, expr};
 use crate::escaping::RESERVED;
 use crate::lexer::{Fault, NOWHERE, Token, lex};
 use crate::macros;
@@ -236,10 +236,10 @@ impl Parser {
     }
 
     fn member(&mut self, at: usize, operand: Box<Expr>) -> Parsed {
-        let how = if self.accept("?") { How::Optional } else { How::Value };
+        let how = if self.accept("?") { SelectKind::Optional } else { SelectKind::Value };
         let field = self.field()?;
         let open = self.at();
-        if how == How::Value && self.accept("(") {
+        if how == SelectKind::Value && self.accept("(") {
             let args = self.list(")")?;
             return macros::member(open, *operand, &field, args, self.is_new).map(Box::new);
         }

@@ -17,7 +17,7 @@ use crate::flags::{Cli, Command};
 /// The first mistake, with a suggestion if something similar exists.
 pub fn parse(args: &[String]) -> Result<Command> {
     let root = Cli::command();
-    let Arranged { path, mut rest, is_help } = arrange(&root, args)?;
+    let OrderedWords { path, mut rest, is_help } = arrange(&root, args)?;
     if is_help {
         // Only a word in a command's place is a mistake then: `stead help fly`.
         let command = path.iter().try_fold(&root, |command, name| command.find_subcommand(name));
@@ -43,7 +43,7 @@ fn help(path: &[&str]) -> String {
 }
 
 /// The command line's words in the order that clap expects.
-struct Arranged<'a> {
+struct OrderedWords<'a> {
     /// The command: `image`, `load`.
     path: Vec<&'a str>,
     /// Its flags, as `--flag=value`, and its other arguments.
@@ -51,7 +51,7 @@ struct Arranged<'a> {
     is_help: bool,
 }
 
-fn arrange<'a>(root: &'a clap::Command, args: &[String]) -> Result<Arranged<'a>> {
+fn arrange<'a>(root: &'a clap::Command, args: &[String]) -> Result<OrderedWords<'a>> {
     let flags = flags(root);
     let (mut path, mut rest, mut is_help) = (Vec::new(), Vec::new(), false);
     // The command so far; None after a word that is not a command.
@@ -64,8 +64,8 @@ fn arrange<'a>(root: &'a clap::Command, args: &[String]) -> Result<Arranged<'a>>
         }
         let (name, value) = word.split_once('=').map_or((word.as_str(), None), |(name, value)| (name, Some(value)));
         match flags.get(name) {
-            Some(Takes::Help) => is_help = true,
-            Some(Takes::Value) => {
+            Some(Arity::Help) => is_help = true,
+            Some(Arity::Value) => {
                 let next = words.as_slice().first().filter(|next| value.is_none() && !flags.contains_key(*next));
                 if next.is_some() {
                     words.next();
@@ -77,7 +77,7 @@ fn arrange<'a>(root: &'a clap::Command, args: &[String]) -> Result<Arranged<'a>>
                     None => rest.push(name.to_owned()),
                 }
             }
-            Some(Takes::Nothing) => match value {
+            Some(Arity::Nothing) => match value {
                 None | Some("true") => rest.push(name.to_owned()),
                 Some("false") => rest.retain(|word| word != name),
                 Some(other) => bail!("{name}={other}: it is a switch, and takes true, false or nothing"),
@@ -99,7 +99,7 @@ fn arrange<'a>(root: &'a clap::Command, args: &[String]) -> Result<Arranged<'a>>
             }
         }
     }
-    Ok(Arranged { path, rest, is_help })
+    Ok(OrderedWords { path, rest, is_help })
 }
 
 /// Whether the command hands this word and all after it to another program: `stead kubectl get pods -A`.
@@ -115,7 +115,7 @@ fn begins_rest(command: &clap::Command, word: &str) -> bool {
 }
 
 /// What follows a flag.
-enum Takes {
+enum Arity {
     Value,
     Nothing,
     /// Nothing, and it prints help whatever else is there.
@@ -123,14 +123,14 @@ enum Takes {
 }
 
 /// The flags of all commands: when a flag comes first, its command is not known yet.
-fn flags(root: &clap::Command) -> BTreeMap<String, Takes> {
-    let mut flags = BTreeMap::from(["-h", "--help"].map(|name| (name.to_owned(), Takes::Help)));
+fn flags(root: &clap::Command) -> BTreeMap<String, Arity> {
+    let mut flags = BTreeMap::from(["-h", "--help"].map(|name| (name.to_owned(), Arity::Help)));
     let mut commands = vec![root];
     while let Some(command) = commands.pop() {
         for flag in command.get_arguments().filter(|argument| !argument.is_positional()) {
             let names = flag.get_long().map(|name| format!("--{name}"));
             for name in names.into_iter().chain(flag.get_short().map(|letter| format!("-{letter}"))) {
-                let takes = if flag.get_action().takes_values() { Takes::Value } else { Takes::Nothing };
+                let takes = if flag.get_action().takes_values() { Arity::Value } else { Arity::Nothing };
                 flags.insert(name, takes);
             }
         }

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use stead_json::Value;
 
-use self::own::Own;
+use self::own::OwnKubeconfig;
 use crate::{complain, tell};
 
 /// The result of a merge.
@@ -32,7 +32,7 @@ pub struct Merged {
 /// # Errors
 /// When a file cannot be read, parsed or written; it is unchanged then.
 pub fn merge(flag: Option<&Path>, data_dir: &Path) -> Result<Merged> {
-    let mut own = Own::read(data_dir)?;
+    let mut own = OwnKubeconfig::read(data_dir)?;
     let server = own.cluster()["cluster"]["server"].as_str().unwrap_or_default().to_owned();
     let mut merged = Merged { context: String::new(), server, files: Vec::new() };
     for file in place::files(flag)? {
@@ -92,14 +92,14 @@ pub struct UsersContext {
 
 /// The cluster's context in the first file that `stead up` merges it into, if it is there.
 pub fn context(data_dir: &Path) -> Option<UsersContext> {
-    let mut own = Own::read(data_dir).ok()?;
+    let mut own = OwnKubeconfig::read(data_dir).ok()?;
     let file = place::files(None).ok()?.into_iter().next()?;
     tell_apart(&mut own, &file);
     let (name, is_current) = entries::context(&edit::look(&file)?, &own)?;
     Some(UsersContext { file, name, is_current })
 }
 
-fn tell_apart(own: &mut Own, file: &Path) {
+fn tell_apart(own: &mut OwnKubeconfig, file: &Path) {
     own.tell_apart(edit::look(file).as_ref().map(entries::places).unwrap_or_default());
 }
 
@@ -109,7 +109,7 @@ fn tell_apart(own: &mut Own, file: &Path) {
 /// # Errors
 /// The first file that could not be written; the others are done.
 pub fn follow(data_dir: &Path) -> Result<()> {
-    let mut own = Own::read(data_dir)?;
+    let mut own = OwnKubeconfig::read(data_dir)?;
     let mut outcome = Ok(());
     let known = merged::files(data_dir);
     // Versions without this record merged into the default files.
@@ -140,7 +140,7 @@ pub fn follow(data_dir: &Path) -> Result<()> {
 /// # Errors
 /// When the files cannot be found.
 pub fn remove(flag: Option<&Path>, data_dir: &Path) -> Result<()> {
-    let Ok(mut own) = Own::read(data_dir) else { return Ok(()) };
+    let Ok(mut own) = OwnKubeconfig::read(data_dir) else { return Ok(()) };
     let mut files = place::files(flag)?;
     files.extend(merged::files(data_dir));
     files.sort();

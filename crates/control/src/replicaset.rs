@@ -61,7 +61,7 @@ fn names(set: &Object) -> &'static Names {
 }
 
 /// The spec of either kind.
-struct Wanted {
+struct SetSpec {
     replicas: i32,
     min_ready_seconds: i32,
     selector: LabelSelector,
@@ -69,21 +69,21 @@ struct Wanted {
     labels: BTreeMap<String, String>,
 }
 
-fn wanted(set: &Object) -> Wanted {
+fn wanted(set: &Object) -> SetSpec {
     if set.key.kind == REPLICATION_CONTROLLER {
         let typed = set.view::<ReplicationController>();
-        let Some(spec) = &typed.spec else { return Wanted::nothing() };
+        let Some(spec) = &typed.spec else { return SetSpec::nothing() };
         let selector = stead_kinds::replicationcontroller::selector(spec);
-        return Wanted::of(spec.replicas, spec.min_ready_seconds, &selector, spec.template.as_ref());
+        return SetSpec::of(spec.replicas, spec.min_ready_seconds, &selector, spec.template.as_ref());
     }
     let typed = set.view::<ReplicaSet>();
-    let Some(spec) = &typed.spec else { return Wanted::nothing() };
-    Wanted::of(spec.replicas, spec.min_ready_seconds, &spec.selector, spec.template.as_ref())
+    let Some(spec) = &typed.spec else { return SetSpec::nothing() };
+    SetSpec::of(spec.replicas, spec.min_ready_seconds, &spec.selector, spec.template.as_ref())
 }
 
-impl Wanted {
-    fn nothing() -> Wanted {
-        Wanted { replicas: 1, min_ready_seconds: 0, selector: LabelSelector::Nothing, labels: BTreeMap::new() }
+impl SetSpec {
+    fn nothing() -> SetSpec {
+        SetSpec { replicas: 1, min_ready_seconds: 0, selector: LabelSelector::Nothing, labels: BTreeMap::new() }
     }
 
     fn of(
@@ -91,8 +91,8 @@ impl Wanted {
         min_ready_seconds: Option<i32>,
         selector: &TypedSelector,
         template: Option<&PodTemplateSpec>,
-    ) -> Wanted {
-        Wanted {
+    ) -> SetSpec {
+        SetSpec {
             replicas: replicas.unwrap_or(1).max(0),
             min_ready_seconds: min_ready_seconds.unwrap_or(0),
             selector: LabelSelector::from_typed(Some(selector)).unwrap_or(LabelSelector::Nothing),
@@ -170,7 +170,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     plan
 }
 
-fn scale(view: &View, set: &Arc<Object>, wanted: &Wanted, pods: &Replicas, plan: &mut Plan) {
+fn scale(view: &View, set: &Arc<Object>, wanted: &SetSpec, pods: &Replicas, plan: &mut Plan) {
     let wanted = usize::try_from(wanted.replicas).unwrap_or(0);
     let active = pods.active();
     let about = || set.key.clone();
@@ -228,7 +228,7 @@ fn to_remove<'a>(view: &View<'a>, set: &Object, pods: &Replicas, most: usize) ->
     chosen.iter().filter_map(|name| view.get(POD, &set.key.namespace, name)).collect()
 }
 
-fn status(view: &View, set: &Arc<Object>, wanted: &Wanted, pods: &Replicas, plan: &mut Plan) {
+fn status(view: &View, set: &Arc<Object>, wanted: &SetSpec, pods: &Replicas, plan: &mut Plan) {
     let seconds = i64::from(wanted.min_ready_seconds);
     let (active, ready) = (pods.active(), pods.ready());
     let mut available = ready;

@@ -24,7 +24,7 @@ use crate::grpc::{self, RpcError};
 use crate::host::Inner;
 use crate::host::locks::Locks;
 use crate::{mount, record};
-use messages::Ability;
+use messages::NodeRpc;
 use volumes::Publication;
 
 /// As long as the kubelet waits for a driver.
@@ -55,7 +55,7 @@ struct Driver {
 }
 
 impl Driver {
-    fn can(&self, ability: Ability) -> bool {
+    fn can(&self, ability: NodeRpc) -> bool {
         self.abilities.contains(&(ability as i32))
     }
 

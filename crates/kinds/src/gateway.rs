@@ -150,7 +150,7 @@ pub struct GroupKind {
     pub kind: String,
 }
 
-/// An object of another kind. What is missing is the namespace of who names it, and for the rest a default of the field.
+/// A reference to another object. Its namespace defaults to that of the referring object; other defaults depend on the field.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub struct Reference {

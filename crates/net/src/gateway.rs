@@ -16,12 +16,12 @@ mod rule;
 mod table;
 
 pub use attach::{Attached, Route, RouteKind, attach, parent};
-pub use change::{Came, changed, location};
+pub use change::{Arrival, changed, location};
 pub use listener::{Fault, Gateway, Listener, is_own_class};
 pub use matcher::MatchedRequest;
 pub use router::Router;
 pub use rule::{Filters, Rule, Rules, Target};
-pub use table::{Door, Duplicate, Found, Goal, Hosts, Place, Served, Table};
+pub use table::{Duplicate, Found, Goal, Hosts, ListenAddress, PortListeners, Served, Table};
 
 #[cfg(test)]
 mod tests;

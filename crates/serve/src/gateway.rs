@@ -5,10 +5,10 @@
 //! only while there is a Gateway to serve.
 
 mod answer;
-mod copies;
 mod cors;
 mod headers;
 mod listeners;
+mod mirror;
 mod tls;
 
 use std::collections::BTreeMap;
@@ -18,15 +18,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use stead_api::Cidr;
-use stead_net::gateway::{Place, Router, Table};
+use stead_net::gateway::{ListenAddress, Router, Table};
 use stead_net::proxy::Endpoint;
 
 use self::listeners::{Listeners, Threads};
 use crate::Server;
-use crate::ingress::events::Teller;
-use crate::keeper::{Kinds, Next, Service};
+use crate::ingress::events::ProblemReporter;
 use crate::logging::warn;
 use crate::node::redirects::Redirects;
+use crate::on_demand::{Kinds, Next, Service};
 
 /// How soon it is tried again to listen.
 const LISTEN_AGAIN: Duration = Duration::from_secs(5);
@@ -52,7 +52,7 @@ pub fn start(server: &Arc<Server>, node: Ipv4Addr, range: Option<Cidr>) {
         let gateways = Gateways { node, range, router: Router::default(), front: None };
         Box::new(gateways) as Box<dyn Service>
     };
-    crate::keeper::start(server, "gateway-table", &KINDS, make);
+    crate::on_demand::start(server, "gateway-table", &KINDS, make);
 }
 
 struct Gateways {
@@ -74,8 +74,8 @@ impl Service for Gateways {
         if self.front.is_none() {
             match Threads::start(Arc::downgrade(server)) {
                 Ok(threads) => {
-                    let teller = Teller::new(server.plane.clone(), "gateway-controller");
-                    self.front = Some(Front::new(threads, Arc::clone(&server.redirects), Some(teller)));
+                    let reporter = ProblemReporter::new(server.plane.clone(), "gateway-controller");
+                    self.front = Some(Front::new(threads, Arc::clone(&server.redirects), Some(reporter)));
                 }
                 Err(error) => warn(format_args!("Gateways are not served: {error:#}")),
             }
@@ -85,7 +85,7 @@ impl Service for Gateways {
             return Next::Change;
         }
         // A status that somebody else has written must not take over what is not a Gateway's.
-        let is_ours = |place: &Place| self.range.contains(place.0);
+        let is_ours = |place: &ListenAddress| self.range.contains(place.0);
         match front.show(table, self.node, is_ours) {
             Ok(()) => Next::Change,
             Err(error) => {
@@ -99,42 +99,45 @@ impl Service for Gateways {
 /// The sockets, by what they answer for.
 struct Front {
     threads: Threads,
-    doors: Listeners,
+    open_ports: Listeners,
     redirects: Arc<Redirects>,
     /// None in tests, which have no plane.
-    teller: Option<Teller>,
+    reporter: Option<ProblemReporter>,
     /// Whether every place of the table has its socket.
     is_complete: bool,
 }
 
 impl Front {
-    fn new(threads: Threads, redirects: Arc<Redirects>, teller: Option<Teller>) -> Front {
-        Front { threads, doors: BTreeMap::new(), redirects, teller, is_complete: false }
+    fn new(threads: Threads, redirects: Arc<Redirects>, reporter: Option<ProblemReporter>) -> Front {
+        Front { threads, open_ports: BTreeMap::new(), redirects, reporter, is_complete: false }
     }
 
     /// Serves by this table from now on. Sockets stay for as long as their place is in it.
-    fn show(&mut self, table: &Arc<Table>, node: Ipv4Addr, is_ours: impl Fn(&Place) -> bool) -> Result<()> {
+    fn show(&mut self, table: &Arc<Table>, node: Ipv4Addr, is_ours: impl Fn(&ListenAddress) -> bool) -> Result<()> {
         self.is_complete = false;
         self.threads.show(table);
-        let mut doors = BTreeMap::new();
-        for (place, wanted) in table.doors.iter().filter(|(place, _)| is_ours(place)) {
-            let known = self.doors.get(place).filter(|door| door.is_https() == wanted.is_https);
-            let door = match known {
-                Some(door) => Arc::clone(door),
+        let mut open_ports = BTreeMap::new();
+        for (place, wanted) in table.by_address.iter().filter(|(place, _)| is_ours(place)) {
+            let known = self.open_ports.get(place).filter(|open_port| open_port.is_https() == wanted.is_https);
+            let open_port = match known {
+                Some(open_port) => Arc::clone(open_port),
                 None => {
                     let listener = TcpListener::bind((node, 0)).with_context(|| format!("listen on {node}"))?;
-                    Arc::new(listeners::Door::new(*place, listener, wanted.is_https)?)
+                    Arc::new(listeners::OpenPort::new(*place, listener, wanted.is_https)?)
                 }
             };
-            door.show(wanted);
-            doors.insert(*place, door);
+            open_port.show(wanted);
+            open_ports.insert(*place, open_port);
         }
-        self.threads.open(&doors);
-        self.doors = doors;
-        let sockets = self.doors.iter().map(|(place, door)| (*place, Endpoint { ip: node.into(), port: door.port }));
+        self.threads.open(&open_ports);
+        self.open_ports = open_ports;
+        let sockets = self
+            .open_ports
+            .iter()
+            .map(|(place, open_port)| (*place, Endpoint { ip: node.into(), port: open_port.port }));
         self.redirects.set_gateways(sockets);
-        if let Some(teller) = &mut self.teller {
-            teller.tell_of_secrets(&self.doors.values().flat_map(|door| door.bad()).collect());
+        if let Some(reporter) = &mut self.reporter {
+            reporter.report_secrets(&self.open_ports.values().flat_map(|open_port| open_port.bad()).collect());
         }
         self.is_complete = true;
         Ok(())

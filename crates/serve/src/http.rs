@@ -386,7 +386,7 @@ async fn respond(
         Reply::LongList { list, warnings } => {
             let mut response = match is_packed(parts, &list) {
                 true => in_gzip(*list),
-                false => Response::new(Out::made(list)),
+                false => Response::new(Out::generated(list)),
             };
             response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
             warn(response.headers_mut(), &warnings);

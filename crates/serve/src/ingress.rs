@@ -13,9 +13,9 @@ mod direct;
 pub(crate) mod events;
 pub(crate) mod forward;
 mod headers;
+mod idle_connections;
 mod limits;
 mod names;
-mod parking;
 mod passwords;
 mod pool;
 mod socket;
@@ -34,13 +34,13 @@ use stead_api::Key;
 use stead_net::ingress::{Router, Table};
 
 use self::client_certificate::ClientAuthorities;
-use self::events::Teller;
+use self::events::ProblemReporter;
 use self::limits::Limits;
 use self::tls::Certificates;
 use self::worker::{Shared, WORKERS_MAX, Workers};
 use crate::Server;
-use crate::keeper::{Kinds, Next, Service};
 use crate::node::redirects::Redirects;
+use crate::on_demand::{Kinds, Next, Service};
 
 const HTTP: u16 = 80;
 const HTTPS: u16 = 443;
@@ -56,7 +56,7 @@ static KINDS: Kinds = Kinds {
 /// Serves the cluster's Ingresses at this address, now or when there are any.
 pub fn start(server: &Arc<Server>, address: Ipv4Addr) {
     let make = move || Box::new(Ingresses { address, router: Router::default(), front: None }) as Box<dyn Service>;
-    crate::keeper::start(server, "ingress-table", &KINDS, make);
+    crate::on_demand::start(server, "ingress-table", &KINDS, make);
 }
 
 struct Ingresses {
@@ -88,13 +88,13 @@ impl Service for Ingresses {
     }
 }
 
-/// What serves, and what was told of it.
+/// The state of the proxy: its workers, and the problems that were reported.
 struct Front {
     shared: Arc<Shared>,
     certificates: Arc<Certificates>,
     workers: Option<Workers>,
     /// None in tests, which have no plane.
-    teller: Option<Teller>,
+    reporter: Option<ProblemReporter>,
     /// Secrets without a usable certificate.
     bad: BTreeMap<Key, String>,
     /// Ingresses whose clients need a certificate of authorities that cannot be read.
@@ -112,12 +112,12 @@ impl Front {
             client_authorities: ArcSwap::default(),
             server: Arc::downgrade(server),
         });
-        let teller = Some(Teller::new(server.plane.clone(), "ingress-controller"));
+        let reporter = Some(ProblemReporter::new(server.plane.clone(), "ingress-controller"));
         Ok(Front {
             shared,
             certificates,
             workers: None,
-            teller,
+            reporter,
             bad: BTreeMap::new(),
             bad_authorities: BTreeMap::new(),
             redirects: Arc::clone(&server.redirects),
@@ -134,8 +134,8 @@ impl Front {
         self.shared.client_authorities.store(Arc::new(authorities));
         self.bad_authorities = bad;
         self.shared.table.store(Arc::clone(table));
-        if let Some(teller) = &mut self.teller {
-            teller.tell_of_objects(table, &self.bad, &self.bad_authorities);
+        if let Some(reporter) = &mut self.reporter {
+            reporter.report_objects(table, &self.bad, &self.bad_authorities);
         }
     }
 
@@ -151,8 +151,8 @@ impl Front {
                 true
             }
             Err(error) => {
-                if let Some(teller) = &mut self.teller {
-                    teller.tell_of_address(table, &format!("{error:#}"));
+                if let Some(reporter) = &mut self.reporter {
+                    reporter.report_address(table, &format!("{error:#}"));
                 }
                 false
             }

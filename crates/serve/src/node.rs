@@ -169,7 +169,7 @@ impl Nodes {
         if let Some(services) = self.services.take() {
             services.withdraw();
         }
-        // First the network, which has its place among what the last node takes away.
+        // The network goes first, because the last node removes the run directory, where its files are.
         if let Some(network) = &self.network {
             network.remove_all().context("take the cluster's network off the machine")?;
         }
@@ -276,7 +276,7 @@ pub fn sweep(data_dir: &Path) -> Result<()> {
     let open = |name: &String| Host::open(host_config(data_dir, &config, name, &images, &network), |_| {});
     let hosts = names.iter().map(|name| Ok(Arc::new(open(name)?))).collect::<Result<Vec<_>>>()?;
     hosts.iter().for_each(stop_containers);
-    // First the network, which has its place among what the last node takes away.
+    // The network goes first, because the last node removes the run directory, where its files are.
     network.remove_all().context("take the cluster's network off the machine")?;
     for (name, host) in names.iter().zip(&hosts) {
         host.leave().with_context(|| format!("take the pods of {name} off the machine"))?;

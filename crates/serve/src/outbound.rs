@@ -31,7 +31,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::accept::Stream;
 use crate::outbound::connection::Line;
-use crate::outbound::tls_client::{Shown, Trust};
+use crate::outbound::tls_client::{ClientIdentity, Trust};
 use crate::task;
 
 /// The timeout for a connection including its TLS handshake.
@@ -55,7 +55,7 @@ pub struct Peer {
     /// `host:port` to connect to, if it is not that of the URL.
     pub address: Option<String>,
     /// The client certificate.
-    pub shown: Option<Arc<Shown>>,
+    pub shown: Option<Arc<ClientIdentity>>,
     /// Only HTTP/1.1, for connections that are to be upgraded.
     pub only_http1: bool,
 }

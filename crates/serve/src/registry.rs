@@ -23,7 +23,7 @@ use stead_apiserver::Head;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use self::listener::Door;
+use self::listener::Listener;
 use crate::Server;
 use crate::task;
 
@@ -56,7 +56,7 @@ async fn keep(directory: PathBuf, mut wanted: watch::Receiver<Option<u16>>) {
     let mut told = String::new();
     loop {
         let port = *wanted.borrow_and_update();
-        let opened = port.map(|port| Door::open(&directory, port));
+        let opened = port.map(|port| Listener::open(&directory, port));
         let is_missing = opened.as_ref().is_some_and(Result::is_err);
         let news = match (&opened, port) {
             (Some(Err(error)), Some(port)) => format!("the image registry does not serve at port {port}: {error:#}"),

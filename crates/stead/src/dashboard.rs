@@ -12,7 +12,7 @@ use stead_cli::kubeconfig::access;
 use stead_cli::{complain, flags, out, tell};
 use stead_serve::dashboard::{Dashboard, Upstream};
 use stead_serve::outbound::Peer;
-use stead_serve::outbound::tls_client::{Shown, Trust};
+use stead_serve::outbound::tls_client::{ClientIdentity, Trust};
 
 pub fn run(asked: &flags::Dashboard) -> Result<()> {
     let access = access::find(asked.kubeconfig.as_deref(), &asked.cluster.data_dir)?;
@@ -21,7 +21,8 @@ pub fn run(asked: &flags::Dashboard) -> Result<()> {
     } else {
         Trust::bundle(access.authority.unwrap_or_default().as_bytes())
     };
-    let shown = access.certificate.zip(access.key).map(|(certificate, key)| Arc::new(Shown { certificate, key }));
+    let shown =
+        access.certificate.zip(access.key).map(|(certificate, key)| Arc::new(ClientIdentity { certificate, key }));
     let peer = Peer { shown, server_name: access.server_name, ..Peer::of_url(trust) };
     let url = access.server.trim_end_matches('/').to_owned();
     let dashboard = Arc::new(Dashboard::new(Upstream { url, peer, token: access.token, namespace: access.namespace })?);

@@ -16,9 +16,9 @@
 
 pub mod durable;
 pub mod history;
-mod looked;
 mod packed;
 pub mod past;
+mod read_count;
 pub mod room;
 pub mod snapshot;
 

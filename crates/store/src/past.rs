@@ -16,16 +16,16 @@ use crate::packed::Version;
 use crate::snapshot::range_of;
 
 /// An object at an older revision.
-pub enum Then<'a> {
+pub enum PastObject<'a> {
     Kept(&'a Arc<Object>),
     Packed(&'a Key, &'a Arc<Version>),
 }
 
-impl Then<'_> {
+impl PastObject<'_> {
     pub fn object(&self) -> Arc<Object> {
         match self {
-            Then::Kept(object) => Arc::clone(object),
-            Then::Packed(key, version) => version.object(key),
+            PastObject::Kept(object) => Arc::clone(object),
+            PastObject::Packed(key, version) => version.object(key),
         }
     }
 }
@@ -40,15 +40,17 @@ pub(crate) struct Undone<'a> {
 
 impl<'a> Undone<'a> {
     /// The older state of an object, given its current one.
-    fn then(&self, key: &'a Key, now: Option<&'a Arc<Object>>) -> Option<Then<'a>> {
+    fn then(&self, key: &'a Key, now: Option<&'a Arc<Object>>) -> Option<PastObject<'a>> {
         if let Some(unchanged) = now.filter(|object| object.revision() <= self.to) {
-            return Some(Then::Kept(unchanged));
+            return Some(PastObject::Kept(unchanged));
         }
         // Compressed versions are older than the recent events. If the first known version is too new, the object did not exist yet.
         if let Some(version) = self.chains.and_then(|chains| before(chains.get(key)?, self.to)) {
-            return version.filter(|version| version.revision <= self.to).map(|version| Then::Packed(key, version));
+            return version
+                .filter(|version| version.revision <= self.to)
+                .map(|version| PastObject::Packed(key, version));
         }
-        self.recent.get(key).copied().unwrap_or(now).filter(|object| object.revision() <= self.to).map(Then::Kept)
+        self.recent.get(key).copied().unwrap_or(now).filter(|object| object.revision() <= self.to).map(PastObject::Kept)
     }
 }
 
@@ -63,7 +65,7 @@ impl Head {
         namespace: &str,
         after: Option<&Key>,
         revision: Revision,
-    ) -> Result<impl Iterator<Item = Then<'a>> + use<'a>, Expired> {
+    ) -> Result<impl Iterator<Item = PastObject<'a>> + use<'a>, Expired> {
         let undone = self.history.undo(kind, revision)?;
         let range = range_of(kind, namespace, after);
         let is_meant = |key: &&Key| range.as_ref().is_some_and(|range| range.contains(*key));

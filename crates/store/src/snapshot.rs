@@ -9,7 +9,7 @@ use imbl::{OrdMap, OrdSet};
 use stead_api::object::Sought;
 use stead_api::{Key, KindName, Object, Revision, fnv1a};
 
-use crate::looked::Looked;
+use crate::read_count::ReadCount;
 
 /// Keys by the uid of an owner.
 type Owned = OrdMap<Arc<str>, OrdSet<Key>>;
@@ -29,7 +29,7 @@ pub struct Snapshot {
     /// Only kinds that have objects.
     kinds: OrdMap<KindName, Arc<OfKind>>,
     owned: Owned,
-    looked: Looked,
+    read_count: ReadCount,
 }
 
 impl Snapshot {
@@ -45,12 +45,12 @@ impl Snapshot {
 
     /// Counts from now on how many objects the lists of this snapshot return. Clones do not count.
     pub(crate) fn count_looks(&mut self) {
-        self.looked = Looked::counting();
+        self.read_count = ReadCount::counting();
     }
 
     /// How many objects the lists have returned.
     pub fn looked_at(&self) -> u64 {
-        self.looked.count()
+        self.read_count.count()
     }
 
     /// The revision of the last write. Zero before the first.
@@ -80,7 +80,7 @@ impl Snapshot {
     ) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
         // Most kinds have no objects, and admission lists many of them for every write.
         let range = self.kinds.get(kind).and_then(|of| Some(of.objects.range(range_of(kind, namespace, after)?)));
-        self.looked.each(range.into_iter().flatten().map(|(_, object)| object))
+        self.read_count.each(range.into_iter().flatten().map(|(_, object)| object))
     }
 
     /// How many objects of a kind there are.
@@ -107,7 +107,7 @@ impl Snapshot {
 
     /// The objects whose ownerReferences name this uid.
     pub fn owned<'a>(&'a self, uid: &str) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
-        self.looked.each(self.owned_keys(uid).filter_map(|key| self.get(key)))
+        self.read_count.each(self.owned_keys(uid).filter_map(|key| self.get(key)))
     }
 
     /// How many they are.
@@ -124,7 +124,7 @@ impl Snapshot {
     pub fn indexed<'a>(&'a self, kind: KindName, term: &str) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
         let found =
             self.kinds.get(kind).and_then(|of| Some((of, of.terms.get(&fnv1a(term.as_bytes()))?, term.to_owned())));
-        self.looked.each(found.into_iter().flat_map(|(of, keys, term)| {
+        self.read_count.each(found.into_iter().flat_map(|(of, keys, term)| {
             keys.iter().filter_map(|key| of.objects.get(key)).filter(move |object| object.has_term(&term))
         }))
     }

@@ -33,13 +33,13 @@ pub async fn send_messages<T: AsyncRead + AsyncWrite + Unpin>(
     mut poll_next: impl FnMut(&mut Context<'_>) -> Poll<Option<Bytes>>,
 ) -> io::Result<()> {
     let (mut from, mut to) = tokio::io::split(socket);
-    let mut ears = Ears::default();
+    let mut incoming = Incoming::default();
     let mut output = BytesMut::new();
     loop {
-        ears.input.reserve(READ_BYTES);
+        incoming.input.reserve(READ_BYTES);
         let goes_on = tokio::select! {
             piece = std::future::poll_fn(&mut poll_next) => encode(piece, form, &mut output),
-            count = from.read_buf(&mut ears.input) => count? > 0 && ears.hear(&mut output),
+            count = from.read_buf(&mut incoming.input) => count? > 0 && incoming.hear(&mut output),
         };
         to.write_all_buf(&mut output).await?;
         to.flush().await?;
@@ -61,12 +61,12 @@ fn encode(piece: Option<Bytes>, form: MessageForm, output: &mut BytesMut) -> boo
 }
 
 #[derive(Default)]
-struct Ears {
+struct Incoming {
     decoder: Decoder,
     input: BytesMut,
 }
 
-impl Ears {
+impl Incoming {
     /// Handles data from the client and appends the reply. Returns whether the session continues.
     fn hear(&mut self, output: &mut BytesMut) -> bool {
         loop {

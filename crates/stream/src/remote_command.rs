@@ -47,12 +47,12 @@ pub struct RemoteCommand {
     pub resizes: Option<Resizes>,
     error: Output,
     status_json: bool,
-    last_word: LastWord,
+    close_frame: CloseFrame,
     session: Session,
 }
 
 #[derive(Clone, Copy)]
-enum LastWord {
+enum CloseFrame {
     WebSocketClose,
     /// A GOAWAY frame with the id of the last accepted stream.
     SpdyGoAway(u32),
@@ -92,10 +92,10 @@ impl RemoteCommand {
         let text = outcome.bytes(self.status_json);
         self.error.write_all(&text).await.map_err(|_| StreamError::ClientGone)?;
         self.error.shutdown().await.map_err(|_| StreamError::ClientGone)?;
-        let last_word = self.last_word;
-        self.session.outbox.seal(|out| match last_word {
-            LastWord::WebSocketClose => websocket::encode_normal_close(out),
-            LastWord::SpdyGoAway(last) => spdy::encode_go_away(out, last, spdy::GO_AWAY_OK),
+        let close_frame = self.close_frame;
+        self.session.outbox.seal(|out| match close_frame {
+            CloseFrame::WebSocketClose => websocket::encode_normal_close(out),
+            CloseFrame::SpdyGoAway(last) => spdy::encode_go_away(out, last, spdy::GO_AWAY_OK),
         });
         self.session.ended().await;
         Ok(())
@@ -138,7 +138,7 @@ where
         resizes,
         error,
         status_json: wire.status_json,
-        last_word: LastWord::WebSocketClose,
+        close_frame: CloseFrame::WebSocketClose,
         session,
     }
 }
@@ -199,7 +199,7 @@ where
         resizes: input(opened.resize).map(read_resizes),
         error: error.output,
         status_json,
-        last_word: LastWord::SpdyGoAway(opened.last),
+        close_frame: CloseFrame::SpdyGoAway(opened.last),
         session,
     })
 }

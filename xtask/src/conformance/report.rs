@@ -1,4 +1,4 @@
-//! What a run of the tests came to: read from the JUnit files that every version of Kubernetes' suite writes.
+//! The results of a run, from the JUnit files that every version of Kubernetes' suite writes.
 
 use std::collections::BTreeMap;
 use std::path::Path;

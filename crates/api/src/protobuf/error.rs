@@ -1,4 +1,4 @@
-//! What may be wrong with a message, or with the value that shall become one.
+//! The errors of decoding and encoding protobuf.
 
 /// Bytes that are not what they should be.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,4 +1,4 @@
-//! What stands around a message: the envelope of a body, the frame of a watch event, the list that holds items.
+//! The wrappers of messages: the envelope of a body, the frame of a watch event, the list that holds items.
 //!
 //! Each is put around bytes that exist already, which are copied once or not at all.
 

@@ -5,13 +5,13 @@
 //! bindings, webhook configurations and reviews.
 //! Upstream: k8s.io/apiserver/pkg/admission/plugin/policy.
 
+mod audit_annotations;
 mod authorizer;
 mod denial;
 pub(crate) mod matching;
 mod mutating;
-mod notes;
 mod params;
-mod scene;
+mod request_variables;
 mod variables;
 
 use k8s_openapi::api::admissionregistration::v1::{
@@ -25,12 +25,12 @@ use crate::Context;
 use crate::admission::attributes::Attributes;
 use crate::context::ReadContext;
 use crate::write::pending_write::PendingWrite;
+use audit_annotations::Annotations;
 use denial::{Denial, denial, refusal};
-use notes::Annotations;
-use scene::unseen;
+use request_variables::unseen;
 
 pub(crate) use mutating::{may_mutate, mutate, mutate_again, mutate_unstored, mutate_unstored_again};
-pub(crate) use scene::{Scene, is_wanted};
+pub(crate) use request_variables::{RequestVariables, is_wanted};
 
 const POLICIES: &str = "validatingadmissionpolicies.admissionregistration.k8s.io";
 const BINDINGS: &str = "validatingadmissionpolicybindings.admissionregistration.k8s.io";
@@ -107,7 +107,7 @@ fn judge(
             ));
         }
         if has("Audit") {
-            notes::failure(admission_output, (policy, binding), actions, denial);
+            audit_annotations::failure(admission_output, (policy, binding), actions, denial);
         }
     }
     let denial = denials.into_iter().find(|denial| denial.always || has("Deny"))?;
@@ -141,11 +141,11 @@ fn ask(
         Ok(params) => params,
         Err(why) => return failed(format!("failed to configure binding: {why}")),
     };
-    let scene = Scene::of(place, attributes, &matched);
+    let request_variables = RequestVariables::of(place, attributes, &matched);
     let mut denials = Vec::new();
     for param in params {
         let param = param.map(|param| param.value());
-        let vars = scene.vars(&policy.programs.variables, param.as_ref());
+        let vars = request_variables.vars(&policy.programs.variables, param.as_ref());
         match is_wanted(&policy.programs.conditions, &vars) {
             Ok(false) => continue,
             Ok(true) => {}

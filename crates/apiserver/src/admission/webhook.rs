@@ -8,8 +8,8 @@
 
 pub(crate) mod answer;
 mod ask;
+mod audit_annotations;
 mod mutating;
-mod notes;
 
 use k8s_openapi::api::admissionregistration::v1::{MutatingWebhookConfiguration, ValidatingWebhookConfiguration};
 use stead_api::AdmissionOutput;
@@ -18,11 +18,11 @@ use stead_kinds::webhook::Configured;
 use crate::admission::attributes::Attributes;
 use crate::context::ReadContext;
 use crate::write::error::WriteError;
-use ask::{MUTATING, Said, VALIDATING, ask, hear};
-use notes::Turn;
+use ask::{MUTATING, VALIDATING, WebhookResult, ask, hear};
+use audit_annotations::Turn;
 
 pub(crate) use ask::is_concerned;
-pub(crate) use mutating::{Course, mutate};
+pub(crate) use mutating::{MutationProgress, mutate};
 
 /// Calls the validating webhooks.
 ///
@@ -40,12 +40,12 @@ pub(crate) fn validate(
         let configured = object.view::<Configured<ValidatingWebhookConfiguration>>();
         for hook in &configured.hooks {
             match ask(place, attributes, &object.key.to_string(), hook)? {
-                Said::Nothing => continue,
-                Said::Ignored => notes::failed_open(admission_output, hook, concerned),
-                Said::Failed(status) => return Err(status.into()),
-                Said::Unknown(question) => open.push(question),
-                Said::HookAnswer(told) => {
-                    notes::told(admission_output, hook, &told.verdict);
+                WebhookResult::Nothing => continue,
+                WebhookResult::Ignored => audit_annotations::failed_open(admission_output, hook, concerned),
+                WebhookResult::Failed(status) => return Err(status.into()),
+                WebhookResult::Unknown(question) => open.push(question),
+                WebhookResult::HookAnswer(told) => {
+                    audit_annotations::told(admission_output, hook, &told.verdict);
                     refusal = refusal.or(told.verdict.refusal);
                 }
             }

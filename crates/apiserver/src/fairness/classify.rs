@@ -38,12 +38,12 @@ pub struct FlowSchema {
     pub uid: String,
     /// The index of its priority level.
     pub level: usize,
-    by: By,
+    by: Distinguisher,
     rules: Vec<Rule>,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum By {
+enum Distinguisher {
     Nothing,
     User,
     Namespace,
@@ -129,9 +129,9 @@ impl FlowSchema {
     /// A hash of the request's flow.
     pub fn flow(&self, request: &Request) -> u64 {
         let distinguisher = match self.by {
-            By::Nothing => "",
-            By::User => &request.user.name,
-            By::Namespace => request.resource().map_or("", |resource| resource.namespace.as_str()),
+            Distinguisher::Nothing => "",
+            Distinguisher::User => &request.user.name,
+            Distinguisher::Namespace => request.resource().map_or("", |resource| resource.namespace.as_str()),
         };
         mixed(&[self.name.as_bytes(), distinguisher.as_bytes()])
     }
@@ -215,9 +215,9 @@ fn share(spec: &PriorityLevelConfigurationSpec) -> Share {
 
 fn schema(written: Written<FlowSchemaSpec>, level: usize) -> FlowSchema {
     let by = match written.spec.distinguisher_method.as_ref().map(|method| method.type_.as_str()) {
-        Some("ByUser") => By::User,
-        Some("ByNamespace") => By::Namespace,
-        _ => By::Nothing,
+        Some("ByUser") => Distinguisher::User,
+        Some("ByNamespace") => Distinguisher::Namespace,
+        _ => Distinguisher::Nothing,
     };
     let rules = written.spec.rules.iter().flatten().map(rule).collect();
     FlowSchema { name: written.name, uid: written.uid, level, by, rules }

@@ -61,14 +61,14 @@ fn percent(of: u32, part: u32) -> u32 {
 
 /// The state of a level whose requests wait for a seat of the pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct Demand {
     pub executing: u32,
     pub nominal: u32,
 }
 
 /// The level that gets the next seat: the one with the smallest part of its nominal limit, or the first of equals.
-pub fn least_served(standings: impl IntoIterator<Item = (usize, Standing)>) -> Option<usize> {
-    let share = |one: &Standing| u64::from(one.executing) * u64::from(SEATS) / u64::from(one.nominal.max(1));
+pub fn least_served(standings: impl IntoIterator<Item = (usize, Demand)>) -> Option<usize> {
+    let share = |one: &Demand| u64::from(one.executing) * u64::from(SEATS) / u64::from(one.nominal.max(1));
     standings.into_iter().min_by_key(|(index, one)| (share(one), *index)).map(|(index, _)| index)
 }
 
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn the_level_that_is_owed_most_is_next() {
-        let of = |executing, nominal| Standing { executing, nominal };
+        let of = |executing, nominal| Demand { executing, nominal };
         assert_eq!(least_served([(0, of(300, 49)), (1, of(30, 245)), (2, of(74, 74))]), Some(1));
         assert_eq!(least_served([(3, of(0, 0)), (5, of(0, 49))]), Some(3));
         assert_eq!(least_served([]), None);

@@ -12,7 +12,7 @@ use stead_api::status::{Cause, FieldErrorKind};
 use stead_api::{Errors, FieldPath, Key, Object, Options, Revision, Status};
 use stead_kinds::Kind;
 use stead_store::Expired;
-use stead_store::past::Then;
+use stead_store::past::PastObject;
 
 use crate::Head;
 use crate::read::listed::Objects;
@@ -164,11 +164,11 @@ fn list_at<'a>(
     selection: &Selection,
     after: Option<&Key>,
     revision: Revision,
-) -> Result<impl Iterator<Item = Then<'a>> + use<'a>, Expired> {
+) -> Result<impl Iterator<Item = PastObject<'a>> + use<'a>, Expired> {
     head.store.list_at(kind.storage, &selection.namespace, after, revision)
 }
 
-fn selected(selection: &Selection, then: &Then) -> Option<Arc<Object>> {
+fn selected(selection: &Selection, then: &PastObject) -> Option<Arc<Object>> {
     let object = then.object();
     selection.matches(&object).then_some(object)
 }

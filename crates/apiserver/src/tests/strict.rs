@@ -1,4 +1,4 @@
-//! What strict requests are told of their bodies and options, word for word.
+//! The error messages of strict field validation and of invalid options.
 
 use stead_json::json;
 

@@ -1,4 +1,4 @@
-//! What is not stored is admitted like what is.
+//! Admission of requests whose objects are not stored.
 
 use base64::Engine;
 use stead_json::{Value, json};

@@ -368,7 +368,7 @@ fn a_review_names_what_the_request_names() {
     assert_eq!(named(&mut server), ["here", "here"]);
     server.done("PATCH:merge /api/v1/namespaces/here/status", json!({"status": {"phase": "Active"}}));
     assert_eq!(named(&mut server), ["here", "here"]);
-    // Who deletes a collection names none of its objects.
+    // A request to delete a collection names no object.
     server.make(MAPS, map("m", json!({})));
     assert_eq!(named(&mut server), ["default", "m"]);
     server.done(&format!("DELETE {MAPS}"), Value::Null);

@@ -110,17 +110,17 @@ impl PendingWrite {
         request: &Request,
         admission_output: &mut AdmissionOutput,
     ) -> Result<(), WriteError> {
-        let mut course = webhook::Course::default();
+        let mut progress = webhook::MutationProgress::default();
         let mut is_changed = policy::mutate(ctx, request, self)?;
         self.fill_in_again(ctx.registry, is_changed);
-        if !webhook::mutate(ctx, request, self, &mut course, admission_output)? {
+        if !webhook::mutate(ctx, request, self, &mut progress, admission_output)? {
             return Ok(());
         }
         self.admit(ctx, request)?;
         is_changed = policy::mutate_again(ctx, request, self)?;
         self.fill_in_again(ctx.registry, is_changed);
-        if course.goes_on(&self.new) {
-            webhook::mutate(ctx, request, self, &mut course, admission_output)?;
+        if progress.goes_on(&self.new) {
+            webhook::mutate(ctx, request, self, &mut progress, admission_output)?;
         }
         Ok(())
     }

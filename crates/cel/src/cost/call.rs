@@ -17,10 +17,10 @@ pub struct Call<'p, 'e> {
 }
 
 /// The cost of a call excluding its arguments, and the size of its result if that is known.
-pub type Price = (Range, Option<Range>);
+pub type CallCost = (Range, Option<Range>);
 
 impl<'e> Coster<'_, '_, 'e> {
-    pub(super) fn price(&mut self, call: &Call<'_, 'e>) -> Price {
+    pub(super) fn price(&mut self, call: &Call<'_, 'e>) -> CallCost {
         let arguments = call.costs.iter().fold(Range::fixed(0), |sum, cost| sum.add(*cost));
         let own = lists::price(self, call).or_else(|| kube::price(self, call));
         match own {
@@ -36,7 +36,7 @@ impl<'e> Coster<'_, '_, 'e> {
     }
 
     /// Operators that may not evaluate all their arguments.
-    fn special(&mut self, call: &Call<'_, 'e>) -> Option<Price> {
+    fn special(&mut self, call: &Call<'_, 'e>) -> Option<CallCost> {
         match (call.name, call.costs, call.args) {
             ("_||_" | "_&&_", [left, right], _) => Some((Range { min: left.min, max: left.add(*right).max }, None)),
             ("_?_:_", [condition, then, otherwise], [_, yes, no]) => {
@@ -49,7 +49,7 @@ impl<'e> Coster<'_, '_, 'e> {
         }
     }
 
-    fn plain_price(&mut self, call: &Call<'_, 'e>) -> Price {
+    fn plain_price(&mut self, call: &Call<'_, 'e>) -> CallCost {
         let size = |arg: &Arg<'_, '_>| arg.size.unwrap_or(Range::UNKNOWN);
         let text = |arg: &Arg<'_, '_>| size(arg).scale(TEXT_FACTOR);
         let params = &call.signature.params;

@@ -3,7 +3,7 @@
 //!
 //! Upstream: k8s.io/apiserver/pkg/cel/library/cost.go.
 
-use super::call::{Call, Price};
+use super::call::{Call, CallCost};
 use super::range::Range;
 use super::{Arg, Coster, LIST_COST, PATTERN_FACTOR, STRUCT_COST, TEXT_FACTOR};
 use crate::ast::Literal;
@@ -18,9 +18,9 @@ pub(crate) const FORMAT_PATTERN_CHARS_MAX: u64 = 128;
 /// An IPv4 or IPv6 address, in bytes.
 const ADDRESS: Range = Range { min: 4, max: 16 };
 
-const ONE: Price = (Range { min: 1, max: 1 }, None);
+const ONE: CallCost = (Range { min: 1, max: 1 }, None);
 
-pub(super) fn price<'e>(coster: &Coster<'_, '_, 'e>, call: &Call<'_, 'e>) -> Option<Price> {
+pub(super) fn price<'e>(coster: &Coster<'_, '_, 'e>, call: &Call<'_, 'e>) -> Option<CallCost> {
     let size = |arg: &Arg<'_, 'e>| coster.size_of(arg);
     let text = |arg: &Arg<'_, 'e>| size(arg).scale(TEXT_FACTOR);
     let takes_text = matches!(call.signature.params.last(), Some(Type::String));
@@ -121,7 +121,7 @@ fn selected(length: Range) -> Range {
     Range::fixed(LIST_COST).add(length.scale(TEXT_FACTOR)).add(requirements)
 }
 
-fn compared<'e>(coster: &Coster<'_, '_, 'e>, a: &Arg<'_, 'e>, b: &Arg<'_, 'e>) -> Option<Price> {
+fn compared<'e>(coster: &Coster<'_, '_, 'e>, a: &Arg<'_, 'e>, b: &Arg<'_, 'e>) -> Option<CallCost> {
     let Type::Named(name) = coster.type_of(a.part) else { return None };
     if !coster.type_of(b.part).is(coster.type_of(a.part), true) {
         return None;

@@ -2,14 +2,14 @@
 //!
 //! Upstream: cel-go's ext/lists.go and ext/sets.go.
 
-use super::call::{Call, Price};
+use super::call::{Call, CallCost};
 use super::range::Range;
 use super::{Arg, Coster, LIST_COST, TEXT_FACTOR};
 use crate::ast::Literal;
 use crate::expanded::Node;
 use crate::types::Type;
 
-pub(super) fn price<'e>(coster: &Coster<'_, '_, 'e>, call: &Call<'_, 'e>) -> Option<Price> {
+pub(super) fn price<'e>(coster: &Coster<'_, '_, 'e>, call: &Call<'_, 'e>) -> Option<CallCost> {
     let size = |arg: &Arg<'_, 'e>| coster.size_of(arg);
     let params = &call.signature.params;
     match (call.name, call.target, call.args) {
@@ -32,18 +32,18 @@ pub(super) fn price<'e>(coster: &Coster<'_, '_, 'e>, call: &Call<'_, 'e>) -> Opt
     }
 }
 
-fn pairs(a: Range, b: Range, factor: f64) -> Price {
+fn pairs(a: Range, b: Range, factor: f64) -> CallCost {
     (a.times(b).scale(factor).add(Range::fixed(1)), None)
 }
 
 /// Sorting is priced as comparing every pair of elements.
-fn sorted(size: Range, list: &Type<'_>) -> Price {
+fn sorted(size: Range, list: &Type<'_>) -> CallCost {
     let is_text = matches!(list, Type::List(items) if matches!(**items, Type::String | Type::Bytes));
     made(if is_text { 2.0 + TEXT_FACTOR } else { 2.0 }, size.times(size))
 }
 
 /// The cost of constructing a list of this size.
-fn made(factor: f64, size: Range) -> Price {
+fn made(factor: f64, size: Range) -> CallCost {
     (size.scale(factor).add(Range::fixed(1 + LIST_COST)), Some(size))
 }
 

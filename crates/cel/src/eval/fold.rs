@@ -14,7 +14,7 @@ use crate::value::{MapKey, Value};
 impl<'a> Run<'a> {
     pub(super) fn fold(&mut self, fold: &'a Fold) -> Result<Value<'a>> {
         let range = self.eval(&fold.range)?;
-        let mut made = Made::default();
+        let mut made = Accumulator::default();
         for (first, second) in steps(&range, fold.names.len() == 2)? {
             // The expanded form tests its loop condition before each element.
             self.pay(match fold.kind {
@@ -45,7 +45,7 @@ impl<'a> Run<'a> {
         self.scope.extend(fold.names.iter().zip(values).map(|(name, value)| Named { name, value, owed: 0 }));
     }
 
-    fn step(&mut self, fold: &'a Fold, made: &mut Made<'a>) -> Result<()> {
+    fn step(&mut self, fold: &'a Fold, made: &mut Accumulator<'a>) -> Result<()> {
         if let Some(filter) = &fold.filter
             && !self.holds(filter)?
         {
@@ -75,7 +75,7 @@ impl<'a> Run<'a> {
         self.scope[self.scope.len() - fold.names.len()].value.clone()
     }
 
-    fn gather(&mut self, fold: &Fold, made: &mut Made<'a>, value: Result<Value<'a>>) -> Result<()> {
+    fn gather(&mut self, fold: &Fold, made: &mut Accumulator<'a>, value: Result<Value<'a>>) -> Result<()> {
         match fold.kind {
             FoldKind::All | FoldKind::Exists => match value {
                 Ok(Value::Bool(found)) => made.holds = found == (fold.kind == FoldKind::Exists),
@@ -105,7 +105,7 @@ impl<'a> Run<'a> {
 
 /// The accumulator.
 #[derive(Default)]
-struct Made<'a> {
+struct Accumulator<'a> {
     /// Whether an element has decided the result.
     holds: bool,
     failure: Option<Error>,
@@ -114,7 +114,7 @@ struct Made<'a> {
     map: BTreeMap<MapKey<'a>, Value<'a>>,
 }
 
-impl<'a> Made<'a> {
+impl<'a> Accumulator<'a> {
     fn finish(self, kind: FoldKind, range: &Value<'a>) -> Result<Value<'a>> {
         match kind {
             FoldKind::All | FoldKind::Exists if self.holds => Ok(Value::Bool(kind == FoldKind::Exists)),

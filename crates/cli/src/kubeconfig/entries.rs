@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use stead_json::{Value, json};
 
-use super::own::{self, Own};
+use super::own::{self, OwnKubeconfig};
 
 /// The name of the context, cluster and user. A second cluster in the same file gets its data directory's name as a suffix.
 const NAME: &str = "stead";
@@ -15,7 +15,7 @@ const LISTS: [(&str, &str); 3] = [("clusters", "cluster"), ("users", "user"), ("
 const ADMINISTRATOR: &[u8] = b"\x55\x04\x03\x0c\x10kubernetes-admin";
 
 /// Adds or replaces the entries, makes the context the current one, and returns its name.
-pub fn merge(config: &mut Value, own: &Own) -> String {
+pub fn merge(config: &mut Value, own: &OwnKubeconfig) -> String {
     let name = context_name(config, own);
     for (list, inner) in LISTS {
         let mut value = own.config[list][0][inner].clone();
@@ -34,7 +34,7 @@ pub fn merge(config: &mut Value, own: &Own) -> String {
 
 /// Updates the certificate authority, the port of a loopback address and the administrator's certificate. Returns false if the file has no
 /// entry of the cluster.
-pub fn refresh(config: &mut Value, own: &Own) -> bool {
+pub fn refresh(config: &mut Value, own: &OwnKubeconfig) -> bool {
     let ours = names(config, own);
     if ours.is_empty() {
         return false;
@@ -64,7 +64,7 @@ pub fn refresh(config: &mut Value, own: &Own) -> bool {
 }
 
 /// Removes the cluster's entries under any name. Returns false if there are none.
-pub fn remove(config: &mut Value, own: &Own) -> bool {
+pub fn remove(config: &mut Value, own: &OwnKubeconfig) -> bool {
     let ours = names(config, own);
     for (list, _) in LISTS {
         if let Some(items) = config[list].as_array_mut() {
@@ -78,12 +78,12 @@ pub fn remove(config: &mut Value, own: &Own) -> bool {
 }
 
 /// Whether the file has an entry of the cluster.
-pub fn has(config: &Value, own: &Own) -> bool {
+pub fn has(config: &Value, own: &OwnKubeconfig) -> bool {
     !names(config, own).is_empty()
 }
 
 /// The name of a context of the cluster and whether it is the current one, which comes first if it is the cluster's.
-pub fn context(config: &Value, own: &Own) -> Option<(String, bool)> {
+pub fn context(config: &Value, own: &OwnKubeconfig) -> Option<(String, bool)> {
     let ours = names(config, own);
     let is_ours = |one: &&Value| ours.iter().any(|name| one["context"]["cluster"] == **name);
     let contexts = || entries(config, "contexts").filter(is_ours).filter_map(|one| one["name"].as_str());
@@ -98,7 +98,7 @@ pub fn places(config: &Value) -> Vec<String> {
 }
 
 /// The names that the cluster has in a file.
-fn names(config: &Value, own: &Own) -> Vec<String> {
+fn names(config: &Value, own: &OwnKubeconfig) -> Vec<String> {
     let authority = authorities(own.cluster());
     let is_ours = |one: &&Value| authorities(one).iter().any(|known| authority.contains(known)) && !own.is_other(one);
     let ours = entries(config, "clusters").filter(is_ours);
@@ -132,7 +132,7 @@ fn entries_mut<'a>(config: &'a mut Value, list: &str) -> impl Iterator<Item = &'
 
 /// `stead`, or with a suffix if that names another cluster that still exists. A cluster with a name is called so, unless the file has
 /// something else of that name.
-fn context_name(config: &Value, own: &Own) -> String {
+fn context_name(config: &Value, own: &OwnKubeconfig) -> String {
     if let Some(known) = names(config, own).into_iter().next() {
         return known;
     }
@@ -176,14 +176,14 @@ mod tests {
         data(&format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", BASE64.encode(der)))
     }
 
-    fn own(place: &str, authority: &str, port: u16, mark: &str) -> Own {
+    fn own(place: &str, authority: &str, port: u16, mark: &str) -> OwnKubeconfig {
         let mut config = json!({"clusters": [{"name": "stead", "cluster": {"server": format!("https://127.0.0.1:{port}"),
                 "certificate-authority-data": data(authority)}}],
             "users": [{"name": "stead", "user": {"client-key-data": mark,
                 "client-certificate-data": certificate("kubernetes-admin", mark)}}],
             "contexts": [{"name": "stead", "context": {}}]});
         own::set_place(&mut config["clusters"][0], place);
-        Own { data_dir: place.into(), config, others: Vec::new() }
+        OwnKubeconfig { data_dir: place.into(), config, others: Vec::new() }
     }
 
     fn theirs() -> Value {

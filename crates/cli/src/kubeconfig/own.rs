@@ -13,7 +13,7 @@ use stead_json::{Value, json};
 /// The name of the extension.
 const EXTENSION: &str = "stead";
 
-pub struct Own {
+pub struct OwnKubeconfig {
     pub data_dir: PathBuf,
     /// The data directory's own kubeconfig.
     pub config: Value,
@@ -21,17 +21,17 @@ pub struct Own {
     pub others: Vec<String>,
 }
 
-impl Own {
+impl OwnKubeconfig {
     /// # Errors
     /// When the data directory's kubeconfig is missing or cannot be parsed.
-    pub fn read(data_dir: &Path) -> Result<Own> {
+    pub fn read(data_dir: &Path) -> Result<OwnKubeconfig> {
         let path = data_dir.join("kubeconfig");
         let text = fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
         let mut config: Value =
             serde_json::from_str(&text).with_context(|| format!("understand {}", path.display()))?;
         let place = fs::canonicalize(data_dir).unwrap_or_else(|_| data_dir.to_owned());
         set_place(&mut config["clusters"][0], &place.to_string_lossy());
-        Ok(Own { data_dir: data_dir.to_owned(), config, others: Vec::new() })
+        Ok(OwnKubeconfig { data_dir: data_dir.to_owned(), config, others: Vec::new() })
     }
 
     pub fn cluster(&self) -> &Value {

@@ -14,7 +14,7 @@ use stead_api::document::parse_yaml;
 
 use super::edit::BYTES_MAX;
 use super::entries;
-use super::own::Own;
+use super::own::OwnKubeconfig;
 
 /// kubectl's directory in a home.
 const DIRECTORY: &str = ".kube";
@@ -91,7 +91,7 @@ pub fn as_owner<T: Send>(path: &Path, work: impl FnOnce() -> Result<T> + Send) -
 ///
 /// # Errors
 /// When the owner cannot be changed.
-pub fn adopt(path: &Path, own: &Own) -> Result<()> {
+pub fn adopt(path: &Path, own: &OwnKubeconfig) -> Result<()> {
     let Some(owner) = path.parent().and_then(of_path) else { return Ok(()) };
     if let Some(dir) = path.parent().filter(|dir| dir.file_name().is_some_and(|name| name == DIRECTORY)) {
         let opened = File::options().read(true).custom_flags(no_follow()).open(dir);

@@ -6,7 +6,7 @@ use prost::Message;
 
 /// What a node service can do: the values of `NodeServiceCapability.RPC.Type`.
 #[derive(Clone, Copy)]
-pub enum Ability {
+pub enum NodeRpc {
     Stage = 1,
     Expand = 3,
     Condition = 4,

@@ -14,7 +14,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use stead_node::action::CsiDriver;
 
-use super::messages::{Ability, NodeCapabilities, NodeInfo, PluginInfo, RegistrationStatus, VolumeAt, VolumeStats};
+use super::messages::{NodeCapabilities, NodeInfo, NodeRpc, PluginInfo, RegistrationStatus, VolumeAt, VolumeStats};
 use super::{Csi, Driver, call};
 
 /// One driver that hangs delays the others by this much.
@@ -111,7 +111,7 @@ impl Csi {
     fn check_health(&self) {
         let publications = self.state().publications.clone();
         let abnormal = publications.into_iter().filter(|one| self.marker(one).exists()).filter_map(|one| {
-            let driver = self.driver(&one.driver).ok().filter(|driver| driver.can(Ability::Condition))?;
+            let driver = self.driver(&one.driver).ok().filter(|driver| driver.can(NodeRpc::Condition))?;
             let request = VolumeAt { volume_id: one.handle, path: one.target };
             let stats: VolumeStats = call(&driver.socket, "csi.v1.Node/NodeGetVolumeStats", &request, TIMEOUT).ok()?;
             let condition = stats.volume_condition.filter(|condition| condition.abnormal)?;

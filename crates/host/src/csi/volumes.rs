@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use stead_node::action::{CsiVolume, Expansion, FsGroup, KUBELET_ROOT, Reason};
 
 use super::messages::{
-    Ability, AccessMode, CapacityRange, Choice, ExpandRequest, MountVolume, PublishRequest, StageRequest, VolumeAt,
+    AccessMode, CapacityRange, Choice, ExpandRequest, MountVolume, NodeRpc, PublishRequest, StageRequest, VolumeAt,
     VolumeCapability,
 };
 use super::{Csi, Driver};
@@ -47,7 +47,7 @@ impl Publication {
     }
 
     fn staging(&self, driver: &Driver) -> Option<String> {
-        (!self.is_inline && driver.can(Ability::Stage)).then(|| self.staging.clone())
+        (!self.is_inline && driver.can(NodeRpc::Stage)).then(|| self.staging.clone())
     }
 }
 
@@ -106,7 +106,7 @@ impl Csi {
         };
         driver.call("NodePublishVolume", &request).map_err(|error| refused(error, staging.is_none()))?;
         if let Some(group) =
-            group.filter(|_| published.is_none() && volume.may_change_owner && !driver.can(Ability::MountGroup))
+            group.filter(|_| published.is_none() && volume.may_change_owner && !driver.can(NodeRpc::MountGroup))
         {
             mount::fs_group::apply(&target, group)?;
         }
@@ -123,7 +123,7 @@ impl Csi {
             message: format!("MountVolume.NodeExpandVolume failed for volume {:?} : {why}", one.name),
         };
         let driver = self.driver(&one.driver).map_err(|error| fault(Reason::VolumeResizeFailed, error.to_string()))?;
-        if !driver.can(Ability::Expand) {
+        if !driver.can(NodeRpc::Expand) {
             return Err(fault(Reason::VolumeResizeInfeasible, "the driver cannot expand volumes on the node".into()));
         }
         let request = ExpandRequest {
@@ -215,14 +215,14 @@ fn is_final(error: &RpcError) -> bool {
 }
 
 fn capability(driver: &Driver, volume: &CsiVolume, group: Option<FsGroup>) -> VolumeCapability {
-    let mode = match (volume.access_mode.as_str(), driver.can(Ability::SingleNodeMultiWriter)) {
+    let mode = match (volume.access_mode.as_str(), driver.can(NodeRpc::SingleNodeMultiWriter)) {
         ("ReadOnlyMany", _) => AccessMode::MultiNodeReaderOnly,
         ("ReadWriteMany", _) => AccessMode::MultiNodeMultiWriter,
         (_, false) => AccessMode::SingleNodeWriter,
         ("ReadWriteOncePod", true) => AccessMode::SingleNodeSingleWriter,
         (_, true) => AccessMode::SingleNodeMultiWriter,
     };
-    let group = group.filter(|_| driver.can(Ability::MountGroup)).map(|group| group.gid.to_string());
+    let group = group.filter(|_| driver.can(NodeRpc::MountGroup)).map(|group| group.gid.to_string());
     let mount = MountVolume {
         fs_type: volume.fs_type.clone(),
         mount_flags: volume.mount_flags.clone(),

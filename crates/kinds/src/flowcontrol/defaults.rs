@@ -52,14 +52,14 @@ pub fn levels() -> impl Iterator<Item = &'static str> {
     [EXEMPT].into_iter().chain(LEVELS.iter().map(|level| level.0))
 }
 
-enum Who {
+enum Subject {
     User(&'static str),
     Group(&'static str),
     /// A ServiceAccount in kube-system.
     Account(&'static str),
 }
 
-enum What {
+enum Requests {
     Everything,
     /// GET requests for these paths.
     Paths(&'static [&'static str]),
@@ -73,12 +73,12 @@ struct Schema {
     precedence: u16,
     /// The flow distinguisher; empty for a single flow.
     by: &'static str,
-    who: &'static [Who],
-    what: What,
+    who: &'static [Subject],
+    what: Requests,
 }
 
-const ANYBODY: &[Who] = &[Who::Group("system:unauthenticated"), Who::Group("system:authenticated")];
-const MANAGER: Who = Who::User("system:kube-controller-manager");
+const ANYBODY: &[Subject] = &[Subject::Group("system:unauthenticated"), Subject::Group("system:authenticated")];
+const MANAGER: Subject = Subject::User("system:kube-controller-manager");
 const ELECTION: &[&str] = &["get", "create", "update"];
 const LEASES: &str = "coordination.k8s.io";
 
@@ -87,44 +87,44 @@ const fn all(
     level: &'static str,
     precedence: u16,
     by: &'static str,
-    who: &'static [Who],
+    who: &'static [Subject],
 ) -> Schema {
-    Schema { name, level, precedence, by, who, what: What::Everything }
+    Schema { name, level, precedence, by, who, what: Requests::Everything }
 }
 
 const SCHEMAS: &[Schema] = &[
-    all(EXEMPT, EXEMPT, 1, "", &[Who::Group("system:masters")]),
+    all(EXEMPT, EXEMPT, 1, "", &[Subject::Group("system:masters")]),
     Schema {
         name: "probes",
         level: EXEMPT,
         precedence: 2,
         by: "",
         who: ANYBODY,
-        what: What::Paths(&["/healthz", "/readyz", "/livez"]),
+        what: Requests::Paths(&["/healthz", "/readyz", "/livez"]),
     },
     Schema {
         name: "system-leader-election",
         level: "leader-election",
         precedence: 100,
         by: "ByUser",
-        who: &[MANAGER, Who::User("system:kube-scheduler"), Who::Account("*")],
-        what: What::Resources(&[(ELECTION, LEASES, &["leases"], false)]),
+        who: &[MANAGER, Subject::User("system:kube-scheduler"), Subject::Account("*")],
+        what: Requests::Resources(&[(ELECTION, LEASES, &["leases"], false)]),
     },
     Schema {
         name: "endpoint-controller",
         level: "workload-high",
         precedence: 150,
         by: "ByUser",
-        who: &[MANAGER, Who::Account("endpoint-controller"), Who::Account("endpointslicemirroring-controller")],
-        what: What::Resources(&[(ELECTION, "", &["endpoints"], false)]),
+        who: &[MANAGER, Subject::Account("endpoint-controller"), Subject::Account("endpointslicemirroring-controller")],
+        what: Requests::Resources(&[(ELECTION, "", &["endpoints"], false)]),
     },
     Schema {
         name: "workload-leader-election",
         level: "leader-election",
         precedence: 200,
         by: "ByUser",
-        who: &[Who::Account("*")],
-        what: What::Resources(&[
+        who: &[Subject::Account("*")],
+        what: Requests::Resources(&[
             (ELECTION, "", &["endpoints", "configmaps"], false),
             (ELECTION, LEASES, &["leases"], false),
         ]),
@@ -134,14 +134,17 @@ const SCHEMAS: &[Schema] = &[
         level: "node-high",
         precedence: 400,
         by: "ByUser",
-        who: &[Who::Group("system:nodes")],
-        what: What::Resources(&[(&["*"], "", &["nodes", "nodes/status"], true), (&["*"], LEASES, &["leases"], false)]),
+        who: &[Subject::Group("system:nodes")],
+        what: Requests::Resources(&[
+            (&["*"], "", &["nodes", "nodes/status"], true),
+            (&["*"], LEASES, &["leases"], false),
+        ]),
     },
-    all("system-nodes", "system", 500, "ByUser", &[Who::Group("system:nodes")]),
+    all("system-nodes", "system", 500, "ByUser", &[Subject::Group("system:nodes")]),
     all("kube-controller-manager", "workload-high", 800, "ByNamespace", &[MANAGER]),
-    all("kube-scheduler", "workload-high", 800, "ByNamespace", &[Who::User("system:kube-scheduler")]),
-    all("kube-system-service-accounts", "workload-high", 900, "ByNamespace", &[Who::Account("*")]),
-    all("service-accounts", "workload-low", 9000, "ByUser", &[Who::Group("system:serviceaccounts")]),
+    all("kube-scheduler", "workload-high", 800, "ByNamespace", &[Subject::User("system:kube-scheduler")]),
+    all("kube-system-service-accounts", "workload-high", 900, "ByNamespace", &[Subject::Account("*")]),
+    all("service-accounts", "workload-low", 9000, "ByUser", &[Subject::Group("system:serviceaccounts")]),
     all("global-default", "global-default", 9900, "ByUser", ANYBODY),
     all(CATCH_ALL, CATCH_ALL, 10_000, "ByUser", ANYBODY),
 ];
@@ -158,12 +161,12 @@ pub fn schema(name: &str) -> Option<Value> {
     let mut rule = json!({"subjects": subjects});
     let path_rule = |verbs: &[&str], paths: &[&str]| json!([{"verbs": verbs, "nonResourceURLs": paths}]);
     match schema.what {
-        What::Everything => {
+        Requests::Everything => {
             rule["resourceRules"] = json!([resource_rule(&["*"], "*", &["*"], true)]);
             rule["nonResourceRules"] = path_rule(&["*"], &["*"]);
         }
-        What::Paths(paths) => rule["nonResourceRules"] = path_rule(&["get"], paths),
-        What::Resources(rules) => {
+        Requests::Paths(paths) => rule["nonResourceRules"] = path_rule(&["get"], paths),
+        Requests::Resources(rules) => {
             let rules = rules
                 .iter()
                 .map(|(verbs, group, resources, is_of_cluster)| resource_rule(verbs, group, resources, *is_of_cluster));
@@ -179,11 +182,11 @@ pub fn schema(name: &str) -> Option<Value> {
     Some(spec)
 }
 
-fn subject(who: &Who) -> Value {
+fn subject(who: &Subject) -> Value {
     match who {
-        Who::User(name) => json!({"kind": "User", "user": {"name": name}}),
-        Who::Group(name) => json!({"kind": "Group", "group": {"name": name}}),
-        Who::Account(name) => {
+        Subject::User(name) => json!({"kind": "User", "user": {"name": name}}),
+        Subject::Group(name) => json!({"kind": "Group", "group": {"name": name}}),
+        Subject::Account(name) => {
             json!({"kind": "ServiceAccount", "serviceAccount": {"namespace": "kube-system", "name": name}})
         }
     }

@@ -22,8 +22,8 @@ pub fn changed<'a>(change: &'a PathChange, path: &'a str, prefix: Option<&str>) 
     }
 }
 
-/// Where a request came to.
-pub struct Came<'a> {
+/// The scheme, host, port and path at which a request arrived.
+pub struct Arrival<'a> {
     pub is_https: bool,
     pub host: &'a str,
     /// The listener's port.
@@ -33,13 +33,13 @@ pub struct Came<'a> {
 }
 
 /// The `Location` header of a redirect.
-pub fn location(redirect: &Redirect, came: &Came, prefix: Option<&str>) -> String {
-    let own = if came.is_https { "https" } else { "http" };
+pub fn location(redirect: &Redirect, arrival: &Arrival, prefix: Option<&str>) -> String {
+    let own = if arrival.is_https { "https" } else { "http" };
     let scheme = redirect.scheme.as_deref().unwrap_or(own);
     let usual = if scheme == "https" { 443 } else { 80 };
-    let port = redirect.port.unwrap_or(if redirect.scheme.is_some() { usual } else { came.port });
+    let port = redirect.port.unwrap_or(if redirect.scheme.is_some() { usual } else { arrival.port });
     let port = if port == usual { String::new() } else { format!(":{port}") };
-    let path = redirect.path.as_ref().map_or(came.path.into(), |change| changed(change, came.path, prefix));
-    let query = came.query.map(|query| format!("?{query}")).unwrap_or_default();
-    format!("{scheme}://{}{port}{path}{query}", redirect.hostname.as_deref().unwrap_or(came.host))
+    let path = redirect.path.as_ref().map_or(arrival.path.into(), |change| changed(change, arrival.path, prefix));
+    let query = arrival.query.map(|query| format!("?{query}")).unwrap_or_default();
+    format!("{scheme}://{}{port}{path}{query}", redirect.hostname.as_deref().unwrap_or(arrival.host))
 }

@@ -1,4 +1,4 @@
-//! What objects of one namespace may name in another: only what a ReferenceGrant there allows.
+//! ReferenceGrants: whether an object may refer to one in another namespace.
 
 use stead_api::Key;
 use stead_kinds::gateway::{GRANTS, GROUP, Granted, ReferenceGrant};

@@ -1,4 +1,4 @@
-//! Gateways with what is to be said of each of their listeners. The status of a Gateway and the sockets that serve it come from the same
+//! Validates the listeners of Gateways. The status of a Gateway and the sockets that serve it come from the same
 //! judgement, so that they cannot differ.
 
 use std::collections::BTreeSet;

@@ -14,7 +14,7 @@ use super::attach::{Route, RouteKind, attach, parent};
 use super::listener::Gateway;
 use super::matcher::Match;
 use super::rule::{Rule, Rules};
-use super::table::{Door, Duplicate, Goal, Place, Served, Table};
+use super::table::{Duplicate, Goal, ListenAddress, PortListeners, Served, Table};
 use crate::catalog::Catalog;
 use crate::ingress::backend::refreshed;
 use crate::ingress::{self, Backend, BackendKey, Matcher, Settings};
@@ -56,7 +56,7 @@ impl Router {
             return false;
         };
         let backends = ingress::Table::of_backends(backends);
-        self.table = Arc::new(Table { doors: self.table.doors.clone(), backends });
+        self.table = Arc::new(Table { by_address: self.table.by_address.clone(), backends });
         true
     }
 
@@ -81,13 +81,13 @@ impl Router {
             named: gateways.values().flat_map(|gateway| gateway.secrets.iter().cloned()).collect(),
             places: BTreeMap::new(),
             backends: Vec::new(),
-            doors: BTreeMap::new(),
+            by_address: BTreeMap::new(),
         };
         gateways.values().for_each(|gateway| builder.open(gateway));
         routes.iter().for_each(|route| builder.add(route, &gateways));
         self.named = builder.named;
         self.places = builder.places;
-        self.table = Arc::new(Table::new(builder.doors, builder.backends));
+        self.table = Arc::new(Table::new(builder.by_address, builder.backends));
     }
 }
 
@@ -119,17 +119,17 @@ struct Builder<'a> {
     named: BTreeSet<Key>,
     places: BTreeMap<BackendKey, usize>,
     backends: Vec<Arc<Backend>>,
-    doors: BTreeMap<Place, Door>,
+    by_address: BTreeMap<ListenAddress, PortListeners>,
 }
 
 impl Builder<'_> {
-    /// Makes a door for each address and port.
+    /// Groups the listeners by address and port.
     fn open(&mut self, gateway: &Gateway) {
         for address in &gateway.addresses {
             for listener in gateway.listeners.iter().filter(|listener| gateway.serves(listener)) {
-                let door = self.doors.entry((*address, listener.spec.port)).or_default();
-                door.is_https = listener.is_https();
-                door.listeners.push(Served {
+                let group = self.by_address.entry((*address, listener.spec.port)).or_default();
+                group.is_https = listener.is_https();
+                group.listeners.push(Served {
                     name: listener.spec.name.clone(),
                     hostname: listener.spec.hostname.clone().unwrap_or_default().to_ascii_lowercase(),
                     certificates: listener.certificates.clone(),
@@ -149,8 +149,8 @@ impl Builder<'_> {
             for (place, hosts) in attached {
                 let spec = &gateway.listeners[place].spec;
                 for address in &gateway.addresses {
-                    let door = self.doors.get_mut(&(*address, spec.port));
-                    let served = door.and_then(|door| door.listeners.iter_mut().find(|one| one.name == spec.name));
+                    let group = self.by_address.get_mut(&(*address, spec.port));
+                    let served = group.and_then(|group| group.listeners.iter_mut().find(|one| one.name == spec.name));
                     let Some(served) = served else { continue };
                     for (host, (goal, matches)) in
                         hosts.iter().flat_map(|host| rules.iter().map(move |rule| (host, rule)))
@@ -183,8 +183,8 @@ impl Builder<'_> {
             let options = Options { body_max: None, protocol: mirror.protocol, ..Options::default() };
             Duplicate { target, share: mirror.share, route: self.lead(route, Some(&mirror.backend), &options) }
         });
-        let copies = mirrors.collect();
-        Goal { rule, routes, copies }
+        let mirrors = mirrors.collect();
+        Goal { rule, routes, mirrors }
     }
 
     /// The way to a backend in the form that the proxy of Ingresses forwards by.

@@ -75,7 +75,7 @@ pub struct Rules {
 
 impl Rules {
     pub fn of(route: &Route, snapshot: &Snapshot) -> Rules {
-        let mut look = Look { route, snapshot, unresolved: None, services: BTreeSet::new() };
+        let mut look = BackendResolver { route, snapshot, unresolved: None, services: BTreeSet::new() };
         let mut rules = Rules::default();
         for (place, spec) in route.spec().rules.iter().enumerate() {
             match look.rule(spec) {
@@ -91,7 +91,7 @@ impl Rules {
     }
 }
 
-struct Look<'a> {
+struct BackendResolver<'a> {
     route: &'a Route,
     snapshot: &'a Snapshot,
     unresolved: Option<Fault>,
@@ -102,7 +102,7 @@ fn unsupported(what: impl std::fmt::Display) -> Fault {
     Fault::new("UnsupportedValue", format!("{what} is not supported"))
 }
 
-impl Look<'_> {
+impl BackendResolver<'_> {
     fn rule(&mut self, spec: &RuleSpec) -> Result<(Rule, Vec<Match>), Fault> {
         let matches = Match::all(self.route.kind, &spec.matches)?;
         if spec.retry.is_some() {

@@ -10,18 +10,18 @@ use super::rule::Rule;
 use crate::ingress::{self, Backend, Certificate};
 
 /// An address and port of a Gateway.
-pub type Place = (Ipv4Addr, u16);
+pub type ListenAddress = (Ipv4Addr, u16);
 
 #[derive(Clone, Debug, Default)]
 pub struct Table {
-    pub doors: BTreeMap<Place, Arc<Door>>,
+    pub by_address: BTreeMap<ListenAddress, Arc<PortListeners>>,
     /// The pods that rules lead to.
     pub backends: ingress::Table,
 }
 
-/// Who listens at a place. Hostnames tell its listeners apart.
+/// The listeners that share an address and port. They differ in their hostnames.
 #[derive(Debug, Default)]
-pub struct Door {
+pub struct PortListeners {
     pub is_https: bool,
     pub listeners: Vec<Served>,
 }
@@ -57,7 +57,7 @@ pub struct Goal {
     pub rule: Arc<Rule>,
     /// One for each target; one that leads nowhere is answered with status 500.
     pub routes: Vec<Arc<ingress::Route>>,
-    pub copies: Vec<Duplicate>,
+    pub mirrors: Vec<Duplicate>,
 }
 
 /// A Service that gets a copy of requests: `share.0` of `share.1`, if they go to this target or to any.
@@ -77,21 +77,21 @@ pub struct Found<'a> {
 
 impl Table {
     pub fn is_empty(&self) -> bool {
-        self.doors.is_empty()
+        self.by_address.is_empty()
     }
 
     /// Sorts the rules of all listeners once they are complete.
-    pub(super) fn new(doors: BTreeMap<Place, Door>, backends: Vec<Arc<Backend>>) -> Table {
-        let finish = |mut door: Door| {
-            door.listeners.iter_mut().for_each(|listener| listener.hosts.sort());
-            Arc::new(door)
+    pub(super) fn new(by_address: BTreeMap<ListenAddress, PortListeners>, backends: Vec<Arc<Backend>>) -> Table {
+        let finish = |mut group: PortListeners| {
+            group.listeners.iter_mut().for_each(|listener| listener.hosts.sort());
+            Arc::new(group)
         };
-        let doors = doors.into_iter().map(|(place, door)| (place, finish(door))).collect();
-        Table { doors, backends: ingress::Table::of_backends(backends) }
+        let by_address = by_address.into_iter().map(|(place, group)| (place, finish(group))).collect();
+        Table { by_address, backends: ingress::Table::of_backends(backends) }
     }
 }
 
-impl Door {
+impl PortListeners {
     /// The listener whose hostname is the closest to a host.
     pub fn listener(&self, host: &str) -> Option<&Served> {
         let named = self.listeners.iter().filter(|listener| covers(&listener.hostname, host));

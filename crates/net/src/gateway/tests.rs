@@ -44,8 +44,8 @@ fn lead(table: &Table, line: &str) -> String {
     let (host, uri) = place.split_at(place.find('/').unwrap());
     let (path, query) = uri.split_once('?').unwrap_or((uri, ""));
     let header = |name: &str| headers.iter().find(|(known, _)| *known == name).map(|(_, value)| Cow::Borrowed(*value));
-    let door = table.doors.get(&(ADDRESS.into(), 80)).expect("the Gateway has a door");
-    let Some(listener) = door.listener(host) else { return "no listener".into() };
+    let group = table.by_address.get(&(ADDRESS.into(), 80)).expect("the Gateway has listeners");
+    let Some(listener) = group.listener(host) else { return "no listener".into() };
     let Some(found) = listener.hosts.find(host, &MatchedRequest { method, path, query, header: &header }) else {
         return "404".into();
     };
@@ -146,9 +146,9 @@ fn a_request_belongs_to_the_listener_with_the_closest_hostname() {
     gateway(&mut cluster, listeners.map(|(name, host)| listener(name, host)).to_vec().into());
     let mut router = Router::default();
     router.follow(cluster.head());
-    let door = &router.table().doors[&(ADDRESS.into(), 80)];
+    let group = &router.table().by_address[&(ADDRESS.into(), 80)];
     for (host, expected) in [("x.org", "any"), ("x.test", "wild"), ("x.a.test", "deep"), ("b.a.test", "one")] {
-        assert_eq!(door.listener(host).map(|listener| &*listener.name), Some(expected), "{host}");
+        assert_eq!(group.listener(host).map(|listener| &*listener.name), Some(expected), "{host}");
     }
 }
 
@@ -244,11 +244,14 @@ fn the_table_follows_its_pods_and_ends_with_its_class() {
     route(&mut cluster, "a", json!([]), json!([{"backendRefs": to("web")}]));
     let mut router = Router::default();
     router.follow(cluster.head());
-    let first = std::sync::Arc::clone(&router.table().doors[&(ADDRESS.into(), 80)]);
+    let first = std::sync::Arc::clone(&router.table().by_address[&(ADDRESS.into(), 80)]);
     cluster.slice_named("web-1", "web", "http:8080/TCP", "10.244.0.7");
     assert!(router.follow(cluster.head()));
     assert_eq!(lead(router.table(), "GET a.test/"), "10.244.0.7");
-    assert!(std::sync::Arc::ptr_eq(&first, &router.table().doors[&(ADDRESS.into(), 80)]), "only the backend is new");
+    assert!(
+        std::sync::Arc::ptr_eq(&first, &router.table().by_address[&(ADDRESS.into(), 80)]),
+        "only the backend is new"
+    );
     cluster.put("secrets", "default", "other", json!({}));
     assert!(!router.follow(cluster.head()));
     cluster.delete("services", "default", "web");
@@ -279,8 +282,8 @@ fn paths_are_replaced_as_the_specification_says() {
     ] {
         assert_eq!(changed(&prefix(new), path, Some(rule)), expected, "{path} {rule} {new}");
     }
-    let came = Came { is_https: false, host: "a.test", port: 8080, path: "/x", query: Some("y=1") };
-    let to = |redirect: Redirect| location(&redirect, &came, Some("/"));
+    let arrival = Arrival { is_https: false, host: "a.test", port: 8080, path: "/x", query: Some("y=1") };
+    let to = |redirect: Redirect| location(&redirect, &arrival, Some("/"));
     assert_eq!(to(Redirect::default()), "http://a.test:8080/x?y=1");
     assert_eq!(to(Redirect { scheme: Some("https".into()), ..Redirect::default() }), "https://a.test/x?y=1");
     let elsewhere =

@@ -151,7 +151,7 @@ pub(crate) fn refreshed(
     all
 }
 
-/// Without ports, such a Service stands for all of its server's.
+/// The host and port of an ExternalName Service. One without ports accepts any port number.
 fn external(service: &core::Service, wanted: &PortRef) -> Option<(String, u16)> {
     let spec = service.spec.as_ref().filter(|spec| spec.type_.as_deref() == Some("ExternalName"))?;
     let port = match wanted {

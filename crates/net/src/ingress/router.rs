@@ -28,7 +28,7 @@ pub struct Router {
 }
 
 /// Ingresses that may have to be decoded anew.
-enum Touched {
+enum Outdated {
     All,
     Some(BTreeSet<Key>),
 }
@@ -45,7 +45,7 @@ impl Router {
             return false;
         }
         let services = self.catalog.follow(head).services;
-        let touched = self.seen.and_then(|seen| self.touched(head, seen).ok()).unwrap_or(Touched::All);
+        let touched = self.seen.and_then(|seen| self.touched(head, seen).ok()).unwrap_or(Outdated::All);
         self.seen = Some(revision);
         let is_same = self.decode(head, touched);
         // A rebuilt table has all backends anew where their Service changed, too.
@@ -58,10 +58,10 @@ impl Router {
         true
     }
 
-    fn touched(&self, head: &Head, seen: Revision) -> Result<Touched, Expired> {
+    fn touched(&self, head: &Head, seen: Revision) -> Result<Outdated, Expired> {
         let mut touched = BTreeSet::new();
         if head.history.since(CLASSES, seen)?.next().is_some() {
-            return Ok(Touched::All);
+            return Ok(Outdated::All);
         }
         touched.extend(head.history.since(INGRESSES, seen)?.filter(is_news).map(|event| event.key().clone()));
         let named = head.history.since(SECRETS, seen)?.chain(head.history.since(CONFIG_MAPS, seen)?);
@@ -69,14 +69,14 @@ impl Router {
             let users = self.ingresses.iter().filter(|(_, rules)| rules.references.contains(event.key()));
             touched.extend(users.map(|(key, _)| key.clone()));
         }
-        Ok(Touched::Some(touched))
+        Ok(Outdated::Some(touched))
     }
 
     /// Returns whether all rules are the same as before.
-    fn decode(&mut self, head: &Head, touched: Touched) -> bool {
+    fn decode(&mut self, head: &Head, touched: Outdated) -> bool {
         let keys = match touched {
-            Touched::Some(keys) => keys,
-            Touched::All => {
+            Outdated::Some(keys) => keys,
+            Outdated::All => {
                 let stored = head.snapshot.list(INGRESSES, "").map(|object| object.key.clone());
                 self.ingresses.keys().cloned().chain(stored).collect()
             }

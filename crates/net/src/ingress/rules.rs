@@ -112,7 +112,7 @@ fn backend_key(ingress: &Key, backend: &networking::IngressBackend) -> Option<Ba
 
 fn settings(object: &Object, snapshot: &Snapshot, references: &mut BTreeSet<Key>) -> Settings {
     let (options, _) = Options::parse(&object.meta.annotations);
-    // What another namespace's owner keeps secret is not for who may make Ingresses here.
+    // The right to create Ingresses here must not give access to the Secrets of another namespace.
     let mut look = |kind: KindName, reference: &Reference| {
         let is_own = reference.namespace.as_deref().is_none_or(|namespace| *namespace == *object.key.namespace);
         let key = Key::new(kind, &object.key.namespace, &reference.name);

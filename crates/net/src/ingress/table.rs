@@ -46,7 +46,7 @@ impl fmt::Debug for Certificate {
 }
 
 impl Table {
-    /// A table without hosts, for who finds routes in another way.
+    /// A table without hosts, for callers that find routes themselves.
     pub fn of_backends(backends: Vec<Arc<Backend>>) -> Table {
         Table { backends, ..Table::default() }
     }

@@ -13,7 +13,7 @@ use crate::proxy::Protocol;
 /// found without a look at the rest.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PolicyRules {
-    /// By address, who may open connections to the pod. Pods that are not here are open.
+    /// The clients that may connect to each pod, by its address. Pods that are not here are open.
     pub ingress: OrdMap<IpAddr, Allowed>,
     /// By address, where the pod may open connections to.
     pub egress: OrdMap<IpAddr, Allowed>,

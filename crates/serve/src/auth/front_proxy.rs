@@ -15,7 +15,7 @@ use stead_apiserver::FRONT_PROXY;
 
 use crate::auth::pki::Pki;
 use crate::auth::validity::Validity;
-use crate::outbound::tls_client::Shown;
+use crate::outbound::tls_client::ClientIdentity;
 
 const USER: HeaderName = HeaderName::from_static("x-remote-user");
 const UID: HeaderName = HeaderName::from_static("x-remote-uid");
@@ -24,7 +24,7 @@ const EXTRA: &str = "x-remote-extra-";
 
 pub struct FrontProxy {
     pki: Pki,
-    shown: ArcSwap<Shown>,
+    shown: ArcSwap<ClientIdentity>,
 }
 
 impl FrontProxy {
@@ -61,14 +61,14 @@ impl FrontProxy {
     }
 
     /// The client certificate for new connections.
-    pub fn shown(&self) -> Arc<Shown> {
+    pub fn shown(&self) -> Arc<ClientIdentity> {
         self.shown.load_full()
     }
 }
 
-fn shown(pki: &Pki, now: Timestamp) -> Result<Shown> {
+fn shown(pki: &Pki, now: Timestamp) -> Result<ClientIdentity> {
     let identity = pki.client(FRONT_PROXY, &[], now)?;
-    Ok(Shown { certificate: identity.certificate, key: identity.key })
+    Ok(ClientIdentity { certificate: identity.certificate, key: identity.key })
 }
 
 /// Adds the headers with the user of a request, and removes such headers of the client.

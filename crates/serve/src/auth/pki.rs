@@ -230,7 +230,7 @@ mod tests {
         fs::remove_dir_all(&dir).unwrap();
     }
 
-    /// Whether a client that knows these authorities believes a server.
+    /// Whether a client that has these CAs trusts a server.
     fn is_believed(ca_pem: &str, identity: &Identity, now: Timestamp) -> bool {
         let mut roots = RootCertStore::empty();
         for one in CertificateDer::pem_slice_iter(ca_pem.as_bytes()) {

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail, ensure};
 use http::Uri;
 use stead_json::{Value, json};
 
-use crate::outbound::tls_client::{Shown, Trust};
+use crate::outbound::tls_client::{ClientIdentity, Trust};
 
 const ENDPOINTS_MAX: usize = 32;
 const PORT: u16 = 2379;
@@ -80,7 +80,7 @@ impl EtcdOptions {
         urls.join(",")
     }
 
-    pub(super) fn credentials(&self) -> Result<(Trust, Option<Arc<Shown>>)> {
+    pub(super) fn credentials(&self) -> Result<(Trust, Option<Arc<ClientIdentity>>)> {
         let read = |path: &Path| {
             let text = std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
             ensure!(text.contains("-----BEGIN "), "{} is not in PEM format", path.display());
@@ -89,7 +89,7 @@ impl EtcdOptions {
         let authority = self.ca_file.as_deref().map(read).transpose()?;
         let shown = match (&self.cert_file, &self.key_file) {
             (Some(certificate), Some(key)) => {
-                Some(Arc::new(Shown { certificate: read(certificate)?, key: read(key)? }))
+                Some(Arc::new(ClientIdentity { certificate: read(certificate)?, key: read(key)? }))
             }
             _ => None,
         };

@@ -6,7 +6,7 @@
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::SeqCst;
 
-use stead_apiserver::fairness::{Limits, Standing};
+use stead_apiserver::fairness::{Demand, Limits};
 
 /// The used seats of a level, and its limit.
 pub struct Level {
@@ -74,9 +74,9 @@ impl Level {
         self.nominal.store(limits.nominal, SeqCst);
     }
 
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> Demand {
         let executing = self.own.taken.load(SeqCst).saturating_add(self.pooled.taken.load(SeqCst));
-        Standing { executing, nominal: self.nominal.load(SeqCst) }
+        Demand { executing, nominal: self.nominal.load(SeqCst) }
     }
 
     /// The width of a request, limited to the number of seats.
@@ -129,7 +129,7 @@ mod tests {
         other.give_back(&pool, Grant::Pooled(2));
         assert_eq!(level.take_pooled(&pool, 1), Ok(Grant::Pooled(1)));
         assert_eq!(level.take_pooled(&pool, 1), Err(Full::Level));
-        assert_eq!(level.standing(), Standing { executing: 3, nominal: 2 });
+        assert_eq!(level.standing(), Demand { executing: 3, nominal: 2 });
     }
 
     #[test]

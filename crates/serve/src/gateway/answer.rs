@@ -8,19 +8,21 @@ use std::time::Duration;
 use http::uri::PathAndQuery;
 use http::{Request, Response, StatusCode, Uri};
 use hyper::body::{Body, Incoming};
-use stead_net::gateway::{Came, Door, Found, Goal, MatchedRequest, Place, Served, Table, changed, location};
+use stead_net::gateway::{
+    Arrival, Found, Goal, ListenAddress, MatchedRequest, PortListeners, Served, Table, changed, location,
+};
 use stead_net::ingress::Ticket;
 use tokio::time::{Instant, timeout_at};
 
-use super::{copies, cors, headers};
+use super::{cors, headers, mirror};
 use crate::ingress::answer::{ClientRequest, empty, moved, page};
 use crate::ingress::bodies::Answer;
 use crate::ingress::forward::forward;
 use crate::ingress::worker::{Peer, Worker};
 
 /// Where a connection came in.
-pub struct Entrance {
-    pub place: Place,
+pub struct LocalEnd {
+    pub place: ListenAddress,
     pub peer: Peer,
     /// The name that the client asked for in its TLS handshake.
     pub name: Option<String>,
@@ -29,14 +31,14 @@ pub struct Entrance {
 pub async fn answer(
     worker: &Rc<Worker>,
     table: Arc<Table>,
-    entrance: &Entrance,
+    local_end: &LocalEnd,
     request: Request<Incoming>,
 ) -> Response<Answer> {
     let (parts, body) = request.into_parts();
-    let Some(mut asked) = ClientRequest::new(&entrance.peer, parts) else { return page(StatusCode::BAD_REQUEST) };
-    let Some(door) = table.doors.get(&entrance.place) else { return page(StatusCode::NOT_FOUND) };
+    let Some(mut asked) = ClientRequest::new(&local_end.peer, parts) else { return page(StatusCode::BAD_REQUEST) };
+    let Some(group) = table.by_address.get(&local_end.place) else { return page(StatusCode::NOT_FOUND) };
     let host = asked.host().into_owned();
-    let listener = match listener(door, &host, entrance.name.as_deref()) {
+    let listener = match listener(group, &host, local_end.name.as_deref()) {
         Ok(listener) => listener,
         Err(status) => return page(status),
     };
@@ -49,9 +51,9 @@ pub async fn answer(
         return answer;
     }
     let mut response = if let Some(redirect) = &filters.redirect {
-        let (is_https, query) = (entrance.peer.is_https, asked.parts.uri.query());
-        let came = Came { is_https, host: &host, port: entrance.place.1, path: asked.parts.uri.path(), query };
-        moved(redirect.status_code.unwrap_or(302), &location(redirect, &came, path))
+        let (is_https, query) = (local_end.peer.is_https, asked.parts.uri.query());
+        let arrival = Arrival { is_https, host: &host, port: local_end.place.1, path: asked.parts.uri.path(), query };
+        moved(redirect.status_code.unwrap_or(302), &location(redirect, &arrival, path))
     } else {
         let Some(place) = choose(worker, &table, goal, &asked) else { return page(StatusCode::INTERNAL_SERVER_ERROR) };
         let target = &goal.rule.targets[place];
@@ -61,7 +63,7 @@ pub async fn answer(
             let new = changed(change, asked.parts.uri.path(), path).into_owned();
             rewrite(&mut asked, &new);
         }
-        copies::send(worker, &table, goal, place, &mut asked, !body.is_end_stream());
+        mirror::send(worker, &table, goal, place, &mut asked, !body.is_end_stream());
         let passed = forward(worker, &table.backends, &goal.routes[place], &mut asked, body, None);
         let mut response = within(goal.rule.timeout, passed).await;
         headers::change(&target.filters.response, response.headers_mut());
@@ -73,9 +75,9 @@ pub async fn answer(
 }
 
 /// The listener for a host. A client that uses a connection for a name of another listener is told to make a new one.
-fn listener<'a>(door: &'a Door, host: &str, name: Option<&str>) -> Result<&'a Served, StatusCode> {
-    let listener = door.listener(host).ok_or(StatusCode::NOT_FOUND)?;
-    let greeted = name.and_then(|name| door.listener(name));
+fn listener<'a>(group: &'a PortListeners, host: &str, name: Option<&str>) -> Result<&'a Served, StatusCode> {
+    let listener = group.listener(host).ok_or(StatusCode::NOT_FOUND)?;
+    let greeted = name.and_then(|name| group.listener(name));
     match greeted.is_none_or(|greeted| greeted.name == listener.name) {
         true => Ok(listener),
         false => Err(StatusCode::MISDIRECTED_REQUEST),

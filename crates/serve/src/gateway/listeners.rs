@@ -10,40 +10,40 @@ use anyhow::Result;
 use arc_swap::ArcSwap;
 use http::HeaderValue;
 use stead_api::Key;
-use stead_net::gateway::{self, Place, Table};
+use stead_net::gateway::{self, ListenAddress, Table};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::AbortHandle;
 use tokio_rustls::TlsAcceptor;
 
-use super::answer::{Entrance, answer};
+use super::answer::{LocalEnd, answer};
 use super::tls::Certificates;
 use crate::accept::Stream;
 use crate::ingress::connection::serve_connection;
 use crate::ingress::worker::{CONNECTIONS_MAX, HANDSHAKE, Peer, SWEEP, Shared, WORKERS_MAX, Worker, new_runtime};
 use crate::{Server, accept, task};
 
-pub type Listeners = BTreeMap<Place, Arc<Door>>;
+pub type Listeners = BTreeMap<ListenAddress, Arc<OpenPort>>;
 
 /// One port of one address.
-pub struct Door {
-    place: Place,
+pub struct OpenPort {
+    place: ListenAddress,
     listener: TcpListener,
-    /// Where the socket is.
+    /// The port that the socket is bound to.
     pub port: u16,
     tls: Option<(TlsAcceptor, Arc<Certificates>)>,
 }
 
-impl Door {
+impl OpenPort {
     /// # Errors
     /// When the socket cannot be used, or no key for session tickets be made.
-    pub fn new(place: Place, listener: TcpListener, is_https: bool) -> Result<Door> {
+    pub fn new(place: ListenAddress, listener: TcpListener, is_https: bool) -> Result<OpenPort> {
         listener.set_nonblocking(true)?;
         let tls = is_https.then(|| {
             let certificates = Arc::new(Certificates::default());
             let config = crate::ingress::tls::server_config(Arc::clone(&certificates) as _, false)?;
             anyhow::Ok((TlsAcceptor::from(config), certificates))
         });
-        Ok(Door { place, port: listener.local_addr()?.port(), listener, tls: tls.transpose()? })
+        Ok(OpenPort { place, port: listener.local_addr()?.port(), listener, tls: tls.transpose()? })
     }
 
     pub fn is_https(&self) -> bool {
@@ -51,7 +51,7 @@ impl Door {
     }
 
     /// Shows clients the certificates of these listeners from now on.
-    pub fn show(&self, wanted: &Arc<gateway::Door>) {
+    pub fn show(&self, wanted: &Arc<gateway::PortListeners>) {
         if let Some((_, certificates)) = &self.tls {
             certificates.show(wanted);
         }
@@ -73,7 +73,7 @@ struct Common {
 pub struct Threads {
     common: Arc<Common>,
     /// None: stop.
-    doors: watch::Sender<Option<Listeners>>,
+    open_ports: watch::Sender<Option<Listeners>>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -89,8 +89,8 @@ impl Threads {
             server,
         });
         let common = Arc::new(Common { table: ArcSwap::default(), forwarding });
-        let (doors, told) = watch::channel(Some(Listeners::new()));
-        let mut threads = Threads { common, doors, threads: Vec::new() };
+        let (open_ports, told) = watch::channel(Some(Listeners::new()));
+        let mut threads = Threads { common, open_ports, threads: Vec::new() };
         let count = std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX);
         for _ in 0..count {
             let (common, told, seed) = (Arc::clone(&threads.common), told.clone(), crate::auth::random::number()?);
@@ -105,14 +105,14 @@ impl Threads {
     }
 
     /// Accepts connections at these sockets alone. Those that are open go on.
-    pub fn open(&self, doors: &Listeners) {
-        self.doors.send_replace(Some(doors.clone()));
+    pub fn open(&self, open_ports: &Listeners) {
+        self.open_ports.send_replace(Some(open_ports.clone()));
     }
 }
 
 impl Drop for Threads {
     fn drop(&mut self) {
-        self.doors.send_replace(None);
+        self.open_ports.send_replace(None);
         for thread in self.threads.drain(..) {
             let _ = thread.join();
         }
@@ -127,20 +127,23 @@ fn run(common: &Arc<Common>, mut told: watch::Receiver<Option<Listeners>>, seed:
     let worker = Rc::new(Worker::new(Arc::clone(&common.forwarding), seed));
     runtime.block_on(async move {
         let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        let mut open: BTreeMap<Place, (Arc<Door>, AbortHandle)> = BTreeMap::new();
+        let mut open: BTreeMap<ListenAddress, (Arc<OpenPort>, AbortHandle)> = BTreeMap::new();
         let mut sweep = tokio::time::interval(SWEEP);
         loop {
             let Some(wanted) = told.borrow_and_update().clone() else { return };
-            open.retain(|place, (door, accepting)| {
-                let stays = wanted.get(place).is_some_and(|wanted| Arc::ptr_eq(wanted, door));
+            open.retain(|place, (open_port, accepting)| {
+                let stays = wanted.get(place).is_some_and(|wanted| Arc::ptr_eq(wanted, open_port));
                 if !stays {
                     accepting.abort();
                 }
                 stays
             });
-            for (place, door) in wanted.into_iter().filter(|(place, _)| !open.contains_key(place)).collect::<Vec<_>>() {
-                let accepting = accept(Rc::clone(&worker), Arc::clone(common), Arc::clone(&door), Arc::clone(&places));
-                open.insert(place, (door, task::spawn_local(accepting).abort_handle()));
+            for (place, open_port) in
+                wanted.into_iter().filter(|(place, _)| !open.contains_key(place)).collect::<Vec<_>>()
+            {
+                let accepting =
+                    accept(Rc::clone(&worker), Arc::clone(common), Arc::clone(&open_port), Arc::clone(&places));
+                open.insert(place, (open_port, task::spawn_local(accepting).abort_handle()));
             }
             tokio::select! {
                 changed = told.changed() => if changed.is_err() { return },
@@ -150,17 +153,17 @@ fn run(common: &Arc<Common>, mut told: watch::Receiver<Option<Listeners>>, seed:
     });
 }
 
-async fn accept(worker: Rc<Worker>, common: Arc<Common>, door: Arc<Door>, places: Arc<Semaphore>) {
-    let listener = door.listener.try_clone().and_then(tokio::net::TcpListener::from_std);
+async fn accept(worker: Rc<Worker>, common: Arc<Common>, open_port: Arc<OpenPort>, places: Arc<Semaphore>) {
+    let listener = open_port.listener.try_clone().and_then(tokio::net::TcpListener::from_std);
     let listener = match listener {
         Ok(listener) => listener,
         Err(error) => return tracing::error!("a socket for Gateways could not be used: {error}"),
     };
-    let Ok(port) = HeaderValue::from_str(&door.place.1.to_string()) else { return };
+    let Ok(port) = HeaderValue::from_str(&open_port.place.1.to_string()) else { return };
     let connection = |stream, address| {
         let (worker, common, port) = (Rc::clone(&worker), Arc::clone(&common), port.clone());
         // A connection that goes on must not keep the socket open.
-        let (place, tls) = (door.place, door.tls.as_ref().map(|(tls, _)| tls.clone()));
+        let (place, tls) = (open_port.place, open_port.tls.as_ref().map(|(tls, _)| tls.clone()));
         async move {
             let Some(peer) = Peer::new(address, port, tls.is_some()) else { return };
             let (stream, name): (Box<dyn Stream>, _) = match tls {
@@ -171,10 +174,10 @@ async fn accept(worker: Rc<Worker>, common: Arc<Common>, door: Arc<Door>, places
                     (Box::new(stream), name)
                 }
             };
-            let entrance = Rc::new(Entrance { place, peer, name });
+            let local_end = Rc::new(LocalEnd { place, peer, name });
             let serve = move |request| {
-                let (worker, common, entrance) = (Rc::clone(&worker), Arc::clone(&common), Rc::clone(&entrance));
-                async move { Ok(answer(&worker, common.table.load_full(), &entrance, request).await) }
+                let (worker, common, local_end) = (Rc::clone(&worker), Arc::clone(&common), Rc::clone(&local_end));
+                async move { Ok(answer(&worker, common.table.load_full(), &local_end, request).await) }
             };
             serve_connection(stream, serve).await;
         }

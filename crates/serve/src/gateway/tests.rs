@@ -59,7 +59,7 @@ impl Stage {
     }
 
     fn socket(&self, port: u16) -> SocketAddr {
-        (Ipv4Addr::LOCALHOST, self.front.doors[&(ADDRESS, port)].port).into()
+        (Ipv4Addr::LOCALHOST, self.front.open_ports[&(ADDRESS, port)].port).into()
     }
 
     /// The whole answer to a request; the connection ends with it.

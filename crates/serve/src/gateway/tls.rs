@@ -7,7 +7,7 @@ use arc_swap::ArcSwap;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use stead_api::Key;
-use stead_net::gateway::{Door, Served};
+use stead_net::gateway::{PortListeners, Served};
 use stead_net::ingress::Certificate;
 
 use crate::ingress::tls::certified;
@@ -16,20 +16,20 @@ use crate::ingress::tls::certified;
 type Keys = Vec<Vec<Arc<CertifiedKey>>>;
 
 #[derive(Debug, Default)]
-pub struct Certificates(ArcSwap<Shown>);
+pub struct Certificates(ArcSwap<Loaded>);
 
 #[derive(Debug, Default)]
-struct Shown {
-    door: Arc<Door>,
+struct Loaded {
+    group: Arc<PortListeners>,
     keys: Keys,
     /// Secrets that hold no certificate with its key, and why.
     bad: BTreeMap<Key, String>,
 }
 
 impl Certificates {
-    pub fn show(&self, door: &Arc<Door>) {
+    pub fn show(&self, group: &Arc<PortListeners>) {
         let before = self.0.load();
-        if Arc::ptr_eq(&before.door, door) {
+        if Arc::ptr_eq(&before.group, group) {
             return;
         }
         let mut bad = BTreeMap::new();
@@ -41,8 +41,8 @@ impl Certificates {
             }
         };
         let of_listener = |listener: &Served| listener.certificates.iter().filter_map(&mut read).collect();
-        let keys = door.listeners.iter().map(of_listener).collect();
-        self.0.store(Arc::new(Shown { keys, bad, door: Arc::clone(door) }));
+        let keys = group.listeners.iter().map(of_listener).collect();
+        self.0.store(Arc::new(Loaded { keys, bad, group: Arc::clone(group) }));
     }
 
     pub fn bad(&self) -> BTreeMap<Key, String> {
@@ -53,12 +53,12 @@ impl Certificates {
 impl ResolvesServerCert for Certificates {
     /// None: no listener has the name, and the handshake ends.
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let shown = self.0.load();
+        let loaded = self.0.load();
         let name = hello.server_name().unwrap_or_default().to_ascii_lowercase();
-        let listener = shown.door.listener(&name)?;
-        let place = shown.door.listeners.iter().position(|one| one.name == listener.name)?;
+        let listener = loaded.group.listener(&name)?;
+        let place = loaded.group.listeners.iter().position(|one| one.name == listener.name)?;
         // Of several, such as one of each kind of key, the first that the client understands.
-        let keys = &shown.keys[place];
+        let keys = &loaded.keys[place];
         let is_known = |key: &&Arc<CertifiedKey>| key.key.choose_scheme(hello.signature_schemes()).is_some();
         keys.iter().find(is_known).or(keys.first()).cloned()
     }

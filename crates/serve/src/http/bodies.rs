@@ -1,6 +1,6 @@
 //! Bodies of responses.
 
-mod made;
+mod generated;
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -10,8 +10,8 @@ use http_body::{Body as HttpBody, Frame};
 use hyper::body::Incoming;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
-pub use self::made::PIECE_TIME_MAX;
-use self::made::{Made, Pieces, Stalled};
+pub use self::generated::PIECE_TIME_MAX;
+use self::generated::{Generated, Pieces, Stalled};
 use crate::http::watch::Watch;
 
 /// The Cache-Control header of most responses: another user may not be allowed to see them.
@@ -21,7 +21,7 @@ pub const NOT_CACHED: &str = "no-cache, private";
 pub enum Out {
     Pieces(std::vec::IntoIter<Bytes>, u64),
     /// Generated while it is sent.
-    Made(Made),
+    Generated(Generated),
     /// Pieces from a channel. The last one is `None`.
     Packed(mpsc::Receiver<Option<Bytes>>),
     /// A watch with its permit, which limits the number of watches.
@@ -45,8 +45,8 @@ impl HttpBody for Out {
                 *left -= piece.len() as u64;
                 Ok(Frame::data(piece))
             })),
-            Out::Made(made) => {
-                Poll::Ready(made.next().map_err(Into::into).transpose().map(|piece| piece.map(Frame::data)))
+            Out::Generated(generated) => {
+                Poll::Ready(generated.next().map_err(Into::into).transpose().map(|piece| piece.map(Frame::data)))
             }
             Out::Packed(pieces) => pieces.poll_recv(cx).map(|next| match next {
                 Some(piece) => piece.map(|piece| Ok(Frame::data(piece))),
@@ -64,7 +64,7 @@ impl HttpBody for Out {
             Out::Followed(out, _) => out.is_end_stream(),
             Out::Pieces(_, left) => *left == 0,
             Out::Passed(body) => body.is_end_stream(),
-            Out::Made(_) | Out::Packed(_) | Out::Watch(_) | Out::Stream(_) => false,
+            Out::Generated(_) | Out::Packed(_) | Out::Watch(_) | Out::Stream(_) => false,
         }
     }
 
@@ -72,7 +72,7 @@ impl HttpBody for Out {
         match self {
             Out::Pieces(_, left) => http_body::SizeHint::with_exact(*left),
             Out::Passed(body) => body.size_hint(),
-            Out::Made(_) | Out::Packed(_) | Out::Watch(_) | Out::Stream(_) | Out::Followed(..) => {
+            Out::Generated(_) | Out::Packed(_) | Out::Watch(_) | Out::Stream(_) | Out::Followed(..) => {
                 http_body::SizeHint::default()
             }
         }
@@ -81,9 +81,11 @@ impl HttpBody for Out {
 
 impl Out {
     /// A body of a single piece is sent with its length, others are generated while they are sent.
-    pub fn made(mut pieces: Pieces) -> Out {
+    pub fn generated(mut pieces: Pieces) -> Out {
         match (pieces.next(), pieces.next()) {
-            (Some(first), Some(second)) => Out::Made(Made::new(Box::new([first, second].into_iter().chain(pieces)))),
+            (Some(first), Some(second)) => {
+                Out::Generated(Generated::new(Box::new([first, second].into_iter().chain(pieces))))
+            }
             (first, _) => Out::pieces(first.into_iter().collect()),
         }
     }

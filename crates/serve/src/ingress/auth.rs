@@ -26,7 +26,7 @@ const ANSWER: Duration = Duration::from_secs(60);
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
 /// # Errors
-/// The answer for who is not let in.
+/// The response to a client that is denied access.
 pub async fn admit(
     worker: &Rc<Worker>,
     settings: &Settings,

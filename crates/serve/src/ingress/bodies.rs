@@ -66,7 +66,7 @@ type Piece = Option<Bytes>;
 /// Pieces of a copy that wait for its pod. One that needs more is cut off, so that the request itself never waits for it.
 const PIECES_MAX: usize = 64;
 
-/// Who gets copies of a body while it is passed on.
+/// The receivers of copies of a body while it is forwarded.
 #[derive(Clone, Default)]
 pub struct Taps(Vec<mpsc::Sender<Piece>>);
 

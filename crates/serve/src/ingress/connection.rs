@@ -2,7 +2,7 @@
 //!
 //! An HTTP/1 connection that has been idle for a second gives up its parser and buffers, some twenty kilobytes, and gets new ones with its
 //! next request. One timer for each connection does that and ends it after `HEAD`, so a request costs no timer of its own.
-//! Without TLS, it gives up its task as well (`parking.rs`).
+//! Without TLS, it gives up its task as well (`idle_connections.rs`).
 
 use std::cell::Cell;
 use std::convert::Infallible;

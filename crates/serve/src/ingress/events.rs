@@ -10,25 +10,25 @@ use crate::logging::warn;
 use crate::node::events::warning;
 use crate::plane_thread::PlaneHandle;
 
-/// Whom an Event is about, its reason and its text.
+/// The object of an Event, its reason and its message.
 type Found = (Key, &'static str, String);
 
-pub struct Teller {
+pub struct ProblemReporter {
     plane: PlaneHandle,
-    /// Who tells.
+    /// The component that Events name as their source.
     source: &'static str,
-    /// What was found at the last look.
+    /// The problems of the last check.
     of_objects: BTreeSet<Found>,
     of_address: BTreeSet<Found>,
 }
 
-impl Teller {
-    pub fn new(plane: PlaneHandle, source: &'static str) -> Teller {
-        Teller { plane, source, of_objects: BTreeSet::new(), of_address: BTreeSet::new() }
+impl ProblemReporter {
+    pub fn new(plane: PlaneHandle, source: &'static str) -> ProblemReporter {
+        ProblemReporter { plane, source, of_objects: BTreeSet::new(), of_address: BTreeSet::new() }
     }
 
     /// Nobody can be served, because the address is taken.
-    pub fn tell_of_address(&mut self, table: &Table, why: &str) {
+    pub fn report_address(&mut self, table: &Table, why: &str) {
         if self.of_address.is_empty() {
             warn(format_args!("Ingresses are not served: {why}"));
         }
@@ -41,7 +41,7 @@ impl Teller {
 
     /// What Ingresses name and is missing or of no use. `bad` has the Secrets that hold no certificate, `closed` the Ingresses whose
     /// authorities of clients cannot be read, each with the reason.
-    pub fn tell_of_objects(&mut self, table: &Table, bad: &BTreeMap<Key, String>, closed: &BTreeMap<Key, String>) {
+    pub fn report_objects(&mut self, table: &Table, bad: &BTreeMap<Key, String>, closed: &BTreeMap<Key, String>) {
         let mut found = BTreeSet::new();
         for (_, route) in table.routes() {
             let settings = &route.settings;
@@ -60,7 +60,7 @@ impl Teller {
     }
 
     /// The Secrets that hold no certificate, and why.
-    pub fn tell_of_secrets(&mut self, bad: &BTreeMap<Key, String>) {
+    pub fn report_secrets(&mut self, bad: &BTreeMap<Key, String>) {
         let found = bad_certificates(bad).collect();
         BTreeSet::difference(&found, &self.of_objects).for_each(|found| self.tell(found));
         self.of_objects = found;

@@ -1,7 +1,7 @@
 //! Forwards a request to a pod, and returns its response.
 //!
-//! A pod that does not take the connection is left out, and the next one asked. What may have been read by a pod is not sent again, but for
-//! requests that change nothing and came over a connection which the pod was just closing.
+//! If a pod refuses the connection, the next one is tried. A request that a pod may have read is not repeated, unless it changes nothing
+//! and the pod was just closing the connection.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -238,7 +238,7 @@ fn variant(
     let main = of(route.goal);
     let Some(canary) = &route.canary else { return main.cloned() };
     let other = of(canary.goal);
-    // Who has a cookie of one of the two stays there.
+    // A client with an affinity cookie stays with the backend that set it.
     if route.settings.options.affinity.canary_sticky {
         let known = [main, other].into_iter().flatten().find(|backend| ticket.is_some_and(|t| t.backend == backend.id));
         if let Some(backend) = known {

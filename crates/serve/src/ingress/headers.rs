@@ -28,7 +28,7 @@ static HOP_BY_HOP: [HeaderName; 8] =
 /// How many headers [`tell`] adds to every request.
 const ADDED: usize = 8;
 
-/// Takes away what is said between two neighbours only (RFC 9110, 7.6.1).
+/// Removes the hop-by-hop headers (RFC 9110, 7.6.1).
 pub fn strip(headers: &mut HeaderMap) {
     if let Some(named) = headers.remove(CONNECTION) {
         let named = named.to_str().unwrap_or_default().split(',').map(str::trim);

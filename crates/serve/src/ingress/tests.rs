@@ -10,7 +10,7 @@ use stead_json::{Value, json};
 use stead_net::fixture::Cluster;
 
 use super::*;
-use crate::outbound::tls_client::{Shown, Trust};
+use crate::outbound::tls_client::{ClientIdentity, Trust};
 use crate::outbound::{Outbound, Peer};
 
 /// Answers with the pod's name, the request's head and its body, until the listener is closed.
@@ -91,7 +91,7 @@ impl Stage {
             shared,
             certificates,
             workers,
-            teller: None,
+            reporter: None,
             bad: BTreeMap::new(),
             bad_authorities: BTreeMap::new(),
             redirects: Arc::default(),
@@ -291,8 +291,9 @@ fn https_has_the_certificate_of_its_secret_and_speaks_http_2() {
 
 /// Status and body of the answer to a request over HTTPS with a certificate and its key, or without.
 fn ask_with(stage: &Stage, host: &str, own: Option<(&rcgen::Certificate, &rcgen::KeyPair)>) -> (u16, String) {
-    let shown =
-        own.map(|(certificate, key)| Arc::new(Shown { certificate: certificate.pem(), key: key.serialize_pem() }));
+    let shown = own.map(|(certificate, key)| {
+        Arc::new(ClientIdentity { certificate: certificate.pem(), key: key.serialize_pem() })
+    });
     let peer = Peer { address: Some(stage.https.to_string()), shown, ..Peer::of_url(Trust::Anyone) };
     let forged = [("ssl-client-verify", "SUCCESS"), ("ssl-client-cert", "forged")];
     let headers = forged.into_iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect();

@@ -17,12 +17,12 @@ use stead_net::ingress::Certificate;
 
 use super::client_certificate::AnyCertificate;
 
-type Shown = BTreeMap<String, Arc<CertifiedKey>>;
+type CertificatesByHost = BTreeMap<String, Arc<CertifiedKey>>;
 
 #[derive(Debug)]
 pub struct Certificates {
     /// By host, `*.` for one label.
-    shown: ArcSwap<Shown>,
+    shown: ArcSwap<CertificatesByHost>,
     default: Arc<CertifiedKey>,
 }
 
@@ -40,7 +40,7 @@ impl Certificates {
 
     /// Shows these from now on. Returns the Secrets that hold no certificate with its key, and why.
     pub fn set(&self, wanted: &BTreeMap<String, Arc<Certificate>>) -> BTreeMap<Key, String> {
-        let (mut shown, mut bad) = (Shown::new(), BTreeMap::new());
+        let (mut shown, mut bad) = (CertificatesByHost::new(), BTreeMap::new());
         for (host, given) in wanted {
             match certified(&given.chain, &given.key) {
                 Ok(key) => drop(shown.insert(host.clone(), Arc::new(key))),

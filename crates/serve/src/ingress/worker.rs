@@ -24,9 +24,9 @@ use tokio_rustls::server::TlsStream;
 use super::bodies::Answer;
 use super::client_certificate::{ClientAuthorities, ClientChain};
 use super::connection::serve_connection;
+use super::idle_connections::IdleConnections;
 use super::limits::Limits;
 use super::names::Names;
-use super::parking::Parking;
 use super::passwords::Passwords;
 use super::pool::Pool;
 use super::socket::Socket;
@@ -151,11 +151,11 @@ impl Workers {
         let (stop, stopped) = watch::channel(false);
         let mut workers = Workers { stop, threads: Vec::new() };
         for _ in 0..count {
-            // All of them accept from the same sockets: who is free takes the next connection.
-            let doors = (http.try_clone()?, https.try_clone()?);
+            // All of them accept from the same sockets: an idle worker takes the next connection.
+            let sockets = (http.try_clone()?, https.try_clone()?);
             let (shared, stopped, seed) = (Arc::clone(shared), stopped.clone(), crate::auth::random::number()?);
             let thread = std::thread::Builder::new().name("ingress".into());
-            workers.threads.push(thread.spawn(move || run(&shared, doors, stopped, seed))?);
+            workers.threads.push(thread.spawn(move || run(&shared, sockets, stopped, seed))?);
         }
         Ok(workers)
     }
@@ -180,7 +180,7 @@ pub fn new_runtime() -> std::io::Result<LocalRuntime> {
 
 fn run(
     shared: &Arc<Shared>,
-    doors: (net::TcpListener, net::TcpListener),
+    sockets: (net::TcpListener, net::TcpListener),
     mut stopped: watch::Receiver<bool>,
     seed: u64,
 ) {
@@ -191,15 +191,15 @@ fn run(
     let worker = Rc::new(Worker::new(Arc::clone(shared), seed));
     runtime.block_on(async move {
         let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        let parking = match Parking::start() {
-            Ok(parking) => parking,
+        let idle_connections = match IdleConnections::start() {
+            Ok(idle_connections) => idle_connections,
             Err(error) => return tracing::error!("a thread that serves Ingresses could not be started: {error}"),
         };
-        for (door, is_https) in [(doors.0, false), (doors.1, true)] {
-            match TcpListener::from_std(door) {
-                Ok(door) => {
-                    let (worker, parking) = (Rc::clone(&worker), Rc::clone(&parking));
-                    task::spawn_local(accept(worker, parking, door, is_https, Arc::clone(&places)));
+        for (listening, is_https) in [(sockets.0, false), (sockets.1, true)] {
+            match TcpListener::from_std(listening) {
+                Ok(listening) => {
+                    let (worker, idle_connections) = (Rc::clone(&worker), Rc::clone(&idle_connections));
+                    task::spawn_local(accept(worker, idle_connections, listening, is_https, Arc::clone(&places)));
                 }
                 Err(error) => tracing::error!("a socket for Ingresses could not be used: {error}"),
             }
@@ -214,7 +214,13 @@ fn run(
     });
 }
 
-async fn accept(worker: Rc<Worker>, parking: Rc<Parking>, door: TcpListener, is_https: bool, places: Arc<Semaphore>) {
+async fn accept(
+    worker: Rc<Worker>,
+    idle_connections: Rc<IdleConnections>,
+    listening: TcpListener,
+    is_https: bool,
+    places: Arc<Semaphore>,
+) {
     let port = HeaderValue::from_static(if is_https { "443" } else { "80" });
     let serve = |stream, address, place| {
         let Some(mut peer) = Peer::new(address, port.clone(), is_https) else { return };
@@ -223,11 +229,11 @@ async fn accept(worker: Rc<Worker>, parking: Rc<Parking>, door: TcpListener, is_
             true => drop(task::spawn_local(serve_https(Rc::clone(&worker), Socket(stream), peer))),
             false => {
                 let (worker, peer) = (Rc::clone(&worker), Rc::new(peer));
-                parking.serve(stream, move |request| answer(Rc::clone(&worker), Rc::clone(&peer), request));
+                idle_connections.serve(stream, move |request| answer(Rc::clone(&worker), Rc::clone(&peer), request));
             }
         }
     };
-    accept::with_places(&door, &places, serve).await;
+    accept::with_places(&listening, &places, serve).await;
 }
 
 async fn serve_https(worker: Rc<Worker>, stream: Socket, mut peer: Peer) {

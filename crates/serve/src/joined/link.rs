@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 
 use crate::config::Joined;
 use crate::outbound::api_client::{self, ANSWER_BYTES_MAX, path_of};
-use crate::outbound::tls_client::{Shown, Trust};
+use crate::outbound::tls_client::{ClientIdentity, Trust};
 use crate::outbound::{Outbound, Peer};
 use crate::plane_thread::Forwarder;
 use crate::task;
@@ -39,7 +39,7 @@ pub struct Link {
     trust: Trust,
     pub(super) outbound: Outbound,
     pub(super) token: Option<HeaderValue>,
-    pub(super) certificate: ArcSwapOption<Shown>,
+    pub(super) certificate: ArcSwapOption<ClientIdentity>,
     pub(super) resolved: ArcSwapOption<Ipv4Addr>,
 }
 
@@ -67,7 +67,7 @@ impl Link {
 
     /// `pem` has a certificate and its key.
     pub(super) fn use_identity(&self, pem: &str) {
-        self.certificate.store(Some(Arc::new(Shown { certificate: pem.into(), key: pem.into() })));
+        self.certificate.store(Some(Arc::new(ClientIdentity { certificate: pem.into(), key: pem.into() })));
     }
 
     fn servers(&self) -> std::sync::MutexGuard<'_, Vec<String>> {

@@ -6,10 +6,10 @@ use std::fs;
 const TICKS: f64 = 100.0;
 
 /// Name, kind, help and value.
-pub type Fact = (&'static str, &'static str, &'static str, f64);
+pub type Sample = (&'static str, &'static str, &'static str, f64);
 
 /// The metrics from `/proc/self`. Unavailable ones are omitted.
-pub fn facts() -> Vec<Fact> {
+pub fn facts() -> Vec<Sample> {
     let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let boot = fs::read_to_string("/proc/stat").unwrap_or_default();
     let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
@@ -26,7 +26,7 @@ pub fn facts() -> Vec<Fact> {
     facts
 }
 
-fn of_stat(stat: &str, boot: Option<f64>) -> Vec<Fact> {
+fn of_stat(stat: &str, boot: Option<f64>) -> Vec<Sample> {
     // The process name, in brackets, may contain anything. The third field follows it.
     let rest = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
     let fields: Vec<f64> = rest.split_whitespace().skip(1).filter_map(|word| word.parse().ok()).collect();

@@ -68,7 +68,7 @@ impl AgentThread {
         let mut shell = Shell {
             agent,
             machine,
-            reach: Reach::new(Arc::downgrade(server)),
+            client: PlaneClient::new(Arc::downgrade(server)),
             runtime: runtime.clone(),
             news: Arc::clone(&news),
         };
@@ -103,7 +103,7 @@ impl AgentThread {
 struct Shell {
     agent: NodeAgent,
     machine: Machine,
-    reach: Reach,
+    client: PlaneClient,
     runtime: Handle,
     news: Arc<Mailbox<News>>,
 }
@@ -149,7 +149,7 @@ impl Shell {
 
     fn ask(&self, id: RequestId, request: Request) {
         let news = Arc::clone(&self.news);
-        self.reach.ask(request, move |reply| {
+        self.client.ask(request, move |reply| {
             news.tell(|news| news.inputs.push(Input::Reply(id, reply)));
         });
     }
@@ -164,11 +164,11 @@ pub fn wait_for(alarm: Option<Timestamp>) -> Duration {
 }
 
 /// How agents send requests to the control plane, as long as the server lives.
-pub struct Reach(Weak<Server>);
+pub struct PlaneClient(Weak<Server>);
 
-impl Reach {
-    pub fn new(server: Weak<Server>) -> Reach {
-        Reach(server)
+impl PlaneClient {
+    pub fn new(server: Weak<Server>) -> PlaneClient {
+        PlaneClient(server)
     }
 
     pub fn is_there(&self) -> bool {

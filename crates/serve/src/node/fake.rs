@@ -17,7 +17,7 @@ use stead_store::Snapshot;
 
 use crate::Server;
 use crate::config::Config;
-use crate::node::agent_thread::{Reach, wait_for};
+use crate::node::agent_thread::{PlaneClient, wait_for};
 use crate::node::mailbox::Mailbox;
 use crate::plane_thread::is_of_large_set;
 
@@ -107,7 +107,7 @@ struct Fakes {
     /// The ConfigMaps, Secrets and claims that pods refer to, with the pods' nodes and the number of such pods there: a pod may wait for one
     /// of them.
     readers: BTreeMap<(Key, usize), u32>,
-    reach: Reach,
+    client: PlaneClient,
     /// How many requests have no answer yet.
     requests: usize,
     news: Arc<Mailbox<News>>,
@@ -134,10 +134,10 @@ pub fn start(server: &Arc<Server>, config: &Config) -> Result<()> {
     // All are due at once, and register as fast as the plane answers.
     let alarm_of = vec![Some(Timestamp::UNIX_EPOCH); nodes.len()];
     let alarms = (0..nodes.len()).map(|node| (Timestamp::UNIX_EPOCH, node)).collect();
-    let reach = Reach::new(Arc::downgrade(server));
+    let client = PlaneClient::new(Arc::downgrade(server));
     let snapshot = server.plane.head().store.snapshot.clone();
     let (owner, readers) = (BTreeMap::new(), BTreeMap::new());
-    let mut fakes = Fakes { nodes, snapshot, index, owner, readers, reach, requests: 0, news, alarms, alarm_of };
+    let mut fakes = Fakes { nodes, snapshot, index, owner, readers, client, requests: 0, news, alarms, alarm_of };
     let thread = crate::vital_thread::spawn("fake-nodes", move || {
         fakes.run();
         fakes.news.close();
@@ -208,7 +208,7 @@ impl Fakes {
         let restored = ["pods", VOLUMES, SNAPSHOTS].into_iter().flat_map(|kind| self.snapshot.list(kind, ""));
         let mut backlog =
             Backlog { restored: restored.map(|object| object.key.clone()).collect(), ..Backlog::default() };
-        while self.reach.is_there() {
+        while self.client.is_there() {
             let wait = match wait_for(self.alarms.first().map(|(at, _)| *at)) {
                 _ if self.next_due().is_some() || backlog.has_any(self.requests) => Duration::ZERO,
                 wait => wait + TOGETHER,
@@ -329,7 +329,7 @@ impl Fakes {
                     Output::Request(id, request) => {
                         self.requests += 1;
                         let news = Arc::clone(&self.news);
-                        self.reach.ask(*request, move |reply| {
+                        self.client.ask(*request, move |reply| {
                             news.tell(|news| news.replies.push((node, Input::Reply(id, reply))));
                         });
                     }

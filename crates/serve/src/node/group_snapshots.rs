@@ -22,7 +22,7 @@ use tokio::runtime::Handle;
 
 use self::parties::Parties;
 pub use self::parties::take_part;
-use crate::keeper::{Kinds, Next, Service};
+use crate::on_demand::{Kinds, Next, Service};
 use crate::{Server, clock};
 
 /// Each attempt pauses pods, so a failing group is not tried often.
@@ -41,7 +41,7 @@ static KINDS: Kinds = Kinds { served: GROUP_CONTENT, class: GROUP_CLASS, more: &
 
 pub fn start(server: &Arc<Server>, runtime: &Handle) {
     let runtime = runtime.clone();
-    crate::keeper::start(server, "group-snapshots", &KINDS, move || {
+    crate::on_demand::start(server, "group-snapshots", &KINDS, move || {
         Box::new(Copier { runtime: runtime.clone(), tried: BTreeMap::new() })
     });
 }

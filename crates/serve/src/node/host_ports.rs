@@ -90,17 +90,17 @@ impl Register {
 }
 
 /// Notifies about changes of other clusters until it is dropped.
-pub struct Lookout {
+pub struct NeighbourWatch {
     /// Dropping it ends the thread.
     _stop: OwnedFd,
 }
 
-impl Lookout {
+impl NeighbourWatch {
     /// `changed` is called in a thread of its own.
     ///
     /// # Errors
     /// When the directory cannot be watched.
-    pub fn start(directory: &Path, changed: impl Fn() + Send + 'static) -> Result<Lookout> {
+    pub fn start(directory: &Path, changed: impl Fn() + Send + 'static) -> Result<NeighbourWatch> {
         let files = inotify::init(inotify::CreateFlags::CLOEXEC).context("watch for files")?;
         let what = inotify::WatchFlags::MOVED_TO | inotify::WatchFlags::DELETE;
         inotify::add_watch(&files, directory, what).with_context(|| format!("watch {}", directory.display()))?;
@@ -129,7 +129,7 @@ impl Lookout {
                 }
             }
         })?;
-        Ok(Lookout { _stop: hold })
+        Ok(NeighbourWatch { _stop: hold })
     }
 }
 
@@ -153,7 +153,7 @@ mod tests {
         };
         let (mut one, two) = (made("one"), made("two"));
         let (tell, told) = channel();
-        let lookout = Lookout::start(&root, move || tell.send(()).unwrap_or_default()).unwrap();
+        let neighbour_watch = NeighbourWatch::start(&root, move || tell.send(()).unwrap_or_default()).unwrap();
         let claims = BTreeSet::from([HostPort::parse("*:30080/TCP").unwrap()]);
         one.write(claims.clone()).unwrap();
         told.recv_timeout(Duration::from_secs(10)).expect("it is told");
@@ -168,7 +168,7 @@ mod tests {
         one.write(claims).unwrap();
         fs::remove_dir_all(root.join("one")).unwrap();
         assert!(two.others().is_empty() && !root.join("id-one.ports").exists(), "what is left of a deleted one");
-        drop(lookout);
+        drop(neighbour_watch);
         fs::remove_dir_all(&root).unwrap();
     }
 }

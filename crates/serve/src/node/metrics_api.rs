@@ -21,10 +21,10 @@ use crate::http::bodies::Out;
 use crate::node::kubelet_api::{PodUsage, usage_of_node, usage_of_pods};
 use crate::{Server, clock, task};
 
-mod looks;
+mod measurements;
 
-use looks::Look;
-pub use looks::Meter;
+use measurements::Measurement;
+pub use measurements::Meter;
 
 const GROUP: &str = "metrics.k8s.io";
 const VERSION: &str = "v1beta1";
@@ -33,8 +33,8 @@ const PATH: &str = "/apis/metrics.k8s.io/v1beta1";
 const WINDOW_MIN: Duration = Duration::from_secs(1);
 const WINDOW_MAX: Duration = Duration::from_secs(120);
 
-fn look(server: &Server) -> Look {
-    let mut look = Look { at: Instant::now(), time: clock::now(), nodes: Vec::new(), pods: Vec::new() };
+fn look(server: &Server) -> Measurement {
+    let mut look = Measurement { at: Instant::now(), time: clock::now(), nodes: Vec::new(), pods: Vec::new() };
     for (name, host) in server.hosts.get().into_iter().flatten() {
         let pods = usage_of_pods(server, host, name);
         look.nodes.push((name.clone(), usage_of_node(server, &pods)));
@@ -43,7 +43,7 @@ fn look(server: &Server) -> Look {
     look
 }
 
-async fn look_aside(server: &Arc<Server>) -> Result<Arc<Look>, Status> {
+async fn look_aside(server: &Arc<Server>) -> Result<Arc<Measurement>, Status> {
     let own = Arc::clone(server);
     let (looked, others) =
         tokio::join!(task::spawn_blocking(move || look(&own)), crate::machines::usage::of_all(server));
@@ -56,7 +56,7 @@ async fn look_aside(server: &Arc<Server>) -> Result<Arc<Look>, Status> {
 }
 
 /// Two measurements with enough time between them.
-async fn measure(server: &Arc<Server>) -> Result<(Arc<Look>, Arc<Look>), Status> {
+async fn measure(server: &Arc<Server>) -> Result<(Arc<Measurement>, Arc<Measurement>), Status> {
     // Concurrent requests share the measurements.
     let mut looks = server.meter.0.lock().await;
     if let (Some(old), Some(new)) = (looks.front(), looks.get(1))
@@ -89,7 +89,7 @@ pub async fn measured(server: &Arc<Server>) -> Measured {
     }
 }
 
-fn of_plane(old: &Look, new: &Look) -> PodsUsage {
+fn of_plane(old: &Measurement, new: &Measurement) -> PodsUsage {
     let window = new.at - old.at;
     let pods = both(old, new).map(|(pod, containers)| {
         let containers = containers.into_iter().map(|(name, then, now)| ContainerUsage {
@@ -102,18 +102,18 @@ fn of_plane(old: &Look, new: &Look) -> PodsUsage {
     PodsUsage { window: window.try_into().unwrap_or_default(), pods: pods.collect() }
 }
 
-/// A container's name, and what it had used at both looks.
-type Twice<'a> = (&'a str, &'a Usage, &'a Usage);
+/// A container's name, and its usage at both measurements.
+type UsagePair<'a> = (&'a str, &'a Usage, &'a Usage);
 
 /// The pods that were seen at both looks, with their containers that were.
-fn both<'a>(old: &'a Look, new: &'a Look) -> impl Iterator<Item = (&'a PodUsage, Vec<Twice<'a>>)> {
+fn both<'a>(old: &'a Measurement, new: &'a Measurement) -> impl Iterator<Item = (&'a PodUsage, Vec<UsagePair<'a>>)> {
     new.pods.iter().filter_map(|pod| {
         let before = old.pods.iter().find(|known| known.pod.meta.uid == pod.pod.meta.uid)?;
         let containers = pod.containers.iter().filter_map(|(name, now)| {
             let (_, then) = before.containers.iter().find(|(known, _)| known == name)?;
             Some((name.as_str(), then, now))
         });
-        let containers: Vec<Twice> = containers.collect();
+        let containers: Vec<UsagePair> = containers.collect();
         (!containers.is_empty()).then_some((pod, containers))
     })
 }
@@ -186,7 +186,7 @@ fn one(items: Vec<Value>, resource: &Resource) -> Result<Response<Out>, Status> 
     found.map(|item| json_response(&item)).ok_or_else(missing)
 }
 
-fn nodes(server: &Server, old: &Look, new: &Look) -> Vec<Value> {
+fn nodes(server: &Server, old: &Measurement, new: &Measurement) -> Vec<Value> {
     let head = server.plane.head();
     let both = new.nodes.iter().filter_map(|(name, now)| {
         let (_, before) = old.nodes.iter().find(|(known, _)| known == name)?;
@@ -200,7 +200,7 @@ fn nodes(server: &Server, old: &Look, new: &Look) -> Vec<Value> {
     shown.collect()
 }
 
-fn pods(old: &Look, new: &Look, namespace: &str) -> Vec<Value> {
+fn pods(old: &Measurement, new: &Measurement, namespace: &str) -> Vec<Value> {
     let wanted = both(old, new).filter(|(pod, _)| namespace.is_empty() || &*pod.pod.key.namespace == namespace);
     let shown = wanted.map(|(pod, containers)| {
         let meta = &pod.pod.meta;
@@ -217,7 +217,7 @@ fn pods(old: &Look, new: &Look, namespace: &str) -> Vec<Value> {
 }
 
 /// An item with one field of its own.
-fn item(kind: &str, metadata: Value, (field, value): (&str, Value), (old, new): (&Look, &Look)) -> Value {
+fn item(kind: &str, metadata: Value, (field, value): (&str, Value), (old, new): (&Measurement, &Measurement)) -> Value {
     let window = format!("{:.3}s", (new.at - old.at).as_secs_f64());
     json!({"kind": kind, "apiVersion": format!("{GROUP}/{VERSION}"), "metadata": metadata,
         "timestamp": new.time.to_string(), "window": window, field: value})

@@ -20,18 +20,18 @@ type Ports = BTreeMap<PortId, Arc<ServicePort>>;
 pub struct Redirects {
     ports: ArcSwap<Ports>,
     gateways: ArcSwap<Ports>,
-    outside: OnceLock<Outside>,
+    outside: OnceLock<ExternalAddresses>,
     changed: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
 /// Where other machines reach the cluster.
-struct Outside {
+struct ExternalAddresses {
     address: Ipv4Addr,
     /// The ranges of load balancers.
     balancers: Vec<Cidr>,
 }
 
-impl Outside {
+impl ExternalAddresses {
     /// Adds the address to those of Gateways and load balancers whose ports are free.
     fn open(&self, rules: &mut Ruleset, ingresses: &Ports, gateways: &Ports) {
         let ingresses = ingresses.values().filter(|port| port.cluster_ip == Some(self.address.into()));
@@ -59,7 +59,7 @@ impl Redirects {
     /// Lets other machines reach Ingresses and load balancers at this address. Called before the first rules are made.
     pub fn open_to_others(&self, address: Ipv4Addr, balancers: &[Cidr]) {
         // A cluster has one such address.
-        let _ = self.outside.set(Outside { address, balancers: balancers.to_vec() });
+        let _ = self.outside.set(ExternalAddresses { address, balancers: balancers.to_vec() });
     }
 
     /// Calls this whenever there are other redirects than before.

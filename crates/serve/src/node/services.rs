@@ -19,7 +19,7 @@ use crate::Server;
 use crate::config::Config;
 use crate::logging::warn;
 use crate::node::health_checks::HealthChecks;
-use crate::node::host_ports::{Lookout, Register};
+use crate::node::host_ports::{NeighbourWatch, Register};
 use crate::node::mailbox::Mailbox;
 use crate::node::neighbours;
 use crate::node::port_conflicts::Conflicts;
@@ -51,7 +51,7 @@ pub struct Services {
     news: Arc<Mailbox<News>>,
     thread: Option<JoinHandle<()>>,
     register: Register,
-    _lookout: Lookout,
+    _neighbour_watch: NeighbourWatch,
 }
 
 /// What the thread is told besides that a head was published.
@@ -145,8 +145,8 @@ pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>, runt
     let (plane, network, redirects) = (server.plane.clone(), Arc::clone(network), Arc::clone(&server.redirects));
     let register = Register::new(neighbours::directory(), &config.id);
     let teller = Arc::clone(&news);
-    let lookout =
-        Lookout::start(neighbours::directory(), move || teller.tell(|news| news.are_neighbours_changed = true))?;
+    let neighbour_watch =
+        NeighbourWatch::start(neighbours::directory(), move || teller.tell(|news| news.are_neighbours_changed = true))?;
     let conflicts = Conflicts::new(register.clone());
     let nodes = (0..config.nodes).map(|n| (IpAddr::V4(config.node_ip(n)), config.node_name(n))).collect();
     let health_checks = HealthChecks::new(runtime.clone(), nodes);
@@ -156,7 +156,7 @@ pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>, runt
         inbox.close();
     });
     let thread = Some(thread.context("start the services' thread")?);
-    Ok(Services { _dns: dns, news, thread, register, _lookout: lookout })
+    Ok(Services { _dns: dns, news, thread, register, _neighbour_watch: neighbour_watch })
 }
 
 /// The DNS server listens in its own network namespace, and forwards queries from the machine's.

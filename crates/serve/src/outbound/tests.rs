@@ -118,7 +118,7 @@ async fn our_certificate_is_shown() {
     let server = echo(Some(authority.tls(&identity))).await;
     let Identity { certificate, key } =
         authority.pki.client("front-proxy-client", &[], jiff::Timestamp::now()).unwrap();
-    let shown = Some(Arc::new(Shown { certificate, key }));
+    let shown = Some(Arc::new(ClientIdentity { certificate, key }));
     let peer = Peer { shown, ..Peer::of_url(authority.trust()) };
     let url = format!("https://localhost:{}/", server.address.port());
     let answer = post(&Outbound::default(), &peer, &url).await.unwrap();

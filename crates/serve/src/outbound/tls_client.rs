@@ -40,14 +40,14 @@ impl Trust {
 
 /// A client certificate and its key, both PEM.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Shown {
+pub struct ClientIdentity {
     pub certificate: String,
     pub key: String,
 }
 
 /// # Errors
 /// When a bundle, or what we show, is not understood.
-pub fn client_config(trust: &Trust, shown: Option<&Shown>) -> Result<ClientConfig, String> {
+pub fn client_config(trust: &Trust, shown: Option<&ClientIdentity>) -> Result<ClientConfig, String> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = verifier(trust, &provider)?;
     let builder = ClientConfig::builder_with_provider(provider)
@@ -64,7 +64,9 @@ pub fn client_config(trust: &Trust, shown: Option<&Shown>) -> Result<ClientConfi
 
 fn verifier(trust: &Trust, provider: &Arc<CryptoProvider>) -> Result<Arc<dyn ServerCertVerifier>, String> {
     let certificates = match trust {
-        Trust::Anyone => return Ok(Arc::new(Verifier { belief: Belief::Anyone, provider: Arc::clone(provider) })),
+        Trust::Anyone => {
+            return Ok(Arc::new(Verifier { belief: TrustAnchors::Anyone, provider: Arc::clone(provider) }));
+        }
         Trust::Bundle(pem) => {
             let parsed = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
             parsed.ok().filter(|all| !all.is_empty()).ok_or("unable to parse bytes as PEM block")?
@@ -78,7 +80,7 @@ fn verifier(trust: &Trust, provider: &Arc<CryptoProvider>) -> Result<Arc<dyn Ser
         let _ = roots.add(certificate.clone());
     }
     let known = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider)).build();
-    let belief = Belief::Known { chains: known.ok(), named: certificates };
+    let belief = TrustAnchors::Known { chains: known.ok(), named: certificates };
     Ok(Arc::new(Verifier { belief, provider: Arc::clone(provider) }))
 }
 
@@ -91,7 +93,7 @@ fn machine_list() -> Vec<CertificateDer<'static>> {
 
 /// What a verifier trusts.
 #[derive(Debug)]
-enum Belief {
+enum TrustAnchors {
     /// Certificates that these CAs have signed, and the certificates of the bundle themselves, for self-signed servers.
     Known { chains: Option<Arc<WebPkiServerVerifier>>, named: Vec<CertificateDer<'static>> },
     /// Any certificate, if the server has its key.
@@ -100,7 +102,7 @@ enum Belief {
 
 #[derive(Debug)]
 struct Verifier {
-    belief: Belief,
+    belief: TrustAnchors,
     provider: Arc<CryptoProvider>,
 }
 
@@ -113,7 +115,7 @@ impl ServerCertVerifier for Verifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let Belief::Known { chains, named } = &self.belief else { return Ok(ServerCertVerified::assertion()) };
+        let TrustAnchors::Known { chains, named } = &self.belief else { return Ok(ServerCertVerified::assertion()) };
         if named.iter().any(|one| one == end_entity) {
             is_in_time(end_entity, now)?;
             verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;

@@ -24,26 +24,26 @@ const CONNECTIONS_MAX: usize = 128;
 const HEAD: Duration = Duration::from_secs(90);
 
 /// Ends with its thread when it is dropped.
-pub struct Door {
+pub struct Listener {
     stop: watch::Sender<bool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Door {
+impl Listener {
     /// # Errors
     /// The port or the directory cannot be used.
-    pub fn open(directory: &Path, port: u16) -> Result<Door> {
+    pub fn open(directory: &Path, port: u16) -> Result<Listener> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).context("listen")?;
         listener.set_nonblocking(true)?;
         let registry = Registry::open(directory)?;
         let (stop, stopped) = watch::channel(false);
         let thread = std::thread::Builder::new().name("registry".into());
         let thread = thread.spawn(move || run(registry, listener, stopped)).context("start a thread")?;
-        Ok(Door { stop, thread: Some(thread) })
+        Ok(Listener { stop, thread: Some(thread) })
     }
 }
 
-impl Drop for Door {
+impl Drop for Listener {
     fn drop(&mut self) {
         let _ = self.stop.send(true);
         if let Some(thread) = self.thread.take() {

@@ -16,7 +16,7 @@ use crate::auth::pki::Pki;
 use crate::auth::validity::Validity;
 use crate::clock;
 use crate::outbound::Peer;
-use crate::outbound::tls_client::{Shown, Trust};
+use crate::outbound::tls_client::{ClientIdentity, Trust};
 
 const USER: HeaderName = HeaderName::from_static("stead-forwarded-user");
 
@@ -45,7 +45,7 @@ impl Identity {
 fn issue(pki: &Pki) -> Result<(Validity, Peer)> {
     let identity = pki.client(SERVER, &["system:masters"], clock::now())?;
     let validity = Validity::of_pem(identity.certificate.as_bytes()).context("read the new certificate")?;
-    let shown = Some(Arc::new(Shown { certificate: identity.certificate, key: identity.key }));
+    let shown = Some(Arc::new(ClientIdentity { certificate: identity.certificate, key: identity.key }));
     // Every server's certificate has this name, however it is reached.
     Ok((
         validity,
@@ -60,7 +60,7 @@ impl super::Servers {
     }
 }
 
-/// Who has sent a request to a server.
+/// The sender of a request to a server.
 pub enum Caller {
     /// With the user of its certificate, if it has one.
     Client(Option<Arc<User>>),

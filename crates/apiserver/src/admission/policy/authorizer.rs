@@ -15,7 +15,7 @@ use crate::auth::attributes::Attributes;
 pub(super) struct Question<'a> {
     snapshot: &'a Snapshot,
     user: Rc<User>,
-    asked: About,
+    asked: CheckStage,
     /// What `requestResource` is.
     request: ResultType,
 }
@@ -30,7 +30,7 @@ struct ResultType {
 }
 
 #[derive(Clone)]
-enum About {
+enum CheckStage {
     Nothing,
     Path(String),
     Group(String),
@@ -46,18 +46,18 @@ pub(super) fn of<'a>(snapshot: &'a Snapshot, attributes: &AdmissionAttributes) -
         namespace: attributes.namespace.into(),
         name: attributes.name.into(),
     };
-    Question { snapshot, user: Rc::new((*attributes.request.user).clone()), asked: About::Nothing, request }
+    Question { snapshot, user: Rc::new((*attributes.request.user).clone()), asked: CheckStage::Nothing, request }
 }
 
 impl<'a> Question<'a> {
-    fn next(&self, asked: About) -> Value<'a> {
+    fn next(&self, asked: CheckStage) -> Value<'a> {
         Value::External(Rc::new(Question { asked, ..self.clone() }))
     }
 
     fn check(&self, verb: &str) -> Option<Value<'a>> {
         let wanted = match &self.asked {
-            About::Path(path) => Attributes { verb, path, ..Attributes::default() },
-            About::Resource(wanted) => Attributes {
+            CheckStage::Path(path) => Attributes { verb, path, ..Attributes::default() },
+            CheckStage::Resource(wanted) => Attributes {
                 verb,
                 group: &wanted.group,
                 resource: &wanted.resource,
@@ -69,25 +69,25 @@ impl<'a> Question<'a> {
             },
             _ => return None,
         };
-        Some(self.next(About::Decision(access::allowed(self.snapshot, &self.user, &wanted))))
+        Some(self.next(CheckStage::Decision(access::allowed(self.snapshot, &self.user, &wanted))))
     }
 
     fn with(&self, change: impl FnOnce(&mut ResultType)) -> Option<Value<'a>> {
         let mut wanted = match &self.asked {
-            About::Resource(wanted) => wanted.clone(),
-            About::Group(group) => ResultType { group: group.clone(), ..ResultType::default() },
+            CheckStage::Resource(wanted) => wanted.clone(),
+            CheckStage::Group(group) => ResultType { group: group.clone(), ..ResultType::default() },
             _ => return None,
         };
         change(&mut wanted);
-        Some(self.next(About::Resource(wanted)))
+        Some(self.next(CheckStage::Resource(wanted)))
     }
 
     fn answer(&self, function: &str, args: &[&str]) -> Option<Value<'a>> {
         let owned = |text: &str| text.to_owned();
         match (function, args, &self.asked) {
-            ("path", [path], About::Nothing) => Some(self.next(About::Path(owned(path)))),
-            ("group", [group], About::Nothing) => Some(self.next(About::Group(owned(group)))),
-            ("serviceAccount", [namespace, name], About::Nothing) => {
+            ("path", [path], CheckStage::Nothing) => Some(self.next(CheckStage::Path(owned(path)))),
+            ("group", [group], CheckStage::Nothing) => Some(self.next(CheckStage::Group(owned(group)))),
+            ("serviceAccount", [namespace, name], CheckStage::Nothing) => {
                 let groups = [
                     "system:serviceaccounts".to_owned(),
                     format!("system:serviceaccounts:{namespace}"),
@@ -97,17 +97,17 @@ impl<'a> Question<'a> {
                 let user = User { name, groups: groups.into(), ..User::default() };
                 Some(Value::External(Rc::new(Question { user: Rc::new(user), ..self.clone() })))
             }
-            ("resource", [resource], About::Group(_)) => self.with(|wanted| wanted.resource = owned(resource)),
-            ("subresource", [name], About::Resource(_)) => self.with(|wanted| wanted.subresource = owned(name)),
-            ("namespace", [name], About::Resource(_)) => self.with(|wanted| wanted.namespace = owned(name)),
-            ("name", [name], About::Resource(_)) => self.with(|wanted| wanted.name = owned(name)),
+            ("resource", [resource], CheckStage::Group(_)) => self.with(|wanted| wanted.resource = owned(resource)),
+            ("subresource", [name], CheckStage::Resource(_)) => self.with(|wanted| wanted.subresource = owned(name)),
+            ("namespace", [name], CheckStage::Resource(_)) => self.with(|wanted| wanted.namespace = owned(name)),
+            ("name", [name], CheckStage::Resource(_)) => self.with(|wanted| wanted.name = owned(name)),
             // RBAC ignores selectors.
-            ("fieldSelector" | "labelSelector", [_], About::Resource(_)) => self.with(|_| {}),
+            ("fieldSelector" | "labelSelector", [_], CheckStage::Resource(_)) => self.with(|_| {}),
             ("check", [verb], _) => self.check(verb),
-            ("allowed", [], About::Decision(decision)) => Some(decision.is_ok().into()),
-            ("reason", [], About::Decision(decision)) => Some(decision.clone().err().unwrap_or_default().into()),
-            ("errored", [], About::Decision(_)) => Some(false.into()),
-            ("error", [], About::Decision(_)) => Some(String::new().into()),
+            ("allowed", [], CheckStage::Decision(decision)) => Some(decision.is_ok().into()),
+            ("reason", [], CheckStage::Decision(decision)) => Some(decision.clone().err().unwrap_or_default().into()),
+            ("errored", [], CheckStage::Decision(_)) => Some(false.into()),
+            ("error", [], CheckStage::Decision(_)) => Some(String::new().into()),
             _ => None,
         }
     }
@@ -126,7 +126,7 @@ impl<'a> ExternalValue<'a> for Question<'a> {
     }
 
     fn field(&self, name: &str) -> Option<Result<Value<'a>>> {
-        let is_known = name == "requestResource" && matches!(self.asked, About::Nothing);
-        is_known.then(|| Ok(self.next(About::Resource(self.request.clone()))))
+        let is_known = name == "requestResource" && matches!(self.asked, CheckStage::Nothing);
+        is_known.then(|| Ok(self.next(CheckStage::Resource(self.request.clone()))))
     }
 }

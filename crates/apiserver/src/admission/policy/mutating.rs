@@ -10,7 +10,7 @@ use stead_kinds::admissionpolicy::{Mutation, Policy};
 use stead_store::Snapshot;
 
 use super::denial::{Denial, refusal};
-use super::scene::{Scene, is_wanted, unseen};
+use super::request_variables::{RequestVariables, is_wanted, unseen};
 use super::variables::Vars;
 use super::{UNSEEN_GROUPS, matching, params};
 use crate::Context;
@@ -161,11 +161,12 @@ fn perform(
         Ok(params) => params,
         Err(why) => return excuse(Err(format!("failed to configure binding: {why}"))),
     };
-    let mut scene = Scene::of(place, attributes, &matched);
+    let mut request_variables = RequestVariables::of(place, attributes, &matched);
     let mut is_changed = false;
     for param in params {
         let param = param.map(|param| param.value());
-        let wanted = is_wanted(&policy.programs.conditions, &scene.vars(&policy.programs.variables, param.as_ref()));
+        let wanted =
+            is_wanted(&policy.programs.conditions, &request_variables.vars(&policy.programs.variables, param.as_ref()));
         match wanted {
             Ok(false) => continue,
             Ok(true) => {}
@@ -173,11 +174,11 @@ fn perform(
         }
         for mutation in &policy.programs.mutations {
             let made = {
-                let vars = scene.vars(&policy.programs.variables, param.as_ref());
-                one(place, attributes, mutation, &vars, &scene.new)
+                let vars = request_variables.vars(&policy.programs.variables, param.as_ref());
+                one(place, attributes, mutation, &vars, &request_variables.new)
             };
             match made {
-                Ok(new) => scene.new = new,
+                Ok(new) => request_variables.new = new,
                 Err(why) if !ignores => return Err(why),
                 Err(_) => continue,
             }
@@ -187,7 +188,7 @@ fn perform(
     if !is_changed {
         return Ok(None);
     }
-    let mut new = scene.new;
+    let mut new = request_variables.new;
     if attributes.object_kind.is_none() {
         if let Some(convert) = matched.convert {
             (convert.to_stored)(&mut new);

@@ -53,9 +53,9 @@ pub(super) fn read(hook: &str, api_version: &str, is_mutating: bool, answer: &Re
     }
     match patch(response) {
         Ok(patch) => verdict.patch = patch.filter(|_| is_mutating),
-        Err(Unread::NotBase64(why)) => return Outcome::Failed(format!("failed to call webhook: {why}")),
-        Err(Unread::NoPatch(why)) => verdict.refusal = Some(Status::internal(why)),
-        Err(Unread::Type(name)) => return Outcome::Failed(format!("unsupported patch type \"{name}\"")),
+        Err(PatchError::NotBase64(why)) => return Outcome::Failed(format!("failed to call webhook: {why}")),
+        Err(PatchError::NoPatch(why)) => verdict.refusal = Some(Status::internal(why)),
+        Err(PatchError::Type(name)) => return Outcome::Failed(format!("unsupported patch type \"{name}\"")),
     }
     Outcome::Verdict(verdict)
 }
@@ -146,25 +146,25 @@ fn verify(review: &Value, api_version: &str, is_mutating: bool, uid: &str) -> Re
     }
 }
 
-enum Unread {
+enum PatchError {
     NotBase64(String),
     NoPatch(String),
     Type(String),
 }
 
-fn patch(response: &Value) -> Result<Option<Value>, Unread> {
+fn patch(response: &Value) -> Result<Option<Value>, PatchError> {
     let encoded = text(response, "patch");
     if encoded.is_empty() {
         return Ok(None);
     }
-    let bytes = STANDARD.decode(encoded).map_err(|error| Unread::NotBase64(error.to_string()))?;
-    let operations: Value = serde_json::from_slice(&bytes).map_err(|error| Unread::NoPatch(error.to_string()))?;
+    let bytes = STANDARD.decode(encoded).map_err(|error| PatchError::NotBase64(error.to_string()))?;
+    let operations: Value = serde_json::from_slice(&bytes).map_err(|error| PatchError::NoPatch(error.to_string()))?;
     if operations.as_array().is_some_and(Vec::is_empty) || operations.is_null() {
         return Ok(None);
     }
     match response["patchType"].as_str() {
         None | Some("JSONPatch") => Ok(Some(operations)),
-        Some(other) => Err(Unread::Type(other.to_owned())),
+        Some(other) => Err(PatchError::Type(other.to_owned())),
     }
 }
 

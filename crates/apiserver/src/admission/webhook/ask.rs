@@ -8,9 +8,9 @@ use stead_kinds::webhook::Hook;
 use stead_store::Snapshot;
 
 use super::answer::{self, Outcome, Verdict};
-use super::notes::{self, Turn};
+use super::audit_annotations::{self, Turn};
 use crate::admission::attributes::Attributes;
-use crate::admission::policy::{Scene, is_wanted, matching};
+use crate::admission::policy::{RequestVariables, is_wanted, matching};
 use crate::context::ReadContext;
 use crate::custom::conversion;
 use crate::write::error::{WriteError, answer_to, asks_nobody};
@@ -33,7 +33,7 @@ pub(crate) fn is_concerned(snapshot: &Snapshot, request: &Request) -> bool {
 }
 
 /// The result of a webhook.
-pub(super) enum Said {
+pub(super) enum WebhookResult {
     /// It does not match.
     Nothing,
     /// It failed, and its failurePolicy is Ignore.
@@ -59,50 +59,57 @@ pub(super) fn ask(
     attributes: &Attributes,
     configuration: &str,
     hook: &Hook,
-) -> Result<Said, Status> {
+) -> Result<WebhookResult, Status> {
     if hook.constraints.resource_rules.as_deref().unwrap_or_default().is_empty() {
-        return Ok(Said::Nothing);
+        return Ok(WebhookResult::Nothing);
     }
-    let Some(matched) = matching::matches(place, attributes, Some(&hook.constraints)) else { return Ok(Said::Nothing) };
-    let mut scene = Scene::of(place, attributes, &matched);
+    let Some(matched) = matching::matches(place, attributes, Some(&hook.constraints)) else {
+        return Ok(WebhookResult::Nothing);
+    };
+    let mut request_variables = RequestVariables::of(place, attributes, &matched);
     if attributes.kind.is_versioned {
         match conversion::all(place, attributes.request, &matched, vec![attributes.new.clone(), attributes.old.clone()])
         {
             Ok(mut values) => {
-                (scene.old, scene.new) = (values.pop().unwrap_or_default(), values.pop().unwrap_or_default())
+                (request_variables.old, request_variables.new) =
+                    (values.pop().unwrap_or_default(), values.pop().unwrap_or_default())
             }
             Err(WriteError::Asks(questions)) => {
-                return Ok(questions.into_iter().next().map_or(Said::Nothing, Said::Unknown));
+                return Ok(questions.into_iter().next().map_or(WebhookResult::Nothing, WebhookResult::Unknown));
             }
             Err(WriteError::Refused(status)) => return Err(status),
         }
     }
-    let is_wanted = is_wanted(&hook.conditions, &scene.vars(&[], None));
+    let is_wanted = is_wanted(&hook.conditions, &request_variables.vars(&[], None));
     match is_wanted {
         Ok(true) => {}
         Err(why) if !hook.is_ignored => {
             let kind = &attributes.kind;
             return Err(Status::forbidden(kind.group, kind.plural, attributes.name, &why));
         }
-        Ok(false) | Err(_) => return Ok(Said::Nothing),
+        Ok(false) | Err(_) => return Ok(WebhookResult::Nothing),
     }
     if attributes.is_dry_run && hook.has_side_effects {
         let why = format!("admission webhook \"{}\" does not support dry run", hook.name);
-        return Ok(Said::Failed(Status::bad_request(why)));
+        return Ok(WebhookResult::Failed(Status::bad_request(why)));
     }
-    let review_request = review_request(&scene, configuration, hook);
-    let Some(answer) = answer_to(attributes.request, &review_request) else { return Ok(Said::Unknown(review_request)) };
+    let review_request = review_request(&request_variables, configuration, hook);
+    let Some(answer) = answer_to(attributes.request, &review_request) else {
+        return Ok(WebhookResult::Unknown(review_request));
+    };
     let is_mutating = configuration.starts_with(MUTATING);
     match answer::read(&hook.name, review_request.api_version, is_mutating, answer) {
-        Outcome::Verdict(verdict) => Ok(Said::HookAnswer(Box::new(HookAnswer { verdict, matched, shown: scene.new }))),
-        Outcome::Failed(_) if hook.is_ignored => Ok(Said::Ignored),
+        Outcome::Verdict(verdict) => {
+            Ok(WebhookResult::HookAnswer(Box::new(HookAnswer { verdict, matched, shown: request_variables.new })))
+        }
+        Outcome::Failed(_) if hook.is_ignored => Ok(WebhookResult::Ignored),
         Outcome::Failed(why) => {
-            Ok(Said::Failed(Status::internal(format!("failed calling webhook \"{}\": {why}", hook.name))))
+            Ok(WebhookResult::Failed(Status::internal(format!("failed calling webhook \"{}\": {why}", hook.name))))
         }
     }
 }
 
-fn review_request(scene: &Scene, configuration: &str, hook: &Hook) -> ReviewRequest {
+fn review_request(request_variables: &RequestVariables, configuration: &str, hook: &Hook) -> ReviewRequest {
     ReviewRequest {
         asked: format!("{configuration}/{}", hook.name),
         endpoint: hook.endpoint.clone(),
@@ -110,15 +117,15 @@ fn review_request(scene: &Scene, configuration: &str, hook: &Hook) -> ReviewRequ
         seconds: hook.seconds,
         api_version: if hook.speaks_v1 { "admission.k8s.io/v1" } else { "admission.k8s.io/v1beta1" },
         kind: "AdmissionReview",
-        request: admission_request(scene).to_string().into(),
+        request: admission_request(request_variables).to_string().into(),
     }
 }
 
 /// The `request` of the AdmissionReview, without empty fields.
-fn admission_request(scene: &Scene) -> Value {
+fn admission_request(request_variables: &RequestVariables) -> Value {
     let mut request = Map::new();
     let is_empty = |value: &Value| value == "" || value.as_object().is_some_and(Map::is_empty);
-    for (field, value) in scene.request.as_object().into_iter().flatten() {
+    for (field, value) in request_variables.request.as_object().into_iter().flatten() {
         let mut value = value.clone();
         match field.as_str() {
             "userInfo" => {
@@ -127,8 +134,8 @@ fn admission_request(scene: &Scene) -> Value {
                 }
             }
             "dryRun" => {
-                request.insert("object".into(), scene.new.clone());
-                request.insert("oldObject".into(), scene.old.clone());
+                request.insert("object".into(), request_variables.new.clone());
+                request.insert("oldObject".into(), request_variables.old.clone());
             }
             _ if is_empty(&value) => continue,
             _ => {}
@@ -149,19 +156,19 @@ pub(super) fn hear(
     admission_output: &mut AdmissionOutput,
 ) -> Result<Option<HookAnswer>, WriteError> {
     match ask(place, attributes, turn.key, turn.hook)? {
-        Said::Nothing => Ok(None),
-        Said::Unknown(review_request) => Err(WriteError::Asks(vec![review_request])),
-        Said::Ignored => {
+        WebhookResult::Nothing => Ok(None),
+        WebhookResult::Unknown(review_request) => Err(WriteError::Asks(vec![review_request])),
+        WebhookResult::Ignored => {
             turn.mutated(admission_output, false);
             turn.failed_open(admission_output);
             Ok(None)
         }
-        Said::Failed(status) => {
+        WebhookResult::Failed(status) => {
             turn.mutated(admission_output, false);
             Err(status.into())
         }
-        Said::HookAnswer(mut told) => {
-            notes::told(admission_output, turn.hook, &told.verdict);
+        WebhookResult::HookAnswer(mut told) => {
+            audit_annotations::told(admission_output, turn.hook, &told.verdict);
             match told.verdict.refusal.take() {
                 None => Ok(Some(*told)),
                 Some(refusal) => {

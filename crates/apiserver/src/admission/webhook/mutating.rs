@@ -10,7 +10,7 @@ use stead_kinds::Kind;
 use stead_kinds::webhook::Configured;
 
 use super::ask::{HookAnswer, MUTATING, hear, is_concerned, is_used};
-use super::notes::Turn;
+use super::audit_annotations::Turn;
 use crate::Context;
 use crate::admission::attributes::Attributes;
 use crate::custom::conversion;
@@ -34,7 +34,7 @@ const NOT_YET_SAID: &[&str] = &["uid", "creationTimestamp", "generation"];
 
 /// The progress of the mutating webhooks for one request.
 #[derive(Default)]
-pub(crate) struct Course {
+pub(crate) struct MutationProgress {
     is_second: bool,
     /// Webhooks that were called and have the reinvocationPolicy IfNeeded.
     again: BTreeSet<String>,
@@ -43,7 +43,7 @@ pub(crate) struct Course {
     output: Value,
 }
 
-impl Course {
+impl MutationProgress {
     /// Whether a webhook has to be reinvoked, given the current object. Starts the second round.
     pub(crate) fn goes_on(&mut self, new: &Value) -> bool {
         self.is_second = true;
@@ -62,7 +62,7 @@ pub(crate) fn mutate(
     ctx: &Context,
     request: &Request,
     pending: &mut PendingWrite,
-    course: &mut Course,
+    progress: &mut MutationProgress,
     admission_output: &mut AdmissionOutput,
 ) -> Result<bool, WriteError> {
     let snapshot = ctx.store.snapshot();
@@ -75,10 +75,10 @@ pub(crate) fn mutate(
         let configured = object.view::<Configured<MutatingWebhookConfiguration>>();
         let key = object.key.to_string();
         for hook in &configured.hooks {
-            let turn = Turn { key: &key, hook, round: course.is_second.into(), index };
+            let turn = Turn { key: &key, hook, round: progress.is_second.into(), index };
             index += 1;
             let name = format!("{}/{}", object.key.name, hook.name);
-            if course.is_second && !course.due.contains(&name) {
+            if progress.is_second && !progress.due.contains(&name) {
                 continue;
             }
             let Some(found) = look(ctx, request, pending, &turn, admission_output)? else { continue };
@@ -88,14 +88,14 @@ pub(crate) fn mutate(
                     pending.fill_in(ctx.registry);
                 }
                 is_changed = true;
-                course.due = course.again.clone();
+                progress.due = progress.again.clone();
             }
             if hook.is_reinvoked {
-                course.again.insert(name);
+                progress.again.insert(name);
             }
         }
     }
-    course.output = pending.new.clone();
+    progress.output = pending.new.clone();
     Ok(is_changed)
 }
 

@@ -10,7 +10,7 @@ const SELECTORS: [&str; 2] = ["fieldSelector", "labelSelector"];
 
 /// The valid requirements of a review's selectors, and the errors of the others.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Narrowed {
+pub(super) struct ReviewSelectors {
     pub field_selector: String,
     /// Errors of ignored requirements. Ignoring one makes the check stricter, never weaker.
     pub faults: String,
@@ -71,14 +71,14 @@ fn check_requirement(at: &FieldPath, field: &str, requirement: &Value, errors: &
 }
 
 /// The selectors as authorizers see them.
-pub(super) fn read(attributes: &Value) -> Narrowed {
+pub(super) fn read(attributes: &Value) -> ReviewSelectors {
     let mut faults = Vec::new();
     let (terms, wrong) = fields(&attributes["fieldSelector"]);
     explain("fieldSelector", terms.is_empty(), &wrong, &mut faults);
     // No authorizer uses labels, but errors in them are reported.
     let (count, wrong) = labels(&attributes["labelSelector"]);
     explain("labelSelector", count == 0, &wrong, &mut faults);
-    Narrowed { field_selector: FieldSelector { terms }.to_string(), faults: faults.join("; ") }
+    ReviewSelectors { field_selector: FieldSelector { terms }.to_string(), faults: faults.join("; ") }
 }
 
 fn explain(field: &str, is_nothing_left: bool, wrong: &[String], faults: &mut Vec<String>) {
@@ -201,9 +201,9 @@ mod tests {
             json!({"requirements": [one("spec.nodeName", "In", &["n1"]), one("a", "NotIn", &["b"])]}),
             json!({"requirements": [one("a", "Exists", &[])]}),
         );
-        assert_eq!(clean, Narrowed { field_selector: "spec.nodeName=n1,a!=b".into(), faults: String::new() });
+        assert_eq!(clean, ReviewSelectors { field_selector: "spec.nodeName=n1,a!=b".into(), faults: String::new() });
         let raw = read(json!({"rawSelector": "spec.nodeName=n1"}), Value::Null);
-        assert_eq!(raw, Narrowed { field_selector: "spec.nodeName=n1".into(), faults: String::new() });
+        assert_eq!(raw, ReviewSelectors { field_selector: "spec.nodeName=n1".into(), faults: String::new() });
         let partly = read(
             json!({"requirements": [one("a", "In", &["b"]), one("a", "In", &["b", "c"]), one("a", "Exists", &[])]}),
             json!({"rawSelector": "a=b c"}),

@@ -38,25 +38,25 @@ pub(crate) fn message_of(kind: &Kind) -> Option<&'static Message> {
 
 /// How to encode the objects of a kind. Determined once per response.
 #[derive(Clone, Copy)]
-struct Maker<'a> {
+struct KindEncoder<'a> {
     kind: &'a Kind,
     shape: Representation,
     of: &'static Message,
 }
 
-impl<'a> Maker<'a> {
-    fn of(kind: &'a Kind, media_type: MediaType) -> Result<Maker<'a>, Status> {
+impl<'a> KindEncoder<'a> {
+    fn of(kind: &'a Kind, media_type: MediaType) -> Result<KindEncoder<'a>, Status> {
         let of = match media_type.shape {
             Representation::Object => message_of(kind),
             Representation::Metadata => protobuf::message_of("meta.k8s.io/v1", "PartialObjectMetadata"),
             Representation::Table => None,
         };
-        Ok(Maker { kind, shape: media_type.shape, of: of.ok_or_else(unknown)? })
+        Ok(KindEncoder { kind, shape: media_type.shape, of: of.ok_or_else(unknown)? })
     }
 
     /// The message of an object, without its envelope.
     fn message(self, object: &Object) -> Result<Bytes, Status> {
-        let Maker { kind, of, .. } = self;
+        let KindEncoder { kind, of, .. } = self;
         let made = match (self.shape, kind.schema, kind.convert) {
             (Representation::Metadata, SchemaRef::Custom, _) => object.protobuf(of),
             (Representation::Metadata, ..) => metadata(of, object),
@@ -88,14 +88,14 @@ fn named(kind: &Kind, media_type: MediaType) -> (String, &'static str) {
 }
 
 pub(super) fn one(kind: &Kind, object: &Object, media_type: MediaType) -> Result<Vec<Bytes>, Status> {
-    let message = Maker::of(kind, media_type)?.message(object)?;
+    let message = KindEncoder::of(kind, media_type)?.message(object)?;
     let (api_version, name) = named(kind, media_type);
     Ok(protobuf::sealed(&api_version, name, [message]))
 }
 
 /// A frame of a watch.
 pub(crate) fn frame(change: Change, kind: &Kind, object: &Object, media_type: MediaType) -> Result<Bytes, Status> {
-    let message = Maker::of(kind, media_type)?.message(object)?;
+    let message = KindEncoder::of(kind, media_type)?.message(object)?;
     let (api_version, name) = named(kind, media_type);
     Ok(protobuf::watch_frame(change.name(), &api_version, name, &message))
 }
@@ -108,7 +108,7 @@ pub(super) fn list(listed: &Listed, media_type: MediaType) -> Result<Vec<Bytes>,
     };
     let of = protobuf::message_of(&api_version, name).ok_or_else(unknown)?;
     let number = of.number("items").ok_or_else(unknown)?;
-    let maker = Maker::of(kind, media_type)?;
+    let maker = KindEncoder::of(kind, media_type)?;
     let mut pieces = Pieces::default();
     let head = protobuf::encode(of, &stead_json::json!({"metadata": meta.to_json()})).map_err(internal)?;
     pieces.copy(&head);

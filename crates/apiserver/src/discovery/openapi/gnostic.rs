@@ -5,7 +5,7 @@
 use stead_api::protobuf::Writer;
 use stead_json::Value;
 
-use super::message::{Member, Of, members, named, texts};
+use super::message::{Member, MemberType, members, named, texts};
 
 /// The document.
 pub(super) fn encode(document: &Value) -> Vec<u8> {
@@ -15,108 +15,113 @@ pub(super) fn encode(document: &Value) -> Vec<u8> {
 }
 
 const DOCUMENT: &[Member] = &[
-    ("swagger", 1, Of::Text),
-    ("info", 2, Of::One(|writer, value| members(writer, value, INFO, 7))),
-    ("paths", 8, Of::One(|writer, value| named(writer, 2, value, path_item))),
-    ("definitions", 9, Of::One(schemas)),
-    ("security", 12, Of::Many(|writer, value| named(writer, 1, value, texts))),
-    ("securityDefinitions", 13, Of::One(|writer, value| named(writer, 1, value, security))),
+    ("swagger", 1, MemberType::Text),
+    ("info", 2, MemberType::One(|writer, value| members(writer, value, INFO, 7))),
+    ("paths", 8, MemberType::One(|writer, value| named(writer, 2, value, path_item))),
+    ("definitions", 9, MemberType::One(schemas)),
+    ("security", 12, MemberType::Many(|writer, value| named(writer, 1, value, texts))),
+    ("securityDefinitions", 13, MemberType::One(|writer, value| named(writer, 1, value, security))),
 ];
 
-const INFO: &[Member] = &[("title", 1, Of::Text), ("version", 2, Of::Text), ("description", 3, Of::Text)];
+const INFO: &[Member] =
+    &[("title", 1, MemberType::Text), ("version", 2, MemberType::Text), ("description", 3, MemberType::Text)];
 
 const PATH_ITEM: &[Member] = &[
-    ("get", 2, Of::One(operation)),
-    ("put", 3, Of::One(operation)),
-    ("post", 4, Of::One(operation)),
-    ("delete", 5, Of::One(operation)),
-    ("options", 6, Of::One(operation)),
-    ("head", 7, Of::One(operation)),
-    ("patch", 8, Of::One(operation)),
-    ("parameters", 9, Of::Many(parameter)),
+    ("get", 2, MemberType::One(operation)),
+    ("put", 3, MemberType::One(operation)),
+    ("post", 4, MemberType::One(operation)),
+    ("delete", 5, MemberType::One(operation)),
+    ("options", 6, MemberType::One(operation)),
+    ("head", 7, MemberType::One(operation)),
+    ("patch", 8, MemberType::One(operation)),
+    ("parameters", 9, MemberType::Many(parameter)),
 ];
 
 const OPERATION: &[Member] = &[
-    ("tags", 1, Of::Texts),
-    ("summary", 2, Of::Text),
-    ("description", 3, Of::Text),
-    ("operationId", 5, Of::Text),
-    ("produces", 6, Of::Texts),
-    ("consumes", 7, Of::Texts),
-    ("parameters", 8, Of::Many(parameter)),
-    ("responses", 9, Of::One(|writer, value| named(writer, 1, value, response_value))),
-    ("schemes", 10, Of::Texts),
-    ("deprecated", 11, Of::Flag),
+    ("tags", 1, MemberType::Texts),
+    ("summary", 2, MemberType::Text),
+    ("description", 3, MemberType::Text),
+    ("operationId", 5, MemberType::Text),
+    ("produces", 6, MemberType::Texts),
+    ("consumes", 7, MemberType::Texts),
+    ("parameters", 8, MemberType::Many(parameter)),
+    ("responses", 9, MemberType::One(|writer, value| named(writer, 1, value, response_value))),
+    ("schemes", 10, MemberType::Texts),
+    ("deprecated", 11, MemberType::Flag),
 ];
 
 const BODY_PARAMETER: &[Member] = &[
-    ("description", 1, Of::Text),
-    ("name", 2, Of::Text),
-    ("in", 3, Of::Text),
-    ("required", 4, Of::Flag),
-    ("schema", 5, Of::One(schema)),
+    ("description", 1, MemberType::Text),
+    ("name", 2, MemberType::Text),
+    ("in", 3, MemberType::Text),
+    ("required", 4, MemberType::Flag),
+    ("schema", 5, MemberType::One(schema)),
 ];
 
 const QUERY_PARAMETER: &[Member] = &[
-    ("required", 1, Of::Flag),
-    ("in", 2, Of::Text),
-    ("description", 3, Of::Text),
-    ("name", 4, Of::Text),
-    ("type", 6, Of::Text),
-    ("format", 7, Of::Text),
-    ("uniqueItems", 20, Of::Flag),
+    ("required", 1, MemberType::Flag),
+    ("in", 2, MemberType::Text),
+    ("description", 3, MemberType::Text),
+    ("name", 4, MemberType::Text),
+    ("type", 6, MemberType::Text),
+    ("format", 7, MemberType::Text),
+    ("uniqueItems", 20, MemberType::Flag),
 ];
 
 /// Of headers and paths.
 const OTHER_PARAMETER: &[Member] = &[
-    ("required", 1, Of::Flag),
-    ("in", 2, Of::Text),
-    ("description", 3, Of::Text),
-    ("name", 4, Of::Text),
-    ("type", 5, Of::Text),
-    ("format", 6, Of::Text),
-    ("uniqueItems", 19, Of::Flag),
+    ("required", 1, MemberType::Flag),
+    ("in", 2, MemberType::Text),
+    ("description", 3, MemberType::Text),
+    ("name", 4, MemberType::Text),
+    ("type", 5, MemberType::Text),
+    ("format", 6, MemberType::Text),
+    ("uniqueItems", 19, MemberType::Flag),
 ];
 
 const RESPONSE: &[Member] = &[
-    ("description", 1, Of::Text),
+    ("description", 1, MemberType::Text),
     // A schema, not a file.
-    ("schema", 2, Of::One(|writer, value| writer.nested(1, |writer| schema(writer, value)))),
+    ("schema", 2, MemberType::One(|writer, value| writer.nested(1, |writer| schema(writer, value)))),
 ];
 
 const SCHEMA: &[Member] = &[
-    ("$ref", 1, Of::Text),
-    ("format", 2, Of::Text),
-    ("title", 3, Of::Text),
-    ("description", 4, Of::Text),
-    ("default", 5, Of::Any),
-    ("multipleOf", 6, Of::Number),
-    ("maximum", 7, Of::Number),
-    ("exclusiveMaximum", 8, Of::Flag),
-    ("minimum", 9, Of::Number),
-    ("exclusiveMinimum", 10, Of::Flag),
-    ("maxLength", 11, Of::Whole),
-    ("minLength", 12, Of::Whole),
-    ("pattern", 13, Of::Text),
-    ("maxItems", 14, Of::Whole),
-    ("minItems", 15, Of::Whole),
-    ("uniqueItems", 16, Of::Flag),
-    ("maxProperties", 17, Of::Whole),
-    ("minProperties", 18, Of::Whole),
-    ("required", 19, Of::Texts),
-    ("enum", 20, Of::Anys),
-    ("additionalProperties", 21, Of::One(additional)),
-    ("type", 22, Of::One(texts)),
-    ("items", 23, Of::One(|writer, value| writer.nested(1, |writer| schema(writer, value)))),
-    ("allOf", 24, Of::Many(schema)),
-    ("properties", 25, Of::One(schemas)),
-    ("discriminator", 26, Of::Text),
-    ("readOnly", 27, Of::Flag),
-    ("example", 30, Of::Any),
+    ("$ref", 1, MemberType::Text),
+    ("format", 2, MemberType::Text),
+    ("title", 3, MemberType::Text),
+    ("description", 4, MemberType::Text),
+    ("default", 5, MemberType::Any),
+    ("multipleOf", 6, MemberType::Number),
+    ("maximum", 7, MemberType::Number),
+    ("exclusiveMaximum", 8, MemberType::Flag),
+    ("minimum", 9, MemberType::Number),
+    ("exclusiveMinimum", 10, MemberType::Flag),
+    ("maxLength", 11, MemberType::Whole),
+    ("minLength", 12, MemberType::Whole),
+    ("pattern", 13, MemberType::Text),
+    ("maxItems", 14, MemberType::Whole),
+    ("minItems", 15, MemberType::Whole),
+    ("uniqueItems", 16, MemberType::Flag),
+    ("maxProperties", 17, MemberType::Whole),
+    ("minProperties", 18, MemberType::Whole),
+    ("required", 19, MemberType::Texts),
+    ("enum", 20, MemberType::Anys),
+    ("additionalProperties", 21, MemberType::One(additional)),
+    ("type", 22, MemberType::One(texts)),
+    ("items", 23, MemberType::One(|writer, value| writer.nested(1, |writer| schema(writer, value)))),
+    ("allOf", 24, MemberType::Many(schema)),
+    ("properties", 25, MemberType::One(schemas)),
+    ("discriminator", 26, MemberType::Text),
+    ("readOnly", 27, MemberType::Flag),
+    ("example", 30, MemberType::Any),
 ];
 
-const API_KEY: &[Member] =
-    &[("type", 1, Of::Text), ("name", 2, Of::Text), ("in", 3, Of::Text), ("description", 4, Of::Text)];
+const API_KEY: &[Member] = &[
+    ("type", 1, MemberType::Text),
+    ("name", 2, MemberType::Text),
+    ("in", 3, MemberType::Text),
+    ("description", 4, MemberType::Text),
+];
 
 fn path_item(writer: &mut Writer, value: &Value) {
     members(writer, value, PATH_ITEM, 10);

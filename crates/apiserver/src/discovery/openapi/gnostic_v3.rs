@@ -5,7 +5,7 @@
 use stead_api::protobuf::Writer;
 use stead_json::Value;
 
-use super::message::{Member, Of, members, named};
+use super::message::{Member, MemberType, members, named};
 
 /// The document.
 pub(super) fn encode(document: &Value) -> Vec<u8> {
@@ -15,97 +15,113 @@ pub(super) fn encode(document: &Value) -> Vec<u8> {
 }
 
 const DOCUMENT: &[Member] = &[
-    ("openapi", 1, Of::Text),
-    ("info", 2, Of::One(|writer, value| members(writer, value, INFO, 7))),
-    ("paths", 4, Of::One(|writer, value| named(writer, 1, value, |writer, one| members(writer, one, PATH_ITEM, 14)))),
-    ("components", 5, Of::One(|writer, value| members(writer, value, COMPONENTS, 10))),
+    ("openapi", 1, MemberType::Text),
+    ("info", 2, MemberType::One(|writer, value| members(writer, value, INFO, 7))),
+    (
+        "paths",
+        4,
+        MemberType::One(|writer, value| named(writer, 1, value, |writer, one| members(writer, one, PATH_ITEM, 14))),
+    ),
+    ("components", 5, MemberType::One(|writer, value| members(writer, value, COMPONENTS, 10))),
 ];
 
-const INFO: &[Member] = &[("title", 1, Of::Text), ("description", 2, Of::Text), ("version", 6, Of::Text)];
+const INFO: &[Member] =
+    &[("title", 1, MemberType::Text), ("description", 2, MemberType::Text), ("version", 6, MemberType::Text)];
 
 const COMPONENTS: &[Member] = &[
-    ("schemas", 1, Of::One(|writer, value| named(writer, 1, value, schema))),
-    ("securitySchemes", 7, Of::One(|writer, value| named(writer, 1, value, security))),
+    ("schemas", 1, MemberType::One(|writer, value| named(writer, 1, value, schema))),
+    ("securitySchemes", 7, MemberType::One(|writer, value| named(writer, 1, value, security))),
 ];
 
 const PATH_ITEM: &[Member] = &[
-    ("summary", 2, Of::Text),
-    ("description", 3, Of::Text),
-    ("get", 4, Of::One(operation)),
-    ("put", 5, Of::One(operation)),
-    ("post", 6, Of::One(operation)),
-    ("delete", 7, Of::One(operation)),
-    ("options", 8, Of::One(operation)),
-    ("head", 9, Of::One(operation)),
-    ("patch", 10, Of::One(operation)),
-    ("parameters", 13, Of::Many(parameter)),
+    ("summary", 2, MemberType::Text),
+    ("description", 3, MemberType::Text),
+    ("get", 4, MemberType::One(operation)),
+    ("put", 5, MemberType::One(operation)),
+    ("post", 6, MemberType::One(operation)),
+    ("delete", 7, MemberType::One(operation)),
+    ("options", 8, MemberType::One(operation)),
+    ("head", 9, MemberType::One(operation)),
+    ("patch", 10, MemberType::One(operation)),
+    ("parameters", 13, MemberType::Many(parameter)),
 ];
 
 const OPERATION: &[Member] = &[
-    ("tags", 1, Of::Texts),
-    ("summary", 2, Of::Text),
-    ("description", 3, Of::Text),
-    ("operationId", 5, Of::Text),
-    ("parameters", 6, Of::Many(parameter)),
-    ("requestBody", 7, Of::One(|writer, value| writer.nested(1, |writer| members(writer, value, REQUEST_BODY, 4)))),
-    ("responses", 8, Of::One(responses)),
-    ("deprecated", 10, Of::Flag),
+    ("tags", 1, MemberType::Texts),
+    ("summary", 2, MemberType::Text),
+    ("description", 3, MemberType::Text),
+    ("operationId", 5, MemberType::Text),
+    ("parameters", 6, MemberType::Many(parameter)),
+    (
+        "requestBody",
+        7,
+        MemberType::One(|writer, value| writer.nested(1, |writer| members(writer, value, REQUEST_BODY, 4))),
+    ),
+    ("responses", 8, MemberType::One(responses)),
+    ("deprecated", 10, MemberType::Flag),
 ];
 
 const PARAMETER: &[Member] = &[
-    ("name", 1, Of::Text),
-    ("in", 2, Of::Text),
-    ("description", 3, Of::Text),
-    ("required", 4, Of::Flag),
-    ("schema", 10, Of::One(schema)),
+    ("name", 1, MemberType::Text),
+    ("in", 2, MemberType::Text),
+    ("description", 3, MemberType::Text),
+    ("required", 4, MemberType::Flag),
+    ("schema", 10, MemberType::One(schema)),
 ];
 
-const REQUEST_BODY: &[Member] =
-    &[("description", 1, Of::Text), ("content", 2, Of::One(content)), ("required", 3, Of::Flag)];
+const REQUEST_BODY: &[Member] = &[
+    ("description", 1, MemberType::Text),
+    ("content", 2, MemberType::One(content)),
+    ("required", 3, MemberType::Flag),
+];
 
-const RESPONSE: &[Member] = &[("description", 1, Of::Text), ("content", 3, Of::One(content))];
+const RESPONSE: &[Member] = &[("description", 1, MemberType::Text), ("content", 3, MemberType::One(content))];
 
-const MEDIA_TYPE: &[Member] = &[("schema", 1, Of::One(schema))];
+const MEDIA_TYPE: &[Member] = &[("schema", 1, MemberType::One(schema))];
 
 const SCHEMA: &[Member] = &[
-    ("nullable", 1, Of::Flag),
-    ("readOnly", 3, Of::Flag),
-    ("writeOnly", 4, Of::Flag),
-    ("example", 7, Of::Any),
-    ("deprecated", 8, Of::Flag),
-    ("title", 9, Of::Text),
-    ("multipleOf", 10, Of::Number),
-    ("maximum", 11, Of::Number),
-    ("exclusiveMaximum", 12, Of::Flag),
-    ("minimum", 13, Of::Number),
-    ("exclusiveMinimum", 14, Of::Flag),
-    ("maxLength", 15, Of::Whole),
-    ("minLength", 16, Of::Whole),
-    ("pattern", 17, Of::Text),
-    ("maxItems", 18, Of::Whole),
-    ("minItems", 19, Of::Whole),
-    ("uniqueItems", 20, Of::Flag),
-    ("maxProperties", 21, Of::Whole),
-    ("minProperties", 22, Of::Whole),
-    ("required", 23, Of::Texts),
-    ("enum", 24, Of::Anys),
-    ("type", 25, Of::Text),
-    ("allOf", 26, Of::Many(schema)),
-    ("oneOf", 27, Of::Many(schema)),
-    ("anyOf", 28, Of::Many(schema)),
-    ("not", 29, Of::One(|writer, value| members(writer, value, SCHEMA, 36))),
-    ("items", 30, Of::One(|writer, value| writer.nested(1, |writer| schema(writer, value)))),
-    ("properties", 31, Of::One(|writer, value| named(writer, 1, value, schema))),
-    ("additionalProperties", 32, Of::One(additional)),
-    ("default", 33, Of::One(default)),
-    ("description", 34, Of::Text),
-    ("format", 35, Of::Text),
+    ("nullable", 1, MemberType::Flag),
+    ("readOnly", 3, MemberType::Flag),
+    ("writeOnly", 4, MemberType::Flag),
+    ("example", 7, MemberType::Any),
+    ("deprecated", 8, MemberType::Flag),
+    ("title", 9, MemberType::Text),
+    ("multipleOf", 10, MemberType::Number),
+    ("maximum", 11, MemberType::Number),
+    ("exclusiveMaximum", 12, MemberType::Flag),
+    ("minimum", 13, MemberType::Number),
+    ("exclusiveMinimum", 14, MemberType::Flag),
+    ("maxLength", 15, MemberType::Whole),
+    ("minLength", 16, MemberType::Whole),
+    ("pattern", 17, MemberType::Text),
+    ("maxItems", 18, MemberType::Whole),
+    ("minItems", 19, MemberType::Whole),
+    ("uniqueItems", 20, MemberType::Flag),
+    ("maxProperties", 21, MemberType::Whole),
+    ("minProperties", 22, MemberType::Whole),
+    ("required", 23, MemberType::Texts),
+    ("enum", 24, MemberType::Anys),
+    ("type", 25, MemberType::Text),
+    ("allOf", 26, MemberType::Many(schema)),
+    ("oneOf", 27, MemberType::Many(schema)),
+    ("anyOf", 28, MemberType::Many(schema)),
+    ("not", 29, MemberType::One(|writer, value| members(writer, value, SCHEMA, 36))),
+    ("items", 30, MemberType::One(|writer, value| writer.nested(1, |writer| schema(writer, value)))),
+    ("properties", 31, MemberType::One(|writer, value| named(writer, 1, value, schema))),
+    ("additionalProperties", 32, MemberType::One(additional)),
+    ("default", 33, MemberType::One(default)),
+    ("description", 34, MemberType::Text),
+    ("format", 35, MemberType::Text),
 ];
 
-const REFERENCE: &[Member] = &[("$ref", 1, Of::Text), ("description", 3, Of::Text)];
+const REFERENCE: &[Member] = &[("$ref", 1, MemberType::Text), ("description", 3, MemberType::Text)];
 
-const SECURITY: &[Member] =
-    &[("type", 1, Of::Text), ("description", 2, Of::Text), ("name", 3, Of::Text), ("in", 4, Of::Text)];
+const SECURITY: &[Member] = &[
+    ("type", 1, MemberType::Text),
+    ("description", 2, MemberType::Text),
+    ("name", 3, MemberType::Text),
+    ("in", 4, MemberType::Text),
+];
 
 fn operation(writer: &mut Writer, value: &Value) {
     members(writer, value, OPERATION, 13);

@@ -10,7 +10,7 @@ pub(super) type Fill = fn(&mut Writer, &Value);
 
 /// What a member of an object is.
 #[derive(Clone, Copy)]
-pub(super) enum Of {
+pub(super) enum MemberType {
     Text,
     Flag,
     Whole,
@@ -22,7 +22,7 @@ pub(super) enum Of {
     Many(Fill),
 }
 
-pub(super) type Member = (&'static str, u32, Of);
+pub(super) type Member = (&'static str, u32, MemberType);
 
 /// The members of an object; those that begin with `x-` are all in the field `extension`.
 pub(super) fn members(writer: &mut Writer, value: &Value, table: &[Member], extension: u32) {
@@ -38,21 +38,21 @@ pub(super) fn members(writer: &mut Writer, value: &Value, table: &[Member], exte
     }
 }
 
-fn member(writer: &mut Writer, number: u32, of: Of, value: &Value) {
+fn member(writer: &mut Writer, number: u32, of: MemberType, value: &Value) {
     let list = value.as_array().into_iter().flatten();
     match (of, value) {
-        (Of::Text, Value::String(text)) => writer.slice(number, text.as_bytes()),
-        (Of::Flag, Value::Bool(flag)) => writer.number(number, u64::from(*flag)),
-        (Of::Whole, value) => value.as_i64().into_iter().for_each(|whole| writer.number(number, whole as u64)),
-        (Of::Number, value) => value.as_f64().into_iter().for_each(|given| writer.double(number, given)),
-        (Of::Texts, _) => {
+        (MemberType::Text, Value::String(text)) => writer.slice(number, text.as_bytes()),
+        (MemberType::Flag, Value::Bool(flag)) => writer.number(number, u64::from(*flag)),
+        (MemberType::Whole, value) => value.as_i64().into_iter().for_each(|whole| writer.number(number, whole as u64)),
+        (MemberType::Number, value) => value.as_f64().into_iter().for_each(|given| writer.double(number, given)),
+        (MemberType::Texts, _) => {
             list.filter_map(Value::as_str).for_each(|text| writer.slice(number, text.as_bytes()));
         }
-        (Of::Any, value) => writer.nested(number, |writer| any(writer, value)),
-        (Of::Anys, _) => list.for_each(|one| writer.nested(number, |writer| any(writer, one))),
-        (Of::One(fill), value) => writer.nested(number, |writer| fill(writer, value)),
-        (Of::Many(fill), _) => list.for_each(|one| writer.nested(number, |writer| fill(writer, one))),
-        (Of::Text | Of::Flag, _) => {}
+        (MemberType::Any, value) => writer.nested(number, |writer| any(writer, value)),
+        (MemberType::Anys, _) => list.for_each(|one| writer.nested(number, |writer| any(writer, one))),
+        (MemberType::One(fill), value) => writer.nested(number, |writer| fill(writer, value)),
+        (MemberType::Many(fill), _) => list.for_each(|one| writer.nested(number, |writer| fill(writer, one))),
+        (MemberType::Text | MemberType::Flag, _) => {}
     }
 }
 
@@ -74,7 +74,7 @@ pub(super) fn any(writer: &mut Writer, value: &Value) {
 pub(super) fn texts(writer: &mut Writer, value: &Value) {
     match value {
         Value::String(text) => writer.slice(1, text.as_bytes()),
-        value => member(writer, 1, Of::Texts, value),
+        value => member(writer, 1, MemberType::Texts, value),
     }
 }
 

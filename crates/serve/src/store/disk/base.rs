@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use bytes::Bytes;
 use stead_api::{Key, Revision};
 
-use super::format::{HEADER_BYTES, Sort, Writer};
+use super::format::{FileType, HEADER_BYTES, Writer};
 use super::log::put;
 use super::name::Unfinished;
 use crate::store::encryption::Encryption;
@@ -26,7 +26,7 @@ pub fn write<'a>(
     objects: impl Iterator<Item = (&'a Key, Bytes)>,
     encryption: Option<&Encryption>,
 ) -> Result<u64> {
-    let mut unfinished = Unfinished::create(dir, Sort::Base, revision)?;
+    let mut unfinished = Unfinished::create(dir, FileType::Base, revision)?;
     let salt = unfinished.header.salt;
     let mut objects = objects.peekable();
     let mut buffer = Vec::new();

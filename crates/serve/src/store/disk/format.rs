@@ -22,18 +22,18 @@ pub const OTHER_VERSION: &str = "is of another version of Stead";
 
 /// The type of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sort {
+pub enum FileType {
     /// A sequence of batches.
     Log,
     /// All objects at one revision.
     Base,
 }
 
-impl Sort {
+impl FileType {
     fn magic(self) -> &'static [u8; 8] {
         match self {
-            Sort::Log => b"steadlog",
-            Sort::Base => b"steadbas",
+            FileType::Log => b"steadlog",
+            FileType::Base => b"steadbas",
         }
     }
 }
@@ -48,7 +48,7 @@ pub struct Header {
 }
 
 impl Header {
-    pub fn bytes(&self, sort: Sort) -> [u8; HEADER_BYTES] {
+    pub fn bytes(&self, sort: FileType) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         bytes[..8].copy_from_slice(sort.magic());
         bytes[8..12].copy_from_slice(&VERSION.to_le_bytes());
@@ -60,7 +60,7 @@ impl Header {
     }
 
     /// Parses a header. The error says what is wrong with it.
-    pub fn read(sort: Sort, bytes: &[u8; HEADER_BYTES]) -> Result<Header, &'static str> {
+    pub fn read(sort: FileType, bytes: &[u8; HEADER_BYTES]) -> Result<Header, &'static str> {
         if bytes[..8] != sort.magic()[..] {
             return Err("is no such file");
         }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use stead_api::{Key, Revision};
 use stead_store::durable::key_bytes;
 
-use super::format::{HEADER_BYTES, Sort, Writer};
+use super::format::{FileType, HEADER_BYTES, Writer};
 use super::name::Unfinished;
 use crate::store::encryption::Encryption;
 
@@ -42,7 +42,7 @@ pub struct Log {
 impl Log {
     /// Creates a log for the writes after a revision.
     pub fn create(dir: &Path, revision: Revision) -> Result<Log> {
-        let unfinished = Unfinished::create(dir, Sort::Log, revision)?;
+        let unfinished = Unfinished::create(dir, FileType::Log, revision)?;
         let salt = unfinished.header.salt;
         let (file, path) = unfinished.finish()?;
         let tail = Tail { path, salt, start: revision, revision, length: HEADER_BYTES as u64 };

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use stead_api::Revision;
 
-use super::format::{Header, Sort};
+use super::format::{FileType, Header};
 
 const UNFINISHED: &str = ".new";
 
@@ -22,18 +22,18 @@ pub struct Files {
     pub logs: Vec<Revision>,
 }
 
-pub fn path(dir: &Path, sort: Sort, revision: Revision) -> PathBuf {
+pub fn path(dir: &Path, sort: FileType, revision: Revision) -> PathBuf {
     dir.join(format!("{}-{revision:020}", word(sort)))
 }
 
-fn word(sort: Sort) -> &'static str {
+fn word(sort: FileType) -> &'static str {
     match sort {
-        Sort::Log => "log",
-        Sort::Base => "base",
+        FileType::Log => "log",
+        FileType::Base => "base",
     }
 }
 
-fn revision_of(sort: Sort, name: &str) -> Option<Revision> {
+fn revision_of(sort: FileType, name: &str) -> Option<Revision> {
     name.strip_prefix(word(sort))?.strip_prefix('-')?.parse().ok()
 }
 
@@ -43,8 +43,8 @@ pub fn list(dir: &Path) -> Result<Files> {
     for entry in fs::read_dir(dir).with_context(|| format!("read {}", dir.display()))? {
         let name = entry?.file_name();
         let name = name.to_string_lossy();
-        files.logs.extend(revision_of(Sort::Log, &name));
-        files.bases.extend(revision_of(Sort::Base, &name));
+        files.logs.extend(revision_of(FileType::Log, &name));
+        files.bases.extend(revision_of(FileType::Base, &name));
     }
     files.bases.sort_unstable();
     files.logs.sort_unstable();
@@ -65,7 +65,7 @@ pub fn forget_unfinished(dir: &Path) -> Result<()> {
 /// Deletes the files that a base at this revision replaces.
 pub fn forget_before(dir: &Path, revision: Revision) -> Result<()> {
     let files = list(dir)?;
-    for (sort, revisions) in [(Sort::Base, files.bases), (Sort::Log, files.logs)] {
+    for (sort, revisions) in [(FileType::Base, files.bases), (FileType::Log, files.logs)] {
         for old in revisions.into_iter().filter(|old| *old < revision) {
             let path = path(dir, sort, old);
             fs::remove_file(&path).with_context(|| format!("remove {}", path.display()))?;
@@ -92,7 +92,7 @@ impl Drop for RequestMemory {
 }
 
 impl Unfinished {
-    pub fn create(dir: &Path, sort: Sort, revision: Revision) -> Result<Unfinished> {
+    pub fn create(dir: &Path, sort: FileType, revision: Revision) -> Result<Unfinished> {
         let name = path(dir, sort, revision);
         let path = RequestMemory(name.with_file_name(format!("{}-{revision:020}{UNFINISHED}", word(sort))));
         let mut options = OpenOptions::new();

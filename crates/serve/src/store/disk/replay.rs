@@ -17,7 +17,7 @@ use bytes::Bytes;
 use stead_api::Revision;
 use stead_store::durable::key_of_bytes;
 
-use super::format::{FRAME_BYTES, Frame, HEADER_BYTES, Header, Put, Sort, records};
+use super::format::{FRAME_BYTES, FileType, Frame, HEADER_BYTES, Header, Put, records};
 use super::log::Tail;
 use super::name::{self, Files};
 
@@ -48,8 +48,8 @@ pub type Seen<'a> = &'a (dyn Fn(&[u8], &[u8]) + Sync);
 /// What is missing or damaged, with the key where it can be told.
 pub fn replay(dir: &Path, files: &Files, seen: Seen<'_>) -> Result<Replayed> {
     let values = &Values { by_key: Mutex::default(), read_bytes: AtomicU64::new(0), seen };
-    let base = files.bases.last().map(|base| name::path(dir, Sort::Base, *base));
-    let reader = base.as_ref().map(|path| Reader::open(path, Sort::Base)).transpose()?;
+    let base = files.bases.last().map(|base| name::path(dir, FileType::Base, *base));
+    let reader = base.as_ref().map(|path| Reader::open(path, FileType::Base)).transpose()?;
     let revision = reader.as_ref().map_or(0, |reader| reader.header.revision);
     let mut replayed = Replayed { revision, ..Replayed::default() };
     std::thread::scope(|scope| {
@@ -74,7 +74,7 @@ fn read_base(path: &Path, mut reader: Reader, values: &Values) -> Result<u64> {
         if frame.records == 0 && reader.left == 0 {
             return Ok(reader.at);
         }
-        values.fold(Sort::Base, &reader, &frame).map_err(|damage| damage.error(path))?;
+        values.fold(FileType::Base, &reader, &frame).map_err(|damage| damage.error(path))?;
         count += u64::from(frame.records);
     }
 }
@@ -84,10 +84,10 @@ impl Replayed {
         let start = self.revision;
         let logs: Vec<Revision> = files.logs.iter().copied().filter(|log| *log >= start).collect();
         if logs.first() != Some(&start) && (!logs.is_empty() || !files.bases.is_empty()) {
-            bail!("{} is missing", name::path(dir, Sort::Log, start).display());
+            bail!("{} is missing", name::path(dir, FileType::Log, start).display());
         }
         for (nth, log) in logs.iter().enumerate() {
-            let path = name::path(dir, Sort::Log, *log);
+            let path = name::path(dir, FileType::Log, *log);
             if *log != self.revision {
                 bail!("between revisions {} and {log} a log is missing before {}", self.revision, path.display());
             }
@@ -98,7 +98,7 @@ impl Replayed {
     }
 
     fn read_log(&mut self, path: PathBuf, is_last: bool, values: &Values) -> Result<()> {
-        let mut reader = Reader::open(&path, Sort::Log)?;
+        let mut reader = Reader::open(&path, FileType::Log)?;
         let (salt, start) = (reader.header.salt, reader.header.revision);
         if start != self.revision {
             bail!("{} is damaged: it begins at revision {start}", path.display());
@@ -115,7 +115,7 @@ impl Replayed {
                         self.revision
                     )
                 }
-                Ok(frame) => values.fold(Sort::Log, &reader, &frame).map(|()| frame),
+                Ok(frame) => values.fold(FileType::Log, &reader, &frame).map(|()| frame),
                 Err(damage) => Err(damage),
             };
             match whole {
@@ -141,7 +141,7 @@ struct Values<'a> {
 
 impl Values<'_> {
     /// Adds the records of a frame. Those of a log replace others, and those of the base never do.
-    fn fold(&self, sort: Sort, reader: &Reader, frame: &Frame) -> Result<(), Damage> {
+    fn fold(&self, sort: FileType, reader: &Reader, frame: &Frame) -> Result<(), Damage> {
         let puts = records(reader.header.salt, frame, &reader.bytes).map_err(|key| Damage { key })?;
         stead_host::adapt_page_size(self.read_bytes.fetch_add(frame.bytes, Ordering::Relaxed));
         // Copying takes most of the time, and needs no lock.
@@ -152,8 +152,8 @@ impl Values<'_> {
         let mut by_key = self.by_key.lock().unwrap_or_else(PoisonError::into_inner);
         for (key, value) in copies {
             match sort {
-                Sort::Log => drop(by_key.insert(key, value)),
-                Sort::Base => _ = by_key.entry(key).or_insert(value),
+                FileType::Log => drop(by_key.insert(key, value)),
+                FileType::Base => _ = by_key.entry(key).or_insert(value),
             }
         }
         Ok(())
@@ -189,7 +189,7 @@ struct Reader {
 }
 
 impl Reader {
-    fn open(path: &Path, sort: Sort) -> Result<Reader> {
+    fn open(path: &Path, sort: FileType) -> Result<Reader> {
         let file = File::open(path).with_context(|| format!("open {}", path.display()))?;
         let length = file.metadata()?.len();
         let mut file = BufReader::with_capacity(READ_BYTES, file);

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use stead_api::Revision;
 use stead_store::durable::key_of_bytes;
 
-use super::format::{FRAME_BYTES, Frame, HEADER_BYTES, Header, OTHER_VERSION, Sort, Unchecked, recover_salt};
+use super::format::{FRAME_BYTES, FileType, Frame, HEADER_BYTES, Header, OTHER_VERSION, Unchecked, recover_salt};
 use super::log::Log;
 use super::witness::Witness;
 use super::{Restored, base, name, open_values, replay};
@@ -42,16 +42,16 @@ pub(crate) fn read(dir: &Path, encryption: Option<&Encryption>) -> Result<Option
     let mut scan = Scan::default();
     let base = files.bases.last().copied();
     if let Some(base) = base {
-        if !scan.file(dir, Sort::Base, base)? {
+        if !scan.file(dir, FileType::Base, base)? {
             scan.losses.push("the end of the base file is lost, with an unknown number of objects".into());
         }
         scan.position = base;
     }
     for log in files.logs.into_iter().filter(|log| Some(*log) >= base) {
-        scan.skip_to(Sort::Log, log);
-        scan.file(dir, Sort::Log, log)?;
+        scan.skip_to(FileType::Log, log);
+        scan.file(dir, FileType::Log, log)?;
     }
-    scan.skip_to(Sort::Log, witnessed);
+    scan.skip_to(FileType::Log, witnessed);
     for key in &scan.damaged {
         let fate = if scan.values.contains_key(key) { "goes back to an earlier version" } else { "is lost" };
         scan.losses.extend(key_of_bytes(key).ok().map(|key| format!("{} {fate}", key.to_string().escape_debug())));
@@ -87,7 +87,7 @@ struct Scan {
 
 impl Scan {
     /// Returns whether the last frame was a closing one.
-    fn file(&mut self, dir: &Path, sort: Sort, revision: Revision) -> Result<bool> {
+    fn file(&mut self, dir: &Path, sort: FileType, revision: Revision) -> Result<bool> {
         let path = name::path(dir, sort, revision);
         let bytes = std::fs::read(&path).with_context(|| format!("read {}", path.display()))?;
         let Some((header, mut rest)) = bytes.split_first_chunk::<HEADER_BYTES>() else { return Ok(false) };
@@ -110,7 +110,7 @@ impl Scan {
                 && let Some(skipped) = skipped.get(FRAME_BYTES..)
             {
                 // If only one frame has lost its header, its neighbours tell what the sums of its records cover.
-                let revision = if sort == Sort::Log { frame.after } else { revision };
+                let revision = if sort == FileType::Log { frame.after } else { revision };
                 let headless = Frame { revision, after: self.position, records: HEADLESS_RECORDS_MAX, bytes: 0 };
                 if self.records(salt, &headless, skipped).1 {
                     self.position = frame.after;
@@ -123,17 +123,17 @@ impl Scan {
                     frame.revision
                 ));
             }
-            self.position = if sort == Sort::Log { frame.revision } else { frame.after + u64::from(frame.records) };
+            self.position = if sort == FileType::Log { frame.revision } else { frame.after + u64::from(frame.records) };
         }
         Ok(is_closed)
     }
 
     /// Reports the gap before a position, if there is one.
-    fn skip_to(&mut self, sort: Sort, position: u64) {
+    fn skip_to(&mut self, sort: FileType, position: u64) {
         if position > self.position {
             self.losses.push(match sort {
-                Sort::Log => format!("writes of revisions {} to {position} are lost", self.position + 1),
-                Sort::Base => format!("up to {} objects of the base file are lost", position - self.position),
+                FileType::Log => format!("writes of revisions {} to {position} are lost", self.position + 1),
+                FileType::Base => format!("up to {} objects of the base file are lost", position - self.position),
             });
             self.position = position;
         }

@@ -41,7 +41,7 @@ pub(crate) fn is_wanted<'a>(conditions: &'a [(String, Program)], vars: &Vars<'a>
 }
 
 /// The variables that are the same for every expression about one request.
-pub(crate) struct Scene<'a> {
+pub(crate) struct RequestVariables<'a> {
     snapshot: &'a Snapshot,
     attributes: &'a Attributes<'a>,
     pub new: Value,
@@ -50,9 +50,9 @@ pub(crate) struct Scene<'a> {
     namespace: Value,
 }
 
-impl<'a> Scene<'a> {
+impl<'a> RequestVariables<'a> {
     /// Objects are converted to the version that was matched.
-    pub(crate) fn of(place: ReadContext<'a>, attributes: &'a Attributes<'a>, matched: &Kind) -> Scene<'a> {
+    pub(crate) fn of(place: ReadContext<'a>, attributes: &'a Attributes<'a>, matched: &Kind) -> RequestVariables<'a> {
         let snapshot = place.snapshot;
         let shown = |value: &Value| {
             let mut value = value.clone();
@@ -66,7 +66,7 @@ impl<'a> Scene<'a> {
             value
         };
         let namespace = snapshot.find("namespaces", "", attributes.namespace).filter(|_| attributes.kind.namespaced);
-        Scene {
+        RequestVariables {
             snapshot,
             attributes,
             new: shown(&attributes.new),

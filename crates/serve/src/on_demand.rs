@@ -35,7 +35,7 @@ pub struct Kinds {
     pub more: &'static [KindName],
 }
 
-struct Keeper {
+struct OnDemand {
     server: Weak<Server>,
     name: &'static str,
     make: Box<dyn Fn() -> Box<dyn Service> + Send + Sync>,
@@ -50,9 +50,9 @@ pub fn start(
     kinds: &'static Kinds,
     make: impl Fn() -> Box<dyn Service> + Send + Sync + 'static,
 ) {
-    let keeper =
-        Arc::new(Keeper { server: Arc::downgrade(server), name, make: Box::new(make), news: Mutex::new(None) });
-    let told = Arc::clone(&keeper);
+    let on_demand =
+        Arc::new(OnDemand { server: Arc::downgrade(server), name, make: Box::new(make), news: Mutex::new(None) });
+    let told = Arc::clone(&on_demand);
     server.plane.listen(Box::new(move |head, keys| {
         let decides = keys.iter().any(|key| key.kind == kinds.served || key.kind == kinds.class);
         if decides || keys.iter().any(|key| kinds.more.contains(&key.kind)) {
@@ -60,13 +60,13 @@ pub fn start(
         }
     }));
     if server.plane.head().store.snapshot.count(kinds.served) > 0 {
-        keeper.tell(true);
+        on_demand.tell(true);
     }
 }
 
-impl Keeper {
+impl OnDemand {
     /// Something has changed. `may_begin`: there are objects that may have to be served.
-    fn tell(self: &Arc<Keeper>, may_begin: bool) {
+    fn tell(self: &Arc<OnDemand>, may_begin: bool) {
         let mut news = self.news.lock().unwrap_or_else(|e| e.into_inner());
         if let Some(sender) = &*news {
             // One that waits already is enough.
@@ -77,9 +77,9 @@ impl Keeper {
             return;
         }
         let (sender, inbox) = sync_channel(1);
-        let keeper = Arc::clone(self);
+        let on_demand = Arc::clone(self);
         let thread = std::thread::Builder::new().name(self.name.into());
-        match thread.spawn(move || keeper.keep(&inbox)) {
+        match thread.spawn(move || on_demand.keep(&inbox)) {
             Ok(_) => *news = Some(sender),
             Err(error) => tracing::error!("thread {} could not be started: {error}", self.name),
         }

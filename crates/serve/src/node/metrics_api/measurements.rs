@@ -12,9 +12,9 @@ use crate::node::kubelet_api::PodUsage;
 
 /// The last two looks at what is used.
 #[derive(Default)]
-pub struct Meter(pub Mutex<VecDeque<Arc<Look>>>);
+pub struct Meter(pub Mutex<VecDeque<Arc<Measurement>>>);
 
-pub struct Look {
+pub struct Measurement {
     pub at: Instant,
     pub time: Timestamp,
     pub nodes: Vec<(String, Usage)>,

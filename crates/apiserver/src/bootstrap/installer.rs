@@ -13,12 +13,12 @@ use crate::{Context, Reply};
 pub(super) const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 pub(super) const RBAC: &str = "rbac.authorization.k8s.io";
 
-pub(super) struct Maker<'a, 'b> {
+pub(super) struct Installer<'a, 'b> {
     pub user: Arc<User>,
     pub ctx: &'a mut Context<'b>,
 }
 
-impl Maker<'_, '_> {
+impl Installer<'_, '_> {
     pub(super) fn ask(
         &mut self,
         verb: Verb,

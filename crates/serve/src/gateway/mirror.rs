@@ -29,7 +29,7 @@ pub fn send(
     has_body: bool,
 ) {
     let mut taps = Taps::default();
-    for copy in goal.copies.iter().filter(|copy| copy.target.is_none_or(|target| target == place)) {
+    for copy in goal.mirrors.iter().filter(|copy| copy.target.is_none_or(|target| target == place)) {
         let (share, all) = copy.share;
         if worker.random() % u64::from(all) >= u64::from(share) {
             continue;

@@ -1,4 +1,4 @@
-//! What the audit log is told of decisions.
+//! The audit annotations of authorization and admission.
 
 use base64::Engine;
 use stead_api::AuditDetail;

@@ -26,22 +26,22 @@ use crate::task;
 
 const RESUMED_AT_ONCE: usize = 64;
 
-type Resume = Box<dyn FnOnce(&Rc<Parking>, TcpStream)>;
+type Resume = Box<dyn FnOnce(&Rc<IdleConnections>, TcpStream)>;
 
-pub struct Parking {
+pub struct IdleConnections {
     epoll: AsyncFd<OwnedFd>,
     /// By the number of the socket.
-    parked: RefCell<BTreeMap<u64, Parked>>,
+    parked: RefCell<BTreeMap<u64, IdleConnection>>,
 }
 
-struct Parked {
+struct IdleConnection {
     socket: std::net::TcpStream,
     /// When it is closed.
     deadline: Instant,
     resume: Resume,
 }
 
-impl Parking {
+impl IdleConnections {
     /// Watches parked connections for as long as this thread's runtime lives.
     ///
     /// # Errors
@@ -50,11 +50,11 @@ impl Parking {
         deprecated,
         reason = "its successor is unsafe; an owned descriptor stays what it is, so this one is sound"
     )]
-    pub fn start() -> io::Result<Rc<Parking>> {
+    pub fn start() -> io::Result<Rc<IdleConnections>> {
         let epoll = AsyncFd::new(epoll::create(epoll::CreateFlags::CLOEXEC)?)?;
-        let parking = Rc::new(Parking { epoll, parked: RefCell::default() });
-        task::spawn_local(Rc::clone(&parking).watch());
-        Ok(parking)
+        let idle_connections = Rc::new(IdleConnections { epoll, parked: RefCell::default() });
+        task::spawn_local(Rc::clone(&idle_connections).watch());
+        Ok(idle_connections)
     }
 
     /// Answers each request of a connection without TLS, and parks it whenever it is idle.
@@ -63,13 +63,17 @@ impl Parking {
         stream: TcpStream,
         answer: impl Fn(Request<Incoming>) -> F + Clone + 'static,
     ) {
-        let parking = Rc::clone(self);
+        let idle_connections = Rc::clone(self);
         task::spawn_local(async move {
             if let Some(Idle { stream: Socket(stream), deadline }) =
                 serve_until_idle(Socket(stream), answer.clone()).await
             {
                 // If this fails, the connection is closed, which clients expect of an idle one.
-                let _ = parking.park(stream, deadline, Box::new(|parking, stream| parking.serve(stream, answer)));
+                let _ = idle_connections.park(
+                    stream,
+                    deadline,
+                    Box::new(|idle_connections, stream| idle_connections.serve(stream, answer)),
+                );
             }
         });
     }
@@ -79,7 +83,7 @@ impl Parking {
         let number = socket.as_raw_fd() as u64;
         let flags = epoll::EventFlags::IN | epoll::EventFlags::ONESHOT;
         epoll::add(self.epoll.get_ref(), &socket, epoll::EventData::new_u64(number), flags)?;
-        self.parked.borrow_mut().insert(number, Parked { socket, deadline, resume });
+        self.parked.borrow_mut().insert(number, IdleConnection { socket, deadline, resume });
         Ok(())
     }
 
@@ -100,7 +104,7 @@ impl Parking {
             return true;
         };
         for event in &*events {
-            let Some(Parked { socket, resume, .. }) = self.parked.borrow_mut().remove(&event.data.u64()) else {
+            let Some(IdleConnection { socket, resume, .. }) = self.parked.borrow_mut().remove(&event.data.u64()) else {
                 continue;
             };
             let _ = epoll::delete(self.epoll.get_ref(), &socket);
@@ -122,10 +126,10 @@ mod tests {
     use super::*;
 
     /// Waits until this many connections are parked.
-    async fn until_parked(parking: &Parking, count: usize) {
+    async fn until_parked(idle_connections: &IdleConnections, count: usize) {
         let deadline = Instant::now() + Duration::from_secs(60);
-        while parking.parked.borrow().len() != count {
-            assert!(Instant::now() < deadline, "{} are parked", parking.parked.borrow().len());
+        while idle_connections.parked.borrow().len() != count {
+            assert!(Instant::now() < deadline, "{} are parked", idle_connections.parked.borrow().len());
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
@@ -133,12 +137,13 @@ mod tests {
     #[test]
     fn a_parked_connection_answers_again_and_ends_with_its_client_or_its_time() {
         super::super::worker::new_runtime().unwrap().block_on(async {
-            let (parking, listener) = (Parking::start().unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+            let (idle_connections, listener) =
+                (IdleConnections::start().unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
             let answer = |_| async { Ok(Response::new(Answer::text("hello"))) };
             let mut clients = Vec::new();
             for _ in 0..2 * RESUMED_AT_ONCE + 1 {
                 clients.push(TcpStream::connect(listener.local_addr().unwrap()).await.unwrap());
-                parking.serve(listener.accept().await.unwrap().0, answer);
+                idle_connections.serve(listener.accept().await.unwrap().0, answer);
             }
             for _ in 0..2 {
                 for client in &mut clients {
@@ -150,10 +155,10 @@ mod tests {
                         assert_ne!(client.read_buf(&mut response).await.unwrap(), 0);
                     }
                 }
-                until_parked(&parking, clients.len()).await;
+                until_parked(&idle_connections, clients.len()).await;
             }
             clients.truncate(1);
-            until_parked(&parking, 1).await;
+            until_parked(&idle_connections, 1).await;
             tokio::time::pause();
             assert_eq!(clients[0].read(&mut [0]).await.unwrap(), 0);
         });

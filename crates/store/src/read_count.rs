@@ -6,11 +6,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// Only the writer's own snapshot counts. A clone does not, so that readers on many threads share no counter.
 #[derive(Default)]
-pub struct Looked(Option<AtomicU64>);
+pub struct ReadCount(Option<AtomicU64>);
 
-impl Looked {
-    pub fn counting() -> Looked {
-        Looked(Some(AtomicU64::new(0)))
+impl ReadCount {
+    pub fn counting() -> ReadCount {
+        ReadCount(Some(AtomicU64::new(0)))
     }
 
     pub fn count(&self) -> u64 {
@@ -23,9 +23,9 @@ impl Looked {
     }
 }
 
-impl Clone for Looked {
-    fn clone(&self) -> Looked {
-        Looked(None)
+impl Clone for ReadCount {
+    fn clone(&self) -> ReadCount {
+        ReadCount(None)
     }
 }
 

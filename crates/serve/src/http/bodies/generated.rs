@@ -16,7 +16,7 @@ pub const PIECE_TIME_MAX: Duration = Duration::from_secs(60);
 
 pub type Pieces = Box<dyn Iterator<Item = Bytes> + Send>;
 
-pub struct Made {
+pub struct Generated {
     slot: Arc<Mutex<Slot>>,
     watcher: AbortHandle,
 }
@@ -33,16 +33,16 @@ struct Slot {
 #[error("the client did not read on for {} s", PIECE_TIME_MAX.as_secs())]
 pub struct Stalled;
 
-impl Made {
+impl Generated {
     /// Must be called within the tokio runtime.
-    pub fn new(pieces: Pieces) -> Made {
-        Made::within(pieces, PIECE_TIME_MAX)
+    pub fn new(pieces: Pieces) -> Generated {
+        Generated::within(pieces, PIECE_TIME_MAX)
     }
 
-    fn within(pieces: Pieces, time: Duration) -> Made {
+    fn within(pieces: Pieces, time: Duration) -> Generated {
         let slot = Arc::new(Mutex::new(Slot { pieces: Some(pieces), is_read: true }));
         let watcher = task::spawn(let_go(Arc::downgrade(&slot), time)).abort_handle();
-        Made { slot, watcher }
+        Generated { slot, watcher }
     }
 
     /// The next piece, if there is one left.
@@ -53,7 +53,7 @@ impl Made {
     }
 }
 
-impl Drop for Made {
+impl Drop for Generated {
     fn drop(&mut self) {
         self.watcher.abort();
     }
@@ -87,14 +87,14 @@ mod tests {
 
     #[tokio::test]
     async fn who_reads_on_gets_everything() {
-        let made = Made::new(pieces(&Arc::new(())));
+        let made = Generated::new(pieces(&Arc::new(())));
         assert_eq!((0..9).map_while(|_| made.next().unwrap()).count(), 4);
     }
 
     #[tokio::test]
     async fn nothing_is_held_for_who_does_not_read_on() {
         let held = Arc::new(());
-        let made = Made::within(pieces(&held), Duration::from_millis(1));
+        let made = Generated::within(pieces(&held), Duration::from_millis(1));
         assert!(made.next().unwrap().is_some());
         while Arc::strong_count(&held) > 1 {
             tokio::time::sleep(Duration::from_millis(1)).await;
