@@ -1,24 +1,25 @@
 //! Keeps `kubectl delete` from waiting for the replacement of the object that it has deleted.
 //!
 //! kubectl gets the object and compares its uid. Then it starts an informer on the name, and waits until that shows no object or a
-//! deletion. Older releases do not compare the uid again, so they wait forever if the object is replaced between the two reads. A
-//! StatefulSet's pod is often replaced that fast. So the informer's first read shows only an object that is being deleted.
+//! deletion. Older releases do not compare the uid again, and they look at the informer's cache only after a tenth of a second.
+//! So they wait forever if a replacement gets into that cache, by its list or by its watch, and a StatefulSet's pod is often replaced
+//! that fast. Therefore the informer is shown only an object that is being deleted.
 //!
 //! Upstream: `IsDeleted` in kubectl's pkg/cmd/wait/delete.go.
 
 use stead_api::{Request, Verb};
 
-/// Restricts the request to terminating objects if it is the first read of that informer. `command` is kubectl's header.
+/// Restricts the request to terminating objects if it is one of that informer. `command` is kubectl's header.
 pub fn hide_replacement(command: &str, request: &mut Request) {
     let options = &mut request.options;
     // The lists with which kubectl finds what to delete have no resourceVersion.
-    let starts_informer = match request.verb {
-        Verb::List => options.resource_version == "0",
-        Verb::Watch => options.send_initial_events == Some(true),
+    let is_of_informer = match request.verb {
+        Verb::List => !options.resource_version.is_empty(),
+        Verb::Watch => true,
         _ => false,
     };
     options.terminating_only =
-        command == "kubectl delete" && starts_informer && options.field_selector.starts_with("metadata.name=");
+        command == "kubectl delete" && is_of_informer && options.field_selector.starts_with("metadata.name=");
 }
 
 #[cfg(test)]
@@ -54,8 +55,9 @@ mod tests {
         assert!(shows(&mut server, "kubectl delete", LIST) && shows(&mut server, "kubectl delete", WATCH));
 
         server.done(&format!("PATCH:merge {MAPS}/a"), json!({"metadata": {"finalizers": null}}));
+        let changes = format!("watch=1&resourceVersion={}", server.head().store.snapshot.revision());
         server.make(MAPS, json!({"metadata": {"name": "a"}}));
-        for query in [LIST, WATCH] {
+        for query in [LIST, WATCH, &changes] {
             assert!(!shows(&mut server, "kubectl delete", query), "{query}");
             assert!(shows(&mut server, "kubectl wait", query) && shows(&mut server, "", query), "{query}");
         }

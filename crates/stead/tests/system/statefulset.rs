@@ -37,21 +37,26 @@ fn the_api_of_stateful_sets() {
     cluster.tells(PARTS);
 }
 
+#[test]
+fn kubectl_delete_ends_when_the_pod_is_replaced() {
+    // On these nodes a pod is replaced while kubectl starts to wait for its end. If that wait saw the replacement, one in ten would hang.
+    let cluster = Cluster::new("delete-wait");
+    cluster.start("--nodes 0 --fake-nodes 2").says("stead is up: ");
+    cluster.apply(SET);
+    rolled_out(&cluster);
+    for _ in 0..40 {
+        cluster.kubectl("delete pod web-1 --ignore-not-found --timeout=30s").ok();
+    }
+}
+
 fn rolled_out(cluster: &Cluster) {
     cluster.kubectl("rollout status statefulset/web --timeout=60s").ok();
 }
 
-/// Deletes a pod and waits for the next one of its name. kubectl's own waiting asks for the pod and then for a list: a pod that
-/// comes back between the two, as on a node that has nothing to stop, is to it the old one, and it waits for ever.
+/// Deletes a pod and waits for the next one of its name.
 fn replace(cluster: &Cluster, pod: &str) {
-    let old = cluster.value(&format!("pod {pod}"), "{.metadata.uid}");
-    cluster.kubectl(&format!("delete pod {pod} --wait=false")).ok();
-    let uid = format!("kubectl get pod {pod} --ignore-not-found -o jsonpath='{{.metadata.uid}}'");
-    cluster
-        .sh(&format!(
-            "for i in $(seq 600); do new=$({uid}); [ -n \"$new\" ] && [ \"$new\" != {old} ] && exit 0; done; exit 1"
-        ))
-        .ok();
+    cluster.kubectl(&format!("delete pod {pod} --timeout=60s")).ok();
+    cluster.eventually(&format!("kubectl get pod {pod}"));
 }
 
 fn set(cluster: &Cluster, path: &str) -> String {
