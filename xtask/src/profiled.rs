@@ -68,7 +68,7 @@ fn train(programs: &Path, data_dir: &Path) -> Result<()> {
     // The second start reads a store.
     with_server(&stead, data_dir, &|| measure("--pods 300 --workload Deployment scale"))?;
     run(Command::new(&bench).args(["scheduler", "--percent", "10"]).stdout(Stdio::null()))?;
-    Ok(fs::remove_dir_all(data_dir)?)
+    run(Command::new(&stead).arg("delete").arg("--data-dir").arg(data_dir).stdout(Stdio::null()))
 }
 
 /// Returns after the server has exited, which is when it writes its counts.
