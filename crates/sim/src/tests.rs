@@ -12,6 +12,7 @@ use stead_store::{Event, Record, Snapshot};
 
 use crate::checks::{self, Check, Violation, disk};
 use crate::ledger::Ledger;
+use crate::world::World;
 use crate::{Options, Sabotage, run};
 
 #[test]
@@ -36,7 +37,10 @@ fn the_architecture_has_every_check_word_for_word() {
 fn is_caught(sabotage: Sabotage, by: &'static Check) {
     let options = Options { sabotage, ..Options::default() };
     let mut others = Vec::new();
-    for seed in 0..40 {
+    // Half of all seeds have no fences, and a run that finds nothing takes long.
+    let may_show =
+        |seed: &u64| sabotage != Sabotage::IgnoreFence || World::new(*seed, &options).nodes[0].fence_after.is_some();
+    for seed in (0..40).filter(may_show) {
         match run(seed, &options) {
             Err(failure) if failure.check == by => return,
             Err(failure) => others.push((seed, failure.check.name, failure.detail)),
