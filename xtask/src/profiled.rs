@@ -33,22 +33,24 @@ pub fn build() -> Result<PathBuf> {
     fs::create_dir_all(&counts)?;
 
     println!("1 of 3: building a binary that counts its branches");
-    let programs = compile(&format!("-Cprofile-generate={}", counts.display()), "--bins")?;
+    // rustc keeps unused functions in such a build, and some of those need symbols that the static C library lacks.
+    let counting = [&format!("-Cprofile-generate={}", counts.display()), "-Clink-arg=-Wl,--gc-sections"];
+    let programs = compile(&counting, "--bins")?;
     println!("2 of 3: running the benchmark");
     train(&programs, &dir.join("cluster"))?;
     // A sparse profile leaves out the functions that never ran. Otherwise DNS, Ingresses and image pulls would be optimised for size.
     run(Command::new(profdata).args(["merge", "--sparse", "--output"]).arg(&merged).arg(&counts))?;
     println!("3 of 3: building the binary from the counts");
-    Ok(compile(&format!("-Cprofile-use={}", merged.display()), "--bin=stead")?.join("stead"))
+    Ok(compile(&[&format!("-Cprofile-use={}", merged.display())], "--bin=stead")?.join("stead"))
 }
 
 /// Returns the directory of the programs.
 ///
 /// Both builds select the same packages, because counts belong to symbols, whose names depend on the features of the libraries. Naming the
 /// target keeps the flags away from build scripts.
-fn compile(flag: &str, programs: &str) -> Result<PathBuf> {
+fn compile(flags: &[&str], programs: &str) -> Result<PathBuf> {
     let target = rustc_print("host-tuple")?;
-    let flags = serde_json::to_string(&[build::static_linking(), &[flag]].concat())?;
+    let flags = serde_json::to_string(&[build::static_linking(), flags].concat())?;
     let mut build = cargo(&["build", "--package", "stead", "--package", "stead-bench", programs]);
     build.args(["--profile", PROFILE, "--target", &target, "--config", &format!("target.{target}.rustflags={flags}")]);
     // Either would take the place of these flags.
