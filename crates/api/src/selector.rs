@@ -284,6 +284,20 @@ mod tests {
         }
     }
 
+    fn sorted_terms(text: &str) -> Vec<FieldTerm> {
+        let mut terms = FieldSelector::parse(text).expect(text).terms;
+        terms.sort();
+        terms
+    }
+
+    /// Kubernetes sorts the terms as they are written, and `==` prints as `=`.
+    #[test]
+    fn a_printed_field_selector_has_the_same_terms_in_any_order() {
+        let printed = FieldSelector::parse("a=b,a==c").expect("a selector").to_string();
+        assert_eq!(printed, "a=c,a=b");
+        assert_eq!(sorted_terms(&printed), sorted_terms("a=b,a==c"));
+    }
+
     proptest! {
         #[test]
         fn printing_and_parsing_agree(text in "[a-c!=<>(),. ]{0,24}|[a-c]{1,2} (in|notin) \\([a-c,]{0,5}\\)") {
@@ -294,7 +308,7 @@ mod tests {
                 prop_assert_eq!(LabelSelector::parse(&printed).map(|again| again.to_string()), Ok(printed));
             }
             if let Ok(selector) = FieldSelector::parse(&text) {
-                prop_assert_eq!(FieldSelector::parse(&selector.to_string()), Ok(selector));
+                prop_assert_eq!(sorted_terms(&selector.to_string()), sorted_terms(&text));
             }
         }
 
