@@ -1,6 +1,7 @@
 //! A virtual machine with Debian's kernel, for what the kernel of a test machine may lack: NFS, project quotas and WireGuard.
 //!
-//! QEMU emulates it in software, without a network. It sees this machine's files through an overlay, so it changes none of them.
+//! QEMU emulates it in software. It sees this machine's files through an overlay, so it changes none of them, and it reaches no network.
+//! kubectl would take seconds to start there, so it runs on this machine and reaches the API through a forwarded port.
 //! It also shows that Stead runs on an older kernel and with cgroup v2 alone.
 
 mod nfs;
@@ -20,13 +21,13 @@ use crate::cluster::{Cluster, Outcome, binary};
 use crate::{images, install};
 
 /// Emulation is slow, and slower with other tests beside.
-const WAIT_SECONDS: u32 = 240;
+const WAIT_SECONDS: u32 = 170;
 
 pub struct Guest {
     process: RefCell<Child>,
     answers: RefCell<BufReader<ChildStdout>>,
-    /// Only its scratch directory is used.
-    place: Cluster,
+    /// Runs kubectl on this machine. No cluster is started in it.
+    pub host: Cluster,
 }
 
 impl Guest {
@@ -40,8 +41,11 @@ impl Guest {
             kernel.display(),
             install::sources("guest").join("agent.sh").display()
         );
+        let network =
+            format!("user,model=virtio-net-pci,restrict=on,ipv6=off,hostfwd=tcp:127.0.0.1:{}-:6443", place.api_port);
         let mut process = Command::new("qemu-system-x86_64")
-            .args("-accel tcg -cpu max -smp 2 -m 3G -nodefaults -nic none -display none -no-reboot".split(' '))
+            .args("-accel tcg -cpu max -smp 2 -m 3G -nodefaults -display none -no-reboot".split(' '))
+            .args(["-nic", &network])
             .args(["-virtfs", root, "-append", &words, "-kernel", "vmlinuz", "-initrd", "initrd"])
             .args(["-serial", &format!("file:{}/console", place.dir.display()), "-serial", "stdio"])
             .current_dir(&kernel)
@@ -50,19 +54,17 @@ impl Guest {
             .spawn()
             .expect("the package qemu-system-x86 is installed");
         let answers = RefCell::new(BufReader::new(process.stdout.take().expect("it is a pipe")));
-        let guest = Guest { process: RefCell::new(process), answers, place };
+        let guest = Guest { process: RefCell::new(process), answers, host: place };
         assert_eq!(guest.answer(), "ready");
-        let kubectl = guest.place.sh("command -v kubectl").ok();
-        let (binary, image) = (binary().display(), image.display());
-        guest
-            .sh(&format!("ln -s {binary} bin/stead && ln -s {} bin/kubectl && ln -s {image} box.tar", kubectl.trim()))
-            .ok();
+        guest.sh(&format!("ln -s {} bin/stead && ln -s {} box.tar", binary().display(), image.display())).ok();
         guest
     }
 
     /// Starts a cluster in the directory `data`.
     pub fn up(&self) {
         self.sh("stead up --data-dir data --eviction-hard 'nodefs.available<1Mi' && stead image load box.tar --data-dir data").ok();
+        let config = self.sh("cat .kube/config").ok().replace(":6443", &format!(":{}", self.host.api_port));
+        fs::write(self.host.kubeconfig(), config).expect("the scratch directory is writable");
     }
 
     /// Joins a second machine, `near`. The server is 192.168.1.1 on the link `lan`, and `near COMMAND` runs a command over there.
@@ -96,22 +98,17 @@ impl Guest {
         assert!(
             length > 0,
             "the machine ended:\n{}",
-            fs::read_to_string(self.place.dir.join("console")).unwrap_or_default()
+            fs::read_to_string(self.host.dir.join("console")).unwrap_or_default()
         );
         line.trim_end().into()
     }
 
     #[track_caller]
-    pub fn apply(&self, manifest: &str) {
-        self.sh(&format!("kubectl apply -f - <<'END'\n{manifest}\nEND")).ok();
-    }
-
-    #[track_caller]
     pub fn wait(&self, objects: &str, condition: &str) {
-        self.sh(&format!("kubectl wait {objects} --for='{condition}' --timeout={WAIT_SECONDS}s")).ok();
+        self.host.kubectl(&format!("wait {objects} --for='{condition}' --timeout={WAIT_SECONDS}s")).ok();
     }
 
-    /// Repeats a shell command until it succeeds, and returns its output.
+    /// Repeats a shell command in the virtual machine until it succeeds, and returns its output.
     #[track_caller]
     pub fn eventually(&self, command: &str) -> String {
         let retry = format!("[ $SECONDS -lt {WAIT_SECONDS} ] || {{ cat last; exit 1; }}; sleep 0.5");
@@ -122,7 +119,8 @@ impl Guest {
 impl Drop for Guest {
     fn drop(&mut self) {
         if std::thread::panicking() && self.process.borrow_mut().try_wait().is_ok_and(|status| status.is_none()) {
-            eprintln!("{}", self.sh("kubectl get nodes,pods,pvc,pv -o wide; kubectl events | tail -30; tail -n 20 */stead.log; dmesg | tail"));
+            eprintln!("{}", self.host.sh("kubectl get nodes,pods,pvc,pv -o wide; kubectl events | tail -30"));
+            eprintln!("{}", self.sh("tail -n 20 */stead.log; dmesg | tail"));
         }
         let mut process = self.process.borrow_mut();
         let _ = process.kill().and_then(|()| process.wait());

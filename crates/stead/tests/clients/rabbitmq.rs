@@ -93,7 +93,7 @@ fn settled(cluster: &Cluster) {
         }
         let logs = || cluster.sh("for i in 0 1 2; do kubectl logs rabbitmq-$i -c rabbitmq --tail=20; done");
         assert!(Instant::now() < end, "the queue is not whole: {state:?}\n{}", logs());
-        std::thread::sleep(Duration::from_millis(500));
+        std::thread::sleep(Duration::from_secs(2));
     }
 }
 

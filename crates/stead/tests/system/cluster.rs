@@ -221,10 +221,11 @@ impl Cluster {
         self.kubectl(&format!("wait {object} --for='{condition}' --timeout=90s")).ok();
     }
 
-    /// Repeats a shell command until it succeeds.
+    /// Repeats a shell command until it succeeds. Long waits ask less often, because kubectl takes 0.1 s of processor time to start.
     #[track_caller]
     pub fn eventually(&self, command: &str) {
-        self.sh(&format!("until {command}; do [ $SECONDS -lt 90 ] || exit 1; sleep 0.1; done")).ok();
+        let pause = "sleep 0.$((SECONDS < 3 ? 1 : 7))";
+        self.sh(&format!("until {command}; do [ $SECONDS -lt 90 ] || exit 1; {pause}; done")).ok();
     }
 
     /// Waits for an Event with this text.

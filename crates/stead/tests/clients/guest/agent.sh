@@ -11,6 +11,12 @@ mount --bind "$KERNEL/lib/modules" /lib/modules
 for directory in /run /mnt; do mount -t tmpfs tmpfs $directory; done
 hostname guest
 ip link set lo up
+# QEMU forwards the host's kubectl to this address, and the API server listens on the loopback.
+modprobe virtio_net
+ip address add 10.0.2.15/24 dev eth0
+ip link set eth0 up
+echo 1 > /proc/sys/net/ipv4/conf/eth0/route_localnet
+nft 'table ip host { chain api { type nat hook prerouting priority dstnat; iif eth0 tcp dport 6443 dnat to 127.0.0.1; }; }'
 mkdir /mnt/bin
 cd /mnt
 

@@ -26,7 +26,7 @@ fn claims_of_an_nfs_class_are_shared_between_machines() {
     guest.join();
     guest.sh(SERVER).ok();
     let shared = "persistentVolumeClaim: {claimName: shared}";
-    guest.apply(&[
+    guest.host.apply(&[
         SERVICE.into(),
         claim("shared", "server: nfs.default.svc.cluster.local, share: /claims"),
         claim("kept", "server: 192.168.1.1, share: /claims, subDir: '${pvc.metadata.namespace}/${pvc.metadata.name}', onDelete: archive, mountPermissions: '0750'"),
@@ -36,21 +36,21 @@ fn claims_of_an_nfs_class_are_shared_between_machines() {
         pod("reader", "near", "nfs: {server: 192.168.1.1, path: /, readOnly: true}"),
     ].concat());
     guest.wait("pods --all", "condition=Ready");
-    guest.sh("kubectl exec here -- sh -c 'echo one > /data/file'").ok();
-    assert_eq!(guest.sh("kubectl exec there -- cat /data/file").ok(), "one\n");
+    guest.host.sh("kubectl exec here -- sh -c 'echo one > /data/file'").ok();
+    assert_eq!(guest.host.sh("kubectl exec there -- cat /data/file").ok(), "one\n");
     assert_eq!(guest.sh("cat export/claims/pvc-*/file; stat -c %a export/claims/default/kept").ok(), "one\n750\n");
-    assert_eq!(guest.sh("kubectl exec reader -- cat /data/greeting").ok(), "hello\n");
-    assert!(guest.sh("kubectl exec reader -- touch /data/new").fails().contains("Read-only file system"));
+    assert_eq!(guest.host.sh("kubectl exec reader -- cat /data/greeting").ok(), "hello\n");
+    assert!(guest.host.sh("kubectl exec reader -- touch /data/new").fails().contains("Read-only file system"));
 
-    guest.eventually(
+    guest.host.eventually(
         "kubectl events --for pvc/lost | grep -F 'mount failed: 192.168.1.1:/missing: No such file or directory'",
     );
-    assert_eq!(guest.sh("kubectl get pvc -o jsonpath='{.items[*].status.phase}'").ok(), "Bound Pending Bound");
+    assert_eq!(guest.host.sh("kubectl get pvc -o jsonpath='{.items[*].status.phase}'").ok(), "Bound Pending Bound");
 
     // A machine that has joined deletes a directory as the server's node does.
-    guest.sh("kubectl annotate --overwrite pv $(kubectl get pvc kept -o jsonpath='{.spec.volumeName}') stead.local/nfs-managed-by=near").ok();
-    guest.sh("kubectl delete pods,pvc --all").ok();
-    guest.eventually("[ -z \"$(kubectl get pv -o name)\" ]");
+    guest.host.sh("kubectl annotate --overwrite pv $(kubectl get pvc kept -o jsonpath='{.spec.volumeName}') stead.local/nfs-managed-by=near").ok();
+    guest.host.sh("kubectl delete pods,pvc --all").ok();
+    guest.host.eventually("[ -z \"$(kubectl get pv -o name)\" ]");
     assert_eq!(guest.sh("cd export/claims; find . -mindepth 1").ok(), "./archived-default\n./archived-default/kept\n");
     guest.eventually("! grep ' nfs4 ' /proc/mounts");
 }

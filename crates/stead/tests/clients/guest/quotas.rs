@@ -22,30 +22,35 @@ fn write(pod: &str, mebibytes: u32) -> String {
 fn xfs_and_ext4_enforce_the_size_of_a_claim() {
     let guest = Guest::boot("quotas");
     guest.up();
-    guest.apply(&format!("{CLASS}\n{}", user("db", "10Mi", "")));
-    guest.eventually("kubectl get events | grep -F 'nor XFS or ext4 mounted with prjquota'");
+    guest.host.apply(&format!("{CLASS}\n{}", user("db", "10Mi", "")));
+    guest.host.eventually("kubectl get events | grep -F 'nor XFS or ext4 mounted with prjquota'");
     let empty = || {
-        guest.sh("kubectl delete pods,pvc --all").ok();
+        guest.host.sh("kubectl delete pods,pvc --all").ok();
         guest.eventually("! ls -d data/nodes/*/volumes/pvc-*");
     };
     empty();
     for (format, refusal) in [("mkfs.xfs -q", "No space left"), ("mkfs.ext4 -q -O quota,project", "quota exceeded")] {
         guest.sh(&format!("truncate -s 400M disk && {format} disk && modprobe loop && mount -o loop,prjquota disk data/nodes/node-0/volumes")).ok();
-        guest.apply(&user("db", "10Mi", ""));
+        guest.host.apply(&user("db", "10Mi", ""));
         guest.wait("pod/db", "condition=Ready");
-        guest.sh("kubectl exec db -- ln -s big /data/link").ok();
-        assert!(guest.sh(&write("db", 15)).fails().contains(refusal), "{format}");
+        guest.host.sh("kubectl exec db -- ln -s big /data/link").ok();
+        assert!(guest.host.sh(&write("db", 15)).fails().contains(refusal), "{format}");
 
-        guest.apply(&user("db", "20Mi", ""));
-        guest.eventually(&write("db", 15));
+        guest.host.apply(&user("db", "20Mi", ""));
+        guest.host.eventually(&write("db", 15));
         // The clone has a limit of its own, against which what was copied counts.
-        guest.apply(&user("copy", "20Mi", "dataSource: {kind: PersistentVolumeClaim, name: db}"));
+        guest.host.apply(&user("copy", "20Mi", "dataSource: {kind: PersistentVolumeClaim, name: db}"));
         guest.wait("pod/copy", "condition=Ready");
         guest
+            .host
             .sh("kubectl exec copy -- sh -c 'mv /data/link /data/moved && head -c 3000000 /data/moved > /data/small'")
             .ok();
         assert!(
-            guest.sh("kubectl exec copy -- dd if=/data/big of=/data/second conv=fsync bs=1M").fails().contains(refusal),
+            guest
+                .host
+                .sh("kubectl exec copy -- dd if=/data/big of=/data/second conv=fsync bs=1M")
+                .fails()
+                .contains(refusal),
             "{format}"
         );
         empty();

@@ -15,15 +15,20 @@ fn pods_of_different_machines_talk_through_wireguard() {
     guest.join();
     let service = "---\napiVersion: v1\nkind: Service\nmetadata: {name: web}\n\
                    spec: {type: NodePort, selector: {name: web}, ports: [{port: 80, nodePort: 30080}]}";
-    guest.apply(&[&pod("client", "node-0", "emptyDir: {}"), &pod("web", "near", "emptyDir: {}"), service].concat());
+    guest
+        .host
+        .apply(&[&pod("client", "node-0", "emptyDir: {}"), &pod("web", "near", "emptyDir: {}"), service].concat());
     guest.wait("pods --all", "condition=Ready");
-    guest.sh("kubectl exec web -- sh -c 'head -c 300000 /dev/urandom > /data/file; httpd -h /data'").ok();
+    guest.host.sh("kubectl exec web -- sh -c 'head -c 300000 /dev/urandom > /data/file; httpd -h /data'").ok();
     guest.sh(COUNTERS).ok();
     // Large answers have to fit the MTU. The last request comes from outside the pod range, and is masqueraded.
-    let fetch = "kubectl exec client -- timeout 20 wget -q -O - http://web/file | wc -c; curl -s -m 20 http://192.168.1.1:30080/file | wc -c";
     let packets = || {
         guest.sh("nft reset counters table netdev watch").ok();
-        assert_eq!(guest.sh(fetch).ok(), "300000\n300000\n");
+        assert_eq!(
+            guest.host.sh("kubectl exec client -- timeout 20 wget -q -O - http://web/file | wc -c").ok(),
+            "300000\n"
+        );
+        assert_eq!(guest.sh("curl -s -m 20 http://192.168.1.1:30080/file | wc -c").ok(), "300000\n");
         ["plain", "encrypted"]
             .map(|name| !guest.sh(&format!("nft list counter netdev watch {name}")).ok().contains("packets 0 "))
     };
@@ -38,7 +43,7 @@ fn pods_of_different_machines_talk_through_wireguard() {
     assert!(refusal.contains("cannot encrypt: the kernel has no WireGuard"), "{refusal}");
     assert_eq!(packets(), [true, false]);
     guest.sh("rm /etc/modprobe.d/none.conf").ok();
-    guest.eventually("! kubectl get nodes -o json | grep wireguard-error");
+    guest.host.eventually("! kubectl get nodes -o json | grep wireguard-error");
 
     guest.sh("stead addons enable wireguard --data-dir data").says("The 'wireguard' addon is enabled");
     routes_are("WireGuard");
@@ -46,9 +51,10 @@ fn pods_of_different_machines_talk_through_wireguard() {
 
     // A machine that boots has a new key.
     let key = "kubectl get node near -o jsonpath='{.metadata.annotations.stead\\.local/wireguard-key}'";
-    let before = guest.sh(key).ok();
+    let before = guest.host.sh(key).ok();
     guest.sh("near ip link delete $(near ip -o link show type wireguard | cut -d: -f2)").ok();
-    guest.eventually(&format!("[ $({key}) != {before} ] && curl -s -m 2 -o /dev/null http://192.168.1.1:30080/file"));
+    guest.host.eventually(&format!("[ $({key}) != {before} ]"));
+    guest.eventually("curl -s -m 2 -o /dev/null http://192.168.1.1:30080/file");
     assert_eq!(packets(), [false, true]);
 
     guest.sh("stead addons disable wireguard --data-dir data").ok();

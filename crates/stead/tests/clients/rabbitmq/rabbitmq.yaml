@@ -85,7 +85,7 @@ spec:
         - {name: RABBITMQ_ENABLED_PLUGINS_FILE, value: /settings/enabled_plugins}
         - {name: RABBITMQ_LOG_BASE, value: /data/log}
         - {name: RABBITMQ_PID_FILE, value: /tmp/rabbitmq.pid}
-        - {name: ERL_FLAGS, value: '+S 1:1'}
+        - {name: ERL_FLAGS, value: '+S 1:1 +sbwt none +sbwtdcpu none +sbwtdio none'}
         ports: [{containerPort: 5672}]
         readinessProbe: {tcpSocket: {port: 5672}, periodSeconds: 1}
         volumeMounts:
