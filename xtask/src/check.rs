@@ -12,6 +12,7 @@ use crate::{build, cargo, packages, page, run, tidy};
 
 /// Seeds of the simulator in every test run: what takes a few minutes on two cores. A night can have more: `stead-sim --seeds N`.
 const SEEDS: &str = "150";
+const SEEDS_TWICE: &str = "4";
 const SEEDS_OF_SERVERS: &str = "20000";
 /// Has cargo compile the workspace's crates with lints and docs.
 const STRICT: [&str; 2] = ["--config", "build.rustc-workspace-wrapper='xtask/strict-rustc'"];
@@ -61,6 +62,8 @@ fn test_after(downloads: Work, cargo_flags: &[&str]) -> Result<()> {
     let (binary, simulator) = (build::release()?, build_simulator()?);
     let simulate = |flags: &[&str]| run(in_idle_time(&simulator).args(flags));
     let simulations = || {
+        step("the simulator's checks", || simulate(&["sabotage"]))?;
+        step("the simulator's determinism", || simulate(&["meta", "--seeds", SEEDS_TWICE]))?;
         step("simulator", || simulate(&["--seeds", SEEDS]))?;
         step("simulator of several servers", || simulate(&["servers", "--seeds", SEEDS_OF_SERVERS]))
     };

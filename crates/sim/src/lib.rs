@@ -5,6 +5,7 @@
 //! invariants), `monkey.rs` (the users) and `faults.rs` (the faults).
 
 pub mod checks;
+pub mod sabotage;
 pub mod servers;
 
 mod clock;
@@ -33,53 +34,8 @@ mod tests;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub use checks::{Check, Violation};
+pub use sabotage::Sabotage;
 use world::World;
-
-/// A fault that tests build into the product's behaviour, to see that a check finds it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Sabotage {
-    #[default]
-    None,
-    /// Nodes confirm the deletion of a pod when they have only begun to stop it.
-    ConfirmEarly,
-    /// Shims let containers with a fence run on.
-    IgnoreFence,
-    /// A crash loses the last batch that was acknowledged.
-    LoseLastBatch,
-    /// A watch loses frames, repeats them, or delivers them in the wrong order.
-    DropFrame,
-    RepeatFrame,
-    SwapFrames,
-    /// A bookmark has a revision from the future.
-    BookmarkEarly,
-    /// A second cursor misses a frame.
-    ForgetFrame,
-    /// A page of a list misses an object.
-    ForgetItem,
-    /// Claims are deleted without a recorded request of a user.
-    StealClaims,
-    /// The same for pods, pods of ReplicaSets, StatefulSets, and ConfigMaps.
-    StealPods,
-    StealReplicas,
-    StealSets,
-    StealConfigs,
-    /// Pods of a StatefulSet are created out of order.
-    MakePodsEarly,
-    /// More pods are created than a ReplicaSet wants.
-    MakePodsTwice,
-    /// Pods are evicted without regard to disruption budgets.
-    EvictAnyway,
-    /// Writes never stop.
-    Flutter,
-    /// The control plane's derived sums miss all events.
-    Miscount,
-    /// A message causes another one at once, for ever.
-    Flood,
-    /// A part panics.
-    Panic,
-    /// No controller runs after the last restart.
-    Idle,
-}
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {

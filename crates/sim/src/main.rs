@@ -1,13 +1,15 @@
 //! `stead-sim`: runs the simulator with many seeds.
 //!
 //! `stead-sim [--seeds N] [--seed FIRST] [--jobs N] [--trace]`, and `stead-sim meta [--seeds N] [--seed FIRST]`, which runs each seed twice
-//! and compares the results. `stead-sim servers` simulates several servers on etcd. Seeds are distributed over threads; each run is single-threaded.
+//! and compares the results. `stead-sim servers` simulates several servers on etcd. `stead-sim sabotage` shows that the checks find faults.
+//! Seeds are distributed over threads; each run is single-threaded.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use stead_sim::{Failure, Options, run};
+use stead_sim::{Failure, Options, run, sabotage};
 
-const HELP: &str = "usage: stead-sim [meta | servers] [--seeds N] [--seed FIRST] [--jobs N] [--trace]";
+const HELP: &str =
+    "usage: stead-sim [meta | servers] [--seeds N] [--seed FIRST] [--jobs N] [--trace]\n       stead-sim sabotage";
 
 struct Arguments {
     seeds: u64,
@@ -60,8 +62,28 @@ fn check(seed: u64, given: &Arguments) -> Result<[u64; 2], String> {
     Ok([outcome.messages, outcome.crashes])
 }
 
+fn find_sabotages() -> Result<(), &'static str> {
+    // One of the faults is a panic. The text of any other is in the report.
+    std::panic::set_hook(Box::new(|_| {}));
+    let (mut runs, mut missed) = (0, 0);
+    for (fault, check) in sabotage::CASES {
+        match sabotage::find(*fault, check) {
+            Ok(taken) => runs += taken,
+            Err(text) => {
+                missed += 1;
+                eprintln!("{text}\n");
+            }
+        }
+    }
+    println!("{} faults, {runs} runs, {missed} missed", sabotage::CASES.len());
+    if missed > 0 { Err("not every fault was found") } else { Ok(()) }
+}
+
 /// Failures have several lines, so they are printed instead of returned.
 fn main() -> Result<(), &'static str> {
+    if std::env::args().skip(1).eq(["sabotage"]) {
+        return find_sabotages();
+    }
     let given = arguments().map_err(|text| {
         eprintln!("{text}");
         "wrong arguments"

@@ -1,4 +1,4 @@
-//! Tests that all invariants hold, and that each check finds the fault that it is meant for.
+//! Tests that the checks find faults in single events. `sabotage.rs` does so for whole runs, which take too long without optimisation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,15 +12,14 @@ use stead_store::{Event, Record, Snapshot};
 
 use crate::checks::{self, Check, Violation, disk};
 use crate::ledger::Ledger;
-use crate::world::World;
-use crate::{Options, Sabotage, run};
+use crate::{Options, run};
 
+/// Only this build has debug assertions and overflow checks.
 #[test]
-fn invariants_hold_and_runs_are_deterministic() {
-    for seed in 0..4 {
+fn invariants_hold_without_optimisation() {
+    for seed in 0..2 {
         let outcome = run(seed, &Options::default()).unwrap_or_else(|failure| panic!("{failure}"));
         assert!(outcome.revisions > 50, "seed {seed} is too tame: {outcome:?}");
-        assert_eq!(run(seed, &Options::default()).ok(), Some(outcome), "seed {seed} went two ways");
     }
 }
 
@@ -31,134 +30,6 @@ fn the_architecture_has_every_check_word_for_word() {
         let row = format!("| {} | {} |", check.name, check.statement);
         assert!(text.contains(&row), "ARCHITECTURE.md lacks {row}");
     }
-}
-
-/// Asserts that this check fails with one of the first seeds.
-fn is_caught(sabotage: Sabotage, by: &'static Check) {
-    let options = Options { sabotage, ..Options::default() };
-    let mut others = Vec::new();
-    // Half of all seeds have no fences, and a run that finds nothing takes long.
-    let may_show =
-        |seed: &u64| sabotage != Sabotage::IgnoreFence || World::new(*seed, &options).nodes[0].fence_after.is_some();
-    for seed in (0..40).filter(may_show) {
-        match run(seed, &options) {
-            Err(failure) if failure.check == by => return,
-            Err(failure) => others.push((seed, failure.check.name, failure.detail)),
-            Ok(_) => {}
-        }
-    }
-    panic!("{} did not notice {sabotage:?}; but {others:?}", by.name);
-}
-
-#[test]
-fn at_most_one_finds_an_agent_that_confirms_early() {
-    is_caught(Sabotage::ConfirmEarly, &checks::AT_MOST_ONE);
-}
-
-#[test]
-fn at_most_one_finds_a_shim_that_ignores_its_fence() {
-    is_caught(Sabotage::IgnoreFence, &checks::AT_MOST_ONE);
-}
-
-#[test]
-fn durable_finds_a_disk_that_loses_acknowledged_batches() {
-    is_caught(Sabotage::LoseLastBatch, &checks::DURABLE);
-}
-
-#[test]
-fn reliable_finds_a_watch_that_drops_frames() {
-    is_caught(Sabotage::DropFrame, &checks::RELIABLE);
-}
-
-#[test]
-fn fold_finds_a_watch_that_drops_frames() {
-    is_caught(Sabotage::DropFrame, &checks::FOLD);
-}
-
-#[test]
-fn unique_finds_a_frame_told_twice() {
-    is_caught(Sabotage::RepeatFrame, &checks::UNIQUE);
-}
-
-#[test]
-fn ordered_finds_frames_in_another_order() {
-    is_caught(Sabotage::SwapFrames, &checks::ORDERED);
-}
-
-#[test]
-fn bookmarked_finds_a_promise_of_the_future() {
-    is_caught(Sabotage::BookmarkEarly, &checks::BOOKMARKED);
-}
-
-#[test]
-fn resumable_finds_a_cursor_that_misses_a_frame() {
-    is_caught(Sabotage::ForgetFrame, &checks::RESUMABLE);
-}
-
-#[test]
-fn paged_finds_a_page_that_misses_an_object() {
-    is_caught(Sabotage::ForgetItem, &checks::PAGED);
-}
-
-#[test]
-fn level_finds_a_server_that_does_not_begin_anew() {
-    is_caught(Sabotage::Idle, &checks::LEVEL);
-}
-
-#[test]
-fn kept_finds_a_thief_of_claims() {
-    is_caught(Sabotage::StealClaims, &checks::KEPT);
-}
-
-#[test]
-fn rollout_finds_a_thief_of_pods() {
-    is_caught(Sabotage::StealPods, &checks::ROLLOUT);
-}
-
-#[test]
-fn counted_finds_a_thief_of_pods() {
-    is_caught(Sabotage::StealReplicas, &checks::COUNTED);
-}
-
-#[test]
-fn counted_finds_a_pod_too_many() {
-    is_caught(Sabotage::MakePodsTwice, &checks::COUNTED);
-}
-
-#[test]
-fn owned_finds_thieves_of_sets_and_config_maps() {
-    is_caught(Sabotage::StealSets, &checks::OWNED);
-    is_caught(Sabotage::StealConfigs, &checks::OWNED);
-}
-
-#[test]
-fn order_finds_a_pod_made_early() {
-    is_caught(Sabotage::MakePodsEarly, &checks::ORDER);
-}
-
-#[test]
-fn budget_finds_an_eviction_that_asked_nobody() {
-    is_caught(Sabotage::EvictAnyway, &checks::BUDGET);
-}
-
-#[test]
-fn summed_finds_sums_that_missed_events() {
-    is_caught(Sabotage::Miscount, &checks::SUMMED);
-}
-
-#[test]
-fn stable_finds_one_who_writes_forever() {
-    is_caught(Sabotage::Flutter, &checks::STABLE);
-}
-
-#[test]
-fn bounded_finds_a_flood() {
-    is_caught(Sabotage::Flood, &checks::BOUNDED);
-}
-
-#[test]
-fn healthy_finds_a_panic() {
-    is_caught(Sabotage::Panic, &checks::HEALTHY);
 }
 
 /// An object of a kind, in namespace `default` unless the kind is a namespace.
