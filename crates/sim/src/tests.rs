@@ -10,7 +10,7 @@ use stead_control::names::{CLAIM, CONFIG_MAP, NAMESPACE, POD, SERVICE};
 use stead_json::{Value, json};
 use stead_store::{Event, Record, Snapshot};
 
-use crate::checks::{self, Check, Violation, disk};
+use crate::checks::{self, Violation, disk};
 use crate::ledger::Ledger;
 use crate::{Options, run};
 
