@@ -58,7 +58,7 @@ impl Audit {
 
     /// Starts the audit of a request. `None` if the policy does not log it. `user` is the authenticated user, who may
     /// impersonate `request.user`.
-    pub fn begin(self: &Arc<Self>, parts: &Parts, user: &User, request: &Request) -> Option<Trail> {
+    pub fn begin(self: &Arc<Self>, parts: &Parts, user: &User, request: &Request) -> Option<RequestAudit> {
         let mut asked = Attributes::of(request);
         let method = parts.method.as_str().to_ascii_lowercase();
         if matches!(request.target, Target::Path(_)) {
@@ -80,7 +80,7 @@ impl Audit {
         if let Target::Resource(_) = &request.target {
             event["objectRef"] = object_reference(request);
         }
-        let trail = Trail { audit: Arc::clone(self), verdict, event, id, received, is_over: false };
+        let trail = RequestAudit { audit: Arc::clone(self), verdict, event, id, received, is_over: false };
         trail.write(Stage::RequestReceived, None);
         Some(trail)
     }
@@ -95,7 +95,7 @@ impl Audit {
 }
 
 /// The audit events of one request.
-pub struct Trail {
+pub struct RequestAudit {
     audit: Arc<Audit>,
     verdict: Verdict,
     event: Value,
@@ -104,7 +104,7 @@ pub struct Trail {
     is_over: bool,
 }
 
-impl Trail {
+impl RequestAudit {
     /// Records the authorization decision.
     pub fn decided(&mut self, head: &Head, request: &Request) {
         let (is_allowed, reason) = access::explain(&head.store.snapshot, &request.user, &Attributes::of(request));
@@ -200,7 +200,7 @@ impl Trail {
     }
 }
 
-impl Drop for Trail {
+impl Drop for RequestAudit {
     /// Logs the end of a watch, or of a request whose handler was aborted.
     fn drop(&mut self) {
         if self.is_over {

@@ -57,8 +57,8 @@ impl Client {
     /// # Errors
     /// A certificate or a key cannot be read.
     pub fn new(options: &EtcdOptions) -> Result<Arc<Client>> {
-        let (trust, shown) = options.credentials()?;
-        let connector = Connector::new(&Peer { shown, ..Peer::of_url(trust) })?;
+        let (trust, identity) = options.credentials()?;
+        let connector = Connector::new(&Peer { identity, ..Peer::of_url(trust) })?;
         Ok(Arc::new(Client {
             endpoints: options.endpoints.clone(),
             connector,

@@ -49,7 +49,7 @@ static KINDS: Kinds = Kinds {
 pub fn start(server: &Arc<Server>, node: Ipv4Addr, range: Option<Cidr>) {
     let Some(range) = range else { return };
     let make = move || {
-        let gateways = Gateways { node, range, router: Router::default(), front: None };
+        let gateways = Gateways { node, range, router: Router::default(), sockets: None };
         Box::new(gateways) as Box<dyn Service>
     };
     crate::on_demand::start(server, "gateway-table", &KINDS, make);
@@ -60,7 +60,7 @@ struct Gateways {
     range: Cidr,
     router: Router,
     /// None while there is nothing to serve.
-    front: Option<Front>,
+    sockets: Option<GatewaySockets>,
 }
 
 impl Service for Gateways {
@@ -68,25 +68,25 @@ impl Service for Gateways {
         let differs = self.router.follow(&server.plane.head().store);
         let table = self.router.table();
         if table.is_empty() {
-            self.front = None;
+            self.sockets = None;
             return Next::End;
         }
-        if self.front.is_none() {
+        if self.sockets.is_none() {
             match Threads::start(Arc::downgrade(server)) {
                 Ok(threads) => {
                     let reporter = ProblemReporter::new(server.plane.clone(), "gateway-controller");
-                    self.front = Some(Front::new(threads, Arc::clone(&server.redirects), Some(reporter)));
+                    self.sockets = Some(GatewaySockets::new(threads, Arc::clone(&server.redirects), Some(reporter)));
                 }
                 Err(error) => warn(format_args!("Gateways are not served: {error:#}")),
             }
         }
-        let Some(front) = &mut self.front else { return Next::Within(LISTEN_AGAIN) };
-        if !differs && front.is_complete {
+        let Some(sockets) = &mut self.sockets else { return Next::Within(LISTEN_AGAIN) };
+        if !differs && sockets.is_complete {
             return Next::Change;
         }
         // A status that somebody else has written must not take over what is not a Gateway's.
         let is_ours = |place: &ListenAddress| self.range.contains(place.0);
-        match front.show(table, self.node, is_ours) {
+        match sockets.show(table, self.node, is_ours) {
             Ok(()) => Next::Change,
             Err(error) => {
                 warn(format_args!("a Gateway is not served: {error:#}"));
@@ -97,7 +97,7 @@ impl Service for Gateways {
 }
 
 /// The sockets, by what they answer for.
-struct Front {
+struct GatewaySockets {
     threads: Threads,
     open_ports: Listeners,
     redirects: Arc<Redirects>,
@@ -107,9 +107,9 @@ struct Front {
     is_complete: bool,
 }
 
-impl Front {
-    fn new(threads: Threads, redirects: Arc<Redirects>, reporter: Option<ProblemReporter>) -> Front {
-        Front { threads, open_ports: BTreeMap::new(), redirects, reporter, is_complete: false }
+impl GatewaySockets {
+    fn new(threads: Threads, redirects: Arc<Redirects>, reporter: Option<ProblemReporter>) -> GatewaySockets {
+        GatewaySockets { threads, open_ports: BTreeMap::new(), redirects, reporter, is_complete: false }
     }
 
     /// Serves by this table from now on. Sockets stay for as long as their place is in it.
@@ -144,7 +144,7 @@ impl Front {
     }
 }
 
-impl Drop for Front {
+impl Drop for GatewaySockets {
     fn drop(&mut self) {
         self.redirects.set_gateways(std::iter::empty());
     }

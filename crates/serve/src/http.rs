@@ -31,7 +31,7 @@ use stead_api::{AdmissionOutput, AuditDetail, MediaType, Options, Request, Statu
 use stead_apiserver::{Head, LongList, Reply, WatchPlan, delete_wait, rollout_pause};
 use stead_json::Value;
 
-use crate::audit::Trail;
+use crate::audit::RequestAudit;
 use crate::fairness::Flow;
 use crate::http::bodies::{NOT_CACHED, Out};
 use crate::http::watch::Watch;
@@ -99,7 +99,7 @@ impl ErrorForm {
 struct Followed<'a> {
     counted: Option<InFlight<'a>>,
     flow: Option<Flow<'a>>,
-    trail: Option<Trail>,
+    trail: Option<RequestAudit>,
     admission_output: AdmissionOutput,
 }
 

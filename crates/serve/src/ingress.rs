@@ -55,7 +55,7 @@ static KINDS: Kinds = Kinds {
 
 /// Serves the cluster's Ingresses at this address, now or when there are any.
 pub fn start(server: &Arc<Server>, address: Ipv4Addr) {
-    let make = move || Box::new(Ingresses { address, router: Router::default(), front: None }) as Box<dyn Service>;
+    let make = move || Box::new(Ingresses { address, router: Router::default(), state: None }) as Box<dyn Service>;
     crate::on_demand::start(server, "ingress-table", &KINDS, make);
 }
 
@@ -63,7 +63,7 @@ struct Ingresses {
     address: Ipv4Addr,
     router: Router,
     /// None while there is nothing to serve.
-    front: Option<Front>,
+    state: Option<ProxyState>,
 }
 
 impl Service for Ingresses {
@@ -71,25 +71,25 @@ impl Service for Ingresses {
         let differs = self.router.follow(&server.plane.head().store);
         let table = self.router.table();
         if table.is_empty() {
-            self.front = None;
+            self.state = None;
             return Next::End;
         }
-        if self.front.is_none() {
-            match Front::new(server) {
-                Ok(new) => self.front = Some(new),
+        if self.state.is_none() {
+            match ProxyState::new(server) {
+                Ok(new) => self.state = Some(new),
                 Err(error) => tracing::error!("Ingresses cannot be served: {error:#}"),
             }
         }
-        let Some(front) = &mut self.front else { return Next::Within(LISTEN_AGAIN) };
-        if differs || front.workers.is_none() {
-            front.show(table);
+        let Some(state) = &mut self.state else { return Next::Within(LISTEN_AGAIN) };
+        if differs || state.workers.is_none() {
+            state.show(table);
         }
-        if front.listen(self.address, table) { Next::Change } else { Next::Within(LISTEN_AGAIN) }
+        if state.listen(self.address, table) { Next::Change } else { Next::Within(LISTEN_AGAIN) }
     }
 }
 
 /// The state of the proxy: its workers, and the problems that were reported.
-struct Front {
+struct ProxyState {
     shared: Arc<Shared>,
     certificates: Arc<Certificates>,
     workers: Option<Workers>,
@@ -102,8 +102,8 @@ struct Front {
     redirects: Arc<Redirects>,
 }
 
-impl Front {
-    fn new(server: &Arc<Server>) -> Result<Front> {
+impl ProxyState {
+    fn new(server: &Arc<Server>) -> Result<ProxyState> {
         let certificates = Arc::new(Certificates::new()?);
         let shared = Arc::new(Shared {
             table: ArcSwap::default(),
@@ -113,7 +113,7 @@ impl Front {
             server: Arc::downgrade(server),
         });
         let reporter = Some(ProblemReporter::new(server.plane.clone(), "ingress-controller"));
-        Ok(Front {
+        Ok(ProxyState {
             shared,
             certificates,
             workers: None,
@@ -175,7 +175,7 @@ impl Front {
     }
 }
 
-impl Drop for Front {
+impl Drop for ProxyState {
     fn drop(&mut self) {
         self.redirects.set(Ipv4Addr::UNSPECIFIED, &[]);
     }

@@ -55,7 +55,7 @@ pub struct Peer {
     /// `host:port` to connect to, if it is not that of the URL.
     pub address: Option<String>,
     /// The client certificate.
-    pub shown: Option<Arc<ClientIdentity>>,
+    pub identity: Option<Arc<ClientIdentity>>,
     /// Only HTTP/1.1, for connections that are to be upgraded.
     pub only_http1: bool,
 }
@@ -63,7 +63,7 @@ pub struct Peer {
 impl Peer {
     /// The host of the URL, with these trusted CAs.
     pub fn of_url(trust: Trust) -> Peer {
-        Peer { trust, server_name: None, address: None, shown: None, only_http1: false }
+        Peer { trust, server_name: None, address: None, identity: None, only_http1: false }
     }
 
     /// An endpoint of a Service. The URL's host is `NAME.NAMESPACE.svc`.
@@ -230,7 +230,7 @@ impl tower_service::Service<Uri> for Connector {
 
 impl Connector {
     pub fn new(peer: &Peer) -> Result<Connector, Failure> {
-        let mut tls = tls_client::client_config(&peer.trust, peer.shown.as_deref()).map_err(Failure::Trust)?;
+        let mut tls = tls_client::client_config(&peer.trust, peer.identity.as_deref()).map_err(Failure::Trust)?;
         tls.alpn_protocols = match peer.only_http1 {
             true => vec![b"http/1.1".to_vec()],
             false => vec![b"h2".to_vec(), b"http/1.1".to_vec()],

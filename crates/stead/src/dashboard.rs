@@ -21,9 +21,9 @@ pub fn run(asked: &flags::Dashboard) -> Result<()> {
     } else {
         Trust::bundle(access.authority.unwrap_or_default().as_bytes())
     };
-    let shown =
+    let identity =
         access.certificate.zip(access.key).map(|(certificate, key)| Arc::new(ClientIdentity { certificate, key }));
-    let peer = Peer { shown, server_name: access.server_name, ..Peer::of_url(trust) };
+    let peer = Peer { identity, server_name: access.server_name, ..Peer::of_url(trust) };
     let url = access.server.trim_end_matches('/').to_owned();
     let dashboard = Arc::new(Dashboard::new(Upstream { url, peer, token: access.token, namespace: access.namespace })?);
 

@@ -5,10 +5,10 @@ use stead_api::AuditAnnotations;
 use stead_apiserver::audit::Stage;
 use stead_json::json;
 
-use super::{AUDIT_ID, Trail};
+use super::{AUDIT_ID, RequestAudit};
 use crate::http::bodies::Out;
 
-impl Trail {
+impl RequestAudit {
     /// Logs the end of the request. For a streamed response, logs its start, and its end when the stream ends.
     pub fn finish(mut self, response: Response<Out>, notes: AuditAnnotations) -> Response<Out> {
         for (key, text) in notes {

@@ -24,7 +24,7 @@ const EXTRA: &str = "x-remote-extra-";
 
 pub struct FrontProxy {
     pki: Pki,
-    shown: ArcSwap<ClientIdentity>,
+    identity: ArcSwap<ClientIdentity>,
 }
 
 impl FrontProxy {
@@ -38,8 +38,8 @@ impl FrontProxy {
 
     fn open_at(dir: &Path, now: Timestamp) -> Result<FrontProxy> {
         let pki = Pki::open_at(&dir.join("front-proxy"), now)?;
-        let shown = ArcSwap::from_pointee(shown(&pki, now)?);
-        Ok(FrontProxy { pki, shown })
+        let identity = ArcSwap::from_pointee(identity(&pki, now)?);
+        Ok(FrontProxy { pki, identity })
     }
 
     /// Renews certificates that are about to expire. Returns whether the CA has a new certificate, which extension API
@@ -49,8 +49,8 @@ impl FrontProxy {
     /// As [`FrontProxy::open`]. Nothing has changed then.
     pub fn renew(&self, now: Timestamp) -> Result<bool> {
         let is_new = self.pki.renew(now)?;
-        if Validity::of_pem(self.shown.load().certificate.as_bytes()).is_none_or(|validity| validity.is_due(now)) {
-            self.shown.store(Arc::new(shown(&self.pki, now)?));
+        if Validity::of_pem(self.identity.load().certificate.as_bytes()).is_none_or(|validity| validity.is_due(now)) {
+            self.identity.store(Arc::new(identity(&self.pki, now)?));
         }
         Ok(is_new)
     }
@@ -61,12 +61,12 @@ impl FrontProxy {
     }
 
     /// The client certificate for new connections.
-    pub fn shown(&self) -> Arc<ClientIdentity> {
-        self.shown.load_full()
+    pub fn identity(&self) -> Arc<ClientIdentity> {
+        self.identity.load_full()
     }
 }
 
-fn shown(pki: &Pki, now: Timestamp) -> Result<ClientIdentity> {
+fn identity(pki: &Pki, now: Timestamp) -> Result<ClientIdentity> {
     let identity = pki.client(FRONT_PROXY, &[], now)?;
     Ok(ClientIdentity { certificate: identity.certificate, key: identity.key })
 }
@@ -123,14 +123,14 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("stead-front-proxy-{}", std::process::id()));
         let at = |text: &str| text.parse().unwrap();
         let proxy = FrontProxy::open_at(&dir, at("2026-01-01T00:00:00Z")).unwrap();
-        let first = proxy.shown();
+        let first = proxy.identity();
         assert!(!proxy.renew(at("2026-06-01T00:00:00Z")).unwrap());
-        assert_eq!(proxy.shown(), first);
+        assert_eq!(proxy.identity(), first);
         assert!(!proxy.renew(at("2026-11-01T00:00:00Z")).unwrap(), "the authority has years to go");
-        let second = proxy.shown();
+        let second = proxy.identity();
         assert_ne!(second, first);
         assert!(proxy.renew(at("2035-01-01T00:00:00Z")).unwrap());
-        assert_ne!(proxy.shown(), second);
+        assert_ne!(proxy.identity(), second);
         std::fs::remove_dir_all(&dir).unwrap();
     }
 

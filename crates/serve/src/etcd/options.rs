@@ -87,13 +87,13 @@ impl EtcdOptions {
             Ok(text.trim_start_matches('\u{feff}').to_owned())
         };
         let authority = self.ca_file.as_deref().map(read).transpose()?;
-        let shown = match (&self.cert_file, &self.key_file) {
+        let identity = match (&self.cert_file, &self.key_file) {
             (Some(certificate), Some(key)) => {
                 Some(Arc::new(ClientIdentity { certificate: read(certificate)?, key: read(key)? }))
             }
             _ => None,
         };
-        Ok((Trust::bundle(authority.unwrap_or_default().as_bytes()), shown))
+        Ok((Trust::bundle(authority.unwrap_or_default().as_bytes()), identity))
     }
 
     pub(crate) fn to_json(&self) -> Value {

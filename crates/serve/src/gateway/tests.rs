@@ -19,7 +19,7 @@ const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 64, 0, 1);
 struct Stage {
     cluster: Cluster,
     router: Router,
-    front: Front,
+    sockets: GatewaySockets,
 }
 
 impl Stage {
@@ -41,8 +41,8 @@ impl Stage {
                 "ports": [{"name": "http", "port": port}], "endpoints": pods.iter().map(endpoint).collect::<Vec<_>>()});
             cluster.put("endpointslices.discovery.k8s.io", "default", service, body);
         }
-        let front = Front::new(Threads::start(Weak::new()).unwrap(), Arc::default(), None);
-        Stage { cluster, router: Router::default(), front }
+        let sockets = GatewaySockets::new(Threads::start(Weak::new()).unwrap(), Arc::default(), None);
+        Stage { cluster, router: Router::default(), sockets }
     }
 
     fn gateway(&mut self, listeners: Value) {
@@ -55,11 +55,11 @@ impl Stage {
         let spec = json!({"parentRefs": [{"name": "gw"}], "hostnames": hosts, "rules": rules});
         self.cluster.put(HTTP_ROUTES, "default", name, json!({"spec": spec}));
         self.router.follow(self.cluster.head());
-        self.front.show(self.router.table(), Ipv4Addr::LOCALHOST, |_| true).unwrap();
+        self.sockets.show(self.router.table(), Ipv4Addr::LOCALHOST, |_| true).unwrap();
     }
 
     fn socket(&self, port: u16) -> SocketAddr {
-        (Ipv4Addr::LOCALHOST, self.front.open_ports[&(ADDRESS, port)].port).into()
+        (Ipv4Addr::LOCALHOST, self.sockets.open_ports[&(ADDRESS, port)].port).into()
     }
 
     /// The whole answer to a request; the connection ends with it.

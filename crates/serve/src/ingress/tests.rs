@@ -58,7 +58,7 @@ fn answer(name: &str, mut stream: &TcpStream) -> Option<()> {
 struct Stage {
     cluster: Cluster,
     router: Router,
-    front: Front,
+    state: ProxyState,
     http: SocketAddr,
     https: SocketAddr,
     port: u16,
@@ -87,7 +87,7 @@ impl Stage {
         let (http, https) = (listen("127.0.0.1:0"), listen("127.0.0.1:0"));
         let workers = Some(Workers::start(&shared, &http, &https, 2).unwrap());
         let (http, https) = (http.local_addr().unwrap(), https.local_addr().unwrap());
-        let front = Front {
+        let state = ProxyState {
             shared,
             certificates,
             workers,
@@ -96,7 +96,7 @@ impl Stage {
             bad_authorities: BTreeMap::new(),
             redirects: Arc::default(),
         };
-        let mut stage = Stage { cluster, router: Router::default(), front, http, https, port };
+        let mut stage = Stage { cluster, router: Router::default(), state, http, https, port };
         stage.pods(&[("web-0", "127.0.0.1"), ("web-1", "127.0.0.2")]);
         stage
     }
@@ -111,7 +111,7 @@ impl Stage {
 
     fn show(&mut self) {
         self.router.follow(self.cluster.head());
-        self.front.show(self.router.table());
+        self.state.show(self.router.table());
     }
 
     /// An Ingress for a host, with these annotations and more in its spec.
@@ -291,10 +291,10 @@ fn https_has_the_certificate_of_its_secret_and_speaks_http_2() {
 
 /// Status and body of the answer to a request over HTTPS with a certificate and its key, or without.
 fn ask_with(stage: &Stage, host: &str, own: Option<(&rcgen::Certificate, &rcgen::KeyPair)>) -> (u16, String) {
-    let shown = own.map(|(certificate, key)| {
+    let identity = own.map(|(certificate, key)| {
         Arc::new(ClientIdentity { certificate: certificate.pem(), key: key.serialize_pem() })
     });
-    let peer = Peer { address: Some(stage.https.to_string()), shown, ..Peer::of_url(Trust::Anyone) };
+    let peer = Peer { address: Some(stage.https.to_string()), identity, ..Peer::of_url(Trust::Anyone) };
     let forged = [("ssl-client-verify", "SUCCESS"), ("ssl-client-cert", "forged")];
     let headers = forged.into_iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect();
     let request = (Method::GET, format!("https://{host}/").parse().unwrap(), headers);

@@ -22,7 +22,7 @@ type CertificatesByHost = BTreeMap<String, Arc<CertifiedKey>>;
 #[derive(Debug)]
 pub struct Certificates {
     /// By host, `*.` for one label.
-    shown: ArcSwap<CertificatesByHost>,
+    by_host: ArcSwap<CertificatesByHost>,
     default: Arc<CertifiedKey>,
 }
 
@@ -35,26 +35,26 @@ impl Certificates {
         params.distinguished_name.push(DnType::CommonName, "Kubernetes Ingress Controller Fake Certificate");
         let certificate = params.self_signed(&key)?;
         let default = certified(certificate.pem().as_bytes(), key.serialize_pem().as_bytes())?;
-        Ok(Certificates { shown: ArcSwap::default(), default: Arc::new(default) })
+        Ok(Certificates { by_host: ArcSwap::default(), default: Arc::new(default) })
     }
 
     /// Shows these from now on. Returns the Secrets that hold no certificate with its key, and why.
     pub fn set(&self, wanted: &BTreeMap<String, Arc<Certificate>>) -> BTreeMap<Key, String> {
-        let (mut shown, mut bad) = (CertificatesByHost::new(), BTreeMap::new());
+        let (mut by_host, mut bad) = (CertificatesByHost::new(), BTreeMap::new());
         for (host, given) in wanted {
             match certified(&given.chain, &given.key) {
-                Ok(key) => drop(shown.insert(host.clone(), Arc::new(key))),
+                Ok(key) => drop(by_host.insert(host.clone(), Arc::new(key))),
                 Err(why) => drop(bad.insert(given.secret.clone(), format!("{why:#}"))),
             }
         }
-        self.shown.store(Arc::new(shown));
+        self.by_host.store(Arc::new(by_host));
         bad
     }
 
     fn of_name(&self, name: &str) -> Option<Arc<CertifiedKey>> {
-        let shown = self.shown.load();
-        let parent = || shown.get(&format!("*{}", &name[name.find('.')?..]));
-        shown.get(name).or_else(parent).cloned()
+        let by_host = self.by_host.load();
+        let parent = || by_host.get(&format!("*{}", &name[name.find('.')?..]));
+        by_host.get(name).or_else(parent).cloned()
     }
 }
 

@@ -57,7 +57,8 @@ pub async fn request(link: &Link) -> Result<String> {
 /// Renews the certificate when a third of its time is left.
 pub async fn keep(link: Arc<Link>, dir: PathBuf) {
     loop {
-        let validity = link.certificate.load_full().and_then(|shown| Validity::of_pem(shown.certificate.as_bytes()));
+        let validity =
+            link.certificate.load_full().and_then(|identity| Validity::of_pem(identity.certificate.as_bytes()));
         if validity.is_some_and(|validity| validity.is_due(crate::clock::now())) {
             match request(&link).await.and_then(|pem| save(&dir, &pem).map(|()| link.use_identity(&pem))) {
                 Ok(()) => tracing::info!("the node's certificate is renewed"),

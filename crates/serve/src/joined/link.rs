@@ -108,7 +108,7 @@ impl Link {
     pub fn peer(&self) -> Peer {
         Peer {
             server_name: Some("kubernetes".into()),
-            shown: self.certificate.load_full(),
+            identity: self.certificate.load_full(),
             only_http1: true,
             ..Peer::of_url(self.trust.clone())
         }

@@ -48,7 +48,7 @@ impl Remote {
             Some(_) => server.servers.get()?.peer(),
             None => Peer {
                 server_name: Some(crate::joined::port::NAME.into()),
-                shown: Some(server.front_proxy.shown()),
+                identity: Some(server.front_proxy.identity()),
                 ..Peer::of_url(Trust::Bundle(node.meta.annotation(AUTHORITY)?.as_bytes().into()))
             },
         };

@@ -118,8 +118,8 @@ async fn our_certificate_is_shown() {
     let server = echo(Some(authority.tls(&identity))).await;
     let Identity { certificate, key } =
         authority.pki.client("front-proxy-client", &[], jiff::Timestamp::now()).unwrap();
-    let shown = Some(Arc::new(ClientIdentity { certificate, key }));
-    let peer = Peer { shown, ..Peer::of_url(authority.trust()) };
+    let identity = Some(Arc::new(ClientIdentity { certificate, key }));
+    let peer = Peer { identity, ..Peer::of_url(authority.trust()) };
     let url = format!("https://localhost:{}/", server.address.port());
     let answer = post(&Outbound::default(), &peer, &url).await.unwrap();
     assert!(answer.ends_with(" front-proxy-client"), "{answer}");

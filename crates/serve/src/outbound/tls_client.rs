@@ -47,7 +47,7 @@ pub struct ClientIdentity {
 
 /// # Errors
 /// When a bundle, or what we show, is not understood.
-pub fn client_config(trust: &Trust, shown: Option<&ClientIdentity>) -> Result<ClientConfig, String> {
+pub fn client_config(trust: &Trust, identity: Option<&ClientIdentity>) -> Result<ClientConfig, String> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = verifier(trust, &provider)?;
     let builder = ClientConfig::builder_with_provider(provider)
@@ -55,17 +55,17 @@ pub fn client_config(trust: &Trust, shown: Option<&ClientIdentity>) -> Result<Cl
         .map_err(|error| error.to_string())?
         .dangerous()
         .with_custom_certificate_verifier(verifier);
-    let Some(shown) = shown else { return Ok(builder.with_no_client_auth()) };
-    let chain = CertificateDer::pem_slice_iter(shown.certificate.as_bytes()).collect::<Result<Vec<_>, _>>();
+    let Some(identity) = identity else { return Ok(builder.with_no_client_auth()) };
+    let chain = CertificateDer::pem_slice_iter(identity.certificate.as_bytes()).collect::<Result<Vec<_>, _>>();
     let chain = chain.map_err(|error| error.to_string())?;
-    let key = PrivateKeyDer::from_pem_slice(shown.key.as_bytes()).map_err(|error| error.to_string())?;
+    let key = PrivateKeyDer::from_pem_slice(identity.key.as_bytes()).map_err(|error| error.to_string())?;
     builder.with_client_auth_cert(chain, key).map_err(|error| error.to_string())
 }
 
 fn verifier(trust: &Trust, provider: &Arc<CryptoProvider>) -> Result<Arc<dyn ServerCertVerifier>, String> {
     let certificates = match trust {
         Trust::Anyone => {
-            return Ok(Arc::new(Verifier { belief: TrustAnchors::Anyone, provider: Arc::clone(provider) }));
+            return Ok(Arc::new(Verifier { anchors: TrustAnchors::Anyone, provider: Arc::clone(provider) }));
         }
         Trust::Bundle(pem) => {
             let parsed = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
@@ -80,8 +80,8 @@ fn verifier(trust: &Trust, provider: &Arc<CryptoProvider>) -> Result<Arc<dyn Ser
         let _ = roots.add(certificate.clone());
     }
     let known = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider)).build();
-    let belief = TrustAnchors::Known { chains: known.ok(), named: certificates };
-    Ok(Arc::new(Verifier { belief, provider: Arc::clone(provider) }))
+    let anchors = TrustAnchors::Known { chains: known.ok(), named: certificates };
+    Ok(Arc::new(Verifier { anchors, provider: Arc::clone(provider) }))
 }
 
 fn machine_list() -> Vec<CertificateDer<'static>> {
@@ -102,7 +102,7 @@ enum TrustAnchors {
 
 #[derive(Debug)]
 struct Verifier {
-    belief: TrustAnchors,
+    anchors: TrustAnchors,
     provider: Arc<CryptoProvider>,
 }
 
@@ -115,7 +115,7 @@ impl ServerCertVerifier for Verifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let TrustAnchors::Known { chains, named } = &self.belief else { return Ok(ServerCertVerified::assertion()) };
+        let TrustAnchors::Known { chains, named } = &self.anchors else { return Ok(ServerCertVerified::assertion()) };
         if named.iter().any(|one| one == end_entity) {
             is_in_time(end_entity, now)?;
             verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;

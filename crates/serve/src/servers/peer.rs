@@ -45,11 +45,15 @@ impl Identity {
 fn issue(pki: &Pki) -> Result<(Validity, Peer)> {
     let identity = pki.client(SERVER, &["system:masters"], clock::now())?;
     let validity = Validity::of_pem(identity.certificate.as_bytes()).context("read the new certificate")?;
-    let shown = Some(Arc::new(ClientIdentity { certificate: identity.certificate, key: identity.key }));
+    let identity = Some(Arc::new(ClientIdentity { certificate: identity.certificate, key: identity.key }));
     // Every server's certificate has this name, however it is reached.
     Ok((
         validity,
-        Peer { shown, server_name: Some("kubernetes".into()), ..Peer::of_url(Trust::bundle(pki.ca_pem().as_bytes())) },
+        Peer {
+            identity,
+            server_name: Some("kubernetes".into()),
+            ..Peer::of_url(Trust::bundle(pki.ca_pem().as_bytes()))
+        },
     ))
 }
 

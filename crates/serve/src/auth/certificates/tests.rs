@@ -35,12 +35,12 @@ fn a_server_that_is_never_restarted_renews_all_that_ends() {
 
     let now = Timestamp::now();
     let after = |days: i64| now + SignedDuration::from_hours(24 * days);
-    let (first, shown) = (certificates.tls(None), server.front_proxy.shown());
+    let (first, identity) = (certificates.tls(None), server.front_proxy.identity());
     assert!(!certificates.look(&server, after(200)).unwrap());
     assert!(Arc::ptr_eq(&first, &certificates.tls(None)), "nothing is due");
     assert!(certificates.look(&server, after(300)).unwrap(), "the administrator's certificate is renewed");
     let second = certificates.tls(None);
-    assert!(!Arc::ptr_eq(&first, &second) && shown != server.front_proxy.shown());
+    assert!(!Arc::ptr_eq(&first, &second) && identity != server.front_proxy.identity());
     assert!(!certificates.look(&server, after(301)).unwrap());
     assert!(Arc::ptr_eq(&second, &certificates.tls(None)));
 

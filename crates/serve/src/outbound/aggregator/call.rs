@@ -26,7 +26,7 @@ pub fn place(server: &Server, head: &Head, extension: &Extension, path: &str) ->
 
 fn peer_of(front_proxy: &FrontProxy, extension: &Extension) -> Peer {
     let trust = if extension.trusts_anyone { Trust::Anyone } else { Trust::bundle(&extension.ca_bundle) };
-    Peer { server_name: Some(extension.server_name()), shown: Some(front_proxy.shown()), ..Peer::of_url(trust) }
+    Peer { server_name: Some(extension.server_name()), identity: Some(front_proxy.identity()), ..Peer::of_url(trust) }
 }
 
 /// The maximum time and size of an extension's response.

@@ -48,9 +48,9 @@ pub struct Header {
 }
 
 impl Header {
-    pub fn bytes(&self, sort: FileType) -> [u8; HEADER_BYTES] {
+    pub fn bytes(&self, file_type: FileType) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
-        bytes[..8].copy_from_slice(sort.magic());
+        bytes[..8].copy_from_slice(file_type.magic());
         bytes[8..12].copy_from_slice(&VERSION.to_le_bytes());
         bytes[12..20].copy_from_slice(&self.salt.to_le_bytes());
         bytes[20..28].copy_from_slice(&self.revision.to_le_bytes());
@@ -60,8 +60,8 @@ impl Header {
     }
 
     /// Parses a header. The error says what is wrong with it.
-    pub fn read(sort: FileType, bytes: &[u8; HEADER_BYTES]) -> Result<Header, &'static str> {
-        if bytes[..8] != sort.magic()[..] {
+    pub fn read(file_type: FileType, bytes: &[u8; HEADER_BYTES]) -> Result<Header, &'static str> {
+        if bytes[..8] != file_type.magic()[..] {
             return Err("is no such file");
         }
         if u32_at(bytes, 28) != crc32fast::hash(&bytes[..28]) {

@@ -22,19 +22,19 @@ pub struct Files {
     pub logs: Vec<Revision>,
 }
 
-pub fn path(dir: &Path, sort: FileType, revision: Revision) -> PathBuf {
-    dir.join(format!("{}-{revision:020}", word(sort)))
+pub fn path(dir: &Path, file_type: FileType, revision: Revision) -> PathBuf {
+    dir.join(format!("{}-{revision:020}", word(file_type)))
 }
 
-fn word(sort: FileType) -> &'static str {
-    match sort {
+fn word(file_type: FileType) -> &'static str {
+    match file_type {
         FileType::Log => "log",
         FileType::Base => "base",
     }
 }
 
-fn revision_of(sort: FileType, name: &str) -> Option<Revision> {
-    name.strip_prefix(word(sort))?.strip_prefix('-')?.parse().ok()
+fn revision_of(file_type: FileType, name: &str) -> Option<Revision> {
+    name.strip_prefix(word(file_type))?.strip_prefix('-')?.parse().ok()
 }
 
 /// Lists the complete files.
@@ -65,9 +65,9 @@ pub fn forget_unfinished(dir: &Path) -> Result<()> {
 /// Deletes the files that a base at this revision replaces.
 pub fn forget_before(dir: &Path, revision: Revision) -> Result<()> {
     let files = list(dir)?;
-    for (sort, revisions) in [(FileType::Base, files.bases), (FileType::Log, files.logs)] {
+    for (file_type, revisions) in [(FileType::Base, files.bases), (FileType::Log, files.logs)] {
         for old in revisions.into_iter().filter(|old| *old < revision) {
-            let path = path(dir, sort, old);
+            let path = path(dir, file_type, old);
             fs::remove_file(&path).with_context(|| format!("remove {}", path.display()))?;
         }
     }
@@ -78,28 +78,28 @@ pub fn forget_before(dir: &Path, revision: Revision) -> Result<()> {
 pub struct Unfinished {
     pub file: File,
     pub header: Header,
-    path: RequestMemory,
+    path: TemporaryPath,
     name: PathBuf,
 }
 
 /// A temporary file name. Dropping it deletes the file, which would take space on a disk that may be full.
-struct RequestMemory(PathBuf);
+struct TemporaryPath(PathBuf);
 
-impl Drop for RequestMemory {
+impl Drop for TemporaryPath {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.0);
     }
 }
 
 impl Unfinished {
-    pub fn create(dir: &Path, sort: FileType, revision: Revision) -> Result<Unfinished> {
-        let name = path(dir, sort, revision);
-        let path = RequestMemory(name.with_file_name(format!("{}-{revision:020}{UNFINISHED}", word(sort))));
+    pub fn create(dir: &Path, file_type: FileType, revision: Revision) -> Result<Unfinished> {
+        let name = path(dir, file_type, revision);
+        let path = TemporaryPath(name.with_file_name(format!("{}-{revision:020}{UNFINISHED}", word(file_type))));
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(true).mode(0o600);
         let mut file = options.open(&path.0).with_context(|| format!("make {}", path.0.display()))?;
         let header = Header { salt: crate::auth::random::number()?, revision };
-        file.write_all(&header.bytes(sort)).with_context(|| format!("write {}", path.0.display()))?;
+        file.write_all(&header.bytes(file_type)).with_context(|| format!("write {}", path.0.display()))?;
         Ok(Unfinished { file, header, path, name })
     }
 

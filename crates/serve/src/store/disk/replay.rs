@@ -141,7 +141,7 @@ struct Values<'a> {
 
 impl Values<'_> {
     /// Adds the records of a frame. Those of a log replace others, and those of the base never do.
-    fn fold(&self, sort: FileType, reader: &Reader, frame: &Frame) -> Result<(), Damage> {
+    fn fold(&self, file_type: FileType, reader: &Reader, frame: &Frame) -> Result<(), Damage> {
         let puts = records(reader.header.salt, frame, &reader.bytes).map_err(|key| Damage { key })?;
         stead_host::adapt_page_size(self.read_bytes.fetch_add(frame.bytes, Ordering::Relaxed));
         // Copying takes most of the time, and needs no lock.
@@ -151,7 +151,7 @@ impl Values<'_> {
         let copies: Vec<_> = puts.into_iter().map(copy).collect();
         let mut by_key = self.by_key.lock().unwrap_or_else(PoisonError::into_inner);
         for (key, value) in copies {
-            match sort {
+            match file_type {
                 FileType::Log => drop(by_key.insert(key, value)),
                 FileType::Base => _ = by_key.entry(key).or_insert(value),
             }
@@ -189,14 +189,14 @@ struct Reader {
 }
 
 impl Reader {
-    fn open(path: &Path, sort: FileType) -> Result<Reader> {
+    fn open(path: &Path, file_type: FileType) -> Result<Reader> {
         let file = File::open(path).with_context(|| format!("open {}", path.display()))?;
         let length = file.metadata()?.len();
         let mut file = BufReader::with_capacity(READ_BYTES, file);
         let mut header = [0; HEADER_BYTES];
         let Some(left) = length.checked_sub(HEADER_BYTES as u64) else { bail!("{} is cut off", path.display()) };
         file.read_exact(&mut header)?;
-        let header = Header::read(sort, &header).map_err(|why| anyhow::anyhow!("{} {why}", path.display()))?;
+        let header = Header::read(file_type, &header).map_err(|why| anyhow::anyhow!("{} {why}", path.display()))?;
         Ok(Reader { file, header, bytes: Vec::new(), at: HEADER_BYTES as u64, left })
     }
 

@@ -87,11 +87,11 @@ struct Scan {
 
 impl Scan {
     /// Returns whether the last frame was a closing one.
-    fn file(&mut self, dir: &Path, sort: FileType, revision: Revision) -> Result<bool> {
-        let path = name::path(dir, sort, revision);
+    fn file(&mut self, dir: &Path, file_type: FileType, revision: Revision) -> Result<bool> {
+        let path = name::path(dir, file_type, revision);
         let bytes = std::fs::read(&path).with_context(|| format!("read {}", path.display()))?;
         let Some((header, mut rest)) = bytes.split_first_chunk::<HEADER_BYTES>() else { return Ok(false) };
-        let salt = match Header::read(sort, header) {
+        let salt = match Header::read(file_type, header) {
             Ok(header) => Some(header.salt),
             Err(OTHER_VERSION) => bail!("{} {OTHER_VERSION}", path.display()),
             Err(_) => (0..rest.len()).find_map(|at| recover_salt(&rest[at..])),
@@ -110,28 +110,29 @@ impl Scan {
                 && let Some(skipped) = skipped.get(FRAME_BYTES..)
             {
                 // If only one frame has lost its header, its neighbours tell what the sums of its records cover.
-                let revision = if sort == FileType::Log { frame.after } else { revision };
+                let revision = if file_type == FileType::Log { frame.after } else { revision };
                 let headless = Frame { revision, after: self.position, records: HEADLESS_RECORDS_MAX, bytes: 0 };
                 if self.records(salt, &headless, skipped).1 {
                     self.position = frame.after;
                 }
             }
-            self.skip_to(sort, frame.after);
+            self.skip_to(file_type, frame.after);
             if let unknown @ 1.. = frame.records.saturating_sub(self.records(salt, &frame, body).0) {
                 self.losses.push(format!(
                     "records of revision {} whose objects are unknown are lost: {unknown}",
                     frame.revision
                 ));
             }
-            self.position = if sort == FileType::Log { frame.revision } else { frame.after + u64::from(frame.records) };
+            self.position =
+                if file_type == FileType::Log { frame.revision } else { frame.after + u64::from(frame.records) };
         }
         Ok(is_closed)
     }
 
     /// Reports the gap before a position, if there is one.
-    fn skip_to(&mut self, sort: FileType, position: u64) {
+    fn skip_to(&mut self, file_type: FileType, position: u64) {
         if position > self.position {
-            self.losses.push(match sort {
+            self.losses.push(match file_type {
                 FileType::Log => format!("writes of revisions {} to {position} are lost", self.position + 1),
                 FileType::Base => format!("up to {} objects of the base file are lost", position - self.position),
             });
