@@ -11,6 +11,7 @@ mod wireguard;
 use std::cell::RefCell;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
@@ -36,15 +37,16 @@ impl Guest {
         let (kernel, place) = (kernel(), Cluster::new(name));
         let image = images::archive(&place.dir, &images::busybox("box:1"));
         let root = "local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap";
+        // With two emulated processors the kernel has locked up. If it ever does with one, it panics, which ends the test.
         let words = format!(
-            "console=ttyS0 panic=-1 mitigations=off quiet KERNEL={} AGENT={}",
+            "console=ttyS0 panic=-1 softlockup_panic=1 watchdog_thresh=60 mitigations=off quiet KERNEL={} AGENT={}",
             kernel.display(),
             install::sources("guest").join("agent.sh").display()
         );
         let network =
             format!("user,model=virtio-net-pci,restrict=on,ipv6=off,hostfwd=tcp:127.0.0.1:{}-:6443", place.api_port);
         let mut process = Command::new("qemu-system-x86_64")
-            .args("-accel tcg -cpu max -smp 2 -m 3G -nodefaults -display none -no-reboot".split(' '))
+            .args("-accel tcg -cpu max -smp 1 -m 3G -nodefaults -display none -no-reboot".split(' '))
             .args(["-nic", &network])
             .args(["-virtfs", root, "-append", &words, "-kernel", "vmlinuz", "-initrd", "initrd"])
             .args(["-serial", &format!("file:{}/console", place.dir.display()), "-serial", "stdio"])
@@ -120,7 +122,8 @@ impl Drop for Guest {
     fn drop(&mut self) {
         if std::thread::panicking() && self.process.borrow_mut().try_wait().is_ok_and(|status| status.is_none()) {
             eprintln!("{}", self.host.sh("kubectl get nodes,pods,pvc,pv -o wide; kubectl events | tail -30"));
-            eprintln!("{}", self.sh("tail -n 20 */stead.log; dmesg | tail"));
+            // The machine may end meanwhile, and a panic that leaves this function would abort all tests.
+            let _ = catch_unwind(AssertUnwindSafe(|| eprintln!("{}", self.sh("tail -n 20 */stead.log; dmesg | tail"))));
         }
         let mut process = self.process.borrow_mut();
         let _ = process.kill().and_then(|()| process.wait());

@@ -17,9 +17,8 @@ const FAILOVER_SECONDS_MAX: u64 = 90;
 const IMAGE: &str = "test/patroni:1";
 const PACKAGES: [&str; 2] = ["patroni", "postgresql-15"];
 
-/// Debian's `/usr/bin/psql` is a Perl script that takes longer than the query.
 fn settings() -> Value {
-    json!({"Env": ["PATH=/usr/lib/postgresql/15/bin:/usr/sbin:/usr/bin", "LANG=C.UTF-8", "HOME=/tmp"]})
+    json!({"Env": ["PATH=/usr/sbin:/usr/bin:/usr/lib/postgresql/15/bin", "LANG=C.UTF-8", "HOME=/tmp"]})
 }
 
 fn manifest() -> String {
@@ -105,7 +104,7 @@ fn eventually<T>(cluster: &Cluster, what: &str, mut seen: impl FnMut() -> Result
     loop {
         match seen() {
             Ok(value) => return value,
-            Err(_) if Instant::now() < end => std::thread::sleep(Duration::from_secs(1)),
+            Err(_) if Instant::now() < end => std::thread::sleep(Duration::from_millis(200)),
             Err(last) => {
                 let logs =
                     cluster.sh("for pod in pg-0 pg-1 pg-2; do echo \"--- $pod\"; kubectl logs $pod --tail=40; done");
