@@ -4,7 +4,7 @@
 //! time. mimalloc hands out all free blocks of a page before it reuses one, so in a large heap most new values miss the processor's cache.
 //! [`BlockCache`] hands out the block that was freed last.
 //!
-//! Invariant: every block comes from mimalloc, and a small one has room for its size rounded up to a whole word. So any thread can free
+//! Invariant: every block comes from mimalloc, and a small one has room for its size rounded up to its class. So any thread can free
 //! any block, with or without a cache.
 #![allow(unsafe_code)]
 
@@ -16,8 +16,10 @@ use mimalloc::MiMalloc;
 
 const WORD: usize = 8;
 /// Larger blocks are rare, and are not cached.
-const SMALL_BYTES_MAX: usize = 1024;
-/// How many blocks of each size a thread keeps: 4 MiB in all at most.
+const SMALL_BYTES_MAX: usize = 8 << 10;
+/// Up to this size, each number of words is a class. Above it there are four classes for each power of two, as in mimalloc.
+const FINE_BYTES_MAX: usize = 1024;
+/// How many blocks of each class a thread keeps: 7 MiB in all at most.
 const KEPT_MAX: usize = 63;
 
 #[global_allocator]
@@ -25,14 +27,20 @@ static ALLOCATOR: Allocator = Allocator;
 
 struct Allocator;
 
-/// The free blocks of one size.
+/// The free blocks of one class.
 struct Stack {
     length: Cell<usize>,
     blocks: [Cell<*mut u8>; KEPT_MAX],
 }
 
-/// By the number of words in a block.
-type Stacks = [Stack; SMALL_BYTES_MAX / WORD + 1];
+type Stacks = [Stack; class(SMALL_BYTES_MAX).index + 1];
+
+/// The sizes whose blocks are interchangeable.
+struct Class {
+    index: usize,
+    /// The largest of them.
+    bytes: usize,
+}
 
 thread_local! {
     static STACKS: Cell<Option<NonNull<Stacks>>> = const { Cell::new(None) };
@@ -84,14 +92,21 @@ fn is_small(size: usize, align: usize) -> bool {
     size <= SMALL_BYTES_MAX && align <= WORD
 }
 
-fn words(size: usize) -> usize {
-    size.div_ceil(WORD)
+#[inline]
+const fn class(size: usize) -> Class {
+    if size <= FINE_BYTES_MAX {
+        return Class { index: size.div_ceil(WORD), bytes: size.next_multiple_of(WORD) };
+    }
+    let power = (size - 1).ilog2();
+    let quarters = ((size - 1) >> (power - 2)) + 1;
+    let doublings = (power - FINE_BYTES_MAX.ilog2()) as usize;
+    Class { index: FINE_BYTES_MAX / WORD + 4 * doublings + quarters - 4, bytes: quarters << (power - 2) }
 }
 
 /// This thread's stack for small blocks of a size. It must not be kept beyond the call into the allocator.
 fn stack<'a>(size: usize) -> Option<&'a Stack> {
     // SAFETY: the pointer is set only while this thread's `BlockCache` owns the stacks.
-    STACKS.get().map(|stacks| &unsafe { stacks.as_ref() }[words(size)])
+    STACKS.get().map(|stacks| &unsafe { stacks.as_ref() }[class(size).index])
 }
 
 /// Null if there is none.
@@ -130,14 +145,14 @@ unsafe impl GlobalAlloc for Allocator {
             return cached;
         }
         // SAFETY: any size is valid.
-        unsafe { libmimalloc_sys::mi_malloc(words(layout.size()) * WORD).cast() }
+        unsafe { libmimalloc_sys::mi_malloc(class(layout.size()).bytes).cast() }
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         match is_small(layout.size(), layout.align()) {
             // SAFETY: any size is valid.
-            true => unsafe { libmimalloc_sys::mi_zalloc(words(layout.size()) * WORD).cast() },
+            true => unsafe { libmimalloc_sys::mi_zalloc(class(layout.size()).bytes).cast() },
             // SAFETY: the caller's promises are passed on.
             false => unsafe { MiMalloc.alloc_zeroed(layout) },
         }
@@ -157,7 +172,7 @@ unsafe impl GlobalAlloc for Allocator {
             // SAFETY: the caller's promises are passed on.
             return unsafe { MiMalloc.realloc(block, layout, size) };
         }
-        if words(layout.size()) == words(size) {
+        if class(layout.size()).index == class(size).index {
             return block;
         }
         // SAFETY: the caller promises that the new layout is valid. Both blocks have room for the copied bytes, and are distinct.
@@ -188,10 +203,11 @@ mod tests {
 
     #[test]
     fn blocks_keep_their_contents_while_they_are_resized_and_passed_between_threads() {
-        let churn = |mut blocks: Vec<Vec<u8>>, seed: u64| {
+        let any_size = |chance: usize| chance / 8 % ((2 * SMALL_BYTES_MAX) >> (chance % 8));
+        let churn = move |mut blocks: Vec<Vec<u8>>, seed: u64| {
             for step in 0..20_000 {
                 let chance = stead_api::mix(seed << 32 | step) as usize;
-                let (index, size) = (chance % blocks.len(), (chance >> 16) % (2 * SMALL_BYTES_MAX));
+                let (index, size) = (chance % blocks.len(), any_size(chance >> 16));
                 let block = &mut blocks[index];
                 assert!(block.iter().all(|byte| usize::from(*byte) == index), "seed {seed}, step {step}");
                 if step % 3 == 0 {
@@ -199,7 +215,7 @@ mod tests {
                     assert!(block.iter().all(|byte| *byte == 0));
                     block.fill(index as u8);
                 }
-                block.resize((chance >> 32) % (2 * SMALL_BYTES_MAX), index as u8);
+                block.resize(any_size(chance >> 40), index as u8);
                 block.shrink_to_fit();
                 let wide = Box::new([u128::from(step); 3]);
                 assert!(std::hint::black_box(wide.as_ptr()).is_aligned());
@@ -213,6 +229,15 @@ mod tests {
                 churn(blocks, seed)
             });
             blocks = thread.join().unwrap();
+        }
+    }
+
+    #[test]
+    fn every_block_of_a_class_has_room_for_every_size_in_it() {
+        for size in 1..=2 * SMALL_BYTES_MAX {
+            let (this, next) = (class(size), class(size + 1));
+            assert!((size..size + size / 4 + WORD).contains(&this.bytes), "{size}");
+            assert_eq!(next.index, this.index + usize::from(next.bytes != this.bytes), "{size}");
         }
     }
 }
