@@ -62,17 +62,20 @@ pub struct Write<'a> {
 impl Write<'_> {
     fn entry(&self, operation: Operation, fields: FieldSet) -> Entry {
         Entry {
-            manager: self.manager.to_owned(),
+            manager: self.manager.into(),
             operation,
-            api_version: self.api_version.to_owned(),
-            subresource: self.subresource.to_owned(),
-            time: crate::time::rfc3339(self.now),
+            api_version: self.api_version.into(),
+            subresource: self.subresource.into(),
+            time: crate::time::rfc3339(self.now).into(),
             fields,
         }
     }
 
     /// Removes fields that nobody can own and fields that the endpoint does not write.
     fn strip(&self, set: &mut FieldSet) {
+        if set.is_empty() {
+            return;
+        }
         set.0.remove("f:apiVersion");
         set.0.remove("f:kind");
         if let Some(Value::Object(metadata)) = set.0.get_mut("f:metadata") {
@@ -113,7 +116,7 @@ fn put_managed_fields(object: &mut Value, list: Option<Value>) {
     };
     let metadata = object.entry("metadata").or_insert_with(|| Value::Object(Map::new()));
     if let Value::Object(metadata) = metadata {
-        metadata.insert("managedFields".into(), list);
+        *metadata.get_or_add("managedFields") = list;
     }
 }
 
@@ -133,6 +136,8 @@ pub fn track_update(schema: &KindSchema, old: Option<&Value>, new: &mut Value, w
     let live = old.and_then(managed_fields);
     let nothing = Map::new();
     let before = old.and_then(Value::as_object).unwrap_or(&nothing);
+    // With the same managedFields, the metadata of most updates is equal and needs no closer look.
+    put_managed_fields(new, live.cloned());
     let Value::Object(after) = &*new else {
         return;
     };
@@ -142,7 +147,6 @@ pub fn track_update(schema: &KindSchema, old: Option<&Value>, new: &mut Value, w
     }
     let mut difference = write.difference(schema, before, after);
     if difference.is_empty() && sent.as_ref().is_none_or(|sent| live == Some(sent)) {
-        put_managed_fields(new, sent.or_else(|| live.cloned()));
         return;
     }
     if old.is_none() {
@@ -155,8 +159,9 @@ pub fn track_update(schema: &KindSchema, old: Option<&Value>, new: &mut Value, w
     {
         return put_managed_fields(new, Some(renewed));
     }
-    let sent = sent.and_then(managers::decode).filter(|entries| !entries.is_empty());
-    let mut entries = sent.or_else(|| live.cloned().and_then(managers::decode)).unwrap_or_default();
+    take_managed_fields(new);
+    let sent = sent.as_ref().and_then(managers::decode).filter(|entries| !entries.is_empty());
+    let mut entries = sent.or_else(|| live.and_then(managers::decode)).unwrap_or_default();
     if old.is_some() && entries.is_empty() {
         // A client has reset the owners: ownership is tracked again only after the next apply.
         return;
@@ -209,7 +214,7 @@ pub fn apply(
     let config = canonical(schema, sent)?;
     let mut live = live.cloned().unwrap_or_else(|| Value::Object(Map::new()));
     let live_managers = take_managed_fields(&mut live);
-    let mut entries = live_managers.clone().and_then(managers::decode).unwrap_or_default();
+    let mut entries = live_managers.as_ref().and_then(managers::decode).unwrap_or_default();
     let live_fields = live.as_object().cloned().unwrap_or_default();
     if entries.is_empty() && !live_fields.is_empty() {
         entries.push(before_first_apply(schema, &live_fields, write));
@@ -243,9 +248,8 @@ pub fn apply(
     if !force {
         check_conflicts(schema, &entries, &difference.changed, &live, write)?;
     }
-    let is_same_set = last.as_ref().is_some_and(|last| {
-        last.api_version == ours.api_version && last.fields.clone().into_value() == ours.fields.clone().into_value()
-    });
+    let is_same_set =
+        last.as_ref().is_some_and(|last| last.api_version == ours.api_version && last.fields == ours.fields);
     if is_same_set && difference.is_empty() {
         put_managed_fields(&mut live, live_managers);
         return Ok(live);

@@ -8,6 +8,8 @@
 const MATCH_BYTES: usize = 8;
 /// The distance between the positions of the base that are indexed.
 const STEP: usize = 4;
+/// The length of a uid, the longest value that is skipped without a search.
+const REPLACED_MAX: usize = 36;
 /// Marks an empty slot of the index.
 const NOWHERE: u32 = u32::MAX;
 
@@ -34,6 +36,7 @@ pub fn difference(base: &[u8], places: &Places, text: &[u8], most: usize) -> Opt
         put_number(&mut out, zigzag(place as i64 - expected as i64));
         put_number(&mut out, length as u64);
         (at, from, expected) = (start + length, start + length, place + length);
+        at += replaced(&text[at..], &base[expected..]).unwrap_or(0);
     }
     put_bytes(&mut out, &text[from..]);
     (out.len() <= most).then_some(out)
@@ -100,10 +103,23 @@ fn word(bytes: &[u8], at: usize) -> Option<u64> {
     word.try_into().ok().map(u64::from_le_bytes)
 }
 
+/// After how many bytes two texts agree again, if they soon do. Most differences are uids, times and numbers of the same length.
+fn replaced(a: &[u8], b: &[u8]) -> Option<usize> {
+    let mut at = 0;
+    while at <= REPLACED_MAX {
+        match word(a, at)? ^ word(b, at)? {
+            0 => return Some(at),
+            differing => at += MATCH_BYTES - differing.leading_zeros() as usize / 8,
+        }
+    }
+    None
+}
+
 /// The length of the common prefix.
 fn common(a: &[u8], b: &[u8]) -> usize {
-    let mut same = 0;
-    for (a, b) in a.as_chunks::<MATCH_BYTES>().0.iter().zip(b.as_chunks().0) {
+    const BLOCK: usize = 32;
+    let mut same = BLOCK * a.as_chunks::<BLOCK>().0.iter().zip(b.as_chunks().0).take_while(|(a, b)| a == b).count();
+    for (a, b) in a[same..].as_chunks::<MATCH_BYTES>().0.iter().zip(b[same..].as_chunks().0) {
         let differing = u64::from_le_bytes(*a) ^ u64::from_le_bytes(*b);
         if differing != 0 {
             return same + differing.trailing_zeros() as usize / 8;

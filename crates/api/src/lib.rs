@@ -24,7 +24,7 @@ pub mod schema;
 pub mod selector;
 pub mod status;
 mod stored_json;
-mod texts;
+pub mod texts;
 pub mod time;
 pub mod token;
 pub mod user;

@@ -23,25 +23,31 @@ pub fn regex_message(message: &str, regex: &str, examples: &[&str]) -> String {
     format!("{message} (e.g. {}regex used for validation is '{regex}')", examples.join(" or "))
 }
 
-/// Matches `[edge]([inner]*[edge])?` over ASCII.
-fn is_word(text: &str, edge: fn(u8) -> bool, inner: fn(u8) -> bool) -> bool {
+/// Matches `[edge]([inner]*[edge])?` over ASCII. It does not branch on each byte, because generated names are unpredictable.
+fn is_word(text: &str, edge: impl Fn(u8) -> bool, inner: impl Fn(u8) -> bool) -> bool {
     match text.as_bytes() {
         [] => false,
         [only] => edge(*only),
-        [first, middle @ .., last] => edge(*first) && edge(*last) && middle.iter().all(|byte| inner(*byte)),
+        [first, middle @ .., last] => {
+            edge(*first) && edge(*last) && middle.iter().fold(true, |all, byte| all & inner(*byte))
+        }
     }
 }
 
 fn lower_or_digit(byte: u8) -> bool {
-    byte.is_ascii_lowercase() || byte.is_ascii_digit()
+    byte.is_ascii_lowercase() | byte.is_ascii_digit()
 }
 
 fn is_label_1123(text: &str) -> bool {
-    is_word(text, lower_or_digit, |byte| lower_or_digit(byte) || byte == b'-')
+    is_word(text, lower_or_digit, |byte| lower_or_digit(byte) | (byte == b'-'))
 }
 
 fn is_name_word(text: &str) -> bool {
-    is_word(text, |byte| byte.is_ascii_alphanumeric(), |byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+    is_word(
+        text,
+        |byte| byte.is_ascii_alphanumeric(),
+        |byte| byte.is_ascii_alphanumeric() | matches!(byte, b'-' | b'_' | b'.'),
+    )
 }
 
 pub fn dns1123_label(text: &str) -> Vec<String> {
@@ -101,9 +107,9 @@ pub fn qualified_name(text: &str) -> Vec<String> {
     let message = "must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character";
     let examples = ["MyName", "my.name", "123-abc"];
     let mut messages = Vec::new();
-    let name = match text.split('/').collect::<Vec<_>>()[..] {
-        [name] => name,
-        [prefix, name] => {
+    let name = match text.split_once('/') {
+        None => text,
+        Some((prefix, name)) if !name.contains('/') => {
             if prefix.is_empty() {
                 messages.push("prefix part must be non-empty".to_owned());
             } else {

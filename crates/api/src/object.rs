@@ -81,8 +81,9 @@ pub struct Meta {
     pub labels: TextMap,
     #[serde(deserialize_with = "or_default")]
     pub annotations: TextMap,
-    #[serde(deserialize_with = "or_default")]
-    pub owner_references: Vec<OwnerRef>,
+    /// Shared by the versions of an object and, mostly, by its siblings.
+    #[serde(deserialize_with = "shared_list")]
+    pub owner_references: Arc<[OwnerRef]>,
     #[serde(deserialize_with = "or_default")]
     pub finalizers: Vec<String>,
 }
@@ -112,6 +113,10 @@ where
     T: Default + Deserialize<'de>,
 {
     Ok(Option::<T>::deserialize(deserializer)?.unwrap_or_default())
+}
+
+fn shared_list<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Arc<[OwnerRef]>, D::Error> {
+    or_default::<D, Vec<OwnerRef>>(deserializer).map(Arc::from)
 }
 
 fn revision_text<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Revision, D::Error> {
@@ -146,6 +151,11 @@ impl Fields {
         is_written_in_bursts: false,
         decode: |_| Err("has no typed view".to_owned()),
     };
+
+    /// Whether an index finds the objects with this value of a field. Nearly all pods run, so a scan finds those as fast.
+    pub fn is_indexed(&self, path: &str, text: &str) -> bool {
+        !text.is_empty() && self.indexed.contains(&path) && (path, text) != ("status.phase", "Running")
+    }
 }
 
 impl Default for Fields {
@@ -202,9 +212,21 @@ impl Object {
         Ok(Object::assemble(key, meta, json.clone(), texts, fields))
     }
 
+    /// The next version, whose JSON has this revision and differs in no other field that [`Meta`] or a selector reads.
+    pub fn with_json(&self, revision: Revision, json: Bytes) -> Object {
+        Object {
+            key: self.key.clone(),
+            meta: Meta { resource_version: revision, ..self.meta.clone() },
+            json: json.into(),
+            selected: self.selected.clone(),
+            fields: self.fields,
+            decoded: Decoded::default(),
+            protobuf: OnceLock::new(),
+        }
+    }
+
     /// `texts` are those at `read_paths`.
-    fn assemble(key: Key, mut meta: Meta, json: Bytes, texts: Vec<Cow<str>>, fields: &Fields) -> Object {
-        meta.owner_references.shrink_to_fit();
+    fn assemble(key: Key, meta: Meta, json: Bytes, texts: Vec<Cow<str>>, fields: &Fields) -> Object {
         let selected = fields.selectable.iter().zip(&texts).map(|(path, text)| match (*path, &**text) {
             // Flags are left out of the object when they are false.
             ("spec.hostNetwork" | "spec.unschedulable", "") => "false",
@@ -226,7 +248,9 @@ impl Object {
     pub fn terms(&self) -> impl Iterator<Item = [&str; 4]> {
         let indexed = self.fields.indexed.iter().filter_map(|path| Some(["", path, "=", self.field(path)?]));
         let labels = self.fields.labels_indexed.then_some(&self.meta.labels).into_iter().flat_map(TextMap::iter);
-        indexed.filter(|[.., text]| !text.is_empty()).chain(labels.map(|(key, value)| [LABEL_TERM, key, "=", value]))
+        indexed
+            .filter(|[_, path, _, text]| self.fields.is_indexed(path, text))
+            .chain(labels.map(|(key, value)| [LABEL_TERM, key, "=", value]))
     }
 
     /// Whether one of its terms has this text.
@@ -234,7 +258,7 @@ impl Object {
         let Some((name, text)) = term.split_once('=') else { return false };
         match name.strip_prefix(LABEL_TERM) {
             Some(key) => self.fields.labels_indexed && self.meta.label(key) == Some(text),
-            None => !text.is_empty() && self.fields.indexed.contains(&name) && self.field(name) == Some(text),
+            None => self.fields.is_indexed(name, text) && self.field(name) == Some(text),
         }
     }
 
@@ -248,9 +272,11 @@ impl Object {
 
     /// The whole object as a value: a copy of the kept one, or else parsed.
     pub fn value(&self) -> Value {
-        self.decoded
-            .value()
-            .unwrap_or_else(|| Value::parse(&self.json.bytes()).expect("stored bytes were encoded from a value"))
+        self.decoded.value().unwrap_or_else(|| {
+            let json = self.json.bytes();
+            let text = std::str::from_utf8(&json).expect("JSON is text");
+            Value::parse_printed(text, "fieldsV1").expect("stored bytes were encoded from a value")
+        })
     }
 
     /// The value that the next version is made from. Controllers compare both versions of a pod, so it is decoded once for them, too.
@@ -269,6 +295,7 @@ impl Object {
     /// Stores the JSON as its difference from that of a similar object, if there is one.
     pub fn pack(&mut self, samples: &mut Samples) {
         samples.pack((self.key.kind, self.meta.controller().map(|owner| &owner.uid)), &mut self.json);
+        samples.share_owners(&mut self.meta.owner_references);
     }
 
     /// The object as the message `of`, always the same for one kind: made when it is first asked for, and kept if there

@@ -23,6 +23,8 @@ pub use strategic::strategic_merge;
 const OPERATIONS_MAX: usize = 10_000;
 /// The maximum size that the `copy` operations of one patch may add, as Kubernetes' JSONPatchMaxCopyBytes.
 const COPY_BYTES_MAX: usize = 3 << 20;
+/// The most objects and lists around a value, as in the body of a request. Code that walks an object recurses.
+const DEPTH_MAX: usize = 127;
 
 /// A value as Go prints it with `%v`: `map[metadata:map[labels:map[a:1]]]`.
 pub fn go_text(value: &Value) -> String {
@@ -96,11 +98,22 @@ pub fn json_patch(live: &Value, patch: &Value, schema: &Schema) -> Result<Value,
         let counted = index::from_the_front(operation, &patched);
         let operation = counted.as_ref().unwrap_or(operation);
         structs::make_named(&mut patched, schema, operation);
-        if let PatchOperation::Copy(copy) = operation {
-            copied += copy.from.resolve(&patched).map_or(0, size);
-            if copied > COPY_BYTES_MAX {
-                return Err(rejected());
+        let (placed, is_copied) = match operation {
+            PatchOperation::Add(add) => (Some(&add.value), false),
+            PatchOperation::Replace(replace) => (Some(&replace.value), false),
+            PatchOperation::Copy(copy) => (copy.from.resolve(&patched).ok(), true),
+            // A value that moves deeper has to be measured, which costs as much as a copy.
+            PatchOperation::Move(moved) if moved.path.count() > moved.from.count() => {
+                (moved.from.resolve(&patched).ok(), true)
             }
+            _ => (None, false),
+        };
+        copied += placed.filter(|_| is_copied).map_or(0, size);
+        if copied > COPY_BYTES_MAX {
+            return Err(rejected());
+        }
+        if placed.is_some_and(|value| operation.path().count() + depth(value) > DEPTH_MAX) {
+            return Err(Status::bad_request(format!("the patched object is nested more than {DEPTH_MAX} levels deep")));
         }
         let added = as_addition(operation, &patched);
         let operation = added.as_ref().unwrap_or(operation);
@@ -126,6 +139,14 @@ fn as_addition(operation: &PatchOperation, document: &Document) -> Option<PatchO
     let is_new = replacement.path.resolve(document).is_err() && replacement.path.parent().is_some_and(is_field);
     let (path, value) = (replacement.path.clone(), replacement.value.clone());
     is_new.then_some(PatchOperation::Add(AddOperation { path, value }))
+}
+
+fn depth(value: &Document) -> usize {
+    match value {
+        Document::Array(list) => 1 + list.iter().map(depth).max().unwrap_or(0),
+        Document::Object(map) => 1 + map.values().map(depth).max().unwrap_or(0),
+        _ => 0,
+    }
 }
 
 /// The approximate size of a value as JSON, in bytes.
@@ -160,7 +181,7 @@ fn merge_object(target: &mut Value, patch: &Map) {
             Value::Null => {
                 target.remove(key);
             }
-            Value::Object(inner) => merge_object(target.entry(key.as_str()).or_insert(Value::Null), inner),
+            Value::Object(inner) => merge_object(target.get_or_add(key), inner),
             other => {
                 target.insert(key.clone(), other.clone());
             }
@@ -215,6 +236,19 @@ mod tests {
         assert_eq!(json_patch(&live, &many).map_err(|error| error.code), Err(413));
         let bomb = Value::Array((0..60).map(|n| json!({"op": "copy", "from": "", "path": format!("/k{n}")})).collect());
         assert_eq!(json_patch(&live, &bomb).map_err(|error| error.code), Err(422));
+    }
+
+    #[test]
+    fn a_patch_cannot_nest_deeper_than_a_body() {
+        let nested = |levels| (0..levels).fold(json!(1), |inner, _| json!({"a": inner}));
+        let live = json!({"a": nested(99), "b": nested(27), "c": nested(28)});
+        for op in ["add", "replace", "copy", "move"] {
+            let patch = |name: &str| json!([{"op": op, "path": "/a".repeat(100), "from": format!("/{name}"), "value": live[name]}]);
+            let deepest = json_patch(&live, &patch("b")).expect("within the limit");
+            assert_eq!(serde_json::from_str::<Value>(&deepest.to_string()).ok(), Some(deepest));
+            let error = json_patch(&live, &patch("c")).expect_err("too deep");
+            assert_eq!((error.code, &*error.message), (400, "the patched object is nested more than 127 levels deep"));
+        }
     }
 
     #[test]

@@ -200,7 +200,7 @@ impl Request {
             given => given,
         };
         let name = if name.is_empty() { "unknown" } else { name };
-        name.chars().take(128).collect()
+        if name.len() <= 128 { name.to_owned() } else { name.chars().take(128).collect() }
     }
 }
 

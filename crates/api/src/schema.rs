@@ -13,6 +13,7 @@ use regex::Regex;
 use stead_json::Value;
 
 use crate::protobuf;
+use crate::texts::compare;
 
 mod crd;
 pub mod decode;
@@ -91,7 +92,7 @@ pub fn facts() -> &'static str {
 /// The definition of that name, such as `io.k8s.api.apps.v1.StatefulSet`.
 pub fn definition(name: &str) -> Option<&'static Definition> {
     let all = definitions();
-    all.binary_search_by(|one| one.name.cmp(name)).ok().map(|index| &all[index])
+    all.binary_search_by(|one| compare(one.name, name)).ok().map(|index| &all[index])
 }
 
 /// The schema of that name.
@@ -208,11 +209,16 @@ pub struct PatchStrategy {
 }
 
 impl Fields {
+    /// The schema of a declared field.
+    pub fn declared(&self, name: &str) -> Option<&Schema> {
+        self.named.binary_search_by(|(field, _)| compare(field, name)).ok().map(|index| &self.named[index].1)
+    }
+
     /// The schema of a field, if the object can have it.
     pub fn get(&self, name: &str) -> Option<&Schema> {
-        match self.named.binary_search_by(|(field, _)| field.as_str().cmp(name)) {
-            Ok(index) => Some(&self.named[index].1),
-            Err(_) => match &self.rest {
+        match self.declared(name) {
+            Some(field) => Some(field),
+            None => match &self.rest {
                 Rest::Map(values) => Some(values),
                 Rest::Closed | Rest::Keep => None,
             },

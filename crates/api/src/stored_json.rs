@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::OwnerRef;
 use crate::difference::{self, Places};
 
 /// Larger texts stay whole: they rarely resemble each other, and readers can share them without a copy.
@@ -34,7 +35,11 @@ impl StoredJson {
     pub fn bytes(&self) -> Bytes {
         match &self.0 {
             Form::Whole(text) => text.clone(),
-            Form::Packed { sample, difference, .. } => difference::apply(sample, difference).into(),
+            Form::Packed { length, .. } => {
+                let mut text = Vec::with_capacity(*length as usize);
+                self.for_each_part(|part| text.extend_from_slice(part));
+                text.into()
+            }
         }
     }
 
@@ -69,7 +74,11 @@ impl From<Bytes> for StoredJson {
 
 /// The texts that new ones are compared with.
 #[derive(Default)]
-pub struct Samples(BTreeMap<u64, Sample>);
+pub struct Samples {
+    texts: BTreeMap<u64, Sample>,
+    /// Those of the last objects that had a controller, the newest first.
+    owners: [Arc<[OwnerRef]>; 4],
+}
 
 struct Sample {
     text: Arc<Bytes>,
@@ -78,6 +87,20 @@ struct Sample {
 }
 
 impl Samples {
+    /// Replaces the owners of an object by the equal list of a sibling.
+    pub(crate) fn share_owners(&mut self, owners: &mut Arc<[OwnerRef]>) {
+        if !owners.iter().any(|owner| owner.controller) {
+            return;
+        }
+        match self.owners.iter().find(|known| *known == owners) {
+            Some(known) => *owners = Arc::clone(known),
+            None => {
+                self.owners.rotate_right(1);
+                self.owners[0] = Arc::clone(owners);
+            }
+        }
+    }
+
     /// Packs a text if it resembles the sample of its group. Otherwise it stays whole and becomes that sample.
     pub fn pack(&mut self, group: impl Hash, json: &mut StoredJson) {
         let Form::Whole(text) = &json.0 else { return };
@@ -85,7 +108,7 @@ impl Samples {
             return;
         }
         let group = crate::digest((group, text.len() / LENGTH_STEP));
-        if let Some(sample) = self.0.get_mut(&group) {
+        if let Some(sample) = self.texts.get_mut(&group) {
             let places = sample.places.get_or_insert_with(|| Places::of(&sample.text));
             if let Some(found) = difference::difference(&sample.text, places, text, text.len() / USEFUL_PART) {
                 json.0 = Form::Packed {
@@ -95,10 +118,10 @@ impl Samples {
                 };
                 return;
             }
-        } else if self.0.len() >= SAMPLES_MAX {
-            self.0.clear();
+        } else if self.texts.len() >= SAMPLES_MAX {
+            self.texts.clear();
         }
-        self.0.insert(group, Sample { text: Arc::new(text.clone()), places: None });
+        self.texts.insert(group, Sample { text: Arc::new(text.clone()), places: None });
     }
 }
 

@@ -1,11 +1,45 @@
 //! Texts that live as long as an object's version, in two allocations however many they are: labels, annotations, selectable fields.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use stead_json::Text;
+
+/// The order of `str`, for names in a search. Most differ so early that calling `memcmp` would take longer, and shared ones are not read.
+#[inline]
+pub fn compare(a: &str, b: &str) -> Ordering {
+    if std::ptr::eq(a, b) {
+        return Ordering::Equal;
+    }
+    let (mut a, mut b) = (a.as_bytes(), b.as_bytes());
+    while let (Some(ours), Some(theirs)) = (a.split_first_chunk(), b.split_first_chunk()) {
+        if ours.0 != theirs.0 {
+            return u64::from_be_bytes(*ours.0).cmp(&u64::from_be_bytes(*theirs.0));
+        }
+        (a, b) = (ours.1, theirs.1);
+    }
+    a.iter().zip(b).find(|(a, b)| a != b).map_or(a.len().cmp(&b.len()), |(a, b)| a.cmp(b))
+}
+
+/// A text as the key of a map that is searched often. It is ordered by [`compare`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SortKey(pub &'static str);
+
+impl Ord for SortKey {
+    #[inline]
+    fn cmp(&self, other: &SortKey) -> Ordering {
+        compare(self.0, other.0)
+    }
+}
+
+impl PartialOrd for SortKey {
+    fn partial_cmp(&self, other: &SortKey) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 /// A list of texts.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -90,10 +124,10 @@ impl TextMap {
         let (mut low, mut high) = (0, self.len());
         while low < high {
             let middle = usize::midpoint(low, high);
-            match self.0.get(2 * middle)?.cmp(key) {
-                std::cmp::Ordering::Less => low = middle + 1,
-                std::cmp::Ordering::Greater => high = middle,
-                std::cmp::Ordering::Equal => return self.0.get(2 * middle + 1),
+            match compare(self.0.get(2 * middle)?, key) {
+                Ordering::Less => low = middle + 1,
+                Ordering::Greater => high = middle,
+                Ordering::Equal => return self.0.get(2 * middle + 1),
             }
         }
         None
@@ -183,5 +217,13 @@ mod tests {
     fn texts_are_found_by_their_place() {
         let texts: Texts = ["a", "", "bc"].into_iter().collect();
         assert_eq!([texts.get(0), texts.get(1), texts.get(2), texts.get(3)], [Some("a"), Some(""), Some("bc"), None]);
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn texts_compare_as_strings_do(same in "a{0,20}", a in "[ab\0ä]{0,10}", b in "[ab\0ä]{0,10}") {
+            let (a, b) = (format!("{same}{a}"), format!("{same}{b}"));
+            assert_eq!(compare(&a, &b), a.cmp(&b));
+        }
     }
 }

@@ -1,15 +1,16 @@
 //! Prints times as API objects contain them: RFC 3339 in UTC.
 
 use jiff::Timestamp;
+use jiff::fmt::temporal::DateTimePrinter;
 
 /// With whole seconds, like `metav1.Time`.
 pub fn rfc3339(time: Timestamp) -> String {
-    format!("{time:.0}")
+    DateTimePrinter::new().precision(Some(0)).timestamp_to_string(&time)
 }
 
 /// With microseconds, like `metav1.MicroTime`.
 pub fn rfc3339_micro(time: Timestamp) -> String {
-    format!("{time:.6}")
+    DateTimePrinter::new().precision(Some(6)).timestamp_to_string(&time)
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@
 
 mod workloads;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -158,12 +157,7 @@ impl InProcess {
             let now = Timestamp::now();
             let numbered = std::mem::take(&mut requests).into_iter().map(|request| (0, request));
             let batch = self.plane.step(now, numbered.collect());
-            let written: BTreeSet<Key> = batch
-                .writes()
-                .iter()
-                .filter(|(key, json)| key.kind == POD && json.is_some())
-                .map(|(key, _)| key.clone())
-                .collect();
+            let written: Vec<Key> = batch.keys().filter(|key| key.kind == POD).cloned().collect();
             let released = batch.synced();
             for (_, reply) in released.replies {
                 if let Reply::Failure { status, .. } = reply {

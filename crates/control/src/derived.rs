@@ -9,6 +9,7 @@ mod counts;
 mod daemonset_nodes;
 mod dependents;
 mod event_ages;
+mod hashed;
 mod job_pods;
 mod labels;
 pub mod nodes;
@@ -28,7 +29,7 @@ mod waiting;
 
 pub use budget_pods::{BudgetPods, ControllerRef, PodCounts};
 pub use daemonset_nodes::{DaemonSetNodes, NodesByDaemonSet};
-pub use dependents::{Dependents, FinishedPods, NamespaceContents, TerminatingPods};
+pub use dependents::{Dependents, DependentsByKind, FinishedPods, NamespaceContents, TerminatingPods};
 pub use job_pods::{FinishedPod, JobPods, PodsByJob};
 pub use labels::{Orphans, Selectors, selects_single_pods};
 pub use number_set::NumberSet;
@@ -67,6 +68,7 @@ pub struct Derived {
     /// The EndpointSlices of Services, and the pods whose endpoints are outdated.
     pub service_endpoints: EndpointsByService,
     pub dependents: Dependents,
+    pub dependents_by_kind: DependentsByKind,
     pub namespace_contents: NamespaceContents,
     pub event_ages: event_ages::EventAges,
     pub finished_pods: FinishedPods,
@@ -102,6 +104,7 @@ impl Derived {
         let (before, after) = (old.map(Arc::as_ref), new.map(Arc::as_ref));
         self.scheduling.apply(old, new);
         self.dependents.follow(before, after);
+        self.dependents_by_kind.follow(before, after);
         self.waiting.follow(before, after);
         self.namespace_contents.follow(before, after);
         self.selectors.follow(before, after);

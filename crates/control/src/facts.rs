@@ -47,7 +47,7 @@ pub fn in_namespace<'a>(view: &View<'a>, kind: KindName, namespace: &str) -> Vec
 /// The objects with an index term `path=value`; a scan for kinds without that index.
 pub fn with_field<'a>(view: &View<'a>, kind: KindName, path: &str, value: &str) -> Vec<&'a Arc<Object>> {
     let fields = view.registry.fields(kind);
-    if fields.indexed.contains(&path) && !value.is_empty() {
+    if fields.is_indexed(path, value) {
         return view.indexed(kind, &format!("{path}={value}")).collect();
     }
     let matches = |o: &&Arc<Object>| match o.field(path) {

@@ -80,6 +80,7 @@ impl World {
             now: self.now,
             started: Timestamp::UNIX_EPOCH,
             memory: None,
+            write_times: None,
             measured: None,
             writes_max: usize::MAX,
             events_max: usize::MAX,

@@ -59,12 +59,8 @@ fn woken(view: &View, event: &Event) -> Vec<Key> {
 /// Wakes the dependents of a kind that is served now. Until then nothing was known about their owners.
 fn dependents_of_kind(view: &View, definition: &Object) -> Vec<Key> {
     let spec = &definition.value()["spec"];
-    let is_it = |owner: &OwnerRef| {
-        let group = owner.api_version.split_once('/').map_or("", |(group, _)| group);
-        spec["names"]["kind"] == *owner.kind && spec["group"] == *group
-    };
-    let dependents = view.snapshot.all().filter(|object| object.meta.owner_references.iter().any(is_it));
-    dependents.map(|dependent| dependent.key.clone()).collect()
+    let [group, kind] = [&spec["group"], &spec["names"]["kind"]].map(|text| text.as_str().unwrap_or_default());
+    view.derived.dependents_by_kind.of(group, kind).cloned().collect()
 }
 
 enum Owner<'a> {
@@ -146,7 +142,7 @@ fn wait_for_dependents(view: &View, owner: &Arc<Object>) -> Plan {
 /// Deletes an object if all its owners are gone or being deleted. If one still exists, removes the references to the others.
 fn judge(view: &View, object: &Arc<Object>) -> Plan {
     let mut plan = Plan::none();
-    let references = &object.meta.owner_references;
+    let references = &*object.meta.owner_references;
     let (mut lives, mut gone, mut is_waited_for) = (false, Vec::new(), false);
     for reference in references {
         match owner_of(view, object, reference) {

@@ -58,6 +58,7 @@ mod template;
 mod token_cleaner;
 mod token_secret;
 mod volume;
+mod write_times;
 
 #[cfg(test)]
 mod fixture;

@@ -96,12 +96,14 @@ fn furnish(view: &View, namespace: &str, plan: &mut Plan) {
 fn end(view: &View, namespace: &Arc<Object>, plan: &mut Plan) {
     let name = &*namespace.key.name;
     let mut found = Content::default();
+    // A plan that is longer than its slice is continued in the next one, without waiting for an object to go.
+    let most = DELETIONS_PER_PLAN_MAX.min(view.writes_max.saturating_add(2));
     let mut deleted = 0;
     // Pods are deleted first, so that none outlives the objects that protect it, such as network policies.
     let has_pods = view.derived.namespace_contents.of(name).any(|(kind, _)| kind == POD);
     for (kind, content) in view.derived.namespace_contents.of(name).filter(|(kind, _)| !has_pods || *kind == POD) {
         found.add_all(kind, content.count, &content.finalizers);
-        let left = content.remaining.min(DELETIONS_PER_PLAN_MAX - deleted);
+        let left = content.remaining.min(most - deleted);
         let remaining = view.list(kind, name).filter(|object| !object.meta.is_deleting());
         remaining.take(left).for_each(|object| plan.delete(object));
         deleted += left;

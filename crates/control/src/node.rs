@@ -12,7 +12,6 @@ pub mod fence;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use stead_api::{Key, Object};
 use stead_json::{Value, json};
@@ -37,7 +36,8 @@ pub const CONTROLLER: Controller = Controller {
         Watch {
             kind: LEASE,
             keys: |_, event| match &*event.key().namespace {
-                NODE_LEASES => vec![Key::new(NODE, "", &event.key().name)],
+                // Renewals are looked at when the last known one would expire.
+                NODE_LEASES if event.old.is_none() || event.deleted => vec![Key::new(NODE, "", &event.key().name)],
                 _ => Vec::new(),
             },
         },
@@ -48,15 +48,15 @@ pub const CONTROLLER: Controller = Controller {
 fn reconcile(view: &View, key: &Key) -> Plan {
     let mut plan = Plan::none();
     let Some(object) = view.at(key).filter(|node| !node.meta.is_deleting()) else { return plan };
-    let renewed = renewed(view, object);
     if let Some(Memory::Node(before)) = view.memory
         && before.healthy == Some(object.revision())
-        && renewed.is_some()
-        && renewed != before.renewed
+        && let Some((renewed, written)) = renewal(view, object)
+        && Some(renewed) != before.renewed
+        && facts::after(written, GRACE_SECONDS) > view.now
     {
         // Only the Lease has changed, as it does all the time, so the Node need not be decoded.
-        plan.remember = Some(Memory::Node(NodeHeartbeat { renewed, at: view.now, ..*before }));
-        plan.wake(facts::after(view.now, GRACE_SECONDS));
+        plan.remember = Some(Memory::Node(NodeHeartbeat { renewed: Some(renewed), at: written, ..*before }));
+        plan.wake(facts::after(written, GRACE_SECONDS));
         return plan;
     }
     let node = object.view::<Node>();
@@ -81,15 +81,28 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     plan
 }
 
-/// The time in the node's Lease.
-fn renewed(view: &View, node: &Object) -> Option<Timestamp> {
-    let lease = view.get(LEASE, NODE_LEASES, &node.key.name)?.view::<Lease>();
-    lease.spec.as_ref()?.renew_time.as_ref().map(|time| time.0)
+/// The time in the node's Lease, and when this server wrote it.
+fn renewal(view: &View, node: &Object) -> Option<(Timestamp, Timestamp)> {
+    let lease = view.get(LEASE, NODE_LEASES, &node.key.name)?;
+    let written = view.write_times.and_then(|times| times.of(lease.revision())).unwrap_or(view.now);
+    Some((serde_json::from_slice::<RenewedLease>(&lease.json.bytes()).ok()?.spec.renew_time, written))
+}
+
+/// The one field of a Lease that has to be decoded.
+#[derive(serde::Deserialize)]
+struct RenewedLease {
+    spec: Renewal,
+}
+
+#[derive(serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Renewal {
+    renew_time: Timestamp,
 }
 
 /// The last heartbeat of a node, and the seconds after which it counts as lost.
 fn heartbeat(view: &View, object: &Object, node: &Node) -> (NodeHeartbeat, i64) {
-    let renewed = renewed(view, object);
+    let (renewed, written) = renewal(view, object).unzip();
     let conditions = node.status.as_ref().and_then(|s| s.conditions.as_ref());
     let ready = conditions.into_iter().flatten().find(|c| c.type_ == "Ready");
     let posted = ready.and_then(|c| c.last_heartbeat_time.as_ref()).map(|t| t.0);
@@ -100,6 +113,7 @@ fn heartbeat(view: &View, object: &Object, node: &Node) -> (NodeHeartbeat, i64) 
     };
     let at = match view.memory {
         Some(Memory::Node(before)) if before.renewed == renewed && before.posted >= posted => before.at,
+        Some(Memory::Node(before)) if before.posted >= posted => written.unwrap_or(view.now),
         Some(Memory::Node(_)) => view.now,
         _ => first.min(view.now),
     };

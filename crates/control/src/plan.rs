@@ -15,6 +15,7 @@ use crate::derived::{Derived, read_count};
 use crate::effect::Work;
 use crate::memory::Memory;
 use crate::usage::Measured;
+use crate::write_times::WriteTimes;
 
 /// In `Watch::kind`: objects of every kind. The watch's `keys` has to be cheap, because it runs for every write.
 pub const ANY: KindName = "*";
@@ -32,6 +33,8 @@ pub struct View<'a> {
     pub started: Timestamp,
     /// What the controller remembers of the key.
     pub memory: Option<&'a Memory>,
+    /// When this server wrote its recent revisions.
+    pub write_times: Option<&'a WriteTimes>,
     /// The last measurement of the pods' resource usage.
     pub measured: Option<&'a Measured>,
     /// How many writes of the plan will be made; the rest would be planned again.

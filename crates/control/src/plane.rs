@@ -31,8 +31,9 @@ use crate::names::{CUSTOM_RESOURCE, EVENT, POD};
 use crate::pending_webhooks::{CallId, PendingWebhooks};
 use crate::plan::{ANY, Action, Blame, Controller, Note, Plan, View};
 use crate::queue::{Item, Queue, QueueMetrics};
-use crate::recorder::{Recorder, Write};
+use crate::recorder::{self, Recorder, Write};
 use crate::usage::{Measured, Meter};
+use crate::write_times::WriteTimes;
 
 mod batch;
 mod renewal;
@@ -66,6 +67,7 @@ pub struct Plane {
     pending_webhooks: PendingWebhooks,
     recorder: Recorder,
     memories: Memories,
+    write_times: WriteTimes,
     meter: Meter,
     /// The effects and the replies since the last batch.
     effects: Vec<Effect>,
@@ -152,6 +154,7 @@ impl Plane {
         Plane {
             recorder: Recorder::default(),
             memories: Memories::default(),
+            write_times: WriteTimes::default(),
             meter: Meter::default(),
             effects: Vec::new(),
             derived: Derived::of_services(store.snapshot()),
@@ -267,6 +270,7 @@ impl Plane {
             now: self.now,
             started: self.started.unwrap_or(self.now),
             memory: None,
+            write_times: Some(&self.write_times),
             measured: self.meter.last(),
             writes_max: usize::MAX,
             events_max: crate::garbage::expiry::events_max(self.store.room()),
@@ -300,6 +304,7 @@ impl Plane {
             events.iter().for_each(|event| self.wake_watchers(event, settled));
         }
         events.iter().filter_map(|event| event.old.as_ref()).for_each(|old| old.forget_decoded());
+        events.iter().filter(|event| event.deleted).for_each(|event| event.object.forget_decoded());
         if let Some(of_batch) = &mut self.events {
             of_batch.extend(events);
         }
@@ -443,22 +448,12 @@ impl Plane {
         let Some(about) = self.store.snapshot().get(&note.about).cloned() else { return };
         let id = self.ids.next_u64();
         let source = self.controllers[controller].name;
-        let view = View {
-            snapshot: self.store.snapshot(),
-            derived: &self.derived,
-            registry: &self.registry,
-            cluster: &self.cluster,
-            now: self.now,
-            started: self.started.unwrap_or(self.now),
-            memory: None,
-            measured: None,
-            writes_max: usize::MAX,
-            events_max: crate::garbage::expiry::events_max(self.store.room()),
-        };
-        let (verb, value) = match self.recorder.write(&view, source, note, &about, id) {
-            Some(Write::Create(value)) => (Verb::Create, value),
-            Some(Write::Update(value)) => (Verb::Update, value),
-            None => return,
+        if !self.recorder.allows(source, &about.meta.uid, self.now) {
+            return;
+        }
+        let (verb, value) = match recorder::write(&self.view(), source, note, &about, id) {
+            Write::Create(value) => (Verb::Create, value),
+            Write::Update(value) => (Verb::Update, value),
         };
         if let Ok(request) = self.request(controller, verb, EVENT, "", value, None) {
             self.write_note(&request);

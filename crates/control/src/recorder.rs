@@ -22,7 +22,8 @@ const BUDGETS_MAX: usize = 4096;
 
 #[derive(Default)]
 pub struct Recorder {
-    budgets: BTreeMap<(&'static str, String), SpamFilter>,
+    /// By the digest of the source and the object's uid.
+    budgets: BTreeMap<u64, SpamFilter>,
 }
 
 /// The write that records a note.
@@ -31,29 +32,27 @@ pub enum Write {
     Update(Value),
 }
 
-impl Recorder {
-    /// The write that records a note, or `None` if the controller has recorded too many. `id` makes the name of a new Event unique.
-    pub fn write(&mut self, view: &View, source: &'static str, note: &Note, about: &Object, id: u64) -> Option<Write> {
-        if !self.may_write(source, &about.meta.uid, view.now) {
-            return None;
-        }
-        if let Some(event) = similar(view, source, note, about) {
-            let mut value = event.value();
-            value["count"] = json!(value["count"].as_i64().unwrap_or(1) + 1);
-            value["lastTimestamp"] = facts::time(view.now);
-            return Some(Write::Update(value));
-        }
-        Some(Write::Create(new_event(view.registry, source, note, about, view.now, id)))
-    }
+/// The write that records a note. `id` makes the name of a new Event unique.
+pub fn write(view: &View, source: &'static str, note: &Note, about: &Object, id: u64) -> Write {
+    let Some(event) = similar(view, source, note, about) else {
+        return Write::Create(new_event(view.registry, source, note, about, view.now, id));
+    };
+    let mut value = event.value();
+    value["count"] = json!(value["count"].as_i64().unwrap_or(1) + 1);
+    value["lastTimestamp"] = facts::time(view.now);
+    Write::Update(value)
+}
 
-    fn may_write(&mut self, source: &'static str, uid: &str, now: Timestamp) -> bool {
+impl Recorder {
+    /// Counts a note, unless the controller has recorded too many about this object.
+    pub fn allows(&mut self, source: &'static str, uid: &str, now: Timestamp) -> bool {
         if self.budgets.len() >= BUDGETS_MAX {
             self.budgets.retain(|_, budget| budget.is_busy(now));
         }
         if self.budgets.len() >= BUDGETS_MAX {
             self.budgets.clear();
         }
-        self.budgets.entry((source, uid.to_owned())).or_insert(SpamFilter::new(now)).allows(now)
+        self.budgets.entry(stead_api::digest((source, uid))).or_insert(SpamFilter::new(now)).allows(now)
     }
 }
 

@@ -193,7 +193,7 @@ fn select_node<'a>(
         None => {
             let uid = incoming.object.meta.uid.bytes();
             let start = uid.fold(0usize, |hash, b| hash.wrapping_mul(31).wrapping_add(b.into()));
-            let _ = nodes.scattered_from(start).all(look);
+            let _ = nodes.scattered_from(start, FEASIBLE_NODES_MAX).all(look);
         }
     }
     score::best(incoming, feasible, &constraints).ok_or(fit_error)

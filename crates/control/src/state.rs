@@ -2,6 +2,7 @@
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod, PodCondition, Volume};
+use stead_api::Object;
 
 /// The name of the built-in scheduler, which serves pods that name no other one.
 pub const SCHEDULER: &str = "default-scheduler";
@@ -10,6 +11,11 @@ pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 
 pub fn after(at: Timestamp, seconds: i64) -> Timestamp {
     at.checked_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX)
+}
+
+/// Versions share the value of an unchanged spec, so this is faster than comparing the typed ones.
+pub fn has_same_spec(old: &Object, new: &Object) -> bool {
+    old.value()["spec"] == new.value()["spec"]
 }
 
 pub fn phase(pod: &Pod) -> &str {

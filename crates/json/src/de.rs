@@ -32,26 +32,31 @@ impl<'de> Deserialize<'de> for Map {
 
 struct Builder;
 
+/// The methods of a visitor that makes values, except those for lists and maps.
 macro_rules! visit_scalars {
-    ($($method:ident: $scalar:ty),*) => {$(
+    () => {
+        fn expecting(&self, f: &mut fmt::Formatter) -> fmt::Result {
+            f.write_str("a JSON value")
+        }
+
+        fn visit_unit<E>(self) -> Result<Value, E> {
+            Ok(Value::Null)
+        }
+
+        visit_scalars!(visit_bool: bool, visit_i64: i64, visit_u64: u64, visit_f64: f64, visit_str: &str, visit_string: String);
+    };
+    ($($method:ident: $scalar:ty),+) => {$(
         fn $method<E>(self, scalar: $scalar) -> Result<Value, E> {
             Ok(scalar.into())
         }
-    )*};
+    )+};
 }
+pub(crate) use visit_scalars;
 
 impl<'de> Visitor<'de> for Builder {
     type Value = Value;
 
-    fn expecting(&self, f: &mut fmt::Formatter) -> fmt::Result {
-        f.write_str("a JSON value")
-    }
-
-    visit_scalars!(visit_bool: bool, visit_i64: i64, visit_u64: u64, visit_f64: f64, visit_str: &str, visit_string: String);
-
-    fn visit_unit<E>(self) -> Result<Value, E> {
-        Ok(Value::Null)
-    }
+    visit_scalars!();
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut from: A) -> Result<Value, A::Error> {
         let mut list = Vec::new();
@@ -175,6 +180,7 @@ struct Members<'de> {
 }
 
 impl<'de> Members<'de> {
+    #[inline]
     fn of(map: &'de Map) -> Members<'de> {
         Members { rest: map.iter(), value: Default::default() }
     }

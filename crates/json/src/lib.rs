@@ -14,6 +14,7 @@ pub mod literal;
 pub mod map;
 mod members;
 mod print;
+mod reparse;
 mod ser;
 mod value;
 

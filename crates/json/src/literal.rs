@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::{Map, Text, Value};
+use crate::{Map, Name, Text, Value};
 
 /// A value in JSON's own syntax. Any serializable expression can stand for a value, and any string expression for a name.
 #[macro_export]
@@ -51,11 +51,16 @@ macro_rules! json_members {
 #[macro_export]
 macro_rules! json_name {
     ($name:literal) => {
-        $crate::Name::new_static($name)
+        const { $crate::literal::name($name) }
     };
     ($name:expr) => {
         $crate::Name::new(&$name)
     };
+}
+
+/// A short name is stored in place like a parsed one, so that searching a map follows no pointers.
+pub const fn name(text: &'static str) -> Name {
+    if text.len() <= Name::INLINE_CAP { Name::new_inline(text) } else { Name::new_static(text) }
 }
 
 /// An expression in `json!`. Rust prefers the inherent `to_json` where it applies, so values are shared instead of serialized.

@@ -4,14 +4,14 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 
 use crate::Value;
-use crate::members::{Member, Members};
+use crate::members::{Member, Members, is_same};
 
 /// The name of a member. Copying it never allocates.
 pub type Name = smol_str::SmolStr;
 
 /// A JSON object. Equality and hashes ignore the order of the members.
 #[derive(Clone, Default)]
-pub struct Map(Members);
+pub struct Map(pub(crate) Members);
 
 impl Map {
     pub const fn new() -> Map {
@@ -23,8 +23,25 @@ impl Map {
     }
 
     /// Of members with the same name, the last one gives the value and the first one the position.
-    pub fn of_members(list: Vec<(Name, Value)>) -> Map {
-        Map(Members::of(list))
+    pub fn of_members(mut list: Vec<(Name, Value)>) -> Map {
+        Map(Members::of(&mut list))
+    }
+
+    /// An equal map that is kept as its text until a member is read. For one that is printed more often than it is read or changed.
+    #[must_use]
+    pub fn printed(self) -> Map {
+        if self.is_empty() || self.text().is_some() {
+            return self;
+        }
+        let mut text = Vec::with_capacity(1024);
+        Value::Object(self).write_to(&mut text);
+        Map(Members::printed(std::str::from_utf8(&text).expect("JSON is text")))
+    }
+
+    /// The JSON of a map that is kept as text.
+    #[inline]
+    pub fn text(&self) -> Option<&str> {
+        if let Members::Printed(printed) = &self.0 { Some(&printed.text) } else { None }
     }
 
     #[inline]
@@ -34,7 +51,10 @@ impl Map {
 
     /// Whether one map is an unchanged copy of the other. Maps for which this is false may still be equal.
     pub fn is_copy_of(&self, other: &Map) -> bool {
-        !self.is_empty() && std::ptr::eq(self.members(), other.members())
+        match (self.text(), other.text()) {
+            (None, None) => !self.is_empty() && std::ptr::eq(self.members(), other.members()),
+            (ours, theirs) => ours.map(str::as_ptr) == theirs.map(str::as_ptr),
+        }
     }
 
     #[inline]
@@ -44,7 +64,7 @@ impl Map {
 
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.members().is_empty()
+        self.text().is_none() && self.members().is_empty()
     }
 
     pub fn get(&self, name: &str) -> Option<&Value> {
@@ -57,6 +77,15 @@ impl Map {
 
     pub fn get_mut(&mut self, name: &str) -> Option<&mut Value> {
         self.0.position(name).map(|at| &mut self.0.list_mut()[at].1)
+    }
+
+    /// A member to assign to, which is null if it was missing.
+    pub fn get_or_add(&mut self, name: &str) -> &mut Value {
+        let at = self.0.position(name).unwrap_or_else(|| {
+            self.0.push((name.into(), Value::Null));
+            self.len() - 1
+        });
+        &mut self.0.list_mut()[at].1
     }
 
     pub fn contains_key(&self, name: &str) -> bool {
@@ -215,7 +244,7 @@ impl<N: AsRef<str> + ?Sized> std::ops::Index<&N> for Map {
 impl PartialEq for Map {
     fn eq(&self, other: &Map) -> bool {
         // Two versions of an object nearly always have their members in the same order.
-        let is_in_other = |((name, value), (beside, theirs)): (&Member, &Member)| match name == beside {
+        let is_in_other = |((name, value), (beside, theirs)): (&Member, &Member)| match is_same(name, beside) {
             true => value == theirs,
             false => other.get(name) == Some(value),
         };

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::mem::take;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use crate::{Name, Value};
 
@@ -25,6 +25,36 @@ pub(crate) enum Members {
         length: usize,
     },
     Long(Arc<Indexed>),
+    /// Never empty. A change replaces it by one of the other forms.
+    Printed(Arc<Printed>),
+}
+
+/// Members as their JSON text, which is parsed when one of them is first read.
+pub(crate) struct Printed {
+    pub text: Box<str>,
+    parsed: OnceLock<Members>,
+}
+
+impl Printed {
+    #[inline(never)]
+    fn members(&self) -> &Members {
+        self.parsed.get_or_init(|| match Value::parse_printed(&self.text, "") {
+            Ok(Value::Object(map)) => map.0,
+            _ => unreachable!("the text was printed from a map"),
+        })
+    }
+
+    #[inline(never)]
+    fn list(&self) -> &[Member] {
+        self.members().list()
+    }
+
+    #[inline(never)]
+    fn position(&self, name: &str) -> Option<usize> {
+        let is_missing =
+            self.parsed.get().is_none() && !crate::print::needs_escape(name.as_bytes()) && !self.text.contains(name);
+        if is_missing { None } else { self.members().position(name) }
+    }
 }
 
 #[derive(Clone, Default)]
@@ -35,6 +65,11 @@ pub(crate) struct Indexed {
 }
 
 impl Indexed {
+    #[inline(never)]
+    fn position(&self, name: &str) -> Option<usize> {
+        self.index.get(name).copied()
+    }
+
     fn reindex(&mut self) {
         self.index = self.list.iter().enumerate().map(|(at, (name, _))| (name.clone(), at)).collect();
     }
@@ -62,14 +97,19 @@ impl Members {
         }
     }
 
-    pub fn of(list: Vec<Member>) -> Members {
-        let is_new = |at: usize| list[..at].iter().all(|(name, _)| name.as_str() != list[at].0.as_str());
-        if (1..=SHORT_MAX).contains(&list.len()) && (1..list.len()).all(is_new) {
-            return Members::Short { length: list.len(), slots: list.into() };
+    /// Takes the members out of a list.
+    pub fn of(list: &mut [Member]) -> Members {
+        if (1..=SHORT_MAX).contains(&list.len()) && are_distinct(list) {
+            return Members::Short { length: list.len(), slots: list.iter_mut().map(take).collect() };
         }
         let mut members = Members::with_capacity(list.len());
-        list.into_iter().for_each(|(name, value)| drop(members.insert(name, value)));
+        list.iter_mut().map(take).for_each(|(name, value)| drop(members.insert(name, value)));
         members
+    }
+
+    /// `text` is that of a map with members.
+    pub fn printed(text: &str) -> Members {
+        Members::Printed(Arc::new(Printed { text: text.into(), parsed: OnceLock::new() }))
     }
 
     #[inline]
@@ -78,13 +118,17 @@ impl Members {
             Members::None => &[],
             Members::Short { slots, length } => &slots[..*length],
             Members::Long(long) => &long.list,
+            Members::Printed(printed) => printed.list(),
         }
     }
 
     /// For changes of values. Names must stay as they are.
     pub fn list_mut(&mut self) -> &mut [Member] {
+        if let Members::Printed(printed) = self {
+            *self = printed.members().clone();
+        }
         match self {
-            Members::None => &mut [],
+            Members::None | Members::Printed(_) => &mut [],
             Members::Short { slots, length } => &mut unshared(slots, *length)[..*length],
             Members::Long(long) => &mut Arc::make_mut(long).list,
         }
@@ -98,13 +142,16 @@ impl Members {
                 None => slots[..length].to_vec(),
             },
             Members::Long(long) => Arc::unwrap_or_clone(long).list,
+            Members::Printed(printed) => printed.list().to_vec(),
         }
     }
 
     pub fn position(&self, name: &str) -> Option<usize> {
         match self {
-            Members::Long(long) => long.index.get(name).copied(),
-            _ => self.list().iter().position(|(other, _)| is_same(other.as_bytes(), name.as_bytes())),
+            Members::Short { slots, length } => slots[..*length].iter().position(|(other, _)| is_same(other, name)),
+            Members::None => None,
+            Members::Long(long) => long.position(name),
+            Members::Printed(printed) => printed.position(name),
         }
     }
 
@@ -122,7 +169,10 @@ impl Members {
                 let own = unshared(slots, *length);
                 match own.get_mut(*length) {
                     Some(spare) => *spare = member,
-                    None => *slots = slots_of(own.iter_mut().map(take).chain([member]), SHORT_MAX.min(2 * *length)),
+                    None => {
+                        *slots =
+                            slots_of(own.iter_mut().map(take).chain([member]), SHORT_MAX.min(2 * *length + SPARE_SLOTS))
+                    }
                 }
                 *length += 1;
             }
@@ -130,6 +180,10 @@ impl Members {
                 let long = Arc::make_mut(long);
                 long.index.insert(member.0.clone(), long.list.len());
                 long.list.push(member);
+            }
+            Members::Printed(printed) => {
+                *self = printed.members().clone();
+                self.push(member);
             }
         }
     }
@@ -147,7 +201,7 @@ impl Members {
         let (name, value) = take(&mut list[at]);
         list[at..].rotate_left(1);
         match self {
-            Members::None => {}
+            Members::None | Members::Printed(_) => {}
             Members::Short { length, .. } => *length -= 1,
             Members::Long(long) => {
                 let long = Arc::make_mut(long);
@@ -191,16 +245,32 @@ impl Members {
     }
 }
 
+/// Compares only names that have the same bit in a small filter.
+fn are_distinct(list: &[Member]) -> bool {
+    let mut seen = 0u64;
+    list.iter().enumerate().all(|(at, (name, _))| {
+        let bit = 1 << ((5 * name.len() + usize::from(name.bytes().next_back().unwrap_or(0))) % 64);
+        let is_new = seen & bit == 0 || !list[..at].iter().any(|(other, _)| is_same(other, name));
+        seen |= bit;
+        is_new
+    })
+}
+
 /// Compares names. Most are so short that calling `memcmp` would take longer.
 #[inline]
-fn is_same(a: &[u8], b: &[u8]) -> bool {
+pub(crate) fn is_same(a: &Name, b: &str) -> bool {
     fn have_same_ends<const N: usize>(a: &[u8], b: &[u8]) -> bool {
         a.first_chunk::<N>() == b.first_chunk() && a.last_chunk::<N>() == b.last_chunk()
     }
-    a.len() == b.len()
-        && match a.len() {
-            4..8 => have_same_ends::<4>(a, b),
-            8..=16 => have_same_ends::<8>(a, b),
-            _ => a == b,
-        }
+    if a.len() != b.len() {
+        return false;
+    }
+    let (a, b) = (a.as_bytes(), b.as_bytes());
+    match b.len() {
+        2..4 => have_same_ends::<2>(a, b),
+        4..8 => have_same_ends::<4>(a, b),
+        8..16 => have_same_ends::<8>(a, b),
+        16..=32 => have_same_ends::<16>(a, b),
+        _ => a == b,
+    }
 }

@@ -33,6 +33,11 @@ proptest! {
         prop_assert_eq!(format!("{ours} {ours:#}"), format!("{theirs} {theirs:#}"));
         prop_assert_eq!(ours.pointer(&pointer).map(Into::into), theirs.pointer(&pointer).cloned());
         prop_assert_eq!(&Value::from(&theirs), &ours);
+        let printed = ours.to_string();
+        let again = Value::parse_printed(&printed, "a").unwrap();
+        let parsed = Value::parse(printed.as_bytes()).unwrap();
+        prop_assert_eq!(again.pointer(&pointer), parsed.pointer(&pointer));
+        prop_assert_eq!(again, parsed);
         prop_assert_eq!(from_value::<serde_json::Value>(ours).unwrap(), theirs);
     }
 
@@ -43,7 +48,10 @@ proptest! {
             // Without a copy, the map is changed in place.
             let copy = if step % 3 == 0 { ours.clone() } else { Map::new() };
             let before = json!(copy).to_string();
-            let name = name.to_string();
+            let name = if name % 10 == 0 { format!("{name}\"") } else { name.to_string() };
+            if (step + usize::from(change)) % 4 == 0 {
+                ours = ours.printed();
+            }
             prop_assert_eq!(ours.get(&name).map(Into::into), theirs.get(&name).cloned());
             match change {
                 0 => {
@@ -58,7 +66,7 @@ proptest! {
                 8..20 => prop_assert_eq!(ours.entry(&name).or_insert(step.into()).as_u64(), theirs.entry(&name).or_insert(step.into()).as_u64()),
                 _ => prop_assert_eq!(ours.insert(name.as_str().into(), step.into()).is_some(), theirs.insert(name, step.into()).is_some()),
             }
-            prop_assert_eq!(json!(ours).to_string(), serde_json::to_string(&theirs).unwrap());
+            prop_assert_eq!(json!(ours).to_bytes(), serde_json::to_vec(&theirs).unwrap());
             prop_assert_eq!(json!(copy).to_string(), before);
         }
     }
@@ -66,7 +74,7 @@ proptest! {
 
 #[test]
 fn names_differ_in_any_byte() {
-    for length in 1..30 {
+    for length in 1..40 {
         let name = "a".repeat(length);
         let map = json!({name: 1});
         assert_eq!(map[&name], 1);
@@ -127,5 +135,16 @@ fn typed_data_converts_as_with_serde_json() {
     {
         let theirs = serde_json::from_value::<Typed>((&wrong).into()).unwrap_err();
         assert_eq!(from_value::<Typed>(wrong).unwrap_err().to_string(), theirs.to_string());
+    }
+}
+
+#[test]
+fn an_escape_is_found_at_any_place_of_a_string() {
+    for (length, at) in (0..40).flat_map(|length| (0..=length).map(move |at| (length, at))) {
+        for special in ['"', '\\', '\n', 'b', 'ä'] {
+            let mut text = "a".repeat(length);
+            text.insert(at, special);
+            assert_eq!(json!(text).to_bytes(), serde_json::to_vec(&text).unwrap());
+        }
     }
 }

@@ -213,7 +213,7 @@ impl Step for str {
             *value = Value::Object(Map::new());
         }
         let map = value.as_object_mut().unwrap_or_else(|| panic!("only an object can have a member {self:?}"));
-        map.entry(self).or_insert(Value::Null)
+        map.get_or_add(self)
     }
 }
 

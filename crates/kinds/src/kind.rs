@@ -202,7 +202,9 @@ impl Hooks {
 /// Nothing reads `managedFields` from a typed object, and they are a third of a pod.
 fn without_field_sets(value: &Value) -> Value {
     let mut value = value.clone();
-    if let Some(Value::Object(metadata)) = value.get_mut("metadata") {
+    if !value["metadata"]["managedFields"].is_null()
+        && let Some(Value::Object(metadata)) = value.get_mut("metadata")
+    {
         metadata.remove("managedFields");
     }
     value
@@ -274,7 +276,20 @@ impl Kind {
 
     /// `apps/v1` or `v1`.
     pub fn api_version(&self) -> String {
-        if self.group.is_empty() { self.version.to_owned() } else { format!("{}/{}", self.group, self.version) }
+        if self.group.is_empty() { self.version.to_owned() } else { [self.group, self.version].join("/") }
+    }
+
+    /// Decodes an object that is being written. Setting its managedFields aside for that time spares the decoder a copy without them.
+    ///
+    /// # Errors
+    /// A value has the wrong type: the message for a 400.
+    pub fn decode(&self, value: &mut Value) -> Result<Arc<dyn Any + Send + Sync>, String> {
+        let field_sets = value.get_mut("metadata").and_then(|meta| meta.get_mut("managedFields")).map(Value::take);
+        let typed = (self.hooks.decode)(value);
+        if let Some(field_sets) = field_sets {
+            value["metadata"]["managedFields"] = field_sets;
+        }
+        typed
     }
 
     pub fn subresource(&self, name: &str) -> Option<&Subresource> {
@@ -304,7 +319,10 @@ impl Kind {
     ) -> Errors {
         let mut errors = Errors::default();
         let old_object = old.map(|(object, _)| object);
-        metadata::validate(self, new, old_object, &mut errors);
+        // The metadata was valid when it was stored, and most writes of a status leave it alone.
+        if scope == ValidationScope::Object || old.is_none_or(|(_, old)| old["metadata"] != new["metadata"]) {
+            metadata::validate(self, new, old_object, &mut errors);
+        }
         match scope {
             ValidationScope::Object => {
                 (self.hooks.validate)(typed, old_object, &mut errors);

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use stead_api::object::Fields;
 use stead_api::schema::{self, KindSchema};
-use stead_api::{KindName, Revision, Schema};
+use stead_api::texts::SortKey;
+use stead_api::{KindName, Revision, Schema, fnv1a};
 use stead_json::Value;
 
 use crate::custom_resource::rules::{self, CompiledRules};
@@ -16,9 +17,11 @@ use crate::{ALL, Kind, SchemaRef, removed_versions, shipped};
 #[derive(Clone, Default)]
 pub struct Registry {
     /// By group, version and plural name.
-    served: BTreeMap<&'static str, BTreeMap<&'static str, BTreeMap<&'static str, Kind>>>,
+    served: BTreeMap<&'static str, BTreeMap<&'static str, BTreeMap<&'static str, Arc<Kind>>>>,
+    /// The same by the digest of the plural name, because each request looks its kind up several times.
+    by_plural: BTreeMap<u64, Vec<Arc<Kind>>>,
     /// The stored version, by storage name.
-    stored: BTreeMap<KindName, Kind>,
+    stored: BTreeMap<SortKey, Arc<Kind>>,
     /// The `openAPIV3Schema` of custom resources, by storage name and version.
     schemas: BTreeMap<KindName, BTreeMap<&'static str, Arc<Value>>>,
     /// The same schemas, compiled.
@@ -106,10 +109,12 @@ impl Registry {
     }
 
     fn add(&mut self, kind: Kind) {
+        let kind = Arc::new(kind);
         if kind.convert.is_none() || kind.is_stored {
-            self.stored.entry(kind.storage).or_insert(kind);
+            self.stored.entry(SortKey(kind.storage)).or_insert(Arc::clone(&kind));
         }
         if kind.served {
+            self.by_plural.entry(fnv1a(kind.plural.as_bytes())).or_default().push(Arc::clone(&kind));
             self.served.entry(kind.group).or_default().entry(kind.version).or_default().insert(kind.plural, kind);
         }
     }
@@ -123,18 +128,19 @@ impl Registry {
     }
 
     pub fn find(&self, group: &str, version: &str, plural: &str) -> Option<&Kind> {
-        self.served.get(group)?.get(version)?.get(plural)
+        let mut kinds = self.by_plural.get(&fnv1a(plural.as_bytes()))?.iter().map(Arc::as_ref);
+        kinds.rfind(|kind| (kind.group, kind.version, kind.plural) == (group, version, plural))
     }
 
     /// Finds a kind by apiVersion and kind, as in ownerReferences and manifests.
     pub fn of_kind(&self, api_version: &str, kind: &str) -> Option<&Kind> {
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
-        self.served.get(group)?.get(version)?.values().find(|k| k.kind == kind)
+        self.served.get(group)?.get(version)?.values().map(Arc::as_ref).find(|k| k.kind == kind)
     }
 
     /// The stored version, by storage name.
     pub fn stored(&self, name: KindName) -> Option<&Kind> {
-        self.stored.get(name)
+        self.stored.get(&SortKey(name)).map(Arc::as_ref)
     }
 
     /// The schema of a kind, for decoding, patches, server-side apply and OpenAPI.
@@ -155,12 +161,12 @@ impl Registry {
 
     /// All served kinds, sorted by group, version and plural name.
     pub fn all(&self) -> impl Iterator<Item = &Kind> {
-        self.served.values().flat_map(|versions| versions.values().flat_map(|kinds| kinds.values()))
+        self.served.values().flat_map(|versions| versions.values().flat_map(|kinds| kinds.values())).map(Arc::as_ref)
     }
 
     /// The fields that the store indexes for a kind.
     pub fn fields(&self, name: KindName) -> Fields {
-        self.stored.get(name).map(Kind::stored_fields).unwrap_or_default()
+        self.stored(name).map(Kind::stored_fields).unwrap_or_default()
     }
 }
 

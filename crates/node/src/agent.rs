@@ -162,6 +162,13 @@ impl NodeAgent {
 
     /// Takes one input and returns the requests and actions that follow from it.
     pub fn step(&mut self, now: Timestamp, input: Input) -> Vec<Output> {
+        self.take(now, input);
+        self.plan(now)
+    }
+
+    /// Takes an input without planning, because a [`NodeAgent::step`] follows at once or nothing follows from it: the reply to a renewal
+    /// of the Lease or to an Event changes only [`NodeAgent::wake_at`].
+    pub fn take(&mut self, now: Timestamp, input: Input) {
         match input {
             Input::Head { snapshot, changed } => self.head(now, snapshot, changed),
             Input::World(world) => self.world(now, world),
@@ -170,6 +177,9 @@ impl NodeAgent {
             Input::ShutDown { within } => self.shut_down(now, within),
             Input::Wake => {}
         }
+    }
+
+    fn plan(&mut self, now: Timestamp) -> Vec<Output> {
         if let (Some(snapshot), true) = (self.snapshot.clone(), self.is_world_known) {
             if !self.is_adopted {
                 self.adopt(now);

@@ -42,9 +42,9 @@ impl NodeAgent {
         for event in &judged.events {
             self.record_node_event(event, now);
         }
-        let has_dead = self.free_ended(now);
-        let is_one_going = self.pods.values().any(|pod| pod.evicted.is_some() && !pod.is_emptied);
-        self.eviction_signal = judged.must_evict.filter(|_| !is_one_going && !has_dead);
+        let has_dead = (judged.is_turn || self.disk.is_under_pressure()) && self.free_ended(now);
+        let is_one_going = || self.pods.values().any(|pod| pod.evicted.is_some() && !pod.is_emptied);
+        self.eviction_signal = judged.must_evict.filter(|_| !is_one_going() && !has_dead);
         let candidates = self.pods.values().filter(|pod| self.eviction_signal.is_some() || pod.has_storage_limit);
         let pods: Vec<PodUid> =
             candidates.filter(|pod| ranking::is_evictable(pod, now)).map(|pod| pod.pod.uid.clone()).collect();

@@ -31,9 +31,9 @@ const VOLUMES_DIRECTORY: &str = "stead.local/volumes-directory";
 
 impl NodeAgent {
     pub(crate) fn sync_node(&mut self, now: Timestamp, snapshot: &Snapshot) {
-        let object = snapshot.find("nodes", "", &self.config.name).cloned();
-        self.renew_lease(now, snapshot, object.as_deref());
-        self.sync_node_object(now, object.as_deref());
+        let object = snapshot.find("nodes", "", &self.config.name).map(|object| &**object);
+        self.renew_lease(now, snapshot, object);
+        self.sync_node_object(now, object);
         self.fence(now, snapshot);
     }
 
@@ -43,14 +43,6 @@ impl NodeAgent {
         }
         // The failed request may have succeeded after all, so the object is looked at again.
         self.heartbeat.node_retry_at = None;
-        let resource = |name: &str, subresource: &str| Resource {
-            version: "v1".into(),
-            plural: "nodes".into(),
-            name: name.into(),
-            subresource: subresource.into(),
-            ..Resource::default()
-        };
-        let name = self.config.name.clone();
         let Some(object) = object else {
             if self.config.retired.is_some() {
                 // Somebody has deleted the retired node for good.
@@ -59,24 +51,34 @@ impl NodeAgent {
             self.heartbeat.is_node_in_flight = true;
             self.heartbeat.status_at = Some(now + STATUS_EVERY);
             let body = node_object(&self.config, &self.health(), now);
-            return self.request(Pending::Node, Verb::Create, resource("", ""), body);
+            return self.request(Pending::Node, Verb::Create, node_resource("", ""), body);
         };
         if !std::mem::replace(&mut self.heartbeat.has_started, true) {
             self.record_node_event(&Event::normal("Starting", "Starting kubelet."), now);
         }
 
         let is_due = self.heartbeat.status_at.is_none_or(|at| at <= now);
-        if !is_due && self.heartbeat.checked == Some(object.revision()) {
+        if self.heartbeat.checked == Some(object.revision()) {
+            if is_due {
+                let conditions = conditions(&self.health(), &object.view(), now);
+                self.send_status(now, json!({"status": {"conditions": conditions}}));
+            }
             return;
         }
         self.record_reboot(now, object);
         let node = object.view::<Node>();
         if let Some(patch) = meta_patch(&self.config, object) {
             self.heartbeat.is_node_in_flight = true;
-            return self.request(Pending::Node, Verb::Patch(PatchType::Merge), resource(&name, ""), patch);
+            return self.request(
+                Pending::Node,
+                Verb::Patch(PatchType::Merge),
+                node_resource(&object.key.name, ""),
+                patch,
+            );
         }
+        let stored = stead_json::to_value(&node.status).unwrap_or_default();
         let wanted = node_status(&self.config, &self.health(), &node, now);
-        if !is_due && is_same(&wanted, &node) {
+        if !is_due && is_same(&wanted, &stored) {
             self.heartbeat.checked = Some(object.revision());
             return;
         }
@@ -84,11 +86,15 @@ impl NodeAgent {
             self.heartbeat.status_at = Some(self.heartbeat.status_at.map_or(at, |due| due.min(at)));
             return;
         }
+        self.send_status(now, status_patch(wanted, &stored));
+    }
+
+    fn send_status(&mut self, now: Timestamp, patch: Value) {
         self.heartbeat.is_node_in_flight = true;
         self.heartbeat.status_sent = Some(now);
         self.heartbeat.status_at = Some(now + STATUS_EVERY);
-        let body = status_patch(wanted, &node);
-        self.request(Pending::NodeStatus, Verb::Patch(PatchType::Strategic), resource(&name, "status"), body);
+        let resource = node_resource(&self.config.name, "status");
+        self.request(Pending::NodeStatus, Verb::Patch(PatchType::Strategic), resource, patch);
     }
 
     fn health(&self) -> Health {
@@ -169,6 +175,16 @@ struct Health {
     disk: Option<String>,
     /// Set on a retired node: the message of its Ready condition.
     retired: Option<String>,
+}
+
+fn node_resource(name: &str, subresource: &str) -> Resource {
+    Resource {
+        version: "v1".into(),
+        plural: "nodes".into(),
+        name: name.into(),
+        subresource: subresource.into(),
+        ..Resource::default()
+    }
 }
 
 fn labels(config: &NodeConfig) -> BTreeMap<String, String> {
@@ -263,15 +279,17 @@ fn advertised(node: &Node) -> impl Iterator<Item = (&str, String)> {
 }
 
 /// The patch that turns the stored status into the wanted one. Resources that are no longer allocatable are removed explicitly.
-fn status_patch(mut wanted: Value, node: &Node) -> Value {
-    let stored = node.status.as_ref().and_then(|s| s.allocatable.as_ref());
-    if let Some(allocatable) = wanted["allocatable"].as_object_mut() {
-        for name in stored.into_iter().flat_map(BTreeMap::keys) {
+fn status_patch(mut wanted: Value, stored: &Value) -> Value {
+    if let Some(fields) = wanted.as_object_mut() {
+        fields.retain(|name, value| name == "conditions" || *value != stored[name]);
+    }
+    if let Some(Value::Object(allocatable)) = wanted.get_mut("allocatable") {
+        for (name, _) in stored["allocatable"].as_object().into_iter().flatten() {
             allocatable.entry(name.as_str()).or_insert(Value::Null);
         }
     }
     // The list is merged by type, which would make one address of two.
-    if let Some(addresses) = wanted["addresses"].as_array_mut().filter(|all| all[0]["type"] == all[1]["type"]) {
+    if let Some(Value::Array(addresses)) = wanted.get_mut("addresses").filter(|all| all[0]["type"] == all[1]["type"]) {
         addresses.push(json!({"$patch": "replace"}));
     }
     json!({"status": wanted})
@@ -302,8 +320,7 @@ fn conditions(health: &Health, node: &Node, now: Timestamp) -> Vec<Value> {
 }
 
 /// Whether the stored status is the same, except for heartbeat times.
-fn is_same(wanted: &Value, node: &Node) -> bool {
-    let stored = stead_json::to_value(&node.status).unwrap_or_default();
+fn is_same(wanted: &Value, stored: &Value) -> bool {
     let pick = |status: &Value| -> Vec<(String, String)> {
         let text = |c: &Value, field: &str| c[field].as_str().unwrap_or_default().to_owned();
         let conditions = status["conditions"].as_array().into_iter().flatten();
@@ -312,7 +329,7 @@ fn is_same(wanted: &Value, node: &Node) -> bool {
         all
     };
     let ours = pick(wanted);
-    let theirs = pick(&stored);
+    let theirs = pick(stored);
     ours.iter().all(|c| theirs.contains(c))
         && ["capacity", "allocatable", "addresses", "nodeInfo", "daemonEndpoints", "features", "runtimeHandlers"]
             .iter()

@@ -33,7 +33,7 @@ use stead_store::Room;
 use tokio::sync::{Semaphore, watch};
 
 use self::commit::{Commit, Committer};
-pub use self::inbox::{Inbox, is_of_large_set};
+pub use self::inbox::{Inbox, is_background, is_of_large_set};
 use self::memory::Memory;
 use self::pace::Pace;
 pub use self::request_memory::{RequestMemory, Reservation};
@@ -362,7 +362,7 @@ fn run(
         let goes_on = work(&mut plane, inbox, &mut pace, &mut committer, &mut answers, &mut products);
         let batch = plane.take_batch();
         note(shared, plane.queue_metrics());
-        trimmer.wrote(batch.writes());
+        trimmer.wrote(batch.keys());
         inbox.look();
         has_more = goes_on && !is_done(&plane, inbox);
         let Some(effects) = committer.commit(Commit { batch, answers }, has_more, inbox) else { return };
@@ -425,7 +425,7 @@ fn work(
     products: &mut Vec<Request>,
 ) -> bool {
     pace.begin();
-    let mut has_only_events = true;
+    let mut is_all_background = true;
     loop {
         inbox.look();
         while let Some(other) = inbox.other() {
@@ -441,7 +441,7 @@ fn work(
         let slice = pace.next_slice(is_waited_for, inbox.node_requests(), plane.is_starting());
         let mut requests = Vec::new();
         for (request, answer) in inbox.requests(pace.requests(), slice.node_requests) {
-            has_only_events &= inbox::is_node_event(&request);
+            is_all_background &= is_background(&request);
             requests.push((answers.len() as u64, *request));
             answers.push(Some(answer));
         }
@@ -456,8 +456,8 @@ fn work(
         }
         pace.went(cost, is_waited_for);
         pace.is_busy = !is_done(plane, inbox);
-        // Nobody waits for a node's Events, and the status that follows them should not wait for their sync.
-        let lingers = has_only_events && !answers.is_empty() && is_idle(plane);
+        // Nobody waits for a node's Events and Leases, and the status that follows them should not wait for their sync.
+        let lingers = is_all_background && !answers.is_empty() && is_idle(plane);
         if lingers && pace.linger(|left| inbox.wait(left).is_ok()) {
             continue;
         }

@@ -219,7 +219,7 @@ pub(crate) fn open_plane(config: &Config, parts: &PlaneParts) -> Result<(PlaneHa
     let mut restored =
         Plane::of_snapshot(stead_control::ALL, crate::auth::random::number()?, cluster, registry, snapshot);
     let first = restored.bootstrap(clock::now(), &facts(config, &front_proxy));
-    disk.commit(first.revision(), first.writes())?;
+    disk.commit(first.revision(), &first.writes())?;
     Ok(plane_thread::start(restored, disk, keys, first.synced().effects, config.nodes > 0)?)
 }
 

@@ -167,11 +167,11 @@ impl World {
         let run = if follows_through { Plane::follow_through } else { Plane::work };
         run(plane, now, requests);
         let batch = plane.take_batch();
-        if batch.writes().is_empty() {
+        if !batch.has_writes() {
             let durable = (Vec::new(), batch.synced());
             self.publish(durable, senders, false)?;
         } else {
-            self.say(&format!("a batch of {} writes up to revision {}", batch.writes().len(), batch.revision()));
+            self.say(&format!("a batch of {} writes up to revision {}", batch.keys().len(), batch.revision()));
             self.server.in_flight = Some((batch, senders));
             let wait = if self.faults && self.rng.percent(2) {
                 self.rng.millis(100, 3000)
@@ -211,14 +211,14 @@ impl World {
         if self.sabotage == Sabotage::LoseLastBatch {
             self.server.before_last = Some((self.server.disk.objects.clone(), self.server.disk.revision));
         }
-        for (key, json) in batch.writes() {
+        for (key, json) in &batch.writes() {
             match json {
                 Some(json) => self.server.disk.objects.insert(key.clone(), json.clone()),
                 None => self.server.disk.objects.remove(key),
             };
         }
         self.server.disk.revision = batch.revision();
-        let keys: Vec<Key> = batch.writes().iter().map(|(key, _)| key.clone()).collect();
+        let keys: Vec<Key> = batch.keys().cloned().collect();
         let kinds: BTreeSet<KindName> = keys.iter().map(|key| key.kind).collect();
         let released = batch.synced();
         if self.trace.is_loud {

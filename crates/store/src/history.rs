@@ -16,9 +16,11 @@ use std::sync::{Arc, OnceLock};
 use bytes::{Bytes, BytesMut};
 use imbl::{OrdMap, Vector};
 use jiff::{SignedDuration, Timestamp};
+use stead_api::texts::SortKey;
 use stead_api::{Key, KindName, Object, Revision};
 
-use crate::packed::{Packer, Version};
+use crate::packed::Packer;
+use crate::packed_log::{Packed, PackedLog, after_revision};
 use crate::past::Undone;
 
 /// How long a reader can continue: as long as Kubernetes keeps revisions in etcd at least.
@@ -36,8 +38,10 @@ const RECENT_BYTES_MAX: usize = 16 << 20;
 const PACKED_AT_ONCE_PART: usize = 32;
 /// How many events are dropped at once at most. New ones arrive more slowly.
 const FORGOTTEN_AT_ONCE_MAX: usize = 256;
-/// The memory of a compressed event without its versions: the event, and its entries by time and by key.
-const PACKED_BYTES: usize = 200;
+/// This part of a kind's events is dropped before the kind is chosen again, which takes longer than dropping one.
+const FORGOTTEN_AT_ONCE_PART: usize = 1024;
+/// The memory of a compressed event without the JSON of its versions: the event, and its entries by time and by key.
+const PACKED_BYTES: usize = size_of::<Packed>() + 56;
 
 /// One write, as watchers see it.
 pub struct Event {
@@ -128,35 +132,17 @@ pub struct Expired {
     pub oldest: Revision,
 }
 
-/// A compressed event.
-pub(crate) struct Packed {
-    key: Key,
-    revision: Revision,
-    deleted: bool,
-    is_chained: bool,
-    pub(crate) old: Option<Arc<Version>>,
-    object: Arc<Version>,
-    weight: usize,
+fn unpacked(packed: &Packed) -> Arc<Event> {
+    let old = packed.old.as_ref().map(|old| old.object(&packed.key, &packed.fields));
+    Arc::new(Event::new(old, packed.object.object(&packed.key, &packed.fields), packed.deleted))
 }
-
-impl Packed {
-    fn event(&self) -> Arc<Event> {
-        let old = self.old.as_ref().map(|old| old.object(&self.key));
-        Arc::new(Event::new(old, self.object.object(&self.key), self.deleted))
-    }
-}
-
-/// The compressed events of one key.
-pub(crate) type Chain = Vector<Arc<Packed>>;
 
 /// The events of one kind.
 #[derive(Clone)]
 struct Log {
     recent: Vector<Arc<Event>>,
     /// Those before.
-    packed: Vector<Arc<Packed>>,
-    /// The same events by key, for lists at an older revision.
-    chains: OrdMap<Key, Chain>,
+    packed: PackedLog,
     packer: Packer,
     /// The memory of the recent and of the compressed events, the latter without their samples.
     recent_bytes: usize,
@@ -169,8 +155,7 @@ impl Log {
     fn starting_at(revision: Revision, samples: &Arc<AtomicUsize>) -> Log {
         Log {
             recent: Vector::new(),
-            packed: Vector::new(),
-            chains: OrdMap::new(),
+            packed: PackedLog::default(),
             packer: Packer::new(samples),
             recent_bytes: 0,
             packed_bytes: 0,
@@ -188,7 +173,7 @@ impl Log {
 
     /// The revision of the oldest event.
     fn first(&self) -> Option<Revision> {
-        self.packed.front().map(|one| one.revision).or_else(|| self.recent.front().map(|one| one.revision()))
+        self.packed.first_revision().or_else(|| self.recent.front().map(|one| one.revision()))
     }
 
     fn push(&mut self, event: Arc<Event>) {
@@ -200,46 +185,25 @@ impl Log {
     fn pack(&mut self) {
         let Some(event) = self.recent.pop_front() else { return };
         self.recent_bytes -= event.weight;
-        // A creation needs no chain, unless the next version is to be compared with this one: its revision tells since when the object exists.
-        let is_chained = event.old.is_some() || event.object.json.packed_bytes().is_none();
-        let chain = is_chained.then(|| self.chains.entry(event.key().clone()).or_default());
-        let before = chain.as_ref().and_then(|chain| chain.back()).map(|last| &last.object);
-        let old = event.old.as_ref().map(|old| match before {
-            Some(same) if same.revision == old.revision() => (Arc::clone(same), 0),
-            _ => {
-                let packed = self.packer.pack(old, before.map(Arc::as_ref));
-                let weight = packed.weight();
-                (packed, weight)
-            }
-        });
-        let (old, old_weight) = old.unzip();
-        let object = self.packer.pack(&event.object, old.as_deref().or(before.map(Arc::as_ref)));
-        let weight = PACKED_BYTES + old_weight.unwrap_or(0) + object.weight();
-        let (key, revision, deleted) = (event.key().clone(), event.revision(), event.deleted);
-        let packed = Arc::new(Packed { key, revision, deleted, is_chained, old, object, weight });
+        let (old, old_bytes) = event.old.as_ref().map(|old| self.packer.pack(old, true)).unzip();
+        let (object, bytes) = self.packer.pack(&event.object, event.deleted);
+        let weight = PACKED_BYTES + old_bytes.unwrap_or(0) + bytes;
+        let (key, fields) = (event.key().clone(), event.object.stored_fields());
         self.packed_bytes += weight;
-        chain.into_iter().for_each(|chain| chain.push_back(Arc::clone(&packed)));
-        self.packed.push_back(packed);
+        self.packed.push(Packed { key, fields, deleted: event.deleted, old, object, weight });
     }
 
     /// Drops the oldest event.
     fn forget(&mut self) {
-        let Some(gone) = self.packed.pop_front() else {
+        let Some(gone) = self.packed.pop() else {
             let Some(gone) = self.recent.pop_front() else { return };
             self.recent_bytes -= gone.weight;
             self.dropped = gone.revision();
             return;
         };
         self.packed_bytes -= gone.weight;
-        self.dropped = gone.revision;
-        if gone.is_chained
-            && let Some(chain) = self.chains.get_mut(&gone.key)
-        {
-            chain.pop_front();
-            if chain.is_empty() {
-                self.chains.remove(&gone.key);
-            }
-        }
+        self.dropped = gone.object.revision;
+        gone.old.iter().chain([&gone.object]).for_each(|version| self.packer.forget(&gone.key, version));
     }
 }
 
@@ -248,7 +212,7 @@ impl Log {
 pub struct History {
     /// The start of the history of all kinds: the revision at the restore.
     start: Revision,
-    logs: OrdMap<KindName, Arc<Log>>,
+    logs: OrdMap<SortKey, Arc<Log>>,
     /// Points in time with their last revision.
     moments: Vector<(Timestamp, Revision)>,
     /// Events up to this revision are older than `KEPT_FOR`.
@@ -307,7 +271,8 @@ impl History {
     /// Changes the events of a kind, and updates the totals.
     fn change(&mut self, kind: KindName, change: impl FnOnce(&mut Log)) {
         let (start, samples) = (self.start, &self.samples);
-        let log = Arc::make_mut(self.logs.entry(kind).or_insert_with(|| Arc::new(Log::starting_at(start, samples))));
+        let log =
+            Arc::make_mut(self.logs.entry(SortKey(kind)).or_insert_with(|| Arc::new(Log::starting_at(start, samples))));
         let (recent, packed) = (log.recent_bytes, log.packed_bytes);
         change(log);
         self.recent_bytes = self.recent_bytes + log.recent_bytes - recent;
@@ -317,7 +282,7 @@ impl History {
     /// The kind with the highest memory usage among those that can drop events.
     fn heaviest(&self, weight: impl Fn(&Log) -> usize, may: impl Fn(&Log) -> bool) -> Option<KindName> {
         let those = self.logs.iter().filter(|(_, log)| may(log));
-        those.max_by_key(|(_, log)| weight(log)).map(|(kind, _)| *kind)
+        those.max_by_key(|(_, log)| weight(log)).map(|(kind, _)| kind.0)
     }
 
     /// Sets the current time and revision.
@@ -355,7 +320,8 @@ impl History {
 
     /// Drops events above the limits: first those older than `KEPT_FOR`, and younger ones only if memory is short.
     fn forget(&mut self) {
-        for _ in 0..FORGOTTEN_AT_ONCE_MAX {
+        let mut left = FORGOTTEN_AT_ONCE_MAX;
+        while left > 0 {
             let droppable = match self.bytes() {
                 bytes if bytes > self.bytes_max => Revision::MAX,
                 bytes if bytes > AGED_BYTES_MAX.min(self.bytes_max / 4) && self.aged > self.forgotten => self.aged,
@@ -366,13 +332,20 @@ impl History {
                 self.forgotten = self.aged;
                 return;
             };
-            self.change(kind, Log::forget);
+            self.change(kind, |log| {
+                for _ in 0..log.len().div_ceil(FORGOTTEN_AT_ONCE_PART).min(left) {
+                    left -= 1;
+                    if may(log) {
+                        log.forget();
+                    }
+                }
+            });
         }
     }
 
     /// The oldest revision from which a watch of this kind can continue.
     pub fn oldest(&self, kind: KindName) -> Revision {
-        self.logs.get(kind).map_or(self.start, |log| log.dropped)
+        self.logs.get(&SortKey(kind)).map_or(self.start, |log| log.dropped)
     }
 
     /// The oldest revision at which a list of this kind can be continued.
@@ -391,11 +364,10 @@ impl History {
     /// `Expired` if some of them were dropped.
     pub fn since(&self, kind: KindName, after: Revision) -> Result<impl Iterator<Item = Arc<Event>>, Expired> {
         self.reaches(kind, after)?;
-        let events = self.logs.get(kind).map(|log| {
-            let packed = log.packed.focus().narrow(after_revision(&log.packed, after, |one| one.revision)..);
-            let packed = packed.into_iter().map(|packed| packed.event());
-            packed.chain(recent_after(log, after).cloned())
-        });
+        let events = self
+            .logs
+            .get(&SortKey(kind))
+            .map(|log| log.packed.since(after).map(|packed| unpacked(packed)).chain(recent_after(log, after).cloned()));
         Ok(events.into_iter().flatten())
     }
 
@@ -414,39 +386,15 @@ impl History {
         if to < oldest {
             return Err(Expired { asked: to, oldest });
         }
-        let log = self.logs.get(kind);
+        let log = self.logs.get(&SortKey(kind));
         let mut recent = BTreeMap::new();
         for event in log.into_iter().flat_map(|log| recent_after(log, to)) {
             recent.entry(event.key()).or_insert(event.old.as_ref());
         }
-        Ok(Undone { to, recent, chains: log.map(|log| &log.chains) })
+        Ok(Undone { to, recent, packed: log.map(|log| &log.packed) })
     }
-}
-
-/// The version of an object before its first compressed event after a revision. `None` if there is no such event.
-pub(crate) fn before(chain: &Chain, to: Revision) -> Option<Option<&Arc<Version>>> {
-    chain.get(after_revision(chain, to, |one| one.revision)).map(|first| first.old.as_ref())
 }
 
 fn recent_after(log: &Log, after: Revision) -> impl Iterator<Item = &Arc<Event>> {
     log.recent.focus().narrow(after_revision(&log.recent, after, |one| one.revision())..).into_iter()
-}
-
-/// The index of the first event after a revision. Searches from the end, where readers nearly always are.
-fn after_revision<T: Clone>(events: &Vector<T>, after: Revision, revision: impl Fn(&T) -> Revision) -> usize {
-    let is_seen = |index: usize| revision(&events[index]) <= after;
-    let (mut from, mut to, mut step) = (events.len(), events.len(), 1);
-    while from > 0 {
-        to = from;
-        from = from.saturating_sub(step);
-        if is_seen(from) {
-            break;
-        }
-        step *= 2;
-    }
-    while from < to {
-        let middle = from + (to - from) / 2;
-        if is_seen(middle) { from = middle + 1 } else { to = middle }
-    }
-    from
 }

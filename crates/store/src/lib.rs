@@ -1,8 +1,8 @@
 //! The store: all objects at one revision, and the recent history.
 //!
 //! Start here. `snapshot.rs` has the current objects and `history.rs` the recent events. `past.rs` lists objects at an
-//! older revision, `packed.rs` compresses old versions, `room.rs` limits the memory for objects, and
-//! `durable.rs` defines what is written to disk.
+//! older revision, `packed.rs` compresses old versions and `packed_log.rs` finds them,
+//! `room.rs` limits the memory for objects, and `durable.rs` defines what is written to disk.
 //!
 //! Invariants, named as in ARCHITECTURE.md and in the simulator's checks:
 //! - **Ordered**: events come by revision; one write is one revision and one event.
@@ -17,6 +17,7 @@
 pub mod durable;
 pub mod history;
 mod packed;
+mod packed_log;
 pub mod past;
 mod read_count;
 pub mod room;
@@ -25,9 +26,8 @@ pub mod snapshot;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use jiff::Timestamp;
-use stead_api::{Key, Object, Revision, Samples};
+use stead_api::{Key, Object, Revision, Samples, StoredJson};
 
 pub use durable::{Corrupt, Record};
 pub use history::{Event, Expired, History};
@@ -46,7 +46,7 @@ pub struct Head {
 pub struct Store {
     head: Head,
     /// The writes since the last `take_writes`, last one per key.
-    dirty: BTreeMap<Key, Option<Bytes>>,
+    dirty: BTreeMap<Key, Option<StoredJson>>,
     /// The events since the last `take_events`, in order.
     fresh: Vec<Arc<Event>>,
     /// `None`: unlimited.
@@ -119,8 +119,8 @@ impl Store {
     /// When the object does not carry `next_revision`: the caller made it for another moment.
     pub fn put(&mut self, mut object: Object) -> Arc<Object> {
         assert_eq!(object.revision(), self.next_revision(), "{object:?} was made for another revision");
-        self.dirty.insert(object.key.clone(), Some(object.json.bytes()));
         object.pack(&mut self.samples);
+        self.dirty.insert(object.key.clone(), Some(object.json.clone()));
         let object = Arc::new(object);
         let old = self.head.snapshot.insert(Arc::clone(&object));
 
@@ -165,7 +165,7 @@ impl Store {
     }
 
     /// Takes what must be written to disk: the last state of every key that was written since the last call.
-    pub fn take_writes(&mut self) -> Vec<(Key, Option<Bytes>)> {
+    pub fn take_writes(&mut self) -> Vec<(Key, Option<StoredJson>)> {
         std::mem::take(&mut self.dirty).into_iter().collect()
     }
 

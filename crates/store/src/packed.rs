@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use imbl::Vector;
+use imbl::{OrdMap, Vector};
 use stead_api::difference::{Places, apply, difference};
 use stead_api::object::Fields;
 use stead_api::{Key, Object, Revision, StoredJson};
@@ -20,13 +20,10 @@ const CANDIDATES_MAX: usize = 4;
 /// A difference of at most an eighth of the text ends the search for a sample. One of more than a third is not used.
 const GOOD_PART: usize = 8;
 const USEFUL_PART: usize = 3;
-/// The memory of a version without its bytes, about.
-const VERSION_BYTES: usize = 112;
 
 /// A version that others are stored as differences from.
 struct Sample {
     json: Bytes,
-    fields: Fields,
     held: Arc<Held>,
 }
 
@@ -37,10 +34,10 @@ struct Held {
 }
 
 impl Sample {
-    fn new(json: Bytes, fields: Fields, held: &Arc<Held>) -> Sample {
+    fn new(json: Bytes, held: &Arc<Held>) -> Sample {
         held.of_kind.fetch_add(json.len(), Relaxed);
         held.of_all.fetch_add(json.len(), Relaxed);
-        Sample { json, fields, held: Arc::clone(held) }
+        Sample { json, held: Arc::clone(held) }
     }
 }
 
@@ -51,38 +48,31 @@ impl Drop for Sample {
     }
 }
 
-/// One version of an object.
+/// One version of an object. Cloning takes constant time.
+#[derive(Clone)]
 pub struct Version {
     pub revision: Revision,
     content: Content,
 }
 
+#[derive(Clone)]
 enum Content {
     /// The JSON was packed when it was written.
-    AsStored(StoredJson, Fields),
+    AsStored(StoredJson),
     /// Without a difference, the version is the sample itself.
-    OfSample(Arc<Sample>, Option<Box<[u8]>>),
+    OfSample(Arc<Sample>, Option<Arc<[u8]>>),
 }
 
 impl Version {
     /// Decompresses the object.
-    pub fn object(&self, key: &Key) -> Arc<Object> {
-        let (json, fields) = match &self.content {
-            Content::AsStored(json, fields) => (json.bytes(), fields),
-            Content::OfSample(sample, None) => (sample.json.clone(), &sample.fields),
-            Content::OfSample(sample, Some(difference)) => (apply(&sample.json, difference).into(), &sample.fields),
+    pub fn object(&self, key: &Key, fields: &Fields) -> Arc<Object> {
+        let json = match &self.content {
+            Content::AsStored(json) => json.bytes(),
+            Content::OfSample(sample, None) => sample.json.clone(),
+            Content::OfSample(sample, Some(difference)) => apply(&sample.json, difference).into(),
         };
         let object = Object::of_json(key.clone(), json, fields);
         Arc::new(object.expect("it was an object before it was packed"))
-    }
-
-    /// The memory of the version without its sample.
-    pub fn weight(&self) -> usize {
-        VERSION_BYTES
-            + match &self.content {
-                Content::AsStored(json, _) => json.packed_bytes().unwrap_or(0),
-                Content::OfSample(_, difference) => difference.as_ref().map_or(0, |it| it.len()),
-            }
     }
 }
 
@@ -109,6 +99,8 @@ impl Candidate {
 pub struct Packer {
     /// The most recently used one comes first.
     candidates: Vector<Candidate>,
+    /// The last version of each object that was compressed here. The next one is likely to resemble it.
+    last: OrdMap<Key, Version>,
     held: Arc<Held>,
 }
 
@@ -117,6 +109,7 @@ impl Packer {
     pub fn new(of_all: &Arc<AtomicUsize>) -> Packer {
         Packer {
             candidates: Vector::new(),
+            last: OrdMap::new(),
             held: Arc::new(Held { of_kind: AtomicUsize::new(0), of_all: Arc::clone(of_all) }),
         }
     }
@@ -126,28 +119,28 @@ impl Packer {
         self.held.of_kind.load(Relaxed)
     }
 
-    /// Compresses a version. `before` is an earlier version of the same object, if that is still stored.
-    pub fn pack(&mut self, object: &Object, before: Option<&Version>) -> Arc<Version> {
-        let fields = object.stored_fields();
-        let version = |content| Arc::new(Version { revision: object.revision(), content });
-        if object.json.packed_bytes().is_some() {
-            return version(Content::AsStored(object.json.clone(), fields));
+    /// Compresses a version. Also returns the memory that this adds to the history, without samples. `is_gone`: the version has left the
+    /// snapshot, with which it has shared its JSON so far.
+    pub fn pack(&mut self, object: &Object, is_gone: bool) -> (Version, usize) {
+        let version = |content| Version { revision: object.revision(), content };
+        if let Some(bytes) = object.json.packed_bytes() {
+            return (version(Content::AsStored(object.json.clone())), if is_gone { bytes } else { 0 });
         }
+        let own = match self.last.get(&object.key) {
+            Some(same) if same.revision == object.revision() => return (same.clone(), 0),
+            Some(Version { content: Content::OfSample(sample, _), .. }) => Some(sample),
+            _ => None,
+        };
         let json = object.json.bytes();
-        let own = before.and_then(|before| match &before.content {
-            Content::AsStored(..) => None,
-            Content::OfSample(sample, _) => Some(sample),
-        });
         let is_own = |other: &&Candidate| own.is_some_and(|own| Arc::ptr_eq(own, &other.sample));
         let first = own.map(|own| match self.candidates.iter().find(is_own) {
             Some(known) => known.clone(),
             None => Candidate::new(Arc::clone(own)),
         });
         let others = self.candidates.iter().filter(|other| !is_own(other)).cloned();
-        let is_fit = |one: &Candidate| one.sample.fields.selectable == fields.selectable;
         let length = json.len();
         let mut best: Option<(Candidate, Vec<u8>)> = None;
-        for candidate in first.into_iter().chain(others).filter(is_fit) {
+        for candidate in first.into_iter().chain(others) {
             let most = best.as_ref().map_or(length / USEFUL_PART, |(_, shortest)| shortest.len());
             if let Some(found) = candidate.difference(&json, most) {
                 let is_good = found.len() <= length / GOOD_PART;
@@ -158,12 +151,23 @@ impl Packer {
             }
         }
         let (candidate, difference) = match best {
-            Some((candidate, difference)) => (candidate, Some(difference.into_boxed_slice())),
-            None => (Candidate::new(Arc::new(Sample::new(json, fields, &self.held))), None),
+            Some((candidate, difference)) => (candidate, Some(Arc::<[u8]>::from(difference))),
+            None => (Candidate::new(Arc::new(Sample::new(json, &self.held))), None),
         };
         let sample = Arc::clone(&candidate.sample);
         self.prefer(candidate);
-        version(Content::OfSample(sample, difference))
+        let bytes = 2 * size_of::<(Key, Version)>() + difference.as_ref().map_or(0, |it| it.len());
+        let packed = version(Content::OfSample(sample, difference));
+        self.last.insert(object.key.clone(), packed.clone());
+        (packed, bytes)
+    }
+
+    /// Lets go of a version that the history has dropped.
+    pub fn forget(&mut self, key: &Key, version: &Version) {
+        let is_last = || self.last.get(key).is_some_and(|last| last.revision == version.revision);
+        if matches!(version.content, Content::OfSample(..)) && is_last() {
+            self.last.remove(key);
+        }
     }
 
     fn prefer(&mut self, candidate: Candidate) {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use stead_api::object::Sought;
+use stead_api::texts::SortKey;
 use stead_api::{Key, KindName, Object, Revision, fnv1a};
 
 use crate::read_count::ReadCount;
@@ -27,7 +28,7 @@ struct OfKind {
 pub struct Snapshot {
     revision: Revision,
     /// Only kinds that have objects.
-    kinds: OrdMap<KindName, Arc<OfKind>>,
+    kinds: OrdMap<SortKey, Arc<OfKind>>,
     owned: Owned,
     read_count: ReadCount,
 }
@@ -59,11 +60,11 @@ impl Snapshot {
     }
 
     pub fn get(&self, key: &Key) -> Option<&Arc<Object>> {
-        self.kinds.get(key.kind)?.objects.get(key)
+        self.kinds.get(&SortKey(key.kind))?.objects.get(key)
     }
 
     pub fn find(&self, kind: KindName, namespace: &str, name: &str) -> Option<&Arc<Object>> {
-        self.kinds.get(kind)?.objects.get(&Sought::new(namespace, name))
+        self.kinds.get(&SortKey(kind))?.objects.get(&Sought::new(namespace, name))
     }
 
     /// The objects of a kind in key order; an empty namespace means all of them.
@@ -79,13 +80,14 @@ impl Snapshot {
         after: Option<&Key>,
     ) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
         // Most kinds have no objects, and admission lists many of them for every write.
-        let range = self.kinds.get(kind).and_then(|of| Some(of.objects.range(range_of(kind, namespace, after)?)));
+        let range =
+            self.kinds.get(&SortKey(kind)).and_then(|of| Some(of.objects.range(range_of(kind, namespace, after)?)));
         self.read_count.each(range.into_iter().flatten().map(|(_, object)| object))
     }
 
     /// How many objects of a kind there are.
     pub fn count(&self, kind: KindName) -> usize {
-        self.kinds.get(kind).map_or(0, |of| of.objects.len())
+        self.kinds.get(&SortKey(kind)).map_or(0, |of| of.objects.len())
     }
 
     /// All objects, in key order.
@@ -95,14 +97,14 @@ impl Snapshot {
 
     /// The same, starting after a key.
     pub fn all_after<'a>(&'a self, after: Option<&'a Key>) -> impl Iterator<Item = &'a Arc<Object>> {
-        let kinds = self.kinds.range(after.map_or("", |key| key.kind)..);
+        let kinds = self.kinds.range(SortKey(after.map_or("", |key| key.kind))..);
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         kinds.flat_map(move |(_, of)| of.objects.range::<_, Key>((start, Bound::Unbounded))).map(|(_, object)| object)
     }
 
     /// The kinds that have objects.
     pub fn kinds(&self) -> impl Iterator<Item = KindName> + '_ {
-        self.kinds.keys().copied()
+        self.kinds.keys().map(|kind| kind.0)
     }
 
     /// The objects whose ownerReferences name this uid.
@@ -122,8 +124,10 @@ impl Snapshot {
 
     /// The objects of a kind with an index term: `indexed("pods", "spec.nodeName=n1")`, `indexed("pods", "label:app=web")`.
     pub fn indexed<'a>(&'a self, kind: KindName, term: &str) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
-        let found =
-            self.kinds.get(kind).and_then(|of| Some((of, of.terms.get(&fnv1a(term.as_bytes()))?, term.to_owned())));
+        let found = self
+            .kinds
+            .get(&SortKey(kind))
+            .and_then(|of| Some((of, of.terms.get(&fnv1a(term.as_bytes()))?, term.to_owned())));
         self.read_count.each(found.into_iter().flat_map(|(of, keys, term)| {
             keys.iter().filter_map(|key| of.objects.get(key)).filter(move |object| object.has_term(&term))
         }))
@@ -131,19 +135,19 @@ impl Snapshot {
 
     pub(crate) fn insert(&mut self, object: Arc<Object>) -> Option<Arc<Object>> {
         self.revision = self.revision.max(object.revision());
-        let of = Arc::make_mut(self.kinds.entry(object.key.kind).or_default());
+        let of = Arc::make_mut(self.kinds.entry(SortKey(object.key.kind)).or_default());
         let old = of.objects.insert(object.key.clone(), Arc::clone(&object));
         reindex(&mut self.owned, &mut of.terms, old.as_deref(), Some(&object));
         old
     }
 
     pub(crate) fn remove(&mut self, key: &Key, revision: Revision) -> Option<Arc<Object>> {
-        let of = Arc::make_mut(self.kinds.get_mut(key.kind)?);
+        let of = Arc::make_mut(self.kinds.get_mut(&SortKey(key.kind))?);
         let old = of.objects.remove(key)?;
         self.revision = revision;
         reindex(&mut self.owned, &mut of.terms, Some(&old), None);
         if of.objects.is_empty() {
-            self.kinds.remove(key.kind);
+            self.kinds.remove(&SortKey(key.kind));
         }
         Some(old)
     }
@@ -169,7 +173,7 @@ pub(crate) fn range_of(kind: KindName, namespace: &str, after: Option<&Key>) -> 
 
 fn reindex(owned: &mut Owned, terms: &mut Terms, old: Option<&Object>, new: Option<&Object>) {
     let Some(key) = new.or(old).map(|object| &object.key) else { return };
-    let owners = [old, new].map(|object| object.map_or(&[][..], |object| &object.meta.owner_references));
+    let owners = [old, new].map(|object| object.map_or(&[][..], |object| &*object.meta.owner_references));
     if owners[0] != owners[1] {
         move_key(owned, key, owners.map(|all| all.iter().map(|owner| owner.uid.as_str().into()).collect()));
     }

@@ -274,6 +274,7 @@ fn fold_restoring_gives_the_same_snapshot() {
             n => put(&mut store, &name, ["", "n1", "n2"][n as usize % 3], ["", "o1"][n as usize % 2]),
         }
         for (key, json) in store.take_writes() {
+            let json = json.map(|json| json.bytes());
             match json {
                 Some(json) => drop(disk.insert(key_bytes(&key), Record { key, json })),
                 None => drop(disk.remove(&key_bytes(&key))),

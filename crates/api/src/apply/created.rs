@@ -1,7 +1,7 @@
 //! The fields that the creator of an object owns.
 //!
-//! Without lists, they depend only on the names in the object and not on its values. Most new objects are Events with the same names as
-//! the last one, so the result is remembered by those names. What is remembered never changes an answer.
+//! They depend only on the object's outline: its names, and the values that may identify the elements of lists. Most new objects are
+//! Events or the pods of a set, with the outline of an earlier one, so the result is remembered by it. That never changes an answer.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -12,7 +12,7 @@ use super::{FieldSet, Write, disown_structs};
 use crate::schema::KindSchema;
 
 /// Larger outlines rarely repeat.
-const OUTLINE_BYTES_MAX: usize = 768;
+const OUTLINE_BYTES_MAX: usize = 4096;
 /// With more outlines, the collection starts anew.
 const OUTLINES_MAX: usize = 64;
 
@@ -38,7 +38,7 @@ fn find_fields(schema: &KindSchema, object: &Map, write: &Write) -> FieldSet {
     fields
 }
 
-/// Everything that the fields depend on. The bytes from 0xfc on are separators, because no text contains them.
+/// Everything that the fields depend on. The bytes from 0xfa on are separators, because no text contains them.
 fn outline(schema: &KindSchema, object: &Map, write: &Write) -> Option<Vec<u8>> {
     let KindSchema::Builtin(definition) = schema else { return None };
     let mut outline = Vec::with_capacity(OUTLINE_BYTES_MAX);
@@ -46,21 +46,38 @@ fn outline(schema: &KindSchema, object: &Map, write: &Write) -> Option<Vec<u8>> 
         outline.extend_from_slice(text.as_bytes());
         outline.push(0xfc);
     }
-    add_names(object, &mut outline)?;
+    add_map(object, false, &mut outline)?;
     Some(outline)
 }
 
-fn add_names(map: &Map, outline: &mut Vec<u8>) -> Option<()> {
+fn add_map(map: &Map, is_element: bool, outline: &mut Vec<u8>) -> Option<()> {
     outline.push(0xfd);
     for (name, value) in map {
-        if value.is_array() || outline.len() + name.len() >= OUTLINE_BYTES_MAX {
-            return None;
-        }
         outline.extend_from_slice(name.as_bytes());
+        outline.push(0xfe);
         match value {
-            Value::Object(inner) => add_names(inner, outline)?,
-            _ => outline.push(0xfe),
+            Value::Object(inner) => add_map(inner, false, outline)?,
+            Value::Array(list) => add_list(list, outline)?,
+            // In built-in kinds, the keys of lists are scalar members of their elements.
+            scalar if is_element => scalar.write_to(outline),
+            _ => {}
         }
+        outline.push(0xfe);
+        (outline.len() < OUTLINE_BYTES_MAX).then_some(())?;
+    }
+    outline.push(0xff);
+    Some(())
+}
+
+fn add_list(list: &[Value], outline: &mut Vec<u8>) -> Option<()> {
+    outline.push(0xfa);
+    for element in list {
+        match element {
+            Value::Object(map) => add_map(map, true, outline)?,
+            other => other.write_to(outline),
+        }
+        outline.push(0xfb);
+        (outline.len() < OUTLINE_BYTES_MAX).then_some(())?;
     }
     outline.push(0xff);
     Some(())
@@ -81,9 +98,17 @@ mod tests {
         map(scalar.prop_recursive(2, 4, 2, move |inner| map(inner).prop_map(Value::Object)).boxed())
     }
 
+    fn pod() -> impl Strategy<Value = Map> {
+        ("[ab]", "[ab]", "[ab]", 1..3i64, prop::option::of("TCP|UDP")).prop_map(|(name, finalizer, claim, port, protocol)| {
+            let spec = json!({"containers": [{"name": name, "ports": [{"containerPort": port, "protocol": protocol}]}],
+                "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": claim}}]});
+            Map::from_iter([("metadata", json!({"finalizers": [finalizer]})), ("spec", spec)])
+        })
+    }
+
     proptest! {
         #[test]
-        fn what_is_remembered_changes_no_answer(objects in prop::collection::vec((object(), any::<bool>(), any::<bool>()), 50)) {
+        fn what_is_remembered_changes_no_answer(objects in prop::collection::vec((prop_oneof![object(), pod()], any::<bool>(), any::<bool>()), 50)) {
             for (object, is_pod, has_status) in objects {
                 let name = if is_pod { "io.k8s.api.core.v1.Pod" } else { "io.k8s.api.core.v1.Event" };
                 let schema = KindSchema::Builtin(crate::schema::definition(name).unwrap());

@@ -7,6 +7,8 @@
 
 use stead_json::{Map, Name, Value};
 
+use crate::texts::compare;
+
 /// Marks a node with children as a member of the set.
 pub(super) const SELF: &str = ".";
 
@@ -16,11 +18,11 @@ type Node = Map;
 pub struct FieldSet(pub(super) Node);
 
 impl FieldSet {
-    /// Reads a `fieldsV1`; drops whatever is not a trie of objects.
+    /// Reads a `fieldsV1`; drops whatever is not a trie of objects. One that is kept as text comes from the store, and is not checked.
     pub fn from_value(value: Value) -> FieldSet {
         match value {
             Value::Object(mut node) => {
-                if !is_clean(&node) {
+                if node.text().is_none() && !is_clean(&node) {
                     clean(&mut node);
                 }
                 FieldSet(node)
@@ -29,10 +31,12 @@ impl FieldSet {
         }
     }
 
-    /// The `fieldsV1` with sorted keys.
+    /// The `fieldsV1` with sorted keys. It is kept as text: field sets are a third of an object, and most writes only print them.
     pub fn into_value(mut self) -> Value {
-        sort(&mut self.0);
-        Value::Object(self.0)
+        if self.0.text().is_none() {
+            sort(&mut self.0);
+        }
+        Value::Object(self.0.printed())
     }
 
     pub fn is_empty(&self) -> bool {
@@ -125,7 +129,7 @@ fn collapse(node: &mut Node) {
 }
 
 fn is_sorted(node: &Node) -> bool {
-    node.keys().is_sorted() && node.values().filter_map(Value::as_object).all(is_sorted)
+    node.keys().is_sorted_by(|a, b| compare(a, b).is_le()) && node.values().filter_map(Value::as_object).all(is_sorted)
 }
 
 fn sort(node: &mut Node) {

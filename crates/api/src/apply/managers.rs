@@ -1,6 +1,6 @@
 //! The entries of `metadata.managedFields`.
 
-use stead_json::{Name, Value};
+use stead_json::{Map, Text, Value, json_name};
 
 use super::Write;
 use super::fields::FieldSet;
@@ -18,12 +18,12 @@ pub enum Operation {
 /// A manager, its operation and the fields that it owns by it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Entry {
-    pub manager: String,
+    pub manager: Text,
     pub operation: Operation,
-    pub api_version: String,
-    pub subresource: String,
+    pub api_version: Text,
+    pub subresource: Text,
     /// RFC 3339 in UTC with whole seconds, so that strings compare as times. Empty if unknown.
-    pub time: String,
+    pub time: Text,
     pub fields: FieldSet,
 }
 
@@ -37,8 +37,8 @@ impl Entry {
             && (self.operation == Operation::Apply || self.api_version == other.api_version)
     }
 
-    fn from_value(value: &mut Value) -> Option<Entry> {
-        let text = |key: &str| value.get(key).and_then(Value::as_str).unwrap_or_default().to_owned();
+    fn from_value(value: &Value) -> Option<Entry> {
+        let text = |key: &str| if let Value::String(text) = &value[key] { text.clone() } else { Text::default() };
         let operation = match text("operation").as_str() {
             "Apply" => Operation::Apply,
             "Update" => Operation::Update,
@@ -49,7 +49,7 @@ impl Entry {
         }
         let (manager, api_version) = (text("manager"), text("apiVersion"));
         let (subresource, time) = (text("subresource"), text("time"));
-        let fields = value.get_mut("fieldsV1").map(Value::take).filter(Value::is_object)?;
+        let fields = value.get("fieldsV1").cloned().filter(Value::is_object)?;
         Some(Entry { manager, operation, api_version, subresource, time, fields: FieldSet::from_value(fields) })
     }
 
@@ -58,17 +58,15 @@ impl Entry {
             Operation::Apply => "Apply",
             Operation::Update => "Update",
         };
-        let unless_empty = |text: String| (!text.is_empty()).then(|| text.into());
-        let members = [
-            ("manager", Some(self.manager.into())),
-            ("operation", Some(operation.into())),
-            ("apiVersion", Some(self.api_version.into())),
-            ("time", unless_empty(self.time)),
-            ("fieldsType", Some("FieldsV1".into())),
-            ("fieldsV1", Some(self.fields.into_value())),
-            ("subresource", unless_empty(self.subresource)),
-        ];
-        Value::Object(members.into_iter().filter_map(|(name, value)| Some((Name::new_static(name), value?))).collect())
+        let mut members = Vec::with_capacity(7);
+        members.push((json_name!("manager"), self.manager.into()));
+        members.push((json_name!("operation"), operation.into()));
+        members.push((json_name!("apiVersion"), self.api_version.into()));
+        members.extend((!self.time.is_empty()).then(|| (json_name!("time"), self.time.into())));
+        members.push((json_name!("fieldsType"), "FieldsV1".into()));
+        members.push((json_name!("fieldsV1"), self.fields.into_value()));
+        members.extend((!self.subresource.is_empty()).then(|| (json_name!("subresource"), self.subresource.into())));
+        Value::Object(Map::of_members(members))
     }
 
     /// The manager as conflict messages name it.
@@ -85,11 +83,8 @@ impl Entry {
 }
 
 /// Decodes a list of entries; None if one of them is malformed.
-pub fn decode(list: Value) -> Option<Vec<Entry>> {
-    match list {
-        Value::Array(mut list) => list.iter_mut().map(Entry::from_value).collect(),
-        _ => None,
-    }
+pub fn decode(list: &Value) -> Option<Vec<Entry>> {
+    list.as_array()?.iter().map(Entry::from_value).collect()
 }
 
 /// Whether the list is `[]` or `[{}]`, with which a client resets ownership.
@@ -130,7 +125,7 @@ fn cap(entries: &mut Vec<Entry>) {
         let newer = entries[merged].clone();
         let into = &mut entries[bucket];
         into.manager = ANCIENT_MANAGER.into();
-        into.subresource = String::new();
+        into.subresource = Text::default();
         into.time = newer.time;
         into.fields.union(&newer.fields);
         entries.remove(merged);
@@ -146,7 +141,7 @@ pub fn renewed(list: &Value, write: &Write, changed: &FieldSet) -> Option<Value>
         && last["apiVersion"] == write.api_version
         && last["subresource"].as_str().unwrap_or_default() == write.subresource;
     let fields = |entry: &Value| entry["fieldsV1"].as_object().cloned().map(FieldSet);
-    let is_unaffected = |other| fields(other).is_some_and(|theirs| theirs.intersection(changed).is_empty());
+    let is_unaffected = |other| fields(other).is_some_and(|theirs| changed.intersection(&theirs).is_empty());
     let stays_last = last["time"].as_str()? <= time.as_str();
     (is_writer && stays_last && fields(last)?.contains(changed) && others.iter().all(is_unaffected)).then(|| {
         let mut list = list.clone();
@@ -171,7 +166,7 @@ mod tests {
         let list: Vec<Value> = (0..12)
             .map(|n| entry(&format!("m{n:02}"), &format!("2024-01-01T00:00:{n:02}Z"), &format!("x{n}")))
             .collect();
-        let stored = encode(decode(Value::Array(list)).expect("entries")).expect("owners");
+        let stored = encode(decode(&Value::Array(list)).expect("entries")).expect("owners");
         let names: Vec<&str> =
             stored.as_array().expect("a list").iter().filter_map(|one| one["manager"].as_str()).collect();
         assert_eq!(names[0], "ancient-changes");
@@ -183,8 +178,8 @@ mod tests {
     #[test]
     fn malformed_entries_are_refused() {
         assert!(
-            decode(json!([{"manager": "x", "operation": "Jump", "fieldsType": "FieldsV1", "fieldsV1": {}}])).is_none()
+            decode(&json!([{"manager": "x", "operation": "Jump", "fieldsType": "FieldsV1", "fieldsV1": {}}])).is_none()
         );
-        assert!(decode(json!([{}])).is_none());
+        assert!(decode(&json!([{}])).is_none());
     }
 }

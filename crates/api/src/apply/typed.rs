@@ -44,9 +44,9 @@ pub(super) fn member<'s>(fields: Option<&'s Fields>, name: &str) -> (&'s Schema,
     let Some(fields) = fields else {
         return (&ANY, false);
     };
-    match fields.named.binary_search_by(|(field, _)| field.as_str().cmp(name)) {
-        Ok(index) => (&fields.named[index].1, true),
-        Err(_) => match &fields.rest {
+    match fields.declared(name) {
+        Some(field) => (field, true),
+        None => match &fields.rest {
             Rest::Map(values) => (values, false),
             Rest::Closed | Rest::Keep => (&ANY, false),
         },
@@ -170,16 +170,21 @@ fn compare_maps(
     if old.is_none() {
         *changed = Node::with_capacity(new.map_or(0, Map::len) + 1);
     }
+    let mut gone = old.map_or(0, Map::len);
     for (name, after) in new.into_iter().flatten() {
         let before = old.and_then(|old| old.get(name));
+        gone -= usize::from(before.is_some());
         if before == Some(after) {
             continue;
         }
         // Scalars are owned as a whole under every schema.
-        let schema = if after.is_object() || after.is_array() { member(declared, name).0 } else { &ANY };
-        compare_values(schema, before, Some(after), || fields::field(name), changed, removed);
+        if after.is_object() || after.is_array() {
+            compare_values(member(declared, name).0, before, Some(after), || fields::field(name), changed, removed);
+        } else {
+            fields::insert_leaf(changed, fields::field(name));
+        }
     }
-    for (name, before) in old.into_iter().flatten() {
+    for (name, before) in old.filter(|_| gone > 0).into_iter().flatten() {
         if new.is_none_or(|new| !new.contains_key(name)) {
             let (schema, _) = member(declared, name);
             compare_values(schema, Some(before), None, || fields::field(name), changed, removed);

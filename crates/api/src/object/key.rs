@@ -9,6 +9,7 @@ use std::sync::Arc;
 use equivalent::{Comparable, Equivalent};
 
 use super::KindName;
+use crate::texts::compare;
 
 /// Where an object is stored. Orders by kind, then namespace, then name: a list is a range. A pointer, since every index holds it.
 #[derive(Clone, Eq)]
@@ -40,12 +41,6 @@ fn start_of(name: &str) -> Start {
     let (mut bytes, length) = ([[0; 8]; 4], name.len().min(32));
     bytes.as_flattened_mut()[..length].copy_from_slice(&name.as_bytes()[..length]);
     bytes.map(u64::from_be_bytes)
-}
-
-/// Compares texts, without reading those that are empty or shared.
-#[inline]
-fn compare(a: &str, b: &str) -> Ordering {
-    if std::ptr::eq(a, b) || a.is_empty() || b.is_empty() { a.len().cmp(&b.len()) } else { a.cmp(b) }
 }
 
 /// A namespace and a name, to search among the keys of a kind without allocating one.

@@ -48,6 +48,10 @@ fn merge_maps(mut live: Object, mut patch: Object, schema: &Schema) -> Result<Ob
             live.remove(name);
             continue;
         }
+        if !is_deletion && !value.is_object() && !value.is_array() {
+            live.insert(key, value);
+            continue;
+        }
         let field = schema.field(name).unwrap_or(&ANY);
         let merged = match (live.get_mut(name).map(Value::take), value) {
             (Some(Value::Array(old)), Value::Array(gone)) if is_deletion => {
@@ -61,7 +65,7 @@ fn merge_maps(mut live: Object, mut patch: Object, schema: &Schema) -> Result<Ob
             }
             (_, new) => without_directives(new)?,
         };
-        live.insert(name.into(), merged);
+        *live.get_or_add(name) = merged;
     }
     Ok(live)
 }
@@ -151,7 +155,7 @@ fn check_order(changes: &[Value], order: &[Value], merge_key: Option<&str>) -> R
 /// Whether two elements match: equal primitives, or maps with the same merge key value.
 fn is_same(a: &Value, b: &Value, merge_key: Option<&str>) -> bool {
     match (merge_key, a, b) {
-        (Some(key), Value::Object(a), Value::Object(b)) => a.contains_key(key) && a.get(key) == b.get(key),
+        (Some(key), Value::Object(a), Value::Object(b)) => a.get(key).is_some_and(|ours| b.get(key) == Some(ours)),
         _ => a == b,
     }
 }
@@ -230,7 +234,7 @@ fn in_order(merged: Vec<Value>, order: &[Value], server: &[Value], merge_key: Op
     let position = |list: &[Value], one: &Value| list.iter().position(|other| is_same(other, one, merge_key));
     let (mut wanted, mut others): (Vec<Value>, Vec<Value>) =
         merged.into_iter().partition(|one| position(order, one).is_some());
-    wanted.sort_by_key(|one| position(order, one));
+    wanted.sort_by_cached_key(|one| position(order, one));
     others.sort_by_key(|one| position(server, one).unwrap_or(usize::MAX));
     let mut result = Vec::with_capacity(wanted.len() + others.len());
     let mut others = others.into_iter().peekable();

@@ -96,7 +96,7 @@ impl Schema {
 }
 
 impl KindSchema {
-    /// The same for a changed copy of a stored object. In a built-in kind, skips the maps that it shares with the original.
+    /// The same for a changed copy of a stored object. In a built-in kind, skips the maps and strings that it shares with the original.
     pub fn decode_changes(&self, value: &mut Value, original: &Value) -> Result<Vec<String>, DecodeError> {
         let KindSchema::Builtin(definition) = self else { return self.decode(value) };
         let mut decoder = Decoder { duplicates: &[], problems: Vec::new() };
@@ -201,6 +201,9 @@ impl Decoder<'_> {
                 return true;
             }
             let inner = place.then(if is_map { Step::Key(name) } else { Step::Field(name) });
+            if value.as_str().is_some_and(|text| !text.is_empty()) && inner.decoded == Some(value) {
+                return true;
+            }
             let Some(field) = fields.get(name) else {
                 let keep = matches!(fields.rest, Rest::Keep);
                 if !keep {

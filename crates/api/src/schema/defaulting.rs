@@ -38,7 +38,7 @@ impl Schema {
 }
 
 fn is_named(fields: &super::Fields, name: &str) -> bool {
-    fields.named.binary_search_by(|(field, _)| field.as_str().cmp(name)).is_ok()
+    fields.declared(name).is_some()
 }
 
 fn may_be_null(schema: &Schema) -> bool {

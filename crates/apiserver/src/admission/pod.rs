@@ -1,5 +1,7 @@
 //! Pods: service account and token, priority, tolerations and RuntimeClass.
 
+use std::sync::LazyLock;
+
 use k8s_openapi::api::core::v1::ServiceAccount;
 use stead_api::{Quantity, Request, Status};
 use stead_json::{Value, json};
@@ -9,6 +11,25 @@ use crate::write::pending_write::PendingWrite;
 
 const TOKEN_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const CLASSES: &str = "priorityclasses.scheduling.k8s.io";
+
+static TOKEN_SOURCES: LazyLock<Value> = LazyLock::new(|| {
+    shared(json!({"defaultMode": 420, "sources": [
+        {"serviceAccountToken": {"expirationSeconds": 3607, "path": "token"}},
+        {"configMap": {"name": "kube-root-ca.crt", "items": [{"key": "ca.crt", "path": "ca.crt"}]}},
+        {"downwardAPI": {"items": [{"path": "namespace",
+            "fieldRef": {"apiVersion": "v1", "fieldPath": "metadata.namespace"}}]}},
+    ]}))
+});
+
+static TOLERATIONS: LazyLock<[Value; 2]> = LazyLock::new(|| {
+    ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"]
+        .map(|key| shared(json!({"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300})))
+});
+
+/// A part that nearly all pods have, so it is made and printed once.
+fn shared(part: Value) -> Value {
+    part.as_object().map(|map| map.clone().printed()).into()
+}
 
 /// Names the service account and mounts its token (ID-01, ID-04).
 pub(super) fn service_account(ctx: &mut Context, _: &Request, pending: &mut PendingWrite) -> Result<(), Status> {
@@ -65,12 +86,7 @@ fn mount_token(spec: &mut Value, suffix: impl FnOnce() -> String) {
     if !is_new || !is_used {
         return;
     }
-    let volume = json!({"name": name, "projected": {"defaultMode": 420, "sources": [
-        {"serviceAccountToken": {"expirationSeconds": 3607, "path": "token"}},
-        {"configMap": {"name": "kube-root-ca.crt", "items": [{"key": "ca.crt", "path": "ca.crt"}]}},
-        {"downwardAPI": {"items": [{"path": "namespace",
-            "fieldRef": {"apiVersion": "v1", "fieldPath": "metadata.namespace"}}]}},
-    ]}});
+    let volume = json!({"name": name, "projected": *TOKEN_SOURCES});
     match spec["volumes"].as_array_mut() {
         Some(volumes) => volumes.push(volume),
         None => spec["volumes"] = json!([volume]),
@@ -226,22 +242,21 @@ fn keep_priority(pending: &mut PendingWrite) {
 
 /// Pods stay 300 seconds on a node that is not ready or not reachable (F-02).
 pub(super) fn tolerations(_: &mut Context, _: &Request, pending: &mut PendingWrite) -> Result<(), Status> {
-    const SECONDS: i64 = 300;
     let list = &mut pending.new["spec"]["tolerations"];
     if !list.is_array() {
         *list = json!([]);
     }
     let Some(list) = list.as_array_mut() else { return Ok(()) };
-    for key in ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"] {
+    for default in &*TOLERATIONS {
         let tolerated = list.iter().any(|one| {
             let text = |field: &str| one[field].as_str().unwrap_or_default();
             matches!(text("key"), "" | "*")
                 && text("operator") == "Exists"
                 && matches!(text("effect"), "" | "NoExecute")
-                || text("key") == key && matches!(text("effect"), "" | "NoExecute")
+                || one["key"] == default["key"] && matches!(text("effect"), "" | "NoExecute")
         });
         if !tolerated {
-            list.push(json!({"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": SECONDS}));
+            list.push(default.clone());
         }
     }
     Ok(())

@@ -85,10 +85,7 @@ impl Selection {
             return Box::new(found.into_iter().filter(|object| self.matches(object)));
         }
         match self.index_term(kind) {
-            Some(term) => {
-                let keys: Vec<&Arc<Object>> = snapshot.indexed(storage, &term).collect();
-                Box::new(keys.into_iter().filter(|object| self.matches(object)))
-            }
+            Some(term) => Box::new(snapshot.indexed(storage, &term).filter(|object| self.matches(object))),
             None if self.is_everything() => Box::new(snapshot.list(storage, &self.namespace)),
             None => Box::new(snapshot.list(storage, &self.namespace).filter(|object| self.matches(object))),
         }
@@ -97,9 +94,7 @@ impl Selection {
     /// The index term that narrows the selection, if the kind has one.
     fn index_term(&self, kind: &Kind) -> Option<String> {
         let field =
-            self.fields.terms.iter().find(|term| {
-                term.equal && !term.value.is_empty() && kind.fields.indexed.contains(&term.field.as_str())
-            });
+            self.fields.terms.iter().find(|term| term.equal && kind.fields.is_indexed(&term.field, &term.value));
         if let Some(term) = field {
             return Some(format!("{}={}", term.field, term.value));
         }

@@ -77,5 +77,5 @@ pub(crate) fn bind(
 /// A Status of success.
 pub(crate) fn success(code: u16) -> Reply {
     let body = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": code});
-    Reply::json(code, body.to_string())
+    Reply::json(code, body.to_bytes())
 }

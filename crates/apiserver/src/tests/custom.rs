@@ -129,3 +129,22 @@ fn clients_of_a_deprecated_version_are_told() {
         "{told}"
     );
 }
+
+/// Its managedFields are nested deeper than a body may be.
+#[test]
+fn the_deepest_object_can_be_read_back_and_changed() {
+    let (mut server, mut free) = (Server::new(), definition());
+    free["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["x-kubernetes-preserve-unknown-fields"] = json!(true);
+    server.make(DEFINITIONS, free);
+    let deep = (0..126).fold(json!(1), |inner, _| json!({"a": inner}));
+    server.make(TABS, json!({"metadata": {"name": "a"}, "deep": deep}));
+    let stored = |server: &Server| {
+        let object = server.store.snapshot().find("crontabs.example.com", "default", "a").expect("it is stored");
+        object.forget_decoded();
+        let restored = stead_api::Object::of_json(object.key.clone(), object.json.bytes(), &object.stored_fields());
+        restored.expect("a start reads it").value()["deep"].clone()
+    };
+    assert_eq!(stored(&server), deep);
+    server.done(&format!("PATCH:merge {TABS}/a"), json!({"deep": {"a": 2}}));
+    assert_eq!(stored(&server), json!({"a": 2}));
+}

@@ -104,3 +104,29 @@ fn resources_are_resized_within_the_class_the_ranges_and_the_quota() {
     );
     assert!(by_update.contains("pod updates may not change fields other than"), "{by_update}");
 }
+
+#[test]
+fn the_creator_does_not_own_what_admission_adds() {
+    let created = Server::new().make("/api/v1/namespaces/default/pods", crate::fixture::pod("a"));
+    let owned = &created["metadata"]["managedFields"][0]["fieldsV1"]["f:spec"];
+    for added in ["volumes", "tolerations", "serviceAccountName", "priority"] {
+        assert!(!created["spec"][added].is_null() && owned[format!("f:{added}")].is_null(), "{added}: {created}");
+    }
+    assert_eq!(owned["f:dnsPolicy"], json!({}), "defaults are the creator's");
+}
+
+#[test]
+fn pods_are_listed_by_any_phase() {
+    const PATH: &str = "/api/v1/namespaces/default/pods";
+    let (mut server, phases) = (Server::new(), ["Pending", "Running", "Failed"]);
+    for phase in phases {
+        let name = phase.to_lowercase();
+        server.make(PATH, crate::fixture::pod(&name));
+        server.done(&format!("PATCH:merge {PATH}/{name}/status"), json!({"status": {"phase": phase}}));
+    }
+    for phase in phases {
+        let list = server.get(&format!("{PATH}?fieldSelector=status.phase%3D{phase}"));
+        let found: Vec<_> = list["items"].as_array().into_iter().flatten().map(|pod| &pod["status"]["phase"]).collect();
+        assert_eq!(found, [phase]);
+    }
+}

@@ -182,7 +182,7 @@ fn answer(kind: &Kind, deleted: &Deleted) -> Reply {
             if kind.group.is_empty() {
                 status["details"].as_object_mut().map(|details| details.remove("group"));
             }
-            Reply::json(200, status.to_string())
+            Reply::json(200, status.to_bytes())
         }
         deleted => Reply::object(200, kind, Arc::clone(deleted.object())),
     }
@@ -316,7 +316,7 @@ pub(crate) fn delete(
     let last = Object::of_value(object.key.clone(), &value, &stored.stored_fields())
         .map_err(|error| Status::internal(error.to_string()))?;
     // Controllers read the last version of every pod.
-    let typed = (stored.storage == "pods").then(|| (stored.hooks.decode)(&value));
+    let typed = (stored.storage == "pods").then(|| stored.decode(&mut value));
     let last = if let Some(Ok(typed)) = typed { last.with_decoded(typed, value) } else { last };
     let last = match (options.dry_run, is_gone) {
         (true, _) => Arc::new(last),

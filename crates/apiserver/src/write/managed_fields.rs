@@ -23,7 +23,7 @@ fn ignored(kind: &Kind, part: Part) -> Vec<&'static str> {
 /// The apiVersion in the request's path.
 fn api_version(request: &Request) -> String {
     match request.resource() {
-        Some(resource) if !resource.group.is_empty() => format!("{}/{}", resource.group, resource.version),
+        Some(resource) if !resource.group.is_empty() => [&*resource.group, &resource.version].join("/"),
         Some(resource) => resource.version.clone(),
         None => String::new(),
     }

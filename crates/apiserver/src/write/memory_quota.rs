@@ -68,7 +68,9 @@ fn length(value: &Value) -> usize {
     match value {
         Value::String(text) => text.len() + PUNCTUATION,
         Value::Array(list) => list.iter().map(length).sum::<usize>() + PUNCTUATION,
-        Value::Object(map) => map.iter().map(|(key, value)| key.len() + PUNCTUATION + length(value)).sum(),
+        Value::Object(map) => map
+            .text()
+            .map_or_else(|| map.iter().map(|(key, value)| key.len() + PUNCTUATION + length(value)).sum(), str::len),
         Value::Null | Value::Bool(_) | Value::Number(_) => PUNCTUATION,
     }
 }

@@ -116,7 +116,9 @@ impl PendingWrite {
     ) -> Result<PendingWrite, Status> {
         let kind = decided_kind(ctx, served);
         to_stored(served, &kind, &mut new);
-        let key = Key::new(kind.storage, namespace, name);
+        // Keys that share the string of their namespace compare faster.
+        let shared = ctx.store.snapshot().find("namespaces", "", namespace).map(|one| Arc::clone(&one.key.name));
+        let key = Key::of(kind.storage, shared.unwrap_or_else(|| namespace.into()), name.into());
         Ok(PendingWrite {
             kind,
             part: Part::Whole,
@@ -205,14 +207,16 @@ impl PendingWrite {
 }
 
 pub(crate) fn restore(map: &mut Map, field: &str, value: &Value) {
-    put(map, field, value.clone());
+    if value.is_null() || map.get(field) != Some(value) {
+        put(map, field, value.clone());
+    }
 }
 
 /// Sets a field, or removes it for null.
 fn put(map: &mut Map, field: &str, value: Value) {
     match value {
         Value::Null => drop(map.remove(field)),
-        value => drop(map.insert(field.into(), value)),
+        value => *map.get_or_add(field) = value,
     }
 }
 

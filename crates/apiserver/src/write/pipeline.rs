@@ -2,13 +2,15 @@
 //! preparation → admission → mutating policies and webhooks → generation → validation → checks of the valid object,
 //! including validating policies → managedFields → validating webhooks → quota → store.
 //!
+//! The managedFields of a new object are set before admission, as upstream: its creator does not own what admission adds.
+//!
 //! A dry run skips the last phase. A write without changes stores nothing. Rows S-15, S-17, S-18, ST-12.
 
 use std::any::Any;
 use std::sync::Arc;
 
 use stead_api::time::rfc3339;
-use stead_api::{AdmissionOutput, Cause, Errors, Key, Object, Request, Status};
+use stead_api::{AdmissionOutput, Cause, Errors, Object, Request, Status};
 use stead_json::{Value, json};
 use stead_kinds::{Kind, Registry, ValidationScope};
 
@@ -50,6 +52,10 @@ impl PendingWrite {
         self.check_namespace(ctx)?;
         self.keep_server_fields(ctx);
         owners::keep_one_of_each(&mut self.new, "", admission_output);
+        self.set_defaults(ctx.registry);
+        if self.is_creation() && !self.is_applied {
+            managed_fields::track(ctx, request, &mut self);
+        }
         self.admit(ctx, request)?;
         self.mutate(ctx, request, admission_output)?;
         owners::keep_one_of_each(&mut self.new, " after mutating admission happens", admission_output);
@@ -59,7 +65,7 @@ impl PendingWrite {
         let typed = self.validate(ctx, admission_output)?;
         admission::check(ctx, request, &mut self, admission_output)?;
         policy::validate(ctx, request, &self, admission_output)?;
-        if !self.is_applied {
+        if !self.is_creation() && !self.is_applied {
             managed_fields::track(ctx, request, &mut self);
         }
         if webhook::is_concerned(ctx.store.snapshot(), request)
@@ -94,9 +100,6 @@ impl PendingWrite {
 
     /// Runs the built-in admission rules.
     fn admit(&mut self, ctx: &mut Context, request: &Request) -> Result<(), Status> {
-        if self.part.has_defaults() {
-            self.fill_in(ctx.registry);
-        }
         if self.part != Part::Whole {
             return admission::admit_part(ctx, request, self);
         }
@@ -111,22 +114,25 @@ impl PendingWrite {
         admission_output: &mut AdmissionOutput,
     ) -> Result<(), WriteError> {
         let mut progress = webhook::MutationProgress::default();
-        let mut is_changed = policy::mutate(ctx, request, self)?;
-        self.fill_in_again(ctx.registry, is_changed);
+        if policy::mutate(ctx, request, self)? {
+            self.set_defaults(ctx.registry);
+        }
         if !webhook::mutate(ctx, request, self, &mut progress, admission_output)? {
             return Ok(());
         }
+        self.set_defaults(ctx.registry);
         self.admit(ctx, request)?;
-        is_changed = policy::mutate_again(ctx, request, self)?;
-        self.fill_in_again(ctx.registry, is_changed);
+        if policy::mutate_again(ctx, request, self)? {
+            self.set_defaults(ctx.registry);
+        }
         if progress.goes_on(&self.new) {
             webhook::mutate(ctx, request, self, &mut progress, admission_output)?;
         }
         Ok(())
     }
 
-    fn fill_in_again(&mut self, registry: &Registry, is_changed: bool) {
-        if is_changed && self.part.has_defaults() {
+    fn set_defaults(&mut self, registry: &Registry) {
+        if self.part.has_defaults() {
             self.fill_in(registry);
         }
     }
@@ -163,7 +169,7 @@ impl PendingWrite {
         meta.remove("selfLink");
         // As Kubernetes encodes them. Request bodies were adapted when they were decoded, but changes by controllers
         // may contain empty fields.
-        meta.retain(|field, value| !(MAY_BE_EMPTIED.contains(&field.as_str()) && is_empty(value)));
+        meta.retain(|field, value| !(is_empty(value) && MAY_BE_EMPTIED.contains(&field.as_str())));
         let Some(old) = &self.old else {
             for field in ["resourceVersion", "deletionTimestamp", "deletionGracePeriodSeconds", "generation"] {
                 meta.remove(field);
@@ -216,11 +222,11 @@ impl PendingWrite {
 
     /// Validates the object and reports all errors. Keeps the decoded object for readers.
     fn validate(
-        &self,
+        &mut self,
         ctx: &Context,
         admission_output: &mut AdmissionOutput,
     ) -> Result<Arc<dyn Any + Send + Sync>, Status> {
-        let typed = (self.kind.hooks.decode)(&self.new).map_err(|why| {
+        let typed = self.kind.decode(&mut self.new).map_err(|why| {
             let (kind, version) = (self.kind.kind, self.kind.version);
             Status::bad_request(format!("{kind} in version \"{version}\" cannot be handled as a {kind}: {why}"))
         })?;
@@ -319,7 +325,7 @@ impl PendingWrite {
         converted: Option<Converted>,
     ) -> Result<Written, Status> {
         let (created, dry_run) = (self.is_creation(), request.options.dry_run);
-        if let Some(there) = ctx.store.snapshot().get(&self.key).filter(|_| created) {
+        if created && let Some(there) = ctx.store.snapshot().get(&self.key) {
             let mut refusal = Status::already_exists(self.kind.group, self.kind.plural, self.name());
             if there.meta.is_deleting() {
                 refusal.message.insert_str(0, "object is being deleted: ");
@@ -345,8 +351,7 @@ impl PendingWrite {
             shown = Some(Arc::new(made.map_err(|error| Status::internal(error.to_string()))?));
             (self.new, self.kind) = (converted.value, converted.kind);
         }
-        let key = self.old.as_ref().map_or_else(|| sharing_namespace(ctx, &self.key), |old| old.key.clone());
-        let mut object = Object::of_value(key, &self.new, &self.kind.stored_fields())
+        let mut object = Object::of_value(self.key, &self.new, &self.kind.stored_fields())
             .map_err(|error| Status::internal(error.to_string()))?;
         if !UNREAD.contains(&self.kind.storage) {
             object = object.with_decoded(typed, self.new);
@@ -359,12 +364,6 @@ impl PendingWrite {
         custom::after_write(ctx, &object);
         Ok(Written { object: shown.unwrap_or(object), created })
     }
-}
-
-/// The key with the string of the namespace's own object, so that all objects in the namespace share it.
-fn sharing_namespace(ctx: &Context, key: &Key) -> Key {
-    let namespace = ctx.store.snapshot().find("namespaces", "", &key.namespace);
-    namespace.map_or_else(|| key.clone(), |one| Key::of(key.kind, Arc::clone(&one.key.name), Arc::clone(&key.name)))
 }
 
 /// Null counts as empty, too.

@@ -6,7 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
-use stead_api::Object;
+use stead_api::texts::compare;
+use stead_api::{Object, fnv1a};
+use stead_json::Name;
+use stead_kinds::machine::has_joined;
 use stead_kinds::pod::placement::{PodHostPort, host_ports};
 use stead_kinds::pod::resource_list;
 
@@ -22,7 +25,7 @@ use crate::volume::directory::HOSTNAME;
 pub struct PodUsage {
     requested: Sums,
     ports: Vec<PodHostPort>,
-    owner: Option<String>,
+    owner: Option<u64>,
     priority: i32,
 }
 
@@ -32,10 +35,15 @@ impl PodUsage {
         PodUsage {
             requested: Sums::of(&resources::occupied_by(pod)),
             ports: host_ports(pod).into_iter().collect(),
-            owner: object.meta.controller().map(|owner| owner.uid.clone()),
+            owner: owner_digest(object),
             priority: spec.and_then(|spec| spec.priority).unwrap_or(0),
         }
     }
+}
+
+/// Stands for the controller of a pod. If two had the same digest, their pods would only be spread together.
+pub fn owner_digest(pod: &Object) -> Option<u64> {
+    pod.meta.controller().map(|owner| fnv1a(owner.uid.as_bytes()))
 }
 
 /// The resources of a node that all its pods use together.
@@ -45,7 +53,7 @@ pub struct NodeUsage {
     pub requested: Sums,
     /// The number of pods by host port, by controller and by priority.
     ports: BTreeMap<PodHostPort, u32>,
-    owners: BTreeMap<String, u32>,
+    owners: BTreeMap<u64, u32>,
     priorities: BTreeMap<i32, u32>,
 }
 
@@ -70,8 +78,8 @@ impl NodeUsage {
         self.ports.keys()
     }
 
-    pub fn of_owner(&self, uid: &str) -> u32 {
-        self.owners.get(uid).copied().unwrap_or(0)
+    pub fn of_owner(&self, digest: u64) -> u32 {
+        self.owners.get(&digest).copied().unwrap_or(0)
     }
 
     pub fn lowest_priority(&self) -> Option<i32> {
@@ -83,6 +91,8 @@ impl NodeUsage {
 #[derive(Clone, Debug, PartialEq)]
 pub struct NodeProperties {
     pub object: ObjectVersion,
+    /// The label that most topology keys name. Here it is read without following pointers.
+    hostname: Option<Name>,
     pub allocatable: Sums,
     /// `None` if the node reports no limit.
     pub pods_max: Option<i64>,
@@ -98,6 +108,7 @@ impl NodeProperties {
         let spec = node.spec.as_ref();
         NodeProperties {
             object: ObjectVersion(Arc::clone(object)),
+            hostname: object.meta.label(HOSTNAME).map(Name::new),
             allocatable: Sums::of(&allocatable),
             pods_max: allocatable.get("pods").copied(),
             is_ready: state::is_node_ready(&node),
@@ -107,7 +118,7 @@ impl NodeProperties {
     }
 
     pub fn label(&self, key: &str) -> Option<&str> {
-        self.object.0.meta.label(key)
+        if key == HOSTNAME { self.hostname.as_deref() } else { self.object.0.meta.label(key) }
     }
 }
 
@@ -124,9 +135,10 @@ pub struct NodeInfo {
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Nodes {
-    /// Sorted by name.
-    #[expect(clippy::vec_box, reason = "a node that comes moves those behind it, and pointers move faster")]
-    all: Vec<Box<NodeInfo>>,
+    /// Sorted by name. Boxed, because a new node moves those behind it.
+    all: Vec<(Name, Box<NodeInfo>)>,
+    /// The nodes of machines that have joined.
+    joined: BTreeSet<Name>,
     existing: usize,
     /// The names of the nodes by their hostname label, to which volumes are tied.
     by_hostname: BTreeMap<String, BTreeSet<Arc<str>>>,
@@ -140,7 +152,7 @@ impl Nodes {
 
     pub fn get(&self, name: &str) -> Option<&NodeInfo> {
         read_count::add(1);
-        self.position(name).ok().map(|index| &*self.all[index])
+        self.position(name).ok().map(|index| &*self.all[index].1)
     }
 
     /// The names of the nodes with this value of the hostname label.
@@ -148,31 +160,38 @@ impl Nodes {
         self.by_hostname.get(hostname).into_iter().flatten().map(|name| &**name)
     }
 
+    pub fn has_joined(&self, name: &str) -> bool {
+        self.joined.contains(name)
+    }
+
     /// All nodes, by name.
     pub fn iter(&self) -> impl Iterator<Item = (&NodeInfo, &NodeProperties)> {
-        self.all.iter().filter_map(|info| with_properties(info))
+        self.all.iter().filter_map(|(_, info)| with_properties(info))
     }
 
     /// All nodes for a search that ends early, beginning at an index. In a large cluster it leaps through the list, because nodes with similar
-    /// names are often alike: full, tainted, or in one zone.
-    pub fn scattered_from(&self, start: usize) -> impl Iterator<Item = (&NodeInfo, &NodeProperties)> {
+    /// names are often alike: full, tainted, or in one zone. `expected`: how many of them the search is likely to read.
+    pub fn scattered_from(&self, start: usize, expected: usize) -> impl Iterator<Item = (&NodeInfo, &NodeProperties)> {
         let count = self.all.len();
         let leap = leap_through(count);
-        (0..count).filter_map(move |step| with_properties(&self.all[(start % count + step * leap) % count]))
+        let next = move |index: &usize| Some(if index + leap < count { index + leap } else { index + leap - count });
+        let nodes = std::iter::successors(start.checked_rem(count), next).take(count).map(|index| &*self.all[index].1);
+        nodes.clone().take(expected).for_each(prefetch);
+        nodes.filter_map(with_properties)
     }
 
     fn position(&self, name: &str) -> Result<usize, usize> {
-        self.all.binary_search_by(|info| (*info.name).cmp(name))
+        self.all.binary_search_by(|(other, _)| compare(other, name))
     }
 
     /// Changes the entry of a node. Adds a missing entry, and removes an empty one.
     fn change(&mut self, name: &str, change: impl FnOnce(&mut NodeInfo)) {
         let index = self.position(name).unwrap_or_else(|index| {
             let new = NodeInfo { name: name.into(), properties: None, usage: NodeUsage::default(), nominations: 0 };
-            self.all.insert(index, Box::new(new));
+            self.all.insert(index, (name.into(), Box::new(new)));
             index
         });
-        let info = &mut self.all[index];
+        let info = &mut self.all[index].1;
         let was_node = info.properties.is_some();
         change(info);
         self.existing = self.existing + usize::from(info.properties.is_some()) - usize::from(was_node);
@@ -187,6 +206,10 @@ impl Nodes {
                 super::storage::change(&mut self.by_hostname, &hostname.to_owned(), name.into(), is_added);
             }
         }
+        match object.is_some_and(|node| has_joined(node)) {
+            true => self.joined.insert(name.into()),
+            false => self.joined.remove(name),
+        };
         self.change(name, |info| info.properties = object.map(NodeProperties::of));
     }
 
@@ -227,6 +250,18 @@ fn greatest_common_divisor(a: usize, b: usize) -> usize {
     if b == 0 { a } else { greatest_common_divisor(b, a % b) }
 }
 
+/// Reads what filters read. In a short loop the processor waits for the memory of many nodes at once, and not for each in turn.
+fn prefetch(info: &NodeInfo) {
+    let properties = info.properties.as_ref().map(|it| (it.allocatable.cpu, it.taints.len(), it.is_ready));
+    std::hint::black_box((
+        properties,
+        info.usage.requested.cpu,
+        info.usage.pods,
+        info.usage.owners.len(),
+        info.nominations,
+    ));
+}
+
 fn with_properties(info: &NodeInfo) -> Option<(&NodeInfo, &NodeProperties)> {
     read_count::add(1);
     Some((info, info.properties.as_ref()?))
@@ -238,7 +273,7 @@ fn active_nomination(pod: &Pod) -> Option<&str> {
 
 fn holds_the_same(old: &Object, new: &Object) -> bool {
     let (before, after) = (old.view::<Pod>(), new.view::<Pod>());
-    before.spec == after.spec
+    state::has_same_spec(old, new)
         && !resource_list::is_resizing(&before)
         && !resource_list::is_resizing(&after)
         && state::is_finished(&before) == state::is_finished(&after)

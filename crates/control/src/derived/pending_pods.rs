@@ -24,6 +24,8 @@ pub struct PendingPods {
     pods: BTreeMap<Key, PendingPod>,
     /// The pods that use claims.
     with_claims: BTreeSet<Key>,
+    /// The number of pods with a message.
+    unschedulable: usize,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -53,8 +55,11 @@ impl PendingPods {
         drawn.inspect(|_| read_count::add(1)).filter_map(|class| class.members.first())
     }
 
-    /// The first pod of the class of a former pending pod.
+    /// The first pod of the class of a former pending pod. `None` while no pod is unschedulable, because then none waits for its turn.
     pub fn first_of_class(&self, pod: &Object) -> Option<&Key> {
+        if self.unschedulable == 0 {
+            return None;
+        }
         self.classes.get(&*class(pod, &pod.view())?)?.members.first()
     }
 
@@ -98,6 +103,7 @@ impl PendingPods {
 
     fn add(&mut self, key: &Key, pod: &Pod, name: Arc<str>) {
         let message = message(pod).to_owned();
+        self.unschedulable += usize::from(!message.is_empty());
         let class = self.classes.entry(Arc::clone(&name)).or_default();
         class.depends_on_pods = depends_on_pods(pod);
         class.members.insert(key.clone());
@@ -110,6 +116,7 @@ impl PendingPods {
 
     fn remove(&mut self, key: &Key) {
         let Some(member) = self.pods.remove(key) else { return };
+        self.unschedulable -= usize::from(!member.message.is_empty());
         self.with_claims.remove(key);
         let Some(class) = self.classes.get_mut(&member.class) else { return };
         class.members.remove(key);
@@ -133,7 +140,7 @@ pub fn is_pending(object: &Object, pod: &Pod) -> bool {
 /// Whether two versions of a pending pod belong to the same class.
 pub fn is_same_class(old: &Object, new: &Object) -> bool {
     let (before, after) = (old.view::<Pod>(), new.view::<Pod>());
-    before.spec == after.spec
+    state::has_same_spec(old, new)
         && old.meta.labels == new.meta.labels
         && nominated(&before) == nominated(&after)
         && is_refused(&before) == is_refused(&after)

@@ -12,6 +12,7 @@ use stead_json::Name;
 
 use super::by_owner::{ByOwner, OwnedPods};
 use super::counts::{count_down, count_up};
+use super::hashed::{Hashed, hashed};
 use crate::state;
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
@@ -24,9 +25,9 @@ pub type ReplicasByOwner = ByOwner<Replicas>;
 pub struct Replicas {
     by_labels: BTreeMap<TextMap, LabelGroup>,
     /// The active pods by rank and node.
-    ranks: BTreeMap<Rank, BTreeMap<Name, BTreeSet<Age>>>,
+    ranks: BTreeMap<Rank, BTreeMap<Hashed<Name>, BTreeSet<Age>>>,
     /// The number of active pods by node.
-    on_node: BTreeMap<Name, usize>,
+    on_node: BTreeMap<Hashed<Name>, usize>,
     /// The number of ready pods by the time since when they are. Unknown times come last.
     ready_since: BTreeMap<Timestamp, usize>,
 }
@@ -42,7 +43,7 @@ static NONE: Replicas = Replicas {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct LabelGroup {
     /// The names of pods that are not being deleted, including finished pods.
-    not_deleting: BTreeSet<Arc<str>>,
+    not_deleting: BTreeSet<Hashed<Arc<str>>>,
     active: usize,
     ready: usize,
     terminating: usize,
@@ -81,7 +82,7 @@ pub struct Entry<'o> {
     is_deleting: bool,
     state: State,
     rank: Rank,
-    node: Name,
+    node: Hashed<Name>,
     age: Age,
 }
 
@@ -116,7 +117,15 @@ impl<'o> Entry<'o> {
             created: object.meta.creation_timestamp.map(Reverse),
             name: Arc::clone(&object.key.name),
         };
-        Some(Entry { owner: &owner.uid, labels: &object.meta.labels, is_deleting, state, rank, node, age })
+        Some(Entry {
+            owner: &owner.uid,
+            labels: &object.meta.labels,
+            is_deleting,
+            state,
+            rank,
+            node: hashed(node),
+            age,
+        })
     }
 }
 
@@ -146,7 +155,7 @@ impl OwnedPods for Replicas {
         }
         let group = self.by_labels.get_mut(pod.labels).expect("it was put there if it was missing");
         if !pod.is_deleting {
-            group.not_deleting.insert(Arc::clone(&pod.age.name));
+            group.not_deleting.insert(hashed(Arc::clone(&pod.age.name)));
         }
         match pod.state {
             State::Finished => return,
@@ -163,7 +172,7 @@ impl OwnedPods for Replicas {
 
     fn remove(&mut self, pod: &Entry) {
         let Some(group) = self.by_labels.get_mut(pod.labels) else { return };
-        group.not_deleting.remove(&pod.age.name);
+        group.not_deleting.remove(&hashed(Arc::clone(&pod.age.name)));
         match pod.state {
             State::Finished => {}
             State::Terminating => group.terminating -= 1,
@@ -198,7 +207,11 @@ impl OwnedPods for Replicas {
 impl Replicas {
     /// The names of pods that do not match a selector and are not being deleted.
     pub fn unselected<'c>(&'c self, selector: &'c LabelSelector) -> impl Iterator<Item = &'c Arc<str>> {
-        self.by_labels.iter().filter(|(labels, _)| !selector.matches(labels)).flat_map(|(_, group)| &group.not_deleting)
+        self.by_labels
+            .iter()
+            .filter(|(labels, _)| !selector.matches(labels))
+            .flat_map(|(_, group)| &group.not_deleting)
+            .map(|name| &name.text)
     }
 
     /// Whether any pod has not finished.

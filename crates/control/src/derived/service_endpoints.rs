@@ -9,6 +9,8 @@ use k8s_openapi::api::core::v1::Service;
 use stead_api::{Key, Object};
 use stead_json::Value;
 
+use super::counts::{count_down, count_up};
+use super::hashed::{Hashed, hashed};
 use super::labels::Selectors;
 use super::object_version::ObjectVersion;
 use crate::endpointslice::{self, ENDPOINTS_PER_SLICE_MAX, ZONE_LABEL, endpoint, is_managed, service_of_slice};
@@ -19,7 +21,9 @@ use crate::status;
 pub struct EndpointsByService {
     services: BTreeMap<Key, ServiceEndpoints>,
     /// The pods that can be endpoints, by namespace.
-    pods: BTreeMap<Arc<str>, BTreeMap<Arc<str>, ObjectVersion>>,
+    pods: BTreeMap<Arc<str>, BTreeMap<Hashed<Arc<str>>, ObjectVersion>>,
+    /// The number of those pods by the digest of their node's name.
+    on_node: BTreeMap<u64, usize>,
     /// The zones of nodes.
     zones: BTreeMap<Arc<str>, String>,
 }
@@ -68,7 +72,7 @@ impl EndpointsByService {
     /// The pods that are endpoints of a Service (D-14), by name.
     pub fn pods_of(&self, service: &Key) -> impl Iterator<Item = &Arc<Object>> {
         let pods = self.pods.get(&service.namespace);
-        self.of(service).wanted.keys().filter_map(move |name| Some(&pods?.get(name)?.0))
+        self.of(service).wanted.keys().filter_map(move |name| Some(&pods?.get(&hashed(Arc::clone(name)))?.0))
     }
 
     /// The Services with outdated endpoints.
@@ -98,16 +102,19 @@ impl EndpointsByService {
     fn follow_pod(&mut self, selectors: &Selectors, old: Option<&Arc<Object>>, new: Option<&Arc<Object>>) {
         let Some(either) = new.or(old) else { return };
         let (namespace, name) = (&either.key.namespace, &either.key.name);
+        let node_of = |pod: &Object| stead_api::digest(pod.field("spec.nodeName").unwrap_or_default());
         match new.filter(|pod| endpointslice::may_serve(pod)) {
             Some(pod) => {
                 let pods = self.pods.entry(Arc::clone(namespace)).or_default();
-                pods.insert(Arc::clone(name), ObjectVersion(Arc::clone(pod)));
+                count_up(&mut self.on_node, &node_of(pod));
+                if let Some(replaced) = pods.insert(hashed(Arc::clone(name)), ObjectVersion(Arc::clone(pod))) {
+                    count_down(&mut self.on_node, &node_of(&replaced.0));
+                }
             }
             None => {
                 let Some(pods) = self.pods.get_mut(namespace) else { return };
-                if pods.remove(name).is_none() {
-                    return;
-                }
+                let Some(removed) = pods.remove(&hashed(Arc::clone(name))) else { return };
+                count_down(&mut self.on_node, &node_of(&removed.0));
                 if pods.is_empty() {
                     self.pods.remove(namespace);
                 }
@@ -145,7 +152,7 @@ impl EndpointsByService {
             let selector = endpointslice::selector(service);
             let all = self.pods.get(&key.namespace).into_iter().flatten();
             let picked = all.filter(|(_, pod)| selector.matches(&pod.0.meta.labels));
-            pods.extend(picked.map(|(name, _)| Arc::clone(name)));
+            pods.extend(picked.map(|(name, _)| Arc::clone(&name.text)));
         }
         pods.iter().for_each(|pod| self.update_wanted(key, pod));
         self.remove_if_empty(key);
@@ -160,11 +167,15 @@ impl EndpointsByService {
             Some(zone) => self.zones.insert(Arc::clone(&key.name), zone.to_owned()),
             None => self.zones.remove(&key.name),
         };
+        // A node that joins, or leaves after a drain, needs no search.
+        if !self.on_node.contains_key(&stead_api::digest(&*key.name)) {
+            return;
+        }
         let is_on_node = |pod: &ObjectVersion| pod.0.field("spec.nodeName") == Some(&*key.name);
         let pods_of_node = self.pods.iter().flat_map(|(namespace, pods)| {
             pods.iter()
                 .filter(|(_, pod)| is_on_node(pod))
-                .map(move |(name, _)| (Arc::clone(namespace), Arc::clone(name)))
+                .map(move |(name, _)| (Arc::clone(namespace), Arc::clone(&name.text)))
         });
         let pods_of_node: BTreeSet<(Arc<str>, Arc<str>)> = pods_of_node.collect();
         let services: Vec<Key> = self.services.keys().cloned().collect();
@@ -176,7 +187,7 @@ impl EndpointsByService {
     /// Updates the endpoints that a pod should have in a Service.
     fn update_wanted(&mut self, service: &Key, pod: &Arc<str>) {
         let Some(state) = self.services.get_mut(service) else { return };
-        let object = self.pods.get(&service.namespace).and_then(|pods| pods.get(pod));
+        let object = self.pods.get(&service.namespace).and_then(|pods| pods.get(&hashed(Arc::clone(pod))));
         let wanted = match (&state.service, object) {
             (Some(service), Some(object)) => {
                 let node = object.0.field("spec.nodeName").unwrap_or_default();

@@ -7,9 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
-use stead_api::{Key, Object};
+use stead_api::{Key, Object, fnv1a};
+use stead_json::Name;
 
 use super::counts::{count_down, count_up};
+use super::hashed::{Hashed, hashed};
 use super::nodes::{NodeInfo, Nodes};
 use super::object_version::ObjectVersion;
 use super::read_count;
@@ -20,15 +22,15 @@ use crate::state::{self, placed};
 /// The number of pods by node and by topology domain.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DomainCounts {
-    nodes: BTreeMap<Arc<str>, u32>,
-    domains: BTreeMap<String, u32>,
+    nodes: BTreeMap<Hashed<Name>, u32>,
+    domains: BTreeMap<Hashed<Name>, u32>,
     /// The sum over all domains.
     total: u32,
 }
 
 impl DomainCounts {
     fn change(&mut self, node: &str, info: Option<&NodeInfo>, topology_key: &str, is_added: bool) {
-        let name = info.map_or_else(|| Arc::from(node), |info| Arc::clone(&info.name));
+        let name = hashed(node.into());
         if is_added {
             count_up(&mut self.nodes, &name);
         } else {
@@ -40,20 +42,17 @@ impl DomainCounts {
     }
 
     fn change_domain(&mut self, domain: Option<&str>, by: u32, is_added: bool) {
-        let Some(domain) = domain.filter(|_| by > 0) else { return };
+        let Some(domain) = domain.filter(|_| by > 0).map(|domain| hashed(Name::new(domain))) else { return };
         if !is_added {
             self.total -= by;
-            match self.domains.get_mut(domain) {
+            match self.domains.get_mut(&domain) {
                 Some(count) if *count > by => *count -= by,
-                _ => drop(self.domains.remove(domain)),
+                _ => drop(self.domains.remove(&domain)),
             }
             return;
         }
         self.total += by;
-        match self.domains.get_mut(domain) {
-            Some(count) => *count += by,
-            None => drop(self.domains.insert(domain.to_owned(), by)),
-        }
+        *self.domains.entry(domain).or_default() += by;
     }
 
     fn move_node(&mut self, node: &str, from: Option<&str>, to: Option<&str>) {
@@ -63,11 +62,11 @@ impl DomainCounts {
     }
 
     pub fn on_node(&self, node: &str) -> u32 {
-        self.nodes.get(node).copied().unwrap_or(0)
+        self.nodes.get(&hashed(node.into())).copied().unwrap_or(0)
     }
 
     pub fn in_domain(&self, domain: &str) -> u32 {
-        self.domains.get(domain).copied().unwrap_or(0)
+        self.domains.get(&hashed(domain.into())).copied().unwrap_or(0)
     }
 
     pub fn total(&self) -> u32 {
@@ -76,7 +75,7 @@ impl DomainCounts {
 
     /// The domains with at least one pod.
     pub fn domains(&self) -> impl ExactSizeIterator<Item = (&str, u32)> {
-        self.domains.iter().map(|(domain, count)| (domain.as_str(), *count))
+        self.domains.iter().map(|(domain, count)| (domain.text.as_str(), *count))
     }
 }
 
@@ -120,7 +119,7 @@ pub struct TermCounts {
     all: BTreeMap<TermId, TermCount>,
     topologies: BTreeMap<String, Topology>,
     /// The scheduled pods that have not finished, and those that wait for their volumes.
-    scheduled: BTreeMap<Key, ObjectVersion>,
+    scheduled: BTreeMap<PodPlace, ObjectVersion>,
     pub namespaces: NamespaceObjects,
 }
 
@@ -189,7 +188,7 @@ impl TermCounts {
             && old.is_equal(new)
         {
             if new.node().is_some() {
-                self.scheduled.insert(new.object.key.clone(), ObjectVersion(Arc::clone(new.object)));
+                self.scheduled.insert(place(&new.object.key), ObjectVersion(Arc::clone(new.object)));
             }
             return;
         }
@@ -201,10 +200,10 @@ impl TermCounts {
         }
         // New terms are counted over these pods below.
         if let Some(old) = &old {
-            self.scheduled.remove(&old.object.key);
+            self.scheduled.remove(&place(&old.object.key));
         }
         if let Some(new) = new.as_ref().filter(|new| new.node().is_some()) {
-            self.scheduled.insert(new.object.key.clone(), ObjectVersion(Arc::clone(new.object)));
+            self.scheduled.insert(place(&new.object.key), ObjectVersion(Arc::clone(new.object)));
         }
         after
             .iter()
@@ -268,17 +267,25 @@ impl TermCounts {
     }
 }
 
+/// A key after the digests of its namespace and its name, which are faster to compare.
+type PodPlace = (u64, u64, Key);
+
+fn place(key: &Key) -> PodPlace {
+    (fnv1a(key.namespace.as_bytes()), fnv1a(key.name.as_bytes()), key.clone())
+}
+
 /// Counts the scheduled pods that match a term.
 fn matching(
     term: &Term,
-    scheduled: &BTreeMap<Key, ObjectVersion>,
+    scheduled: &BTreeMap<PodPlace, ObjectVersion>,
     namespaces: &NamespaceObjects,
     nodes: &Nodes,
 ) -> DomainCounts {
     let mut counts = DomainCounts::default();
     let namespace = &*term.id.index_key.namespace;
-    let in_namespace = scheduled.range(Key::new(POD, namespace, "")..);
-    let in_namespace = in_namespace.take_while(|(key, _)| namespace.is_empty() || &*key.namespace == namespace);
+    let digest = (!namespace.is_empty()).then(|| fnv1a(namespace.as_bytes()));
+    let in_namespace = scheduled.range((digest.unwrap_or(0), 0, Key::new(POD, "", ""))..);
+    let in_namespace = in_namespace.take_while(|((theirs, ..), _)| digest.is_none_or(|ours| ours == *theirs));
     for (_, pod) in in_namespace.filter(|(_, pod)| term.counts(namespaces, &pod.0)) {
         let field = |name| pod.0.field(name).filter(|node| !node.is_empty());
         if let Some(node) = field("spec.nodeName").or_else(|| field("status.nominatedNodeName")) {

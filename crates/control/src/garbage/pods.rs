@@ -40,7 +40,7 @@ fn woken_by_pod(_: &View, event: &Event) -> Vec<Key> {
     }
     let pod = event.object.view::<Pod>();
     let node = |pod: &Pod| pod.spec.as_ref().and_then(|s| s.node_name.clone());
-    let placed = event.old.as_ref().is_none_or(|old| node(&old.view::<Pod>()) != node(&pod));
+    let placed = event.old.as_ref().and_then(|old| node(&old.view::<Pod>())) != node(&pod);
     let going = event.object.meta.is_deleting() && event.old.as_ref().is_none_or(|old| !old.meta.is_deleting());
     let finished = facts::is_finished(&pod);
     if placed || going || finished { vec![event.key().clone()] } else { Vec::new() }
@@ -67,10 +67,11 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let Some(object) = view.at(key) else { return plan };
     let name = object.field("spec.nodeName").unwrap_or_default();
     if !name.is_empty() {
-        match view.get(NODE, "", name) {
+        // The scheduler's index tells without decoding the Node.
+        match view.derived.scheduling.nodes.get(name).and_then(|info| info.properties.as_ref()) {
             None => of_gone_node(view, object, &object.view(), &mut plan),
             Some(node) => {
-                if object.meta.is_deleting() && is_out_of_service(&node.view::<Node>()) {
+                if object.meta.is_deleting() && !node.is_ready && is_out_of_service(&node.object.0.view::<Node>()) {
                     remove(object, &mut plan);
                 }
             }

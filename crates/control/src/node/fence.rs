@@ -24,9 +24,13 @@ pub const CONTROLLER: Controller = Controller {
 };
 
 fn joined_node(view: &View, event: &Event) -> Vec<Key> {
-    let key = event.key();
-    let node = if key.kind == NODE { Some(&event.object) } else { view.get(NODE, "", &key.name) };
-    node.filter(|node| has_joined(node)).map(|node| node.key.clone()).into_iter().collect()
+    let name = &event.key().name;
+    let is_joined = if event.key().kind == NODE {
+        has_joined(&event.object)
+    } else {
+        view.derived.scheduling.nodes.has_joined(name)
+    };
+    Vec::from_iter(is_joined.then(|| Key::new(NODE, "", name)))
 }
 
 pub fn is_fenced(node: &Object) -> bool {

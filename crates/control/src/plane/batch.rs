@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use stead_api::webhook::ReviewRequest;
-use stead_api::{Key, Revision};
+use stead_api::{Key, Revision, StoredJson};
 use stead_apiserver::{Head, Reply};
 use stead_store::Event;
 
@@ -15,7 +15,7 @@ use crate::pending_webhooks::CallId;
 /// The writes of a step, and the outputs that may leave the control plane once the writes are on disk.
 #[must_use]
 pub struct Batch {
-    pub(super) writes: Vec<(Key, Option<Bytes>)>,
+    pub(super) writes: Vec<(Key, Option<StoredJson>)>,
     pub(super) events: Vec<Arc<Event>>,
     pub(super) revision: Revision,
     pub(super) replies: Vec<(RequestId, Reply)>,
@@ -27,8 +27,18 @@ pub struct Batch {
 
 impl Batch {
     /// The new value of every written key, or `None` if it was deleted. They have to be committed together.
-    pub fn writes(&self) -> &[(Key, Option<Bytes>)] {
-        &self.writes
+    /// Their JSON is unpacked here, on the thread that commits.
+    pub fn writes(&self) -> Vec<(Key, Option<Bytes>)> {
+        self.writes.iter().map(|(key, json)| (key.clone(), json.as_ref().map(StoredJson::bytes))).collect()
+    }
+
+    /// The written keys, in their order.
+    pub fn keys(&self) -> impl ExactSizeIterator<Item = &Key> {
+        self.writes.iter().map(|(key, _)| key)
+    }
+
+    pub fn has_writes(&self) -> bool {
+        !self.writes.is_empty()
     }
 
     /// Every write in order, also those that a later one has replaced. Empty unless the plane was made by `Plane::taking_over`.

@@ -69,6 +69,7 @@ impl Plane {
     fn run_slice(&mut self, now: Timestamp, requests: Vec<(RequestId, Request)>, scope: Scope) -> u64 {
         // Time never goes back, even if the clock does.
         self.now = self.now.max(now);
+        self.write_times.begin(self.store.next_revision(), self.now);
         let before = self.spent();
         for (id, request) in requests {
             let reply = serve_write(&mut self.context(), &request);

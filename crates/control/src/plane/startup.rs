@@ -10,11 +10,13 @@ use stead_store::Event;
 
 use super::Plane;
 use super::slice::WRITE_COST;
-use crate::names::{EVENT, SERVICE};
+use crate::names::{EVENT, POD, SERVICE};
 
 /// The cost of an object in a pass. Most of it is decoding, which Events do not need.
 const OBJECT_COST: u64 = WRITE_COST / 2;
 const EVENT_COST: u64 = WRITE_COST / 25;
+/// The decoded forms of more pods would be evicted before their next use. Freeing each at once is cheaper.
+const DECODED_PODS_MAX: usize = 4096;
 
 /// The current pass, with the last key that it has visited.
 pub(super) enum Startup {
@@ -52,6 +54,9 @@ impl Plane {
                     self.wake_watchers(&Event::new(None, Arc::clone(object), false), None);
                 } else if object.key.kind != SERVICE {
                     self.derived.add(object);
+                }
+                if object.key.kind == POD && snapshot.count(POD) > DECODED_PODS_MAX {
+                    object.forget_decoded();
                 }
                 cost += if object.key.kind == EVENT { EVENT_COST } else { OBJECT_COST };
                 if cost >= budget {

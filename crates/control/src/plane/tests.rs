@@ -15,6 +15,7 @@ use super::*;
 use crate::fixture::{bootstrap_facts, cluster};
 use crate::names::*;
 
+mod heartbeats;
 mod monkey;
 mod refusals;
 mod renewal;
@@ -66,7 +67,7 @@ impl World {
     }
 
     fn commit(&mut self, batch: Batch) -> Vec<Reply> {
-        for (key, bytes) in batch.writes() {
+        for (key, bytes) in &batch.writes() {
             if let Some(bytes) = bytes {
                 self.check_form(key, bytes);
             }

@@ -8,6 +8,7 @@ use stead_kinds::pod::placement::{node_term_matches, tolerates};
 
 use super::affinity::TopologyConstraints;
 use super::context::{CandidateNode, IncomingPod};
+use crate::derived::nodes::owner_digest;
 
 pub fn best<'a>(
     incoming: &IncomingPod,
@@ -21,13 +22,17 @@ pub fn best<'a>(
     let mut count = |weight: i64, is_better_higher: bool, score: &dyn Fn(&CandidateNode) -> i64| {
         let scores: Vec<i64> = feasible.iter().map(score).collect();
         let (low, high) = (scores.iter().min().copied().unwrap_or(0), scores.iter().max().copied().unwrap_or(0));
+        if low == high {
+            return;
+        }
         for (sum, score) in total.iter_mut().zip(scores) {
             let from_worst = if is_better_higher { score - low } else { high - score };
-            // If all scores are equal, they add nothing.
-            *sum += weight * from_worst * 100 / (high - low).max(1);
+            *sum += weight * from_worst * 100 / (high - low);
         }
     };
-    count(2, false, &|candidate| same_owner(incoming, candidate));
+    if let Some(owner) = owner_digest(incoming.object) {
+        count(2, false, &|candidate| candidate.usage.of_owner(owner).into());
+    }
     count(2, true, &|candidate| preferred_nodes(incoming, candidate));
     count(2, true, &|candidate| constraints.affinity_score(candidate));
     count(2, false, &|candidate| constraints.spread_score(candidate));
@@ -47,11 +52,6 @@ fn free(incoming: &IncomingPod, candidate: &CandidateNode) -> i64 {
     let cpu = left(has.cpu, asked.cpu + incoming.requests.cpu);
     let memory = left(has.memory, asked.memory + incoming.requests.memory);
     (cpu + memory) / 2
-}
-
-fn same_owner(incoming: &IncomingPod, candidate: &CandidateNode) -> i64 {
-    let Some(owner) = incoming.object.meta.controller() else { return 0 };
-    i64::from(candidate.usage.of_owner(&owner.uid))
 }
 
 fn preferred_nodes(incoming: &IncomingPod, candidate: &CandidateNode) -> i64 {

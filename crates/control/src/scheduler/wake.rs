@@ -11,7 +11,7 @@ use stead_store::Event;
 
 use crate::derived::pending_pods::{is_pending, is_same_class};
 use crate::plan::View;
-use crate::state::{SELECTED_NODE, assumed, holder, is_node_ready, nominated};
+use crate::state::{SELECTED_NODE, assumed, has_same_spec, holder, is_node_ready, nominated};
 use crate::volume::matching;
 
 pub fn by_pod(view: &View, event: &Event) -> Vec<Key> {
@@ -21,7 +21,7 @@ pub fn by_pod(view: &View, event: &Event) -> Vec<Key> {
     let has_node = pod.spec.as_ref().is_some_and(|s| s.node_name.as_deref().is_some_and(|n| !n.is_empty()));
     if !event.deleted && !has_node && !object.meta.is_deleting() {
         // A status update does not affect the pod itself, but other pods of its class may need the new message.
-        let is_same = |old: &Arc<Object>| old.view::<Pod>().spec == pod.spec && old.meta.labels == object.meta.labels;
+        let is_same = |old: &Arc<Object>| has_same_spec(old, object) && old.meta.labels == object.meta.labels;
         if event.old.as_ref().is_some_and(is_same) {
             woken.extend(pending.with_other_message(&object.key).cloned());
         } else {
@@ -39,8 +39,7 @@ pub fn by_pod(view: &View, event: &Event) -> Vec<Key> {
     if was_pending && !(is_still_pending && is_same_class(old, object)) {
         woken.extend(pending.first_of_class(old).cloned());
     }
-    let frees_resources =
-        holder(&before).is_some() && (current_node.is_none() || affects_others(old, &before, object, &pod));
+    let frees_resources = holder(&before).is_some() && (current_node.is_none() || affects_others(old, object));
     // The pod had nominated a node that it does not use now.
     let frees_nominated_node = was_pending
         && nominated(&before).is_some_and(|node| {
@@ -61,8 +60,8 @@ pub fn by_pod(view: &View, event: &Event) -> Vec<Key> {
 }
 
 /// Whether a change of a scheduled pod affects others: its spec, its labels or its deletion.
-fn affects_others(old: &Object, before: &Pod, new: &Object, after: &Pod) -> bool {
-    before.spec != after.spec || old.meta.labels != new.meta.labels || old.meta.is_deleting() != new.meta.is_deleting()
+fn affects_others(old: &Object, new: &Object) -> bool {
+    !has_same_spec(old, new) || old.meta.labels != new.meta.labels || old.meta.is_deleting() != new.meta.is_deleting()
 }
 
 /// Wakes pending pods if a node is created, deleted, or changed in a way that affects filters.

@@ -175,7 +175,7 @@ pub fn provisioned(claim: &Key, volume: &str, provisioner: &str) -> Note {
 /// Selects a ready node for classes with immediate binding. Claims are distributed over the nodes.
 fn any_node<'a>(view: &View<'a>, claim: &Object) -> Option<&'a Arc<Object>> {
     let hash = claim.meta.uid.bytes().fold(0usize, |hash, b| hash.wrapping_mul(31).wrapping_add(b.into()));
-    let mut nodes = view.derived.scheduling.nodes.scattered_from(hash).map(|(_, node)| node);
+    let mut nodes = view.derived.scheduling.nodes.scattered_from(hash, 1).map(|(_, node)| node);
     let found = nodes.find(|node| {
         !node.is_unschedulable && node.is_ready && node.object.0.meta.annotation(VOLUMES_DIRECTORY).is_some()
     });

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use stead_api::request::{PatchType, Resource, Verb};
 use stead_api::{Revision, Status, digest};
 use stead_json::{Map, Value, json};
@@ -208,14 +208,13 @@ impl NodeAgent {
         if is_transient(state, typed, now) {
             return;
         }
-        let wanted = to_value(&status::pod_status(state, typed, &self.config, now));
-        let stored = typed.status.as_ref().map(to_value).unwrap_or_else(|| json!({}));
-        let difference = difference(&stored, &wanted);
         // The server stored something else than it was sent. Sending the same patch again would change nothing.
-        let is_settled = || object.revision() == api.acked && api.sent == Some(digest(wanted.to_bytes()));
-        if !difference.is_empty() && !is_settled() {
+        let is_settled = |wanted: u64| object.revision() == api.acked && api.sent == Some(wanted);
+        if let Some((difference, wanted)) = status_change(typed, &status::pod_status(state, typed, &self.config, now))
+            && !is_settled(wanted)
+        {
             api.is_status_in_flight = true;
-            api.sent = Some(digest(wanted.to_bytes()));
+            api.sent = Some(wanted);
             let body = json!({"metadata": {"uid": uid}, "status": difference});
             let resource = pod_resource(state, "status");
             let pending = Pending::Status(uid.to_owned());
@@ -279,6 +278,11 @@ impl NodeAgent {
                 api.acked = revision(&body).unwrap_or(0);
                 api.failures = 0;
                 api.retry_at = None;
+                // The head with that revision causes the next sync.
+                let object = self.pods.get(&uid).and_then(|state| state.object.as_ref());
+                if object.is_some_and(|object| object.revision() < api.acked) {
+                    return;
+                }
             }
             Err(status) if matches!(status.code, 404) => {}
             Err(_) => {
@@ -397,6 +401,16 @@ fn pod_resource(state: &PodState, subresource: &str) -> Resource {
 
 fn to_value<T: serde::Serialize>(of: &T) -> Value {
     stead_json::to_value(of).expect("API types have string keys only")
+}
+
+/// The patch of a pod's status, if it needs one, and the digest of the wanted status.
+fn status_change(pod: &Pod, wanted: &PodStatus) -> Option<(Map, u64)> {
+    if pod.status.as_ref() == Some(wanted) {
+        return None;
+    }
+    let (stored, wanted) = (to_value(&pod.status), to_value(wanted));
+    let difference = difference(&stored, &wanted);
+    (!difference.is_empty()).then(|| (difference, digest(wanted.to_bytes())))
 }
 
 /// The strategic merge patch that turns the status `stored` into `wanted`.

@@ -97,9 +97,8 @@ fn phase(pod: &PodState, typed: &Pod, main: &[ContainerStatus], outcome: Option<
 }
 
 fn has_run(status: &ContainerStatus) -> bool {
-    let state = status.state.clone().unwrap_or_default();
-    let last = status.last_state.clone().unwrap_or_default();
-    state.running.is_some() || state.terminated.is_some() || last.terminated.is_some()
+    status.state.as_ref().is_some_and(|state| state.running.is_some() || state.terminated.is_some())
+        || status.last_state.as_ref().is_some_and(|last| last.terminated.is_some())
 }
 
 /// The status of one container.
@@ -201,7 +200,7 @@ fn waiting(pod: &PodState, spec: &PodSpec, name: &str) -> core::ContainerState {
 fn state_of(container: &Container) -> core::ContainerState {
     match &container.state {
         ContainerState::Running { started_at } => core::ContainerState {
-            running: Some(ContainerStateRunning { started_at: Some(Time(*started_at)) }),
+            running: Some(ContainerStateRunning { started_at: Some(as_stored(*started_at)) }),
             ..core::ContainerState::default()
         },
         ContainerState::Exited(exit) => core::ContainerState {
@@ -212,12 +211,17 @@ fn state_of(container: &Container) -> core::ContainerState {
                 signal: None,
                 reason: Some(exit_reason(exit).into()),
                 message: exit_message(exit),
-                started_at: exit.started_at.map(Time),
-                finished_at: Some(Time(exit.finished_at)),
+                started_at: exit.started_at.map(as_stored),
+                finished_at: Some(as_stored(exit.finished_at)),
             }),
             ..core::ContainerState::default()
         },
     }
+}
+
+/// In whole seconds, so that an unchanged status equals the stored one.
+fn as_stored(time: Timestamp) -> Time {
+    Time(Timestamp::from_second(time.as_second()).unwrap_or(time))
 }
 
 fn exit_reason(exit: &Exit) -> &'static str {

@@ -284,10 +284,8 @@ impl World {
                 value
             }
             (Verb::Patch(PatchType::Strategic), "nodes", "status") => {
-                let mut value =
-                    self.store.snapshot().find("nodes", "", "n1").map(|node| node.value()).unwrap_or_default();
-                value["status"] = request.body["status"].clone();
-                value["status"]["allocatable"].as_object_mut().unwrap().retain(|_, amount| !amount.is_null());
+                let node = self.store.snapshot().find("nodes", "", "n1").map(|node| node.value()).unwrap_or_default();
+                let value = stead_api::patch::merge_patch(&node, &request.body).unwrap();
                 self.put("nodes", value.clone());
                 value
             }

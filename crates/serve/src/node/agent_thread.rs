@@ -204,10 +204,13 @@ impl PlaneClient {
     }
 }
 
-/// The body of a reply, or its error.
+/// The body of a reply, or its error. Of an object, agents read only the resourceVersion.
 fn flat(server: &Server, reply: Reply) -> Result<Bytes, Status> {
     let reply = match reply {
         Reply::Sign(plan) => crate::auth::sign(server, *plan)?,
+        Reply::Object { object, .. } => {
+            return Ok(format!(r#"{{"metadata":{{"resourceVersion":"{}"}}}}"#, object.revision()).into());
+        }
         other => other,
     };
     match reply.status() {

@@ -1,25 +1,26 @@
 //! Simulated nodes (`--fake-nodes N`) for tests of scale: real agents on in-memory machines, all on one thread.
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use bytes::Bytes;
 use jiff::Timestamp;
-use stead_api::{Key, Object};
+use stead_api::{Key, Object, Request, Status, fnv1a};
 use stead_apiserver::Head;
 use stead_node::action::{Action, Machine as Facts, Observation};
 use stead_node::machine::FakeMachine;
-use stead_node::{Input, NodeAgent, NodeConfig, Output, node_user};
+use stead_node::{Input, NodeAgent, NodeConfig, Output, RequestId, node_user};
 use stead_store::Snapshot;
 
 use crate::Server;
 use crate::config::Config;
 use crate::node::agent_thread::{PlaneClient, wait_for};
 use crate::node::mailbox::Mailbox;
-use crate::plane_thread::is_of_large_set;
+use crate::plane_thread::{is_background, is_of_large_set};
 
 /// What a pretended node says it has: enough for the pods of any test.
 const CPUS: u32 = 64;
@@ -32,6 +33,8 @@ const REQUESTS_MAX: usize = 1024;
 const CHANGES_AT_ONCE: usize = 4;
 /// With this many open requests no node is woken, unless it is this late.
 const REQUESTS_FOR_ALARMS_MAX: usize = 128;
+/// Renewals of Leases are cheap, so they are counted apart and many share a commit.
+const RENEWALS_MAX: usize = 1024;
 const LATE_MAX: Duration = Duration::from_secs(3);
 /// The kinds whose changes can concern a node.
 const FOLLOWED: [&str; 7] = ["pods", "nodes", "configmaps", "secrets", "persistentvolumeclaims", VOLUMES, SNAPSHOTS];
@@ -47,8 +50,16 @@ const TOGETHER: Duration = Duration::from_millis(500);
 struct News {
     head: Option<Arc<Head>>,
     changed: Vec<Key>,
-    /// By node. No more than the nodes have requests without a reply.
-    replies: Vec<(usize, Input)>,
+    /// No more than the nodes have requests without a reply.
+    replies: Vec<(Asker, RequestId, Result<Bytes, Box<Status>>)>,
+}
+
+/// Who has sent a request, and what for.
+#[derive(Clone, Copy)]
+struct Asker {
+    node: usize,
+    is_background: bool,
+    is_renewal: bool,
 }
 
 /// The objects that their nodes have not been told of yet.
@@ -58,7 +69,7 @@ struct Backlog {
     of_small_sets: VecDeque<Key>,
     /// All other objects. Both lines are in the order of the first change, and have each key once.
     changed: VecDeque<Key>,
-    is_queued: BTreeSet<Key>,
+    is_queued: HashSet<Key>,
     /// Those that existed at the start. They wait for a quiet moment, so that they delay no change.
     restored: Vec<Key>,
 }
@@ -101,15 +112,18 @@ struct Fakes {
     nodes: Vec<FakeNode>,
     /// The newest, lent to the agents for their steps.
     snapshot: Snapshot,
-    index: BTreeMap<String, usize>,
-    /// Which node has a pod, a volume or a snapshot.
-    owner: BTreeMap<Key, usize>,
+    index: HashMap<String, usize>,
+    /// Which node has a pod, a volume or a snapshot. The digest of the name spares comparing keys.
+    owner: BTreeMap<(u64, Key), usize>,
     /// The ConfigMaps, Secrets and claims that pods refer to, with the pods' nodes and the number of such pods there: a pod may wait for one
     /// of them.
     readers: BTreeMap<(Key, usize), u32>,
     client: PlaneClient,
-    /// How many requests have no answer yet.
+    /// How many renewals of Leases and how many other requests have no reply yet.
+    renewals: usize,
     requests: usize,
+    /// The renewals of the nodes that are being woken. Sent one by one, each would wake the plane.
+    unsent: Vec<(Asker, RequestId, Box<Request>)>,
     news: Arc<Mailbox<News>>,
     /// When each node wants to be woken.
     alarms: BTreeSet<(Timestamp, usize)>,
@@ -137,7 +151,20 @@ pub fn start(server: &Arc<Server>, config: &Config) -> Result<()> {
     let client = PlaneClient::new(Arc::downgrade(server));
     let snapshot = server.plane.head().store.snapshot.clone();
     let (owner, readers) = (BTreeMap::new(), BTreeMap::new());
-    let mut fakes = Fakes { nodes, snapshot, index, owner, readers, client, requests: 0, news, alarms, alarm_of };
+    let mut fakes = Fakes {
+        nodes,
+        snapshot,
+        index,
+        owner,
+        readers,
+        client,
+        renewals: 0,
+        requests: 0,
+        unsent: Vec::new(),
+        news,
+        alarms,
+        alarm_of,
+    };
     let thread = crate::vital_thread::spawn("fake-nodes", move || {
         fakes.run();
         fakes.news.close();
@@ -217,19 +244,48 @@ impl Fakes {
             if let Some(head) = news.head {
                 self.snapshot = head.store.snapshot.clone();
             }
-            for (node, reply) in news.replies {
-                self.requests -= 1;
-                self.step(node, reply);
+            for (asker, id, reply) in news.replies {
+                self.replied(asker, Input::Reply(id, reply.map_err(|status| *status)));
             }
             backlog.add(news.changed, &self.snapshot);
             self.ring();
             self.published(backlog.take(self.requests));
+            for (asker, id, request) in std::mem::take(&mut self.unsent) {
+                self.send(asker, id, *request);
+            }
         }
+    }
+
+    fn ask(&mut self, node: usize, id: RequestId, request: Box<Request>) {
+        let is_renewal = request.resource().is_some_and(|of| of.plural == "leases");
+        let asker = Asker { node, is_background: is_background(&request), is_renewal };
+        if is_renewal {
+            self.renewals += 1;
+            self.unsent.push((asker, id, request));
+        } else {
+            self.requests += 1;
+            self.send(asker, id, *request);
+        }
+    }
+
+    fn send(&self, asker: Asker, id: RequestId, request: Request) {
+        let news = Arc::clone(&self.news);
+        self.client
+            .ask(request, move |reply| news.tell(|news| news.replies.push((asker, id, reply.map_err(Box::new)))));
+    }
+
+    fn replied(&mut self, Asker { node, is_background, is_renewal }: Asker, reply: Input) {
+        *(if is_renewal { &mut self.renewals } else { &mut self.requests }) -= 1;
+        if !is_background {
+            return self.step(node, reply);
+        }
+        self.nodes[node].agent.take(crate::clock::now(), reply);
+        self.set_alarm(node);
     }
 
     /// The node of the first alarm, if it is to be woken now. Thousands are due at the same time, and would delay all pods if they did not take turns.
     fn next_due(&self) -> Option<usize> {
-        let (at, node) = *self.alarms.first()?;
+        let (at, node) = *self.alarms.first().filter(|_| self.renewals < RENEWALS_MAX)?;
         let late = Duration::try_from(crate::clock::now().duration_since(at)).ok()?;
         (self.requests < if late > LATE_MAX { 2 * REQUESTS_MAX } else { REQUESTS_FOR_ALARMS_MAX }).then_some(node)
     }
@@ -283,9 +339,10 @@ impl Fakes {
             _ => self.index.get(&stead_node::node_of_directory(object)?),
         };
         let node = self.snapshot.get(key).and_then(node_of).copied();
+        let entry = (fnv1a(key.name.as_bytes()), key.clone());
         let before = match node {
-            Some(node) => self.owner.insert(key.clone(), node),
-            None => self.owner.remove(key),
+            Some(node) => self.owner.insert(entry, node),
+            None => self.owner.remove(&entry),
         };
         (before, node)
     }
@@ -320,24 +377,29 @@ impl Fakes {
             inputs.pop_front().or_else(|| self.nodes[node].agent.resume_statuses().then_some(Input::Wake))
         {
             let now = crate::clock::now();
+            if !inputs.is_empty() {
+                self.nodes[node].agent.take(now, input);
+                continue;
+            }
             for output in self.nodes[node].agent.step(now, input) {
                 match output {
                     Output::Act(action) => inputs.extend(self.nodes[node].perform(action, now).map(Input::Observed)),
                     Output::Request(id, request) if request.resource().is_some_and(|of| of.subresource == "token") => {
                         inputs.push_back(Input::Reply(id, Ok(TOKEN.into())));
                     }
-                    Output::Request(id, request) => {
-                        self.requests += 1;
-                        let news = Arc::clone(&self.news);
-                        self.client.ask(*request, move |reply| {
-                            news.tell(|news| news.replies.push((node, Input::Reply(id, reply))));
-                        });
-                    }
+                    Output::Request(id, request) => self.ask(node, id, request),
                 }
             }
         }
-        let wake = self.nodes[node].agent.wake_at();
         self.nodes[node].agent.read_from(Snapshot::default());
+        self.set_alarm(node);
+    }
+
+    fn set_alarm(&mut self, node: usize) {
+        let wake = self.nodes[node].agent.wake_at();
+        if wake == self.alarm_of[node] {
+            return;
+        }
         if let Some(old) = std::mem::replace(&mut self.alarm_of[node], wake) {
             self.alarms.remove(&(old, node));
         }

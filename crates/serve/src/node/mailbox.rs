@@ -30,8 +30,14 @@ impl<T: Default> Mailbox<T> {
     /// Adds to the value that waits, and wakes the thread.
     pub fn tell(&self, merge: impl FnOnce(&mut T)) {
         let mut state = self.state();
-        if !state.is_closed {
-            merge(state.news.get_or_insert_default());
+        if state.is_closed {
+            return;
+        }
+        // Each notification is a system call, and one for the waiting value is enough.
+        let is_first = state.news.is_none();
+        merge(state.news.get_or_insert_default());
+        drop(state);
+        if is_first {
             self.arrival.notify_one();
         }
     }

@@ -74,7 +74,7 @@ impl<'a> Committer<'a> {
                 self.commit_here(&mut *journal, refused, &mut next.answers, inbox)?
             }
         };
-        if in_background && !next.batch.writes().is_empty() {
+        if in_background && next.batch.has_writes() {
             self.to_thread.send((journal, next)).ok()?;
         } else {
             effects.extend(self.commit_here(&mut *journal, next, &mut [], inbox)?);
@@ -100,14 +100,12 @@ impl<'a> Committer<'a> {
 
 /// Publishes a batch that is on disk, sends its replies and calls, and returns its effects.
 fn release(shared: &Shared, journal: &mut dyn Journal, Commit { batch, mut answers }: Commit) -> Vec<Effect> {
-    let keys: Vec<Key> = batch.writes().iter().map(|(key, _)| key.clone()).collect();
+    let keys: Vec<Key> = batch.keys().cloned().collect();
     let released = batch.synced();
     // Freeing what only the last head holds takes a while, so it comes after the replies.
     let _last_head = shared.head.load_full();
     if !keys.is_empty() {
         publish(shared, released.head, &keys);
-        shorten(journal, shared);
-        shared.disk_bytes.store(journal.length(), Ordering::Relaxed);
     }
     for (id, reply) in released.replies {
         match (answers.get_mut(id as usize).and_then(Option::take), reply) {
@@ -123,6 +121,11 @@ fn release(shared: &Shared, journal: &mut dyn Journal, Commit { batch, mut answe
     }
     if released.measures {
         wait(shared, Waiting::Usage);
+    }
+    // A new log takes two more syncs, for which nobody has to wait.
+    if !keys.is_empty() {
+        shorten(journal, shared);
+        shared.disk_bytes.store(journal.length(), Ordering::Relaxed);
     }
     released.effects
 }

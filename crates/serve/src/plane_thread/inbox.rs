@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use stead_api::{Object, Request, Status};
 use stead_apiserver::{Head, Reply};
+use stead_json::Name;
 use stead_store::Snapshot;
 
 use crate::plane_thread::ask::{Answer, Ask};
@@ -39,34 +40,33 @@ pub fn is_of_large_set(snapshot: &Snapshot, pod: &Object) -> bool {
     pod.meta.controller().is_some_and(|owner| snapshot.count_owned(&owner.uid) > SMALL_SET_MAX)
 }
 
-/// Whether a node records an Event.
-pub fn is_node_event(request: &Request) -> bool {
-    request.resource().is_some_and(|of| of.plural == "events") && is_of_node(request)
+/// Whether a node records an Event or renews its Lease. Nothing follows from the reply to such a request.
+pub fn is_background(request: &Request) -> bool {
+    request.resource().is_some_and(|of| of.plural == "events" || of.plural == LEASES.1) && is_of_node(request)
 }
 
 /// Requests by user.
 #[derive(Default)]
 struct Turns {
-    waiting: BTreeMap<String, VecDeque<Waiting>>,
+    waiting: BTreeMap<Name, VecDeque<Waiting>>,
     /// The user whose request was taken last.
-    last: String,
+    last: Name,
     count: usize,
 }
 
 impl Turns {
     fn push(&mut self, request: Box<Request>, answer: Answer) {
         self.count += 1;
-        match self.waiting.get_mut(&request.user.name) {
-            Some(line) => line.push_back((request, answer)),
-            None => drop(self.waiting.insert(request.user.name.clone(), VecDeque::from([(request, answer)]))),
-        }
+        self.waiting.entry(Name::new(&request.user.name)).or_default().push_back((request, answer));
     }
 
     fn next(&mut self) -> Option<Waiting> {
-        let after = (Bound::Excluded(&*self.last), Bound::Unbounded);
-        let next = self.waiting.range::<str, _>(after).next().or_else(|| self.waiting.first_key_value());
-        self.last = next?.0.clone();
-        let line = self.waiting.get_mut(&self.last)?;
+        let (user, line) =
+            match self.waiting.range_mut::<Name, _>((Bound::Excluded(&self.last), Bound::Unbounded)).next() {
+                Some(next) => next,
+                None => self.waiting.iter_mut().next()?,
+            };
+        self.last = user.clone();
         let taken = line.pop_front();
         if line.is_empty() {
             self.waiting.remove(&self.last);

@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use stead_api::Key;
 
 /// Fewer writes leave too little free memory to be worth it.
@@ -29,8 +28,8 @@ impl Default for Trimmer {
 }
 
 impl Trimmer {
-    pub fn wrote(&mut self, writes: &[(Key, Option<Bytes>)]) {
-        let counted = writes.iter().filter(|(key, _)| !HEARTBEATS.contains(&key.kind)).count();
+    pub fn wrote<'k>(&mut self, keys: impl Iterator<Item = &'k Key>) {
+        let counted = keys.filter(|key| !HEARTBEATS.contains(&key.kind)).count();
         if counted > 0 {
             *self = Trimmer { writes: self.writes + counted, last: Instant::now(), checks: None };
         }

@@ -60,7 +60,7 @@ impl EtcdJournal {
 
 impl Journal for EtcdJournal {
     fn is_needed_for(&self, batch: &Batch) -> bool {
-        !batch.writes().is_empty() || batch.has_replies()
+        batch.has_writes() || batch.has_replies()
     }
 
     fn commit(&mut self, batch: &Batch) -> Result<()> {

@@ -30,11 +30,11 @@ pub trait Journal: Send {
 
 impl Journal for Disk {
     fn is_needed_for(&self, batch: &Batch) -> bool {
-        !batch.writes().is_empty()
+        batch.has_writes()
     }
 
     fn commit(&mut self, batch: &Batch) -> Result<()> {
-        Disk::commit(self, batch.revision(), batch.writes())
+        Disk::commit(self, batch.revision(), &batch.writes())
     }
 
     fn reopen(&mut self) -> Result<()> {

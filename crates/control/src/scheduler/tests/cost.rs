@@ -78,6 +78,6 @@ fn a_long_run_of_unfit_nodes_is_not_searched_through() {
         assert!(read_count::take() < 3 * FEASIBLE_NODES_MAX);
         assert!(matches!(plan.actions.as_slice(), [Action::Bind { node, .. }] if node.as_str() >= "n0500"));
     }
-    let nodes = view.derived.scheduling.nodes.scattered_from(77).map(|(info, _)| &info.name);
+    let nodes = view.derived.scheduling.nodes.scattered_from(77, 1).map(|(info, _)| &info.name);
     assert_eq!(nodes.collect::<BTreeSet<_>>().len(), 1000, "a search to the end reaches every node");
 }
