@@ -20,6 +20,7 @@ mod filter;
 mod preempt;
 mod score;
 pub(crate) mod volumes;
+mod waiting_claim;
 mod wake;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,17 +5,32 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use stead_api::{Key, Object, Quantity};
 
+use super::read_count;
 use crate::names::CLAIM;
+use crate::scheduler::volumes::hostnames;
 use crate::state::claim_names;
 use crate::volume::{attach, matching};
+
+/// A volume's place in the order of best fit.
+pub type BySize = (Quantity, Key);
+
+/// A part of the available volumes of a storage class.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Pool {
+    All,
+    /// The volumes whose node affinity names this host.
+    OfHost(String),
+    /// The volumes that are not limited to named hosts.
+    Shared,
+}
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Storage {
     /// The pods that use a claim, and the volumes whose claimRef names it, by claim. The claim need not exist.
     users: BTreeMap<Key, BTreeSet<Key>>,
     volumes: BTreeMap<Key, BTreeSet<Key>>,
-    /// The volumes without a claimRef, by storage class, the smallest ones first.
-    free: BTreeMap<String, BTreeSet<(Quantity, Key)>>,
+    /// The volumes without a claimRef, by storage class.
+    free: BTreeMap<(String, Pool), BTreeSet<BySize>>,
     unbound: BTreeSet<Key>,
     /// The VolumeAttachments of each volume and of each node.
     attachments: BTreeMap<Key, BTreeSet<Key>>,
@@ -31,8 +46,10 @@ impl Storage {
         self.volumes.get(claim).into_iter().flatten()
     }
 
-    pub fn free(&self, class: &str) -> impl Iterator<Item = &Key> {
-        self.free.get(class).into_iter().flatten().map(|(_, key)| key)
+    /// The volumes without a claimRef, from a size on.
+    pub fn free<'s>(&'s self, class: &str, pool: Pool, from: &BySize) -> impl Iterator<Item = &'s BySize> + use<'s> {
+        let volumes = self.free.get(&(class.to_owned(), pool)).map(|volumes| volumes.range(from..));
+        volumes.into_iter().flatten().inspect(|_| read_count::add(1))
     }
 
     pub fn attachments_of(&self, volume_or_node: &Key) -> impl Iterator<Item = &Key> {
@@ -98,8 +115,16 @@ impl Storage {
                     change(&mut self.volumes, &claim, key, is_more);
                 }
                 None => {
-                    let class = stead_kinds::persistentvolume::class_name(&typed).to_owned();
-                    change(&mut self.free, &class, (matching::capacity(volume), key), is_more);
+                    let class = stead_kinds::persistentvolume::class_name(&typed);
+                    let of_hosts = hostnames(volume).map(|hosts| hosts.into_iter().map(Pool::OfHost).collect());
+                    for pool in of_hosts.unwrap_or(vec![Pool::Shared]).into_iter().chain([Pool::All]) {
+                        change(
+                            &mut self.free,
+                            &(class.to_owned(), pool),
+                            (matching::capacity(volume), key.clone()),
+                            is_more,
+                        );
+                    }
                 }
             }
         }

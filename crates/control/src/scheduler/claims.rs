@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 use stead_api::{Key, Object};
 
+use super::waiting_claim::WaitingClaim;
 use crate::names::{CLAIM, STORAGE_CLASS, VOLUME};
 use crate::plan::View;
 use crate::state::{SELECTED_NODE, claim_names, holder};
@@ -20,8 +21,8 @@ pub const UNBOUND: &str = "pod has unbound immediate PersistentVolumeClaims";
 pub struct Claims<'a> {
     /// Bound claims with their volumes.
     pub bound: Vec<(&'a Arc<Object>, &'a Arc<Object>)>,
-    /// Unbound claims with WaitForFirstConsumer, each with its matching volumes, best first.
-    pub waiting: Vec<(&'a Arc<Object>, Vec<&'a Arc<Object>>)>,
+    /// Unbound claims with WaitForFirstConsumer.
+    pub waiting: Vec<WaitingClaim<'a>>,
     /// The node that was selected for a waiting claim.
     pub selected_node: Option<String>,
     /// The scheduled pods that use ReadWriteOncePod claims of this pod (V-15).
@@ -60,7 +61,7 @@ pub fn claims<'a>(view: &View<'a>, object: &Object, pod: &Pod) -> Result<Claims<
             claims.bound.push((claim, volume));
         } else if waits_for_consumer(view, &typed) && volume.is_empty() {
             claims.selected_node = claims.selected_node.or(claim.meta.annotation(SELECTED_NODE).map(str::to_owned));
-            claims.waiting.push((claim, matching::candidates(view, claim)));
+            claims.waiting.push(WaitingClaim::of(view, claim));
         } else {
             return Err(UNBOUND.into());
         }

@@ -14,15 +14,13 @@ use crate::state::{claim_names, holder};
 use crate::volume::objects::class_of;
 use crate::volume::{attach, directory, matching};
 
-/// Whether a volume for the claim fits on the node, if its driver publishes capacities.
+pub fn publishes_capacity(view: &View, driver: &str) -> bool {
+    view.get(CSI_DRIVER, "", driver).is_some_and(|driver| driver.value()["spec"]["storageCapacity"] == true)
+}
+
+/// Whether a volume for the claim fits on the node, according to the capacities that its driver publishes.
 pub fn has_capacity(view: &View, claim: &Object, node: &Object) -> bool {
-    let Some((class, typed)) = class_of(view, claim) else { return true };
-    if view
-        .get(CSI_DRIVER, "", &typed.provisioner)
-        .is_none_or(|driver| driver.value()["spec"]["storageCapacity"] != true)
-    {
-        return true;
-    }
+    let Some((class, _)) = class_of(view, claim) else { return true };
     view.list(STORAGE_CAPACITY, "").map(|one| one.value()).any(|one| {
         let room =
             one.get("maximumVolumeSize").or(one.get("capacity")).and_then(|size| Quantity::from_value(size).ok());
@@ -44,7 +42,8 @@ pub fn exceeds_limit(incoming: &IncomingPod, node: &Object) -> bool {
         let (Some(name), Some(limit)) = (driver["name"].as_str(), driver["allocatable"]["count"].as_u64()) else {
             return false;
         };
-        let own = claims.bound.iter().map(|(claim, _)| claim).chain(claims.waiting.iter().map(|(claim, _)| claim));
+        let own =
+            claims.bound.iter().map(|(claim, _)| claim).chain(claims.waiting.iter().map(|waiting| &waiting.claim));
         let own: BTreeSet<Key> = own.filter_map(|claim| counted(view, claim, name)).collect();
         if own.is_empty() {
             return false;

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec};
-use stead_api::{LabelSelector, Object, Quantity};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec};
+use stead_api::{Key, LabelSelector, Object, Quantity};
 use stead_json::{Value, json};
 
 use super::objects::{claim_spec, class_name};
+use crate::derived::storage::{BySize, Pool};
 use crate::names::VOLUME;
 use crate::plan::View;
 
@@ -17,7 +18,7 @@ pub const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 pub fn is_bound(claim: &Object) -> bool {
     claim.meta.annotation(BIND_COMPLETED).is_some()
         && claim
-            .view::<k8s_openapi::api::core::v1::PersistentVolumeClaim>()
+            .view::<PersistentVolumeClaim>()
             .spec
             .as_ref()
             .is_some_and(|s| s.volume_name.as_deref().is_some_and(|name| !name.is_empty()))
@@ -59,21 +60,31 @@ pub fn reference(claim: &Object) -> Value {
 
 /// The volume for a claim that does not wait for a node.
 pub fn find<'a>(view: &View<'a>, claim: &Object) -> Option<&'a Arc<Object>> {
-    candidates(view, claim).first().copied()
+    if let Some(volume) = promised(view, claim) {
+        return mismatch(volume, claim).is_none().then_some(volume);
+    }
+    first_available(view, claim, (Pool::All, &least_size(claim)), |_| true).map(|(_, volume)| volume)
 }
 
-/// The volumes that match a claim: the one that refers to it, or else the available ones, the smallest first.
-pub fn candidates<'a>(view: &View<'a>, claim: &Object) -> Vec<&'a Arc<Object>> {
-    if let Some(volume) = promised(view, claim) {
-        return if mismatch(volume, claim).is_none() { vec![volume] } else { Vec::new() };
-    }
-    let is_free = |volume: &&Arc<Object>| {
+/// Where the search for a claim's volume begins.
+pub fn least_size(claim: &Object) -> BySize {
+    (requested(claim), Key::new(VOLUME, "", ""))
+}
+
+/// The smallest available volume of a pool, from a size on, that matches the claim and suits the caller.
+pub fn first_available<'a>(
+    view: &View<'a>,
+    claim: &Object,
+    (pool, from): (Pool, &BySize),
+    suits: impl Fn(&Object) -> bool,
+) -> Option<(&'a BySize, &'a Arc<Object>)> {
+    let free = view.derived.scheduling.storage.free(&class_name(claim).unwrap_or_default(), pool, from);
+    free.filter_map(|place| Some((place, view.snapshot.get(&place.1)?))).find(|(_, volume)| {
         !volume.meta.is_deleting()
             && volume.view::<PersistentVolume>().spec.as_ref().is_some_and(|s| s.claim_ref.is_none())
+            && suits(volume)
             && mismatch(volume, claim).is_none()
-    };
-    let class = class_name(claim).unwrap_or_default();
-    view.derived.scheduling.storage.free(&class).filter_map(|key| view.snapshot.get(key)).filter(is_free).collect()
+    })
 }
 
 /// The volume that refers to the claim, whether it matches or not.
@@ -93,9 +104,9 @@ pub fn capacity(volume: &Object) -> Quantity {
 }
 
 pub fn requested(claim: &Object) -> Quantity {
-    let spec = claim_spec(claim);
-    let requests = spec.resources.and_then(|r| r.requests).unwrap_or_default();
-    requests.get("storage").and_then(|text| text.0.parse().ok()).unwrap_or(Quantity::ZERO)
+    let typed = claim.view::<PersistentVolumeClaim>();
+    let storage = typed.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get("storage"));
+    storage.and_then(|text| text.0.parse().ok()).unwrap_or(Quantity::ZERO)
 }
 
 /// Why a volume does not match a claim, with the message of upstream.
@@ -133,7 +144,7 @@ pub fn mismatch(volume: &Object, claim: &Object) -> Option<&'static str> {
 
 /// Whether a claim is bound and as large as it requests.
 pub fn is_ready(claim: &Object) -> bool {
-    let typed = claim.view::<k8s_openapi::api::core::v1::PersistentVolumeClaim>();
+    let typed = claim.view::<PersistentVolumeClaim>();
     let status = typed.status.as_ref().filter(|status| status.phase.as_deref() == Some("Bound"));
     status
         .and_then(|status| status.capacity.as_ref()?.get("storage")?.0.parse::<Quantity>().ok())

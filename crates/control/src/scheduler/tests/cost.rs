@@ -81,3 +81,48 @@ fn a_long_run_of_unfit_nodes_is_not_searched_through() {
     let nodes = view.derived.scheduling.nodes.scattered_from(77, 1).map(|(info, _)| &info.name);
     assert_eq!(nodes.collect::<BTreeSet<_>>().len(), 1000, "a search to the end reaches every node");
 }
+
+/// Local volumes of 1Gi, 2Gi, and so on on each node, and a pod with claims that wait for it.
+fn with_local_volumes(per_node: usize, claims: &[&str]) -> World {
+    let class = r#"sc local {"provisioner":"kubernetes.io/no-provisioner","volumeBindingMode":"WaitForFirstConsumer"}"#;
+    let mut lines = vec![class.to_owned()];
+    for node in (0..NODES).map(|node| format!("n{node:02}")) {
+        lines.push(format!("node {node}"));
+        let term = json!({"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [node]}]});
+        for size in 1..=per_node {
+            let spec = json!({"spec": {"storageClassName": "local", "capacity": {"storage": format!("{size}Gi")},
+                "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}});
+            lines.push(format!("pv {node}-{size} {spec}"));
+        }
+    }
+    let claim = json!({"spec": {"storageClassName": "local", "resources": {"requests": {"storage": "2Gi"}}}});
+    lines.extend(claims.iter().map(|name| format!("pvc {name} {claim}")));
+    let volumes: Vec<_> =
+        claims.iter().map(|name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}})).collect();
+    lines.push(format!("pod web-0 {}", json!({"spec": {"volumes": volumes}})));
+    World::of(&lines.join("\n"))
+}
+
+#[test]
+fn the_smallest_local_volumes_are_found_among_thousands_as_among_a_few() {
+    let reads = [3, 100].map(|per_node| {
+        let world = with_local_volumes(per_node, &["data", "log"]);
+        read_count::take();
+        let plan = reconcile(&world.view(), &Key::new(POD, "default", "web-0"));
+        let reads = read_count::take();
+        let sizes = plan.actions.iter().filter_map(|action| match action {
+            Action::Update { value, .. } => value["spec"]["capacity"]["storage"].as_str(),
+            _ => None,
+        });
+        assert_eq!(sizes.collect::<Vec<_>>(), ["2Gi", "3Gi"]);
+        reads
+    });
+    assert_eq!(reads[0], reads[1]);
+}
+
+#[test]
+fn one_volume_does_not_count_for_two_claims() {
+    let world = with_local_volumes(2, &["data", "log"]);
+    let plan = show(&world, &reconcile(&world.view(), &Key::new(POD, "default", "web-0")));
+    assert!(plan.contains("40 node(s) didn't find available persistent volumes to bind"), "{plan}");
+}
