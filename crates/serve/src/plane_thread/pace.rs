@@ -17,6 +17,9 @@ const UNWAITED: Duration = Duration::from_millis(25);
 /// How much work a busy plane collects for a commit that no client waits for. After each commit, the next writes copy the parts of the
 /// snapshot that they change, so fewer commits make writes cheaper.
 const COLLECTED: Duration = Duration::from_millis(12);
+/// A client's request waits for the current slice, and shares its commit with the collected work. So for this long after one, a busy plane
+/// halves both. That costs large sets about a tenth of their rate.
+const CLIENTS_EXPECTED_FOR: Duration = Duration::from_secs(1);
 /// How long a commit that nobody waits for is put off, so that it shares its sync with the next request.
 const LINGER: Duration = Duration::from_millis(2);
 
@@ -49,6 +52,8 @@ pub struct Pace {
     slice: Instant,
     /// Since when a client waits for this commit.
     waits: Option<Instant>,
+    /// When the last slice with a client's request ended.
+    served: Option<Instant>,
     /// When the last slice began, if it followed a request through and controllers had something to do.
     followed: Option<Instant>,
     /// When other work will have made up for the time that it stood aside.
@@ -68,6 +73,7 @@ impl Default for Pace {
             began: now,
             slice: now,
             waits: None,
+            served: None,
             followed: None,
             made_up_at: now,
             skipped: 0,
@@ -91,6 +97,10 @@ impl Pace {
         self.speed * SLICE.as_millis() as u64
     }
 
+    fn expects_clients(&self) -> bool {
+        self.served.is_some_and(|at| at.elapsed() < CLIENTS_EXPECTED_FOR)
+    }
+
     /// Divides the next slice. `is_starting`: controllers do not run yet, and nodes wait so that they soon do.
     pub fn next_slice(&mut self, users_wait: bool, node_requests: usize, is_starting: bool) -> Slice {
         // If clients come all the time, the others get their share.
@@ -101,10 +111,14 @@ impl Pace {
         }
         let nodes_wait = node_requests > self.requests() && !is_starting;
         self.skipped = if nodes_wait && self.skipped < SKIPPED_MAX { self.skipped + 1 } else { 0 };
-        let part = if users_wait && is_starting { SHORT_PART } else { 1 };
+        let part = match (users_wait, is_starting) {
+            (true, true) => SHORT_PART,
+            (false, false) if self.is_busy && self.expects_clients() => 2,
+            _ => 1,
+        };
         Slice {
             work: if self.skipped > 0 { 0 } else { self.work() / part },
-            node_requests: if is_starting { 1 } else { self.requests() },
+            node_requests: if is_starting { 1 } else { self.requests() / part as usize },
             follows_through,
         }
     }
@@ -136,6 +150,7 @@ impl Pace {
         self.learn(cost, now - self.slice);
         if is_waited_for {
             self.waits.get_or_insert(self.slice);
+            self.served = Some(now);
         }
         self.slice = now;
     }
@@ -163,7 +178,8 @@ impl Pace {
     pub fn is_over(&self, more: bool, is_disk_idle: bool) -> bool {
         match self.waits {
             Some(since) => !more || since.elapsed() >= WAITED_FOR,
-            None => self.began.elapsed() >= if is_disk_idle { COLLECTED } else { UNWAITED },
+            None if !is_disk_idle => self.began.elapsed() >= UNWAITED,
+            None => self.began.elapsed() >= if self.expects_clients() { COLLECTED / 2 } else { COLLECTED },
         }
     }
 }
@@ -230,5 +246,17 @@ mod tests {
         assert!(pace.is_over(false, false));
         pace = Pace { began: Instant::now() - COLLECTED, ..Pace::default() };
         assert!(pace.is_over(false, true));
+    }
+
+    #[test]
+    fn slices_and_commits_are_short_while_clients_are_expected() {
+        let (now, busy) = (Instant::now(), Pace { is_busy: true, ..Pace::default() });
+        let mut pace = Pace { served: Some(now + Duration::from_secs(60)), began: now - COLLECTED / 2, ..busy };
+        let short = pace.next_slice(false, 1, false);
+        assert_eq!((short.work, short.node_requests), (pace.work() / 2, pace.requests() / 2));
+        assert!(pace.is_over(false, true));
+        assert_eq!(pace.next_slice(true, 1, false).work, pace.work(), "the client's own slice is whole");
+        pace.served = Some(now - CLIENTS_EXPECTED_FOR);
+        assert_eq!(pace.next_slice(false, 1, false).work, pace.work());
     }
 }
