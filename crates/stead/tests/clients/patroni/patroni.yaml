@@ -96,6 +96,8 @@ spec:
     metadata: {labels: {application: patroni, cluster-name: pg}}
     spec:
       serviceAccountName: patroni
+      # As process 1, Patroni 3.0.2 logs from a handler of SIGCHLD, and deadlocks if that interrupts another log call.
+      shareProcessNamespace: true
       terminationGracePeriodSeconds: 10
       securityContext: {runAsUser: 999, runAsGroup: 999, fsGroup: 999, fsGroupChangePolicy: OnRootMismatch}
       containers:
