@@ -252,6 +252,17 @@ mod tests {
     }
 
     #[test]
+    fn values_that_move_deeper_count_as_copies() {
+        let live = json!({"a": "x".repeat(COPY_BYTES_MAX * 2 / 3), "b": {"c": {}}});
+        let moves = |first: &str, second: &str| {
+            let patch =
+                json!([{"op": "move", "from": "/a", "path": first}, {"op": "move", "from": first, "path": second}]);
+            json_patch(&live, &patch).map(drop).map_err(|status| status.code)
+        };
+        assert_eq!((moves("/b/a", "/d"), moves("/b/a", "/b/c/a")), (Ok(()), Err(422)));
+    }
+
+    #[test]
     fn negative_indices_count_from_the_end() {
         let live = json!({"a": [{"n": 1}, {"n": 2}], "-1": "a field"});
         let patch = json!([{"op": "test", "path": "/a/-1/n", "value": 2}, {"op": "replace", "path": "/a/-2/n", "value": 5},

@@ -62,16 +62,19 @@ pub fn bytes_to_present(reply: &Reply, options: &Options) -> u64 {
     objects.map(|length| if is_whole { length } else { length.min(ROW_BYTES) } as u64).sum::<u64>() * times
 }
 
-/// The length of a value's JSON, about.
+/// The length of a value's JSON without escapes, about. It is the same for a field set whether or not that is kept as text.
 fn length(value: &Value) -> usize {
-    const PUNCTUATION: usize = 4;
+    const SCALAR: usize = 4;
+    // Each element ends with a comma or with the closing bracket.
+    let enclosed = |elements: usize| 1 + elements.max(1);
     match value {
-        Value::String(text) => text.len() + PUNCTUATION,
-        Value::Array(list) => list.iter().map(length).sum::<usize>() + PUNCTUATION,
-        Value::Object(map) => map
-            .text()
-            .map_or_else(|| map.iter().map(|(key, value)| key.len() + PUNCTUATION + length(value)).sum(), str::len),
-        Value::Null | Value::Bool(_) | Value::Number(_) => PUNCTUATION,
+        Value::String(text) => text.len() + 2,
+        Value::Array(list) => enclosed(list.iter().map(|element| length(element) + 1).sum()),
+        Value::Object(map) => match map.text() {
+            Some(text) => text.len() - text.bytes().filter(|byte| *byte == b'\\').count(),
+            None => enclosed(map.iter().map(|(name, member)| name.len() + 3 + length(member) + 1).sum()),
+        },
+        Value::Null | Value::Bool(_) | Value::Number(_) => SCALAR,
     }
 }
 
@@ -147,5 +150,12 @@ mod tests {
         let mut grown = server.get(&own);
         grown["data"] = json!({"status": "x".repeat(10_000)});
         assert_eq!(server.ask(&format!("PUT {own}"), grown).0, 200);
+    }
+
+    #[test]
+    fn a_field_set_has_one_length_as_text_and_parsed() {
+        let parsed = json!({"f:spec": {"f:containers": {r#"k:{"name":"a"}"#: {".": {}, "f:image": {}}}}});
+        let printed = Value::Object(parsed.as_object().unwrap().clone().printed());
+        assert_eq!(length(&printed), length(&parsed));
     }
 }
