@@ -32,7 +32,8 @@ const USUAL_BYTES_MAX: usize = 8 << 10;
 /// Selectors compare only the second of these addresses: the first is `spec.clusterIP`.
 const CLUSTER_IPS: &str = "spec.clusterIPs";
 
-const LABEL_TERM: &str = "label:";
+/// What the index term of a label begins with.
+pub const LABEL_TERM: &str = "label:";
 
 /// The store's clock: one write is one revision. Its decimal text is `metadata.resourceVersion`.
 pub type Revision = u64;
@@ -251,6 +252,10 @@ impl Object {
         indexed
             .filter(|[_, path, _, text]| self.fields.is_indexed(path, text))
             .chain(labels.map(|(key, value)| [LABEL_TERM, key, "=", value]))
+    }
+
+    pub fn has_indexed_labels(&self) -> bool {
+        self.fields.labels_indexed
     }
 
     /// Whether one of its terms has this text.

@@ -21,7 +21,7 @@ const BINARY_MAX: i128 = i64::MAX as i128 * NANO;
 const DIGITS_MAX: usize = 120;
 
 /// The notation of a quantity, kept for printing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Format {
     DecimalSi,
     BinarySi,
@@ -68,6 +68,11 @@ impl Quantity {
     /// Thousandths, rounded up (away from zero), saturating.
     pub fn milli_value(&self) -> i64 {
         saturate(div_away(self.nano, NANO / 1000))
+    }
+
+    #[must_use]
+    pub fn times(self, count: u32) -> Quantity {
+        Quantity { nano: self.nano.saturating_mul(count.into()), ..self }
     }
 
     pub fn is_zero(&self) -> bool {

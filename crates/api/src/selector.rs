@@ -87,6 +87,14 @@ impl LabelSelector {
         }
     }
 
+    /// The labels that every match has, as names and values.
+    pub fn required_labels(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.requirements().iter().filter_map(|one| match (one.operator(), one.values()) {
+            (Operator::Equals | Operator::DoubleEquals | Operator::In, [value]) => Some((one.key(), value.as_str())),
+            _ => None,
+        })
+    }
+
     /// Whether every object matches.
     pub fn is_everything(&self) -> bool {
         *self == LabelSelector::EVERYTHING

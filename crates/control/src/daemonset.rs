@@ -20,6 +20,7 @@ use stead_kinds::pod::placement::{node_matches, tolerates};
 use stead_store::Event;
 
 use crate::dependencies;
+use crate::derived::nodes::NodeProperties;
 use crate::facts;
 use crate::names::{DAEMON_SET, NODE, POD};
 use crate::plan::{ANY, Controller, Note, Plan, Settles, View, Watch};
@@ -95,7 +96,8 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let Some(hash) = revision::ensure(view, object, &mut plan) else { return plan };
     let nodes = Nodes::of(view, object, spec, &hash, &mut plan);
     if !is_deleting {
-        manage(view, object, &hash, &nodes.unsettled, &mut plan);
+        plan.add_for_each(view, nodes.to_change(), |plan, node_pods| manage(view, object, &hash, &node_pods, plan));
+        plan.add_for_each(view, &nodes.unsettled, |plan, node_pods| manage(view, object, &hash, node_pods, plan));
         if plan.actions.is_empty() {
             rollout::roll(object, spec, &hash, &nodes, &mut plan);
         }
@@ -116,9 +118,9 @@ fn claim(view: &View, set: &Arc<Object>, selector: &LabelSelector, plan: &mut Pl
     if set.meta.is_deleting() {
         return;
     }
-    for pod in facts::orphans(view, &set.key.namespace, selector) {
+    plan.add_for_each(view, facts::orphans(view, &set.key.namespace, selector), |plan, pod| {
         plan.update(POD, facts::adopted(pod, facts::controller_reference("apps/v1", "DaemonSet", set)));
-    }
+    });
 }
 
 /// The node that a pod is bound to, or that its affinity names.
@@ -146,49 +148,46 @@ pub(crate) struct Fit {
     pub may_stay: bool,
 }
 
-pub(crate) fn fit(pod: &PodSpec, node: &Object) -> Fit {
-    let tolerations = tolerations(pod);
-    let typed = node.view::<Node>();
-    let taints = typed.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default();
-    let refuses = |effect: &str| taints.iter().any(|taint| taint.effect == effect && !tolerates(&tolerations, taint));
+pub(crate) fn fit(pod: &PodSpec, node: &NodeProperties) -> Fit {
+    let (taints, node) = (&node.taints, &node.object.0);
+    let refuses =
+        |effect: &str| taints.iter().any(|taint| taint.effect == effect && !tolerates(&tolerations(pod), taint));
     let fits = node_matches(pod, node) && pod.node_name.as_deref().is_none_or(|name| name == &*node.key.name);
     let may_stay = fits && !refuses("NoExecute");
     Fit { should_run: may_stay && !refuses("NoSchedule"), may_stay }
 }
 
 /// Creates missing pods, and deletes failed and surplus ones and those that no longer match their node.
-fn manage(view: &View, set: &Arc<Object>, hash: &str, nodes: &[NodePods], plan: &mut Plan) {
-    for node_pods in nodes {
-        let mut failed = false;
-        for pod in node_pods.pods.iter().filter(|pod| pod.has_failed() && !pod.is_deleting()) {
-            failed = true;
-            let made = pod.object.meta.creation_timestamp.unwrap_or(view.now);
-            match facts::after(made, FAILED_SECONDS) {
-                at if at > view.now => plan.wake(at),
-                _ => {
-                    let key = &pod.object.key;
-                    let message = format!(
-                        "Found failed daemon pod {}/{} on node {}, will try to kill it",
-                        key.namespace, key.name, node_pods.node.key.name
-                    );
-                    plan.note(Note::warning(&set.key, "FailedDaemonPod", message));
-                    remove(set, pod, plan);
-                }
+fn manage(view: &View, set: &Arc<Object>, hash: &str, node_pods: &NodePods, plan: &mut Plan) {
+    let mut failed = false;
+    for pod in node_pods.pods.iter().filter(|pod| pod.has_failed() && !pod.is_deleting()) {
+        failed = true;
+        let made = pod.object.meta.creation_timestamp.unwrap_or(view.now);
+        match facts::after(made, FAILED_SECONDS) {
+            at if at > view.now => plan.wake(at),
+            _ => {
+                let key = &pod.object.key;
+                let message = format!(
+                    "Found failed daemon pod {}/{} on node {}, will try to kill it",
+                    key.namespace, key.name, node_pods.node.key.name
+                );
+                plan.note(Note::warning(&set.key, "FailedDaemonPod", message));
+                remove(set, pod, plan);
             }
         }
-        let mut alive: Vec<&DaemonPod> =
-            node_pods.pods.iter().filter(|pod| !pod.is_deleting() && !pod.has_failed()).collect();
-        if !node_pods.may_stay {
-            alive.iter().for_each(|pod| remove(set, pod, plan));
-        } else if node_pods.pods.is_empty() && node_pods.should_run && !failed {
-            create(set, hash, node_pods.node, plan);
-        } else {
-            // Of several pods of one template the oldest stays.
-            alive.sort_by_key(|pod| (pod.object.meta.creation_timestamp, pod.object.key.clone()));
-            for of_current in [true, false] {
-                for pod in alive.iter().filter(|pod| pod.is_current == of_current).skip(1) {
-                    remove(set, pod, plan);
-                }
+    }
+    let mut alive: Vec<&DaemonPod> =
+        node_pods.pods.iter().filter(|pod| !pod.is_deleting() && !pod.has_failed()).collect();
+    if !node_pods.may_stay {
+        alive.iter().for_each(|pod| remove(set, pod, plan));
+    } else if node_pods.pods.is_empty() && node_pods.should_run && !failed {
+        create(set, hash, node_pods.node, plan);
+    } else {
+        // Of several pods of one template the oldest stays.
+        alive.sort_by_key(|pod| (pod.object.meta.creation_timestamp, pod.object.key.clone()));
+        for of_current in [true, false] {
+            for pod in alive.iter().filter(|pod| pod.is_current == of_current).skip(1) {
+                remove(set, pod, plan);
             }
         }
     }
@@ -196,7 +195,8 @@ fn manage(view: &View, set: &Arc<Object>, hash: &str, nodes: &[NodePods], plan: 
 
 fn status(set: &Arc<Object>, nodes: &Nodes, plan: &mut Plan) {
     let settled = &nodes.settled;
-    let (mut desired, mut current, mut misplaced) = (settled.all, settled.all, 0);
+    let (mut desired, mut current, mut misplaced) =
+        (settled.all + nodes.without_pod(), settled.all + nodes.terminating, nodes.misplaced);
     let (mut ready, mut available, mut updated) = (settled.ready, settled.available, settled.updated);
     for node_pods in &nodes.unsettled {
         if !node_pods.should_run {

@@ -15,7 +15,6 @@ use crate::names::CUSTOM_RESOURCE;
 use crate::plan::{ANY, Controller, Plan, Settles, View, Watch};
 
 const FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
-const DELETIONS_PER_PLAN_MAX: usize = 200;
 
 pub const CONTROLLER: Controller = Controller {
     name: "crd-controller",
@@ -55,9 +54,9 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     if !definition.meta.finalizers.iter().any(|finalizer| finalizer == FINALIZER) {
         return plan;
     }
-    let objects: Vec<_> = view.list(intern(&key.name), "").collect();
+    let kind = intern(&key.name);
     let mut value = definition.value();
-    if objects.is_empty() {
+    if view.snapshot.count(kind) == 0 {
         if let Some(list) = value["metadata"]["finalizers"].as_array_mut() {
             list.retain(|finalizer| finalizer != FINALIZER);
         }
@@ -71,9 +70,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         value["status"]["conditions"] = json!(conditions);
         plan.update_status(CUSTOM_RESOURCE, value);
     }
-    for object in objects.into_iter().filter(|object| !object.meta.is_deleting()).take(DELETIONS_PER_PLAN_MAX) {
-        plan.delete(object);
-    }
+    facts::delete_all(view, (kind, ""), &mut plan);
     plan
 }
 

@@ -2,6 +2,9 @@
 //!
 //! Guarantee (Summed): after every event it equals the result of [`Derived::of`] for the whole snapshot. A plan that reads it is therefore
 //! still a function of the snapshot. The cost of an event does not depend on the number of objects.
+//!
+//! A new or changed Service or ResourceQuota needs a pass over its pods. [`Derived::recount`] makes that in parts. Until it ends, that object
+//! has no sums, and its controllers wait.
 
 mod budget_pods;
 mod by_owner;
@@ -9,16 +12,17 @@ mod counts;
 mod daemonset_nodes;
 mod dependents;
 mod event_ages;
-mod hashed;
 mod job_pods;
 mod labels;
 pub mod nodes;
 mod number_set;
 mod object_version;
 pub mod pending_pods;
+pub mod quota_usage;
 pub mod read_count;
 mod replicas;
 pub mod scheduling;
+mod selectors;
 mod service_endpoints;
 mod statefulset_claims;
 mod statefulset_pods;
@@ -28,23 +32,28 @@ pub mod term_counts;
 mod waiting;
 
 pub use budget_pods::{BudgetPods, ControllerRef, PodCounts};
-pub use daemonset_nodes::{DaemonSetNodes, NodesByDaemonSet};
-pub use dependents::{Dependents, DependentsByKind, FinishedPods, NamespaceContents, TerminatingPods};
+pub use daemonset_nodes::{DaemonSetNodes, NodeState, NodesByDaemonSet};
+pub use dependents::{Dependents, DependentsByKind, FinishedPods, NamespaceContents};
 pub use job_pods::{FinishedPod, JobPods, PodsByJob};
-pub use labels::{Orphans, Selectors, selects_single_pods};
+pub use labels::{Orphans, selects_single_pods};
 pub use number_set::NumberSet;
 pub use replicas::{Replicas, ReplicasByOwner};
 pub use scheduling::Scheduling;
+pub use selectors::Selectors;
 pub use service_endpoints::{EndpointsByService, ServiceEndpoints, SliceProperties};
 pub use statefulset_claims::{ClaimOwners, StatefulSetClaims, TemplateClaims};
 pub use statefulset_pods::{Phase, PodState, PodsByStatefulSet, StatefulSetPods};
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
-use stead_api::Object;
+use stead_api::{Key, Object};
 use stead_store::{Event, Snapshot};
 
-use crate::names::{ATTACHMENT, CLAIM, EVENT, POD, SERVICE};
+use crate::names::{ATTACHMENT, CLAIM, EVENT, POD, QUOTA, SERVICE};
+
+/// How many objects a recount reads before the next one has its turn.
+const RECOUNTED_AT_ONCE: usize = 8;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Derived {
@@ -72,7 +81,9 @@ pub struct Derived {
     pub namespace_contents: NamespaceContents,
     pub event_ages: event_ages::EventAges,
     pub finished_pods: FinishedPods,
-    pub terminating_pods: TerminatingPods,
+    pub quota_usage: quota_usage::UsageByQuota,
+    /// The Services and ResourceQuotas whose objects are being read, the next one first.
+    recounts: VecDeque<Key>,
 }
 
 impl Derived {
@@ -80,6 +91,7 @@ impl Derived {
     pub fn of(snapshot: &Snapshot) -> Derived {
         let mut derived = Derived::of_services(snapshot);
         snapshot.all().filter(|object| object.key.kind != SERVICE).for_each(|object| derived.add(object));
+        derived.recount(snapshot, usize::MAX);
         derived
     }
 
@@ -94,13 +106,48 @@ impl Derived {
         self.follow(None, Some(object));
     }
 
-    /// Applies one write.
-    pub fn apply(&mut self, event: &Event) {
-        self.follow(event.old.as_ref(), Some(&event.object).filter(|_| !event.deleted));
+    /// Applies the writes that have led to a snapshot.
+    pub fn apply<'e>(&mut self, events: impl IntoIterator<Item = &'e Arc<Event>>, snapshot: &Snapshot) {
+        for event in events {
+            self.follow(event.old.as_ref(), Some(&event.object).filter(|_| !event.deleted));
+        }
+        self.service_endpoints.follow_zones(&self.selectors, snapshot);
+    }
+
+    pub fn is_recounting(&self) -> bool {
+        !self.recounts.is_empty()
+    }
+
+    /// Continues the recounts for about this many objects, and returns how many it has read. All writes have to be applied before.
+    pub fn recount(&mut self, snapshot: &Snapshot, objects: usize) -> usize {
+        let mut read = 0;
+        while read <= objects
+            && let Some(key) = self.recounts.pop_front()
+        {
+            read += match key.kind {
+                QUOTA => self.quota_usage.recount(&key, snapshot, RECOUNTED_AT_ONCE),
+                _ => self.service_endpoints.recount(&key, snapshot, RECOUNTED_AT_ONCE),
+            };
+            if self.needs_recount(&key) {
+                self.recounts.push_back(key);
+            }
+        }
+        read_count::add(read);
+        read
+    }
+
+    /// Whether the sums of an object are incomplete.
+    pub fn needs_recount(&self, key: &Key) -> bool {
+        match key.kind {
+            QUOTA => self.quota_usage.needs_recount(key),
+            SERVICE => self.service_endpoints.of(key).needs_recount(),
+            _ => false,
+        }
     }
 
     fn follow(&mut self, old: Option<&Arc<Object>>, new: Option<&Arc<Object>>) {
-        let Some(kind) = new.or(old).map(|object| object.key.kind) else { return };
+        let Some(key) = new.or(old).map(|object| &object.key) else { return };
+        let was_recounting = self.needs_recount(key);
         let (before, after) = (old.map(Arc::as_ref), new.map(Arc::as_ref));
         self.scheduling.apply(old, new);
         self.dependents.follow(before, after);
@@ -109,8 +156,12 @@ impl Derived {
         self.namespace_contents.follow(before, after);
         self.selectors.follow(before, after);
         self.service_endpoints.follow(&self.selectors, old, new);
-        self.daemonset_nodes.follow(old, new);
-        match kind {
+        self.daemonset_nodes.follow(&self.scheduling.nodes, old, new);
+        self.quota_usage.follow(before, after);
+        if !was_recounting && self.needs_recount(key) {
+            self.recounts.push_front(key.clone());
+        }
+        match key.kind {
             POD => {
                 self.replicas.follow(before, after);
                 self.statefulset_pods.follow(before, after);
@@ -118,7 +169,6 @@ impl Derived {
                 self.budget_pods.follow(before, after);
                 self.orphans.follow(before, after);
                 self.finished_pods.follow(before, after);
-                self.terminating_pods.follow(before, after);
             }
             ATTACHMENT => self.scheduling.storage.attachment(before, after),
             EVENT => self.event_ages.follow(before, after),

@@ -3,7 +3,6 @@
 //! Upstream: pkg/controller/disruption.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -36,10 +35,6 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-fn budgets<'a>(view: &View<'a>, namespace: &str) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
-    view.list(DISRUPTION_BUDGET, namespace)
-}
-
 fn budgets_of_pod(view: &View, event: &Event) -> Vec<Key> {
     let pod = &event.object;
     let mut keys = facts::selecting(view, DISRUPTION_BUDGET, pod, selector_of);
@@ -49,12 +44,21 @@ fn budgets_of_pod(view: &View, event: &Event) -> Vec<Key> {
     keys
 }
 
+/// Wakes the budgets of a workload's pods, and of the pods of its ReplicaSets.
 fn resized(view: &View, event: &Event) -> Vec<Key> {
-    let generation = event.old.as_ref().map(|old| old.meta.generation);
-    if generation == Some(event.object.meta.generation) && !event.deleted {
+    let keeps_controller =
+        event.old.as_ref().is_some_and(|old| old.meta.controller() == event.object.meta.controller());
+    if !event.changes_spec() && keeps_controller {
         return Vec::new();
     }
-    budgets(view, &event.key().namespace).map(|budget| budget.key.clone()).collect()
+    let workload = &event.object;
+    let sets = (workload.key.kind == DEPLOYMENT).then(|| facts::controlled(view, REPLICA_SET, &workload.meta.uid));
+    let controllers = sets.into_iter().flatten().chain([workload]);
+    let labels = controllers.flat_map(|controller| view.derived.budget_pods.labels_of(&controller.meta.uid));
+    labels
+        .flat_map(|labels| view.derived.selectors.of(DISRUPTION_BUDGET, &workload.key.namespace, labels))
+        .cloned()
+        .collect()
 }
 
 pub(crate) fn selector_of(budget: &Object) -> LabelSelector {

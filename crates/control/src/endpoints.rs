@@ -51,6 +51,10 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         }
         return plan;
     };
+    if view.derived.needs_recount(key) {
+        plan.wake(view.now);
+        return plan;
+    }
     let written = existing.and_then(|existing| existing.meta.annotation(TRIGGER_TIME)?.parse::<Timestamp>().ok());
     let known = match view.memory {
         Some(Memory::Endpoints(known)) if known.service == service.revision() => Some(known),

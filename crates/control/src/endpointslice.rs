@@ -53,7 +53,8 @@ pub const CONTROLLER: Controller = Controller {
 /// The Services that select a pod, before or after a change that affects its endpoint.
 pub fn services_of_pod(view: &View, event: &Event) -> Vec<Key> {
     let pod = &event.object;
-    if !event.deleted && event.old.as_ref().is_some_and(|old| is_same_endpoint(old, pod)) {
+    let is_endpoint = event.old.iter().chain([pod]).any(|version| may_serve(version));
+    if !is_endpoint || !event.deleted && event.old.as_ref().is_some_and(|old| is_same_endpoint(old, pod)) {
         return Vec::new();
     }
     let mut keys = facts::selecting(view, SERVICE, pod, selector);
@@ -156,17 +157,25 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let (Some(service), Some(spec)) = (service, spec) else {
         // If a Service loses its selector, the user manages its slices from then on.
         if service.is_none() {
-            current.slices().filter_map(|(name, _)| find(name)).for_each(|slice| plan.delete(slice));
+            plan.add_for_each(view, current.slices().filter_map(|(name, _)| find(name)), |plan, slice| {
+                plan.delete(slice)
+            });
         }
         return plan;
     };
+    if view.derived.needs_recount(key) {
+        plan.wake(view.now);
+        return plan;
+    }
     let labels = labels(service, spec);
     let families = endpoint::families(spec);
     let mut pods = next_pods(current);
-    if pods.len() < current.outdated_pods().len() {
+    let mut slices = to_write(view, service, current, &pods, &labels);
+    let mut odd = empty_or_mislabelled(current, &families, &labels);
+    slices.extend(odd.by_ref().take(SLICES_PER_PLAN_MAX).cloned());
+    if pods.len() < current.outdated_pods().len() || odd.next().is_some() {
         plan.wake(view.now);
     }
-    let slices = to_write(view, service, current, &pods, &families, &labels);
     let mut endpoints = Vec::new();
     for (slice, properties) in slices.iter().filter_map(|name| find(name).zip(current.properties(name))) {
         for value in facts::list(&slice.value()["endpoints"]) {
@@ -192,15 +201,18 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         }
     }
     for (family, groups) in groups {
-        let of_family = || current.slices().filter(|(_, properties)| properties.family == family).map(|(name, _)| name);
         let existing =
             slices.iter().filter(|name| current.properties(name).is_some_and(|properties| properties.family == family));
-        let existing = existing.filter_map(find).map(Existing::of).collect();
-        let is_all = of_family().all(|name| slices.contains(name));
-        Writer { view, service, labels: &labels, family, plan: &mut plan }.write(groups, existing, is_all);
+        let existing: Vec<_> = existing.filter_map(find).map(Existing::of).collect();
+        Writer { view, service, labels: &labels, family, plan: &mut plan }.write(
+            groups,
+            existing,
+            current.count(family),
+        );
     }
-    let others = current.slices().filter(|(_, properties)| !families.contains(&properties.family));
-    others.filter_map(|(name, _)| find(name)).for_each(|slice| plan.delete(slice));
+    let others = current.by_properties().filter(|(properties, _)| !families.contains(&properties.family));
+    let others = others.flat_map(|(_, slices)| slices).filter_map(|(_, name)| find(name));
+    plan.add_for_each(view, others, |plan, slice| plan.delete(slice));
     plan
 }
 
@@ -227,7 +239,6 @@ fn to_write(
     service: &Object,
     current: &ServiceEndpoints,
     outdated: &BTreeSet<Arc<str>>,
-    families: &[String],
     labels: &BTreeMap<String, String>,
 ) -> BTreeSet<Arc<str>> {
     let mut slices: BTreeSet<Arc<str>> = BTreeSet::new();
@@ -251,21 +262,22 @@ fn to_write(
             slices.insert(Arc::clone(slice));
         }
     }
-    for (properties, places) in current.by_properties().filter(|(properties, _)| families.contains(&properties.family))
-    {
-        // An empty slice stays only if it is the only one.
-        let is_odd = properties.labels != *labels;
-        let may_stay = |endpoints: usize| {
-            endpoints > 0 || (current.is_only_one(&properties.family) && !current.has_outdated_pods())
-        };
-        slices.extend(
-            places
-                .iter()
-                .take_while(|(endpoints, _)| is_odd || !may_stay(*endpoints))
-                .map(|(_, name)| Arc::clone(name)),
-        );
-    }
     slices
+}
+
+/// The slices to change whatever their pods do. An empty slice stays only if it is the only one.
+fn empty_or_mislabelled<'c>(
+    current: &'c ServiceEndpoints,
+    families: &[String],
+    labels: &BTreeMap<String, String>,
+) -> impl Iterator<Item = &'c Arc<str>> {
+    let groups = current.by_properties().filter(|(properties, _)| families.contains(&properties.family));
+    groups.flat_map(move |(properties, slices)| {
+        let is_mislabelled = properties.labels != *labels;
+        let may_be_empty = current.count(&properties.family) == 1 && !current.has_outdated_pods();
+        let odd = slices.iter().take_while(move |(endpoints, _)| is_mislabelled || *endpoints == 0 && !may_be_empty);
+        odd.map(|(_, name)| name)
+    })
 }
 
 /// The labels of a Service's slices.
@@ -316,10 +328,11 @@ struct Writer<'w, 'v> {
 }
 
 impl Writer<'_, '_> {
-    /// Distributes endpoints over slices. `is_all` says whether `existing` has all slices of the Service.
-    fn write(&mut self, groups: Groups, mut existing: Vec<Existing>, is_all: bool) {
-        let mut created = 0;
-        if groups.is_empty() && is_all {
+    /// Distributes endpoints over slices. `existing` are some of the `count` slices that the family has.
+    fn write(&mut self, groups: Groups, mut existing: Vec<Existing>, count: usize) {
+        // The names for lower numbers are mostly taken.
+        let mut created = count;
+        if groups.is_empty() && existing.len() == count {
             // An empty slice shows that the Service has no endpoints.
             match existing.is_empty() {
                 true => self.create("[]", Vec::new(), &mut created),
@@ -362,7 +375,7 @@ impl Writer<'_, '_> {
         }
     }
 
-    fn create(&mut self, ports: &str, endpoints: Vec<Value>, created: &mut u32) {
+    fn create(&mut self, ports: &str, endpoints: Vec<Value>, created: &mut usize) {
         let name = loop {
             let name = slice_name(self.service, self.family, *created);
             *created += 1;
@@ -395,7 +408,7 @@ impl Writer<'_, '_> {
 }
 
 /// `web-` and five letters that follow from the Service, the family and a number.
-fn slice_name(service: &Object, family: &str, number: u32) -> String {
+fn slice_name(service: &Object, family: &str, number: usize) -> String {
     let mut hash = Fnv32::default();
     for part in [service.meta.uid.as_str(), family, &number.to_string()] {
         hash.write(part.as_bytes());

@@ -5,14 +5,15 @@
 
 use std::sync::Arc;
 
-use stead_api::selector::Operator;
 use stead_api::{Key, KindName, LabelSelector, Object};
 use stead_json::{Value, json};
 
 pub use crate::state::{Availability, after, availability, is_finished, is_ready, phase, pod_condition, ready_since};
 pub use crate::status::{list, set_condition, time, whole_seconds};
 
-use crate::plan::View;
+use crate::derived::read_count;
+use crate::memory::Memory;
+use crate::plan::{Plan, View};
 
 /// The objects of a kind in a namespace whose labels match, in key order. Uses the label index where the kind has one.
 pub fn select<'a>(view: &View<'a>, kind: KindName, namespace: &str, selector: &LabelSelector) -> Vec<&'a Arc<Object>> {
@@ -23,20 +24,11 @@ pub fn select<'a>(view: &View<'a>, kind: KindName, namespace: &str, selector: &L
 pub fn selected<'a, 's>(
     view: &View<'a>,
     kind: KindName,
-    namespace: &'s str,
+    namespace: &str,
     selector: &'s LabelSelector,
 ) -> impl Iterator<Item = &'a Arc<Object>> + use<'a, 's> {
-    let term = selector.requirements().iter().find_map(|r| match (r.operator(), r.values()) {
-        (Operator::Equals | Operator::DoubleEquals | Operator::In, [value]) => {
-            Some(format!("label:{}={value}", r.key()))
-        }
-        _ => None,
-    });
-    let term = term.filter(|_| view.registry.fields(kind).labels_indexed);
-    let indexed = term.as_ref().map(|term| view.indexed(kind, term)).into_iter().flatten();
-    let all = term.is_none().then(|| view.list(kind, namespace)).into_iter().flatten();
-    let matches = move |o: &&Arc<Object>| &*o.key.namespace == namespace && selector.matches(&o.meta.labels);
-    indexed.chain(all).filter(matches)
+    let candidates = view.snapshot.candidates((kind, namespace), selector, None).inspect(|_| read_count::add(1));
+    candidates.filter(|object| selector.matches(&object.meta.labels))
 }
 
 /// The objects of a kind in a namespace; an empty namespace means all.
@@ -64,16 +56,34 @@ pub fn controlled<'a>(view: &View<'a>, kind: KindName, uid: &str) -> Vec<&'a Arc
 }
 
 /// The pods of a namespace that match a selector, have no controller and are not being deleted.
-pub fn orphans<'a>(view: &View<'a>, namespace: &Arc<str>, selector: &LabelSelector) -> Vec<&'a Arc<Object>> {
+pub fn orphans<'a>(
+    view: &View<'a>,
+    namespace: &Arc<str>,
+    selector: &LabelSelector,
+) -> impl Iterator<Item = &'a Arc<Object>> {
     let found = view.derived.orphans.of(namespace, selector);
-    found.filter_map(|key| view.at(&key)).filter(|pod| selector.matches(&pod.meta.labels)).collect()
+    found.filter_map(|key| view.at(key)).filter(|pod| selector.matches(&pod.meta.labels))
+}
+
+/// Deletes the objects of a kind in a namespace, where no new ones can be created. An empty namespace means all. Objects that wait for
+/// their end are passed only once.
+pub fn delete_all(view: &View, (kind, namespace): (KindName, &str), plan: &mut Plan) {
+    let passed = match view.memory {
+        Some(Memory::DeletedUpTo(key)) if key.kind == kind => Some(key),
+        _ => None,
+    };
+    let mut objects = view.snapshot.list_after(kind, namespace, passed).inspect(|_| read_count::add(1)).peekable();
+    if let Some(last) = std::iter::from_fn(|| objects.next_if(|object| object.meta.is_deleting())).last() {
+        plan.remember = Some(Memory::DeletedUpTo(last.key.clone()));
+    }
+    plan.add_for_each(view, objects.filter(|object| !object.meta.is_deleting()), |plan, object| plan.delete(object));
 }
 
 /// The objects of a kind whose selector matches another object in their namespace.
 pub fn selecting(view: &View, kind: KindName, one: &Object, selector: fn(&Object) -> LabelSelector) -> Vec<Key> {
     let may = view.derived.selectors.of(kind, &one.key.namespace, &one.meta.labels);
-    let does = |key: &Key| view.at(key).is_some_and(|object| selector(object).matches(&one.meta.labels));
-    may.filter(does).collect()
+    let does = |key: &&Key| view.at(key).is_some_and(|object| selector(object).matches(&one.meta.labels));
+    may.into_iter().filter(does).cloned().collect()
 }
 
 pub fn is_controlled_by(object: &Object, uid: &str) -> bool {

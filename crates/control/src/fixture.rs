@@ -68,7 +68,12 @@ impl World {
         let key = Key::new(kind, &text(&value["metadata"]["namespace"]), &text(&value["metadata"]["name"]));
         let object = Object::of_value(key, &value, &self.registry.fields(kind)).expect("a fixture is an object");
         self.store.put(object);
-        self.store.take_events().iter().for_each(|event| self.derived.apply(event));
+        self.follow_writes();
+    }
+
+    pub fn follow_writes(&mut self) {
+        self.derived.apply(&self.store.take_events(), self.store.snapshot());
+        self.derived.recount(self.store.snapshot(), usize::MAX);
     }
 
     pub fn view(&self) -> View<'_> {

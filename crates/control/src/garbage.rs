@@ -105,14 +105,11 @@ fn reconcile(view: &View, key: &Key) -> Plan {
 /// Removes the dependents' references, then the finalizer.
 fn orphan(view: &View, owner: &Arc<Object>) -> Plan {
     let mut plan = Plan::none();
-    let dependents: Vec<_> = view.owned(&owner.meta.uid).take(DEPENDENTS_PER_PLAN_MAX).collect();
-    for dependent in &dependents {
+    plan.add_for_each(view, view.owned(&owner.meta.uid), |plan, dependent| {
         plan.update(dependent.key.kind, facts::released(dependent, &owner.meta.uid));
-    }
-    if dependents.is_empty() {
+    });
+    if plan.is_empty() {
         plan.update(owner.key.kind, finalizers::without(owner, ORPHAN));
-    } else {
-        plan.retry = dependents.len() == DEPENDENTS_PER_PLAN_MAX;
     }
     plan
 }

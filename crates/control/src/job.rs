@@ -110,7 +110,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     }
     let tally = Tally::of(view, object, &job, spec);
     if is_finished(&job) {
-        tally.release.iter().for_each(|pod| plan.update(POD, untracked(pod)));
+        plan.add_for_each(view, &tally.release, |plan, pod| plan.update(POD, untracked(pod)));
         return plan;
     }
     let suspended = spec.suspend == Some(true);
@@ -120,13 +120,13 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     if value["status"] != object.value()["status"] {
         plan.update_status(JOB, value);
     }
-    tally.release.iter().for_each(|pod| plan.update(POD, untracked(pod)));
+    plan.add_for_each(view, &tally.release, |plan, pod| plan.update(POD, untracked(pod)));
     // The pods that have progressed most come first.
     let names = || tally.pods.active().iter().rev().map(|pod| &pod.name.0);
     let active = || names().filter_map(|name| view.get(POD, &object.key.namespace, name));
     match &end {
-        Some(_) => active().for_each(|pod| pods::remove(object, pod, &mut plan)),
-        None if suspended => active().for_each(|pod| pods::give_up(object, pod, &mut plan)),
+        Some(_) => plan.add_for_each(view, active(), |plan, pod| pods::remove(object, pod, plan)),
+        None if suspended => plan.add_for_each(view, active(), |plan, pod| pods::give_up(object, pod, plan)),
         None if object.meta.is_deleting() => {}
         None => pods::scale(view, object, spec, &tally, &mut plan),
     }
@@ -137,9 +137,8 @@ fn reconcile(view: &View, key: &Key) -> Plan {
 fn release_orphans(view: &View, key: &Key) -> Plan {
     let mut plan = Plan::none();
     let selector = LabelSelector::from_labels([(&JOB_NAME.to_owned(), &key.name.to_string())]);
-    for pod in facts::select(view, POD, &key.namespace, &selector).into_iter().filter(|pod| is_tracked(pod)) {
-        plan.update(POD, untracked(pod));
-    }
+    let tracked = facts::selected(view, POD, &key.namespace, &selector).filter(|pod| is_tracked(pod));
+    plan.add_for_each(view, tracked, |plan, pod| plan.update(POD, untracked(pod)));
     plan
 }
 

@@ -7,6 +7,7 @@
 
 mod backup;
 mod dependencies;
+mod hashed;
 mod hook;
 pub mod memory;
 pub mod names;

@@ -8,10 +8,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use stead_api::{Object, Revision};
-use stead_json::Value;
+use stead_api::{Key, Object, Revision};
+use stead_json::{Name, Value};
 
-use crate::queue::Item;
+use crate::queue::{HashedItem, Item, hashed_item};
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Memory {
@@ -19,6 +19,8 @@ pub enum Memory {
     Scaling(Scaling),
     Endpoints(Addresses),
     Silence(Silence),
+    /// The objects of this kind up to this key are being deleted. That is true whether or not the plan is applied.
+    DeletedUpTo(Key),
 }
 
 /// For how long the Lease of a machine has stayed at one revision.
@@ -77,20 +79,24 @@ pub struct Scaling {
 
 /// The memories by controller and key.
 #[derive(Debug, Default)]
-pub struct Memories(BTreeMap<Item, (String, Memory)>);
+pub struct Memories(BTreeMap<HashedItem, (Name, Memory)>);
 
 impl Memories {
-    /// The memory of this object, identified by its uid.
-    pub fn of(&self, item: &Item, object: Option<&Object>) -> Option<&Memory> {
-        let (uid, memory) = self.0.get(item)?;
-        object.is_some_and(|object| object.meta.uid == *uid).then_some(memory)
+    /// The memory of this object, identified by its uid. Most keys have none, and then the object is not looked up.
+    pub fn of<'o>(&self, item: &Item, object: impl FnOnce() -> Option<&'o Object>) -> Option<&Memory> {
+        let (uid, memory) = self.0.get(&hashed_item(item))?;
+        object().is_some_and(|object| object.meta.uid == *uid).then_some(memory)
     }
 
     /// Stores the memory from a plan. Nothing is kept for an object that is gone.
-    pub fn keep(&mut self, item: &Item, object: Option<&Object>, new: Option<Memory>) {
-        match (object, new) {
-            (None, _) => drop(self.0.remove(item)),
-            (Some(object), Some(memory)) => drop(self.0.insert(item.clone(), (object.meta.uid.clone(), memory))),
+    pub fn keep<'o>(&mut self, item: &Item, object: impl FnOnce() -> Option<&'o Object>, new: Option<Memory>) {
+        let item = hashed_item(item);
+        if new.is_none() && !self.0.contains_key(&item) {
+            return;
+        }
+        match (object(), new) {
+            (None, _) => drop(self.0.remove(&item)),
+            (Some(object), Some(memory)) => drop(self.0.insert(item, (Name::new(&object.meta.uid), memory))),
             (Some(_), None) => {}
         }
     }

@@ -15,11 +15,11 @@ use stead_store::Event;
 
 use crate::content::{Content, finished};
 use crate::effect::{Sweep, Work};
+use crate::facts;
 use crate::names::{CONFIG_MAP, NAMESPACE, POD, SERVICE_ACCOUNT};
 use crate::plan::{ANY, Action, Controller, Plan, Settles, View, Watch};
 
 const ROOT_CA: &str = "kube-root-ca.crt";
-const DELETIONS_PER_PLAN_MAX: usize = 200;
 /// The interval at which extension API servers are asked for remaining content.
 const ASK_AGAIN: SignedDuration = SignedDuration::from_secs(5);
 
@@ -96,17 +96,13 @@ fn furnish(view: &View, namespace: &str, plan: &mut Plan) {
 fn end(view: &View, namespace: &Arc<Object>, plan: &mut Plan) {
     let name = &*namespace.key.name;
     let mut found = Content::default();
-    // A plan that is longer than its slice is continued in the next one, without waiting for an object to go.
-    let most = DELETIONS_PER_PLAN_MAX.min(view.writes_max.saturating_add(2));
-    let mut deleted = 0;
     // Pods are deleted first, so that none outlives the objects that protect it, such as network policies.
     let has_pods = view.derived.namespace_contents.of(name).any(|(kind, _)| kind == POD);
     for (kind, content) in view.derived.namespace_contents.of(name).filter(|(kind, _)| !has_pods || *kind == POD) {
         found.add_all(kind, content.count, &content.finalizers);
-        let left = content.remaining.min(most - deleted);
-        let remaining = view.list(kind, name).filter(|object| !object.meta.is_deleting());
-        remaining.take(left).for_each(|object| plan.delete(object));
-        deleted += left;
+        if content.remaining > 0 && plan.wake_at.is_none() {
+            facts::delete_all(view, (kind, name), plan);
+        }
     }
     if has_pods {
         let mut value = namespace.value();
@@ -128,7 +124,7 @@ fn end(view: &View, namespace: &Arc<Object>, plan: &mut Plan) {
         if let Some(value) = finished(value) {
             plan.update_subresource(NAMESPACE, "finalize", value);
         }
-    } else if found.tell(&mut value, view.now) && deleted == 0 {
+    } else if found.tell(&mut value, view.now) && plan.is_empty() {
         // The conditions are written only when this plan deletes nothing. The last deletion wakes the controller again.
         plan.update_status(NAMESPACE, value);
     }

@@ -180,6 +180,22 @@ impl Plan {
         self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
     }
 
+    /// Adds the actions for as many items as the slice has room for. If items are left, the key is reconciled again at once.
+    pub fn add_for_each<T>(
+        &mut self,
+        view: &View,
+        items: impl IntoIterator<Item = T>,
+        mut add: impl FnMut(&mut Plan, T),
+    ) {
+        let end = self.actions.len().saturating_add(view.writes_max);
+        for item in items {
+            if self.actions.len() >= end {
+                return self.wake(view.now);
+            }
+            add(self, item);
+        }
+    }
+
     pub fn note(&mut self, note: Note) {
         self.events.push(note);
     }

@@ -210,7 +210,8 @@ impl Plane {
 
     /// The time of the next step if no request arrives before. It is not in the future while keys are queued.
     pub fn wake_at(&self) -> Option<Timestamp> {
-        if !matches!(self.startup, Startup::Done) || !self.queue.is_idle() || self.pending_webhooks.has_due_notes() {
+        let is_counting = !matches!(self.startup, Startup::Done) || self.derived.is_recounting();
+        if is_counting || !self.queue.is_idle() || self.pending_webhooks.has_due_notes() {
             Some(self.now)
         } else {
             self.queue.wake_at()
@@ -278,7 +279,7 @@ impl Plane {
     }
 
     fn memory(&self, item: &Item) -> Option<&Memory> {
-        self.memories.of(item, self.store.snapshot().get(&item.1).map(Arc::as_ref))
+        self.memories.of(item, || self.store.snapshot().get(&item.1).map(Arc::as_ref))
     }
 
     /// The result of all work since the last batch.
@@ -299,7 +300,8 @@ impl Plane {
     /// Wakes the watchers of all writes since the last call, except the key that is settled after these writes.
     fn dispatch(&mut self, settled: Option<&Item>) {
         let events = self.store.take_events();
-        events.iter().filter(|event| self.startup.has_counted(event.key())).for_each(|event| self.derived.apply(event));
+        let counted = events.iter().filter(|event| self.startup.has_counted(event.key()));
+        self.derived.apply(counted, self.store.snapshot());
         if !self.startup.is_counting() {
             events.iter().for_each(|event| self.wake_watchers(event, settled));
         }

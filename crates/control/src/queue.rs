@@ -16,6 +16,8 @@ use std::sync::Arc;
 use jiff::{SignedDuration, Timestamp};
 use stead_api::Key;
 
+use crate::hashed::{Hashed, hashed_key};
+
 /// The most keys that one event, or the timers of one step, wake at once.
 const WAKES_AT_ONCE_MAX: usize = 1024;
 const BACKOFF_FIRST_MS: i64 = 5;
@@ -28,6 +30,13 @@ const REST: SignedDuration = SignedDuration::from_millis(50);
 
 /// The index of a controller in `ALL`, and a key.
 pub type Item = (usize, Key);
+
+/// An item for maps whose order does not matter.
+pub type HashedItem = (usize, Hashed<Key>);
+
+pub fn hashed_item((controller, key): &Item) -> HashedItem {
+    (*controller, hashed_key(key))
+}
 
 /// The index of a controller, and a namespace.
 type FlowId = (usize, Arc<str>);
@@ -77,8 +86,8 @@ pub struct Queue {
     to_wake: VecDeque<Item>,
     /// The keys that woke since `follow`. They are queued like all others, too.
     followed: Option<VecDeque<Item>>,
-    timers: BTreeSet<(Timestamp, Item)>,
-    timer_of: BTreeMap<Item, Timestamp>,
+    timers: BTreeSet<(Timestamp, HashedItem)>,
+    timer_of: BTreeMap<HashedItem, Timestamp>,
     failures: BTreeMap<Item, u32>,
     summary_writes: BTreeMap<Item, SummaryWrites>,
     now: Timestamp,
@@ -157,7 +166,7 @@ impl Queue {
         {
             let (_, item) = self.timers.pop_first().expect("looked at just now");
             self.timer_of.remove(&item);
-            self.wake(item);
+            self.wake((item.0, item.1.text));
         }
     }
 
@@ -177,8 +186,8 @@ impl Queue {
     pub fn pop(&mut self) -> Option<Item> {
         let item = if self.followed.is_some() { self.next_followed() } else { self.next_of_flows() }?;
         self.metrics_of(item.0).depth -= 1;
-        if let Some(at) = self.timer_of.remove(&item) {
-            self.timers.remove(&(at, item.clone()));
+        if let Some((timed, at)) = self.timer_of.remove_entry(&hashed_item(&item)) {
+            self.timers.remove(&(at, timed));
         }
         self.reconciled.insert(item.clone());
         Some(item)
@@ -244,6 +253,7 @@ impl Queue {
     }
 
     pub fn wake_later(&mut self, item: Item, at: Timestamp) {
+        let item = hashed_item(&item);
         let at = match self.timer_of.get(&item) {
             Some(earlier) if *earlier <= at => return,
             Some(later) => {

@@ -1,15 +1,17 @@
 //! The ResourceQuota controller: writes the usage of a namespace to the status of its quotas.
 //!
-//! Admission adds the usage of new objects. This controller counts again when an object is deleted, finishes or shrinks, or when the quota
+//! Admission adds the usage of new objects. This controller corrects it from sums when an object is deleted, finishes or shrinks, or when the quota
 //! changes.
 //! Upstream: pkg/controller/resourcequota.
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Service};
-use stead_api::{Key, Object};
+use stead_api::{Key, Object, Quantity};
 use stead_apiserver::admission::quota;
+use stead_json::Value;
 use stead_kinds::pod::resource_list;
 use stead_store::Event;
 
+use crate::derived::quota_usage::MEASURED;
 use crate::facts;
 use crate::names::{CLAIM, POD, QUOTA, SERVICE};
 use crate::plan::{ANY, Controller, Plan, Settles, View, Watch};
@@ -23,7 +25,7 @@ pub const CONTROLLER: Controller = Controller {
 
 fn woken(view: &View, event: &Event) -> Vec<Key> {
     let key = event.key();
-    if key.namespace.is_empty() {
+    if key.namespace.is_empty() || view.snapshot.count(QUOTA) == 0 {
         return Vec::new();
     }
     if key.kind == QUOTA && !event.deleted {
@@ -68,12 +70,21 @@ fn uses_the_same(old: &Object, new: &Object) -> bool {
 fn reconcile(view: &View, key: &Key) -> Plan {
     let mut plan = Plan::none();
     let Some(object) = view.at(key) else { return plan };
-    if let Some(ends) = view.derived.terminating_pods.next(&key.namespace, view.now) {
-        // From then on the pod does not count, even if its node has not confirmed the deletion.
-        plan.wake(facts::after(ends, 1));
-    }
+    let Some((mut used, next_end)) = view.derived.quota_usage.of(key).map(|usage| usage.at(view.now)) else {
+        plan.wake(view.now);
+        return plan;
+    };
+    next_end.into_iter().for_each(|end| plan.wake(facts::after(end, 1)));
     let mut value = object.value();
-    let used = quota::count(view.snapshot, view.registry, &value["spec"], &key.namespace, view.now);
+    for (kind, content) in view.derived.namespace_contents.of(&key.namespace) {
+        if MEASURED.iter().all(|measured| measured.storage != kind)
+            && let Some(kind) = view.registry.stored(kind)
+            && quota::matches(&value["spec"], kind, &Value::Null)
+        {
+            let names = quota::of_object(kind, &Value::Null, view.now).into_keys();
+            used.extend(names.map(|name| (name, Quantity::from_int(content.count as i64))));
+        }
+    }
     let status = quota::status(&value["spec"], &used);
     if value["status"] != status {
         value["status"] = status;

@@ -148,17 +148,15 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     }
     let uid = &set.meta.uid;
     let pods = view.derived.replicas.of(uid);
-    for pod in pods.unselected(selector).filter_map(|name| view.get(POD, &key.namespace, name)) {
-        plan.update(POD, facts::released(pod, uid));
-    }
+    let unselected = pods.unselected(selector).filter_map(|name| view.get(POD, &key.namespace, name));
+    plan.add_for_each(view, unselected, |plan, pod| plan.update(POD, facts::released(pod, uid)));
     if !set.meta.is_deleting() {
         let orphans = facts::orphans(view, &key.namespace, selector);
-        for pod in orphans.into_iter().filter(|pod| !facts::is_finished(&pod.view::<Pod>())) {
-            plan.update(
-                POD,
-                facts::adopted(pod, facts::controller_reference(names(set).api_version, names(set).kind, set)),
-            );
-        }
+        let unfinished = orphans.filter(|pod| !matches!(pod.field("status.phase"), Some("Failed" | "Succeeded")));
+        plan.add_for_each(view, unfinished, |plan, pod| {
+            let reference = facts::controller_reference(names(set).api_version, names(set).kind, set);
+            plan.update(POD, facts::adopted(pod, reference));
+        });
     }
     if !plan.actions.is_empty() {
         return plan;

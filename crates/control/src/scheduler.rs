@@ -45,6 +45,7 @@ use crate::plan::{Action, Blame, Controller, Note, Plan, Settles, View, Watch};
 use crate::resources;
 use crate::state::{SCHEDULER, assumed, nominated};
 use crate::volume::directory::HOSTNAME;
+use crate::volume::matching;
 
 /// The maximum number of feasible nodes to score.
 const FEASIBLE_NODES_MAX: usize = 32;
@@ -135,7 +136,7 @@ fn named_nodes(spec: &PodSpec) -> Result<Option<BTreeSet<&str>>, &'static str> {
 /// The hosts to which the pod's node selector or one of its volumes limits it. Empty if there is no such limit.
 fn required_hostnames(incoming: &IncomingPod) -> Vec<String> {
     let selected = incoming.spec().node_selector.as_ref().and_then(|labels| labels.get(HOSTNAME));
-    let of_volumes = || incoming.claims.bound.iter().find_map(|(_, volume)| volumes::hostnames(volume));
+    let of_volumes = || incoming.claims.bound.iter().find_map(|(_, volume)| matching::hostnames(volume));
     selected.map(|hostname| vec![hostname.clone()]).or_else(of_volumes).unwrap_or_default()
 }
 

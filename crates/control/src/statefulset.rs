@@ -160,15 +160,11 @@ fn reconcile(view: &View, key: &Key) -> Plan {
 fn adopt_and_release(set: &Set, plan: &mut Plan) -> bool {
     let before = plan.actions.len();
     let uid = &set.object.meta.uid;
-    for pod in strangers(set) {
-        plan.update(POD, facts::released(pod, uid));
-    }
+    plan.add_for_each(&set.view, strangers(set), |plan, pod| plan.update(POD, facts::released(pod, uid)));
     if !set.object.meta.is_deleting() {
-        for pod in facts::orphans(&set.view, &set.object.key.namespace, &set.selector) {
-            if ordinal::ordinal_in(set.name(), &pod.key.name).is_some() {
-                plan.update(POD, facts::adopted(pod, set.owner_reference()));
-            }
-        }
+        let orphans = facts::orphans(&set.view, &set.object.key.namespace, &set.selector);
+        let members = orphans.filter(|pod| ordinal::ordinal_in(set.name(), &pod.key.name).is_some());
+        plan.add_for_each(&set.view, members, |plan, pod| plan.update(POD, facts::adopted(pod, set.owner_reference())));
     }
     plan.actions.len() > before
 }

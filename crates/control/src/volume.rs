@@ -33,8 +33,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use stead_api::{Key, Object};
 use stead_store::Event;
 
-use objects::claim_spec;
-
+use crate::derived::storage::Wanted;
 use crate::finalizers;
 use crate::names::{CLAIM, DIRECTORY_PROVISIONER, NODE, POD, STORAGE_CLASS, VOLUME, VOLUMES_DIRECTORY};
 use crate::plan::{Controller, Plan, Settles, View, Watch};
@@ -58,8 +57,7 @@ pub const CONTROLLER: Controller = Controller {
 
 fn woken_by_claim(view: &View, event: &Event) -> Vec<Key> {
     let mut keys = vec![event.key().clone()];
-    let volume = claim_spec(&event.object).volume_name.unwrap_or_default();
-    if !volume.is_empty() {
+    if let Some(volume) = objects::volume_name(&event.object) {
         keys.push(Key::new(VOLUME, "", &volume));
     } else if event.deleted {
         // A volume may be reserved for the claim.
@@ -78,7 +76,13 @@ fn woken_by_volume(view: &View, event: &Event) -> Vec<Key> {
             claim.name.as_deref().unwrap_or_default(),
         )),
         None if event.deleted => {}
-        None => keys.extend(unbound(view).map(|claim| claim.key.clone())),
+        None => {
+            let class = stead_kinds::persistentvolume::class_name(&volume).to_owned();
+            let offers = [Wanted::Volume(event.key().name.to_string()), Wanted::Class(class)];
+            keys.extend(offers.iter().flat_map(|offer| view.derived.scheduling.storage.claims_for(offer)).cloned());
+            // The claim that it was reserved for may be of another class.
+            keys.extend(event.old.as_ref().and_then(|old| persistent::owner(view, old)).map(|claim| claim.key.clone()));
+        }
     }
     keys
 }

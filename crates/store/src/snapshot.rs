@@ -6,9 +6,9 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use stead_api::object::Sought;
+use stead_api::object::{LABEL_TERM, Sought};
 use stead_api::texts::SortKey;
-use stead_api::{Key, KindName, Object, Revision, fnv1a};
+use stead_api::{Key, KindName, LabelSelector, Object, Revision, fnv1a};
 
 use crate::read_count::ReadCount;
 
@@ -133,6 +133,24 @@ impl Snapshot {
         }))
     }
 
+    /// As `list_after`, but without most of the objects that do not match a selector. If the kind has a label index, only those with the
+    /// selector's rarest label are read.
+    pub fn candidates<'a>(
+        &'a self,
+        (kind, namespace): (KindName, &str),
+        selector: &LabelSelector,
+        after: Option<&Key>,
+    ) -> Box<dyn Iterator<Item = &'a Arc<Object>> + 'a> {
+        let is_indexed = |of: &&Arc<OfKind>| of.objects.get_min().is_some_and(|(_, first)| first.has_indexed_labels());
+        let rarest = self.kinds.get(&SortKey(kind)).filter(is_indexed).and_then(|of| {
+            let keys_of = |(name, value)| of.terms.get(&term_digest([LABEL_TERM, name, "=", value]));
+            Some((of, selector.required_labels().map(keys_of).min_by_key(|keys| keys.map_or(0, OrdSet::len))?))
+        });
+        let Some((of, keys)) = rarest else { return Box::new(self.list_after(kind, namespace, after)) };
+        let keys = keys.and_then(|keys| Some(keys.range::<_, Key>(range_of(kind, namespace, after)?)));
+        Box::new(self.read_count.each(keys.into_iter().flatten().filter_map(|key| of.objects.get(key))))
+    }
+
     pub(crate) fn insert(&mut self, object: Arc<Object>) -> Option<Arc<Object>> {
         self.revision = self.revision.max(object.revision());
         let of = Arc::make_mut(self.kinds.entry(SortKey(object.key.kind)).or_default());
@@ -178,9 +196,16 @@ fn reindex(owned: &mut Owned, terms: &mut Terms, old: Option<&Object>, new: Opti
         move_key(owned, key, owners.map(|all| all.iter().map(|owner| owner.uid.as_str().into()).collect()));
     }
     if old.zip(new).is_none_or(|(old, new)| !old.has_terms_of(new)) {
-        let digest = |parts: [&str; 4]| fnv1a(parts.iter().flat_map(|part| part.as_bytes()));
-        move_key(terms, key, [old, new].map(|object| object.into_iter().flat_map(Object::terms).map(digest).collect()));
+        move_key(
+            terms,
+            key,
+            [old, new].map(|object| object.into_iter().flat_map(Object::terms).map(term_digest).collect()),
+        );
     }
+}
+
+fn term_digest(parts: [&str; 4]) -> u64 {
+    fnv1a(parts.iter().flat_map(|part| part.as_bytes()))
 }
 
 fn move_key<T: Ord + Clone>(index: &mut OrdMap<T, OrdSet<Key>>, key: &Key, [before, after]: [Vec<T>; 2]) {

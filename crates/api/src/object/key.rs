@@ -35,6 +35,13 @@ impl Key {
     pub fn of(kind: KindName, namespace: Arc<str>, name: Arc<str>) -> Key {
         Key(Arc::new(KeyParts { kind, namespace, start: start_of(&name), name }))
     }
+
+    /// A number that differs for most names, and is the same in every run.
+    #[inline]
+    pub fn digest(&self) -> u64 {
+        let rest = crate::fnv1a(self.name.as_bytes().get(size_of::<Start>()..).unwrap_or_default());
+        self.start.iter().fold(rest, |digest, word| crate::mix(digest ^ word))
+    }
 }
 
 fn start_of(name: &str) -> Start {

@@ -54,7 +54,7 @@ pub(crate) fn charge(ctx: &mut Context, pending: &PendingWrite, dry_run: bool) -
         if change.is_empty() {
             continue;
         }
-        let used = match value["status"]["used"].is_object() && value["status"]["hard"] == value["spec"]["hard"] {
+        let used = match hard.keys().all(|name| value["status"]["used"][name.as_str()].is_string()) {
             true => of_map(&value["status"]["used"]),
             false => count(ctx.store.snapshot(), ctx.registry, &value["spec"], namespace, ctx.now),
         };
@@ -141,7 +141,7 @@ pub fn status(spec: &Value, used: &ResourceList) -> Value {
     }
 }
 
-/// The usage of all objects of a namespace, for the resources that a quota limits.
+/// The usage of all objects of a namespace, for the resources that a quota limits. For a write that comes before the quota has a status.
 pub fn count(
     snapshot: &Snapshot,
     registry: &stead_kinds::Registry,
@@ -151,7 +151,8 @@ pub fn count(
 ) -> ResourceList {
     let names: BTreeSet<&str> = spec["hard"].as_object().into_iter().flatten().map(|(name, _)| name.as_str()).collect();
     let mut used = ResourceList::new();
-    for kind in registry.all().filter(|kind| kind.convert.is_none() && usage::counts_for(kind, &names)) {
+    for kind in snapshot.kinds().filter_map(|kind| registry.stored(kind)).filter(|kind| usage::counts_for(kind, &names))
+    {
         for object in snapshot.list(kind.storage, namespace) {
             let value = object.value();
             if matches(spec, kind, &value) {

@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use stead_api::selector::Operator;
 use stead_api::{FieldSelector, LabelSelector, Object, Request, Status};
 use stead_kinds::Kind;
 use stead_store::Snapshot;
@@ -87,24 +86,17 @@ impl Selection {
         match self.index_term(kind) {
             Some(term) => Box::new(snapshot.indexed(storage, &term).filter(|object| self.matches(object))),
             None if self.is_everything() => Box::new(snapshot.list(storage, &self.namespace)),
-            None => Box::new(snapshot.list(storage, &self.namespace).filter(|object| self.matches(object))),
+            None => {
+                let candidates = snapshot.candidates((storage, &self.namespace), &self.labels, None);
+                Box::new(candidates.filter(|object| self.matches(object)))
+            }
         }
     }
 
-    /// The index term that narrows the selection, if the kind has one.
+    /// The index term of a field that narrows the selection, if the kind has one.
     fn index_term(&self, kind: &Kind) -> Option<String> {
-        let field =
-            self.fields.terms.iter().find(|term| term.equal && kind.fields.is_indexed(&term.field, &term.value));
-        if let Some(term) = field {
-            return Some(format!("{}={}", term.field, term.value));
-        }
-        if !kind.fields.labels_indexed {
-            return None;
-        }
-        let label = self.labels.requirements().iter().find(|one| {
-            matches!(one.operator(), Operator::Equals | Operator::DoubleEquals | Operator::In)
-                && one.values().len() == 1
-        })?;
-        Some(format!("label:{}={}", label.key(), label.values()[0]))
+        let term =
+            self.fields.terms.iter().find(|term| term.equal && kind.fields.is_indexed(&term.field, &term.value))?;
+        Some(format!("{}={}", term.field, term.value))
     }
 }

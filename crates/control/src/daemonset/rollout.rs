@@ -40,7 +40,7 @@ fn replace(set: &Arc<Object>, most: i32, nodes: &Nodes, plan: &mut Plan) {
     let wanted = || nodes.unsettled.iter().filter(|node_pods| node_pods.should_run);
     let without =
         wanted().filter(|node_pods| !is_served(node_pods)).count() as i64 + nodes.settled.all - nodes.settled.available;
-    let mut budget = i64::from(most) - without;
+    let mut budget = i64::from(most) - without - nodes.without_pod();
     let outdated = nodes.outdated(usize::try_from(budget).unwrap_or(0));
     for node_pods in wanted().chain(&outdated) {
         let Some(old) = alive(node_pods, false) else { continue };

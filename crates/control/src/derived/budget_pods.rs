@@ -6,21 +6,25 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 use stead_api::{LabelSelector, Object, OwnerRef, TextMap};
 
-use super::labels;
+use super::labels::{self, LabelIndex};
+use super::read_count;
 use crate::state;
 
-/// By namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct BudgetPods(BTreeMap<Arc<str>, BTreeMap<PodGroup, PodCounts>>);
+pub struct BudgetPods {
+    groups: BTreeMap<Arc<PodGroup>, PodCounts>,
+    by_label: LabelIndex<Arc<PodGroup>>,
+}
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct PodGroup {
     controller: Option<ControllerRef>,
+    namespace: Arc<str>,
     labels: TextMap,
 }
 
 /// The controller of a pod.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ControllerRef {
     pub uid: String,
     pub api_version: String,
@@ -58,11 +62,9 @@ impl PodCounts {
     }
 }
 
-type Entry<'o> = (&'o Arc<str>, PodGroup, PodCounts);
-
-fn entry(pod: &Object) -> Entry<'_> {
-    let group = PodGroup { controller: ControllerRef::of(pod), labels: labels::shared(&pod.meta.labels) };
-    (&pod.key.namespace, group, PodCounts::of(pod))
+fn entry(pod: &Object) -> (PodGroup, PodCounts) {
+    let (namespace, labels) = (Arc::clone(&pod.key.namespace), labels::shared(&pod.meta.labels));
+    (PodGroup { controller: ControllerRef::of(pod), namespace, labels }, PodCounts::of(pod))
 }
 
 impl BudgetPods {
@@ -75,33 +77,40 @@ impl BudgetPods {
         if old.zip(new).is_some_and(is_same) {
             return;
         }
-        let (old, new) = (old.map(entry), new.map(entry));
-        if let Some((namespace, group, counts)) = old
-            && let Some(groups) = self.0.get_mut(namespace)
+        if let Some((group, counts)) = new.map(entry) {
+            let sum = self.groups.entry(Arc::new(group)).or_insert_with_key(|group| {
+                self.by_label.change(&group.namespace, &group.labels, group, true);
+                PodCounts::default()
+            });
+            sum.add(counts);
+        }
+        if let Some((group, counts)) = old.map(entry)
+            && let Some(sum) = self.groups.get_mut(&group)
         {
-            if let Some(sum) = groups.get_mut(&group) {
-                sum.all -= counts.all;
-                sum.healthy -= counts.healthy;
-                if sum.all == 0 {
-                    groups.remove(&group);
-                }
-            }
-            if groups.is_empty() {
-                self.0.remove(namespace);
+            sum.all -= counts.all;
+            sum.healthy -= counts.healthy;
+            if sum.all == 0
+                && let Some((group, _)) = self.groups.remove_entry(&group)
+            {
+                self.by_label.change(&group.namespace, &group.labels, &group, false);
             }
         }
-        if let Some((namespace, group, counts)) = new {
-            self.0.entry(Arc::clone(namespace)).or_default().entry(group).or_default().add(counts);
-        }
+    }
+
+    /// The sets of labels that pods of a controller share.
+    pub fn labels_of(&self, uid: &str) -> impl Iterator<Item = &TextMap> {
+        let controller = Some(ControllerRef { uid: uid.to_owned(), ..ControllerRef::default() });
+        let groups = self.groups.range(PodGroup { controller, ..PodGroup::default() }..);
+        groups.map_while(move |(group, _)| (group.controller.as_ref()?.uid == uid).then_some(&group.labels))
     }
 
     /// The pods of a namespace that match a selector, by controller. The selector must not contain labels whose value differs for each pod
     /// (`selects_single_pods`).
     pub fn selected(&self, namespace: &str, selector: &LabelSelector) -> BTreeMap<Option<ControllerRef>, PodCounts> {
-        let groups = self.0.get(namespace).into_iter().flatten();
+        let groups = self.by_label.candidates(&namespace.into(), selector).inspect(|_| read_count::add(1));
         let mut selected: BTreeMap<Option<ControllerRef>, PodCounts> = BTreeMap::new();
-        for (group, counts) in groups.filter(|(group, _)| selector.matches(&group.labels)) {
-            selected.entry(group.controller.clone()).or_default().add(*counts);
+        for group in groups.filter(|group| selector.matches(&group.labels)) {
+            selected.entry(group.controller.clone()).or_default().add(self.groups[group]);
         }
         selected
     }

@@ -1,4 +1,4 @@
-//! The nodes of each DaemonSet: the number of nodes that have exactly the pod that they should, and the other nodes by name.
+//! The nodes of each DaemonSet, by the state of their pods.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use stead_api::Object;
 
+use super::nodes::Nodes;
 use super::object_version::ObjectVersion;
 use crate::daemonset::{Fit, fit, is_same_to_daemons, node_of, spec_of};
 use crate::names::{DAEMON_SET, NODE, POD, REVISION_LABEL};
@@ -17,7 +18,6 @@ use crate::state;
 pub struct NodesByDaemonSet {
     /// By the uid of the DaemonSet.
     sets: BTreeMap<String, DaemonSetNodes>,
-    nodes: BTreeMap<Arc<str>, ObjectVersion>,
 }
 
 /// The nodes of one DaemonSet.
@@ -38,7 +38,13 @@ static NONE: DaemonSetNodes =
 pub enum NodeState {
     /// The node should have a pod, and has exactly one, which has neither failed nor is being deleted.
     Settled { revision: String, is_ready: bool },
-    /// The controller may have to create or delete pods.
+    /// The node should have a pod, and has none.
+    Missing,
+    /// The node has one pod, which has not failed and has to be deleted.
+    Unwanted { revision: String },
+    /// The node has one pod, which is being deleted.
+    Terminating { revision: String, should_run: bool },
+    /// Anything else. The controller reads the pods of these nodes for each plan.
     Unsettled,
 }
 
@@ -54,6 +60,7 @@ struct NodePods {
 struct DaemonPod {
     revision: String,
     is_alive: bool,
+    is_deleting: bool,
     is_ready: bool,
     ready_since: Timestamp,
 }
@@ -67,7 +74,13 @@ impl NodePods {
                 let state = NodeState::Settled { revision: only.revision.clone(), is_ready: only.is_ready };
                 Some((state, only.is_ready.then_some(only.ready_since)))
             }
-            (false, None, None) => None,
+            (should_run, None, _) => should_run.then_some((NodeState::Missing, None)),
+            (should_run, Some(only), None) if only.is_deleting => {
+                Some((NodeState::Terminating { revision: only.revision.clone(), should_run }, None))
+            }
+            (_, Some(only), None) if only.is_alive && !fit.may_stay => {
+                Some((NodeState::Unwanted { revision: only.revision.clone() }, None))
+            }
             _ => Some((NodeState::Unsettled, None)),
         }
     }
@@ -78,7 +91,8 @@ impl NodesByDaemonSet {
         self.sets.get(uid).unwrap_or(&NONE)
     }
 
-    pub(super) fn follow(&mut self, old: Option<&Arc<Object>>, new: Option<&Arc<Object>>) {
+    /// `nodes` has to contain the same write already.
+    pub(super) fn follow(&mut self, nodes: &Nodes, old: Option<&Arc<Object>>, new: Option<&Arc<Object>>) {
         match new.or(old).map(|object| object.key.kind) {
             Some(POD) => {
                 let (old, new) = (old.and_then(daemon_pod), new.and_then(daemon_pod));
@@ -92,30 +106,28 @@ impl NodesByDaemonSet {
                     self.change(uid, &node, |entry| drop(entry.pods.insert(Arc::clone(name), daemon_pod)));
                 }
             }
-            Some(NODE) => self.follow_node(old, new),
-            Some(DAEMON_SET) => self.follow_set(old, new),
+            Some(NODE) => self.follow_node(nodes, old, new),
+            Some(DAEMON_SET) => self.follow_set(nodes, old, new),
             _ => {}
         }
     }
 
-    fn follow_node(&mut self, old: Option<&Arc<Object>>, new: Option<&Arc<Object>>) {
+    fn follow_node(&mut self, all: &Nodes, old: Option<&Arc<Object>>, new: Option<&Arc<Object>>) {
         let Some(name) = new.or(old).map(|node| &node.key.name) else { return };
-        match new {
-            Some(node) => drop(self.nodes.insert(Arc::clone(name), ObjectVersion(Arc::clone(node)))),
-            None => drop(self.nodes.remove(name)),
-        }
-        if old.zip(new).is_some_and(|(old, new)| is_same_to_daemons(old, new)) {
+        if self.sets.is_empty() || old.zip(new).is_some_and(|(old, new)| is_same_to_daemons(old, new)) {
             return;
         }
         let sets: Vec<String> = self.sets.keys().cloned().collect();
         for uid in &sets {
             let set = self.sets.get(uid).and_then(|nodes| nodes.set.clone());
-            let fit = set.zip(new).map(|(set, node)| fit(&spec_of(&set.0), node));
+            let fit = set
+                .zip(all.get(name).and_then(|info| info.properties.as_ref()))
+                .map(|(set, node)| fit(&spec_of(&set.0), node));
             self.change(uid, name, |entry| entry.fit = fit);
         }
     }
 
-    fn follow_set(&mut self, old: Option<&Arc<Object>>, new: Option<&Arc<Object>>) {
+    fn follow_set(&mut self, all: &Nodes, old: Option<&Arc<Object>>, new: Option<&Arc<Object>>) {
         let Some(uid) = new.or(old).map(|set| set.meta.uid.clone()) else { return };
         let spec = |set: &Arc<Object>| spec_of(set);
         let is_same = old.map(spec) == new.map(spec);
@@ -126,9 +138,9 @@ impl NodesByDaemonSet {
         }
         if !is_same {
             let template = new.map(spec);
-            for (name, node) in self.nodes.clone() {
-                let fit = template.as_ref().map(|template| fit(template, &node.0));
-                self.change(&uid, &name, |entry| entry.fit = fit);
+            for (info, node) in all.iter() {
+                let fit = template.as_ref().map(|template| fit(template, node));
+                self.change(&uid, &info.name, |entry| entry.fit = fit);
             }
         }
         if self.sets.get(&uid) == Some(&NONE) {
@@ -175,6 +187,7 @@ fn daemon_pod(object: &Arc<Object>) -> Option<PodEntry<'_>> {
     let daemon_pod = DaemonPod {
         revision: object.meta.label(REVISION_LABEL).unwrap_or_default().to_owned(),
         is_alive: !object.meta.is_deleting() && state::phase(&pod) != "Failed",
+        is_deleting: object.meta.is_deleting(),
         is_ready: state::is_ready(&pod),
         ready_since: state::ready_since(&pod).unwrap_or(Timestamp::MAX),
     };
@@ -190,16 +203,15 @@ fn remove_from<K: Ord>(sets: &mut BTreeMap<K, BTreeSet<Arc<str>>>, of: &K, name:
 }
 
 impl DaemonSetNodes {
-    /// The nodes on which the controller may have to create or delete pods.
-    pub fn unsettled(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.by_state.get(&NodeState::Unsettled).into_iter().flatten()
+    pub fn by_state(&self) -> impl Iterator<Item = (&NodeState, &BTreeSet<Arc<str>>)> {
+        self.by_state.iter()
     }
 
     /// The nodes that have exactly the pod that they should, by its revision and whether it is ready.
     pub fn settled(&self) -> impl Iterator<Item = (&str, bool, &BTreeSet<Arc<str>>)> {
         self.by_state.iter().filter_map(|(state, nodes)| match state {
             NodeState::Settled { revision, is_ready } => Some((revision.as_str(), *is_ready, nodes)),
-            NodeState::Unsettled => None,
+            _ => None,
         })
     }
 

@@ -1,4 +1,4 @@
-//! Indexes for deletions: the dependents of each owner, the content of namespaces, and finished and terminating pods.
+//! Indexes for deletions: the dependents of each owner, the content of namespaces, and finished pods.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -90,8 +90,8 @@ pub struct KindContent {
 impl NamespaceContents {
     pub(super) fn follow(&mut self, old: Option<&Object>, new: Option<&Object>) {
         let Some(key) = new.or(old).map(|object| &object.key).filter(|key| !key.namespace.is_empty()) else { return };
-        let properties = |object: &Object| (object.meta.is_deleting(), object.meta.finalizers.clone());
-        if old.map(properties) == new.map(properties) {
+        let [before, after] = [old, new].map(|one| one.map(|one| (one.meta.is_deleting(), &one.meta.finalizers)));
+        if before == after {
             return;
         }
         let kinds = self.0.entry(Arc::clone(&key.namespace)).or_default();
@@ -152,30 +152,5 @@ impl FinishedPods {
     /// The pods to delete so that `most` are left.
     pub fn beyond(&self, most: usize) -> impl Iterator<Item = &Key> {
         self.0.iter().take(self.0.len().saturating_sub(most)).map(|(_, _, key)| key)
-    }
-}
-
-/// Pods that are being deleted, by namespace and the end of their grace period.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TerminatingPods(BTreeSet<(Arc<str>, Timestamp, Arc<str>)>);
-
-impl TerminatingPods {
-    pub(super) fn follow(&mut self, old: Option<&Object>, new: Option<&Object>) {
-        let entry = |pod: &Object| {
-            Some((Arc::clone(&pod.key.namespace), pod.meta.deletion_timestamp?, Arc::clone(&pod.key.name)))
-        };
-        let (before, after) = (old.and_then(entry), new.and_then(entry));
-        if before != after {
-            if let Some(entry) = before {
-                self.0.remove(&entry);
-            }
-            self.0.extend(after);
-        }
-    }
-
-    /// The next end of a grace period in a namespace after the given time.
-    pub fn next(&self, namespace: &Arc<str>, after: Timestamp) -> Option<Timestamp> {
-        let from = (Arc::clone(namespace), after, Arc::from("\u{10ffff}"));
-        self.0.range(from..).next().filter(|(of, _, _)| of == namespace).map(|(_, ends, _)| *ends)
     }
 }

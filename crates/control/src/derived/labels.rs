@@ -1,18 +1,14 @@
-//! Label indexes: pods without a controller, and the objects whose selectors can match a pod.
+//! Indexes by the labels of pods.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use stead_api::selector::Operator;
-use stead_api::{Key, KindName, LabelSelector, Object, TextMap};
+use stead_api::{Key, LabelSelector, Object, TextMap};
 
-use crate::names::{
-    DAEMON_SET, DEPLOYMENT, DISRUPTION_BUDGET, JOB, POD, REPLICA_SET, REPLICATION_CONTROLLER, SERVICE, STATEFUL_SET,
-};
-use crate::{daemonset, deployment, disruption, endpointslice, job, replicaset, statefulset};
+use super::storage::change;
 
 /// The labels whose value differs for each pod of a StatefulSet or an Indexed Job.
-const INDIVIDUAL_LABELS: [&str; 3] =
+pub const INDIVIDUAL_LABELS: [&str; 3] =
     ["statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index", "batch.kubernetes.io/job-completion-index"];
 
 /// The labels that a pod shares with other pods of its controller.
@@ -26,51 +22,37 @@ pub fn selects_single_pods(selector: &LabelSelector) -> bool {
     selector.requirements().iter().any(|one| INDIVIDUAL_LABELS.contains(&one.key()))
 }
 
-/// The term of every object of a kind and namespace.
-const EVERYTHING: &str = "";
+/// Entries by their namespace and the digest of each of their labels. `None` stands for all entries of the namespace.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LabelIndex<T>(BTreeMap<(Option<u64>, Arc<str>), BTreeSet<T>>);
 
-/// Names by kind, namespace and a term such as `app=web`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct LabelIndex(BTreeMap<(KindName, Arc<str>, String), BTreeSet<Arc<str>>>);
-
-impl LabelIndex {
-    fn insert(&mut self, key: &Key, term: String) {
-        self.0.entry((key.kind, Arc::clone(&key.namespace), term)).or_default().insert(Arc::clone(&key.name));
+impl<T> Default for LabelIndex<T> {
+    fn default() -> LabelIndex<T> {
+        LabelIndex(BTreeMap::new())
     }
+}
 
-    fn remove(&mut self, key: &Key, term: String) {
-        let entry = (key.kind, Arc::clone(&key.namespace), term);
-        let Some(names) = self.0.get_mut(&entry) else { return };
-        names.remove(&key.name);
-        if names.is_empty() {
-            self.0.remove(&entry);
+impl<T: Ord + Clone> LabelIndex<T> {
+    pub fn change(&mut self, namespace: &Arc<str>, labels: &TextMap, entry: &T, is_added: bool) {
+        for label in labels.iter().map(|label| Some(stead_api::digest(label))).chain([None]) {
+            change(&mut self.0, &(label, Arc::clone(namespace)), entry.clone(), is_added);
         }
     }
 
-    fn get(&self, kind: KindName, namespace: &Arc<str>, term: String) -> impl Iterator<Item = Key> + use<'_> {
-        let names = self.0.get(&(kind, Arc::clone(namespace), term));
-        let namespace = Arc::clone(namespace);
-        let key = move |name: &Arc<str>| Key::of(kind, Arc::clone(&namespace), Arc::clone(name));
-        names.into_iter().flatten().map(key)
+    /// The entries that can match a selector: those with its rarest label.
+    pub fn candidates(&self, namespace: &Arc<str>, selector: &LabelSelector) -> impl Iterator<Item = &T> + use<'_, T> {
+        let with = |label| self.0.get(&(label, Arc::clone(namespace)));
+        let rarest = with(None).and_then(|all| {
+            let sets = selector.required_labels().map(|label| with(Some(stead_api::digest(label))));
+            sets.min_by_key(|entries| entries.map_or(0, BTreeSet::len)).unwrap_or(Some(all))
+        });
+        rarest.into_iter().flatten()
     }
-}
-
-fn terms(labels: &TextMap) -> impl Iterator<Item = String> {
-    labels.iter().map(|(name, value)| format!("{name}={value}")).chain([EVERYTHING.to_owned()])
-}
-
-/// A label that every match of a selector has.
-fn term_of(selector: &LabelSelector) -> String {
-    let one = selector.requirements().iter().find_map(|one| match (one.operator(), one.values()) {
-        (Operator::Equals | Operator::DoubleEquals | Operator::In, [value]) => Some(format!("{}={value}", one.key())),
-        _ => None,
-    });
-    one.unwrap_or_else(|| EVERYTHING.to_owned())
 }
 
 /// Pods without a controller that are not being deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Orphans(LabelIndex);
+pub struct Orphans(LabelIndex<Key>);
 
 impl Orphans {
     pub(super) fn follow(&mut self, old: Option<&Object>, new: Option<&Object>) {
@@ -79,64 +61,14 @@ impl Orphans {
         if old.map(|pod| &pod.meta.labels) == new.map(|pod| &pod.meta.labels) {
             return;
         }
-        if let Some(pod) = old {
-            terms(&pod.meta.labels).for_each(|term| self.0.remove(&pod.key, term));
-        }
-        if let Some(pod) = new {
-            terms(&pod.meta.labels).for_each(|term| self.0.insert(&pod.key, term));
+        for (pod, is_added) in [(old, false), (new, true)] {
+            let Some(pod) = pod else { continue };
+            self.0.change(&pod.key.namespace, &pod.meta.labels, &pod.key, is_added);
         }
     }
 
     /// The orphans in a namespace that can match a selector.
-    pub fn of(&self, namespace: &Arc<str>, selector: &LabelSelector) -> impl Iterator<Item = Key> + use<'_> {
-        self.0.get(POD, namespace, term_of(selector))
+    pub fn of(&self, namespace: &Arc<str>, selector: &LabelSelector) -> impl Iterator<Item = &Key> + use<'_> {
+        self.0.candidates(namespace, selector)
     }
-}
-
-/// Objects with a selector.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Selectors(LabelIndex);
-
-impl Selectors {
-    pub(super) fn follow(&mut self, old: Option<&Object>, new: Option<&Object>) {
-        let term = |object: &Object| selector(object).map(|selector| term_of(&selector));
-        let (before, after) = (old.and_then(term), new.and_then(term));
-        if before == after {
-            return;
-        }
-        if let (Some(object), Some(term)) = (old, before) {
-            self.0.remove(&object.key, term);
-        }
-        if let (Some(object), Some(term)) = (new, after) {
-            self.0.insert(&object.key, term);
-        }
-    }
-
-    /// The objects of a kind in a namespace whose selectors can match these labels.
-    pub fn of<'s>(
-        &'s self,
-        kind: KindName,
-        namespace: &'s Arc<str>,
-        labels: &'s TextMap,
-    ) -> impl Iterator<Item = Key> + use<'s> {
-        // Most namespaces have no object of most kinds.
-        let first = self.0.0.range((kind, Arc::clone(namespace), String::new())..).next();
-        let has_any = first.is_some_and(|((of, within, _), _)| *of == kind && within == namespace);
-        has_any.then(|| terms(labels)).into_iter().flatten().flat_map(move |term| self.0.get(kind, namespace, term))
-    }
-}
-
-/// The selector of an object. `None` if it selects nothing or its kind has no selector.
-fn selector(object: &Object) -> Option<LabelSelector> {
-    let selector = match object.key.kind {
-        REPLICA_SET | REPLICATION_CONTROLLER => replicaset::selector(object),
-        STATEFUL_SET => statefulset::selector_of(object),
-        DAEMON_SET => daemonset::selector(object),
-        DEPLOYMENT => deployment::selector(object),
-        JOB => job::selector(object),
-        SERVICE => endpointslice::selector(object),
-        DISRUPTION_BUDGET => disruption::selector_of(object),
-        _ => return None,
-    };
-    Some(selector).filter(|selector| *selector != LabelSelector::Nothing)
 }

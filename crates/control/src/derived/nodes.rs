@@ -99,6 +99,7 @@ pub struct NodeProperties {
     pub is_ready: bool,
     pub is_unschedulable: bool,
     pub taints: Vec<Taint>,
+    pub pod_cidr: Option<stead_api::Cidr>,
 }
 
 impl NodeProperties {
@@ -114,6 +115,7 @@ impl NodeProperties {
             is_ready: state::is_node_ready(&node),
             is_unschedulable: spec.and_then(|s| s.unschedulable) == Some(true),
             taints: spec.and_then(|s| s.taints.clone()).unwrap_or_default(),
+            pod_cidr: spec.and_then(|s| s.pod_cidr.as_ref()?.parse().ok()),
         }
     }
 

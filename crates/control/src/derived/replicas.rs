@@ -12,7 +12,7 @@ use stead_json::Name;
 
 use super::by_owner::{ByOwner, OwnedPods};
 use super::counts::{count_down, count_up};
-use super::hashed::{Hashed, hashed};
+use crate::hashed::{Hashed, hashed};
 use crate::state;
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";

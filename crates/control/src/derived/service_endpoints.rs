@@ -8,12 +8,12 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Service;
 use stead_api::{Key, Object};
 use stead_json::Value;
+use stead_store::Snapshot;
 
-use super::counts::{count_down, count_up};
-use super::hashed::{Hashed, hashed};
-use super::labels::Selectors;
 use super::object_version::ObjectVersion;
+use super::selectors::Selectors;
 use crate::endpointslice::{self, ENDPOINTS_PER_SLICE_MAX, ZONE_LABEL, endpoint, is_managed, service_of_slice};
+use crate::hashed::{Hashed, hashed};
 use crate::names::{ENDPOINT_SLICE, NODE, POD, SERVICE};
 use crate::status;
 
@@ -22,10 +22,19 @@ pub struct EndpointsByService {
     services: BTreeMap<Key, ServiceEndpoints>,
     /// The pods that can be endpoints, by namespace.
     pods: BTreeMap<Arc<str>, BTreeMap<Hashed<Arc<str>>, ObjectVersion>>,
-    /// The number of those pods by the digest of their node's name.
-    on_node: BTreeMap<u64, usize>,
     /// The zones of nodes.
     zones: BTreeMap<Arc<str>, String>,
+    /// The nodes whose zone has changed since the last `follow_zones`.
+    rezoned: Vec<Arc<str>>,
+}
+
+/// The steps after a change of a Service that concerns its endpoints.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Recount {
+    /// The wanted endpoints of the earlier version are being dropped.
+    Clearing,
+    /// The pods are being read. This was the last one.
+    Reading(Option<Key>),
 }
 
 /// The slices and the endpoints of one Service.
@@ -33,6 +42,7 @@ pub struct EndpointsByService {
 pub struct ServiceEndpoints {
     /// `None` if the Service does not exist or this controller does not manage its slices.
     service: Option<ObjectVersion>,
+    recount: Option<Recount>,
     /// The endpoints that each pod should have, as digests.
     wanted: BTreeMap<Arc<str>, BTreeSet<u64>>,
     /// The endpoints that each pod has, as digests, with their slices.
@@ -45,6 +55,7 @@ pub struct ServiceEndpoints {
 
 static NONE: ServiceEndpoints = ServiceEndpoints {
     service: None,
+    recount: None,
     wanted: BTreeMap::new(),
     actual: BTreeMap::new(),
     outdated_pods: BTreeSet::new(),
@@ -102,19 +113,16 @@ impl EndpointsByService {
     fn follow_pod(&mut self, selectors: &Selectors, old: Option<&Arc<Object>>, new: Option<&Arc<Object>>) {
         let Some(either) = new.or(old) else { return };
         let (namespace, name) = (&either.key.namespace, &either.key.name);
-        let node_of = |pod: &Object| stead_api::digest(pod.field("spec.nodeName").unwrap_or_default());
         match new.filter(|pod| endpointslice::may_serve(pod)) {
             Some(pod) => {
                 let pods = self.pods.entry(Arc::clone(namespace)).or_default();
-                count_up(&mut self.on_node, &node_of(pod));
-                if let Some(replaced) = pods.insert(hashed(Arc::clone(name)), ObjectVersion(Arc::clone(pod))) {
-                    count_down(&mut self.on_node, &node_of(&replaced.0));
-                }
+                pods.insert(hashed(Arc::clone(name)), ObjectVersion(Arc::clone(pod)));
             }
             None => {
                 let Some(pods) = self.pods.get_mut(namespace) else { return };
-                let Some(removed) = pods.remove(&hashed(Arc::clone(name))) else { return };
-                count_down(&mut self.on_node, &node_of(&removed.0));
+                if pods.remove(&hashed(Arc::clone(name))).is_none() {
+                    return;
+                }
                 if pods.is_empty() {
                     self.pods.remove(namespace);
                 }
@@ -125,7 +133,7 @@ impl EndpointsByService {
         {
             return;
         }
-        let mut services: BTreeSet<Key> = BTreeSet::new();
+        let mut services: BTreeSet<&Key> = BTreeSet::new();
         for pod in old.into_iter().chain(new) {
             services.extend(selectors.of(SERVICE, namespace, &pod.meta.labels));
         }
@@ -143,19 +151,38 @@ impl EndpointsByService {
         let state = self.services.entry(key.clone()).or_default();
         let is_known = state.service.is_some();
         state.service = new.map(|service| ObjectVersion(Arc::clone(service)));
-        let spec = |service: &Arc<Object>| service.view::<Service>().spec.clone();
-        if is_known && new.map(spec) == old.map(spec) {
+        if is_known && old.zip(new).is_some_and(|(old, new)| endpoint::are_the_same_for(old, new)) {
             return;
         }
-        let mut pods: BTreeSet<Arc<str>> = state.wanted.keys().chain(state.actual.keys()).cloned().collect();
-        if let Some(service) = new {
-            let selector = endpointslice::selector(service);
-            let all = self.pods.get(&key.namespace).into_iter().flatten();
-            let picked = all.filter(|(_, pod)| selector.matches(&pod.0.meta.labels));
-            pods.extend(picked.map(|(name, _)| Arc::clone(&name.text)));
+        if self.pods.contains_key(&key.namespace) || state.needs_recount() {
+            state.recount = Some(Recount::Clearing);
         }
+        self.remove_if_empty(key);
+    }
+
+    /// Continues the recount of a Service for up to this many pods. Returns their number.
+    pub(super) fn recount(&mut self, key: &Key, snapshot: &Snapshot, most: usize) -> usize {
+        let Some(state) = self.services.get_mut(key) else { return 0 };
+        let pods: Vec<Arc<str>> = match (state.recount.take(), &state.service) {
+            (Some(Recount::Clearing), _) => {
+                let cleared: Vec<_> = std::iter::from_fn(|| state.wanted.pop_first()).take(most).collect();
+                cleared.iter().for_each(|(pod, _)| state.update_outdated(pod));
+                state.recount = Some(if state.wanted.is_empty() { Recount::Reading(None) } else { Recount::Clearing });
+                // Nothing was decoded, so all of them cost as much as one.
+                return 1;
+            }
+            (Some(Recount::Reading(last)), Some(service)) => {
+                let selector = endpointslice::selector(&service.0);
+                let pods: Vec<_> =
+                    snapshot.candidates((POD, &key.namespace), &selector, last.as_ref()).take(most).collect();
+                state.recount = pods.get(most - 1).map(|last| Recount::Reading(Some(last.key.clone())));
+                pods.iter().map(|pod| Arc::clone(&pod.key.name)).collect()
+            }
+            _ => Vec::new(),
+        };
         pods.iter().for_each(|pod| self.update_wanted(key, pod));
         self.remove_if_empty(key);
+        pods.len()
     }
 
     fn follow_node(&mut self, key: &Key, new: Option<&Arc<Object>>) {
@@ -167,20 +194,18 @@ impl EndpointsByService {
             Some(zone) => self.zones.insert(Arc::clone(&key.name), zone.to_owned()),
             None => self.zones.remove(&key.name),
         };
-        // A node that joins, or leaves after a drain, needs no search.
-        if !self.on_node.contains_key(&stead_api::digest(&*key.name)) {
-            return;
+        if !self.pods.is_empty() {
+            self.rezoned.push(Arc::clone(&key.name));
         }
-        let is_on_node = |pod: &ObjectVersion| pod.0.field("spec.nodeName") == Some(&*key.name);
-        let pods_of_node = self.pods.iter().flat_map(|(namespace, pods)| {
-            pods.iter()
-                .filter(|(_, pod)| is_on_node(pod))
-                .map(move |(name, _)| (Arc::clone(namespace), Arc::clone(&name.text)))
-        });
-        let pods_of_node: BTreeSet<(Arc<str>, Arc<str>)> = pods_of_node.collect();
-        let services: Vec<Key> = self.services.keys().cloned().collect();
-        for (namespace, pod) in &pods_of_node {
-            services.iter().filter(|key| key.namespace == *namespace).for_each(|key| self.update_wanted(key, pod));
+    }
+
+    /// Updates the endpoints on the nodes whose zone has changed.
+    pub(super) fn follow_zones(&mut self, selectors: &Selectors, snapshot: &Snapshot) {
+        while let Some(node) = self.rezoned.pop() {
+            for pod in snapshot.indexed(POD, &format!("spec.nodeName={node}")) {
+                let services = selectors.of(SERVICE, &pod.key.namespace, &pod.meta.labels);
+                services.into_iter().for_each(|service| self.update_wanted(service, &pod.key.name));
+            }
         }
     }
 
@@ -279,6 +304,10 @@ impl SliceContent {
 }
 
 impl ServiceEndpoints {
+    pub(super) fn needs_recount(&self) -> bool {
+        self.recount.is_some()
+    }
+
     fn update_outdated(&mut self, pod: &Arc<str>) {
         let wanted = self.wanted.get(pod).into_iter().flatten();
         let state = self.actual.get(pod).into_iter().flatten().map(|(digest, _)| digest);
@@ -315,10 +344,10 @@ impl ServiceEndpoints {
         !self.outdated_pods.is_empty()
     }
 
-    /// Whether there is exactly one slice of an address family.
-    pub fn is_only_one(&self, family: &str) -> bool {
+    /// The number of slices of an address family.
+    pub fn count(&self, family: &str) -> usize {
         let by_properties = self.by_properties.iter().filter(|(properties, _)| properties.family == family);
-        by_properties.map(|(_, slices)| slices.len()).sum::<usize>() == 1
+        by_properties.map(|(_, slices)| slices.len()).sum()
     }
 
     /// The slices by the shared properties of their endpoints, with the number of endpoints of each.

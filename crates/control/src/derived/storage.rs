@@ -6,9 +6,10 @@ use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use stead_api::{Key, Object, Quantity};
 
 use super::read_count;
+use crate::hashed::{Hashed, hashed_key};
 use crate::names::CLAIM;
-use crate::scheduler::volumes::hostnames;
-use crate::state::claim_names;
+use crate::state::{claim_names, has_same_spec};
+use crate::volume::objects::{class_name, volume_name};
 use crate::volume::{attach, matching};
 
 /// A volume's place in the order of best fit.
@@ -24,14 +25,21 @@ pub enum Pool {
     Shared,
 }
 
+/// What an unbound claim asks for.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Wanted {
+    Volume(String),
+    Class(String),
+}
+
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Storage {
     /// The pods that use a claim, and the volumes whose claimRef names it, by claim. The claim need not exist.
-    users: BTreeMap<Key, BTreeSet<Key>>,
-    volumes: BTreeMap<Key, BTreeSet<Key>>,
+    users: BTreeMap<Hashed<Key>, BTreeSet<Key>>,
+    volumes: BTreeMap<Hashed<Key>, BTreeSet<Key>>,
     /// The volumes without a claimRef, by storage class.
     free: BTreeMap<(String, Pool), BTreeSet<BySize>>,
-    unbound: BTreeSet<Key>,
+    unbound: BTreeMap<Wanted, BTreeSet<Key>>,
     /// The VolumeAttachments of each volume and of each node.
     attachments: BTreeMap<Key, BTreeSet<Key>>,
     csi_volumes: usize,
@@ -39,11 +47,11 @@ pub struct Storage {
 
 impl Storage {
     pub fn users_of(&self, claim: &Key) -> impl Iterator<Item = &Key> {
-        self.users.get(claim).into_iter().flatten()
+        self.users.get(&hashed_key(claim)).into_iter().flatten()
     }
 
     pub fn volumes_for(&self, claim: &Key) -> impl Iterator<Item = &Key> {
-        self.volumes.get(claim).into_iter().flatten()
+        self.volumes.get(&hashed_key(claim)).into_iter().flatten()
     }
 
     /// The volumes without a claimRef, from a size on.
@@ -70,7 +78,11 @@ impl Storage {
     }
 
     pub fn unbound(&self) -> impl Iterator<Item = &Key> {
-        self.unbound.iter()
+        self.unbound.values().flatten()
+    }
+
+    pub fn claims_for(&self, wanted: &Wanted) -> impl Iterator<Item = &Key> + use<'_> {
+        self.unbound.get(wanted).into_iter().flatten()
     }
 
     pub fn pod(&mut self, old: Option<&Object>, new: Option<&Object>) {
@@ -84,21 +96,24 @@ impl Storage {
             for name in names {
                 let Some(pod) = pod else { continue };
                 let claim = Key::new(CLAIM, &pod.key.namespace, &name);
-                change(&mut self.users, &claim, pod.key.clone(), is_more);
+                change(&mut self.users, &hashed_key(&claim), pod.key.clone(), is_more);
             }
         }
     }
 
     pub fn claim(&mut self, old: Option<&Object>, new: Option<&Object>) {
-        let is_unbound = |claim: &&Object| !matching::is_bound(claim);
-        if let Some(claim) = new.filter(is_unbound) {
-            self.unbound.insert(claim.key.clone());
-        } else if let Some(claim) = new.or(old) {
-            self.unbound.remove(&claim.key);
+        for (claim, is_more) in [(old, false), (new, true)] {
+            let Some(claim) = claim.filter(|claim| !matching::is_bound(claim)) else { continue };
+            let wanted =
+                volume_name(claim).map_or_else(|| Wanted::Class(class_name(claim).unwrap_or_default()), Wanted::Volume);
+            change(&mut self.unbound, &wanted, claim.key.clone(), is_more);
         }
     }
 
     pub fn volume(&mut self, old: Option<&Object>, new: Option<&Object>) {
+        if old.zip(new).is_some_and(|(old, new)| has_same_spec(old, new) && matching::claim_uid(new).is_some()) {
+            return;
+        }
         // Removes the old entry first, because the new one may be equal.
         for (volume, is_more) in [(old, false), (new, true)] {
             let Some(volume) = volume else { continue };
@@ -112,11 +127,12 @@ impl Storage {
                 Some(claim) => {
                     let (namespace, name) = (claim.namespace.as_deref(), claim.name.as_deref());
                     let claim = Key::new(CLAIM, namespace.unwrap_or_default(), name.unwrap_or_default());
-                    change(&mut self.volumes, &claim, key, is_more);
+                    change(&mut self.volumes, &hashed_key(&claim), key, is_more);
                 }
                 None => {
                     let class = stead_kinds::persistentvolume::class_name(&typed);
-                    let of_hosts = hostnames(volume).map(|hosts| hosts.into_iter().map(Pool::OfHost).collect());
+                    let of_hosts =
+                        matching::hostnames(volume).map(|hosts| hosts.into_iter().map(Pool::OfHost).collect());
                     for pool in of_hosts.unwrap_or(vec![Pool::Shared]).into_iter().chain([Pool::All]) {
                         change(
                             &mut self.free,

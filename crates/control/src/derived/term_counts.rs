@@ -11,11 +11,11 @@ use stead_api::{Key, Object, fnv1a};
 use stead_json::Name;
 
 use super::counts::{count_down, count_up};
-use super::hashed::{Hashed, hashed};
 use super::nodes::{NodeInfo, Nodes};
 use super::object_version::ObjectVersion;
 use super::read_count;
 use super::term::{IndexKey, NamespaceObjects, Role, Term, TermId, terms};
+use crate::hashed::{Hashed, hashed};
 use crate::names::POD;
 use crate::state::{self, placed};
 

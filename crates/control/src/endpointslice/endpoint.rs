@@ -27,6 +27,14 @@ pub fn families(spec: &ServiceSpec) -> Vec<String> {
     spec.ip_families.clone().filter(|families| !families.is_empty()).unwrap_or_else(|| vec!["IPv4".into()])
 }
 
+/// Whether two versions of a Service give each pod the same endpoints.
+pub fn are_the_same_for(old: &Object, new: &Object) -> bool {
+    let (old, new) = (old.value(), new.value());
+    ["selector", "ports", "ipFamilies", "publishNotReadyAddresses", "trafficDistribution"]
+        .into_iter()
+        .all(|field| old["spec"][field] == new["spec"][field])
+}
+
 /// The endpoints of a pod for a Service, one per address family that both have.
 pub fn all(service: &Object, object: &Object, zone: Option<&str>) -> Vec<Endpoint> {
     let typed = service.view::<Service>();

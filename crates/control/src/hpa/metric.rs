@@ -1,9 +1,10 @@
 //! The recommendations of an autoscaler's metrics, and the result: the highest of them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, MetricSpec, MetricTarget};
-use stead_api::{LabelSelector, Object, Quantity};
+use stead_api::{KindName, LabelSelector, Object, Quantity};
 use stead_json::{Value, json};
 
 use super::pods::{self, Resource};
@@ -11,8 +12,12 @@ use super::replicas::{Goal, Tolerance, wanted};
 use super::target::Target;
 use super::{behavior, target};
 use crate::facts;
-use crate::names::{AUTOSCALER, POD};
+use crate::names::{AUTOSCALER, DEPLOYMENT, POD, REPLICA_SET, STATEFUL_SET};
 use crate::plan::{Note, Plan, View};
+
+/// The targets of `apps/v1` that can be found by the labels of their pods.
+const INDEXED_TARGETS: [(&str, KindName); 3] =
+    [("Deployment", DEPLOYMENT), ("ReplicaSet", REPLICA_SET), ("StatefulSet", STATEFUL_SET)];
 
 /// Whether the autoscaler needs the resource usage of pods.
 pub fn needs_usage(scaler: &HorizontalPodAutoscaler) -> bool {
@@ -108,9 +113,20 @@ fn selected<'a>(
     if rivals.len() < 2 {
         return Ok(pods);
     }
+    let names_of = |kind| -> BTreeSet<&str> {
+        let keys = pods.iter().flat_map(|pod| view.derived.selectors.of(kind, &pod.key.namespace, &pod.meta.labels));
+        keys.map(|key| &*key.name).collect()
+    };
+    let selecting = INDEXED_TARGETS.map(|(kind, storage)| (kind, names_of(storage)));
+    let may_select = |rival: &Object| {
+        let target = &rival.view::<HorizontalPodAutoscaler>().spec.scale_target_ref;
+        target.api_version.as_deref() != Some("apps/v1")
+            || selecting.iter().all(|(kind, names)| *kind != target.kind || names.contains(&*target.name))
+    };
     let has_a_say = |rival: &&Arc<Object>| {
         rival.key == object.key
-            || selector_of(view, rival).is_some_and(|other| pods.iter().any(|pod| other.matches(&pod.meta.labels)))
+            || may_select(rival)
+                && selector_of(view, rival).is_some_and(|other| pods.iter().any(|pod| other.matches(&pod.meta.labels)))
     };
     let names: Vec<String> =
         rivals.into_iter().filter(has_a_say).map(|rival| format!("{{{} {namespace}}}", rival.key.name)).collect();

@@ -32,11 +32,11 @@ pub fn claim(view: &View, job: &Arc<Object>, spec: &JobSpec, plan: &mut Plan) ->
         }
     }
     if !job.meta.is_deleting() {
-        for pod in facts::orphans(view, &job.key.namespace, &selector) {
+        plan.add_for_each(view, facts::orphans(view, &job.key.namespace, &selector), |plan, pod| {
             let mut value = facts::adopted(pod, facts::controller_reference("batch/v1", "Job", job));
             finalizers::add(&mut value, TRACKED);
             plan.update(POD, value);
-        }
+        });
     }
     !plan.actions.is_empty()
 }

@@ -55,13 +55,11 @@ pub fn scale(view: &View, job: &Arc<Object>, spec: &JobSpec, tally: &Tally, plan
         None if tally.succeeded > 0 => active.min(parallelism),
         None => parallelism,
     };
-    let surplus: Vec<&Arc<Object>> = surplus(tally, active.saturating_sub(wanted))
+    let surplus: Vec<&Arc<Object>> = surplus(tally, active.saturating_sub(wanted).min(PODS_PER_PLAN_MAX))
         .iter()
         .filter_map(|name| view.get(POD, &job.key.namespace, name))
         .collect();
-    for pod in surplus.iter().take(PODS_PER_PLAN_MAX) {
-        give_up(job, pod, plan);
-    }
+    plan.add_for_each(view, &surplus, |plan, pod| give_up(job, pod, plan));
     let waits = spec.pod_replacement_policy.as_deref() == Some("Failed");
     let going = if waits { usize::try_from(tally.terminating).unwrap_or(0) } else { 0 };
     let missing = wanted.saturating_sub(active - surplus.len() + going).min(PODS_PER_PLAN_MAX).min(view.writes_max);

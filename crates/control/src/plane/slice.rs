@@ -11,6 +11,7 @@ use stead_api::Request;
 use stead_apiserver::serve_write;
 
 use super::{Applied, Plane, RequestId, is_namespace_terminating, notes};
+use crate::memory::Memory;
 use crate::plan::{Action, Plan, Settles, View};
 use crate::queue::Item;
 
@@ -18,6 +19,8 @@ use crate::queue::Item;
 pub const WRITE_COST: u64 = 250;
 /// The cost of a reconciliation in addition to the objects that it reads.
 const KEY_COST: u64 = 25;
+/// The cost of decoding an object for the sums.
+pub(super) const DECODE_COST: u64 = WRITE_COST / 2;
 /// The default budget of a slice.
 pub const SLICE_COST: u64 = 512 * WRITE_COST;
 /// The share of the controllers that a new pod waits for, compared to others. So pods get their volumes and nodes before more are created.
@@ -40,13 +43,13 @@ pub struct Budget {
     slice: u64,
     /// The number of reconciliations since the start.
     keys: u64,
-    /// The cost of the passes of `startup.rs`.
-    startup: u64,
+    /// The cost of the passes of `startup.rs` and of recounts.
+    passes: u64,
 }
 
 impl Default for Budget {
     fn default() -> Budget {
-        Budget { slice: SLICE_COST, keys: 0, startup: 0 }
+        Budget { slice: SLICE_COST, keys: 0, passes: 0 }
     }
 }
 
@@ -82,7 +85,7 @@ impl Plane {
     /// The cost of all work since the start.
     fn spent(&self) -> u64 {
         let snapshot = self.store.snapshot();
-        snapshot.looked_at() + snapshot.revision() * WRITE_COST + self.budget.keys * KEY_COST + self.budget.startup
+        snapshot.looked_at() + snapshot.revision() * WRITE_COST + self.budget.keys * KEY_COST + self.budget.passes
     }
 
     /// Reconciles until nothing is queued or the budget is used up.
@@ -100,11 +103,15 @@ impl Plane {
         if self.budget.slice == 0 {
             return;
         }
-        self.budget.startup += self.start_up(self.budget.slice);
+        self.budget.passes += self.start_up(self.budget.slice);
         if self.startup.is_counting() {
             return;
         }
         let end = self.spent() + self.budget.slice;
+        // Recounts get half of the slice.
+        let objects = usize::try_from(self.budget.slice / 2 / DECODE_COST).unwrap_or(usize::MAX);
+        self.budget.passes += self.derived.recount(self.store.snapshot(), objects) as u64 * DECODE_COST;
+        let end = end.max(self.spent() + 1);
         let mut reconciles = BTreeMap::new();
         while self.spent() < end {
             let Some(item) = self.queue.pop() else { return };
@@ -184,6 +191,7 @@ impl Plane {
             }
             if actions.peek().is_some() && self.spent() >= end {
                 self.pending_webhooks.forget(item);
+                self.remember(item, plan.remember.filter(|memory| matches!(memory, Memory::DeletedUpTo(_))));
                 return self.queue.wake(item.clone());
             }
         }
@@ -191,18 +199,22 @@ impl Plane {
         for note in &plan.events {
             self.record(item.0, note);
         }
-        if let Some(at) = plan.wake_at {
+        // The rest of a refused plan has to wait for the back-off, too.
+        if let Some(at) = plan.wake_at.filter(|at| !refused || *at > self.now) {
             self.queue.wake_later(item.clone(), at);
         }
         if plan.measure {
             self.meter.ask(item);
         }
-        let object = self.store.snapshot().get(&item.1).map(std::sync::Arc::as_ref);
-        self.memories.keep(item, object, plan.remember.filter(|_| !refused));
+        self.remember(item, plan.remember.filter(|_| !refused));
         if refused || plan.retry {
             self.queue.failed(item.clone(), self.now);
         } else {
             self.queue.succeeded(item);
         }
+    }
+
+    fn remember(&mut self, item: &Item, memory: Option<Memory>) {
+        self.memories.keep(item, || self.store.snapshot().get(&item.1).map(AsRef::as_ref), memory);
     }
 }

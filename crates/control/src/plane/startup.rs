@@ -9,11 +9,10 @@ use stead_api::Key;
 use stead_store::Event;
 
 use super::Plane;
-use super::slice::WRITE_COST;
+use super::slice::{DECODE_COST, WRITE_COST};
 use crate::names::{EVENT, POD, SERVICE};
 
-/// The cost of an object in a pass. Most of it is decoding, which Events do not need.
-const OBJECT_COST: u64 = WRITE_COST / 2;
+/// Events need no decoding.
 const EVENT_COST: u64 = WRITE_COST / 25;
 /// The decoded forms of more pods would be evicted before their next use. Freeing each at once is cheaper.
 const DECODED_PODS_MAX: usize = 4096;
@@ -58,7 +57,7 @@ impl Plane {
                 if object.key.kind == POD && snapshot.count(POD) > DECODED_PODS_MAX {
                     object.forget_decoded();
                 }
-                cost += if object.key.kind == EVENT { EVENT_COST } else { OBJECT_COST };
+                cost += if object.key.kind == EVENT { EVENT_COST } else { DECODE_COST };
                 if cost >= budget {
                     let last = Some(object.key.clone());
                     self.startup = if is_counting { Startup::Counting(last) } else { Startup::Waking(last) };

@@ -15,6 +15,7 @@ use super::*;
 use crate::fixture::{bootstrap_facts, cluster};
 use crate::names::*;
 
+mod cost;
 mod heartbeats;
 mod monkey;
 mod refusals;

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use k8s_openapi::api::storage::v1::CSIStorageCapacity;
 use stead_api::{Key, LabelSelector, Object, Quantity};
 
 use super::context::IncomingPod;
@@ -11,24 +12,22 @@ use crate::facts;
 use crate::names::{CLAIM, CSI_DRIVER, CSI_NODE, POD, STORAGE_CAPACITY};
 use crate::plan::View;
 use crate::state::{claim_names, holder};
-use crate::volume::objects::class_of;
+use crate::volume::objects::{class_name, class_of};
 use crate::volume::{attach, directory, matching};
 
 pub fn publishes_capacity(view: &View, driver: &str) -> bool {
     view.get(CSI_DRIVER, "", driver).is_some_and(|driver| driver.value()["spec"]["storageCapacity"] == true)
 }
 
-/// Whether a volume for the claim fits on the node, according to the capacities that its driver publishes.
-pub fn has_capacity(view: &View, claim: &Object, node: &Object) -> bool {
-    let Some((class, _)) = class_of(view, claim) else { return true };
-    view.list(STORAGE_CAPACITY, "").map(|one| one.value()).any(|one| {
-        let room =
-            one.get("maximumVolumeSize").or(one.get("capacity")).and_then(|size| Quantity::from_value(size).ok());
-        one["storageClassName"] == *class.key.name
-            && room.is_some_and(|room| room >= matching::requested(claim))
-            && LabelSelector::from_value(one.get("nodeTopology"))
-                .is_ok_and(|topology| topology.matches(&node.meta.labels))
-    })
+/// The nodes on which a volume for the claim fits, according to the capacities that its driver publishes.
+pub fn topologies_with_room(view: &View, claim: &Object) -> Vec<LabelSelector> {
+    let (class, requested) = (class_name(claim).unwrap_or_default(), matching::requested(claim));
+    let all = view.list(STORAGE_CAPACITY, "").map(|one| one.view::<CSIStorageCapacity>());
+    let with_room = all.filter(|one| {
+        let room = one.maximum_volume_size.as_ref().or(one.capacity.as_ref());
+        one.storage_class_name == class && room.and_then(|size| size.0.parse::<Quantity>().ok()) >= Some(requested)
+    });
+    with_room.filter_map(|one| LabelSelector::from_typed(one.node_topology.as_ref()).ok()).collect()
 }
 
 /// Whether the pod would bring more volumes of a driver to the node than its CSINode allows.

@@ -16,7 +16,7 @@ use super::waiting_claim::WaitingClaim;
 use crate::names::{CLAIM, NODE, VOLUME};
 use crate::plan::Plan;
 use crate::state::SELECTED_NODE;
-use crate::volume::{directory, matching};
+use crate::volume::matching;
 
 /// Checks whether the pod's volumes are available on this node or can be provisioned for it.
 pub fn check(incoming: &IncomingPod, candidate: &CandidateNode) -> Result<(), &'static str> {
@@ -25,7 +25,7 @@ pub fn check(incoming: &IncomingPod, candidate: &CandidateNode) -> Result<(), &'
         return Err("node(s) had volume node affinity conflict");
     }
     for (waiting, _) in assignments(incoming, candidate).filter(|(_, volume)| volume.is_none()) {
-        waiting.check_provisioning(&incoming.view, candidate)?;
+        waiting.check_provisioning(candidate)?;
     }
     if csi::exceeds_limit(incoming, candidate.object()) {
         return Err("node(s) exceed max volume count");
@@ -38,21 +38,6 @@ pub fn reaches(volume: &Object, node: &Object) -> bool {
     let typed = volume.view::<PersistentVolume>();
     let affinity = typed.spec.as_ref().and_then(|s| s.node_affinity.as_ref()).and_then(|a| a.required.as_ref());
     affinity.is_none_or(|required| node_selector_matches(required, node))
-}
-
-/// The hosts that a volume's node affinity names, if each of its terms names some.
-pub fn hostnames(volume: &Object) -> Option<Vec<String>> {
-    let typed = volume.view::<PersistentVolume>();
-    let mut all = Vec::new();
-    for term in &typed.spec.as_ref()?.node_affinity.as_ref()?.required.as_ref()?.node_selector_terms {
-        let named = term
-            .match_expressions
-            .iter()
-            .flatten()
-            .find(|one| one.key == directory::HOSTNAME && one.operator == "In")?;
-        all.extend(named.values.iter().flatten().cloned());
-    }
-    Some(all)
 }
 
 /// The existing volume that each waiting claim would get on a node. No two claims get the same one.

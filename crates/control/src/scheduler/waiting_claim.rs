@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::TopologySelectorTerm;
 use k8s_openapi::api::storage::v1::StorageClass;
-use stead_api::{Key, Object};
+use stead_api::{Key, LabelSelector, Object};
 
 use super::context::CandidateNode;
 use super::csi;
@@ -25,8 +25,8 @@ pub struct WaitingClaim<'a> {
     class: Option<Arc<StorageClass>>,
     /// The node of the volume that the claim copies.
     source_node: Option<Key>,
-    /// Whether the node needs room according to the driver's CSIStorageCapacities.
-    needs_capacity: bool,
+    /// The nodes with room, if the driver's CSIStorageCapacities have to be considered.
+    with_room: Option<Arc<[LabelSelector]>>,
 }
 
 /// The volumes that match a claim.
@@ -63,7 +63,8 @@ impl<'a> WaitingClaim<'a> {
         // A volume that is being provisioned has taken its share already.
         let needs_capacity = claim.meta.annotation(SELECTED_NODE).is_none()
             && provisioner.is_some_and(|driver| csi::publishes_capacity(view, driver));
-        WaitingClaim { claim, volumes, class, source_node, needs_capacity }
+        let with_room = needs_capacity.then(|| csi::topologies_with_room(view, claim).into());
+        WaitingClaim { claim, volumes, class, source_node, with_room }
     }
 
     /// The best existing volume on a node, except those that other claims of the pod have taken.
@@ -82,7 +83,7 @@ impl<'a> WaitingClaim<'a> {
     }
 
     /// Checks whether a volume can be provisioned for a node.
-    pub(super) fn check_provisioning(&self, view: &View, node: &CandidateNode) -> Result<(), &'static str> {
+    pub(super) fn check_provisioning(&self, node: &CandidateNode) -> Result<(), &'static str> {
         let term_allows = |term: &TopologySelectorTerm| {
             let mut labels = term.match_label_expressions.iter().flatten();
             labels.all(|e| node.label(&e.key).is_some_and(|v| e.values.iter().any(|allowed| allowed == v)))
@@ -93,7 +94,8 @@ impl<'a> WaitingClaim<'a> {
         {
             return Err("node(s) didn't find available persistent volumes to bind");
         }
-        if self.needs_capacity && !csi::has_capacity(view, self.claim, node.object()) {
+        if self.with_room.as_ref().is_some_and(|all| !all.iter().any(|nodes| nodes.matches(&node.object().meta.labels)))
+        {
             return Err("node(s) did not have enough free storage");
         }
         Ok(())

@@ -13,7 +13,7 @@ use stead_store::Event;
 
 use super::ordinal::parent_and_ordinal;
 use crate::facts;
-use crate::names::{IP_ADDRESS, NODE, POD, STATEFUL_SET};
+use crate::names::{IP_ADDRESS, POD, STATEFUL_SET};
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
 
 const MANAGED_BY: &str = "ipaddress.kubernetes.io/managed-by";
@@ -102,8 +102,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
 /// The highest free address, or the pod's own if its IPAddress was deleted.
 fn free_address(view: &View, pod: &Object) -> Option<Ipv4Addr> {
     let range = view.cluster.pod_cidr;
-    let of_nodes: Vec<Cidr> =
-        view.list(NODE, "").filter_map(|node| node.value()["spec"]["podCIDR"].as_str()?.parse().ok()).collect();
+    let of_nodes: Vec<Cidr> = view.derived.scheduling.nodes.iter().filter_map(|(_, node)| node.pod_cidr).collect();
     let all = || (1..range.size() / 16).map(|back| Ipv4Addr::from(u32::from(range.last()) - back));
     let own = pod.field("status.podIP").and_then(|ip| ip.parse().ok()).filter(|own| all().any(|ip| ip == *own));
     own.into_iter().chain(all()).find(|ip| {

@@ -8,7 +8,7 @@ use stead_apiserver::admission::default_storage_class;
 use stead_json::{Value, json};
 
 use super::matching::{self, BIND_COMPLETED, BOUND_BY_CONTROLLER};
-use super::objects::{claim_spec, class_name, class_of, was_told};
+use super::objects::{class_name, class_of, volume_name, was_told};
 use super::{directory, nfs, provision};
 use crate::names::{CLAIM, DIRECTORY_PROVISIONER, STORAGE_CLASS, VOLUME};
 use crate::plan::{Note, Plan, View};
@@ -56,9 +56,9 @@ pub fn is_shut_down(pod: &Object) -> bool {
 }
 
 fn bind(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
-    let spec = claim_spec(claim);
+    let named = volume_name(claim);
     if class_name(claim).is_none()
-        && spec.volume_name.as_deref().unwrap_or_default().is_empty()
+        && named.is_none()
         && let Some(class) = default_storage_class(view.snapshot)
     {
         // V-03: also applies to claims that are older than the default class.
@@ -67,7 +67,7 @@ fn bind(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
         plan.update(CLAIM, value);
         return;
     }
-    match spec.volume_name.as_deref().filter(|name| !name.is_empty()) {
+    match &named {
         Some(name) => bind_to_named(view, claim, name, plan),
         None => bind_to_any(view, claim, plan),
     }
@@ -215,7 +215,7 @@ fn bind_to(claim: &Arc<Object>, volume: &Arc<Object>, plan: &mut Plan) {
 
 /// Keeps a claim Bound as long as its volume refers to it. Otherwise it becomes Lost.
 fn keep(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
-    let name = claim_spec(claim).volume_name.unwrap_or_default();
+    let name = volume_name(claim).unwrap_or_default();
     let value = claim.value();
     let lost = |reason: &'static str, message: &str, plan: &mut Plan| {
         if value["status"]["phase"] != "Lost" {
@@ -264,7 +264,7 @@ fn keep(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
 fn expand(view: &View, claim: &Object, volume: &Arc<Object>, plan: &mut Plan) -> bool {
     let is_directory = directory::is_directory(volume) || nfs::is_provisioned(volume);
     let allows = class_of(view, claim).is_some_and(|(_, class)| class.allow_volume_expansion == Some(true));
-    let too_small = matching::mismatch(volume, claim) == Some("requested PV is too small");
+    let too_small = matching::capacity(volume) < matching::requested(claim);
     if !(is_directory && allows && too_small) {
         return false;
     }

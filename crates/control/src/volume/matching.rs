@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Persis
 use stead_api::{Key, LabelSelector, Object, Quantity};
 use stead_json::{Value, json};
 
+use super::directory::HOSTNAME;
 use super::objects::{claim_spec, class_name};
 use crate::derived::storage::{BySize, Pool};
 use crate::names::VOLUME;
@@ -95,6 +96,17 @@ pub fn promised<'a>(view: &View<'a>, claim: &Object) -> Option<&'a Arc<Object>> 
         return Some(own);
     }
     view.derived.scheduling.storage.volumes_for(&claim.key).filter_map(|key| view.snapshot.get(key)).find(names)
+}
+
+/// The hosts that a volume's node affinity names, if each of its terms names some.
+pub fn hostnames(volume: &Object) -> Option<Vec<String>> {
+    let typed = volume.view::<PersistentVolume>();
+    let mut all = Vec::new();
+    for term in &typed.spec.as_ref()?.node_affinity.as_ref()?.required.as_ref()?.node_selector_terms {
+        let named = term.match_expressions.iter().flatten().find(|one| one.key == HOSTNAME && one.operator == "In")?;
+        all.extend(named.values.iter().flatten().cloned());
+    }
+    Some(all)
 }
 
 pub fn capacity(volume: &Object) -> Quantity {

@@ -17,6 +17,11 @@ pub fn claim_spec(claim: &Object) -> k8s_openapi::api::core::v1::PersistentVolum
     claim.view::<PersistentVolumeClaim>().spec.clone().unwrap_or_default()
 }
 
+/// The volume that a claim names.
+pub fn volume_name(claim: &Object) -> Option<String> {
+    claim.view::<PersistentVolumeClaim>().spec.as_ref()?.volume_name.clone().filter(|name| !name.is_empty())
+}
+
 /// The name of a claim's class. `None` asks for the default class, and "" for none.
 pub fn class_name(claim: &Object) -> Option<String> {
     stead_kinds::persistentvolumeclaim::class_name(&claim.view()).map(str::to_owned)

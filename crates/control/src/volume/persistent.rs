@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use stead_api::Object;
 use stead_json::json;
 
-use super::objects::{VOLUME_PROTECTION, claim_spec};
+use super::objects::{VOLUME_PROTECTION, volume_name};
 use super::{directory, matching, nfs};
 use crate::finalizers;
 use crate::names::{CLAIM, DIRECTORY_PROVISIONER, VOLUME};
@@ -40,7 +40,7 @@ pub fn reconcile(view: &View, volume: &Arc<Object>) -> Plan {
     }
     match view.get(CLAIM, &namespace, &name).filter(|claim| claim.meta.uid == uid) {
         None => release(volume, &mut plan),
-        Some(claim) => match claim_spec(claim).volume_name.unwrap_or_default() {
+        Some(claim) => match volume_name(claim).unwrap_or_default() {
             bound if bound == *volume.key.name => set_phase(volume, "Bound", &mut plan),
             none if none.is_empty() => {}
             _ => give_up(volume, &mut plan),

@@ -82,7 +82,7 @@ fn remove(world: &mut World, kind: KindName, namespace: &str, name: &str) {
     last["metadata"]["resourceVersion"] = json!(world.store.next_revision().to_string());
     let last = Object::of_value(old.key.clone(), &last, &world.registry.fields(kind)).expect("an object");
     world.store.remove(last);
-    world.store.take_events().iter().for_each(|event| world.derived.apply(event));
+    world.follow_writes();
 }
 
 fn change(world: &mut World, dice: &mut Dice) {

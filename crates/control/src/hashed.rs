@@ -1,6 +1,6 @@
 //! Keys for large maps whose order does not matter.
 
-use stead_api::fnv1a;
+use stead_api::{Key, fnv1a};
 
 /// A text after its digest, so that a search compares numbers instead of following a pointer to each text. The order is arbitrary, but
 /// the same in every run.
@@ -12,4 +12,8 @@ pub struct Hashed<T> {
 
 pub fn hashed<T: AsRef<str>>(text: T) -> Hashed<T> {
     Hashed { digest: fnv1a(text.as_ref().as_bytes()), text }
+}
+
+pub fn hashed_key(key: &Key) -> Hashed<Key> {
+    Hashed { digest: key.digest(), text: key.clone() }
 }

@@ -1,0 +1,218 @@
+//! Checks at two sizes that no slice reads more objects in a large cluster, whatever a user does to it.
+
+use stead_api::PatchType;
+
+use super::*;
+use crate::derived::read_count;
+
+const SIZES: [usize; 2] = [150, 600];
+const SLICE: u64 = 16 * WRITE_COST;
+const CORE: &str = "/api/v1/namespaces/big";
+const APPS: &str = "/apis/apps/v1/namespaces/big";
+const PATCH: Verb = Verb::Patch(PatchType::Merge);
+
+/// The objects that were read: in all, and in the longest slice.
+#[derive(Debug, Default)]
+struct Reads {
+    all: u64,
+    at_once: u64,
+}
+
+impl World {
+    /// A cluster with the namespace `big`, a node, and the objects of a fixture.
+    fn with(lines: impl IntoIterator<Item = String>) -> World {
+        let mut world = World::new();
+        world.node("n1");
+        world.create("/api/v1/namespaces", json!({"metadata": {"name": "big"}}));
+        let fixture = crate::fixture::World::of(&Vec::from_iter(lines).join("\n"));
+        for object in fixture.store.snapshot().all() {
+            let (mut value, kind) = (object.value(), fixture.registry.stored(object.key.kind).unwrap());
+            (kind.hooks.default)(&mut value);
+            world.revision += 1;
+            value["metadata"]["resourceVersion"] = json!(world.revision.to_string());
+            value["metadata"]["creationTimestamp"] = facts::time(world.now);
+            world.disk.insert(object.key.clone(), value.to_bytes().into());
+        }
+        world.restart();
+        world.reads(Vec::new());
+        world.plane.set_slice(SLICE);
+        world
+    }
+
+    /// Sends one request in each slice, and steps until nothing is left to do.
+    fn reads(&mut self, requests: Vec<(Verb, String, Value)>) -> Reads {
+        let user = Arc::new(User { name: "admin".into(), groups: vec!["system:masters".into()], ..User::default() });
+        let (mut requests, mut reads) = (requests.into_iter(), Reads::default());
+        for _ in 0..5_000 {
+            let next = requests.next().map(|(verb, path, body)| match target(&path) {
+                Target::Resource(resource) => (1, Request::of(Arc::clone(&user), verb, resource, body)),
+                Target::Path(_) => panic!("{path} is no resource"),
+            });
+            if next.is_none() && self.plane.wake_at().is_none_or(|at| at > self.now) {
+                assert!(*self.plane.derived() == Derived::of(self.snapshot()), "Summed");
+                return reads;
+            }
+            let listed = self.snapshot().looked_at();
+            read_count::take();
+            let replies = self.plane.step(self.now, Vec::from_iter(next)).synced().replies;
+            replies
+                .iter()
+                .for_each(|(_, reply)| assert!(!matches!(reply, Reply::Failure { .. }), "{:?}", reply.status()));
+            let read = (read_count::take() as u64).max(self.snapshot().looked_at() - listed);
+            reads = Reads { all: reads.all + read, at_once: reads.at_once.max(read) };
+        }
+        panic!("the plane does not come to rest: {:?}", self.plane.plans_left());
+    }
+
+    fn big(&self, kind: KindName, name: &str) -> Value {
+        self.snapshot().find(kind, "big", name).expect("it exists").value()
+    }
+}
+
+fn pods(count: usize, words: &str) -> impl Iterator<Item = String> {
+    (0..count).map(move |n| format!("pod big/web-{n} node=n1 ready ip=10.244.{}.{} {words}", n / 200, n % 200 + 1))
+}
+
+fn workload(more: Value) -> Value {
+    let mut spec = json!({"selector": {"matchLabels": {"app": "web"}}, "template": web(1)["spec"]["template"]});
+    crate::fixture::merge(&mut spec, &more);
+    json!({"metadata": {"name": "web"}, "spec": spec})
+}
+
+/// For work that concerns all objects: four times as many take about four times as many slices, of the same length.
+#[track_caller]
+fn is_sliced<const STEPS: usize>(scenario: impl Fn(usize) -> [Reads; STEPS]) {
+    let [small, large] = SIZES.map(scenario);
+    for (step, (small, large)) in small.iter().zip(&large).enumerate() {
+        assert!(small.all > 0 && large.all <= 5 * small.all, "step {step}: {small:?}, {large:?}");
+        assert!(large.at_once <= small.at_once * 3 / 2, "step {step}: {small:?}, {large:?}");
+    }
+}
+
+#[test]
+fn a_quota_is_counted_once_and_in_parts_while_its_pods_change() {
+    is_sliced(|count| {
+        let spec = json!({"spec": {"containers": [{"name": "main", "image": "x", "resources": {"requests": {"memory": "1Mi"}}}]}});
+        let mut world = World::with(pods(count, &spec.to_string()));
+        let hard = json!({"pods": "9k", "count/pods": "9k", "memory": "9Gi", "configmaps": "9"});
+        let quota = json!({"metadata": {"name": "q"}, "spec": {"hard": hard}});
+        let delete =
+            |n: usize, grace: i64| (Verb::Delete, format!("{CORE}/pods/web-{n}"), json!({"gracePeriodSeconds": grace}));
+        // The recount has passed the first of these pods, and has not reached the second.
+        let counted =
+            world.reads(vec![(Verb::Create, format!("{CORE}/resourcequotas"), quota), delete(0, 0), delete(99, 0)]);
+        let raise = (PATCH, format!("{CORE}/resourcequotas/q"), json!({"spec": {"hard": {"pods": "10k"}}}));
+        let changed = world.reads(vec![raise, delete(1, 0), delete(2, 5)]);
+        assert!(changed.all < 50, "{changed:?}");
+        for (seconds, running) in [(0, count - 3), (7, count - 4)] {
+            world.wait(seconds);
+            let used = json!({"pods": running.to_string(), "count/pods": (count - 3).to_string(),
+                "memory": format!("{running}Mi"), "configmaps": "1"});
+            assert_eq!(world.big(QUOTA, "q")["status"]["used"], used);
+        }
+        [counted]
+    });
+}
+
+#[test]
+fn a_service_reads_its_pods_in_parts_while_they_change() {
+    let mut world = World::with(pods(SIZES[1], ""));
+    let service =
+        |selector: Value| json!({"metadata": {"name": "web"}, "spec": {"selector": selector, "ports": [{"port": 80}]}});
+    let none =
+        world.reads(vec![(Verb::Create, format!("{CORE}/services"), service(json!({"app": "web", "role": "none"})))]);
+    assert!(none.all < 50, "{none:?}");
+
+    let patch = |path: &str, body| (PATCH, format!("{CORE}/{path}"), body);
+    let label = |name: &str, value: &str| json!({"metadata": {"labels": {name: value}}});
+    let slices =
+        |world: &World| Vec::from_iter(world.snapshot().list(ENDPOINT_SLICE, "big").map(|slice| slice.value()));
+    let before = world.snapshot().revision();
+    world.reads(vec![
+        patch("services/web", service(json!({"role": null}))),
+        patch("pods/web-0", label("app", "other")),
+        patch("pods/web-99", label("app", "other")),
+        (PATCH, "/api/v1/nodes/n1".into(), label("topology.kubernetes.io/zone", "west")),
+    ]);
+    let first_slice = world.plane.store.head().history.since(ENDPOINT_SLICE, before).unwrap().next().unwrap();
+    assert!(first_slice.revision() > before + 4, "the other requests came first");
+    let endpoints: Vec<Value> =
+        slices(&world).iter().flat_map(|slice| facts::list(&slice["endpoints"]).to_vec()).collect();
+    assert_eq!(endpoints.len(), SIZES[1] - 2);
+    assert!(endpoints.iter().all(|endpoint| endpoint["zone"] == "west"));
+
+    let unrelated = json!({"metadata": {"labels": {"team": "a"}}, "spec": {"sessionAffinity": "ClientIP"}});
+    let relabelled = world.reads(vec![patch("services/web", unrelated)]);
+    assert!(relabelled.all < 100, "{relabelled:?}");
+    assert!(slices(&world).iter().all(|slice| slice["metadata"]["labels"]["team"] == "a"));
+}
+
+#[test]
+fn pods_are_adopted_and_orphaned_in_parts() {
+    is_sliced(|count| {
+        let mut world = World::with(pods(count, ""));
+        let owned =
+            |world: &World| world.snapshot().list(POD, "big").filter(|pod| pod.meta.controller().is_some()).count();
+        let adopted =
+            world.reads(vec![(Verb::Create, format!("{APPS}/replicasets"), workload(json!({"replicas": count})))]);
+        assert_eq!(owned(&world), count);
+        let orphaned = world.reads(vec![(
+            Verb::Delete,
+            format!("{APPS}/replicasets/web"),
+            json!({"propagationPolicy": "Orphan"}),
+        )]);
+        assert_eq!((owned(&world), world.snapshot().count(POD), world.snapshot().count(REPLICA_SET)), (0, count, 0));
+        [adopted, orphaned]
+    });
+}
+
+#[test]
+fn the_deletion_of_a_namespace_passes_each_terminating_pod_once() {
+    is_sliced(|count| {
+        let mut world = World::with(pods(count, ""));
+        let reads = world.reads(vec![(Verb::Delete, CORE.into(), json!({}))]);
+        assert_eq!(world.snapshot().list(POD, "big").filter(|pod| pod.meta.is_deleting()).count(), count);
+        [reads]
+    });
+}
+
+#[test]
+fn a_daemon_set_comes_to_many_nodes_and_leaves_them_in_parts() {
+    is_sliced(|count| {
+        let mut world = World::with((1..count).map(|n| format!("node more-{n}")));
+        let came = world.reads(vec![(Verb::Create, format!("{APPS}/daemonsets"), workload(Value::Null))]);
+        world.wait(1);
+        assert_eq!(world.big(DAEMON_SET, "web")["status"]["currentNumberScheduled"], count);
+        let elsewhere = json!({"spec": {"template": {"spec": {"nodeSelector": {"disk": "none"}}}}});
+        let left = world.reads(vec![(PATCH, format!("{APPS}/daemonsets/web"), elsewhere)]);
+        assert!(world.snapshot().list(POD, "big").all(|pod| pod.meta.is_deleting()));
+        assert_eq!(world.big(DAEMON_SET, "web")["status"]["numberMisscheduled"], count);
+        // A new template is compared with the labels and taints of all nodes in one slice. That decodes none of them.
+        [came, left].map(|reads| Reads { at_once: reads.at_once - count as u64, ..reads })
+    });
+}
+
+#[test]
+fn a_workload_costs_the_same_among_many_whose_selectors_share_a_label() {
+    let [few, many] = [10, 80].map(|count| {
+        let mut world = World::with((0..count).flat_map(|n| {
+            let labels = json!({"app": "db", "release": format!("r{n}")});
+            let selector = json!({"matchLabels": labels});
+            [
+                format!(
+                    "sts big/r{n} {}",
+                    json!({"spec": {"selector": selector, "template": {"metadata": {"labels": labels}}}})
+                ),
+                format!("pdb big/r{n} {}", json!({"spec": {"selector": selector, "maxUnavailable": 1}})),
+                format!("svc big/r{n} {}", json!({"spec": {"selector": labels, "clusterIP": "None"}})),
+            ]
+        }));
+        let reads = world.reads(vec![
+            (PATCH, format!("{CORE}/pods/r1-0/status"), json!({"status": {"podIP": "10.244.0.1"}})),
+            (PATCH, format!("{APPS}/statefulsets/r1"), json!({"spec": {"replicas": 3}})),
+        ]);
+        assert_eq!(world.big(DISRUPTION_BUDGET, "r1")["status"]["expectedPods"], 3);
+        reads.all
+    });
+    assert_eq!(few, many);
+}
