@@ -17,10 +17,12 @@ use crate::status::{Cause, Status};
 mod created;
 mod fields;
 mod managers;
+mod memo;
 mod typed;
 
 pub use fields::FieldSet;
 pub use managers::{Entry, Operation};
+use memo::Memo;
 
 /// The manager of the fields that were set before the first apply.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
@@ -142,8 +144,8 @@ pub fn track_update(schema: &KindSchema, old: Option<&Value>, new: &mut Value, w
         return;
     };
     if old.is_none() && sent.is_none() {
-        let creator = write.entry(Operation::Update, created::fields(schema, after, write));
-        return put_managed_fields(new, managers::encode(vec![creator]));
+        let list = created::managed_fields(schema, after, write);
+        return put_managed_fields(new, list);
     }
     let mut difference = write.difference(schema, before, after);
     if difference.is_empty() && sent.as_ref().is_none_or(|sent| live == Some(sent)) {
@@ -160,18 +162,35 @@ pub fn track_update(schema: &KindSchema, old: Option<&Value>, new: &mut Value, w
         return put_managed_fields(new, Some(renewed));
     }
     take_managed_fields(new);
-    let sent = sent.as_ref().and_then(managers::decode).filter(|entries| !entries.is_empty());
-    let mut entries = sent.or_else(|| live.and_then(managers::decode)).unwrap_or_default();
-    if old.is_some() && entries.is_empty() {
-        // A client has reset the owners: ownership is tracked again only after the next apply.
-        return;
+    let sent = sent.as_ref().filter(|sent| Some(*sent) != live).and_then(managers::decode);
+    let list = match (sent.filter(|entries| !entries.is_empty()), live) {
+        (Some(entries), _) => after_update(entries, &difference, write),
+        (None, Some(live)) => stored_after_update(live, &difference, write),
+        // If a client has reset the owners, ownership is tracked again only after the next apply.
+        (None, None) => after_update(Vec::new(), &difference, write).filter(|_| old.is_none()),
+    };
+    put_managed_fields(new, list);
+}
+
+/// The same as `after_update` for a stored list. The objects of a set get the same updates in the same second, so it is remembered.
+fn stored_after_update(live: &Value, difference: &typed::Difference, write: &Write) -> Option<Value> {
+    static LISTS: Memo = Memo::new();
+    let mut inputs = memo::inputs_of(write);
+    for set in [&difference.changed, &difference.removed] {
+        Value::Object(set.0.clone()).write_to(&mut inputs);
     }
+    live.write_to(&mut inputs);
+    LISTS.get(inputs, || after_update(managers::decode(live).filter(|entries| !entries.is_empty())?, difference, write))
+}
+
+/// The managedFields after an update: the writer takes the changed fields from their owners.
+fn after_update(mut entries: Vec<Entry>, difference: &typed::Difference, write: &Write) -> Option<Value> {
     for entry in &mut entries {
         entry.fields.subtract(&difference.changed);
         entry.fields.subtract(&difference.removed);
     }
     if !difference.changed.is_empty() {
-        let ours = write.entry(Operation::Update, difference.changed);
+        let ours = write.entry(Operation::Update, difference.changed.clone());
         match entries.iter_mut().find(|entry| entry.is_same_manager(&ours)) {
             Some(entry) => {
                 entry.fields.union(&ours.fields);
@@ -180,7 +199,7 @@ pub fn track_update(schema: &KindSchema, old: Option<&Value>, new: &mut Value, w
             None => entries.push(ours),
         }
     }
-    put_managed_fields(new, managers::encode(entries));
+    managers::encode(entries)
 }
 
 /// Removes the ownership of structs that every object has.

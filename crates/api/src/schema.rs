@@ -6,6 +6,7 @@
 //! strategic merge patch, server-side apply and OpenAPI. Source: the structural schema rules of
 //! CustomResourceDefinitions; rule ID-10.
 
+use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
@@ -91,8 +92,10 @@ pub fn facts() -> &'static str {
 
 /// The definition of that name, such as `io.k8s.api.apps.v1.StatefulSet`.
 pub fn definition(name: &str) -> Option<&'static Definition> {
-    let all = definitions();
-    all.binary_search_by(|one| compare(one.name, name)).ok().map(|index| &all[index])
+    // Every write asks, and the names have long common prefixes.
+    static BY_DIGEST: OnceLock<BTreeMap<u64, &Definition>> = OnceLock::new();
+    let all = BY_DIGEST.get_or_init(|| definitions().iter().map(|one| (crate::digest(one.name), one)).collect());
+    all.get(&crate::digest(name)).copied().filter(|found| found.name == name)
 }
 
 /// The schema of that name.

@@ -3,49 +3,32 @@
 //! They depend only on the object's outline: its names, and the values that may identify the elements of lists. Most new objects are
 //! Events or the pods of a set, with the outline of an earlier one, so the result is remembered by it. That never changes an answer.
 
-use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
-
 use stead_json::{Map, Value};
 
-use super::{FieldSet, Write, disown_structs};
+use super::memo::{self, INPUT_BYTES_MAX, Memo};
+use super::{Operation, Write, disown_structs, managers};
 use crate::schema::KindSchema;
 
-/// Larger outlines rarely repeat.
-const OUTLINE_BYTES_MAX: usize = 4096;
-/// With more outlines, the collection starts anew.
-const OUTLINES_MAX: usize = 64;
-
-static BY_OUTLINE: Mutex<BTreeMap<Vec<u8>, FieldSet>> = Mutex::new(BTreeMap::new());
-
-pub(super) fn fields(schema: &KindSchema, object: &Map, write: &Write) -> FieldSet {
-    let Some(outline) = outline(schema, object, write) else { return find_fields(schema, object, write) };
-    let mut known = BY_OUTLINE.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(fields) = known.get(&outline) {
-        return fields.clone();
+/// The managedFields of a new object.
+pub(super) fn managed_fields(schema: &KindSchema, object: &Map, write: &Write) -> Option<Value> {
+    static LISTS: Memo = Memo::new();
+    match outline(schema, object, write) {
+        Some(outline) => LISTS.get(outline, || compute(schema, object, write)),
+        None => compute(schema, object, write),
     }
-    if known.len() >= OUTLINES_MAX {
-        known.clear();
-    }
-    let sorted = FieldSet::from_value(find_fields(schema, object, write).into_value());
-    known.insert(outline, sorted.clone());
-    sorted
 }
 
-fn find_fields(schema: &KindSchema, object: &Map, write: &Write) -> FieldSet {
+fn compute(schema: &KindSchema, object: &Map, write: &Write) -> Option<Value> {
     let mut fields = write.difference(schema, &Map::new(), object).changed;
     disown_structs(&mut fields.0);
-    fields
+    managers::encode(vec![write.entry(Operation::Update, fields)])
 }
 
-/// Everything that the fields depend on. The bytes from 0xfa on are separators, because no text contains them.
+/// Everything that the result depends on.
 fn outline(schema: &KindSchema, object: &Map, write: &Write) -> Option<Vec<u8>> {
     let KindSchema::Builtin(definition) = schema else { return None };
-    let mut outline = Vec::with_capacity(OUTLINE_BYTES_MAX);
-    for text in [definition.name].iter().chain(write.ignored) {
-        outline.extend_from_slice(text.as_bytes());
-        outline.push(0xfc);
-    }
+    let mut outline = memo::inputs_of(write);
+    outline.extend_from_slice(definition.name.as_bytes());
     add_map(object, false, &mut outline)?;
     Some(outline)
 }
@@ -57,13 +40,15 @@ fn add_map(map: &Map, is_element: bool, outline: &mut Vec<u8>) -> Option<()> {
         outline.push(0xfe);
         match value {
             Value::Object(inner) => add_map(inner, false, outline)?,
+            // These are owned as a whole, and name another node for each volume and each pod of a DaemonSet.
+            Value::Array(_) if name == "nodeSelectorTerms" => {}
             Value::Array(list) => add_list(list, outline)?,
             // In built-in kinds, the keys of lists are scalar members of their elements.
             scalar if is_element => scalar.write_to(outline),
             _ => {}
         }
         outline.push(0xfe);
-        (outline.len() < OUTLINE_BYTES_MAX).then_some(())?;
+        (outline.len() < INPUT_BYTES_MAX).then_some(())?;
     }
     outline.push(0xff);
     Some(())
@@ -77,7 +62,7 @@ fn add_list(list: &[Value], outline: &mut Vec<u8>) -> Option<()> {
             other => other.write_to(outline),
         }
         outline.push(0xfb);
-        (outline.len() < OUTLINE_BYTES_MAX).then_some(())?;
+        (outline.len() < INPUT_BYTES_MAX).then_some(())?;
     }
     outline.push(0xff);
     Some(())
@@ -101,6 +86,8 @@ mod tests {
     fn pod() -> impl Strategy<Value = Map> {
         ("[ab]", "[ab]", "[ab]", 1..3i64, prop::option::of("TCP|UDP")).prop_map(|(name, finalizer, claim, port, protocol)| {
             let spec = json!({"containers": [{"name": name, "ports": [{"containerPort": port, "protocol": protocol}]}],
+                "affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution":
+                    {"nodeSelectorTerms": [{"matchFields": [{"key": "metadata.name", "values": [claim]}]}]}}},
                 "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": claim}}]});
             Map::from_iter([("metadata", json!({"finalizers": [finalizer]})), ("spec", spec)])
         })
@@ -114,7 +101,7 @@ mod tests {
                 let schema = KindSchema::Builtin(crate::schema::definition(name).unwrap());
                 let ignored: &[&str] = if has_status { &["status"] } else { &[] };
                 let write = Write { manager: "m", api_version: "v1", subresource: "", now: Default::default(), ignored };
-                prop_assert_eq!(fields(&schema, &object, &write), find_fields(&schema, &object, &write));
+                prop_assert_eq!(managed_fields(&schema, &object, &write), compute(&schema, &object, &write));
             }
         }
     }

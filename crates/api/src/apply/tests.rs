@@ -514,3 +514,21 @@ fn a_null_for_a_map_or_list_keeps_the_entries_of_others() {
         applied(Some(&refused), json!({"template": {"spec": {"hostname": null}}}), "b", 3, true).expect("forced");
     assert!(forced.pointer("/spec/template/spec/hostname").is_none(), "{forced}");
 }
+
+#[test]
+fn updates_with_inputs_of_one_length_get_their_own_owners() {
+    // Each case differs from the one before in one input.
+    for case in [0, 1, 3, 7, 15] {
+        let pick = |bit: i64| if case >> bit & 1 == 0 { "a" } else { "b" };
+        let (creator, updater, label, second) = (format!("c{}", pick(0)), format!("u{}", pick(1)), pick(2), case >> 3);
+        let mut old = web(json!({"replicas": 1}));
+        track_update(&set(), None, &mut old, &write(&creator, 0));
+        let mut new = old.clone();
+        new["metadata"]["labels"][label] = json!("x");
+        track_update(&set(), Some(&old), &mut new, &write(&updater, second));
+        let list = &new["metadata"]["managedFields"];
+        assert_eq!((&list[0]["manager"], &list[1]["manager"]), (&json!(creator), &json!(updater)));
+        assert_eq!(list[1]["time"], json!(at(second).to_string()));
+        assert!(list[1]["fieldsV1"]["f:metadata"]["f:labels"][format!("f:{label}").as_str()].is_object(), "{list}");
+    }
+}
