@@ -9,7 +9,7 @@ use stead_api::{Key, KindName, LabelSelector, Object};
 use stead_json::{Value, json};
 
 pub use crate::state::{Availability, after, availability, is_finished, is_ready, phase, pod_condition, ready_since};
-pub use crate::status::{list, set_condition, time, whole_seconds};
+pub use crate::status::{last_time_in, list, set_condition, time, whole_seconds};
 
 use crate::derived::read_count;
 use crate::memory::Memory;

@@ -85,19 +85,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
 fn renewal(view: &View, node: &Object) -> Option<(Timestamp, Timestamp)> {
     let lease = view.get(LEASE, NODE_LEASES, &node.key.name)?;
     let written = view.write_times.and_then(|times| times.of(lease.revision())).unwrap_or(view.now);
-    Some((serde_json::from_slice::<RenewedLease>(&lease.json.bytes()).ok()?.spec.renew_time, written))
-}
-
-/// The one field of a Lease that has to be decoded.
-#[derive(serde::Deserialize)]
-struct RenewedLease {
-    spec: Renewal,
-}
-
-#[derive(serde::Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Renewal {
-    renew_time: Timestamp,
+    Some((facts::last_time_in(&lease.json.bytes(), br#""renewTime":""#)?, written))
 }
 
 /// The last heartbeat of a node, and the seconds after which it counts as lost.

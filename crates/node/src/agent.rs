@@ -296,6 +296,7 @@ impl NodeAgent {
                         | "ipaddresses.networking.k8s.io"
                         | "csidrivers.storage.k8s.io" => self.retry_unmounted(),
                         "nodes" | "csinodes.storage.k8s.io" if *key.name == *self.config.name => {
+                            self.heartbeat.is_node_unchanged = false;
                             self.csi.is_due = true;
                             // The node's labels may match the affinity of a volume now.
                             self.dirty.extend(
@@ -323,6 +324,7 @@ impl NodeAgent {
                 }
                 self.dirty.extend(self.pods.keys().cloned());
                 self.reclaim.look_at_all();
+                self.heartbeat.is_node_unchanged = false;
                 self.csi.is_due = true;
             }
         }

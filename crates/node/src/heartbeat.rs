@@ -20,6 +20,10 @@ pub(crate) struct Heartbeat {
     pub status_sent: Option<Timestamp>,
     /// The revision of the Node object that needed no correction.
     pub checked: Option<Revision>,
+    /// Whether no head has changed the Node object since it was found at that revision.
+    pub is_node_unchanged: bool,
+    /// Whether the last renewal has succeeded, so that the Lease need not be looked up.
+    pub has_lease: bool,
     pub is_lease_in_flight: bool,
     pub lease_at: Option<Timestamp>,
     pub lease_failures: u32,
@@ -41,6 +45,16 @@ impl Heartbeat {
     /// Compares the Node object with the machine again: a condition may have changed.
     pub fn look_again(&mut self) {
         self.checked = None;
+        self.is_node_unchanged = false;
+    }
+
+    pub fn is_lease_due(&self, now: Timestamp) -> bool {
+        !self.is_lease_in_flight && self.lease_at.is_none_or(|at| at <= now)
+    }
+
+    /// Whether nothing but the Lease can be due, and its renewal needs no snapshot.
+    pub fn is_steady(&self, now: Timestamp) -> bool {
+        self.is_node_unchanged && self.has_lease && self.status_at.is_some_and(|at| now < at)
     }
 
     pub fn replied(&mut self, now: Timestamp, what: &Pending, failure: Option<&Status>) {
@@ -48,12 +62,13 @@ impl Heartbeat {
             (Pending::Lease { renewed_at }, None) => {
                 self.is_lease_in_flight = false;
                 self.lease_failures = 0;
-
+                self.has_lease = true;
                 self.lease_at = Some(*renewed_at + LEASE_EVERY);
             }
             (Pending::Lease { .. }, Some(_)) => {
                 self.is_lease_in_flight = false;
                 self.lease_failures += 1;
+                self.has_lease = false;
                 self.lease_at = Some(now + request_retry(self.lease_failures).min(LEASE_RETRY_MAX));
             }
             (_, None) => {

@@ -16,7 +16,7 @@ use stead_json::{Value, json};
 use stead_store::Snapshot;
 
 use crate::agent::NodeAgent;
-use crate::agent::messages::Pending;
+use crate::agent::messages::{Output, Pending};
 use crate::config::NodeConfig;
 use crate::event::Event;
 
@@ -31,13 +31,25 @@ const VOLUMES_DIRECTORY: &str = "stead.local/volumes-directory";
 
 impl NodeAgent {
     pub(crate) fn sync_node(&mut self, now: Timestamp, snapshot: &Snapshot) {
-        let object = snapshot.find("nodes", "", &self.config.name).map(|object| &**object);
-        self.renew_lease(now, snapshot, object);
-        self.sync_node_object(now, object);
+        if !self.heartbeat.is_steady(now) {
+            let object = snapshot.find("nodes", "", &self.config.name).map(|object| &**object);
+            self.sync_lease(now, snapshot, object);
+            self.sync_node_object(now, object);
+        } else if self.heartbeat.is_lease_due(now) {
+            self.send_lease(now, None);
+        }
         self.fence(now, snapshot);
     }
 
+    /// The request that renews the Lease, if that is due and needs no snapshot. It spares a caller with thousands of agents most of their
+    /// steps. Whatever else is due stays so.
+    pub fn renew_lease(&mut self, now: Timestamp) -> Option<Output> {
+        (self.heartbeat.is_steady(now) && self.heartbeat.is_lease_due(now)).then(|| self.send_lease(now, None))?;
+        self.outputs.pop()
+    }
+
     fn sync_node_object(&mut self, now: Timestamp, object: Option<&Object>) {
+        self.heartbeat.is_node_unchanged = false;
         if self.heartbeat.is_node_in_flight || self.heartbeat.node_retry_at.is_some_and(|at| now < at) {
             return;
         }
@@ -59,9 +71,15 @@ impl NodeAgent {
 
         let is_due = self.heartbeat.status_at.is_none_or(|at| at <= now);
         if self.heartbeat.checked == Some(object.revision()) {
+            self.heartbeat.is_node_unchanged = !is_due;
             if is_due {
                 let conditions = conditions(&self.health(), &object.view(), now);
-                self.send_status(now, json!({"status": {"conditions": conditions}}));
+                let meta = json!({"resourceVersion": object.revision().to_string()});
+                self.send_status(
+                    now,
+                    Pending::SameStatus,
+                    json!({"metadata": meta, "status": {"conditions": conditions}}),
+                );
             }
             return;
         }
@@ -86,15 +104,15 @@ impl NodeAgent {
             self.heartbeat.status_at = Some(self.heartbeat.status_at.map_or(at, |due| due.min(at)));
             return;
         }
-        self.send_status(now, status_patch(wanted, &stored));
+        self.send_status(now, Pending::NodeStatus, status_patch(wanted, &stored));
     }
 
-    fn send_status(&mut self, now: Timestamp, patch: Value) {
+    fn send_status(&mut self, now: Timestamp, pending: Pending, patch: Value) {
         self.heartbeat.is_node_in_flight = true;
         self.heartbeat.status_sent = Some(now);
         self.heartbeat.status_at = Some(now + STATUS_EVERY);
         let resource = node_resource(&self.config.name, "status");
-        self.request(Pending::NodeStatus, Verb::Patch(PatchType::Strategic), resource, patch);
+        self.request(pending, Verb::Patch(PatchType::Strategic), resource, patch);
     }
 
     fn health(&self) -> Health {
@@ -116,13 +134,19 @@ impl NodeAgent {
         self.record_node_event(&Event::warning("Rebooted", text), now);
     }
 
-    fn renew_lease(&mut self, now: Timestamp, snapshot: &Snapshot, node: Option<&Object>) {
-        let is_due = self.heartbeat.lease_at.is_none_or(|at| at <= now);
+    fn sync_lease(&mut self, now: Timestamp, snapshot: &Snapshot, node: Option<&Object>) {
         // The Lease needs the uid of its owner, the Node. The next head with the Node object causes its creation.
         if node.is_none() {
             self.heartbeat.lease_at = None;
         }
-        let Some(node) = node.filter(|_| is_due && !self.heartbeat.is_lease_in_flight) else { return };
+        if node.is_some() && self.heartbeat.is_lease_due(now) {
+            let exists = snapshot.find(LEASES, LEASE_NAMESPACE, &self.config.name).is_some();
+            self.send_lease(now, node.filter(|_| !exists));
+        }
+    }
+
+    /// Renews the Lease, or creates it for this owner.
+    fn send_lease(&mut self, now: Timestamp, create_for: Option<&Object>) {
         self.heartbeat.is_lease_in_flight = true;
         let renew = stead_api::time::rfc3339_micro(now);
         let name = self.config.name.clone();
@@ -135,10 +159,10 @@ impl NodeAgent {
         };
         let pending = Pending::Lease { renewed_at: now };
         let spec = json!({"holderIdentity": name, "leaseDurationSeconds": LEASE_SECONDS, "renewTime": renew});
-        if snapshot.find(LEASES, LEASE_NAMESPACE, &name).is_some() {
+        let Some(node) = create_for else {
             resource.name = name;
             return self.request(pending, Verb::Patch(PatchType::Merge), resource, json!({"spec": spec}));
-        }
+        };
         let owner = json!([{"apiVersion": "v1", "kind": "Node", "name": name, "uid": node.meta.uid}]);
         let body = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
             "metadata": {"name": name, "namespace": LEASE_NAMESPACE, "ownerReferences": owner}, "spec": spec});

@@ -37,14 +37,10 @@ impl EventAges {
     }
 }
 
-/// Searches the stored JSON without parsing it, because every pod has five Events. Quotes within strings are escaped there, so only a
-/// label or an annotation of the same name could match, and could do no more than keep its Event longer.
+/// Every pod has five Events, so they are not decoded. A label that is mistaken for a field could only keep its Event longer.
 fn last_occurrence(event: &Object) -> Timestamp {
     let json = event.json.bytes();
-    let time_after = |name: &[u8]| {
-        let rest = &json[memchr::memmem::rfind(&json, name)? + name.len()..];
-        std::str::from_utf8(&rest[..memchr::memchr(b'"', rest)?]).ok()?.parse::<Timestamp>().ok()
-    };
+    let time_after = |start: &[u8]| crate::status::last_time_in(&json, start);
     let last = time_after(br#""lastTimestamp":""#).or_else(|| time_after(br#""eventTime":""#));
     last.max(event.meta.creation_timestamp).unwrap_or_default()
 }

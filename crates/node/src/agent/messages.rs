@@ -49,7 +49,11 @@ pub(crate) enum Pending {
     Event(String),
     Node,
     NodeStatus,
-    Lease { renewed_at: Timestamp },
+    /// New heartbeat times for the version of the Node object that was checked.
+    SameStatus,
+    Lease {
+        renewed_at: Timestamp,
+    },
     Reclaim(Key),
     Csi,
     Expansion(PodUid),

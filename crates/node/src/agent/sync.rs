@@ -257,6 +257,13 @@ impl NodeAgent {
             Some(other @ (Pending::Node | Pending::NodeStatus | Pending::Lease { .. })) => {
                 self.heartbeat.replied(now, &other, result.err().as_ref());
             }
+            Some(Pending::SameStatus) => {
+                // Nobody else has written in between, so the new version needs no check either.
+                self.heartbeat.checked =
+                    self.heartbeat.checked.and(result.as_ref().ok().and_then(|body| revision(body)));
+                self.heartbeat.status_at = self.heartbeat.status_at.filter(|_| result.is_ok());
+                self.heartbeat.replied(now, &Pending::SameStatus, result.err().as_ref());
+            }
             Some(Pending::Csi) => self.csi.replied(now, result.is_ok()),
             Some(Pending::Expansion(uid)) => {
                 // Growing the volume again is harmless, and repeats the report.

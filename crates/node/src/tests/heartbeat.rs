@@ -43,6 +43,33 @@ fn a_deleted_node_registers_again_before_its_lease() {
     assert!(world.store.snapshot().get(&key).is_some(), "the node is back");
 }
 
+#[test]
+fn a_deleted_lease_comes_back_with_the_next_renewal() {
+    let mut world = World::new();
+    world.run(35);
+    let lease = world.store.snapshot().list(crate::feed::LEASES, "").next().cloned().expect("a Lease");
+    world.store.remove(lease.with_json(world.store.next_revision(), lease.json.bytes()));
+    world.changed(lease.key.clone());
+    world.run(11);
+    assert!(world.store.snapshot().get(&lease.key).is_some());
+}
+
+#[test]
+fn a_status_that_is_overwritten_just_before_a_report_is_repaired() {
+    let mut world = World::new();
+    world.run(295);
+    let node = |world: &World| world.store.snapshot().find("nodes", "", "n1").unwrap().value();
+    let (right, mut wrong) = (node(&world), node(&world));
+    wrong["status"]["capacity"]["cpu"] = json!("999");
+    world.put("nodes", wrong);
+    // The agent learns of it only after its report.
+    world.queue.clear();
+    world.run(10);
+    world.changed(Key::new("nodes", "", "n1"));
+    world.run(20);
+    assert_eq!(node(&world)["status"]["capacity"], right["status"]["capacity"]);
+}
+
 /// Found by the simulator: the content of a failed patch was taken for the stored status and never sent again.
 #[test]
 fn a_failed_status_patch_is_sent_again_when_the_server_is_back() {

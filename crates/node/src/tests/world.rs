@@ -278,7 +278,8 @@ impl World {
             }
             (Verb::Patch(_), "leases", _) => {
                 let kind = crate::feed::LEASES;
-                let mut value = self.store.snapshot().list(kind, "").next().unwrap().value();
+                let lease = self.store.snapshot().list(kind, "").next();
+                let mut value = lease.ok_or_else(|| Status::not_found("", "leases", "n1"))?.value();
                 value["spec"] = request.body["spec"].clone();
                 self.put(kind, value.clone());
                 value
@@ -286,8 +287,11 @@ impl World {
             (Verb::Patch(PatchType::Strategic), "nodes", "status") => {
                 let node = self.store.snapshot().find("nodes", "", "n1").map(|node| node.value()).unwrap_or_default();
                 let value = stead_api::patch::merge_patch(&node, &request.body).unwrap();
-                self.put("nodes", value.clone());
-                value
+                if value["metadata"]["resourceVersion"] != node["metadata"]["resourceVersion"] {
+                    return Err(Status::modified("", "nodes", "n1"));
+                }
+                self.put("nodes", value);
+                json!({"metadata": {"resourceVersion": self.store.snapshot().revision().to_string()}})
             }
             (Verb::Create, "events", _) => {
                 if self.shows == Shows::All {

@@ -237,7 +237,7 @@ impl Fakes {
             Backlog { restored: restored.map(|object| object.key.clone()).collect(), ..Backlog::default() };
         while self.client.is_there() {
             let wait = match wait_for(self.alarms.first().map(|(at, _)| *at)) {
-                _ if self.next_due().is_some() || backlog.has_any(self.requests) => Duration::ZERO,
+                _ if self.next_due(crate::clock::now()).is_some() || backlog.has_any(self.requests) => Duration::ZERO,
                 wait => wait + TOGETHER,
             };
             let news = self.news.take(wait).unwrap_or_default();
@@ -284,18 +284,24 @@ impl Fakes {
     }
 
     /// The node of the first alarm, if it is to be woken now. Thousands are due at the same time, and would delay all pods if they did not take turns.
-    fn next_due(&self) -> Option<usize> {
+    fn next_due(&self, now: Timestamp) -> Option<usize> {
         let (at, node) = *self.alarms.first().filter(|_| self.renewals < RENEWALS_MAX)?;
-        let late = Duration::try_from(crate::clock::now().duration_since(at)).ok()?;
+        let late = Duration::try_from(now.duration_since(at)).ok()?;
         (self.requests < if late > LATE_MAX { 2 * REQUESTS_MAX } else { REQUESTS_FOR_ALARMS_MAX }).then_some(node)
     }
 
     /// Wakes the nodes whose time has come.
     fn ring(&mut self) {
-        while let Some(node) = self.next_due() {
+        loop {
+            let now = crate::clock::now();
+            let Some(node) = self.next_due(now) else { return };
             self.alarms.pop_first();
             self.alarm_of[node] = None;
-            self.step(node, Input::Wake);
+            match self.nodes[node].agent.renew_lease(now) {
+                // The reply sets the next alarm.
+                Some(Output::Request(id, request)) => self.ask(node, id, request),
+                _ => self.step(node, Input::Wake),
+            }
         }
     }
 
