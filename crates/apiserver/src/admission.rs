@@ -116,3 +116,8 @@ pub(crate) fn admit_part(ctx: &mut Context, request: &Request, pending: &mut Pen
         None => Ok(()),
     }
 }
+
+/// Whether users have added to admission.
+pub fn has_webhooks_or_policies(snapshot: &stead_store::Snapshot) -> bool {
+    policy::are_used(snapshot) || policy::may_mutate(snapshot) || webhook::are_used(snapshot)
+}

@@ -96,8 +96,8 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let Some(hash) = revision::ensure(view, object, &mut plan) else { return plan };
     let nodes = Nodes::of(view, object, spec, &hash, &mut plan);
     if !is_deleting {
-        plan.add_for_each(view, nodes.to_change(), |plan, node_pods| manage(view, object, &hash, &node_pods, plan));
         plan.add_for_each(view, &nodes.unsettled, |plan, node_pods| manage(view, object, &hash, node_pods, plan));
+        plan.add_for_each(view, nodes.to_change(), |plan, node_pods| manage(view, object, &hash, &node_pods, plan));
         if plan.actions.is_empty() {
             rollout::roll(object, spec, &hash, &nodes, &mut plan);
         }

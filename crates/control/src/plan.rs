@@ -112,6 +112,9 @@ pub struct Plan {
     pub remember: Option<Memory>,
     /// Measure the pods' resource usage, then reconcile again.
     pub measure: bool,
+    /// Keys of another controller, by its name, that the actions wake. They are reconciled at once until they rest, and then this key
+    /// again. No other key and no commit comes between.
+    pub delegates: Vec<(&'static str, Key)>,
 }
 
 #[derive(Debug)]

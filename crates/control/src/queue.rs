@@ -185,26 +185,41 @@ impl Queue {
     /// Takes the next key and removes its timer, because its reconciliation sets a new one.
     pub fn pop(&mut self) -> Option<Item> {
         let item = if self.followed.is_some() { self.next_followed() } else { self.next_of_flows() }?;
+        self.note_taken(&item);
+        Some(item)
+    }
+
+    /// Takes a key out of turn. Returns whether it was queued.
+    pub fn take(&mut self, item: &Item) -> bool {
+        let was_queued = self.dequeue(item);
+        if was_queued {
+            self.note_taken(item);
+        }
+        was_queued
+    }
+
+    fn note_taken(&mut self, item: &Item) {
         self.metrics_of(item.0).depth -= 1;
-        if let Some((timed, at)) = self.timer_of.remove_entry(&hashed_item(&item)) {
+        if let Some((timed, at)) = self.timer_of.remove_entry(&hashed_item(item)) {
             self.timers.remove(&(at, timed));
         }
         self.reconciled.insert(item.clone());
-        Some(item)
     }
 
     fn next_followed(&mut self) -> Option<Item> {
         loop {
             let item = self.followed.as_mut()?.pop_front()?;
-            let flow = self.flows.get_mut(&(item.0, Arc::clone(&item.1.namespace)));
-            if flow.is_some_and(|flow| flow.round.remove(&item.1) || flow.next_round.remove(&item.1)) {
-                self.queued -= 1;
-                return Some(item);
-            }
-            if self.woken_again.remove(&item) {
+            if self.dequeue(&item) {
                 return Some(item);
             }
         }
+    }
+
+    fn dequeue(&mut self, item: &Item) -> bool {
+        let flow = self.flows.get_mut(&(item.0, Arc::clone(&item.1.namespace)));
+        let was_in_flow = flow.is_some_and(|flow| flow.round.remove(&item.1) || flow.next_round.remove(&item.1));
+        self.queued -= usize::from(was_in_flow);
+        was_in_flow || self.woken_again.remove(item)
     }
 
     fn next_of_flows(&mut self) -> Option<Item> {

@@ -2,7 +2,7 @@
 //!
 //! Each key is a pod. The scheduler filters the nodes, scores the feasible ones, and binds the pod to the best one. If a claim of the pod
 //! waits for its first consumer, the pod is nominated to the node and counts there, and the claim gets the node (V-06).
-//! The volume controller then binds the claim, and the scheduler the pod.
+//! The volume controller then binds the claim, and the scheduler the pod. If all that happens in one go, the pod needs no nomination.
 //!
 //! Guarantees: a pod is bound once, because the API server refuses to bind it again. Two pods never get the same resources, because each
 //! decision is a function of the newest snapshot. At most `FEASIBLE_NODES_MAX` nodes are scored (Bounded); the search starts at a node that
@@ -206,7 +206,9 @@ fn bind(incoming: &IncomingPod, candidate: &CandidateNode) -> Plan {
     let mut plan = Plan::none();
     let node = &*candidate.info.name;
     if !incoming.claims.waiting.is_empty() {
-        if assumed(&incoming.pod) != Some(node) {
+        if volumes::can_bind_at_once(incoming, candidate) {
+            plan.delegates = volumes::delegates(incoming);
+        } else if assumed(&incoming.pod) != Some(node) {
             let mut value = incoming.object.value();
             let others = facts::list(&value["status"]["conditions"])
                 .iter()

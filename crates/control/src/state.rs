@@ -103,7 +103,8 @@ pub fn claim_names(pod_name: &str, pod: &Pod) -> Vec<String> {
 }
 
 pub fn uses_claims(pod: &Pod) -> bool {
-    !claim_names("", pod).is_empty()
+    let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    volumes.any(|volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some())
 }
 
 /// Whether the condition Ready is True.

@@ -23,7 +23,7 @@ pub mod matching;
 mod nfs;
 pub mod objects;
 mod persistent;
-mod provision;
+pub mod provision;
 pub mod snapshot;
 pub mod source;
 

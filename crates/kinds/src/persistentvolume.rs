@@ -4,6 +4,7 @@ pub mod nfs;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec};
 use stead_api::names::dns1123_subdomain;
+use stead_api::object::Fields;
 use stead_api::{Errors, Object};
 use stead_json::{Value, json};
 
@@ -23,6 +24,7 @@ pub const PERSISTENTVOLUME: Kind = Kind {
     namespaced: false,
     subresources: &[Subresource::Status],
     columns: COLUMNS,
+    fields: Fields { is_written_in_bursts: true, ..Fields::NONE },
     hooks: Hooks::of::<PersistentVolume>(),
     ..Kind::plain(
         "persistentvolumes",

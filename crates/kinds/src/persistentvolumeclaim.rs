@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as QuantityText;
 use stead_api::names::dns1123_subdomain;
+use stead_api::object::Fields;
 use stead_api::{Errors, Object, Quantity};
 use stead_json::{Value, json};
 
@@ -17,6 +18,7 @@ pub const PERSISTENTVOLUMECLAIM: Kind = Kind {
     short: &["pvc"],
     subresources: &[Subresource::Status],
     columns: COLUMNS,
+    fields: Fields { is_written_in_bursts: true, ..Fields::NONE },
     hooks: Hooks::of::<PersistentVolumeClaim>(),
     ..Kind::plain(
         "persistentvolumeclaims",

@@ -21,7 +21,7 @@ use crate::write::error::WriteError;
 use ask::{MUTATING, VALIDATING, WebhookResult, ask, hear};
 use audit_annotations::Turn;
 
-pub(crate) use ask::is_concerned;
+pub(crate) use ask::{are_used, is_concerned};
 pub(crate) use mutating::{MutationProgress, mutate};
 
 /// Calls the validating webhooks.

@@ -135,7 +135,7 @@ impl<'a> Nodes<'a> {
         Some(NodePods { node, should_run: fit.should_run, may_stay: fit.may_stay, pods })
     }
 
-    /// The nodes outside `unsettled` on which a pod has to be created or deleted.
+    /// The nodes outside `unsettled` on which a pod has to be deleted or created. Deletions come first, as they may free a quota.
     pub fn to_change(&self) -> impl Iterator<Item = NodePods<'a>> {
         let due =
             self.index.by_state().filter(|(state, _)| matches!(state, NodeState::Missing | NodeState::Unwanted { .. }));

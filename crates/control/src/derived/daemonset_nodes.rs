@@ -38,10 +38,10 @@ static NONE: DaemonSetNodes =
 pub enum NodeState {
     /// The node should have a pod, and has exactly one, which has neither failed nor is being deleted.
     Settled { revision: String, is_ready: bool },
-    /// The node should have a pod, and has none.
-    Missing,
     /// The node has one pod, which has not failed and has to be deleted.
     Unwanted { revision: String },
+    /// The node should have a pod, and has none.
+    Missing,
     /// The node has one pod, which is being deleted.
     Terminating { revision: String, should_run: bool },
     /// Anything else. The controller reads the pods of these nodes for each plan.

@@ -27,6 +27,7 @@ pub struct PodUsage {
     ports: Vec<PodHostPort>,
     owner: Option<u64>,
     priority: i32,
+    claims: usize,
 }
 
 impl PodUsage {
@@ -37,6 +38,7 @@ impl PodUsage {
             ports: host_ports(pod).into_iter().collect(),
             owner: owner_digest(object),
             priority: spec.and_then(|spec| spec.priority).unwrap_or(0),
+            claims: state::claim_names("", pod).len(),
         }
     }
 }
@@ -50,6 +52,8 @@ pub fn owner_digest(pod: &Object) -> Option<u64> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeUsage {
     pub pods: i64,
+    /// A claim counts once for each pod that uses it.
+    pub claims: usize,
     pub requested: Sums,
     /// The number of pods by host port, by controller and by priority.
     ports: BTreeMap<PodHostPort, u32>,
@@ -60,6 +64,7 @@ pub struct NodeUsage {
 impl NodeUsage {
     pub fn add(&mut self, usage: &PodUsage) {
         self.pods += 1;
+        self.claims += usage.claims;
         self.requested.add(&usage.requested);
         usage.ports.iter().for_each(|port| count_up(&mut self.ports, port));
         usage.owner.iter().for_each(|owner| count_up(&mut self.owners, owner));
@@ -68,6 +73,7 @@ impl NodeUsage {
 
     pub fn subtract(&mut self, usage: &PodUsage) {
         self.pods -= 1;
+        self.claims -= usage.claims;
         self.requested.subtract(&usage.requested);
         usage.ports.iter().for_each(|port| count_down(&mut self.ports, port));
         usage.owner.iter().for_each(|owner| count_down(&mut self.owners, owner));

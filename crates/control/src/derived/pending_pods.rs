@@ -168,9 +168,11 @@ fn depends_on_pods(pod: &Pod) -> bool {
 /// Everything that decides where a pod fits. `None` if it is not pending. Pods with claims have a class each.
 fn class(object: &Object, pod: &Pod) -> Option<String> {
     let spec = pod.spec.as_ref().filter(|_| is_pending(object, pod))?;
-    let own_name = if uses_claims(pod) || is_refused(pod) { &*object.key.name } else { "" };
+    if uses_claims(pod) || is_refused(pod) {
+        return Some(object.key.to_string());
+    }
     let placement = (&spec.node_selector, &spec.affinity, &spec.tolerations, &spec.topology_spread_constraints);
     let resources = (resources::requests(spec), host_ports(pod), spec.priority, &spec.preemption_policy);
-    let identity = (&*object.key.namespace, own_name, &object.meta.labels, nominated(pod));
+    let identity = (&*object.key.namespace, &object.meta.labels, nominated(pod));
     serde_json::to_string(&(identity, placement, resources)).ok()
 }

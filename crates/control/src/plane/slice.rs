@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use stead_api::Request;
+use stead_api::{Key, Request};
 use stead_apiserver::serve_write;
 
 use super::{Applied, Plane, RequestId, is_namespace_terminating, notes};
@@ -28,6 +28,8 @@ pub const SLICE_COST: u64 = 512 * WRITE_COST;
 const POD_START_SHARE: u64 = 6;
 /// The most reconciliations of one key in a slice.
 pub const RECONCILES_PER_KEY_MAX: u32 = 256;
+/// The most plans of a delegate in a row. A claim needs three to become Bound.
+const DELEGATE_PLANS_MAX: usize = 4;
 
 /// Which keys a slice reconciles.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -115,8 +117,6 @@ impl Plane {
         let mut reconciles = BTreeMap::new();
         while self.spent() < end {
             let Some(item) = self.queue.pop() else { return };
-            let before = self.spent();
-            self.budget.keys += 1;
             let reconciles = reconciles.entry(item.clone()).or_insert(0u32);
             *reconciles += 1;
             if *reconciles > RECONCILES_PER_KEY_MAX {
@@ -124,30 +124,62 @@ impl Plane {
                 self.queue.failed(item, self.now);
                 continue;
             }
-            if let Some(until) = self.pending_webhooks.waits_until(&item) {
-                self.queue.wake_later(item, until);
-                continue;
+            let delegates = self.reconcile(&item, end);
+            self.run_delegates(&item, delegates);
+        }
+    }
+
+    /// Makes the plan of a key and applies it, until the total cost reaches `end`. Returns its delegates.
+    fn reconcile(&mut self, item: &Item, end: u64) -> Vec<(&'static str, Key)> {
+        let before = self.spent();
+        self.budget.keys += 1;
+        if let Some(until) = self.pending_webhooks.waits_until(item) {
+            self.queue.wake_later(item.clone(), until);
+            return Vec::new();
+        }
+        let now = self.pending_webhooks.began(item).unwrap_or(self.now);
+        let writes_max = usize::try_from(end.saturating_sub(before) / WRITE_COST).unwrap_or(usize::MAX).max(1);
+        let view = View { now, memory: self.memory(item), writes_max, ..self.view() };
+        let mut plan = (self.controllers[item.0].reconcile)(&view, &item.1);
+        let planned = self.spent();
+        // A plan that asks for the next one at once has work left, and must not rest.
+        let is_partial = plan.wake_at.is_some_and(|at| at <= now);
+        let settled = (!is_partial && self.settles(item, &plan)).then(|| item.clone());
+        match (&settled, plan.actions.is_empty()) {
+            (_, true) => {}
+            (Some(_), _) => self.queue.wrote_summary(item),
+            (None, _) => self.queue.wrote_other(item),
+        }
+        let delegates = std::mem::take(&mut plan.delegates);
+        let end = if delegates.is_empty() { end.max(planned + (planned - before)) } else { u64::MAX };
+        self.perform(item, plan, end);
+        self.dispatch(settled.as_ref());
+        let starts_pods =
+            [crate::state::SCHEDULER, crate::volume::CONTROLLER.name, crate::garbage::expiry::CONTROLLER.name]
+                .contains(&self.controllers[item.0].name);
+        let share = if starts_pods { POD_START_SHARE } else { 1 };
+        self.queue.charge(item, (self.spent() - before) / share);
+        delegates
+    }
+
+    fn run_delegates(&mut self, item: &Item, delegates: Vec<(&'static str, Key)>) {
+        if delegates.is_empty() || self.queue.is_failing(item) {
+            return;
+        }
+        for (name, key) in delegates {
+            let Some(controller) = self.controllers.iter().position(|one| one.name == name) else { continue };
+            let delegate = (controller, key);
+            for _ in 0..DELEGATE_PLANS_MAX {
+                if !self.queue.take(&delegate) {
+                    break;
+                }
+                self.reconcile(&delegate, u64::MAX);
             }
-            let now = self.pending_webhooks.began(&item).unwrap_or(self.now);
-            let writes_max = usize::try_from((end - before) / WRITE_COST).unwrap_or(usize::MAX).max(1);
-            let view = View { now, memory: self.memory(&item), writes_max, ..self.view() };
-            let plan = (self.controllers[item.0].reconcile)(&view, &item.1);
-            let planned = self.spent();
-            // A plan that asks for the next one at once has work left, and must not rest.
-            let is_partial = plan.wake_at.is_some_and(|at| at <= now);
-            let settled = (!is_partial && self.settles(&item, &plan)).then(|| item.clone());
-            match (&settled, plan.actions.is_empty()) {
-                (_, true) => {}
-                (Some(_), _) => self.queue.wrote_summary(&item),
-                (None, _) => self.queue.wrote_other(&item),
-            }
-            self.perform(&item, plan, end.max(planned + (planned - before)));
-            self.dispatch(settled.as_ref());
-            let starts_pods =
-                [crate::state::SCHEDULER, crate::volume::CONTROLLER.name, crate::garbage::expiry::CONTROLLER.name]
-                    .contains(&self.controllers[item.0].name);
-            let share = if starts_pods { POD_START_SHARE } else { 1 };
-            self.queue.charge(&item, (self.spent() - before) / share);
+        }
+        self.queue.take(item);
+        if !self.reconcile(item, u64::MAX).is_empty() {
+            // The delegates have undone the first plan.
+            self.queue.failed(item.clone(), self.now);
         }
     }
 
@@ -164,6 +196,7 @@ impl Plane {
     /// Applies the actions of a plan until one fails or waits for webhooks, or the total cost reaches `end`.
     fn perform(&mut self, item: &Item, plan: Plan, end: u64) {
         let mut refused = false;
+        let first_write = (!plan.actions.is_empty()).then(|| self.store.next_revision());
         let mut actions = plan.actions.into_iter().peekable();
         while let Some(action) = actions.next() {
             let (on_success, on_failure) = notes(&action);
@@ -196,18 +229,20 @@ impl Plane {
             }
         }
         self.pending_webhooks.forget(item);
+        // If admission refuses the first part of a plan or undoes it, the rest has to wait for the back-off.
+        let is_stuck = plan.wake_at.is_some_and(|at| at <= self.now)
+            && (refused || first_write == Some(self.store.next_revision()));
         for note in &plan.events {
             self.record(item.0, note);
         }
-        // The rest of a refused plan has to wait for the back-off, too.
-        if let Some(at) = plan.wake_at.filter(|at| !refused || *at > self.now) {
+        if let Some(at) = plan.wake_at.filter(|_| !is_stuck) {
             self.queue.wake_later(item.clone(), at);
         }
         if plan.measure {
             self.meter.ask(item);
         }
         self.remember(item, plan.remember.filter(|_| !refused));
-        if refused || plan.retry {
+        if refused || is_stuck || plan.retry {
             self.queue.failed(item.clone(), self.now);
         } else {
             self.queue.succeeded(item);

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::storage::v1::CSIStorageCapacity;
+use k8s_openapi::api::storage::v1::{CSINode, CSIStorageCapacity};
 use stead_api::{Key, LabelSelector, Object, Quantity};
 
-use super::context::IncomingPod;
+use super::context::{CandidateNode, IncomingPod};
 use crate::facts;
 use crate::names::{CLAIM, CSI_DRIVER, CSI_NODE, POD, STORAGE_CAPACITY};
 use crate::plan::View;
@@ -31,16 +31,21 @@ pub fn topologies_with_room(view: &View, claim: &Object) -> Vec<LabelSelector> {
 }
 
 /// Whether the pod would bring more volumes of a driver to the node than its CSINode allows.
-pub fn exceeds_limit(incoming: &IncomingPod, node: &Object) -> bool {
+pub fn exceeds_limit(incoming: &IncomingPod, candidate: &CandidateNode) -> bool {
+    let (node, usage) = (candidate.object(), &candidate.info.usage);
     let (view, claims) = (&incoming.view, &incoming.claims);
     if claims.bound.is_empty() && claims.waiting.is_empty() {
         return false;
     }
     let Some(drivers) = view.get(CSI_NODE, "", &node.key.name) else { return false };
-    facts::list(&drivers.value()["spec"]["drivers"]).iter().any(|driver| {
-        let (Some(name), Some(limit)) = (driver["name"].as_str(), driver["allocatable"]["count"].as_u64()) else {
-            return false;
-        };
+    // No driver can have more volumes there. That spares reading the pods of most nodes.
+    let most = claims.bound.len()
+        + claims.waiting.len()
+        + usage.claims
+        + view.derived.scheduling.storage.attachments_of(&node.key).count();
+    drivers.view::<CSINode>().spec.drivers.iter().any(|driver| {
+        let limit = driver.allocatable.as_ref().and_then(|allocatable| usize::try_from(allocatable.count?).ok());
+        let (name, Some(limit)) = (&driver.name, limit.filter(|limit| most > *limit)) else { return false };
         let own =
             claims.bound.iter().map(|(claim, _)| claim).chain(claims.waiting.iter().map(|waiting| &waiting.claim));
         let own: BTreeSet<Key> = own.filter_map(|claim| counted(view, claim, name)).collect();
@@ -48,7 +53,7 @@ pub fn exceeds_limit(incoming: &IncomingPod, node: &Object) -> bool {
             return false;
         }
         let used = in_use(view, node, name);
-        !own.is_subset(&used) && own.union(&used).count() as u64 > limit
+        !own.is_subset(&used) && own.union(&used).count() > limit
     })
 }
 

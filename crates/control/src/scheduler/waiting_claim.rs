@@ -23,6 +23,8 @@ pub struct WaitingClaim<'a> {
     volumes: Volumes<'a>,
     /// The claim's class, if it has a provisioner.
     class: Option<Arc<StorageClass>>,
+    /// Whether that is the built-in provisioner.
+    pub is_directory: bool,
     /// The node of the volume that the claim copies.
     source_node: Option<Key>,
     /// The nodes with room, if the driver's CSIStorageCapacities have to be considered.
@@ -56,15 +58,15 @@ impl<'a> WaitingClaim<'a> {
         let class = class_of(view, claim).map(|(_, class)| class);
         let class = class.filter(|class| class.provisioner != "kubernetes.io/no-provisioner");
         let provisioner = class.as_ref().map(|class| class.provisioner.as_str());
+        let is_directory = provisioner.is_some_and(|provisioner| directory::serves(view, provisioner));
         // Whatever is wrong with the source is reported when the volume is provisioned.
-        let source_node = provisioner
-            .filter(|provisioner| directory::serves(view, provisioner))
-            .and_then(|_| Some(source::of_claim(view, claim).ok()??.pinned?.key.clone()));
+        let source_node =
+            is_directory.then(|| Some(source::of_claim(view, claim).ok()??.pinned?.key.clone())).flatten();
         // A volume that is being provisioned has taken its share already.
         let needs_capacity = claim.meta.annotation(SELECTED_NODE).is_none()
             && provisioner.is_some_and(|driver| csi::publishes_capacity(view, driver));
         let with_room = needs_capacity.then(|| csi::topologies_with_room(view, claim).into());
-        WaitingClaim { claim, volumes, class, source_node, with_room }
+        WaitingClaim { claim, volumes, class, is_directory, source_node, with_room }
     }
 
     /// The best existing volume on a node, except those that other claims of the pod have taken.

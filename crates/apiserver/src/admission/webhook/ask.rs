@@ -19,7 +19,7 @@ pub(super) const MUTATING: &str = "mutatingwebhookconfigurations.admissionregist
 pub(super) const VALIDATING: &str = "validatingwebhookconfigurations.admissionregistration.k8s.io";
 
 /// Whether there are any webhooks.
-fn are_used(snapshot: &Snapshot) -> bool {
+pub(crate) fn are_used(snapshot: &Snapshot) -> bool {
     is_used(snapshot, MUTATING) || is_used(snapshot, VALIDATING)
 }
 

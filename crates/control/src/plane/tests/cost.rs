@@ -193,6 +193,14 @@ fn a_daemon_set_comes_to_many_nodes_and_leaves_them_in_parts() {
 }
 
 #[test]
+fn the_rest_of_a_refused_plan_waits_for_the_back_off() {
+    let mut world = World::with((0..40).map(|n| format!("node more-{n}")));
+    let without_account = workload(json!({"template": {"spec": {"serviceAccountName": "missing"}}}));
+    world.reads(vec![(Verb::Create, format!("{APPS}/daemonsets"), without_account)]);
+    assert!(world.events("web")[0].starts_with("Warning FailedCreate"));
+}
+
+#[test]
 fn a_workload_costs_the_same_among_many_whose_selectors_share_a_label() {
     let [few, many] = [10, 80].map(|count| {
         let mut world = World::with((0..count).flat_map(|n| {

@@ -173,3 +173,20 @@ fn a_new_service_of_many_pods_gets_its_endpoints_in_parts() {
     assert_eq!(subset["addresses"][0]["targetRef"]["name"], "p7");
     assert_eq!((facts::list(&subset["notReadyAddresses"]).len(), &subset["ports"][0]["port"]), (PODS - 1, &json!(2)));
 }
+
+#[test]
+fn pods_whose_volumes_are_provisioned_at_once_keep_their_places_without_a_nomination() {
+    let mut world = World::new();
+    (0..5).for_each(|number| world.node(&format!("n{number}")));
+    let mut set = web(6);
+    set["spec"]["podManagementPolicy"] = json!("Parallel");
+    set["spec"]["template"]["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "5"}});
+    let before = world.snapshot().revision();
+    world.plane.set_slice(2 * WRITE_COST);
+    world.create("/apis/apps/v1/namespaces/default/statefulsets", set);
+    let mut nodes: Vec<&str> = world.snapshot().list(POD, "").filter_map(|pod| pod.field("spec.nodeName")).collect();
+    nodes.sort_unstable();
+    assert_eq!((nodes.join(" ").trim(), world.snapshot().count(VOLUME)), ("n0 n1 n2 n3 n4", 5));
+    let mut versions = world.plane.store.head().history.since(POD, before).unwrap();
+    assert!(versions.all(|event| event.object.field("status.nominatedNodeName") == Some("")));
+}
