@@ -12,7 +12,7 @@ use anyhow::{Result, bail, ensure};
 use jiff::Timestamp;
 use stead_api::{Key, Request, Target, User, Verb, request::target};
 use stead_apiserver::{Cluster, Reply};
-use stead_control::names::{CLAIM, NAMESPACE, NODE, POD, SERVICE_ACCOUNT, VOLUME};
+use stead_control::names::{CLAIM, CSI_NODE, NAMESPACE, NODE, POD, SERVICE_ACCOUNT, VOLUME};
 use stead_control::{ALL as CONTROLLERS, Controller, Plane};
 use stead_json::{Value, json};
 use stead_store::Record;
@@ -22,6 +22,7 @@ use workloads::{ONE_NODE, Pod, Workload, node};
 
 /// How many pods are made at once, as by a busy client.
 const BATCH: usize = 100;
+const DRIVER: &str = "ebs.csi.aws.com";
 /// In what the kernel counts.
 const TICK: Duration = Duration::from_millis(10);
 /// How often one comes that comes meanwhile.
@@ -111,6 +112,15 @@ impl InProcess {
             let node = workload.node(index);
             let name = node["metadata"]["name"].as_str().unwrap_or_default().to_owned();
             records.add(NODE, "", &name, node);
+            if let Some(count) = workload.volumes_max {
+                let spec = json!({"drivers": [{"name": DRIVER, "nodeID": name, "allocatable": {"count": count}}]});
+                records.add(
+                    CSI_NODE,
+                    "",
+                    &name,
+                    json!({"apiVersion": "storage.k8s.io/v1", "kind": "CSINode", "spec": spec}),
+                );
+            }
         }
         for (namespace, prefix, count, like) in [
             ("sched-0", "before", workload.before, workload.before_like),
@@ -212,7 +222,7 @@ impl Records {
             "",
             &volume,
             json!({"apiVersion": "v1", "kind": "PersistentVolume", "spec": {
-            "accessModes": modes, "capacity": size, "csi": {"driver": "ebs.csi.aws.com", "volumeHandle": volume},
+            "accessModes": modes, "capacity": size, "csi": {"driver": DRIVER, "volumeHandle": volume},
             "claimRef": {"namespace": namespace, "name": name}}}),
         );
         self.add(

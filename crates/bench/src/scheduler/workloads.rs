@@ -16,6 +16,8 @@ pub struct Workload {
     pub zones: &'static [&'static str],
     /// Pods like this come all the while.
     pub meanwhile: Option<Pod>,
+    /// How many volumes each node can attach, if its CSINode says so.
+    pub volumes_max: Option<u32>,
     /// Pods a second that Kubernetes asks of its scheduler.
     pub threshold: u32,
 }
@@ -38,6 +40,7 @@ pub enum Pod {
     RatherSpread,
     /// Has a claim that is bound to a volume.
     WithVolume,
+    WithSecret,
     /// Takes most of a quarter of a node, or most of a node, or more than any has.
     Low,
     High,
@@ -59,6 +62,7 @@ const BASIC: Workload = Workload {
     like: Pod::Plain,
     zones: &[],
     meanwhile: None,
+    volumes_max: None,
     threshold: 270,
 };
 
@@ -107,7 +111,14 @@ pub const ALL: &[Workload] = &[
     alike("SchedulingPreferredPodAntiAffinity", Pod::RatherApart, &[], 90),
     Workload { before_like: Pod::Plain, ..alike("TopologySpreading", Pod::Spread, ZONES, 85) },
     Workload { before_like: Pod::Plain, ..alike("PreferredTopologySpreading", Pod::RatherSpread, ZONES, 125) },
-    alike("SchedulingCSIPVs", Pod::WithVolume, &[], 48),
+    Workload {
+        name: "SchedulingSecrets",
+        before_like: Pod::WithSecret,
+        like: Pod::WithSecret,
+        threshold: 260,
+        ..BASIC
+    },
+    Workload { volumes_max: Some(39), ..alike("SchedulingCSIPVs", Pod::WithVolume, &[], 48) },
     Workload { pods: 2000, before: 1000, ..alike("SchedulingInTreePVs", Pod::WithVolume, &[], 90) },
     Workload {
         name: "PreemptionAsync",
@@ -184,6 +195,7 @@ impl Pod {
             Pod::RatherApart => (Some("yellow"), preferred("podAntiAffinity", term("yellow", HOSTNAME))),
             Pod::Spread => (Some("blue"), spread("DoNotSchedule")),
             Pod::RatherSpread => (Some("blue"), spread("ScheduleAnyway")),
+            Pod::WithSecret => (None, json!({"volumes": [{"name": "keys", "secret": {"secretName": "keys"}}]})),
             Pod::WithVolume => {
                 let volumes = json!([{"name": "data", "persistentVolumeClaim": {"claimName": name}}]);
                 (None, json!({"volumes": volumes}))
