@@ -11,6 +11,7 @@ mod metric;
 mod pods;
 mod replicas;
 mod size;
+mod survey;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -23,7 +24,7 @@ use stead_api::{Key, Object};
 use stead_json::{Value, json};
 
 use crate::facts;
-use crate::memory::{Memory, Scaling};
+use crate::memory::{Memory, Scaling, Survey};
 use crate::names::AUTOSCALER;
 use crate::plan::{Action, Blame, Controller, Note, Plan, Settles, View, Watch};
 
@@ -48,21 +49,32 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         _ => None,
     };
     let same = before.filter(|before| before.generation == object.meta.generation);
-    if let Some(due) = same.map(|same| facts::after(same.looked_at, PERIOD_SECONDS)).filter(|due| *due > view.now) {
+    let due = same.map(|same| facts::after(same.looked_at, PERIOD_SECONDS)).filter(|due| *due > view.now);
+    let begun = due.and(same).and_then(|same| same.survey.as_deref());
+    if let Some(due) = due.filter(|_| begun.is_none()) {
         plan.wake(due);
         return plan;
     }
     plan.wake(facts::after(view.now, PERIOD_SECONDS));
-    if metric::needs_usage(&scaler) && !is_fresh(view, same.map(|same| same.looked_at)) {
+    if begun.is_none() && metric::needs_usage(&scaler) && !is_fresh(view, same.map(|same| same.looked_at)) {
         plan.measure = true;
         return plan;
     }
     let mut memory = before.cloned().unwrap_or_else(|| forgotten(view, &scaler));
+    memory.survey = None;
     memory.looked_at = view.now;
     memory.generation = object.meta.generation;
     let mut new_status = NewStatus::of(view, object);
     match Target::find(view, &key.namespace, &scaler.spec.scale_target_ref) {
-        Ok(target) => scale(view, (object, &scaler), &target, &mut memory, &mut new_status, &mut plan),
+        Ok(target) => {
+            let (survey, is_complete) = survey::advance(view, object, &target, begun);
+            if !is_complete {
+                plan.remember = Some(Memory::Scaling(Scaling { survey: Some(Box::new(survey)), ..memory }));
+                plan.wake(view.now);
+                return plan;
+            }
+            scale(view, (object, &scaler), (&target, &survey), &mut memory, &mut new_status, &mut plan);
+        }
         Err(why) => {
             plan.note(Note::warning(key, "FailedGetScale", why.clone()));
             let message = format!("the HPA controller was unable to get the target's current scale: {why}");
@@ -93,13 +105,14 @@ fn forgotten(view: &View, scaler: &HorizontalPodAutoscaler) -> Scaling {
         recommendations: Vec::new(),
         changes: Vec::new(),
         forgotten: last.map(|last| last.0.min(view.now)),
+        survey: None,
     }
 }
 
 fn scale(
     view: &View,
     (object, scaler): (&Arc<Object>, &HorizontalPodAutoscaler),
-    target: &Target,
+    (target, survey): (&Target, &Survey),
     memory: &mut Scaling,
     new_status: &mut NewStatus,
     plan: &mut Plan,
@@ -124,7 +137,7 @@ fn scale(
         wanted = low;
         reason = "Current number of replicas below Spec.MinReplicas".into();
     } else {
-        let found = metric::of_all(view, object, scaler, target, plan);
+        let found = metric::of_all(view, object, scaler, (target, survey), plan);
         new_status.status["currentMetrics"] = json!(found.current);
         let (status, why, message) = found.condition;
         new_status.condition("ScalingActive", status, why, message);

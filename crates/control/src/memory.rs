@@ -3,7 +3,7 @@
 //! It is lost with the process and with the object. Decisions have to be safe without it: a controller that finds none starts from a safe
 //! assumption, as the controllers of Kubernetes do after their start (Level).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -12,6 +12,7 @@ use stead_api::{Key, Object, Revision};
 use stead_json::{Name, Value};
 
 use crate::queue::{HashedItem, Item, hashed_item};
+use crate::usage::UsageSums;
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Memory {
@@ -19,8 +20,15 @@ pub enum Memory {
     Scaling(Scaling),
     Endpoints(Addresses),
     Silence(Silence),
-    /// The objects of this kind up to this key are being deleted. That is true whether or not the plan is applied.
+    /// The objects of this kind up to this key are being deleted.
     DeletedUpTo(Key),
+}
+
+impl Memory {
+    /// Whether it is true even if only a part of its plan is applied.
+    pub fn holds_without_its_plan(&self) -> bool {
+        matches!(self, Memory::DeletedUpTo(_))
+    }
 }
 
 /// For how long the Lease of a machine has stayed at one revision.
@@ -75,6 +83,19 @@ pub struct Scaling {
     pub changes: Vec<(Timestamp, i32)>,
     /// The time of the last change before the server started, whose size is unknown.
     pub forgotten: Option<Timestamp>,
+    /// The evaluation that the next slice continues.
+    pub survey: Option<Box<Survey>>,
+}
+
+/// What an autoscaler has read of its target's pods so far.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Survey {
+    pub selector: String,
+    pub last: Option<Key>,
+    /// The autoscalers that select one of the pods.
+    pub scalers: BTreeSet<Arc<str>>,
+    /// In the order of the autoscaler's metrics.
+    pub sums: Vec<UsageSums>,
 }
 
 /// The memories by controller and key.

@@ -31,6 +31,36 @@ pub struct ContainerUsage {
     pub memory_bytes: u64,
 }
 
+/// What pods use and request of one resource, in thousandths.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct UsageSums {
+    pub counted: PodSum,
+    /// Pods that take no load yet.
+    pub unready: PodSum,
+    /// Pods with unknown usage, as if they were at full load.
+    pub missing: PodSum,
+    /// Whether the measurement has any of the pods.
+    pub is_measured: bool,
+    /// Why the usage, or the request, of a pod is unknown.
+    pub usage_error: Option<String>,
+    pub request_error: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PodSum {
+    pub pods: usize,
+    pub used: i128,
+    pub requested: i128,
+}
+
+impl PodSum {
+    pub fn add(&mut self, other: PodSum) {
+        self.pods += other.pods;
+        self.used += other.used;
+        self.requested += other.requested;
+    }
+}
+
 /// The keys that wait for a measurement, and the last result.
 #[derive(Debug, Default)]
 pub struct Meter {

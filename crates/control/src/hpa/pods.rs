@@ -1,17 +1,15 @@
 //! The usage and requests of the target's pods, and which of the pods count.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use jiff::Timestamp;
+use k8s_openapi::api::autoscaling::v2::MetricSpec;
 use k8s_openapi::api::core::v1::Pod;
 use stead_api::{Object, Quantity};
 use stead_kinds::pod::containers::main_and_sidecars;
 
-use super::replicas::Pods;
+use super::replicas::Goal;
 use crate::facts;
 use crate::plan::View;
-use crate::usage::{ContainerUsage, Usage};
+use crate::usage::{ContainerUsage, PodSum, Usage, UsageSums};
 
 /// For this time after its start, the CPU usage of a pod may be caused by its start.
 const START_SECONDS: i64 = 300;
@@ -24,42 +22,60 @@ pub struct Resource<'a> {
     pub name: &'a str,
     /// A single container, or `None` for all of them.
     pub container: Option<&'a str>,
+    /// `None` if the metric's target has no value.
+    pub goal: Option<Goal>,
 }
 
-/// The usage of the pods in thousandths, with separate lists of those that do not count.
-///
+impl Resource<'_> {
+    /// `None` for metrics that other API servers provide.
+    pub fn of(metric: &MetricSpec) -> Option<Resource<'_>> {
+        let (name, container, target) = match (&metric.resource, &metric.container_resource) {
+            (Some(source), _) => (&source.name, None, &source.target),
+            (None, Some(source)) => (&source.name, Some(&*source.container), &source.target),
+            (None, None) => return None,
+        };
+        let average = target.average_value.as_ref().and_then(|value| value.0.parse::<Quantity>().ok());
+        let average = average.map(|wanted| Goal::Average(wanted.milli_value()));
+        Some(Resource { name, container, goal: average.or(target.average_utilization.map(Goal::Utilization)) })
+    }
+}
+
+/// Adds a pod to the sums.
+pub fn add(view: &View, object: &Object, resource: Resource, sums: &mut UsageSums) {
+    let Some((measured_at, Ok(usage))) = view.measured.map(|measured| (measured.at, &measured.usage)) else { return };
+    let containers = usage.pods.get(&object.meta.uid);
+    sums.is_measured |= containers.is_some();
+    let request = if matches!(resource.goal, Some(Goal::Utilization(_))) { requested(object, resource) } else { Ok(0) };
+    let request = request.map_err(|why| sums.request_error.get_or_insert(why)).unwrap_or(0);
+    let using = |used: i64| PodSum { pods: 1, used: used.into(), requested: request.into() };
+    let pod = object.view::<Pod>();
+    if object.meta.is_deleting() || facts::phase(&pod) == "Failed" {
+        return;
+    }
+    if facts::phase(&pod) == "Pending" {
+        return sums.unready.add(using(0));
+    }
+    match containers.map_or(Ok(None), |containers| amount(object, containers, resource)) {
+        Err(why) => sums.usage_error = sums.usage_error.take().or(Some(why)),
+        Ok(None) => sums.missing.add(using(resource.goal.map_or(0, |goal| goal.full(request)))),
+        Ok(Some(_)) if resource.name == "cpu" && is_starting(&pod, usage, measured_at, view.now) => {
+            sums.unready.add(using(0))
+        }
+        Ok(Some(amount)) => sums.counted.add(using(amount)),
+    }
+}
+
 /// # Errors
-/// Why the usage is unknown.
-pub fn used(view: &View, pods: &[&Arc<Object>], resource: Resource) -> Result<Pods, String> {
+/// Why the usage or the requests of the pods are unknown.
+pub fn check(view: &View, resource: Resource, sums: &UsageSums) -> Result<(), String> {
     let about = |why: &str| format!("unable to get metrics for resource {}: {why}", resource.name);
     let unfetched = |why: &str| about(&format!("unable to fetch metrics from resource metrics API: {why}"));
     let measured = view.measured.ok_or_else(|| unfetched("nothing was measured yet"))?;
-    let usage = measured.usage.as_ref().map_err(|why| unfetched(why))?;
-    let known = |pod: &Arc<Object>| usage.pods.get(&pod.meta.uid);
-    if !pods.iter().any(|pod| known(pod).is_some()) {
+    measured.usage.as_ref().map_err(|why| unfetched(why))?;
+    if !sums.is_measured {
         return Err(about("no metrics returned from resource metrics API"));
     }
-    let mut found = Pods::default();
-    for object in pods {
-        let pod = object.view::<Pod>();
-        let name = || object.key.name.to_string();
-        if object.meta.is_deleting() || facts::phase(&pod) == "Failed" {
-            continue;
-        }
-        if facts::phase(&pod) == "Pending" {
-            found.unready.insert(name());
-            continue;
-        }
-        let used = known(object).map(|containers| amount(object, containers, resource));
-        match used.transpose().map_err(|why| about(&why))?.flatten() {
-            None => found.missing.insert(name()),
-            Some(_) if resource.name == "cpu" && is_starting(&pod, usage, measured.at, view.now) => {
-                found.unready.insert(name())
-            }
-            Some(amount) => found.used.insert(name(), amount).is_none(),
-        };
-    }
-    Ok(found)
+    sums.usage_error.as_deref().map(about).or_else(|| sums.request_error.clone()).map_or(Ok(()), Err)
 }
 
 /// The usage of one pod. `None` if this resource is not measured.
@@ -91,14 +107,7 @@ fn is_starting(pod: &Pod, usage: &Usage, measured_at: Timestamp, now: Timestamp)
     ready.status == "False" && facts::after(started, FIRST_READY_SECONDS) > since
 }
 
-/// The requests of the pods in thousandths.
-///
-/// # Errors
-/// If a container has no request.
-pub fn requests(pods: &[&Arc<Object>], resource: Resource) -> Result<BTreeMap<String, i64>, String> {
-    pods.iter().map(|pod| Ok((pod.key.name.to_string(), requested(pod, resource)?))).collect()
-}
-
+/// The request of a pod in thousandths. Every container has to have one.
 fn requested(object: &Object, resource: Resource) -> Result<i64, String> {
     let milli = |text: &str| text.parse::<Quantity>().map_or(0, |quantity| quantity.milli_value());
     let pod = object.view::<Pod>();

@@ -1,6 +1,6 @@
 //! Computes the number of pods that brings the usage to the target value. Only arithmetic.
 
-use std::collections::{BTreeMap, BTreeSet};
+use crate::usage::{PodSum, UsageSums};
 
 /// How far the ratio of usage to target may differ from 1 without scaling.
 #[derive(Clone, Copy, Debug)]
@@ -15,20 +15,10 @@ impl Tolerance {
     }
 }
 
-/// The target's pods by name, in three groups.
-#[derive(Clone, Debug, Default)]
-pub struct Pods {
-    /// The usage of the pods that count, in thousandths.
-    pub used: BTreeMap<String, i64>,
-    /// Pods that take no load yet.
-    pub unready: BTreeSet<String>,
-    /// Pods with unknown usage.
-    pub missing: BTreeSet<String>,
-}
-
+#[derive(Clone, Copy)]
 pub enum Goal {
     /// A percentage of each pod's request.
-    Utilization { percent: i32, requests: BTreeMap<String, i64> },
+    Utilization(i32),
     /// An average per pod, in thousandths.
     Average(i64),
 }
@@ -43,35 +33,33 @@ pub struct Found {
 
 /// # Errors
 /// Why there is no recommendation.
-pub fn wanted(current: i32, pods: Pods, goal: &Goal, tolerance: Tolerance) -> Result<Found, String> {
-    let Pods { mut used, unready, missing } = pods;
-    if used.is_empty() {
+pub fn wanted(current: i32, sums: &UsageSums, goal: Goal, tolerance: Tolerance) -> Result<Found, String> {
+    let UsageSums { mut counted, unready, missing, .. } = *sums;
+    if counted.pods == 0 {
         return Err("did not receive metrics for targeted pods (pods might be unready)".into());
     }
-    let (ratio, utilization, average) = goal.ratio(&used)?;
+    let (ratio, utilization, average) = goal.ratio(counted)?;
     let found = |replicas: i32| Found { replicas, utilization, average };
-    let joins = !unready.is_empty() && ratio > 1.0;
-    if !joins && missing.is_empty() {
-        let replicas = if tolerance.covers(ratio) { current } else { times(ratio, used.len()) };
+    let joins = unready.pods > 0 && ratio > 1.0;
+    if !joins && missing.pods == 0 {
+        let replicas = if tolerance.covers(ratio) { current } else { times(ratio, counted.pods) };
         return Ok(found(replicas));
     }
     // Pods with unknown usage are assumed to use the amount that reduces the change.
-    for name in missing {
-        if ratio < 1.0 {
-            used.insert(name.clone(), goal.full(&name));
-        } else if ratio > 1.0 {
-            used.insert(name, 0);
-        }
+    if ratio < 1.0 {
+        counted.add(missing);
+    } else if ratio > 1.0 {
+        counted.add(PodSum { used: 0, ..missing });
     }
     if joins {
-        used.extend(unready.into_iter().map(|name| (name, 0)));
+        counted.add(unready);
     }
-    let (again, _, _) = goal.ratio(&used)?;
+    let (again, _, _) = goal.ratio(counted)?;
     let turns = (ratio < 1.0 && again > 1.0) || (ratio > 1.0 && again < 1.0);
     if turns || tolerance.covers(again) {
         return Ok(found(current));
     }
-    let replicas = times(again, used.len());
+    let replicas = times(again, counted.pods);
     let turns = (again < 1.0 && replicas > current) || (again > 1.0 && replicas < current);
     Ok(found(if turns { current } else { replicas }))
 }
@@ -83,35 +71,24 @@ fn times(ratio: f64, pods: usize) -> i32 {
 
 impl Goal {
     /// The ratio of usage to target, the percentage of the requests, and the average per pod.
-    fn ratio(&self, used: &BTreeMap<String, i64>) -> Result<(f64, Option<i32>, i64), String> {
-        let sum = |values: &mut dyn Iterator<Item = i64>| values.map(i128::from).sum::<i128>();
+    fn ratio(self, sum: PodSum) -> Result<(f64, Option<i32>, i64), String> {
+        let average = i64::try_from(sum.used / sum.pods.max(1) as i128).unwrap_or(i64::MAX);
         match self {
-            Goal::Average(wanted) => {
-                let average = sum(&mut used.values().copied()) / used.len().max(1) as i128;
-                let average = i64::try_from(average).unwrap_or(i64::MAX);
-                Ok((average as f64 / (*wanted).max(1) as f64, None, average))
-            }
-            Goal::Utilization { percent, requests } => {
-                let known = || used.iter().filter_map(|(name, used)| Some((*used, *requests.get(name)?)));
-                let requested = sum(&mut known().map(|(_, requested)| requested));
-                if requested == 0 {
-                    return Err("no metrics returned matched known pods".into());
-                }
-                let total = sum(&mut known().map(|(used, _)| used));
-                let utilization = i32::try_from(total * 100 / requested).unwrap_or(i32::MAX);
-                let average = i64::try_from(total / known().count().max(1) as i128).unwrap_or(i64::MAX);
-                Ok((f64::from(utilization) / f64::from((*percent).max(1)), Some(utilization), average))
+            Goal::Average(wanted) => Ok((average as f64 / wanted.max(1) as f64, None, average)),
+            Goal::Utilization(_) if sum.requested == 0 => Err("no metrics returned matched known pods".into()),
+            Goal::Utilization(percent) => {
+                let utilization = i32::try_from(sum.used * 100 / sum.requested).unwrap_or(i32::MAX);
+                Ok((f64::from(utilization) / f64::from(percent.max(1)), Some(utilization), average))
             }
         }
     }
 
     /// The usage of a pod at full load.
-    fn full(&self, pod: &str) -> i64 {
+    pub fn full(self, requested: i64) -> i64 {
         match self {
-            Goal::Average(wanted) => *wanted,
-            Goal::Utilization { percent, requests } => {
-                let requested = i128::from(requests.get(pod).copied().unwrap_or(0));
-                i64::try_from(requested * i128::from((*percent).max(100)) / 100).unwrap_or(i64::MAX)
+            Goal::Average(wanted) => wanted,
+            Goal::Utilization(percent) => {
+                i64::try_from(i128::from(requested) * i128::from(percent.max(100)) / 100).unwrap_or(i64::MAX)
             }
         }
     }
@@ -123,20 +100,20 @@ mod tests {
 
     const TOLERANCE: Tolerance = Tolerance { down: 0.1, up: 0.1 };
 
-    fn named(values: &[i64]) -> BTreeMap<String, i64> {
-        values.iter().enumerate().map(|(index, value)| (format!("used-{index}"), *value)).collect()
+    /// Pods that request 1000 each: usages, and the numbers of unready pods and of those with unknown usage.
+    fn sums(goal: Goal, used: &[i64], unready: usize, missing: usize) -> UsageSums {
+        let sum = |used: &[i64]| PodSum {
+            pods: used.len(),
+            used: used.iter().sum::<i64>().into(),
+            requested: 1000 * used.len() as i128,
+        };
+        let (unready, missing) = (sum(&vec![0; unready]), sum(&vec![goal.full(1000); missing]));
+        UsageSums { counted: sum(used), unready, missing, ..UsageSums::default() }
     }
 
-    fn names(what: &str, count: usize) -> BTreeSet<String> {
-        (0..count).map(|index| format!("{what}-{index}")).collect()
-    }
-
-    /// Evaluates pods that request 1000 each: usages, and the numbers of unready pods and of those with unknown usage.
     fn of_share(current: i32, percent: i32, used: &[i64], unready: usize, missing: usize) -> (i32, Option<i32>, i64) {
-        let pods = Pods { used: named(used), unready: names("unready", unready), missing: names("missing", missing) };
-        let all = pods.used.keys().chain(&pods.unready).chain(&pods.missing);
-        let goal = Goal::Utilization { percent, requests: all.map(|name| (name.clone(), 1000)).collect() };
-        let found = wanted(current, pods, &goal, TOLERANCE).expect("a count");
+        let goal = Goal::Utilization(percent);
+        let found = wanted(current, &sums(goal, used, unready, missing), goal, TOLERANCE).expect("a count");
         (found.replicas, found.utilization, found.average)
     }
 
@@ -166,8 +143,8 @@ mod tests {
     #[test]
     fn an_average_needs_no_requests() {
         let find = |current, used: &[i64], missing| {
-            let pods = Pods { used: named(used), missing: names("missing", missing), ..Pods::default() };
-            let found = wanted(current, pods, &Goal::Average(15_000), TOLERANCE).expect("a count");
+            let goal = Goal::Average(15_000);
+            let found = wanted(current, &sums(goal, used, 0, missing), goal, TOLERANCE).expect("a count");
             (found.replicas, found.utilization, found.average)
         };
         assert_eq!(find(3, &[20_000, 10_000, 30_000], 0), (4, None, 20_000));
@@ -177,20 +154,19 @@ mod tests {
 
     #[test]
     fn there_is_no_recommendation_without_pods_that_count() {
-        let pods = Pods { unready: names("unready", 2), ..Pods::default() };
-        let why = wanted(2, pods, &Goal::Average(1), TOLERANCE).expect_err("nothing is known");
+        let goal = Goal::Utilization(50);
+        let why = wanted(2, &sums(goal, &[], 2, 0), goal, TOLERANCE).expect_err("nothing is known");
         assert_eq!(why, "did not receive metrics for targeted pods (pods might be unready)");
-        let goal = Goal::Utilization { percent: 50, requests: BTreeMap::new() };
-        let pods = Pods { used: named(&[1]), ..Pods::default() };
-        let why = wanted(1, pods, &goal, TOLERANCE).expect_err("no requests");
+        let sums = UsageSums { counted: PodSum { pods: 1, used: 1, requested: 0 }, ..UsageSums::default() };
+        let why = wanted(1, &sums, goal, TOLERANCE).expect_err("no requests");
         assert_eq!(why, "no metrics returned matched known pods");
     }
 
     #[test]
     fn scaling_up_and_down_have_separate_tolerances() {
         let replicas = |used: i64, down: f64, up: f64| {
-            let pods = Pods { used: named(&[used; 10]), ..Pods::default() };
-            wanted(10, pods, &Goal::Average(100), Tolerance { down, up }).expect("a count").replicas
+            let goal = Goal::Average(100);
+            wanted(10, &sums(goal, &[used; 10], 0, 0), goal, Tolerance { down, up }).expect("a count").replicas
         };
         assert_eq!((replicas(105, 0.1, 0.0), replicas(105, 0.1, 0.1)), (11, 10));
         assert_eq!((replicas(80, 0.3, 0.1), replicas(80, 0.1, 0.3)), (10, 8));

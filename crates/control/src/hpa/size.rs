@@ -136,6 +136,7 @@ mod tests {
         fn of(current: i32, rules: Value) -> Story {
             let now = Timestamp::from_second(10_000).expect("a time");
             let memory = Scaling {
+                survey: None,
                 looked_at: now,
                 generation: 1,
                 recommendations: Vec::new(),

@@ -199,3 +199,18 @@ fn two_autoscalers_of_the_same_pods_do_nothing() {
     "#]],
     );
 }
+
+#[test]
+fn a_large_target_is_read_in_parts_with_the_same_result() {
+    let world = world(200, &HALF.replacen('{', r#"{"maxReplicas":900,"#, 1));
+    let measured = measured(&world, &Vec::from_iter(0..190));
+    let whole = show(&world, &plan(&world, None, Some(&measured)));
+    assert!(whole.contains(r#""desiredReplicas":356"#), "{whole}");
+    let mut last = Plan::none();
+    for part in 1..=4 {
+        let view = View { memory: last.remember.as_ref(), measured: Some(&measured), writes_max: 1, ..world.view() };
+        last = reconcile(&view, &Key::new(AUTOSCALER, "default", "web"));
+        assert_eq!(last.wake_at == Some(world.now) && last.is_empty(), part < 4);
+    }
+    assert_eq!(show(&world, &last), whole);
+}
