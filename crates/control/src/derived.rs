@@ -3,8 +3,8 @@
 //! Guarantee (Summed): after every event it equals the result of [`Derived::of`] for the whole snapshot. A plan that reads it is therefore
 //! still a function of the snapshot. The cost of an event does not depend on the number of objects.
 //!
-//! A new or changed Service or ResourceQuota needs a pass over its pods. [`Derived::recount`] makes that in parts. Until it ends, that object
-//! has no sums, and its controllers wait.
+//! A new or changed Service, ResourceQuota or affinity term needs a pass over its pods. [`Derived::recount`] makes that in parts. Until it
+//! ends, the sums are incomplete, and the controllers that need them wait.
 
 mod budget_pods;
 mod by_owner;
@@ -18,10 +18,12 @@ pub mod nodes;
 mod number_set;
 mod object_version;
 pub mod pending_pods;
+mod progress;
 pub mod quota_usage;
 pub mod read_count;
 mod replicas;
 pub mod scheduling;
+mod selector_tree;
 mod selectors;
 mod service_endpoints;
 mod statefulset_claims;
@@ -54,6 +56,8 @@ use crate::names::{ATTACHMENT, CLAIM, EVENT, POD, QUOTA, SERVICE};
 
 /// How many objects a recount reads before the next one has its turn.
 const RECOUNTED_AT_ONCE: usize = 8;
+/// The labels of this many pods are compared in the time that decoding one takes.
+const READS_PER_DECODE: usize = 16;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Derived {
@@ -115,11 +119,12 @@ impl Derived {
     }
 
     pub fn is_recounting(&self) -> bool {
-        !self.recounts.is_empty()
+        !self.recounts.is_empty() || self.scheduling.term_counts.is_recounting()
     }
 
-    /// Continues the recounts for about this many objects, and returns how many it has read. All writes have to be applied before.
+    /// Continues the recounts for about this many objects, and returns how many it has decoded. All writes have to be applied before.
     pub fn recount(&mut self, snapshot: &Snapshot, objects: usize) -> usize {
+        self.scheduling.recount(snapshot, objects.saturating_mul(READS_PER_DECODE));
         let mut read = 0;
         while read <= objects
             && let Some(key) = self.recounts.pop_front()

@@ -49,6 +49,8 @@ use self::startup::Startup;
 /// Identifies a request, for its reply.
 pub type RequestId = u64;
 
+const RECOUNTED_AFTER_WRITES: usize = 32;
+
 type Keys = fn(&View, &Event) -> Vec<Key>;
 
 pub struct Plane {
@@ -303,6 +305,8 @@ impl Plane {
         let counted = events.iter().filter(|event| self.startup.has_counted(event.key()));
         self.derived.apply(counted, self.store.snapshot());
         if !self.startup.is_counting() {
+            // Most new affinity terms match a few pods, and their pod can then be scheduled in this slice.
+            self.derived.scheduling.recount(self.store.snapshot(), RECOUNTED_AFTER_WRITES);
             events.iter().for_each(|event| self.wake_watchers(event, settled));
         }
         events.iter().filter_map(|event| event.old.as_ref()).for_each(|old| old.forget_decoded());

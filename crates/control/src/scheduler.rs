@@ -88,6 +88,9 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         record_unschedulable(view, object, ("Unschedulable", why), Nomination::Keep, &mut plan);
         return plan;
     }
+    if view.derived.scheduling.term_counts.needs_recount(object) {
+        return Plan { wake_at: Some(view.now), ..Plan::none() };
+    }
     let claims = match claims::claims(view, object, &pod) {
         // The volume controller is in the middle of binding a claim.
         Ok(claims) if assumed(&pod).is_some() && claims.bound.iter().any(|(claim, _)| claims::awaits_status(claim)) => {

@@ -23,6 +23,8 @@ pub use scopes::matches;
 pub use usage::{of_object, required};
 
 const QUOTAS: &str = "resourcequotas";
+/// Admission counts at most this many objects itself, because all other writes wait meanwhile.
+const COUNTED_MAX: usize = 1000;
 
 /// Checks a write against the quotas of its namespace. Updates their status unless it is a dry run.
 pub(crate) fn charge(ctx: &mut Context, pending: &PendingWrite, dry_run: bool) -> Result<(), Status> {
@@ -56,7 +58,8 @@ pub(crate) fn charge(ctx: &mut Context, pending: &PendingWrite, dry_run: bool) -
         }
         let used = match hard.keys().all(|name| value["status"]["used"][name.as_str()].is_string()) {
             true => of_map(&value["status"]["used"]),
-            false => count(ctx.store.snapshot(), ctx.registry, &value["spec"], namespace, ctx.now),
+            false => count(ctx.store.snapshot(), ctx.registry, &value["spec"], namespace, ctx.now)
+                .ok_or_else(|| not_counted_yet(&quota))?,
         };
         check(pending, &quota, &change, &used, &hard)?;
         charged.push((quota, value, change, used));
@@ -65,6 +68,11 @@ pub(crate) fn charge(ctx: &mut Context, pending: &PendingWrite, dry_run: bool) -
         charged.into_iter().for_each(|(quota, value, change, used)| store(ctx, &quota, value, change, used));
     }
     Ok(())
+}
+
+/// kubectl and client-go repeat a request after this status.
+fn not_counted_yet(quota: &Object) -> Status {
+    Status::too_many_requests(format!("status unknown for quota: {}, please try again", quota.key.name), 1)
 }
 
 /// The amounts by which the usage grows.
@@ -142,26 +150,31 @@ pub fn status(spec: &Value, used: &ResourceList) -> Value {
 }
 
 /// The usage of all objects of a namespace, for the resources that a quota limits. For a write that comes before the quota has a status.
-pub fn count(
+/// `None` if they are too many.
+fn count(
     snapshot: &Snapshot,
     registry: &stead_kinds::Registry,
     spec: &Value,
     namespace: &str,
     now: jiff::Timestamp,
-) -> ResourceList {
+) -> Option<ResourceList> {
     let names: BTreeSet<&str> = spec["hard"].as_object().into_iter().flatten().map(|(name, _)| name.as_str()).collect();
     let mut used = ResourceList::new();
-    for kind in snapshot.kinds().filter_map(|kind| registry.stored(kind)).filter(|kind| usage::counts_for(kind, &names))
-    {
-        for object in snapshot.list(kind.storage, namespace) {
-            let value = object.value();
-            if matches(spec, kind, &value) {
-                stead_kinds::pod::resource_list::add(&mut used, &of_object(kind, &value, now));
-            }
+    let kinds =
+        snapshot.kinds().filter_map(|kind| registry.stored(kind)).filter(|kind| usage::counts_for(kind, &names));
+    let objects = kinds.flat_map(|kind| snapshot.list(kind.storage, namespace).map(move |object| (kind, object)));
+    let objects: Vec<_> = objects.take(COUNTED_MAX + 1).collect();
+    if objects.len() > COUNTED_MAX {
+        return None;
+    }
+    for (kind, object) in objects {
+        let value = object.value();
+        if matches(spec, kind, &value) {
+            stead_kinds::pod::resource_list::add(&mut used, &of_object(kind, &value, now));
         }
     }
     used.retain(|name, _| names.contains(name.as_str()));
-    used
+    Some(used)
 }
 
 /// Whether a quota may limit something of this kind.

@@ -14,6 +14,7 @@ use stead_kinds::pod::resource_list::ResourceList;
 use stead_store::Snapshot;
 
 use super::counts::{count_down, count_up};
+use super::progress::Progress;
 use crate::names::{POD, QUOTA};
 
 /// The kinds whose usage depends on their content, in the order of their keys.
@@ -31,13 +32,6 @@ pub struct QuotaUsage {
     progress: Progress,
     /// How many objects have each share. Unlike a sum, that cannot overflow, and its notation does not depend on the order of the writes.
     shares: BTreeMap<Share, u32>,
-}
-
-/// Which objects are counted.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Progress {
-    UpTo(Option<Key>),
-    All,
 }
 
 /// What an object uses of one resource.
@@ -71,7 +65,9 @@ impl UsageByQuota {
         }
         let Some(quotas) = self.0.get_mut(&key.namespace) else { return };
         let Some(kind) = MEASURED.iter().find(|kind| kind.storage == key.kind) else { return };
-        for usage in quotas.values_mut().filter(|usage| usage.has_counted(key) && quota::concerns(kind, &usage.spec)) {
+        for usage in
+            quotas.values_mut().filter(|usage| usage.progress.has_counted(key) && quota::concerns(kind, &usage.spec))
+        {
             old.into_iter().for_each(|old| usage.change(kind, old, count_down));
             new.into_iter().for_each(|new| usage.change(kind, new, count_up));
         }
@@ -111,10 +107,6 @@ impl UsageByQuota {
 }
 
 impl QuotaUsage {
-    fn has_counted(&self, key: &Key) -> bool {
-        !matches!(&self.progress, Progress::UpTo(last) if Some(key) > last.as_ref())
-    }
-
     fn change(&mut self, kind: &Kind, object: &Object, count: fn(&mut BTreeMap<Share, u32>, &Share)) {
         let value = object.value();
         if !quota::matches(&self.spec, kind, &value) {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use stead_api::Object;
+use stead_store::Snapshot;
 
 use super::nodes::Nodes;
 use super::pending_pods::PendingPods;
@@ -21,6 +22,11 @@ pub struct Scheduling {
 impl Eq for Scheduling {}
 
 impl Scheduling {
+    /// Continues to count the pods that match new affinity terms, for about this many pods. All writes have to be applied before.
+    pub fn recount(&mut self, snapshot: &Snapshot, pods: usize) {
+        self.term_counts.recount(snapshot, &self.nodes, pods);
+    }
+
     /// Applies the creation (no old version), update or deletion (no new version) of an object.
     pub fn apply(&mut self, old: Option<&Arc<Object>>, new: Option<&Arc<Object>>) {
         let Some(key) = new.or(old).map(|object| &object.key) else { return };
@@ -36,7 +42,7 @@ impl Scheduling {
                 self.nodes.node(&key.name, before, new);
                 self.term_counts.node(before, after);
             }
-            NAMESPACE => self.term_counts.namespace(&key.name, new, &self.nodes),
+            NAMESPACE => self.term_counts.namespace(&key.name, new),
             CLAIM => self.storage.claim(before, after),
             VOLUME => self.storage.volume(before, after),
             _ => {}

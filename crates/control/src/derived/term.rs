@@ -28,18 +28,9 @@ pub enum Role {
     Spread(usize),
 }
 
-/// The index key of a term: a namespace and a label that all matching pods have. Each is empty if there is none.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct IndexKey {
-    pub namespace: String,
-    /// `app=web`
-    pub label: String,
-}
-
 /// The identity of a term.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TermId {
-    pub index_key: IndexKey,
     pub topology_key: String,
     pub clauses: Vec<String>,
     /// Whether pods that are being deleted do not count.
@@ -49,7 +40,7 @@ pub struct TermId {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Term {
     pub id: TermId,
-    /// A pod has to match all of them.
+    /// A pod has to match all of them. There is at least one.
     clauses: Vec<Clause>,
 }
 
@@ -85,18 +76,6 @@ impl Clause {
             && self.selector.matches(&pod.meta.labels)
     }
 
-    fn index_key(&self) -> IndexKey {
-        let namespace = match (self.namespaces.as_slice(), &self.namespace_selector) {
-            ([only], None) => only.clone(),
-            _ => String::new(),
-        };
-        let label = self.selector.requirements().iter().find_map(|r| match (r.operator(), r.values()) {
-            (Operator::Equals | Operator::DoubleEquals | Operator::In, [value]) => Some(format!("{}={value}", r.key())),
-            _ => None,
-        });
-        IndexKey { namespace, label: label.unwrap_or_default() }
-    }
-
     fn text(&self) -> String {
         let by = |selector: &LabelSelector| match selector {
             LabelSelector::Nothing => "nothing".to_owned(),
@@ -109,9 +88,8 @@ impl Clause {
 
 impl Term {
     fn new(topology_key: &str, clauses: Vec<Clause>, skips_deleting: bool) -> Term {
-        let index_key = clauses.first().map(Clause::index_key).unwrap_or_default();
         let texts = clauses.iter().map(Clause::text).collect();
-        let id = TermId { index_key, topology_key: topology_key.to_owned(), clauses: texts, skips_deleting };
+        let id = TermId { topology_key: topology_key.to_owned(), clauses: texts, skips_deleting };
         Term { id, clauses }
     }
 
@@ -125,6 +103,19 @@ impl Term {
 
     pub fn topology_key(&self) -> &str {
         &self.id.topology_key
+    }
+
+    /// The namespace of all matching pods. Empty if they can be in several.
+    pub fn namespace(&self) -> &str {
+        match (self.clauses[0].namespaces.as_slice(), &self.clauses[0].namespace_selector) {
+            ([only], None) => only,
+            _ => "",
+        }
+    }
+
+    /// A selector that all matching pods match.
+    pub fn selector(&self) -> &LabelSelector {
+        &self.clauses[0].selector
     }
 
     pub fn has_namespace_selector(&self) -> bool {

@@ -1,23 +1,29 @@
 //! Counts scheduled pods by topology domain for each affinity term and topology spread constraint.
 //!
 //! Pods with equal terms share one count, which exists as long as one of them does. Terms are indexed by namespace and label, so that a
-//! change of a pod costs only the terms that can match it.
+//! change of a pod costs only the terms that can match it. The pods that match a new term are found by their labels, and read in parts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
-use stead_api::{Key, Object, fnv1a};
+use stead_api::Object;
 use stead_json::Name;
+use stead_store::Snapshot;
 
 use super::counts::{count_down, count_up};
 use super::nodes::{NodeInfo, Nodes};
 use super::object_version::ObjectVersion;
+use super::progress::Progress;
 use super::read_count;
-use super::term::{IndexKey, NamespaceObjects, Role, Term, TermId, terms};
+use super::selector_tree::{self, SelectorTree};
+use super::term::{NamespaceObjects, Role, Term, TermId, terms};
 use crate::hashed::{Hashed, hashed};
 use crate::names::POD;
 use crate::state::{self, placed};
+
+/// How many pods the recount of a term reads before the next term has its turn.
+const RECOUNTED_AT_ONCE: usize = 32;
 
 /// The number of pods by node and by topology domain.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -87,6 +93,7 @@ pub struct TermCount {
     users: u32,
     /// The scheduled pods that match the term.
     pub matching: DomainCounts,
+    progress: Progress,
     /// The scheduled pods that have the term as required anti-affinity.
     pub anti_affinity: DomainCounts,
 }
@@ -118,9 +125,13 @@ impl Topology {
 pub struct TermCounts {
     all: BTreeMap<TermId, TermCount>,
     topologies: BTreeMap<String, Topology>,
-    /// The scheduled pods that have not finished, and those that wait for their volumes.
-    scheduled: BTreeMap<PodPlace, ObjectVersion>,
+    /// By [`Term::namespace`].
+    index: SelectorTree<Arc<str>, TermId>,
+    /// The terms whose matching pods are being read, the next one first.
+    recounts: VecDeque<TermId>,
     pub namespaces: NamespaceObjects,
+    /// The number of pods by namespace. The labels of an empty one change no count.
+    pods: BTreeMap<Arc<str>, u32>,
 }
 
 impl TermCounts {
@@ -138,28 +149,57 @@ impl TermCounts {
         if self.all.is_empty() {
             return Vec::new();
         }
-        let indexed = index_keys(pod)
-            .into_iter()
-            .flat_map(|index_key| self.indexed_under(index_key))
-            .inspect(|_| read_count::add(1));
+        let indexed = candidates(&self.index, pod).filter_map(|id| self.all.get(id));
         indexed.filter(|entry| entry.anti_affinity.total() > 0 && entry.term.matches(&self.namespaces, pod)).collect()
     }
 
-    fn indexed_under(&self, index_key: IndexKey) -> impl Iterator<Item = &TermCount> {
-        let first = TermId { index_key: index_key.clone(), ..TermId::default() };
-        self.all.range(first..).take_while(move |(id, _)| id.index_key == index_key).map(|(_, entry)| entry)
+    pub fn is_recounting(&self) -> bool {
+        !self.recounts.is_empty()
     }
 
-    pub fn namespace(&mut self, name: &Arc<str>, object: Option<&Arc<Object>>, nodes: &Nodes) {
+    /// Whether the count of one of a pod's terms is incomplete.
+    pub fn needs_recount(&self, pod: &Object) -> bool {
+        let is_incomplete =
+            |(_, term): &(Role, Term)| self.get(term).is_some_and(|entry| entry.progress != Progress::All);
+        self.is_recounting() && terms(pod, &pod.view()).iter().any(is_incomplete)
+    }
+
+    /// Continues the recounts for about this many pods. All writes have to be applied before.
+    pub fn recount(&mut self, snapshot: &Snapshot, nodes: &Nodes, mut pods: usize) {
+        while pods > 0
+            && let Some(id) = self.recounts.pop_front()
+        {
+            let Some(TermCount { term, matching, progress, .. }) = self.all.get_mut(&id) else { continue };
+            let Progress::UpTo(last) = progress else { continue };
+            let next = snapshot.candidates((POD, term.namespace()), term.selector(), last.as_ref());
+            let next: Vec<_> = next.take(RECOUNTED_AT_ONCE).collect();
+            for node in next.iter().filter(|pod| term.counts(&self.namespaces, pod)).filter_map(|pod| node_of(pod)) {
+                matching.change(node, nodes.get(node), term.topology_key(), true);
+            }
+            *progress =
+                next.get(RECOUNTED_AT_ONCE - 1).map_or(Progress::All, |last| Progress::UpTo(Some(last.key.clone())));
+            if *progress != Progress::All {
+                self.recounts.push_back(id);
+            }
+            pods = pods.saturating_sub(next.len() + 1);
+        }
+    }
+
+    pub fn namespace(&mut self, name: &Arc<str>, object: Option<&Arc<Object>>) {
         let old = match object {
             Some(object) => self.namespaces.insert(Arc::clone(name), ObjectVersion(Arc::clone(object))),
             None => self.namespaces.remove(name),
         };
-        if old.as_ref().map(|old| &old.0.meta.labels) == object.map(|object| &object.meta.labels) {
+        if old.as_ref().map(|old| &old.0.meta.labels) == object.map(|object| &object.meta.labels)
+            || !self.pods.contains_key(name)
+        {
             return;
         }
         for entry in self.all.values_mut().filter(|entry| entry.term.has_namespace_selector()) {
-            entry.matching = matching(&entry.term, &self.scheduled, &self.namespaces, nodes);
+            entry.matching = DomainCounts::default();
+            if std::mem::replace(&mut entry.progress, Progress::UpTo(None)) == Progress::All {
+                self.recounts.push_back(entry.term.id.clone());
+            }
         }
     }
 
@@ -183,13 +223,15 @@ impl TermCounts {
     }
 
     pub fn pod(&mut self, old: Option<&Arc<Object>>, new: Option<&Arc<Object>>, nodes: &Nodes) {
+        match (old, new) {
+            (None, Some(pod)) => count_up(&mut self.pods, &pod.key.namespace),
+            (Some(pod), None) => count_down(&mut self.pods, &pod.key.namespace),
+            _ => {}
+        }
         let (old, new) = (old.map(PodVersion::of), new.map(PodVersion::of));
         if let (Some(old), Some(new)) = (&old, &new)
             && old.is_equal(new)
         {
-            if new.node().is_some() {
-                self.scheduled.insert(place(&new.object.key), ObjectVersion(Arc::clone(new.object)));
-            }
             return;
         }
         let (before, after) = (terms_of(old.as_ref()), terms_of(new.as_ref()));
@@ -197,13 +239,6 @@ impl TermCounts {
             if let Some(version) = version {
                 self.count_pod(version, nodes, is_added);
             }
-        }
-        // New terms are counted over these pods below.
-        if let Some(old) = &old {
-            self.scheduled.remove(&place(&old.object.key));
-        }
-        if let Some(new) = new.as_ref().filter(|new| new.node().is_some()) {
-            self.scheduled.insert(place(&new.object.key), ObjectVersion(Arc::clone(new.object)));
         }
         after
             .iter()
@@ -217,11 +252,11 @@ impl TermCounts {
     fn count_pod(&mut self, version: &PodVersion, nodes: &Nodes, is_added: bool) {
         let Some(node) = version.node().filter(|_| !self.all.is_empty()) else { return };
         let info = nodes.get(node);
-        for index_key in index_keys(version.object) {
-            let first = TermId { index_key: index_key.clone(), ..TermId::default() };
-            let indexed =
-                self.all.range_mut(first..).take_while(|(id, _)| id.index_key == index_key).map(|(_, entry)| entry);
-            for entry in indexed.filter(|entry| entry.term.counts(&self.namespaces, version.object)) {
+        for id in candidates(&self.index, version.object) {
+            if let Some(entry) = self.all.get_mut(id)
+                && entry.progress.has_counted(&version.object.key)
+                && entry.term.counts(&self.namespaces, version.object)
+            {
                 entry.matching.change(node, info, entry.term.topology_key(), is_added);
             }
         }
@@ -229,8 +264,10 @@ impl TermCounts {
 
     fn add_term(&mut self, role: Role, term: &Term, node: Option<&str>, nodes: &Nodes) {
         let entry = self.all.entry(term.id.clone()).or_insert_with(|| {
-            let matching = matching(term, &self.scheduled, &self.namespaces, nodes);
-            TermCount { term: term.clone(), users: 0, matching, anti_affinity: DomainCounts::default() }
+            self.index.insert(term.namespace().into(), &path(term), term.id.clone());
+            self.recounts.push_front(term.id.clone());
+            let (matching, anti_affinity) = Default::default();
+            TermCount { term: term.clone(), users: 0, matching, progress: Progress::UpTo(None), anti_affinity }
         });
         entry.users += 1;
         if let Some(node) = node.filter(|_| role == Role::AntiAffinity) {
@@ -255,6 +292,7 @@ impl TermCounts {
             entry.users -= 1;
             if entry.users == 0 {
                 self.all.remove(&term.id);
+                self.index.remove(&term.namespace().into(), &path(term), &term.id);
             }
         }
         if let Some(topology) = self.topologies.get_mut(term.topology_key()).filter(|_| matches!(role, Role::Spread(_)))
@@ -267,32 +305,26 @@ impl TermCounts {
     }
 }
 
-/// A key after the digests of its namespace and its name, which are faster to compare.
-type PodPlace = (u64, u64, Key);
-
-fn place(key: &Key) -> PodPlace {
-    (fnv1a(key.namespace.as_bytes()), fnv1a(key.name.as_bytes()), key.clone())
+fn path(term: &Term) -> Vec<u64> {
+    selector_tree::path(term.selector().required_labels())
 }
 
-/// Counts the scheduled pods that match a term.
-fn matching(
-    term: &Term,
-    scheduled: &BTreeMap<PodPlace, ObjectVersion>,
-    namespaces: &NamespaceObjects,
-    nodes: &Nodes,
-) -> DomainCounts {
-    let mut counts = DomainCounts::default();
-    let namespace = &*term.id.index_key.namespace;
-    let digest = (!namespace.is_empty()).then(|| fnv1a(namespace.as_bytes()));
-    let in_namespace = scheduled.range((digest.unwrap_or(0), 0, Key::new(POD, "", ""))..);
-    let in_namespace = in_namespace.take_while(|((theirs, ..), _)| digest.is_none_or(|ours| ours == *theirs));
-    for (_, pod) in in_namespace.filter(|(_, pod)| term.counts(namespaces, &pod.0)) {
-        let field = |name| pod.0.field(name).filter(|node| !node.is_empty());
-        if let Some(node) = field("spec.nodeName").or_else(|| field("status.nominatedNodeName")) {
-            counts.change(node, nodes.get(node), term.topology_key(), true);
-        }
+/// The terms that can match a pod.
+fn candidates<'i>(
+    index: &'i SelectorTree<Arc<str>, TermId>,
+    pod: &Object,
+) -> impl Iterator<Item = &'i TermId> + use<'i> {
+    let found = [&Arc::default(), &pod.key.namespace].map(|namespace| index.find(namespace, &pod.meta.labels));
+    found.into_iter().flatten().inspect(|_| read_count::add(1))
+}
+
+/// The same as [`placed`], but only a pod that waits for its nominated node is decoded.
+fn node_of(pod: &Object) -> Option<&str> {
+    let field = |name| pod.field(name).filter(|text| !text.is_empty());
+    match field("spec.nodeName") {
+        Some(node) => (!matches!(field("status.phase"), Some("Failed" | "Succeeded"))).then_some(node),
+        None => field("status.nominatedNodeName").filter(|_| placed(&pod.view()).is_some()),
     }
-    counts
 }
 
 /// A version of a pod, with its decoded view.
@@ -330,18 +362,4 @@ fn terms_of(version: Option<&PodVersion>) -> Vec<(Role, Term)> {
         .filter(|version| !state::is_finished(&version.pod))
         .map(|version| terms(version.object, &version.pod))
         .unwrap_or_default()
-}
-
-/// The index keys of the terms that can match a pod.
-fn index_keys(pod: &Object) -> Vec<IndexKey> {
-    let labels = pod.meta.labels.iter().map(|(key, value)| format!("{key}={value}"));
-    let labels: Vec<String> = std::iter::once(String::new()).chain(labels).collect();
-    let of = |namespace: &str| {
-        let namespace = namespace.to_owned();
-        labels
-            .iter()
-            .map(move |label| IndexKey { namespace: namespace.clone(), label: label.clone() })
-            .collect::<Vec<_>>()
-    };
-    of("").into_iter().chain(of(&pod.key.namespace)).collect()
 }

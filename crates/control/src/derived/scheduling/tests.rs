@@ -26,6 +26,7 @@ impl Dice {
 fn from_nothing(world: &World) -> Scheduling {
     let mut scheduling = Scheduling::default();
     world.store.snapshot().all().for_each(|object| scheduling.apply(None, Some(object)));
+    scheduling.recount(world.store.snapshot(), usize::MAX);
     scheduling
 }
 

@@ -79,6 +79,15 @@ fn workload(more: Value) -> Value {
     json!({"metadata": {"name": "web"}, "spec": spec})
 }
 
+fn apart_from(labels: &Value) -> Value {
+    let term = json!({"labelSelector": {"matchLabels": labels}, "topologyKey": "kubernetes.io/hostname"});
+    json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}})
+}
+
+fn new_pod(name: &str, affinity: Value) -> Value {
+    json!({"metadata": {"name": name}, "spec": {"affinity": affinity, "containers": [{"name": "main", "image": "x"}]}})
+}
+
 /// For work that concerns all objects: four times as many take about four times as many slices, of the same length.
 #[track_caller]
 fn is_sliced<const STEPS: usize>(scenario: impl Fn(usize) -> [Reads; STEPS]) {
@@ -139,6 +148,7 @@ fn a_service_reads_its_pods_in_parts_while_they_change() {
     let endpoints: Vec<Value> =
         slices(&world).iter().flat_map(|slice| facts::list(&slice["endpoints"]).to_vec()).collect();
     assert_eq!(endpoints.len(), SIZES[1] - 2);
+    assert_eq!(facts::list(&world.big(ENDPOINTS, "web")["subsets"][0]["addresses"]).len(), SIZES[1] - 2);
     assert!(endpoints.iter().all(|endpoint| endpoint["zone"] == "west"));
 
     let unrelated = json!({"metadata": {"labels": {"team": "a"}}, "spec": {"sessionAffinity": "ClientIP"}});
@@ -206,11 +216,9 @@ fn a_workload_costs_the_same_among_many_whose_selectors_share_a_label() {
         let mut world = World::with((0..count).flat_map(|n| {
             let labels = json!({"app": "db", "release": format!("r{n}")});
             let selector = json!({"matchLabels": labels});
+            let template = json!({"metadata": {"labels": labels}, "spec": {"affinity": apart_from(&labels)}});
             [
-                format!(
-                    "sts big/r{n} {}",
-                    json!({"spec": {"selector": selector, "template": {"metadata": {"labels": labels}}}})
-                ),
+                format!("sts big/r{n} {}", json!({"spec": {"selector": selector, "template": template}})),
                 format!("pdb big/r{n} {}", json!({"spec": {"selector": selector, "maxUnavailable": 1}})),
                 format!("svc big/r{n} {}", json!({"spec": {"selector": labels, "clusterIP": "None"}})),
             ]
@@ -223,4 +231,38 @@ fn a_workload_costs_the_same_among_many_whose_selectors_share_a_label() {
         reads.all
     });
     assert_eq!(few, many);
+}
+
+#[test]
+fn a_new_affinity_term_reads_only_its_pods_and_those_in_parts() {
+    // The pod that keeps the new one away from the last free node is read last.
+    let rest = ["node n2 label=kubernetes.io/hostname:n2", "pod big/web-z node=n2"].map(String::from);
+    let mut world = World::with(pods(1500, "").chain(rest));
+    let create = |app: &str| (Verb::Create, format!("{CORE}/pods"), new_pod(app, apart_from(&json!({"app": app}))));
+    let none = world.reads(vec![create("db")]);
+    assert!(none.all < 50, "{none:?}");
+    assert_eq!(world.big(POD, "db")["spec"]["nodeName"], "n2");
+
+    let delete = |n: usize| (Verb::Delete, format!("{CORE}/pods/web-{n}"), json!({"gracePeriodSeconds": 0}));
+    let all = world.reads(vec![create("web"), delete(0), delete(999)]);
+    assert!(all.all > 1500 && all.at_once < 600, "{all:?}");
+    assert_eq!(world.big(POD, "web")["status"]["conditions"][0]["reason"], "Unschedulable");
+}
+
+#[test]
+fn a_write_is_told_to_retry_while_a_large_namespace_is_counted_for_a_new_quota() {
+    let mut world = World::with(pods(1001, ""));
+    let create = |plural: &str, body| {
+        let Target::Resource(resource) = target(&format!("{CORE}/{plural}")) else { unreachable!() };
+        let user = User { name: "admin".into(), groups: vec!["system:masters".into()], ..User::default() };
+        (1, Request::of(Arc::new(user), Verb::Create, resource, body))
+    };
+    let quota = create("resourcequotas", json!({"metadata": {"name": "q"}, "spec": {"hard": {"pods": "1002"}}}));
+    let pod = |name| create("pods", new_pod(name, Value::Null));
+    for (requests, refusal) in [([quota, pod("a")], 429), ([pod("a"), pod("b")], 403)] {
+        let replies = world.plane.step(world.now, requests.into()).synced().replies;
+        let codes = Vec::from_iter(replies.iter().map(|(_, reply)| reply.status().map(|status| status.code)));
+        assert_eq!(codes, [None, Some(refusal)]);
+        world.reads(Vec::new());
+    }
 }
