@@ -110,11 +110,9 @@ fn reconcile(view: &View, key: &Key) -> Plan {
 /// Adopts orphans that match the selector, and releases pods that no longer do.
 fn claim(view: &View, set: &Arc<Object>, selector: &LabelSelector, plan: &mut Plan) {
     let uid = &set.meta.uid;
-    for pod in view.derived.replicas.of(uid).unselected(selector) {
-        if let Some(pod) = view.get(POD, &set.key.namespace, pod) {
-            plan.update(POD, facts::released(pod, uid));
-        }
-    }
+    let unselected = view.derived.replicas.of(uid).unselected(selector);
+    let unselected = unselected.filter_map(|name| view.get(POD, &set.key.namespace, name));
+    plan.add_for_each(view, unselected, |plan, pod| plan.update(POD, facts::released(pod, uid)));
     if set.meta.is_deleting() {
         return;
     }

@@ -24,6 +24,8 @@ use crate::plan::{Controller, Plan, Settles, View, Watch};
 const ADDRESSES_MAX: usize = 1000;
 /// Objects with more addresses than this are written at most once a second, because each change of a pod rewrites the whole object.
 const ADDRESSES_AT_ONCE_MAX: usize = 50;
+/// How many pods one plan decodes at least. Those of a large Service take several slices.
+const DECODED_AT_ONCE: usize = 100;
 const WRITE_SECONDS: i64 = 1;
 const TRIGGER_TIME: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 const MANAGED_BY_LABEL: &str = "endpoints.kubernetes.io/managed-by";
@@ -68,16 +70,22 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     }
     let publishes = spec.publish_not_ready_addresses == Some(true);
     let pods = view.derived.service_endpoints.pods_of(key).filter(|pod| publishes || !pod.meta.is_deleting());
+    let mut left = view.writes_max.max(DECODED_AT_ONCE);
     let address_of = |pod: &Arc<Object>| {
         let same = known.and_then(|known| known.of_pods.get(&pod.revision()).cloned());
-        (pod.revision(), same.unwrap_or_else(|| address(service, spec, pod).map(Arc::new)))
+        left = left.checked_sub(usize::from(same.is_none()))?;
+        Some((pod.revision(), same.unwrap_or_else(|| address(service, spec, pod).map(Arc::new))))
     };
-    let of_pods: Vec<_> = pods.take(ADDRESSES_MAX).map(address_of).collect();
+    let of_pods: Vec<_> = pods.take(ADDRESSES_MAX).filter_map(address_of).collect();
+    let memory = |looked_at, of_pods| Memory::Endpoints(Addresses { looked_at, service: service.revision(), of_pods });
+    if left == 0 {
+        plan.remember = Some(memory(Timestamp::MIN, of_pods.into_iter().collect()));
+        plan.wake(view.now);
+        return plan;
+    }
     let subsets = subsets(of_pods.iter().filter_map(|(_, address)| address.as_deref()));
     if of_pods.len() > ADDRESSES_AT_ONCE_MAX || view.memory.is_some() {
-        let of_pods = of_pods.into_iter().collect();
-        plan.remember =
-            Some(Memory::Endpoints(Addresses { looked_at: view.now, service: service.revision(), of_pods }));
+        plan.remember = Some(memory(view.now, of_pods.into_iter().collect()));
     }
     let mut labels: BTreeMap<&str, &str> = service.meta.labels.iter().collect();
     labels.insert(MANAGED_BY_LABEL, "endpoint-controller");

@@ -32,6 +32,8 @@ use endpoint::Endpoint;
 pub const ENDPOINTS_PER_SLICE_MAX: usize = 100;
 /// The most slices that one plan fills or corrects, about.
 const SLICES_PER_PLAN_MAX: usize = 4;
+/// Decoding the pods of a slice takes as long as this many ordinary writes.
+const WRITES_PER_SLICE: usize = 64;
 pub const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 const MANAGED_BY_LABEL: &str = "endpointslice.kubernetes.io/managed-by";
 const MANAGED_BY: &str = "endpointslice-controller.k8s.io";
@@ -169,20 +171,19 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     }
     let labels = labels(service, spec);
     let families = endpoint::families(spec);
-    let mut pods = next_pods(current);
-    let mut slices = to_write(view, service, current, &pods, &labels);
+    let slices_max = (view.writes_max / WRITES_PER_SLICE).clamp(1, SLICES_PER_PLAN_MAX);
+    let mut pods: EndpointsByPod =
+        next_pods(current, slices_max).map(|pod| (Arc::clone(pod), endpoints_of(view, service, pod))).collect();
+    let mut slices = to_write(current, &pods, &labels);
     let mut odd = empty_or_mislabelled(current, &families, &labels);
-    slices.extend(odd.by_ref().take(SLICES_PER_PLAN_MAX).cloned());
-    if pods.len() < current.outdated_pods().len() || odd.next().is_some() {
-        plan.wake(view.now);
-    }
+    slices.extend(odd.by_ref().take(slices_max).cloned());
     let mut endpoints = Vec::new();
     for (slice, properties) in slices.iter().filter_map(|name| find(name).zip(current.properties(name))) {
         for value in facts::list(&slice.value()["endpoints"]) {
             let pod = endpoint::pod_name(value);
             // Other endpoints stay as they are, which saves decoding their pods.
             if current.is_outdated(pod) && current.slices_of(pod).all(|slice| slices.contains(slice)) {
-                pods.insert(pod.into());
+                pods.entry(pod.into()).or_insert_with(|| endpoints_of(view, service, pod));
             } else {
                 endpoints.push(Endpoint {
                     family: properties.family.clone(),
@@ -192,7 +193,10 @@ fn reconcile(view: &View, key: &Key) -> Plan {
             }
         }
     }
-    endpoints.extend(pods.iter().flat_map(|pod| endpoints_of(view, service, pod)));
+    if pods.len() < current.outdated_pods().len() || odd.next().is_some() {
+        plan.wake(view.now);
+    }
+    endpoints.extend(pods.into_values().flatten());
     let mut groups: BTreeMap<&str, Groups> = families.iter().map(|family| (family.as_str(), Groups::new())).collect();
     for endpoint in endpoints {
         let uid = endpoint.value["targetRef"]["uid"].as_str().unwrap_or_default().to_owned();
@@ -217,15 +221,18 @@ fn reconcile(view: &View, key: &Key) -> Plan {
 }
 
 /// The outdated pods that one plan handles.
-fn next_pods(current: &ServiceEndpoints) -> BTreeSet<Arc<str>> {
+fn next_pods(current: &ServiceEndpoints, slices_max: usize) -> impl Iterator<Item = &Arc<str>> {
     let mut slices = BTreeSet::new();
-    let fits = |pod: &&Arc<str>| {
-        let has_room = slices.len() < SLICES_PER_PLAN_MAX;
+    let fits = move |pod: &&Arc<str>| {
+        let has_room = slices.len() < slices_max;
         slices.extend(current.slices_of(pod));
         has_room
     };
-    current.outdated_pods().take(SLICES_PER_PLAN_MAX * ENDPOINTS_PER_SLICE_MAX).take_while(fits).cloned().collect()
+    current.outdated_pods().take(slices_max * ENDPOINTS_PER_SLICE_MAX).take_while(fits)
 }
+
+/// The endpoints that outdated pods should have.
+type EndpointsByPod = BTreeMap<Arc<str>, Vec<Endpoint>>;
 
 fn endpoints_of(view: &View, service: &Object, pod: &str) -> Vec<Endpoint> {
     let Some(pod) = view.get(POD, &service.key.namespace, pod).filter(|pod| may_serve(pod)) else { return Vec::new() };
@@ -235,25 +242,21 @@ fn endpoints_of(view: &View, service: &Object, pod: &str) -> Vec<Endpoint> {
 
 /// The slices that have to be changed or can take new endpoints.
 fn to_write(
-    view: &View,
-    service: &Object,
     current: &ServiceEndpoints,
-    outdated: &BTreeSet<Arc<str>>,
+    outdated: &EndpointsByPod,
     labels: &BTreeMap<String, String>,
 ) -> BTreeSet<Arc<str>> {
     let mut slices: BTreeSet<Arc<str>> = BTreeSet::new();
-    let mut new: BTreeMap<SliceProperties, usize> = BTreeMap::new();
-    for pod in outdated {
+    let mut new: BTreeMap<(&str, &str), usize> = BTreeMap::new();
+    for (pod, endpoints) in outdated {
         let mut places = current.slices_of(pod).peekable();
         if places.peek().is_none() {
-            for one in endpoints_of(view, service, pod) {
-                let properties = SliceProperties { family: one.family, ports: one.ports, labels: labels.clone() };
-                *new.entry(properties).or_default() += 1;
-            }
+            endpoints.iter().for_each(|one| *new.entry((&one.family, &one.ports)).or_default() += 1);
         }
         slices.extend(places.cloned());
     }
-    for (properties, mut missing) in new {
+    for ((family, ports), mut missing) in new {
+        let properties = SliceProperties { family: family.into(), ports: ports.into(), labels: labels.clone() };
         for (endpoints, slice) in current.not_full(&properties) {
             if missing == 0 {
                 break;

@@ -31,11 +31,6 @@ pub fn selected<'a, 's>(
     candidates.filter(|object| selector.matches(&object.meta.labels))
 }
 
-/// The objects of a kind in a namespace; an empty namespace means all.
-pub fn in_namespace<'a>(view: &View<'a>, kind: KindName, namespace: &str) -> Vec<&'a Arc<Object>> {
-    view.list(kind, namespace).collect()
-}
-
 /// The objects with an index term `path=value`; a scan for kinds without that index.
 pub fn with_field<'a>(view: &View<'a>, kind: KindName, path: &str, value: &str) -> Vec<&'a Arc<Object>> {
     let fields = view.registry.fields(kind);

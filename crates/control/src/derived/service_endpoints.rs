@@ -272,8 +272,7 @@ struct SliceContent {
     service: Key,
     properties: SliceProperties,
     count: usize,
-    /// By the name of the pod. Each has one, unless a user has edited the slice.
-    endpoints: BTreeMap<Arc<str>, Vec<Value>>,
+    endpoints: Vec<Value>,
 }
 
 impl SliceContent {
@@ -284,22 +283,32 @@ impl SliceContent {
             ports: endpointslice::ports_text(&value["ports"]),
             labels: slice.meta.labels.to_map(),
         };
-        let (all, mut endpoints) = (status::list(&value["endpoints"]), BTreeMap::<_, Vec<_>>::new());
-        all.iter().for_each(|one| endpoints.entry(endpoint::pod_name(one).into()).or_default().push(one.clone()));
-        Some(SliceContent { service, properties, count: all.len(), endpoints })
+        let endpoints = status::list(&value["endpoints"]).to_vec();
+        Some(SliceContent { service, properties, count: endpoints.len(), endpoints })
     }
 
-    /// Leaves only the endpoints that differ in the two versions.
-    fn leave_out_common(&mut self, other: &mut SliceContent) {
-        if (&self.service, &self.properties) == (&other.service, &other.properties) {
-            self.endpoints
-                .retain(|pod, ours| other.endpoints.get(pod) != Some(ours) || other.endpoints.remove(pod).is_none());
+    /// Leaves only the endpoints that differ in the next version.
+    fn leave_out_common(&mut self, next: &mut SliceContent) {
+        if (&self.service, &self.properties) != (&next.service, &next.properties) {
+            return;
         }
+        if next.endpoints.starts_with(&self.endpoints) {
+            next.endpoints.drain(..self.endpoints.len());
+            return self.endpoints.clear();
+        }
+        // Each pod has one endpoint, unless a user has edited the slice.
+        let mut by_pod: BTreeMap<&str, [Vec<&Value>; 2]> = BTreeMap::new();
+        for (version, endpoints) in [&self.endpoints, &next.endpoints].into_iter().enumerate() {
+            endpoints.iter().for_each(|one| by_pod.entry(endpoint::pod_name(one)).or_default()[version].push(one));
+        }
+        by_pod.retain(|_, [before, after]| before != after);
+        [self.endpoints, next.endpoints] =
+            [0, 1].map(|version| by_pod.values().flat_map(|both| &both[version]).copied().cloned().collect());
     }
 
     fn digests(&self) -> impl Iterator<Item = (Arc<str>, u64)> {
         let SliceProperties { family, ports, .. } = &self.properties;
-        self.endpoints.iter().flat_map(|(pod, all)| all.iter().map(|one| (Arc::clone(pod), digest(family, ports, one))))
+        self.endpoints.iter().map(|one| (endpoint::pod_name(one).into(), digest(family, ports, one)))
     }
 }
 

@@ -23,14 +23,14 @@ pub fn claim(view: &View, job: &Arc<Object>, spec: &JobSpec, plan: &mut Plan) ->
     let Some(selector) = selector(spec) else { return false };
     let uid = &job.meta.uid;
     let unselected = view.derived.job_pods.of(uid).unselected(&selector);
-    for pod in unselected.filter_map(|name| view.get(POD, &job.key.namespace, name)) {
+    plan.add_for_each(view, unselected.filter_map(|name| view.get(POD, &job.key.namespace, name)), |plan, pod| {
         // The selector may require a label that differs between pods.
         if !selector.matches(&pod.meta.labels) {
             let mut value = untracked(pod);
             value["metadata"]["ownerReferences"] = facts::released(pod, uid)["metadata"]["ownerReferences"].take();
             plan.update(POD, value);
         }
-    }
+    });
     if !job.meta.is_deleting() {
         plan.add_for_each(view, facts::orphans(view, &job.key.namespace, &selector), |plan, pod| {
             let mut value = facts::adopted(pod, facts::controller_reference("batch/v1", "Job", job));
