@@ -85,7 +85,12 @@ fn reconcile(view: &View, key: &Key) -> Plan {
 fn renewal(view: &View, node: &Object) -> Option<(Timestamp, Timestamp)> {
     let lease = view.get(LEASE, NODE_LEASES, &node.key.name)?;
     let written = view.write_times.and_then(|times| times.of(lease.revision())).unwrap_or(view.now);
-    Some((facts::last_time_in(&lease.json.bytes(), br#""renewTime":""#)?, written))
+    // Searching the text is faster than decoding it, but would also find a label or an annotation of that name.
+    let renewed = match lease.meta.label("renewTime").or(lease.meta.annotation("renewTime")) {
+        None => facts::last_time_in(&lease.json.bytes(), br#""renewTime":""#),
+        Some(_) => lease.value()["spec"]["renewTime"].as_str()?.parse().ok(),
+    };
+    Some((renewed?, written))
 }
 
 /// The last heartbeat of a node, and the seconds after which it counts as lost.
@@ -300,5 +305,11 @@ mod tests {
             wake in 40 s
         "#]],
         );
+    }
+
+    #[test]
+    fn an_annotation_is_no_renewal() {
+        let world = World::of("node n\n lease kube-node-lease/n annotation=renewTime:1970-01-12T13:46:00Z");
+        assert_eq!(renewal(&world.view(), world.view().get(NODE, "", "n").unwrap()), None);
     }
 }
