@@ -25,6 +25,16 @@ pub fn fork_single_threaded() -> io::Result<Fork> {
     }
 }
 
+/// Whether no process has opened this file a second time. Only then does the kernel grant a write lease (`F_SETLEASE(2const)`).
+/// False if the file system cannot tell.
+pub fn is_opened_once(file: BorrowedFd<'_>) -> bool {
+    const F_SETSIG: libc::c_int = 10;
+    // SAFETY: these commands take a number, and no pointer.
+    let set = |command, number: libc::c_int| unsafe { libc::fcntl(file.as_raw_fd(), command, number) == 0 };
+    // Whoever opens the file meanwhile causes a signal. SIGURG is ignored, while the default one would end the process.
+    set(F_SETSIG, libc::SIGURG) && set(libc::F_SETLEASE, libc::F_WRLCK) && set(libc::F_SETLEASE, libc::F_UNLCK)
+}
+
 /// Creates new namespaces. The calling thread alone moves to new IPC, UTS and network namespaces.
 pub fn unshare(flags: libc::c_int) -> io::Result<()> {
     // SAFETY: takes no pointers. Callers use a separate thread that ends afterwards.

@@ -27,7 +27,11 @@ pub struct Batch {
 
 impl Batch {
     /// The new value of every written key, or `None` if it was deleted. They have to be committed together.
-    /// Their JSON is unpacked here, on the thread that commits.
+    pub fn packed_writes(&self) -> &[(Key, Option<StoredJson>)] {
+        &self.writes
+    }
+
+    /// The same with the JSON unpacked.
     pub fn writes(&self) -> Vec<(Key, Option<Bytes>)> {
         self.writes.iter().map(|(key, json)| (key.clone(), json.as_ref().map(StoredJson::bytes))).collect()
     }

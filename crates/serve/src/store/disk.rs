@@ -13,6 +13,7 @@ mod base;
 mod format;
 mod log;
 mod name;
+mod release;
 mod replay;
 pub mod salvage;
 #[cfg(test)]
@@ -27,7 +28,7 @@ use std::thread::JoinHandle;
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
-use stead_api::{Key, Revision};
+use stead_api::{Key, Revision, StoredJson};
 use stead_store::durable::key_after;
 use stead_store::{Record, Snapshot};
 
@@ -96,7 +97,7 @@ impl Disk {
         let is_writable = is_done(log.reopen())?;
         // A base that was finished just before the end left what it replaces behind.
         if let Some(base) = files.bases.last() {
-            is_done(name::forget_before(dir, *base))?;
+            is_done(name::forget_before(dir, *base).map(drop))?;
         }
         let (base_bytes, earlier_bytes) = (replayed.base_bytes, replayed.earlier_bytes);
         let rebase_at = rebase_at(base_bytes);
@@ -126,6 +127,13 @@ impl Disk {
 
     /// Makes a batch durable. Returns after the disk has it.
     pub fn commit(&mut self, revision: Revision, writes: &[(Key, Option<Bytes>)]) -> Result<()> {
+        let writes: Vec<_> =
+            writes.iter().map(|(key, json)| (key.clone(), json.clone().map(StoredJson::from))).collect();
+        self.commit_packed(revision, &writes)
+    }
+
+    /// The same for objects as the store keeps them.
+    pub fn commit_packed(&mut self, revision: Revision, writes: &[(Key, Option<StoredJson>)]) -> Result<()> {
         if writes.is_empty() && revision == self.log.revision() {
             return Ok(());
         }
@@ -161,7 +169,7 @@ impl Disk {
             let _ = rustix::process::nice(BASE_NICENESS);
             let objects = snapshot.all().map(|object| (&object.key, object.json.bytes()));
             let bytes = base::write(&dir, revision, objects, encryption.as_deref())?;
-            name::forget_before(&dir, revision)?;
+            release::gradually(name::forget_before(&dir, revision)?);
             Ok(bytes)
         };
         self.rebase = Some(std::thread::Builder::new().name("base".into()).spawn(work)?);

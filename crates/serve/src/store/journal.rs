@@ -34,7 +34,7 @@ impl Journal for Disk {
     }
 
     fn commit(&mut self, batch: &Batch) -> Result<()> {
-        Disk::commit(self, batch.revision(), &batch.writes())
+        self.commit_packed(batch.revision(), batch.packed_writes())
     }
 
     fn reopen(&mut self) -> Result<()> {

@@ -9,8 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use bytes::Bytes;
-use stead_api::{Key, Revision};
+use stead_api::{Key, Revision, StoredJson};
 use stead_store::durable::key_bytes;
 
 use super::format::{FileType, HEADER_BYTES, Writer};
@@ -90,14 +89,17 @@ impl Log {
     pub fn append(
         &mut self,
         revision: Revision,
-        writes: &[(Key, Option<Bytes>)],
+        writes: &[(Key, Option<StoredJson>)],
         encryption: Option<&Encryption>,
     ) -> Result<()> {
         let file = self.file.take().context("the store is closed")?;
         self.buffer.clear();
         let mut frame = Writer::new(&mut self.buffer, self.tail.salt, revision, self.tail.revision);
+        let mut text = Vec::new();
         for (key, json) in writes {
-            put(&mut frame, key, json.as_deref(), encryption)?;
+            text.clear();
+            json.iter().for_each(|json| json.for_each_part(|part| text.extend_from_slice(part)));
+            put(&mut frame, key, json.is_some().then_some(&text), encryption)?;
         }
         frame.finish();
         let written = file.write_all_at(&self.buffer, self.tail.length).and_then(|()| file.sync_data());

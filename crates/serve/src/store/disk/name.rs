@@ -62,16 +62,17 @@ pub fn forget_unfinished(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Deletes the files that a base at this revision replaces.
-pub fn forget_before(dir: &Path, revision: Revision) -> Result<()> {
-    let files = list(dir)?;
+/// Deletes the files that a base at this revision replaces. Their blocks are freed when the returned files are closed.
+pub fn forget_before(dir: &Path, revision: Revision) -> Result<Vec<File>> {
+    let (files, mut deleted) = (list(dir)?, Vec::new());
     for (file_type, revisions) in [(FileType::Base, files.bases), (FileType::Log, files.logs)] {
         for old in revisions.into_iter().filter(|old| *old < revision) {
             let path = path(dir, file_type, old);
+            deleted.extend(OpenOptions::new().write(true).open(&path));
             fs::remove_file(&path).with_context(|| format!("remove {}", path.display()))?;
         }
     }
-    Ok(())
+    Ok(deleted)
 }
 
 /// A file that is being written, with its header.

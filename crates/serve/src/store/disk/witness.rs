@@ -109,11 +109,11 @@ impl Witness {
     }
 
     /// Tells of a batch that is on disk.
-    pub fn saw(&mut self, revision: Revision, writes: &[(Key, Option<bytes::Bytes>)]) {
+    pub fn saw(&mut self, revision: Revision, writes: &[(Key, Option<stead_api::StoredJson>)]) {
         self.claim.revision = revision;
         if self.claim.cluster.is_empty() {
-            let mut objects = writes.iter().filter_map(|(key, json)| Some((key, &json.as_ref()?[..])));
-            self.claim.cluster = objects.find_map(|(key, json)| cluster_of(key, json)).unwrap_or_default();
+            let mut objects = writes.iter().filter_map(|(key, json)| Some((key, json.as_ref()?.bytes())));
+            self.claim.cluster = objects.find_map(|(key, json)| cluster_of(key, &json)).unwrap_or_default();
         }
         self.write();
     }
