@@ -1,12 +1,10 @@
 //! Short digests of values, to compare or spread them without keeping them.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::{BuildHasher, Hash};
 
 /// Equal values have the same digest within one process. It is not for storage, nor for anything that needs resistance to collisions.
 pub fn digest(value: impl Hash) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    value.hash(&mut hasher);
-    hasher.finish()
+    foldhash::quality::FixedState::default().hash_one(value)
 }
 
 /// 64-bit FNV-1a. It is the same in every release, so names and cookies may be made of it.

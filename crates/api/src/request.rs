@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use stead_json::Value;
+use stead_json::{Text, Value};
 
 use crate::media_type::MediaType;
 use crate::status::Status;
@@ -68,15 +68,15 @@ pub enum Target {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Resource {
     /// Empty for the core group.
-    pub group: String,
-    pub version: String,
-    pub plural: String,
+    pub group: Text,
+    pub version: Text,
+    pub plural: Text,
     /// Empty for cluster-scoped resources and for all namespaces.
-    pub namespace: String,
+    pub namespace: Text,
     /// Empty for collections.
-    pub name: String,
+    pub name: Text,
     /// Empty for the main resource.
-    pub subresource: String,
+    pub subresource: Text,
     /// The path after the subresource, for proxies.
     pub subpath: String,
 }
@@ -157,7 +157,7 @@ pub struct Request {
     /// The Accept header, for documents with several versions (discovery, OpenAPI).
     pub accept: String,
     /// The manager's name if `fieldManager` is absent: the User-Agent up to the first slash.
-    pub user_agent: String,
+    pub user_agent: Text,
     /// For a TokenReview: the credential in the token, or why it is not valid. The server process has checked
     /// the signature.
     pub reviewed: Option<Result<Arc<Credential>, String>>,
@@ -178,7 +178,7 @@ impl Request {
             body,
             strict_problems: Vec::new(),
             accept: String::new(),
-            user_agent: String::new(),
+            user_agent: "".into(),
             reviewed: None,
             replay: None,
             noted: AuditDetail::Nothing,
@@ -194,13 +194,13 @@ impl Request {
     }
 
     /// The manager's name for managedFields, at most 128 bytes.
-    pub fn manager(&self) -> String {
+    pub fn manager(&self) -> &str {
         let name = match self.options.field_manager.as_str() {
             "" => self.user_agent.split('/').next().unwrap_or_default(),
             given => given,
         };
         let name = if name.is_empty() { "unknown" } else { name };
-        if name.len() <= 128 { name.to_owned() } else { name.chars().take(128).collect() }
+        if name.len() <= 128 { name } else { name.char_indices().nth(128).map_or(name, |(end, _)| &name[..end]) }
     }
 }
 
@@ -220,14 +220,14 @@ pub fn target(path: &str) -> Target {
     let mut resource = Resource { group: group.into(), version: version.into(), ..Resource::default() };
     let in_namespace = rest.len() > 2 && rest[0] == "namespaces" && !matches!(rest[2], "status" | "finalize");
     let rest = if in_namespace {
-        resource.namespace = decode(rest[1]);
+        resource.namespace = decode(rest[1]).into();
         &rest[2..]
     } else {
         rest
     };
-    resource.plural = decode(rest[0]);
-    resource.name = rest.get(1).map(|part| decode(part)).unwrap_or_default();
-    resource.subresource = rest.get(2).map(|part| decode(part)).unwrap_or_default();
+    resource.plural = decode(rest[0]).into();
+    resource.name = rest.get(1).map(|part| decode(part)).unwrap_or_default().into();
+    resource.subresource = rest.get(2).map(|part| decode(part)).unwrap_or_default().into();
     if rest.len() > 3 {
         resource.subpath = rest[3..].join("/");
         if path.ends_with('/') {
@@ -393,9 +393,9 @@ mod tests {
     fn show(path: &str) -> String {
         match target(path) {
             Target::Path(path) => format!("path {path}"),
-            Target::Resource(r) => [&r.group, &r.version, &r.namespace, &r.plural, &r.name, &r.subresource, &r.subpath]
-                .map(|s| s.as_str())
-                .join("|"),
+            Target::Resource(r) => {
+                [&*r.group, &r.version, &r.namespace, &r.plural, &r.name, &r.subresource, &r.subpath].join("|")
+            }
         }
     }
 

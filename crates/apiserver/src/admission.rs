@@ -119,5 +119,9 @@ pub(crate) fn admit_part(ctx: &mut Context, request: &Request, pending: &mut Pen
 
 /// Whether users have added to admission.
 pub fn has_webhooks_or_policies(snapshot: &stead_store::Snapshot) -> bool {
-    policy::are_used(snapshot) || policy::may_mutate(snapshot) || webhook::are_used(snapshot)
+    has_policies(snapshot) || webhook::are_used(snapshot)
+}
+
+fn has_policies(snapshot: &stead_store::Snapshot) -> bool {
+    policy::are_used(snapshot) || policy::may_mutate(snapshot)
 }

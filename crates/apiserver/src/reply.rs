@@ -27,7 +27,7 @@ pub enum Reply {
     /// An object, which `present` encodes.
     Object {
         code: u16,
-        kind: Box<Kind>,
+        kind: Arc<Kind>,
         object: Arc<Object>,
         warnings: Vec<String>,
     },
@@ -189,7 +189,7 @@ impl Reply {
     }
 
     pub(crate) fn object(code: u16, kind: &Kind, object: Arc<Object>) -> Reply {
-        Reply::Object { code, kind: Box::new(*kind), object, warnings: Vec::new() }
+        Reply::Object { code, kind: Arc::new(*kind), object, warnings: Vec::new() }
     }
 
     pub(crate) fn list(kind: &Kind, objects: Objects, meta: ListMeta) -> Reply {

@@ -9,8 +9,9 @@ use crate::Head;
 use crate::read::component_status;
 
 /// The kind behind a resource, provided that it has the subresource and takes the scope.
-pub(crate) fn resolve(registry: &Registry, resource: &Resource) -> Result<Kind, Status> {
-    let kind = registry.find(&resource.group, &resource.version, &resource.plural).ok_or_else(Status::no_such_path)?;
+pub(crate) fn resolve(registry: &Registry, resource: &Resource) -> Result<Arc<Kind>, Status> {
+    let kind =
+        registry.find_shared(&resource.group, &resource.version, &resource.plural).ok_or_else(Status::no_such_path)?;
     if !resource.subresource.is_empty() && kind.subresource(&resource.subresource).is_none() {
         return Err(Status::no_such_path());
     }
@@ -19,7 +20,7 @@ pub(crate) fn resolve(registry: &Registry, resource: &Resource) -> Result<Kind, 
     if (is_in_namespace && !kind.namespaced) || (needs_namespace && resource.namespace.is_empty()) {
         return Err(Status::no_such_path());
     }
-    Ok(*kind)
+    Ok(Arc::clone(kind))
 }
 
 /// The namespace part of a key of this kind.

@@ -79,7 +79,7 @@ fn change(ctx: &mut Context, request: &Request, admission_output: &mut Admission
     let code = if written.created { 201 } else { 200 };
     Ok(match Part::of(&resource.subresource)? {
         Part::Scale => Reply::json(code, scale::of_value(&kind, &written.object.value()).to_string()),
-        _ => Reply::object(code, &kind, written.object),
+        _ => Reply::Object { code, kind, object: written.object, warnings: Vec::new() },
     })
 }
 

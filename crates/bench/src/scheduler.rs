@@ -1,4 +1,5 @@
-//! The scheduler alone: the control plane in this process, with nodes and pods as objects, no sockets, no disk and no other controller.
+//! The scheduler alone: the control plane in this process, with nodes and pods as objects, no sockets, no disk and no other controller,
+//! except the volume controller for claims that wait for their pods.
 //!
 //! Pods are made by ordinary requests, and counted when they are bound: admission, storing, binding and the Events are in the time. That is
 //! the processor's: the plane is one thread that never waits, so others at work on the machine change nothing.
@@ -12,7 +13,9 @@ use anyhow::{Result, bail, ensure};
 use jiff::Timestamp;
 use stead_api::{Key, Request, Target, User, Verb, request::target};
 use stead_apiserver::{Cluster, Reply};
-use stead_control::names::{CLAIM, CSI_NODE, NAMESPACE, NODE, POD, SERVICE_ACCOUNT, VOLUME};
+use stead_control::names::{
+    CLAIM, CSI_NODE, DIRECTORY_PROVISIONER, NAMESPACE, NODE, POD, SERVICE_ACCOUNT, STORAGE_CLASS, VOLUME,
+};
 use stead_control::{ALL as CONTROLLERS, Controller, Plane};
 use stead_json::{Value, json};
 use stead_store::Record;
@@ -126,10 +129,17 @@ impl InProcess {
             ("sched-0", "before", workload.before, workload.before_like),
             ("sched-1", "pod", workload.pods, workload.like),
         ] {
-            for index in (0..count).filter(|_| like == Pod::WithVolume) {
-                records.bound_claim(namespace, &format!("{prefix}-{index}"));
+            for name in (0..count).map(|index| format!("{prefix}-{index}")) {
+                match like {
+                    Pod::WithVolume => records.bound_claim(namespace, &name),
+                    Pod::WithWaitingClaim => records.waiting_claim(namespace, &name),
+                    _ => {}
+                }
             }
         }
+        let class = json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "provisioner": DIRECTORY_PROVISIONER,
+            "volumeBindingMode": "WaitForFirstConsumer"});
+        records.add(STORAGE_CLASS, "", "local", class);
         let cluster = Cluster {
             service_cidr: "10.96.0.0/16".parse().expect("a range"),
             pod_cidr: "10.244.0.0/16".parse().expect("a range"),
@@ -140,7 +150,7 @@ impl InProcess {
             ca_pem: String::new(),
         };
         let revision = records.0.len() as u64;
-        let plane = Plane::restore_with(scheduler_alone(), 1, cluster, revision, records.0)?;
+        let plane = Plane::restore_with(controllers(workload), 1, cluster, revision, records.0)?;
         let user = User { name: "admin".into(), groups: vec!["system:masters".into()], ..User::default() };
         let mut cluster = InProcess { plane, user: Arc::new(user) };
         cluster.step(Vec::new())?;
@@ -213,6 +223,13 @@ impl Records {
         self.0.push(Record { key: Key::new(kind, namespace, name), json: object.to_string().into() });
     }
 
+    fn waiting_claim(&mut self, namespace: &str, name: &str) {
+        let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "status": {"phase": "Pending"},
+            "spec": {"storageClassName": "local", "volumeMode": "Filesystem", "accessModes": ["ReadWriteOnce"],
+                "resources": {"requests": {"storage": "1Gi"}}}});
+        self.add(CLAIM, namespace, name, claim);
+    }
+
     fn bound_claim(&mut self, namespace: &str, name: &str) {
         let volume = format!("{namespace}-{name}");
         let size = json!({"storage": "1Gi"});
@@ -236,10 +253,12 @@ impl Records {
     }
 }
 
-fn scheduler_alone() -> &'static [Controller] {
+fn controllers(workload: &Workload) -> &'static [Controller] {
     let of =
         |c: &Controller| Controller { name: c.name, settles: c.settles, watches: c.watches, reconcile: c.reconcile };
-    let alone: Vec<Controller> = CONTROLLERS.iter().filter(|c| c.name == "default-scheduler").map(of).collect();
+    let binds = |c: &Controller| workload.like == Pod::WithWaitingClaim && c.name == "persistentvolume-controller";
+    let alone: Vec<Controller> =
+        CONTROLLERS.iter().filter(|c| c.name == "default-scheduler" || binds(c)).map(of).collect();
     // It lives as long as the process, of which there is one for a measurement.
     Vec::leak(alone)
 }

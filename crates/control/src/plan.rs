@@ -37,6 +37,8 @@ pub struct View<'a> {
     pub write_times: Option<&'a WriteTimes>,
     /// The last measurement of the pods' resource usage.
     pub measured: Option<&'a Measured>,
+    /// During a [`Delegation`]: the node that the scheduler has selected, and that no object names yet.
+    pub selected_node: Option<&'a str>,
     /// How many writes of the plan will be made; the rest would be planned again.
     pub writes_max: usize,
     /// How many Events the server has memory for.
@@ -112,9 +114,17 @@ pub struct Plan {
     pub remember: Option<Memory>,
     /// Measure the pods' resource usage, then reconcile again.
     pub measure: bool,
-    /// Keys of another controller, by its name, that the actions wake. They are reconciled at once until they rest, and then this key
-    /// again. No other key and no commit comes between.
-    pub delegates: Vec<(&'static str, Key)>,
+    pub delegation: Option<Delegation>,
+}
+
+/// Keys of another controller. They are reconciled at once until they rest, and then the key that delegates. No other key and no commit
+/// comes between.
+#[derive(Debug)]
+pub struct Delegation {
+    pub controller: &'static str,
+    pub keys: Vec<Key>,
+    /// All these plans get it as [`View::selected_node`].
+    pub node: Arc<str>,
 }
 
 #[derive(Debug)]

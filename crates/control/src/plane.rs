@@ -189,7 +189,7 @@ impl Plane {
 
     /// Applies requests and runs controllers for one slice. Returns its batch.
     pub fn step(&mut self, now: Timestamp, requests: Vec<(RequestId, Request)>) -> Batch {
-        self.work(now, requests);
+        self.work(now, requests.into_iter().map(|(id, request)| (id, Box::new(request))).collect());
         self.take_batch()
     }
 
@@ -246,7 +246,7 @@ impl Plane {
         let items = items
             .into_iter()
             .filter(|item| !self.queue.is_failing(item) && self.pending_webhooks.waits_until(item).is_none());
-        items.map(plan).filter(|(_, _, plan)| !plan.actions.is_empty()).collect()
+        items.map(plan).filter(|(_, _, plan)| !plan.actions.is_empty() || plan.delegation.is_some()).collect()
     }
 
     /// The sums that plans read. For the simulator and for tests.
@@ -275,6 +275,7 @@ impl Plane {
             memory: None,
             write_times: Some(&self.write_times),
             measured: self.meter.last(),
+            selected_node: None,
             writes_max: usize::MAX,
             events_max: crate::garbage::expiry::events_max(self.store.room()),
         }
@@ -429,18 +430,18 @@ impl Plane {
         let Some(kind) = self.registry.stored(kind) else {
             return Err(Status::no_such_path());
         };
-        let of_body = |field: &str| body["metadata"][field].as_str().unwrap_or_default().to_owned();
+        let of_body = |field: &str| body["metadata"][field].as_str().unwrap_or_default();
         let (namespace, name) = match &key {
-            Some(key) => (key.namespace.to_string(), key.name.to_string()),
-            None if verb == Verb::Create => (of_body("namespace"), String::new()),
+            Some(key) => (&*key.namespace, &*key.name),
+            None if verb == Verb::Create => (of_body("namespace"), ""),
             None => (of_body("namespace"), of_body("name")),
         };
         let resource = Resource {
             group: kind.group.into(),
             version: kind.version.into(),
             plural: kind.plural.into(),
-            namespace,
-            name,
+            namespace: namespace.into(),
+            name: name.into(),
             subresource: subresource.into(),
             subpath: String::new(),
         };
@@ -479,13 +480,13 @@ enum Applied {
     NeedsWebhooks(Box<CallPlan>),
 }
 
-fn notes(action: &Action) -> (Option<Note>, Option<Note>) {
+fn take_notes(action: &mut Action) -> (Option<Note>, Option<Note>) {
     match action {
         Action::Create { on_success, on_failure, .. }
         | Action::Update { on_success, on_failure, .. }
         | Action::UpdateSubresource { on_success, on_failure, .. }
-        | Action::Delete { on_success, on_failure, .. } => (on_success.clone(), on_failure.clone()),
-        Action::Bind { on_success, .. } => (on_success.clone(), None),
+        | Action::Delete { on_success, on_failure, .. } => (on_success.take(), on_failure.take()),
+        Action::Bind { on_success, .. } => (on_success.take(), None),
         Action::UpdateStatus { .. } | Action::Make { .. } => (None, None),
     }
 }

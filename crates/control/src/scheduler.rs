@@ -2,7 +2,7 @@
 //!
 //! Each key is a pod. The scheduler filters the nodes, scores the feasible ones, and binds the pod to the best one. If a claim of the pod
 //! waits for its first consumer, the pod is nominated to the node and counts there, and the claim gets the node (V-06).
-//! The volume controller then binds the claim, and the scheduler the pod. If all that happens in one go, the pod needs no nomination.
+//! The volume controller then binds the claim, and the scheduler the pod. If all that happens in one go, neither write is needed before.
 //!
 //! Guarantees: a pod is bound once, because the API server refuses to bind it again. Two pods never get the same resources, because each
 //! decision is a function of the newest snapshot. At most `FEASIBLE_NODES_MAX` nodes are scored (Bounded); the search starts at a node that
@@ -159,7 +159,7 @@ fn select_node<'a>(
     let constraints = affinity::TopologyConstraints::of(incoming);
     let of_name = |name: &str| nodes.get(name).and_then(|info| Some((info, info.properties.as_ref()?)));
     // Prefers the node that was selected for the pod's claims, or else the nominated node, as long as it is feasible.
-    let kept = incoming.claims.selected_node.as_deref().or(nominated(&incoming.pod));
+    let kept = incoming.claims.selected_node.as_deref().or(incoming.view.selected_node).or(nominated(&incoming.pod));
     if let Some(node) = kept.and_then(of_name) {
         let candidate = CandidateNode::of(incoming, node);
         if filter::check(incoming, &candidate, &constraints).is_ok() {
@@ -210,8 +210,10 @@ fn bind(incoming: &IncomingPod, candidate: &CandidateNode) -> Plan {
     let node = &*candidate.info.name;
     if !incoming.claims.waiting.is_empty() {
         if volumes::can_bind_at_once(incoming, candidate) {
-            plan.delegates = volumes::delegates(incoming);
-        } else if assumed(&incoming.pod) != Some(node) {
+            plan.delegation = Some(volumes::delegation(incoming, candidate));
+            return plan;
+        }
+        if assumed(&incoming.pod) != Some(node) {
             let mut value = incoming.object.value();
             let others = facts::list(&value["status"]["conditions"])
                 .iter()

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use stead_api::object::Fields;
 use stead_api::schema::{self, KindSchema};
 use stead_api::texts::SortKey;
-use stead_api::{KindName, Revision, Schema, fnv1a};
+use stead_api::{KindName, Revision, Schema, digest};
 use stead_json::Value;
 
 use crate::custom_resource::rules::{self, CompiledRules};
@@ -114,7 +114,7 @@ impl Registry {
             self.stored.entry(SortKey(kind.storage)).or_insert(Arc::clone(&kind));
         }
         if kind.served {
-            self.by_plural.entry(fnv1a(kind.plural.as_bytes())).or_default().push(Arc::clone(&kind));
+            self.by_plural.entry(digest(kind.plural)).or_default().push(Arc::clone(&kind));
             self.served.entry(kind.group).or_default().entry(kind.version).or_default().insert(kind.plural, kind);
         }
     }
@@ -128,7 +128,12 @@ impl Registry {
     }
 
     pub fn find(&self, group: &str, version: &str, plural: &str) -> Option<&Kind> {
-        let mut kinds = self.by_plural.get(&fnv1a(plural.as_bytes()))?.iter().map(Arc::as_ref);
+        self.find_shared(group, version, plural).map(Arc::as_ref)
+    }
+
+    /// The same for a caller that keeps the kind.
+    pub fn find_shared(&self, group: &str, version: &str, plural: &str) -> Option<&Arc<Kind>> {
+        let mut kinds = self.by_plural.get(&digest(plural))?.iter();
         kinds.rfind(|kind| (kind.group, kind.version, kind.plural) == (group, version, plural))
     }
 

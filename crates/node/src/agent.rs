@@ -486,7 +486,7 @@ impl NodeAgent {
     pub(crate) fn record_event(&mut self, object_ref: InvolvedObject, event: &Event, now: Timestamp) {
         if let Some((verb, resource, body)) = self.recorder.record(object_ref, event, now) {
             let name = resource.name.clone();
-            self.request(Pending::Event(name), verb, resource, body);
+            self.request(Pending::Event(name.into()), verb, resource, body);
         }
     }
 

@@ -103,11 +103,16 @@ impl Recorder {
         let namespace = if object_ref.namespace.is_empty() { "default" } else { &object_ref.namespace }.to_owned();
         let key =
             EventKey { object_ref, r#type: event.r#type, reason: event.reason.clone(), message: event.message.clone() };
-        let mut resource = Resource { version: "v1".into(), plural: "events".into(), namespace, ..Resource::default() };
+        let mut resource = Resource {
+            version: "v1".into(),
+            plural: "events".into(),
+            namespace: namespace.into(),
+            ..Resource::default()
+        };
         if let Some(known) = self.recorded.get_mut(&digest(&key)).filter(|t| now < t.last + REPEAT_WITHIN) {
             known.count += 1;
             known.last = now;
-            resource.name = record::name(&key.object_ref.name, known.unique);
+            resource.name = record::name(&key.object_ref.name, known.unique).into();
             let body = json!({"count": known.count, "lastTimestamp": rfc3339(now)});
             return Some((Verb::Patch(PatchType::Merge), resource, body));
         }
@@ -168,7 +173,7 @@ mod tests {
         assert_eq!((verb, resource.name.as_str(), &body["count"]), (Verb::Create, "", &json!(1)));
         let name = body["metadata"]["name"].as_str().unwrap().to_owned();
         let (verb, resource, body) = recorder.record(object_ref.clone(), &event, now).unwrap();
-        assert_eq!((verb, resource.name, &body["count"]), (Verb::Patch(PatchType::Merge), name, &json!(2)));
+        assert_eq!((verb, resource.name, &body["count"]), (Verb::Patch(PatchType::Merge), name.into(), &json!(2)));
         let sent = (0..100).filter(|_| recorder.record(object_ref.clone(), &event, now).is_some()).count();
         assert_eq!(sent, 23);
         assert!(recorder.record(object_ref, &event, now + SignedDuration::from_secs(301)).is_some());

@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::Node;
 use stead_api::Object;
 use stead_api::request::{PatchType, Resource, Verb};
 use stead_api::time::rfc3339;
-use stead_json::{Value, json};
+use stead_json::{Text, Value, json};
 use stead_store::Snapshot;
 
 use crate::agent::NodeAgent;
@@ -149,7 +149,7 @@ impl NodeAgent {
     fn send_lease(&mut self, now: Timestamp, create_for: Option<&Object>) {
         self.heartbeat.is_lease_in_flight = true;
         let renew = stead_api::time::rfc3339_micro(now);
-        let name = self.config.name.clone();
+        let name = Text::new(&self.config.name);
         let mut resource = Resource {
             group: "coordination.k8s.io".into(),
             version: "v1".into(),

@@ -331,7 +331,7 @@ fn assemble(parts: &Parts, user: Arc<User>, (verb, target, options): (Verb, Targ
         options,
         body: Value::Null,
         strict_problems: Vec::new(),
-        user_agent: header(&parts.headers, &USER_AGENT).to_owned(),
+        user_agent: header(&parts.headers, &USER_AGENT).into(),
         reviewed: None,
         replay: None,
         noted: AuditDetail::Nothing,

@@ -198,19 +198,19 @@ impl PlaneHandle {
     }
 
     /// As `ask`, but to the plane of whichever machine runs it. The request must have no options: only its target and its body are sent.
-    pub fn ask_leader(&self, request: Request, answer: Answer) {
+    pub fn ask_leader(&self, request: impl Into<Box<Request>>, answer: Answer) {
         match self.shared.forwarder.get().filter(|_| self.is_following()) {
-            Some(forward) => forward(request, answer),
+            Some(forward) => forward(*request.into(), answer),
             None => self.ask(request, answer),
         }
     }
 
     /// Submits a request to the plane of this process. The reply comes after the commit, on the thread that made it.
-    pub fn ask(&self, request: Request, answer: Answer) {
+    pub fn ask(&self, request: impl Into<Box<Request>>, answer: Answer) {
         if self.is_following() {
             return answer(Reply::failure(not_leading()));
         }
-        match self.asks.try_send(Ask::Request(Box::new(request), answer)) {
+        match self.asks.try_send(Ask::Request(request.into(), answer)) {
             Ok(()) => {}
             Err(TrySendError::Full(Ask::Request(_, answer))) => answer(Reply::failure(too_many())),
             Err(TrySendError::Disconnected(Ask::Request(_, answer))) => {
@@ -442,11 +442,11 @@ fn work(
         let mut requests = Vec::new();
         for (request, answer) in inbox.requests(pace.requests(), slice.node_requests) {
             is_all_background &= is_background(&request);
-            requests.push((answers.len() as u64, *request));
+            requests.push((answers.len() as u64, request));
             answers.push(Some(answer));
         }
         // Nobody waits for these replies: if a request is rejected, its controller repeats it.
-        requests.extend(products.drain(..).map(|request| (UNANSWERED, request)));
+        requests.extend(products.drain(..).map(|request| (UNANSWERED, Box::new(request))));
         plane.set_slice(slice.work);
         let run = if slice.follows_through { Plane::follow_through } else { Plane::work };
         let own_cost = requests.len() as u64 * WRITE_COST;

@@ -239,8 +239,8 @@ impl World {
         let resource = Resource {
             version: "v1".into(),
             plural: "pods".into(),
-            namespace: pod.namespace,
-            name: pod.name,
+            namespace: pod.namespace.into(),
+            name: pod.name.into(),
             ..Resource::default()
         };
         let body = json!({"apiVersion": "v1", "kind": "DeleteOptions", "gracePeriodSeconds": 0,

@@ -161,7 +161,7 @@ impl World {
         let Some(plane) = self.server.plane.as_mut() else { return Ok(()) };
         let inbox = std::mem::take(&mut self.server.inbox);
         let (senders, requests): (Vec<Sender>, Vec<Request>) = inbox.into_iter().unzip();
-        let requests = (0..).zip(requests).collect();
+        let requests = (0..).zip(requests.into_iter().map(Box::new)).collect();
         // As a busy server does for its clients. What stays queued then is handled after the next alarm.
         let follows_through = !senders.is_empty() && plane.head().store.snapshot.revision().is_multiple_of(3);
         let run = if follows_through { Plane::follow_through } else { Plane::work };
@@ -327,5 +327,5 @@ impl World {
 pub fn show_target(request: &Request) -> String {
     let Some(r) = request.resource() else { return String::new() };
     let parts = [&r.plural, &r.namespace, &r.name, &r.subresource];
-    parts.into_iter().filter(|part| !part.is_empty()).map(String::as_str).collect::<Vec<_>>().join("/")
+    parts.into_iter().filter(|part| !part.is_empty()).map(|part| part.as_str()).collect::<Vec<_>>().join("/")
 }

@@ -43,7 +43,7 @@ impl Watcher {
             group: group.into(),
             version: "v1".into(),
             plural: plural.into(),
-            namespace: if rng.percent(50) { "default".into() } else { String::new() },
+            namespace: if rng.percent(50) { "default".into() } else { "".into() },
             ..Resource::default()
         };
         let selector = *rng.pick(&["", "color=red", "app=a"]).unwrap_or(&"");

@@ -270,9 +270,10 @@ impl History {
 
     /// Changes the events of a kind, and updates the totals.
     fn change(&mut self, kind: KindName, change: impl FnOnce(&mut Log)) {
-        let (start, samples) = (self.start, &self.samples);
-        let log =
-            Arc::make_mut(self.logs.entry(SortKey(kind)).or_insert_with(|| Arc::new(Log::starting_at(start, samples))));
+        let log = Arc::make_mut(match self.logs.get_mut(&SortKey(kind)) {
+            Some(log) => log,
+            None => self.logs.entry(SortKey(kind)).or_insert(Arc::new(Log::starting_at(self.start, &self.samples))),
+        });
         let (recent, packed) = (log.recent_bytes, log.packed_bytes);
         change(log);
         self.recent_bytes = self.recent_bytes + log.recent_bytes - recent;

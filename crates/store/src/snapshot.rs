@@ -8,7 +8,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use stead_api::object::{LABEL_TERM, Sought};
 use stead_api::texts::SortKey;
-use stead_api::{Key, KindName, LabelSelector, Object, Revision, fnv1a};
+use stead_api::{Key, KindName, LabelSelector, Object, Revision};
 
 use crate::read_count::ReadCount;
 
@@ -29,6 +29,8 @@ pub struct Snapshot {
     revision: Revision,
     /// Only kinds that have objects.
     kinds: OrdMap<SortKey, Arc<OfKind>>,
+    /// A bit for each of these kinds, and for some others. Every write asks for a dozen kinds that have no objects.
+    kind_filter: [u64; 4],
     owned: Owned,
     read_count: ReadCount,
 }
@@ -59,12 +61,18 @@ impl Snapshot {
         self.revision
     }
 
+    #[inline]
+    fn of_kind(&self, kind: KindName) -> Option<&Arc<OfKind>> {
+        let (word, bit) = filter_place(kind);
+        if self.kind_filter[word] & bit == 0 { None } else { self.kinds.get(&SortKey(kind)) }
+    }
+
     pub fn get(&self, key: &Key) -> Option<&Arc<Object>> {
-        self.kinds.get(&SortKey(key.kind))?.objects.get(key)
+        self.of_kind(key.kind)?.objects.get(key)
     }
 
     pub fn find(&self, kind: KindName, namespace: &str, name: &str) -> Option<&Arc<Object>> {
-        self.kinds.get(&SortKey(kind))?.objects.get(&Sought::new(namespace, name))
+        self.of_kind(kind)?.objects.get(&Sought::new(namespace, name))
     }
 
     /// The objects of a kind in key order; an empty namespace means all of them.
@@ -80,14 +88,14 @@ impl Snapshot {
         after: Option<&Key>,
     ) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
         // Most kinds have no objects, and admission lists many of them for every write.
-        let range =
-            self.kinds.get(&SortKey(kind)).and_then(|of| Some(of.objects.range(range_of(kind, namespace, after)?)));
+        let range = self.of_kind(kind).and_then(|of| Some(of.objects.range(range_of(kind, namespace, after)?)));
         self.read_count.each(range.into_iter().flatten().map(|(_, object)| object))
     }
 
     /// How many objects of a kind there are.
+    #[inline]
     pub fn count(&self, kind: KindName) -> usize {
-        self.kinds.get(&SortKey(kind)).map_or(0, |of| of.objects.len())
+        self.of_kind(kind).map_or(0, |of| of.objects.len())
     }
 
     /// All objects, in key order.
@@ -124,10 +132,10 @@ impl Snapshot {
 
     /// The objects of a kind with an index term: `indexed("pods", "spec.nodeName=n1")`, `indexed("pods", "label:app=web")`.
     pub fn indexed<'a>(&'a self, kind: KindName, term: &str) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
-        let found = self
-            .kinds
-            .get(&SortKey(kind))
-            .and_then(|of| Some((of, of.terms.get(&fnv1a(term.as_bytes()))?, term.to_owned())));
+        let (prefix, rest) = term.strip_prefix(LABEL_TERM).map_or(("", term), |rest| (LABEL_TERM, rest));
+        let (name, text) = rest.split_once('=').unwrap_or_default();
+        let digest = term_digest([prefix, name, "=", text]);
+        let found = self.of_kind(kind).and_then(|of| Some((of, of.terms.get(&digest)?, term.to_owned())));
         self.read_count.each(found.into_iter().flat_map(|(of, keys, term)| {
             keys.iter().filter_map(|key| of.objects.get(key)).filter(move |object| object.has_term(&term))
         }))
@@ -142,7 +150,7 @@ impl Snapshot {
         after: Option<&Key>,
     ) -> Box<dyn Iterator<Item = &'a Arc<Object>> + 'a> {
         let is_indexed = |of: &&Arc<OfKind>| of.objects.get_min().is_some_and(|(_, first)| first.has_indexed_labels());
-        let rarest = self.kinds.get(&SortKey(kind)).filter(is_indexed).and_then(|of| {
+        let rarest = self.of_kind(kind).filter(is_indexed).and_then(|of| {
             let keys_of = |(name, value)| of.terms.get(&term_digest([LABEL_TERM, name, "=", value]));
             Some((of, selector.required_labels().map(keys_of).min_by_key(|keys| keys.map_or(0, OrdSet::len))?))
         });
@@ -153,7 +161,12 @@ impl Snapshot {
 
     pub(crate) fn insert(&mut self, object: Arc<Object>) -> Option<Arc<Object>> {
         self.revision = self.revision.max(object.revision());
-        let of = Arc::make_mut(self.kinds.entry(SortKey(object.key.kind)).or_default());
+        let Some(of) = self.kinds.get_mut(&SortKey(object.key.kind)).map(Arc::make_mut) else {
+            let (word, bit) = filter_place(object.key.kind);
+            self.kind_filter[word] |= bit;
+            self.kinds.insert(SortKey(object.key.kind), Arc::default());
+            return self.insert(object);
+        };
         let old = of.objects.insert(object.key.clone(), Arc::clone(&object));
         reindex(&mut self.owned, &mut of.terms, old.as_deref(), Some(&object));
         old
@@ -169,6 +182,12 @@ impl Snapshot {
         }
         Some(old)
     }
+}
+
+#[inline]
+fn filter_place(kind: KindName) -> (usize, u64) {
+    let place = 7 * kind.len() + 11 * usize::from(kind.bytes().next().unwrap_or(0));
+    (place / 64 % 4, 1 << (place % 64))
 }
 
 /// The range of keys of a kind, starting after a key. An empty namespace means all namespaces. `None` if the range is
@@ -192,7 +211,7 @@ pub(crate) fn range_of(kind: KindName, namespace: &str, after: Option<&Key>) -> 
 fn reindex(owned: &mut Owned, terms: &mut Terms, old: Option<&Object>, new: Option<&Object>) {
     let Some(key) = new.or(old).map(|object| &object.key) else { return };
     let owners = [old, new].map(|object| object.map_or(&[][..], |object| &*object.meta.owner_references));
-    if owners[0] != owners[1] {
+    if !std::ptr::eq(owners[0], owners[1]) && owners[0] != owners[1] {
         move_key(owned, key, owners.map(|all| all.iter().map(|owner| owner.uid.as_str().into()).collect()));
     }
     if old.zip(new).is_none_or(|(old, new)| !old.has_terms_of(new)) {
@@ -204,8 +223,8 @@ fn reindex(owned: &mut Owned, terms: &mut Terms, old: Option<&Object>, new: Opti
     }
 }
 
-fn term_digest(parts: [&str; 4]) -> u64 {
-    fnv1a(parts.iter().flat_map(|part| part.as_bytes()))
+fn term_digest([prefix, name, _, text]: [&str; 4]) -> u64 {
+    stead_api::digest((prefix.len(), name, text))
 }
 
 fn move_key<T: Ord + Clone>(index: &mut OrdMap<T, OrdSet<Key>>, key: &Key, [before, after]: [Vec<T>; 2]) {

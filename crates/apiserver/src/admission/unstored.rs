@@ -8,13 +8,13 @@ use stead_json::Value;
 use stead_store::Snapshot;
 
 use crate::admission::attributes::Attributes;
-use crate::admission::{policy, webhook};
+use crate::admission::{has_policies, policy, webhook};
 use crate::context::ReadContext;
 use crate::write::error::WriteError;
 
 /// Whether any policy or webhook may match a request.
 pub(crate) fn is_concerned(snapshot: &Snapshot, request: &Request) -> bool {
-    policy::are_used(snapshot) || policy::may_mutate(snapshot) || webhook::is_concerned(snapshot, request)
+    has_policies(snapshot) || webhook::is_concerned(snapshot, request)
 }
 
 /// Runs all matching policies and webhooks. Returns the object as they changed it.

@@ -48,8 +48,8 @@ pub fn note_use(snapshot: &Snapshot, now: Timestamp, credential: &Credential) ->
     let resource = Resource {
         version: "v1".into(),
         plural: "secrets".into(),
-        namespace: claims.namespace.clone(),
-        name: claims.secret.clone(),
+        namespace: claims.namespace.as_str().into(),
+        name: claims.secret.as_str().into(),
         ..Resource::default()
     };
     let body = json!({"metadata": {"uid": secret.meta.uid, "labels": {LAST_USED: today}}});

@@ -208,8 +208,8 @@ fn token_request(head: &Head, now: Timestamp, request: &Request, resource: &Reso
     let audiences = if asked.is_empty() { vec![head.issuer.name().to_owned()] } else { asked };
     let issued = now.as_second();
     let mut bound = BoundTo {
-        namespace: resource.namespace.clone(),
-        serviceaccount: Bound { name: resource.name.clone(), uid: account.meta.uid.clone() },
+        namespace: resource.namespace.to_string(),
+        serviceaccount: Bound { name: resource.name.to_string(), uid: account.meta.uid.clone() },
         ..BoundTo::default()
     };
     bind_to(head, spec, resource, &mut bound)?;

@@ -45,7 +45,7 @@ impl Installer<'_, '_> {
             version: "v1".into(),
             plural: plural.into(),
             namespace: namespace.into(),
-            name: if verb == Verb::Create { String::new() } else { name.into() },
+            name: if verb == Verb::Create { "".into() } else { name.into() },
             subresource: subresource.into(),
             ..Resource::default()
         };

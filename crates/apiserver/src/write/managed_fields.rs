@@ -24,7 +24,7 @@ fn ignored(kind: &Kind, part: Part) -> Vec<&'static str> {
 fn api_version(request: &Request) -> String {
     match request.resource() {
         Some(resource) if !resource.group.is_empty() => [&*resource.group, &resource.version].join("/"),
-        Some(resource) => resource.version.clone(),
+        Some(resource) => resource.version.to_string(),
         None => String::new(),
     }
 }
@@ -34,7 +34,7 @@ pub(crate) fn track(ctx: &Context, request: &Request, pending: &mut PendingWrite
     let Some(schema) = ctx.registry.schema(&pending.kind) else { return };
     let (manager, api_version) = (request.manager(), api_version(request));
     let write = Write {
-        manager: &manager,
+        manager,
         api_version: &api_version,
         subresource: pending.part.subresource(),
         now: ctx.now,
@@ -56,7 +56,7 @@ pub(crate) fn apply(
     let schema = ctx.registry.schema(kind).ok_or_else(Status::no_such_path)?;
     let (manager, api_version) = (request.manager(), api_version(request));
     let write = Write {
-        manager: &manager,
+        manager,
         api_version: &api_version,
         subresource: part.subresource(),
         now: ctx.now,

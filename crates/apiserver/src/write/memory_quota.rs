@@ -71,7 +71,7 @@ fn length(value: &Value) -> usize {
         Value::String(text) => text.len() + 2,
         Value::Array(list) => enclosed(list.iter().map(|element| length(element) + 1).sum()),
         Value::Object(map) => match map.text() {
-            Some(text) => text.len() - text.bytes().filter(|byte| *byte == b'\\').count(),
+            Some(text) => text.len() - memchr::memchr_iter(b'\\', text.as_bytes()).count(),
             None => enclosed(map.iter().map(|(name, member)| name.len() + 3 + length(member) + 1).sum()),
         },
         Value::Null | Value::Bool(_) | Value::Number(_) => SCALAR,

@@ -2,6 +2,7 @@
 //!
 //! Upstream: test/integration/scheduler_perf, those of its workloads that have a threshold and concern what this scheduler does.
 
+use stead_control::names::VOLUMES_DIRECTORY;
 use stead_json::{Value, json};
 
 pub struct Workload {
@@ -40,6 +41,8 @@ pub enum Pod {
     RatherSpread,
     /// Has a claim that is bound to a volume.
     WithVolume,
+    /// Has a claim that waits for it. The volume is provisioned and bound while the pod is scheduled.
+    WithWaitingClaim,
     WithSecret,
     /// Takes most of a quarter of a node, or most of a node, or more than any has.
     Low,
@@ -120,6 +123,8 @@ pub const ALL: &[Workload] = &[
     },
     Workload { volumes_max: Some(39), ..alike("SchedulingCSIPVs", Pod::WithVolume, &[], 48) },
     Workload { pods: 2000, before: 1000, ..alike("SchedulingInTreePVs", Pod::WithVolume, &[], 90) },
+    // Kubernetes binds the claims of its workloads beforehand. This one has the highest threshold of those with claims.
+    Workload { before_like: Pod::Plain, ..alike("WaitForFirstConsumer", Pod::WithWaitingClaim, &[], 90) },
     Workload {
         name: "PreemptionAsync",
         before: 20_000,
@@ -150,7 +155,8 @@ impl Workload {
 
 pub fn node(name: &str, pods: &str, cpu: &str, memory: &str) -> Value {
     let has = json!({"pods": pods, "cpu": cpu, "memory": memory});
-    json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": {HOSTNAME: name}}, "spec": {},
+    json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": {HOSTNAME: name},
+        "annotations": {VOLUMES_DIRECTORY: "/nowhere"}}, "spec": {},
         "status": {"capacity": has, "allocatable": has, "conditions": [{"type": "Ready", "status": "True"}]}})
 }
 
@@ -196,7 +202,7 @@ impl Pod {
             Pod::Spread => (Some("blue"), spread("DoNotSchedule")),
             Pod::RatherSpread => (Some("blue"), spread("ScheduleAnyway")),
             Pod::WithSecret => (None, json!({"volumes": [{"name": "keys", "secret": {"secretName": "keys"}}]})),
-            Pod::WithVolume => {
+            Pod::WithVolume | Pod::WithWaitingClaim => {
                 let volumes = json!([{"name": "data", "persistentVolumeClaim": {"claimName": name}}]);
                 (None, json!({"volumes": volumes}))
             }

@@ -7,12 +7,12 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use stead_api::{Key, Request};
+use stead_api::Request;
 use stead_apiserver::serve_write;
 
-use super::{Applied, Plane, RequestId, is_namespace_terminating, notes};
+use super::{Applied, Plane, RequestId, is_namespace_terminating, take_notes};
 use crate::memory::Memory;
-use crate::plan::{Action, Plan, Settles, View};
+use crate::plan::{Action, Delegation, Plan, Settles, View};
 use crate::queue::Item;
 
 /// The cost of a write, in objects read.
@@ -62,16 +62,16 @@ impl Plane {
     }
 
     /// Applies requests and runs controllers for one slice. Returns its cost.
-    pub fn work(&mut self, now: Timestamp, requests: Vec<(RequestId, Request)>) -> u64 {
+    pub fn work(&mut self, now: Timestamp, requests: Vec<(RequestId, Box<Request>)>) -> u64 {
         self.run_slice(now, requests, Scope::AllKeys)
     }
 
     /// The same, but controllers handle only what follows from these requests. All other keys stay queued.
-    pub fn follow_through(&mut self, now: Timestamp, requests: Vec<(RequestId, Request)>) -> u64 {
+    pub fn follow_through(&mut self, now: Timestamp, requests: Vec<(RequestId, Box<Request>)>) -> u64 {
         self.run_slice(now, requests, Scope::WokenByRequests)
     }
 
-    fn run_slice(&mut self, now: Timestamp, requests: Vec<(RequestId, Request)>, scope: Scope) -> u64 {
+    fn run_slice(&mut self, now: Timestamp, requests: Vec<(RequestId, Box<Request>)>, scope: Scope) -> u64 {
         // Time never goes back, even if the clock does.
         self.now = self.now.max(now);
         self.write_times.begin(self.store.next_revision(), self.now);
@@ -124,22 +124,23 @@ impl Plane {
                 self.queue.failed(item, self.now);
                 continue;
             }
-            let delegates = self.reconcile(&item, end);
-            self.run_delegates(&item, delegates);
+            if let Some(delegation) = self.reconcile(&item, end, None) {
+                self.delegate(&item, delegation);
+            }
         }
     }
 
-    /// Makes the plan of a key and applies it, until the total cost reaches `end`. Returns its delegates.
-    fn reconcile(&mut self, item: &Item, end: u64) -> Vec<(&'static str, Key)> {
+    /// Makes the plan of a key and applies it, until the total cost reaches `end`.
+    fn reconcile(&mut self, item: &Item, end: u64, selected_node: Option<&str>) -> Option<Delegation> {
         let before = self.spent();
         self.budget.keys += 1;
         if let Some(until) = self.pending_webhooks.waits_until(item) {
             self.queue.wake_later(item.clone(), until);
-            return Vec::new();
+            return None;
         }
         let now = self.pending_webhooks.began(item).unwrap_or(self.now);
         let writes_max = usize::try_from(end.saturating_sub(before) / WRITE_COST).unwrap_or(usize::MAX).max(1);
-        let view = View { now, memory: self.memory(item), writes_max, ..self.view() };
+        let view = View { now, memory: self.memory(item), writes_max, selected_node, ..self.view() };
         let mut plan = (self.controllers[item.0].reconcile)(&view, &item.1);
         let planned = self.spent();
         // A plan that asks for the next one at once has work left, and must not rest.
@@ -150,37 +151,30 @@ impl Plane {
             (Some(_), _) => self.queue.wrote_summary(item),
             (None, _) => self.queue.wrote_other(item),
         }
-        let delegates = std::mem::take(&mut plan.delegates);
-        let end = if delegates.is_empty() { end.max(planned + (planned - before)) } else { u64::MAX };
-        self.perform(item, plan, end);
-        self.dispatch(settled.as_ref());
+        let delegation = plan.delegation.take();
+        self.perform(item, plan, end.max(planned + (planned - before)));
+        // The next part of a partial plan waits for its timer, and so for the next slice.
+        self.dispatch(settled.as_ref().or(is_partial.then_some(item)));
         let starts_pods =
             [crate::state::SCHEDULER, crate::volume::CONTROLLER.name, crate::garbage::expiry::CONTROLLER.name]
                 .contains(&self.controllers[item.0].name);
         let share = if starts_pods { POD_START_SHARE } else { 1 };
         self.queue.charge(item, (self.spent() - before) / share);
-        delegates
+        delegation
     }
 
-    fn run_delegates(&mut self, item: &Item, delegates: Vec<(&'static str, Key)>) {
-        if delegates.is_empty() || self.queue.is_failing(item) {
-            return;
-        }
-        for (name, key) in delegates {
-            let Some(controller) = self.controllers.iter().position(|one| one.name == name) else { continue };
-            let delegate = (controller, key);
-            for _ in 0..DELEGATE_PLANS_MAX {
-                if !self.queue.take(&delegate) {
+    fn delegate(&mut self, item: &Item, Delegation { controller, keys, node }: Delegation) {
+        let controller = self.controllers.iter().position(|one| one.name == controller);
+        for delegate in keys.into_iter().filter_map(|key| Some((controller?, key))) {
+            for plans in 0..DELEGATE_PLANS_MAX {
+                if !self.queue.take(&delegate) && plans > 0 {
                     break;
                 }
-                self.reconcile(&delegate, u64::MAX);
+                self.reconcile(&delegate, u64::MAX, Some(&node));
             }
         }
         self.queue.take(item);
-        if !self.reconcile(item, u64::MAX).is_empty() {
-            // The delegates have undone the first plan.
-            self.queue.failed(item.clone(), self.now);
-        }
+        self.reconcile(item, u64::MAX, Some(&node));
     }
 
     /// Whether the plan's own writes do not have to wake its key.
@@ -198,8 +192,8 @@ impl Plane {
         let mut refused = false;
         let first_write = (!plan.actions.is_empty()).then(|| self.store.next_revision());
         let mut actions = plan.actions.into_iter().peekable();
-        while let Some(action) = actions.next() {
-            let (on_success, on_failure) = notes(&action);
+        while let Some(mut action) = actions.next() {
+            let (on_success, on_failure) = take_notes(&mut action);
             match self.apply(item, action) {
                 Ok(Applied::Written) => {
                     if let Some(note) = on_success {
@@ -224,7 +218,7 @@ impl Plane {
             }
             if actions.peek().is_some() && self.spent() >= end {
                 self.pending_webhooks.forget(item);
-                self.remember(item, plan.remember.filter(|memory| matches!(memory, Memory::DeletedUpTo(_))));
+                self.remember(item, plan.remember.filter(Memory::holds_without_its_plan));
                 return self.queue.wake(item.clone());
             }
         }

@@ -34,7 +34,7 @@ pub fn topologies_with_room(view: &View, claim: &Object) -> Vec<LabelSelector> {
 pub fn exceeds_limit(incoming: &IncomingPod, candidate: &CandidateNode) -> bool {
     let (node, usage) = (candidate.object(), &candidate.info.usage);
     let (view, claims) = (&incoming.view, &incoming.claims);
-    if claims.bound.is_empty() && claims.waiting.is_empty() {
+    if claims.bound.is_empty() && claims.waiting.is_empty() || view.snapshot.count(CSI_NODE) == 0 {
         return false;
     }
     let Some(drivers) = view.get(CSI_NODE, "", &node.key.name) else { return false };

@@ -14,8 +14,9 @@ use super::context::{CandidateNode, IncomingPod};
 use super::csi;
 use super::waiting_claim::WaitingClaim;
 use crate::names::{CLAIM, NODE, VOLUME};
-use crate::plan::Plan;
+use crate::plan::{Delegation, Plan};
 use crate::state::{SELECTED_NODE, nominated};
+use crate::volume::objects::has_data_source;
 use crate::volume::{matching, provision};
 
 /// The volumes of a pod with more claims would take longer than a slice.
@@ -57,21 +58,27 @@ fn assignments<'i, 'a>(
 }
 
 /// Whether the volume controller can provision the pod's volumes before any other pod is scheduled: this is the first attempt, they are
-/// directories, and no webhook or policy can delay a write. If it fails after all, the next plan nominates the node.
+/// empty directories, and no webhook or policy can delay a write. If it fails after all, the next plan nominates the node.
 pub fn can_bind_at_once(incoming: &IncomingPod, candidate: &CandidateNode) -> bool {
     let (view, claims) = (&incoming.view, &incoming.claims);
     claims.selected_node.is_none()
+        && view.selected_node.is_none()
         && claims.waiting.len() <= CLAIMS_AT_ONCE_MAX
         && nominated(&incoming.pod).is_none()
         && !stead_apiserver::admission::has_webhooks_or_policies(view.snapshot)
-        && assignments(incoming, candidate).all(|(waiting, volume)| volume.is_none() && waiting.is_directory)
+        && assignments(incoming, candidate)
+            .all(|(waiting, volume)| volume.is_none() && waiting.is_directory && !has_data_source(waiting.claim))
 }
 
 /// The waiting claims and their future volumes, for the volume controller.
-pub fn delegates(incoming: &IncomingPod) -> Vec<(&'static str, Key)> {
+pub fn delegation(incoming: &IncomingPod, candidate: &CandidateNode) -> Delegation {
     let claims = incoming.claims.waiting.iter().map(|waiting| waiting.claim);
     let keys = claims.flat_map(|claim| [claim.key.clone(), Key::new(VOLUME, "", &provision::volume_name(claim))]);
-    keys.map(|key| (crate::volume::CONTROLLER.name, key)).collect()
+    Delegation {
+        controller: crate::volume::CONTROLLER.name,
+        keys: keys.collect(),
+        node: Arc::clone(&candidate.info.name),
+    }
 }
 
 /// Prepares the binding of unbound claims on a node: reserves an available volume for each claim, or annotates the claim with the selected

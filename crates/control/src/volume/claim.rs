@@ -8,7 +8,7 @@ use stead_apiserver::admission::default_storage_class;
 use stead_json::{Value, json};
 
 use super::matching::{self, BIND_COMPLETED, BOUND_BY_CONTROLLER};
-use super::objects::{class_name, class_of, volume_name, was_told};
+use super::objects::{class_name, class_of, selected_node, volume_name, was_told};
 use super::{directory, nfs, provision};
 use crate::names::{CLAIM, DIRECTORY_PROVISIONER, STORAGE_CLASS, VOLUME};
 use crate::plan::{Note, Plan, View};
@@ -16,6 +16,8 @@ use crate::state::SELECTED_NODE;
 use crate::{facts, finalizers};
 
 const SHARED_CLASS_AFTER_SECONDS: i64 = 3;
+/// Most pods are scheduled sooner, and their claims need no Event about the wait.
+const TELL_OF_POD_AFTER_SECONDS: i64 = 2;
 const PROTECTION: &str = "kubernetes.io/pvc-protection";
 pub const STORAGE_PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
 
@@ -78,7 +80,7 @@ fn bind_to_named(view: &View, claim: &Arc<Object>, name: &str, plan: &mut Plan) 
     let Some(volume) = view.get(VOLUME, "", name) else { return pending(claim, plan) };
     let is_free = volume.value()["spec"]["claimRef"].is_null();
     if matching::names_claim(volume, claim) {
-        return bind_to(claim, volume, plan);
+        return bind_to(view, claim, volume, plan);
     }
     if !is_free {
         let message = format!("volume \"{name}\" already bound to a different claim.");
@@ -91,7 +93,7 @@ fn bind_to_named(view: &View, claim: &Arc<Object>, name: &str, plan: &mut Plan) 
             tell_once(view, claim, Note::warning(&claim.key, "VolumeMismatch", message), plan);
             pending(claim, plan);
         }
-        None => bind_to(claim, volume, plan),
+        None => bind_to(view, claim, volume, plan),
     }
 }
 
@@ -105,11 +107,11 @@ fn bind_to_any(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
         matching::find(view, claim)
     };
     if let Some(volume) = found {
-        return bind_to(claim, volume, plan);
+        return bind_to(view, claim, volume, plan);
     }
-    let selected = claim.meta.annotation(SELECTED_NODE);
+    let selected = selected_node(view, claim);
     let note = match &class {
-        Some(_) if waits && selected.is_none() => Some(waiting_note(view, claim)),
+        Some(_) if waits && selected.is_none() => waiting_note(view, claim, plan),
         Some((object, class)) if directory::serves(view, &class.provisioner) => {
             return provision::provision(view, claim, object, class, plan);
         }
@@ -155,17 +157,17 @@ fn bind_to_any(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
     pending(claim, plan);
 }
 
-fn waiting_note(view: &View, claim: &Object) -> Note {
-    match view.derived.scheduling.storage.users_of(&claim.key).next() {
-        Some(pod) => {
-            let message = format!("waiting for pod {} to be scheduled", pod.name);
-            Note::normal(&claim.key, "WaitForPodScheduled", message)
-        }
-        None => {
-            let message = "waiting for first consumer to be created before binding";
-            Note::normal(&claim.key, "WaitForFirstConsumer", message)
-        }
+fn waiting_note(view: &View, claim: &Object, plan: &mut Plan) -> Option<Note> {
+    let Some(pod) = view.derived.scheduling.storage.users_of(&claim.key).next() else {
+        let message = "waiting for first consumer to be created before binding";
+        return Some(Note::normal(&claim.key, "WaitForFirstConsumer", message));
+    };
+    let due = facts::after(claim.meta.creation_timestamp.unwrap_or_default(), TELL_OF_POD_AFTER_SECONDS);
+    if due > view.now {
+        plan.wake(due);
+        return None;
     }
+    Some(Note::normal(&claim.key, "WaitForPodScheduled", format!("waiting for pod {} to be scheduled", pod.name)))
 }
 
 fn tell_once(view: &View, claim: &Object, note: Note, plan: &mut Plan) {
@@ -189,7 +191,7 @@ fn set_status(mut claim: Value, status: Value, plan: &mut Plan) {
 }
 
 /// V-08: makes both objects refer to each other. Their statuses follow when each is reconciled again.
-fn bind_to(claim: &Arc<Object>, volume: &Arc<Object>, plan: &mut Plan) {
+fn bind_to(view: &View, claim: &Arc<Object>, volume: &Arc<Object>, plan: &mut Plan) {
     if !directory::is_complete(volume) {
         return pending(claim, plan);
     }
@@ -202,6 +204,9 @@ fn bind_to(claim: &Arc<Object>, volume: &Arc<Object>, plan: &mut Plan) {
         plan.update(VOLUME, matching::reserved(volume, claim));
     }
     let mut value = claim.value();
+    if let Some(node) = view.selected_node {
+        value["metadata"]["annotations"][SELECTED_NODE] = json!(node);
+    }
     if value["spec"]["volumeName"].as_str().unwrap_or_default().is_empty() {
         value["spec"]["volumeName"] = json!(&*volume.key.name);
         value["metadata"]["annotations"][BOUND_BY_CONTROLLER] = json!("yes");

@@ -7,7 +7,7 @@ use stead_api::{Key, LabelSelector, Object, Quantity};
 use stead_json::{Value, json};
 
 use super::directory::HOSTNAME;
-use super::objects::{claim_spec, class_name};
+use super::objects::class_name;
 use crate::derived::storage::{BySize, Pool};
 use crate::names::VOLUME;
 use crate::plan::View;
@@ -90,12 +90,10 @@ pub fn first_available<'a>(
 
 /// The volume that refers to the claim, whether it matches or not.
 pub fn promised<'a>(view: &View<'a>, claim: &Object) -> Option<&'a Arc<Object>> {
-    // A volume that was provisioned for the claim is found by its name.
-    let names = |volume: &&Arc<Object>| !volume.meta.is_deleting() && names_claim(volume, claim);
-    if let Some(own) = view.get(VOLUME, "", &super::provision::volume_name(claim)).filter(names) {
-        return Some(own);
-    }
-    view.derived.scheduling.storage.volumes_for(&claim.key).filter_map(|key| view.snapshot.get(key)).find(names)
+    let volumes = view.derived.scheduling.storage.volumes_for(&claim.key).filter_map(|key| view.at(key));
+    let volumes = volumes.filter(|volume| !volume.meta.is_deleting() && names_claim(volume, claim));
+    // Of several, it is the one that was provisioned for the claim.
+    volumes.reduce(|first, other| if *other.key.name == super::provision::volume_name(claim) { other } else { first })
 }
 
 /// The hosts that a volume's node affinity names, if each of its terms names some.
@@ -126,7 +124,8 @@ pub fn mismatch(volume: &Object, claim: &Object) -> Option<&'static str> {
     let typed = volume.view::<PersistentVolume>();
     let none = PersistentVolumeSpec::default();
     let has = typed.spec.as_ref().unwrap_or(&none);
-    let wants = claim_spec(claim);
+    let (typed_claim, no_wishes) = (claim.view::<PersistentVolumeClaim>(), Default::default());
+    let wants = typed_claim.spec.as_ref().unwrap_or(&no_wishes);
     let or_empty = |text: &Option<String>| text.clone().unwrap_or_default();
     let mode = |text: &Option<String>| text.clone().unwrap_or_else(|| "Filesystem".into());
     if capacity(volume) < requested(claim) {

@@ -9,12 +9,23 @@ use stead_api::Object;
 use crate::facts;
 use crate::names::STORAGE_CLASS;
 use crate::plan::View;
+use crate::state::SELECTED_NODE;
 
 /// The finalizer that keeps a volume while a claim is bound to it (V-13).
 pub const VOLUME_PROTECTION: &str = "kubernetes.io/pv-protection";
 
 pub fn claim_spec(claim: &Object) -> k8s_openapi::api::core::v1::PersistentVolumeClaimSpec {
     claim.view::<PersistentVolumeClaim>().spec.clone().unwrap_or_default()
+}
+
+pub fn has_data_source(claim: &Object) -> bool {
+    let typed = claim.view::<PersistentVolumeClaim>();
+    typed.spec.as_ref().is_some_and(|spec| spec.data_source.is_some() || spec.data_source_ref.is_some())
+}
+
+/// The node that the scheduler has selected for a claim, earlier or just now.
+pub fn selected_node<'a>(view: &View<'a>, claim: &'a Object) -> Option<&'a str> {
+    claim.meta.annotation(SELECTED_NODE).or(view.selected_node)
 }
 
 /// The volume that a claim names.

@@ -14,7 +14,7 @@ use stead_kinds::machine::{JOINED, has_joined};
 use stead_kinds::persistentvolume::{COPY_FROM, ENFORCE_SIZE, SHARED_FROM};
 
 use super::directory::{COPY_OF, DIRECTORY_MADE, HOSTNAME, PROVISIONED_BY};
-use super::objects::{VOLUME_PROTECTION, claim_spec, was_told};
+use super::objects::{VOLUME_PROTECTION, claim_spec, has_data_source, selected_node, was_told};
 use super::{matching, source};
 use crate::names::{CLAIM, DIRECTORY_PROVISIONER, NODE, VOLUME, VOLUMES_DIRECTORY};
 use crate::plan::{Action, Note, Plan, View};
@@ -41,7 +41,7 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
     if spec.selector.is_some() {
         return fail(plan, "claim.Spec.Selector is not supported for dynamic provisioning".into());
     }
-    let selected = claim.meta.annotation(SELECTED_NODE);
+    let selected = selected_node(view, claim);
     let (is_shared, is_limited) = match (switch(class, "shared"), switch(class, "enforceSize")) {
         (Ok(is_shared), Ok(is_limited)) => (is_shared, is_limited),
         (Err(why), _) | (_, Err(why)) => return fail(plan, why),
@@ -113,9 +113,10 @@ pub fn volume_name(claim: &Object) -> String {
 
 /// Whether the claim's data source is of a populator, which fills the volume of a claim of its own and hands that over.
 pub fn waits_for_populator(view: &View, claim: &Object, plan: &mut Plan) -> bool {
-    let waits = claim_spec(claim)
-        .data_source_ref
-        .is_some_and(|source| !matches!(source.kind.as_str(), "PersistentVolumeClaim" | "VolumeSnapshot"));
+    let waits = has_data_source(claim)
+        && claim_spec(claim)
+            .data_source_ref
+            .is_some_and(|source| !matches!(source.kind.as_str(), "PersistentVolumeClaim" | "VolumeSnapshot"));
     if waits && !was_told(view, claim, "Provisioning") {
         plan.note(Note::normal(&claim.key, "Provisioning", "Assuming an external populator will provision the volume"));
     }

@@ -12,7 +12,6 @@ use crate::token::TokenKey;
 pub type RequestId = u64;
 
 /// Something that happened.
-#[expect(clippy::large_enum_variant, reason = "most inputs are observations, and none is kept")]
 pub enum Input {
     /// The published objects, and the keys that changed since the last head: `None` for the first head and after a gap.
     Head {

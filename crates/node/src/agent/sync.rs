@@ -185,8 +185,8 @@ impl NodeAgent {
         let resource = Resource {
             version: "v1".into(),
             plural: "serviceaccounts".into(),
-            namespace: key.namespace.clone(),
-            name: key.service_account.clone(),
+            namespace: key.namespace.as_str().into(),
+            name: key.service_account.as_str().into(),
             subresource: "token".into(),
             ..Resource::default()
         };
@@ -399,8 +399,8 @@ fn pod_resource(state: &PodState, subresource: &str) -> Resource {
     Resource {
         version: "v1".into(),
         plural: "pods".into(),
-        namespace: state.pod.namespace.clone(),
-        name: state.pod.name.clone(),
+        namespace: state.pod.namespace.as_str().into(),
+        name: state.pod.name.as_str().into(),
         subresource: subresource.into(),
         ..Resource::default()
     }

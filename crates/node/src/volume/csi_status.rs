@@ -109,7 +109,7 @@ impl NodeAgent {
             Some(_) => return,
         };
         let target =
-            Resource { namespace: claim.namespace.to_string(), subresource: "status".into(), ..resource(&claim) };
+            Resource { namespace: (*claim.namespace).into(), subresource: "status".into(), ..resource(&claim) };
         let body = json!({"metadata": {"resourceVersion": expansion.revision.to_string()}, "status": status});
         self.request(Pending::Expansion(uid.into()), Verb::Patch(PatchType::Strategic), target, body);
     }
@@ -146,7 +146,7 @@ fn next_write(state: &CsiState, node: &Object, snapshot: &Snapshot) -> Option<(V
     let Some(stored) = snapshot.get(&key) else {
         let body = json!({"apiVersion": "storage.k8s.io/v1", "kind": "CSINode", "spec": {"drivers": drivers},
             "metadata": {"name": name, "ownerReferences": [{"apiVersion": "v1", "kind": "Node", "name": name, "uid": node.meta.uid}]}});
-        return Some((Verb::Create, Resource { name: String::new(), ..resource(&key) }, body));
+        return Some((Verb::Create, Resource { name: "".into(), ..resource(&key) }, body));
     };
     let stored = &stored.value()["spec"]["drivers"];
     // An entry cannot change, so it is removed first.

@@ -45,7 +45,7 @@ pub(crate) fn resource(key: &Key) -> Resource {
         group: group.into(),
         version: "v1".into(),
         plural: plural.into(),
-        name: key.name.to_string(),
+        name: (*key.name).into(),
         ..Resource::default()
     }
 }

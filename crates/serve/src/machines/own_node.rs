@@ -93,8 +93,12 @@ async fn introduce(server: &Server, config: &Config, own: &OwnNode) -> Result<Re
     let range = admission::range_of(&node).with_context(|| format!("node {} has no podCIDR", own.name))?;
     let annotations = json!({SERVER: config.id, ENDPOINT: endpoint(config).to_string()});
     let patch = json!({"metadata": {"resourceVersion": node.revision().to_string(), "labels": {JOINED: "true"}, "annotations": annotations}});
-    let resource =
-        Resource { version: "v1".into(), plural: "nodes".into(), name: own.name.clone(), ..Resource::default() };
+    let resource = Resource {
+        version: "v1".into(),
+        plural: "nodes".into(),
+        name: own.name.as_str().into(),
+        ..Resource::default()
+    };
     let (sender, reply) = oneshot::channel();
     let request = Request::of(stead_node::node_user(&own.name), Verb::Patch(PatchType::Merge), resource, patch);
     server.plane.ask_leader(request, Box::new(move |reply| drop(sender.send(reply))));

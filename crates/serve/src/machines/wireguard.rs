@@ -55,7 +55,8 @@ pub fn reconcile(server: &Server, config: &Config, network: &Network, snapshot: 
         are_all_told = false;
         let patch = json!({"metadata": {"annotations": {WIREGUARD_KEY: key, WIREGUARD_ERROR: error}}});
         let user = stead_node::node_user(&name);
-        let resource = Resource { version: "v1".into(), plural: "nodes".into(), name, ..Resource::default() };
+        let resource =
+            Resource { version: "v1".into(), plural: "nodes".into(), name: name.into(), ..Resource::default() };
         server.plane.ask_leader(Request::of(user, Verb::Patch(PatchType::Merge), resource, patch), Box::new(drop));
     }
     are_all_told

@@ -133,7 +133,7 @@ impl Shell {
     fn step(&mut self, input: Input) {
         for output in self.agent.step(crate::clock::now(), input) {
             match output {
-                Output::Request(id, request) => self.ask(id, *request),
+                Output::Request(id, request) => self.ask(id, request),
                 Output::Act(action) => self.act(action),
             }
         }
@@ -147,7 +147,7 @@ impl Shell {
         });
     }
 
-    fn ask(&self, id: RequestId, request: Request) {
+    fn ask(&self, id: RequestId, request: Box<Request>) {
         let news = Arc::clone(&self.news);
         self.client.ask(request, move |reply| {
             news.tell(|news| news.inputs.push(Input::Reply(id, reply)));
@@ -176,7 +176,7 @@ impl PlaneClient {
     }
 
     /// Sends a request. The reply may come immediately or on another thread.
-    pub fn ask(&self, request: Request, answer: impl FnOnce(Result<Bytes, Status>) + Send + 'static) {
+    pub fn ask(&self, request: Box<Request>, answer: impl FnOnce(Result<Bytes, Status>) + Send + 'static) {
         let Some(server) = self.0.upgrade() else { return };
         if let Some(renewals) = server.machines.renewals.get() {
             renewals.note(&request);

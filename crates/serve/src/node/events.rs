@@ -26,6 +26,7 @@ pub fn warning(component: &'static str, kind: (&str, &str), object: &Object, rea
     let about = reference(kind, &namespace, &object.key.name, &object.meta.uid);
     let event = NewEvent { about, r#type: "Warning", reason, message, component, host: "" };
     let body = event.body(now.as_nanosecond().unsigned_abs() as u64, now);
-    let resource = Resource { version: "v1".into(), plural: "events".into(), namespace, ..Resource::default() };
+    let resource =
+        Resource { version: "v1".into(), plural: "events".into(), namespace: namespace.into(), ..Resource::default() };
     Request::of(Arc::new(User::controller(component)), Verb::Create, resource, body)
 }

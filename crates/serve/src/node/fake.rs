@@ -29,6 +29,10 @@ const DISK_BYTES: u64 = 1 << 40;
 const PODS_MAX: u32 = 10_000;
 /// While so many requests of pretended nodes have no answer, they are told of no changes: they would ask for more than the plane can do.
 const REQUESTS_MAX: usize = 1024;
+/// The pods of small sets may still add to them.
+const REQUESTS_FOR_SMALL_SETS_MAX: usize = REQUESTS_MAX + 128;
+/// How many replies nodes act on before the pods of small sets have their turn again.
+const REPLIES_AT_ONCE: usize = 8;
 /// Of how many changed objects they are told before it is seen what they ask for.
 const CHANGES_AT_ONCE: usize = 4;
 /// With this many open requests no node is woken, unless it is this late.
@@ -85,7 +89,8 @@ impl Backlog {
 
     /// Whether there are keys to take while this many requests have no reply.
     fn has_any(&self, requests: usize) -> bool {
-        !self.is_queued.is_empty() && requests < REQUESTS_MAX
+        !self.of_small_sets.is_empty() && requests < REQUESTS_FOR_SMALL_SETS_MAX
+            || !self.is_queued.is_empty() && requests < REQUESTS_MAX
             || !self.restored.is_empty() && requests < REQUESTS_MAX / 8
     }
 
@@ -235,23 +240,34 @@ impl Fakes {
         let restored = ["pods", VOLUMES, SNAPSHOTS].into_iter().flat_map(|kind| self.snapshot.list(kind, ""));
         let mut backlog =
             Backlog { restored: restored.map(|object| object.key.clone()).collect(), ..Backlog::default() };
+        let mut replies = VecDeque::new();
         while self.client.is_there() {
             let wait = match wait_for(self.alarms.first().map(|(at, _)| *at)) {
+                _ if !replies.is_empty() => Duration::ZERO,
                 _ if self.next_due(crate::clock::now()).is_some() || backlog.has_any(self.requests) => Duration::ZERO,
                 wait => wait + TOGETHER,
             };
             let news = self.news.take(wait).unwrap_or_default();
-            if let Some(head) = news.head {
-                self.snapshot = head.store.snapshot.clone();
-            }
-            for (asker, id, reply) in news.replies {
-                self.replied(asker, Input::Reply(id, reply.map_err(|status| *status)));
-            }
+            // Freeing what only the last snapshot holds takes a while, so it comes at the end.
+            let _last = news.head.map(|head| std::mem::replace(&mut self.snapshot, head.store.snapshot.clone()));
             backlog.add(news.changed, &self.snapshot);
-            self.ring();
-            self.published(backlog.take(self.requests));
+            if !backlog.of_small_sets.is_empty() {
+                self.published(backlog.take(self.requests));
+            }
+            let now = crate::clock::now();
+            for (asker, id, reply) in news.replies {
+                let reply = Input::Reply(id, reply.map_err(|status| *status));
+                if asker.is_background { self.replied(asker, reply, now) } else { replies.push_back((asker, reply)) }
+            }
+            replies
+                .drain(..replies.len().min(REPLIES_AT_ONCE))
+                .for_each(|(asker, reply)| self.replied(asker, reply, now));
+            self.ring(now);
+            if replies.is_empty() {
+                self.published(backlog.take(self.requests));
+            }
             for (asker, id, request) in std::mem::take(&mut self.unsent) {
-                self.send(asker, id, *request);
+                self.send(asker, id, request);
             }
         }
     }
@@ -264,22 +280,22 @@ impl Fakes {
             self.unsent.push((asker, id, request));
         } else {
             self.requests += 1;
-            self.send(asker, id, *request);
+            self.send(asker, id, request);
         }
     }
 
-    fn send(&self, asker: Asker, id: RequestId, request: Request) {
+    fn send(&self, asker: Asker, id: RequestId, request: Box<Request>) {
         let news = Arc::clone(&self.news);
         self.client
             .ask(request, move |reply| news.tell(|news| news.replies.push((asker, id, reply.map_err(Box::new)))));
     }
 
-    fn replied(&mut self, Asker { node, is_background, is_renewal }: Asker, reply: Input) {
+    fn replied(&mut self, Asker { node, is_background, is_renewal }: Asker, reply: Input, now: Timestamp) {
         *(if is_renewal { &mut self.renewals } else { &mut self.requests }) -= 1;
         if !is_background {
             return self.step(node, reply);
         }
-        self.nodes[node].agent.take(crate::clock::now(), reply);
+        self.nodes[node].agent.take(now, reply);
         self.set_alarm(node);
     }
 
@@ -291,10 +307,8 @@ impl Fakes {
     }
 
     /// Wakes the nodes whose time has come.
-    fn ring(&mut self) {
-        loop {
-            let now = crate::clock::now();
-            let Some(node) = self.next_due(now) else { return };
+    fn ring(&mut self, now: Timestamp) {
+        while let Some(node) = self.next_due(now) {
             self.alarms.pop_first();
             self.alarm_of[node] = None;
             match self.nodes[node].agent.renew_lease(now) {

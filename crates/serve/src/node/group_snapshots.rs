@@ -143,7 +143,7 @@ fn patch_status(server: &Server, content: &Object, status: &Value) {
         group: group.into(),
         version: "v1".into(),
         plural: plural.into(),
-        name: content.key.name.to_string(),
+        name: (*content.key.name).into(),
         subresource: "status".into(),
         ..Resource::default()
     };

@@ -5,8 +5,8 @@
 //! delay the single request of another. The requests of one user keep their order, with one exception: while nodes
 //! report on the pods of a large set, their reports on other pods count as those of users.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::ops::Bound;
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
 use std::time::{Duration, Instant};
@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use stead_api::{Object, Request, Status};
 use stead_apiserver::{Head, Reply};
-use stead_json::Name;
 use stead_store::Snapshot;
 
 use crate::plane_thread::ask::{Answer, Ask};
@@ -48,31 +47,35 @@ pub fn is_background(request: &Request) -> bool {
 /// Requests by user.
 #[derive(Default)]
 struct Turns {
-    waiting: BTreeMap<Name, VecDeque<Waiting>>,
-    /// The user whose request was taken last.
-    last: Name,
+    /// The first request of each user, with the digest of the user's name.
+    firsts: VecDeque<(u64, Waiting)>,
+    /// The further requests of these users.
+    further: HashMap<u64, VecDeque<Waiting>>,
     count: usize,
 }
 
 impl Turns {
     fn push(&mut self, request: Box<Request>, answer: Answer) {
         self.count += 1;
-        self.waiting.entry(Name::new(&request.user.name)).or_default().push_back((request, answer));
+        match self.further.entry(stead_api::digest(&request.user.name)) {
+            Entry::Occupied(mut line) => line.get_mut().push_back((request, answer)),
+            Entry::Vacant(line) => {
+                self.firsts.push_back((*line.key(), (request, answer)));
+                line.insert(VecDeque::new());
+            }
+        }
     }
 
     fn next(&mut self) -> Option<Waiting> {
-        let (user, line) =
-            match self.waiting.range_mut::<Name, _>((Bound::Excluded(&self.last), Bound::Unbounded)).next() {
-                Some(next) => next,
-                None => self.waiting.iter_mut().next()?,
-            };
-        self.last = user.clone();
-        let taken = line.pop_front();
-        if line.is_empty() {
-            self.waiting.remove(&self.last);
+        let (user, taken) = self.firsts.pop_front()?;
+        if let Entry::Occupied(mut line) = self.further.entry(user) {
+            match line.get_mut().pop_front() {
+                Some(next) => self.firsts.push_back((user, next)),
+                None => drop(line.remove()),
+            }
         }
         self.count -= 1;
-        taken
+        Some(taken)
     }
 }
 
@@ -227,7 +230,7 @@ mod tests {
     }
 
     fn taken(inbox: &mut Inbox, most: usize) -> Vec<String> {
-        let name = |(request, _): Waiting| request.resource().map(|of| of.name.clone()).unwrap_or_default();
+        let name = |(request, _): Waiting| request.resource().map(|of| of.name.to_string()).unwrap_or_default();
         inbox.requests(most, most).map(name).collect()
     }
 
@@ -245,7 +248,7 @@ mod tests {
         sender.send(ask("system:node:n7", NODES, "leases", "n7")).unwrap();
         inbox.look();
         assert!(inbox.has_users());
-        assert_eq!(taken(&mut inbox, 2), ["n7", "one", "bulk-0", "status-0", "status-1"]);
+        assert_eq!(taken(&mut inbox, 2), ["n7", "bulk-0", "one", "status-0", "status-1"]);
         assert_eq!(taken(&mut inbox, 2), ["bulk-1", "bulk-2", "status-2", "status-3"], "each in its order");
         sender.send(Ask::Stop).unwrap();
         inbox.look();

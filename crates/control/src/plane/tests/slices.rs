@@ -105,7 +105,7 @@ fn a_request_is_followed_through_while_all_other_work_waits() {
 
     let Target::Resource(sets) = target("/apis/apps/v1/namespaces/default/statefulsets") else { unreachable!() };
     let user = User { name: "admin".into(), groups: vec!["system:masters".into()], ..User::default() };
-    world.plane.follow_through(world.now, vec![(1, Request::of(Arc::new(user), Verb::Create, sets, web(3)))]);
+    world.plane.follow_through(world.now, vec![(1, Request::of(Arc::new(user), Verb::Create, sets, web(3)).into())]);
     let batch = world.plane.take_batch();
     world.commit(batch);
     assert_eq!(world.value(POD, "web-0")["spec"]["nodeName"], "n1");
@@ -187,6 +187,27 @@ fn pods_whose_volumes_are_provisioned_at_once_keep_their_places_without_a_nomina
     let mut nodes: Vec<&str> = world.snapshot().list(POD, "").filter_map(|pod| pod.field("spec.nodeName")).collect();
     nodes.sort_unstable();
     assert_eq!((nodes.join(" ").trim(), world.snapshot().count(VOLUME)), ("n0 n1 n2 n3 n4", 5));
-    let mut versions = world.plane.store.head().history.since(POD, before).unwrap();
-    assert!(versions.all(|event| event.object.field("status.nominatedNodeName") == Some("")));
+    let versions = world.plane.store.head().history.since(POD, before).unwrap();
+    assert!(versions.into_iter().all(|event| event.object.field("status.nominatedNodeName") == Some("")));
+    for pod in world.snapshot().list(POD, "") {
+        let claim = world.value(CLAIM, &crate::state::claim_names(&pod.key.name, &pod.view())[0]);
+        let selected = &claim["metadata"]["annotations"][crate::state::SELECTED_NODE];
+        assert_eq!(selected.as_str().or(Some("")), pod.field("spec.nodeName"));
+    }
+    world.wait(2);
+    let waits = world.snapshot().list(EVENT, "").filter(|event| event.field("reason") == Some("WaitForPodScheduled"));
+    assert_eq!(waits.count(), 1, "only the claim of the pod that fits nowhere tells of it");
+}
+
+#[test]
+fn a_claim_that_cannot_be_provisioned_at_once_gets_its_node_and_the_reason() {
+    let mut world = World::new();
+    world.node("n1");
+    let mut set = web(1);
+    set["spec"]["volumeClaimTemplates"][0]["spec"]["selector"] = json!({"matchLabels": {"disk": "fast"}});
+    world.create("/apis/apps/v1/namespaces/default/statefulsets", set);
+    let claim = world.snapshot().list(CLAIM, "").next().unwrap();
+    assert_eq!(claim.meta.annotation(crate::state::SELECTED_NODE), Some("n1"));
+    assert!(world.events(&claim.key.name).iter().any(|event| event.starts_with("Warning ProvisioningFailed")));
+    assert_eq!(world.value(POD, "web-0")["status"]["nominatedNodeName"], "n1");
 }
