@@ -49,6 +49,7 @@ use self::startup::Startup;
 /// Identifies a request, for its reply.
 pub type RequestId = u64;
 
+/// How many pods are compared with new affinity terms after each plan.
 const RECOUNTED_AFTER_WRITES: usize = 32;
 
 type Keys = fn(&View, &Event) -> Vec<Key>;

@@ -153,7 +153,7 @@ impl Queue {
     pub fn begin(&mut self, now: Timestamp) {
         self.now = now;
         self.followed = None;
-        if self.summary_writes.values().all(|entry| now.duration_since(entry.last) > REST) {
+        if self.summary_writes.values().all(|entry| now.duration_since(entry.last) > REST + REST) {
             self.summary_writes.clear();
         }
         self.requeue();
@@ -455,5 +455,18 @@ mod tests {
             queue.begin(Timestamp::UNIX_EPOCH);
         }
         assert_eq!(parts, [WAKES_AT_ONCE_MAX, WAKES_AT_ONCE_MAX, 1]);
+    }
+
+    #[test]
+    fn a_key_that_keeps_changing_rests_again_after_one_summary() {
+        let (mut queue, item) = (Queue::default(), (0, Key::new("services", "a", "web")));
+        (0..BUSY).for_each(|_| queue.wrote_summary(&item));
+        for _ in 0..3 {
+            queue.wake(item.clone());
+            assert_eq!(queue.pop(), None);
+            queue.begin(queue.wake_at().expect("it rests") + SignedDuration::from_millis(1));
+            assert_eq!(queue.pop(), Some(item.clone()));
+            queue.wrote_summary(&item);
+        }
     }
 }

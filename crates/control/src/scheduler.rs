@@ -2,7 +2,7 @@
 //!
 //! Each key is a pod. The scheduler filters the nodes, scores the feasible ones, and binds the pod to the best one. If a claim of the pod
 //! waits for its first consumer, the pod is nominated to the node and counts there, and the claim gets the node (V-06).
-//! The volume controller then binds the claim, and the scheduler the pod. If all that happens in one go, neither write is needed before.
+//! The volume controller then binds the claim, and the scheduler the pod. If all that happens in one go, the first step is skipped.
 //!
 //! Guarantees: a pod is bound once, because the API server refuses to bind it again. Two pods never get the same resources, because each
 //! decision is a function of the newest snapshot. At most `FEASIBLE_NODES_MAX` nodes are scored (Bounded); the search starts at a node that

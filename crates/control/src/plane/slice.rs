@@ -143,18 +143,19 @@ impl Plane {
         let view = View { now, memory: self.memory(item), writes_max, selected_node, ..self.view() };
         let mut plan = (self.controllers[item.0].reconcile)(&view, &item.1);
         let planned = self.spent();
-        // A plan that asks for the next one at once has work left, and must not rest.
+        // A plan that asks for the next one at once has work left. Only the last part counts as a summary.
         let is_partial = plan.wake_at.is_some_and(|at| at <= now);
-        let settled = (!is_partial && self.settles(item, &plan)).then(|| item.clone());
-        match (&settled, plan.actions.is_empty()) {
-            (_, true) => {}
-            (Some(_), _) => self.queue.wrote_summary(item),
-            (None, _) => self.queue.wrote_other(item),
+        let settles = self.settles(item, &plan);
+        match (settles, is_partial) {
+            _ if plan.actions.is_empty() => {}
+            (true, true) => {}
+            (true, false) => self.queue.wrote_summary(item),
+            (false, _) => self.queue.wrote_other(item),
         }
         let delegation = plan.delegation.take();
         self.perform(item, plan, end.max(planned + (planned - before)));
         // The next part of a partial plan waits for its timer, and so for the next slice.
-        self.dispatch(settled.as_ref().or(is_partial.then_some(item)));
+        self.dispatch((settles || is_partial).then_some(item));
         let starts_pods =
             [crate::state::SCHEDULER, crate::volume::CONTROLLER.name, crate::garbage::expiry::CONTROLLER.name]
                 .contains(&self.controllers[item.0].name);
