@@ -18,7 +18,7 @@ const CHECKS_PER_ENTRY: usize = 4;
 
 /// For most forms.
 pub(crate) static LASTING: Cache = Cache::of(64 << 20);
-/// For those of pods, claims and volumes that were just written. Each is written a few times within milliseconds, and then left alone. Freeing its forms
+/// For those of pods, claims, volumes and nodes that were just written. Each is written a few times within milliseconds, and then left alone. Freeing its forms
 /// soon is cheaper, because they are still in the processor's cache, and they displace nothing that is needed again.
 pub(crate) static FLEETING: Cache = Cache::of(6 << 20);
 

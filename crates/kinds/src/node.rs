@@ -18,7 +18,7 @@ pub const NODE: Kind = Kind {
     short: &["no"],
     namespaced: false,
     subresources: &[Subresource::Status, Subresource::Named("proxy")],
-    fields: Fields { selectable: &["spec.unschedulable"], indexed: &[], labels_indexed: false, ..Fields::NONE },
+    fields: Fields { selectable: &["spec.unschedulable"], is_written_in_bursts: true, ..Fields::NONE },
     columns: COLUMNS,
     hooks: Hooks::of::<Node>(),
     ..Kind::plain("nodes", "", "v1", kind_names!("Node", "node", "nodes"), "io.k8s.api.core.v1.Node")

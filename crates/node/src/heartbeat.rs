@@ -20,6 +20,8 @@ pub(crate) struct Heartbeat {
     pub status_sent: Option<Timestamp>,
     /// The revision of the Node object that needed no correction.
     pub checked: Option<Revision>,
+    /// Whether its conditions have the reasons and messages of a healthy node.
+    pub has_healthy_conditions: bool,
     /// Whether no head has changed the Node object since it was found at that revision.
     pub is_node_unchanged: bool,
     /// Whether the last renewal has succeeded, so that the Lease need not be looked up.

@@ -24,6 +24,7 @@ const LEASE_SECONDS: i64 = 40;
 const STATUS_EVERY: SignedDuration = SignedDuration::from_secs(300);
 /// A status that somebody else has overwritten is corrected at most this often.
 const REPAIR_EVERY: SignedDuration = SignedDuration::from_secs(10);
+const CONDITIONS: [&str; 4] = ["MemoryPressure", "DiskPressure", "PIDPressure", "Ready"];
 const LEASES: &str = "leases.coordination.k8s.io";
 const LEASE_NAMESPACE: &str = "kube-node-lease";
 /// Set by a node on its own object: where it creates and deletes provisioned volumes.
@@ -73,7 +74,12 @@ impl NodeAgent {
         if self.heartbeat.checked == Some(object.revision()) {
             self.heartbeat.is_node_unchanged = !is_due;
             if is_due {
-                let conditions = conditions(&self.health(), &object.view(), now);
+                let (health, time) = (self.health(), rfc3339(now));
+                self.heartbeat.has_healthy_conditions &= health == Health::default();
+                let conditions = match self.heartbeat.has_healthy_conditions {
+                    true => CONDITIONS.map(|name| json!({"type": name, "lastHeartbeatTime": time})).into(),
+                    false => conditions(&health, &object.view(), now),
+                };
                 let meta = json!({"resourceVersion": object.revision().to_string()});
                 self.send_status(
                     now,
@@ -98,6 +104,12 @@ impl NodeAgent {
         let wanted = node_status(&self.config, &self.health(), &node, now);
         if !is_due && is_same(&wanted, &stored) {
             self.heartbeat.checked = Some(object.revision());
+            self.heartbeat.has_healthy_conditions = conditions(&Health::default(), &node, now).iter().all(|healthy| {
+                let mut stored = stored["conditions"].as_array().into_iter().flatten();
+                stored.any(|one| {
+                    ["type", "status", "reason", "message"].iter().all(|field| one[*field] == healthy[*field])
+                })
+            });
             return;
         }
         if let Some(at) = self.heartbeat.status_sent.map(|at| at + REPAIR_EVERY).filter(|at| !is_due && now < *at) {
@@ -194,6 +206,7 @@ impl NodeAgent {
 }
 
 /// The problems that the node's conditions report.
+#[derive(Default, PartialEq)]
 struct Health {
     /// Set under disk pressure: the detail for the condition's message.
     disk: Option<String>,
@@ -331,9 +344,10 @@ fn conditions(health: &Health, node: &Node, now: Timestamp) -> Vec<Value> {
         Some(text) => ("False", "KubeletNotReady", text.as_str()),
         None => ("True", "KubeletReady", "kubelet is posting ready status"),
     };
-    let all = [("MemoryPressure", memory), ("DiskPressure", disk), ("PIDPressure", pids), ("Ready", ready)];
     let old = node.status.as_ref().and_then(|s| s.conditions.as_ref());
-    all.into_iter()
+    CONDITIONS
+        .into_iter()
+        .zip([memory, disk, pids, ready])
         .map(|(name, (status, reason, message))| {
             let before = old.into_iter().flatten().find(|c| c.type_ == name && c.status == status);
             let since = before.and_then(|c| c.last_transition_time.as_ref()).map_or(now, |t| t.0);

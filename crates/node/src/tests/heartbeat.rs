@@ -70,6 +70,24 @@ fn a_status_that_is_overwritten_just_before_a_report_is_repaired() {
     assert_eq!(node(&world)["status"]["capacity"], right["status"]["capacity"]);
 }
 
+#[test]
+fn a_report_renews_the_heartbeat_and_repairs_an_overwritten_message() {
+    let mut world = World::new();
+    world.run(15);
+    let node = |world: &World| world.store.snapshot().find("nodes", "", "n1").unwrap().value();
+    let right = node(&world)["status"]["conditions"][3].clone();
+    for message in [right["message"].clone(), json!("wrong")] {
+        let mut before = node(&world);
+        before["status"]["conditions"][3]["message"] = message;
+        world.put("nodes", before.clone());
+        world.run(300);
+        let mut after = node(&world)["status"]["conditions"][3].clone();
+        assert_ne!(after["lastHeartbeatTime"], before["status"]["conditions"][3]["lastHeartbeatTime"]);
+        after["lastHeartbeatTime"] = right["lastHeartbeatTime"].clone();
+        assert_eq!(after, right);
+    }
+}
+
 /// Found by the simulator: the content of a failed patch was taken for the stored status and never sent again.
 #[test]
 fn a_failed_status_patch_is_sent_again_when_the_server_is_back() {

@@ -286,7 +286,8 @@ impl World {
             }
             (Verb::Patch(PatchType::Strategic), "nodes", "status") => {
                 let node = self.store.snapshot().find("nodes", "", "n1").map(|node| node.value()).unwrap_or_default();
-                let value = stead_api::patch::merge_patch(&node, &request.body).unwrap();
+                let schema = stead_api::schema::builtin("io.k8s.api.core.v1.Node").unwrap();
+                let value = stead_api::patch::strategic_merge(&node, &request.body, schema).unwrap();
                 if value["metadata"]["resourceVersion"] != node["metadata"]["resourceVersion"] {
                     return Err(Status::modified("", "nodes", "n1"));
                 }
