@@ -42,6 +42,31 @@ pub fn difference(base: &[u8], places: &Places, text: &[u8], most: usize) -> Opt
     (out.len() <= most).then_some(out)
 }
 
+/// Turns the difference of a similar text into that of `text` by replacing its new bytes, which needs no search. Returns false if its copies
+/// do not fit `text`; the difference is then that of neither.
+pub fn refill(base: &[u8], mut difference: &mut [u8], mut text: &[u8]) -> bool {
+    let number = |bytes: &mut &mut [u8]| {
+        let mut rest = &**bytes;
+        let number = take_number(&mut rest);
+        let read = bytes.len() - rest.len();
+        *bytes = &mut std::mem::take(bytes)[read..];
+        number
+    };
+    let mut expected = 0;
+    loop {
+        let length = number(&mut difference) as usize;
+        let Some((old, new)) = difference.split_off_mut(..length).zip(text.split_off(..length)) else { return false };
+        old.copy_from_slice(new);
+        if difference.is_empty() {
+            return text.is_empty();
+        }
+        let place = (expected as i64 + unzigzag(number(&mut difference))) as usize;
+        expected = place + number(&mut difference) as usize;
+        let Some(rest) = text.strip_prefix(&base[place..expected]) else { return false };
+        text = rest;
+    }
+}
+
 /// Turns `base` back into the text.
 pub fn apply(base: &[u8], difference: &[u8]) -> Vec<u8> {
     let mut length = 0;
@@ -212,6 +237,11 @@ mod tests {
                 }
             }
             both_ways(&base, &text);
+            let mut difference = difference_of(&base, &text, usize::MAX).unwrap();
+            assert!(refill(&base, &mut difference, &text));
+            let at = next(text.len() + 1);
+            text.splice(at..text.len().min(at + 1), [99]);
+            assert!(!refill(&base, &mut difference, &text) || apply(&base, &difference) == text);
         }
     }
 }

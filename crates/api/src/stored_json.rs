@@ -84,6 +84,8 @@ struct Sample {
     text: Arc<Bytes>,
     /// Built for the first comparison; most samples of a small cluster never have one.
     places: Option<Places>,
+    /// The last difference from it. The next text often differs in the same places.
+    last: Vec<u8>,
 }
 
 impl Samples {
@@ -110,10 +112,14 @@ impl Samples {
         let group = crate::digest((group, text.len() / LENGTH_STEP));
         if let Some(sample) = self.texts.get_mut(&group) {
             let places = sample.places.get_or_insert_with(|| Places::of(&sample.text));
-            if let Some(found) = difference::difference(&sample.text, places, text, text.len() / USEFUL_PART) {
+            if !difference::refill(&sample.text, &mut sample.last, text) {
+                sample.last =
+                    difference::difference(&sample.text, places, text, text.len() / USEFUL_PART).unwrap_or_default();
+            }
+            if !sample.last.is_empty() {
                 json.0 = Form::Packed {
                     sample: Arc::clone(&sample.text),
-                    difference: found.into(),
+                    difference: sample.last.as_slice().into(),
                     length: text.len() as u32,
                 };
                 return;
@@ -121,7 +127,7 @@ impl Samples {
         } else if self.texts.len() >= SAMPLES_MAX {
             self.texts.clear();
         }
-        self.texts.insert(group, Sample { text: Arc::new(text.clone()), places: None });
+        self.texts.insert(group, Sample { text: Arc::new(text.clone()), places: None, last: Vec::new() });
     }
 }
 

@@ -184,6 +184,7 @@ impl Snapshot {
     }
 }
 
+/// The word and the bit of a kind in `kind_filter`. Its length and its first letter tell most kinds apart.
 #[inline]
 fn filter_place(kind: KindName) -> (usize, u64) {
     let place = 7 * kind.len() + 11 * usize::from(kind.bytes().next().unwrap_or(0));
@@ -223,8 +224,10 @@ fn reindex(owned: &mut Owned, terms: &mut Terms, old: Option<&Object>, new: Opti
     }
 }
 
+/// Values that differ only in their last two bytes, as the ordinals of a set do, are neighbours. So their writes copy the same part of the tree.
 fn term_digest([prefix, name, _, text]: [&str; 4]) -> u64 {
-    stead_api::digest((prefix.len(), name, text))
+    let (start, end) = text.as_bytes().split_at(text.len().saturating_sub(2));
+    stead_api::digest((prefix.len(), name, start)) ^ end.iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
 fn move_key<T: Ord + Clone>(index: &mut OrdMap<T, OrdSet<Key>>, key: &Key, [before, after]: [Vec<T>; 2]) {

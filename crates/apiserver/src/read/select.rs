@@ -42,15 +42,11 @@ impl Selection {
         let resource = request.resource().cloned().unwrap_or_default();
         // A watch or list of one name is a selection too.
         if !resource.name.is_empty() {
-            let value = resource.name.clone();
-            fields.terms.push(stead_api::selector::FieldTerm {
-                field: "metadata.name".into(),
-                equal: true,
-                value: value.into(),
-            });
+            let value = resource.name.to_string();
+            fields.terms.push(stead_api::selector::FieldTerm { field: "metadata.name".into(), equal: true, value });
         }
-        let namespace = if kind.namespaced { resource.namespace } else { "".into() };
-        Ok(Selection { namespace: namespace.into(), labels, fields, terminating_only: options.terminating_only })
+        let namespace = if kind.namespaced { resource.namespace.into() } else { String::new() };
+        Ok(Selection { namespace, labels, fields, terminating_only: options.terminating_only })
     }
 
     /// The part of the selection that can be evaluated on stored objects, if the rest has to wait until a webhook has
