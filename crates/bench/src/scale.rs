@@ -29,6 +29,7 @@ const MAX_UNAVAILABLE: &str = "25%";
 const SMALL_SET_PACE: Duration = Duration::from_secs(1);
 const SMALL_SET: Workload =
     Workload { kind: Kind::StatefulSet("OrderedReady"), pods: 3, namespace: BESIDE, node: None, max_unavailable: None };
+const SMALL_SETS_ALONE: usize = 7;
 /// How many times a short measurement is repeated.
 const REPEATS: usize = 20;
 
@@ -37,11 +38,10 @@ pub async fn run(target: &Target, plan: &Plan) -> Result<()> {
     make_namespace(target, NAMESPACE).await?;
     make_namespace(target, BESIDE).await?;
     let (begun, mut alone) = (Instant::now(), Vec::new());
-    for _ in 0..REPEATS {
-        alone.push(SMALL_SET.bring_up(target).await?);
-        SMALL_SET.remove(target).await?;
+    for _ in 0..SMALL_SETS_ALONE {
+        alone.push(small_set(target).await?);
     }
-    report("set of three alone", REPEATS, begun.elapsed(), &mut alone);
+    report("set of three alone", alone.len(), begun.elapsed(), &mut alone);
     let is_over = Arc::new(AtomicBool::new(false));
     let others = tokio::spawn(beside(target.clone(), Arc::clone(&is_over)));
     let sets = tokio::spawn(small_sets(target.clone(), Arc::clone(&is_over)));
@@ -119,10 +119,16 @@ async fn replace_pods(target: &Target, workload: &Workload) -> Result<()> {
 async fn small_sets(target: Target, is_over: Arc<AtomicBool>) -> Result<Vec<Duration>> {
     let mut took = Vec::new();
     while !is_over.load(Ordering::Relaxed) {
-        took.push(SMALL_SET.bring_up(&target).await?);
-        SMALL_SET.remove(&target).await?;
-        tokio::time::sleep(SMALL_SET_PACE).await;
+        took.push(small_set(&target).await?);
     }
+    Ok(took)
+}
+
+/// The pause is the same alone and under load: one set right after another is faster, because it finds the processor's caches filled.
+async fn small_set(target: &Target) -> Result<Duration> {
+    let took = SMALL_SET.bring_up(target).await?;
+    SMALL_SET.remove(target).await?;
+    tokio::time::sleep(SMALL_SET_PACE).await;
     Ok(took)
 }
 

@@ -49,4 +49,4 @@ pub use mount::overlay::check_overlay;
 pub use network::Network;
 pub use record::run_dir;
 pub use shim::protocol::resize as resize_terminal;
-pub use sys::{is_opened_once, map_code_page_by_page, trim_memory};
+pub use sys::{is_opened_once, map_code_page_by_page, set_bulk_work, trim_memory};

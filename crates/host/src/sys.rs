@@ -35,6 +35,22 @@ pub fn is_opened_once(file: BorrowedFd<'_>) -> bool {
     set(F_SETSIG, libc::SIGURG) && set(libc::F_SETLEASE, libc::F_WRLCK) && set(libc::F_SETLEASE, libc::F_UNLCK)
 }
 
+/// Marks the calling thread as one that works in bulk, or takes that back. Other threads that wake up then need not wait for it, and its
+/// share of the processor stays the same: since Linux 6.12 the scheduler runs shorter time slices first. Older kernels ignore this.
+pub fn set_bulk_work(is_bulk: bool) {
+    const LONG_SLICE_NANOS: u64 = 10_000_000;
+    // SAFETY: the struct consists of numbers. The kernel reads and writes no more than its size.
+    unsafe {
+        let mut attributes: libc::sched_attr = std::mem::zeroed();
+        if libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attributes, size_of::<libc::sched_attr>(), 0) == 0
+            && attributes.sched_policy == libc::SCHED_OTHER.cast_unsigned()
+        {
+            attributes.sched_runtime = if is_bulk { LONG_SLICE_NANOS } else { 0 };
+            libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0);
+        }
+    }
+}
+
 /// Creates new namespaces. The calling thread alone moves to new IPC, UTS and network namespaces.
 pub fn unshare(flags: libc::c_int) -> io::Result<()> {
     // SAFETY: takes no pointers. Callers use a separate thread that ends afterwards.

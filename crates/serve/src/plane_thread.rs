@@ -364,7 +364,10 @@ fn run(
         note(shared, plane.queue_metrics());
         trimmer.wrote(batch.keys());
         inbox.look();
-        has_more = goes_on && !is_done(&plane, inbox);
+        let had_more = std::mem::replace(&mut has_more, goes_on && !is_done(&plane, inbox));
+        if has_more != had_more {
+            stead_host::set_bulk_work(has_more);
+        }
         let Some(effects) = committer.commit(Commit { batch, answers }, has_more, inbox) else { return };
         products = perform_all(effects, shared, perform);
         if !goes_on {

@@ -237,6 +237,7 @@ fn facts() -> Facts {
 impl Fakes {
     fn run(&mut self) {
         let _cache = stead_allocator::BlockCache::for_this_thread();
+        stead_host::set_bulk_work(true);
         let restored = ["pods", VOLUMES, SNAPSHOTS].into_iter().flat_map(|kind| self.snapshot.list(kind, ""));
         let mut backlog =
             Backlog { restored: restored.map(|object| object.key.clone()).collect(), ..Backlog::default() };

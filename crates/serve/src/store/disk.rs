@@ -167,6 +167,7 @@ impl Disk {
         let work = move || {
             // Nobody waits for a base, and on a small machine it would delay commits. On Linux this changes only the calling thread.
             let _ = rustix::process::nice(BASE_NICENESS);
+            stead_host::set_bulk_work(true);
             let objects = snapshot.all().map(|object| (&object.key, object.json.bytes()));
             let bytes = base::write(&dir, revision, objects, encryption.as_deref())?;
             release::gradually(name::forget_before(&dir, revision)?);
