@@ -6,6 +6,7 @@
 //! A new or changed Service, ResourceQuota or affinity term needs a pass over its pods. [`Derived::recount`] makes that in parts. Until it
 //! ends, the sums are incomplete, and the controllers that need them wait.
 
+mod addresses;
 mod budget_pods;
 mod by_owner;
 mod counts;
@@ -18,6 +19,7 @@ pub mod nodes;
 mod number_set;
 mod object_version;
 pub mod pending_pods;
+pub mod pod_class;
 mod progress;
 pub mod quota_usage;
 pub mod read_count;
@@ -29,10 +31,12 @@ mod service_endpoints;
 mod statefulset_claims;
 mod statefulset_pods;
 pub mod storage;
+pub mod storage_links;
 pub mod term;
 pub mod term_counts;
 mod waiting;
 
+pub use addresses::Addresses;
 pub use budget_pods::{BudgetPods, ControllerRef, PodCounts};
 pub use daemonset_nodes::{DaemonSetNodes, NodeState, NodesByDaemonSet};
 pub use dependents::{Dependents, DependentsByKind, FinishedPods, NamespaceContents};
@@ -75,6 +79,8 @@ pub struct Derived {
     pub daemonset_nodes: NodesByDaemonSet,
     /// The number of healthy pods, for PodDisruptionBudgets.
     pub budget_pods: BudgetPods,
+    pub storage_links: storage_links::StorageLinks,
+    pub addresses: Addresses,
     pub orphans: Orphans,
     pub waiting: waiting::Waiting,
     pub selectors: Selectors,
@@ -94,7 +100,7 @@ impl Derived {
     /// Builds it from a whole snapshot.
     pub fn of(snapshot: &Snapshot) -> Derived {
         let mut derived = Derived::of_services(snapshot);
-        snapshot.all().filter(|object| object.key.kind != SERVICE).for_each(|object| derived.add(object));
+        snapshot.all().filter(|object| object.key.kind != SERVICE).for_each(|object| derived.add(object, snapshot));
         derived.recount(snapshot, usize::MAX);
         derived
     }
@@ -102,20 +108,23 @@ impl Derived {
     /// Begins with the Services, so that no pod has to be looked up when one of them is added.
     pub(crate) fn of_services(snapshot: &Snapshot) -> Derived {
         let mut derived = Derived::default();
-        snapshot.list(SERVICE, "").for_each(|object| derived.add(object));
+        snapshot.list(SERVICE, "").for_each(|object| derived.add(object, snapshot));
         derived
     }
 
-    pub(crate) fn add(&mut self, object: &Arc<Object>) {
-        self.follow(None, Some(object));
+    pub(crate) fn add(&mut self, object: &Arc<Object>, snapshot: &Snapshot) {
+        self.follow(None, Some(object), snapshot);
+        // A start wakes every pod anyway.
+        self.scheduling.pending_pods.take_turns();
     }
 
-    /// Applies the writes that have led to a snapshot.
-    pub fn apply<'e>(&mut self, events: impl IntoIterator<Item = &'e Arc<Event>>, snapshot: &Snapshot) {
+    /// Applies the writes that have led to a snapshot. Returns the pending pods whose turn has come.
+    pub fn apply<'e>(&mut self, events: impl IntoIterator<Item = &'e Arc<Event>>, snapshot: &Snapshot) -> Vec<Key> {
         for event in events {
-            self.follow(event.old.as_ref(), Some(&event.object).filter(|_| !event.deleted));
+            self.follow(event.old.as_ref(), Some(&event.object).filter(|_| !event.deleted), snapshot);
         }
         self.service_endpoints.follow_zones(&self.selectors, snapshot);
+        self.scheduling.pending_pods.take_turns()
     }
 
     pub fn is_recounting(&self) -> bool {
@@ -150,13 +159,15 @@ impl Derived {
         }
     }
 
-    fn follow(&mut self, old: Option<&Arc<Object>>, new: Option<&Arc<Object>>) {
+    fn follow(&mut self, old: Option<&Arc<Object>>, new: Option<&Arc<Object>>, snapshot: &Snapshot) {
         let Some(key) = new.or(old).map(|object| &object.key) else { return };
         let was_recounting = self.needs_recount(key);
         let (before, after) = (old.map(Arc::as_ref), new.map(Arc::as_ref));
-        self.scheduling.apply(old, new);
+        self.scheduling.apply(old, new, snapshot);
         self.dependents.follow(before, after);
         self.dependents_by_kind.follow(before, after);
+        self.storage_links.follow(before, after);
+        self.addresses.follow(before, after);
         self.waiting.follow(before, after);
         self.namespace_contents.follow(before, after);
         self.selectors.follow(before, after);

@@ -1,41 +1,41 @@
 //! The addresses that Services of type LoadBalancer and Gateways get from a range that they share.
 
-use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use k8s_openapi::api::core::v1::Service;
 use stead_api::{Cidr, Key, Object};
-use stead_kinds::gateway::{GATEWAYS, Gateway};
+use stead_kinds::gateway::Gateway;
 
-use crate::names::SERVICE;
+use crate::derived::Addresses;
 use crate::plan::View;
 
-/// The index term of Services of type LoadBalancer.
-pub const BALANCED: &str = "spec.type=LoadBalancer";
-
 /// The range, with the addresses in use.
-pub struct Range {
+pub struct Range<'a> {
     pub cidr: Cidr,
-    taken: BTreeSet<Ipv4Addr>,
+    addresses: &'a Addresses,
+    own: &'a Key,
 }
 
-impl Range {
-    /// The range for a Service or Gateway, whose own address counts as free. `None` if the cluster has no range.
-    pub fn for_object(view: &View, key: &Key) -> Option<Range> {
-        let cidr = *view.cluster.balancer_cidrs.first()?;
-        let services = view.indexed(SERVICE, BALANCED).filter(|other| other.key != *key);
-        let gateways = view.list(GATEWAYS, "").filter(|other| other.key != *key);
-        let taken = services.filter_map(|other| of_service(other)).chain(gateways.flat_map(|other| of_gateway(other)));
-        Some(Range { cidr, taken: taken.collect() })
+impl<'a> Range<'a> {
+    /// The range for a Service or Gateway. `None` if the cluster has no range.
+    pub fn for_object(view: &View<'a>, key: &'a Key) -> Option<Range<'a>> {
+        Some(Range { cidr: *view.cluster.balancer_cidrs.first()?, addresses: &view.derived.addresses, own: key })
     }
 
+    /// The object's own address counts as free.
     pub fn is_free(&self, ip: &Ipv4Addr) -> bool {
-        self.cidr.is_usable(*ip) && !self.taken.contains(ip)
+        self.cidr.is_usable(*ip) && self.addresses.balancers_with(Some(*ip)).all(|holder| holder == self.own)
     }
 
+    /// The lowest address that nobody has.
     pub fn first_free(&self) -> Option<Ipv4Addr> {
-        self.cidr.usable().find(|ip| self.is_free(ip))
+        let gap = self.addresses.of_balancers.next_gap(self.cidr.usable().next()?.to_bits().into());
+        u32::try_from(gap).ok().map(Ipv4Addr::from).filter(|ip| self.cidr.is_usable(*ip))
     }
+}
+
+pub fn is_balanced(service: &Object) -> bool {
+    service.field("spec.type") == Some("LoadBalancer")
 }
 
 /// The address in the status of a Service.

@@ -14,7 +14,7 @@ use stead_kinds::gateway::GATEWAYS;
 use stead_store::Event;
 
 use crate::finalizers;
-use crate::load_balancer_ips::{BALANCED, Range, of_service as address};
+use crate::load_balancer_ips::{Range, is_balanced, of_service as address};
 use crate::names::SERVICE;
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
 
@@ -48,8 +48,7 @@ fn waiting(view: &View, event: &Event) -> Vec<Key> {
 }
 
 fn without_address(view: &View) -> impl Iterator<Item = Key> {
-    let waiting = view.indexed(SERVICE, BALANCED).filter(|one| is_ours(one) && address(one).is_none());
-    waiting.map(|one| one.key.clone())
+    view.derived.addresses.balancers_with(None).cloned()
 }
 
 fn reconcile(view: &View, key: &Key) -> Plan {
@@ -99,10 +98,6 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     plan.update_status(SERVICE, value);
     plan.note(Note::normal(key, "EnsuredLoadBalancer", "Ensured load balancer"));
     plan
-}
-
-fn is_balanced(object: &Object) -> bool {
-    object.field("spec.type") == Some("LoadBalancer")
 }
 
 /// Whether another controller serves a Service.

@@ -305,11 +305,12 @@ impl Plane {
     fn dispatch(&mut self, settled: Option<&Item>) {
         let events = self.store.take_events();
         let counted = events.iter().filter(|event| self.startup.has_counted(event.key()));
-        self.derived.apply(counted, self.store.snapshot());
+        let pods_in_turn = self.derived.apply(counted, self.store.snapshot());
         if !self.startup.is_counting() {
             // Most new affinity terms match a few pods, and their pod can then be scheduled in this slice.
             self.derived.scheduling.recount(self.store.snapshot(), RECOUNTED_AFTER_WRITES);
             events.iter().for_each(|event| self.wake_watchers(event, settled));
+            self.wake_scheduler(pods_in_turn);
         }
         events.iter().filter_map(|event| event.old.as_ref()).for_each(|old| old.forget_decoded());
         events.iter().filter(|event| event.deleted).for_each(|event| event.object.forget_decoded());
@@ -325,6 +326,14 @@ impl Plane {
             watchers.flat_map(|(controller, keys)| keys(&view, event).into_iter().map(|key| (*controller, key)));
         let woken: Vec<Item> = woken.filter(|item| settled != Some(item)).collect();
         self.queue.wake_all(woken);
+    }
+
+    fn wake_scheduler(&mut self, pods: Vec<Key>) {
+        if !pods.is_empty()
+            && let Some(scheduler) = self.controllers.iter().position(|one| one.name == crate::state::SCHEDULER)
+        {
+            self.queue.wake_all(pods.into_iter().map(|pod| (scheduler, pod)).collect());
+        }
     }
 
     /// Records an Event. `{name}` stands for the name of the object that was written last, which may be generated.

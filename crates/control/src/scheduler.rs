@@ -36,7 +36,7 @@ use filter::{Reason, Reasons};
 use preempt::Outcome;
 
 use crate::derived::nodes::{NodeInfo, NodeProperties, PodUsage};
-use crate::derived::pending_pods::BINDING_REFUSED;
+use crate::derived::pod_class::BINDING_REFUSED;
 use crate::facts;
 use crate::names::{
     ATTACHMENT, CLAIM, CSI_DRIVER, CSI_NODE, NAMESPACE, NODE, POD, STORAGE_CAPACITY, STORAGE_CLASS, VOLUME,
@@ -61,8 +61,11 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: STORAGE_CLASS, keys: |view, _| wake::by_class(view) },
         Watch { kind: CSI_DRIVER, keys: |view, _| wake::by_class(view) },
         Watch { kind: CSI_NODE, keys: |view, _| wake::by_class(view) },
-        Watch { kind: STORAGE_CAPACITY, keys: |view, _| wake::by_class(view) },
-        Watch { kind: ATTACHMENT, keys: |view, event| if event.deleted { wake::by_class(view) } else { Vec::new() } },
+        Watch { kind: STORAGE_CAPACITY, keys: |view, _| wake::by_capacity(view) },
+        Watch {
+            kind: ATTACHMENT,
+            keys: |view, event| if event.deleted { wake::by_capacity(view) } else { Vec::new() },
+        },
         Watch { kind: NAMESPACE, keys: wake::by_namespace },
     ],
     reconcile,
@@ -82,7 +85,9 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         record_unschedulable(view, object, why, Nomination::Keep, &mut plan);
         return plan;
     }
-    if let Some(why) = view.derived.scheduling.pending_pods.first_message(key) {
+    if view.selected_node.is_none()
+        && let Some(why) = view.derived.scheduling.pending_pods.first_message(key)
+    {
         // Another pod with equal requirements fits on no node. It is tried again when something changes.
         let mut plan = Plan::none();
         record_unschedulable(view, object, ("Unschedulable", why), Nomination::Keep, &mut plan);
@@ -235,7 +240,7 @@ fn bind(incoming: &IncomingPod, candidate: &CandidateNode) -> Plan {
         node: node.to_owned(),
         on_success: Some(Note::normal(pod, "Scheduled", message)),
     });
-    // The reason puts a refused pod into a class of its own (`derived/pending_pods.rs`), so that the others do not wait for it.
+    // The reason puts a refused pod into a class of its own (`derived/pod_class.rs`), so that the others do not wait for it.
     plan.blame = Some(Blame {
         about: pod.clone(),
         condition: "PodScheduled",

@@ -29,15 +29,14 @@ pub mod source;
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use k8s_openapi::api::core::v1::Pod;
 use stead_api::{Key, Object};
 use stead_store::Event;
 
-use crate::derived::storage::Wanted;
-use crate::finalizers;
-use crate::names::{CLAIM, DIRECTORY_PROVISIONER, NODE, POD, STORAGE_CLASS, VOLUME, VOLUMES_DIRECTORY};
+use crate::derived::storage_links::Link;
+use crate::names::{CLAIM, NODE, POD, STORAGE_CLASS, VOLUME, VOLUMES_DIRECTORY};
 use crate::plan::{Controller, Plan, Settles, View, Watch};
-use crate::state::{SELECTED_NODE, claim_names};
+use crate::state::claim_names;
 
 pub const CONTROLLER: Controller = Controller {
     name: "persistentvolume-controller",
@@ -45,7 +44,7 @@ pub const CONTROLLER: Controller = Controller {
     watches: &[
         Watch { kind: CLAIM, keys: woken_by_claim },
         Watch { kind: VOLUME, keys: woken_by_volume },
-        Watch { kind: STORAGE_CLASS, keys: |view, _| unbound(view).map(|claim| claim.key.clone()).collect() },
+        Watch { kind: STORAGE_CLASS, keys: |view, _| view.derived.scheduling.storage.unbound().cloned().collect() },
         Watch { kind: POD, keys: woken_by_pod },
         Watch { kind: NODE, keys: woken_by_node },
     ],
@@ -68,18 +67,11 @@ fn woken_by_claim(view: &View, event: &Event) -> Vec<Key> {
 
 fn woken_by_volume(view: &View, event: &Event) -> Vec<Key> {
     let mut keys = vec![event.key().clone()];
-    let volume = event.object.view::<PersistentVolume>();
-    match volume.spec.as_ref().and_then(|s| s.claim_ref.as_ref()) {
-        Some(claim) => keys.push(Key::new(
-            CLAIM,
-            claim.namespace.as_deref().unwrap_or_default(),
-            claim.name.as_deref().unwrap_or_default(),
-        )),
+    match objects::claim_of(&event.object) {
+        Some(claim) => keys.push(claim),
         None if event.deleted => {}
         None => {
-            let class = stead_kinds::persistentvolume::class_name(&volume).to_owned();
-            let offers = [Wanted::Volume(event.key().name.to_string()), Wanted::Class(class)];
-            keys.extend(offers.iter().flat_map(|offer| view.derived.scheduling.storage.claims_for(offer)).cloned());
+            keys.extend(view.derived.scheduling.storage.claims_naming(&event.key().name).cloned());
             // The claim that it was reserved for may be of another class.
             keys.extend(event.old.as_ref().and_then(|old| persistent::owner(view, old)).map(|claim| claim.key.clone()));
         }
@@ -102,19 +94,16 @@ fn woken_by_pod(_view: &View, event: &Event) -> Vec<Key> {
 fn woken_by_node(view: &View, event: &Event) -> Vec<Key> {
     let directory = |node: &Arc<Object>| node.meta.annotation(VOLUMES_DIRECTORY).map(str::to_owned);
     if event.deleted {
-        let waits = |v: &&Arc<Object>| v.meta.is_deleting() && finalizers::has(v, DIRECTORY_PROVISIONER);
-        return view.snapshot.list(VOLUME, "").filter(waits).map(|v| v.key.clone()).collect();
+        return view.derived.storage_links.with(&Link::DirectoryToDelete).cloned().collect();
     }
     if event.old.as_ref().is_some_and(|old| directory(old) == directory(&event.object)) {
         return Vec::new();
     }
-    let node = &*event.key().name;
-    let waits = |claim: &&Arc<Object>| claim.meta.annotation(SELECTED_NODE).is_none_or(|selected| selected == node);
-    unbound(view).filter(waits).map(|claim| claim.key.clone()).collect()
-}
-
-fn unbound<'a>(view: &View<'a>) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
-    view.derived.scheduling.storage.unbound().filter_map(|key| view.snapshot.get(key))
+    let storage = &view.derived.scheduling.storage;
+    let classes = view.list(STORAGE_CLASS, "").map(|class| &*class.key.name);
+    let immediate = classes.filter(|class| !objects::binds_for_first_consumer(view, class));
+    let selected = view.derived.storage_links.with(&Link::SelectedNode(event.key().name.to_string()));
+    immediate.flat_map(|class| storage.claim_groups(class)).flatten().chain(selected).cloned().collect()
 }
 
 #[cfg(test)]

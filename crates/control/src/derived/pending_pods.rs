@@ -1,22 +1,19 @@
-//! The pending pods, grouped into classes with equal scheduling requirements.
+//! The pending pods, grouped into classes with equal scheduling requirements (`pod_class.rs`).
 //!
 //! If one pod of a class fits on no node, no other does. Therefore the scheduler checks the nodes only for the first pod of each class when
-//! something changes, and copies its message to the others. The next pod has its turn when the first one is scheduled or deleted.
+//! something changes, and copies its message to the others. The next pod has its turn when the first one leaves the class.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use stead_api::{Key, Object};
-use stead_kinds::pod::placement::host_ports;
+use stead_store::Snapshot;
 
-use super::read_count;
-use super::storage::change;
-use crate::resources;
-use crate::state::{self, SCHEDULER, nominated, uses_claims};
-
-/// The reason of condition PodScheduled for a pod whose binding was refused.
-pub const BINDING_REFUSED: &str = "SchedulerError";
+use super::counts::{count_down, count_up};
+use super::storage::{Storage, change};
+use super::{pod_class, read_count};
+use crate::state::{self, SCHEDULER, uses_claims};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PendingPods {
@@ -24,14 +21,14 @@ pub struct PendingPods {
     pods: BTreeMap<Key, PendingPod>,
     /// The pods that use claims.
     with_claims: BTreeSet<Key>,
-    /// The number of pods with a message.
-    unschedulable: usize,
+    /// The number of pods whose last attempt failed, by whether they depend on other pods and by class.
+    failed: BTreeMap<(bool, Arc<str>), usize>,
+    /// The pods whose turn has come since `take_turns`.
+    turns: Vec<Key>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Class {
-    /// Whether the pods have affinity to other pods or spread constraints.
-    depends_on_pods: bool,
     members: BTreeSet<Key>,
     /// By the message of their condition PodScheduled, which is empty before the first attempt.
     by_message: BTreeMap<String, BTreeSet<Key>>,
@@ -41,6 +38,9 @@ struct Class {
 struct PendingPod {
     class: Arc<str>,
     message: String,
+    has_failed: bool,
+    /// Whether it has affinity to other pods or spread constraints.
+    depends_on_pods: bool,
 }
 
 impl PendingPods {
@@ -49,18 +49,25 @@ impl PendingPods {
         self.classes.values().inspect(|_| read_count::add(1)).filter_map(|class| class.members.first())
     }
 
-    /// The first pod of each class with affinity to other pods or spread constraints.
-    pub fn first_dependent_pods(&self) -> impl Iterator<Item = &Key> {
-        let drawn = self.classes.values().filter(|class| class.depends_on_pods);
-        drawn.inspect(|_| read_count::add(1)).filter_map(|class| class.members.first())
+    /// The first pod of each class whose pods use claims.
+    pub fn first_pods_with_claims(&self) -> impl Iterator<Item = &Key> {
+        self.first_pods().filter(|pod| self.with_claims.contains(pod))
     }
 
-    /// The first pod of the class of a former pending pod. `None` while no pod is unschedulable, because then none waits for its turn.
-    pub fn first_of_class(&self, pod: &Object) -> Option<&Key> {
-        if self.unschedulable == 0 {
-            return None;
-        }
-        self.classes.get(&*class(pod, &pod.view())?)?.members.first()
+    /// The first pod of each class that has failed. The other pods are queued, or wait for their volumes.
+    pub fn first_failed_pods(&self) -> impl Iterator<Item = &Key> {
+        self.failed.keys().filter_map(|(_, class)| self.first_of(class))
+    }
+
+    /// Those of them with affinity to other pods or spread constraints.
+    pub fn first_dependent_pods(&self) -> impl Iterator<Item = &Key> {
+        let dependent = self.failed.keys().rev().take_while(|(depends_on_pods, _)| *depends_on_pods);
+        dependent.filter_map(|(_, class)| self.first_of(class))
+    }
+
+    fn first_of(&self, class: &str) -> Option<&Key> {
+        read_count::add(1);
+        self.classes.get(class)?.members.first()
     }
 
     /// The message of the first pod of the class, if that is another pod.
@@ -71,8 +78,8 @@ impl PendingPods {
     }
 
     /// A pod of the class whose message differs from that of the first pod.
-    pub fn with_other_message(&self, pod: &Key) -> Option<&Key> {
-        let class = self.classes.get(&self.pods.get(pod)?.class)?;
+    fn with_other_message(&self, class: &str) -> Option<&Key> {
+        let class = self.classes.get(class)?;
         let message = &self.pods.get(class.members.first()?)?.message;
         class
             .by_message
@@ -86,44 +93,75 @@ impl PendingPods {
         self.with_claims.iter()
     }
 
-    pub fn pod(&mut self, old: Option<&Object>, new: Option<&Object>) {
-        let Some(key) = new.or(old).map(|pod| &pod.key) else { return };
-        let Some(new) = new else { return self.remove(key) };
-        let pod = new.view::<Pod>();
-        if !is_pending(new, &pod) {
-            return self.remove(key);
+    /// The pods that the scheduler has to look at, because they have become the first of a class or lack its message.
+    pub fn take_turns(&mut self) -> Vec<Key> {
+        std::mem::take(&mut self.turns)
+    }
+
+    /// Follows a write of a pod.
+    pub fn pod(&mut self, key: &Key, new: Option<&Object>, snapshot: &Snapshot, storage: &Storage) {
+        let before = self.remove(key);
+        let pending = new.map(|new| (new, new.view::<Pod>())).filter(|(new, pod)| is_pending(new, pod));
+        let class = pending.map(|(new, pod)| {
+            let class = Arc::from(pod_class::of(new, &pod, snapshot, storage));
+            self.add(key, &pod, Arc::clone(&class));
+            class
+        });
+        if self.failed.is_empty() {
+            return;
         }
-        let is_same = old.is_some_and(|old| is_same_class(old, new));
-        let class = self.pods.get(key).filter(|_| is_same).map(|member| Arc::clone(&member.class));
-        self.remove(key);
-        if let Some(class) = class.or_else(|| self::class(new, &pod).map(Arc::from)) {
-            self.add(key, &pod, class);
+        let left = before.filter(|before| Some(before) != class.as_ref());
+        let successor = left.as_ref().and_then(|left| self.first_of(left)).filter(|first| *first > key);
+        let outdated = left.iter().chain(&class).filter_map(|class| self.with_other_message(class));
+        let turns: Vec<Key> = successor.into_iter().chain(outdated).cloned().collect();
+        self.turns.extend(turns);
+    }
+
+    pub fn has_failed_pods(&self) -> bool {
+        !self.failed.is_empty()
+    }
+
+    /// Follows a write of a claim or of its volume.
+    pub fn claim(&mut self, claim: &Key, snapshot: &Snapshot, storage: &Storage) {
+        for key in storage.users_of(claim) {
+            let Some(before) = self.pods.get(key).filter(|pod| pod.has_failed).cloned() else { continue };
+            self.pod(key, snapshot.get(key).map(Arc::as_ref), snapshot, storage);
+            if self.pods.get(key).is_some_and(|pod| pod.class != before.class) {
+                self.turns.push(key.clone());
+            }
         }
     }
 
     fn add(&mut self, key: &Key, pod: &Pod, name: Arc<str>) {
-        let message = message(pod).to_owned();
-        self.unschedulable += usize::from(!message.is_empty());
+        let (message, depends_on_pods) = (pod_class::message(pod).to_owned(), depends_on_pods(pod));
+        let name = self.classes.get_key_value(&name).map_or(name, |(shared, _)| Arc::clone(shared));
+        let has_failed = !message.is_empty() || pod_class::is_refused(pod);
+        if has_failed {
+            count_up(&mut self.failed, &(depends_on_pods, Arc::clone(&name)));
+        }
         let class = self.classes.entry(Arc::clone(&name)).or_default();
-        class.depends_on_pods = depends_on_pods(pod);
         class.members.insert(key.clone());
         change(&mut class.by_message, &message, key.clone(), true);
         if uses_claims(pod) {
             self.with_claims.insert(key.clone());
         }
-        self.pods.insert(key.clone(), PendingPod { class: name, message });
+        self.pods.insert(key.clone(), PendingPod { class: name, message, has_failed, depends_on_pods });
     }
 
-    fn remove(&mut self, key: &Key) {
-        let Some(member) = self.pods.remove(key) else { return };
-        self.unschedulable -= usize::from(!member.message.is_empty());
+    /// Returns the class that the pod had.
+    fn remove(&mut self, key: &Key) -> Option<Arc<str>> {
+        let member = self.pods.remove(key)?;
+        if member.has_failed {
+            count_down(&mut self.failed, &(member.depends_on_pods, Arc::clone(&member.class)));
+        }
         self.with_claims.remove(key);
-        let Some(class) = self.classes.get_mut(&member.class) else { return };
+        let class = self.classes.get_mut(&member.class)?;
         class.members.remove(key);
         change(&mut class.by_message, &member.message, key.clone(), false);
         if class.members.is_empty() {
             self.classes.remove(&member.class);
         }
+        Some(member.class)
     }
 }
 
@@ -137,42 +175,8 @@ pub fn is_pending(object: &Object, pod: &Pod) -> bool {
         && spec.scheduling_gates.as_deref().unwrap_or_default().is_empty()
 }
 
-/// Whether two versions of a pending pod belong to the same class.
-pub fn is_same_class(old: &Object, new: &Object) -> bool {
-    let (before, after) = (old.view::<Pod>(), new.view::<Pod>());
-    state::has_same_spec(old, new)
-        && old.meta.labels == new.meta.labels
-        && nominated(&before) == nominated(&after)
-        && is_refused(&before) == is_refused(&after)
-}
-
-/// Whether the binding of the pod was refused. Such a pod has its own class, because the others may still be bound.
-fn is_refused(pod: &Pod) -> bool {
-    let condition = state::pod_condition(pod, "PodScheduled");
-    condition.is_some_and(|c| c.status == "False" && c.reason.as_deref() == Some(BINDING_REFUSED))
-}
-
-/// The message that says why the pod is unschedulable.
-fn message(pod: &Pod) -> &str {
-    let condition = state::pod_condition(pod, "PodScheduled");
-    let condition = condition.filter(|c| c.status == "False" && c.reason.as_deref() == Some("Unschedulable"));
-    condition.and_then(|condition| condition.message.as_deref()).unwrap_or_default()
-}
-
 fn depends_on_pods(pod: &Pod) -> bool {
     let Some(spec) = &pod.spec else { return false };
     let affinity = spec.affinity.as_ref();
     affinity.is_some_and(|affinity| affinity.pod_affinity.is_some()) || spec.topology_spread_constraints.is_some()
-}
-
-/// Everything that decides where a pod fits. `None` if it is not pending. Pods with claims have a class each.
-fn class(object: &Object, pod: &Pod) -> Option<String> {
-    let spec = pod.spec.as_ref().filter(|_| is_pending(object, pod))?;
-    if uses_claims(pod) || is_refused(pod) {
-        return Some(object.key.to_string());
-    }
-    let placement = (&spec.node_selector, &spec.affinity, &spec.tolerations, &spec.topology_spread_constraints);
-    let resources = (resources::requests(spec), host_ports(pod), spec.priority, &spec.preemption_policy);
-    let identity = (&*object.key.namespace, &object.meta.labels, nominated(pod));
-    serde_json::to_string(&(identity, placement, resources)).ok()
 }

@@ -1,8 +1,9 @@
 //! The indexes of the scheduler over nodes, pods, claims and volumes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use stead_api::Object;
+use stead_api::{Key, Object};
 use stead_store::Snapshot;
 
 use super::nodes::Nodes;
@@ -10,6 +11,7 @@ use super::pending_pods::PendingPods;
 use super::storage::Storage;
 use super::term_counts::TermCounts;
 use crate::names::{CLAIM, NAMESPACE, NODE, POD, VOLUME};
+use crate::volume::objects::claim_of;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Scheduling {
@@ -27,15 +29,15 @@ impl Scheduling {
         self.term_counts.recount(snapshot, &self.nodes, pods);
     }
 
-    /// Applies the creation (no old version), update or deletion (no new version) of an object.
-    pub fn apply(&mut self, old: Option<&Arc<Object>>, new: Option<&Arc<Object>>) {
+    /// Applies the creation (no old version), update or deletion (no new version) of an object. The snapshot may be ahead of it.
+    pub fn apply(&mut self, old: Option<&Arc<Object>>, new: Option<&Arc<Object>>, snapshot: &Snapshot) {
         let Some(key) = new.or(old).map(|object| &object.key) else { return };
         let (before, after) = (old.map(Arc::as_ref), new.map(Arc::as_ref));
         match key.kind {
             POD => {
                 self.nodes.pod(before, after);
                 self.term_counts.pod(old, new, &self.nodes);
-                self.pending_pods.pod(before, after);
+                self.pending_pods.pod(key, after, snapshot, &self.storage);
                 self.storage.pod(before, after);
             }
             NODE => {
@@ -46,6 +48,14 @@ impl Scheduling {
             CLAIM => self.storage.claim(before, after),
             VOLUME => self.storage.volume(before, after),
             _ => {}
+        }
+        if self.pending_pods.has_failed_pods() {
+            let claims: BTreeSet<Key> = match key.kind {
+                CLAIM => [key.clone()].into(),
+                VOLUME => before.into_iter().chain(after).filter_map(claim_of).collect(),
+                _ => return,
+            };
+            claims.iter().for_each(|claim| self.pending_pods.claim(claim, snapshot, &self.storage));
         }
     }
 }

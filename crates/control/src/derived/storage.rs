@@ -9,7 +9,7 @@ use super::read_count;
 use crate::hashed::{Hashed, hashed_key};
 use crate::names::CLAIM;
 use crate::state::{claim_names, has_same_spec};
-use crate::volume::objects::{class_name, volume_name};
+use crate::volume::objects::{claim_of, class_name, volume_name};
 use crate::volume::{attach, matching};
 
 /// A volume's place in the order of best fit.
@@ -27,9 +27,10 @@ pub enum Pool {
 
 /// What an unbound claim asks for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Wanted {
+enum Wanted {
     Volume(String),
-    Class(String),
+    /// Any volume of a storage class that meets these requirements.
+    Class(String, String),
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -81,8 +82,17 @@ impl Storage {
         self.unbound.values().flatten()
     }
 
-    pub fn claims_for(&self, wanted: &Wanted) -> impl Iterator<Item = &Key> + use<'_> {
-        self.unbound.get(wanted).into_iter().flatten()
+    /// The unbound claims that name a volume.
+    pub fn claims_naming(&self, volume: &str) -> impl Iterator<Item = &Key> + use<'_> {
+        self.unbound.get(&Wanted::Volume(volume.to_owned())).into_iter().flatten()
+    }
+
+    /// The unbound claims of a storage class, in groups that accept the same volumes.
+    pub fn claim_groups(&self, class: &str) -> impl Iterator<Item = &BTreeSet<Key>> {
+        let groups = self.unbound.range(Wanted::Class(class.to_owned(), String::new())..);
+        groups.map_while(move |(wanted, claims)| {
+            matches!(wanted, Wanted::Class(own, _) if own == class).then_some(claims)
+        })
     }
 
     pub fn pod(&mut self, old: Option<&Object>, new: Option<&Object>) {
@@ -104,8 +114,8 @@ impl Storage {
     pub fn claim(&mut self, old: Option<&Object>, new: Option<&Object>) {
         for (claim, is_more) in [(old, false), (new, true)] {
             let Some(claim) = claim.filter(|claim| !matching::is_bound(claim)) else { continue };
-            let wanted =
-                volume_name(claim).map_or_else(|| Wanted::Class(class_name(claim).unwrap_or_default()), Wanted::Volume);
+            let any = || Wanted::Class(class_name(claim).unwrap_or_default(), matching::requirements(claim));
+            let wanted = volume_name(claim).map_or_else(any, Wanted::Volume);
             change(&mut self.unbound, &wanted, claim.key.clone(), is_more);
         }
     }
@@ -123,12 +133,8 @@ impl Storage {
                 self.csi_volumes = if is_more { self.csi_volumes + 1 } else { self.csi_volumes - 1 };
             }
             let key = volume.key.clone();
-            match &spec.claim_ref {
-                Some(claim) => {
-                    let (namespace, name) = (claim.namespace.as_deref(), claim.name.as_deref());
-                    let claim = Key::new(CLAIM, namespace.unwrap_or_default(), name.unwrap_or_default());
-                    change(&mut self.volumes, &hashed_key(&claim), key, is_more);
-                }
+            match claim_of(volume) {
+                Some(claim) => change(&mut self.volumes, &hashed_key(&claim), key, is_more),
                 None => {
                     let class = stead_kinds::persistentvolume::class_name(&typed);
                     let of_hosts =

@@ -52,7 +52,7 @@ impl Plane {
                 if !is_counting {
                     self.wake_watchers(&Event::new(None, Arc::clone(object), false), None);
                 } else if object.key.kind != SERVICE {
-                    self.derived.add(object);
+                    self.derived.add(object, &snapshot);
                 }
                 if object.key.kind == POD && snapshot.count(POD) > DECODED_PODS_MAX {
                     object.forget_decoded();

@@ -11,13 +11,13 @@ use stead_kinds::pod::placement::{node_matches, tolerates};
 
 use super::context::{CandidateNode, IncomingPod};
 use crate::derived::nodes::{NodeInfo, NodeProperties};
+use crate::derived::pod_class::EXISTING_ANTI_AFFINITY;
 use crate::derived::term::{Role, Term, terms};
 use crate::derived::term_counts::{DomainCounts, TermCount};
 use crate::state::placed;
 
 pub const NO_AFFINITY: &str = "node(s) didn't match pod affinity rules";
 const NO_ANTI_AFFINITY: &str = "node(s) didn't match pod anti-affinity rules";
-const EXISTING_ANTI_AFFINITY: &str = "node(s) didn't satisfy existing pods anti-affinity rules";
 const NO_SPREAD: &str = "node(s) didn't match pod topology spread constraints";
 pub const NO_SPREAD_LABEL: &str = "node(s) didn't match pod topology spread constraints (missing required label)";
 
@@ -122,20 +122,20 @@ impl<'a> TopologyConstraints<'a> {
     }
 
     pub fn check_affinity(&self, candidate: &CandidateNode) -> Result<(), &'static str> {
-        if self.existing_anti_affinity.iter().any(|pods| pods.are_near(candidate)) {
-            return Err(EXISTING_ANTI_AFFINITY);
-        }
-        if self.anti_affinity.iter().any(|pods| pods.are_near(candidate)) {
-            return Err(NO_ANTI_AFFINITY);
-        }
-        if self.affinity.is_empty() {
-            return Ok(());
-        }
         let is_first = self.may_be_first && self.affinity.iter().all(RemainingPods::is_empty);
         let is_met = |pods: &RemainingPods| {
             candidate.label(pods.topology_key).is_some() && (is_first || pods.are_near(candidate))
         };
-        if self.affinity.iter().all(is_met) { Ok(()) } else { Err(NO_AFFINITY) }
+        if !self.affinity.iter().all(is_met) {
+            return Err(NO_AFFINITY);
+        }
+        if self.anti_affinity.iter().any(|pods| pods.are_near(candidate)) {
+            return Err(NO_ANTI_AFFINITY);
+        }
+        if self.existing_anti_affinity.iter().any(|pods| pods.are_near(candidate)) {
+            return Err(EXISTING_ANTI_AFFINITY);
+        }
+        Ok(())
     }
 
     pub fn check_spread(&self, candidate: &CandidateNode) -> Result<(), &'static str> {

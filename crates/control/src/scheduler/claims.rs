@@ -5,14 +5,14 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use k8s_openapi::api::storage::v1::StorageClass;
 use stead_api::{Key, Object};
 
 use super::waiting_claim::WaitingClaim;
-use crate::names::{CLAIM, STORAGE_CLASS, VOLUME};
+use crate::names::{CLAIM, VOLUME};
 use crate::plan::View;
 use crate::state::{SELECTED_NODE, claim_names, holder};
 use crate::volume::matching;
+use crate::volume::objects::binds_for_first_consumer;
 
 pub const UNBOUND: &str = "pod has unbound immediate PersistentVolumeClaims";
 
@@ -77,7 +77,5 @@ fn rivals(view: &View, claim: &Key, pod: &Object) -> impl Iterator<Item = Key> {
 
 pub fn waits_for_consumer(view: &View, claim: &PersistentVolumeClaim) -> bool {
     let class = stead_kinds::persistentvolumeclaim::class_name(claim).unwrap_or_default();
-    view.get(STORAGE_CLASS, "", class).is_some_and(|class| {
-        class.view::<StorageClass>().volume_binding_mode.as_deref() == Some("WaitForFirstConsumer")
-    })
+    binds_for_first_consumer(view, class)
 }

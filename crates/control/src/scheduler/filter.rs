@@ -9,6 +9,7 @@ use stead_kinds::pod::placement::{node_matches, ports_meet, tolerates};
 use super::affinity::{self, TopologyConstraints};
 use super::context::{CandidateNode, IncomingPod};
 use super::volumes;
+use crate::derived::pod_class::CLAIM_IN_USE;
 
 /// A reason why a node is not feasible. It is cheap to create and to count, because there may be thousands.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,8 +69,7 @@ pub fn check<'a>(
     }
     check_resources(incoming, candidate)?;
     if incoming.has_claim_conflict() {
-        let why = "node has pod using PersistentVolumeClaim with the same name and ReadWriteOncePod access mode";
-        return Err(Rejection::pods(why));
+        return Err(Rejection::pods(CLAIM_IN_USE));
     }
     volumes::check(incoming, candidate).map_err(|why| Rejection::node(Reason::Text(why)))?;
     let of_pods = |why: &'static str| {

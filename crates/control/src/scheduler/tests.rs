@@ -93,7 +93,7 @@ fn anti_affinity_and_spread_keep_pods_apart() {
     "#]],
     );
     check(
-        &format!("node a\n pod web-1 node=a\n pod web-0 {apart}"),
+        &format!("node a\n pod web-1 node=a {apart}\n pod web-0 {apart}"),
         expect![[r#"
         event pods/default/web-0 Warning FailedScheduling: 0/1 nodes are available: 1 node(s) didn't match pod anti-affinity rules. preemption: 0/1 nodes are available: 1 No preemption victims found for incoming pod.
     "#]],

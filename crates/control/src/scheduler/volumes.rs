@@ -13,6 +13,7 @@ use stead_kinds::pod::placement::node_selector_matches;
 use super::context::{CandidateNode, IncomingPod};
 use super::csi;
 use super::waiting_claim::WaitingClaim;
+use crate::derived::pod_class::TOO_MANY_VOLUMES;
 use crate::names::{CLAIM, NODE, VOLUME};
 use crate::plan::{Delegation, Plan};
 use crate::state::{SELECTED_NODE, nominated};
@@ -32,7 +33,7 @@ pub fn check(incoming: &IncomingPod, candidate: &CandidateNode) -> Result<(), &'
         waiting.check_provisioning(candidate)?;
     }
     if csi::exceeds_limit(incoming, candidate) {
-        return Err("node(s) exceed max volume count");
+        return Err(TOO_MANY_VOLUMES);
     }
     Ok(())
 }

@@ -9,7 +9,8 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use stead_api::{Key, Object};
 use stead_store::Event;
 
-use crate::derived::pending_pods::{is_pending, is_same_class};
+use crate::derived::pending_pods::is_pending;
+use crate::derived::pod_class::message;
 use crate::plan::View;
 use crate::state::{SELECTED_NODE, assumed, has_same_spec, holder, is_node_ready, nominated};
 use crate::volume::matching;
@@ -20,11 +21,12 @@ pub fn by_pod(view: &View, event: &Event) -> Vec<Key> {
     let mut woken = Vec::new();
     let has_node = pod.spec.as_ref().is_some_and(|s| s.node_name.as_deref().is_some_and(|n| !n.is_empty()));
     if !event.deleted && !has_node && !object.meta.is_deleting() {
-        // A status update does not affect the pod itself, but other pods of its class may need the new message.
-        let is_same = |old: &Arc<Object>| has_same_spec(old, object) && old.meta.labels == object.meta.labels;
-        if event.old.as_ref().is_some_and(is_same) {
-            woken.extend(pending.with_other_message(&object.key).cloned());
-        } else {
+        // A status update does not affect the pod, unless somebody else has removed the outcome of its last attempt.
+        let is_reset =
+            |old: &Object| message(&pod).is_empty() && !message(&old.view()).is_empty() && assumed(&pod).is_none();
+        let is_same =
+            |old: &Arc<Object>| has_same_spec(old, object) && old.meta.labels == object.meta.labels && !is_reset(old);
+        if !event.old.as_ref().is_some_and(is_same) {
             woken.push(object.key.clone());
         }
     }
@@ -36,9 +38,6 @@ pub fn by_pod(view: &View, event: &Event) -> Vec<Key> {
     let before = old.view::<Pod>();
     let was_pending = is_pending(old, &before);
     let is_still_pending = !event.deleted && is_pending(object, &pod);
-    if was_pending && !(is_still_pending && is_same_class(old, object)) {
-        woken.extend(pending.first_of_class(old).cloned());
-    }
     let frees_resources = holder(&before).is_some() && (current_node.is_none() || affects_others(old, object));
     // The pod had nominated a node that it does not use now.
     let frees_nominated_node = was_pending
@@ -49,7 +48,7 @@ pub fn by_pod(view: &View, event: &Event) -> Vec<Key> {
     let assumed_node = assumed(&pod).filter(|_| !event.deleted);
     let frees_assumed_node = assumed(&before).is_some_and(|node| Some(node) != current_node.or(assumed_node));
     if frees_resources || frees_nominated_node || frees_assumed_node {
-        woken.extend(pending.first_pods().cloned());
+        woken.extend(pending.first_failed_pods().cloned());
     } else if current_node.is_some() && holder(&before).is_none()
         || assumed_node.is_some() && assumed(&before).is_none()
     {
@@ -104,15 +103,21 @@ pub fn by_claim(view: &View, event: &Event) -> Vec<Key> {
     view.derived.scheduling.storage.users_of(&claim.key).filter(waits).cloned().collect()
 }
 
-/// Wakes pods with claims if a volume becomes available.
+/// Wakes pods with claims if a volume becomes available, or an available one changes.
 pub fn by_volume(view: &View, event: &Event) -> Vec<Key> {
     let free = |v: &Arc<Object>| v.view::<PersistentVolume>().spec.as_ref().is_some_and(|s| s.claim_ref.is_none());
-    let is_news = free(&event.object) && !event.old.as_ref().is_some_and(free);
+    let is_same = |old: &Arc<Object>| has_same_spec(old, &event.object) && old.meta.labels == event.object.meta.labels;
+    let is_news = free(&event.object) && !event.old.as_ref().is_some_and(is_same);
     if is_news { by_class(view) } else { Vec::new() }
 }
 
 pub fn by_class(view: &View) -> Vec<Key> {
-    view.derived.scheduling.pending_pods.with_claims().cloned().collect()
+    view.derived.scheduling.pending_pods.first_pods_with_claims().cloned().collect()
+}
+
+/// Wakes unschedulable pods if there may be room for more volumes.
+pub fn by_capacity(view: &View) -> Vec<Key> {
+    view.derived.scheduling.pending_pods.first_failed_pods().cloned().collect()
 }
 
 /// Wakes pending pods if the labels of a namespace change, because namespace selectors may match other pods then.

@@ -6,12 +6,13 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use stead_api::{Cidr, Key, Object};
+use stead_api::{Key, Object};
 use stead_json::json;
 use stead_kinds::statefulset::options::{ADDRESS, STABLE_ADDRESS};
 use stead_store::Event;
 
 use super::ordinal::parent_and_ordinal;
+use crate::derived::NumberSet;
 use crate::facts;
 use crate::names::{IP_ADDRESS, POD, STATEFUL_SET};
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
@@ -101,11 +102,20 @@ fn reconcile(view: &View, key: &Key) -> Plan {
 
 /// The highest free address, or the pod's own if its IPAddress was deleted.
 fn free_address(view: &View, pod: &Object) -> Option<Ipv4Addr> {
-    let range = view.cluster.pod_cidr;
-    let of_nodes: Vec<Cidr> = view.derived.scheduling.nodes.iter().filter_map(|(_, node)| node.pod_cidr).collect();
-    let all = || (1..range.size() / 16).map(|back| Ipv4Addr::from(u32::from(range.last()) - back));
-    let own = pod.field("status.podIP").and_then(|ip| ip.parse().ok()).filter(|own| all().any(|ip| ip == *own));
-    own.into_iter().chain(all()).find(|ip| {
-        view.get(IP_ADDRESS, "", &ip.to_string()).is_none() && !of_nodes.iter().any(|range| range.contains(*ip))
-    })
+    let (range, reserved) = (view.cluster.pod_cidr, &view.derived.addresses.reserved);
+    let number = |ip: Ipv4Addr| i64::from(ip.to_bits());
+    let last = number(range.last()) - 1;
+    let first = last + 2 - i64::from(range.size() / 16);
+    let of_nodes = view.derived.scheduling.nodes.iter().filter_map(|(_, node)| node.pod_cidr);
+    let of_nodes: NumberSet = of_nodes.map(|cidr| number(cidr.first()).max(first)..=number(cidr.last())).collect();
+    let all = NumberSet::from_iter([first..=last]);
+    let free_up_to = |mut from: i64| loop {
+        let unreserved = all.previous_without(reserved, from)?;
+        from = all.previous_without(&of_nodes, unreserved)?;
+        if from == unreserved {
+            return u32::try_from(from).ok().map(Ipv4Addr::from);
+        }
+    };
+    let own = pod.field("status.podIP").and_then(|ip| ip.parse().ok());
+    own.filter(|own| free_up_to(number(*own)) == Some(*own)).or_else(|| free_up_to(last))
 }

@@ -21,7 +21,6 @@ use crate::garbage::pods::is_out_of_service;
 use crate::names::{CLAIM, NODE, POD, SET_BACKUP, STATEFUL_SET, VOLUME};
 use crate::node::fence::is_fenced;
 use crate::plan::{Controller, Plan, Settles, View, Watch};
-use crate::scheduler::volumes::reaches;
 use crate::volume::directory;
 
 /// On a volume that was given up, until its replica has new ones: the uid of the set.
@@ -37,7 +36,9 @@ pub const CONTROLLER: Controller = Controller {
         Watch {
             kind: NODE,
             keys: |view, event| {
-                if event.deleted || is_out_of_service(&event.object.view()) || is_fenced(&event.object) {
+                let state = |node: &Object| [is_out_of_service(&node.view()), is_fenced(node)];
+                let is_news = || event.old.as_deref().map(state) != Some(state(&event.object));
+                if event.deleted || state(&event.object).contains(&true) && is_news() {
                     pending(view, None)
                 } else {
                     Vec::new()
@@ -124,9 +125,8 @@ fn give_up(set: &Set, ordinal: i64, has_fence: bool, plan: &mut Plan) {
     let is_lost = |volume: &Object| {
         let has_affinity = volume.value()["spec"]["nodeAffinity"].is_object();
         has_affinity
-            && view.list(NODE, "").all(|node| {
-                !reaches(volume, node) || is_out_of_service(&node.view::<Node>()) || (has_fence && is_fenced(node))
-            })
+            && directory::nodes_for(view, volume)
+                .all(|node| is_out_of_service(&node.view::<Node>()) || (has_fence && is_fenced(node)))
     };
     if !bound.iter().any(|(_, volume)| is_marked(volume) || is_lost(volume)) {
         return;

@@ -15,6 +15,7 @@ use stead_store::Event;
 
 use super::objects::was_told;
 use super::{claim, directory, persistent};
+use crate::derived::storage_links::Link;
 use crate::facts;
 use crate::garbage::pods::is_out_of_service;
 use crate::names::{ATTACHMENT, CLAIM, CSI_DRIVER, NODE, POD, VOLUME};
@@ -94,8 +95,7 @@ fn woken_by_attachment(view: &View, event: &Event) -> Vec<Key> {
 }
 
 fn woken_by_driver(view: &View, event: &Event) -> Vec<Key> {
-    let is_its = |volume: &&Arc<Object>| csi_of(volume).is_some_and(|(driver, _)| *driver == *event.key().name);
-    view.list(VOLUME, "").filter(is_its).map(|volume| volume.key.clone()).collect()
+    view.derived.storage_links.with(&Link::Driver(event.key().name.to_string())).cloned().collect()
 }
 
 fn attach_and_detach(view: &View, volume: &Object, plan: &mut Plan) {

@@ -2,10 +2,11 @@
 //!
 //! Upstream: pkg/controller/volume/vacprotection.
 
-use stead_api::{Key, Object};
+use stead_api::Key;
 use stead_kinds::csi::ATTRIBUTES_CLASS_PROTECTION as PROTECTION;
 use stead_store::Event;
 
+use crate::derived::storage_links::Link;
 use crate::finalizers;
 use crate::names::{ATTRIBUTES_CLASS, CLAIM, VOLUME};
 use crate::plan::{Controller, Plan, Settles, View, Watch};
@@ -28,16 +29,9 @@ fn deleted(view: &View, _: &Event) -> Vec<Key> {
 fn reconcile(view: &View, key: &Key) -> Plan {
     let mut plan = Plan::none();
     if let Some(class) = view.at(key).filter(|class| class.meta.is_deleting() && finalizers::has(class, PROTECTION))
-        && !view.list(CLAIM, "").chain(view.list(VOLUME, "")).any(|user| names(user, &key.name))
+        && view.derived.storage_links.with(&Link::AttributesClass(key.name.to_string())).next().is_none()
     {
         plan.update(ATTRIBUTES_CLASS, finalizers::without(class, PROTECTION));
     }
     plan
-}
-
-fn names(user: &Object, class: &str) -> bool {
-    let value = user.value();
-    value["spec"]["volumeAttributesClassName"] == class
-        || value["status"]["currentVolumeAttributesClassName"] == class
-        || value["status"]["modifyVolumeStatus"]["targetVolumeAttributesClassName"] == class
 }

@@ -6,11 +6,11 @@ use stead_api::Object;
 use stead_json::json;
 use stead_kinds::csi::hashed;
 
-use super::attach::csi_of;
 use super::csi_snapshot::Names;
 use super::group_snapshot::new_member;
 use super::snapshot::content_of;
-use crate::names::{GROUP_CONTENT, SNAPSHOT, SNAPSHOT_CONTENT, VOLUME};
+use crate::derived::storage_links::Link;
+use crate::names::{GROUP_CONTENT, SNAPSHOT, SNAPSHOT_CONTENT};
 use crate::plan::{Plan, View};
 use crate::status;
 
@@ -29,8 +29,8 @@ pub fn create_members(view: &View, group: &Object, content: &Object, plan: &mut 
         let handle = report["volumeHandle"].as_str().unwrap_or_default();
         let name = format!("snapshot-{}", hashed(&[&group.meta.uid, handle]));
         let Some(member) = view.get(SNAPSHOT, &group.key.namespace, &name) else {
-            let is_it = |(driver, own): (String, String)| value["spec"]["driver"] == *driver && own == handle;
-            let volume = view.list(VOLUME, "").find(|volume| csi_of(volume).is_some_and(is_it));
+            let link = Link::Handle(value["spec"]["driver"].as_str().unwrap_or_default().into(), handle.into());
+            let volume = view.derived.storage_links.with(&link).find_map(|key| view.at(key));
             let volume = volume.ok_or_else(|| format!("no PersistentVolume has the handle {handle}"))?;
             plan.create(SNAPSHOT, new_member(group, &name, volume));
             are_all_there = false;

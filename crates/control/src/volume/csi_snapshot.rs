@@ -7,6 +7,7 @@ use stead_json::{Value, json};
 
 use super::directory::serves;
 use super::snapshot::{AS_SOURCE, BOUND, CONTENT_BOUND};
+use crate::derived::storage_links::Link;
 use crate::finalizers;
 use crate::names::{CLAIM, CUSTOM_RESOURCE, SNAPSHOT, SNAPSHOT_CONTENT};
 use crate::plan::{Plan, View};
@@ -93,14 +94,12 @@ pub fn protect_source(claim: &Object, plan: &mut Plan) {
 
 /// Lets the source of a snapshot go once none of its snapshots is being taken.
 pub fn release_source(view: &View, snapshot: &Object, plan: &mut Plan) {
-    let source =
-        |snapshot: &Object| snapshot.value()["spec"]["source"]["persistentVolumeClaimName"].as_str().map(str::to_owned);
-    let (namespace, name) = (&snapshot.key.namespace, source(snapshot));
-    let claim = name.as_ref().and_then(|name| view.get(CLAIM, namespace, name));
-    let is_being_taken =
-        |one: &Object| !one.meta.is_deleting() && one.value()["status"]["readyToUse"] != true && source(one) == name;
+    let value = snapshot.value();
+    let name = value["spec"]["source"]["persistentVolumeClaimName"].as_str();
+    let claim = name.and_then(|name| view.get(CLAIM, &snapshot.key.namespace, name));
+    let is_being_taken = |key| view.at(key).is_some_and(|one| !one.meta.is_deleting());
     if let Some(claim) = claim.filter(|claim| finalizers::has(claim, CLAIM_AS_SOURCE))
-        && !view.list(SNAPSHOT, namespace).any(|one| is_being_taken(one))
+        && !view.derived.storage_links.with(&Link::Source(claim.key.clone())).any(is_being_taken)
     {
         plan.update(CLAIM, finalizers::without(claim, CLAIM_AS_SOURCE));
     }

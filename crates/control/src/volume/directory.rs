@@ -54,11 +54,15 @@ pub fn node_of<'a>(view: &View<'a>, volume: &Object) -> Option<&'a Arc<Object>> 
         return view.get(NODE, "", home);
     }
     let typed = volume.view::<PersistentVolume>();
-    let required = typed.spec.as_ref()?.node_affinity.as_ref()?.required.as_ref()?;
-    let is_it = |node: &&Arc<Object>| stead_kinds::pod::placement::node_selector_matches(required, node);
-    // The affinity has the node's hostname, which is usually its name.
-    let terms = required.node_selector_terms.iter().flat_map(|term| term.match_expressions.iter().flatten());
-    let names = terms.filter(|r| r.key == HOSTNAME).flat_map(|r| r.values.iter().flatten());
-    let named = names.filter_map(|name| view.get(NODE, "", name)).find(is_it);
-    named.or_else(|| view.snapshot.list(NODE, "").find(is_it))
+    typed.spec.as_ref()?.node_affinity.as_ref()?.required.as_ref()?;
+    nodes_for(view, volume).next()
+}
+
+/// The nodes that a volume's node affinity matches.
+pub fn nodes_for<'a>(view: &View<'a>, volume: &Object) -> impl Iterator<Item = &'a Arc<Object>> {
+    let hostnames = super::matching::hostnames(volume);
+    let all = hostnames.is_none().then(|| view.list(NODE, "")).into_iter().flatten();
+    let names = hostnames.into_iter().flatten().flat_map(|host| view.derived.scheduling.nodes.with_hostname(&host));
+    let named = names.filter_map(|name| view.get(NODE, "", name));
+    all.chain(named).filter(|node| crate::scheduler::volumes::reaches(volume, node))
 }

@@ -19,6 +19,7 @@ use super::csi_group_snapshot;
 use super::csi_snapshot::{self, is_left_to_others};
 use super::directory::{COPY_OF, DIRECTORY_MADE, is_directory, serves, volume_of};
 use super::snapshot::{MANAGED_BY, content_of, fail, waiting, woken_by_claim};
+use crate::derived::storage_links::Link;
 use crate::names::{
     CLAIM, DIRECTORY_PROVISIONER, GROUP_CLASS, GROUP_CONTENT, GROUP_SNAPSHOT, SNAPSHOT, SNAPSHOT_CONTENT, VOLUME,
 };
@@ -31,12 +32,15 @@ pub const CONTROLLER: Controller = Controller {
     watches: &[
         Watch { kind: GROUP_SNAPSHOT, keys: |_, event| vec![event.key().clone(), content_key(&event.object.meta.uid)] },
         Watch { kind: GROUP_CONTENT, keys: |_, event| vec![event.key().clone(), group_key(&event.object)] },
-        Watch { kind: GROUP_CLASS, keys: |view, _| waiting(view, GROUP_SNAPSHOT, "").collect() },
+        Watch { kind: GROUP_CLASS, keys: |view, _| waiting(view, GROUP_SNAPSHOT) },
         Watch {
             kind: SNAPSHOT,
             keys: |view, event| group_of(view, &event.object).map(|group| group.key.clone()).into_iter().collect(),
         },
-        Watch { kind: CLAIM, keys: |view, event| woken_by_claim(view, GROUP_SNAPSHOT, event) },
+        Watch {
+            kind: CLAIM,
+            keys: |view, event| woken_by_claim(view, event, |claim| Link::GroupIn(claim.namespace.clone())),
+        },
     ],
     reconcile: |view, key| {
         let mut plan = Plan::none();

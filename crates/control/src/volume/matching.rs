@@ -119,6 +119,15 @@ pub fn requested(claim: &Object) -> Quantity {
     storage.and_then(|text| text.0.parse().ok()).unwrap_or(Quantity::ZERO)
 }
 
+/// Everything of a claim that `mismatch` compares with an available volume, except its class.
+pub fn requirements(claim: &Object) -> String {
+    let typed = claim.view::<PersistentVolumeClaim>();
+    let parts = typed.spec.as_ref().map(|spec| {
+        (&spec.resources, &spec.volume_attributes_class_name, &spec.volume_mode, &spec.access_modes, &spec.selector)
+    });
+    serde_json::to_string(&parts).expect("all keys are strings")
+}
+
 /// Why a volume does not match a claim, with the message of upstream.
 pub fn mismatch(volume: &Object, claim: &Object) -> Option<&'static str> {
     let typed = volume.view::<PersistentVolume>();

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
-use stead_api::Object;
+use stead_api::{Key, Object};
 
 use crate::facts;
-use crate::names::STORAGE_CLASS;
+use crate::names::{CLAIM, STORAGE_CLASS};
 use crate::plan::View;
 use crate::state::SELECTED_NODE;
 
@@ -33,6 +33,13 @@ pub fn volume_name(claim: &Object) -> Option<String> {
     claim.view::<PersistentVolumeClaim>().spec.as_ref()?.volume_name.clone().filter(|name| !name.is_empty())
 }
 
+/// The claim that a volume's claimRef names. It need not exist.
+pub fn claim_of(volume: &Object) -> Option<Key> {
+    let typed = volume.view::<PersistentVolume>();
+    let claim = typed.spec.as_ref()?.claim_ref.as_ref()?;
+    Some(Key::new(CLAIM, claim.namespace.as_deref().unwrap_or_default(), claim.name.as_deref().unwrap_or_default()))
+}
+
 /// The name of a claim's class. `None` asks for the default class, and "" for none.
 pub fn class_name(claim: &Object) -> Option<String> {
     stead_kinds::persistentvolumeclaim::class_name(&claim.view()).map(str::to_owned)
@@ -42,6 +49,11 @@ pub fn class_of<'a>(view: &View<'a>, claim: &Object) -> Option<(&'a Arc<Object>,
     let name = class_name(claim).unwrap_or_default();
     let class = view.get(STORAGE_CLASS, "", &name)?;
     Some((class, class.view::<StorageClass>()))
+}
+
+pub fn binds_for_first_consumer(view: &View, class: &str) -> bool {
+    let class = view.get(STORAGE_CLASS, "", class).map(|class| class.view::<StorageClass>());
+    class.is_some_and(|class| class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer"))
 }
 
 /// Whether an Event with this reason exists for the object. It is used for Events that are recorded once per state.

@@ -1,12 +1,13 @@
-//! Reconciles a PersistentVolume: protection, phase and reclaiming (V-11, V-12, V-13).
+//! Reconciles a PersistentVolume: protection, phase, waiting claims and reclaiming (V-07, V-11, V-12, V-13).
 
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use stead_api::Object;
+use stead_apiserver::admission::default_storage_class;
 use stead_json::json;
 
-use super::objects::{VOLUME_PROTECTION, volume_name};
+use super::objects::{VOLUME_PROTECTION, binds_for_first_consumer, class_name, volume_name};
 use super::{directory, matching, nfs};
 use crate::finalizers;
 use crate::names::{CLAIM, DIRECTORY_PROVISIONER, VOLUME};
@@ -29,6 +30,9 @@ pub fn reconcile(view: &View, volume: &Arc<Object>) -> Plan {
     let reference = typed.spec.as_ref().and_then(|s| s.claim_ref.clone());
     let Some(reference) = reference else {
         set_phase(volume, "Available", &mut plan);
+        if plan.actions.is_empty() {
+            offer(view, volume, stead_kinds::persistentvolume::class_name(&typed), &mut plan);
+        }
         return plan;
     };
     let (namespace, name) = (reference.namespace.unwrap_or_default(), reference.name.unwrap_or_default());
@@ -47,6 +51,27 @@ pub fn reconcile(view: &View, volume: &Arc<Object>) -> Plan {
         },
     }
     plan
+}
+
+/// V-07: reserves an available volume for a claim that has been waiting. Of claims with the same requirements, only the first is compared.
+fn offer(view: &View, volume: &Arc<Object>, class: &str, plan: &mut Plan) {
+    if binds_for_first_consumer(view, class) || !directory::is_complete(volume) {
+        return;
+    }
+    let is_open = |claim: &&Arc<Object>| {
+        let gets_default_class = class_name(claim).is_none() && default_storage_class(view.snapshot).is_some();
+        !claim.meta.is_deleting() && !gets_default_class && matching::promised(view, claim).is_none()
+    };
+    let groups = view.derived.scheduling.storage.claim_groups(class);
+    let firsts = groups.filter_map(|claims| claims.iter().filter_map(|key| view.at(key)).find(is_open));
+    let matches = firsts.filter(|claim| matching::mismatch(volume, claim).is_none());
+    let Some(claim) = matches.min_by_key(|claim| &claim.key) else { return };
+    // A smaller volume may have come at the same time. This one is then offered to the next claim.
+    let best = matching::find(view, claim).filter(|best| directory::is_complete(best)).unwrap_or(volume);
+    plan.update(VOLUME, matching::reserved(best, claim));
+    if best.key != volume.key {
+        plan.wake(view.now);
+    }
 }
 
 /// V-13: removes the protection finalizer when no claim is bound to the volume.

@@ -15,6 +15,7 @@ use super::directory::{COPY_OF, DIRECTORY_MADE, is_directory, node_of, serves, v
 use super::group_snapshot::{GROUP_HANDLE, content_key, group_of, members_of};
 use super::objects::claim_spec;
 use super::{attach, csi_snapshot, matching};
+use crate::derived::storage_links::Link;
 use crate::finalizers;
 use crate::names::{CLAIM, DIRECTORY_PROVISIONER, GROUP_SNAPSHOT, NODE, SNAPSHOT, SNAPSHOT_CLASS, SNAPSHOT_CONTENT};
 use crate::plan::{Action, Controller, Note, Plan, Settles, View, Watch};
@@ -26,9 +27,9 @@ pub const CONTROLLER: Controller = Controller {
     watches: &[
         Watch { kind: SNAPSHOT, keys: |_, event| vec![event.key().clone()] },
         Watch { kind: SNAPSHOT_CONTENT, keys: woken_by_content },
-        Watch { kind: SNAPSHOT_CLASS, keys: |view, _| waiting(view, SNAPSHOT, "").collect() },
+        Watch { kind: SNAPSHOT_CLASS, keys: |view, _| waiting(view, SNAPSHOT) },
         Watch { kind: GROUP_SNAPSHOT, keys: members_of },
-        Watch { kind: CLAIM, keys: |view, event| woken_by_claim(view, SNAPSHOT, event) },
+        Watch { kind: CLAIM, keys: |view, event| woken_by_claim(view, event, |claim| Link::Source(claim.clone())) },
     ],
     reconcile: |view, key| {
         let Some(object) = view.at(key) else { return Plan::none() };
@@ -55,16 +56,15 @@ fn woken_by_content(_: &View, event: &Event) -> Vec<Key> {
 }
 
 /// A snapshot may have been waiting for its claim to be bound.
-pub(super) fn woken_by_claim(view: &View, kind: KindName, event: &Event) -> Vec<Key> {
+pub(super) fn woken_by_claim(view: &View, event: &Event, link: fn(&Key) -> Link) -> Vec<Key> {
     let is_bound_now =
         matching::is_bound(&event.object) && event.old.as_ref().is_none_or(|old| !matching::is_bound(old));
-    if is_bound_now { waiting(view, kind, &event.key().namespace).collect() } else { Vec::new() }
+    if is_bound_now { view.derived.storage_links.with(&link(event.key())).cloned().collect() } else { Vec::new() }
 }
 
-/// The snapshots that are not complete yet, in a namespace or in all.
-pub(super) fn waiting<'a>(view: &View<'a>, kind: KindName, namespace: &str) -> impl Iterator<Item = Key> + use<'a> {
-    let is_waiting = |snapshot: &&Arc<Object>| snapshot.value()["status"]["readyToUse"] != true;
-    view.list(kind, namespace).filter(is_waiting).map(|snapshot| snapshot.key.clone())
+/// The snapshots that are not complete yet.
+pub(super) fn waiting(view: &View, kind: KindName) -> Vec<Key> {
+    view.derived.storage_links.with(&Link::Unfinished(kind)).cloned().collect()
 }
 
 fn sync_snapshot(view: &View, snapshot: &Arc<Object>) -> Plan {
@@ -271,17 +271,12 @@ pub(super) fn fail(
 
 /// Deletes the content of a deleted snapshot, if its policy says so, and then removes the finalizers.
 fn release(view: &View, snapshot: &Arc<Object>, content: Option<&Arc<Object>>, plan: &mut Plan) {
-    let is_source = |claim: &Arc<Object>| {
-        let source = claim_spec(claim).data_source_ref;
-        !matching::is_bound(claim)
-            && source.is_some_and(|source| source.kind == "VolumeSnapshot" && source.name == *snapshot.key.name)
-    };
     let content = content.filter(|content| refers_to(content, snapshot));
     if let Some(group) = group_of(view, snapshot).filter(|group| content.is_some() && !group.meta.is_deleting()) {
         let text = format!("Snapshot belongs to group snapshot {}, and is deleted with it", group.key.name);
         return plan.note(Note::warning(&snapshot.key, "SnapshotDeletePending", text));
     }
-    if content.is_some() && view.list(CLAIM, &snapshot.key.namespace).any(is_source) {
+    if content.is_some() && view.derived.storage_links.with(&Link::Source(snapshot.key.clone())).next().is_some() {
         plan.note(Note::warning(&snapshot.key, "SnapshotDeletePending", "Snapshot is being used to restore a PVC"));
         plan.retry = true;
         return;

@@ -24,10 +24,7 @@ impl Dice {
 }
 
 fn from_nothing(world: &World) -> Scheduling {
-    let mut scheduling = Scheduling::default();
-    world.store.snapshot().all().for_each(|object| scheduling.apply(None, Some(object)));
-    scheduling.recount(world.store.snapshot(), usize::MAX);
-    scheduling
+    crate::derived::Derived::of(world.store.snapshot()).scheduling
 }
 
 fn term(dice: &mut Dice) -> Value {
@@ -68,6 +65,11 @@ fn pod(dice: &mut Dice, namespace: &str, name: &str) -> Value {
     }
     let mut pod = json!({"apiVersion": "v1", "kind": "Pod", "spec": spec, "status": {"phase": dice.one(&["Pending", "Running", "Failed"])},
         "metadata": {"name": name, "namespace": namespace, "uid": name, "labels": {"app": dice.one(&["a", "b", "c"])}}});
+    if dice.up_to(2) == 0 {
+        let message = dice.one(&["full", "tainted", crate::derived::pod_class::CLAIM_IN_USE]);
+        pod["status"]["conditions"] =
+            json!([{"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message}]);
+    }
     if dice.up_to(5) == 0 {
         pod["status"]["nominatedNodeName"] = json!("n1");
     }
@@ -121,13 +123,11 @@ fn change(world: &mut World, dice: &mut Dice) {
 fn what_events_leave_is_what_is_counted_from_nothing() {
     let mut world = World::of("");
     let mut dice = Dice(SEED);
+    let mut with_failed_pods = 0;
     for number in 0..CHANGES {
         change(&mut world, &mut dice);
         assert_eq!(world.derived.scheduling, from_nothing(&world), "after change {number}");
+        with_failed_pods += usize::from(world.derived.scheduling.pending_pods.has_failed_pods());
     }
-    let scheduling = &world.derived.scheduling;
-    assert!(
-        scheduling.nodes.count() > 0 && scheduling.pending_pods.first_pods().count() > 0,
-        "something was there to be counted"
-    );
+    assert!(with_failed_pods > CHANGES / 10, "something was there to be counted");
 }

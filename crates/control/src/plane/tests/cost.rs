@@ -5,6 +5,8 @@ use stead_api::PatchType;
 use super::*;
 use crate::derived::read_count;
 
+mod storage;
+
 const SIZES: [usize; 2] = [150, 600];
 const SLICE: u64 = 16 * WRITE_COST;
 const CORE: &str = "/api/v1/namespaces/big";
