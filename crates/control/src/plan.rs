@@ -115,6 +115,8 @@ pub struct Plan {
     /// Measure the pods' resource usage, then reconcile again.
     pub measure: bool,
     pub delegation: Option<Delegation>,
+    /// The nodes that the scheduler has rejected. They count towards the slice like objects read from the snapshot.
+    pub rejected_nodes: u64,
 }
 
 /// Keys of another controller. They are reconciled at once until they rest, and then the key that delegates. No other key and no commit

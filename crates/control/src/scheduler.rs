@@ -114,10 +114,12 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         Ok(named) => named,
         Err(why) => return record_unresolvable(view, object, why),
     };
-    match select_node(&incoming, named.as_ref()) {
+    let mut rejected_nodes = 0;
+    let plan = match select_node(&incoming, named.as_ref(), &mut rejected_nodes) {
         Ok(candidate) => bind(&incoming, &candidate),
         Err(fit_error) => preempt_or_record(&incoming, &fit_error),
-    }
+    };
+    Plan { rejected_nodes, ..plan }
 }
 
 /// The nodes that the required node affinity names, if each of its terms names nodes. Pods of DaemonSets name one.
@@ -159,6 +161,7 @@ struct FitError<'a> {
 fn select_node<'a>(
     incoming: &IncomingPod<'a>,
     named: Option<&BTreeSet<&str>>,
+    rejected_nodes: &mut u64,
 ) -> Result<CandidateNode<'a>, FitError<'a>> {
     let nodes = &incoming.view.derived.scheduling.nodes;
     let constraints = affinity::TopologyConstraints::of(incoming);
@@ -185,6 +188,7 @@ fn select_node<'a>(
         match filter::check(incoming, &candidate, &constraints) {
             Ok(()) => feasible.push(candidate),
             Err(found) => {
+                *rejected_nodes += 1;
                 fit_error.resolvable.extend(found.is_resolvable.then_some(node));
                 found.reasons.into_iter().for_each(|reason| *fit_error.reasons.entry(reason).or_insert(0) += 1);
             }

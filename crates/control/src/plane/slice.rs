@@ -45,7 +45,7 @@ pub struct Budget {
     slice: u64,
     /// The number of reconciliations since the start.
     keys: u64,
-    /// The cost of the passes of `startup.rs` and of recounts.
+    /// The cost of the passes of `startup.rs`, of recounts, and of the scheduler over nodes.
     passes: u64,
 }
 
@@ -142,6 +142,7 @@ impl Plane {
         let writes_max = usize::try_from(end.saturating_sub(before) / WRITE_COST).unwrap_or(usize::MAX).max(1);
         let view = View { now, memory: self.memory(item), writes_max, selected_node, ..self.view() };
         let mut plan = (self.controllers[item.0].reconcile)(&view, &item.1);
+        self.budget.passes += plan.rejected_nodes;
         let planned = self.spent();
         // A plan that asks for the next one at once has work left. Only the last part counts as a summary.
         let is_partial = plan.wake_at.is_some_and(|at| at <= now);

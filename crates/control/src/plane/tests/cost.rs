@@ -268,3 +268,12 @@ fn a_write_is_told_to_retry_while_a_large_namespace_is_counted_for_a_new_quota()
         world.reads(Vec::new());
     }
 }
+
+#[test]
+fn searches_that_find_no_node_count_towards_the_slice() {
+    let nodes = (0..1000).map(|n| format!("node m{n}"));
+    let pending = (0..40).map(|n| format!(r#"pod big/p{n}-0 {{"spec":{{"nodeSelector":{{"rack":"r{n}"}}}}}}"#));
+    let mut world = World::with(nodes.chain(pending));
+    let reads = world.reads(vec![(PATCH, "/api/v1/nodes/n1".into(), json!({"metadata": {"labels": {"a": "b"}}}))]);
+    assert!(reads.all > 40_000 && reads.at_once < 2 * SLICE, "{reads:?}");
+}
