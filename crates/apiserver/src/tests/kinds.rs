@@ -349,3 +349,12 @@ fn annotations_that_the_built_in_ingress_controller_does_not_know_are_warned_of(
     assert_eq!(warnings("own"), [lua]);
     assert!(warnings("other").is_empty());
 }
+
+#[test]
+fn a_new_set_has_an_empty_status_whatever_the_client_sent() {
+    let mut set = crate::fixture::statefulset("web");
+    set["status"] = json!({"replicas": 3});
+    let made = Server::new().make("/apis/apps/v1/namespaces/default/statefulsets", set);
+    assert_eq!(made["status"], json!({"replicas": 0, "availableReplicas": 0}));
+    assert!(made["metadata"]["managedFields"][0]["fieldsV1"]["f:status"].is_null());
+}
