@@ -93,14 +93,13 @@ pub fn node_user(name: &str) -> Arc<User> {
     })
 }
 
+/// The name of [`provisioner_user`].
+pub const PROVISIONER: &str = "system:serviceaccount:kube-system:directory-provisioner";
+
 /// The identity with which an agent updates the volumes that it provisioned, because nodes may not write PersistentVolumes.
 pub fn provisioner_user() -> Arc<User> {
     let groups = ["system:serviceaccounts", "system:serviceaccounts:kube-system", "system:authenticated"];
-    Arc::new(User {
-        name: "system:serviceaccount:kube-system:directory-provisioner".into(),
-        groups: groups.map(str::to_owned).to_vec(),
-        ..User::default()
-    })
+    Arc::new(User { name: PROVISIONER.into(), groups: groups.map(str::to_owned).to_vec(), ..User::default() })
 }
 
 impl NodeConfig {

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use stead_api::{Object, Request, Status};
 use stead_apiserver::{Head, Reply};
+use stead_node::config::PROVISIONER;
 use stead_store::Snapshot;
 
 use crate::plane_thread::ask::{Answer, Ask};
@@ -31,7 +32,13 @@ const USERS_FOR_OVERTAKING_MAX: usize = 4;
 pub type Waiting = (Box<Request>, Answer);
 
 fn is_of_node(request: &Request) -> bool {
-    request.user.groups.iter().any(|group| group == NODES)
+    request.user.groups.iter().any(|group| group == NODES) || request.user.name == PROVISIONER
+}
+
+/// Whose turn a request takes. All nodes write their volumes under one name, so each volume has a turn of its own.
+fn turn_of(request: &Request) -> u64 {
+    let volume = request.resource().filter(|_| request.user.name == PROVISIONER).map(|of| &*of.name);
+    stead_api::digest((&request.user.name, volume))
 }
 
 /// Whether a pod has so many siblings that nobody waits for this one in particular.
@@ -47,7 +54,7 @@ pub fn is_background(request: &Request) -> bool {
 /// Requests by user.
 #[derive(Default)]
 struct Turns {
-    /// The first request of each user, with the digest of the user's name.
+    /// The first request of each user, with the result of `turn_of`.
     firsts: VecDeque<(u64, Waiting)>,
     /// The further requests of these users.
     further: HashMap<u64, VecDeque<Waiting>>,
@@ -57,7 +64,7 @@ struct Turns {
 impl Turns {
     fn push(&mut self, request: Box<Request>, answer: Answer) {
         self.count += 1;
-        match self.further.entry(stead_api::digest(&request.user.name)) {
+        match self.further.entry(turn_of(&request)) {
             Entry::Occupied(mut line) => line.get_mut().push_back((request, answer)),
             Entry::Vacant(line) => {
                 self.firsts.push_back((*line.key(), (request, answer)));
@@ -283,5 +290,18 @@ mod tests {
         (1..=5).for_each(|number| report(&mut inbox, &format!("small-{number}")));
         let order = ["small-1", "small-2", "small-3", "small-4", "small-0", "large-0", "small-5"];
         assert_eq!(taken(&mut inbox, 10), order);
+    }
+
+    #[test]
+    fn reports_on_volumes_wait_with_the_other_requests_of_nodes() {
+        let (sender, receiver) = sync_channel(10);
+        let mut inbox = Inbox::new(receiver, Arc::default());
+        for volume in ["a", "b"] {
+            sender.send(ask(PROVISIONER, "", "persistentvolumes", volume)).unwrap();
+        }
+        sender.send(ask("system:node:n", NODES, "pods", "web-0")).unwrap();
+        inbox.look();
+        assert!(!inbox.has_users());
+        assert_eq!(taken(&mut inbox, 9), ["a", "b", "web-0"]);
     }
 }
