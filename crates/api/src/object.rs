@@ -286,10 +286,15 @@ impl Object {
 
     /// The value that the next version is made from. Controllers compare both versions of a pod, so it is decoded once for them, too.
     pub fn value_to_change(&self) -> Value {
+        self.decode_ahead();
+        self.value()
+    }
+
+    /// Decodes a pod, claim, volume or node whose typed view will soon be needed.
+    pub fn decode_ahead(&self) {
         if self.fields.is_written_in_bursts && self.decoded.view().is_none() {
             self.decode();
         }
-        self.value()
     }
 
     /// Frees the decoded forms of a version that was replaced, while their memory is still in the processor's cache.

@@ -12,6 +12,7 @@ pub(crate) mod remote_effects;
 mod commit;
 mod inbox;
 mod pace;
+mod read_ahead;
 mod request_memory;
 mod trim;
 
@@ -36,6 +37,7 @@ use self::commit::{Commit, Committer};
 pub use self::inbox::{Inbox, is_background, is_of_large_set};
 use self::memory::Memory;
 use self::pace::Pace;
+use self::read_ahead::ReadAhead;
 pub use self::request_memory::{RequestMemory, Reservation};
 use self::trim::Trimmer;
 
@@ -347,6 +349,7 @@ fn run(
     let mut products = perform_all(first, shared, perform);
     let (mut is_short, mut pace) = (false, Pace::default());
     stead_api::limit_cached_bytes(memory.forms_bytes());
+    let mut read_ahead = ReadAhead::start(&plane);
     let (mut trimmer, mut has_more) = (Trimmer::default(), false);
     loop {
         let wake_at = if products.is_empty() && !has_more { plane.wake_at() } else { Some(Timestamp::MIN) };
@@ -359,7 +362,7 @@ fn run(
         *shared.room.lock().unwrap_or_else(|e| e.into_inner()) = Some(room);
         memory::tell(&room, &mut is_short);
         let mut answers = Vec::new();
-        let goes_on = work(&mut plane, inbox, &mut pace, &mut committer, &mut answers, &mut products);
+        let goes_on = work(&mut plane, inbox, &mut pace, &mut read_ahead, &mut committer, &mut answers, &mut products);
         let batch = plane.take_batch();
         note(shared, plane.queue_metrics());
         trimmer.wrote(batch.keys());
@@ -423,6 +426,7 @@ fn work(
     plane: &mut Plane,
     inbox: &mut Inbox,
     pace: &mut Pace,
+    read_ahead: &mut ReadAhead,
     committer: &mut Committer,
     answers: &mut Vec<Option<Answer>>,
     products: &mut Vec<Request>,
@@ -454,6 +458,7 @@ fn work(
         let run = if slice.follows_through { Plane::follow_through } else { Plane::work };
         let own_cost = requests.len() as u64 * WRITE_COST;
         let cost = run(plane, crate::clock::now(), requests);
+        read_ahead.follow(plane);
         if slice.follows_through && cost >= own_cost + WRITE_COST {
             pace.expect_next_step();
         }

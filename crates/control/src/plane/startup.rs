@@ -42,6 +42,11 @@ impl Plane {
         self.startup.is_counting()
     }
 
+    /// The last key that the first pass has read, while that pass is under way.
+    pub fn counted_up_to(&self) -> Option<&Key> {
+        if let Startup::Counting(last) = &self.startup { last.as_ref() } else { None }
+    }
+
     /// Continues the passes for about this cost. Returns what they have cost. All events have to be dispatched before.
     pub(super) fn start_up(&mut self, budget: u64) -> u64 {
         let mut cost = 0;
