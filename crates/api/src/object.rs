@@ -31,6 +31,8 @@ const USUAL_BYTES_MAX: usize = 8 << 10;
 
 /// Selectors compare only the second of these addresses: the first is `spec.clusterIP`.
 const CLUSTER_IPS: &str = "spec.clusterIPs";
+/// The text of this field is a list with commas, and each of its numbers is indexed.
+pub const NODE_PORTS: &str = "spec.ports.nodePort";
 
 /// What the index term of a label begins with.
 pub const LABEL_TERM: &str = "label:";
@@ -247,11 +249,15 @@ impl Object {
 
     /// Under what the object is found in the snapshot's indexes, each in the parts of its text: `spec.nodeName=n1`, `label:app=web`.
     pub fn terms(&self) -> impl Iterator<Item = [&str; 4]> {
-        let indexed = self.fields.indexed.iter().filter_map(|path| Some(["", path, "=", self.field(path)?]));
+        let indexed = self.fields.indexed.iter().flat_map(|path| self.texts_of(path).map(|text| ["", path, "=", text]));
         let labels = self.fields.labels_indexed.then_some(&self.meta.labels).into_iter().flat_map(TextMap::iter);
         indexed
             .filter(|[_, path, _, text]| self.fields.is_indexed(path, text))
             .chain(labels.map(|(key, value)| [LABEL_TERM, key, "=", value]))
+    }
+
+    fn texts_of<'o>(&'o self, path: &str) -> impl Iterator<Item = &'o str> + use<'o> {
+        self.field(path).unwrap_or_default().splitn(if path == NODE_PORTS { usize::MAX } else { 1 }, ',')
     }
 
     pub fn has_indexed_labels(&self) -> bool {
@@ -263,7 +269,7 @@ impl Object {
         let Some((name, text)) = term.split_once('=') else { return false };
         match name.strip_prefix(LABEL_TERM) {
             Some(key) => self.fields.labels_indexed && self.meta.label(key) == Some(text),
-            None => self.fields.is_indexed(name, text) && self.field(name) == Some(text),
+            None => self.fields.is_indexed(name, text) && self.texts_of(name).any(|own| own == text),
         }
     }
 
@@ -401,8 +407,13 @@ fn read_paths(fields: &Fields) -> impl Iterator<Item = &'static str> {
 fn path_text<'v>(value: &'v Value, path: &str) -> Cow<'v, str> {
     match path {
         CLUSTER_IPS => scalar_text(&value["spec"]["clusterIPs"][1]),
+        NODE_PORTS if value["spec"]["ports"].is_array() => node_ports_text(&value["spec"]["ports"]).into(),
         _ => field_text(value, path),
     }
+}
+
+fn node_ports_text(ports: &Value) -> String {
+    Vec::from_iter(ports.as_array().into_iter().flatten().map(|port| scalar_text(&port["nodePort"]))).join(",")
 }
 
 /// The text of a dotted path in a value: scalars as they print, everything else empty.
@@ -508,6 +519,18 @@ mod tests {
             let read = Object::of_json(key.clone(), made.json.bytes(), &fields).unwrap();
             assert!(made.selected == read.selected, "{value}");
             assert!(read.selected == wanted.into_iter().chain(["k", "false"]).collect(), "{value}");
+        }
+    }
+
+    #[test]
+    fn each_node_port_is_a_term_also_after_a_start() {
+        let fields = Fields { selectable: &[NODE_PORTS], indexed: &[NODE_PORTS], ..Fields::NONE };
+        let value =
+            json!({"metadata": {}, "spec": {"ports": [{"nodePort": 30001}, {"port": 80}, {"nodePort": 30002}]}});
+        let made = Object::of_value(Key::new("services", "b", "a"), &value, &fields).unwrap();
+        for service in [Object::of_json(made.key.clone(), made.json.bytes(), &fields).unwrap(), made] {
+            assert_eq!(Vec::from_iter(service.terms().map(|term| term[3])), ["30001", "30002"]);
+            assert!(service.has_term("spec.ports.nodePort=30002") && !service.has_term("spec.ports.nodePort=3000"));
         }
     }
 

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use stead_api::Errors;
 use stead_api::names::dns1123_subdomain;
-use stead_api::object::Fields;
+use stead_api::object::{Fields, NODE_PORTS};
 use stead_json::{Value, json};
 
 use crate::defaulting::{each, object_or_new, put, set, set_number, set_text};
@@ -22,10 +22,10 @@ pub const SERVICE: Kind = Kind {
     name_rule: names::dns1123_label,
     create_on_update: true,
     subresources: &[Subresource::Status, Subresource::Named("proxy")],
-    not_selectable: &["spec.clusterIPs"],
+    not_selectable: &["spec.clusterIPs", NODE_PORTS, HEALTH_PORT_FIELD],
     fields: Fields {
-        selectable: &["spec.clusterIP", "spec.clusterIPs", "spec.type"],
-        indexed: &["spec.clusterIP", "spec.clusterIPs", "spec.type"],
+        selectable: &["spec.clusterIP", "spec.clusterIPs", "spec.type", NODE_PORTS, HEALTH_PORT_FIELD],
+        indexed: &["spec.clusterIP", "spec.clusterIPs", "spec.type", NODE_PORTS, HEALTH_PORT_FIELD],
         labels_indexed: false,
         ..Fields::NONE
     },
@@ -424,6 +424,9 @@ fn validate_update(at: Path, new: &ServiceSpec, old: &ServiceSpec, errors: &mut 
 
 /// The indexed fields with the first and the second cluster IP.
 pub const CLUSTER_IP_FIELDS: [&str; 2] = ["spec.clusterIP", "spec.clusterIPs"];
+/// The indexed fields with the ports that a Service has on the nodes.
+pub const NODE_PORT_FIELDS: [&str; 2] = [NODE_PORTS, HEALTH_PORT_FIELD];
+const HEALTH_PORT_FIELD: &str = "spec.healthCheckNodePort";
 
 #[cfg(test)]
 mod tests;

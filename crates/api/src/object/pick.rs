@@ -3,11 +3,12 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use serde::Deserializer;
+use serde::de::value::SeqAccessDeserializer;
 use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 use stead_json::Value;
 
-use super::{CLUSTER_IPS, Meta, scalar_text};
+use super::{CLUSTER_IPS, Meta, NODE_PORTS, node_ports_text, scalar_text};
 
 /// The metadata, and the text at each dotted path as `path_text` gives it.
 pub fn pick<'de>(json: &'de str, paths: &[&str]) -> serde_json::Result<(Meta, Vec<Cow<'de, str>>)> {
@@ -137,6 +138,11 @@ impl<'de> Visitor<'de> for Field<'_, 'de> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
+        let are_ports = |path: &str| path == NODE_PORTS && path.get(self.position.offset..) == Some("nodePort");
+        if let Some((index, _)) = self.position.matching().find(|(_, path)| are_ports(path)) {
+            self.texts[index] = node_ports_text(&Value::deserialize(SeqAccessDeserializer::new(items))?).into();
+            return Ok(());
+        }
         if self.position.matching().any(|(_, path)| path == CLUSTER_IPS)
             && items.next_element::<IgnoredAny>()?.is_some()
         {

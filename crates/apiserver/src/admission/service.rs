@@ -7,7 +7,6 @@ mod node_ports;
 
 use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use stead_api::{Errors, FieldPath, IpFamily, IpNet, KindName, Request, Status, address_number};
 use stead_json::{Value, json};
@@ -42,13 +41,6 @@ pub(super) fn allocate(ctx: &mut Context, _: &Request, pending: &mut PendingWrit
         return Err(pending.invalid(errors));
     }
     node_ports::allocate(ctx, pending)
-}
-
-/// The Services of these types, other than this one.
-fn others(ctx: &Context, pending: &PendingWrite, types: &[&str]) -> Vec<std::sync::Arc<Service>> {
-    let snapshot = ctx.store.snapshot();
-    let services = types.iter().flat_map(|one| snapshot.indexed("services", &format!("spec.type={one}")));
-    services.filter(|object| object.key != pending.key).map(|object| object.view::<Service>()).collect()
 }
 
 /// Whether another Service has this address.

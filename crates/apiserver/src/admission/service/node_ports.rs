@@ -9,8 +9,10 @@ use std::ops::RangeInclusive;
 
 use stead_api::{FieldPath, Status};
 use stead_json::{Value, json};
+use stead_kinds::service::NODE_PORT_FIELDS;
+use stead_store::Snapshot;
 
-use super::{others, ports, text};
+use super::{ports, text};
 use crate::Context;
 use crate::write::pending_write::PendingWrite;
 
@@ -19,24 +21,25 @@ use crate::write::pending_write::PendingWrite;
 const CHOSEN_PORTS: RangeInclusive<i64> = 16..=128;
 
 /// The ports that no Service has.
-struct Pool {
+struct Pool<'s> {
+    snapshot: &'s Snapshot,
     range: RangeInclusive<i64>,
+    /// The ports that this write has taken so far.
     taken: BTreeSet<i64>,
     /// Where the search for a free port begins.
     seed: u64,
 }
 
-impl Pool {
-    fn new(ctx: &mut Context, pending: &PendingWrite) -> Pool {
+impl<'s> Pool<'s> {
+    fn new(ctx: &'s mut Context) -> Pool<'s> {
         let range = &ctx.cluster.node_ports;
         let range = i64::from(*range.start())..=i64::from(*range.end());
-        let mut taken: BTreeSet<i64> = numbers(&pending.old_value["spec"]).collect();
-        taken.extend(health_port(&pending.old_value["spec"]));
-        for spec in others(ctx, pending, &["NodePort", "LoadBalancer"]).iter().filter_map(|other| other.spec.as_ref()) {
-            let nodes = spec.ports.iter().flatten().filter_map(|port| port.node_port);
-            taken.extend(nodes.chain(spec.health_check_node_port).map(i64::from));
-        }
-        Pool { range, taken, seed: ctx.ids.next_u64() }
+        Pool { range, taken: BTreeSet::new(), seed: ctx.ids.next_u64(), snapshot: ctx.store.snapshot() }
+    }
+
+    fn is_free(&self, number: i64) -> bool {
+        let is_unused = |field| self.snapshot.indexed("services", &format!("{field}={number}")).next().is_none();
+        !self.taken.contains(&number) && NODE_PORT_FIELDS.into_iter().all(is_unused)
     }
 
     /// Takes a port that somebody asks for.
@@ -45,9 +48,10 @@ impl Pool {
         if !self.range.contains(&number) {
             return Err(format!("provided port is not in the valid range. The range of valid ports is {low}-{high}"));
         }
-        if !self.taken.insert(number) {
+        if !self.is_free(number) {
             return Err("provided port is already allocated".to_owned());
         }
+        self.taken.insert(number);
         Ok(())
     }
 
@@ -63,7 +67,7 @@ impl Pool {
         let given = size - chosen;
         let offset = (self.seed % given.max(1) as u64) as i64;
         let numbers = (0..given).map(|step| low + chosen + (offset + step) % given).chain(low..low + chosen);
-        let free = numbers.into_iter().find(|number| !self.taken.contains(number)).ok_or("range is full")?;
+        let free = numbers.into_iter().find(|number| self.is_free(*number)).ok_or("range is full")?;
         self.taken.insert(free);
         Ok(free)
     }
@@ -92,7 +96,7 @@ pub(super) fn allocate(ctx: &mut Context, pending: &mut PendingWrite) -> Result<
         return Ok(());
     }
     let gives_new = r#type == "NodePort" || pending.new["spec"]["allocateLoadBalancerNodePorts"] != false;
-    let mut pool = Pool::new(ctx, pending);
+    let mut pool = Pool::new(ctx);
     let given = match pending.is_creation() {
         true => of_new_service(&pending.new["spec"], gives_new, &mut pool),
         false => of_changed_service(&pending.new["spec"], &pending.old_value["spec"], gives_new, &mut pool),
