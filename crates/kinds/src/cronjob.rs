@@ -5,7 +5,7 @@ pub mod schedule;
 use k8s_openapi::api::batch::v1::CronJob;
 use stead_api::names::dns1123_subdomain;
 use stead_api::{Errors, Object};
-use stead_json::Value;
+use stead_json::{Value, json};
 
 use crate::columns::human_duration;
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN, wide};
@@ -47,6 +47,10 @@ fn cron_name(name: &str) -> Vec<String> {
 }
 
 impl Behavior for CronJob {
+    fn initial_status() -> Value {
+        json!({})
+    }
+
     fn default(new: &mut Value) {
         let Some(spec) = object_or_new(new, "spec") else { return };
         set_text(spec, "concurrencyPolicy", "Allow");

@@ -3,7 +3,7 @@
 use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetSpec, DaemonSetUpdateStrategy};
 use stead_api::object::Fields;
 use stead_api::{Errors, Object};
-use stead_json::Value;
+use stead_json::{Value, json};
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN, wide};
 use crate::defaulting::{object_or_new, set, set_text};
@@ -24,6 +24,10 @@ pub const DAEMONSET: Kind = Kind {
 };
 
 impl Behavior for DaemonSet {
+    fn initial_status() -> Value {
+        json!({"currentNumberScheduled": 0, "numberMisscheduled": 0, "desiredNumberScheduled": 0, "numberReady": 0})
+    }
+
     fn default(new: &mut Value) {
         let Some(spec) = object_or_new(new, "spec") else { return };
         set(spec, "revisionHistoryLimit", 10);

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, DeploymentStrategy};
 use stead_api::Errors;
-use stead_json::Value;
+use stead_json::{Value, json};
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN, wide};
 use crate::defaulting::{object_or_new, set, set_text};
@@ -26,6 +26,10 @@ pub const DEPLOYMENT: Kind = Kind {
 };
 
 impl Behavior for Deployment {
+    fn initial_status() -> Value {
+        json!({})
+    }
+
     fn default(new: &mut Value) {
         let Some(spec) = object_or_new(new, "spec") else { return };
         set(spec, "replicas", 1);

@@ -151,6 +151,10 @@ fn parameters(object: &Object, _now: jiff::Timestamp) -> Value {
 }
 
 impl Behavior for Ingress {
+    fn initial_status() -> Value {
+        json!({"loadBalancer": {}})
+    }
+
     fn default(new: &mut Value) {
         object_or_new(new, "spec");
     }

@@ -37,6 +37,10 @@ pub const JOB: Kind = Kind {
 };
 
 impl Behavior for Job {
+    fn initial_status() -> Value {
+        json!({})
+    }
+
     fn default(new: &mut Value) {
         let Some(spec) = object_or_new(new, "spec") else { return };
         default_spec(spec);

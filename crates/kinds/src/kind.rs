@@ -129,6 +129,9 @@ pub struct Convert {
 /// of a client is lost; validation works on the decoded type.
 #[derive(Clone, Copy)]
 pub struct Hooks {
+    /// The status of a new object, or null. Kubernetes encodes an empty one with the counters that cannot be omitted, and clients read
+    /// `status.readyReplicas` without checking that there is a status.
+    pub initial_status: fn() -> Value,
     /// Sets defaults. Idempotent.
     pub default: fn(&mut Value),
     /// Clears fields that clients must not set and restores those that they must not change. The status is
@@ -146,6 +149,9 @@ pub struct Hooks {
 
 /// The behaviour of a kind; the defaults do nothing.
 pub trait Behavior: DeserializeOwned + Send + Sync + 'static {
+    fn initial_status() -> Value {
+        Value::Null
+    }
     fn default(_new: &mut Value) {}
     fn prepare(_new: &mut Value, _old: Option<&Value>) {}
     fn validate(&self, _old: Option<&Self>, _errors: &mut Errors) {}
@@ -168,6 +174,7 @@ impl Hooks {
 
     pub const fn of<T: Behavior>() -> Hooks {
         Hooks {
+            initial_status: T::initial_status,
             default: T::default,
             prepare: T::prepare,
             decode: |value| match T::deserialize(&without_field_sets(value))

@@ -68,7 +68,6 @@ pub mod flowcontrol;
 pub mod gateway;
 pub mod horizontalpodautoscaler;
 pub mod ingress;
-mod initial_status;
 pub mod job;
 mod kind;
 pub mod lease;
@@ -105,7 +104,6 @@ pub mod workload;
 
 pub use all::ALL;
 pub use columns::{AGE_COLUMN, Cell, Column, DEFAULT_COLUMNS, NAME_COLUMN};
-pub use initial_status::initial_status;
 pub use kind::{
     Behavior, Convert, Hooks, Kind, METADATA, Names, Plain, RemovedVersion, SchemaRef, Subresource, Validated,
     ValidationScope, Verbs,

@@ -45,6 +45,10 @@ fn amount(value: &Value, field: &str) -> Value {
 }
 
 impl Behavior for PodDisruptionBudget {
+    fn initial_status() -> Value {
+        json!({"disruptionsAllowed": 0, "currentHealthy": 0, "desiredHealthy": 0, "expectedPods": 0})
+    }
+
     fn default(new: &mut Value) {
         object_or_new(new, "spec");
     }

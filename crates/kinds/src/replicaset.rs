@@ -3,7 +3,7 @@
 use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetSpec};
 use stead_api::Errors;
 use stead_api::object::Fields;
-use stead_json::Value;
+use stead_json::{Value, json};
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN, wide};
 use crate::defaulting::{object_or_new, set};
@@ -27,6 +27,10 @@ pub const REPLICASET: Kind = Kind {
 };
 
 impl Behavior for ReplicaSet {
+    fn initial_status() -> Value {
+        json!({"replicas": 0})
+    }
+
     fn default(new: &mut Value) {
         if let Some(spec) = object_or_new(new, "spec") {
             set(spec, "replicas", 1);

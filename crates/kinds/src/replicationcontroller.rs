@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{ReplicationController, ReplicationControllerSpe
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use stead_api::Errors;
 use stead_api::object::Fields;
-use stead_json::Value;
+use stead_json::{Value, json};
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN, wide};
 use crate::defaulting::{object_or_new, set};
@@ -57,6 +57,10 @@ pub(crate) fn labels_from_template(new: &mut Value) {
 }
 
 impl Behavior for ReplicationController {
+    fn initial_status() -> Value {
+        json!({"replicas": 0})
+    }
+
     fn default(new: &mut Value) {
         let Some(spec) = object_or_new(new, "spec") else { return };
         set(spec, "replicas", 1);

@@ -80,6 +80,10 @@ const OF_PODS: &[&str] = &[
 ];
 
 impl Behavior for ResourceQuota {
+    fn initial_status() -> Value {
+        json!({})
+    }
+
     fn default(new: &mut Value) {
         if let Some(spec) = object_or_new(new, "spec") {
             quantities(spec, "hard");

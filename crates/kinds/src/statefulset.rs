@@ -52,6 +52,10 @@ fn set_name(name: &str) -> Vec<String> {
 }
 
 impl Behavior for StatefulSet {
+    fn initial_status() -> Value {
+        json!({"replicas": 0, "availableReplicas": 0})
+    }
+
     fn default(new: &mut Value) {
         let Some(spec) = object_or_new(new, "spec") else { return };
         set(spec, "replicas", 1);

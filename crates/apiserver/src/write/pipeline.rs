@@ -188,7 +188,7 @@ impl PendingWrite {
             // A kubelet sets the status when it creates its Node.
             let keeps_status = !has_status || self.key.kind == "nodes";
             if !keeps_status && let Some(new) = self.new.as_object_mut() {
-                restore(new, "status", &stead_kinds::initial_status(self.key.kind).unwrap_or(Value::Null));
+                restore(new, "status", &(self.kind.hooks.initial_status)());
             }
             return;
         };
