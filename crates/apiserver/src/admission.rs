@@ -28,6 +28,7 @@ use crate::Context;
 use crate::custom::{self, definition};
 use crate::write::pending_write::{Part, PendingWrite};
 
+pub use podsecurity::existing_pods::ExistingPods;
 pub use volume::default_storage_class;
 
 type Rule = fn(&mut Context, &Request, &mut PendingWrite) -> Result<(), Status>;

@@ -137,6 +137,7 @@ impl Server {
     }
 
     pub(crate) fn perform(&mut self, request: &Request) -> Reply {
+        let existing_pods = crate::admission::ExistingPods::for_request(self.store.snapshot(), request);
         let reply = match is_read(request) {
             true => serve_read(&self.head(), self.now, request),
             false => serve_write(&mut self.ctx(), request),
@@ -149,6 +150,10 @@ impl Server {
             reply => {
                 let (reply, notes) = reply.split();
                 self.notes = notes;
+                let reply = match existing_pods {
+                    Some(pods) => pods.add_warnings(reply),
+                    None => reply,
+                };
                 present(reply, &request.options, self.now)
             }
         }

@@ -216,6 +216,7 @@ async fn answer<'a>(
         trail.asked(&request);
     }
     let is_read = stead_apiserver::is_read(&request);
+    let existing_pods = stead_apiserver::admission::ExistingPods::for_request(&head.store.snapshot, &request);
     let reply = if is_read {
         let reply = crate::outbound::webhooks::read(server, &head, &request).await;
         crate::outbound::aggregator::complete(server, &head, &request, reply)
@@ -225,9 +226,13 @@ async fn answer<'a>(
     };
     let (reply, notes) = reply.split();
     followed.admission_output.annotations = notes;
-    let reply = match reply {
-        Reply::Sign(plan) => crate::auth::sign(server, *plan)?,
-        other => other,
+    let reply = match (reply, existing_pods) {
+        (Reply::Sign(plan), _) => crate::auth::sign(server, *plan)?,
+        (reply, Some(pods)) => {
+            let warned = crate::task::spawn_blocking(|| pods.add_warnings(reply));
+            warned.await.map_err(|error| Status::internal(error.to_string()))?
+        }
+        (reply, None) => reply,
     };
     if let Some(trail) = &mut followed.trail {
         trail.answered(&reply);

@@ -3,9 +3,8 @@
 //! `enforce` rejects pods. `warn` sends warnings to the client, also for pod templates. `audit` adds annotations to the
 //! audit event. The levels are in `levels.rs`.
 
+pub(super) mod existing_pods;
 mod levels;
-
-use std::collections::BTreeMap;
 
 use stead_api::{AdmissionOutput, Errors, FieldPath, Object, Request, Status};
 use stead_json::Value;
@@ -17,8 +16,6 @@ use levels::Level;
 
 const PREFIX: &str = "pod-security.kubernetes.io/";
 const MODES: [&str; 3] = ["enforce", "audit", "warn"];
-/// How many pods of a namespace are checked when its level changes.
-const PODS_LOOKED_AT_MAX: usize = 3000;
 
 /// A level, as a minor version of Kubernetes defines it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -148,49 +145,13 @@ pub(super) fn template(
     Ok(())
 }
 
-/// Validates the labels of a namespace, and warns about existing pods that violate a new level.
+/// Validates the labels of a namespace.
 pub(super) fn namespace(
-    ctx: &mut Context,
+    _: &mut Context,
     _: &Request,
     pending: &mut PendingWrite,
-    admission_output: &mut AdmissionOutput,
+    _: &mut AdmissionOutput,
 ) -> Result<(), Status> {
-    check_labels(pending)?;
-    let Some(before) = &pending.old else { return Ok(()) };
-    let fields = pending.kind.stored_fields();
-    let Ok(after) = Object::of_value(pending.key.clone(), &pending.new, &fields) else { return Ok(()) };
-    let (old, new) = (Policy::of(before, "enforce"), Policy::of(&after, "enforce"));
-    if new.level == Level::Privileged || new.level < old.level || new == old {
-        return Ok(());
-    }
-    let mut broken: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for pod in ctx.store.snapshot().list("pods", &pending.key.name).take(PODS_LOOKED_AT_MAX) {
-        let value = pod.value();
-        let violations = new.violations(&value["spec"]);
-        if !violations.is_empty() {
-            // Groups existing pods by the rules that they violate, without details.
-            let kinds: Vec<&str> = violations.iter().map(|text| text.split(" (").next().unwrap_or(text)).collect();
-            broken.entry(kinds.join(", ")).or_default().push(pod.key.name.to_string());
-        }
-    }
-    if !broken.is_empty() {
-        admission_output.warnings.push(format!(
-            "existing pods in namespace {:?} violate the new PodSecurity enforce level \"{new}\"",
-            &*pending.key.name
-        ));
-    }
-    for (why, pods) in broken {
-        admission_output.warnings.push(match pods.as_slice() {
-            [one] => format!("{one}: {why}"),
-            [first, _] => format!("{first} (and 1 other pod): {why}"),
-            [first, rest @ ..] => format!("{first} (and {} other pods): {why}", rest.len()),
-            [] => continue,
-        });
-    }
-    Ok(())
-}
-
-fn check_labels(pending: &PendingWrite) -> Result<(), Status> {
     let mut errors = Errors::default();
     let at = FieldPath::new("metadata").child("labels");
     for mode in MODES {

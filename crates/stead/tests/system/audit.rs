@@ -49,6 +49,8 @@ fn what_the_policy_asks_for_is_written() {
     cluster.kubectl("--as system:serviceaccount:default:bot get secret hidden").ok();
     cluster.kubectl("label namespace default pod-security.kubernetes.io/audit=baseline").ok();
     cluster.kubectl("run bold --image x --overrides '{\"spec\": {\"hostNetwork\": true}}'").ok();
+    let tried = cluster.kubectl("label --dry-run=server namespace default pod-security.kubernetes.io/enforce=baseline");
+    assert!(tried.err.contains("Warning: bold: host namespaces"), "{}", tried.err);
     std::fs::write(cluster.dir.join("admission.yaml"), ADMISSION).expect("the scratch directory is writable");
     cluster.kubectl("apply -f admission.yaml").ok();
     cluster.kubectl("create configmap noted --from-literal word=plain").ok();
