@@ -89,6 +89,9 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     if !plan.actions.is_empty() {
         return plan;
     }
+    if view.derived.daemonset_nodes.needs_recount(&object.meta.uid) {
+        return Plan { wake_at: Some(view.now), ..plan };
+    }
     let typed = object.view::<DaemonSet>();
     let empty = DaemonSetSpec::default();
     let spec = typed.spec.as_ref().unwrap_or(&empty);

@@ -3,8 +3,8 @@
 //! Guarantee (Summed): after every event it equals the result of [`Derived::of`] for the whole snapshot. A plan that reads it is therefore
 //! still a function of the snapshot. The cost of an event does not depend on the number of objects.
 //!
-//! A new or changed Service, ResourceQuota or affinity term needs a pass over its pods. [`Derived::recount`] makes that in parts. Until it
-//! ends, the sums are incomplete, and the controllers that need them wait.
+//! A new or changed Service, ResourceQuota or affinity term needs a pass over its pods, and a DaemonSet or spread constraint one over the
+//! nodes. [`Derived::recount`] makes that in parts. Until it ends, the sums are incomplete, and the controllers that need them wait.
 
 mod addresses;
 mod budget_pods;
@@ -34,6 +34,7 @@ pub mod storage;
 pub mod storage_links;
 pub mod term;
 pub mod term_counts;
+pub mod topology;
 mod waiting;
 
 pub use addresses::Addresses;
@@ -128,12 +129,14 @@ impl Derived {
     }
 
     pub fn is_recounting(&self) -> bool {
-        !self.recounts.is_empty() || self.scheduling.term_counts.is_recounting()
+        !self.recounts.is_empty() || self.scheduling.term_counts.is_recounting() || self.daemonset_nodes.is_recounting()
     }
 
     /// Continues the recounts for about this many objects, and returns how many it has decoded. All writes have to be applied before.
     pub fn recount(&mut self, snapshot: &Snapshot, objects: usize) -> usize {
-        self.scheduling.recount(snapshot, objects.saturating_mul(READS_PER_DECODE));
+        let undecoded = objects.max(1).saturating_mul(READS_PER_DECODE);
+        self.scheduling.recount(snapshot, undecoded);
+        self.daemonset_nodes.recount(&self.scheduling.nodes, undecoded / 2);
         let mut read = 0;
         while read <= objects
             && let Some(key) = self.recounts.pop_front()

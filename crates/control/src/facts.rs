@@ -60,6 +60,32 @@ pub fn orphans<'a>(
     found.filter_map(|key| view.at(key)).filter(|pod| selector.matches(&pod.meta.labels))
 }
 
+/// Whether an object of a kind in a namespace passes a test of this cost. The answer is for the snapshot in which the pass began.
+///
+/// # Errors
+/// The plan that goes on in the next slice.
+pub fn any_in_parts(
+    view: &View,
+    (kind, namespace): (KindName, &str),
+    cost: u64,
+    passes: impl Fn(&Object) -> bool,
+) -> Result<bool, Box<Plan>> {
+    let (snapshot, last) = match view.memory {
+        Some(Memory::ReadUpTo(pass)) => (&pass.0, Some(&pass.1)),
+        _ => (view.snapshot, None),
+    };
+    for (object, read) in snapshot.list_after(kind, namespace, last).inspect(|_| read_count::add(1)).zip(1..) {
+        if passes(object) {
+            return Ok(true);
+        }
+        if read * cost >= view.budget() {
+            let memory = Memory::ReadUpTo(Box::new((snapshot.clone(), object.key.clone())));
+            return Err(Box::new(Plan::unfinished(memory, read * cost)));
+        }
+    }
+    Ok(false)
+}
+
 /// Deletes the objects of a kind in a namespace, where no new ones can be created. An empty namespace means all. Objects that wait for
 /// their end are passed only once.
 pub fn delete_all(view: &View, (kind, namespace): (KindName, &str), plan: &mut Plan) {

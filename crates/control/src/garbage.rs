@@ -24,6 +24,8 @@ const ORPHAN: &str = "orphan";
 const FOREGROUND: &str = "foregroundDeletion";
 /// The most dependents in one plan.
 const DEPENDENTS_PER_PLAN_MAX: usize = 200;
+/// How many dependents the deletion of their owner wakes. The plane wakes the others in later slices (`plane/dependents.rs`).
+pub const WOKEN_AT_ONCE: usize = 128;
 
 pub const CONTROLLER: Controller = Controller {
     name: "generic-garbage-collector",
@@ -38,7 +40,8 @@ fn woken(view: &View, event: &Event) -> Vec<Key> {
         return dependents_of_kind(view, object);
     }
     if event.deleted {
-        let mut keys: Vec<Key> = view.snapshot.owned_keys(&object.meta.uid).cloned().collect();
+        let mut keys: Vec<Key> =
+            view.snapshot.owned_keys(&object.meta.uid, None).take(WOKEN_AT_ONCE).cloned().collect();
         // An owner may be waiting for this object.
         let owners = object.meta.owner_references.iter().filter_map(|owner| owner_of(view, object, owner).existing());
         keys.extend(owners.filter(|owner| owner.meta.is_deleting()).map(|owner| owner.key.clone()));

@@ -21,6 +21,7 @@ mod bootstrap_signer;
 mod certificates;
 mod clusterrole;
 mod content;
+mod cost;
 mod cronjob;
 mod daemonset;
 mod definition;

@@ -3,6 +3,7 @@
 //! It is lost with the process and with the object. Decisions have to be safe without it: a controller that finds none starts from a safe
 //! assumption, as the controllers of Kubernetes do after their start (Level).
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use stead_api::{Key, Object, Revision};
 use stead_json::{Name, Value};
+use stead_store::Snapshot;
 
 use crate::queue::{HashedItem, Item, hashed_item};
 use crate::usage::UsageSums;
@@ -22,6 +24,9 @@ pub enum Memory {
     Silence(Silence),
     /// The objects of this kind up to this key are being deleted.
     DeletedUpTo(Key),
+    Search(Box<Search>),
+    /// A pass over the objects of this snapshot has reached this key.
+    ReadUpTo(Box<(Snapshot, Key)>),
 }
 
 impl Memory {
@@ -29,6 +34,43 @@ impl Memory {
     pub fn holds_without_its_plan(&self) -> bool {
         matches!(self, Memory::DeletedUpTo(_))
     }
+
+    /// Whether it is kept only for the next plan of its key.
+    pub fn is_unfinished_plan(&self) -> bool {
+        matches!(self, Memory::Search(_) | Memory::ReadUpTo(_))
+    }
+}
+
+/// What the scheduler has found out about the nodes for one pod so far.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Search {
+    /// The cluster's revision and the length of the list of nodes when the search began.
+    pub began: Revision,
+    pub nodes: usize,
+    /// How many nodes of the list were filtered, and how many were then considered for preemption.
+    pub filtered: usize,
+    pub considered: usize,
+    pub feasible: Vec<Arc<str>>,
+    /// The number of nodes by the reason why the pod does not fit, and by the reason why preemption does not help.
+    pub reasons: BTreeMap<String, usize>,
+    pub preemption_reasons: BTreeMap<String, usize>,
+    /// Whether a node could become feasible without its pods of lower priority.
+    pub may_preempt: bool,
+    /// The number of nodes on which preemption helps, and the best of them.
+    pub with_victims: usize,
+    pub best: Option<(Harm, Arc<str>)>,
+}
+
+/// What a preemption does to its victims. The least harm sorts first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Harm {
+    /// The number of victims that a disruption budget protects.
+    pub violations: usize,
+    pub highest_priority: i32,
+    pub sum_of_priorities: i64,
+    pub victims: usize,
+    /// The earliest start among the victims of the highest priority.
+    pub started: Reverse<Option<Timestamp>>,
 }
 
 /// For how long the Lease of a machine has stayed at one revision.
@@ -107,6 +149,10 @@ impl Memories {
     pub fn of<'o>(&self, item: &Item, object: impl FnOnce() -> Option<&'o Object>) -> Option<&Memory> {
         let (uid, memory) = self.0.get(&hashed_item(item))?;
         object().is_some_and(|object| object.meta.uid == *uid).then_some(memory)
+    }
+
+    pub fn forget(&mut self, item: &Item) {
+        self.0.remove(&hashed_item(item));
     }
 
     /// Stores the memory from a plan. Nothing is kept for an object that is gone.

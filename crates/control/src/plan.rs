@@ -11,6 +11,7 @@ use stead_json::Value;
 use stead_kinds::Registry;
 use stead_store::{Event, Snapshot};
 
+use crate::cost::WRITE_COST;
 use crate::derived::{Derived, read_count};
 use crate::effect::Work;
 use crate::memory::Memory;
@@ -47,6 +48,11 @@ pub struct View<'a> {
 
 /// Controllers read the snapshot through these, so that tests can count what they look at.
 impl<'a> View<'a> {
+    /// What is left of the slice, as a cost.
+    pub fn budget(&self) -> u64 {
+        (self.writes_max as u64).saturating_mul(WRITE_COST)
+    }
+
     pub fn get(&self, kind: KindName, namespace: &str, name: &str) -> Option<&'a Arc<Object>> {
         self.snapshot.find(kind, namespace, name).inspect(|_| read_count::add(1))
     }
@@ -115,8 +121,8 @@ pub struct Plan {
     /// Measure the pods' resource usage, then reconcile again.
     pub measure: bool,
     pub delegation: Option<Delegation>,
-    /// The nodes that the scheduler has rejected. They count towards the slice like objects read from the snapshot.
-    pub rejected_nodes: u64,
+    /// The cost of reading that the snapshot does not count, such as a pass over the scheduler's nodes. It counts towards the slice.
+    pub reading_cost: u64,
 }
 
 /// Keys of another controller. They are reconciled at once until they rest, and then the key that delegates. No other key and no commit
@@ -184,6 +190,11 @@ pub enum Action {
 impl Plan {
     pub fn none() -> Plan {
         Plan::default()
+    }
+
+    /// A plan that has used up its slice by reading. The next one goes on from this memory, before other keys of its controller and namespace.
+    pub fn unfinished(memory: Memory, reading_cost: u64) -> Plan {
+        Plan { remember: Some(memory), reading_cost, ..Plan::none() }
     }
 
     pub fn is_empty(&self) -> bool {

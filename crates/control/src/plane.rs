@@ -11,7 +11,7 @@
 //!   garbage collector may delete a pod without the confirmation of its node, which `apply` asserts.
 //! - **Bounded**: a slice has a budget of counted work (`plane/slice.rs`), which all keys share (`queue.rs`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -36,15 +36,17 @@ use crate::usage::{Measured, Meter};
 use crate::write_times::WriteTimes;
 
 mod batch;
+mod dependents;
 mod renewal;
 mod room;
 mod slice;
 mod startup;
 
 pub use self::batch::{Batch, Released};
+pub use self::slice::SLICE_COST;
 use self::slice::{Budget, Scope};
-pub use self::slice::{SLICE_COST, WRITE_COST};
 use self::startup::Startup;
+pub use crate::cost::WRITE_COST;
 
 /// Identifies a request, for its reply.
 pub type RequestId = u64;
@@ -67,6 +69,7 @@ pub struct Plane {
     /// The controllers that watch all kinds.
     any: Vec<(usize, Keys)>,
     queue: Queue,
+    deleted_owners: VecDeque<dependents::DeletedOwner>,
     pending_webhooks: PendingWebhooks,
     recorder: Recorder,
     memories: Memories,
@@ -173,6 +176,7 @@ impl Plane {
             watchers,
             any,
             queue: Queue::default(),
+            deleted_owners: VecDeque::new(),
             pending_webhooks: PendingWebhooks::default(),
             now: Timestamp::UNIX_EPOCH,
             startup: Startup::Counting(None),
@@ -190,7 +194,7 @@ impl Plane {
 
     /// Applies requests and runs controllers for one slice. Returns its batch.
     pub fn step(&mut self, now: Timestamp, requests: Vec<(RequestId, Request)>) -> Batch {
-        self.work(now, requests.into_iter().map(|(id, request)| (id, Box::new(request))).collect());
+        self.work(now, requests.into_iter().map(|(id, request)| (id, Box::new(request))));
         self.take_batch()
     }
 
@@ -214,7 +218,8 @@ impl Plane {
     /// The time of the next step if no request arrives before. It is not in the future while keys are queued.
     pub fn wake_at(&self) -> Option<Timestamp> {
         let is_counting = !matches!(self.startup, Startup::Done) || self.derived.is_recounting();
-        if is_counting || !self.queue.is_idle() || self.pending_webhooks.has_due_notes() {
+        let has_keys = !self.queue.is_idle() || !self.deleted_owners.is_empty();
+        if is_counting || has_keys || self.pending_webhooks.has_due_notes() {
             Some(self.now)
         } else {
             self.queue.wake_at()
@@ -326,11 +331,16 @@ impl Plane {
             watchers.flat_map(|(controller, keys)| keys(&view, event).into_iter().map(|key| (*controller, key)));
         let woken: Vec<Item> = woken.filter(|item| settled != Some(item)).collect();
         self.queue.wake_all(woken);
+        self.note_deleted_owner(event);
+    }
+
+    fn index_of(&self, controller: &str) -> Option<usize> {
+        self.controllers.iter().position(|one| one.name == controller)
     }
 
     fn wake_scheduler(&mut self, pods: Vec<Key>) {
         if !pods.is_empty()
-            && let Some(scheduler) = self.controllers.iter().position(|one| one.name == crate::state::SCHEDULER)
+            && let Some(scheduler) = self.index_of(crate::state::SCHEDULER)
         {
             self.queue.wake_all(pods.into_iter().map(|pod| (scheduler, pod)).collect());
         }

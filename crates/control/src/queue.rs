@@ -8,6 +8,7 @@
 //! - A key whose plans only write a summary, such as the status of a set, rests between reconciliations while it changes constantly.
 //! - A failed key is retried after 5 ms, 10 ms, … 1000 s, as in Kubernetes, or as soon as a watched object changes.
 //! - While requests are followed through, only the keys that they wake are taken, in the order in which they woke.
+//! - A key whose plan is unfinished is the next of its flow. If it wakes meanwhile, it is reconciled once more after that plan.
 //! - The order depends only on the woken keys and their counted costs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -54,6 +55,7 @@ pub struct QueueMetrics {
 struct Flow {
     /// The cost of its reconciliations, which decides its place in the order.
     cost: u64,
+    unfinished: BTreeSet<Key>,
     round: BTreeSet<Key>,
     next_round: BTreeSet<Key>,
 }
@@ -121,13 +123,26 @@ impl Queue {
         self.to_wake.extend(items);
     }
 
-    fn enqueue(&mut self, (controller, key): Item) -> bool {
-        let id = (controller, Arc::clone(&key.namespace));
+    /// Queues a key whose plan is unfinished.
+    pub fn continue_later(&mut self, item: Item) {
+        let controller = item.0;
+        if self.flow_of(&item).unfinished.insert(item.1) {
+            self.queued += 1;
+            self.metrics_of(controller).depth += 1;
+        }
+    }
+
+    fn flow_of(&mut self, (controller, key): &Item) -> &mut Flow {
+        let id = (*controller, Arc::clone(&key.namespace));
         let (clock, order) = (self.clock, &mut self.order);
-        let flow = self.flows.entry(id.clone()).or_insert_with(|| {
+        self.flows.entry(id.clone()).or_insert_with(|| {
             order.insert((clock, id));
             Flow { cost: clock, ..Flow::default() }
-        });
+        })
+    }
+
+    fn enqueue(&mut self, item: Item) -> bool {
+        let (flow, key) = (self.flow_of(&item), item.1);
         let is_new = !flow.round.contains(&key) && flow.next_round.insert(key);
         self.queued += usize::from(is_new);
         is_new
@@ -173,7 +188,11 @@ impl Queue {
     fn requeue(&mut self) {
         self.reconciled.clear();
         for item in std::mem::take(&mut self.woken_again) {
-            self.enqueue(item);
+            let controller = item.0;
+            // A key may have woken during each part of its plan.
+            if !self.enqueue(item) {
+                self.metrics_of(controller).depth -= 1;
+            }
         }
     }
 
@@ -217,6 +236,9 @@ impl Queue {
 
     fn dequeue(&mut self, item: &Item) -> bool {
         let flow = self.flows.get_mut(&(item.0, Arc::clone(&item.1.namespace)));
+        if flow.as_ref().is_some_and(|flow| flow.unfinished.contains(&item.1)) {
+            return false;
+        }
         let was_in_flow = flow.is_some_and(|flow| flow.round.remove(&item.1) || flow.next_round.remove(&item.1));
         self.queued -= usize::from(was_in_flow);
         was_in_flow || self.woken_again.remove(item)
@@ -232,7 +254,7 @@ impl Queue {
             if flow.round.is_empty() {
                 std::mem::swap(&mut flow.round, &mut flow.next_round);
             }
-            let Some(key) = flow.round.pop_first() else {
+            let Some(key) = flow.unfinished.pop_first().or_else(|| flow.round.pop_first()) else {
                 // The others have caught up, so the flow may start anew.
                 self.flows.remove(&id);
                 self.order.pop_first();

@@ -5,8 +5,8 @@
 //! The volume controller then binds the claim, and the scheduler the pod. If all that happens in one go, the first step is skipped.
 //!
 //! Guarantees: a pod is bound once, because the API server refuses to bind it again. Two pods never get the same resources, because each
-//! decision is a function of the newest snapshot. At most `FEASIBLE_NODES_MAX` nodes are scored (Bounded); the search starts at a node that
-//! depends on the pod. Other pods are read only through the indexes in `derived/`, so the cost does not depend on their number.
+//! decision is a function of the newest snapshot. The search (`search.rs`) starts at a node that depends on the pod, and ends when it has enough
+//! to compare. Other pods are read only through the indexes in `derived/`, so the cost does not depend on their number.
 //!
 //! `preempt.rs` evicts pods of lower priority. `wake.rs` decides which pending pods are tried again after a change: one for all pods with
 //! equal requirements.
@@ -19,6 +19,7 @@ mod csi;
 mod filter;
 mod preempt;
 mod score;
+mod search;
 pub(crate) mod volumes;
 mod waiting_claim;
 mod wake;
@@ -32,23 +33,19 @@ use stead_json::json;
 use stead_kinds::pod::placement::host_ports;
 
 use context::{CandidateNode, IncomingPod, RemovedPod};
-use filter::{Reason, Reasons};
-use preempt::Outcome;
+use search::{Outcome, Searcher};
 
-use crate::derived::nodes::{NodeInfo, NodeProperties, PodUsage};
-use crate::derived::pod_class::BINDING_REFUSED;
+use crate::derived::nodes::PodUsage;
+use crate::derived::pod_class::{self, BINDING_REFUSED};
+use crate::derived::topology::required_affinity;
 use crate::facts;
+use crate::memory::Memory;
 use crate::names::{
     ATTACHMENT, CLAIM, CSI_DRIVER, CSI_NODE, NAMESPACE, NODE, POD, STORAGE_CAPACITY, STORAGE_CLASS, VOLUME,
 };
 use crate::plan::{Action, Blame, Controller, Note, Plan, Settles, View, Watch};
 use crate::resources;
 use crate::state::{SCHEDULER, assumed, nominated};
-use crate::volume::directory::HOSTNAME;
-use crate::volume::matching;
-
-/// The maximum number of feasible nodes to score.
-const FEASIBLE_NODES_MAX: usize = 32;
 
 pub const CONTROLLER: Controller = Controller {
     name: SCHEDULER,
@@ -114,19 +111,40 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         Ok(named) => named,
         Err(why) => return record_unresolvable(view, object, why),
     };
-    let mut rejected_nodes = 0;
-    let plan = match select_node(&incoming, named.as_ref(), &mut rejected_nodes) {
-        Ok(candidate) => bind(&incoming, &candidate),
-        Err(fit_error) => preempt_or_record(&incoming, &fit_error),
+    if view.derived.scheduling.nodes.count() == 0 {
+        return record_unresolvable(view, object, "");
+    }
+    place(&incoming, named)
+}
+
+/// Binds the pod, preempts pods of lower priority, or records why the pod is unschedulable.
+fn place(incoming: &IncomingPod, named: Option<BTreeSet<&str>>) -> Plan {
+    let view = &incoming.view;
+    let mut searcher = Searcher::new(incoming, named);
+    let outcome = searcher.run();
+    let Searcher { search, cost: reading_cost, .. } = searcher;
+    let (mut plan, preemption, nomination) = match &outcome {
+        Outcome::Feasible(candidate) => return Plan { reading_cost, ..bind(incoming, candidate) },
+        Outcome::Unfinished => return Plan::unfinished(Memory::Search(Box::new(search)), reading_cost),
+        Outcome::Outdated => return Plan { reading_cost, wake_at: Some(view.now), ..Plan::none() },
+        Outcome::Victims(victims) => (preempt::evict(incoming, victims), String::new(), Nomination::Set(&victims.node)),
+        Outcome::NotEligible(reason) => (Plan::none(), format!(" preemption: {reason}"), Nomination::Keep),
+        Outcome::NotHelpful => {
+            (Plan::none(), format!(" preemption: {}", summary(view, &search.preemption_reasons)), Nomination::Remove)
+        }
     };
-    Plan { rejected_nodes, ..plan }
+    let message = summary(view, &search.reasons) + &preemption;
+    record_unschedulable(view, incoming.object, ("Unschedulable", &message), nomination, &mut plan);
+    // Room on a node wakes only pods that have failed before, and there may be some on a node that the search had passed.
+    if search.began != view.snapshot.revision() && pod_class::message(&incoming.pod).is_empty() {
+        plan.wake(view.now);
+    }
+    Plan { reading_cost, ..plan }
 }
 
 /// The nodes that the required node affinity names, if each of its terms names nodes. Pods of DaemonSets name one.
 fn named_nodes(spec: &PodSpec) -> Result<Option<BTreeSet<&str>>, &'static str> {
-    let affinity = spec.affinity.as_ref().and_then(|a| a.node_affinity.as_ref());
-    let required = affinity.and_then(|a| a.required_during_scheduling_ignored_during_execution.as_ref());
-    let terms = required.map(|r| r.node_selector_terms.as_slice()).unwrap_or_default();
+    let terms = required_affinity(spec).map(|r| r.node_selector_terms.as_slice()).unwrap_or_default();
     let mut all = BTreeSet::new();
     for term in terms {
         let names = term.match_fields.iter().flatten().filter(|r| r.key == "metadata.name" && r.operator == "In");
@@ -141,76 +159,6 @@ fn named_nodes(spec: &PodSpec) -> Result<Option<BTreeSet<&str>>, &'static str> {
         (false, true) => Err("pod affinity terms conflict"),
         (false, false) => Ok(Some(all)),
     }
-}
-
-/// The hosts to which the pod's node selector or one of its volumes limits it. Empty if there is no such limit.
-fn required_hostnames(incoming: &IncomingPod) -> Vec<String> {
-    let selected = incoming.spec().node_selector.as_ref().and_then(|labels| labels.get(HOSTNAME));
-    let of_volumes = || incoming.claims.bound.iter().find_map(|(_, volume)| matching::hostnames(volume));
-    selected.map(|hostname| vec![hostname.clone()]).or_else(of_volumes).unwrap_or_default()
-}
-
-/// Why no node is feasible.
-struct FitError<'a> {
-    /// With the number of nodes for each.
-    reasons: Reasons<'a>,
-    /// The nodes that could become feasible if pods on them were deleted.
-    resolvable: Vec<(&'a NodeInfo, &'a NodeProperties)>,
-}
-
-fn select_node<'a>(
-    incoming: &IncomingPod<'a>,
-    named: Option<&BTreeSet<&str>>,
-    rejected_nodes: &mut u64,
-) -> Result<CandidateNode<'a>, FitError<'a>> {
-    let nodes = &incoming.view.derived.scheduling.nodes;
-    let constraints = affinity::TopologyConstraints::of(incoming);
-    let of_name = |name: &str| nodes.get(name).and_then(|info| Some((info, info.properties.as_ref()?)));
-    // Prefers the node that was selected for the pod's claims, or else the nominated node, as long as it is feasible.
-    let kept = incoming.claims.selected_node.as_deref().or(incoming.view.selected_node).or(nominated(&incoming.pod));
-    if let Some(node) = kept.and_then(of_name) {
-        let candidate = CandidateNode::of(incoming, node);
-        if filter::check(incoming, &candidate, &constraints).is_ok() {
-            return Ok(candidate);
-        }
-    }
-    // A pod that is tied to a host needs no search. If it does not fit there, the search below collects the reasons.
-    let hosts = required_hostnames(incoming).into_iter().flat_map(|hostname| nodes.with_hostname(&hostname));
-    let candidates = hosts.filter_map(of_name).map(|node| CandidateNode::of(incoming, node));
-    let feasible = candidates.filter(|candidate| filter::check(incoming, candidate, &constraints).is_ok());
-    if let Some(best) = score::best(incoming, feasible.take(FEASIBLE_NODES_MAX).collect(), &constraints) {
-        return Ok(best);
-    }
-    let mut fit_error = FitError { reasons: Reasons::new(), resolvable: Vec::new() };
-    let mut feasible = Vec::with_capacity(FEASIBLE_NODES_MAX);
-    let mut look = |node: (&'a NodeInfo, &'a NodeProperties)| {
-        let candidate = CandidateNode::of(incoming, node);
-        match filter::check(incoming, &candidate, &constraints) {
-            Ok(()) => feasible.push(candidate),
-            Err(found) => {
-                *rejected_nodes += 1;
-                fit_error.resolvable.extend(found.is_resolvable.then_some(node));
-                found.reasons.into_iter().for_each(|reason| *fit_error.reasons.entry(reason).or_insert(0) += 1);
-            }
-        }
-        feasible.len() < FEASIBLE_NODES_MAX
-    };
-    match named {
-        Some(names) => {
-            let existing: Vec<_> = names.iter().filter_map(|name| of_name(name)).collect();
-            let _ = existing.iter().all(|node| look(*node));
-            let others = nodes.count() - existing.len();
-            if others > 0 {
-                fit_error.reasons.insert(Reason::Text("node(s) didn't satisfy plugin(s) [NodeAffinity]"), others);
-            }
-        }
-        None => {
-            let uid = incoming.object.meta.uid.bytes();
-            let start = uid.fold(0usize, |hash, b| hash.wrapping_mul(31).wrapping_add(b.into()));
-            let _ = nodes.scattered_from(start, FEASIBLE_NODES_MAX).all(look);
-        }
-    }
-    score::best(incoming, feasible, &constraints).ok_or(fit_error)
 }
 
 /// Binds the pod, or first selects the node for claims that wait for their first consumer.
@@ -256,41 +204,11 @@ fn bind(incoming: &IncomingPod, candidate: &CandidateNode) -> Plan {
     plan
 }
 
-/// Preempts lower-priority pods, or records why the pod is unschedulable.
-fn preempt_or_record(incoming: &IncomingPod, fit_error: &FitError) -> Plan {
-    let (view, object) = (&incoming.view, incoming.object);
-    let total = view.derived.scheduling.nodes.count();
-    if total == 0 {
-        return record_unresolvable(view, object, "");
-    }
-    let why = format!("0/{total} nodes are available: {}.", summary(&fit_error.reasons));
-    let outcome = preempt::find(incoming, &fit_error.resolvable);
-    let (text, nominated) = match &outcome {
-        Outcome::Victims(victims) => (why, Nomination::Set(&victims.node)),
-        Outcome::NotEligible(reason) => (format!("{why} preemption: {reason}"), Nomination::Keep),
-        Outcome::NotHelpful(found) => {
-            let mut reasons = found.clone();
-            if total > fit_error.resolvable.len() {
-                let rest = total - fit_error.resolvable.len();
-                *reasons.entry(Reason::Text("Preemption is not helpful for scheduling")).or_insert(0) += rest;
-            }
-            let text = format!("{why} preemption: 0/{total} nodes are available: {}.", summary(&reasons));
-            (text, Nomination::Remove)
-        }
-    };
-    let mut plan = match &outcome {
-        Outcome::Victims(victims) => preempt::evict(incoming, victims),
-        Outcome::NotEligible(_) | Outcome::NotHelpful(_) => Plan::none(),
-    };
-    record_unschedulable(view, object, ("Unschedulable", &text), nominated, &mut plan);
-    plan
-}
-
-/// The reasons as text, such as `2 Insufficient cpu, 1 node(s) were unschedulable`.
-fn summary(reasons: &Reasons) -> String {
+/// The reasons as text, such as `0/3 nodes are available: 1 node(s) were unschedulable, 2 Insufficient cpu.`
+fn summary(view: &View, reasons: &BTreeMap<String, usize>) -> String {
     let mut parts: Vec<String> = reasons.iter().map(|(reason, count)| format!("{count} {reason}")).collect();
     parts.sort();
-    parts.join(", ")
+    format!("0/{} nodes are available: {}.", view.derived.scheduling.nodes.count(), parts.join(", "))
 }
 
 /// Records that the pod is unschedulable and that preemption cannot help.

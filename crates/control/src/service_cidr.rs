@@ -45,7 +45,11 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let Some(object) = view.at(key) else { return plan };
     let mut value = object.value();
     let mut condition = if object.meta.is_deleting() {
-        if !is_in_use(view, object) {
+        let is_in_use = match is_in_use(view, object) {
+            Ok(answer) => answer,
+            Err(unfinished) => return *unfinished,
+        };
+        if !is_in_use {
             if finalizers::has(object, FINALIZER) {
                 plan.update(SERVICE_CIDR, finalizers::without(object, FINALIZER));
             }
@@ -69,7 +73,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
 }
 
 /// Whether a Service has an address of this range that is in no other one.
-fn is_in_use(view: &View, object: &Object) -> bool {
+fn is_in_use(view: &View, object: &Object) -> Result<bool, Box<Plan>> {
     let own = ranges(object);
     let others: Vec<IpNet> = view
         .list(SERVICE_CIDR, "")
@@ -79,7 +83,9 @@ fn is_in_use(view: &View, object: &Object) -> bool {
     let has = |ranges: &[IpNet], name: &str| {
         name.parse::<std::net::IpAddr>().is_ok_and(|ip| ranges.iter().any(|range| range.contains(&ip)))
     };
-    view.list(IP_ADDRESS, "").any(|address| has(&own, &address.key.name) && !has(&others, &address.key.name))
+    facts::any_in_parts(view, (IP_ADDRESS, ""), 1, |address| {
+        has(&own, &address.key.name) && !has(&others, &address.key.name)
+    })
 }
 
 fn ranges(object: &Object) -> Vec<IpNet> {

@@ -15,6 +15,7 @@ use stead_apiserver::auth::legacy_tokens::{INVALID_SINCE, LAST_USED, TRACKING};
 use stead_json::json;
 use stead_kinds::pod::references;
 
+use crate::cost::DECODE_COST;
 use crate::facts;
 use crate::names::{CONFIG_MAP, POD, SECRET, SERVICE_ACCOUNT};
 use crate::plan::{Controller, Plan, Settles, View, Watch};
@@ -81,9 +82,11 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         plan.wake(unused_from);
         return plan;
     }
-    if !is_of_its_account(view, secret) || is_mounted(view, key) {
-        plan.wake(again);
-        return plan;
+    let is_kept = if is_of_its_account(view, secret) { is_mounted(view, key) } else { Ok(true) };
+    match is_kept {
+        Ok(false) => {}
+        Ok(true) => return Plan { wake_at: Some(again), ..plan },
+        Err(unfinished) => return *unfinished,
     }
     match secret.meta.label(INVALID_SINCE).and_then(|text| text.parse::<Date>().ok()).and_then(a_year_after) {
         None => {
@@ -107,10 +110,10 @@ fn is_of_its_account(view: &View, secret: &Object) -> bool {
     uid == account.meta.uid && named.any(|one| one["name"] == *secret.key.name)
 }
 
-fn is_mounted(view: &View, key: &Key) -> bool {
+fn is_mounted(view: &View, key: &Key) -> Result<bool, Box<Plan>> {
     let names =
         |pod: &Object| references(&pod.view::<Pod>()).iter().any(|(kind, name)| *kind == SECRET && **name == *key.name);
-    view.list(POD, &key.namespace).any(|pod| names(pod))
+    facts::any_in_parts(view, (POD, &key.namespace), DECODE_COST, names)
 }
 
 #[cfg(test)]
@@ -156,5 +159,15 @@ mod tests {
         let pod = r#"pod p {"spec":{"volumes":[{"name":"v","secret":{"secretName":"t"}}]}}"#;
         assert_eq!(told(&format!("{account}\n{pod}"), "", late), "wake in 86400 s");
         assert_eq!(told(account, "created=-2000000000", "1996-03-01T00:00:00Z").split(' ').next(), Some("wake"));
+    }
+
+    #[test]
+    fn pods_are_read_in_parts_as_they_were_at_the_beginning() {
+        let pods = "pod a\npod b\npod c";
+        let first =
+            World::of(&format!("{pods} {}", r#"{"spec":{"volumes":[{"name":"v","secret":{"secretName":"t"}}]}}"#));
+        let (later, key) = (World::of(pods), Key::new(SECRET, "default", "t"));
+        let memory = is_mounted(&View { writes_max: 1, ..first.view() }, &key).unwrap_err().remember;
+        assert!(is_mounted(&View { writes_max: 1, memory: memory.as_ref(), ..later.view() }, &key).unwrap());
     }
 }

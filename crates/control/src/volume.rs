@@ -44,7 +44,7 @@ pub const CONTROLLER: Controller = Controller {
     watches: &[
         Watch { kind: CLAIM, keys: woken_by_claim },
         Watch { kind: VOLUME, keys: woken_by_volume },
-        Watch { kind: STORAGE_CLASS, keys: |view, _| view.derived.scheduling.storage.unbound().cloned().collect() },
+        Watch { kind: STORAGE_CLASS, keys: woken_by_class },
         Watch { kind: POD, keys: woken_by_pod },
         Watch { kind: NODE, keys: woken_by_node },
     ],
@@ -77,6 +77,12 @@ fn woken_by_volume(view: &View, event: &Event) -> Vec<Key> {
         }
     }
     keys
+}
+
+/// Wakes the unbound claims of a class, and those without one, which wait for a default class.
+fn woken_by_class(view: &View, event: &Event) -> Vec<Key> {
+    let groups = [&*event.key().name, ""].map(|class| view.derived.scheduling.storage.claim_groups(class));
+    groups.into_iter().flatten().flatten().cloned().collect()
 }
 
 /// Wakes the claims of a pod: a new pod may be their first consumer, and a deleted one may have been the last that protected them.

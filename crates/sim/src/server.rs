@@ -161,7 +161,7 @@ impl World {
         let Some(plane) = self.server.plane.as_mut() else { return Ok(()) };
         let inbox = std::mem::take(&mut self.server.inbox);
         let (senders, requests): (Vec<Sender>, Vec<Request>) = inbox.into_iter().unzip();
-        let requests = (0..).zip(requests.into_iter().map(Box::new)).collect();
+        let requests = (0..).zip(requests.into_iter().map(Box::new));
         // As a busy server does for its clients. What stays queued then is handled after the next alarm.
         let follows_through = !senders.is_empty() && plane.head().store.snapshot.revision().is_multiple_of(3);
         let run = if follows_through { Plane::follow_through } else { Plane::work };

@@ -117,7 +117,7 @@ impl Snapshot {
 
     /// The objects whose ownerReferences name this uid.
     pub fn owned<'a>(&'a self, uid: &str) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
-        self.read_count.each(self.owned_keys(uid).filter_map(|key| self.get(key)))
+        self.read_count.each(self.owned_keys(uid, None).filter_map(|key| self.get(key)))
     }
 
     /// How many they are.
@@ -125,9 +125,10 @@ impl Snapshot {
         self.owned.get(uid).map_or(0, OrdSet::len)
     }
 
-    /// Their keys, which need no look-ups.
-    pub fn owned_keys<'a>(&'a self, uid: &str) -> impl Iterator<Item = &'a Key> + use<'a> {
-        self.owned.get(uid).into_iter().flatten()
+    /// Their keys, starting after one of them. They need no look-ups.
+    pub fn owned_keys<'a>(&'a self, uid: &str, after: Option<&Key>) -> impl Iterator<Item = &'a Key> + use<'a> {
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        self.owned.get(uid).map(|keys| keys.range::<_, Key>((start, Bound::Unbounded))).into_iter().flatten()
     }
 
     /// The objects of a kind with an index term: `indexed("pods", "spec.nodeName=n1")`, `indexed("pods", "label:app=web")`.
@@ -243,6 +244,12 @@ fn move_key<T: Ord + Clone>(index: &mut OrdMap<T, OrdSet<Key>>, key: &Key, [befo
             Some(keys) => drop(keys.insert(key.clone())),
             None => drop(index.insert(term, OrdSet::unit(key.clone()))),
         }
+    }
+}
+
+impl std::fmt::Debug for Snapshot {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "snapshot at {}", self.revision)
     }
 }
 

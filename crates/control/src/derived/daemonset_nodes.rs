@@ -1,4 +1,4 @@
-//! The nodes of each DaemonSet, by the state of their pods.
+//! The nodes of each DaemonSet, by the state of their pods. A new template is compared with the nodes in parts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -14,10 +14,15 @@ use crate::daemonset::{Fit, fit, is_same_to_daemons, node_of, spec_of};
 use crate::names::{DAEMON_SET, NODE, POD, REVISION_LABEL};
 use crate::state;
 
+/// How many nodes are compared with a new template as it is written.
+const COMPARED_AT_ONCE: usize = 64;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodesByDaemonSet {
     /// By the uid of the DaemonSet.
     sets: BTreeMap<String, DaemonSetNodes>,
+    /// The DaemonSets whose template is new or gone, with the last node that was compared with it.
+    recounts: BTreeMap<String, Arc<str>>,
 }
 
 /// The nodes of one DaemonSet.
@@ -137,15 +142,41 @@ impl NodesByDaemonSet {
             nodes.set = None;
         }
         if !is_same {
-            let template = new.map(spec);
-            for (info, node) in all.iter() {
-                let fit = template.as_ref().map(|template| fit(template, node));
-                self.change(&uid, &info.name, |entry| entry.fit = fit);
-            }
+            self.recounts.remove(&uid);
+            self.compare(&uid, all, "", COMPARED_AT_ONCE);
         }
         if self.sets.get(&uid) == Some(&NONE) {
             self.sets.remove(&uid);
         }
+    }
+
+    pub fn is_recounting(&self) -> bool {
+        !self.recounts.is_empty()
+    }
+
+    /// Whether the states of some nodes are still those for an earlier template.
+    pub fn needs_recount(&self, uid: &str) -> bool {
+        self.recounts.contains_key(uid)
+    }
+
+    /// Continues the recounts for this many nodes.
+    pub(super) fn recount(&mut self, all: &Nodes, mut left: usize) {
+        while left > 0
+            && let Some((uid, last)) = self.recounts.pop_first()
+        {
+            left -= self.compare(&uid, all, &last, left);
+        }
+    }
+
+    /// Compares the template with the nodes after a name. Returns how many it has read.
+    fn compare(&mut self, uid: &str, all: &Nodes, after: &str, most: usize) -> usize {
+        let template = self.of(uid).set.as_ref().map(|set| spec_of(&set.0));
+        let nodes: Vec<_> = all.after(after).take(most).collect();
+        for (info, node) in &nodes {
+            self.change(uid, &info.name, |entry| entry.fit = template.as_ref().map(|template| fit(template, node)));
+        }
+        self.recounts.extend(nodes.get(most - 1).map(|(last, _)| (uid.to_owned(), Arc::clone(&last.name))));
+        nodes.len()
     }
 
     /// Changes the entry of a node, and moves the node to its new state.

@@ -3,6 +3,7 @@
 //! The nodes are in a list sorted by name, so that a search can start anywhere.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
@@ -105,7 +106,7 @@ pub struct NodeProperties {
     pub is_ready: bool,
     pub is_unschedulable: bool,
     pub taints: Vec<Taint>,
-    pub pod_cidr: Option<stead_api::Cidr>,
+    pod_cidr: Option<stead_api::Cidr>,
 }
 
 impl NodeProperties {
@@ -148,8 +149,12 @@ pub struct Nodes {
     /// The nodes of machines that have joined.
     joined: BTreeSet<Name>,
     existing: usize,
+    /// By whether a node is simulated, and whether it has joined.
+    by_origin: BTreeSet<(bool, bool, Name)>,
     /// The names of the nodes by their hostname label, to which volumes are tied.
     by_hostname: BTreeMap<String, BTreeSet<Arc<str>>>,
+    /// The number of nodes by the last and the first address of their pod range.
+    pod_ranges: BTreeMap<(Ipv4Addr, Ipv4Addr), u32>,
 }
 
 impl Nodes {
@@ -172,20 +177,44 @@ impl Nodes {
         self.joined.contains(name)
     }
 
-    /// All nodes, by name.
-    pub fn iter(&self) -> impl Iterator<Item = (&NodeInfo, &NodeProperties)> {
-        self.all.iter().filter_map(|(_, info)| with_properties(info))
+    /// The server's own nodes, which a cluster loses last, then those that have joined, then simulated ones.
+    pub fn own_first(&self) -> impl Iterator<Item = &NodeProperties> {
+        self.by_origin.iter().filter_map(|(.., name)| self.get(name)?.properties.as_ref())
     }
 
-    /// All nodes for a search that ends early, beginning at an index. In a large cluster it leaps through the list, because nodes with similar
-    /// names are often alike: full, tainted, or in one zone. `expected`: how many of them the search is likely to read.
-    pub fn scattered_from(&self, start: usize, expected: usize) -> impl Iterator<Item = (&NodeInfo, &NodeProperties)> {
+    /// The length of the list, which also has the missing nodes that pods are bound to.
+    pub fn listed(&self) -> usize {
+        self.all.len()
+    }
+
+    /// The nodes by name, from the first one after this name.
+    pub fn after<'n>(&'n self, name: &str) -> impl Iterator<Item = (&'n NodeInfo, &'n NodeProperties)> + use<'n> {
+        let start = self.position(name).map_or_else(|next| next, |found| found + 1);
+        self.all[start..].iter().filter_map(|(_, info)| with_properties(info))
+    }
+
+    /// The list for a search that ends early, without the nodes that it has passed. The uid of the pod or claim decides where it begins. In a
+    /// large cluster it leaps through the list, because nodes with similar names are often alike: full, tainted, or in one zone.
+    /// `expected`: how many nodes the search is likely to read.
+    pub fn scattered<'n>(
+        &'n self,
+        uid: &str,
+        passed: usize,
+        expected: usize,
+    ) -> impl Iterator<Item = &'n NodeInfo> + use<'n> {
         let count = self.all.len();
         let leap = leap_through(count);
+        let hash = uid.bytes().fold(0usize, |hash, b| hash.wrapping_mul(31).wrapping_add(b.into()));
+        let start = hash.checked_rem(count).map(|first| (first + passed * leap) % count);
         let next = move |index: &usize| Some(if index + leap < count { index + leap } else { index + leap - count });
-        let nodes = std::iter::successors(start.checked_rem(count), next).take(count).map(|index| &*self.all[index].1);
+        let nodes = std::iter::successors(start, next).take(count - passed).map(|index| &*self.all[index].1);
         nodes.clone().take(expected).for_each(prefetch);
-        nodes.filter_map(with_properties)
+        nodes.inspect(|_| read_count::add(1))
+    }
+
+    /// The last and the first address of the nodes' pod ranges that end at this address or later.
+    pub fn pod_ranges_from(&self, address: Ipv4Addr) -> impl Iterator<Item = (Ipv4Addr, Ipv4Addr)> {
+        self.pod_ranges.range((address, Ipv4Addr::UNSPECIFIED)..).map(|(ends, _)| *ends)
     }
 
     fn position(&self, name: &str) -> Result<usize, usize> {
@@ -208,17 +237,32 @@ impl Nodes {
         }
     }
 
-    pub fn node(&mut self, name: &str, old: Option<&Object>, object: Option<&Arc<Object>>) {
+    /// Follows a write of a node. Returns the properties that it had.
+    pub fn node(&mut self, name: &str, old: Option<&Object>, object: Option<&Arc<Object>>) -> Option<NodeProperties> {
         for (node, is_added) in [(old, false), (object.map(Arc::as_ref), true)] {
             if let Some(hostname) = node.and_then(|node| node.meta.label(HOSTNAME)) {
                 super::storage::change(&mut self.by_hostname, &hostname.to_owned(), name.into(), is_added);
+            }
+            if let Some(entry) =
+                node.map(|node| (node.meta.label("type") == Some("fake"), has_joined(node), name.into()))
+            {
+                if is_added {
+                    self.by_origin.insert(entry)
+                } else {
+                    self.by_origin.remove(&entry)
+                };
             }
         }
         match object.is_some_and(|node| has_joined(node)) {
             true => self.joined.insert(name.into()),
             false => self.joined.remove(name),
         };
-        self.change(name, |info| info.properties = object.map(NodeProperties::of));
+        let pod_range = |node: &NodeProperties| node.pod_cidr.map(|cidr| (cidr.last(), cidr.first()));
+        let (mut before, after) = (None, object.map(NodeProperties::of));
+        after.iter().filter_map(pod_range).for_each(|range| count_up(&mut self.pod_ranges, &range));
+        self.change(name, |info| before = std::mem::replace(&mut info.properties, after));
+        before.iter().filter_map(pod_range).for_each(|range| count_down(&mut self.pod_ranges, &range));
+        before
     }
 
     pub fn pod(&mut self, old: Option<&Object>, new: Option<&Object>) {

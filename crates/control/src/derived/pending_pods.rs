@@ -121,8 +121,12 @@ impl PendingPods {
         !self.failed.is_empty()
     }
 
-    /// Follows a write of a claim or of its volume.
+    /// Follows a write of a claim or of its volume, or a change of its users.
     pub fn claim(&mut self, claim: &Key, snapshot: &Snapshot, storage: &Storage) {
+        // A class has only the name of a shared claim. With two users, it may just have become shared.
+        if self.failed.is_empty() || storage.count_users(claim) > 2 {
+            return;
+        }
         for key in storage.users_of(claim) {
             let Some(before) = self.pods.get(key).filter(|pod| pod.has_failed).cloned() else { continue };
             self.pod(key, snapshot.get(key).map(Arc::as_ref), snapshot, storage);

@@ -46,9 +46,9 @@ pub fn of(object: &Object, pod: &Pod, snapshot: &Snapshot, storage: &Storage) ->
     text(&("like", shared(labels), Vec::from_iter(claims.into_iter().map(describe)))) + &requirements
 }
 
-/// What decides on which nodes a claim can be used. `None` if no other claim is equivalent to it.
+/// What decides on which nodes a claim can be used. `None` if several pods use it, or no other claim is equivalent to it.
 fn describe_claim(key: &Key, snapshot: &Snapshot, storage: &Storage) -> Option<String> {
-    let claim = snapshot.get(key).filter(|claim| !claim.meta.is_deleting())?;
+    let claim = snapshot.get(key).filter(|claim| !claim.meta.is_deleting() && storage.count_users(key) < 2)?;
     if matching::is_bound(claim) {
         let volume = snapshot.find(VOLUME, "", &volume_name(claim)?).filter(|one| matching::names_claim(one, claim))?;
         return Some(text(&[&volume.view::<PersistentVolume>().spec.as_ref()?.node_affinity]));

@@ -37,12 +37,14 @@ impl Scheduling {
             POD => {
                 self.nodes.pod(before, after);
                 self.term_counts.pod(old, new, &self.nodes);
+                let claims = self.storage.pod(before, after);
                 self.pending_pods.pod(key, after, snapshot, &self.storage);
-                self.storage.pod(before, after);
+                claims.iter().for_each(|claim| self.pending_pods.claim(claim, snapshot, &self.storage));
             }
             NODE => {
-                self.nodes.node(&key.name, before, new);
-                self.term_counts.node(before, after);
+                let old = self.nodes.node(&key.name, before, new);
+                let new = self.nodes.get(&key.name).and_then(|info| info.properties.as_ref());
+                self.term_counts.node(&key.name, old.as_ref(), new);
             }
             NAMESPACE => self.term_counts.namespace(&key.name, new),
             CLAIM => self.storage.claim(before, after),

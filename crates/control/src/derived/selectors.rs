@@ -1,7 +1,8 @@
-//! Finds the objects whose selectors can match a pod.
+//! Finds the objects whose selectors can match a pod or a node.
 
 use std::sync::Arc;
 
+use k8s_openapi::api::storage::v1::CSIStorageCapacity;
 use stead_api::texts::SortKey;
 use stead_api::{Key, KindName, LabelSelector, Object, TextMap};
 
@@ -9,10 +10,11 @@ use super::labels::INDIVIDUAL_LABELS;
 use super::selector_tree::{self, SelectorTree};
 use crate::names::{
     DAEMON_SET, DEPLOYMENT, DISRUPTION_BUDGET, JOB, REPLICA_SET, REPLICATION_CONTROLLER, SERVICE, STATEFUL_SET,
+    STORAGE_CAPACITY,
 };
 use crate::{daemonset, deployment, disruption, endpointslice, job, replicaset, statefulset};
 
-/// By kind and namespace.
+/// By kind and scope: the namespace, or the storage class of a CSIStorageCapacity.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selectors(SelectorTree<(SortKey, Arc<str>), Key>);
 
@@ -20,23 +22,22 @@ impl Selectors {
     pub(super) fn follow(&mut self, old: Option<&Object>, new: Option<&Object>) {
         let (before, after) = (old.and_then(path), new.and_then(path));
         let Some(Object { key, .. }) = new.or(old).filter(|_| before != after) else { return };
-        let root = (SortKey(key.kind), Arc::clone(&key.namespace));
-        if let Some(path) = before {
-            self.0.remove(&root, &path, key);
+        if let Some((scope, path)) = before {
+            self.0.remove(&(SortKey(key.kind), scope), &path, key);
         }
-        if let Some(path) = after {
-            self.0.insert(root, &path, key.clone());
+        if let Some((scope, path)) = after {
+            self.0.insert((SortKey(key.kind), scope), &path, key.clone());
         }
     }
 
-    /// The objects of a kind in a namespace whose selectors can match these labels.
-    pub fn of(&self, kind: KindName, namespace: &Arc<str>, labels: &TextMap) -> Vec<&Key> {
-        self.0.find(&(SortKey(kind), Arc::clone(namespace)), labels)
+    /// The objects of a kind in a scope whose selectors can match these labels.
+    pub fn of(&self, kind: KindName, scope: &Arc<str>, labels: &TextMap) -> Vec<&Key> {
+        self.0.find(&(SortKey(kind), Arc::clone(scope)), labels)
     }
 }
 
 /// Where an object is filed. `None` if it selects nothing or its kind has no selector.
-fn path(object: &Object) -> Option<Vec<u64>> {
+fn path(object: &Object) -> Option<(Arc<str>, Vec<u64>)> {
     let selector = match object.key.kind {
         REPLICA_SET | REPLICATION_CONTROLLER => replicaset::selector(object),
         STATEFUL_SET => statefulset::selector_of(object),
@@ -45,9 +46,15 @@ fn path(object: &Object) -> Option<Vec<u64>> {
         JOB => job::selector(object),
         SERVICE => endpointslice::selector(object),
         DISRUPTION_BUDGET => disruption::selector_of(object),
+        STORAGE_CAPACITY => {
+            let capacity = object.view::<CSIStorageCapacity>();
+            let nodes = LabelSelector::from_typed(capacity.node_topology.as_ref()).ok()?;
+            return Some((capacity.storage_class_name.as_str().into(), selector_tree::path(nodes.required_labels())));
+        }
         _ => return None,
     };
     // Budgets are also found by the labels that all pods of a controller share.
     let counts = |(name, _): &(&str, &str)| object.key.kind != DISRUPTION_BUDGET || !INDIVIDUAL_LABELS.contains(name);
-    (selector != LabelSelector::Nothing).then(|| selector_tree::path(selector.required_labels().filter(counts)))
+    let path = selector_tree::path(selector.required_labels().filter(counts));
+    (selector != LabelSelector::Nothing).then(|| (Arc::clone(&object.key.namespace), path))
 }

@@ -51,6 +51,14 @@ impl Storage {
         self.users.get(&hashed_key(claim)).into_iter().flatten()
     }
 
+    pub fn is_user(&self, claim: &Key, pod: &Key) -> bool {
+        self.users.get(&hashed_key(claim)).is_some_and(|pods| pods.contains(pod))
+    }
+
+    pub fn count_users(&self, claim: &Key) -> usize {
+        self.users.get(&hashed_key(claim)).map_or(0, BTreeSet::len)
+    }
+
     pub fn volumes_for(&self, claim: &Key) -> impl Iterator<Item = &Key> {
         self.volumes.get(&hashed_key(claim)).into_iter().flatten()
     }
@@ -78,10 +86,6 @@ impl Storage {
         }
     }
 
-    pub fn unbound(&self) -> impl Iterator<Item = &Key> {
-        self.unbound.values().flatten()
-    }
-
     /// The unbound claims that name a volume.
     pub fn claims_naming(&self, volume: &str) -> impl Iterator<Item = &Key> + use<'_> {
         self.unbound.get(&Wanted::Volume(volume.to_owned())).into_iter().flatten()
@@ -95,20 +99,24 @@ impl Storage {
         })
     }
 
-    pub fn pod(&mut self, old: Option<&Object>, new: Option<&Object>) {
+    /// Follows a write of a pod. Returns the claims whose users have changed.
+    pub fn pod(&mut self, old: Option<&Object>, new: Option<&Object>) -> Vec<Key> {
         let names =
             |pod: Option<&Object>| pod.map(|pod| claim_names(&pod.key.name, &pod.view::<Pod>())).unwrap_or_default();
         let (before, after) = (names(old), names(new));
+        let mut claims = Vec::new();
         if before == after {
-            return;
+            return claims;
         }
         for (pod, names, is_more) in [(old, before, false), (new, after, true)] {
             for name in names {
                 let Some(pod) = pod else { continue };
                 let claim = Key::new(CLAIM, &pod.key.namespace, &name);
                 change(&mut self.users, &hashed_key(&claim), pod.key.clone(), is_more);
+                claims.push(claim);
             }
         }
+        claims
     }
 
     pub fn claim(&mut self, old: Option<&Object>, new: Option<&Object>) {

@@ -5,12 +5,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Affinity, Pod, PodAffinityTerm, TopologySpreadConstraint};
+use k8s_openapi::api::core::v1::{Affinity, Pod, PodAffinityTerm, PodSpec, TopologySpreadConstraint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector as TypedSelector;
 use stead_api::selector::{Operator, Requirement};
 use stead_api::{LabelSelector, Object};
 
 use super::object_version::ObjectVersion;
+use super::topology::{Topology, TopologyId, listed_hosts};
 
 /// The Namespace objects by name, for namespace selectors.
 pub type NamespaceObjects = BTreeMap<Arc<str>, ObjectVersion>;
@@ -31,7 +32,7 @@ pub enum Role {
 /// The identity of a term.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TermId {
-    pub topology_key: String,
+    pub topology: TopologyId,
     pub clauses: Vec<String>,
     /// Whether pods that are being deleted do not count.
     pub skips_deleting: bool,
@@ -40,6 +41,7 @@ pub struct TermId {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Term {
     pub id: TermId,
+    pub topology: Topology,
     /// A pod has to match all of them. There is at least one.
     clauses: Vec<Clause>,
 }
@@ -87,22 +89,26 @@ impl Clause {
 }
 
 impl Term {
-    fn new(topology_key: &str, clauses: Vec<Clause>, skips_deleting: bool) -> Term {
+    fn new(topology: Topology, clauses: Vec<Clause>, skips_deleting: bool) -> Term {
         let texts = clauses.iter().map(Clause::text).collect();
-        let id = TermId { topology_key: topology_key.to_owned(), clauses: texts, skips_deleting };
-        Term { id, clauses }
+        let id = TermId { topology: topology.id(), clauses: texts, skips_deleting };
+        Term { id, topology, clauses }
     }
 
-    fn of_spread(constraint: &TopologySpreadConstraint, owner: &Object) -> Term {
+    fn of_spread(constraint: &TopologySpreadConstraint, owner: &Object, spec: &PodSpec) -> Term {
         let keys = constraint.match_label_keys.as_deref().unwrap_or_default();
         let selector = with_own_labels(selector(constraint.label_selector.as_ref()), keys, Operator::In, owner);
         let namespaces = vec![owner.key.namespace.to_string()];
         let clause = Clause { selector, namespaces, namespace_selector: None };
-        Term::new(&constraint.topology_key, vec![clause], true)
+        let topology = match listed_hosts(constraint, spec) {
+            Some(_) => Topology::of_all_nodes(&constraint.topology_key),
+            None => Topology::of_spread(constraint, spec),
+        };
+        Term::new(topology, vec![clause], true)
     }
 
     pub fn topology_key(&self) -> &str {
-        &self.id.topology_key
+        &self.topology.key
     }
 
     /// The namespace of all matching pods. Empty if they can be in several.
@@ -138,13 +144,17 @@ pub fn terms(object: &Object, pod: &Pod) -> Vec<(Role, Term)> {
     if spec.affinity.is_none() && spec.topology_spread_constraints.is_none() {
         return Vec::new();
     }
-    let one = |term: &PodAffinityTerm| Term::new(&term.topology_key, vec![Clause::of(term, object)], false);
+    let one = |term: &PodAffinityTerm| {
+        Term::new(Topology::of_all_nodes(&term.topology_key), vec![Clause::of(term, object)], false)
+    };
     let affinity = spec.affinity.as_ref();
     let (near, apart) = required(affinity);
     // With several required affinity terms, only pods that match all of them count.
     let all: Vec<Clause> = near.iter().map(|term| Clause::of(term, object)).collect();
-    let mut terms: Vec<(Role, Term)> =
-        near.iter().map(|term| (Role::Affinity, Term::new(&term.topology_key, all.clone(), false))).collect();
+    let mut terms: Vec<(Role, Term)> = near
+        .iter()
+        .map(|term| (Role::Affinity, Term::new(Topology::of_all_nodes(&term.topology_key), all.clone(), false)))
+        .collect();
     terms.extend(apart.iter().map(|term| (Role::AntiAffinity, one(term))));
     let near = affinity.and_then(|a| a.pod_affinity.as_ref());
     let near = near.and_then(|a| a.preferred_during_scheduling_ignored_during_execution.as_ref());
@@ -155,7 +165,9 @@ pub fn terms(object: &Object, pod: &Pod) -> Vec<(Role, Term)> {
         terms.extend(preferred.map(|t| (Role::Preferred(sign * i64::from(t.weight)), one(&t.pod_affinity_term))));
     }
     let constraints = spec.topology_spread_constraints.iter().flatten().enumerate();
-    terms.extend(constraints.map(|(index, constraint)| (Role::Spread(index), Term::of_spread(constraint, object))));
+    terms.extend(
+        constraints.map(|(index, constraint)| (Role::Spread(index), Term::of_spread(constraint, object, spec))),
+    );
     terms
 }
 

@@ -12,12 +12,13 @@ use stead_json::Name;
 use stead_store::Snapshot;
 
 use super::counts::{count_down, count_up};
-use super::nodes::{NodeInfo, Nodes};
+use super::nodes::{NodeInfo, NodeProperties, Nodes};
 use super::object_version::ObjectVersion;
 use super::progress::Progress;
 use super::read_count;
 use super::selector_tree::{self, SelectorTree};
 use super::term::{NamespaceObjects, Role, Term, TermId, terms};
+use super::topology::{Topologies, Topology};
 use crate::hashed::{Hashed, hashed};
 use crate::names::POD;
 use crate::state::{self, placed};
@@ -30,35 +31,34 @@ const RECOUNTED_AT_ONCE: usize = 32;
 pub struct DomainCounts {
     nodes: BTreeMap<Hashed<Name>, u32>,
     domains: BTreeMap<Hashed<Name>, u32>,
+    /// The number of domains by their number of pods.
+    sizes: BTreeMap<u32, u32>,
     /// The sum over all domains.
     total: u32,
 }
 
 impl DomainCounts {
-    fn change(&mut self, node: &str, info: Option<&NodeInfo>, topology_key: &str, is_added: bool) {
+    fn change(&mut self, node: &str, info: Option<&NodeInfo>, topology: &Topology, is_added: bool) {
         let name = hashed(node.into());
         if is_added {
             count_up(&mut self.nodes, &name);
         } else {
             count_down(&mut self.nodes, &name);
         }
-        let domain =
-            info.and_then(|info| info.properties.as_ref()).and_then(|properties| properties.label(topology_key));
+        let domain = info.and_then(|info| info.properties.as_ref()).and_then(|properties| topology.domain(properties));
         self.change_domain(domain, 1, is_added);
     }
 
     fn change_domain(&mut self, domain: Option<&str>, by: u32, is_added: bool) {
         let Some(domain) = domain.filter(|_| by > 0).map(|domain| hashed(Name::new(domain))) else { return };
-        if !is_added {
-            self.total -= by;
-            match self.domains.get_mut(&domain) {
-                Some(count) if *count > by => *count -= by,
-                _ => drop(self.domains.remove(&domain)),
-            }
-            return;
+        let count = self.domains.entry(domain.clone()).or_default();
+        count_down(&mut self.sizes, count);
+        (*count, self.total) = if is_added { (*count + by, self.total + by) } else { (*count - by, self.total - by) };
+        if *count > 0 {
+            count_up(&mut self.sizes, count);
+        } else {
+            self.domains.remove(&domain);
         }
-        self.total += by;
-        *self.domains.entry(domain).or_default() += by;
     }
 
     fn move_node(&mut self, node: &str, from: Option<&str>, to: Option<&str>) {
@@ -79,9 +79,10 @@ impl DomainCounts {
         self.total
     }
 
-    /// The domains with at least one pod.
-    pub fn domains(&self) -> impl ExactSizeIterator<Item = (&str, u32)> {
-        self.domains.iter().map(|(domain, count)| (domain.text.as_str(), *count))
+    /// The lowest number of pods in a domain, if there are this many domains.
+    pub fn least(&self, domains: usize) -> u32 {
+        // Domains without pods have no count.
+        self.sizes.keys().next().filter(|_| self.domains.len() >= domains).copied().unwrap_or(0)
     }
 }
 
@@ -98,33 +99,10 @@ pub struct TermCount {
     pub anti_affinity: DomainCounts,
 }
 
-/// The nodes by their value of the topology key of a spread constraint.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Topology {
-    users: u32,
-    /// The number of nodes with each value.
-    pub values: BTreeMap<String, u32>,
-    /// The number of nodes with the label.
-    pub nodes: usize,
-}
-
-impl Topology {
-    fn change_domain(&mut self, value: Option<&str>, is_added: bool) {
-        let Some(value) = value.map(str::to_owned) else { return };
-        if is_added {
-            count_up(&mut self.values, &value);
-            self.nodes += 1;
-        } else {
-            count_down(&mut self.values, &value);
-            self.nodes -= 1;
-        }
-    }
-}
-
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TermCounts {
     all: BTreeMap<TermId, TermCount>,
-    topologies: BTreeMap<String, Topology>,
+    pub topologies: Topologies,
     /// By [`Term::namespace`].
     index: SelectorTree<Arc<str>, TermId>,
     /// The terms whose matching pods are being read, the next one first.
@@ -140,10 +118,6 @@ impl TermCounts {
         self.all.get(&term.id)
     }
 
-    pub fn topology(&self, key: &str) -> Option<&Topology> {
-        self.topologies.get(key)
-    }
-
     /// The terms with which scheduled pods exclude this pod from their topology domain (required anti-affinity).
     pub fn excluding<'c>(&'c self, pod: &Object) -> Vec<&'c TermCount> {
         if self.all.is_empty() {
@@ -154,18 +128,21 @@ impl TermCounts {
     }
 
     pub fn is_recounting(&self) -> bool {
-        !self.recounts.is_empty()
+        !self.recounts.is_empty() || self.topologies.is_recounting()
     }
 
     /// Whether the count of one of a pod's terms is incomplete.
     pub fn needs_recount(&self, pod: &Object) -> bool {
-        let is_incomplete =
-            |(_, term): &(Role, Term)| self.get(term).is_some_and(|entry| entry.progress != Progress::All);
+        let is_incomplete = |(_, term): &(Role, Term)| {
+            self.get(term).is_some_and(|entry| entry.progress != Progress::All)
+                || self.topologies.needs_recount(&term.id.topology)
+        };
         self.is_recounting() && terms(pod, &pod.view()).iter().any(is_incomplete)
     }
 
-    /// Continues the recounts for about this many pods. All writes have to be applied before.
+    /// Continues the recounts for about this many pods, and as many nodes. All writes have to be applied before.
     pub fn recount(&mut self, snapshot: &Snapshot, nodes: &Nodes, mut pods: usize) {
+        self.topologies.recount(nodes, pods);
         while pods > 0
             && let Some(id) = self.recounts.pop_front()
         {
@@ -174,7 +151,7 @@ impl TermCounts {
             let next = snapshot.candidates((POD, term.namespace()), term.selector(), last.as_ref());
             let next: Vec<_> = next.take(RECOUNTED_AT_ONCE).collect();
             for node in next.iter().filter(|pod| term.counts(&self.namespaces, pod)).filter_map(|pod| node_of(pod)) {
-                matching.change(node, nodes.get(node), term.topology_key(), true);
+                matching.change(node, nodes.get(node), &term.topology, true);
             }
             *progress =
                 next.get(RECOUNTED_AT_ONCE - 1).map_or(Progress::All, |last| Progress::UpTo(Some(last.key.clone())));
@@ -203,23 +180,20 @@ impl TermCounts {
         }
     }
 
-    /// Moves the pods of a node to other domains when the node is created, deleted or relabelled.
-    pub fn node(&mut self, old: Option<&Object>, new: Option<&Object>) {
-        let Some(name) = new.or(old).map(|node| &*node.key.name) else { return };
-        if old.map(|old| &old.meta.labels) == new.map(|new| &new.meta.labels) {
+    /// Moves the pods of a node to other domains when the node is created, deleted, relabelled or tainted.
+    pub fn node(&mut self, name: &str, old: Option<&NodeProperties>, new: Option<&NodeProperties>) {
+        let [before, after] = [old, new].map(|node| node.map(|node| (&node.object.0.meta.labels, &node.taints)));
+        if before == after {
             return;
         }
-        let label = |node: Option<&Object>, key: &str| node.and_then(|node| node.meta.label(key)).map(str::to_owned);
         for entry in self.all.values_mut() {
-            let (from, to) = (label(old, entry.term.topology_key()), label(new, entry.term.topology_key()));
-            for counts in [&mut entry.matching, &mut entry.anti_affinity] {
-                counts.move_node(name, from.as_deref(), to.as_deref());
+            let [from, to] = [old, new].map(|node| entry.term.topology.domain(node?));
+            if from != to {
+                entry.matching.move_node(name, from, to);
+                entry.anti_affinity.move_node(name, from, to);
             }
         }
-        for (key, topology) in &mut self.topologies {
-            topology.change_domain(label(old, key).as_deref(), false);
-            topology.change_domain(label(new, key).as_deref(), true);
-        }
+        self.topologies.node(name, old, new);
     }
 
     pub fn pod(&mut self, old: Option<&Arc<Object>>, new: Option<&Arc<Object>>, nodes: &Nodes) {
@@ -257,7 +231,7 @@ impl TermCounts {
                 && entry.progress.has_counted(&version.object.key)
                 && entry.term.counts(&self.namespaces, version.object)
             {
-                entry.matching.change(node, info, entry.term.topology_key(), is_added);
+                entry.matching.change(node, info, &entry.term.topology, is_added);
             }
         }
     }
@@ -271,23 +245,17 @@ impl TermCounts {
         });
         entry.users += 1;
         if let Some(node) = node.filter(|_| role == Role::AntiAffinity) {
-            entry.anti_affinity.change(node, nodes.get(node), term.topology_key(), true);
+            entry.anti_affinity.change(node, nodes.get(node), &term.topology, true);
         }
         if matches!(role, Role::Spread(_)) {
-            let key = term.topology_key();
-            let topology = self.topologies.entry(key.to_owned()).or_insert_with(|| {
-                let mut topology = Topology::default();
-                nodes.iter().for_each(|(_, properties)| topology.change_domain(properties.label(key), true));
-                topology
-            });
-            topology.users += 1;
+            self.topologies.add_user(&term.id.topology, &term.topology);
         }
     }
 
     fn remove_term(&mut self, role: Role, term: &Term, node: Option<&str>, nodes: &Nodes) {
         if let Some(entry) = self.all.get_mut(&term.id) {
             if let Some(node) = node.filter(|_| role == Role::AntiAffinity) {
-                entry.anti_affinity.change(node, nodes.get(node), term.topology_key(), false);
+                entry.anti_affinity.change(node, nodes.get(node), &term.topology, false);
             }
             entry.users -= 1;
             if entry.users == 0 {
@@ -295,12 +263,8 @@ impl TermCounts {
                 self.index.remove(&term.namespace().into(), &path(term), &term.id);
             }
         }
-        if let Some(topology) = self.topologies.get_mut(term.topology_key()).filter(|_| matches!(role, Role::Spread(_)))
-        {
-            topology.users -= 1;
-            if topology.users == 0 {
-                self.topologies.remove(term.topology_key());
-            }
+        if matches!(role, Role::Spread(_)) {
+            self.topologies.remove_user(&term.id.topology);
         }
     }
 }
@@ -351,7 +315,10 @@ impl<'o> PodVersion<'o> {
             && self.object.meta.is_deleting() == other.object.meta.is_deleting()
             && self.object.meta.labels == other.object.meta.labels
             && specs.is_some_and(|(a, b)| {
-                a.affinity == b.affinity && a.topology_spread_constraints == b.topology_spread_constraints
+                a.affinity == b.affinity
+                    && a.topology_spread_constraints == b.topology_spread_constraints
+                    && (a.topology_spread_constraints.is_none()
+                        || (&a.node_selector, &a.tolerations) == (&b.node_selector, &b.tolerations))
             })
     }
 }

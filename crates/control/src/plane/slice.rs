@@ -2,25 +2,26 @@
 //!
 //! Guarantees (Bounded): a slice ends when its budget is used up. Costs are counted in objects read and written and never in time, so the
 //! same requests always have the same result. A plan is cut off when its writes have cost more than the rest of the budget and more than the
-//! plan itself. Its remaining actions are planned again in a later slice, for the state at that time (Level).
+//! plan itself. Its remaining actions are planned again in a later slice, for the state at that time (Level). A plan that has to read more than
+//! fits into the slice stops without actions, and goes on in the next one from what it remembers. The shell can interrupt a slice, which
+//! then ends as if its budget had been smaller.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use jiff::Timestamp;
 use stead_api::Request;
 use stead_apiserver::serve_write;
 
 use super::{Applied, Plane, RequestId, is_namespace_terminating, take_notes};
+use crate::cost::{DECODE_COST, WRITE_COST};
 use crate::memory::Memory;
 use crate::plan::{Action, Delegation, Plan, Settles, View};
 use crate::queue::Item;
 
-/// The cost of a write, in objects read.
-pub const WRITE_COST: u64 = 250;
 /// The cost of a reconciliation in addition to the objects that it reads.
 const KEY_COST: u64 = 25;
-/// The cost of decoding an object for the sums.
-pub(super) const DECODE_COST: u64 = WRITE_COST / 2;
 /// The default budget of a slice.
 pub const SLICE_COST: u64 = 512 * WRITE_COST;
 /// The share of the controllers that a new pod waits for, compared to others. So pods get their volumes and nodes before more are created.
@@ -30,6 +31,8 @@ const POD_START_SHARE: u64 = 6;
 pub const RECONCILES_PER_KEY_MAX: u32 = 256;
 /// The most plans of a delegate in a row. A claim needs three to become Bound.
 const DELEGATE_PLANS_MAX: usize = 4;
+/// The end for plans that nothing cuts off.
+const WITHOUT_END: u64 = u64::MAX;
 
 /// Which keys a slice reconciles.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,13 +48,14 @@ pub struct Budget {
     slice: u64,
     /// The number of reconciliations since the start.
     keys: u64,
-    /// The cost of the passes of `startup.rs`, of recounts, and of the scheduler over nodes.
+    /// The cost of the passes of `startup.rs`, of recounts, and of [`Plan::reading_cost`].
     passes: u64,
+    interrupt: Option<Arc<AtomicBool>>,
 }
 
 impl Default for Budget {
     fn default() -> Budget {
-        Budget { slice: SLICE_COST, keys: 0, passes: 0 }
+        Budget { slice: SLICE_COST, keys: 0, passes: 0, interrupt: None }
     }
 }
 
@@ -61,17 +65,40 @@ impl Plane {
         self.budget.slice = cost;
     }
 
+    /// Sets the flag that ends the next slices early. An interrupted slice takes no further request from its iterator.
+    pub fn set_interrupt(&mut self, flag: Option<Arc<AtomicBool>>) {
+        self.budget.interrupt = flag;
+    }
+
+    fn is_interrupted(&self) -> bool {
+        self.budget.interrupt.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed))
+    }
+
+    /// Whether work that may go on until the total cost reaches `end` has to stop.
+    fn has_reached(&self, end: u64) -> bool {
+        self.spent() >= end || end != WITHOUT_END && self.is_interrupted()
+    }
+
     /// Applies requests and runs controllers for one slice. Returns its cost.
-    pub fn work(&mut self, now: Timestamp, requests: Vec<(RequestId, Box<Request>)>) -> u64 {
-        self.run_slice(now, requests, Scope::AllKeys)
+    pub fn work(&mut self, now: Timestamp, requests: impl IntoIterator<Item = (RequestId, Box<Request>)>) -> u64 {
+        self.run_slice(now, &mut requests.into_iter(), Scope::AllKeys)
     }
 
     /// The same, but controllers handle only what follows from these requests. All other keys stay queued.
-    pub fn follow_through(&mut self, now: Timestamp, requests: Vec<(RequestId, Box<Request>)>) -> u64 {
-        self.run_slice(now, requests, Scope::WokenByRequests)
+    pub fn follow_through(
+        &mut self,
+        now: Timestamp,
+        requests: impl IntoIterator<Item = (RequestId, Box<Request>)>,
+    ) -> u64 {
+        self.run_slice(now, &mut requests.into_iter(), Scope::WokenByRequests)
     }
 
-    fn run_slice(&mut self, now: Timestamp, requests: Vec<(RequestId, Box<Request>)>, scope: Scope) -> u64 {
+    fn run_slice(
+        &mut self,
+        now: Timestamp,
+        requests: &mut dyn Iterator<Item = (RequestId, Box<Request>)>,
+        scope: Scope,
+    ) -> u64 {
         // Time never goes back, even if the clock does.
         self.now = self.now.max(now);
         self.write_times.begin(self.store.next_revision(), self.now);
@@ -79,6 +106,13 @@ impl Plane {
         for (id, request) in requests {
             let reply = serve_write(&mut self.context(), &request);
             self.replies.push((id, reply));
+            if self.budget.interrupt.is_some() && scope == Scope::AllKeys {
+                // Otherwise the client that interrupts would wait for the events of all requests so far.
+                self.dispatch(None);
+            }
+            if self.is_interrupted() {
+                break;
+            }
         }
         self.settle(scope);
         self.spent() - before
@@ -94,15 +128,16 @@ impl Plane {
     pub(super) fn settle(&mut self, scope: Scope) {
         self.started.get_or_insert(self.now);
         self.queue.begin(self.now);
-        if scope == Scope::WokenByRequests {
-            self.queue.follow();
+        match scope {
+            Scope::AllKeys => self.wake_next_dependents(),
+            Scope::WokenByRequests => self.queue.follow(),
         }
         self.store.pass(self.now);
         for request in self.pending_webhooks.due_notes(self.now) {
             self.write_note(&request);
         }
         self.dispatch(None);
-        if self.budget.slice == 0 {
+        if self.budget.slice == 0 || self.is_interrupted() {
             return;
         }
         self.budget.passes += self.start_up(self.budget.slice);
@@ -115,7 +150,7 @@ impl Plane {
         self.budget.passes += self.derived.recount(self.store.snapshot(), objects) as u64 * DECODE_COST;
         let end = end.max(self.spent() + 1);
         let mut reconciles = BTreeMap::new();
-        while self.spent() < end {
+        while !self.has_reached(end) {
             let Some(item) = self.queue.pop() else { return };
             let reconciles = reconciles.entry(item.clone()).or_insert(0u32);
             *reconciles += 1;
@@ -141,8 +176,18 @@ impl Plane {
         let now = self.pending_webhooks.began(item).unwrap_or(self.now);
         let writes_max = usize::try_from(end.saturating_sub(before) / WRITE_COST).unwrap_or(usize::MAX).max(1);
         let view = View { now, memory: self.memory(item), writes_max, selected_node, ..self.view() };
+        let is_continued = view.memory.is_some_and(Memory::is_unfinished_plan);
         let mut plan = (self.controllers[item.0].reconcile)(&view, &item.1);
-        self.budget.passes += plan.rejected_nodes;
+        self.budget.passes += plan.reading_cost;
+        if plan.remember.as_ref().is_some_and(Memory::is_unfinished_plan) {
+            self.remember(item, plan.remember);
+            self.queue.continue_later(item.clone());
+            self.charge(item, before);
+            return None;
+        }
+        if is_continued {
+            self.memories.forget(item);
+        }
         let planned = self.spent();
         // A plan that asks for the next one at once has work left. Only the last part counts as a summary.
         let is_partial = plan.wake_at.is_some_and(|at| at <= now);
@@ -154,29 +199,34 @@ impl Plane {
             (false, _) => self.queue.wrote_other(item),
         }
         let delegation = plan.delegation.take();
-        self.perform(item, plan, end.max(planned + (planned - before)));
+        self.perform(item, plan, planned + (planned - before), end);
         // The next part of a partial plan waits for its timer, and so for the next slice.
         self.dispatch((settles || is_partial).then_some(item));
+        self.charge(item, before);
+        delegation
+    }
+
+    /// Charges a key with all work since the total cost was `before`.
+    fn charge(&mut self, item: &Item, before: u64) {
         let starts_pods =
             [crate::state::SCHEDULER, crate::volume::CONTROLLER.name, crate::garbage::expiry::CONTROLLER.name]
                 .contains(&self.controllers[item.0].name);
         let share = if starts_pods { POD_START_SHARE } else { 1 };
         self.queue.charge(item, (self.spent() - before) / share);
-        delegation
     }
 
     fn delegate(&mut self, item: &Item, Delegation { controller, keys, node }: Delegation) {
-        let controller = self.controllers.iter().position(|one| one.name == controller);
+        let controller = self.index_of(controller);
         for delegate in keys.into_iter().filter_map(|key| Some((controller?, key))) {
             for plans in 0..DELEGATE_PLANS_MAX {
                 if !self.queue.take(&delegate) && plans > 0 {
                     break;
                 }
-                self.reconcile(&delegate, u64::MAX, Some(&node));
+                self.reconcile(&delegate, WITHOUT_END, Some(&node));
             }
         }
         self.queue.take(item);
-        self.reconcile(item, u64::MAX, Some(&node));
+        self.reconcile(item, WITHOUT_END, Some(&node));
     }
 
     /// Whether the plan's own writes do not have to wake its key.
@@ -189,8 +239,8 @@ impl Plane {
         }
     }
 
-    /// Applies the actions of a plan until one fails or waits for webhooks, or the total cost reaches `end`.
-    fn perform(&mut self, item: &Item, plan: Plan, end: u64) {
+    /// Applies the actions of a plan until one fails or waits for webhooks, or the total cost reaches both `least` and `end`.
+    fn perform(&mut self, item: &Item, plan: Plan, least: u64, end: u64) {
         let mut refused = false;
         let first_write = (!plan.actions.is_empty()).then(|| self.store.next_revision());
         let mut actions = plan.actions.into_iter().peekable();
@@ -218,7 +268,7 @@ impl Plane {
                     break;
                 }
             }
-            if actions.peek().is_some() && self.spent() >= end {
+            if actions.peek().is_some() && self.spent() >= least && self.has_reached(end) {
                 self.pending_webhooks.forget(item);
                 self.remember(item, plan.remember.filter(Memory::holds_without_its_plan));
                 return self.queue.wake(item.clone());

@@ -9,7 +9,7 @@ use stead_api::Key;
 use stead_store::Event;
 
 use super::Plane;
-use super::slice::{DECODE_COST, WRITE_COST};
+use crate::cost::{DECODE_COST, WRITE_COST};
 use crate::names::{EVENT, POD, SERVICE};
 
 /// Events need no decoding.

@@ -4,16 +4,16 @@
 //! the anti-affinity terms of scheduled pods that match the pod. It reads no pods except those that a preemption would delete.
 //! Upstream: plugins interpodaffinity and podtopologyspread.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{Pod, TopologySpreadConstraint};
-use stead_kinds::pod::placement::{node_matches, tolerates};
 
 use super::context::{CandidateNode, IncomingPod};
-use crate::derived::nodes::{NodeInfo, NodeProperties};
+use crate::derived::nodes::NodeInfo;
 use crate::derived::pod_class::EXISTING_ANTI_AFFINITY;
 use crate::derived::term::{Role, Term, terms};
 use crate::derived::term_counts::{DomainCounts, TermCount};
+use crate::derived::topology::{Topology, is_required, listed_hosts};
 use crate::state::placed;
 
 pub const NO_AFFINITY: &str = "node(s) didn't match pod affinity rules";
@@ -66,9 +66,9 @@ struct Spread<'a> {
 
 /// The number of pods that a constraint counts, by domain.
 enum Counts<'a> {
-    /// The pods on all nodes.
+    /// From the sums of its term.
     All(RemainingPods<'a>),
-    /// The pods on the nodes that count for the constraint.
+    /// The pods on the hosts that the pod lists.
     Some(BTreeMap<&'a str, i64>),
 }
 
@@ -106,7 +106,7 @@ impl<'a> TopologyConstraints<'a> {
                 Role::Preferred(weight) => found.preferred.push((matching_pods(incoming, entry), weight)),
                 Role::Spread(index) => {
                     let constraints = incoming.spec().topology_spread_constraints.as_deref().unwrap_or_default();
-                    found.spread.push(Spread::of(incoming, constraints, index, entry, is_member));
+                    found.spread.push(Spread::of(incoming, &constraints[index], entry, is_member));
                 }
             }
         }
@@ -186,8 +186,9 @@ fn remaining<'a>(
         let object = removed_pod.object;
         let pod = object.view::<Pod>();
         let info = placed(&pod).and_then(|node| incoming.view.derived.scheduling.nodes.get(node));
-        let domain =
-            info.and_then(|info| info.properties.as_ref()).and_then(|properties| properties.label(topology_key));
+        let domain = info
+            .and_then(|info| info.properties.as_ref())
+            .and_then(|properties| entry.term.topology.domain(properties));
         if let Some(domain) = domain.filter(|_| is_counted(object, &pod)) {
             *removed.entry(domain).or_insert(0) += 1;
         }
@@ -198,29 +199,27 @@ fn remaining<'a>(
 impl<'a> Spread<'a> {
     fn of(
         incoming: &IncomingPod<'a>,
-        all: &[TopologySpreadConstraint],
-        index: usize,
+        constraint: &TopologySpreadConstraint,
         entry: &'a TermCount,
         is_member: bool,
     ) -> Spread<'a> {
-        let constraint = &all[index];
-        let is_required = is_required(constraint);
-        let pods = matching_pods(incoming, entry);
-        let (counts, domains, min) = match domains_of_all_nodes(incoming, all, constraint) {
-            Some(domains) => {
-                // Domains without matching pods have no count.
-                let is_met_everywhere = pods.counts.domains().len() >= domains;
-                let least = || pods.counts.domains().map(|(domain, _)| pods.in_domain(domain)).min();
-                let min = if is_required && is_met_everywhere { least().unwrap_or(0) } else { 0 };
+        let (scheduling, pods) = (&incoming.view.derived.scheduling, matching_pods(incoming, entry));
+        let (counts, domains, min) = match listed_hosts(constraint, incoming.spec()) {
+            None => {
+                let domains = scheduling.term_counts.topologies.domains(&entry.term.id.topology);
+                let lowered = pods.removed.keys().map(|domain| pods.in_domain(domain));
+                let min = lowered.fold(pods.counts.least(domains), u32::min);
                 (Counts::All(pods), domains, i64::from(min))
             }
-            None => {
+            Some(hosts) => {
+                let (topology, nodes) = (Topology::of_spread(constraint, incoming.spec()), &scheduling.nodes);
+                let names = hosts.into_iter().flat_map(|host| nodes.with_hostname(host).chain([host.as_str()]));
                 let mut counts: BTreeMap<&str, i64> = BTreeMap::new();
-                for (info, properties) in incoming.view.derived.scheduling.nodes.iter() {
-                    let Some(domain) = properties.label(pods.topology_key) else { continue };
-                    if is_eligible(incoming, all, constraint, properties) {
-                        *counts.entry(domain).or_insert(0) += i64::from(pods.on_node(incoming, info, entry));
-                    }
+                for info in BTreeSet::from_iter(names).into_iter().filter_map(|name| nodes.get(name)) {
+                    let Some(domain) = info.properties.as_ref().and_then(|node| topology.domain(node)) else {
+                        continue;
+                    };
+                    *counts.entry(domain).or_insert(0) += i64::from(pods.on_node(incoming, info, entry));
                 }
                 let (domains, min) = (counts.len(), counts.values().min().copied().unwrap_or(0));
                 (Counts::Some(counts), domains, min)
@@ -233,7 +232,7 @@ impl<'a> Spread<'a> {
             max_skew: i64::from(constraint.max_skew),
             min: if is_enough { min } else { 0 },
             counts_itself: i64::from(is_member),
-            is_required,
+            is_required: is_required(constraint),
         }
     }
 }
@@ -246,49 +245,4 @@ impl RemainingPods<'_> {
         let removed = removed.filter(|removed| entry.term.counts(namespaces, removed.object)).count();
         self.counts.on_node(&info.name).saturating_sub(removed as u32)
     }
-}
-
-fn is_required(constraint: &TopologySpreadConstraint) -> bool {
-    constraint.when_unsatisfiable != "ScheduleAnyway"
-}
-
-/// The number of domains of a constraint, if it counts all nodes that have its topology key. Otherwise `None`.
-fn domains_of_all_nodes(
-    incoming: &IncomingPod,
-    all: &[TopologySpreadConstraint],
-    one: &TopologySpreadConstraint,
-) -> Option<usize> {
-    let scheduling = &incoming.view.derived.scheduling;
-    let spec = incoming.spec();
-    let node_affinity = spec.affinity.as_ref().and_then(|a| a.node_affinity.as_ref());
-    let restricts_nodes = spec.node_selector.as_ref().is_some_and(|selector| !selector.is_empty())
-        || node_affinity.is_some_and(|a| a.required_during_scheduling_ignored_during_execution.is_some());
-    let honours_affinity = one.node_affinity_policy.as_deref() != Some("Ignore");
-    let honours_taints = one.node_taints_policy.as_deref() == Some("Honor");
-    if (restricts_nodes && honours_affinity) || honours_taints {
-        return None;
-    }
-    let nodes = scheduling.nodes.count();
-    let mut others = all.iter().filter(|other| is_required(other) && other.topology_key != one.topology_key);
-    let are_everywhere = others
-        .all(|other| scheduling.term_counts.topology(&other.topology_key).is_some_and(|found| found.nodes == nodes));
-    let own = scheduling.term_counts.topology(&one.topology_key).map_or(0, |topology| topology.values.len());
-    are_everywhere.then_some(own)
-}
-
-/// Whether a node counts for a spread constraint: it has the topology keys of all required constraints and matches the node affinity.
-/// By default its taints do not matter.
-fn is_eligible(
-    incoming: &IncomingPod,
-    all: &[TopologySpreadConstraint],
-    constraint: &TopologySpreadConstraint,
-    properties: &NodeProperties,
-) -> bool {
-    let honours_affinity = constraint.node_affinity_policy.as_deref() != Some("Ignore");
-    let honours_taints = constraint.node_taints_policy.as_deref() == Some("Honor");
-    let tolerations = incoming.spec().tolerations.as_deref().unwrap_or_default();
-    let is_tolerated = || properties.taints.iter().all(|t| t.effect == "PreferNoSchedule" || tolerates(tolerations, t));
-    all.iter().filter(|c| is_required(c)).all(|c| properties.label(&c.topology_key).is_some())
-        && (!honours_affinity || node_matches(incoming.spec(), &properties.object.0))
-        && (!honours_taints || is_tolerated())
 }

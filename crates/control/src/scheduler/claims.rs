@@ -71,7 +71,11 @@ pub fn claims<'a>(view: &View<'a>, object: &Object, pod: &Pod) -> Result<Claims<
 
 fn rivals(view: &View, claim: &Key, pod: &Object) -> impl Iterator<Item = Key> {
     let users = view.derived.scheduling.storage.users_of(claim).filter(|key| **key != pod.key);
-    let is_scheduled = |key: &&Key| view.snapshot.get(key).is_some_and(|other| holder(&other.view()).is_some());
+    let is_scheduled = |key: &&Key| {
+        view.snapshot
+            .get(key)
+            .is_some_and(|other| other.field("spec.nodeName") != Some("") && holder(&other.view()).is_some())
+    };
     users.filter(is_scheduled).cloned().collect::<Vec<_>>().into_iter()
 }
 

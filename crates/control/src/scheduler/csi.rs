@@ -3,6 +3,7 @@
 //! Upstream: plugins nodevolumelimits and volumebinding.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use k8s_openapi::api::storage::v1::{CSINode, CSIStorageCapacity};
 use stead_api::{Key, LabelSelector, Object, Quantity};
@@ -12,22 +13,21 @@ use crate::facts;
 use crate::names::{CLAIM, CSI_DRIVER, CSI_NODE, POD, STORAGE_CAPACITY};
 use crate::plan::View;
 use crate::state::{claim_names, holder};
-use crate::volume::objects::{class_name, class_of};
-use crate::volume::{attach, directory, matching};
+use crate::volume::objects::class_of;
+use crate::volume::{attach, directory};
 
 pub fn publishes_capacity(view: &View, driver: &str) -> bool {
     view.get(CSI_DRIVER, "", driver).is_some_and(|driver| driver.value()["spec"]["storageCapacity"] == true)
 }
 
-/// The nodes on which a volume for the claim fits, according to the capacities that its driver publishes.
-pub fn topologies_with_room(view: &View, claim: &Object) -> Vec<LabelSelector> {
-    let (class, requested) = (class_name(claim).unwrap_or_default(), matching::requested(claim));
-    let all = view.list(STORAGE_CAPACITY, "").map(|one| one.view::<CSIStorageCapacity>());
-    let with_room = all.filter(|one| {
+/// Whether a volume of a class fits on a node, according to the capacities that its driver publishes.
+pub fn has_room(view: &View, node: &Object, class: &Arc<str>, size: Quantity) -> bool {
+    let found = view.derived.selectors.of(STORAGE_CAPACITY, class, &node.meta.labels);
+    found.into_iter().filter_map(|key| view.at(key)).map(|one| one.view::<CSIStorageCapacity>()).any(|one| {
         let room = one.maximum_volume_size.as_ref().or(one.capacity.as_ref());
-        one.storage_class_name == class && room.and_then(|size| size.0.parse::<Quantity>().ok()) >= Some(requested)
-    });
-    with_room.filter_map(|one| LabelSelector::from_typed(one.node_topology.as_ref()).ok()).collect()
+        room.and_then(|room| room.0.parse::<Quantity>().ok()) >= Some(size)
+            && LabelSelector::from_typed(one.node_topology.as_ref()).is_ok_and(|nodes| nodes.matches(&node.meta.labels))
+    })
 }
 
 /// Whether the pod would bring more volumes of a driver to the node than its CSINode allows.

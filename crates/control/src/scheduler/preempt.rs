@@ -1,7 +1,7 @@
 //! Preemption: evicts pods of lower priority to make a node feasible for a pod.
 //!
 //! On each candidate node it assumes that all pods of lower priority are deleted, and then keeps as many as possible, the most important
-//! ones first. The others are the victims. It selects the node with the fewest victims that a disruption budget protects, then by the lowest
+//! ones first. The others are the victims. The search selects the node with the fewest victims that a disruption budget protects, then by the lowest
 //! highest priority of a victim, the lowest sum of priorities, the fewest victims, and the latest start of the most important victim.
 //!
 //! Guarantees: only pods of lower priority are victims. Pods that are being deleted already are preferred and do not count as victims, so
@@ -9,7 +9,7 @@
 //! Upstream: pkg/scheduler/framework/preemption and plugin defaultpreemption.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -20,23 +20,13 @@ use stead_json::{Value, json};
 
 use super::affinity::TopologyConstraints;
 use super::context::{CandidateNode, IncomingPod, RemovedPod, pods_on, priority};
-use super::filter::{self, Reason, Reasons};
+use super::filter::{self, Reason};
 use crate::derived::nodes::{NodeInfo, NodeProperties, PodUsage};
 use crate::facts;
+use crate::memory::Harm;
 use crate::names::{DISRUPTION_BUDGET, POD};
 use crate::plan::{Note, Plan};
 use crate::state::{SCHEDULER, assumed, nominated};
-
-/// The maximum number of candidate nodes to compare.
-const NODES_MAX: usize = 32;
-
-pub enum Outcome<'a> {
-    Victims(Victims<'a>),
-    /// The pod may not preempt others, or its victims are still terminating, with the reason.
-    NotEligible(String),
-    /// Preemption cannot help, with the reasons.
-    NotHelpful(Reasons<'a>),
-}
 
 /// The pods to delete on a node so that the pod fits. Empty if all of them are being deleted already.
 pub struct Victims<'a> {
@@ -66,36 +56,12 @@ impl Victim<'_> {
     }
 }
 
-/// Selects one of the nodes that could become feasible, and the victims on it.
-pub fn find<'a>(incoming: &IncomingPod<'a>, nodes: &[(&'a NodeInfo, &'a NodeProperties)]) -> Outcome<'a> {
+/// Why the pod may not preempt others at the moment.
+pub fn why_not_eligible(incoming: &IncomingPod) -> Option<&'static str> {
     if incoming.spec().preemption_policy.as_deref() == Some("Never") {
-        return Outcome::NotEligible("not eligible due to preemptionPolicy=Never.".into());
+        return Some("not eligible due to preemptionPolicy=Never.");
     }
-    if has_terminating_victims(incoming) {
-        return Outcome::NotEligible("not eligible due to a terminating pod on the nominated node.".into());
-    }
-    let constraints = TopologyConstraints::of(incoming);
-    let dry_run = DryRun { constraints: (!constraints.depend_on_pods()).then_some(constraints) };
-    let mut reasons = Reasons::new();
-    let mut found: Vec<Victims> = Vec::new();
-    for node in nodes {
-        if node.0.usage.lowest_priority().is_none_or(|lowest| lowest >= incoming.priority()) {
-            *reasons.entry(Reason::Text("No preemption victims found for incoming pod")).or_insert(0) += 1;
-            continue;
-        }
-        match dry_run.victims(incoming, *node) {
-            Ok(victims) => found.push(victims),
-            Err(why) => why.into_iter().for_each(|reason| *reasons.entry(reason).or_insert(0) += 1),
-        }
-        // Protected victims are acceptable only if there is no other way.
-        if found.len() >= NODES_MAX && found.iter().any(|victims| victims.violations == 0) {
-            break;
-        }
-    }
-    match found.into_iter().min_by_key(Victims::cost) {
-        Some(victims) => Outcome::Victims(victims),
-        None => Outcome::NotHelpful(reasons),
-    }
+    has_terminating_victims(incoming).then_some("not eligible due to a terminating pod on the nominated node.")
 }
 
 /// Whether victims of this pod are still terminating.
@@ -113,29 +79,38 @@ fn has_terminating_victims(incoming: &IncomingPod) -> bool {
 }
 
 impl Victims<'_> {
-    /// The sort key of the candidate nodes, the best one first.
-    fn cost(&self) -> (usize, i32, i64, usize, Reverse<Option<Timestamp>>) {
+    pub fn harm(&self) -> Harm {
         let highest = self.pods.iter().map(Victim::priority).max().unwrap_or(i32::MIN);
         // Shifted so that every victim adds to the sum, even with a negative priority.
         let sum = self.pods.iter().map(|v| i64::from(v.priority()) - i64::from(i32::MIN)).sum();
         let of_highest = self.pods.iter().filter(|v| v.priority() == highest);
         let earliest = of_highest.map(|v| v.started().unwrap_or(Timestamp::MAX)).min();
-        (self.violations, highest, sum, self.pods.len(), Reverse(earliest))
+        Harm {
+            violations: self.violations,
+            highest_priority: highest,
+            sum_of_priorities: sum,
+            victims: self.pods.len(),
+            started: Reverse(earliest),
+        }
     }
 }
 
 /// Checks whether the pod fits on a node if some pods are deleted.
-struct DryRun<'a> {
+pub struct DryRun<'a> {
     /// Set if the result does not depend on other pods, so that all trials can share it.
     constraints: Option<TopologyConstraints<'a>>,
 }
 
 impl<'a> DryRun<'a> {
+    pub fn new(incoming: &IncomingPod<'a>) -> DryRun<'a> {
+        DryRun { constraints: Some(TopologyConstraints::of(incoming)).filter(|shared| !shared.depend_on_pods()) }
+    }
+
     /// The fewest victims on one node.
     ///
     /// # Errors
     /// Why preemption on this node cannot help.
-    fn victims(
+    pub fn victims(
         &self,
         incoming: &IncomingPod<'a>,
         node: (&'a NodeInfo, &'a NodeProperties),
@@ -183,19 +158,18 @@ impl<'a> DryRun<'a> {
 
 /// The uids of the pods whose eviction would violate a PodDisruptionBudget.
 fn protected<'v>(incoming: &IncomingPod, pods: &'v [Victim]) -> BTreeSet<&'v str> {
-    let budgets: Vec<_> = incoming.view.snapshot.list(DISRUPTION_BUDGET, "").collect();
-    let typed: Vec<Arc<PodDisruptionBudget>> = budgets.iter().map(|budget| budget.view()).collect();
-    let allowed =
-        |budget: &PodDisruptionBudget| budget.status.as_ref().and_then(|s| s.disruptions_allowed).unwrap_or(0);
-    let mut left: Vec<i32> = typed.iter().map(|budget| allowed(budget)).collect();
-    let mut protected = BTreeSet::new();
+    let (view, mut allowed, mut protected) = (&incoming.view, BTreeMap::new(), BTreeSet::new());
     for victim in pods.iter().filter(|victim| !victim.object.meta.is_deleting()) {
-        for ((object, budget), left) in budgets.iter().zip(&typed).zip(&mut left) {
-            let disrupted = budget.status.as_ref().and_then(|s| s.disrupted_pods.as_ref());
-            let is_granted = disrupted.is_some_and(|all| all.contains_key(&*victim.object.key.name));
-            if object.key.namespace != victim.object.key.namespace || is_granted || !protects(budget, victim.object) {
+        let Object { key, meta, .. } = &**victim.object;
+        let budgets = view.derived.selectors.of(DISRUPTION_BUDGET, &key.namespace, &meta.labels);
+        for object in budgets.into_iter().filter_map(|budget| view.at(budget)) {
+            let budget = object.view::<PodDisruptionBudget>();
+            let status = budget.status.as_ref();
+            let disrupted = status.and_then(|s| s.disrupted_pods.as_ref());
+            if disrupted.is_some_and(|all| all.contains_key(&*key.name)) || !protects(&budget, victim.object) {
                 continue;
             }
+            let left = allowed.entry(&object.key).or_insert(status.and_then(|s| s.disruptions_allowed).unwrap_or(0));
             *left -= 1;
             if *left < 0 {
                 protected.insert(victim.object.meta.uid.as_str());

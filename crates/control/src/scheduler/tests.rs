@@ -4,6 +4,7 @@ use expect_test::{Expect, expect};
 
 use super::*;
 use crate::fixture::{World, show};
+use crate::volume::directory::HOSTNAME;
 
 mod assumed;
 mod cost;

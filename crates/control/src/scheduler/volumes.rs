@@ -30,7 +30,7 @@ pub fn check(incoming: &IncomingPod, candidate: &CandidateNode) -> Result<(), &'
         return Err("node(s) had volume node affinity conflict");
     }
     for (waiting, _) in assignments(incoming, candidate).filter(|(_, volume)| volume.is_none()) {
-        waiting.check_provisioning(candidate)?;
+        waiting.check_provisioning(&incoming.view, candidate)?;
     }
     if csi::exceeds_limit(incoming, candidate) {
         return Err(TOO_MANY_VOLUMES);

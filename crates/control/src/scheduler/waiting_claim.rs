@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::TopologySelectorTerm;
 use k8s_openapi::api::storage::v1::StorageClass;
-use stead_api::{Key, LabelSelector, Object};
+use stead_api::{Key, Object, Quantity};
 
 use super::context::CandidateNode;
 use super::csi;
@@ -14,7 +14,7 @@ use super::volumes::reaches;
 use crate::derived::storage::{BySize, Pool};
 use crate::plan::View;
 use crate::state::SELECTED_NODE;
-use crate::volume::objects::class_of;
+use crate::volume::objects::{class_name, class_of};
 use crate::volume::{directory, matching, source};
 
 #[derive(Clone)]
@@ -27,8 +27,8 @@ pub struct WaitingClaim<'a> {
     pub is_directory: bool,
     /// The node of the volume that the claim copies.
     source_node: Option<Key>,
-    /// The nodes with room, if the driver's CSIStorageCapacities have to be considered.
-    with_room: Option<Arc<[LabelSelector]>>,
+    /// The class and the size, if the driver's CSIStorageCapacities have to be considered.
+    needed_room: Option<(Arc<str>, Quantity)>,
 }
 
 /// The volumes that match a claim.
@@ -65,8 +65,9 @@ impl<'a> WaitingClaim<'a> {
         // A volume that is being provisioned has taken its share already.
         let needs_capacity = claim.meta.annotation(SELECTED_NODE).is_none()
             && provisioner.is_some_and(|driver| csi::publishes_capacity(view, driver));
-        let with_room = needs_capacity.then(|| csi::topologies_with_room(view, claim).into());
-        WaitingClaim { claim, volumes, class, is_directory, source_node, with_room }
+        let needed_room =
+            needs_capacity.then(|| (class_name(claim).unwrap_or_default().into(), matching::requested(claim)));
+        WaitingClaim { claim, volumes, class, is_directory, source_node, needed_room }
     }
 
     /// The best existing volume on a node, except those that other claims of the pod have taken.
@@ -85,7 +86,7 @@ impl<'a> WaitingClaim<'a> {
     }
 
     /// Checks whether a volume can be provisioned for a node.
-    pub(super) fn check_provisioning(&self, node: &CandidateNode) -> Result<(), &'static str> {
+    pub(super) fn check_provisioning(&self, view: &View, node: &CandidateNode) -> Result<(), &'static str> {
         let term_allows = |term: &TopologySelectorTerm| {
             let mut labels = term.match_label_expressions.iter().flatten();
             labels.all(|e| node.label(&e.key).is_some_and(|v| e.values.iter().any(|allowed| allowed == v)))
@@ -96,8 +97,7 @@ impl<'a> WaitingClaim<'a> {
         {
             return Err("node(s) didn't find available persistent volumes to bind");
         }
-        if self.with_room.as_ref().is_some_and(|all| !all.iter().any(|nodes| nodes.matches(&node.object().meta.labels)))
-        {
+        if self.needed_room.as_ref().is_some_and(|(class, size)| !csi::has_room(view, node.object(), class, *size)) {
             return Err("node(s) did not have enough free storage");
         }
         Ok(())

@@ -15,6 +15,9 @@ use crate::plan::View;
 use crate::state::{SELECTED_NODE, assumed, has_same_spec, holder, is_node_ready, nominated};
 use crate::volume::matching;
 
+/// If more pods share a claim, they are woken by class.
+const USERS_READ_MAX: usize = 16;
+
 pub fn by_pod(view: &View, event: &Event) -> Vec<Key> {
     let pending = &view.derived.scheduling.pending_pods;
     let (object, pod) = (&event.object, event.object.view::<Pod>());
@@ -98,6 +101,9 @@ pub fn by_claim(view: &View, event: &Event) -> Vec<Key> {
     });
     if same && !event.deleted {
         return Vec::new();
+    }
+    if view.derived.scheduling.storage.count_users(&claim.key) > USERS_READ_MAX {
+        return by_class(view);
     }
     let waits = |key: &&Key| view.snapshot.get(key).is_some_and(|pod| is_pending(pod, &pod.view()));
     view.derived.scheduling.storage.users_of(&claim.key).filter(waits).cloned().collect()

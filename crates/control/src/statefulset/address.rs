@@ -106,8 +106,8 @@ fn free_address(view: &View, pod: &Object) -> Option<Ipv4Addr> {
     let number = |ip: Ipv4Addr| i64::from(ip.to_bits());
     let last = number(range.last()) - 1;
     let first = last + 2 - i64::from(range.size() / 16);
-    let of_nodes = view.derived.scheduling.nodes.iter().filter_map(|(_, node)| node.pod_cidr);
-    let of_nodes: NumberSet = of_nodes.map(|cidr| number(cidr.first()).max(first)..=number(cidr.last())).collect();
+    let of_nodes = view.derived.scheduling.nodes.pod_ranges_from(u32::try_from(first).ok()?.into());
+    let of_nodes: NumberSet = of_nodes.map(|(end, start)| number(start).max(first)..=number(end)).collect();
     let all = NumberSet::from_iter([first..=last]);
     let free_up_to = |mut from: i64| loop {
         let unreserved = all.previous_without(reserved, from)?;

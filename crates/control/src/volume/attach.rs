@@ -2,9 +2,11 @@
 //!
 //! Guarantees: a volume for a single node is attached to the next one only when the last attachment is gone. It is not detached while its
 //! node reports it in use, unless the node is deleted, out of service, or not ready for six minutes and has no pod that uses it.
+//!
+//! Its keys are nodes and volumes. A volume for many nodes has a key for each of them, with the name `VOLUME/NODE`.
 //! Upstream: pkg/controller/volume/attachdetach.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
@@ -19,7 +21,7 @@ use crate::derived::storage_links::Link;
 use crate::facts;
 use crate::garbage::pods::is_out_of_service;
 use crate::names::{ATTACHMENT, CLAIM, CSI_DRIVER, NODE, POD, VOLUME};
-use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
+use crate::plan::{Action, Controller, Note, Plan, Settles, View, Watch};
 use crate::state::{claim_names, holder};
 
 const FORCE_DETACH_SECONDS: i64 = 360;
@@ -29,19 +31,20 @@ pub const CONTROLLER: Controller = Controller {
     settles: Settles::Never,
     watches: &[
         Watch { kind: POD, keys: woken_by_pod },
-        Watch {
-            kind: VOLUME,
-            keys: |_, event| csi_of(&event.object).map(|_| event.key().clone()).into_iter().collect(),
-        },
+        Watch { kind: VOLUME, keys: |view, event| all_keys(view, &event.object) },
         Watch { kind: ATTACHMENT, keys: woken_by_attachment },
-        Watch { kind: NODE, keys: |view, event| attachments(view, event.key()).flat_map(|one| ends_of(one)).collect() },
+        Watch {
+            kind: NODE,
+            keys: |view, event| attachments(view, event.key()).flat_map(|one| keys_of_attachment(view, one)).collect(),
+        },
         Watch { kind: CSI_DRIVER, keys: woken_by_driver },
     ],
     reconcile: |view, key| {
         let mut plan = Plan::none();
-        match view.at(key) {
+        let (name, node) = key.name.split_once('/').map_or((&*key.name, None), |(volume, node)| (volume, Some(node)));
+        match view.get(key.kind, "", name) {
             Some(node) if key.kind == NODE => list_attached(view, node, &mut plan),
-            Some(volume) => attach_and_detach(view, volume, &mut plan),
+            Some(volume) => attach_and_detach(view, volume, node.filter(|_| is_for_many(volume)), &mut plan),
             None => {}
         }
         plan
@@ -70,9 +73,48 @@ fn node_of_user(pod: &Object) -> Option<String> {
     holder(&pod.view()).filter(|_| !claim::is_shut_down(pod)).map(str::to_owned)
 }
 
+fn is_for_many(volume: &Object) -> bool {
+    let typed = volume.view::<PersistentVolume>();
+    let mut modes = typed.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten());
+    modes.any(|mode| mode == "ReadWriteMany" || mode == "ReadOnlyMany")
+}
+
+/// The key that decides about a volume on a node.
+fn key_on(volume: &Object, node: &str) -> Key {
+    if is_for_many(volume) { Key::new(VOLUME, "", &format!("{}/{node}", volume.key.name)) } else { volume.key.clone() }
+}
+
+fn keys_of_attachment(view: &View, attachment: &Object) -> [Key; 2] {
+    let [volume, node] = ends_of(attachment);
+    [view.at(&volume).map_or(volume, |volume| key_on(volume, &node.name)), node]
+}
+
+fn all_keys(view: &View, volume: &Object) -> Vec<Key> {
+    let is_csi = csi_of(volume).is_some();
+    if !is_csi || !is_for_many(volume) {
+        return Vec::from_iter(is_csi.then(|| volume.key.clone()));
+    }
+    let nodes =
+        BTreeSet::from_iter(users_of(view, volume, None).into_iter().filter_map(|pod| pod.field("spec.nodeName")));
+    let attached = attachments(view, &volume.key).map(|one| key_on(volume, &ends_of(one)[1].name));
+    nodes.into_iter().filter(|node| !node.is_empty()).map(|node| key_on(volume, node)).chain(attached).collect()
+}
+
+/// The pods that name the claim of a volume, on one node or on all. There are none if its driver needs no attachments.
+fn users_of<'a>(view: &View<'a>, volume: &Object, node: Option<&str>) -> Vec<&'a Arc<Object>> {
+    let driver = csi_of(volume).and_then(|(driver, _)| view.get(CSI_DRIVER, "", &driver));
+    let is_required = driver.is_none_or(|one| one.value()["spec"]["attachRequired"] != false);
+    let Some(claim) = persistent::owner(view, volume).filter(|_| is_required) else { return Vec::new() };
+    let storage = &view.derived.scheduling.storage;
+    let Some(node) = node else { return storage.users_of(&claim.key).filter_map(|key| view.at(key)).collect() };
+    let on_node = facts::with_field(view, POD, "spec.nodeName", node).into_iter();
+    on_node.filter(|pod| storage.is_user(&claim.key, &pod.key)).collect()
+}
+
 fn volumes_of(view: &View, pod: &Object) -> Vec<Key> {
+    let Some(node) = pod.field("spec.nodeName").filter(|node| !node.is_empty()) else { return Vec::new() };
     let volume = |name: &String| directory::volume_of(view, view.get(CLAIM, &pod.key.namespace, name)?);
-    claim_names(&pod.key.name, &pod.view()).iter().filter_map(volume).map(|volume| volume.key.clone()).collect()
+    claim_names(&pod.key.name, &pod.view()).iter().filter_map(volume).map(|volume| key_on(volume, node)).collect()
 }
 
 fn woken_by_pod(view: &View, event: &Event) -> Vec<Key> {
@@ -85,7 +127,7 @@ fn woken_by_pod(view: &View, event: &Event) -> Vec<Key> {
 }
 
 fn woken_by_attachment(view: &View, event: &Event) -> Vec<Key> {
-    let mut keys = ends_of(&event.object).to_vec();
+    let mut keys = keys_of_attachment(view, &event.object).to_vec();
     if event.deleted {
         // Another PersistentVolume with the same handle may have relied on it.
         let pods = facts::with_field(view, POD, "spec.nodeName", &keys[1].name);
@@ -95,34 +137,33 @@ fn woken_by_attachment(view: &View, event: &Event) -> Vec<Key> {
 }
 
 fn woken_by_driver(view: &View, event: &Event) -> Vec<Key> {
+    // A volume for many nodes is then reconciled as a whole, which spares decoding all volumes here.
     view.derived.storage_links.with(&Link::Driver(event.key().name.to_string())).cloned().collect()
 }
 
-fn attach_and_detach(view: &View, volume: &Object, plan: &mut Plan) {
+/// Decides for one node, or for all.
+fn attach_and_detach(view: &View, volume: &Object, only: Option<&str>, plan: &mut Plan) {
     let Some((driver, handle)) = csi_of(volume) else { return };
     let name = &*volume.key.name;
     let mut users = BTreeMap::<String, Vec<&Arc<Object>>>::new();
-    let is_required =
-        view.get(CSI_DRIVER, "", &driver).is_none_or(|one| one.value()["spec"]["attachRequired"] != false);
-    if let Some(claim) = persistent::owner(view, volume).filter(|_| is_required) {
-        for pod in view.derived.scheduling.storage.users_of(&claim.key).filter_map(|key| view.at(key)) {
-            node_of_user(pod).into_iter().for_each(|node| users.entry(node).or_default().push(pod));
-        }
+    for pod in users_of(view, volume, only) {
+        node_of_user(pod).into_iter().for_each(|node| users.entry(node).or_default().push(pod));
     }
+    let on_failure = || Some(Note::warning(&volume.key, "FailedSync", "{error}"));
     let mut is_attached = false;
-    for attachment in attachments(view, &volume.key) {
-        let [_, node] = ends_of(attachment);
+    for attachment in attachments(view, &only.map_or_else(|| volume.key.clone(), |node| Key::new(NODE, "", node))) {
+        let [of, node] = ends_of(attachment);
+        if of != volume.key {
+            continue;
+        }
         is_attached = true;
         let is_ours = *attachment.key.name == attachment_name(&driver, &handle, &node.name);
         let is_surplus = is_ours && !attachment.meta.is_deleting() && !users.contains_key(&*node.name);
         if is_surplus && view.at(&node).is_none_or(|node| may_detach(view, node, &unique_name(&driver, &handle), plan))
         {
-            plan.delete(attachment);
+            plan.delete_noted(attachment, None, on_failure());
         }
     }
-    let is_for_many = facts::list(&volume.value()["spec"]["accessModes"])
-        .iter()
-        .any(|mode| mode == "ReadWriteMany" || mode == "ReadOnlyMany");
     for (node, pods) in users {
         let attachment = attachment_name(&driver, &handle, &node);
         let outcome = match view.get(ATTACHMENT, "", &attachment) {
@@ -136,11 +177,19 @@ fn attach_and_detach(view: &View, volume: &Object, plan: &mut Plan) {
                     None => continue,
                 },
             },
-            None if is_attached && !is_for_many => Err(format!("Multi-Attach error for volume \"{name}\" {EXCLUSIVE}")),
+            None if is_attached && !is_for_many(volume) => {
+                Err(format!("Multi-Attach error for volume \"{name}\" {EXCLUSIVE}"))
+            }
             None => {
                 is_attached = true;
-                plan.create(ATTACHMENT, json!({"apiVersion": "storage.k8s.io/v1", "kind": "VolumeAttachment", "metadata": {"name": attachment},
-                    "spec": {"attacher": driver, "nodeName": node, "source": {"persistentVolumeName": name}}}));
+                let value = json!({"apiVersion": "storage.k8s.io/v1", "kind": "VolumeAttachment", "metadata": {"name": attachment},
+                    "spec": {"attacher": driver, "nodeName": node, "source": {"persistentVolumeName": name}}});
+                plan.actions.push(Action::Create {
+                    kind: ATTACHMENT,
+                    value,
+                    on_success: None,
+                    on_failure: on_failure(),
+                });
                 continue;
             }
         };

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::Pod;
 use stead_api::Object;
 use stead_apiserver::admission::default_storage_class;
 use stead_json::{Value, json};
@@ -43,11 +42,7 @@ pub fn reconcile(view: &View, claim: &Arc<Object>) -> Plan {
 
 /// Whether a pod uses a claim: it is scheduled and has not terminated (V-13).
 fn is_in_use(view: &View, claim: &Object) -> bool {
-    let keeps = |pod: &Arc<Object>| {
-        let typed = pod.view::<Pod>();
-        let node = typed.spec.as_ref().and_then(|s| s.node_name.as_deref()).unwrap_or_default();
-        !node.is_empty() && !is_shut_down(pod)
-    };
+    let keeps = |pod: &Arc<Object>| pod.field("spec.nodeName") != Some("") && !is_shut_down(pod);
     view.derived.scheduling.storage.users_of(&claim.key).filter_map(|key| view.snapshot.get(key)).any(keeps)
 }
 

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use k8s_openapi::api::storage::v1::StorageClass;
 use stead_api::Object;
 use stead_json::json;
-use stead_kinds::machine::has_joined;
 pub use stead_kinds::persistentvolume::nfs::PROVISIONER;
 use stead_kinds::persistentvolume::nfs::{DRIVER, MANAGED_BY, NfsDirectory};
 
@@ -98,11 +97,6 @@ fn is_ready(view: &View, name: &str) -> bool {
     view.derived.scheduling.nodes.get(name).and_then(|node| node.properties.as_ref()).is_some_and(|node| node.is_ready)
 }
 
-/// A node of the server if there is one, because a cluster loses that last.
 fn ready_node<'a>(view: &View<'a>) -> Option<&'a str> {
-    let ready = view.derived.scheduling.nodes.iter().filter(|(_, node)| node.is_ready);
-    let best = ready
-        .map(|(_, node)| &node.object.0)
-        .min_by_key(|node| (node.meta.label("type") == Some("fake"), has_joined(node)));
-    best.map(|node| &*node.key.name)
+    view.derived.scheduling.nodes.own_first().find(|node| node.is_ready).map(|node| &*node.object.0.key.name)
 }

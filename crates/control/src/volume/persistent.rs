@@ -92,10 +92,7 @@ fn finish_deletion(view: &View, volume: &Arc<Object>, plan: &mut Plan) {
 }
 
 pub fn owner<'a>(view: &View<'a>, volume: &Object) -> Option<&'a Arc<Object>> {
-    let typed = volume.view::<PersistentVolume>();
-    let reference = typed.spec.as_ref()?.claim_ref.as_ref()?;
-    let claim = view.get(CLAIM, reference.namespace.as_deref()?, reference.name.as_deref()?)?;
-    matching::names_claim(volume, claim).then_some(claim)
+    view.at(&super::objects::claim_of(volume)?).filter(|claim| matching::names_claim(volume, claim))
 }
 
 fn set_phase(volume: &Arc<Object>, phase: &str, plan: &mut Plan) {

@@ -47,11 +47,10 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
         (Err(why), _) | (_, Err(why)) => return fail(plan, why),
     };
     let node = match (selected, source.as_ref().and_then(|source| source.pinned)) {
-        // The first node is the last that a cluster loses.
-        _ if is_shared => view
-            .list(NODE, "")
-            .filter(|node| node.meta.annotation(VOLUMES_DIRECTORY).is_some() && !has_joined(node))
-            .min_by_key(|node| node.meta.label("type") == Some("fake")),
+        _ if is_shared => {
+            let mut nodes = view.derived.scheduling.nodes.own_first().map(|node| &node.object.0);
+            nodes.find(|node| node.meta.annotation(VOLUMES_DIRECTORY).is_some() && !has_joined(node))
+        }
         (Some(name), None) => view.get(NODE, "", name),
         (Some(name), Some(pinned)) => Some(pinned).filter(|node| *node.key.name == *name),
         (None, Some(pinned)) => Some(pinned),
@@ -175,8 +174,8 @@ pub fn provisioned(claim: &Key, volume: &str, provisioner: &str) -> Note {
 
 /// Selects a ready node for classes with immediate binding. Claims are distributed over the nodes.
 fn any_node<'a>(view: &View<'a>, claim: &Object) -> Option<&'a Arc<Object>> {
-    let hash = claim.meta.uid.bytes().fold(0usize, |hash, b| hash.wrapping_mul(31).wrapping_add(b.into()));
-    let mut nodes = view.derived.scheduling.nodes.scattered_from(hash, 1).map(|(_, node)| node);
+    let mut nodes =
+        view.derived.scheduling.nodes.scattered(&claim.meta.uid, 0, 1).filter_map(|info| info.properties.as_ref());
     let found = nodes.find(|node| {
         !node.is_unschedulable && node.is_ready && node.object.0.meta.annotation(VOLUMES_DIRECTORY).is_some()
     });

@@ -55,8 +55,11 @@ fn pod(dice: &mut Dice, namespace: &str, name: &str) -> Value {
         }
         2 => {
             let constraint = json!({"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule",
+                "nodeTaintsPolicy": dice.one(&["Honor", "Ignore"]),
                 "labelSelector": {"matchLabels": {"app": "a"}}});
             spec["topologySpreadConstraints"] = json!([constraint]);
+            spec["nodeSelector"] = json!((dice.up_to(2) == 0).then(|| json!({"zone": "east"})));
+            spec["tolerations"] = json!([{"key": dice.one(&["a", "b"]), "operator": "Exists"}]);
         }
         _ => spec["volumes"] = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]),
     }
@@ -98,6 +101,7 @@ fn change(world: &mut World, dice: &mut Dice) {
             let labels = json!({"zone": dice.one(&["east", "west"]), "kubernetes.io/hostname": node});
             let labels = if dice.up_to(4) == 0 { json!({}) } else { labels };
             world.put(NODE, json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": node, "labels": labels},
+                "spec": {"taints": [{"key": dice.one(&["a", "b"]), "effect": "NoSchedule"}]},
                 "status": {"allocatable": {"cpu": dice.one(&["2", "4"]), "pods": "9"}}}));
         }
         3 => {

@@ -5,6 +5,7 @@ use stead_api::PatchType;
 use super::*;
 use crate::derived::read_count;
 
+mod scheduling;
 mod storage;
 
 const SIZES: [usize; 2] = [150, 600];
@@ -192,6 +193,7 @@ fn the_deletion_of_a_namespace_passes_each_terminating_pod_once() {
 fn a_daemon_set_comes_to_many_nodes_and_leaves_them_in_parts() {
     is_sliced(|count| {
         let mut world = World::with((1..count).map(|n| format!("node more-{n}")));
+        world.plane.set_slice(SLICE / 2);
         let came = world.reads(vec![(Verb::Create, format!("{APPS}/daemonsets"), workload(Value::Null))]);
         world.wait(1);
         assert_eq!(world.big(DAEMON_SET, "web")["status"]["currentNumberScheduled"], count);
@@ -199,8 +201,7 @@ fn a_daemon_set_comes_to_many_nodes_and_leaves_them_in_parts() {
         let left = world.reads(vec![(PATCH, format!("{APPS}/daemonsets/web"), elsewhere)]);
         assert!(world.snapshot().list(POD, "big").all(|pod| pod.meta.is_deleting()));
         assert_eq!(world.big(DAEMON_SET, "web")["status"]["numberMisscheduled"], count);
-        // A new template is compared with the labels and taints of all nodes in one slice. That decodes none of them.
-        [came, left].map(|reads| Reads { at_once: reads.at_once - count as u64, ..reads })
+        [came, left]
     });
 }
 
@@ -270,10 +271,28 @@ fn a_write_is_told_to_retry_while_a_large_namespace_is_counted_for_a_new_quota()
 }
 
 #[test]
-fn searches_that_find_no_node_count_towards_the_slice() {
-    let nodes = (0..1000).map(|n| format!("node m{n}"));
-    let pending = (0..40).map(|n| format!(r#"pod big/p{n}-0 {{"spec":{{"nodeSelector":{{"rack":"r{n}"}}}}}}"#));
-    let mut world = World::with(nodes.chain(pending));
-    let reads = world.reads(vec![(PATCH, "/api/v1/nodes/n1".into(), json!({"metadata": {"labels": {"a": "b"}}}))]);
-    assert!(reads.all > 40_000 && reads.at_once < 2 * SLICE, "{reads:?}");
+fn the_dependents_of_a_deleted_owner_are_woken_in_parts() {
+    let mut world = World::with(pods(1000, "owner=cm:owner").chain(["cm big/owner".into()]));
+    let (Target::Resource(owner), user) = (target(&format!("{CORE}/configmaps/owner")), User::controller("test"))
+    else {
+        unreachable!()
+    };
+    world.plane.work(world.now, [(1, Box::new(Request::of(Arc::new(user), Verb::Delete, owner, json!({}))))]);
+    assert!((100..300).contains(&world.plane.queue_metrics().map(|(_, queue)| queue.depth).sum::<u64>()));
+    world.reads(Vec::new());
+    assert!(world.snapshot().list(POD, "big").all(|pod| pod.meta.is_deleting()));
+}
+
+#[test]
+fn a_node_port_is_found_without_reading_other_services() {
+    let service = |n: usize| {
+        let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30_000 + n}]});
+        (Verb::Create, format!("{CORE}/services"), json!({"metadata": {"name": format!("s{n}")}, "spec": spec}))
+    };
+    let [few, many] = [10, 80].map(|count| {
+        let mut world = World::with([]);
+        world.reads((0..count).map(service).collect());
+        world.reads(vec![service(count)]).all
+    });
+    assert_eq!(few, many);
 }

@@ -1,5 +1,7 @@
 //! Checks that a large set does not delay others, counted in slices and writes.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use super::*;
 
 /// The cost of a few writes.
@@ -210,4 +212,18 @@ fn a_claim_that_cannot_be_provisioned_at_once_gets_its_node_and_the_reason() {
     assert_eq!(claim.meta.annotation(crate::state::SELECTED_NODE), Some("n1"));
     assert!(world.events(&claim.key.name).iter().any(|event| event.starts_with("Warning ProvisioningFailed")));
     assert_eq!(world.value(POD, "web-0")["status"]["nominatedNodeName"], "n1");
+}
+
+#[test]
+fn an_interrupted_slice_leaves_its_requests_and_keys_for_the_next() {
+    let mut world = World::new();
+    let flag = Arc::new(AtomicBool::new(true));
+    world.plane.set_interrupt(Some(Arc::clone(&flag)));
+    assert_eq!(submit(&mut world, "/apis/apps/v1/namespaces/default/statefulsets", web(1)), 1);
+    let mut requests = (0..3).map(|id| (id, Box::new(running(json!({"metadata": {"name": "gone"}})))));
+    world.plane.work(world.now, requests.by_ref());
+    assert_eq!((requests.clone().count(), world.snapshot().count(POD)), (2, 0));
+    flag.store(false, Ordering::Relaxed);
+    world.plane.work(world.now, requests.by_ref());
+    assert_eq!((requests.clone().count(), world.snapshot().count(POD)), (0, 1));
 }

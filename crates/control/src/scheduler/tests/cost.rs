@@ -37,7 +37,7 @@ fn reads_for_one_pod(pods: usize, constraints: &str) -> usize {
 fn one_pod_is_placed_among_thousands_as_among_a_few() {
     for (constraints, many) in [("", MANY), (APART, QUITE_A_FEW), (NEAR, QUITE_A_FEW), (SPREAD, QUITE_A_FEW)] {
         let (few, many) = (reads_for_one_pod(FEW, constraints), reads_for_one_pod(many, constraints));
-        assert!(few >= FEASIBLE_NODES_MAX, "nodes are counted: {few}");
+        assert!(few >= search::COMPARED_MAX, "nodes are counted: {few}");
         assert_eq!(few, many, "{constraints}");
     }
 }
@@ -75,10 +75,13 @@ fn a_long_run_of_unfit_nodes_is_not_searched_through() {
     for number in 0..20 {
         read_count::take();
         let plan = reconcile(&view, &Key::new(POD, "default", &format!("web-{number}")));
-        assert!(read_count::take() < 3 * FEASIBLE_NODES_MAX);
+        assert!(read_count::take() < 3 * search::COMPARED_MAX);
         assert!(matches!(plan.actions.as_slice(), [Action::Bind { node, .. }] if node.as_str() >= "n0500"));
     }
-    let nodes = view.derived.scheduling.nodes.scattered_from(77, 1).map(|(info, _)| &info.name);
+    let nodes = [0, 500]
+        .into_iter()
+        .flat_map(|passed| view.derived.scheduling.nodes.scattered("uid", passed, 1).take(500))
+        .map(|info| &info.name);
     assert_eq!(nodes.collect::<BTreeSet<_>>().len(), 1000, "a search to the end reaches every node");
 }
 

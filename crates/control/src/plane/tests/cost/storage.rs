@@ -152,3 +152,64 @@ fn nodes_drivers_and_classes_come_and_go_without_reading_all_volumes() {
     });
     assert_eq!(few, many);
 }
+
+fn user_of(claim: &str) -> Value {
+    json!({"spec": {"containers": [{"name": "main", "image": "x"}],
+        "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": claim}}]}})
+}
+
+fn new_user_of(claim: &str) -> Change {
+    let mut pod = user_of(claim);
+    pod["metadata"]["name"] = json!("new");
+    (Verb::Create, format!("{CORE}/pods"), pod)
+}
+
+#[test]
+fn all_pods_that_share_a_claim_are_scheduled_when_it_is_bound() {
+    for mode in ["Immediate", "WaitForFirstConsumer"] {
+        let users = (0..40).map(|n| format!("pod big/web-{n} {}", user_of("data-00")));
+        let mut world = World::with(users.chain(replica(0, "1Gi")).chain([class(mode)]));
+        world.reads(vec![new_volume(0, "1Gi")]);
+        assert_eq!(world.scheduled().len(), 41, "{mode}");
+    }
+}
+
+#[test]
+fn a_volume_for_many_nodes_is_attached_and_detached_node_by_node() {
+    let [few, many] = [40, 160].map(|count| {
+        let modes = r#""accessModes":["ReadWriteMany"],"storageClassName":"local""#;
+        let storage = [
+            format!(r#"pv v {{"spec":{{{modes},"hostPath":null,"csi":{{"driver":"x","volumeHandle":"h"}}}}}}"#),
+            format!(r#"pvc big/data {{"spec":{{{modes}}}}}"#),
+        ];
+        let user = |n| [format!("node m{n}"), format!("pod big/web-{n} node=m{n} {}", user_of("data"))];
+        let mut world = World::with((0..count).flat_map(user).chain(storage));
+        assert_eq!(world.snapshot().count(ATTACHMENT), count);
+        let mut new = new_user_of("data");
+        new.2["spec"]["nodeName"] = json!("n1");
+        let reads = world.reads(vec![delete_pod("web-0"), delete_pod("web-1"), new]);
+        assert_eq!(world.snapshot().count(ATTACHMENT), count - 1);
+        reads.all
+    });
+    assert_eq!(few, many);
+}
+
+#[test]
+fn only_the_capacities_of_candidate_nodes_are_read() {
+    let [few, many] = SIZES.map(|count| {
+        let class = r#"sc local {"provisioner":"x","volumeBindingMode":"WaitForFirstConsumer"}"#;
+        let mut world = World::with([class.into(), "node m0".into(), replica(0, "1Gi")[0].clone()]);
+        let create = |path: &str, body| (Verb::Create, format!("/apis/storage.k8s.io/v1/{path}"), body);
+        let driver = create("csidrivers", json!({"metadata": {"name": "x"}, "spec": {"storageCapacity": true}}));
+        let capacities = (0..count).map(|n| format!("m{n}")).map(|node| {
+            let body = json!({"metadata": {"name": node}, "storageClassName": "local", "capacity": "1Gi",
+                "nodeTopology": {"matchLabels": {"kubernetes.io/hostname": node}}});
+            create("namespaces/big/csistoragecapacities", body)
+        });
+        world.reads(capacities.chain([driver]).collect());
+        let reads = world.reads(vec![new_user_of("data-00")]);
+        assert_eq!(world.big(POD, "new")["status"]["nominatedNodeName"], "m0");
+        reads.all
+    });
+    assert_eq!(few, many);
+}
