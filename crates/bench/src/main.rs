@@ -19,6 +19,7 @@ mod scale;
 mod scan;
 mod scheduler;
 mod sets;
+mod slices;
 mod stats;
 
 use anyhow::{Context, Result, bail};

@@ -15,6 +15,7 @@ use crate::media_type::Events;
 use crate::plan::Plan;
 use crate::process::memory;
 use crate::sets::{Kind, Workload};
+use crate::slices::Slices;
 use crate::stats::report;
 
 const NAMESPACE: &str = "stead-bench-scale";
@@ -42,6 +43,7 @@ pub async fn run(target: &Target, plan: &Plan) -> Result<()> {
         alone.push(small_set(target).await?);
     }
     report("set of three alone", alone.len(), begun.elapsed(), &mut alone);
+    let slices = Slices::of(target).await?;
     let is_over = Arc::new(AtomicBool::new(false));
     let others = tokio::spawn(beside(target.clone(), Arc::clone(&is_over)));
     let sets = tokio::spawn(small_sets(target.clone(), Arc::clone(&is_over)));
@@ -59,6 +61,7 @@ pub async fn run(target: &Target, plan: &Plan) -> Result<()> {
     report("single writes meanwhile", writes.len(), begun.elapsed(), &mut writes);
     report("single reads meanwhile", reads.len(), begun.elapsed(), &mut reads);
     report("set of three meanwhile", sets.len(), begun.elapsed(), &mut sets);
+    Slices::of(target).await?.report_since(&slices);
     remove_namespace(target, BESIDE).await?;
     if plan.keep { Ok(()) } else { remove_namespace(target, NAMESPACE).await }
 }

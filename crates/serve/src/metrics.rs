@@ -20,7 +20,7 @@ use stead_api::{Request, Target, Verb};
 use stead_apiserver::Head;
 
 use histogram::Histogram;
-pub use histogram::SeatTimes;
+pub use histogram::{SeatTimes, SliceTimes};
 use table::Table;
 
 /// Group, version, resource, subresource, scope, verb.

@@ -41,6 +41,7 @@ use self::read_ahead::ReadAhead;
 pub use self::request_memory::{RequestMemory, Reservation};
 use self::trim::Trimmer;
 
+use crate::metrics::SliceTimes;
 use crate::plane_thread::ask::{Answer, Ask};
 use crate::store::disk::Disk;
 use crate::store::journal::Journal;
@@ -107,9 +108,13 @@ struct Shared {
     asking: Mutex<Asking>,
     /// The work counters of the controllers at the last step.
     queue_metrics: Mutex<Vec<(&'static str, QueueMetrics)>>,
+    slice_times: SliceTimes,
     /// Limits the number of clients' writes.
     clients: Arc<Semaphore>,
     request_memory: RequestMemory,
+    /// Whether a user's request has arrived since the plane last looked at its queue.
+    has_new_client: Arc<AtomicBool>,
+    is_standing_aside: AtomicBool,
 }
 
 impl PlaneHandle {
@@ -128,8 +133,11 @@ impl PlaneHandle {
             disk_bytes: AtomicU64::new(disk_bytes),
             asking: Mutex::new(Asking::NotYet(Vec::new())),
             queue_metrics: Mutex::new(Vec::new()),
+            slice_times: SliceTimes::default(),
             clients: Arc::new(Semaphore::new(CLIENT_REQUESTS_MAX)),
             request_memory: RequestMemory::of_machine(runs_pods),
+            has_new_client: Arc::default(),
+            is_standing_aside: AtomicBool::new(false),
         });
         let inbox = Inbox::new(receiver, Arc::clone(&shared.head));
         (PlaneHandle { shared, asks }, inbox)
@@ -194,6 +202,15 @@ impl PlaneHandle {
         self.shared.queue_metrics.lock().unwrap_or_else(|e| e.into_inner()).clone()
     }
 
+    /// Whether work on large sets is paused for the next step of a small workload. That lasts some milliseconds, and nothing reports its end.
+    pub fn is_standing_aside(&self) -> bool {
+        self.shared.is_standing_aside.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn slice_times(&self) -> &SliceTimes {
+        &self.shared.slice_times
+    }
+
     /// The published head.
     pub fn head(&self) -> Arc<Head> {
         self.shared.head.load_full()
@@ -228,6 +245,7 @@ impl PlaneHandle {
             return Reply::failure(too_many());
         };
         let (sender, receiver) = tokio::sync::oneshot::channel();
+        let is_of_user = inbox::is_of_user(&request);
         self.ask(
             request,
             Box::new(move |reply| {
@@ -235,6 +253,7 @@ impl PlaneHandle {
                 let _ = sender.send(reply);
             }),
         );
+        self.shared.has_new_client.fetch_or(is_of_user, Ordering::Release);
         receiver.await.unwrap_or_else(|_| Reply::failure(Status::unavailable("the server is shutting down")))
     }
 
@@ -377,6 +396,7 @@ fn run(
             return;
         }
         pace.stand_aside(|length| inbox.wait_for_user(if has_more { length } else { Duration::ZERO }));
+        shared.is_standing_aside.fetch_and(inbox.has_users(), Ordering::Relaxed);
     }
 }
 
@@ -432,8 +452,9 @@ fn work(
     products: &mut Vec<Request>,
 ) -> bool {
     pace.begin();
-    let mut is_all_background = true;
+    let (shared, mut is_all_background) = (committer.shared, true);
     loop {
+        shared.has_new_client.swap(false, Ordering::Acquire);
         inbox.look();
         while let Some(other) = inbox.other() {
             match other {
@@ -446,23 +467,31 @@ fn work(
         }
         let is_waited_for = inbox.has_users();
         let slice = pace.next_slice(is_waited_for, inbox.node_requests(), plane.is_starting());
-        let mut requests = Vec::new();
-        for (request, answer) in inbox.requests(pace.requests(), slice.node_requests) {
+        shared.is_standing_aside.store(slice.follows_through, Ordering::Relaxed);
+        let taken = answers.len();
+        let queued = inbox.requests(pace.requests(), slice.node_requests).map(|(request, answer)| {
             is_all_background &= is_background(&request);
-            requests.push((answers.len() as u64, request));
             answers.push(Some(answer));
-        }
-        // Nobody waits for these replies: if a request is rejected, its controller repeats it.
-        requests.extend(products.drain(..).map(|request| (UNANSWERED, Box::new(request))));
+            (answers.len() as u64 - 1, request)
+        });
         plane.set_slice(slice.work);
-        let run = if slice.follows_through { Plane::follow_through } else { Plane::work };
-        let own_cost = requests.len() as u64 * WRITE_COST;
-        let cost = run(plane, crate::clock::now(), requests);
+        plane.set_interrupt(
+            (pace.is_busy && !is_waited_for && products.is_empty()).then(|| Arc::clone(&shared.has_new_client)),
+        );
+        // Nobody waits for these replies: if a request is rejected, its controller repeats it.
+        let requests = queued.chain(products.drain(..).map(|request| (UNANSWERED, Box::new(request))));
+        let now = crate::clock::now();
+        let cost = if slice.follows_through { plane.follow_through(now, requests) } else { plane.work(now, requests) };
         read_ahead.follow(plane);
+        let own_cost = (answers.len() - taken) as u64 * WRITE_COST;
         if slice.follows_through && cost >= own_cost + WRITE_COST {
             pace.expect_next_step();
         }
-        pace.went(cost, is_waited_for);
+        shared.slice_times.add(pace.went(cost, is_waited_for));
+        if !is_waited_for {
+            // A client that has interrupted the slice should not wait for a commit before its own.
+            inbox.look();
+        }
         pace.is_busy = !is_done(plane, inbox);
         // Nobody waits for a node's Events and Leases, and the status that follows them should not wait for their sync.
         let lingers = is_all_background && !answers.is_empty() && is_idle(plane);

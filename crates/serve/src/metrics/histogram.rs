@@ -12,6 +12,9 @@ pub const BUCKETS: [f64; 23] = [
 /// Those of how long requests wait for a seat and hold it.
 pub const SEAT_BUCKETS: [f64; 13] = [0.0, 0.005, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 15.0, 30.0];
 
+/// Those of the plane's slices.
+const SLICE_BUCKETS: [f64; 12] = [0.0005, 0.001, 0.002, 0.003, 0.004, 0.005, 0.0075, 0.01, 0.015, 0.025, 0.1, 1.0];
+
 /// Times by bucket. A time is counted once, in the first bucket that holds it; the last holds all that are longer.
 pub struct Times<const N: usize> {
     bounds: &'static [f64],
@@ -21,6 +24,13 @@ pub struct Times<const N: usize> {
 
 pub type Histogram = Times<{ BUCKETS.len() + 1 }>;
 pub type SeatTimes = Times<{ SEAT_BUCKETS.len() + 1 }>;
+pub type SliceTimes = Times<{ SLICE_BUCKETS.len() + 1 }>;
+
+impl Default for SliceTimes {
+    fn default() -> SliceTimes {
+        Times::within(&SLICE_BUCKETS)
+    }
+}
 
 impl Default for Histogram {
     fn default() -> Histogram {

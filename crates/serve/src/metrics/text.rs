@@ -99,6 +99,9 @@ fn sizes(out: &mut String, server: &Server) {
 }
 
 fn controllers(out: &mut String, server: &Server) {
+    let name = "stead_plane_slice_duration_seconds";
+    family(out, name, "histogram", "How long the control plane works before it looks for new requests.");
+    histogram(out, name, "component=\"plane\"", server.plane.slice_times());
     let queue_metrics = server.plane.queue_metrics();
     type Value = fn(&QueueMetrics) -> u64;
     let families: [(&str, &str, &str, Value); 3] = [

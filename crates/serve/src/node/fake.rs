@@ -48,6 +48,10 @@ const SNAPSHOTS: &str = "volumesnapshotcontents.snapshot.storage.k8s.io";
 const TOKEN: &str = r#"{"status":{"token":"fake","expirationTimestamp":"2999-01-01T00:00:00Z"}}"#;
 /// How much later than it asked for a node may be woken, so that many renew their leases in one commit.
 const TOGETHER: Duration = Duration::from_millis(500);
+/// With fewer open requests, nodes have too little to do to delay anybody.
+const REQUESTS_IN_BULK_MIN: usize = 32;
+/// How often nodes look whether the plane still stands aside.
+const ASIDE_POLL: Duration = Duration::from_millis(2);
 
 /// What the nodes' thread is told.
 #[derive(Default)]
@@ -170,8 +174,9 @@ pub fn start(server: &Arc<Server>, config: &Config) -> Result<()> {
         alarms,
         alarm_of,
     };
+    let server = Arc::downgrade(server);
     let thread = crate::vital_thread::spawn("fake-nodes", move || {
-        fakes.run();
+        fakes.run(|| server.upgrade().is_some_and(|server| server.plane.is_standing_aside()));
         fakes.news.close();
     });
     thread.map(drop).context("start the pretended nodes' thread")
@@ -235,22 +240,28 @@ fn facts() -> Facts {
 }
 
 impl Fakes {
-    fn run(&mut self) {
+    /// While the plane stands aside, so do the nodes: unlike real ones, they share its processors.
+    fn run(&mut self, is_standing_aside: impl Fn() -> bool) {
         let _cache = stead_allocator::BlockCache::for_this_thread();
         stead_host::set_bulk_work(true);
         let restored = ["pods", VOLUMES, SNAPSHOTS].into_iter().flat_map(|kind| self.snapshot.list(kind, ""));
         let mut backlog =
             Backlog { restored: restored.map(|object| object.key.clone()).collect(), ..Backlog::default() };
-        let mut replies = VecDeque::new();
+        let (mut replies, mut last_snapshot) = (VecDeque::new(), None);
+        let stands_aside = |requests: usize| {
+            (REQUESTS_IN_BULK_MIN..REQUESTS_FOR_SMALL_SETS_MAX).contains(&requests) && is_standing_aside()
+        };
         while self.client.is_there() {
             let wait = match wait_for(self.alarms.first().map(|(at, _)| *at)) {
-                _ if !replies.is_empty() => Duration::ZERO,
+                _ if stands_aside(self.requests) && backlog.of_small_sets.is_empty() => ASIDE_POLL,
+                _ if !replies.is_empty() || last_snapshot.is_some() => Duration::ZERO,
                 _ if self.next_due(crate::clock::now()).is_some() || backlog.has_any(self.requests) => Duration::ZERO,
                 wait => wait + TOGETHER,
             };
             let news = self.news.take(wait).unwrap_or_default();
             // Freeing what only the last snapshot holds takes a while, so it comes at the end.
-            let _last = news.head.map(|head| std::mem::replace(&mut self.snapshot, head.store.snapshot.clone()));
+            let last = news.head.map(|head| std::mem::replace(&mut self.snapshot, head.store.snapshot.clone()));
+            last_snapshot = last_snapshot.or(last);
             backlog.add(news.changed, &self.snapshot);
             if !backlog.of_small_sets.is_empty() {
                 self.published(backlog.take(self.requests));
@@ -259,6 +270,9 @@ impl Fakes {
             for (asker, id, reply) in news.replies {
                 let reply = Input::Reply(id, reply.map_err(|status| *status));
                 if asker.is_background { self.replied(asker, reply, now) } else { replies.push_back((asker, reply)) }
+            }
+            if stands_aside(self.requests) && self.unsent.is_empty() {
+                continue;
             }
             replies
                 .drain(..replies.len().min(REPLIES_AT_ONCE))
@@ -270,6 +284,7 @@ impl Fakes {
             for (asker, id, request) in std::mem::take(&mut self.unsent) {
                 self.send(asker, id, request);
             }
+            last_snapshot = None;
         }
     }
 

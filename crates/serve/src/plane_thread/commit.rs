@@ -29,7 +29,7 @@ pub(super) struct Commit {
 type Returned = (Box<dyn Journal>, Result<Vec<Effect>, Commit>);
 
 pub(super) struct Committer<'a> {
-    shared: &'a Shared,
+    pub shared: &'a Shared,
     /// `None` while the second thread has the disk.
     here: Option<Returned>,
     to_thread: SyncSender<(Box<dyn Journal>, Commit)>,

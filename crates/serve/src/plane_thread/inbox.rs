@@ -35,6 +35,15 @@ fn is_of_node(request: &Request) -> bool {
     request.user.groups.iter().any(|group| group == NODES) || request.user.name == PROVISIONER
 }
 
+fn is_for_lease(request: &Request) -> bool {
+    request.resource().is_some_and(|of| (&*of.group, &*of.plural) == LEASES)
+}
+
+/// Whether a request waits in the line of users, whatever else is going on.
+pub fn is_of_user(request: &Request) -> bool {
+    !is_of_node(request) && !is_for_lease(request)
+}
+
 /// Whose turn a request takes. All nodes write their volumes under one name, so each volume has a turn of its own.
 fn turn_of(request: &Request) -> u64 {
     let volume = request.resource().filter(|_| request.user.name == PROVISIONER).map(|of| &*of.name);
@@ -114,9 +123,8 @@ impl Inbox {
 
     fn sort(&mut self, ask: Ask) {
         let Ask::Request(request, answer) = ask else { return self.others.push_back(ask) };
-        let is_lease = request.resource().is_some_and(|of| (&*of.group, &*of.plural) == LEASES);
         let line = match () {
-            () if is_lease => &mut self.leases,
+            () if is_for_lease(&request) => &mut self.leases,
             () if is_of_node(&request) && !self.overtakes(&request) => &mut self.nodes,
             () => &mut self.users,
         };

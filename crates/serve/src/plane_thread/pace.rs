@@ -3,13 +3,13 @@
 //! The plane counts its work in units. This module measures how many units fit into a time slice on this machine.
 //! Slices continue until a client waits for the commit, or until they have collected enough for one.
 //!
-//! A client that finds the plane busy gets a slice of its own, in which controllers handle only what its request causes. If they had
+//! A client that finds the plane busy interrupts it and gets a slice of its own, in which controllers handle only what its request causes. If they had
 //! something to do, the next step of that workload is likely to follow at once, and other work stands aside for it: for a few
 //! milliseconds, and for a fifth of the time at most.
 
 use std::time::{Duration, Instant};
 
-/// The target duration of a slice. New requests wait for its end.
+/// The target duration of a slice. Requests of nodes wait for its end.
 const SLICE: Duration = Duration::from_millis(2);
 /// The maximum delay of a commit, with and without waiting clients.
 const WAITED_FOR: Duration = Duration::from_millis(8);
@@ -17,8 +17,8 @@ const UNWAITED: Duration = Duration::from_millis(25);
 /// How much work a busy plane collects for a commit that no client waits for. After each commit, the next writes copy the parts of the
 /// snapshot that they change, so fewer commits make writes cheaper.
 const COLLECTED: Duration = Duration::from_millis(12);
-/// A client's request waits for the current slice, and shares its commit with the collected work. So for this long after one, a busy plane
-/// halves both. That costs large sets about a tenth of their rate.
+/// A client's request shares its commit with the collected work, and the reports on its pods wait for the current slice. So for this long after
+/// one, a busy plane halves both. That costs large sets about a tenth of their rate.
 const CLIENTS_EXPECTED_FOR: Duration = Duration::from_secs(1);
 /// How long a commit that nobody waits for is put off, so that it shares its sync with the next request.
 const LINGER: Duration = Duration::from_millis(2);
@@ -31,6 +31,8 @@ const REQUESTS_MAX: usize = 64;
 const REQUESTS_MIN: usize = 4;
 /// The part of a slice that controllers get beside a client's request while they start.
 const SHORT_PART: u64 = 4;
+/// How many slices in a row follow requests through. If clients come all the time, other work gets its share beside them.
+const FOLLOWED_IN_A_ROW_MAX: u32 = 4;
 /// How long other work waits for the next step of a small workload.
 const ASIDE: Duration = Duration::from_millis(5);
 /// It stands aside for one in so many parts of the time, and for so long at once.
@@ -56,13 +58,16 @@ pub struct Pace {
     served: Option<Instant>,
     /// When the last slice began, if it followed a request through and controllers had something to do.
     followed: Option<Instant>,
+    /// Until when other work waits for the next step, even if another client comes first.
+    aside_until: Instant,
     /// When other work will have made up for the time that it stood aside.
     made_up_at: Instant,
     /// The measured units of work per millisecond, about.
     speed: u64,
     skipped: u32,
-    /// Whether the last slice had requests of users, and whether it left work.
-    had_users: bool,
+    /// How many slices in a row had requests of users.
+    with_users: u32,
+    /// Whether the last slice left work.
     pub is_busy: bool,
 }
 
@@ -75,9 +80,10 @@ impl Default for Pace {
             waits: None,
             served: None,
             followed: None,
+            aside_until: now,
             made_up_at: now,
             skipped: 0,
-            had_users: false,
+            with_users: 0,
             is_busy: false,
             speed: stead_control::WRITE_COST * 4,
         }
@@ -103,9 +109,8 @@ impl Pace {
 
     /// Divides the next slice. `is_starting`: controllers do not run yet, and nodes wait so that they soon do.
     pub fn next_slice(&mut self, users_wait: bool, node_requests: usize, is_starting: bool) -> Slice {
-        // If clients come all the time, the others get their share.
-        let follows_through = users_wait && !self.had_users && self.is_busy && !is_starting;
-        self.had_users = users_wait;
+        let follows_through = users_wait && self.with_users < FOLLOWED_IN_A_ROW_MAX && self.is_busy && !is_starting;
+        self.with_users = if users_wait { self.with_users.saturating_add(1) } else { 0 };
         if follows_through {
             return Slice { work: self.work(), node_requests: 0, follows_through };
         }
@@ -130,11 +135,16 @@ impl Pace {
 
     /// Lets `wait` wait for a client, if the next step of a workload is expected and other work has had its share.
     pub fn stand_aside(&mut self, wait: impl FnOnce(Duration)) {
-        let is_affordable = |since: &Instant| self.made_up_at < *since + ASIDE_AT_ONCE_MAX * (ASIDE_PARTS - 1);
-        let Some(since) = self.followed.take().filter(is_affordable) else { return };
-        wait(ASIDE);
-        self.made_up_at = self.made_up_at.max(since) + since.elapsed() * ASIDE_PARTS;
-        self.had_users = false;
+        let now = Instant::now();
+        if self.followed.is_some() {
+            self.aside_until = now + ASIDE;
+        }
+        let since = self.followed.take().unwrap_or(self.began);
+        if now < self.aside_until && self.made_up_at < since + ASIDE_AT_ONCE_MAX * (ASIDE_PARTS - 1) {
+            wait(self.aside_until - now);
+            self.made_up_at = self.made_up_at.max(since) + since.elapsed() * ASIDE_PARTS;
+            self.with_users = 0;
+        }
     }
 
     /// The number of requests of each group for the next slice.
@@ -144,15 +154,15 @@ impl Pace {
             .clamp(REQUESTS_MIN, REQUESTS_MAX)
     }
 
-    /// Updates the measurement after a slice.
-    pub fn went(&mut self, cost: u64, is_waited_for: bool) {
+    /// Updates the measurement after a slice. Returns how long that took.
+    pub fn went(&mut self, cost: u64, is_waited_for: bool) -> Duration {
         let now = Instant::now();
         self.learn(cost, now - self.slice);
         if is_waited_for {
             self.waits.get_or_insert(self.slice);
             self.served = Some(now);
         }
-        self.slice = now;
+        now - std::mem::replace(&mut self.slice, now)
     }
 
     fn learn(&mut self, cost: u64, took: Duration) {
@@ -178,6 +188,7 @@ impl Pace {
     pub fn is_over(&self, more: bool, is_disk_idle: bool) -> bool {
         match self.waits {
             Some(since) => !more || since.elapsed() >= WAITED_FOR,
+            None if more => false,
             None if !is_disk_idle => self.began.elapsed() >= UNWAITED,
             None => self.began.elapsed() >= if self.expects_clients() { COLLECTED / 2 } else { COLLECTED },
         }
@@ -217,7 +228,9 @@ mod tests {
         let (work, node_requests) = (pace.work(), pace.requests());
         assert_eq!([(); 6].map(|()| pace.next_slice(false, 1000, false).work), [0, 0, 0, 0, work, 0]);
         assert_eq!(pace.next_slice(false, 1000, true), Slice { work, node_requests: 1, follows_through: false });
-        assert_eq!(pace.next_slice(true, 1, false), Slice { work, node_requests: 0, follows_through: true });
+        for _ in 0..FOLLOWED_IN_A_ROW_MAX {
+            assert_eq!(pace.next_slice(true, 1, false), Slice { work, node_requests: 0, follows_through: true });
+        }
         let next = pace.next_slice(true, 1, false);
         assert!(!next.follows_through && next.work > 0 && (1..=node_requests).contains(&next.node_requests));
     }
@@ -246,6 +259,7 @@ mod tests {
         assert!(pace.is_over(false, false));
         pace = Pace { began: Instant::now() - COLLECTED, ..Pace::default() };
         assert!(pace.is_over(false, true));
+        assert!(!pace.is_over(true, true), "a new client joins the commit");
     }
 
     #[test]
@@ -258,5 +272,13 @@ mod tests {
         assert_eq!(pace.next_slice(true, 1, false).work, pace.work(), "the client's own slice is whole");
         pace.served = Some(now - CLIENTS_EXPECTED_FOR);
         assert_eq!(pace.next_slice(false, 1, false).work, pace.work());
+    }
+
+    #[test]
+    fn other_work_keeps_standing_aside_after_an_unrelated_client() {
+        let mut pace = Pace { aside_until: Instant::now() + Duration::from_secs(60), ..Pace::default() };
+        let mut has_waited = false;
+        pace.stand_aside(|_| has_waited = true);
+        assert!(has_waited);
     }
 }
