@@ -26,6 +26,11 @@ impl User {
         }
     }
 
+    /// Whether it has the groups of [`User::controller`], which no token gives.
+    pub fn is_controller(&self) -> bool {
+        ["system:masters", "system:serviceaccounts"].iter().all(|group| self.groups.iter().any(|own| own == group))
+    }
+
     /// A client without credentials.
     pub fn anonymous() -> User {
         User { name: "system:anonymous".into(), groups: vec!["system:unauthenticated".into()], ..User::default() }

@@ -17,6 +17,7 @@ pub mod watch;
 mod upload;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{
@@ -28,6 +29,7 @@ use http::{HeaderMap, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use stead_api::{AdmissionOutput, AuditDetail, MediaType, Options, Request, Status, Target, User, Verb, request};
+use stead_apiserver::admission::{ExistingPods, quota};
 use stead_apiserver::{Head, LongList, Reply, WatchPlan, delete_wait, rollout_pause};
 use stead_json::Value;
 
@@ -47,6 +49,8 @@ const KUBECTL_COMMAND: HeaderName = HeaderName::from_static("kubectl-command");
 const CACHE_FOREVER: &str = "public, immutable, max-age=31536000";
 /// How many objects of a collection the plane deletes in one go: users who come meanwhile wait for their end.
 const DELETED_AT_ONCE: u64 = 64;
+/// How long a request waits for the usage of a new ResourceQuota. After that, admission counts it or refuses the request.
+const QUOTA_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Serves one HTTP request of a connection whose client certificate named `peer`.
 pub async fn serve(server: Arc<Server>, peer: Option<Arc<User>>, request: http::Request<Incoming>) -> Response<Out> {
@@ -216,7 +220,7 @@ async fn answer<'a>(
         trail.asked(&request);
     }
     let is_read = stead_apiserver::is_read(&request);
-    let existing_pods = stead_apiserver::admission::ExistingPods::for_request(&head.store.snapshot, &request);
+    let existing_pods = ExistingPods::for_request(&head.store.snapshot, &request);
     let reply = if is_read {
         let reply = crate::outbound::webhooks::read(server, &head, &request).await;
         crate::outbound::aggregator::complete(server, &head, &request, reply)
@@ -264,6 +268,7 @@ async fn among_servers(
 
 /// Has the plane do a request. A collection is deleted page by page, so that nobody waits for the end of thousands.
 async fn write(server: &Server, request: Request) -> Reply {
+    wait_for_quotas(server, &request).await;
     let is_cut = request.options.limit.is_some() || !request.options.continue_token.is_empty();
     if request.verb != Verb::DeleteCollection || is_cut {
         return server.plane.call(request).await;
@@ -278,6 +283,14 @@ async fn write(server: &Server, request: Request) -> Reply {
         reply = reply.followed_by(server.plane.call(request.clone()).await);
     }
     reply
+}
+
+async fn wait_for_quotas(server: &Server, request: &Request) {
+    let awaits_count = || quota::awaits_count(&server.plane.head(), request);
+    if awaits_count() {
+        let mut changes = server.plane.changes(quota::QUOTAS);
+        let _ = tokio::time::timeout(QUOTA_WAIT_MAX, changes.wait_for(|_| !awaits_count())).await;
+    }
 }
 
 /// Waits for a seat.

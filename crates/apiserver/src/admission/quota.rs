@@ -10,24 +10,46 @@ mod usage;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use stead_api::{Object, Status};
+use stead_api::{Object, Request, Resource, Status, User, Verb};
 use stead_json::{Value, json};
 use stead_kinds::Kind;
 use stead_kinds::pod::resource_list::{ResourceList, of_map};
 use stead_store::Snapshot;
 
-use crate::Context;
 use crate::write::pending_write::PendingWrite;
+use crate::{Context, Head};
 
 pub use scopes::matches;
 pub use usage::{of_object, required};
 
-const QUOTAS: &str = "resourcequotas";
+pub const QUOTAS: &str = "resourcequotas";
 /// Admission counts at most this many objects itself, because all other writes wait meanwhile.
 const COUNTED_MAX: usize = 1000;
+/// The same for a write of a controller, which has to fit into a slice. Controllers retry within milliseconds.
+const COUNTED_FOR_CONTROLLERS_MAX: usize = 64;
+
+/// Whether a request creates something under a quota whose usage is not counted yet. The shell holds such a request back for a moment.
+pub fn awaits_count(head: &Head, request: &Request) -> bool {
+    let is_creation =
+        |of: &&Resource| request.verb == Verb::Create && of.subresource.is_empty() && !of.namespace.is_empty();
+    let Some(of) = request.resource().filter(is_creation) else { return false };
+    let mut uncounted =
+        head.store.snapshot.list(QUOTAS, &of.namespace).map(|quota| quota.value()).filter(|quota| !is_counted(quota));
+    uncounted.any(|quota| {
+        head.registry.find(&of.group, &of.version, &of.plural).is_some_and(|kind| concerns(kind, &quota["spec"]))
+    })
+}
+
+fn is_counted(quota: &Value) -> bool {
+    quota["spec"]["hard"]
+        .as_object()
+        .into_iter()
+        .flatten()
+        .all(|(name, _)| quota["status"]["used"][name.as_str()].is_string())
+}
 
 /// Checks a write against the quotas of its namespace. Updates their status unless it is a dry run.
-pub(crate) fn charge(ctx: &mut Context, pending: &PendingWrite, dry_run: bool) -> Result<(), Status> {
+pub(crate) fn charge(ctx: &mut Context, user: &User, pending: &PendingWrite, dry_run: bool) -> Result<(), Status> {
     let namespace = &*pending.key.namespace;
     if namespace.is_empty() || pending.new["metadata"]["deletionTimestamp"].is_string() {
         return Ok(());
@@ -56,9 +78,9 @@ pub(crate) fn charge(ctx: &mut Context, pending: &PendingWrite, dry_run: bool) -
         if change.is_empty() {
             continue;
         }
-        let used = match hard.keys().all(|name| value["status"]["used"][name.as_str()].is_string()) {
+        let used = match is_counted(&value) {
             true => of_map(&value["status"]["used"]),
-            false => count(ctx.store.snapshot(), ctx.registry, &value["spec"], namespace, ctx.now)
+            false => count(ctx.store.snapshot(), ctx.registry, &value["spec"], namespace, user, ctx.now)
                 .ok_or_else(|| not_counted_yet(&quota))?,
         };
         check(pending, &quota, &change, &used, &hard)?;
@@ -156,6 +178,7 @@ fn count(
     registry: &stead_kinds::Registry,
     spec: &Value,
     namespace: &str,
+    user: &User,
     now: jiff::Timestamp,
 ) -> Option<ResourceList> {
     let names: BTreeSet<&str> = spec["hard"].as_object().into_iter().flatten().map(|(name, _)| name.as_str()).collect();
@@ -163,8 +186,9 @@ fn count(
     let kinds =
         snapshot.kinds().filter_map(|kind| registry.stored(kind)).filter(|kind| usage::counts_for(kind, &names));
     let objects = kinds.flat_map(|kind| snapshot.list(kind.storage, namespace).map(move |object| (kind, object)));
-    let objects: Vec<_> = objects.take(COUNTED_MAX + 1).collect();
-    if objects.len() > COUNTED_MAX {
+    let most = if user.is_controller() { COUNTED_FOR_CONTROLLERS_MAX } else { COUNTED_MAX };
+    let objects: Vec<_> = objects.take(most + 1).collect();
+    if objects.len() > most {
         return None;
     }
     for (kind, object) in objects {

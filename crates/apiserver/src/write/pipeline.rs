@@ -337,7 +337,7 @@ impl PendingWrite {
             memory_quota::take(ctx, &request.user, (!created).then_some(&self.old_value), &self.new)?;
         }
         if matches!(self.part, Part::Whole | Part::Scale | Part::Resize) {
-            admission::quota::charge(ctx, &self, dry_run)?;
+            admission::quota::charge(ctx, &request.user, &self, dry_run)?;
         }
         if !dry_run {
             self.new["metadata"]["resourceVersion"] = json!(ctx.store.next_revision().to_string());

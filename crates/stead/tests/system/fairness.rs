@@ -213,3 +213,18 @@ fn greed_is_refused_then_waits(cluster: &Cluster) {
     let answered = greedy.get(MAPS);
     assert!(of_others.iter().all(|mark| answered.to_lowercase().contains(mark)), "{answered}");
 }
+
+#[test]
+fn a_create_waits_for_the_count_of_a_new_quota() {
+    let cluster = Cluster::new("new-quota");
+    cluster.start("--no-node").says("stead is up");
+    cluster.kubectl("create deployment many --image x --replicas 1100").ok();
+    cluster.eventually("kubectl get deployment many -o jsonpath='{.status.replicas}' | grep -x 1100");
+    let manifest = "---
+{apiVersion: v1, kind: ResourceQuota, metadata: {name: q}, spec: {hard: {pods: '1100'}}}
+---
+{apiVersion: v1, kind: Pod, metadata: {name: more}, spec: {containers: [{name: main, image: x}]}}
+";
+    let log = cluster.feed("kubectl create -v 6 -f -", manifest).fails();
+    assert!(log.contains("exceeded quota: q") && !log.contains("Too Many Requests"), "{log}");
+}
