@@ -7,6 +7,7 @@
 //! function of the Service and a number. A Service with a selector always has a slice per address family, even if it is empty.
 //! Upstream: pkg/controller/endpointslice and staging endpointslice/reconciler.go.
 
+mod decode_ahead;
 pub mod endpoint;
 pub mod mirror;
 
@@ -168,6 +169,9 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     if view.derived.needs_recount(key) {
         plan.wake(view.now);
         return plan;
+    }
+    if let Some(unfinished) = decode_ahead::next_part(view, key) {
+        return unfinished;
     }
     let labels = labels(service, spec);
     let families = endpoint::families(spec);

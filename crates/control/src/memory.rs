@@ -27,6 +27,8 @@ pub enum Memory {
     Search(Box<Search>),
     /// A pass over the objects of this snapshot has reached this key.
     ReadUpTo(Box<(Snapshot, Key)>),
+    /// This many of the objects that the plan needs are in the cache of decoded ones.
+    Decoded(usize),
 }
 
 impl Memory {
@@ -37,7 +39,7 @@ impl Memory {
 
     /// Whether it is kept only for the next plan of its key.
     pub fn is_unfinished_plan(&self) -> bool {
-        matches!(self, Memory::Search(_) | Memory::ReadUpTo(_))
+        matches!(self, Memory::Search(_) | Memory::ReadUpTo(_) | Memory::Decoded(_))
     }
 }
 
@@ -162,9 +164,9 @@ impl Memories {
             return;
         }
         match (object(), new) {
-            (None, _) => drop(self.0.remove(&item)),
             (Some(object), Some(memory)) => drop(self.0.insert(item, (Name::new(&object.meta.uid), memory))),
-            (Some(_), None) => {}
+            (Some(object), None) if self.0.get(&item).is_some_and(|(uid, _)| object.meta.uid == *uid) => {}
+            _ => drop(self.0.remove(&item)),
         }
     }
 }
