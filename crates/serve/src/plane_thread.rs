@@ -475,9 +475,9 @@ fn work(
             (answers.len() as u64 - 1, request)
         });
         plane.set_slice(slice.work);
-        plane.set_interrupt(
-            (pace.is_busy && !is_waited_for && products.is_empty()).then(|| Arc::clone(&shared.has_new_client)),
-        );
+        // A slice with clients runs to its end, or a stream of them would stop all other work. So does one with products, which have no queue.
+        let may_end_early = pace.is_busy && !is_waited_for && products.is_empty();
+        plane.set_interrupt(may_end_early.then(|| Arc::clone(&shared.has_new_client)));
         // Nobody waits for these replies: if a request is rejected, its controller repeats it.
         let requests = queued.chain(products.drain(..).map(|request| (UNANSWERED, Box::new(request))));
         let now = crate::clock::now();

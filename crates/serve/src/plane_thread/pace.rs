@@ -3,8 +3,8 @@
 //! The plane counts its work in units. This module measures how many units fit into a time slice on this machine.
 //! Slices continue until a client waits for the commit, or until they have collected enough for one.
 //!
-//! A client that finds the plane busy interrupts it and gets a slice of its own, in which controllers handle only what its request causes. If they had
-//! something to do, the next step of that workload is likely to follow at once, and other work stands aside for it: for a few
+//! A client that finds the plane busy interrupts it and gets a slice of its own, in which controllers handle only what its request causes.
+//! If they had something to do, the next step of that workload is likely to follow at once, and other work stands aside for it: for a few
 //! milliseconds, and for a fifth of the time at most.
 
 use std::time::{Duration, Instant};
