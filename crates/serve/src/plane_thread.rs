@@ -483,11 +483,11 @@ fn work(
         let now = crate::clock::now();
         let cost = if slice.follows_through { plane.follow_through(now, requests) } else { plane.work(now, requests) };
         read_ahead.follow(plane);
-        let own_cost = (answers.len() - taken) as u64 * WRITE_COST;
-        if slice.follows_through && cost >= own_cost + WRITE_COST {
+        let requests = answers.len() - taken;
+        if slice.follows_through && cost >= (requests as u64 + 1) * WRITE_COST {
             pace.expect_next_step();
         }
-        shared.slice_times.add(pace.went(cost, is_waited_for));
+        shared.slice_times.add(pace.went(cost, requests, is_waited_for));
         if !is_waited_for {
             // A client that has interrupted the slice should not wait for a commit before its own.
             inbox.look();

@@ -155,9 +155,9 @@ impl Pace {
     }
 
     /// Updates the measurement after a slice. Returns how long that took.
-    pub fn went(&mut self, cost: u64, is_waited_for: bool) -> Duration {
+    pub fn went(&mut self, cost: u64, requests: usize, is_waited_for: bool) -> Duration {
         let now = Instant::now();
-        self.learn(cost, now - self.slice);
+        self.learn(cost, now - self.slice, self.is_busy && requests == 0);
         if is_waited_for {
             self.waits.get_or_insert(self.slice);
             self.served = Some(now);
@@ -165,13 +165,16 @@ impl Pace {
         now - std::mem::replace(&mut self.slice, now)
     }
 
-    fn learn(&mut self, cost: u64, took: Duration) {
+    /// `is_of_controllers`: the slice has only continued their work.
+    fn learn(&mut self, cost: u64, took: Duration, is_of_controllers: bool) {
         /// In shorter slices, the overhead would distort the measurement.
         const TELLING: Duration = Duration::from_micros(500);
-        if took < TELLING {
+        let speed = cost * 1_000 / took.as_micros().max(1) as u64;
+        // Otherwise a budget that has become too small for a telling slice could never grow again.
+        let is_budget_too_small = is_of_controllers && cost >= self.work() / 2;
+        if took < TELLING && !is_budget_too_small {
             return;
         }
-        let speed = cost * 1_000 / took.as_micros().max(1) as u64;
         // Adapts quickly to a slower machine, and slowly to a faster one.
         let next = if speed < self.speed { (self.speed + speed) / 2 } else { self.speed + (speed - self.speed) / 8 };
         self.speed = next.max(stead_control::WRITE_COST / 8);
@@ -203,13 +206,13 @@ mod tests {
     fn a_slice_is_as_much_as_was_done_in_its_time() {
         let mut pace = Pace::default();
         for _ in 0..100 {
-            pace.learn(50_000, Duration::from_millis(5));
+            pace.learn(50_000, Duration::from_millis(5), false);
         }
         assert!((19_000..=20_000).contains(&pace.work()), "{}", pace.work());
-        pace.learn(50_000, Duration::from_millis(50));
+        pace.learn(50_000, Duration::from_millis(50), false);
         assert!(pace.work() < 12_000, "{}", pace.work());
         for _ in 0..100 {
-            pace.learn(0, Duration::from_millis(5));
+            pace.learn(0, Duration::from_millis(5), false);
         }
         assert!(pace.work() > 0 && pace.requests() == REQUESTS_MIN);
     }
@@ -255,7 +258,7 @@ mod tests {
     fn a_commit_collects_work_unless_a_client_waits() {
         let mut pace = Pace { began: Instant::now() + Duration::from_secs(60), ..Pace::default() };
         assert!(!pace.is_over(false, true));
-        pace.went(0, true);
+        pace.went(0, 1, true);
         assert!(pace.is_over(false, false));
         pace = Pace { began: Instant::now() - COLLECTED, ..Pace::default() };
         assert!(pace.is_over(false, true));
@@ -280,5 +283,17 @@ mod tests {
         let mut has_waited = false;
         pace.stand_aside(|_| has_waited = true);
         assert!(has_waited);
+    }
+
+    #[test]
+    fn a_tiny_budget_grows_again_with_the_work_of_controllers() {
+        let mut pace = Pace { speed: 50, ..Pace::default() };
+        pace.learn(16_000, Duration::from_micros(200), false);
+        assert_eq!(pace.speed, 50, "renewals of Leases are faster than other work");
+        for _ in 0..100 {
+            let cost = pace.work().max(300);
+            pace.learn(cost, Duration::from_micros(cost / 5), true);
+        }
+        assert!((4_900..5_100).contains(&pace.speed), "{}", pace.speed);
     }
 }
