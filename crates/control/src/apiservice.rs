@@ -31,6 +31,7 @@ pub const CONTROLLER: Controller = Controller {
             },
         },
     ],
+    group_watches: &[],
     reconcile,
 };
 

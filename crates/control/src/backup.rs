@@ -6,7 +6,7 @@
 //! runs whatever has failed, also if the backup is deleted meanwhile.
 
 pub mod restore;
-mod schedule;
+pub mod schedule;
 mod snapshots;
 
 use std::collections::BTreeSet;
@@ -47,6 +47,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: SNAPSHOT, keys: unfinished },
         Watch { kind: GROUP_SNAPSHOT, keys: unfinished },
     ],
+    group_watches: &[],
     reconcile,
 };
 

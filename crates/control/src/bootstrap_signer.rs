@@ -26,6 +26,7 @@ pub const CLEANER: Controller = Controller {
         kind: SECRET,
         keys: |_, event| if is_token(event) { vec![event.key().clone()] } else { Vec::new() },
     }],
+    group_watches: &[],
     reconcile: clean,
 };
 
@@ -36,6 +37,7 @@ pub const SIGNER: Controller = Controller {
         Watch { kind: SECRET, keys: |_, event| if is_token(event) { vec![info()] } else { Vec::new() } },
         Watch { kind: CONFIG_MAP, keys: |_, event| if *event.key() == info() { vec![info()] } else { Vec::new() } },
     ],
+    group_watches: &[],
     reconcile: sign,
 };
 

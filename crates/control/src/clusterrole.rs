@@ -6,23 +6,17 @@ use k8s_openapi::api::rbac::v1::ClusterRole;
 use stead_api::{Key, LabelSelector};
 use stead_json::{Value, json};
 
+use crate::derived::links::Link;
 use crate::facts;
+use crate::group::Group;
 use crate::names::CLUSTER_ROLE;
 use crate::plan::{Controller, Plan, Settles, View, Watch};
 
 pub const CONTROLLER: Controller = Controller {
     name: "clusterrole-aggregation-controller",
     settles: Settles::Always,
-    watches: &[Watch {
-        kind: CLUSTER_ROLE,
-        keys: |view, _| {
-            let roles = view.list(CLUSTER_ROLE, "");
-            roles
-                .filter(|role| role.view::<ClusterRole>().aggregation_rule.is_some())
-                .map(|role| role.key.clone())
-                .collect()
-        },
-    }],
+    watches: &[],
+    group_watches: &[Watch { kind: CLUSTER_ROLE, keys: |_, _| vec![Group::Linked(Link::AggregatedRole)] }],
     reconcile,
 };
 
@@ -34,10 +28,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let mut rules: Vec<Value> = Vec::new();
     for selector in rule.cluster_role_selectors.iter().flatten() {
         let selector = LabelSelector::from_typed(Some(selector)).unwrap_or(LabelSelector::Nothing);
-        for other in view.list(CLUSTER_ROLE, "") {
-            if other.key == role.key || !selector.matches(&other.meta.labels) {
-                continue;
-            }
+        for other in facts::selected(view, CLUSTER_ROLE, "", &selector).filter(|other| other.key != role.key) {
             for rule in facts::list(&other.value()["rules"]) {
                 if !rules.contains(rule) {
                     rules.push(rule.clone());

@@ -32,6 +32,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: CRON_JOB, keys: |_, event| vec![event.key().clone()] },
         Watch { kind: JOB, keys: crons_of_job },
     ],
+    group_watches: &[],
     reconcile,
 };
 

@@ -22,6 +22,7 @@ use stead_store::Event;
 use crate::dependencies;
 use crate::derived::nodes::NodeProperties;
 use crate::facts;
+use crate::group::Group;
 use crate::names::{DAEMON_SET, NODE, POD};
 use crate::plan::{ANY, Controller, Note, Plan, Settles, View, Watch};
 use nodes::{DaemonPod, NodePods, Nodes};
@@ -34,8 +35,8 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: DAEMON_SET, keys: |_, event| vec![event.key().clone()] },
         Watch { kind: ANY, keys: |view, event| dependencies::dependents(view, event, DAEMON_SET) },
         Watch { kind: POD, keys: sets_of_pod },
-        Watch { kind: NODE, keys: sets_of_node },
     ],
+    group_watches: &[Watch { kind: NODE, keys: sets_of_node }],
     reconcile,
 };
 
@@ -58,11 +59,11 @@ fn sets_of_pod(view: &View, event: &Event) -> Vec<Key> {
 }
 
 /// Wakes the DaemonSets when a node's labels or taints change. Heartbeats do not matter.
-fn sets_of_node(view: &View, event: &Event) -> Vec<Key> {
+fn sets_of_node(_: &View, event: &Event) -> Vec<Group> {
     if !event.deleted && event.old.as_ref().is_some_and(|old| is_same_to_daemons(old, &event.object)) {
         return Vec::new();
     }
-    view.list(DAEMON_SET, "").map(|set| set.key.clone()).collect()
+    vec![Group::All(DAEMON_SET)]
 }
 
 pub(crate) fn is_same_to_daemons(old: &Object, new: &Object) -> bool {

@@ -20,6 +20,7 @@ pub const CONTROLLER: Controller = Controller {
     name: "crd-controller",
     settles: Settles::Never,
     watches: &[Watch { kind: CUSTOM_RESOURCE, keys: of_group }, Watch { kind: ANY, keys: definition_of }],
+    group_watches: &[],
     reconcile,
 };
 

@@ -46,6 +46,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: ANY, keys: |view, event| dependencies::dependents(view, event, DEPLOYMENT) },
         Watch { kind: POD, keys: deployments_of_pod },
     ],
+    group_watches: &[],
     reconcile,
 };
 

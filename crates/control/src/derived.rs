@@ -15,6 +15,7 @@ mod dependents;
 mod event_ages;
 mod job_pods;
 mod labels;
+pub mod links;
 pub mod nodes;
 mod number_set;
 mod object_version;
@@ -31,7 +32,6 @@ mod service_endpoints;
 mod statefulset_claims;
 mod statefulset_pods;
 pub mod storage;
-pub mod storage_links;
 pub mod term;
 pub mod term_counts;
 pub mod topology;
@@ -40,7 +40,7 @@ mod waiting;
 pub use addresses::Addresses;
 pub use budget_pods::{BudgetPods, ControllerRef, PodCounts};
 pub use daemonset_nodes::{DaemonSetNodes, NodeState, NodesByDaemonSet};
-pub use dependents::{Dependents, DependentsByKind, FinishedPods, NamespaceContents};
+pub use dependents::{Dependents, FinishedPods, NamespaceContents};
 pub use job_pods::{FinishedPod, JobPods, PodsByJob};
 pub use labels::{Orphans, selects_single_pods};
 pub use number_set::NumberSet;
@@ -80,7 +80,7 @@ pub struct Derived {
     pub daemonset_nodes: NodesByDaemonSet,
     /// The number of healthy pods, for PodDisruptionBudgets.
     pub budget_pods: BudgetPods,
-    pub storage_links: storage_links::StorageLinks,
+    pub links: links::Links,
     pub addresses: Addresses,
     pub orphans: Orphans,
     pub waiting: waiting::Waiting,
@@ -88,7 +88,6 @@ pub struct Derived {
     /// The EndpointSlices of Services, and the pods whose endpoints are outdated.
     pub service_endpoints: EndpointsByService,
     pub dependents: Dependents,
-    pub dependents_by_kind: DependentsByKind,
     pub namespace_contents: NamespaceContents,
     pub event_ages: event_ages::EventAges,
     pub finished_pods: FinishedPods,
@@ -168,8 +167,7 @@ impl Derived {
         let (before, after) = (old.map(Arc::as_ref), new.map(Arc::as_ref));
         self.scheduling.apply(old, new, snapshot);
         self.dependents.follow(before, after);
-        self.dependents_by_kind.follow(before, after);
-        self.storage_links.follow(before, after);
+        self.links.follow(before, after);
         self.addresses.follow(before, after);
         self.waiting.follow(before, after);
         self.namespace_contents.follow(before, after);

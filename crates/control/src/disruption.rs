@@ -32,6 +32,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: REPLICA_SET, keys: resized },
         Watch { kind: REPLICATION_CONTROLLER, keys: resized },
     ],
+    group_watches: &[],
     reconcile,
 };
 

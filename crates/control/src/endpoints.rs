@@ -38,6 +38,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: POD, keys: services_of_pod },
         Watch { kind: ENDPOINTS, keys: |_, event| vec![Key::new(SERVICE, &event.key().namespace, &event.key().name)] },
     ],
+    group_watches: &[],
     reconcile,
 };
 

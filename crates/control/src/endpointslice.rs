@@ -50,6 +50,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: ENDPOINT_SLICE, keys: |_, event| service_of_slice(&event.object).into_iter().collect() },
         Watch { kind: NODE, keys: services_of_node },
     ],
+    group_watches: &[],
     reconcile,
 };
 

@@ -37,6 +37,7 @@ pub const CONTROLLER: Controller = Controller {
             },
         },
     ],
+    group_watches: &[],
     reconcile,
 };
 

@@ -14,6 +14,8 @@ use stead_api::{Key, Object, OwnerRef};
 use stead_json::Value;
 use stead_store::Event;
 
+use crate::derived::links::Link;
+use crate::group::Group;
 use crate::names::CUSTOM_RESOURCE;
 use crate::plan::{ANY, Action, Controller, Plan, Settles, View, Watch};
 use crate::{facts, finalizers};
@@ -24,28 +26,24 @@ const ORPHAN: &str = "orphan";
 const FOREGROUND: &str = "foregroundDeletion";
 /// The most dependents in one plan.
 const DEPENDENTS_PER_PLAN_MAX: usize = 200;
-/// How many dependents the deletion of their owner wakes. The plane wakes the others in later slices (`plane/dependents.rs`).
-pub const WOKEN_AT_ONCE: usize = 128;
 
 pub const CONTROLLER: Controller = Controller {
     name: "generic-garbage-collector",
     settles: Settles::Never,
     watches: &[Watch { kind: ANY, keys: woken }],
+    group_watches: &[
+        Watch { kind: ANY, keys: dependents_of_deleted },
+        Watch { kind: CUSTOM_RESOURCE, keys: dependents_of_kind },
+    ],
     reconcile,
 };
 
 fn woken(view: &View, event: &Event) -> Vec<Key> {
     let object = &event.object;
-    if object.key.kind == CUSTOM_RESOURCE && event.old.is_none() {
-        return dependents_of_kind(view, object);
-    }
     if event.deleted {
-        let mut keys: Vec<Key> =
-            view.snapshot.owned_keys(&object.meta.uid, None).take(WOKEN_AT_ONCE).cloned().collect();
         // An owner may be waiting for this object.
         let owners = object.meta.owner_references.iter().filter_map(|owner| owner_of(view, object, owner).existing());
-        keys.extend(owners.filter(|owner| owner.meta.is_deleting()).map(|owner| owner.key.clone()));
-        return keys;
+        return owners.filter(|owner| owner.meta.is_deleting()).map(|owner| owner.key.clone()).collect();
     }
     let waits = object.meta.is_deleting() && object.meta.finalizers.iter().any(|f| f == ORPHAN || f == FOREGROUND);
     let is_new_dependent = !object.meta.owner_references.is_empty()
@@ -59,11 +57,19 @@ fn woken(view: &View, event: &Event) -> Vec<Key> {
     keys
 }
 
+fn dependents_of_deleted(view: &View, event: &Event) -> Vec<Group> {
+    let uid = &event.object.meta.uid;
+    Vec::from_iter((event.deleted && view.snapshot.count_owned(uid) > 0).then(|| Group::Owned(uid.clone())))
+}
+
 /// Wakes the dependents of a kind that is served now. Until then nothing was known about their owners.
-fn dependents_of_kind(view: &View, definition: &Object) -> Vec<Key> {
-    let spec = &definition.value()["spec"];
+fn dependents_of_kind(_: &View, event: &Event) -> Vec<Group> {
+    if event.old.is_some() {
+        return Vec::new();
+    }
+    let spec = &event.object.value()["spec"];
     let [group, kind] = [&spec["group"], &spec["names"]["kind"]].map(|text| text.as_str().unwrap_or_default());
-    view.derived.dependents_by_kind.of(group, kind).cloned().collect()
+    vec![Group::Linked(Link::OwnerKind(group.to_owned(), kind.to_owned()))]
 }
 
 enum Owner<'a> {
@@ -240,7 +246,11 @@ mod tests {
         );
         let definition = world.store.snapshot().find(CUSTOM_RESOURCE, "", "databases.example.com").cloned();
         let event = Event::new(None, definition.expect("the definition"), false);
-        let woken: Vec<String> = woken(&world.view(), &event).iter().map(|key| key.name.to_string()).collect();
+        let woken: Vec<String> = dependents_of_kind(&world.view(), &event)[0]
+            .keys(&world.view())
+            .iter()
+            .map(|key| key.name.to_string())
+            .collect();
         assert_eq!(woken, ["left"]);
     }
 

@@ -14,12 +14,16 @@ use std::sync::Arc;
 use stead_api::{Key, Object};
 use stead_json::{Value, json};
 use stead_kinds::gateway::{self as kinds, CLASSES, CONTROLLER as OWN, GATEWAYS, GRANTS, GRPC_ROUTES, HTTP_ROUTES};
-use stead_net::gateway::{Fault, Gateway, Listener, Route, RouteKind, Rules, attach, is_own_class, parent};
+use stead_net::gateway::{Fault, Gateway, Listener, Route, Rules, attach, is_own_class, parent};
 use stead_store::Event;
 
 use self::status::{condition, settle, verdict};
+use crate::cost::DECODE_COST;
+use crate::derived::links::Link;
 use crate::facts;
+use crate::group::Group;
 use crate::load_balancer_ips::{Range, of_gateway as addresses};
+use crate::memory::{Memory, RouteCounts};
 use crate::names::{CUSTOM_RESOURCE, NAMESPACE, SECRET, SERVICE};
 use crate::plan::{Controller, Plan, Settles, View, Watch};
 
@@ -27,47 +31,39 @@ pub const CONTROLLER: Controller = Controller {
     name: "gateway-controller",
     settles: Settles::AfterStatus,
     watches: &[
-        Watch { kind: CLASSES, keys: everything },
-        Watch { kind: GATEWAYS, keys: of_gateway },
+        Watch { kind: CLASSES, keys: |_, event| vec![event.key().clone()] },
+        Watch { kind: GATEWAYS, keys: |_, event| vec![event.key().clone()] },
         Watch { kind: HTTP_ROUTES, keys: of_route },
         Watch { kind: GRPC_ROUTES, keys: of_route },
-        Watch { kind: GRANTS, keys: everything },
-        Watch { kind: NAMESPACE, keys: of_namespace },
-        Watch { kind: SECRET, keys: of_secret },
-        Watch { kind: SERVICE, keys: of_service },
         Watch { kind: CUSTOM_RESOURCE, keys: of_definition },
+    ],
+    group_watches: &[
+        Watch { kind: CLASSES, keys: |_, _| EVERYTHING.into() },
+        Watch { kind: GRANTS, keys: |_, _| EVERYTHING.into() },
+        Watch { kind: NAMESPACE, keys: of_namespace },
+        Watch {
+            kind: GATEWAYS,
+            keys: |_, event| if event.changes_spec() { routes_and_waiting(event) } else { Vec::new() },
+        },
+        Watch { kind: SERVICE, keys: |_, event| routes_and_waiting(event) },
+        Watch { kind: SECRET, keys: |_, event| vec![Group::Linked(Link::To(event.key().clone()))] },
     ],
     reconcile,
 };
 
-/// The object itself, all Gateways and all routes.
-fn everything(view: &View, event: &Event) -> Vec<Key> {
-    let gateways = view.list(GATEWAYS, "").map(|gateway| gateway.key.clone());
-    std::iter::once(event.key().clone()).chain(gateways).chain(routes(view).map(|route| route.key.clone())).collect()
-}
+const EVERYTHING: [Group; 3] = [Group::All(GATEWAYS), Group::All(HTTP_ROUTES), Group::All(GRPC_ROUTES)];
 
-fn routes<'a>(view: &View<'a>) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
-    let view = *view;
-    RouteKind::ALL.into_iter().flat_map(move |kind| view.list(kind.storage(), ""))
-}
-
-fn parents(route: &Object) -> impl Iterator<Item = Key> + use<> {
+/// The Gateways that a route names.
+pub fn parents(route: &Object) -> impl Iterator<Item = Key> + use<> {
     let typed = route.view::<kinds::Route>();
     let namespace = Arc::clone(&route.key.namespace);
     (0..typed.spec.parent_refs.len()).filter_map(move |place| parent(&typed.spec.parent_refs[place], &namespace))
 }
 
-/// The Gateway, its routes, and the Gateways that wait for an address.
-fn of_gateway(view: &View, event: &Event) -> Vec<Key> {
-    let mut keys = vec![event.key().clone()];
-    if event.changes_spec() {
-        keys.extend(
-            routes(view).filter(|route| parents(route).any(|key| key == *event.key())).map(|route| route.key.clone()),
-        );
-        let others = view.list(GATEWAYS, "").filter(|other| event.deleted && addresses(other).is_empty());
-        keys.extend(others.map(|other| other.key.clone()));
-    }
-    keys
+/// The routes that name a Gateway or a Service and, if that is deleted, the Gateways that wait for an address.
+fn routes_and_waiting(event: &Event) -> Vec<Group> {
+    let waiting = event.deleted.then_some(Link::WithoutAddress(GATEWAYS));
+    waiting.into_iter().chain([Link::To(event.key().clone())]).map(Group::Linked).collect()
 }
 
 /// The route, and the Gateways that it names or has named.
@@ -78,29 +74,12 @@ fn of_route(_: &View, event: &Event) -> Vec<Key> {
 }
 
 /// Listeners may choose namespaces by their labels.
-fn of_namespace(view: &View, event: &Event) -> Vec<Key> {
+fn of_namespace(view: &View, event: &Event) -> Vec<Group> {
     let is_same = event.old.as_ref().is_some_and(|old| old.meta.labels == event.object.meta.labels);
-    if is_same { Vec::new() } else { everything(view, event).into_iter().skip(1).collect() }
-}
-
-fn of_secret(view: &View, event: &Event) -> Vec<Key> {
-    let names = |gateway: &Arc<Object>| {
-        let typed = gateway.view::<kinds::Gateway>();
-        let mut references = typed.spec.listeners.iter().flat_map(|one| &one.tls).flat_map(|tls| &tls.certificate_refs);
-        references.any(|reference| reference.name == *event.key().name)
+    let has_routes = || {
+        view.derived.namespace_contents.of(&event.key().name).any(|(kind, _)| matches!(kind, HTTP_ROUTES | GRPC_ROUTES))
     };
-    view.list(GATEWAYS, "").filter(|gateway| names(gateway)).map(|gateway| gateway.key.clone()).collect()
-}
-
-/// Routes that name the Service, and Gateways that wait for an address that it gave up.
-fn of_service(view: &View, event: &Event) -> Vec<Key> {
-    let names = |route: &Arc<Object>| {
-        let typed = route.view::<kinds::Route>();
-        let rules = typed.spec.rules.iter();
-        rules.flat_map(kinds::RuleSpec::services).any(|reference| reference.name == *event.key().name)
-    };
-    let waiting = view.list(GATEWAYS, "").filter(|gateway| event.deleted && addresses(gateway).is_empty());
-    waiting.chain(routes(view).filter(|route| names(route))).map(|object| object.key.clone()).collect()
+    if !is_same && has_routes() { EVERYTHING.into() } else { Vec::new() }
 }
 
 /// An installed definition of GatewayClasses takes all of them with it when it goes. The built-in kind needs its own again.
@@ -124,7 +103,14 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let Some(object) = view.at(key).filter(|object| !object.meta.is_deleting()) else { return Plan::none() };
     let wanted = match key.kind {
         CLASSES => class(view, object),
-        GATEWAYS => gateway(view, object),
+        GATEWAYS => {
+            let Some(judged) = Gateway::of(object, view.snapshot) else { return Plan::none() };
+            let counts = count_routes(view, object, &judged);
+            if counts.last.is_some() {
+                return Plan::unfinished(Memory::RouteCounts(counts), view.budget());
+            }
+            Some(gateway(view, object, &judged, counts.by_listener))
+        }
         HTTP_ROUTES | GRPC_ROUTES => route(view, object),
         _ => None,
     };
@@ -173,8 +159,7 @@ fn choose(view: &View, object: &Object) -> (Vec<Ipv4Addr>, Option<Fault>) {
     (asked.iter().filter_map(given).collect(), fault)
 }
 
-fn gateway(view: &View, object: &Object) -> Option<Value> {
-    let judged = Gateway::of(object, view.snapshot)?;
+fn gateway(view: &View, object: &Object, judged: &Gateway, attached: Vec<usize>) -> Value {
     let mut status = object.value()["status"].take();
     let (given, address_fault) = choose(view, object);
     let (given, address_fault) = if judged.fault.is_some() { (Vec::new(), None) } else { (given, address_fault) };
@@ -195,7 +180,6 @@ fn gateway(view: &View, object: &Object) -> Option<Value> {
     let programmed = verdict("Programmed", fault.as_ref(), "Requests to the address are served");
     settle(view, object, &mut status["conditions"], vec![accepted, programmed]);
 
-    let attached = attached(view, &judged);
     let before = facts::list(&status["listeners"]).to_vec();
     let listeners = judged.listeners.iter().zip(attached).map(|(listener, count)| {
         let known = before.iter().find(|one| one["name"] == listener.spec.name.as_str());
@@ -206,13 +190,24 @@ fn gateway(view: &View, object: &Object) -> Option<Value> {
         json!({"name": listener.spec.name, "supportedKinds": kinds, "attachedRoutes": count, "conditions": conditions})
     });
     status["listeners"] = listeners.collect();
-    Some(status)
+    status
 }
 
-/// How many routes each listener has.
-fn attached(view: &View, gateway: &Gateway) -> Vec<usize> {
-    let mut counts = vec![0; gateway.listeners.len()];
-    for object in routes(view).filter(|route| parents(route).any(|key| key == gateway.key)) {
+/// Counts the routes of each listener, as many as the slice has room for.
+fn count_routes(view: &View, object: &Object, gateway: &Gateway) -> RouteCounts {
+    let mut counts = match view.memory {
+        Some(Memory::RouteCounts(counts)) if counts.generation == object.meta.generation => counts.clone(),
+        _ => RouteCounts {
+            generation: object.meta.generation,
+            last: None,
+            by_listener: vec![0; gateway.listeners.len()],
+        },
+    };
+    let most = usize::try_from(view.budget() / DECODE_COST).unwrap_or(usize::MAX);
+    let part: Vec<&Key> =
+        view.derived.links.after(&Link::To(object.key.clone()), counts.last.as_ref()).take(most).collect();
+    counts.last = part.get(most - 1).copied().cloned();
+    for object in part.into_iter().filter_map(|key| view.at(key)) {
         let Some(route) = Route::of(object).filter(|route| refusal(&Rules::of(route, view.snapshot)).is_none()) else {
             continue;
         };
@@ -220,7 +215,7 @@ fn attached(view: &View, gateway: &Gateway) -> Vec<usize> {
         let own = references.filter(|one| parent(one, &route.key.namespace).as_ref() == Some(&gateway.key));
         let places = own.filter_map(|one| attach(&route, one, gateway, view.snapshot).ok()).flatten();
         for place in places.map(|(place, _)| place).collect::<BTreeSet<usize>>() {
-            counts[place] += 1;
+            counts.by_listener[place] += 1;
         }
     }
     counts

@@ -23,6 +23,7 @@ use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use stead_api::{Key, Object};
 use stead_json::{Value, json};
 
+pub use self::survey::link_to_target;
 use crate::facts;
 use crate::memory::{Memory, Scaling, Survey};
 use crate::names::AUTOSCALER;
@@ -37,6 +38,7 @@ pub const CONTROLLER: Controller = Controller {
     name: "horizontal-pod-autoscaler",
     settles: Settles::Always,
     watches: &[Watch { kind: AUTOSCALER, keys: |_, event| vec![event.key().clone()] }],
+    group_watches: &[],
     reconcile,
 };
 

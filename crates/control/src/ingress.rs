@@ -6,9 +6,11 @@
 
 use stead_api::Key;
 use stead_json::{Value, json};
-use stead_kinds::ingress::{class_name, is_served, problems};
+use stead_kinds::ingress::{is_served, problems};
 use stead_store::Event;
 
+use crate::derived::links::Link;
+use crate::group::Group;
 use crate::names::{ENDPOINT_SLICE, INGRESS, INGRESS_CLASS};
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
 
@@ -17,22 +19,17 @@ const NAME: &str = "ingress-controller";
 pub const CONTROLLER: Controller = Controller {
     name: NAME,
     settles: Settles::AfterStatus,
-    watches: &[
-        Watch { kind: INGRESS, keys: |_, event| vec![event.key().clone()] },
-        Watch { kind: INGRESS_CLASS, keys: of_class },
+    watches: &[Watch { kind: INGRESS, keys: |_, event| vec![event.key().clone()] }],
+    group_watches: &[
+        Watch { kind: INGRESS_CLASS, keys: |_, event| vec![Group::Linked(Link::To(event.key().clone()))] },
         Watch { kind: ENDPOINT_SLICE, keys: of_address },
     ],
     reconcile,
 };
 
-fn of_class(view: &View, event: &Event) -> Vec<Key> {
-    let ingresses = view.list(INGRESS, "").filter(|ingress| class_name(ingress).as_deref() == Some(&event.key().name));
-    ingresses.map(|ingress| ingress.key.clone()).collect()
-}
-
-fn of_address(view: &View, event: &Event) -> Vec<Key> {
+fn of_address(_: &View, event: &Event) -> Vec<Group> {
     let is_of_server = &*event.key().name == "kubernetes" && &*event.key().namespace == "default";
-    if is_of_server { view.list(INGRESS, "").map(|ingress| ingress.key.clone()).collect() } else { Vec::new() }
+    if is_of_server { vec![Group::All(INGRESS)] } else { Vec::new() }
 }
 
 fn reconcile(view: &View, key: &Key) -> Plan {

@@ -41,6 +41,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: ANY, keys: |view, event| dependencies::dependents(view, event, JOB) },
         Watch { kind: POD, keys: jobs_of_pod },
     ],
+    group_watches: &[],
     reconcile,
 };
 

@@ -7,6 +7,7 @@
 
 mod backup;
 mod dependencies;
+pub mod group;
 mod hashed;
 mod hook;
 pub mod memory;

@@ -24,7 +24,7 @@ impl<'a> Range<'a> {
 
     /// The object's own address counts as free.
     pub fn is_free(&self, ip: &Ipv4Addr) -> bool {
-        self.cidr.is_usable(*ip) && self.addresses.balancers_with(Some(*ip)).all(|holder| holder == self.own)
+        self.cidr.is_usable(*ip) && self.addresses.balancers_with(*ip).all(|holder| holder == self.own)
     }
 
     /// The lowest address that nobody has.

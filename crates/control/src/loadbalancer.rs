@@ -13,7 +13,9 @@ use stead_json::json;
 use stead_kinds::gateway::GATEWAYS;
 use stead_store::Event;
 
+use crate::derived::links::Link;
 use crate::finalizers;
+use crate::group::Group;
 use crate::load_balancer_ips::{Range, is_balanced, of_service as address};
 use crate::names::SERVICE;
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
@@ -24,31 +26,29 @@ const CLEANUP: &str = "service.kubernetes.io/load-balancer-cleanup";
 pub const CONTROLLER: Controller = Controller {
     name: "service-controller",
     settles: Settles::AfterStatus,
-    watches: &[Watch { kind: SERVICE, keys: concerned }, Watch { kind: GATEWAYS, keys: waiting }],
+    watches: &[Watch { kind: SERVICE, keys: if_ours }],
+    group_watches: &[
+        Watch { kind: SERVICE, keys: if_address_released },
+        Watch { kind: GATEWAYS, keys: if_gateway_deleted },
+    ],
     reconcile,
 };
 
-/// The Service itself and, if it released an address, the Services that wait for one.
-fn concerned(view: &View, event: &Event) -> Vec<Key> {
+const WAITING: Group = Group::Linked(Link::WithoutAddress(SERVICE));
+
+fn if_ours(_: &View, event: &Event) -> Vec<Key> {
+    let is_concerned = !event.deleted && (is_ours(&event.object) || finalizers::has(&event.object, CLEANUP));
+    Vec::from_iter(is_concerned.then(|| event.key().clone()))
+}
+
+fn if_address_released(_: &View, event: &Event) -> Vec<Group> {
     let old = event.old.as_ref().and_then(|old| address(old));
-    let new = if event.deleted { None } else { address(&event.object) };
-    let mut keys = Vec::new();
-    if !event.deleted && (is_ours(&event.object) || finalizers::has(&event.object, CLEANUP)) {
-        keys.push(event.key().clone());
-    }
-    if old.is_some() && old != new {
-        keys.extend(without_address(view));
-    }
-    keys
+    Vec::from_iter((old.is_some() && (event.deleted || old != address(&event.object))).then_some(WAITING))
 }
 
 /// A Gateway that is deleted releases its address, which is of the same range.
-fn waiting(view: &View, event: &Event) -> Vec<Key> {
-    if event.deleted { without_address(view).collect() } else { Vec::new() }
-}
-
-fn without_address(view: &View) -> impl Iterator<Item = Key> {
-    view.derived.addresses.balancers_with(None).cloned()
+fn if_gateway_deleted(_: &View, event: &Event) -> Vec<Group> {
+    Vec::from_iter(event.deleted.then_some(WAITING))
 }
 
 fn reconcile(view: &View, key: &Key) -> Plan {
@@ -264,6 +264,9 @@ mod tests {
         let last = Object::of_value(key, &last, &world.registry.fields(SERVICE)).unwrap();
         world.store.remove(last);
         let gone = world.store.take_events();
-        assert_eq!(concerned(&world.view(), &gone[0]), [Key::new(SERVICE, "default", "web")]);
+        assert_eq!(
+            if_address_released(&world.view(), &gone[0])[0].keys(&world.view()),
+            [Key::new(SERVICE, "default", "web")]
+        );
     }
 }

@@ -29,6 +29,7 @@ pub enum Memory {
     ReadUpTo(Box<(Snapshot, Key)>),
     /// This many of the objects that the plan needs are in the cache of decoded ones.
     Decoded(usize),
+    RouteCounts(RouteCounts),
 }
 
 impl Memory {
@@ -39,7 +40,7 @@ impl Memory {
 
     /// Whether it is kept only for the next plan of its key.
     pub fn is_unfinished_plan(&self) -> bool {
-        matches!(self, Memory::Search(_) | Memory::ReadUpTo(_) | Memory::Decoded(_))
+        matches!(self, Memory::Search(_) | Memory::ReadUpTo(_) | Memory::Decoded(_) | Memory::RouteCounts(_))
     }
 }
 
@@ -73,6 +74,15 @@ pub struct Harm {
     pub victims: usize,
     /// The earliest start among the victims of the highest priority.
     pub started: Reverse<Option<Timestamp>>,
+}
+
+/// The routes of one generation of a Gateway, as far as they are counted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RouteCounts {
+    pub generation: i64,
+    /// The last counted route, if others may follow.
+    pub last: Option<Key>,
+    pub by_listener: Vec<usize>,
 }
 
 /// For how long the Lease of a machine has stayed at one revision.

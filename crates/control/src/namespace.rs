@@ -14,8 +14,10 @@ use stead_json::json;
 use stead_store::Event;
 
 use crate::content::{Content, finished};
+use crate::derived::links::Link;
 use crate::effect::{Sweep, Work};
 use crate::facts;
+use crate::group::Group;
 use crate::names::{CONFIG_MAP, NAMESPACE, POD, SERVICE_ACCOUNT};
 use crate::plan::{ANY, Action, Controller, Plan, Settles, View, Watch};
 
@@ -30,9 +32,9 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: NAMESPACE, keys: |_, event| vec![event.key().clone()] },
         Watch { kind: SERVICE_ACCOUNT, keys: |_, event| of_named(event, "default") },
         Watch { kind: CONFIG_MAP, keys: |_, event| of_named(event, ROOT_CA) },
-        Watch { kind: API_SERVICES, keys: |view, _| all_ending(view) },
         Watch { kind: ANY, keys: ending },
     ],
+    group_watches: &[Watch { kind: API_SERVICES, keys: all_ending }],
     reconcile,
 };
 
@@ -52,9 +54,8 @@ fn ending(view: &View, event: &Event) -> Vec<Key> {
 }
 
 /// Wakes all terminating namespaces when an extension API server is added or removed.
-fn all_ending(view: &View) -> Vec<Key> {
-    let ending = view.list(NAMESPACE, "").filter(|namespace| namespace.meta.is_deleting());
-    ending.map(|namespace| namespace.key.clone()).collect()
+fn all_ending(_: &View, _: &Event) -> Vec<Group> {
+    vec![Group::Linked(Link::TerminatingNamespace)]
 }
 
 fn reconcile(view: &View, key: &Key) -> Plan {

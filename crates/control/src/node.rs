@@ -42,6 +42,7 @@ pub const CONTROLLER: Controller = Controller {
             },
         },
     ],
+    group_watches: &[],
     reconcile,
 };
 

@@ -12,8 +12,10 @@ use stead_kinds::Registry;
 use stead_store::{Event, Snapshot};
 
 use crate::cost::WRITE_COST;
+use crate::derived::links::Link;
 use crate::derived::{Derived, read_count};
 use crate::effect::Work;
+use crate::group::Group;
 use crate::memory::Memory;
 use crate::usage::Measured;
 use crate::write_times::WriteTimes;
@@ -71,6 +73,12 @@ impl<'a> View<'a> {
         self.snapshot.owned(uid).inspect(|_| read_count::add(1))
     }
 
+    /// The objects with a link, in key order.
+    pub fn linked(&self, link: &Link) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
+        let view = *self;
+        self.derived.links.with(link).filter_map(move |key| view.at(key))
+    }
+
     /// The objects of a kind with an index term.
     pub fn indexed(&self, kind: KindName, term: &str) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
         self.snapshot.indexed(kind, term).inspect(|_| read_count::add(1))
@@ -79,10 +87,10 @@ impl<'a> View<'a> {
 
 /// The keys to reconcile when an object changes.
 #[derive(Clone, Copy)]
-pub struct Watch {
+pub struct Watch<Woken = Key> {
     pub kind: KindName,
     /// From an event on an object of that kind to the keys to reconcile.
-    pub keys: fn(&View, &Event) -> Vec<Key>,
+    pub keys: fn(&View, &Event) -> Vec<Woken>,
 }
 
 /// After which plans a key is settled, so that the controller's own writes do not cause another reconciliation.
@@ -101,6 +109,8 @@ pub struct Controller {
     pub name: &'static str,
     pub settles: Settles,
     pub watches: &'static [Watch],
+    /// For changes that may concern any number of keys.
+    pub group_watches: &'static [Watch<Group>],
     pub reconcile: fn(&View, &Key) -> Plan,
 }
 
@@ -121,6 +131,8 @@ pub struct Plan {
     /// Measure the pods' resource usage, then reconcile again.
     pub measure: bool,
     pub delegation: Option<Delegation>,
+    /// Other keys of the same controller to reconcile.
+    pub wake_group: Option<Group>,
     /// The cost of reading that the snapshot does not count, such as a pass over the scheduler's nodes. It counts towards the slice.
     pub reading_cost: u64,
 }

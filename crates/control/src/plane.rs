@@ -11,7 +11,7 @@
 //!   garbage collector may delete a pod without the confirmation of its node, which `apply` asserts.
 //! - **Bounded**: a slice has a budget of counted work (`plane/slice.rs`), which all keys share (`queue.rs`).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -26,26 +26,30 @@ use stead_store::{Corrupt, Event, Record, Snapshot, Store};
 use crate::derived::Derived;
 use crate::effect::Effect;
 use crate::facts;
+use crate::group::Group;
 use crate::memory::{Memories, Memory};
 use crate::names::{CUSTOM_RESOURCE, EVENT, POD};
 use crate::pending_webhooks::{CallId, PendingWebhooks};
-use crate::plan::{ANY, Action, Blame, Controller, Note, Plan, View};
+use crate::plan::{Action, Blame, Controller, Note, Plan, View};
 use crate::queue::{Item, Queue, QueueMetrics};
 use crate::recorder::{self, Recorder, Write};
 use crate::usage::{Measured, Meter};
 use crate::write_times::WriteTimes;
 
 mod batch;
-mod dependents;
+mod groups;
 mod renewal;
 mod room;
 mod slice;
 mod startup;
+mod watchers;
 
 pub use self::batch::{Batch, Released};
+use self::groups::GroupPasses;
 pub use self::slice::SLICE_COST;
 use self::slice::{Budget, Scope};
 use self::startup::Startup;
+use self::watchers::Watchers;
 pub use crate::cost::WRITE_COST;
 
 /// Identifies a request, for its reply.
@@ -53,8 +57,6 @@ pub type RequestId = u64;
 
 /// How many pods are compared with new affinity terms after each plan.
 const RECOUNTED_AFTER_WRITES: usize = 32;
-
-type Keys = fn(&View, &Event) -> Vec<Key>;
 
 pub struct Plane {
     store: Store,
@@ -64,12 +66,10 @@ pub struct Plane {
     cluster: Cluster,
     controllers: &'static [Controller],
     users: Vec<Arc<User>>,
-    /// The controllers that watch a kind.
-    watchers: BTreeMap<KindName, Vec<(usize, Keys)>>,
-    /// The controllers that watch all kinds.
-    any: Vec<(usize, Keys)>,
+    watchers: Watchers<Key>,
+    group_watchers: Watchers<Group>,
     queue: Queue,
-    deleted_owners: VecDeque<dependents::DeletedOwner>,
+    group_passes: GroupPasses,
     pending_webhooks: PendingWebhooks,
     recorder: Recorder,
     memories: Memories,
@@ -150,13 +150,6 @@ impl Plane {
         store: Store,
     ) -> Plane {
         let revision = store.snapshot().revision();
-        let mut watchers: BTreeMap<KindName, Vec<(usize, Keys)>> = BTreeMap::new();
-        for (index, controller) in controllers.iter().enumerate() {
-            for watch in controller.watches {
-                watchers.entry(watch.kind).or_default().push((index, watch.keys));
-            }
-        }
-        let any = watchers.remove(ANY).unwrap_or_default();
         Plane {
             recorder: Recorder::default(),
             memories: Memories::default(),
@@ -173,10 +166,10 @@ impl Plane {
             cluster,
             controllers,
             users: controllers.iter().map(|c| Arc::new(User::controller(c.name))).collect(),
-            watchers,
-            any,
+            watchers: Watchers::of(controllers.iter().map(|controller| controller.watches)),
+            group_watchers: Watchers::of(controllers.iter().map(|controller| controller.group_watches)),
             queue: Queue::default(),
-            deleted_owners: VecDeque::new(),
+            group_passes: GroupPasses::default(),
             pending_webhooks: PendingWebhooks::default(),
             now: Timestamp::UNIX_EPOCH,
             startup: Startup::Counting(None),
@@ -218,7 +211,7 @@ impl Plane {
     /// The time of the next step if no request arrives before. It is not in the future while keys are queued.
     pub fn wake_at(&self) -> Option<Timestamp> {
         let is_counting = !matches!(self.startup, Startup::Done) || self.derived.is_recounting();
-        let has_keys = !self.queue.is_idle() || !self.deleted_owners.is_empty();
+        let has_keys = !self.queue.is_idle() || !self.group_passes.is_empty();
         if is_counting || has_keys || self.pending_webhooks.has_due_notes() {
             Some(self.now)
         } else {
@@ -236,12 +229,14 @@ impl Plane {
     pub fn plans_left(&self) -> Vec<(&'static str, Key, Plan)> {
         let counted = self.startup.is_counting().then(|| Derived::of(self.store.snapshot()));
         let view = View { derived: counted.as_ref().unwrap_or(&self.derived), ..self.view() };
-        let mut items = std::collections::BTreeSet::new();
+        let (mut items, mut groups) = (BTreeSet::new(), BTreeSet::new());
         for object in self.store.snapshot().all() {
             let event = Event::new(None, Arc::clone(object), false);
-            for (controller, keys) in self.watchers.get(event.key().kind).into_iter().flatten().chain(&self.any) {
-                items.extend(keys(&view, &event).into_iter().map(|key| (*controller, key)));
-            }
+            items.extend(self.watchers.woken(&view, &event));
+            groups.extend(self.group_watchers.woken(&view, &event));
+        }
+        for (controller, group) in groups {
+            items.extend(group.keys(&view).into_iter().map(|key| (controller, key)));
         }
         let plan = |(controller, key): Item| {
             let view = View { memory: self.memory(&(controller, key.clone())), ..view };
@@ -326,12 +321,10 @@ impl Plane {
 
     fn wake_watchers(&mut self, event: &Event, settled: Option<&Item>) {
         let view = self.view();
-        let watchers = self.watchers.get(event.key().kind).into_iter().flatten().chain(&self.any);
-        let woken =
-            watchers.flat_map(|(controller, keys)| keys(&view, event).into_iter().map(|key| (*controller, key)));
-        let woken: Vec<Item> = woken.filter(|item| settled != Some(item)).collect();
-        self.queue.wake_all(woken);
-        self.note_deleted_owner(event);
+        let items = self.watchers.woken(&view, event).filter(|item| settled != Some(item)).collect();
+        let groups: Vec<_> = self.group_watchers.woken(&view, event).collect();
+        self.queue.wake_all(items);
+        groups.into_iter().for_each(|group| self.wake_group(group));
     }
 
     fn index_of(&self, controller: &str) -> Option<usize> {

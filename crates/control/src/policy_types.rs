@@ -16,6 +16,7 @@ pub const CONTROLLER: Controller = Controller {
     name: "validatingadmissionpolicy-status-controller",
     settles: Settles::AfterStatus,
     watches: &[Watch { kind: VALIDATING_POLICY, keys: |_, event| vec![event.key().clone()] }],
+    group_watches: &[],
     reconcile,
 };
 

@@ -116,7 +116,7 @@ impl Queue {
         }
     }
 
-    /// Wakes the keys that one event concerns. Of very many, such as the pods of a deleted set, each step wakes a part.
+    /// Wakes the keys that one event concerns. Of very many, each step wakes a part.
     pub fn wake_all(&mut self, items: Vec<Item>) {
         let mut items = items.into_iter();
         items.by_ref().take(WAKES_AT_ONCE_MAX).for_each(|item| self.wake(item));

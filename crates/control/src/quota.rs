@@ -20,6 +20,7 @@ pub const CONTROLLER: Controller = Controller {
     name: "resourcequota-controller",
     settles: Settles::Always,
     watches: &[Watch { kind: ANY, keys: woken }],
+    group_watches: &[],
     reconcile,
 };
 

@@ -33,6 +33,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: REPLICA_SET, keys: |_, event| vec![event.key().clone()] },
         Watch { kind: POD, keys: |view, event| sets_of_pod(view, event, &SETS) },
     ],
+    group_watches: &[],
     reconcile,
 };
 
@@ -43,6 +44,7 @@ pub const OF_CONTROLLERS: Controller = Controller {
         Watch { kind: REPLICATION_CONTROLLER, keys: |_, event| vec![event.key().clone()] },
         Watch { kind: POD, keys: |view, event| sets_of_pod(view, event, &CONTROLLERS) },
     ],
+    group_watches: &[],
     reconcile,
 };
 

@@ -36,6 +36,7 @@ use context::{CandidateNode, IncomingPod, RemovedPod};
 use search::{Outcome, Searcher};
 
 use crate::derived::nodes::PodUsage;
+use crate::derived::pending_pods::Classes;
 use crate::derived::pod_class::{self, BINDING_REFUSED};
 use crate::derived::topology::required_affinity;
 use crate::facts;
@@ -50,18 +51,19 @@ use crate::state::{SCHEDULER, assumed, nominated};
 pub const CONTROLLER: Controller = Controller {
     name: SCHEDULER,
     settles: Settles::Never,
-    watches: &[
+    watches: &[Watch { kind: POD, keys: wake::pod_itself }, Watch { kind: CLAIM, keys: wake::users_of_claim }],
+    group_watches: &[
         Watch { kind: POD, keys: wake::by_pod },
         Watch { kind: NODE, keys: wake::by_node },
-        Watch { kind: CLAIM, keys: wake::by_claim },
+        Watch { kind: CLAIM, keys: wake::by_shared_claim },
         Watch { kind: VOLUME, keys: wake::by_volume },
-        Watch { kind: STORAGE_CLASS, keys: |view, _| wake::by_class(view) },
-        Watch { kind: CSI_DRIVER, keys: |view, _| wake::by_class(view) },
-        Watch { kind: CSI_NODE, keys: |view, _| wake::by_class(view) },
-        Watch { kind: STORAGE_CAPACITY, keys: |view, _| wake::by_capacity(view) },
+        Watch { kind: STORAGE_CLASS, keys: |_, _| wake::first_pods(Classes::WithClaims) },
+        Watch { kind: CSI_DRIVER, keys: |_, _| wake::first_pods(Classes::WithClaims) },
+        Watch { kind: CSI_NODE, keys: |_, _| wake::first_pods(Classes::WithClaims) },
+        Watch { kind: STORAGE_CAPACITY, keys: |_, _| wake::first_pods(Classes::Failed) },
         Watch {
             kind: ATTACHMENT,
-            keys: |view, event| if event.deleted { wake::by_capacity(view) } else { Vec::new() },
+            keys: |_, event| if event.deleted { wake::first_pods(Classes::Failed) } else { Vec::new() },
         },
         Watch { kind: NAMESPACE, keys: wake::by_namespace },
     ],

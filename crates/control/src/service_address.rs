@@ -25,6 +25,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: SERVICE, keys: of_service },
         Watch { kind: IP_ADDRESS, keys: |_, event| vec![event.key().clone()] },
     ],
+    group_watches: &[],
     reconcile,
 };
 

@@ -24,6 +24,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: SERVICE_CIDR, keys: those_that_wait },
         Watch { kind: IP_ADDRESS, keys: |view, event| if event.deleted { waiting(view) } else { Vec::new() } },
     ],
+    group_watches: &[],
     reconcile,
 };
 

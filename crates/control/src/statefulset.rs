@@ -60,6 +60,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: CLAIM, keys: sets_of_claim },
         Watch { kind: SET_BACKUP, keys: |_, event| vec![seed::set_of(&event.object)] },
     ],
+    group_watches: &[],
     reconcile,
 };
 

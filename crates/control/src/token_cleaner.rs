@@ -31,6 +31,7 @@ pub const CONTROLLER: Controller = Controller {
             false => vec![event.key().clone()],
         },
     }],
+    group_watches: &[],
     reconcile,
 };
 

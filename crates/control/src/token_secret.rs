@@ -5,12 +5,13 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use stead_api::Key;
-use stead_api::object::Object;
 use stead_api::token::LegacyClaims;
 use stead_json::{Value, json};
 use stead_store::Event;
 
+use crate::derived::links::Link;
 use crate::effect::Work;
+use crate::group::Group;
 use crate::names::{SECRET, SERVICE_ACCOUNT};
 use crate::plan::{Action, Controller, Plan, Settles, View, Watch};
 
@@ -21,27 +22,20 @@ pub(crate) const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
 pub const CONTROLLER: Controller = Controller {
     name: "tokens-controller",
     settles: Settles::Always,
-    watches: &[
-        Watch {
-            kind: SECRET,
-            keys: |_, event| match event.deleted || event.object.meta.annotation(ACCOUNT).is_none() {
-                true => Vec::new(),
-                false => vec![event.key().clone()],
-            },
+    watches: &[Watch {
+        kind: SECRET,
+        keys: |_, event| match event.deleted || event.object.meta.annotation(ACCOUNT).is_none() {
+            true => Vec::new(),
+            false => vec![event.key().clone()],
         },
-        Watch { kind: SERVICE_ACCOUNT, keys: of_account },
-    ],
+    }],
+    group_watches: &[Watch { kind: SERVICE_ACCOUNT, keys: of_account }],
     reconcile,
 };
 
 /// The Secrets of a ServiceAccount that was created or deleted. Other changes do not matter.
-fn of_account(view: &View, event: &Event) -> Vec<Key> {
-    if event.old.is_some() && !event.deleted {
-        return Vec::new();
-    }
-    let key = event.key();
-    let is_its = |secret: &&std::sync::Arc<Object>| secret.meta.annotation(ACCOUNT) == Some(&key.name);
-    view.list(SECRET, &key.namespace).filter(is_its).map(|secret| secret.key.clone()).collect()
+fn of_account(_: &View, event: &Event) -> Vec<Group> {
+    Vec::from_iter((event.old.is_none() || event.deleted).then(|| Group::Linked(Link::To(event.key().clone()))))
 }
 
 fn reconcile(view: &View, key: &Key) -> Plan {

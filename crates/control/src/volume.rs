@@ -33,7 +33,8 @@ use k8s_openapi::api::core::v1::Pod;
 use stead_api::{Key, Object};
 use stead_store::Event;
 
-use crate::derived::storage_links::Link;
+use crate::derived::links::Link;
+use crate::group::Group;
 use crate::names::{CLAIM, NODE, POD, STORAGE_CLASS, VOLUME, VOLUMES_DIRECTORY};
 use crate::plan::{Controller, Plan, Settles, View, Watch};
 use crate::state::claim_names;
@@ -44,10 +45,9 @@ pub const CONTROLLER: Controller = Controller {
     watches: &[
         Watch { kind: CLAIM, keys: woken_by_claim },
         Watch { kind: VOLUME, keys: woken_by_volume },
-        Watch { kind: STORAGE_CLASS, keys: woken_by_class },
         Watch { kind: POD, keys: woken_by_pod },
-        Watch { kind: NODE, keys: woken_by_node },
     ],
+    group_watches: &[Watch { kind: STORAGE_CLASS, keys: woken_by_class }, Watch { kind: NODE, keys: woken_by_node }],
     reconcile: |view, key| {
         let Some(object) = view.snapshot.get(key) else { return Plan::none() };
         if key.kind == CLAIM { claim::reconcile(view, object) } else { persistent::reconcile(view, object) }
@@ -80,9 +80,8 @@ fn woken_by_volume(view: &View, event: &Event) -> Vec<Key> {
 }
 
 /// Wakes the unbound claims of a class, and those without one, which wait for a default class.
-fn woken_by_class(view: &View, event: &Event) -> Vec<Key> {
-    let groups = [&*event.key().name, ""].map(|class| view.derived.scheduling.storage.claim_groups(class));
-    groups.into_iter().flatten().flatten().cloned().collect()
+fn woken_by_class(_: &View, event: &Event) -> Vec<Group> {
+    [&*event.key().name, ""].map(|class| Group::Linked(Link::Unbound(class.to_owned()))).into()
 }
 
 /// Wakes the claims of a pod: a new pod may be their first consumer, and a deleted one may have been the last that protected them.
@@ -97,19 +96,18 @@ fn woken_by_pod(_view: &View, event: &Event) -> Vec<Key> {
 }
 
 /// Wakes claims that wait for a node's volumes directory, and the volumes of a deleted node, which can no longer delete their directories.
-fn woken_by_node(view: &View, event: &Event) -> Vec<Key> {
+fn woken_by_node(view: &View, event: &Event) -> Vec<Group> {
     let directory = |node: &Arc<Object>| node.meta.annotation(VOLUMES_DIRECTORY).map(str::to_owned);
     if event.deleted {
-        return view.derived.storage_links.with(&Link::DirectoryToDelete).cloned().collect();
+        return vec![Group::Linked(Link::DirectoryToDelete)];
     }
     if event.old.as_ref().is_some_and(|old| directory(old) == directory(&event.object)) {
         return Vec::new();
     }
-    let storage = &view.derived.scheduling.storage;
     let classes = view.list(STORAGE_CLASS, "").map(|class| &*class.key.name);
     let immediate = classes.filter(|class| !objects::binds_for_first_consumer(view, class));
-    let selected = view.derived.storage_links.with(&Link::SelectedNode(event.key().name.to_string()));
-    immediate.flat_map(|class| storage.claim_groups(class)).flatten().chain(selected).cloned().collect()
+    let selected = Link::SelectedNode(event.key().name.to_string());
+    immediate.map(|class| Link::Unbound(class.to_owned())).chain([selected]).map(Group::Linked).collect()
 }
 
 #[cfg(test)]

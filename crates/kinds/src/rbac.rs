@@ -1,6 +1,7 @@
 //! Role, ClusterRole, RoleBinding, ClusterRoleBinding (ID-06).
 
 use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, PolicyRule, Role, RoleBinding, RoleRef, Subject};
+use stead_api::object::Fields;
 use stead_api::{Errors, Object};
 use stead_json::{Value, json};
 
@@ -29,6 +30,7 @@ pub const ROLE: Kind = Kind {
 pub const CLUSTERROLE: Kind = Kind {
     namespaced: false,
     columns: ROLE_COLUMNS,
+    fields: Fields { labels_indexed: true, ..Fields::NONE },
     hooks: Hooks::of::<ClusterRole>(),
     ..rbac(
         "clusterroles.rbac.authorization.k8s.io",

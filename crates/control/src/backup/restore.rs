@@ -9,6 +9,7 @@ use stead_kinds::defaulting::put;
 use stead_store::Event;
 
 use super::{phase, restore_into, show};
+use crate::derived::links::Link;
 use crate::facts;
 use crate::names::{CLAIM, SERVICE, SET_BACKUP, SET_RESTORE, STATEFUL_SET};
 use crate::plan::{Controller, Plan, Settles, View, Watch};
@@ -26,6 +27,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: CLAIM, keys: unfinished },
         Watch { kind: SERVICE, keys: unfinished },
     ],
+    group_watches: &[],
     reconcile,
 };
 
@@ -135,9 +137,9 @@ fn rename(view: &View, namespace: &str, name: &str, spec: &mut Value) -> Result<
     let old = spec["template"]["metadata"]["labels"].clone();
     let selector = LabelSelector::from_value(spec.get("selector")).map_err(|error| error.0)?;
     let mut keys: Vec<String> = selector.requirements().iter().map(|one| one.key().to_owned()).collect();
-    for service in view.list(SERVICE, namespace).map(|service| service.value()) {
-        let wanted = service["spec"]["selector"].as_object().into_iter().flatten();
-        keys.extend(wanted.filter(|(key, value)| old[key.as_str()] == **value).map(|(key, _)| key.to_string()));
+    for (key, value) in old.as_object().into_iter().flatten() {
+        let link = Link::Selects(namespace.into(), key.to_string(), value.as_str().unwrap_or_default().to_owned());
+        keys.extend(view.derived.links.with(&link).next().map(|_| key.to_string()));
     }
     if let Some(key) = keys.iter().find(|key| old[key.as_str()] == name) {
         return Err(format!("the original pods have the label {key}={name}: choose another name"));

@@ -10,6 +10,7 @@ use stead_kinds::cronjob::schedule::Schedule;
 use stead_kinds::defaulting::put;
 
 use super::{API_VERSION, phase, show};
+use crate::derived::links::Link;
 use crate::facts;
 use crate::names::SET_BACKUP;
 use crate::plan::{Plan, View};
@@ -29,12 +30,10 @@ pub fn reconcile(view: &View, object: &Object) -> Plan {
     let spec = value["spec"].clone();
     let schedule = Schedule::parse(spec["schedule"].as_str().unwrap_or_default()).ok();
     let Some(schedule) = schedule.filter(|_| !object.meta.is_deleting()) else { return plan };
-    let is_own = |one: &Object| {
-        one.meta.annotation(SCHEDULE) == Some(&key.name) && one.value()["spec"]["statefulSet"] == spec["statefulSet"]
-    };
+    let is_own = |one: &Object| one.value()["spec"]["statefulSet"] == spec["statefulSet"];
     // Their names sort by time.
     let made: Vec<_> =
-        view.list(SET_BACKUP, &key.namespace).filter(|one| is_own(one) && !one.meta.is_deleting()).collect();
+        view.linked(&Link::To(key.clone())).filter(|one| is_own(one) && !one.meta.is_deleting()).collect();
     for (state, kept) in [("Ready", spec["keep"].as_u64().unwrap_or(KEPT_DEFAULT)), ("Failed", FAILED_KEPT)] {
         made.iter().rev().filter(|one| phase(one) == state).skip(kept as usize).for_each(|one| plan.delete(one));
     }

@@ -17,6 +17,7 @@ pub const CONTROLLER: Controller = Controller {
     name: "certificatesigningrequest-approving-controller",
     settles: Settles::Always,
     watches: WATCHES,
+    group_watches: &[],
     reconcile,
 };
 

@@ -16,6 +16,7 @@ pub const CONTROLLER: Controller = Controller {
     name: "certificatesigningrequest-cleaner-controller",
     settles: Settles::Always,
     watches: WATCHES,
+    group_watches: &[],
     reconcile,
 };
 

@@ -23,6 +23,7 @@ pub const CONTROLLER: Controller = Controller {
     name: "certificatesigningrequest-signing-controller",
     settles: Settles::Always,
     watches: WATCHES,
+    group_watches: &[],
     reconcile,
 };
 

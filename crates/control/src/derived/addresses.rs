@@ -17,12 +17,12 @@ pub struct Addresses {
     pub reserved: NumberSet,
     /// The addresses in the statuses of Gateways and of Services of type LoadBalancer.
     pub of_balancers: NumberSet,
-    /// These objects by address. `None` has the Services without one.
-    balancers: BTreeMap<Option<Ipv4Addr>, BTreeSet<Key>>,
+    /// These objects by address.
+    balancers: BTreeMap<Ipv4Addr, BTreeSet<Key>>,
 }
 
 impl Addresses {
-    pub fn balancers_with(&self, address: Option<Ipv4Addr>) -> impl Iterator<Item = &Key> {
+    pub fn balancers_with(&self, address: Ipv4Addr) -> impl Iterator<Item = &Key> {
         self.balancers.get(&address).into_iter().flatten()
     }
 
@@ -31,16 +31,18 @@ impl Addresses {
             let Some(object @ Object { key, .. }) = object else { continue };
             match key.kind {
                 IP_ADDRESS => set(&mut self.reserved, key.name.parse().ok(), is_added),
-                SERVICE if is_balanced(object) => self.balancer(key, of_service(object), is_added),
-                GATEWAYS => of_gateway(object).into_iter().for_each(|ip| self.balancer(key, Some(ip), is_added)),
+                SERVICE if is_balanced(object) => {
+                    of_service(object).into_iter().for_each(|ip| self.balancer(key, ip, is_added))
+                }
+                GATEWAYS => of_gateway(object).into_iter().for_each(|ip| self.balancer(key, ip, is_added)),
                 _ => {}
             }
         }
     }
 
-    fn balancer(&mut self, key: &Key, address: Option<Ipv4Addr>, is_added: bool) {
+    fn balancer(&mut self, key: &Key, address: Ipv4Addr, is_added: bool) {
         change(&mut self.balancers, &address, key.clone(), is_added);
-        set(&mut self.of_balancers, address, self.balancers.contains_key(&address));
+        set(&mut self.of_balancers, Some(address), self.balancers.contains_key(&address));
     }
 }
 

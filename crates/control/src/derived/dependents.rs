@@ -8,7 +8,6 @@ use k8s_openapi::api::core::v1::Pod;
 use stead_api::{Key, KindName, Object};
 
 use super::counts::{count_down, count_up};
-use super::storage::change;
 use crate::state;
 
 /// The dependents that are not being deleted, by the uid of the owner.
@@ -46,31 +45,6 @@ impl Dependents {
     /// The dependents of an owner that are not being deleted.
     pub fn remaining(&self, owner: &str) -> impl Iterator<Item = &Key> {
         self.0.get(owner).into_iter().flatten()
-    }
-}
-
-/// The dependents whose owners may be custom resources, by the owner's group and kind.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct DependentsByKind(BTreeMap<(String, String), BTreeSet<Key>>);
-
-impl DependentsByKind {
-    pub(super) fn follow(&mut self, old: Option<&Object>, new: Option<&Object>) {
-        if old.zip(new).is_some_and(|(old, new)| old.meta.owner_references == new.meta.owner_references) {
-            return;
-        }
-        for (object, is_more) in [(old, false), (new, true)] {
-            let Some(object) = object else { continue };
-            for owner in &*object.meta.owner_references {
-                // The group of a CustomResourceDefinition has a dot.
-                if let Some((group, _)) = owner.api_version.split_once('/').filter(|(group, _)| group.contains('.')) {
-                    change(&mut self.0, &(group.to_owned(), owner.kind.clone()), object.key.clone(), is_more);
-                }
-            }
-        }
-    }
-
-    pub fn of(&self, group: &str, kind: &str) -> impl Iterator<Item = &Key> {
-        self.0.get(&(group.to_owned(), kind.to_owned())).into_iter().flatten()
     }
 }
 

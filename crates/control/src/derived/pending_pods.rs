@@ -4,6 +4,7 @@
 //! something changes, and copies its message to the others. The next pod has its turn when the first one leaves the class.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
@@ -11,9 +12,24 @@ use stead_api::{Key, Object};
 use stead_store::Snapshot;
 
 use super::counts::{count_down, count_up};
-use super::storage::{Storage, change};
+use super::storage::{Storage, change, keys_after};
 use super::{pod_class, read_count};
+use crate::names::POD;
 use crate::state::{self, SCHEDULER, uses_claims};
+
+/// Whether the pods of a class depend on other pods, and its name.
+pub type ClassId = (bool, Arc<str>);
+
+/// A selection of classes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Classes {
+    All,
+    WithClaims,
+    /// The pods of other classes are queued, or wait for their volumes.
+    Failed,
+    /// Failed ones with affinity to other pods or spread constraints.
+    Dependent,
+}
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PendingPods {
@@ -21,8 +37,8 @@ pub struct PendingPods {
     pods: BTreeMap<Key, PendingPod>,
     /// The pods that use claims.
     with_claims: BTreeSet<Key>,
-    /// The number of pods whose last attempt failed, by whether they depend on other pods and by class.
-    failed: BTreeMap<(bool, Arc<str>), usize>,
+    /// The number of pods whose last attempt failed.
+    failed: BTreeMap<ClassId, usize>,
     /// The pods whose turn has come since `take_turns`.
     turns: Vec<Key>,
 }
@@ -44,25 +60,23 @@ struct PendingPod {
 }
 
 impl PendingPods {
-    /// The first pod of each class.
-    pub fn first_pods(&self) -> impl Iterator<Item = &Key> {
-        self.classes.values().inspect(|_| read_count::add(1)).filter_map(|class| class.members.first())
-    }
-
-    /// The first pod of each class whose pods use claims.
-    pub fn first_pods_with_claims(&self) -> impl Iterator<Item = &Key> {
-        self.first_pods().filter(|pod| self.with_claims.contains(pod))
-    }
-
-    /// The first pod of each class that has failed. The other pods are queued, or wait for their volumes.
-    pub fn first_failed_pods(&self) -> impl Iterator<Item = &Key> {
-        self.failed.keys().filter_map(|(_, class)| self.first_of(class))
-    }
-
-    /// Those of them with affinity to other pods or spread constraints.
-    pub fn first_dependent_pods(&self) -> impl Iterator<Item = &Key> {
-        let dependent = self.failed.keys().rev().take_while(|(depends_on_pods, _)| *depends_on_pods);
-        dependent.filter_map(|(_, class)| self.first_of(class))
+    /// The classes after one of them, each with its first pod if it is selected.
+    pub fn first_pods(
+        &self,
+        selected: Classes,
+        after: Option<&ClassId>,
+    ) -> Box<dyn Iterator<Item = (ClassId, Option<&Key>)> + '_> {
+        if matches!(selected, Classes::Failed | Classes::Dependent) {
+            let first = (selected == Classes::Dependent, Arc::default());
+            let failed = self.failed.range((after.map_or(Bound::Included(&first), Bound::Excluded), Bound::Unbounded));
+            return Box::new(failed.map(|(id, _)| (id.clone(), self.first_of(&id.1))));
+        }
+        let start = after.map_or(Bound::Unbounded, |(_, name)| Bound::Excluded(&**name));
+        Box::new(self.classes.range::<str, _>((start, Bound::Unbounded)).filter_map(move |(name, class)| {
+            let first = class.members.first()?;
+            let is_selected = selected == Classes::All || self.with_claims.contains(first);
+            Some(((self.pods.get(first)?.depends_on_pods, Arc::clone(name)), is_selected.then_some(first)))
+        }))
     }
 
     fn first_of(&self, class: &str) -> Option<&Key> {
@@ -88,9 +102,16 @@ impl PendingPods {
             .find_map(|(_, pods)| pods.first())
     }
 
-    /// The pending pods that use claims.
-    pub fn with_claims(&self) -> impl Iterator<Item = &Key> {
-        self.with_claims.iter()
+    /// The pending pods that use claims, starting after a key. With a set, only those whose names begin with its name.
+    pub fn with_claims<'p>(
+        &'p self,
+        set: Option<&'p Key>,
+        after: Option<&Key>,
+    ) -> impl Iterator<Item = &'p Key> + use<'p> {
+        let before_first = set.map(|set| Key::new(POD, &set.namespace, &set.name));
+        let is_its =
+            move |pod: &&Key| set.is_none_or(|set| set.namespace == pod.namespace && pod.name.starts_with(&*set.name));
+        keys_after(Some(&self.with_claims), after.or(before_first.as_ref())).take_while(is_its)
     }
 
     /// The pods that the scheduler has to look at, because they have become the first of a class or lack its message.

@@ -1,6 +1,7 @@
 //! Indexes of PersistentVolumeClaims and PersistentVolumes: the pods that use a claim, the volumes reserved for it, and available volumes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use stead_api::{Key, Object, Quantity};
@@ -71,6 +72,17 @@ impl Storage {
 
     pub fn attachments_of(&self, volume_or_node: &Key) -> impl Iterator<Item = &Key> {
         self.attachments.get(volume_or_node).into_iter().flatten()
+    }
+
+    /// The users of a claim and then the attachments of its volume, which is the order of their keys, starting after a key.
+    pub fn users_and_attachments(
+        &self,
+        claim: Option<&Key>,
+        volume: &Key,
+        after: Option<&Key>,
+    ) -> impl Iterator<Item = &Key> + use<'_> {
+        let users = claim.and_then(|claim| self.users.get(&hashed_key(claim)));
+        keys_after(users, after).chain(keys_after(self.attachments.get(volume), after))
     }
 
     pub fn has_csi_volumes(&self) -> bool {
@@ -159,6 +171,11 @@ impl Storage {
             }
         }
     }
+}
+
+/// The keys of a set that may be missing, starting after a key.
+pub fn keys_after<'s>(set: Option<&'s BTreeSet<Key>>, after: Option<&Key>) -> impl Iterator<Item = &'s Key> + use<'s> {
+    set.map(|set| set.range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))).into_iter().flatten()
 }
 
 /// Adds an element to a set or removes it. Empty sets are removed.

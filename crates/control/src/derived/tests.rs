@@ -23,8 +23,11 @@ fn controllers() -> impl Iterator<Item = &'static Controller> {
 }
 
 fn woken(world: &World, controller: &Controller, event: &Event) -> Vec<Key> {
-    let watches = controller.watches.iter().filter(|watch| watch.kind == event.key().kind || watch.kind == ANY);
-    watches.flat_map(|watch| (watch.keys)(&world.view(), event)).collect()
+    let (view, is_watched) = (world.view(), |kind| kind == event.key().kind || kind == ANY);
+    let watches = controller.watches.iter().filter(|watch| is_watched(watch.kind));
+    let group_watches = controller.group_watches.iter().filter(|watch| is_watched(watch.kind));
+    let of_groups = group_watches.flat_map(|watch| (watch.keys)(&view, event)).flat_map(|group| group.keys(&view));
+    watches.flat_map(|watch| (watch.keys)(&view, event)).chain(of_groups).collect()
 }
 
 /// Applies a plan that creates or updates objects. Returns whether it had any actions.

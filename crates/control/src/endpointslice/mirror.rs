@@ -32,6 +32,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: SERVICE, keys: |_, event| vec![Key::new(ENDPOINTS, &event.key().namespace, &event.key().name)] },
         Watch { kind: ENDPOINT_SLICE, keys: endpoints_of_slice },
     ],
+    group_watches: &[],
     reconcile,
 };
 

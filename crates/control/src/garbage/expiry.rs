@@ -18,6 +18,7 @@ pub const CONTROLLER: Controller = Controller {
     name: "event-expiry-controller",
     settles: Settles::Always,
     watches: &[Watch { kind: EVENT, keys: if_oldest_or_surplus }],
+    group_watches: &[],
     reconcile,
 };
 

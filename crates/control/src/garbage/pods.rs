@@ -31,6 +31,7 @@ pub const CONTROLLER: Controller = Controller {
     name: NAME,
     settles: Settles::Never,
     watches: &[Watch { kind: POD, keys: woken_by_pod }, Watch { kind: NODE, keys: woken_by_node }],
+    group_watches: &[],
     reconcile,
 };
 

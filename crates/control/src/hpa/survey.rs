@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
-use stead_api::{KindName, Object};
+use stead_api::{Key, KindName, Object};
 
 use super::pods::{self, Resource};
 use super::target::Target;
+use crate::derived::links::Link;
 use crate::memory::Survey;
-use crate::names::{AUTOSCALER, DEPLOYMENT, POD, REPLICA_SET, STATEFUL_SET};
+use crate::names::{DEPLOYMENT, POD, REPLICA_SET, STATEFUL_SET};
 use crate::plan::View;
 
 /// How many pods one plan reads at least.
@@ -44,21 +45,27 @@ pub fn advance(view: &View, object: &Object, target: &Target, begun: Option<&Sur
 /// The names of the other autoscalers that select one of these pods.
 fn rivals(view: &View, object: &Object, pods: &[&Arc<Object>]) -> Vec<Arc<str>> {
     let namespace = &object.key.namespace;
-    let others: Vec<_> = view.list(AUTOSCALER, namespace).filter(|other| other.key != object.key).collect();
-    if others.is_empty() {
-        return Vec::new();
-    }
-    let names_of = |kind| -> BTreeSet<&str> {
-        let keys = pods.iter().flat_map(|pod| view.derived.selectors.of(kind, namespace, &pod.meta.labels));
-        keys.map(|key| &*key.name).collect()
-    };
-    let selecting = INDEXED_TARGETS.map(|(kind, storage)| (kind, names_of(storage)));
+    let selecting =
+        |(_, kind)| pods.iter().flat_map(move |pod| view.derived.selectors.of(kind, namespace, &pod.meta.labels));
+    let targets: BTreeSet<&Key> = INDEXED_TARGETS.into_iter().flat_map(selecting).collect();
+    let links = targets.into_iter().cloned().map(Link::To).chain([Link::OtherTargetIn(Arc::clone(namespace))]);
+    let others = links.flat_map(|link| view.linked(&link)).filter(|other| other.key != object.key);
     let selects = |other: &&Arc<Object>| {
         let target = &other.view::<HorizontalPodAutoscaler>().spec.scale_target_ref;
-        let may_select = target.api_version.as_deref() != Some("apps/v1")
-            || selecting.iter().all(|(kind, names)| *kind != target.kind || names.contains(&*target.name));
-        let selector = || Target::find(view, namespace, target).ok()?.pods().ok();
-        may_select && selector().is_some_and(|selector| pods.iter().any(|pod| selector.matches(&pod.meta.labels)))
+        let selector = Target::find(view, namespace, target).ok().and_then(|target| target.pods().ok());
+        selector.is_some_and(|selector| pods.iter().any(|pod| selector.matches(&pod.meta.labels)))
     };
-    others.into_iter().filter(selects).map(|other| Arc::clone(&other.key.name)).collect()
+    others.filter(selects).map(|other| Arc::clone(&other.key.name)).collect()
+}
+
+/// The link by which the rivals of an autoscaler find it.
+pub fn link_to_target(scaler: &Object) -> Link {
+    let target = &scaler.view::<HorizontalPodAutoscaler>().spec.scale_target_ref;
+    match INDEXED_TARGETS
+        .iter()
+        .find(|(kind, _)| *kind == target.kind && target.api_version.as_deref() == Some("apps/v1"))
+    {
+        Some((_, storage)) => Link::To(Key::new(storage, &scaler.key.namespace, &target.name)),
+        None => Link::OtherTargetIn(Arc::clone(&scaler.key.namespace)),
+    }
 }

@@ -17,6 +17,7 @@ pub const CONTROLLER: Controller = Controller {
         kind: JOB,
         keys: |_, event| if event.deleted { Vec::new() } else { vec![event.key().clone()] },
     }],
+    group_watches: &[],
     reconcile,
 };
 

@@ -20,6 +20,7 @@ pub const CONTROLLER: Controller = Controller {
     name: "taint-eviction-controller",
     settles: Settles::Always,
     watches: &[Watch { kind: NODE, keys: pods_of_node }, Watch { kind: POD, keys: placed_pod }],
+    group_watches: &[],
     reconcile,
 };
 

@@ -20,6 +20,7 @@ pub const CONTROLLER: Controller = Controller {
     name: "node-fence-controller",
     settles: Settles::Never,
     watches: &[Watch { kind: NODE, keys: joined_node }, Watch { kind: LEASE, keys: joined_node }],
+    group_watches: &[],
     reconcile,
 };
 

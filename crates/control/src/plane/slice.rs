@@ -129,7 +129,7 @@ impl Plane {
         self.started.get_or_insert(self.now);
         self.queue.begin(self.now);
         match scope {
-            Scope::AllKeys => self.wake_next_dependents(),
+            Scope::AllKeys => self.continue_next_group(),
             Scope::WokenByRequests => self.queue.follow(),
         }
         self.store.pass(self.now);
@@ -283,6 +283,9 @@ impl Plane {
         }
         if let Some(at) = plan.wake_at.filter(|_| !is_stuck) {
             self.queue.wake_later(item.clone(), at);
+        }
+        if let Some(group) = plan.wake_group {
+            self.wake_group((item.0, group));
         }
         if plan.measure {
             self.meter.ask(item);

@@ -1,5 +1,6 @@
 //! Tests of the whole control plane with real requests. The tests simulate the nodes.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use bytes::Bytes;

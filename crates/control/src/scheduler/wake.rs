@@ -9,8 +9,9 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use stead_api::{Key, Object};
 use stead_store::Event;
 
-use crate::derived::pending_pods::is_pending;
+use crate::derived::pending_pods::{Classes, is_pending};
 use crate::derived::pod_class::message;
+use crate::group::Group;
 use crate::plan::View;
 use crate::state::{SELECTED_NODE, assumed, has_same_spec, holder, is_node_ready, nominated};
 use crate::volume::matching;
@@ -18,8 +19,11 @@ use crate::volume::matching;
 /// If more pods share a claim, they are woken by class.
 const USERS_READ_MAX: usize = 16;
 
-pub fn by_pod(view: &View, event: &Event) -> Vec<Key> {
-    let pending = &view.derived.scheduling.pending_pods;
+pub fn first_pods(classes: Classes) -> Vec<Group> {
+    vec![Group::FirstPending(classes)]
+}
+
+pub fn pod_itself(_: &View, event: &Event) -> Vec<Key> {
     let (object, pod) = (&event.object, event.object.view::<Pod>());
     let mut woken = Vec::new();
     let has_node = pod.spec.as_ref().is_some_and(|s| s.node_name.as_deref().is_some_and(|n| !n.is_empty()));
@@ -33,10 +37,18 @@ pub fn by_pod(view: &View, event: &Event) -> Vec<Key> {
             woken.push(object.key.clone());
         }
     }
+    woken
+}
+
+/// Wakes unschedulable pods if another pod takes a place or leaves one.
+pub fn by_pod(view: &View, event: &Event) -> Vec<Group> {
+    if !view.derived.scheduling.pending_pods.has_failed_pods() {
+        return Vec::new();
+    }
+    let (object, pod) = (&event.object, event.object.view::<Pod>());
     let current_node = holder(&pod).filter(|_| !event.deleted);
     let Some(old) = &event.old else {
-        woken.extend(current_node.into_iter().flat_map(|_| pending.first_dependent_pods()).cloned());
-        return woken;
+        return current_node.map_or_else(Vec::new, |_| first_pods(Classes::Dependent));
     };
     let before = old.view::<Pod>();
     let was_pending = is_pending(old, &before);
@@ -51,14 +63,15 @@ pub fn by_pod(view: &View, event: &Event) -> Vec<Key> {
     let assumed_node = assumed(&pod).filter(|_| !event.deleted);
     let frees_assumed_node = assumed(&before).is_some_and(|node| Some(node) != current_node.or(assumed_node));
     if frees_resources || frees_nominated_node || frees_assumed_node {
-        woken.extend(pending.first_failed_pods().cloned());
+        first_pods(Classes::Failed)
     } else if current_node.is_some() && holder(&before).is_none()
         || assumed_node.is_some() && assumed(&before).is_none()
     {
         // The scheduled pod may satisfy the affinity or a spread constraint of others.
-        woken.extend(pending.first_dependent_pods().cloned());
+        first_pods(Classes::Dependent)
+    } else {
+        Vec::new()
     }
-    woken
 }
 
 /// Whether a change of a scheduled pod affects others: its spec, its labels or its deletion.
@@ -67,7 +80,7 @@ fn affects_others(old: &Object, new: &Object) -> bool {
 }
 
 /// Wakes pending pods if a node is created, deleted, or changed in a way that affects filters.
-pub fn by_node(view: &View, event: &Event) -> Vec<Key> {
+pub fn by_node(_: &View, event: &Event) -> Vec<Group> {
     let node = event.object.view::<Node>();
     let same = event.old.as_ref().is_some_and(|old| {
         let before = old.view::<Node>();
@@ -77,15 +90,31 @@ pub fn by_node(view: &View, event: &Event) -> Vec<Key> {
             && allocatable(&before) == allocatable(&node)
             && is_node_ready(&before) == is_node_ready(&node)
     });
-    if same && !event.deleted {
-        Vec::new()
+    if same && !event.deleted { Vec::new() } else { first_pods(Classes::All) }
+}
+
+pub fn users_of_claim(view: &View, event: &Event) -> Vec<Key> {
+    if !concerns_users(event) || has_many_users(view, event.key()) {
+        return Vec::new();
+    }
+    let waits = |key: &&Key| view.snapshot.get(key).is_some_and(|pod| is_pending(pod, &pod.view()));
+    view.derived.scheduling.storage.users_of(event.key()).filter(waits).cloned().collect()
+}
+
+pub fn by_shared_claim(view: &View, event: &Event) -> Vec<Group> {
+    if concerns_users(event) && has_many_users(view, event.key()) {
+        first_pods(Classes::WithClaims)
     } else {
-        view.derived.scheduling.pending_pods.first_pods().cloned().collect()
+        Vec::new()
     }
 }
 
-/// Wakes the pods of a claim if it is created, deleted or bound, or loses its selected node.
-pub fn by_claim(view: &View, event: &Event) -> Vec<Key> {
+fn has_many_users(view: &View, claim: &Key) -> bool {
+    view.derived.scheduling.storage.count_users(claim) > USERS_READ_MAX
+}
+
+/// Whether a claim is created, deleted or bound, or loses its selected node.
+fn concerns_users(event: &Event) -> bool {
     let claim = &event.object;
     let state = |c: &Arc<Object>| {
         (
@@ -99,35 +128,19 @@ pub fn by_claim(view: &View, event: &Event) -> Vec<Key> {
         // The scheduler itself selects the node.
         before == after || (before.0, before.1, true) == after
     });
-    if same && !event.deleted {
-        return Vec::new();
-    }
-    if view.derived.scheduling.storage.count_users(&claim.key) > USERS_READ_MAX {
-        return by_class(view);
-    }
-    let waits = |key: &&Key| view.snapshot.get(key).is_some_and(|pod| is_pending(pod, &pod.view()));
-    view.derived.scheduling.storage.users_of(&claim.key).filter(waits).cloned().collect()
+    !same || event.deleted
 }
 
 /// Wakes pods with claims if a volume becomes available, or an available one changes.
-pub fn by_volume(view: &View, event: &Event) -> Vec<Key> {
+pub fn by_volume(_: &View, event: &Event) -> Vec<Group> {
     let free = |v: &Arc<Object>| v.view::<PersistentVolume>().spec.as_ref().is_some_and(|s| s.claim_ref.is_none());
     let is_same = |old: &Arc<Object>| has_same_spec(old, &event.object) && old.meta.labels == event.object.meta.labels;
     let is_news = free(&event.object) && !event.old.as_ref().is_some_and(is_same);
-    if is_news { by_class(view) } else { Vec::new() }
-}
-
-pub fn by_class(view: &View) -> Vec<Key> {
-    view.derived.scheduling.pending_pods.first_pods_with_claims().cloned().collect()
-}
-
-/// Wakes unschedulable pods if there may be room for more volumes.
-pub fn by_capacity(view: &View) -> Vec<Key> {
-    view.derived.scheduling.pending_pods.first_failed_pods().cloned().collect()
+    if is_news { first_pods(Classes::WithClaims) } else { Vec::new() }
 }
 
 /// Wakes pending pods if the labels of a namespace change, because namespace selectors may match other pods then.
-pub fn by_namespace(view: &View, event: &Event) -> Vec<Key> {
+pub fn by_namespace(_: &View, event: &Event) -> Vec<Group> {
     let is_news = event.old.as_ref().is_some_and(|old| old.meta.labels != event.object.meta.labels);
-    if is_news { view.derived.scheduling.pending_pods.first_pods().cloned().collect() } else { Vec::new() }
+    if is_news { first_pods(Classes::All) } else { Vec::new() }
 }

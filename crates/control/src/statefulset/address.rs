@@ -14,6 +14,7 @@ use stead_store::Event;
 use super::ordinal::parent_and_ordinal;
 use crate::derived::NumberSet;
 use crate::facts;
+use crate::group::Group;
 use crate::names::{IP_ADDRESS, POD, STATEFUL_SET};
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
 
@@ -27,8 +28,8 @@ pub const CONTROLLER: Controller = Controller {
     watches: &[
         Watch { kind: POD, keys: |_, event| if asks(&event.object) { vec![event.key().clone()] } else { Vec::new() } },
         Watch { kind: IP_ADDRESS, keys: |_, event| holder(&event.object).into_iter().collect() },
-        Watch { kind: STATEFUL_SET, keys: woken_by_set },
     ],
+    group_watches: &[Watch { kind: STATEFUL_SET, keys: woken_by_set }],
     reconcile,
 };
 
@@ -40,12 +41,13 @@ fn set_asks(set: &Object) -> bool {
     set.value()["spec"]["template"]["metadata"]["annotations"][STABLE_ADDRESS] == "true"
 }
 
-fn holder(address: &Object) -> Option<Key> {
+/// The pod for which an IPAddress is reserved.
+pub fn holder(address: &Object) -> Option<Key> {
     let part = |path: &str| address.field(path).filter(|_| address.meta.label(MANAGED_BY) == Some(NAME));
     Some(Key::new(POD, part("spec.parentRef.namespace")?, part("spec.parentRef.name")?))
 }
 
-fn woken_by_set(view: &View, event: &Event) -> Vec<Key> {
+fn woken_by_set(_: &View, event: &Event) -> Vec<Group> {
     let has_changed = |old: &&Arc<Object>| event.deleted || old.meta.generation != event.object.meta.generation;
     if !event
         .old
@@ -55,10 +57,7 @@ fn woken_by_set(view: &View, event: &Event) -> Vec<Key> {
     {
         return Vec::new();
     }
-    view.list(IP_ADDRESS, "")
-        .filter_map(|address| holder(address))
-        .filter(|pod| pod.namespace == event.key().namespace)
-        .collect()
+    vec![Group::AddressHolders(Arc::clone(&event.key().namespace))]
 }
 
 fn reconcile(view: &View, key: &Key) -> Plan {

@@ -18,6 +18,7 @@ use super::set::{Set, note};
 use super::{claims, seed};
 use crate::facts;
 use crate::garbage::pods::is_out_of_service;
+use crate::group::Group;
 use crate::names::{CLAIM, NODE, POD, SET_BACKUP, STATEFUL_SET, VOLUME};
 use crate::node::fence::is_fenced;
 use crate::plan::{Controller, Plan, Settles, View, Watch};
@@ -31,24 +32,24 @@ const LOST_AFTER_SECONDS: i64 = 5;
 pub const CONTROLLER: Controller = Controller {
     name: "statefulset-volume-controller",
     settles: Settles::Never,
-    watches: &[
-        Watch { kind: POD, keys: woken_by_pod },
+    watches: &[Watch { kind: POD, keys: woken_by_pod }],
+    group_watches: &[
         Watch {
             kind: NODE,
-            keys: |view, event| {
+            keys: |_, event| {
                 let state = |node: &Object| [is_out_of_service(&node.view()), is_fenced(node)];
                 let is_news = || event.old.as_deref().map(state) != Some(state(&event.object));
                 if event.deleted || state(&event.object).contains(&true) && is_news() {
-                    pending(view, None)
+                    pending(None)
                 } else {
                     Vec::new()
                 }
             },
         },
-        Watch { kind: SET_BACKUP, keys: |view, event| pending(view, Some(&seed::set_of(&event.object))) },
+        Watch { kind: SET_BACKUP, keys: |_, event| pending(Some(seed::set_of(&event.object))) },
         Watch {
             kind: STATEFUL_SET,
-            keys: |view, event| if has_seeds(&event.object) { pending(view, Some(event.key())) } else { Vec::new() },
+            keys: |_, event| if has_seeds(&event.object) { pending(Some(event.key().clone())) } else { Vec::new() },
         },
     ],
     reconcile,
@@ -72,10 +73,8 @@ fn woken_by_pod(view: &View, event: &Event) -> Vec<Key> {
     if is_news && set_of(view, &event.object).is_some() { vec![event.key().clone()] } else { Vec::new() }
 }
 
-/// The pods with claims that have no node, of one set or of all.
-fn pending(view: &View, set: Option<&Key>) -> Vec<Key> {
-    let is_its = |pod: &&Key| set.is_none_or(|set| set.namespace == pod.namespace && pod.name.starts_with(&*set.name));
-    view.derived.scheduling.pending_pods.with_claims().filter(is_its).cloned().collect()
+fn pending(set: Option<Key>) -> Vec<Group> {
+    vec![Group::PendingWithClaims(set)]
 }
 
 /// The volumes that a replica has given up and not yet replaced.

@@ -6,7 +6,7 @@
 //! Its keys are nodes and volumes. A volume for many nodes has a key for each of them, with the name `VOLUME/NODE`.
 //! Upstream: pkg/controller/volume/attachdetach.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
@@ -17,9 +17,10 @@ use stead_store::Event;
 
 use super::objects::was_told;
 use super::{claim, directory, persistent};
-use crate::derived::storage_links::Link;
+use crate::derived::links::Link;
 use crate::facts;
 use crate::garbage::pods::is_out_of_service;
+use crate::group::Group;
 use crate::names::{ATTACHMENT, CLAIM, CSI_DRIVER, NODE, POD, VOLUME};
 use crate::plan::{Action, Controller, Note, Plan, Settles, View, Watch};
 use crate::state::{claim_names, holder};
@@ -31,19 +32,25 @@ pub const CONTROLLER: Controller = Controller {
     settles: Settles::Never,
     watches: &[
         Watch { kind: POD, keys: woken_by_pod },
-        Watch { kind: VOLUME, keys: |view, event| all_keys(view, &event.object) },
+        Watch { kind: VOLUME, keys: |_, event| Vec::from_iter(csi_of(&event.object).map(|_| event.key().clone())) },
         Watch { kind: ATTACHMENT, keys: woken_by_attachment },
         Watch {
             kind: NODE,
             keys: |view, event| attachments(view, event.key()).flat_map(|one| keys_of_attachment(view, one)).collect(),
         },
-        Watch { kind: CSI_DRIVER, keys: woken_by_driver },
     ],
+    group_watches: &[Watch {
+        kind: CSI_DRIVER,
+        keys: |_, event| vec![Group::Linked(Link::Driver(event.key().name.to_string()))],
+    }],
     reconcile: |view, key| {
         let mut plan = Plan::none();
         let (name, node) = key.name.split_once('/').map_or((&*key.name, None), |(volume, node)| (volume, Some(node)));
         match view.get(key.kind, "", name) {
             Some(node) if key.kind == NODE => list_attached(view, node, &mut plan),
+            Some(volume) if node.is_none() && is_for_many(volume) => {
+                plan.wake_group = Some(Group::NodesOfVolume(key.clone()))
+            }
             Some(volume) => attach_and_detach(view, volume, node.filter(|_| is_for_many(volume)), &mut plan),
             None => {}
         }
@@ -89,15 +96,19 @@ fn keys_of_attachment(view: &View, attachment: &Object) -> [Key; 2] {
     [view.at(&volume).map_or(volume, |volume| key_on(volume, &node.name)), node]
 }
 
-fn all_keys(view: &View, volume: &Object) -> Vec<Key> {
-    let is_csi = csi_of(volume).is_some();
-    if !is_csi || !is_for_many(volume) {
-        return Vec::from_iter(is_csi.then(|| volume.key.clone()));
-    }
-    let nodes =
-        BTreeSet::from_iter(users_of(view, volume, None).into_iter().filter_map(|pod| pod.field("spec.nodeName")));
-    let attached = attachments(view, &volume.key).map(|one| key_on(volume, &ends_of(one)[1].name));
-    nodes.into_iter().filter(|node| !node.is_empty()).map(|node| key_on(volume, node)).chain(attached).collect()
+/// The pods and the attachments of a volume after one of them, each with the volume's key on its node.
+pub fn keys_on_nodes<'a>(
+    view: &'a View,
+    volume: &'a Object,
+    after: Option<&Key>,
+) -> impl Iterator<Item = (&'a Key, Option<Key>)> {
+    let key_for = |source: &Arc<Object>| match source.key.kind {
+        POD => source.field("spec.nodeName").filter(|node| !node.is_empty()).map(|node| key_on(volume, node)),
+        _ => Some(key_on(volume, &ends_of(source)[1].name)),
+    };
+    let claim = persistent::owner(view, volume).map(|claim| &claim.key);
+    let sources = view.derived.scheduling.storage.users_and_attachments(claim, &volume.key, after);
+    sources.map(move |source| (source, view.at(source).and_then(key_for)))
 }
 
 /// The pods that name the claim of a volume, on one node or on all. There are none if its driver needs no attachments.
@@ -134,11 +145,6 @@ fn woken_by_attachment(view: &View, event: &Event) -> Vec<Key> {
         keys.extend(pods.into_iter().flat_map(|pod| volumes_of(view, pod)));
     }
     keys
-}
-
-fn woken_by_driver(view: &View, event: &Event) -> Vec<Key> {
-    // A volume for many nodes is then reconciled as a whole, which spares decoding all volumes here.
-    view.derived.storage_links.with(&Link::Driver(event.key().name.to_string())).cloned().collect()
 }
 
 /// Decides for one node, or for all.

@@ -6,7 +6,7 @@ use stead_api::Key;
 use stead_kinds::csi::ATTRIBUTES_CLASS_PROTECTION as PROTECTION;
 use stead_store::Event;
 
-use crate::derived::storage_links::Link;
+use crate::derived::links::Link;
 use crate::finalizers;
 use crate::names::{ATTRIBUTES_CLASS, CLAIM, VOLUME};
 use crate::plan::{Controller, Plan, Settles, View, Watch};
@@ -19,6 +19,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: CLAIM, keys: deleted },
         Watch { kind: VOLUME, keys: deleted },
     ],
+    group_watches: &[],
     reconcile,
 };
 
@@ -29,7 +30,7 @@ fn deleted(view: &View, _: &Event) -> Vec<Key> {
 fn reconcile(view: &View, key: &Key) -> Plan {
     let mut plan = Plan::none();
     if let Some(class) = view.at(key).filter(|class| class.meta.is_deleting() && finalizers::has(class, PROTECTION))
-        && view.derived.storage_links.with(&Link::AttributesClass(key.name.to_string())).next().is_none()
+        && view.derived.links.with(&Link::AttributesClass(key.name.to_string())).next().is_none()
     {
         plan.update(ATTRIBUTES_CLASS, finalizers::without(class, PROTECTION));
     }

@@ -9,7 +9,7 @@ use stead_kinds::csi::hashed;
 use super::csi_snapshot::Names;
 use super::group_snapshot::new_member;
 use super::snapshot::content_of;
-use crate::derived::storage_links::Link;
+use crate::derived::links::Link;
 use crate::names::{GROUP_CONTENT, SNAPSHOT, SNAPSHOT_CONTENT};
 use crate::plan::{Plan, View};
 use crate::status;
@@ -30,7 +30,7 @@ pub fn create_members(view: &View, group: &Object, content: &Object, plan: &mut 
         let name = format!("snapshot-{}", hashed(&[&group.meta.uid, handle]));
         let Some(member) = view.get(SNAPSHOT, &group.key.namespace, &name) else {
             let link = Link::Handle(value["spec"]["driver"].as_str().unwrap_or_default().into(), handle.into());
-            let volume = view.derived.storage_links.with(&link).find_map(|key| view.at(key));
+            let volume = view.derived.links.with(&link).find_map(|key| view.at(key));
             let volume = volume.ok_or_else(|| format!("no PersistentVolume has the handle {handle}"))?;
             plan.create(SNAPSHOT, new_member(group, &name, volume));
             are_all_there = false;

@@ -7,7 +7,7 @@ use stead_json::{Value, json};
 
 use super::directory::serves;
 use super::snapshot::{AS_SOURCE, BOUND, CONTENT_BOUND};
-use crate::derived::storage_links::Link;
+use crate::derived::links::Link;
 use crate::finalizers;
 use crate::names::{CLAIM, CUSTOM_RESOURCE, SNAPSHOT, SNAPSHOT_CONTENT};
 use crate::plan::{Plan, View};
@@ -99,7 +99,7 @@ pub fn release_source(view: &View, snapshot: &Object, plan: &mut Plan) {
     let claim = name.and_then(|name| view.get(CLAIM, &snapshot.key.namespace, name));
     let is_being_taken = |key| view.at(key).is_some_and(|one| !one.meta.is_deleting());
     if let Some(claim) = claim.filter(|claim| finalizers::has(claim, CLAIM_AS_SOURCE))
-        && !view.derived.storage_links.with(&Link::Source(claim.key.clone())).any(is_being_taken)
+        && !view.derived.links.with(&Link::Source(claim.key.clone())).any(is_being_taken)
     {
         plan.update(CLAIM, finalizers::without(claim, CLAIM_AS_SOURCE));
     }

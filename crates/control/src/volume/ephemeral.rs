@@ -18,6 +18,7 @@ pub const CONTROLLER: Controller = Controller {
     name: "ephemeral-volume-controller",
     settles: Settles::Always,
     watches: &[Watch { kind: POD, keys: new_pod }, Watch { kind: CLAIM, keys: pod_of_claim }],
+    group_watches: &[],
     reconcile,
 };
 

@@ -18,8 +18,9 @@ use super::attach::csi_of;
 use super::csi_group_snapshot;
 use super::csi_snapshot::{self, is_left_to_others};
 use super::directory::{COPY_OF, DIRECTORY_MADE, is_directory, serves, volume_of};
-use super::snapshot::{MANAGED_BY, content_of, fail, waiting, woken_by_claim};
-use crate::derived::storage_links::Link;
+use super::snapshot::{MANAGED_BY, content_of, fail, woken_by_claim};
+use crate::derived::links::Link;
+use crate::group::Group;
 use crate::names::{
     CLAIM, DIRECTORY_PROVISIONER, GROUP_CLASS, GROUP_CONTENT, GROUP_SNAPSHOT, SNAPSHOT, SNAPSHOT_CONTENT, VOLUME,
 };
@@ -32,7 +33,6 @@ pub const CONTROLLER: Controller = Controller {
     watches: &[
         Watch { kind: GROUP_SNAPSHOT, keys: |_, event| vec![event.key().clone(), content_key(&event.object.meta.uid)] },
         Watch { kind: GROUP_CONTENT, keys: |_, event| vec![event.key().clone(), group_key(&event.object)] },
-        Watch { kind: GROUP_CLASS, keys: |view, _| waiting(view, GROUP_SNAPSHOT) },
         Watch {
             kind: SNAPSHOT,
             keys: |view, event| group_of(view, &event.object).map(|group| group.key.clone()).into_iter().collect(),
@@ -42,6 +42,7 @@ pub const CONTROLLER: Controller = Controller {
             keys: |view, event| woken_by_claim(view, event, |claim| Link::GroupIn(claim.namespace.clone())),
         },
     ],
+    group_watches: &[Watch { kind: GROUP_CLASS, keys: |_, _| vec![Group::Linked(Link::Unfinished(GROUP_SNAPSHOT))] }],
     reconcile: |view, key| {
         let mut plan = Plan::none();
         match view.at(key) {

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use stead_api::{Key, KindName, Object, Quantity};
+use stead_api::{Key, Object, Quantity};
 use stead_json::{Value, json};
 use stead_store::Event;
 
@@ -15,8 +15,9 @@ use super::directory::{COPY_OF, DIRECTORY_MADE, is_directory, node_of, serves, v
 use super::group_snapshot::{GROUP_HANDLE, content_key, group_of, members_of};
 use super::objects::claim_spec;
 use super::{attach, csi_snapshot, matching};
-use crate::derived::storage_links::Link;
+use crate::derived::links::Link;
 use crate::finalizers;
+use crate::group::Group;
 use crate::names::{CLAIM, DIRECTORY_PROVISIONER, GROUP_SNAPSHOT, NODE, SNAPSHOT, SNAPSHOT_CLASS, SNAPSHOT_CONTENT};
 use crate::plan::{Action, Controller, Note, Plan, Settles, View, Watch};
 use crate::status;
@@ -27,10 +28,10 @@ pub const CONTROLLER: Controller = Controller {
     watches: &[
         Watch { kind: SNAPSHOT, keys: |_, event| vec![event.key().clone()] },
         Watch { kind: SNAPSHOT_CONTENT, keys: woken_by_content },
-        Watch { kind: SNAPSHOT_CLASS, keys: |view, _| waiting(view, SNAPSHOT) },
         Watch { kind: GROUP_SNAPSHOT, keys: members_of },
         Watch { kind: CLAIM, keys: |view, event| woken_by_claim(view, event, |claim| Link::Source(claim.clone())) },
     ],
+    group_watches: &[Watch { kind: SNAPSHOT_CLASS, keys: |_, _| vec![Group::Linked(Link::Unfinished(SNAPSHOT))] }],
     reconcile: |view, key| {
         let Some(object) = view.at(key) else { return Plan::none() };
         if key.kind == SNAPSHOT { sync_snapshot(view, object) } else { sync_content(view, object) }
@@ -59,12 +60,7 @@ fn woken_by_content(_: &View, event: &Event) -> Vec<Key> {
 pub(super) fn woken_by_claim(view: &View, event: &Event, link: fn(&Key) -> Link) -> Vec<Key> {
     let is_bound_now =
         matching::is_bound(&event.object) && event.old.as_ref().is_none_or(|old| !matching::is_bound(old));
-    if is_bound_now { view.derived.storage_links.with(&link(event.key())).cloned().collect() } else { Vec::new() }
-}
-
-/// The snapshots that are not complete yet.
-pub(super) fn waiting(view: &View, kind: KindName) -> Vec<Key> {
-    view.derived.storage_links.with(&Link::Unfinished(kind)).cloned().collect()
+    if is_bound_now { view.derived.links.with(&link(event.key())).cloned().collect() } else { Vec::new() }
 }
 
 fn sync_snapshot(view: &View, snapshot: &Arc<Object>) -> Plan {
@@ -276,7 +272,7 @@ fn release(view: &View, snapshot: &Arc<Object>, content: Option<&Arc<Object>>, p
         let text = format!("Snapshot belongs to group snapshot {}, and is deleted with it", group.key.name);
         return plan.note(Note::warning(&snapshot.key, "SnapshotDeletePending", text));
     }
-    if content.is_some() && view.derived.storage_links.with(&Link::Source(snapshot.key.clone())).next().is_some() {
+    if content.is_some() && view.derived.links.with(&Link::Source(snapshot.key.clone())).next().is_some() {
         plan.note(Note::warning(&snapshot.key, "SnapshotDeletePending", "Snapshot is being used to restore a PVC"));
         plan.retry = true;
         return;

@@ -5,6 +5,7 @@ use stead_api::PatchType;
 use super::*;
 use crate::derived::read_count;
 
+mod references;
 mod scheduling;
 mod storage;
 
@@ -278,7 +279,7 @@ fn the_dependents_of_a_deleted_owner_are_woken_in_parts() {
         unreachable!()
     };
     world.plane.work(world.now, [(1, Box::new(Request::of(Arc::new(user), Verb::Delete, owner, json!({}))))]);
-    assert!((100..300).contains(&world.plane.queue_metrics().map(|(_, queue)| queue.depth).sum::<u64>()));
+    assert!((30..300).contains(&world.plane.queue_metrics().map(|(_, queue)| queue.depth).sum::<u64>()));
     world.reads(Vec::new());
     assert!(world.snapshot().list(POD, "big").all(|pod| pod.meta.is_deleting()));
 }

@@ -1,0 +1,139 @@
+//! Objects by what they refer to or wait for, so that a change of that finds them without reading all.
+
+mod storage;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::rbac::v1::ClusterRole;
+use stead_api::{Key, KindName, Object};
+use stead_kinds::gateway::{GATEWAYS, GRPC_ROUTES, Gateway, HTTP_ROUTES, Reference, Route, RuleSpec};
+
+use super::storage::{change, keys_after};
+use crate::load_balancer_ips;
+use crate::names::{
+    AUTOSCALER, CLAIM, CLUSTER_ROLE, GROUP_SNAPSHOT, INGRESS, INGRESS_CLASS, IP_ADDRESS, NAMESPACE, SECRET, SERVICE,
+    SERVICE_ACCOUNT, SET_BACKUP, SNAPSHOT, VOLUME,
+};
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Link {
+    /// The routes of a Gateway or a Service, the Gateways of a Secret, the Ingresses of an IngressClass, the Secrets of a ServiceAccount,
+    /// the autoscalers of a workload, and the backups of a schedule.
+    To(Key),
+    /// Objects with an owner of this group and kind, if that may be a custom resource.
+    OwnerKind(String, String),
+    /// Services in this namespace whose selector has this label and value.
+    Selects(Arc<str>, String, String),
+    /// Gateways, or Services of type LoadBalancer, that have no address.
+    WithoutAddress(KindName),
+    /// The IPAddresses of pods in this namespace.
+    StableAddressIn(Arc<str>),
+    /// Autoscalers in this namespace whose target is of a kind without an index of selectors.
+    OtherTargetIn(Arc<str>),
+    /// ClusterRoles with an aggregation rule.
+    AggregatedRole,
+    TerminatingNamespace,
+    /// Claims that wait for any volume of this storage class.
+    Unbound(String),
+    /// Claims and volumes that name this VolumeAttributesClass.
+    AttributesClass(String),
+    /// Unbound claims that are to be provisioned on this node.
+    SelectedNode(String),
+    /// Unbound claims that restore this snapshot, and unfinished snapshots of this claim.
+    Source(Key),
+    /// Volumes of this CSI driver.
+    Driver(String),
+    /// Volumes with this CSI driver and handle.
+    Handle(String, String),
+    /// Deleted volumes whose directory still exists.
+    DirectoryToDelete,
+    /// Snapshots or group snapshots that are not ready to use.
+    Unfinished(KindName),
+    /// Unfinished group snapshots in this namespace.
+    GroupIn(Arc<str>),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Links(BTreeMap<Link, BTreeSet<Key>>);
+
+impl Links {
+    pub fn with(&self, link: &Link) -> impl Iterator<Item = &Key> + use<'_> {
+        self.after(link, None)
+    }
+
+    /// The same, starting after a key.
+    pub fn after(&self, link: &Link, after: Option<&Key>) -> impl Iterator<Item = &Key> + use<'_> {
+        keys_after(self.0.get(link), after)
+    }
+
+    pub(super) fn follow(&mut self, old: Option<&Object>, new: Option<&Object>) {
+        let Some(key) = new.or(old).map(|object| &object.key) else { return };
+        let [before, after] = [old, new].map(|object| object.map(links_of).unwrap_or_default());
+        if before != after {
+            before.iter().for_each(|link| change(&mut self.0, link, key.clone(), false));
+            after.iter().for_each(|link| change(&mut self.0, link, key.clone(), true));
+        }
+    }
+}
+
+fn links_of(object: &Object) -> Vec<Link> {
+    let mut links = match object.key.kind {
+        CLAIM => storage::of_claim(object),
+        VOLUME => storage::of_volume(object),
+        SNAPSHOT | GROUP_SNAPSHOT => storage::of_snapshot(object),
+        SERVICE => of_service(object),
+        GATEWAYS => of_gateway(object),
+        HTTP_ROUTES | GRPC_ROUTES => of_route(object),
+        _ => Vec::from_iter(only_link_of(object)),
+    };
+    links.extend(object.meta.owner_references.iter().filter_map(|owner| {
+        // The group of a CustomResourceDefinition has a dot.
+        let (group, _) = owner.api_version.split_once('/').filter(|(group, _)| group.contains('.'))?;
+        Some(Link::OwnerKind(group.to_owned(), owner.kind.clone()))
+    }));
+    links
+}
+
+fn only_link_of(object: &Object) -> Option<Link> {
+    let Object { key, meta, .. } = object;
+    match key.kind {
+        AUTOSCALER => Some(crate::hpa::link_to_target(object)),
+        CLUSTER_ROLE => object.view::<ClusterRole>().aggregation_rule.as_ref().map(|_| Link::AggregatedRole),
+        INGRESS => Some(Link::To(Key::new(INGRESS_CLASS, "", &stead_kinds::ingress::class_name(object)?))),
+        IP_ADDRESS => Some(Link::StableAddressIn(Arc::clone(&crate::statefulset::address::holder(object)?.namespace))),
+        NAMESPACE => meta.is_deleting().then_some(Link::TerminatingNamespace),
+        SECRET => {
+            Some(Link::To(Key::new(SERVICE_ACCOUNT, &key.namespace, meta.annotation(crate::token_secret::ACCOUNT)?)))
+        }
+        SET_BACKUP => crate::backup::schedule::of(object).pop().map(Link::To),
+        _ => None,
+    }
+}
+
+fn of_service(service: &Object) -> Vec<Link> {
+    let typed = service.view::<Service>();
+    let selector = typed.spec.iter().flat_map(|spec| &spec.selector).flatten();
+    let labels =
+        selector.map(|(name, value)| Link::Selects(Arc::clone(&service.key.namespace), name.clone(), value.clone()));
+    let waits = load_balancer_ips::is_balanced(service) && load_balancer_ips::of_service(service).is_none();
+    labels.chain(waits.then_some(Link::WithoutAddress(SERVICE))).collect()
+}
+
+fn of_gateway(gateway: &Object) -> Vec<Link> {
+    let typed = gateway.view::<Gateway>();
+    let secrets = typed.spec.listeners.iter().flat_map(|one| &one.tls).flat_map(|tls| &tls.certificate_refs);
+    let waits = load_balancer_ips::of_gateway(gateway).is_empty().then_some(Link::WithoutAddress(GATEWAYS));
+    secrets.map(|secret| to_referenced(gateway, SECRET, secret)).chain(waits).collect()
+}
+
+fn of_route(route: &Object) -> Vec<Link> {
+    let typed = route.view::<Route>();
+    let services = typed.spec.rules.iter().flat_map(RuleSpec::services).map(|one| to_referenced(route, SERVICE, one));
+    crate::gateway::parents(route).map(Link::To).chain(services).collect()
+}
+
+fn to_referenced(from: &Object, kind: KindName, reference: &Reference) -> Link {
+    Link::To(Key::new(kind, reference.namespace.as_deref().unwrap_or(&from.key.namespace), &reference.name))
+}

@@ -1,0 +1,32 @@
+//! The watches of all controllers by kind.
+
+use std::collections::BTreeMap;
+
+use stead_api::KindName;
+use stead_store::Event;
+
+use crate::plan::{ANY, View, Watch};
+
+/// With the index of their controller.
+type Watches<Woken> = Vec<(usize, &'static Watch<Woken>)>;
+
+pub(super) struct Watchers<Woken: 'static> {
+    by_kind: BTreeMap<KindName, Watches<Woken>>,
+    of_any_kind: Watches<Woken>,
+}
+
+impl<Woken> Watchers<Woken> {
+    pub fn of(controllers: impl Iterator<Item = &'static [Watch<Woken>]>) -> Watchers<Woken> {
+        let mut by_kind: BTreeMap<KindName, Watches<Woken>> = BTreeMap::new();
+        for (index, watches) in controllers.enumerate() {
+            watches.iter().for_each(|watch| by_kind.entry(watch.kind).or_default().push((index, watch)));
+        }
+        Watchers { of_any_kind: by_kind.remove(ANY).unwrap_or_default(), by_kind }
+    }
+
+    /// What an event wakes, with the index of the controller.
+    pub fn woken(&self, view: &View, event: &Event) -> impl Iterator<Item = (usize, Woken)> {
+        let watches = self.by_kind.get(event.key().kind).into_iter().flatten().chain(&self.of_any_kind);
+        watches.flat_map(|(index, watch)| (watch.keys)(view, event).into_iter().map(|woken| (*index, woken)))
+    }
+}
