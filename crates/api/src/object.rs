@@ -283,11 +283,7 @@ impl Object {
 
     /// The whole object as a value: a copy of the kept one, or else parsed.
     pub fn value(&self) -> Value {
-        self.decoded.value().unwrap_or_else(|| {
-            let json = self.json.bytes();
-            let text = std::str::from_utf8(&json).expect("JSON is text");
-            Value::parse_printed(text, "fieldsV1").expect("stored bytes were encoded from a value")
-        })
+        self.decoded.value().unwrap_or_else(|| self.json.parse())
     }
 
     /// The value that the next version is made from. Controllers compare both versions of a pod, so it is decoded once for them, too.
@@ -301,6 +297,11 @@ impl Object {
         if self.fields.is_written_in_bursts && self.decoded.view().is_none() {
             self.decode();
         }
+    }
+
+    /// Keeps the memory of the decoded forms until it is dropped, even if the object forgets them.
+    pub fn hold_decoded(&self) -> impl Sized + use<> {
+        (self.decoded.view(), self.decoded.value())
     }
 
     /// Frees the decoded forms of a version that was replaced, while their memory is still in the processor's cache.

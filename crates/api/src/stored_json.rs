@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::hash::Hash;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use stead_json::{Template, Value};
 
 use crate::OwnerRef;
 use crate::difference::{self, Places};
@@ -20,6 +21,10 @@ const LENGTH_STEP: usize = 128;
 const USEFUL_PART: usize = 3;
 /// With more samples, the collection starts anew.
 const SAMPLES_MAX: usize = 512;
+/// A template takes ten times the memory of its text, so only a sample with this many users gets one.
+const TEMPLATE_USERS_MIN: usize = 128;
+/// The field sets in managedFields stay text until somebody reads them.
+const UNREAD: &str = "fieldsV1";
 
 /// The canonical JSON of one version of an object. Cloning takes constant time.
 #[derive(Clone)]
@@ -28,10 +33,36 @@ pub struct StoredJson(Form);
 #[derive(Clone)]
 enum Form {
     Whole(Bytes),
-    Packed { sample: Arc<Bytes>, difference: Arc<[u8]>, length: u32 },
+    Packed { sample: Arc<SharedText>, difference: Arc<[u8]>, length: u32 },
+}
+
+struct SharedText {
+    bytes: Bytes,
+    template: OnceLock<Option<Box<Template>>>,
+}
+
+fn as_text(json: &[u8]) -> &str {
+    std::str::from_utf8(json).expect("JSON is text")
 }
 
 impl StoredJson {
+    pub(crate) fn parse(&self) -> Value {
+        let json = self.bytes();
+        let similar = self.template().and_then(|template| template.parse(as_text(&json)));
+        similar.unwrap_or_else(|| {
+            Value::parse_printed(as_text(&json), UNREAD).expect("stored bytes were encoded from a value")
+        })
+    }
+
+    fn template(&self) -> Option<&Template> {
+        match &self.0 {
+            Form::Packed { sample, .. } if Arc::strong_count(sample) >= TEMPLATE_USERS_MIN => {
+                sample.template.get_or_init(|| Template::of(as_text(&sample.bytes), UNREAD).map(Box::new)).as_deref()
+            }
+            _ => None,
+        }
+    }
+
     pub fn bytes(&self) -> Bytes {
         match &self.0 {
             Form::Whole(text) => text.clone(),
@@ -47,7 +78,7 @@ impl StoredJson {
     pub fn for_each_part(&self, mut take: impl FnMut(&[u8])) {
         match &self.0 {
             Form::Whole(text) => take(text),
-            Form::Packed { sample, difference, .. } => difference::for_each_part(sample, difference, take),
+            Form::Packed { sample, difference, .. } => difference::for_each_part(&sample.bytes, difference, take),
         }
     }
 
@@ -62,7 +93,7 @@ impl StoredJson {
     /// The memory of a packed text, with its share of the sample. `None` if the text is whole.
     pub fn packed_bytes(&self) -> Option<usize> {
         let Form::Packed { sample, difference, .. } = &self.0 else { return None };
-        Some(difference.len() + sample.len() / Arc::strong_count(sample))
+        Some(difference.len() + sample.bytes.len() / Arc::strong_count(sample))
     }
 }
 
@@ -81,7 +112,7 @@ pub struct Samples {
 }
 
 struct Sample {
-    text: Arc<Bytes>,
+    text: Arc<SharedText>,
     /// Built for the first comparison; most samples of a small cluster never have one.
     places: Option<Places>,
     /// The last difference from it. The next text often differs in the same places.
@@ -111,10 +142,10 @@ impl Samples {
         }
         let group = crate::digest((group, text.len() / LENGTH_STEP));
         if let Some(sample) = self.texts.get_mut(&group) {
-            let places = sample.places.get_or_insert_with(|| Places::of(&sample.text));
-            if !difference::refill(&sample.text, &mut sample.last, text) {
-                sample.last =
-                    difference::difference(&sample.text, places, text, text.len() / USEFUL_PART).unwrap_or_default();
+            let places = sample.places.get_or_insert_with(|| Places::of(&sample.text.bytes));
+            if !difference::refill(&sample.text.bytes, &mut sample.last, text) {
+                sample.last = difference::difference(&sample.text.bytes, places, text, text.len() / USEFUL_PART)
+                    .unwrap_or_default();
             }
             if !sample.last.is_empty() {
                 json.0 = Form::Packed {
@@ -127,7 +158,8 @@ impl Samples {
         } else if self.texts.len() >= SAMPLES_MAX {
             self.texts.clear();
         }
-        self.texts.insert(group, Sample { text: Arc::new(text.clone()), places: None, last: Vec::new() });
+        let text = Arc::new(SharedText { bytes: text.clone(), template: OnceLock::new() });
+        self.texts.insert(group, Sample { text, places: None, last: Vec::new() });
     }
 }
 

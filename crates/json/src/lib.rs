@@ -16,6 +16,7 @@ mod members;
 mod print;
 mod reparse;
 mod ser;
+mod template;
 mod value;
 
 pub use de::from_value;
@@ -23,6 +24,7 @@ pub use map::{Map, Name};
 pub use ser::to_value;
 pub use serde_json::Number;
 pub use smol_str::SmolStrBuilder as NameBuilder;
+pub use template::Template;
 pub use value::{Step, Text, Value};
 
 #[cfg(test)]
