@@ -28,11 +28,11 @@ const COUNTED_MAX: usize = 1000;
 /// The same for a write of a controller, which has to fit into a slice. Controllers retry within milliseconds.
 const COUNTED_FOR_CONTROLLERS_MAX: usize = 64;
 
-/// Whether a request creates something under a quota whose usage is not counted yet. The shell holds such a request back for a moment.
+/// Whether a request may raise the usage of a quota that is not counted yet. The shell holds such a request back for a moment.
 pub fn awaits_count(head: &Head, request: &Request) -> bool {
-    let is_creation =
-        |of: &&Resource| request.verb == Verb::Create && of.subresource.is_empty() && !of.namespace.is_empty();
-    let Some(of) = request.resource().filter(is_creation) else { return false };
+    let is_write = matches!(request.verb, Verb::Create | Verb::Update | Verb::Patch(_));
+    let may_raise = |of: &&Resource| is_write && matches!(&*of.subresource, "" | "resize") && !of.namespace.is_empty();
+    let Some(of) = request.resource().filter(may_raise) else { return false };
     let mut uncounted =
         head.store.snapshot.list(QUOTAS, &of.namespace).map(|quota| quota.value()).filter(|quota| !is_counted(quota));
     uncounted.any(|quota| {
