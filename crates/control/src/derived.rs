@@ -44,7 +44,7 @@ pub use dependents::{Dependents, FinishedPods, NamespaceContents};
 pub use job_pods::{FinishedPod, JobPods, PodsByJob};
 pub use labels::{Orphans, selects_single_pods};
 pub use number_set::NumberSet;
-pub use replicas::{Replicas, ReplicasByOwner};
+pub use replicas::{Ranking, Replicas, ReplicasByOwner};
 pub use scheduling::Scheduling;
 pub use selectors::Selectors;
 pub use service_endpoints::{EndpointsByService, ServiceEndpoints, SliceProperties};

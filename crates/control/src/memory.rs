@@ -13,6 +13,7 @@ use stead_api::{Key, Object, Revision};
 use stead_json::{Name, Value};
 use stead_store::Snapshot;
 
+use crate::derived::Ranking;
 use crate::queue::{HashedItem, Item, hashed_item};
 use crate::usage::UsageSums;
 
@@ -30,12 +31,13 @@ pub enum Memory {
     /// This many of the objects that the plan needs are in the cache of decoded ones.
     Decoded(usize),
     RouteCounts(RouteCounts),
+    Ranking(Box<Ranking>),
 }
 
 impl Memory {
     /// Whether it is true even if only a part of its plan is applied.
     pub fn holds_without_its_plan(&self) -> bool {
-        matches!(self, Memory::DeletedUpTo(_))
+        matches!(self, Memory::DeletedUpTo(_) | Memory::Ranking(_))
     }
 
     /// Whether it is kept only for the next plan of its key.

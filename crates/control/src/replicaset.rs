@@ -18,6 +18,7 @@ use stead_store::Event;
 
 use crate::derived::Replicas;
 use crate::facts;
+use crate::memory::Memory;
 use crate::names::{POD, REPLICA_SET, REPLICATION_CONTROLLER};
 use crate::plan::{Action, Blame, Controller, Note, Plan, Settles, View, Watch};
 
@@ -192,7 +193,7 @@ fn scale(view: &View, set: &Arc<Object>, wanted: &SetSpec, pods: &Replicas, plan
         return;
     }
     plan.blame = blame("FailedDelete");
-    for pod in to_remove(view, set, pods, (active - wanted).min(PODS_PER_PLAN_MAX).min(view.writes_max)) {
+    for pod in to_remove(view, set, pods, (active - wanted).min(PODS_PER_PLAN_MAX).min(view.writes_max), plan) {
         let name = &pod.key.name;
         plan.delete_noted(
             pod,
@@ -216,15 +217,21 @@ fn new_pod(set: &Arc<Object>) -> Value {
 }
 
 /// Up to `most` pods to delete, in order.
-fn to_remove<'a>(view: &View<'a>, set: &Object, pods: &Replicas, most: usize) -> Vec<&'a Arc<Object>> {
+fn to_remove<'a>(view: &View<'a>, set: &Object, pods: &Replicas, most: usize, plan: &mut Plan) -> Vec<&'a Arc<Object>> {
     if most == 0 {
         return Vec::new();
     }
     // The pods of all ReplicaSets of a Deployment count as related, so an old pod is deleted on a node that has a new one.
     let above = set.meta.controller().map(|owner| facts::controlled(view, REPLICA_SET, &owner.uid));
     let siblings = above.into_iter().flatten().filter(|sibling| sibling.key != set.key);
-    let related: Vec<&Replicas> = siblings.map(|sibling| view.derived.replicas.of(&sibling.meta.uid)).collect();
-    let chosen = pods.to_delete(most, &related);
+    let related: Vec<&Replicas> =
+        siblings.map(|sibling| view.derived.replicas.of(&sibling.meta.uid)).chain([pods]).collect();
+    let known = if let Some(Memory::Ranking(known)) = view.memory { Some(&**known) } else { None };
+    let (chosen, ranking) = pods.to_delete(most, &related, known, view.now);
+    if ranking.is_some() && chosen.len() < most {
+        plan.wake(view.now);
+    }
+    plan.remember = ranking.map(|ranking| Memory::Ranking(Box::new(ranking)));
     chosen.iter().filter_map(|name| view.get(POD, &set.key.namespace, name)).collect()
 }
 

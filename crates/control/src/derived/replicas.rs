@@ -1,7 +1,11 @@
 //! The pods of each ReplicaSet, ReplicationController and DaemonSet: their number by state, and the order in which a scale-down deletes them.
 
+mod ranking;
+
+pub use ranking::Ranking;
+
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -20,12 +24,14 @@ const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 /// By the uid of the controller.
 pub type ReplicasByOwner = ByOwner<Replicas>;
 
+type AgesByNode = BTreeMap<Hashed<Name>, BTreeSet<Age>>;
+
 /// The interchangeable pods of one controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replicas {
     by_labels: BTreeMap<TextMap, LabelGroup>,
     /// The active pods by rank and node.
-    ranks: BTreeMap<Rank, BTreeMap<Hashed<Name>, BTreeSet<Age>>>,
+    ranks: BTreeMap<Rank, AgesByNode>,
     /// The number of active pods by node.
     on_node: BTreeMap<Hashed<Name>, usize>,
     /// The number of ready pods by the time since when they are. Unknown times come last.
@@ -249,49 +255,8 @@ impl Replicas {
         let late = self.ready_since.range((Bound::Excluded(time), Bound::Unbounded));
         late.fold((0, None), |(count, first), (since, more)| (count + more, first.or(Some(*since))))
     }
-
-    /// The names of up to `most` pods to delete first. Among pods of equal rank, the ones on nodes with the most pods of this set and its siblings come first.
-    pub fn to_delete(&self, most: usize, siblings: &[&Replicas]) -> Vec<Arc<str>> {
-        let mut chosen: Vec<Arc<str>> = Vec::new();
-        for nodes in self.ranks.values() {
-            if chosen.len() == most {
-                break;
-            }
-            let mut crowded: BTreeMap<Reverse<usize>, Vec<&BTreeSet<Age>>> = BTreeMap::new();
-            let mut counts: Vec<_> =
-                siblings.iter().chain([&self]).map(|pods| pods.on_node.iter().peekable()).collect();
-            for (node, ages) in nodes {
-                // All maps are sorted by node, so one pass over them is enough.
-                let related = counts.iter_mut().map(|rest| {
-                    while rest.next_if(|(other, _)| *other < node).is_some() {}
-                    rest.next_if(|(other, _)| *other == node).map_or(0, |(_, count)| *count)
-                });
-                crowded.entry(Reverse(related.sum())).or_default().push(ages);
-            }
-            for ages in crowded.values() {
-                let left = most - chosen.len();
-                if left == 0 {
-                    break;
-                }
-                chosen.extend(merged(ages).take(left).map(|age| Arc::clone(&age.name)));
-            }
-        }
-        chosen
-    }
 }
 
 fn since(age: &Age) -> Timestamp {
     age.ready_since.map_or(Timestamp::MAX, |since| since.0)
-}
-
-/// Merges the ordered sets of several nodes into one ordered, lazy iterator.
-fn merged<'p>(nodes: &[&'p BTreeSet<Age>]) -> impl Iterator<Item = &'p Age> {
-    let mut rest: Vec<_> = nodes.iter().map(|ages| ages.iter()).collect();
-    let firsts = rest.iter_mut().enumerate().filter_map(|(node, ages)| Some((ages.next()?, node)));
-    let mut heads: BinaryHeap<Reverse<(&Age, usize)>> = firsts.map(Reverse).collect();
-    std::iter::from_fn(move || {
-        let Reverse((age, node)) = heads.pop()?;
-        heads.extend(rest[node].next().map(|next| Reverse((next, node))));
-        Some(age)
-    })
 }

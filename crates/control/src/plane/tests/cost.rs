@@ -267,6 +267,10 @@ fn a_write_is_told_to_retry_while_a_large_namespace_is_counted_for_a_new_quota()
         let replies = world.plane.step(world.now, requests.into()).synced().replies;
         let codes = Vec::from_iter(replies.iter().map(|(_, reply)| reply.status().map(|status| status.code)));
         assert_eq!(codes, [None, Some(refusal)]);
+        for verb in [Verb::Create, Verb::Update, PATCH] {
+            let request = Request { verb, ..pod("c").1 };
+            assert_eq!(stead_apiserver::admission::quota::awaits_count(&world.plane.head(), &request), refusal == 429);
+        }
         world.reads(Vec::new());
     }
 }
@@ -296,4 +300,20 @@ fn a_node_port_is_found_without_reading_other_services() {
         world.reads(vec![service(count)]).all
     });
     assert_eq!(few, many);
+}
+
+#[test]
+fn a_scale_down_passes_the_nodes_in_parts_and_takes_the_doubled_and_the_youngest_pods() {
+    is_sliced(|count| {
+        let pod = |n: usize| format!("pod big/web-{n} node=m{} ready={n} owner=rs:web label=app:web", n.min(count - 1));
+        let set = format!("rs big/web {}", workload(json!({"replicas": count + 1})));
+        let mut world = World::with((0..=count).flat_map(|n| [format!("node m{n}"), pod(n)]).chain([set]));
+        [3, count * 9 / 10].map(|youngest| {
+            let replicas = json!({"spec": {"replicas": count - 1 - youngest}});
+            let reads = world.reads(vec![(PATCH, format!("{APPS}/replicasets/web"), replicas)]);
+            let stays = |n: &usize| world.big(POD, &format!("web-{n}"))["metadata"]["deletionTimestamp"].is_null();
+            assert_eq!(Vec::from_iter((0..=count).filter(stays)), Vec::from_iter(youngest..count - 1));
+            reads
+        })
+    });
 }
