@@ -232,11 +232,11 @@ async fn answer<'a>(
     followed.admission_output.annotations = notes;
     let reply = match (reply, existing_pods) {
         (Reply::Sign(plan), _) => crate::auth::sign(server, *plan)?,
-        (reply, Some(pods)) => {
+        (reply, Some(pods)) if pods.applies_to(&reply) => {
             let warned = crate::task::spawn_blocking(|| pods.add_warnings(reply));
             warned.await.map_err(|error| Status::internal(error.to_string()))?
         }
-        (reply, None) => reply,
+        (reply, _) => reply,
     };
     if let Some(trail) = &mut followed.trail {
         trail.answered(&reply);

@@ -28,16 +28,22 @@ impl ExistingPods {
         matches!(request.verb, Verb::Update | Verb::Patch(_)).then(|| ExistingPods { before: before.clone() })
     }
 
-    /// Completes the reply to that request.
+    /// Whether the reply to that request shows a level that pods may violate for the first time.
+    pub fn applies_to(&self, reply: &Reply) -> bool {
+        self.new_policy(reply).is_some()
+    }
+
+    /// Completes that reply.
     pub fn add_warnings(self, reply: Reply) -> Reply {
-        let Reply::Object { object: namespace, .. } = &reply else { return reply };
-        let Some(old) = self.before.get(&namespace.key) else { return reply };
-        let (old, new) = (Policy::of(old, "enforce"), Policy::of(namespace, "enforce"));
-        if new.level == Level::Privileged || new.level < old.level || new == old {
-            return reply;
-        }
-        let warnings = self.warnings(&namespace.key.name, &new);
+        let Some((namespace, policy)) = self.new_policy(&reply) else { return reply };
+        let warnings = self.warnings(namespace, &policy);
         reply.with_warnings(warnings)
+    }
+
+    fn new_policy<'r>(&self, reply: &'r Reply) -> Option<(&'r str, Policy)> {
+        let Reply::Object { object: namespace, .. } = reply else { return None };
+        let (old, new) = (Policy::of(self.before.get(&namespace.key)?, "enforce"), Policy::of(namespace, "enforce"));
+        (new.level != Level::Privileged && new.level >= old.level && new != old).then_some((&namespace.key.name, new))
     }
 
     fn warnings(&self, namespace: &str, policy: &Policy) -> Vec<String> {
