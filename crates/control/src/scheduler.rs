@@ -30,7 +30,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use stead_api::{Key, Object};
 use stead_json::json;
-use stead_kinds::pod::placement::host_ports;
+use stead_kinds::pod::placement::{host_ports, required_affinity};
 
 use context::{CandidateNode, IncomingPod, RemovedPod};
 use search::{Outcome, Searcher};
@@ -38,7 +38,6 @@ use search::{Outcome, Searcher};
 use crate::derived::nodes::PodUsage;
 use crate::derived::pending_pods::Classes;
 use crate::derived::pod_class::{self, BINDING_REFUSED};
-use crate::derived::topology::required_affinity;
 use crate::facts;
 use crate::memory::Memory;
 use crate::names::{

@@ -146,8 +146,6 @@ pub struct NodeInfo {
 pub struct Nodes {
     /// Sorted by name. Boxed, because a new node moves those behind it.
     all: Vec<(Name, Box<NodeInfo>)>,
-    /// The nodes of machines that have joined.
-    joined: BTreeSet<Name>,
     existing: usize,
     /// By whether a node is simulated, and whether it has joined.
     by_origin: BTreeSet<(bool, bool, Name)>,
@@ -174,7 +172,7 @@ impl Nodes {
     }
 
     pub fn has_joined(&self, name: &str) -> bool {
-        self.joined.contains(name)
+        [false, true].into_iter().any(|is_simulated| self.by_origin.contains(&(is_simulated, true, name.into())))
     }
 
     /// The server's own nodes, which a cluster loses last, then those that have joined, then simulated ones.
@@ -253,10 +251,6 @@ impl Nodes {
                 };
             }
         }
-        match object.is_some_and(|node| has_joined(node)) {
-            true => self.joined.insert(name.into()),
-            false => self.joined.remove(name),
-        };
         let pod_range = |node: &NodeProperties| node.pod_cidr.map(|cidr| (cidr.last(), cidr.first()));
         let (mut before, after) = (None, object.map(NodeProperties::of));
         after.iter().filter_map(pod_range).for_each(|range| count_up(&mut self.pod_ranges, &range));

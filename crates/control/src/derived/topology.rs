@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{NodeSelector, NodeSelectorTerm, PodSpec, Toleration, TopologySpreadConstraint};
 use stead_json::Name;
-use stead_kinds::pod::placement::{node_selector_matches, tolerates};
+use stead_kinds::pod::placement::{node_selector_matches, required_affinity, tolerates};
 
 use super::counts::{count_down, count_up};
 use super::nodes::{NodeProperties, Nodes};
@@ -81,10 +81,6 @@ pub fn is_required(constraint: &TopologySpreadConstraint) -> bool {
 
 fn honours_affinity(constraint: &TopologySpreadConstraint) -> bool {
     constraint.node_affinity_policy.as_deref() != Some("Ignore")
-}
-
-pub fn required_affinity(spec: &PodSpec) -> Option<&NodeSelector> {
-    spec.affinity.as_ref()?.node_affinity.as_ref()?.required_during_scheduling_ignored_during_execution.as_ref()
 }
 
 /// The names or hostnames of the only nodes that can count for a constraint, if the pod lists them. Such pods get no sums for their

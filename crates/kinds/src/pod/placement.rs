@@ -29,12 +29,11 @@ pub const SAFE_SYSCTLS: &[&str] = &[
 /// Whether a node matches `spec.nodeSelector` and the required node affinity.
 pub fn node_matches(spec: &PodSpec, node: &Object) -> bool {
     let selected = spec.node_selector.iter().flatten().all(|(k, v)| node.meta.label(k) == Some(v));
-    let required = spec
-        .affinity
-        .as_ref()
-        .and_then(|a| a.node_affinity.as_ref())
-        .and_then(|a| a.required_during_scheduling_ignored_during_execution.as_ref());
-    selected && required.is_none_or(|required| node_selector_matches(required, node))
+    selected && required_affinity(spec).is_none_or(|required| node_selector_matches(required, node))
+}
+
+pub fn required_affinity(spec: &PodSpec) -> Option<&NodeSelector> {
+    spec.affinity.as_ref()?.node_affinity.as_ref()?.required_during_scheduling_ignored_during_execution.as_ref()
 }
 
 pub fn node_selector_matches(selector: &NodeSelector, node: &Object) -> bool {
