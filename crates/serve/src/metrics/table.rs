@@ -14,7 +14,8 @@ const PLACES: usize = 4096;
 const STEPS_MAX: usize = 32;
 
 pub struct Table<T> {
-    places: Box<[OnceLock<Series<T>>]>,
+    /// Most stay empty, so their content is boxed.
+    places: Box<[OnceLock<Box<Series<T>>>]>,
     rest: Series<T>,
 }
 
@@ -51,7 +52,7 @@ impl<T: Default> Table<T> {
         let hash = hasher.finish();
         let start = hash as usize % PLACES;
         for step in 0..STEPS_MAX {
-            let place = self.places[(start + step) % PLACES].get_or_init(|| Series::of(hash, labels, code));
+            let place = self.places[(start + step) % PLACES].get_or_init(|| Box::new(Series::of(hash, labels, code)));
             if place.is(hash, labels, code) {
                 return show(&place.value);
             }
@@ -61,7 +62,7 @@ impl<T: Default> Table<T> {
 
     /// All used entries, the shared one last.
     pub fn all(&self) -> Vec<&Series<T>> {
-        let mut all: Vec<&Series<T>> = self.places.iter().filter_map(OnceLock::get).collect();
+        let mut all: Vec<&Series<T>> = self.places.iter().filter_map(OnceLock::get).map(Box::as_ref).collect();
         all.sort_by(|a, b| (&a.labels, &a.code).cmp(&(&b.labels, &b.code)));
         all.push(&self.rest);
         all
