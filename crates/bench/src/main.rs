@@ -2,7 +2,8 @@
 //!
 //! Start at `main`; each suite is a file: `crud.rs` (create, get, patch, list), `contract.rs` (server-side apply, custom resources),
 //! `fanout.rs` (watch), `sets.rs` (StatefulSets with a fake kubelet of our own), `scale.rs` (large workloads on the cluster's nodes, and
-//! who waits meanwhile), `dns.rs` (the cluster's DNS beside knot), `ingress.rs` (its proxy beside nginx), `process.rs` (start-up, idle memory and CPU).
+//! who waits meanwhile), `dns.rs` (the cluster's DNS beside knot), `ingress.rs` (its proxy beside nginx), `process.rs` (start-up, idle memory and CPU),
+//! `memory.rs` (memory beside the objects' JSON).
 
 mod beside;
 mod client;
@@ -13,6 +14,7 @@ mod fanout;
 mod ingress;
 mod kubelet;
 mod media_type;
+mod memory;
 mod plan;
 mod process;
 mod scale;
@@ -31,7 +33,7 @@ use stead_api::Format;
 const HELP: &str = "\
 usage: stead-bench --kubeconfig FILE [FLAGS] SUITE…
        stead-bench scheduler [--percent N] [WORKLOAD…]: Stead's scheduler alone, in this process
-suites: crud watch sets scale apply custom dns ingress idle startup all (crud watch sets)
+suites: crud watch sets scale apply custom dns ingress idle memory startup all (crud watch sets)
   --beside FILE     measure this cluster after the other in each suite, and print how many times faster the first is
   --context NAME    the context to use (default: the current one)
   --objects N       objects made by crud, apply and custom (default 20000)
@@ -44,7 +46,7 @@ suites: crud watch sets scale apply custom dns ingress idle startup all (crud wa
   --http2 N         speak HTTP/2, N workers or watchers to a connection (default: HTTP/1.1, a connection for each)
   --pods N          replicas of sets and scale (default 100); scale runs them on the cluster's own nodes (`stead up --fake-nodes N`)
   --workload NAME   one workload of scale: Deployment, Parallel, OrderedReady or Claims; repeat for more (default: the first three)
-  --pid N           process of idle and ingress, and whose memory crud and scale tell: repeat for servers of several processes
+  --pid N           process of idle, memory and ingress, and whose memory crud and scale tell: repeat for servers of several processes
   --seconds N       how long idle looks, and each run of dns and ingress lasts (default 20)
   --via CMD         what runs dnsperf for dns (`nsenter --net=FILE`: from a pod's network)
   --start CMD       command of startup: returns when the API answers; measured with --stop CMD between runs
@@ -119,6 +121,7 @@ async fn run(args: &[String]) -> Result<()> {
     for suite in &suites {
         match suite.as_str() {
             "idle" => process::idle(&plan).await?,
+            "memory" => memory::run(&first()?, &plan).await?,
             "startup" => process::startup(&plan).await?,
             _ => {
                 measure(suite, &first()?, &plan).await?;

@@ -30,7 +30,10 @@ const MAX_UNAVAILABLE: &str = "25%";
 const SMALL_SET_PACE: Duration = Duration::from_secs(1);
 const SMALL_SET: Workload =
     Workload { kind: Kind::StatefulSet("OrderedReady"), pods: 3, namespace: BESIDE, node: None, max_unavailable: None };
-const SMALL_SETS_ALONE: usize = 7;
+/// A long run has more samples alone, too, so that the slowest of both can be compared.
+const PODS_PER_SET_ALONE: usize = 1000;
+const SETS_ALONE_MIN: usize = 7;
+const SETS_ALONE_MAX: usize = 100;
 /// How many times a short measurement is repeated.
 const REPEATS: usize = 20;
 
@@ -39,7 +42,7 @@ pub async fn run(target: &Target, plan: &Plan) -> Result<()> {
     make_namespace(target, NAMESPACE).await?;
     make_namespace(target, BESIDE).await?;
     let (begun, mut alone) = (Instant::now(), Vec::new());
-    for _ in 0..SMALL_SETS_ALONE {
+    for _ in 0..(plan.pods / PODS_PER_SET_ALONE).clamp(SETS_ALONE_MIN, SETS_ALONE_MAX) {
         alone.push(small_set(target).await?);
     }
     report("set of three alone", alone.len(), begun.elapsed(), &mut alone);

@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use http::Method;
 use http_body_util::BodyExt;
+use hyper::body::Incoming;
 use stead_json::{Value, json};
 
-use crate::client::Target;
+use crate::client::{Connection, Target};
 use crate::crud::{make_namespace, remove_namespace};
 use crate::kubelet::{Kubelet, NODE};
 use crate::media_type::Events;
@@ -18,6 +19,8 @@ const NAMESPACE: &str = "stead-bench-sets";
 /// What a workload has for one step beside its pods' share.
 const DEADLINE: Duration = Duration::from_secs(300);
 const DEADLINE_PER_POD: Duration = Duration::from_millis(200);
+
+type Watch = (Incoming, Connection);
 
 pub async fn run(target: &Target, plan: &Plan) -> Result<()> {
     make_namespace(target, NAMESPACE).await?;
@@ -95,9 +98,11 @@ impl Workload {
                 "spec": {"clusterIP": "None", "selector": {"app": self.name()}, "ports": [{"port": 80}]}});
             connection.post(&format!("/api/v1/namespaces/{}/services", self.namespace), &service).await?;
         }
+        // The handshake of the watch would be a large part of the time of a small set.
+        let watch = self.watch(target).await?;
         let begun = Instant::now();
         connection.post(&self.collection(), &self.object()).await?;
-        self.wait(target, |status| status["readyReplicas"] == self.pods).await?;
+        self.wait(target, Some(watch), |status| status["readyReplicas"] == self.pods).await?;
         Ok(begun.elapsed())
     }
 
@@ -113,7 +118,7 @@ impl Workload {
         let patch = json!({"spec": {"template": {"metadata": {"annotations": {"round": "2"}}}}});
         // A connection for each step: the server closes idle ones.
         target.connect().await?.merge_patch(&self.path(), &patch).await?;
-        self.wait(target, |status| {
+        self.wait(target, None, |status| {
             status["updatedReplicas"] == pods
                 && status["readyReplicas"] == pods
                 && status["replicas"] == pods
@@ -130,7 +135,7 @@ impl Workload {
     pub async fn remove(&self, target: &Target) -> Result<Duration> {
         let begun = Instant::now();
         target.connect().await?.merge_patch(&self.path(), &json!({"spec": {"replicas": 0}})).await?;
-        self.wait(target, |status| {
+        self.wait(target, None, |status| {
             ["replicas", "terminatingReplicas"].iter().all(|count| status[count].as_u64().unwrap_or(0) == 0)
         })
         .await?;
@@ -167,13 +172,20 @@ impl Workload {
         json!({"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": name}, "spec": spec})
     }
 
-    /// Watches it until its status is as wanted. A watch that the server ends begins anew.
-    async fn wait(&self, target: &Target, wanted: impl Fn(&Value) -> bool) -> Result<()> {
+    async fn watch(&self, target: &Target) -> Result<Watch> {
         let path = format!("{}?watch=true&fieldSelector=metadata.name%3D{}", self.collection(), self.name());
+        let mut connection = target.connect().await?;
+        Ok((connection.open(Method::GET, &path, "", Default::default()).await?, connection))
+    }
+
+    /// Watches it until its status is as wanted. A watch that the server ends begins anew.
+    async fn wait(&self, target: &Target, mut opened: Option<Watch>, wanted: impl Fn(&Value) -> bool) -> Result<()> {
         let watch = async {
             loop {
-                let mut connection = target.connect().await?;
-                let mut body = connection.open(Method::GET, &path, "", Default::default()).await?;
+                let (mut body, _connection) = match opened.take() {
+                    Some(watch) => watch,
+                    None => self.watch(target).await?,
+                };
                 let (mut events, mut is_done) = (Events::of(target.format, 1), false);
                 while let Some(Ok(frame)) = body.frame().await {
                     let Ok(data) = frame.into_data() else { continue };
