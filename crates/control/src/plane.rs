@@ -46,8 +46,8 @@ mod watchers;
 
 pub use self::batch::{Batch, Released};
 use self::groups::GroupPasses;
-pub use self::slice::SLICE_COST;
 use self::slice::{Budget, Scope};
+pub use self::slice::{Deadline, SLICE_COST};
 use self::startup::Startup;
 use self::watchers::Watchers;
 pub use crate::cost::WRITE_COST;
@@ -172,7 +172,7 @@ impl Plane {
             group_passes: GroupPasses::default(),
             pending_webhooks: PendingWebhooks::default(),
             now: Timestamp::UNIX_EPOCH,
-            startup: Startup::Counting(None),
+            startup: Startup::Counting { event: None, other: None },
             started: None,
         }
     }

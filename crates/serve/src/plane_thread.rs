@@ -29,6 +29,7 @@ use stead_api::webhook::{self, ReviewRequest};
 use stead_api::{Key, KindName, Request, Revision, Status};
 use stead_apiserver::fairness::{REFUSAL, RETRY_SECONDS};
 use stead_apiserver::{Bootstrap, CallPlan, Cluster, Head, Reply};
+use stead_control::plane::Deadline;
 use stead_control::{Batch, CallId, Effect, Measured, Plane, QueueMetrics, WRITE_COST, Work};
 use stead_store::Room;
 use tokio::sync::{Semaphore, watch};
@@ -469,12 +470,15 @@ fn work(
         let slice = pace.next_slice(is_waited_for, inbox.node_requests(), plane.is_starting());
         shared.is_standing_aside.store(slice.follows_through, Ordering::Relaxed);
         let taken = answers.len();
-        let queued = inbox.requests(pace.requests(), slice.node_requests).map(|(request, answer)| {
+        let deadline = pace.deadline();
+        let is_late = || deadline.is_some_and(|has_passed| has_passed());
+        let queued = inbox.requests(pace.requests(), slice.node_requests, is_late).map(|(request, answer)| {
             is_all_background &= is_background(&request);
             answers.push(Some(answer));
             (answers.len() as u64 - 1, request)
         });
         plane.set_slice(slice.work);
+        plane.set_deadline(deadline.map(|has_passed| Box::new(has_passed) as Deadline));
         // A slice with clients runs to its end, or a stream of them would stop all other work. So does one with products, which have no queue.
         let may_end_early = pace.is_busy && !is_waited_for && products.is_empty();
         plane.set_interrupt(may_end_early.then(|| Arc::clone(&shared.has_new_client)));

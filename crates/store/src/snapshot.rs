@@ -104,7 +104,7 @@ impl Snapshot {
     }
 
     /// The same, starting after a key.
-    pub fn all_after<'a>(&'a self, after: Option<&'a Key>) -> impl Iterator<Item = &'a Arc<Object>> {
+    pub fn all_after<'a>(&'a self, after: Option<&Key>) -> impl Iterator<Item = &'a Arc<Object>> {
         let kinds = self.kinds.range(SortKey(after.map_or("", |key| key.kind))..);
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         kinds.flat_map(move |(_, of)| of.objects.range::<_, Key>((start, Bound::Unbounded))).map(|(_, object)| object)

@@ -3,8 +3,8 @@
 //! Guarantees (Bounded): a slice ends when its budget is used up. Costs are counted in objects read and written and never in time, so the
 //! same requests always have the same result. A plan is cut off when its writes have cost more than the rest of the budget and more than the
 //! plan itself. Its remaining actions are planned again in a later slice, for the state at that time (Level). A plan that has to read more than
-//! fits into the slice stops without actions, and goes on in the next one from what it remembers. The shell can interrupt a slice, which
-//! then ends as if its budget had been smaller.
+//! fits into the slice stops without actions, and goes on in the next one from what it remembers. The shell can interrupt a slice or give
+//! it a deadline. It then ends as if its budget had been smaller.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,7 +42,9 @@ pub(super) enum Scope {
     WokenByRequests,
 }
 
-#[derive(Debug)]
+/// Tells whether the time of a slice is up.
+pub type Deadline = Box<dyn Fn() -> bool + Send>;
+
 pub struct Budget {
     /// The budget of a slice.
     slice: u64,
@@ -51,11 +53,12 @@ pub struct Budget {
     /// The cost of the passes of `startup.rs`, of recounts, and of [`Plan::reading_cost`].
     passes: u64,
     interrupt: Option<Arc<AtomicBool>>,
+    deadline: Option<Deadline>,
 }
 
 impl Default for Budget {
     fn default() -> Budget {
-        Budget { slice: SLICE_COST, keys: 0, passes: 0, interrupt: None }
+        Budget { slice: SLICE_COST, keys: 0, passes: 0, interrupt: None, deadline: None }
     }
 }
 
@@ -70,13 +73,19 @@ impl Plane {
         self.budget.interrupt = flag;
     }
 
+    /// Stops controllers when their work takes longer than its cost suggests. They still reconcile one key in each slice.
+    pub fn set_deadline(&mut self, deadline: Option<Deadline>) {
+        self.budget.deadline = deadline;
+    }
+
     fn is_interrupted(&self) -> bool {
         self.budget.interrupt.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed))
     }
 
     /// Whether work that may go on until the total cost reaches `end` has to stop.
     fn has_reached(&self, end: u64) -> bool {
-        self.spent() >= end || end != WITHOUT_END && self.is_interrupted()
+        let is_late = || self.budget.deadline.as_ref().is_some_and(|has_passed| has_passed());
+        self.spent() >= end || end != WITHOUT_END && (self.is_interrupted() || is_late())
     }
 
     /// Applies requests and runs controllers for one slice. Returns its cost.
@@ -150,7 +159,7 @@ impl Plane {
         self.budget.passes += self.derived.recount(self.store.snapshot(), objects) as u64 * DECODE_COST;
         let end = end.max(self.spent() + 1);
         let mut reconciles = BTreeMap::new();
-        while !self.has_reached(end) {
+        while !self.has_reached(end) || reconciles.is_empty() && !self.is_interrupted() {
             let Some(item) = self.queue.pop() else { return };
             let reconciles = reconciles.entry(item.clone()).or_insert(0u32);
             *reconciles += 1;

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use stead_api::Key;
-use stead_store::Event;
+use stead_api::{Key, Object};
+use stead_store::{Event, Snapshot};
 
 use super::Plane;
 use crate::cost::{DECODE_COST, WRITE_COST};
@@ -14,24 +14,30 @@ use crate::names::{EVENT, POD, SERVICE};
 
 /// Events need no decoding.
 const EVENT_COST: u64 = WRITE_COST / 25;
+const EVENTS_IN_A_ROW_MAX: usize = 16;
 /// The decoded forms of more pods would be evicted before their next use. Freeing each at once is cheaper.
 const DECODED_PODS_MAX: usize = 4096;
 
 /// The current pass, with the last key that it has visited.
 pub(super) enum Startup {
-    Counting(Option<Key>),
+    /// Events are counted between the other objects, so that a thread which decodes those ahead has the whole pass for it.
+    Counting {
+        event: Option<Key>,
+        other: Option<Key>,
+    },
     Waking(Option<Key>),
     Done,
 }
 
 impl Startup {
     pub fn is_counting(&self) -> bool {
-        matches!(self, Startup::Counting(_))
+        matches!(self, Startup::Counting { .. })
     }
 
     /// Whether the sums include this key, so that they have to follow its changes.
     pub fn has_counted(&self, key: &Key) -> bool {
-        let Startup::Counting(last) = self else { return true };
+        let Startup::Counting { event, other } = self else { return true };
+        let last = if key.kind == EVENT { event } else { other };
         key.kind == SERVICE || Some(key) <= last.as_ref()
     }
 }
@@ -42,35 +48,61 @@ impl Plane {
         self.startup.is_counting()
     }
 
-    /// The last key that the first pass has read, while that pass is under way.
+    /// The last key that the first pass has read apart from Events, while that pass is under way.
     pub fn counted_up_to(&self) -> Option<&Key> {
-        if let Startup::Counting(last) = &self.startup { last.as_ref() } else { None }
+        if let Startup::Counting { other, .. } = &self.startup { other.as_ref() } else { None }
     }
 
     /// Continues the passes for about this cost. Returns what they have cost. All events have to be dispatched before.
     pub(super) fn start_up(&mut self, budget: u64) -> u64 {
+        let cost = self.count_next(budget);
+        if cost < budget { cost + self.wake_next(budget - cost) } else { cost }
+    }
+
+    fn count_next(&mut self, budget: u64) -> u64 {
+        let Startup::Counting { event, other } = &mut self.startup else { return 0 };
+        let (snapshot, last_other) = (self.store.snapshot().clone(), other.clone());
+        let mut events = snapshot.list_after(EVENT, "", event.as_ref());
+        let kinds = snapshot.kinds().filter(|kind| ![EVENT, SERVICE].contains(kind));
+        let mut others = kinds.flat_map(|kind| snapshot.list_after(kind, "", last_other.as_ref()));
+        let events_per_pod = snapshot.count(EVENT).div_ceil(snapshot.count(POD).max(1)).min(EVENTS_IN_A_ROW_MAX);
         let mut cost = 0;
-        while let Startup::Counting(last) | Startup::Waking(last) = &self.startup {
-            let (snapshot, last) = (self.store.snapshot().clone(), last.clone());
-            let is_counting = self.startup.is_counting();
-            for object in snapshot.all_after(last.as_ref()) {
-                if !is_counting {
-                    self.wake_watchers(&Event::new(None, Arc::clone(object), false), None);
-                } else if object.key.kind != SERVICE {
-                    self.derived.add(object, &snapshot);
-                }
-                if object.key.kind == POD && snapshot.count(POD) > DECODED_PODS_MAX {
-                    object.forget_decoded();
-                }
-                cost += if object.key.kind == EVENT { EVENT_COST } else { DECODE_COST };
-                if cost >= budget {
-                    let last = Some(object.key.clone());
-                    self.startup = if is_counting { Startup::Counting(last) } else { Startup::Waking(last) };
-                    return cost;
-                }
+        while cost < budget {
+            let before = cost;
+            for object in others.next().into_iter().chain(events.by_ref().take(events_per_pod)) {
+                self.derived.add(object, &snapshot);
+                cost += finish_visit(object, &snapshot);
+                let last = if object.key.kind == EVENT { &mut *event } else { &mut *other };
+                *last = Some(object.key.clone());
             }
-            self.startup = if is_counting { Startup::Waking(None) } else { Startup::Done };
+            if cost == before {
+                self.startup = Startup::Waking(None);
+                break;
+            }
         }
         cost
     }
+
+    fn wake_next(&mut self, budget: u64) -> u64 {
+        let Startup::Waking(last) = &self.startup else { return 0 };
+        let (snapshot, last, mut cost) = (self.store.snapshot().clone(), last.clone(), 0);
+        for object in snapshot.all_after(last.as_ref()) {
+            self.wake_watchers(&Event::new(None, Arc::clone(object), false), None);
+            cost += finish_visit(object, &snapshot);
+            if cost >= budget {
+                self.startup = Startup::Waking(Some(object.key.clone()));
+                return cost;
+            }
+        }
+        self.startup = Startup::Done;
+        cost
+    }
+}
+
+/// Returns the cost of the visit.
+fn finish_visit(object: &Object, snapshot: &Snapshot) -> u64 {
+    if object.key.kind == POD && snapshot.count(POD) > DECODED_PODS_MAX {
+        object.forget_decoded();
+    }
+    if object.key.kind == EVENT { EVENT_COST } else { DECODE_COST }
 }

@@ -182,9 +182,17 @@ impl Inbox {
     }
 
     /// The requests of the next slice: at most this many for Leases and of users, and of nodes.
-    pub fn requests(&mut self, most: usize, of_nodes: usize) -> impl Iterator<Item = Waiting> {
+    /// In a slice that is late, each group gets only its first request.
+    pub fn requests(
+        &mut self,
+        most: usize,
+        of_nodes: usize,
+        is_late: impl Fn() -> bool + Copy,
+    ) -> impl Iterator<Item = Waiting> {
         let lines = [(&mut self.leases, most), (&mut self.users, most), (&mut self.nodes, of_nodes)];
-        lines.into_iter().flat_map(|(line, most)| std::iter::from_fn(|| line.next()).take(most))
+        lines.into_iter().flat_map(move |(line, most)| {
+            (0..most).take_while(move |taken| *taken == 0 || !is_late()).map_while(|_| line.next())
+        })
     }
 
     pub fn has_users(&self) -> bool {
@@ -220,7 +228,7 @@ impl Inbox {
         if let Some(other) = self.other() {
             return Ok(other);
         }
-        if let Some((request, answer)) = self.requests(1, 1).next() {
+        if let Some((request, answer)) = self.requests(1, 1, || false).next() {
             return Ok(Ask::Request(request, answer));
         }
         self.asks.recv_timeout(until.saturating_duration_since(Instant::now()))
@@ -246,7 +254,7 @@ mod tests {
 
     fn taken(inbox: &mut Inbox, most: usize) -> Vec<String> {
         let name = |(request, _): Waiting| request.resource().map(|of| of.name.to_string()).unwrap_or_default();
-        inbox.requests(most, most).map(name).collect()
+        inbox.requests(most, most, || false).map(name).collect()
     }
 
     #[test]

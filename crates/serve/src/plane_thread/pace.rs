@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 
 /// The target duration of a slice. Requests of nodes wait for its end.
 const SLICE: Duration = Duration::from_millis(2);
+/// After so long, a busy plane ends its slice, whatever is left of the budget.
+const SLICE_MAX: Duration = Duration::from_millis(3);
 /// The maximum delay of a commit, with and without waiting clients.
 const WAITED_FOR: Duration = Duration::from_millis(8);
 const UNWAITED: Duration = Duration::from_millis(25);
@@ -101,6 +103,12 @@ impl Pace {
     /// The work budget of the controllers for the next slice.
     fn work(&self) -> u64 {
         self.speed * SLICE.as_millis() as u64
+    }
+
+    /// Tells whether the time of the current slice is up. `None` if the plane is not busy.
+    pub fn deadline(&self) -> Option<impl Fn() -> bool + Copy + Send + use<>> {
+        let began = self.slice;
+        self.is_busy.then_some(move || began.elapsed() >= SLICE_MAX)
     }
 
     fn expects_clients(&self) -> bool {

@@ -2,6 +2,7 @@
 //!
 //! Decoding is half of that work. The thread only fills a cache: the plane never waits for it, and decodes what it has not reached.
 
+use std::collections::VecDeque;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use stead_api::Key;
@@ -41,13 +42,21 @@ impl ReadAhead {
 
 fn decode(snapshot: &Snapshot, positions: &Receiver<Key>) {
     let mut decoded_up_to = None;
+    // Freeing memory takes several times as long on another thread, so this one frees the forms that the plane has passed.
+    let mut held = VecDeque::new();
     for mut position in positions {
         loop {
             position = positions.try_iter().last().unwrap_or(position);
             let window = snapshot.all_after(Some(&position)).skip(LEAD).take(WINDOW);
             let next = window.skip_while(|object| Some(&object.key) <= decoded_up_to.as_ref()).take(AT_ONCE);
             let next: Vec<_> = next.collect();
-            next.iter().for_each(|object| object.decode_ahead());
+            for object in &next {
+                if held.front().is_some_and(|(key, _)| *key <= &position) {
+                    held.pop_front();
+                }
+                object.decode_ahead();
+                held.push_back((&object.key, object.hold_decoded()));
+            }
             let Some(last) = next.last() else { break };
             decoded_up_to = Some(last.key.clone());
         }

@@ -129,12 +129,16 @@ fn requests_are_served_while_controllers_start() {
     while world.plane.is_starting() {
         let pod = json!({"metadata": {"name": format!("a{written}")}, "spec": web(1)["spec"]["template"]["spec"]});
         submit(&mut world, "/api/v1/namespaces/default/pods", pod);
+        let event = json!({"metadata": {"name": format!("{}{written}", ["a", "z"][written % 2])}, "involvedObject": {"namespace": "default"}});
+        submit(&mut world, "/api/v1/namespaces/default/events", event);
         written += 1;
     }
     assert!(written > 3, "{written}");
     world.plane.set_slice(SLICE_COST);
     world.settle();
     assert_eq!(world.snapshot().indexed(POD, "spec.nodeName=n1").count(), 5 + written);
+    assert!(world.snapshot().find(EVENT, "default", "z1").is_some());
+    assert!(*world.plane.derived() == Derived::of(world.snapshot()), "Summed");
 }
 
 #[test]
@@ -226,4 +230,22 @@ fn an_interrupted_slice_leaves_its_requests_and_keys_for_the_next() {
     flag.store(false, Ordering::Relaxed);
     world.plane.work(world.now, requests.by_ref());
     assert_eq!((requests.clone().count(), world.snapshot().count(POD)), (0, 1));
+}
+
+#[test]
+fn slices_that_are_all_late_are_short_and_still_get_the_work_done() {
+    let mut world = World::new();
+    world.plane.set_deadline(Some(Box::new(|| true)));
+    let spec = json!({"replicas": 20, "selector": web(1)["spec"]["selector"], "template": web(1)["spec"]["template"]});
+    submit(
+        &mut world,
+        "/apis/apps/v1/namespaces/default/replicasets",
+        json!({"metadata": {"name": "web"}, "spec": spec}),
+    );
+    for _ in 0..500 {
+        let before = world.snapshot().count(POD);
+        world.plane.work(world.now, []);
+        assert!(world.snapshot().count(POD) <= before + 1);
+    }
+    assert_eq!(world.snapshot().count(POD), 20);
 }

@@ -59,7 +59,8 @@ pub fn replay(dir: &Path, files: &Files, seen: Seen<'_>) -> Result<Replayed> {
         logs
     })?;
     let by_key = std::mem::take(&mut *values.by_key.lock().unwrap_or_else(PoisonError::into_inner));
-    replayed.values = by_key.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
+    replayed.values.reserve_exact(by_key.len());
+    replayed.values.extend(by_key.into_iter().filter_map(|(key, value)| Some((key, value?))));
     Ok(replayed)
 }
 
