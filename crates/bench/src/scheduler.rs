@@ -254,13 +254,7 @@ impl Records {
 }
 
 fn controllers(workload: &Workload) -> &'static [Controller] {
-    let of = |c: &Controller| Controller {
-        name: c.name,
-        settles: c.settles,
-        watches: c.watches,
-        group_watches: &[],
-        reconcile: c.reconcile,
-    };
+    let of = |c: &Controller| Controller { ..*c };
     let binds = |c: &Controller| workload.like == Pod::WithWaitingClaim && c.name == "persistentvolume-controller";
     let alone: Vec<Controller> =
         CONTROLLERS.iter().filter(|c| c.name == "default-scheduler" || binds(c)).map(of).collect();
