@@ -196,7 +196,11 @@ fn gateway(view: &View, object: &Object, judged: &Gateway, attached: Vec<usize>)
 /// Counts the routes of each listener, as many as the slice has room for.
 fn count_routes(view: &View, object: &Object, gateway: &Gateway) -> RouteCounts {
     let mut counts = match view.memory {
-        Some(Memory::RouteCounts(counts)) if counts.generation == object.meta.generation => counts.clone(),
+        Some(Memory::RouteCounts(counts))
+            if (counts.generation, counts.by_listener.len()) == (object.meta.generation, gateway.listeners.len()) =>
+        {
+            counts.clone()
+        }
         _ => RouteCounts {
             generation: object.meta.generation,
             last: None,

@@ -101,6 +101,8 @@ impl Queue {
     pub fn wake(&mut self, item: Item) {
         if let Some(until) =
             self.summary_writes.get(&item).and_then(SummaryWrites::rests_until).filter(|until| *until > self.now)
+// The next part of its plan would remove the timer.
+&& !self.is_unfinished(&item)
         {
             return self.wake_later(item, until);
         }
@@ -130,6 +132,10 @@ impl Queue {
             self.queued += 1;
             self.metrics_of(controller).depth += 1;
         }
+    }
+
+    fn is_unfinished(&self, (controller, key): &Item) -> bool {
+        self.flows.get(&(*controller, Arc::clone(&key.namespace))).is_some_and(|flow| flow.unfinished.contains(key))
     }
 
     fn flow_of(&mut self, (controller, key): &Item) -> &mut Flow {
@@ -490,5 +496,14 @@ mod tests {
             assert_eq!(queue.pop(), Some(item.clone()));
             queue.wrote_summary(&item);
         }
+    }
+
+    #[test]
+    fn a_resting_key_that_wakes_during_its_plan_is_reconciled_again() {
+        let (mut queue, item) = (Queue::default(), item(0, "a"));
+        (0..BUSY).for_each(|_| queue.wrote_summary(&item));
+        queue.continue_later(item.clone());
+        queue.wake(item);
+        assert_eq!(std::iter::from_fn(|| queue.pop()).count(), 2);
     }
 }

@@ -479,7 +479,7 @@ fn work(
         });
         plane.set_slice(slice.work);
         plane.set_deadline(deadline.map(|has_passed| Box::new(has_passed) as Deadline));
-        // A slice with clients runs to its end, or a stream of them would stop all other work. So does one with products, which have no queue.
+        // A slice with clients is not interrupted, or a stream of them would stop all other work. Nor is one with products, which have no queue.
         let may_end_early = pace.is_busy && !is_waited_for && products.is_empty();
         plane.set_interrupt(may_end_early.then(|| Arc::clone(&shared.has_new_client)));
         // Nobody waits for these replies: if a request is rejected, its controller repeats it.

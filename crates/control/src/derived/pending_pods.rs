@@ -37,7 +37,7 @@ pub struct PendingPods {
     pods: BTreeMap<Key, PendingPod>,
     /// The pods that use claims.
     with_claims: BTreeSet<Key>,
-    /// The number of pods whose last attempt failed.
+    /// The number of pods whose last attempt failed, by class.
     failed: BTreeMap<ClassId, usize>,
     /// The pods whose turn has come since `take_turns`.
     turns: Vec<Key>,
