@@ -8,24 +8,27 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Pod, Service, ServiceSpec};
+use k8s_openapi::api::core::v1::{Endpoints, Pod, Service, ServiceSpec};
 use stead_api::{Key, Object};
 use stead_json::{Value, json};
 use stead_kinds::defaulting;
 
+use crate::cost::DECODE_COST;
 use crate::endpointslice::{
     HEADLESS_LABEL, addresses, hostname, is_managed, services_of_pod, target_port, target_reference,
 };
 use crate::facts;
-use crate::memory::{Address, Addresses, Memory};
+use crate::memory::{Address, AddressPass, Addresses, Memory};
 use crate::names::{ENDPOINTS, POD, SERVICE};
 use crate::plan::{Controller, Plan, Settles, View, Watch};
 
 const ADDRESSES_MAX: usize = 1000;
 /// Objects with more addresses than this are written at most once a second, because each change of a pod rewrites the whole object.
 const ADDRESSES_AT_ONCE_MAX: usize = 50;
-/// How many pods one plan decodes at least. Those of a large Service take several slices.
-const DECODED_AT_ONCE: usize = 100;
+/// A plan may cost this much however little is left of its slice. The pods of a large Service take several slices.
+const BUDGET_MIN: u64 = 16 * DECODE_COST;
+/// For a pod that is not decoded.
+const LOOK_UP_COST: u64 = 8;
 const WRITE_SECONDS: i64 = 1;
 const TRIGGER_TIME: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 const MANAGED_BY_LABEL: &str = "endpoints.kubernetes.io/managed-by";
@@ -69,24 +72,29 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         plan.wake(due);
         return plan;
     }
-    let publishes = spec.publish_not_ready_addresses == Some(true);
-    let pods = view.derived.service_endpoints.pods_of(key).filter(|pod| publishes || !pod.meta.is_deleting());
-    let mut left = view.writes_max.max(DECODED_AT_ONCE);
-    let address_of = |pod: &Arc<Object>| {
-        let same = known.and_then(|known| known.of_pods.get(&pod.revision()).cloned());
-        left = left.checked_sub(usize::from(same.is_none()))?;
-        Some((pod.revision(), same.unwrap_or_else(|| address(service, spec, pod).map(Arc::new))))
+    let mut pass = match view.memory {
+        Some(Memory::AddressPass(pass)) if pass.service == service.revision() => pass.clone(),
+        _ => AddressPass {
+            service: service.revision(),
+            known: known.map(|known| Arc::clone(&known.of_pods)).unwrap_or_default(),
+            ..AddressPass::default()
+        },
     };
-    let of_pods: Vec<_> = pods.take(ADDRESSES_MAX).filter_map(address_of).collect();
-    let memory = |looked_at, of_pods| Memory::Endpoints(Addresses { looked_at, service: service.revision(), of_pods });
-    if left == 0 {
-        plan.remember = Some(memory(Timestamp::MIN, of_pods.into_iter().collect()));
-        plan.wake(view.now);
-        return plan;
+    let budget = view.budget().max(BUDGET_MIN);
+    let cost = read_part(view, service, spec, &mut pass, budget);
+    if cost >= budget {
+        return Plan::unfinished(Memory::AddressPass(pass), cost);
     }
-    let subsets = subsets(of_pods.iter().filter_map(|(_, address)| address.as_deref()));
-    if of_pods.len() > ADDRESSES_AT_ONCE_MAX || view.memory.is_some() {
-        plan.remember = Some(memory(view.now, of_pods.into_iter().collect()));
+    if cost > 0 && pass.parts.len() > 1 {
+        // The write of a large object fills a slice by itself, so the stored version is decoded in this one.
+        drop(existing.map(|existing| existing.view::<Endpoints>()));
+        return Plan::unfinished(Memory::AddressPass(pass), view.budget());
+    }
+    let all = || pass.parts.iter().flat_map(|part| part.iter());
+    let subsets = subsets(all().filter_map(|(_, address)| address.as_deref()));
+    if all().count() > ADDRESSES_AT_ONCE_MAX || view.memory.is_some() {
+        let of_pods = Arc::new(all().cloned().collect());
+        plan.remember = Some(Memory::Endpoints(Addresses { looked_at: view.now, service: pass.service, of_pods }));
     }
     let mut labels: BTreeMap<&str, &str> = service.meta.labels.iter().collect();
     labels.insert(MANAGED_BY_LABEL, "endpoint-controller");
@@ -117,6 +125,28 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         }
     }
     plan
+}
+
+/// Reads the next pods until none is left or their cost, which it returns, has reached the budget. A pod that changes after it was read
+/// wakes the key for another pass.
+fn read_part(view: &View, service: &Object, spec: &ServiceSpec, pass: &mut AddressPass, budget: u64) -> u64 {
+    let room = ADDRESSES_MAX - pass.parts.iter().map(|part| part.len()).sum::<usize>();
+    let mut pods = view.derived.service_endpoints.pods_of(&service.key, &pass.last);
+    let (mut part, mut cost) = (Vec::new(), 0);
+    while cost < budget
+        && part.len() < room
+        && let Some(pod) = pods.next()
+    {
+        pass.last = Arc::clone(&pod.key.name);
+        cost += LOOK_UP_COST;
+        if spec.publish_not_ready_addresses == Some(true) || !pod.meta.is_deleting() {
+            let known = pass.known.get(&pod.revision()).cloned();
+            cost += if known.is_some() { 0 } else { DECODE_COST };
+            part.push((pod.revision(), known.unwrap_or_else(|| address(service, spec, pod).map(Arc::new))));
+        }
+    }
+    pass.parts.extend((!part.is_empty()).then(|| part.into()));
+    cost
 }
 
 fn count(subsets: &[Value]) -> usize {

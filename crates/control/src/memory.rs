@@ -22,6 +22,7 @@ pub enum Memory {
     Node(NodeHeartbeat),
     Scaling(Scaling),
     Endpoints(Addresses),
+    AddressPass(AddressPass),
     Silence(Silence),
     /// The objects of this kind up to this key are being deleted.
     DeletedUpTo(Key),
@@ -42,7 +43,14 @@ impl Memory {
 
     /// Whether it is kept only for the next plan of its key.
     pub fn is_unfinished_plan(&self) -> bool {
-        matches!(self, Memory::Search(_) | Memory::ReadUpTo(_) | Memory::Decoded(_) | Memory::RouteCounts(_))
+        matches!(
+            self,
+            Memory::Search(_)
+                | Memory::ReadUpTo(_)
+                | Memory::Decoded(_)
+                | Memory::RouteCounts(_)
+                | Memory::AddressPass(_)
+        )
     }
 }
 
@@ -113,8 +121,23 @@ pub struct Addresses {
     pub looked_at: Timestamp,
     /// The version of the Service that the addresses are for.
     pub service: Revision,
-    /// By the revision of the pod.
-    pub of_pods: BTreeMap<Revision, Option<Arc<Address>>>,
+    pub of_pods: Arc<AddressesOfPods>,
+}
+
+/// By the revision of the pod.
+type AddressesOfPods = BTreeMap<Revision, Option<Arc<Address>>>;
+/// The same in the order of the pods' names.
+type AddressList = [(Revision, Option<Arc<Address>>)];
+
+/// The addresses for one version of a Service, as far as its pods are read.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct AddressPass {
+    pub service: Revision,
+    /// The result of the pass before.
+    pub known: Arc<AddressesOfPods>,
+    /// The name of the last pod that was read.
+    pub last: Arc<str>,
+    pub parts: Vec<Arc<AddressList>>,
 }
 
 /// What a pod contributes to an Endpoints object.

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use std::ops::Bound;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Service;
@@ -80,10 +81,13 @@ impl EndpointsByService {
         self.services.get(service).unwrap_or(&NONE)
     }
 
-    /// The pods that are endpoints of a Service (D-14), by name.
-    pub fn pods_of(&self, service: &Key) -> impl Iterator<Item = &Arc<Object>> {
+    /// The pods that are endpoints of a Service (D-14), by name, starting after a name.
+    pub fn pods_of(&self, service: &Key, after: &str) -> impl Iterator<Item = &Arc<Object>> + use<'_> {
         let pods = self.pods.get(&service.namespace);
-        self.of(service).wanted.keys().filter_map(move |name| Some(&pods?.get(&hashed(Arc::clone(name)))?.0))
+        let names = self.of(service).wanted.range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
+        names
+            .inspect(|_| super::read_count::add(1))
+            .filter_map(move |(name, _)| Some(&pods?.get(&hashed(Arc::clone(name)))?.0))
     }
 
     /// The Services with outdated endpoints.
