@@ -52,7 +52,7 @@ pub const CONTROLLER: Controller = Controller {
 };
 
 fn unfinished(view: &View, event: &Event) -> Vec<Key> {
-    view.derived.waiting.backups_in(&event.key().namespace).cloned().collect()
+    view.derived.links.unfinished_in(SET_BACKUP, &event.key().namespace).cloned().collect()
 }
 
 pub fn phase(object: &Object) -> String {
@@ -145,8 +145,12 @@ fn begin(set: &Set, value: &mut Value) -> Result<(), String> {
     let view = &set.view;
     let is_rival =
         |other: &&Arc<Object>| is_under_way(&phase(other)) && other.value()["spec"]["statefulSet"] == set.name();
-    if let Some(other) =
-        view.derived.waiting.backups_in(&set.object.key.namespace).filter_map(|key| view.at(key)).find(is_rival)
+    if let Some(other) = view
+        .derived
+        .links
+        .unfinished_in(SET_BACKUP, &set.object.key.namespace)
+        .filter_map(|key| view.at(key))
+        .find(is_rival)
     {
         return Err(format!("backup {} is under way", other.key.name));
     }

@@ -6,15 +6,19 @@ use stead_api::{Key, KindName, Object};
 use stead_kinds::workload::dependency::{self, Dependency};
 use stead_store::Event;
 
+use crate::derived::links::Link;
 use crate::facts;
-use crate::names::{DAEMON_SET, JOB};
+use crate::names::{DAEMON_SET, DEPLOYMENT, JOB, STATEFUL_SET};
 use crate::plan::{Note, Plan, View};
 
 pub const WAITING: &str = "WaitingForDependency";
 
 /// The workloads of a kind that depend on the object of an event.
 pub fn dependents(view: &View, event: &Event, kind: KindName) -> Vec<Key> {
-    view.derived.waiting.dependents_of(event.key()).filter(|key| key.kind == kind).cloned().collect()
+    if ![STATEFUL_SET, DEPLOYMENT, DAEMON_SET, JOB].contains(&event.key().kind) {
+        return Vec::new();
+    }
+    view.derived.links.with(&Link::DependsOn(event.key().clone())).filter(|key| key.kind == kind).cloned().collect()
 }
 
 /// What a workload waits for, as a sentence.

@@ -35,7 +35,6 @@ pub mod storage;
 pub mod term;
 pub mod term_counts;
 pub mod topology;
-mod waiting;
 
 pub use addresses::Addresses;
 pub use budget_pods::{BudgetPods, ControllerRef, PodCounts};
@@ -83,7 +82,6 @@ pub struct Derived {
     pub links: links::Links,
     pub addresses: Addresses,
     pub orphans: Orphans,
-    pub waiting: waiting::Waiting,
     pub selectors: Selectors,
     /// The EndpointSlices of Services, and the pods whose endpoints are outdated.
     pub service_endpoints: EndpointsByService,
@@ -169,7 +167,6 @@ impl Derived {
         self.dependents.follow(before, after);
         self.links.follow(before, after);
         self.addresses.follow(before, after);
-        self.waiting.follow(before, after);
         self.namespace_contents.follow(before, after);
         self.selectors.follow(before, after);
         self.service_endpoints.follow(&self.selectors, old, new);

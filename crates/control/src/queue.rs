@@ -99,11 +99,9 @@ pub struct Queue {
 
 impl Queue {
     pub fn wake(&mut self, item: Item) {
-        if let Some(until) =
-            self.summary_writes.get(&item).and_then(SummaryWrites::rests_until).filter(|until| *until > self.now)
-// The next part of its plan would remove the timer.
-&& !self.is_unfinished(&item)
-        {
+        let rests_until = self.summary_writes.get(&item).and_then(SummaryWrites::rests_until);
+        // The next part of an unfinished plan would remove the timer.
+        if let Some(until) = rests_until.filter(|until| *until > self.now && !self.is_unfinished(&item)) {
             return self.wake_later(item, until);
         }
         let controller = item.0;

@@ -32,7 +32,7 @@ pub const CONTROLLER: Controller = Controller {
 };
 
 fn unfinished(view: &View, event: &Event) -> Vec<Key> {
-    view.derived.waiting.restores_in(&event.key().namespace).cloned().collect()
+    view.derived.links.unfinished_in(SET_RESTORE, &event.key().namespace).cloned().collect()
 }
 
 fn reconcile(view: &View, key: &Key) -> Plan {

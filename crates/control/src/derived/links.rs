@@ -9,12 +9,13 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::rbac::v1::ClusterRole;
 use stead_api::{Key, KindName, Object};
 use stead_kinds::gateway::{GATEWAYS, GRPC_ROUTES, Gateway, HTTP_ROUTES, Reference, Route, RuleSpec};
+use stead_kinds::workload::dependency;
 
 use super::storage::{change, keys_after};
 use crate::load_balancer_ips;
 use crate::names::{
-    AUTOSCALER, CLAIM, CLUSTER_ROLE, GROUP_SNAPSHOT, INGRESS, INGRESS_CLASS, IP_ADDRESS, NAMESPACE, SECRET, SERVICE,
-    SERVICE_ACCOUNT, SET_BACKUP, SNAPSHOT, VOLUME,
+    AUTOSCALER, CLAIM, CLUSTER_ROLE, DAEMON_SET, DEPLOYMENT, GROUP_SNAPSHOT, INGRESS, INGRESS_CLASS, IP_ADDRESS, JOB,
+    NAMESPACE, SECRET, SERVICE, SERVICE_ACCOUNT, SET_BACKUP, SET_RESTORE, SNAPSHOT, STATEFUL_SET, VOLUME,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,8 +52,10 @@ pub enum Link {
     DirectoryToDelete,
     /// Snapshots or group snapshots that are not ready to use.
     Unfinished(KindName),
-    /// Unfinished group snapshots in this namespace.
-    GroupIn(Arc<str>),
+    /// Unfinished group snapshots, backups or restores in this namespace.
+    UnfinishedIn(KindName, Arc<str>),
+    /// Workloads that start after this one.
+    DependsOn(Key),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,6 +69,10 @@ impl Links {
     /// The same, starting after a key.
     pub fn after(&self, link: &Link, after: Option<&Key>) -> impl Iterator<Item = &Key> + use<'_> {
         keys_after(self.0.get(link), after)
+    }
+
+    pub fn unfinished_in(&self, kind: KindName, namespace: &Arc<str>) -> impl Iterator<Item = &Key> + use<'_> {
+        self.with(&Link::UnfinishedIn(kind, Arc::clone(namespace)))
     }
 
     pub(super) fn follow(&mut self, old: Option<&Object>, new: Option<&Object>) {
@@ -86,6 +93,10 @@ fn links_of(object: &Object) -> Vec<Link> {
         SERVICE => of_service(object),
         GATEWAYS => of_gateway(object),
         HTTP_ROUTES | GRPC_ROUTES => of_route(object),
+        SET_BACKUP => crate::backup::schedule::of(object).into_iter().map(Link::To).chain(unfinished(object)).collect(),
+        STATEFUL_SET | DEPLOYMENT | DAEMON_SET | JOB => {
+            dependency::of(object).into_iter().map(|one| Link::DependsOn(one.key)).collect()
+        }
         _ => Vec::from_iter(only_link_of(object)),
     };
     links.extend(object.meta.owner_references.iter().filter_map(|owner| {
@@ -107,9 +118,15 @@ fn only_link_of(object: &Object) -> Option<Link> {
         SECRET => {
             Some(Link::To(Key::new(SERVICE_ACCOUNT, &key.namespace, meta.annotation(crate::token_secret::ACCOUNT)?)))
         }
-        SET_BACKUP => crate::backup::schedule::of(object).pop().map(Link::To),
+        SET_RESTORE => unfinished(object),
         _ => None,
     }
+}
+
+fn unfinished(backup_or_restore: &Object) -> Option<Link> {
+    let key = &backup_or_restore.key;
+    let is_settled = matches!(&*crate::backup::phase(backup_or_restore), "Ready" | "Failed" | "Scheduled");
+    (!is_settled).then(|| Link::UnfinishedIn(key.kind, Arc::clone(&key.namespace)))
 }
 
 fn of_service(service: &Object) -> Vec<Link> {

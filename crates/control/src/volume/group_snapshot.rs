@@ -39,7 +39,9 @@ pub const CONTROLLER: Controller = Controller {
         },
         Watch {
             kind: CLAIM,
-            keys: |view, event| woken_by_claim(view, event, |claim| Link::GroupIn(claim.namespace.clone())),
+            keys: |view, event| {
+                woken_by_claim(view, event, |claim| Link::UnfinishedIn(GROUP_SNAPSHOT, claim.namespace.clone()))
+            },
         },
     ],
     group_watches: &[Watch { kind: GROUP_CLASS, keys: |_, _| vec![Group::Linked(Link::Unfinished(GROUP_SNAPSHOT))] }],

@@ -50,7 +50,7 @@ pub fn of_snapshot(snapshot: &Object) -> Vec<Link> {
     }
     let claim = value["spec"]["source"]["persistentVolumeClaimName"].as_str();
     let source = match key.kind {
-        GROUP_SNAPSHOT => Some(Link::GroupIn(Arc::clone(&key.namespace))),
+        GROUP_SNAPSHOT => Some(Link::UnfinishedIn(GROUP_SNAPSHOT, Arc::clone(&key.namespace))),
         _ => claim.map(|claim| Link::Source(Key::new(CLAIM, &key.namespace, claim))),
     };
     source.into_iter().chain([Link::Unfinished(key.kind)]).collect()
