@@ -6,7 +6,7 @@ use http_body_util::BodyExt;
 
 use crate::client::Target;
 use crate::plan::Plan;
-use crate::process::{memory, resident};
+use crate::process::{memory, total_resident};
 
 const COLLECTIONS: [&str; 7] = [
     "/api/v1/pods",
@@ -21,7 +21,7 @@ const COLLECTIONS: [&str; 7] = [
 pub async fn run(target: &Target, plan: &Plan) -> Result<()> {
     ensure!(!plan.pids.is_empty(), "memory needs --pid N");
     ensure!(target.format == stead_api::Format::Json, "memory compares with JSON: leave out --protobuf");
-    let kilobytes = plan.pids.iter().map(|pid| resident(*pid)).sum::<Result<u64>>()?;
+    let kilobytes = total_resident(plan)?;
     memory(plan, "now")?;
     let (mut connection, mut json_bytes) = (target.connect().await?, 0);
     for collection in COLLECTIONS {

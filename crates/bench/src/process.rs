@@ -57,10 +57,14 @@ pub fn ticks(pids: &[u32]) -> Result<u64> {
 /// Prints how much memory the processes hold, where they are known.
 pub fn memory(plan: &Plan, when: &str) -> Result<()> {
     if !plan.pids.is_empty() {
-        let kilobytes = plan.pids.iter().map(|pid| resident(*pid)).sum::<Result<u64>>()?;
-        println!("{:<34} {:>9.1} MB", format!("memory {when}"), kilobytes as f64 / 1024.0);
+        println!("{:<34} {:>9.1} MB", format!("memory {when}"), total_resident(plan)? as f64 / 1024.0);
     }
     Ok(())
+}
+
+/// Of all processes of the server, in kilobytes.
+pub fn total_resident(plan: &Plan) -> Result<u64> {
+    plan.pids.iter().map(|pid| resident(*pid)).sum()
 }
 
 /// In kilobytes.
