@@ -200,6 +200,10 @@ impl NodeAgent {
             self.look_at_disk(now);
         }
         self.note_down(now);
+        // An emptied map keeps its memory, and these have large entries.
+        if self.images.is_empty() && self.tokens_in_flight.is_empty() {
+            (self.images, self.tokens_in_flight) = Default::default();
+        }
         std::mem::take(&mut self.outputs)
     }
 

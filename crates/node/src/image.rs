@@ -92,7 +92,7 @@ impl ImageLookup<'_> {
             Some(ImageWait::Missing) => true,
             Some(ImageWait::Unasked) | None => false,
         };
-        if let Some(retry) = run.and_then(|run| run.image_retry.as_ref()).filter(|retry| self.now < retry.at) {
+        if let Some(retry) = run.and_then(|run| run.image_retry.as_deref()).filter(|retry| self.now < retry.at) {
             plan.waiting.insert(self.container.to_owned(), waiting(image, retry, self.now));
             plan.wake(retry.at);
             if self.now < retry.since + ERROR_SHOWN {

@@ -208,14 +208,14 @@ impl<'a> Running<'a> {
         if !pod.is_sandbox_ready() {
             // The namespaces are gone, so containers that still run have to be killed first.
             if pod.is_any_running() {
-                if !pod.in_flight.contains(&InFlight::StopSandbox) && !self.waits(pod.cleanup_retry.as_ref(), plan) {
+                if !pod.in_flight.contains(&InFlight::StopSandbox) && !self.waits(pod.cleanup_retry.as_deref(), plan) {
                     plan.actions.push(Action::StopSandbox { pod: pod.pod.uid.clone() });
                 }
                 return false;
             }
             if wanted.is_some()
                 && !sandbox::waits_for_address(pod, self.context)
-                && !self.waits(pod.sandbox_retry.as_ref(), plan)
+                && !self.waits(pod.sandbox_retry.as_deref(), plan)
                 && !pod.in_flight.contains(&InFlight::Sandbox)
             {
                 self.ensure_sandbox(plan);
@@ -229,7 +229,8 @@ impl<'a> Running<'a> {
                 );
             }
             let is_new = pod.volumes_asked != Some(VolumesDigest::of(&volumes)) || pod.volumes_retry.is_some();
-            if is_new && !self.waits(pod.volumes_retry.as_ref(), plan) && !pod.in_flight.contains(&InFlight::Volumes) {
+            if is_new && !self.waits(pod.volumes_retry.as_deref(), plan) && !pod.in_flight.contains(&InFlight::Volumes)
+            {
                 plan.actions.push(Action::EnsureVolumes { pod: pod.pod.uid.clone(), volumes });
             }
         }
@@ -334,7 +335,7 @@ impl<'a> Running<'a> {
             return;
         }
         let Some(image) = run.image_found().filter(|_| is_mounted) else { return };
-        if let Some(retry) = run.start_retry.as_ref().filter(|retry| self.now < retry.at) {
+        if let Some(retry) = run.start_retry.as_deref().filter(|retry| self.now < retry.at) {
             let failure = &retry.failure;
             let waiting = Waiting { reason: failure.reason.as_str().into(), message: Some(failure.message.clone()) };
             plan.waiting.insert(container.name.clone(), waiting);
@@ -378,7 +379,7 @@ impl<'a> Running<'a> {
         let allocated = container.resources.clone().unwrap_or_default();
         let is_due = run.actuated.as_ref().is_some_and(|applied| *applied != allocated);
         let is_busy = self.pod.in_flight.contains(&InFlight::Resize(container.name.clone()));
-        if is_due && !is_busy && !self.waits(run.resize_retry.as_ref(), plan) {
+        if is_due && !is_busy && !self.waits(run.resize_retry.as_deref(), plan) {
             plan.actions.push(Action::ResizeContainer {
                 container: current.container.clone(),
                 resources: cgroup::resources(Some(&allocated), self.spec),

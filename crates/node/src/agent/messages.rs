@@ -44,7 +44,7 @@ pub enum Output {
 pub(crate) enum Pending {
     Status(PodUid),
     Deletion(PodUid),
-    Token(TokenKey),
+    Token(Box<TokenKey>),
     Event(String),
     Node,
     NodeStatus,

@@ -315,13 +315,13 @@ impl NodeAgent {
             Action::MeasurePods { .. } => {}
             Action::EmptyPod { pod } => self.with_pod(&pod, |state| {
                 state.in_flight.remove(&InFlight::EmptyPod);
-                state.cleanup_retry = Some(Retry::of_machine(state.cleanup_retry.as_ref(), failure, now));
+                state.cleanup_retry = Some(Retry::of_machine(state.cleanup_retry.as_deref(), failure, now));
             }),
             Action::EnsureSandbox(spec) => {
                 let text = failure.message.clone();
                 self.with_pod(&spec.pod.uid, |state| {
                     state.in_flight.remove(&InFlight::Sandbox);
-                    state.sandbox_retry = Some(Retry::of_machine(state.sandbox_retry.as_ref(), failure, now));
+                    state.sandbox_retry = Some(Retry::of_machine(state.sandbox_retry.as_deref(), failure, now));
                 });
                 self.record_pod_event(&spec.pod.uid, &Event::warning("FailedCreatePodSandBox", text), now);
             }
@@ -331,7 +331,7 @@ impl NodeAgent {
                 self.with_pod(&pod, |state| {
                     state.in_flight.remove(&InFlight::Volumes);
                     lose_sandbox(state, &failure);
-                    state.volumes_retry = Some(Retry::of_machine(state.volumes_retry.as_ref(), failure, now));
+                    state.volumes_retry = Some(Retry::of_machine(state.volumes_retry.as_deref(), failure, now));
                 });
                 self.record_pod_event(&pod, &Event::warning("FailedMount", text), now);
             }
@@ -342,7 +342,7 @@ impl NodeAgent {
                 self.with_pod(&pod, |state| {
                     state.in_flight.remove(&InFlight::StopSandbox);
                     state.in_flight.remove(&InFlight::RemovePod);
-                    state.cleanup_retry = Some(Retry::of_machine(state.cleanup_retry.as_ref(), failure, now));
+                    state.cleanup_retry = Some(Retry::of_machine(state.cleanup_retry.as_deref(), failure, now));
                 });
                 self.record_pod_event(&pod, &Event::warning("FailedKillPod", text), now);
             }
@@ -353,7 +353,7 @@ impl NodeAgent {
                 if let Some(state) = self.state_by_container(&container) {
                     state.in_flight.remove(&InFlight::Resize(container.name.clone()));
                     let run = state.run(&container.name);
-                    run.resize_retry = Some(Retry::of_machine(run.resize_retry.as_ref(), failure, now));
+                    run.resize_retry = Some(Retry::of_machine(run.resize_retry.as_deref(), failure, now));
                 }
             }
             Action::Probe { container, kind, .. } => {
@@ -380,7 +380,7 @@ impl NodeAgent {
         let run = state.run(&container.name);
         (run.image, run.is_replaced) = (ImageWait::Unasked, false);
         let earlier = run.failed_start.take();
-        let retry = Retry::after(earlier.as_ref(), failure, now, BACKOFF_FIRST, BACKOFF_MAX);
+        let retry = Retry::after(earlier.as_deref(), failure, now, BACKOFF_FIRST, BACKOFF_MAX);
         run.failed_start = Some(retry.clone());
         run.start_retry = Some(retry);
         self.record_pod_event(&container.pod, &Event::warning("Failed", text).of(&container.name), now);
@@ -426,7 +426,7 @@ fn lose_sandbox(state: &mut PodState, failure: &Failure) {
 
 fn fail_image(run: &mut Run, failure: Failure, now: Timestamp) {
     (run.image, run.is_replaced) = (ImageWait::Unasked, false);
-    run.image_retry = Some(Retry::after(run.image_retry.as_ref(), failure, now, BACKOFF_FIRST, BACKOFF_MAX));
+    run.image_retry = Some(Retry::after(run.image_retry.as_deref(), failure, now, BACKOFF_FIRST, BACKOFF_MAX));
 }
 
 fn pulled(name: &str, image: &Image, since: Option<Timestamp>, now: Timestamp) -> String {

@@ -190,7 +190,7 @@ impl NodeAgent {
             subresource: "token".into(),
             ..Resource::default()
         };
-        self.request(Pending::Token(key), Verb::Create, resource, body);
+        self.request(Pending::Token(Box::new(key)), Verb::Create, resource, body);
     }
 
     /// Patches the status if it changed; otherwise confirms the deletion of a pod that has terminated.
@@ -251,7 +251,7 @@ impl NodeAgent {
                 }
                 self.dirty.insert(uid);
             }
-            Some(Pending::Token(key)) => self.token_replied(now, key, result),
+            Some(Pending::Token(key)) => self.token_replied(now, *key, result),
             Some(Pending::Event(name)) if result.is_err() => self.recorder.forget(&name),
             Some(Pending::Event(_)) => {}
             Some(other @ (Pending::Node | Pending::NodeStatus | Pending::Lease { .. })) => {
@@ -269,7 +269,7 @@ impl NodeAgent {
                 // Growing the volume again is harmless, and repeats the report.
                 if let (Err(status), Some(state)) = (result, self.pods.get_mut(&uid)) {
                     let failure = Failure { reason: Reason::VolumeResizeFailed, message: status.message };
-                    state.volumes_retry = Some(Retry::of_machine(state.volumes_retry.as_ref(), failure, now));
+                    state.volumes_retry = Some(Retry::of_machine(state.volumes_retry.as_deref(), failure, now));
                     self.dirty.insert(uid);
                 }
             }

@@ -53,7 +53,11 @@ pub fn initially_allocated(pod: &Pod) -> AllocatedResources {
         let one = all.find(|s| s.name == name && s.container_id.as_deref().is_some_and(|id| !id.is_empty()))?;
         one.resources.clone()
     };
-    resizable(pod).map(|c| (c.name.clone(), known(&c.name).unwrap_or_else(|| of(c)))).collect()
+    let mut allocated = AllocatedResources::with_capacity(resizable(pod).count());
+    for container in resizable(pod) {
+        allocated.insert(container.name.clone(), known(&container.name).unwrap_or_else(|| of(container)));
+    }
+    allocated
 }
 
 pub fn requested_by(pod: &Pod) -> AllocatedResources {

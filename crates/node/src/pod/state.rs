@@ -51,7 +51,7 @@ pub enum InFlight {
     Remove(ContainerRef),
 }
 
-/// A failure, and when to retry.
+/// A failure, and when to retry. Always boxed, because most pods have none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Retry {
     pub failure: Failure,
@@ -68,12 +68,12 @@ impl Retry {
         now: Timestamp,
         first: SignedDuration,
         max: SignedDuration,
-    ) -> Retry {
+    ) -> Box<Retry> {
         let wait = earlier.map_or(first, |e| (e.wait * 2).min(max));
-        Retry { failure, since: now, at: now + wait, wait }
+        Box::new(Retry { failure, since: now, at: now + wait, wait })
     }
 
-    pub fn of_machine(earlier: Option<&Retry>, failure: Failure, now: Timestamp) -> Retry {
+    pub fn of_machine(earlier: Option<&Retry>, failure: Failure, now: Timestamp) -> Box<Retry> {
         Retry::after(earlier, failure, now, RETRY_FIRST, RETRY_MAX)
     }
 
@@ -115,11 +115,11 @@ pub struct Stop {
 #[derive(Clone, Debug, Default)]
 pub struct Run {
     pub image: ImageWait,
-    pub image_retry: Option<Retry>,
+    pub image_retry: Option<Box<Retry>>,
     /// Why the newest start failed, until the next attempt.
-    pub start_retry: Option<Retry>,
+    pub start_retry: Option<Box<Retry>>,
     /// The last failed start in a row, from which the next back-off is computed.
-    pub failed_start: Option<Retry>,
+    pub failed_start: Option<Box<Retry>>,
     /// Restarts that count for the back-off.
     pub restarts: u32,
     /// The end of the restart back-off.
@@ -138,7 +138,7 @@ pub struct Run {
     pub is_replaced: bool,
     /// The resources that the newest attempt really has.
     pub actuated: Option<core::ResourceRequirements>,
-    pub resize_retry: Option<Retry>,
+    pub resize_retry: Option<Box<Retry>>,
 }
 
 impl Run {
@@ -251,9 +251,9 @@ pub struct PodState {
     pub volumes: Option<VolumesDigest>,
     pub in_flight: BTreeSet<InFlight>,
     pub runs: LiteMap<String, Box<Run>>,
-    pub sandbox_retry: Option<Retry>,
-    pub volumes_retry: Option<Retry>,
-    pub cleanup_retry: Option<Retry>,
+    pub sandbox_retry: Option<Box<Retry>>,
+    pub volumes_retry: Option<Box<Retry>>,
+    pub cleanup_retry: Option<Box<Retry>>,
     /// Since when the pod is terminating, because it was deleted or its last main container ended.
     pub ending_since: Option<Timestamp>,
     /// Whether the sandbox and the mounts were removed, and nothing was created since.

@@ -348,7 +348,7 @@ fn resize_conditions(pod: &PodState, spec: &PodSpec) -> Vec<(&'static str, Condi
     let all = spec.containers.iter().chain(spec.init_containers.iter().flatten());
     let moving: Vec<&core::Container> = all.filter(|c| is_in_flight(c)).collect();
     if !moving.is_empty() {
-        let failed = moving.iter().find_map(|c| pod.runs.get(&c.name)?.resize_retry.as_ref());
+        let failed = moving.iter().find_map(|c| pod.runs.get(&c.name)?.resize_retry.as_deref());
         let message = failed.map(|retry| retry.failure.message.clone());
         list.push(("PodResizeInProgress", ConditionValue { is_true: true, reason: failed.map(|_| "Error"), message }));
     }
