@@ -11,6 +11,8 @@
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::ptr::{NonNull, null_mut};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 use mimalloc::MiMalloc;
 
@@ -21,6 +23,12 @@ const SMALL_BYTES_MAX: usize = 8 << 10;
 const FINE_BYTES_MAX: usize = 1024;
 /// How many blocks of each class a thread keeps: 7 MiB in all at most.
 const KEPT_MAX: usize = 63;
+/// mimalloc regularly walks the free blocks of all pages that a thread owns, which took 10 ms after many deletions. With this many
+/// pages of a size, a thread leaves further ones unowned until it needs them.
+const OWNED_PAGES_MAX: std::ffi::c_long = 64;
+/// `mi_option_page_max_reclaim` in `mimalloc.h`. The bindings lack it, so check the number when the list of options changes.
+const OWNED_PAGES_OPTION: libmimalloc_sys::mi_option_t = 41;
+const _: () = assert!(libmimalloc_sys::_mi_option_last == 47);
 
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
@@ -42,7 +50,13 @@ struct Class {
     bytes: usize,
 }
 
+/// How often [`trim`] was called.
+static TRIMS: AtomicUsize = AtomicUsize::new(0);
+/// See [`heap_top`].
+static TOP: AtomicUsize = AtomicUsize::new(0);
+
 thread_local! {
+    static TRIMS_FOLLOWED: Cell<usize> = const { Cell::new(0) };
     static STACKS: Cell<Option<NonNull<Stacks>>> = const { Cell::new(None) };
 }
 
@@ -70,8 +84,29 @@ impl Drop for BlockCache {
     }
 }
 
+/// Keeps the pauses of allocations short in a large heap. Call it before other threads start, because mimalloc's options have no lock.
+pub fn limit_pauses() {
+    // SAFETY: the option exists, and any value is valid.
+    unsafe { libmimalloc_sys::mi_option_set(OWNED_PAGES_OPTION, OWNED_PAGES_MAX) };
+}
+
 /// Returns unused memory to the kernel, including the blocks that this thread keeps.
 pub fn trim() {
+    TRIMS.fetch_add(1, Relaxed);
+    follow_trim();
+}
+
+/// About the highest address at which a small block was ever allocated. A growing heap takes the memory after it next.
+pub fn heap_top() -> usize {
+    TOP.load(Relaxed)
+}
+
+/// Returns this thread's unused memory if any thread has called [`trim`] since the last time. No other thread can do that for it.
+pub fn follow_trim() {
+    let trims = TRIMS.load(Relaxed);
+    if TRIMS_FOLLOWED.replace(trims) == trims {
+        return;
+    }
     release_cached_blocks();
     // SAFETY: any argument is valid, and mimalloc takes its own locks.
     unsafe { libmimalloc_sys::mi_collect(true) };
@@ -145,7 +180,12 @@ unsafe impl GlobalAlloc for Allocator {
             return cached;
         }
         // SAFETY: any size is valid.
-        unsafe { libmimalloc_sys::mi_malloc(class(layout.size()).bytes).cast() }
+        let block = unsafe { libmimalloc_sys::mi_malloc(class(layout.size()).bytes) };
+        if block.addr() > heap_top() {
+            // Rounded up to the end of its page of blocks, so that this is rare.
+            TOP.store(block.addr() | 0xffff, Relaxed);
+        }
+        block.cast()
     }
 
     #[inline]

@@ -49,4 +49,4 @@ pub use stored_json::{Samples, StoredJson};
 pub use texts::{Labels, TextMap};
 pub use token::TokenClaims;
 pub use user::User;
-pub use views::{forget_unused_views, views_held};
+pub use views::{fit_views_to, forget_unused_views, views_held};

@@ -88,7 +88,7 @@ pub struct Meta {
     #[serde(deserialize_with = "shared_list")]
     pub owner_references: Arc<[OwnerRef]>,
     #[serde(deserialize_with = "or_default")]
-    pub finalizers: Vec<String>,
+    pub finalizers: Box<[String]>,
 }
 
 impl Meta {
@@ -155,6 +155,11 @@ impl Fields {
         decode: |_| Err("has no typed view".to_owned()),
     };
 
+    /// Whether readers get the same objects with both. For equal fields it may still be false.
+    pub fn decodes_like(&self, other: &Fields) -> bool {
+        std::ptr::eq(self.selectable, other.selectable) && std::ptr::fn_addr_eq(self.decode, other.decode)
+    }
+
     /// Whether an index finds the objects with this value of a field. Nearly all pods run, so a scan finds those as fast.
     pub fn is_indexed(&self, path: &str, text: &str) -> bool {
         !text.is_empty() && self.indexed.contains(&path) && (path, text) != ("status.phase", "Running")
@@ -179,6 +184,9 @@ pub struct Object {
     decoded: Decoded,
     protobuf: OnceLock<Box<CachedBytes>>,
 }
+
+// With the counters of its `Arc`, an object fills one of the allocator's sizes. The next one is a fifth larger.
+const _: () = assert!(size_of::<Object>() <= 320 - 16);
 
 /// Why bytes are not an object.
 #[derive(Debug, thiserror::Error)]

@@ -33,7 +33,26 @@ pub struct StoredJson(Form);
 #[derive(Clone)]
 enum Form {
     Whole(Bytes),
-    Packed { sample: Arc<SharedText>, difference: Arc<[u8]>, length: u32 },
+    Packed { sample: Arc<SharedText>, difference: Difference },
+}
+
+/// The length of a text in two bytes, then its difference from the sample.
+#[derive(Clone)]
+struct Difference(Arc<[u8]>);
+
+impl Difference {
+    fn new(text_length: usize, steps: &[u8]) -> Difference {
+        let length = u16::try_from(text_length).expect("at most BYTES_MAX");
+        Difference(length.to_le_bytes().into_iter().chain(steps.iter().copied()).collect())
+    }
+
+    fn text_length(&self) -> usize {
+        u16::from_le_bytes([self.0[0], self.0[1]]).into()
+    }
+
+    fn steps(&self) -> &[u8] {
+        &self.0[2..]
+    }
 }
 
 struct SharedText {
@@ -66,8 +85,8 @@ impl StoredJson {
     pub fn bytes(&self) -> Bytes {
         match &self.0 {
             Form::Whole(text) => text.clone(),
-            Form::Packed { length, .. } => {
-                let mut text = Vec::with_capacity(*length as usize);
+            Form::Packed { difference, .. } => {
+                let mut text = Vec::with_capacity(difference.text_length());
                 self.for_each_part(|part| text.extend_from_slice(part));
                 text.into()
             }
@@ -78,7 +97,7 @@ impl StoredJson {
     pub fn for_each_part(&self, mut take: impl FnMut(&[u8])) {
         match &self.0 {
             Form::Whole(text) => take(text),
-            Form::Packed { sample, difference, .. } => difference::for_each_part(&sample.bytes, difference, take),
+            Form::Packed { sample, difference } => difference::for_each_part(&sample.bytes, difference.steps(), take),
         }
     }
 
@@ -86,14 +105,14 @@ impl StoredJson {
     pub fn len(&self) -> usize {
         match &self.0 {
             Form::Whole(text) => text.len(),
-            Form::Packed { length, .. } => *length as usize,
+            Form::Packed { difference, .. } => difference.text_length(),
         }
     }
 
     /// The memory of a packed text, with its share of the sample. `None` if the text is whole.
     pub fn packed_bytes(&self) -> Option<usize> {
-        let Form::Packed { sample, difference, .. } = &self.0 else { return None };
-        Some(difference.len() + sample.bytes.len() / Arc::strong_count(sample))
+        let Form::Packed { sample, difference } = &self.0 else { return None };
+        Some(difference.0.len() + sample.bytes.len() / Arc::strong_count(sample))
     }
 }
 
@@ -120,6 +139,12 @@ struct Sample {
 }
 
 impl Samples {
+    /// Frees the samples that no text resembles, and the indexes of the others, which take several times their memory.
+    pub fn shrink(&mut self) {
+        self.texts.retain(|_, sample| Arc::strong_count(&sample.text) > 1);
+        self.texts.values_mut().for_each(|sample| (sample.places, sample.last) = (None, Vec::new()));
+    }
+
     /// Replaces the owners of an object by the equal list of a sibling.
     pub(crate) fn share_owners(&mut self, owners: &mut Arc<[OwnerRef]>) {
         if !owners.iter().any(|owner| owner.controller) {
@@ -150,8 +175,7 @@ impl Samples {
             if !sample.last.is_empty() {
                 json.0 = Form::Packed {
                     sample: Arc::clone(&sample.text),
-                    difference: sample.last.as_slice().into(),
-                    length: text.len() as u32,
+                    difference: Difference::new(text.len(), &sample.last),
                 };
                 return;
             }
@@ -180,6 +204,6 @@ mod tests {
         assert_eq!(stored.each_ref().map(StoredJson::bytes), texts);
         assert_eq!(stored.each_ref().map(StoredJson::len), texts.each_ref().map(Bytes::len));
         assert_eq!(stored.each_ref().map(|json| json.packed_bytes().is_some()), [false, true, false]);
-        assert!(matches!(&stored[1].0, Form::Packed { difference, .. } if difference.len() < 16));
+        assert!(matches!(&stored[1].0, Form::Packed { difference, .. } if difference.steps().len() < 16));
     }
 }

@@ -1,4 +1,4 @@
-//! Texts that live as long as an object's version, in two allocations however many they are: labels, annotations, selectable fields.
+//! Texts that live as long as an object's version, in one allocation however many they are: labels, annotations, selectable fields.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -41,43 +41,54 @@ impl PartialOrd for SortKey {
     }
 }
 
-/// A list of texts.
+/// An offset is written as four ASCII characters of seven bits each, the highest first.
+const OFFSET_BYTES: usize = 4;
+
+/// A list of texts: the offset at which each begins, then all of them.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Texts {
-    /// All of them, one after the other.
-    joined: Box<str>,
-    /// Where each ends.
-    ends: Box<[u32]>,
-}
+pub struct Texts(Box<str>);
 
 impl Texts {
+    #[inline]
     pub fn len(&self) -> usize {
-        self.ends.len()
+        self.offset(0) / OFFSET_BYTES
     }
 
     pub fn is_empty(&self) -> bool {
-        self.ends.is_empty()
+        self.0.is_empty()
     }
 
+    #[inline]
     pub fn get(&self, index: usize) -> Option<&str> {
-        let end = *self.ends.get(index)? as usize;
-        let start = index.checked_sub(1).map_or(0, |before| self.ends[before] as usize);
-        self.joined.get(start..end)
+        let end = match (index + 1).cmp(&self.len()) {
+            Ordering::Less => self.offset(index + 1),
+            Ordering::Equal => self.0.len(),
+            Ordering::Greater => return None,
+        };
+        self.0.get(self.offset(index)..end)
+    }
+
+    #[inline]
+    fn offset(&self, index: usize) -> usize {
+        let digits = self.0.as_bytes().as_chunks::<OFFSET_BYTES>().0.get(index);
+        digits.map_or(0, |digits| digits.iter().fold(0, |offset, digit| offset << 7 | usize::from(*digit)))
     }
 }
 
 impl<T: AsRef<str>> FromIterator<T> for Texts {
     /// # Panics
-    /// From 4 GiB of text on: no request is that large.
+    /// From 256 MiB of text on: no request is that large.
     fn from_iter<I: IntoIterator<Item = T>>(texts: I) -> Texts {
         let texts: Vec<T> = texts.into_iter().collect();
-        let mut joined = String::with_capacity(texts.iter().map(|text| text.as_ref().len()).sum());
-        let mut ends = Vec::with_capacity(texts.len());
-        for text in texts {
-            joined.push_str(text.as_ref());
-            ends.push(u32::try_from(joined.len()).expect("less than 4 GiB of text"));
+        let mut all = String::with_capacity(texts.iter().map(|text| OFFSET_BYTES + text.as_ref().len()).sum());
+        let mut offset = OFFSET_BYTES * texts.len();
+        for text in &texts {
+            assert!(offset < 1 << (7 * OFFSET_BYTES), "less than 256 MiB of text");
+            all.extend([21, 14, 7, 0].map(|shift| char::from((offset >> shift) as u8 & 0x7f)));
+            offset += text.as_ref().len();
         }
-        Texts { joined: joined.into(), ends: ends.into() }
+        all.extend(texts.iter().map(T::as_ref));
+        Texts(all.into())
     }
 }
 
@@ -224,6 +235,16 @@ mod tests {
         fn texts_compare_as_strings_do(same in "a{0,20}", a in "[ab\0ä]{0,10}", b in "[ab\0ä]{0,10}") {
             let (a, b) = (format!("{same}{a}"), format!("{same}{b}"));
             assert_eq!(compare(&a, &b), a.cmp(&b));
+        }
+    }
+
+    #[test]
+    fn empty_and_long_texts_are_read_back() {
+        let long = "ä".repeat(3 << 20);
+        for list in [&[][..], &[""], &["", ""], &["a", &long, "", "\0\0\0\x04"]] {
+            let texts: Texts = list.iter().collect();
+            assert_eq!((texts.len(), texts.is_empty()), (list.len(), list.is_empty()));
+            assert!((0..9).all(|index| texts.get(index) == list.get(index).copied()));
         }
     }
 }

@@ -20,7 +20,10 @@ const CHECKS_PER_ENTRY: usize = 4;
 pub(crate) static LASTING: Cache = Cache::of(64 << 20);
 /// For those of pods, claims, volumes and nodes that were just written. Each is written a few times within milliseconds, and then left alone. Freeing its forms
 /// soon is cheaper, because they are still in the processor's cache, and they displace nothing that is needed again.
-pub(crate) static FLEETING: Cache = Cache::of(6 << 20);
+pub(crate) static FLEETING: Cache = Cache::of(FLEETING_BYTES_MAX);
+const FLEETING_BYTES_MIN: usize = 1 << 20;
+const FLEETING_BYTES_MAX: usize = 6 << 20;
+const FLEETING_BYTES_PER_OBJECT: usize = 1 << 10;
 
 pub(crate) struct Cache {
     /// In the order in which they are checked. Entries whose forms are gone leave when they are checked.
@@ -28,7 +31,7 @@ pub(crate) struct Cache {
     /// The number of entries that have forms, and their memory, about.
     live: AtomicUsize,
     bytes: AtomicUsize,
-    bytes_max: usize,
+    bytes_max: AtomicUsize,
 }
 
 type Entry = Mutex<Option<Box<Forms>>>;
@@ -92,7 +95,12 @@ impl Decoded {
 
 impl Cache {
     const fn of(bytes_max: usize) -> Cache {
-        Cache { entries: Mutex::new(VecDeque::new()), live: AtomicUsize::new(0), bytes: AtomicUsize::new(0), bytes_max }
+        Cache {
+            entries: Mutex::new(VecDeque::new()),
+            live: AtomicUsize::new(0),
+            bytes: AtomicUsize::new(0),
+            bytes_max: AtomicUsize::new(bytes_max),
+        }
     }
 
     fn add(&self, entry: &Arc<Entry>) {
@@ -101,7 +109,7 @@ impl Cache {
         let has_many_gone = entries.len() > 4 * self.live.load(Relaxed);
         drop(entries);
         for _ in 0..CHECKS_PER_ENTRY {
-            let is_full = self.bytes.load(Relaxed) > self.bytes_max;
+            let is_full = self.bytes.load(Relaxed) > self.bytes_max.load(Relaxed);
             if !is_full && !has_many_gone {
                 return;
             }
@@ -129,6 +137,13 @@ impl Cache {
             entries.shrink_to_fit();
         }
     }
+}
+
+/// Adapts the cache of forms that were just written to the size of the cluster. They lie between lasting values in the heap, so most of
+/// their memory cannot be returned to the kernel later.
+pub fn fit_views_to(pods_and_nodes: usize) {
+    let bytes = (pods_and_nodes * FLEETING_BYTES_PER_OBJECT).clamp(FLEETING_BYTES_MIN, FLEETING_BYTES_MAX);
+    FLEETING.bytes_max.store(bytes, Relaxed);
 }
 
 /// How many entries one round of [`forget_unused_views`] has to check.

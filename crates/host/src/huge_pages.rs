@@ -4,20 +4,26 @@
 //! pages, because each huge one holds two megabytes however little of it is used.
 
 use std::ops::Range;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 /// Huge pages begin at this memory usage. The advice is repeated after as much growth, for the memory that was mapped since.
 const STEP_BYTES: u64 = 96 << 20;
 /// The allocator maps a gigabyte at a time. Stacks are far smaller.
 const HEAP_MAPPING_BYTES_MIN: usize = 256 << 20;
+const HUGE_PAGE_BYTES: usize = 2 << 20;
 
+/// Where the pages begin that were last prepared.
+static PREPARED: AtomicUsize = AtomicUsize::new(0);
 /// The memory usage at the last advice for huge pages, or zero while they are off.
 static ADVISED_AT: AtomicU64 = AtomicU64::new(0);
 
 /// Turns huge pages on or off for a process that uses this much memory. Cheap unless that has changed a lot.
 pub fn adapt_page_size(used_bytes: u64) {
     let advised_at = ADVISED_AT.load(Relaxed);
+    if advised_at > 0 {
+        prepare_next_pages();
+    }
     let has_grown = used_bytes >= advised_at + STEP_BYTES;
     if !has_grown && used_bytes >= advised_at / 2 {
         return;
@@ -26,6 +32,17 @@ pub fn adapt_page_size(used_bytes: u64) {
     ADVISED_AT.store(if wants_huge { used_bytes } else { 0 }, Relaxed);
     let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
     maps.lines().filter_map(heap_mapping).for_each(|range| crate::sys::advise_huge_pages(range, wants_huge));
+}
+
+/// The kernel takes up to milliseconds to clear a huge page. Another thread waits for that before the heap grows into the page.
+fn prepare_next_pages() {
+    let next = stead_allocator::heap_top().next_multiple_of(HUGE_PAGE_BYTES);
+    if PREPARED.swap(next, Relaxed) != next {
+        let _ = std::thread::Builder::new().name("huge-pages".into()).spawn(move || {
+            crate::sys::set_bulk_work(true);
+            crate::sys::populate(next..next + 2 * HUGE_PAGE_BYTES);
+        });
+    }
 }
 
 /// The addresses of a line of `/proc/self/maps`, if that is a large, writable mapping without a file.

@@ -194,6 +194,12 @@ pub fn advise_huge_pages(addresses: Range<usize>, is_wanted: bool) {
     unsafe { libc::madvise(addresses.start as *mut libc::c_void, addresses.len(), advice) };
 }
 
+/// Has the kernel back these addresses with memory now, and not at their first use. Needs Linux 5.14.
+pub fn populate(addresses: Range<usize>) {
+    // SAFETY: this advice changes neither contents nor protection, and addresses that are not mapped for writing are an error.
+    unsafe { libc::madvise(addresses.start as *mut libc::c_void, addresses.len(), libc::MADV_POPULATE_WRITE) };
+}
+
 /// Returns unused memory to the kernel, for instance after the start or a burst of requests.
 pub fn trim_memory() {
     stead_allocator::trim();

@@ -41,6 +41,7 @@ use self::pace::Pace;
 use self::read_ahead::ReadAhead;
 pub use self::request_memory::{RequestMemory, Reservation};
 use self::trim::Trimmer;
+pub(crate) use self::trim::follow_trims;
 
 use crate::metrics::SliceTimes;
 use crate::plane_thread::ask::{Answer, Ask};
@@ -373,7 +374,7 @@ fn run(
     let (mut trimmer, mut has_more) = (Trimmer::default(), false);
     loop {
         let wake_at = if products.is_empty() && !has_more { plane.wake_at() } else { Some(Timestamp::MIN) };
-        if !wait_for_work(inbox, wake_at, &mut trimmer) {
+        if !wait_for_work(inbox, wake_at, &mut trimmer, &mut plane) {
             return;
         }
         let room = memory.room();
@@ -427,7 +428,7 @@ fn wait(shared: &Shared, waiting: Waiting) {
 }
 
 /// Waits for requests or the plane's next timer. Returns false if all handles were dropped.
-fn wait_for_work(inbox: &mut Inbox, wake_at: Option<Timestamp>, trimmer: &mut Trimmer) -> bool {
+fn wait_for_work(inbox: &mut Inbox, wake_at: Option<Timestamp>, trimmer: &mut Trimmer, plane: &mut Plane) -> bool {
     let wait = match wake_at {
         Some(at) => at.duration_since(crate::clock::now()).try_into().unwrap_or(Duration::ZERO).min(SLEEP_MAX),
         None => SLEEP_MAX,
@@ -435,7 +436,7 @@ fn wait_for_work(inbox: &mut Inbox, wake_at: Option<Timestamp>, trimmer: &mut Tr
     match inbox.wait(wait.min(trimmer.due_in())) {
         Ok(()) => true,
         Err(RecvTimeoutError::Timeout) => {
-            trimmer.work_if_due();
+            trimmer.work_if_due(plane);
             true
         }
         Err(RecvTimeoutError::Disconnected) => false,

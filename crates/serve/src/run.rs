@@ -138,6 +138,7 @@ fn start(options: &Options, follow: Follow) -> Result<Running> {
     if options.notify.is_some() {
         leave_terminal(dir)?;
     }
+    stead_allocator::limit_pauses();
     let runtime = new_runtime()?;
     runtime.block_on(servers::settings::prepare(options))?;
     let (config, listener) = crate::config::settle(options, nodes_wanted)?;
@@ -253,7 +254,11 @@ pub(crate) fn facts(config: &Config, front_proxy: &FrontProxy) -> Bootstrap {
 }
 
 pub(crate) fn new_runtime() -> Result<tokio::runtime::Runtime> {
-    Ok(tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?)
+    Ok(tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .on_thread_park(stead_allocator::follow_trim)
+        .enable_all()
+        .build()?)
 }
 
 /// The state that connections and agents share, and the channel for `stead down`.
@@ -308,6 +313,7 @@ impl Running {
         let down = self.runtime.block_on(async {
             tokio::select! {
                 down = told_to_stop(&mut self.down) => Ok(down?),
+                never = crate::plane_thread::follow_trims() => match never {},
                 why = failed => Err(anyhow::anyhow!(why)),
             }
         })?;

@@ -16,10 +16,11 @@ use std::sync::{Arc, OnceLock};
 use bytes::{Bytes, BytesMut};
 use imbl::{OrdMap, Vector};
 use jiff::{SignedDuration, Timestamp};
+use stead_api::object::Fields;
 use stead_api::texts::SortKey;
 use stead_api::{Key, KindName, Object, Revision};
 
-use crate::packed::Packer;
+use crate::packed::{Packer, Version};
 use crate::packed_log::{Packed, PackedLog, after_revision};
 use crate::past::Undone;
 
@@ -31,6 +32,10 @@ const MOMENTS: SignedDuration = SignedDuration::from_secs(10);
 pub const BYTES_MAX: usize = 1 << 30;
 /// The memory limit for events that are older than `KEPT_FOR`.
 pub const AGED_BYTES_MAX: usize = 32 << 20;
+/// They are also dropped while their kind has more events than this. Otherwise renewals of Leases would fill that memory in an idle cluster.
+pub const AGED_PER_KIND_MAX: usize = 4096;
+/// The memory of the recent events that one step of `shrink` compresses.
+const SHRUNK_AT_ONCE_BYTES: usize = 256 << 10;
 /// This many events of each kind are not compressed, as long as they do not exceed the memory limit for all kinds.
 pub const RECENT_MAX: usize = 512;
 const RECENT_BYTES_MAX: usize = 16 << 20;
@@ -144,6 +149,8 @@ struct Log {
     /// Those before.
     packed: PackedLog,
     packer: Packer,
+    /// Those of the last compressed event, to share them with the next.
+    fields: Arc<Fields>,
     /// The memory of the recent and of the compressed events, the latter without their samples.
     recent_bytes: usize,
     packed_bytes: usize,
@@ -157,6 +164,7 @@ impl Log {
             recent: Vector::new(),
             packed: PackedLog::default(),
             packer: Packer::new(samples),
+            fields: Arc::default(),
             recent_bytes: 0,
             packed_bytes: 0,
             dropped: revision,
@@ -187,10 +195,19 @@ impl Log {
         self.recent_bytes -= event.weight;
         let (old, old_bytes) = event.old.as_ref().map(|old| self.packer.pack(old, true)).unzip();
         let (object, bytes) = self.packer.pack(&event.object, event.deleted);
-        let weight = PACKED_BYTES + old_bytes.unwrap_or(0) + bytes;
-        let (key, fields) = (event.key().clone(), event.object.stored_fields());
-        self.packed_bytes += weight;
+        let weight = PACKED_BYTES + old_bytes.map_or(0, |bytes| size_of::<Version>() + bytes) + bytes;
+        let weight = u32::try_from(weight).unwrap_or(u32::MAX);
+        if !self.fields.decodes_like(&event.object.stored_fields()) {
+            self.fields = Arc::new(event.object.stored_fields());
+        }
+        let (key, fields, old) = (event.key().clone(), Arc::clone(&self.fields), old.map(Box::new));
+        self.packed_bytes += weight as usize;
         self.packed.push(Packed { key, fields, deleted: event.deleted, old, object, weight });
+    }
+
+    /// Whether the recent events hold more than the objects of the snapshot.
+    fn can_shrink(&self) -> bool {
+        self.recent.iter().any(|event| event.old.is_some() || event.frame.get().is_some())
     }
 
     /// Drops the oldest event.
@@ -201,9 +218,13 @@ impl Log {
             self.dropped = gone.revision();
             return;
         };
-        self.packed_bytes -= gone.weight;
+        self.packed_bytes -= gone.weight as usize;
         self.dropped = gone.object.revision;
-        gone.old.iter().chain([&gone.object]).for_each(|version| self.packer.forget(&gone.key, version));
+        gone.old
+            .as_deref()
+            .into_iter()
+            .chain([&gone.object])
+            .for_each(|version| self.packer.forget(&gone.key, version));
     }
 }
 
@@ -217,8 +238,8 @@ pub struct History {
     moments: Vector<(Timestamp, Revision)>,
     /// Events up to this revision are older than `KEPT_FOR`.
     aged: Revision,
-    /// Up to this revision there is nothing left to drop.
-    forgotten: Revision,
+    /// Up to this revision there is nothing left to drop. If the flag is false, that holds only until the history exceeds `AGED_BYTES_MAX`.
+    forgotten: (Revision, bool),
     /// The memory of the events of all kinds, the compressed ones without their samples.
     recent_bytes: usize,
     packed_bytes: usize,
@@ -235,7 +256,7 @@ impl Default for History {
             logs: OrdMap::new(),
             moments: Vector::new(),
             aged: 0,
-            forgotten: 0,
+            forgotten: (0, false),
             recent_bytes: 0,
             packed_bytes: 0,
             samples: Arc::default(),
@@ -319,18 +340,35 @@ impl History {
         self.forget();
     }
 
+    /// Compresses some recent events before their turn. Returns false if that would free nothing.
+    pub(crate) fn shrink(&mut self) -> bool {
+        let Some((&SortKey(kind), _)) = self.logs.iter().find(|(_, log)| log.can_shrink()) else { return false };
+        self.change(kind, |log| {
+            let left = log.recent_bytes.saturating_sub(SHRUNK_AT_ONCE_BYTES);
+            while log.recent_bytes > left {
+                log.pack();
+            }
+            log.packer.shrink();
+            // An emptied vector keeps its memory.
+            log.recent = log.recent.iter().cloned().collect();
+        });
+        true
+    }
+
     /// Drops events above the limits: first those older than `KEPT_FOR`, and younger ones only if memory is short.
     fn forget(&mut self) {
         let mut left = FORGOTTEN_AT_ONCE_MAX;
         while left > 0 {
+            let is_large = self.bytes() > AGED_BYTES_MAX.min(self.bytes_max / 4);
             let droppable = match self.bytes() {
                 bytes if bytes > self.bytes_max => Revision::MAX,
-                bytes if bytes > AGED_BYTES_MAX.min(self.bytes_max / 4) && self.aged > self.forgotten => self.aged,
+                _ if (self.aged, is_large) > self.forgotten => self.aged,
                 _ => return,
             };
-            let may = |log: &Log| log.len() > 1 && log.first().is_some_and(|first| first <= droppable);
+            let kept = if is_large { 1 } else { AGED_PER_KIND_MAX };
+            let may = |log: &Log| log.len() > kept && log.first().is_some_and(|first| first <= droppable);
             let Some(kind) = self.heaviest(Log::bytes, may) else {
-                self.forgotten = self.aged;
+                self.forgotten = (self.aged, is_large);
                 return;
             };
             self.change(kind, |log| {

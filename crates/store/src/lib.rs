@@ -81,6 +81,12 @@ impl Store {
         self.head.history.keep_bytes(bytes);
     }
 
+    /// Frees some of the memory that only makes a burst of writes faster. Returns whether more may be left. Readers see no difference.
+    pub fn shrink(&mut self) -> bool {
+        self.samples.shrink();
+        self.head.history.shrink()
+    }
+
     /// Sets how much the objects may grow from now on.
     pub fn set_room(&mut self, room: Room) {
         self.room = Some(room);

@@ -162,6 +162,11 @@ impl Packer {
         (packed, bytes)
     }
 
+    /// Frees the indexes of the samples. The next comparison builds them again.
+    pub fn shrink(&mut self) {
+        self.candidates.iter_mut().for_each(|candidate| candidate.places = Arc::default());
+    }
+
     /// Lets go of a version that the history has dropped.
     pub fn forget(&mut self, key: &Key, version: &Version) {
         let is_last = || self.last.get(key).is_some_and(|last| last.revision == version.revision);

@@ -21,12 +21,12 @@ const RUN_LENGTH: usize = if cfg!(test) { 4 } else { 1024 };
 /// A compressed event.
 pub struct Packed {
     pub key: Key,
-    pub fields: Fields,
+    pub fields: Arc<Fields>,
     pub deleted: bool,
-    pub old: Option<Version>,
+    pub old: Option<Box<Version>>,
     pub object: Version,
     /// Its memory without samples, about.
-    pub weight: usize,
+    pub weight: u32,
 }
 
 /// The key of an event, and how many events the log has had before it.

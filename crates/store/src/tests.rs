@@ -8,7 +8,7 @@ use stead_api::{Key, KindName, Object};
 use stead_json::json;
 
 use crate::durable::{Record, key_bytes, key_of_bytes, restore};
-use crate::history::{Change, KEPT_FOR, RECENT_MAX};
+use crate::history::{AGED_PER_KIND_MAX, Change, KEPT_FOR, RECENT_MAX};
 use crate::{Head, Snapshot, Store};
 
 const FIELDS: Fields =
@@ -189,6 +189,42 @@ fn a_list_can_be_continued_for_five_minutes_and_a_watch_for_longer() {
     let error = store.head().list_at("pods", "d", None, page).err().expect("it has aged");
     assert_eq!((error.asked, error.oldest), (page, store.snapshot().revision()));
     assert_eq!(store.head().history.since("pods", page).unwrap().count(), 1);
+}
+
+#[test]
+fn the_history_of_an_idle_cluster_stops_growing() {
+    let mut store = Store::default();
+    let mut bytes = Vec::new();
+    for renewal in 0..4 * AGED_PER_KIND_MAX {
+        store.pass(Timestamp::from_second(10 * renewal as i64).unwrap());
+        put(&mut store, "lease", "", "");
+        bytes.push(store.head().history.bytes());
+    }
+    let kept = store.snapshot().revision() - store.head().history.oldest("pods");
+    assert_eq!(kept, AGED_PER_KIND_MAX as u64 + 1);
+    assert!(bytes[bytes.len() - 1] < bytes[bytes.len() / 2] * 11 / 10);
+}
+
+#[test]
+fn shrinking_frees_memory_in_steps_and_changes_no_event() {
+    let mut store = Store::default();
+    for phase in ["Pending", "Running"] {
+        (0..200).for_each(|number| drop(store.put(real_pod(&store, number, phase))));
+        remove(&mut store, "web-00007");
+        let before = store.head().clone();
+        let events = |head: &Head| -> Vec<_> {
+            let all = head.history.since("pods", 0).unwrap();
+            all.map(|event| {
+                let node = event.object.field("spec.nodeName").map(str::to_owned);
+                (event.frame(), node, event.old.as_ref().map(|old| old.json.bytes()))
+            })
+            .collect()
+        };
+        let steps = (0..100).take_while(|_| store.shrink()).count();
+        assert!((2..100).contains(&steps), "{steps}");
+        assert!(store.head().history.bytes() * 4 < before.history.bytes());
+        assert_eq!(events(store.head()), events(&before));
+    }
 }
 
 /// A pod as a Deployment's are, some four kilobytes long.

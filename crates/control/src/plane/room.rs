@@ -15,6 +15,11 @@ impl Plane {
         self.store.keep_history_bytes(bytes);
     }
 
+    /// See [`stead_store::Store::shrink`]. The memory is free once the head of the next batch has replaced the published one.
+    pub fn shrink(&mut self) -> bool {
+        self.store.shrink()
+    }
+
     /// Sets how much memory the next steps may fill.
     pub fn set_room(&mut self, room: Room) {
         self.store.set_room(room);

@@ -52,6 +52,8 @@ const TOGETHER: Duration = Duration::from_millis(500);
 const REQUESTS_IN_BULK_MIN: usize = 32;
 /// How often nodes look whether the plane still stands aside.
 const ASIDE_POLL: Duration = Duration::from_millis(2);
+/// How often the thread looks whether it should return memory.
+const TRIM_POLL: Duration = Duration::from_secs(1);
 
 /// What the nodes' thread is told.
 #[derive(Default)]
@@ -256,7 +258,7 @@ impl Fakes {
                 _ if stands_aside(self.requests) && backlog.of_small_sets.is_empty() => ASIDE_POLL,
                 _ if !replies.is_empty() || last_snapshot.is_some() => Duration::ZERO,
                 _ if self.next_due(crate::clock::now()).is_some() || backlog.has_any(self.requests) => Duration::ZERO,
-                wait => wait + TOGETHER,
+                wait => (wait + TOGETHER).min(TRIM_POLL),
             };
             let news = self.news.take(wait).unwrap_or_default();
             // Freeing what only the last snapshot holds takes a while, so it comes at the end.
@@ -285,6 +287,7 @@ impl Fakes {
                 self.send(asker, id, request);
             }
             last_snapshot = None;
+            stead_allocator::follow_trim();
         }
     }
 

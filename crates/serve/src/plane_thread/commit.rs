@@ -14,6 +14,7 @@ use stead_apiserver::{Head, Reply};
 use stead_control::{Batch, Effect};
 
 use super::ask::Answer;
+use super::trim::QUIET;
 use super::{Inbox, Shared, Waiting, wait};
 use crate::logging::warn;
 use crate::store::journal::Journal;
@@ -41,7 +42,11 @@ impl<'a> Committer<'a> {
         let (to_thread, commits) = sync_channel::<(Box<dyn Journal>, Commit)>(1);
         let (results, from_thread) = sync_channel(1);
         let work = move || {
-            for (mut journal, commit) in commits {
+            let after_pause = |_| {
+                stead_allocator::follow_trim();
+                commits.recv()
+            };
+            while let Ok((mut journal, commit)) = commits.recv_timeout(QUIET * 3 / 2).or_else(after_pause) {
                 let result = match journal.commit(&commit.batch) {
                     Ok(()) => Ok(release(shared, &mut *journal, commit)),
                     Err(_) => Err(commit),
@@ -103,9 +108,12 @@ fn release(shared: &Shared, journal: &mut dyn Journal, Commit { batch, mut answe
     let keys: Vec<Key> = batch.keys().cloned().collect();
     let released = batch.synced();
     // Freeing what only the last head holds takes a while, so it comes after the replies.
-    let _last_head = shared.head.load_full();
+    let last_head = shared.head.load_full();
     if !keys.is_empty() {
         publish(shared, released.head, &keys);
+    } else if released.head.store.snapshot.revision() == last_head.store.snapshot.revision() {
+        // Its history may have shrunk.
+        shared.head.compare_and_swap(&last_head, Arc::new(released.head));
     }
     for (id, reply) in released.replies {
         match (answers.get_mut(id as usize).and_then(Option::take), reply) {
@@ -133,6 +141,7 @@ fn release(shared: &Shared, journal: &mut dyn Journal, Commit { batch, mut answe
 pub(super) fn publish(shared: &Shared, head: Head, keys: &[Key]) {
     let head = Arc::new(head);
     let revision = head.store.snapshot.revision();
+    stead_api::fit_views_to(head.store.snapshot.count("pods") + head.store.snapshot.count("nodes"));
     shared.head.store(Arc::clone(&head));
     shared.revision.send_replace(revision);
     {
