@@ -23,7 +23,7 @@ const SMALL_BYTES_MAX: usize = 8 << 10;
 const FINE_BYTES_MAX: usize = 1024;
 /// How many blocks of each class a thread keeps: 7 MiB in all at most.
 const KEPT_MAX: usize = 63;
-/// mimalloc regularly walks the free blocks of all pages that a thread owns, which took 10 ms after many deletions. With this many
+/// mimalloc regularly walks the free blocks of all pages that a thread owns, which can take 10 ms after many deletions. With this many
 /// pages of a size, a thread leaves further ones unowned until it needs them.
 const OWNED_PAGES_MAX: std::ffi::c_long = 64;
 /// `mi_option_page_max_reclaim` in `mimalloc.h`. The bindings lack it, so check the number when the list of options changes.
@@ -239,6 +239,18 @@ mod tests {
         drop((first, second));
         let again = [vec![3u8; 44], vec![4u8; 48]];
         assert_eq!(again.each_ref().map(|block| block.as_ptr()), addresses);
+    }
+
+    #[test]
+    fn a_thread_gives_up_its_blocks_after_another_one_has_trimmed() {
+        let _cache = BlockCache::for_this_thread();
+        let cached = || stack(777).unwrap().length.get();
+        drop(std::hint::black_box(vec![1u8; 777]));
+        follow_trim();
+        assert_eq!(cached(), 1);
+        std::thread::spawn(trim).join().unwrap();
+        follow_trim();
+        assert_eq!(cached(), 0);
     }
 
     #[test]

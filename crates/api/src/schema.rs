@@ -34,14 +34,15 @@ pub struct Definition {
     pub name: &'static str,
     /// The schema as JSON (`$ref` holds the bare name).
     pub text: &'static str,
-    schema: OnceLock<Schema>,
+    /// Boxed, because most are never decoded.
+    schema: OnceLock<Box<Schema>>,
 }
 
 impl Definition {
     pub fn schema(&'static self) -> &'static Schema {
         self.schema.get_or_init(|| {
             let json: Value = serde_json::from_str(self.text).unwrap_or_default();
-            Schema::from_definition(self.name, &json)
+            Box::new(Schema::from_definition(self.name, &json))
         })
     }
 

@@ -350,9 +350,12 @@ impl NodeAgent {
         self.by_key.insert(key.clone(), uid.clone());
         let pod = PodRef { uid: uid.clone(), namespace: key.namespace.to_string(), name: key.name.to_string() };
         let references = stead_kinds::pod::references(&object.view());
-        let references: Vec<Key> = references.iter().map(|(k, name)| Key::new(k, &key.namespace, name)).collect();
-        for key in &references {
-            self.users.entry(key.clone()).or_default().insert(uid.clone());
+        let mut references: Vec<Key> = references.iter().map(|(k, name)| Key::new(k, &key.namespace, name)).collect();
+        for key in &mut references {
+            let users = self.users.entry(key.clone());
+            // All pods that refer to an object share one key.
+            *key = users.key().clone();
+            users.or_default().insert(uid.clone());
         }
         let state = self.state_of(pod, now);
         state.references.extend(references);
@@ -372,7 +375,8 @@ impl NodeAgent {
     }
 
     fn state_of(&mut self, pod: PodRef, now: Timestamp) -> &mut PodState {
-        let names = self.by_name.entry((pod.namespace.clone(), pod.name.clone())).or_default();
+        let names =
+            self.by_name.entry((pod.namespace.clone(), pod.name.clone())).or_insert_with(|| vec![pod.uid.clone()]);
         if !names.contains(&pod.uid) {
             names.push(pod.uid.clone());
         }

@@ -147,7 +147,9 @@ fn start(options: &Options, follow: Follow) -> Result<Running> {
     let parts = PlaneParts::open(dir, &config)?;
     let thread = match config.etcd {
         Some(_) => PlaneThread::AmongServers(servers::start(&config, parts.clone(), runtime.handle())?),
-        None => open_plane(&config, &parts).map(|(plane, thread)| PlaneThread::Alone(plane, thread))?,
+        None => {
+            on_own_thread(|| open_plane(&config, &parts)).map(|(plane, thread)| PlaneThread::Alone(plane, thread))?
+        }
     };
     let (plane, servers) = match &thread {
         PlaneThread::Alone(plane, _) => (plane, None),
@@ -203,6 +205,14 @@ impl PlaneParts {
             encryption: config.encryption()?,
         })
     }
+}
+
+/// What the main thread allocates stays in pages that no other thread can fill. Those of a thread that has ended pass to the others.
+fn on_own_thread<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("start".into()).spawn_scoped(scope, work)?;
+        thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
 }
 
 /// Opens the store and creates the control plane with its initial objects.

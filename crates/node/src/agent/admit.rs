@@ -65,7 +65,7 @@ impl NodeAgent {
         state.is_admitted = rejection.is_none();
         if let Some(why) = rejection {
             let event = Event::warning(&why.reason, why.message.clone());
-            state.rejected = Some(why);
+            state.rejected = Some(Box::new(why));
             self.record_pod_event(uid, &event, now);
         }
     }

@@ -270,10 +270,10 @@ pub struct PodState {
     /// The resources allocated to its containers.
     pub allocated: resize::AllocatedResources,
     /// A resize that is not allocated yet.
-    pub pending_resize: Option<resize::PendingResize>,
+    pub pending_resize: Option<Box<resize::PendingResize>>,
     /// Whether the node has admitted the pod.
     pub is_admitted: bool,
-    pub rejected: Option<Rejection>,
+    pub rejected: Option<Box<Rejection>>,
     /// Set when the node evicts the pod: the message in its status.
     pub evicted: Option<String>,
     /// Whether its writable layers and emptyDirs were removed.
@@ -356,7 +356,7 @@ impl PodState {
         }
         self.set_spec(Arc::new(resize::with_allocated(&typed, &self.allocated)));
         let refusal = self.pending_resize.take().and_then(|asked| asked.refusal);
-        self.pending_resize = Some(resize::PendingResize { pod: typed, refusal });
+        self.pending_resize = Some(Box::new(resize::PendingResize { pod: typed, refusal }));
     }
 
     fn set_spec(&mut self, pod: Arc<Pod>) {

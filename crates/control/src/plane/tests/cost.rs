@@ -130,10 +130,10 @@ fn a_quota_is_counted_once_and_in_parts_while_its_pods_change() {
 #[test]
 fn endpoints_pass_terminating_pods_in_parts_and_miss_no_change() {
     is_sliced(|count| {
-        let ready = (1..=60).map(|n| format!("pod big/a-{n} node=n1 ready ip=10.245.0.{n}"));
+        let ready = (1..=60).map(|n| format!("pod big/web-00{n} node=n1 ready ip=10.245.0.{n}"));
         let mut world = World::with(pods(4 * count, "deleting").chain(ready).chain(["svc big/web".into()]));
         world.wait(2);
-        let delete = |n: usize| (Verb::Delete, format!("{CORE}/pods/a-{n}"), json!({"gracePeriodSeconds": 0}));
+        let delete = |n: usize| (Verb::Delete, format!("{CORE}/pods/web-00{n}"), json!({"gracePeriodSeconds": 0}));
         // The pass that the first deletion starts has read the second pod already.
         let reads = world.reads(vec![delete(1), delete(10)]);
         world.wait(2);
