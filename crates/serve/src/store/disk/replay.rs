@@ -10,7 +10,6 @@ use std::io::{BufReader, Read};
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
@@ -47,42 +46,53 @@ pub type Seen<'a> = &'a (dyn Fn(&[u8], &[u8]) + Sync);
 /// # Errors
 /// What is missing or damaged, with the key where it can be told.
 pub fn replay(dir: &Path, files: &Files, seen: Seen<'_>) -> Result<Replayed> {
-    let values = &Values { by_key: Mutex::default(), read_bytes: AtomicU64::new(0), seen };
+    let copier = &Copier { read_bytes: AtomicU64::new(0), seen };
     let base = files.bases.last().map(|base| name::path(dir, FileType::Base, *base));
     let reader = base.as_ref().map(|path| Reader::open(path, FileType::Base)).transpose()?;
     let revision = reader.as_ref().map_or(0, |reader| reader.header.revision);
     let mut replayed = Replayed { revision, ..Replayed::default() };
-    std::thread::scope(|scope| {
-        let base = base.zip(reader).map(|(path, reader)| scope.spawn(move || read_base(&path, reader, values)));
-        let logs = replayed.read_logs(dir, files, values);
-        replayed.base_bytes = base.map_or(Ok(0), |base| base.join().unwrap_or_else(|panic| resume_unwind(panic)))?;
-        logs
-    })?;
-    let by_key = std::mem::take(&mut *values.by_key.lock().unwrap_or_else(PoisonError::into_inner));
-    replayed.values.reserve_exact(by_key.len());
-    replayed.values.extend(by_key.into_iter().filter_map(|(key, value)| Some((key, value?))));
-    Ok(replayed)
+    let (base, changes) = std::thread::scope(|scope| {
+        let base = base.zip(reader).map(|(path, reader)| scope.spawn(move || read_base(&path, reader, copier)));
+        let changes = replayed.read_logs(dir, files, copier);
+        (base.map(|base| base.join().unwrap_or_else(|panic| resume_unwind(panic))), changes)
+    });
+    let (entries, base_bytes) = base.transpose()?.unwrap_or_default();
+    Ok(Replayed { values: merge(entries, changes?), base_bytes, ..replayed })
 }
 
-/// Returns the length of the file.
-fn read_base(path: &Path, mut reader: Reader, values: &Values) -> Result<u64> {
-    let mut count = 0;
+/// The values of a base after the changes of its logs.
+fn merge(mut base: Vec<Entry>, changes: Changes) -> Vec<(Vec<u8>, Bytes)> {
+    // Bases are written in this order, so it takes one pass.
+    base.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+    let (mut values, mut base) = (Vec::with_capacity(base.len() + changes.len()), base.into_iter().peekable());
+    let existing = |(key, value): Entry| Some((key, value?));
+    for change in changes {
+        values.extend(std::iter::from_fn(|| base.next_if(|(key, _)| *key < change.0)).filter_map(existing));
+        base.next_if(|(key, _)| *key == change.0);
+        values.extend(existing(change));
+    }
+    values.extend(base.filter_map(existing));
+    values
+}
+
+/// Also returns the length of the file.
+fn read_base(path: &Path, mut reader: Reader, copier: &Copier) -> Result<(Vec<Entry>, u64)> {
+    let mut entries = Vec::new();
     loop {
         let frame = reader.next()?.map_err(|damage| damage.error(path))?;
-        if frame.after != count || frame.revision != reader.header.revision {
+        if frame.after != entries.len() as u64 || frame.revision != reader.header.revision {
             bail!("{} is damaged: its parts do not belong together", path.display());
         }
         if frame.records == 0 && reader.left == 0 {
-            return Ok(reader.at);
+            return Ok((entries, reader.at));
         }
-        values.fold(FileType::Base, &reader, &frame).map_err(|damage| damage.error(path))?;
-        count += u64::from(frame.records);
+        copier.copy(&reader, &frame, &mut entries).map_err(|damage| damage.error(path))?;
     }
 }
 
 impl Replayed {
-    fn read_logs(&mut self, dir: &Path, files: &Files, values: &Values) -> Result<()> {
-        let start = self.revision;
+    fn read_logs(&mut self, dir: &Path, files: &Files, copier: &Copier) -> Result<Changes> {
+        let (start, mut changes) = (self.revision, Changes::new());
         let logs: Vec<Revision> = files.logs.iter().copied().filter(|log| *log >= start).collect();
         if logs.first() != Some(&start) && (!logs.is_empty() || !files.bases.is_empty()) {
             bail!("{} is missing", name::path(dir, FileType::Log, start).display());
@@ -93,12 +103,12 @@ impl Replayed {
                 bail!("between revisions {} and {log} a log is missing before {}", self.revision, path.display());
             }
             self.earlier_bytes += self.tail.take().map_or(0, |tail| tail.length);
-            self.read_log(path, nth + 1 == logs.len(), values)?;
+            self.read_log(path, nth + 1 == logs.len(), copier, &mut changes)?;
         }
-        Ok(())
+        Ok(changes)
     }
 
-    fn read_log(&mut self, path: PathBuf, is_last: bool, values: &Values) -> Result<()> {
+    fn read_log(&mut self, path: PathBuf, is_last: bool, copier: &Copier, changes: &mut Changes) -> Result<()> {
         let mut reader = Reader::open(&path, FileType::Log)?;
         let (salt, start) = (reader.header.salt, reader.header.revision);
         if start != self.revision {
@@ -116,7 +126,7 @@ impl Replayed {
                         self.revision
                     )
                 }
-                Ok(frame) => values.fold(FileType::Log, &reader, &frame).map(|()| frame),
+                Ok(frame) => copier.copy(&reader, &frame, changes).map(|()| frame),
                 Err(damage) => Err(damage),
             };
             match whole {
@@ -132,31 +142,26 @@ impl Replayed {
     }
 }
 
-/// What the threads have read so far.
-struct Values<'a> {
-    /// `None`: a log has removed the key, so the base must not add it.
-    by_key: Mutex<BTreeMap<Vec<u8>, Option<Bytes>>>,
+/// A key with its value, or with `None` if it was removed.
+type Entry = (Vec<u8>, Option<Bytes>);
+/// The last entry of each key in the logs.
+type Changes = BTreeMap<Vec<u8>, Option<Bytes>>;
+
+/// Copies records out of the readers' buffers, for both threads.
+struct Copier<'a> {
     read_bytes: AtomicU64,
     seen: Seen<'a>,
 }
 
-impl Values<'_> {
-    /// Adds the records of a frame. Those of a log replace others, and those of the base never do.
-    fn fold(&self, file_type: FileType, reader: &Reader, frame: &Frame) -> Result<(), Damage> {
+impl Copier<'_> {
+    /// Copies all records of a frame, or none if one is damaged.
+    fn copy(&self, reader: &Reader, frame: &Frame, to: &mut impl Extend<Entry>) -> Result<(), Damage> {
         let puts = records(reader.header.salt, frame, &reader.bytes).map_err(|key| Damage { key })?;
         stead_host::adapt_page_size(self.read_bytes.fetch_add(frame.bytes, Ordering::Relaxed));
-        // Copying takes most of the time, and needs no lock.
         let copy = |(key, value): Put| {
             (key.to_vec(), value.inspect(|value| (self.seen)(key, value)).map(Bytes::copy_from_slice))
         };
-        let copies: Vec<_> = puts.into_iter().map(copy).collect();
-        let mut by_key = self.by_key.lock().unwrap_or_else(PoisonError::into_inner);
-        for (key, value) in copies {
-            match file_type {
-                FileType::Log => drop(by_key.insert(key, value)),
-                FileType::Base => _ = by_key.entry(key).or_insert(value),
-            }
-        }
+        to.extend(puts.into_iter().map(copy));
         Ok(())
     }
 }

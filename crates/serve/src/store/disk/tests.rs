@@ -236,6 +236,21 @@ fn a_base_takes_the_place_of_its_log() {
     assert!(place.refusal().contains("log-00000000000000000005 is missing"), "{}", place.refusal());
 }
 
+#[test]
+fn a_log_adds_replaces_and_removes_keys_anywhere_in_its_base() {
+    let place = TestDir::new("merge");
+    let in_base = ["b", "d", "e", "g", "h"].map(|name| write(name, Some("{1}")));
+    let (mut disk, _) = place.open().unwrap();
+    disk.commit(5, &in_base).unwrap();
+    let records = in_base.map(|(key, json)| Record { key, json: json.unwrap() });
+    disk.rewrite(5, &records).unwrap();
+    disk.commit(9, &[write("a", Some("{2}")), write("b", None), write("c", Some("{2}")), write("e", None)]).unwrap();
+    disk.commit(12, &[write("c", None), write("e", Some("{3}")), write("f", Some("{3}"))]).unwrap();
+    drop(disk);
+    let wanted = [("a", "{2}"), ("d", "{1}"), ("e", "{3}"), ("f", "{3}"), ("g", "{1}"), ("h", "{1}")];
+    assert_eq!(place.contents().unwrap(), (12, pods(&wanted)));
+}
+
 /// The power may go between any two steps of a rebase.
 #[test]
 fn durable_a_rebase_that_was_cut_off_loses_nothing() {
