@@ -26,9 +26,8 @@ const KEPT_MAX: usize = 63;
 /// mimalloc regularly walks the free blocks of all pages that a thread owns, which can take 10 ms after many deletions. With this many
 /// pages of a size, a thread leaves further ones unowned until it needs them.
 const OWNED_PAGES_MAX: std::ffi::c_long = 64;
-/// `mi_option_page_max_reclaim` in `mimalloc.h`. The bindings lack it, so check the number when the list of options changes.
+/// `mi_option_page_max_reclaim` in `mimalloc.h`. The bindings lack it, so a test notices when the list of options changes.
 const OWNED_PAGES_OPTION: libmimalloc_sys::mi_option_t = 41;
-const _: () = assert!(libmimalloc_sys::_mi_option_last == 47);
 
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
@@ -291,5 +290,10 @@ mod tests {
             assert!((size..size + size / 4 + WORD).contains(&this.bytes), "{size}");
             assert_eq!(next.index, this.index + usize::from(next.bytes != this.bytes), "{size}");
         }
+    }
+
+    #[test]
+    fn mimalloc_has_the_options_whose_numbers_were_looked_up() {
+        assert_eq!(libmimalloc_sys::_mi_option_last, 47, "check OWNED_PAGES_OPTION in mimalloc.h");
     }
 }

@@ -4,8 +4,10 @@
 //! pages, because each huge one holds two megabytes however little of it is used.
 
 use std::ops::Range;
+use std::sync::LazyLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::thread::JoinHandle;
 
 /// Huge pages begin at this memory usage. The advice is repeated after as much growth, for the memory that was mapped since.
 const STEP_BYTES: u64 = 96 << 20;
@@ -15,6 +17,8 @@ const HUGE_PAGE_BYTES: usize = 2 << 20;
 
 /// Where the pages begin that were last prepared.
 static PREPARED: AtomicUsize = AtomicUsize::new(0);
+static PREPARER: LazyLock<std::io::Result<JoinHandle<()>>> =
+    LazyLock::new(|| std::thread::Builder::new().name("huge-pages".into()).spawn(prepare_on_demand));
 /// The memory usage at the last advice for huge pages, or zero while they are off.
 static ADVISED_AT: AtomicU64 = AtomicU64::new(0);
 
@@ -37,11 +41,19 @@ pub fn adapt_page_size(used_bytes: u64) {
 /// The kernel takes up to milliseconds to clear a huge page. Another thread waits for that before the heap grows into the page.
 fn prepare_next_pages() {
     let next = stead_allocator::heap_top().next_multiple_of(HUGE_PAGE_BYTES);
-    if PREPARED.swap(next, Relaxed) != next {
-        let _ = std::thread::Builder::new().name("huge-pages".into()).spawn(move || {
-            crate::sys::set_bulk_work(true);
-            crate::sys::populate(next..next + 2 * HUGE_PAGE_BYTES);
-        });
+    if PREPARED.swap(next, Relaxed) != next
+        && let Ok(preparer) = &*PREPARER
+    {
+        preparer.thread().unpark();
+    }
+}
+
+fn prepare_on_demand() {
+    crate::sys::set_bulk_work(true);
+    loop {
+        std::thread::park();
+        let next = PREPARED.load(Relaxed);
+        crate::sys::populate(next..next + 2 * HUGE_PAGE_BYTES);
     }
 }
 
