@@ -13,9 +13,14 @@ use crate::plan::{Note, Plan, View};
 
 pub const WAITING: &str = "WaitingForDependency";
 
+/// Whether objects of a kind can have dependencies, and can be one.
+pub fn is_workload(kind: KindName) -> bool {
+    matches!(kind, STATEFUL_SET | DEPLOYMENT | DAEMON_SET | JOB)
+}
+
 /// The workloads of a kind that depend on the object of an event.
 pub fn dependents(view: &View, event: &Event, kind: KindName) -> Vec<Key> {
-    if ![STATEFUL_SET, DEPLOYMENT, DAEMON_SET, JOB].contains(&event.key().kind) {
+    if !is_workload(event.key().kind) {
         return Vec::new();
     }
     view.derived.links.with(&Link::DependsOn(event.key().clone())).filter(|key| key.kind == kind).cloned().collect()

@@ -14,8 +14,8 @@ use stead_kinds::workload::dependency;
 use super::storage::{change, keys_after};
 use crate::load_balancer_ips;
 use crate::names::{
-    AUTOSCALER, CLAIM, CLUSTER_ROLE, DAEMON_SET, DEPLOYMENT, GROUP_SNAPSHOT, INGRESS, INGRESS_CLASS, IP_ADDRESS, JOB,
-    NAMESPACE, SECRET, SERVICE, SERVICE_ACCOUNT, SET_BACKUP, SET_RESTORE, SNAPSHOT, STATEFUL_SET, VOLUME,
+    AUTOSCALER, CLAIM, CLUSTER_ROLE, GROUP_SNAPSHOT, INGRESS, INGRESS_CLASS, IP_ADDRESS, NAMESPACE, SECRET, SERVICE,
+    SERVICE_ACCOUNT, SET_BACKUP, SET_RESTORE, SNAPSHOT, VOLUME,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -94,7 +94,7 @@ fn links_of(object: &Object) -> Vec<Link> {
         GATEWAYS => of_gateway(object),
         HTTP_ROUTES | GRPC_ROUTES => of_route(object),
         SET_BACKUP => crate::backup::schedule::of(object).into_iter().map(Link::To).chain(unfinished(object)).collect(),
-        STATEFUL_SET | DEPLOYMENT | DAEMON_SET | JOB => {
+        kind if crate::dependencies::is_workload(kind) => {
             dependency::of(object).into_iter().map(|one| Link::DependsOn(one.key)).collect()
         }
         _ => Vec::from_iter(only_link_of(object)),
