@@ -25,6 +25,8 @@ use crate::plan::{Controller, Plan, Settles, View, Watch};
 const ADDRESSES_MAX: usize = 1000;
 /// Objects with more addresses than this are written at most once a second, because each change of a pod rewrites the whole object.
 const ADDRESSES_AT_ONCE_MAX: usize = 50;
+/// The write of more addresses gets a slice of its own.
+const ADDRESSES_IN_SHARED_SLICE_MAX: usize = 200;
 /// A plan may cost this much however little is left of its slice. The pods of a large Service take several slices.
 const BUDGET_MIN: u64 = 16 * DECODE_COST;
 /// For a pod that is not decoded.
@@ -73,6 +75,10 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         return plan;
     }
     let mut pass = match view.memory {
+        Some(Memory::Subsets(read)) if read.0.service == service.revision() => {
+            let (addresses, subsets) = (**read).clone();
+            return Plan { remember: Some(Memory::Endpoints(addresses)), ..write(view, service, spec, subsets) };
+        }
         Some(Memory::AddressPass(pass)) if pass.service == service.revision() => pass.clone(),
         _ => AddressPass {
             service: service.revision(),
@@ -85,23 +91,28 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     if cost >= budget {
         return Plan::unfinished(Memory::AddressPass(pass), cost);
     }
-    if cost > 0 && pass.parts.len() > 1 {
-        // The write of a large object fills a slice by itself, so the stored version is decoded in this one.
-        drop(existing.map(|existing| existing.view::<Endpoints>()));
-        return Plan::unfinished(Memory::AddressPass(pass), view.budget());
-    }
     let all = || pass.parts.iter().flat_map(|part| part.iter());
     let subsets = subsets(all().filter_map(|(_, address)| address.as_deref()));
-    if all().count() > ADDRESSES_AT_ONCE_MAX || view.memory.is_some() {
-        let of_pods = Arc::new(all().cloned().collect());
-        plan.remember = Some(Memory::Endpoints(Addresses { looked_at: view.now, service: pass.service, of_pods }));
+    let addresses =
+        || Addresses { looked_at: view.now, service: pass.service, of_pods: Arc::new(all().cloned().collect()) };
+    if count(&subsets) > ADDRESSES_IN_SHARED_SLICE_MAX {
+        // Spares the write the decoding of the stored version.
+        drop(existing.map(|existing| existing.view::<Endpoints>()));
+        return Plan::unfinished(Memory::Subsets(Box::new((addresses(), subsets))), view.budget());
     }
+    let is_remembered = all().count() > ADDRESSES_AT_ONCE_MAX || view.memory.is_some();
+    Plan { remember: is_remembered.then(|| Memory::Endpoints(addresses())), ..write(view, service, spec, subsets) }
+}
+
+/// Creates or updates the object, unless it has these subsets and the Service's labels already.
+fn write(view: &View, service: &Object, spec: &ServiceSpec, subsets: Vec<Value>) -> Plan {
+    let (mut plan, key) = (Plan::none(), &service.key);
     let mut labels: BTreeMap<&str, &str> = service.meta.labels.iter().collect();
     labels.insert(MANAGED_BY_LABEL, "endpoint-controller");
     if spec.cluster_ip.as_deref() == Some("None") {
         labels.insert(HEADLESS_LABEL, "");
     }
-    match existing {
+    match view.get(ENDPOINTS, &key.namespace, &key.name) {
         None => {
             let metadata = json!({"name": &*key.name, "namespace": &*key.namespace, "labels": labels});
             let mut value = json!({"apiVersion": "v1", "kind": "Endpoints", "metadata": metadata});

@@ -23,6 +23,8 @@ pub enum Memory {
     Scaling(Scaling),
     Endpoints(Addresses),
     AddressPass(AddressPass),
+    /// The result of such a pass, and the subsets that are still to be written.
+    Subsets(Box<(Addresses, Vec<Value>)>),
     Silence(Silence),
     /// The objects of this kind up to this key are being deleted.
     DeletedUpTo(Key),
@@ -50,7 +52,13 @@ impl Memory {
                 | Memory::Decoded(_)
                 | Memory::RouteCounts(_)
                 | Memory::AddressPass(_)
+                | Memory::Subsets(_)
         )
+    }
+
+    /// Whether that plan is a write that fills a slice by itself.
+    pub fn precedes_large_write(&self) -> bool {
+        matches!(self, Memory::Subsets(_))
     }
 }
 

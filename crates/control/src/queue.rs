@@ -221,6 +221,16 @@ impl Queue {
         was_queued
     }
 
+    /// The same for a key whose plan is unfinished.
+    pub fn take_unfinished(&mut self, item: &Item) -> bool {
+        let was_queued = self.flow_of(item).unfinished.remove(&item.1);
+        if was_queued {
+            self.queued -= 1;
+            self.note_taken(item);
+        }
+        was_queued
+    }
+
     fn note_taken(&mut self, item: &Item) {
         self.metrics_of(item.0).depth -= 1;
         if let Some((timed, at)) = self.timer_of.remove_entry(&hashed_item(item)) {

@@ -4,7 +4,7 @@
 //! same requests always have the same result. A plan is cut off when its writes have cost more than the rest of the budget and more than the
 //! plan itself. Its remaining actions are planned again in a later slice, for the state at that time (Level). A plan that has to read more than
 //! fits into the slice stops without actions, and goes on in the next one from what it remembers. The shell can interrupt a slice or give
-//! it a deadline. It then ends as if its budget had been smaller.
+//! it a deadline. It then ends as if its budget had been smaller. A large write cannot be divided, so no other key shares its slice.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,11 +54,13 @@ pub struct Budget {
     passes: u64,
     interrupt: Option<Arc<AtomicBool>>,
     deadline: Option<Deadline>,
+    /// The key that gets the next slice to itself.
+    large_write: Option<Item>,
 }
 
 impl Default for Budget {
     fn default() -> Budget {
-        Budget { slice: SLICE_COST, keys: 0, passes: 0, interrupt: None, deadline: None }
+        Budget { slice: SLICE_COST, keys: 0, passes: 0, interrupt: None, deadline: None, large_write: None }
     }
 }
 
@@ -76,6 +78,11 @@ impl Plane {
     /// Stops controllers when their work takes longer than its cost suggests. They still reconcile one key in each slice.
     pub fn set_deadline(&mut self, deadline: Option<Deadline>) {
         self.budget.deadline = deadline;
+    }
+
+    /// Whether one write will fill the next slice that has a budget.
+    pub fn is_large_write_next(&self) -> bool {
+        self.budget.large_write.is_some()
     }
 
     fn is_interrupted(&self) -> bool {
@@ -149,6 +156,12 @@ impl Plane {
         if self.budget.slice == 0 || self.is_interrupted() {
             return;
         }
+        if let Some(item) = self.budget.large_write.take_if(|_| scope == Scope::AllKeys)
+            && self.queue.take_unfinished(&item)
+        {
+            self.reconcile(&item, self.spent() + self.budget.slice, None);
+            return;
+        }
         self.budget.passes += self.start_up(self.budget.slice);
         if self.startup.is_counting() {
             return;
@@ -171,6 +184,9 @@ impl Plane {
             if let Some(delegation) = self.reconcile(&item, end, None) {
                 self.delegate(&item, delegation);
             }
+            if self.budget.large_write.as_ref() == Some(&item) {
+                return;
+            }
         }
     }
 
@@ -189,6 +205,9 @@ impl Plane {
         let mut plan = (self.controllers[item.0].reconcile)(&view, &item.1);
         self.budget.passes += plan.reading_cost;
         if plan.remember.as_ref().is_some_and(Memory::is_unfinished_plan) {
+            if plan.remember.as_ref().is_some_and(Memory::precedes_large_write) {
+                self.budget.large_write = Some(item.clone());
+            }
             self.remember(item, plan.remember);
             self.queue.continue_later(item.clone());
             self.charge(item, before);

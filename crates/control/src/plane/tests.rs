@@ -38,6 +38,13 @@ struct World {
     measures: bool,
 }
 
+/// An administrator's request.
+fn request(verb: Verb, path: &str, body: Value) -> Request {
+    let Target::Resource(resource) = target(path) else { panic!("{path} is no resource") };
+    let user = User { name: "admin".into(), groups: vec!["system:masters".into()], ..User::default() };
+    Request::of(Arc::new(user), verb, resource, body)
+}
+
 impl World {
     fn new() -> World {
         let plane = Plane::restore(7, cluster(), 0, []).expect("an empty store");
@@ -124,9 +131,7 @@ impl World {
     }
 
     fn send(&mut self, verb: Verb, path: &str, body: Value) -> Result<(), Status> {
-        let Target::Resource(resource) = target(path) else { panic!("{path} is no resource") };
-        let user = User { name: "admin".into(), groups: vec!["system:masters".into()], ..User::default() };
-        let mut request = Request::of(Arc::new(user), verb, resource, body);
+        let mut request = request(verb, path, body);
         let reply = loop {
             let batch = self.plane.step(self.now, vec![(1, request)]);
             match self.commit(batch).pop().expect("a reply") {

@@ -45,13 +45,9 @@ impl World {
 
     /// Sends one request in each slice, and steps until nothing is left to do.
     fn reads(&mut self, requests: Vec<(Verb, String, Value)>) -> Reads {
-        let user = Arc::new(User { name: "admin".into(), groups: vec!["system:masters".into()], ..User::default() });
         let (mut requests, mut reads) = (requests.into_iter(), Reads::default());
         for _ in 0..5_000 {
-            let next = requests.next().map(|(verb, path, body)| match target(&path) {
-                Target::Resource(resource) => (1, Request::of(Arc::clone(&user), verb, resource, body)),
-                Target::Path(_) => panic!("{path} is no resource"),
-            });
+            let next = requests.next().map(|(verb, path, body)| (1, request(verb, &path, body)));
             if next.is_none() && self.plane.wake_at().is_none_or(|at| at > self.now) {
                 assert!(*self.plane.derived() == Derived::of(self.snapshot()), "Summed");
                 return reads;
@@ -140,6 +136,21 @@ fn endpoints_pass_terminating_pods_in_parts_and_miss_no_change() {
         assert_eq!(facts::list(&world.big(crate::names::ENDPOINTS, "web")["subsets"][0]["addresses"]).len(), 58);
         [reads]
     });
+}
+
+#[test]
+fn a_large_endpoints_object_is_written_in_a_slice_of_its_own() {
+    let mut world = World::with(pods(SIZES[1], ""));
+    let service = json!({"metadata": {"name": "web"}, "spec": {"selector": {"app": "web"}, "ports": [{"port": 80}]}});
+    let creations =
+        [(format!("{CORE}/services"), service), (format!("{APPS}/deployments"), workload(json!({"replicas": 2000})))];
+    let _ = world
+        .plane
+        .step(world.now, Vec::from_iter(creations.map(|(path, body)| (1, request(Verb::Create, &path, body)))));
+    let mut slices =
+        (0..1000).map(|_| Vec::from_iter(world.plane.step(world.now, Vec::new()).keys().map(|key| key.kind)));
+    assert_eq!(slices.find(|kinds| kinds.contains(&ENDPOINTS)).unwrap(), [ENDPOINTS]);
+    assert!(slices.take(10).any(|kinds| kinds.contains(&POD)), "other controllers had work, too");
 }
 
 #[test]
