@@ -29,7 +29,6 @@ use stead_api::webhook::{self, ReviewRequest};
 use stead_api::{Key, KindName, Request, Revision, Status};
 use stead_apiserver::fairness::{REFUSAL, RETRY_SECONDS};
 use stead_apiserver::{Bootstrap, CallPlan, Cluster, Head, Reply};
-use stead_control::plane::Deadline;
 use stead_control::{Batch, CallId, Effect, Measured, Plane, QueueMetrics, WRITE_COST, Work};
 use stead_store::Room;
 use tokio::sync::{Semaphore, watch};
@@ -91,7 +90,8 @@ enum Asking {
 #[derive(Clone)]
 pub struct PlaneHandle {
     shared: Arc<Shared>,
-    asks: SyncSender<Ask>,
+    /// Boxed, because the channel allocates all its slots at the start.
+    asks: SyncSender<Box<Ask>>,
 }
 
 struct Shared {
@@ -231,13 +231,13 @@ impl PlaneHandle {
         if self.is_following() {
             return answer(Reply::failure(not_leading()));
         }
-        match self.asks.try_send(Ask::Request(request.into(), answer)) {
-            Ok(()) => {}
-            Err(TrySendError::Full(Ask::Request(_, answer))) => answer(Reply::failure(too_many())),
-            Err(TrySendError::Disconnected(Ask::Request(_, answer))) => {
-                answer(Reply::failure(Status::unavailable("the server is shutting down")));
-            }
-            Err(_) => {}
+        let (refused, why) = match self.asks.try_send(Box::new(Ask::Request(request.into(), answer))) {
+            Ok(()) => return,
+            Err(TrySendError::Full(ask)) => (ask, too_many()),
+            Err(TrySendError::Disconnected(ask)) => (ask, Status::unavailable("the server is shutting down")),
+        };
+        if let Ask::Request(_, answer) = *refused {
+            answer(Reply::failure(why));
         }
     }
 
@@ -284,17 +284,17 @@ impl PlaneHandle {
 
     /// Passes the response of a webhook to the plane. Blocks while its queue is full.
     pub fn answer(&self, id: CallId, said: webhook::ReviewResponse) {
-        let _ = self.asks.send(Ask::Said(id, Box::new(said)));
+        let _ = self.asks.send(Box::new(Ask::Said(id, Box::new(said))));
     }
 
     /// Passes the resource usage of pods to the plane. Blocks while its queue is full.
     pub fn measured(&self, measured: Measured) {
-        let _ = self.asks.send(Ask::Measured(Box::new(measured)));
+        let _ = self.asks.send(Box::new(Ask::Measured(Box::new(measured))));
     }
 
     /// Updates the objects that contain the cluster's CAs. Blocks while the plane's queue is full.
     pub fn renewed(&self, cluster: Cluster, facts: Bootstrap) {
-        let _ = self.asks.send(Ask::Renewed(Box::new((cluster, facts))));
+        let _ = self.asks.send(Box::new(Ask::Renewed(Box::new((cluster, facts)))));
     }
 
     /// Calls the webhooks for a request and then executes it.
@@ -304,7 +304,7 @@ impl PlaneHandle {
 
     /// Ends the plane's thread after its current batch.
     pub fn stop(&self) {
-        let _ = self.asks.send(Ask::Stop);
+        let _ = self.asks.send(Box::new(Ask::Stop));
     }
 }
 
@@ -471,15 +471,15 @@ fn work(
         let slice = pace.next_slice(is_waited_for, inbox.node_requests(), plane.is_starting());
         shared.is_standing_aside.store(slice.follows_through, Ordering::Relaxed);
         let taken = answers.len();
-        let deadline = pace.deadline();
-        let is_late = || deadline.is_some_and(|has_passed| has_passed());
-        let queued = inbox.requests(pace.requests(), slice.node_requests, is_late).map(|(request, answer)| {
+        let is_late = pace.deadline();
+        let node_requests = if slice.work > 0 && plane.is_large_write_next() { 0 } else { slice.node_requests };
+        let queued = inbox.requests(pace.requests(), node_requests, is_late).map(|(request, answer)| {
             is_all_background &= is_background(&request);
             answers.push(Some(answer));
             (answers.len() as u64 - 1, request)
         });
         plane.set_slice(slice.work);
-        plane.set_deadline(deadline.map(|has_passed| Box::new(has_passed) as Deadline));
+        plane.set_deadline(Some(Box::new(is_late)));
         // A slice with clients is not interrupted, or a stream of them would stop all other work. Nor is one with products, which have no queue.
         let may_end_early = pace.is_busy && !is_waited_for && products.is_empty();
         plane.set_interrupt(may_end_early.then(|| Arc::clone(&shared.has_new_client)));

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 /// The target duration of a slice. Requests of nodes wait for its end.
 const SLICE: Duration = Duration::from_millis(2);
-/// After so long, a busy plane ends its slice, whatever is left of the budget.
+/// After so long, the plane ends its slice, whatever is left of the budget.
 const SLICE_MAX: Duration = Duration::from_millis(3);
 /// The maximum delay of a commit, with and without waiting clients.
 const WAITED_FOR: Duration = Duration::from_millis(8);
@@ -105,10 +105,10 @@ impl Pace {
         self.speed * SLICE.as_millis() as u64
     }
 
-    /// Tells whether the time of the current slice is up. `None` if the plane is not busy.
-    pub fn deadline(&self) -> Option<impl Fn() -> bool + Copy + Send + use<>> {
+    /// Tells whether the time of the current slice is up.
+    pub fn deadline(&self) -> impl Fn() -> bool + Copy + Send + use<> {
         let began = self.slice;
-        self.is_busy.then_some(move || began.elapsed() >= SLICE_MAX)
+        move || began.elapsed() >= SLICE_MAX
     }
 
     fn expects_clients(&self) -> bool {
@@ -303,5 +303,13 @@ mod tests {
             pace.learn(cost, Duration::from_micros(cost / 5), true);
         }
         assert!((4_900..5_100).contains(&pace.speed), "{}", pace.speed);
+    }
+
+    /// Its budget may come from much cheaper work.
+    #[test]
+    fn the_first_slice_after_a_rest_has_a_deadline_too() {
+        let is_late = |slice| Pace { slice, is_busy: false, ..Pace::default() }.deadline()();
+        assert!(is_late(Instant::now() - SLICE_MAX));
+        assert!(!is_late(Instant::now() + Duration::from_secs(3600)));
     }
 }
