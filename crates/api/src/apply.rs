@@ -22,7 +22,7 @@ mod typed;
 
 pub use fields::FieldSet;
 pub use managers::{Entry, Operation};
-use memo::Memo;
+pub use memo::forget_remembered_lists;
 
 /// The manager of the fields that were set before the first apply.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
@@ -174,13 +174,13 @@ pub fn track_update(schema: &KindSchema, old: Option<&Value>, new: &mut Value, w
 
 /// The same as `after_update` for a stored list. The objects of a set get the same updates in the same second, so it is remembered.
 fn stored_after_update(live: &Value, difference: &typed::Difference, write: &Write) -> Option<Value> {
-    static LISTS: Memo = Memo::new();
     let mut inputs = memo::inputs_of(write);
     for set in [&difference.changed, &difference.removed] {
         Value::Object(set.0.clone()).write_to(&mut inputs);
     }
     live.write_to(&mut inputs);
-    LISTS.get(inputs, || after_update(managers::decode(live).filter(|entries| !entries.is_empty())?, difference, write))
+    memo::OF_UPDATES
+        .get(inputs, || after_update(managers::decode(live).filter(|entries| !entries.is_empty())?, difference, write))
 }
 
 /// The managedFields after an update: the writer takes the changed fields from their owners.

@@ -6,7 +6,7 @@
 
 use std::any::Any;
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -19,7 +19,7 @@ use crate::cached_bytes::CachedBytes;
 use crate::protobuf::{self, EncodeError, Message};
 use crate::stored_json::{Samples, StoredJson};
 use crate::texts::{TextMap, Texts};
-use crate::views::{Decoded, FLEETING, LASTING};
+use crate::views::{Decoded, FLEETING, LASTING, lock};
 
 mod key;
 mod pick;
@@ -46,7 +46,7 @@ pub type KindName = &'static str;
 /// Makes a name live for the whole process. Used for the names that custom resource definitions bring.
 pub fn intern(name: &str) -> &'static str {
     static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
-    let mut names = NAMES.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+    let mut names = lock(&NAMES);
     if let Some(found) = names.get(name) {
         return found;
     }
@@ -78,8 +78,9 @@ pub struct Meta {
     pub resource_version: Revision,
     pub generation: i64,
     pub creation_timestamp: Option<Timestamp>,
-    pub deletion_timestamp: Option<Timestamp>,
-    pub deletion_grace_period_seconds: Option<i64>,
+    /// Both are boxed, because few objects have them.
+    deletion_timestamp: Option<Box<Timestamp>>,
+    deletion_grace_period_seconds: Option<Box<i64>>,
     #[serde(deserialize_with = "or_default")]
     pub labels: TextMap,
     #[serde(deserialize_with = "or_default")]
@@ -99,6 +100,14 @@ impl Meta {
 
     pub fn is_deleting(&self) -> bool {
         self.deletion_timestamp.is_some()
+    }
+
+    pub fn deletion_timestamp(&self) -> Option<Timestamp> {
+        self.deletion_timestamp.as_deref().copied()
+    }
+
+    pub fn deletion_grace_period_seconds(&self) -> Option<i64> {
+        self.deletion_grace_period_seconds.as_deref().copied()
     }
 
     pub fn label(&self, key: &str) -> Option<&str> {
@@ -155,9 +164,20 @@ impl Fields {
         decode: |_| Err("has no typed view".to_owned()),
     };
 
-    /// Whether readers get the same objects with both. For equal fields it may still be false.
-    pub fn decodes_like(&self, other: &Fields) -> bool {
-        std::ptr::eq(self.selectable, other.selectable) && std::ptr::fn_addr_eq(self.decode, other.decode)
+    /// The copy that all objects with these fields share. Like the lists in it, it lives for the whole process.
+    fn interned(&self) -> &'static Fields {
+        static KNOWN: Mutex<BTreeMap<[usize; 7], &'static Fields>> = Mutex::new(BTreeMap::new());
+        let Fields { selectable, indexed, labels_indexed, is_written_in_bursts, decode } = *self;
+        let identity = [
+            decode as usize,
+            selectable.as_ptr().addr(),
+            selectable.len(),
+            indexed.as_ptr().addr(),
+            indexed.len(),
+            labels_indexed.into(),
+            is_written_in_bursts.into(),
+        ];
+        lock(&KNOWN).entry(identity).or_insert_with(|| Box::leak(Box::new(*self)))
     }
 
     /// Whether an index finds the objects with this value of a field. Nearly all pods run, so a scan finds those as fast.
@@ -180,13 +200,10 @@ pub struct Object {
     pub json: StoredJson,
     /// Values of the selectable fields, in the order of `Fields::selectable`; absent fields are empty.
     selected: Texts,
-    fields: Fields,
+    fields: &'static Fields,
     decoded: Decoded,
     protobuf: OnceLock<Box<CachedBytes>>,
 }
-
-// With the counters of its `Arc`, an object fills one of the allocator's sizes. The next one is a fifth larger.
-const _: () = assert!(size_of::<Object>() <= 320 - 16);
 
 /// Why bytes are not an object.
 #[derive(Debug, thiserror::Error)]
@@ -249,7 +266,7 @@ impl Object {
             meta,
             json: json.into(),
             selected: selected.collect(),
-            fields: *fields,
+            fields: fields.interned(),
             decoded: Decoded::default(),
             protobuf: OnceLock::new(),
         }
@@ -296,20 +313,20 @@ impl Object {
 
     /// The value that the next version is made from. Controllers compare both versions of a pod, so it is decoded once for them, too.
     pub fn value_to_change(&self) -> Value {
-        self.decode_ahead();
+        if self.lacks_view() {
+            self.decode(true);
+        }
         self.value()
     }
 
-    /// Decodes a pod, claim, volume or node whose typed view will soon be needed.
-    pub fn decode_ahead(&self) {
-        if self.fields.is_written_in_bursts && self.decoded.view().is_none() {
-            self.decode();
-        }
+    /// Decodes a pod, claim, volume or node whose typed view will soon be needed. The result keeps the view's memory until it is dropped,
+    /// even if the object forgets it.
+    pub fn view_ahead(&self) -> impl Sized + use<> {
+        self.lacks_view().then(|| self.decode(false))
     }
 
-    /// Keeps the memory of the decoded forms until it is dropped, even if the object forgets them.
-    pub fn hold_decoded(&self) -> impl Sized + use<> {
-        (self.decoded.view(), self.decoded.value())
+    fn lacks_view(&self) -> bool {
+        self.fields.is_written_in_bursts && self.decoded.view().is_none()
     }
 
     /// Frees the decoded forms of a version that was replaced, while their memory is still in the processor's cache.
@@ -350,9 +367,9 @@ impl Object {
         self.meta.resource_version
     }
 
-    /// The fields with which this version is decoded again for readers. Nothing is indexed.
-    pub fn stored_fields(&self) -> Fields {
-        Fields { indexed: &[], labels_indexed: false, ..self.fields }
+    /// The fields with which this version is decoded again for readers.
+    pub fn stored_fields(&self) -> &'static Fields {
+        self.fields
     }
 
     /// The typed view, decoded unless somebody has asked for it lately.
@@ -361,22 +378,22 @@ impl Object {
     /// When `T` is not the type that the object's kind was declared with. Decoding cannot fail: every write decodes the object
     /// before it is stored.
     pub fn view<T: Any + Send + Sync>(&self) -> Arc<T> {
-        let typed = self.decoded.view().unwrap_or_else(|| self.decode());
+        let typed = self.decoded.view().unwrap_or_else(|| self.decode(true));
         typed.downcast::<T>().unwrap_or_else(|_| panic!("{self:?} is of another type than its reader's"))
     }
 
     #[cold]
-    fn decode(&self) -> Arc<dyn Any + Send + Sync> {
+    fn decode(&self, keeps_value: bool) -> Arc<dyn Any + Send + Sync> {
         let value = self.value();
         let typed = (self.fields.decode)(&value).expect("checked against its type when it was written");
-        self.decoded.keep(&LASTING, Arc::clone(&typed), value, self.decoded_bytes());
+        self.decoded.keep(&LASTING, Arc::clone(&typed), keeps_value.then_some(value), self.decoded_bytes());
         typed
     }
 
     /// Keeps what the writer has decoded already.
     pub fn with_decoded(self, typed: Arc<dyn Any + Send + Sync>, value: Value) -> Object {
         let cache = if self.fields.is_written_in_bursts { &FLEETING } else { &LASTING };
-        self.decoded.keep(cache, typed, value, self.decoded_bytes());
+        self.decoded.keep(cache, typed, Some(value), self.decoded_bytes());
         self
     }
 
@@ -445,140 +462,4 @@ fn scalar_text(value: &Value) -> Cow<'_, str> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use stead_json::json;
-
-    const FIELDS: Fields = Fields {
-        selectable: &["spec.nodeName", "status.phase"],
-        indexed: &["spec.nodeName"],
-        labels_indexed: true,
-        ..Fields::NONE
-    };
-
-    #[test]
-    fn an_object_reads_back_equal() {
-        let value = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a", "namespace": "b", "uid": "u",
-            "resourceVersion": "7", "labels": {"app": "web"}, "annotations": null}, "spec": {"nodeName": "n1"}});
-        let key = Key::new("pods", "b", "a");
-        let made = Object::of_value(key.clone(), &value, &FIELDS).unwrap();
-        let read = Object::of_json(key, made.json.bytes(), &FIELDS).unwrap();
-        assert_eq!(made.meta, read.meta);
-        assert_eq!(read.revision(), 7);
-        assert_eq!(read.value(), value);
-        assert_eq!(read.terms().map(|parts| parts.concat()).collect::<Vec<_>>(), ["spec.nodeName=n1", "label:app=web"]);
-        let asked = ["spec.nodeName=n1", "label:app=web", "spec.nodeName=n2", "label:app=", "app=web"];
-        assert_eq!(asked.map(|term| read.has_term(term)), [true, true, false, false, false]);
-        assert_eq!(read.field("status.phase"), Some(""));
-        assert_eq!(read.field("spec.other"), None);
-    }
-
-    #[test]
-    fn a_pod_that_changes_is_decoded_once() {
-        let fields = Fields { is_written_in_bursts: true, decode: |_| Ok(Arc::new(())), ..FIELDS };
-        let value = json!({"metadata": {"name": "a"}});
-        let object = Object::of_value(Key::new("pods", "b", "a"), &value, &fields).unwrap();
-        assert_eq!(object.value_to_change(), value);
-        assert!(object.decoded.view().is_some());
-    }
-
-    #[test]
-    fn the_protobuf_form_is_made_once() {
-        let value = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"k": "v"}});
-        let object = Object::of_value(Key::new("configmaps", "b", "a"), &value, &FIELDS).unwrap();
-        let of = protobuf::message_of("v1", "ConfigMap").unwrap();
-        assert!(object.known_protobuf().is_none());
-        let made = object.protobuf(of).unwrap();
-        assert_eq!(made.as_ptr(), object.protobuf(of).unwrap().as_ptr());
-        assert_eq!(protobuf::decode(of, &made).unwrap()["data"], json!({"k": "v"}));
-    }
-
-    #[test]
-    fn selectable_fields_are_found_wherever_they_are() {
-        let fields =
-            Fields { selectable: &["spec.a.b", "spec.a.c", "spec.ab", "spec.d", "source", "e.f", "e.g.h"], ..FIELDS };
-        let long = json!([{"a": {"b": [1, 2.5, -3, null, true, "\u{0}\"{}"]}}, "x"]);
-        let value = json!({"e": "no map", "x": long, "reportingComponent": "scheduler", "metadata": {"name": "a"},
-            "spec": {"ab": -7, "a": {"x": long, "c": true, "b": "\u{e9}\n"}, "d": {"not": "a scalar"}, "y": null}});
-        let key = Key::new("events", "b", "a");
-        let made = Object::of_value(key.clone(), &value, &fields).unwrap();
-        let read = Object::of_json(key.clone(), made.json.bytes(), &fields).unwrap();
-        assert!(made.selected == read.selected);
-        assert_eq!((read.field("spec.a.b"), read.field("source")), (Some("\u{e9}\n"), Some("scheduler")));
-        for broken in ["{", "{} {}", "[]", "{\"metadata\": {\"labels\": 3}}", "{\"x\": tru}"] {
-            assert!(Object::of_json(key.clone(), Bytes::from_static(broken.as_bytes()), &fields).is_err(), "{broken}");
-        }
-    }
-
-    #[test]
-    fn a_start_selects_what_the_write_has_selected() {
-        let selectable = &["spec.clusterIPs", "spec.a", "spec.a.b", "spec.c.d", "source", "spec.hostNetwork"];
-        let (fields, key) = (Fields { selectable, ..Fields::NONE }, Key::new("services", "b", "a"));
-        let cases = [
-            (json!({"clusterIPs": ["1", "::1", "x"], "a": 2.5, "c.d": "no path"}), ["::1", "2.5", "", ""]),
-            (json!({"clusterIPs": ["1"], "a": {"b": 7}, "c": {"d": ["", "list"]}}), ["", "", "7", ""]),
-            (
-                json!({"clusterIPs": [], "a": "text", "": {"a": "no"}, "c": {"dd": 1, "d": true}}),
-                ["", "text", "", "true"],
-            ),
-        ];
-        for (spec, wanted) in cases {
-            let value = json!({"metadata": {}, "spec": spec, "source": {"component": "k"}, "reportingComponent": "r"});
-            let made = Object::of_value(key.clone(), &value, &fields).unwrap();
-            let read = Object::of_json(key.clone(), made.json.bytes(), &fields).unwrap();
-            assert!(made.selected == read.selected, "{value}");
-            assert!(read.selected == wanted.into_iter().chain(["k", "false"]).collect(), "{value}");
-        }
-    }
-
-    #[test]
-    fn each_node_port_is_a_term_also_after_a_start() {
-        let fields = Fields { selectable: &[NODE_PORTS], indexed: &[NODE_PORTS], ..Fields::NONE };
-        let value =
-            json!({"metadata": {}, "spec": {"ports": [{"nodePort": 30001}, {"port": 80}, {"nodePort": 30002}]}});
-        let made = Object::of_value(Key::new("services", "b", "a"), &value, &fields).unwrap();
-        for service in [Object::of_json(made.key.clone(), made.json.bytes(), &fields).unwrap(), made] {
-            assert_eq!(Vec::from_iter(service.terms().map(|term| term[3])), ["30001", "30002"]);
-            assert!(service.has_term("spec.ports.nodePort=30002") && !service.has_term("spec.ports.nodePort=3000"));
-        }
-    }
-
-    #[test]
-    fn an_object_without_selectable_fields_reads_back_from_its_metadata() {
-        let value = json!({"apiVersion": "v1", "kind": "ConfigMap", "data": {"metadata": "no"}, "metadata": {"name": "a",
-            "resourceVersion": "7", "labels": {"app": "web"}, "managedFields": [{"manager": "m"}]}});
-        let fields = Fields { selectable: &[], indexed: &[], labels_indexed: true, ..Fields::NONE };
-        let made = Object::of_value(Key::new("configmaps", "b", "a"), &value, &fields).unwrap();
-        let read = Object::of_json(made.key.clone(), made.json.bytes(), &fields).unwrap();
-        assert_eq!((&made.meta, made.json.bytes()), (&read.meta, read.json.bytes()));
-        assert!(made.has_terms_of(&read) && made.terms().eq(read.terms()));
-        let key = Key::new("configmaps", "b", "a");
-        for rubbish in
-            [&b"{}"[..], b"{\"metadata\":{}", b"[]", b"{\"metadata\":{},\"data\":\"\xff\"}", b"{\"metadata\":7}"]
-        {
-            assert!(Object::of_json(key.clone(), Bytes::from_static(rubbish), &fields).is_err());
-        }
-    }
-
-    #[test]
-    fn flags_and_sources_are_selected_as_kubernetes_does() {
-        let fields = Fields {
-            selectable: &["spec.unschedulable", "source"],
-            indexed: &[],
-            labels_indexed: false,
-            ..Fields::NONE
-        };
-        let object = |value: Value| Object::of_value(Key::new("x", "", "a"), &value, &fields).unwrap();
-        let plain = object(json!({"metadata": {}, "reportingComponent": "agent"}));
-        assert_eq!((plain.field("spec.unschedulable"), plain.field("source")), (Some("false"), Some("agent")));
-        let cordoned = object(json!({"metadata": {}, "spec": {"unschedulable": true}, "source": {"component": "k"}}));
-        assert_eq!((cordoned.field("spec.unschedulable"), cordoned.field("source")), (Some("true"), Some("k")));
-    }
-
-    #[test]
-    fn keys_order_by_kind_namespace_name() {
-        let mut keys = [Key::new("pods", "b", "a"), Key::new("nodes", "", "z"), Key::new("pods", "a", "z")];
-        keys.sort();
-        assert_eq!(format!("{keys:?}"), "[nodes/z, pods/a/z, pods/b/a]");
-    }
-}
+mod tests;

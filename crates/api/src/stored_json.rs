@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::hash::Hash;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use stead_json::{Template, Value};
 
 use crate::OwnerRef;
 use crate::difference::{self, Places};
+use crate::views::lock;
 
 /// Larger texts stay whole: they rarely resemble each other, and readers can share them without a copy.
 const BYTES_MAX: usize = 32 << 10;
@@ -43,7 +44,7 @@ struct Difference(Arc<[u8]>);
 impl Difference {
     fn new(text_length: usize, steps: &[u8]) -> Difference {
         let length = u16::try_from(text_length).expect("at most BYTES_MAX");
-        Difference(length.to_le_bytes().into_iter().chain(steps.iter().copied()).collect())
+        Difference([&length.to_le_bytes(), steps].concat().into())
     }
 
     fn text_length(&self) -> usize {
@@ -57,7 +58,8 @@ impl Difference {
 
 struct SharedText {
     bytes: Bytes,
-    template: OnceLock<Option<Box<Template>>>,
+    /// Made on first use. The inner `None`: this text cannot have one.
+    template: Mutex<Option<Option<Arc<Template>>>>,
 }
 
 fn as_text(json: &[u8]) -> &str {
@@ -73,10 +75,11 @@ impl StoredJson {
         })
     }
 
-    fn template(&self) -> Option<&Template> {
+    fn template(&self) -> Option<Arc<Template>> {
         match &self.0 {
             Form::Packed { sample, .. } if Arc::strong_count(sample) >= TEMPLATE_USERS_MIN => {
-                sample.template.get_or_init(|| Template::of(as_text(&sample.bytes), UNREAD).map(Box::new)).as_deref()
+                let make = || Template::of(as_text(&sample.bytes), UNREAD).map(Arc::new);
+                lock(&sample.template).get_or_insert_with(make).clone()
             }
             _ => None,
         }
@@ -139,10 +142,13 @@ struct Sample {
 }
 
 impl Samples {
-    /// Frees the samples that no text resembles, and the indexes of the others, which take several times their memory.
+    /// Frees the samples that no text resembles, and the indexes and templates of the others, which take several times their memory.
     pub fn shrink(&mut self) {
         self.texts.retain(|_, sample| Arc::strong_count(&sample.text) > 1);
-        self.texts.values_mut().for_each(|sample| (sample.places, sample.last) = (None, Vec::new()));
+        for sample in self.texts.values_mut() {
+            (sample.places, sample.last) = (None, Vec::new());
+            *lock(&sample.text.template) = None;
+        }
     }
 
     /// Replaces the owners of an object by the equal list of a sibling.
@@ -182,7 +188,7 @@ impl Samples {
         } else if self.texts.len() >= SAMPLES_MAX {
             self.texts.clear();
         }
-        let text = Arc::new(SharedText { bytes: text.clone(), template: OnceLock::new() });
+        let text = Arc::new(SharedText { bytes: text.clone(), template: Mutex::default() });
         self.texts.insert(group, Sample { text, places: None, last: Vec::new() });
     }
 }
@@ -205,5 +211,19 @@ mod tests {
         assert_eq!(stored.each_ref().map(StoredJson::len), texts.each_ref().map(Bytes::len));
         assert_eq!(stored.each_ref().map(|json| json.packed_bytes().is_some()), [false, true, false]);
         assert!(matches!(&stored[1].0, Form::Packed { difference, .. } if difference.steps().len() < 16));
+    }
+
+    #[test]
+    fn shrinking_frees_a_template_and_the_next_reader_makes_it_again() {
+        let mut samples = Samples::default();
+        let value = |n: usize| stead_json::json!({"common": "x".repeat(300), "n": n});
+        let mut all =
+            Vec::from_iter((0..=TEMPLATE_USERS_MIN).map(|n| StoredJson::from(Bytes::from(value(n).to_bytes()))));
+        all.iter_mut().for_each(|json| samples.pack("pods", json));
+        let template = Arc::downgrade(&all[7].template().unwrap());
+        assert_eq!(template.strong_count(), 1);
+        samples.shrink();
+        assert_eq!(template.strong_count(), 0);
+        assert!(all[7].parse() == value(7) && all[7].template().is_some());
     }
 }

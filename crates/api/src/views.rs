@@ -42,7 +42,7 @@ pub(crate) struct Decoded(std::sync::OnceLock<Arc<Entry>>);
 
 struct Forms {
     view: View,
-    value: Value,
+    value: Option<Value>,
     bytes: usize,
     cache: &'static Cache,
     /// Since the last check.
@@ -62,7 +62,7 @@ impl Decoded {
     }
 
     pub fn value(&self) -> Option<Value> {
-        self.read(|forms| forms.value.clone())
+        self.read(|forms| forms.value.clone())?
     }
 
     /// Drops both forms.
@@ -78,7 +78,7 @@ impl Decoded {
     }
 
     /// `bytes`: what both forms take, about.
-    pub fn keep(&self, cache: &'static Cache, view: View, value: Value, bytes: usize) {
+    pub fn keep(&self, cache: &'static Cache, view: View, value: Option<Value>, bytes: usize) {
         let entry = self.0.get_or_init(Arc::default);
         cache.bytes.fetch_add(bytes, Relaxed);
         cache.live.fetch_add(1, Relaxed);
@@ -156,7 +156,7 @@ pub fn forget_unused_views(checks: usize) {
     [&LASTING, &FLEETING].iter().for_each(|cache| cache.forget_unused(checks));
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -169,7 +169,7 @@ mod tests {
         const BYTES_MAX: usize = 800;
         static CACHE: Cache = Cache::of(BYTES_MAX);
         let decoded = Decoded::default();
-        decoded.keep(&CACHE, Arc::new(()), Value::Bool(true), 1);
+        decoded.keep(&CACHE, Arc::new(()), Some(Value::Bool(true)), 1);
         assert_eq!(decoded.value(), Some(Value::Bool(true)));
         // It was used since it was made: the first check leaves it.
         CACHE.forget_unused(1);
@@ -177,7 +177,7 @@ mod tests {
         CACHE.forget_unused(1);
         assert!(decoded.view().is_none() && decoded.value().is_none());
 
-        let keep_large = |decoded: &Decoded| decoded.keep(&CACHE, Arc::new(()), Value::Null, BYTES_MAX / 8);
+        let keep_large = |decoded: &Decoded| decoded.keep(&CACHE, Arc::new(()), Some(Value::Null), BYTES_MAX / 8);
         keep_large(&decoded);
         (0..1000).for_each(|_| keep_large(&Decoded::default()));
         assert!(decoded.bytes() > 0 && lock(&CACHE.entries).len() < 100, "dropped objects do not count");

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use stead_api::request::{Resource, Verb};
 use stead_api::{Key, Object, Request, Revision};
-use stead_json::Value;
+use stead_json::{Text, Value};
 use stead_store::Snapshot;
 
 use crate::action::{ContainerRef, Credentials, FsStats, Image, PodRef, PodUid, Sandbox, World};
@@ -82,7 +82,7 @@ pub struct NodeAgent {
     /// Pods that the API server has, by key.
     pub(crate) by_key: BTreeMap<Key, PodUid>,
     /// Pods that the API server or the machine has, by namespace and name.
-    pub(crate) by_name: BTreeMap<(String, String), Vec<PodUid>>,
+    pub(crate) by_name: BTreeMap<(Text, Text), Vec<PodUid>>,
     /// The pods to sync when a ConfigMap, Secret or PersistentVolumeClaim changes.
     pub(crate) users: BTreeMap<Key, BTreeSet<PodUid>>,
     pub(crate) tokens: Tokens,
@@ -358,7 +358,8 @@ impl NodeAgent {
             users.or_default().insert(uid.clone());
         }
         let state = self.state_of(pod, now);
-        state.references.extend(references);
+        state.references =
+            BTreeSet::from_iter(state.references.iter().cloned().chain(references)).into_iter().collect();
         state.set_object(Arc::clone(object), now);
         self.dirty.insert(uid);
     }
@@ -375,8 +376,7 @@ impl NodeAgent {
     }
 
     fn state_of(&mut self, pod: PodRef, now: Timestamp) -> &mut PodState {
-        let names =
-            self.by_name.entry((pod.namespace.clone(), pod.name.clone())).or_insert_with(|| vec![pod.uid.clone()]);
+        let names = self.by_name.entry(name_of(&pod)).or_insert_with(|| vec![pod.uid.clone()]);
         if !names.contains(&pod.uid) {
             names.push(pod.uid.clone());
         }
@@ -395,6 +395,7 @@ impl NodeAgent {
         state.counted.iter().for_each(|needs| self.usage.subtract(needs));
         self.retry_pending_resizes();
         self.status_syncs.remove(uid);
+        self.recorder.forget_object(uid);
         self.set_wake(uid, None);
         for key in &state.references {
             if let Some(pods) = self.users.get_mut(key) {
@@ -409,7 +410,7 @@ impl NodeAgent {
             self.tokens.remove(&key);
         }
         self.token_retry.retain(|key, _| key.pod_uid != uid);
-        let name = (state.pod.namespace, state.pod.name);
+        let name = name_of(&state.pod);
         if let Some(all) = self.by_name.get_mut(&name) {
             all.retain(|other| other != uid);
             self.dirty.extend(all.iter().cloned());
@@ -421,7 +422,7 @@ impl NodeAgent {
 
     /// Whether the machine still has an earlier pod of the same name that is gone from the API server.
     pub(crate) fn is_name_taken(&self, state: &PodState) -> bool {
-        let name = (state.pod.namespace.clone(), state.pod.name.clone());
+        let name = name_of(&state.pod);
         let others = self.by_name.get(&name).into_iter().flatten().filter(|uid| **uid != state.pod.uid);
         others.filter_map(|uid| self.pods.get(uid)).any(|other| other.object.is_none())
     }
@@ -508,6 +509,10 @@ impl NodeAgent {
 /// `status.imageID`: the digest by which the image was pulled, or its own id.
 pub(crate) fn image_id(image: &Image) -> String {
     image.digests.first().cloned().unwrap_or_else(|| image.id.clone())
+}
+
+fn name_of(pod: &PodRef) -> (Text, Text) {
+    (Text::new(&pod.namespace), Text::new(&pod.name))
 }
 
 fn field_path(state: &PodState, name: &str) -> String {

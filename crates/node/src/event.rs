@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use stead_api::digest;
 use stead_api::request::{PatchType, Resource, Verb};
 use stead_api::time::rfc3339;
@@ -16,7 +16,7 @@ use stead_kinds::event::record::{self, NewEvent, SpamFilter};
 /// How many Events are remembered for counting.
 const REMEMBERED_MAX: usize = 4096;
 /// A repetition after this time becomes a new object.
-const REPEAT_WITHIN: SignedDuration = SignedDuration::from_secs(3600);
+const REPEAT_WITHIN_SECONDS: u32 = 3600;
 
 /// An Event to record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,7 +69,8 @@ struct Recorded {
     /// The end of its name.
     unique: u64,
     count: i32,
-    last: Timestamp,
+    /// In seconds since 1970, which halves the entry.
+    last: u32,
 }
 
 /// Counts Events and builds the requests that record them.
@@ -109,9 +110,12 @@ impl Recorder {
             namespace: namespace.into(),
             ..Resource::default()
         };
-        if let Some(known) = self.recorded.get_mut(&digest(&key)).filter(|t| now < t.last + REPEAT_WITHIN) {
+        let second = u32::try_from(now.as_second()).unwrap_or(0);
+        if let Some(known) =
+            self.recorded.get_mut(&digest(&key)).filter(|t| second.saturating_sub(t.last) < REPEAT_WITHIN_SECONDS)
+        {
             known.count += 1;
-            known.last = now;
+            known.last = second;
             resource.name = record::name(&key.object_ref.name, known.unique).into();
             let body = json!({"count": known.count, "lastTimestamp": rfc3339(now)});
             return Some((Verb::Patch(PatchType::Merge), resource, body));
@@ -119,7 +123,7 @@ impl Recorder {
         self.sequence += 1;
         let unique = now.as_nanosecond().unsigned_abs() as u64 ^ (self.sequence << 52);
         let body = body(&self.node, &key, unique, now);
-        self.remember(&key, Recorded { unique, count: 1, last: now });
+        self.remember(&key, Recorded { unique, count: 1, last: second });
         Some((Verb::Create, resource, body))
     }
 
@@ -127,6 +131,16 @@ impl Recorder {
     pub fn forget(&mut self, name: &str) {
         let unique = name.rsplit('.').next().and_then(|end| u64::from_str_radix(end, 16).ok());
         self.recorded.retain(|_, recorded| Some(recorded.unique) != unique);
+    }
+
+    /// Forgets the Events of an object that is gone.
+    pub fn forget_object(&mut self, uid: &str) {
+        let gone = digest(uid);
+        self.budgets.remove(&gone);
+        for (event, _) in self.order.iter().filter(|(_, object)| *object == gone) {
+            self.recorded.remove(event);
+        }
+        self.order.retain(|(_, object)| *object != gone);
     }
 
     fn remember(&mut self, key: &EventKey, recorded: Recorded) {
@@ -155,6 +169,8 @@ fn body(node: &str, key: &EventKey, unique: u64, now: Timestamp) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use jiff::SignedDuration;
+
     use super::*;
 
     #[test]
@@ -177,5 +193,18 @@ mod tests {
         let sent = (0..100).filter(|_| recorder.record(object_ref.clone(), &event, now).is_some()).count();
         assert_eq!(sent, 23);
         assert!(recorder.record(object_ref, &event, now + SignedDuration::from_secs(301)).is_some());
+    }
+
+    #[test]
+    fn nothing_is_remembered_of_an_object_that_is_gone() {
+        let (mut recorder, event) = (Recorder::new("n1"), Event::normal("Started", "Started container"));
+        let record = |recorder: &mut Recorder, uid: &str| {
+            let pod = InvolvedObject { kind: "Pod", uid: uid.into(), ..InvolvedObject::default() };
+            recorder.record(pod, &event, Timestamp::UNIX_EPOCH).unwrap().0
+        };
+        assert_eq!(["a", "b"].map(|uid| record(&mut recorder, uid)), [Verb::Create; 2]);
+        recorder.forget_object("a");
+        assert_eq!((recorder.recorded.len(), recorder.order.len(), recorder.budgets.len()), (1, 1, 1));
+        assert_eq!(record(&mut recorder, "b"), Verb::Patch(PatchType::Merge));
     }
 }

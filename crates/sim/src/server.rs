@@ -251,7 +251,7 @@ impl World {
                 event.key(),
                 meta.uid.get(..8).unwrap_or(""),
                 meta.generation,
-                meta.deletion_grace_period_seconds,
+                meta.deletion_grace_period_seconds(),
                 meta.finalizers,
             );
         }

@@ -16,7 +16,6 @@ use std::sync::{Arc, OnceLock};
 use bytes::{Bytes, BytesMut};
 use imbl::{OrdMap, Vector};
 use jiff::{SignedDuration, Timestamp};
-use stead_api::object::Fields;
 use stead_api::texts::SortKey;
 use stead_api::{Key, KindName, Object, Revision};
 
@@ -138,8 +137,8 @@ pub struct Expired {
 }
 
 fn unpacked(packed: &Packed) -> Arc<Event> {
-    let old = packed.old.as_ref().map(|old| old.object(&packed.key, &packed.fields));
-    Arc::new(Event::new(old, packed.object.object(&packed.key, &packed.fields), packed.deleted))
+    let old = packed.old.as_ref().map(|old| old.object(&packed.key, packed.fields));
+    Arc::new(Event::new(old, packed.object.object(&packed.key, packed.fields), packed.deleted))
 }
 
 /// The events of one kind.
@@ -149,8 +148,6 @@ struct Log {
     /// Those before.
     packed: PackedLog,
     packer: Packer,
-    /// Those of the last compressed event, to share them with the next.
-    fields: Arc<Fields>,
     /// The memory of the recent and of the compressed events, the latter without their samples.
     recent_bytes: usize,
     packed_bytes: usize,
@@ -164,7 +161,6 @@ impl Log {
             recent: Vector::new(),
             packed: PackedLog::default(),
             packer: Packer::new(samples),
-            fields: Arc::default(),
             recent_bytes: 0,
             packed_bytes: 0,
             dropped: revision,
@@ -197,10 +193,7 @@ impl Log {
         let (object, bytes) = self.packer.pack(&event.object, event.deleted);
         let weight = PACKED_BYTES + old_bytes.map_or(0, |bytes| size_of::<Version>() + bytes) + bytes;
         let weight = u32::try_from(weight).unwrap_or(u32::MAX);
-        if !self.fields.decodes_like(&event.object.stored_fields()) {
-            self.fields = Arc::new(event.object.stored_fields());
-        }
-        let (key, fields, old) = (event.key().clone(), Arc::clone(&self.fields), old.map(Box::new));
+        let (key, fields, old) = (event.key().clone(), event.object.stored_fields(), old.map(Box::new));
         self.packed_bytes += weight as usize;
         self.packed.push(Packed { key, fields, deleted: event.deleted, old, object, weight });
     }
@@ -322,6 +315,11 @@ impl History {
     }
 
     pub(crate) fn push(&mut self, event: Arc<Event>) {
+        // Large objects are compressed earlier. The write after a large one does that, which is mostly in another slice.
+        while self.recent_bytes > RECENT_BYTES_MAX.min(self.bytes_max / 4) {
+            let Some(kind) = self.heaviest(|log| log.recent_bytes, |log| log.recent.len() > 1) else { break };
+            self.change(kind, |log| (0..log.recent.len().div_ceil(PACKED_AT_ONCE_PART)).for_each(|_| log.pack()));
+        }
         let (recent_max, events_max) = (self.recent_max, self.events_per_kind_max);
         self.change(event.key().kind, |log| {
             log.push(event);
@@ -332,11 +330,6 @@ impl History {
                 log.forget();
             }
         });
-        // Large objects are compressed earlier.
-        while self.recent_bytes > RECENT_BYTES_MAX.min(self.bytes_max / 4) {
-            let Some(kind) = self.heaviest(|log| log.recent_bytes, |log| log.recent.len() > 1) else { break };
-            self.change(kind, |log| (0..log.recent.len().div_ceil(PACKED_AT_ONCE_PART)).for_each(|_| log.pack()));
-        }
         self.forget();
     }
 
@@ -348,9 +341,11 @@ impl History {
             while log.recent_bytes > left {
                 log.pack();
             }
-            log.packer.shrink();
-            // An emptied vector keeps its memory.
-            log.recent = log.recent.iter().cloned().collect();
+            if !log.can_shrink() {
+                log.packer.shrink();
+                // An emptied vector keeps its memory.
+                log.recent = log.recent.iter().cloned().collect();
+            }
         });
         true
     }

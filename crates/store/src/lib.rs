@@ -83,8 +83,11 @@ impl Store {
 
     /// Frees some of the memory that only makes a burst of writes faster. Returns whether more may be left. Readers see no difference.
     pub fn shrink(&mut self) -> bool {
-        self.samples.shrink();
-        self.head.history.shrink()
+        let has_more = self.head.history.shrink();
+        if !has_more {
+            self.samples.shrink();
+        }
+        has_more
     }
 
     /// Sets how much the objects may grow from now on.

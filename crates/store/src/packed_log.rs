@@ -21,7 +21,7 @@ const RUN_LENGTH: usize = if cfg!(test) { 4 } else { 1024 };
 /// A compressed event.
 pub struct Packed {
     pub key: Key,
-    pub fields: Arc<Fields>,
+    pub fields: &'static Fields,
     pub deleted: bool,
     pub old: Option<Box<Version>>,
     pub object: Version,

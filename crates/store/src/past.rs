@@ -24,7 +24,7 @@ impl PastObject<'_> {
     pub fn object(&self) -> Arc<Object> {
         match self {
             PastObject::Kept(object) => Arc::clone(object),
-            PastObject::Packed(event, version) => version.object(&event.key, &event.fields),
+            PastObject::Packed(event, version) => version.object(&event.key, event.fields),
         }
     }
 }

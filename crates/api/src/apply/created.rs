@@ -5,15 +5,14 @@
 
 use stead_json::{Map, Value};
 
-use super::memo::{self, INPUT_BYTES_MAX, Memo};
+use super::memo::{self, INPUT_BYTES_MAX};
 use super::{Operation, Write, disown_structs, managers};
 use crate::schema::KindSchema;
 
 /// The managedFields of a new object.
 pub(super) fn managed_fields(schema: &KindSchema, object: &Map, write: &Write) -> Option<Value> {
-    static LISTS: Memo = Memo::new();
     match outline(schema, object, write) {
-        Some(outline) => LISTS.get(outline, || compute(schema, object, write)),
+        Some(outline) => memo::OF_CREATIONS.get(outline, || compute(schema, object, write)),
         None => compute(schema, object, write),
     }
 }

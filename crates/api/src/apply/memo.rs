@@ -1,16 +1,20 @@
 //! Remembers the last lists of managedFields by everything that they were computed from. That never changes an answer.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use stead_json::Value;
 
 use super::Write;
+use crate::views::lock;
 
 /// Longer inputs rarely repeat.
 pub const INPUT_BYTES_MAX: usize = 4096;
 /// With more lists, the collection starts anew.
 const LISTS_MAX: usize = 32;
+
+pub static OF_CREATIONS: Memo = Memo::new();
+pub static OF_UPDATES: Memo = Memo::new();
 
 /// By the length of the inputs, so that few of them have to be compared. A list displaces another one with inputs of the same length.
 pub struct Memo(Mutex<BTreeMap<usize, Remembered>>);
@@ -31,8 +35,13 @@ pub fn inputs_of(write: &Write) -> Vec<u8> {
     inputs
 }
 
+/// Frees the lists of managedFields that were kept for similar writes. They contain the time, so a second later no write can use them.
+pub fn forget_remembered_lists() {
+    [&OF_CREATIONS, &OF_UPDATES].iter().for_each(|memo| lock(&memo.0).clear());
+}
+
 impl Memo {
-    pub const fn new() -> Memo {
+    const fn new() -> Memo {
         Memo(Mutex::new(BTreeMap::new()))
     }
 
@@ -40,7 +49,7 @@ impl Memo {
         if inputs.len() > INPUT_BYTES_MAX {
             return compute();
         }
-        let lists = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let lists = || lock(&self.0);
         if let Some(known) = lists().get(&inputs.len()).filter(|known| known.inputs == inputs) {
             return known.list.clone();
         }

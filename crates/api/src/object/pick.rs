@@ -35,18 +35,25 @@ struct Position<'a> {
 
 impl<'a> Position<'a> {
     fn matching(self) -> impl Iterator<Item = (usize, &'a str)> {
-        self.paths.iter().copied().enumerate().filter(move |(index, _)| self.matching >> index & 1 == 1)
+        let mut left = self.matching;
+        std::iter::from_fn(move || {
+            let index = left.trailing_zeros() as usize;
+            left &= left.checked_sub(1)?;
+            Some((index, self.paths[index]))
+        })
     }
 
     fn member(self, name: &str) -> Position<'a> {
         let end = self.offset + name.len();
         let leads_there = |path: &[u8]| {
-            path.get(end).is_none_or(|next| *next == b'.')
+            // Most paths differ in the first letter already.
+            path.get(self.offset) == name.as_bytes().first()
+                && path.get(end).is_none_or(|next| *next == b'.')
                 && path.get(self.offset..end) == Some(name.as_bytes())
-                && !name.contains('.')
         };
         let matching = self.matching().filter(|(_, path)| leads_there(path.as_bytes())).map(|(index, _)| 1 << index);
-        Position { matching: matching.sum(), offset: end + 1, ..self }
+        let matching = Some(matching.sum()).filter(|bits| *bits != 0 && !name.contains('.')).unwrap_or(0);
+        Position { matching, offset: end + 1, ..self }
     }
 }
 

@@ -128,5 +128,5 @@ fn living<'a>(
 }
 
 fn is_gone(object: &Object, now: Timestamp) -> bool {
-    object.meta.deletion_timestamp.is_some_and(|at| at < now - LEEWAY)
+    object.meta.deletion_timestamp().is_some_and(|at| at < now - LEEWAY)
 }

@@ -141,7 +141,7 @@ fn the_deepest_object_can_be_read_back_and_changed() {
     let stored = |server: &Server| {
         let object = server.store.snapshot().find("crontabs.example.com", "default", "a").expect("it is stored");
         object.forget_decoded();
-        let restored = stead_api::Object::of_json(object.key.clone(), object.json.bytes(), &object.stored_fields());
+        let restored = stead_api::Object::of_json(object.key.clone(), object.json.bytes(), object.stored_fields());
         restored.expect("a start reads it").value()["deep"].clone()
     };
     assert_eq!(stored(&server), deep);

@@ -298,7 +298,7 @@ pub(crate) fn delete(
     set_finalizers(&stored, &mut value, options, was_deleting);
     let waits_for_finalizers = !is_empty(&value["metadata"]["finalizers"])
         || (stored.storage == "namespaces" && !is_empty(&value["spec"]["finalizers"]));
-    let pending = object.meta.deletion_grace_period_seconds;
+    let pending = object.meta.deletion_grace_period_seconds();
     let effective = if was_deleting { pending.unwrap_or(0).min(grace.unwrap_or(i64::MAX)) } else { grace.unwrap_or(0) };
     let is_gone = effective == 0 && !waits_for_finalizers;
     if !was_deleting || pending != Some(effective) {
@@ -352,7 +352,7 @@ fn grace_seconds(kind: &Kind, value: &Value, options: &DeleteOptions) -> Option<
 
 /// Sets the deletionTimestamp. The first time, this counts as a change of the generation.
 fn mark(ctx: &Context, kind: &Kind, value: &mut Value, object: &Object, seconds: i64) {
-    let started = match (object.meta.deletion_timestamp, object.meta.deletion_grace_period_seconds) {
+    let started = match (object.meta.deletion_timestamp(), object.meta.deletion_grace_period_seconds()) {
         (Some(end), Some(pending)) => end - jiff::SignedDuration::from_secs(pending),
         _ => ctx.now,
     };

@@ -312,7 +312,7 @@ impl PendingWrite {
     fn completes_deletion(&self) -> bool {
         let Some(old) = &self.old else { return false };
         old.meta.is_deleting()
-            && old.meta.deletion_grace_period_seconds.unwrap_or(0) == 0
+            && old.meta.deletion_grace_period_seconds().unwrap_or(0) == 0
             && is_empty(&self.new["metadata"]["finalizers"])
             && (self.kind.storage != "namespaces" || is_empty(&self.new["spec"]["finalizers"]))
     }

@@ -115,7 +115,7 @@ impl QuotaUsage {
         let used = quota::of_object(kind, &value, Timestamp::MIN).into_iter();
         for (resource, amount) in used.filter(|(resource, _)| self.spec["hard"].get(resource.as_str()).is_some()) {
             // After its grace period a pod counts only as an object, even if its node has not confirmed the deletion.
-            let until = object.meta.deletion_timestamp.filter(|_| kind.storage == POD && resource != "count/pods");
+            let until = object.meta.deletion_timestamp().filter(|_| kind.storage == POD && resource != "count/pods");
             let until = until.unwrap_or(Timestamp::MAX);
             count(&mut self.shares, &Share { until, resource, amount, notation: amount.format() });
         }

@@ -33,7 +33,7 @@ pub fn next_part(view: &View, service: &Key) -> Option<Plan> {
 
     let decoded = if let Some(Memory::Decoded(count)) = view.memory { *count } else { 0 };
     (names.len() > decoded + at_once).then(|| {
-        names.into_iter().skip(decoded).take(at_once).filter_map(pod).for_each(|pod| pod.decode_ahead());
+        names.into_iter().skip(decoded).take(at_once).filter_map(pod).for_each(|pod| drop(pod.view_ahead()));
         Plan::unfinished(Memory::Decoded(decoded + at_once), at_once as u64 * DECODE_COST)
     })
 }

@@ -172,7 +172,7 @@ pub fn ended_at(object: &Object, pod: &Pod) -> Option<Timestamp> {
     let statuses = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
     let ended = statuses.filter_map(|one| Some(one.state.as_ref()?.terminated.as_ref()?.finished_at.as_ref()?.0)).max();
     let ready = facts::pod_condition(pod, "Ready").and_then(|one| one.last_transition_time.as_ref()).map(|at| at.0);
-    ended.or(ready).or(object.meta.deletion_timestamp).or(object.meta.creation_timestamp)
+    ended.or(ready).or(object.meta.deletion_timestamp()).or(object.meta.creation_timestamp)
 }
 
 fn create(job: &Arc<Object>, value: Value, plan: &mut Plan) {

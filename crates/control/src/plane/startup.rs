@@ -66,6 +66,11 @@ impl Plane {
         let kinds = snapshot.kinds().filter(|kind| ![EVENT, SERVICE].contains(kind));
         let mut others = kinds.flat_map(|kind| snapshot.list_after(kind, "", last_other.as_ref()));
         let events_per_pod = snapshot.count(EVENT).div_ceil(snapshot.count(POD).max(1)).min(EVENTS_IN_A_ROW_MAX);
+        let pods = budget / (DECODE_COST + events_per_pod as u64 * EVENT_COST);
+        snapshot
+            .list_after(EVENT, "", event.as_ref())
+            .take(pods as usize * events_per_pod)
+            .for_each(|one| prefetch(one));
         let mut cost = 0;
         while cost < budget {
             let before = cost;
@@ -97,6 +102,11 @@ impl Plane {
         self.startup = Startup::Done;
         cost
     }
+}
+
+/// In a short loop the processor waits for the memory of many objects at once, and not for each in turn.
+fn prefetch(object: &Object) {
+    std::hint::black_box((object.key.kind, object.json.len(), object.revision(), object.meta.is_deleting()));
 }
 
 /// Returns the cost of the visit.

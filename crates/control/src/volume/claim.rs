@@ -49,7 +49,7 @@ fn is_in_use(view: &View, claim: &Object) -> bool {
 /// Whether the pod has terminated: its node has confirmed it, or somebody deleted the pod by force. Its object may still have finalizers,
 /// such as that of a foreground deletion, which waits for the claim if the pod owns it.
 pub fn is_shut_down(pod: &Object) -> bool {
-    pod.meta.is_deleting() && pod.meta.deletion_grace_period_seconds == Some(0)
+    pod.meta.is_deleting() && pod.meta.deletion_grace_period_seconds() == Some(0)
 }
 
 fn bind(view: &View, claim: &Arc<Object>, plan: &mut Plan) {

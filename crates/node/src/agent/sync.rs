@@ -222,7 +222,7 @@ impl NodeAgent {
         }
         let meta = &object.meta;
         let is_unconfirmed =
-            meta.is_deleting() && meta.deletion_grace_period_seconds != Some(0) && !api.is_deletion_done;
+            meta.is_deleting() && meta.deletion_grace_period_seconds() != Some(0) && !api.is_deletion_done;
         if is_unconfirmed && !api.is_deletion_in_flight && termination::is_terminated(state) {
             api.is_deletion_in_flight = true;
             let body = json!({"apiVersion": "v1", "kind": "DeleteOptions", "gracePeriodSeconds": 0,

@@ -266,7 +266,7 @@ pub struct PodState {
     /// `status.imageID` by the image's id, for the containers of this pod.
     pub image_ids: LiteMap<String, String>,
     /// The ConfigMaps, Secrets and claims whose changes cause a sync.
-    pub references: BTreeSet<Key>,
+    pub references: Box<[Key]>,
     /// The resources allocated to its containers.
     pub allocated: resize::AllocatedResources,
     /// A resize that is not allocated yet.
@@ -312,7 +312,7 @@ impl PodState {
             waiting: BTreeMap::new(),
             mount_problem: None,
             image_ids: LiteMap::with_capacity(1),
-            references: BTreeSet::new(),
+            references: Box::default(),
             allocated: LiteMap::new(),
             pending_resize: None,
             is_admitted: false,
@@ -551,9 +551,13 @@ impl PodState {
             return;
         }
         let attempt = container.container.attempt;
-        let is_restart =
-            self.containers.entry(name.clone()).or_default().insert(attempt, Box::new(container)).is_none()
-                && attempt > 0;
+        let is_restart = self
+            .containers
+            .entry(name.clone())
+            .or_insert_with(|| LiteMap::with_capacity(1))
+            .insert(attempt, Box::new(container))
+            .is_none()
+            && attempt > 0;
         self.run(&name).restarts += u32::from(is_restart);
         if let (Some(exit), true) = (exit, is_newest) {
             let run = self.run(&name);

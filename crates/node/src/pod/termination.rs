@@ -142,7 +142,7 @@ fn grace(pod: &PodState) -> SignedDuration {
         return GRACE_OF_EVICTED;
     }
     let deletion = pod.object.as_ref().filter(|o| o.meta.is_deleting());
-    let deletion = deletion.and_then(|o| o.meta.deletion_grace_period_seconds);
+    let deletion = deletion.and_then(|o| o.meta.deletion_grace_period_seconds());
     let spec = || pod.spec()?.spec.as_ref()?.termination_grace_period_seconds;
     SignedDuration::from_secs(deletion.or_else(spec).unwrap_or(GRACE_DEFAULT_SECONDS).max(1))
 }
@@ -151,7 +151,7 @@ fn grace(pod: &PodState) -> SignedDuration {
 fn kill_at(pod: &PodState, now: Timestamp) -> Timestamp {
     let counted = pod.ending_since.unwrap_or(now) + grace(pod);
     let counted = pod.shutdown_at.map_or(counted, |at| counted.min(at));
-    match pod.object.as_ref().and_then(|o| o.meta.deletion_timestamp) {
+    match pod.object.as_ref().and_then(|o| o.meta.deletion_timestamp()) {
         Some(at) => counted.min(at + SignedDuration::from_secs(1)),
         None => counted,
     }

@@ -41,6 +41,7 @@ impl ReadAhead {
 }
 
 fn decode(snapshot: &Snapshot, positions: &Receiver<Key>) {
+    let _cache = stead_allocator::BlockCache::for_this_thread();
     let mut decoded_up_to = None;
     // Freeing memory takes several times as long on another thread, so this one frees the forms that the plane has passed.
     let mut held = VecDeque::new();
@@ -54,8 +55,7 @@ fn decode(snapshot: &Snapshot, positions: &Receiver<Key>) {
                 if held.front().is_some_and(|(key, _)| *key <= &position) {
                     held.pop_front();
                 }
-                object.decode_ahead();
-                held.push_back((&object.key, object.hold_decoded()));
+                held.push_back((&object.key, object.view_ahead()));
             }
             let Some(last) = next.last() else { break };
             decoded_up_to = Some(last.key.clone());

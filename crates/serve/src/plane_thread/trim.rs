@@ -63,6 +63,7 @@ impl Trimmer {
         self.checks = checks.checked_sub(VIEWS_AT_ONCE);
         if self.checks.is_none() {
             self.page_by_page.get_or_insert_with(stead_host::map_code_page_by_page);
+            stead_api::apply::forget_remembered_lists();
             stead_host::trim_memory();
             TRIMMED.notify_one();
             (self.writes, self.last, self.is_second_due) = (0, Instant::now(), self.writes >= WRITES_MIN);

@@ -99,9 +99,11 @@ pub fn of_finality(event: &Event) -> Verdict {
     if event.deleted && !meta.finalizers.is_empty() {
         return violated(&FINAL, format!("{} is gone with finalizers {:?}", object.key, meta.finalizers));
     }
-    if !event.deleted && was.is_deleting() && (!meta.is_deleting() || meta.deletion_timestamp > was.deletion_timestamp)
+    if !event.deleted
+        && was.is_deleting()
+        && (!meta.is_deleting() || meta.deletion_timestamp() > was.deletion_timestamp())
     {
-        let times = (was.deletion_timestamp, meta.deletion_timestamp);
+        let times = (was.deletion_timestamp(), meta.deletion_timestamp());
         return violated(&FINAL, format!("the deletion of {} was put off: {times:?}", object.key));
     }
     Ok(())
