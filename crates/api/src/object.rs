@@ -19,7 +19,7 @@ use crate::cached_bytes::CachedBytes;
 use crate::protobuf::{self, EncodeError, Message};
 use crate::stored_json::{Samples, StoredJson};
 use crate::texts::{TextMap, Texts};
-use crate::views::{Decoded, FLEETING, LASTING, lock};
+use crate::views::{Decoded, FLEETING, LASTING, REREAD, lock};
 
 mod key;
 mod pick;
@@ -386,7 +386,8 @@ impl Object {
     fn decode(&self, keeps_value: bool) -> Arc<dyn Any + Send + Sync> {
         let value = self.value();
         let typed = (self.fields.decode)(&value).expect("checked against its type when it was written");
-        self.decoded.keep(&LASTING, Arc::clone(&typed), keeps_value.then_some(value), self.decoded_bytes());
+        let cache = if self.fields.is_written_in_bursts { &REREAD } else { &LASTING };
+        self.decoded.keep(cache, Arc::clone(&typed), keeps_value.then_some(value), self.decoded_bytes());
         typed
     }
 

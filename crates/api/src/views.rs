@@ -24,6 +24,13 @@ pub(crate) static FLEETING: Cache = Cache::of(FLEETING_BYTES_MAX);
 const FLEETING_BYTES_MIN: usize = 1 << 20;
 const FLEETING_BYTES_MAX: usize = 6 << 20;
 const FLEETING_BYTES_PER_OBJECT: usize = 1 << 10;
+/// For objects of those kinds that a reader has decoded later.
+pub(crate) static REREAD: Cache = Cache::of(REREAD_BYTES_MAX);
+const REREAD_BYTES_MIN: usize = 3 << 20;
+const REREAD_BYTES_MAX: usize = 64 << 20;
+const REREAD_BYTES_PER_OBJECT: usize = 3 << 10;
+
+static CACHES: [&Cache; 3] = [&LASTING, &FLEETING, &REREAD];
 
 pub(crate) struct Cache {
     /// In the order in which they are checked. Entries whose forms are gone leave when they are checked.
@@ -139,21 +146,23 @@ impl Cache {
     }
 }
 
-/// Adapts the cache of forms that were just written to the size of the cluster. They lie between lasting values in the heap, so most of
+/// Adapts the caches of pods, claims, volumes and nodes to the size of the cluster. Forms lie between lasting values in the heap, so most of
 /// their memory cannot be returned to the kernel later.
 pub fn fit_views_to(pods_and_nodes: usize) {
     let bytes = (pods_and_nodes * FLEETING_BYTES_PER_OBJECT).clamp(FLEETING_BYTES_MIN, FLEETING_BYTES_MAX);
     FLEETING.bytes_max.store(bytes, Relaxed);
+    let bytes = (pods_and_nodes * REREAD_BYTES_PER_OBJECT).clamp(REREAD_BYTES_MIN, REREAD_BYTES_MAX);
+    REREAD.bytes_max.store(bytes, Relaxed);
 }
 
 /// How many entries one round of [`forget_unused_views`] has to check.
 pub fn views_held() -> usize {
-    lock(&LASTING.entries).len().max(lock(&FLEETING.entries).len())
+    CACHES.iter().map(|cache| lock(&cache.entries).len()).fold(0, usize::max)
 }
 
 /// Checks this many entries, and drops the forms that nobody has used since their last check.
 pub fn forget_unused_views(checks: usize) {
-    [&LASTING, &FLEETING].iter().for_each(|cache| cache.forget_unused(checks));
+    CACHES.iter().for_each(|cache| cache.forget_unused(checks));
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
