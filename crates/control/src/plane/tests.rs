@@ -38,8 +38,7 @@ struct World {
     measures: bool,
 }
 
-/// An administrator's request.
-fn request(verb: Verb, path: &str, body: Value) -> Request {
+fn admin_request(verb: Verb, path: &str, body: Value) -> Request {
     let Target::Resource(resource) = target(path) else { panic!("{path} is no resource") };
     let user = User { name: "admin".into(), groups: vec!["system:masters".into()], ..User::default() };
     Request::of(Arc::new(user), verb, resource, body)
@@ -131,7 +130,7 @@ impl World {
     }
 
     fn send(&mut self, verb: Verb, path: &str, body: Value) -> Result<(), Status> {
-        let mut request = request(verb, path, body);
+        let mut request = admin_request(verb, path, body);
         let reply = loop {
             let batch = self.plane.step(self.now, vec![(1, request)]);
             match self.commit(batch).pop().expect("a reply") {

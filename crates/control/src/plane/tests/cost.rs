@@ -47,7 +47,7 @@ impl World {
     fn reads(&mut self, requests: Vec<(Verb, String, Value)>) -> Reads {
         let (mut requests, mut reads) = (requests.into_iter(), Reads::default());
         for _ in 0..5_000 {
-            let next = requests.next().map(|(verb, path, body)| (1, request(verb, &path, body)));
+            let next = requests.next().map(|(verb, path, body)| (1, admin_request(verb, &path, body)));
             if next.is_none() && self.plane.wake_at().is_none_or(|at| at > self.now) {
                 assert!(*self.plane.derived() == Derived::of(self.snapshot()), "Summed");
                 return reads;
@@ -146,7 +146,7 @@ fn a_large_endpoints_object_is_written_in_a_slice_of_its_own() {
         [(format!("{CORE}/services"), service), (format!("{APPS}/deployments"), workload(json!({"replicas": 2000})))];
     let _ = world
         .plane
-        .step(world.now, Vec::from_iter(creations.map(|(path, body)| (1, request(Verb::Create, &path, body)))));
+        .step(world.now, Vec::from_iter(creations.map(|(path, body)| (1, admin_request(Verb::Create, &path, body)))));
     let mut slices =
         (0..1000).map(|_| Vec::from_iter(world.plane.step(world.now, Vec::new()).keys().map(|key| key.kind)));
     assert_eq!(slices.find(|kinds| kinds.contains(&ENDPOINTS)).unwrap(), [ENDPOINTS]);
