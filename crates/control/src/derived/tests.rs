@@ -11,7 +11,7 @@ use super::Derived;
 use crate::derived::read_count;
 use crate::fixture::World;
 use crate::names::{NODE, POD};
-use crate::plan::{ANY, Action, Controller, Plan};
+use crate::plan::{ANY, Action, Controller, Plan, View};
 
 const SMALL: usize = 100;
 const LARGE: usize = 2_000;
@@ -28,6 +28,15 @@ fn woken(world: &World, controller: &Controller, event: &Event) -> Vec<Key> {
     let group_watches = controller.group_watches.iter().filter(|watch| is_watched(watch.kind));
     let of_groups = group_watches.flat_map(|watch| (watch.keys)(&view, event)).flat_map(|group| group.keys(&view));
     watches.flat_map(|watch| (watch.keys)(&view, event)).chain(of_groups).collect()
+}
+
+/// Continues an unfinished plan, as the next slices would.
+fn whole_plan(world: &World, controller: &Controller, key: &Key) -> Plan {
+    let mut plan = (controller.reconcile)(&world.view(), key);
+    while let Some(memory) = plan.remember.take_if(|memory| memory.is_unfinished_plan()) {
+        plan = (controller.reconcile)(&View { memory: Some(&memory), ..world.view() }, key);
+    }
+    plan
 }
 
 /// Applies a plan that creates or updates objects. Returns whether it had any actions.
@@ -58,7 +67,7 @@ fn settle(world: &mut World) {
         for object in objects {
             for controller in controllers() {
                 for key in woken(world, controller, &Event::new(None, Arc::clone(&object), false)) {
-                    let plan = (controller.reconcile)(&world.view(), &key);
+                    let plan = whole_plan(world, controller, &key);
                     if perform(world, plan) {
                         busy.insert((controller.name, key));
                     }
@@ -86,7 +95,7 @@ fn cost(text: &str) -> BTreeMap<&'static str, usize> {
     let looked = controllers().map(|controller| {
         read_count::take();
         for key in woken(&world, controller, &event) {
-            let _ = (controller.reconcile)(&world.view(), &key);
+            let _ = whole_plan(&world, controller, &key);
         }
         (controller.name, read_count::take())
     });
