@@ -141,7 +141,7 @@ fn replaced(a: &[u8], b: &[u8]) -> Option<usize> {
 }
 
 /// The length of the common prefix.
-fn common(a: &[u8], b: &[u8]) -> usize {
+pub(crate) fn common(a: &[u8], b: &[u8]) -> usize {
     const BLOCK: usize = 32;
     let mut same = BLOCK * a.as_chunks::<BLOCK>().0.iter().zip(b.as_chunks().0).take_while(|(a, b)| a == b).count();
     for (a, b) in a[same..].as_chunks::<MATCH_BYTES>().0.iter().zip(b[same..].as_chunks().0) {

@@ -23,8 +23,10 @@ use crate::views::{Decoded, FLEETING, LASTING, REREAD, lock};
 
 mod key;
 mod pick;
+mod reader;
 
 pub use key::{Key, KeyParts, Sought};
+pub use reader::Reader;
 
 /// The JSON of most objects is shorter.
 const USUAL_BYTES_MAX: usize = 8 << 10;
@@ -225,10 +227,10 @@ impl Object {
         value.write_to(&mut json);
         let texts = read_paths(fields).map(|path| path_text(value, path)).collect();
         // The JSON lives as long as the version; spare capacity would, too.
-        Ok(Object::assemble(key, meta, Bytes::copy_from_slice(&json), texts, fields))
+        Ok(Object::assemble(key, meta, Bytes::copy_from_slice(&json), texts, fields.interned()))
     }
 
-    /// Reads an object back from its stored bytes. Only the metadata and selectable fields are decoded: a start reads everything there is.
+    /// Reads an object back from its stored bytes. Only the metadata and selectable fields are decoded. For many objects, [`Reader`] is faster.
     ///
     /// # Errors
     /// When the bytes are not JSON with metadata.
@@ -237,7 +239,7 @@ impl Object {
         let paths: Vec<&str> = read_paths(fields).collect();
         let text = std::str::from_utf8(&json).map_err(|e| fail(e.to_string()))?;
         let (meta, texts) = pick::pick(text, &paths).map_err(|e| fail(e.to_string()))?;
-        Ok(Object::assemble(key, meta, json.clone(), texts, fields))
+        Ok(Object::assemble(key, meta, json.clone(), texts, fields.interned()))
     }
 
     /// The next version, whose JSON has this revision and differs in no other field that [`Meta`] or a selector reads.
@@ -254,7 +256,7 @@ impl Object {
     }
 
     /// `texts` are those at `read_paths`.
-    fn assemble(key: Key, meta: Meta, json: Bytes, texts: Vec<Cow<str>>, fields: &Fields) -> Object {
+    fn assemble(key: Key, meta: Meta, json: Bytes, texts: Vec<Cow<str>>, fields: &'static Fields) -> Object {
         let selected = fields.selectable.iter().zip(&texts).map(|(path, text)| match (*path, &**text) {
             // Flags are left out of the object when they are false.
             ("spec.hostNetwork" | "spec.unschedulable", "") => "false",
@@ -266,7 +268,7 @@ impl Object {
             meta,
             json: json.into(),
             selected: selected.collect(),
-            fields: fields.interned(),
+            fields,
             decoded: Decoded::default(),
             protobuf: OnceLock::new(),
         }

@@ -4,10 +4,11 @@
 //! Option<bytes>)` with a revision in one atomic, synced write. The other reads all records back in key order. A stored
 //! key is text: `kind`, namespace and name joined by NUL, which none of them can contain.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use stead_api::object::{Fields, NotAnObject};
+use stead_api::object::{Fields, NotAnObject, Reader};
 use stead_api::{Key, KindName, Object, Revision, Samples, intern};
 
 use crate::snapshot::Snapshot;
@@ -78,6 +79,7 @@ pub fn decode(
     fields: impl Fn(KindName) -> Fields,
 ) -> Result<Vec<Arc<Object>>, Corrupt> {
     let (mut objects, mut samples, mut namespace) = (Vec::new(), Samples::default(), Arc::<str>::default());
+    let mut readers = BTreeMap::new();
     for record in records {
         // Keys that share the string of their namespace compare faster.
         if record.key.namespace != namespace {
@@ -87,7 +89,8 @@ pub fn decode(
             true => record.key.clone(),
             false => Key::of(record.key.kind, Arc::clone(&namespace), Arc::clone(&record.key.name)),
         };
-        let mut object = Object::of_json(key, record.json, &fields(record.key.kind))?;
+        let reader = readers.entry(key.kind).or_insert_with(|| Reader::new(&fields(key.kind)));
+        let mut object = reader.read(key, record.json)?;
         if object.revision() > revision {
             return Err(Corrupt::Future { key: record.key, revision: object.revision(), store: revision });
         }

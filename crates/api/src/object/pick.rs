@@ -1,4 +1,4 @@
-//! Reads the metadata and a few fields of an object's JSON, and skips the rest: a start does this for every object.
+//! Reads the metadata and a few fields of an object's JSON, and skips the rest.
 
 use std::borrow::Cow;
 use std::fmt;
