@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
 use stead_api::request::{Resource, Verb};
 use stead_api::{Key, Object, Request, Revision};
 use stead_json::{Text, Value};
@@ -19,6 +20,7 @@ use crate::agent::messages::{Input, Output, Pending, RequestId};
 use crate::config::{NodeConfig, provisioner_user};
 use crate::event::{Event, InvolvedObject, Recorder};
 use crate::eviction::disk::Disk;
+use crate::eviction::storage_limits;
 use crate::eviction::thresholds::DiskSignal;
 use crate::heartbeat::Heartbeat;
 use crate::pod::state::PodState;
@@ -78,6 +80,9 @@ pub struct NodeAgent {
     pub(crate) usage: admit::NodeUsage,
     /// The pods whose resize waits for resources.
     pub(crate) resizing: BTreeSet<PodUid>,
+    /// The pods with a `mount_problem`, and those with a limit on their storage.
+    pub(crate) with_mount_problem: BTreeSet<PodUid>,
+    pub(crate) with_storage_limit: BTreeSet<PodUid>,
     pub(crate) status_syncs: BTreeMap<PodUid, StatusSync>,
     /// Pods that the API server has, by key.
     pub(crate) by_key: BTreeMap<Key, PodUid>,
@@ -135,6 +140,8 @@ impl NodeAgent {
             pods: BTreeMap::new(),
             usage: admit::NodeUsage::default(),
             resizing: BTreeSet::new(),
+            with_mount_problem: BTreeSet::new(),
+            with_storage_limit: BTreeSet::new(),
             status_syncs: BTreeMap::new(),
             by_key: BTreeMap::new(),
             by_name: BTreeMap::new(),
@@ -303,12 +310,7 @@ impl NodeAgent {
                             self.heartbeat.is_node_unchanged = false;
                             self.csi.is_due = true;
                             // The node's labels may match the affinity of a volume now.
-                            self.dirty.extend(
-                                self.pods
-                                    .iter()
-                                    .filter(|(_, pod)| pod.mount_problem.is_some())
-                                    .map(|(uid, _)| uid.clone()),
-                            );
+                            self.dirty.extend(self.with_mount_problem.iter().cloned());
                         }
                         "volumesnapshotcontents.snapshot.storage.k8s.io" => self.reclaim.look_at(key.clone()),
                         _ => {}
@@ -349,7 +351,8 @@ impl NodeAgent {
         let uid = object.meta.uid.clone();
         self.by_key.insert(key.clone(), uid.clone());
         let pod = PodRef { uid: uid.clone(), namespace: key.namespace.to_string(), name: key.name.to_string() };
-        let references = stead_kinds::pod::references(&object.view());
+        let typed = object.view::<Pod>();
+        let references = stead_kinds::pod::references(&typed);
         let mut references: Vec<Key> = references.iter().map(|(k, name)| Key::new(k, &key.namespace, name)).collect();
         for key in &mut references {
             let users = self.users.entry(key.clone());
@@ -361,6 +364,9 @@ impl NodeAgent {
         state.references =
             BTreeSet::from_iter(state.references.iter().cloned().chain(references)).into_iter().collect();
         state.set_object(Arc::clone(object), now);
+        if typed.spec.as_ref().is_some_and(storage_limits::has_limit) {
+            self.with_storage_limit.insert(uid.clone());
+        }
         self.dirty.insert(uid);
     }
 
@@ -395,6 +401,8 @@ impl NodeAgent {
         state.counted.iter().for_each(|needs| self.usage.subtract(needs));
         self.retry_pending_resizes();
         self.status_syncs.remove(uid);
+        self.with_mount_problem.remove(uid);
+        self.with_storage_limit.remove(uid);
         self.recorder.forget_object(uid);
         self.set_wake(uid, None);
         for key in &state.references {

@@ -45,9 +45,11 @@ impl NodeAgent {
         let has_dead = (judged.is_turn || self.disk.is_under_pressure()) && self.free_ended(now);
         let is_one_going = || self.pods.values().any(|pod| pod.evicted.is_some() && !pod.is_emptied);
         self.eviction_signal = judged.must_evict.filter(|_| !is_one_going() && !has_dead);
-        let candidates = self.pods.values().filter(|pod| self.eviction_signal.is_some() || pod.has_storage_limit);
-        let pods: Vec<PodUid> =
-            candidates.filter(|pod| ranking::is_evictable(pod, now)).map(|pod| pod.pod.uid.clone()).collect();
+        let mut pods: Vec<PodUid> = match self.eviction_signal {
+            Some(_) => self.pods.keys().cloned().collect(),
+            None => self.with_storage_limit.iter().cloned().collect(),
+        };
+        pods.retain(|uid| self.pods.get(uid).is_some_and(|pod| ranking::is_evictable(pod, now)));
         if !pods.is_empty() {
             self.disk.look_soon(now);
             self.outputs.push(Output::Act(Action::MeasurePods { pods }));

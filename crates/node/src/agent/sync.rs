@@ -108,6 +108,10 @@ impl NodeAgent {
             events.push(Event::warning("FailedMount", problem.clone()));
         }
         state.waiting = plan.waiting;
+        match plan.mount_problem {
+            Some(_) => self.with_mount_problem.insert(uid.to_owned()),
+            None => self.with_mount_problem.remove(uid),
+        };
         state.mount_problem = plan.mount_problem;
         if plan.is_ending {
             state.ending_since.get_or_insert(now);

@@ -22,7 +22,6 @@ use crate::action::{
     Container, ContainerRef, ContainerState, CsiVolume, Exit, Failure, Image, PodRef, Sandbox, SandboxState, Volume,
     VolumeSource,
 };
-use crate::eviction::storage_limits;
 use crate::pod::resize;
 use crate::pod::restart_rules;
 use crate::probe::Probes;
@@ -237,8 +236,6 @@ pub struct PodState {
     spec: OnceLock<Arc<Pod>>,
     /// What the node's usage includes for this pod.
     pub counted: Option<Needs>,
-    /// Whether it has limits on ephemeral storage, so that it has to be measured.
-    pub has_storage_limit: bool,
     /// The ephemeral containers of `spec`, as ordinary ones.
     pub ephemeral: Vec<core::Container>,
     pub sandbox: Option<Sandbox>,
@@ -295,7 +292,6 @@ impl PodState {
             object: None,
             spec: OnceLock::new(),
             counted: None,
-            has_storage_limit: false,
             ephemeral: Vec::new(),
             sandbox: None,
             containers: LiteMap::with_capacity(1),
@@ -352,16 +348,12 @@ impl PodState {
         }
         if resize::is_allocated(&typed, &self.allocated) {
             self.pending_resize = None;
-            return self.set_spec(typed);
+            self.spec = OnceLock::from(typed);
+            return;
         }
-        self.set_spec(Arc::new(resize::with_allocated(&typed, &self.allocated)));
+        self.spec = OnceLock::from(Arc::new(resize::with_allocated(&typed, &self.allocated)));
         let refusal = self.pending_resize.take().and_then(|asked| asked.refusal);
         self.pending_resize = Some(Box::new(resize::PendingResize { pod: typed, refusal }));
-    }
-
-    fn set_spec(&mut self, pod: Arc<Pod>) {
-        self.has_storage_limit = pod.spec.as_ref().is_some_and(storage_limits::has_limit);
-        self.spec = OnceLock::from(pod);
     }
 
     /// The newest typed object with the allocated resources. Kept when the object is gone, for an orderly termination.
@@ -382,7 +374,7 @@ impl PodState {
     pub fn allocate_pending(&mut self) {
         if let Some(asked) = self.pending_resize.take() {
             self.allocated = resize::requested_by(&asked.pod);
-            self.set_spec(asked.pod);
+            self.spec = OnceLock::from(asked.pod);
         }
     }
 
