@@ -8,19 +8,14 @@ use stead_store::Event;
 
 use crate::derived::links::Link;
 use crate::facts;
-use crate::names::{DAEMON_SET, DEPLOYMENT, JOB, STATEFUL_SET};
+use crate::names::{DAEMON_SET, JOB};
 use crate::plan::{Note, Plan, View};
 
 pub const WAITING: &str = "WaitingForDependency";
 
-/// Whether objects of a kind can have dependencies, and can be one.
-pub fn is_workload(kind: KindName) -> bool {
-    matches!(kind, STATEFUL_SET | DEPLOYMENT | DAEMON_SET | JOB)
-}
-
 /// The workloads of a kind that depend on the object of an event.
 pub fn dependents(view: &View, event: &Event, kind: KindName) -> Vec<Key> {
-    if !is_workload(event.key().kind) {
+    if !dependency::is_workload(event.key().kind) {
         return Vec::new();
     }
     view.derived.links.with(&Link::DependsOn(event.key().clone())).filter(|key| key.kind == kind).cloned().collect()

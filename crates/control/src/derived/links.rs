@@ -94,7 +94,7 @@ fn links_of(object: &Object) -> Vec<Link> {
         GATEWAYS => of_gateway(object),
         HTTP_ROUTES | GRPC_ROUTES => of_route(object),
         SET_BACKUP => crate::backup::schedule::of(object).into_iter().map(Link::To).chain(unfinished(object)).collect(),
-        kind if crate::dependencies::is_workload(kind) => {
+        kind if dependency::is_workload(kind) => {
             dependency::of(object).into_iter().map(|one| Link::DependsOn(one.key)).collect()
         }
         _ => Vec::from_iter(only_link_of(object)),

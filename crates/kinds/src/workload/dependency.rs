@@ -3,7 +3,7 @@
 use std::fmt;
 
 use stead_api::names::dns1123_subdomain;
-use stead_api::{Key, Object};
+use stead_api::{Key, KindName, Object};
 
 pub const DEPENDS_ON: &str = "stead.local/depends-on";
 const DEPENDENCIES_MAX: usize = 32;
@@ -20,6 +20,11 @@ impl fmt::Display for Dependency {
         write!(f, "{}/{}", self.key.kind.split("s.").next().unwrap_or_default(), self.key.name)?;
         self.condition.iter().try_for_each(|condition| write!(f, "={condition}"))
     }
+}
+
+/// Whether objects of a kind can have dependencies, and can be one.
+pub fn is_workload(kind: KindName) -> bool {
+    matches!(kind, "statefulsets.apps" | "deployments.apps" | "daemonsets.apps" | "jobs.batch")
 }
 
 /// The dependencies of a stored workload.
