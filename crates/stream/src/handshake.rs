@@ -8,9 +8,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::header::{
     CONNECTION, HeaderName, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION,
-    UPGRADE,
+    UPGRADE, USER_AGENT,
 };
 use http::{HeaderMap, HeaderValue, StatusCode};
+use std::time::Duration;
 
 use crate::messages::MessageForm;
 
@@ -19,6 +20,8 @@ const ACCEPTED_STREAM_PROTOCOL_VERSIONS: HeaderName = HeaderName::from_static("x
 const SPDY_31: &str = "SPDY/3.1";
 /// Appended to the client's key before it is hashed (RFC 6455).
 const WEBSOCKET_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+/// A client needs microseconds to set up its channels, but a busy machine can stop it for several time slices.
+const CHANNEL_SETUP: Duration = Duration::from_millis(50);
 
 /// The protocol of an exec or attach session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,6 +115,18 @@ const PORT_FORWARD_SPDY: &Table<PortForwardProtocol> = &[("portforward.k8s.io", 
 /// Negotiates the upgrade of an exec or attach request.
 pub fn remote_command(request: &HeaderMap) -> Result<Upgrade<RemoteCommandProtocol>, Refusal> {
     negotiate(request, REMOTE_COMMAND_WEBSOCKET, REMOTE_COMMAND_SPDY)
+}
+
+/// How long an exec or attach session waits before it sends anything to this client.
+///
+/// Before Kubernetes 1.34, client-go reads from a WebSocket while it still sets up its channels. It discards what arrives
+/// too early, including output and exit codes, and does not signal when it is ready (kubernetes/kubernetes#131189).
+pub fn first_write_delay(request: &HeaderMap, protocol: RemoteCommandProtocol) -> Duration {
+    let agent = request.get(USER_AGENT).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let kubectl_minor = agent.strip_prefix("kubectl/v1.").and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());
+    // client-go asks for version 5. Other programs than kubectl do not say which client-go they use.
+    let is_version_5 = matches!(protocol, RemoteCommandProtocol::WebSocket { close_signal: true, .. });
+    if is_version_5 && kubectl_minor.is_none_or(|minor| minor < 34) { CHANNEL_SETUP } else { Duration::ZERO }
 }
 
 /// Negotiates the upgrade of a port-forward request.
@@ -364,5 +379,20 @@ mod tests {
              Upgrade: SPDY/3.1",
             expect!["400 unable to upgrade: X-Stream-Protocol-Version is required"],
         );
+    }
+
+    #[test]
+    fn only_clients_that_may_discard_early_messages_wait() {
+        let (v5, v4) = (websocket(true, true, false), websocket(false, true, false));
+        for (agent, protocol, waits) in [
+            ("kubectl/v1.33.4 (linux/amd64) kubernetes/74cdb42", v5, true),
+            ("manager/v0.0.0 (linux/amd64) kubernetes/$Format", v5, true),
+            ("kubectl/v1.34.0 (linux/amd64) kubernetes/f28b4c9", v5, false),
+            ("kubectl/v1.33.4 (linux/amd64) kubernetes/74cdb42", spdy(true, true), false),
+            ("Mozilla/5.0", v4, false),
+        ] {
+            let headers = HeaderMap::from_iter([(USER_AGENT, HeaderValue::from_static(agent))]);
+            assert_eq!(!first_write_delay(&headers, protocol).is_zero(), waits, "{agent}");
+        }
     }
 }

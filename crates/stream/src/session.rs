@@ -26,11 +26,17 @@ pub struct Options {
     pub idle_timeout: Duration,
     /// How long a client may take to open the streams of its request.
     pub stream_creation_timeout: Duration,
+    /// How long the first data for the client stays in the buffer. See [`crate::handshake::first_write_delay`].
+    pub first_write_delay: Duration,
 }
 
 impl Default for Options {
     fn default() -> Options {
-        Options { idle_timeout: Duration::from_secs(4 * 60 * 60), stream_creation_timeout: Duration::from_secs(30) }
+        Options {
+            idle_timeout: Duration::from_secs(4 * 60 * 60),
+            stream_creation_timeout: Duration::from_secs(30),
+            first_write_delay: Duration::ZERO,
+        }
     }
 }
 
@@ -91,12 +97,12 @@ impl Session {
         F: Future<Output = ()> + Send + 'static,
     {
         let (gone_sender, gone) = watch::channel(false);
-        let idle_timeout = options.idle_timeout;
+        let Options { idle_timeout, first_write_delay, .. } = *options;
         let task_outbox = Arc::clone(&outbox);
         let task = tokio::spawn(async move {
             let count = BytesRead::default();
             tokio::select! {
-                () = run(socket, &task_outbox, count.clone(), read, &gone_sender) => {}
+                () = run(socket, &task_outbox, count.clone(), read, &gone_sender, first_write_delay) => {}
                 () = idle(&count, &task_outbox, idle_timeout) => {}
             }
             task_outbox.break_off();
@@ -124,15 +130,27 @@ impl Drop for Session {
     }
 }
 
-async fn run<T, R, F>(socket: T, outbox: &Outbox, count: BytesRead, read: R, gone: &watch::Sender<bool>)
-where
+async fn run<T, R, F>(
+    socket: T,
+    outbox: &Outbox,
+    count: BytesRead,
+    read: R,
+    gone: &watch::Sender<bool>,
+    delay: Duration,
+) where
     T: AsyncRead + AsyncWrite + Unpin,
     R: FnOnce(ReadHalf<T>, BytesRead) -> F,
     F: Future<Output = ()>,
 {
     let (reader, writer) = tokio::io::split(socket);
     let mut reading = std::pin::pin!(read(reader, count));
-    let mut writing = std::pin::pin!(outbox.drain(writer));
+    let mut writing = std::pin::pin!(async {
+        // Even a sleep of zero waits for the timer's next tick.
+        if !delay.is_zero() {
+            sleep(delay).await;
+        }
+        outbox.drain(writer).await
+    });
     tokio::select! {
         () = &mut reading => {
             gone.send_replace(true);

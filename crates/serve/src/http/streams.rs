@@ -89,7 +89,8 @@ pub async fn upgrade(
             }
             let accepted = handshake::remote_command(headers).map_err(refused)?;
             let session = Session { host, container, streams, command: is_exec.then_some(command) };
-            task::spawn(session.run(upgrade, accepted.protocol));
+            let first_write_delay = handshake::first_write_delay(headers, accepted.protocol);
+            task::spawn(session.run(upgrade, accepted.protocol, Options { first_write_delay, ..Options::default() }));
             Ok(switching(accepted.headers))
         }
         _ => Err(Status::no_such_path()),
@@ -151,9 +152,9 @@ struct Session {
 }
 
 impl Session {
-    async fn run(self, upgrade: OnUpgrade, protocol: RemoteCommandProtocol) {
+    async fn run(self, upgrade: OnUpgrade, protocol: RemoteCommandProtocol, options: Options) {
         let Ok(socket) = upgrade.await else { return };
-        let started = RemoteCommand::start(TokioIo::new(socket), protocol, self.streams, &Options::default()).await;
+        let started = RemoteCommand::start(TokioIo::new(socket), protocol, self.streams, &options).await;
         let Ok(mut client) = started else { return };
         let outcome = match self.command.clone() {
             Some(command) => self.exec(&mut client, command).await,

@@ -91,10 +91,12 @@ fn command(mut request: Request<Incoming>, kind: Kind) -> Response<Full<Bytes>> 
         Err(refusal) => return refused(refusal),
     };
     let protocol = upgrade.protocol;
+    let first_write_delay = handshake::first_write_delay(request.headers(), protocol);
+    let options = Options { first_write_delay, ..Options::default() };
     let upgraded = hyper::upgrade::on(&mut request);
     tokio::spawn(async move {
         let socket = TokioIo::new(upgraded.await.unwrap());
-        let session = RemoteCommand::start(socket, protocol, streams, &Options::default()).await.unwrap();
+        let session = RemoteCommand::start(socket, protocol, streams, &options).await.unwrap();
         process::serve(session, &argv, streams.tty).await;
     });
     switching(upgrade.headers)

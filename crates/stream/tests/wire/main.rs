@@ -26,7 +26,7 @@ fn panics() -> usize {
 }
 
 fn options() -> Options {
-    Options { idle_timeout: Duration::from_secs(3600), stream_creation_timeout: Duration::from_secs(30) }
+    Options { idle_timeout: Duration::from_secs(3600), ..Options::default() }
 }
 
 /// A small random generator (splitmix64) with a seed.

@@ -5,7 +5,7 @@ use super::{Random, options, panics};
 use expect_test::expect;
 use std::time::Duration;
 use stead_stream::handshake::RemoteCommandProtocol;
-use stead_stream::{Outcome, RemoteCommand, Streams, TerminalSize};
+use stead_stream::{Options, Outcome, RemoteCommand, Streams, TerminalSize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::{sleep, timeout};
 
@@ -52,6 +52,16 @@ async fn the_result_follows_all_output() {
     drop(client);
     finishing.await.unwrap().unwrap();
     assert!(stdout.write_all(b"late").await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_immediate_result_waits_until_the_client_has_set_up_its_channels() {
+    let (mut client, server) = wire();
+    let options = Options { first_write_delay: Duration::from_millis(50), ..options() };
+    let session = RemoteCommand::start(server, V5, ALL, &options).await.unwrap();
+    tokio::spawn(async move { session.finish(&exited(3)).await });
+    assert!(timeout(Duration::from_millis(49), client.read_u8()).await.is_err());
+    assert!(transcript(&mut client).await.contains("exit code 3"));
 }
 
 #[tokio::test]
