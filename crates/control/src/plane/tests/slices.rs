@@ -142,6 +142,20 @@ fn requests_are_served_while_controllers_start() {
 }
 
 #[test]
+fn events_from_before_a_restart_expire() {
+    let mut world = with_web(5);
+    world.play();
+    world.restart();
+    world.plane.set_slice(8 * WRITE_COST);
+    world.settle();
+    assert!(world.snapshot().count(EVENT) > 5);
+    world.plane.set_slice(SLICE_COST);
+    let stored = world.snapshot().revision();
+    world.wait(3601);
+    assert!(world.snapshot().list(EVENT, "").all(|event| event.revision() > stored));
+}
+
+#[test]
 fn a_new_service_of_many_pods_gets_its_endpoints_in_parts() {
     const PODS: usize = 650;
     let mut world = World::new();
