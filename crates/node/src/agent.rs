@@ -4,6 +4,7 @@ mod admit;
 pub mod messages;
 mod observe;
 mod sync;
+mod timers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -80,8 +81,9 @@ pub struct NodeAgent {
     pub(crate) usage: admit::NodeUsage,
     /// The pods whose resize waits for resources.
     pub(crate) resizing: BTreeSet<PodUid>,
-    /// The pods with a `mount_problem`, and those with a limit on their storage.
-    pub(crate) with_mount_problem: BTreeSet<PodUid>,
+    /// Why the volumes of a pod cannot be mounted.
+    pub(crate) mount_problems: BTreeMap<PodUid, String>,
+    /// The pods with a limit on their storage.
     pub(crate) with_storage_limit: BTreeSet<PodUid>,
     pub(crate) status_syncs: BTreeMap<PodUid, StatusSync>,
     /// Pods that the API server has, by key.
@@ -99,8 +101,8 @@ pub struct NodeAgent {
     pub(crate) dirty: BTreeSet<PodUid>,
     /// While statuses are deferred, the pods that were synced meanwhile.
     pub(crate) unreported: Option<BTreeSet<PodUid>>,
-    wakes: BTreeSet<(Timestamp, PodUid)>,
-    wake_of: BTreeMap<PodUid, Timestamp>,
+    timers: timers::PodTimers,
+    /// The requests without a reply, except the one for the Lease.
     pub(crate) pending: BTreeMap<RequestId, Pending>,
     next_request: RequestId,
     pub(crate) recorder: Recorder,
@@ -140,7 +142,7 @@ impl NodeAgent {
             pods: BTreeMap::new(),
             usage: admit::NodeUsage::default(),
             resizing: BTreeSet::new(),
-            with_mount_problem: BTreeSet::new(),
+            mount_problems: BTreeMap::new(),
             with_storage_limit: BTreeSet::new(),
             status_syncs: BTreeMap::new(),
             by_key: BTreeMap::new(),
@@ -152,8 +154,7 @@ impl NodeAgent {
             images: BTreeMap::new(),
             dirty: BTreeSet::new(),
             unreported: None,
-            wakes: BTreeSet::new(),
-            wake_of: BTreeMap::new(),
+            timers: timers::PodTimers::default(),
             pending: BTreeMap::new(),
             next_request: seed << 20,
             heartbeat: Heartbeat::default(),
@@ -192,7 +193,7 @@ impl NodeAgent {
                 self.adopt(now);
             }
             self.sync_node(now, &snapshot);
-            self.wake_due(now);
+            self.dirty.extend(std::iter::from_fn(|| self.timers.take_due(now)));
             if self.dirty.len() > 1 {
                 // The admission of one pod depends on what became of the others.
                 self.dirty.clone().iter().for_each(|uid| self.count_usage(uid, now));
@@ -231,7 +232,7 @@ impl NodeAgent {
         if !self.is_world_known || self.snapshot.is_none() {
             return None;
         }
-        let pods = self.wakes.first().map(|(at, _)| *at);
+        let pods = self.timers.earliest();
         [pods, self.heartbeat.wake_at(&self.config), self.reclaim.wake_at(), self.disk.wake_at(), self.csi.retry_at]
             .into_iter()
             .flatten()
@@ -253,31 +254,6 @@ impl NodeAgent {
     /// Whether both the machine's state and a head were received.
     pub(crate) fn is_ready(&self) -> bool {
         self.is_adopted
-    }
-
-    fn wake_due(&mut self, now: Timestamp) {
-        while let Some((at, uid)) = self.wakes.first().cloned() {
-            if at > now {
-                break;
-            }
-            self.wakes.pop_first();
-            self.wake_of.remove(&uid);
-            self.dirty.insert(uid);
-        }
-    }
-
-    /// Sets when a pod is synced again.
-    pub(crate) fn set_wake(&mut self, uid: &str, at: Option<Timestamp>) {
-        if self.wake_of.get(uid) == at.as_ref() {
-            return;
-        }
-        if let Some(old) = self.wake_of.remove(uid) {
-            self.wakes.remove(&(old, uid.to_owned()));
-        }
-        if let Some(at) = at {
-            self.wake_of.insert(uid.to_owned(), at);
-            self.wakes.insert((at, uid.to_owned()));
-        }
     }
 
     /// Replaces the snapshot for the next steps by a newer one without changes for this node. Otherwise each of many agents in one process
@@ -310,7 +286,7 @@ impl NodeAgent {
                             self.heartbeat.is_node_unchanged = false;
                             self.csi.is_due = true;
                             // The node's labels may match the affinity of a volume now.
-                            self.dirty.extend(self.with_mount_problem.iter().cloned());
+                            self.dirty.extend(self.mount_problems.keys().cloned());
                         }
                         "volumesnapshotcontents.snapshot.storage.k8s.io" => self.reclaim.look_at(key.clone()),
                         _ => {}
@@ -401,10 +377,10 @@ impl NodeAgent {
         state.counted.iter().for_each(|needs| self.usage.subtract(needs));
         self.retry_pending_resizes();
         self.status_syncs.remove(uid);
-        self.with_mount_problem.remove(uid);
+        self.mount_problems.remove(uid);
         self.with_storage_limit.remove(uid);
         self.recorder.forget_object(uid);
-        self.set_wake(uid, None);
+        self.timers.set(uid, None);
         for key in &state.references {
             if let Some(pods) = self.users.get_mut(key) {
                 pods.remove(uid);
@@ -469,16 +445,20 @@ impl NodeAgent {
     }
 
     pub(crate) fn request(&mut self, pending: Pending, verb: Verb, resource: Resource, body: Value) {
-        let user = match pending {
-            Pending::Reclaim(_) => provisioner_user(),
-            _ => Arc::clone(&self.config.user),
-        };
+        let (id, mut request) = self.new_request(verb, resource, body);
+        if matches!(pending, Pending::Reclaim(_)) {
+            request.user = provisioner_user();
+        }
+        self.pending.insert(id, pending);
+        self.outputs.push(Output::Request(id, request));
+    }
+
+    pub(crate) fn new_request(&mut self, verb: Verb, resource: Resource, body: Value) -> (RequestId, Box<Request>) {
         let id = self.next_request;
         self.next_request += 1;
-        let mut request = Request::of(user, verb, resource, body);
+        let mut request = Box::new(Request::of(Arc::clone(&self.config.user), verb, resource, body));
         request.user_agent = "kubelet/stead".into();
-        self.pending.insert(id, pending);
-        self.outputs.push(Output::Request(id, Box::new(request)));
+        (id, request)
     }
 
     /// Records an Event about a pod.

@@ -3,7 +3,7 @@
 use jiff::{SignedDuration, Timestamp};
 use stead_api::{Revision, Status};
 
-use crate::agent::messages::{Pending, request_retry};
+use crate::agent::messages::{Pending, RequestId, request_retry};
 use crate::config::NodeConfig;
 
 /// A node has to get through soon after an outage of the server, or it is taken for lost.
@@ -26,7 +26,8 @@ pub(crate) struct Heartbeat {
     pub is_node_unchanged: bool,
     /// Whether the last renewal has succeeded, so that the Lease need not be looked up.
     pub has_lease: bool,
-    pub is_lease_in_flight: bool,
+    /// The request for the Lease that has no reply yet, and when it was sent.
+    pub lease_in_flight: Option<(RequestId, Timestamp)>,
     pub lease_at: Option<Timestamp>,
     pub lease_failures: u32,
     /// When the lease was last renewed successfully, by the agent's clock.
@@ -38,7 +39,7 @@ pub(crate) struct Heartbeat {
 
 impl Heartbeat {
     pub fn wake_at(&self, config: &NodeConfig) -> Option<Timestamp> {
-        let lease = self.lease_at.filter(|_| !self.is_lease_in_flight);
+        let lease = self.lease_at.filter(|_| self.lease_in_flight.is_none());
         let node = self.node_retry_at.or(self.status_at).filter(|_| !self.is_node_in_flight);
         let fence = config.fence_after.filter(|_| !self.is_lost).and_then(|after| Some(self.renewed_at? + after));
         [lease, node, fence].into_iter().flatten().min()
@@ -51,7 +52,7 @@ impl Heartbeat {
     }
 
     pub fn is_lease_due(&self, now: Timestamp) -> bool {
-        !self.is_lease_in_flight && self.lease_at.is_none_or(|at| at <= now)
+        self.lease_in_flight.is_none() && self.lease_at.is_none_or(|at| at <= now)
     }
 
     /// Whether nothing but the Lease can be due, and its renewal needs no snapshot.
@@ -59,20 +60,20 @@ impl Heartbeat {
         self.is_node_unchanged && self.has_lease && self.status_at.is_some_and(|at| now < at)
     }
 
+    pub fn lease_replied(&mut self, now: Timestamp, sent_at: Timestamp, is_renewed: bool) {
+        self.has_lease = is_renewed;
+        if is_renewed {
+            self.lease_failures = 0;
+            self.lease_at = Some(sent_at + LEASE_EVERY);
+        } else {
+            self.lease_failures += 1;
+            self.lease_at = Some(now + request_retry(self.lease_failures).min(LEASE_RETRY_MAX));
+        }
+    }
+
+    /// Takes the reply to a request about the Node object.
     pub fn replied(&mut self, now: Timestamp, what: &Pending, failure: Option<&Status>) {
         match (what, failure) {
-            (Pending::Lease { renewed_at }, None) => {
-                self.is_lease_in_flight = false;
-                self.lease_failures = 0;
-                self.has_lease = true;
-                self.lease_at = Some(*renewed_at + LEASE_EVERY);
-            }
-            (Pending::Lease { .. }, Some(_)) => {
-                self.is_lease_in_flight = false;
-                self.lease_failures += 1;
-                self.has_lease = false;
-                self.lease_at = Some(now + request_retry(self.lease_failures).min(LEASE_RETRY_MAX));
-            }
             (_, None) => {
                 self.is_node_in_flight = false;
                 self.node_failures = 0;

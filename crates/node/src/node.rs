@@ -36,8 +36,8 @@ impl NodeAgent {
             let object = snapshot.find("nodes", "", &self.config.name).map(|object| &**object);
             self.sync_lease(now, snapshot, object);
             self.sync_node_object(now, object);
-        } else if self.heartbeat.is_lease_due(now) {
-            self.send_lease(now, None);
+        } else if let Some(renewal) = self.renew_lease(now) {
+            self.outputs.push(renewal);
         }
         self.fence(now, snapshot);
     }
@@ -45,8 +45,7 @@ impl NodeAgent {
     /// The request that renews the Lease, if that is due and needs no snapshot. It spares a caller with thousands of agents most of their
     /// steps. Whatever else is due stays so.
     pub fn renew_lease(&mut self, now: Timestamp) -> Option<Output> {
-        (self.heartbeat.is_steady(now) && self.heartbeat.is_lease_due(now)).then(|| self.send_lease(now, None))?;
-        self.outputs.pop()
+        (self.heartbeat.is_steady(now) && self.heartbeat.is_lease_due(now)).then(|| self.lease_request(now, None))
     }
 
     fn sync_node_object(&mut self, now: Timestamp, object: Option<&Object>) {
@@ -153,13 +152,13 @@ impl NodeAgent {
         }
         if node.is_some() && self.heartbeat.is_lease_due(now) {
             let exists = snapshot.find(LEASES, LEASE_NAMESPACE, &self.config.name).is_some();
-            self.send_lease(now, node.filter(|_| !exists));
+            let request = self.lease_request(now, node.filter(|_| !exists));
+            self.outputs.push(request);
         }
     }
 
-    /// Renews the Lease, or creates it for this owner.
-    fn send_lease(&mut self, now: Timestamp, create_for: Option<&Object>) {
-        self.heartbeat.is_lease_in_flight = true;
+    /// The request that renews the Lease, or creates it for this owner.
+    fn lease_request(&mut self, now: Timestamp, create_for: Option<&Object>) -> Output {
         let renew = stead_api::time::rfc3339_micro(now);
         let name = Text::new(&self.config.name);
         let mut resource = Resource {
@@ -169,16 +168,18 @@ impl NodeAgent {
             namespace: LEASE_NAMESPACE.into(),
             ..Resource::default()
         };
-        let pending = Pending::Lease { renewed_at: now };
         let spec = json!({"holderIdentity": name, "leaseDurationSeconds": LEASE_SECONDS, "renewTime": renew});
-        let Some(node) = create_for else {
+        let (id, request) = if let Some(node) = create_for {
+            let owner = json!([{"apiVersion": "v1", "kind": "Node", "name": name, "uid": node.meta.uid}]);
+            let body = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
+                "metadata": {"name": name, "namespace": LEASE_NAMESPACE, "ownerReferences": owner}, "spec": spec});
+            self.new_request(Verb::Create, resource, body)
+        } else {
             resource.name = name;
-            return self.request(pending, Verb::Patch(PatchType::Merge), resource, json!({"spec": spec}));
+            self.new_request(Verb::Patch(PatchType::Merge), resource, json!({"spec": spec}))
         };
-        let owner = json!([{"apiVersion": "v1", "kind": "Node", "name": name, "uid": node.meta.uid}]);
-        let body = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
-            "metadata": {"name": name, "namespace": LEASE_NAMESPACE, "ownerReferences": owner}, "spec": spec});
-        self.request(pending, Verb::Create, resource, body);
+        self.heartbeat.lease_in_flight = Some((id, now));
+        Output::Request(id, request)
     }
 
     /// Stops the pods with a fence while the Lease is expired, because another node may run their replacements. A renewal counts when the

@@ -1,7 +1,7 @@
 //! Inputs and outputs of the agent, and the requests that await a reply.
 
 use bytes::Bytes;
-use jiff::{SignedDuration, Timestamp};
+use jiff::SignedDuration;
 use stead_api::{Key, Request, Status};
 use stead_store::Snapshot;
 
@@ -50,9 +50,6 @@ pub(crate) enum Pending {
     NodeStatus,
     /// New heartbeat times for the version of the Node object that was checked.
     SameStatus,
-    Lease {
-        renewed_at: Timestamp,
-    },
     Reclaim(Key),
     Csi,
     Expansion(PodUid),

@@ -63,10 +63,10 @@ impl NodeAgent {
         self.apply(uid, plan, now, &mut wake_at);
         if let Some(unreported) = &mut self.unreported {
             unreported.insert(uid.to_owned());
-            return self.set_wake(uid, wake_at);
+            return self.timers.set(uid, wake_at);
         }
         self.sync_status(uid, now, &mut wake_at);
-        self.set_wake(uid, wake_at);
+        self.timers.set(uid, wake_at);
         if let (Some(state), Some(api)) = (self.pods.get_mut(uid), self.status_syncs.get(uid)) {
             // Otherwise another sync follows soon.
             let is_current = state
@@ -104,15 +104,14 @@ impl NodeAgent {
                 events.push(Event::warning("Failed", text).of(name));
             }
         }
-        if let Some(problem) = plan.mount_problem.as_ref().filter(|p| state.mount_problem.as_ref() != Some(p)) {
+        if let Some(problem) = plan.mount_problem.as_ref().filter(|p| self.mount_problems.get(uid) != Some(p)) {
             events.push(Event::warning("FailedMount", problem.clone()));
         }
         state.waiting = plan.waiting;
         match plan.mount_problem {
-            Some(_) => self.with_mount_problem.insert(uid.to_owned()),
-            None => self.with_mount_problem.remove(uid),
+            Some(problem) => self.mount_problems.insert(uid.to_owned(), problem),
+            None => self.mount_problems.remove(uid),
         };
-        state.mount_problem = plan.mount_problem;
         if plan.is_ending {
             state.ending_since.get_or_insert(now);
         }
@@ -238,6 +237,9 @@ impl NodeAgent {
 
     /// Handles the reply to a request.
     pub(crate) fn replied(&mut self, now: Timestamp, id: RequestId, result: Result<Bytes, Status>) {
+        if let Some((_, sent_at)) = self.heartbeat.lease_in_flight.take_if(|(request, _)| *request == id) {
+            return self.heartbeat.lease_replied(now, sent_at, result.is_ok());
+        }
         match self.pending.remove(&id) {
             None => {}
             Some(Pending::Status(uid)) => self.status_replied(now, uid, result),
@@ -258,7 +260,7 @@ impl NodeAgent {
             Some(Pending::Token(key)) => self.token_replied(now, *key, result),
             Some(Pending::Event(name)) if result.is_err() => self.recorder.forget(&name),
             Some(Pending::Event(_)) => {}
-            Some(other @ (Pending::Node | Pending::NodeStatus | Pending::Lease { .. })) => {
+            Some(other @ (Pending::Node | Pending::NodeStatus)) => {
                 self.heartbeat.replied(now, &other, result.err().as_ref());
             }
             Some(Pending::SameStatus) => {

@@ -259,7 +259,6 @@ pub struct PodState {
     pub seen_at: Timestamp,
     pub node_ip: IpAddr,
     pub waiting: BTreeMap<String, Waiting>,
-    pub mount_problem: Option<String>,
     /// `status.imageID` by the image's id, for the containers of this pod.
     pub image_ids: LiteMap<String, String>,
     /// The ConfigMaps, Secrets and claims whose changes cause a sync.
@@ -306,7 +305,6 @@ impl PodState {
             is_torn_down: false,
             seen_at: now,
             waiting: BTreeMap::new(),
-            mount_problem: None,
             image_ids: LiteMap::with_capacity(1),
             references: Box::default(),
             allocated: LiteMap::new(),

@@ -58,11 +58,8 @@ impl NodeAgent {
 
     /// Syncs the pods whose volumes are not mounted: an attachment, an address, a CSIDriver or a Secret has changed.
     pub(crate) fn retry_unmounted(&mut self) {
-        let waiting = self
-            .pods
-            .iter()
-            .filter(|(_, pod)| pod.volumes.is_none() && !pod.is_torn_down || pod.mount_problem.is_some());
-        self.dirty.extend(waiting.map(|(uid, _)| uid.clone()));
+        let waiting = self.pods.iter().filter(|(_, pod)| pod.volumes.is_none() && !pod.is_torn_down);
+        self.dirty.extend(waiting.map(|(uid, _)| uid).chain(self.mount_problems.keys()).cloned());
     }
 
     pub(crate) fn sync_csi(&mut self, now: Timestamp, snapshot: &Snapshot) {
