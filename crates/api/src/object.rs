@@ -95,6 +95,11 @@ pub struct Meta {
 }
 
 impl Meta {
+    /// Versions of an object mostly share their list of owners, which then need not be read.
+    pub fn has_owners_of(&self, other: &Meta) -> bool {
+        Arc::ptr_eq(&self.owner_references, &other.owner_references) || self.owner_references == other.owner_references
+    }
+
     /// The owner that manages this object, if there is one.
     pub fn controller(&self) -> Option<&OwnerRef> {
         self.owner_references.iter().find(|owner| owner.controller)

@@ -128,7 +128,7 @@ fn is_same_to_sets(event: &Event) -> bool {
     let same = |old: &Arc<Object>| {
         let (a, b) = (old.view::<Pod>(), pod.view::<Pod>());
         old.meta.labels == pod.meta.labels
-            && old.meta.owner_references == pod.meta.owner_references
+            && old.meta.has_owners_of(&pod.meta)
             && old.meta.is_deleting() == pod.meta.is_deleting()
             && facts::is_finished(&a) == facts::is_finished(&b)
             && facts::is_ready(&a) == facts::is_ready(&b)

@@ -90,8 +90,7 @@ enum Asking {
 #[derive(Clone)]
 pub struct PlaneHandle {
     shared: Arc<Shared>,
-    /// Boxed, because the channel allocates all its slots at the start.
-    asks: SyncSender<Box<Ask>>,
+    asks: SyncSender<Ask>,
 }
 
 struct Shared {
@@ -231,12 +230,12 @@ impl PlaneHandle {
         if self.is_following() {
             return answer(Reply::failure(not_leading()));
         }
-        let (refused, why) = match self.asks.try_send(Box::new(Ask::Request(request.into(), answer))) {
+        let (refused, why) = match self.asks.try_send(Ask::Request(request.into(), answer)) {
             Ok(()) => return,
             Err(TrySendError::Full(ask)) => (ask, too_many()),
             Err(TrySendError::Disconnected(ask)) => (ask, Status::unavailable("the server is shutting down")),
         };
-        if let Ask::Request(_, answer) = *refused {
+        if let Ask::Request(_, answer) = refused {
             answer(Reply::failure(why));
         }
     }
@@ -284,17 +283,17 @@ impl PlaneHandle {
 
     /// Passes the response of a webhook to the plane. Blocks while its queue is full.
     pub fn answer(&self, id: CallId, said: webhook::ReviewResponse) {
-        let _ = self.asks.send(Box::new(Ask::Said(id, Box::new(said))));
+        let _ = self.asks.send(Ask::Said(id, Box::new(said)));
     }
 
     /// Passes the resource usage of pods to the plane. Blocks while its queue is full.
     pub fn measured(&self, measured: Measured) {
-        let _ = self.asks.send(Box::new(Ask::Measured(Box::new(measured))));
+        let _ = self.asks.send(Ask::Measured(Box::new(measured)));
     }
 
     /// Updates the objects that contain the cluster's CAs. Blocks while the plane's queue is full.
     pub fn renewed(&self, cluster: Cluster, facts: Bootstrap) {
-        let _ = self.asks.send(Box::new(Ask::Renewed(Box::new((cluster, facts)))));
+        let _ = self.asks.send(Ask::Renewed(Box::new((cluster, facts))));
     }
 
     /// Calls the webhooks for a request and then executes it.
@@ -304,7 +303,7 @@ impl PlaneHandle {
 
     /// Ends the plane's thread after its current batch.
     pub fn stop(&self) {
-        let _ = self.asks.send(Box::new(Ask::Stop));
+        let _ = self.asks.send(Ask::Stop);
     }
 }
 

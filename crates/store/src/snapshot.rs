@@ -213,7 +213,7 @@ pub(crate) fn range_of(kind: KindName, namespace: &str, after: Option<&Key>) -> 
 fn reindex(owned: &mut Owned, terms: &mut Terms, old: Option<&Object>, new: Option<&Object>) {
     let Some(key) = new.or(old).map(|object| &object.key) else { return };
     let owners = [old, new].map(|object| object.map_or(&[][..], |object| &*object.meta.owner_references));
-    if !std::ptr::eq(owners[0], owners[1]) && owners[0] != owners[1] {
+    if old.zip(new).is_none_or(|(old, new)| !old.meta.has_owners_of(&new.meta)) {
         move_key(owned, key, owners.map(|all| all.iter().map(|owner| owner.uid.as_str().into()).collect()));
     }
     if old.zip(new).is_none_or(|(old, new)| !old.has_terms_of(new)) {

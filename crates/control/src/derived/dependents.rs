@@ -21,9 +21,8 @@ impl Dependents {
             let owners = object.filter(is_remaining).into_iter().flat_map(|object| &*object.meta.owner_references);
             owners.map(|owner| owner.uid.clone()).collect()
         };
-        let is_same = |old: &Object, new: &Object| {
-            old.meta.owner_references == new.meta.owner_references && is_remaining(&old) == is_remaining(&new)
-        };
+        let is_same =
+            |old: &Object, new: &Object| old.meta.has_owners_of(&new.meta) && is_remaining(&old) == is_remaining(&new);
         if old.zip(new).is_some_and(|(old, new)| is_same(old, new)) {
             return;
         }

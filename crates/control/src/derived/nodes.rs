@@ -237,7 +237,12 @@ impl Nodes {
 
     /// Follows a write of a node. Returns the properties that it had.
     pub fn node(&mut self, name: &str, old: Option<&Object>, object: Option<&Arc<Object>>) -> Option<NodeProperties> {
-        for (node, is_added) in [(old, false), (object.map(Arc::as_ref), true)] {
+        let is_indexed_alike = old
+            .zip(object)
+            .is_some_and(|(old, new)| old.meta.labels == new.meta.labels && has_joined(old) == has_joined(new));
+        for (node, is_added) in
+            [(old, false), (object.map(Arc::as_ref), true)].into_iter().filter(|_| !is_indexed_alike)
+        {
             if let Some(hostname) = node.and_then(|node| node.meta.label(HOSTNAME)) {
                 super::storage::change(&mut self.by_hostname, &hostname.to_owned(), name.into(), is_added);
             }

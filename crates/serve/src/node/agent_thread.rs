@@ -204,10 +204,11 @@ impl PlaneClient {
     }
 }
 
-/// The body of a reply, or its error. Of an object, agents read only the resourceVersion.
+/// The body of a reply, or its error. Of an object, agents read only the resourceVersion, and of Leases and Events nothing.
 fn flat(server: &Server, reply: Reply) -> Result<Bytes, Status> {
     let reply = match reply {
         Reply::Sign(plan) => crate::auth::sign(server, *plan)?,
+        Reply::Object { kind, .. } if matches!(kind.plural, "leases" | "events") => return Ok(Bytes::new()),
         Reply::Object { object, .. } => {
             return Ok(format!(r#"{{"metadata":{{"resourceVersion":"{}"}}}}"#, object.revision()).into());
         }

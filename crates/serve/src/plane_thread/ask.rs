@@ -7,6 +7,7 @@ use stead_control::{CallId, Measured};
 /// Gets the reply.
 pub type Answer = Box<dyn FnOnce(Reply) + Send>;
 
+/// Large parts are boxed, because the channel allocates all its slots at the start.
 pub enum Ask {
     Request(Box<Request>, Answer),
     /// The response of a webhook to a write of the control plane itself.

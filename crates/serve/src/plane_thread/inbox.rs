@@ -97,7 +97,7 @@ impl Turns {
 
 /// The receiving side of the plane's queue.
 pub struct Inbox {
-    asks: Receiver<Box<Ask>>,
+    asks: Receiver<Ask>,
     /// Other messages that were received, in their order.
     others: VecDeque<Ask>,
     leases: Turns,
@@ -109,7 +109,7 @@ pub struct Inbox {
 }
 
 impl Inbox {
-    pub fn new(asks: Receiver<Box<Ask>>, published: Arc<ArcSwap<Head>>) -> Inbox {
+    pub fn new(asks: Receiver<Ask>, published: Arc<ArcSwap<Head>>) -> Inbox {
         Inbox {
             asks,
             others: VecDeque::new(),
@@ -150,7 +150,7 @@ impl Inbox {
     pub fn wait(&mut self, length: Duration) -> Result<(), RecvTimeoutError> {
         if self.is_empty() {
             let ask = self.asks.recv_timeout(length)?;
-            self.sort(*ask);
+            self.sort(ask);
         }
         Ok(())
     }
@@ -161,7 +161,7 @@ impl Inbox {
         while !self.has_users() && self.others.is_empty() && self.requests_waiting() < super::INBOX_MAX {
             let Some(left) = until.checked_duration_since(Instant::now()) else { return };
             let Ok(ask) = self.asks.recv_timeout(left) else { return };
-            self.sort(*ask);
+            self.sort(ask);
         }
     }
 
@@ -170,7 +170,7 @@ impl Inbox {
         // The others stay in the channel, whose limit makes senders wait or fail.
         while self.requests_waiting() < super::INBOX_MAX {
             match self.asks.try_recv() {
-                Ok(ask) => self.sort(*ask),
+                Ok(ask) => self.sort(ask),
                 Err(TryRecvError::Empty | TryRecvError::Disconnected) => return,
             }
         }
@@ -231,7 +231,7 @@ impl Inbox {
         if let Some((request, answer)) = self.requests(1, 1, || false).next() {
             return Ok(Ask::Request(request, answer));
         }
-        self.asks.recv_timeout(until.saturating_duration_since(Instant::now())).map(|ask| *ask)
+        self.asks.recv_timeout(until.saturating_duration_since(Instant::now()))
     }
 }
 
@@ -245,11 +245,11 @@ mod tests {
 
     use super::*;
 
-    fn ask(user: &str, group: &str, plural: &str, name: &str) -> Box<Ask> {
+    fn ask(user: &str, group: &str, plural: &str, name: &str) -> Ask {
         let api = if plural == "leases" { "coordination.k8s.io" } else { "" };
         let resource = Resource { group: api.into(), plural: plural.into(), name: name.into(), ..Resource::default() };
         let user = User { name: user.into(), groups: vec![group.into()], ..User::default() };
-        Ask::Request(Box::new(Request::of(Arc::new(user), Verb::Update, resource, Value::Null)), Box::new(drop)).into()
+        Ask::Request(Box::new(Request::of(Arc::new(user), Verb::Update, resource, Value::Null)), Box::new(drop))
     }
 
     fn taken(inbox: &mut Inbox, most: usize) -> Vec<String> {
@@ -273,7 +273,7 @@ mod tests {
         assert!(inbox.has_users());
         assert_eq!(taken(&mut inbox, 2), ["n7", "bulk-0", "one", "status-0", "status-1"]);
         assert_eq!(taken(&mut inbox, 2), ["bulk-1", "bulk-2", "status-2", "status-3"], "each in its order");
-        sender.send(Ask::Stop.into()).unwrap();
+        sender.send(Ask::Stop).unwrap();
         inbox.look();
         assert!(matches!(inbox.other(), Some(Ask::Stop)));
         let rest = taken(&mut inbox, 5_000);
