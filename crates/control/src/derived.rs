@@ -99,7 +99,6 @@ impl Derived {
     pub fn of(snapshot: &Snapshot) -> Derived {
         let mut derived = Derived::of_services(snapshot);
         snapshot.all().filter(|object| object.key.kind != SERVICE).for_each(|object| derived.add(object, snapshot));
-        snapshot.list(EVENT, "").for_each(|event| derived.event_ages.add(event));
         derived.recount(snapshot, usize::MAX);
         derived
     }
@@ -111,7 +110,6 @@ impl Derived {
         derived
     }
 
-    /// Adds an object to everything but `event_ages`, which a start fills later.
     pub(crate) fn add(&mut self, object: &Arc<Object>, snapshot: &Snapshot) {
         self.follow(None, Some(object), snapshot);
         // A start wakes every pod anyway.
@@ -121,11 +119,7 @@ impl Derived {
     /// Applies the writes that have led to a snapshot. Returns the pending pods whose turn has come.
     pub fn apply<'e>(&mut self, events: impl IntoIterator<Item = &'e Arc<Event>>, snapshot: &Snapshot) -> Vec<Key> {
         for event in events {
-            let new = Some(&event.object).filter(|_| !event.deleted);
-            self.follow(event.old.as_ref(), new, snapshot);
-            if event.key().kind == EVENT {
-                self.event_ages.follow(event.old.as_deref(), new.map(Arc::as_ref));
-            }
+            self.follow(event.old.as_ref(), Some(&event.object).filter(|_| !event.deleted), snapshot);
         }
         self.service_endpoints.follow_zones(&self.selectors, snapshot);
         self.scheduling.pending_pods.take_turns()
@@ -191,6 +185,7 @@ impl Derived {
                 self.finished_pods.follow(before, after);
             }
             ATTACHMENT => self.scheduling.storage.attachment(before, after),
+            EVENT => self.event_ages.follow(before, after),
             CLAIM => self.statefulset_claims.follow(before, after),
             _ => {}
         }

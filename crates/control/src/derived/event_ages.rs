@@ -15,11 +15,6 @@ type Entry = (i64, Revision, Key);
 pub struct EventAges(BTreeMap<Arc<str>, BTreeSet<Entry>>);
 
 impl EventAges {
-    /// Adds an Event unless it is there already.
-    pub(crate) fn add(&mut self, event: &Object) {
-        self.follow(None, Some(event));
-    }
-
     pub(super) fn follow(&mut self, old: Option<&Object>, new: Option<&Object>) {
         for (event, is_more) in [(old, false), (new, true)] {
             // One that waits for a finalizer needs no second deletion.

@@ -1,7 +1,7 @@
 //! The start of the controllers after a restore: two passes over all objects, in slices, so that requests are served meanwhile.
 //!
-//! The first pass builds the sums that plans read, and no controller runs before it ends. The second one wakes every key. It also sorts
-//! the Events by age, which only their expiry needs. A small cluster finishes both in its first slice.
+//! The first pass builds the sums that plans read, and no controller runs before it ends. The second one wakes every key. A small cluster
+//! finishes both in its first slice.
 
 use std::sync::Arc;
 
@@ -92,9 +92,6 @@ impl Plane {
         let Startup::Waking(last) = &self.startup else { return 0 };
         let (snapshot, last, mut cost) = (self.store.snapshot().clone(), last.clone(), 0);
         for object in snapshot.all_after(last.as_ref()) {
-            if object.key.kind == EVENT {
-                self.derived.event_ages.add(object);
-            }
             self.wake_watchers(&Event::new(None, Arc::clone(object), false), None);
             cost += finish_visit(object, &snapshot);
             if cost >= budget {
@@ -109,7 +106,7 @@ impl Plane {
 
 /// In a short loop the processor waits for the memory of many objects at once, and not for each in turn.
 fn prefetch(object: &Object) {
-    std::hint::black_box((object.key.kind, object.meta.owner_references.len(), object.meta.is_deleting()));
+    std::hint::black_box((object.key.kind, object.json.len(), object.revision(), object.meta.is_deleting()));
 }
 
 /// Returns the cost of the visit.
