@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
-use stead_api::Key;
+use stead_api::{Key, Timers};
 
 use crate::hashed::{Hashed, hashed_key};
 
@@ -88,8 +88,7 @@ pub struct Queue {
     to_wake: VecDeque<Item>,
     /// The keys that woke since `follow`. They are queued like all others, too.
     followed: Option<VecDeque<Item>>,
-    timers: BTreeSet<(Timestamp, HashedItem)>,
-    timer_of: BTreeMap<HashedItem, Timestamp>,
+    timers: Timers<HashedItem>,
     failures: BTreeMap<Item, u32>,
     summary_writes: BTreeMap<Item, SummaryWrites>,
     now: Timestamp,
@@ -178,13 +177,8 @@ impl Queue {
         self.requeue();
         let part: Vec<Item> = self.to_wake.drain(..self.to_wake.len().min(WAKES_AT_ONCE_MAX)).collect();
         self.wake_all(part);
-        let kept = self.timers.len().saturating_sub(WAKES_AT_ONCE_MAX);
-        while let Some((at, _)) = self.timers.first()
-            && *at <= now
-            && self.timers.len() > kept
-        {
-            let (_, item) = self.timers.pop_first().expect("looked at just now");
-            self.timer_of.remove(&item);
+        for _ in 0..WAKES_AT_ONCE_MAX {
+            let Some(item) = self.timers.take_due(now) else { break };
             self.wake((item.0, item.1.text));
         }
     }
@@ -233,9 +227,7 @@ impl Queue {
 
     fn note_taken(&mut self, item: &Item) {
         self.metrics_of(item.0).depth -= 1;
-        if let Some((timed, at)) = self.timer_of.remove_entry(&hashed_item(item)) {
-            self.timers.remove(&(at, timed));
-        }
+        self.timers.set(&hashed_item(item), None);
         self.reconciled.insert(item.clone());
     }
 
@@ -305,16 +297,9 @@ impl Queue {
 
     pub fn wake_later(&mut self, item: Item, at: Timestamp) {
         let item = hashed_item(&item);
-        let at = match self.timer_of.get(&item) {
-            Some(earlier) if *earlier <= at => return,
-            Some(later) => {
-                self.timers.remove(&(*later, item.clone()));
-                at
-            }
-            None => at,
-        };
-        self.timer_of.insert(item.clone(), at);
-        self.timers.insert((at, item));
+        if self.timers.get(&item).is_none_or(|known| at < known) {
+            self.timers.set(&item, Some(at));
+        }
     }
 
     /// Whether the last plan of a key failed.
@@ -337,7 +322,7 @@ impl Queue {
 
     /// The earliest timer.
     pub fn wake_at(&self) -> Option<Timestamp> {
-        self.timers.first().map(|(at, _)| *at)
+        self.timers.earliest()
     }
 }
 

@@ -4,7 +4,6 @@ mod admit;
 pub mod messages;
 mod observe;
 mod sync;
-mod timers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +11,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use stead_api::request::{Resource, Verb};
-use stead_api::{Key, Object, Request, Revision};
+use stead_api::{Key, Object, Request, Revision, Timers};
 use stead_json::{Text, Value};
 use stead_store::Snapshot;
 
@@ -101,7 +100,7 @@ pub struct NodeAgent {
     pub(crate) dirty: BTreeSet<PodUid>,
     /// While statuses are deferred, the pods that were synced meanwhile.
     pub(crate) unreported: Option<BTreeSet<PodUid>>,
-    timers: timers::PodTimers,
+    timers: Timers<PodUid>,
     /// The requests without a reply, except the one for the Lease.
     pub(crate) pending: BTreeMap<RequestId, Pending>,
     next_request: RequestId,
@@ -154,7 +153,7 @@ impl NodeAgent {
             images: BTreeMap::new(),
             dirty: BTreeSet::new(),
             unreported: None,
-            timers: timers::PodTimers::default(),
+            timers: Timers::default(),
             pending: BTreeMap::new(),
             next_request: seed << 20,
             heartbeat: Heartbeat::default(),
