@@ -14,6 +14,7 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use std::time::Duration;
 
 use crate::messages::MessageForm;
+use crate::session::Options;
 
 const STREAM_PROTOCOL_VERSION: HeaderName = HeaderName::from_static("x-stream-protocol-version");
 const ACCEPTED_STREAM_PROTOCOL_VERSIONS: HeaderName = HeaderName::from_static("x-accepted-stream-protocol-versions");
@@ -63,6 +64,8 @@ pub enum PortForwardProtocol {
 pub struct Upgrade<P> {
     pub headers: HeaderMap,
     pub protocol: P,
+    /// The options for this client's session.
+    pub options: Options,
 }
 
 /// A refused upgrade: the status code and message of Kubernetes, and headers for the response.
@@ -114,14 +117,16 @@ const PORT_FORWARD_SPDY: &Table<PortForwardProtocol> = &[("portforward.k8s.io", 
 
 /// Negotiates the upgrade of an exec or attach request.
 pub fn remote_command(request: &HeaderMap) -> Result<Upgrade<RemoteCommandProtocol>, Refusal> {
-    negotiate(request, REMOTE_COMMAND_WEBSOCKET, REMOTE_COMMAND_SPDY)
+    let mut upgrade = negotiate(request, REMOTE_COMMAND_WEBSOCKET, REMOTE_COMMAND_SPDY)?;
+    upgrade.options.first_write_delay = first_write_delay(request, upgrade.protocol);
+    Ok(upgrade)
 }
 
 /// How long an exec or attach session waits before it sends anything to this client.
 ///
 /// Before Kubernetes 1.34, client-go reads from a WebSocket while it still sets up its channels. It discards what arrives
 /// too early, including output and exit codes, and does not signal when it is ready (kubernetes/kubernetes#131189).
-pub fn first_write_delay(request: &HeaderMap, protocol: RemoteCommandProtocol) -> Duration {
+fn first_write_delay(request: &HeaderMap, protocol: RemoteCommandProtocol) -> Duration {
     let agent = request.get(USER_AGENT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let kubectl_minor = agent.strip_prefix("kubectl/v1.").and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());
     // client-go asks for version 5. Other programs than kubectl do not say which client-go they use.
@@ -196,7 +201,7 @@ fn accept_websocket<P: Copy>(request: &HeaderMap, table: &Table<P>) -> Result<Up
     if !name.is_empty() {
         headers.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(name));
     }
-    Ok(Upgrade { headers, protocol })
+    Ok(Upgrade { headers, protocol, options: Options::default() })
 }
 
 fn accept_spdy<P: Copy>(request: &HeaderMap, table: &Table<P>) -> Result<Upgrade<P>, Refusal> {
@@ -222,7 +227,7 @@ fn accept_spdy<P: Copy>(request: &HeaderMap, table: &Table<P>) -> Result<Upgrade
     };
     let mut headers = upgrade_headers(SPDY_31);
     headers.insert(STREAM_PROTOCOL_VERSION, HeaderValue::from_static(name));
-    Ok(Upgrade { headers, protocol })
+    Ok(Upgrade { headers, protocol, options: Options::default() })
 }
 
 fn first_common<P: Copy>(offered: &[&str], table: &Table<P>) -> Option<(&'static str, P)> {
@@ -383,16 +388,25 @@ mod tests {
 
     #[test]
     fn only_clients_that_may_discard_early_messages_wait() {
-        let (v5, v4) = (websocket(true, true, false), websocket(false, true, false));
-        for (agent, protocol, waits) in [
-            ("kubectl/v1.33.4 (linux/amd64) kubernetes/74cdb42", v5, true),
-            ("manager/v0.0.0 (linux/amd64) kubernetes/$Format", v5, true),
-            ("kubectl/v1.34.0 (linux/amd64) kubernetes/f28b4c9", v5, false),
-            ("kubectl/v1.33.4 (linux/amd64) kubernetes/74cdb42", spdy(true, true), false),
-            ("Mozilla/5.0", v4, false),
+        let (v5, v4) = ("v5.channel.k8s.io", "v4.channel.k8s.io");
+        for (agent, transport, protocol, waits) in [
+            ("kubectl/v1.33.4 (linux/amd64) kubernetes/74cdb42", "websocket", v5, true),
+            ("manager/v0.0.0 (linux/amd64) kubernetes/$Format", "websocket", v5, true),
+            ("kubectl/v1.34.0 (linux/amd64) kubernetes/f28b4c9", "websocket", v5, false),
+            ("kubectl/v1.33.4 (linux/amd64) kubernetes/74cdb42", SPDY_31, v4, false),
+            ("Mozilla/5.0", "websocket", v4, false),
         ] {
-            let headers = HeaderMap::from_iter([(USER_AGENT, HeaderValue::from_static(agent))]);
-            assert_eq!(!first_write_delay(&headers, protocol).is_zero(), waits, "{agent}");
+            let headers = [
+                (USER_AGENT, agent),
+                (CONNECTION, "Upgrade"),
+                (UPGRADE, transport),
+                (SEC_WEBSOCKET_VERSION, "13"),
+                (SEC_WEBSOCKET_KEY, "AAAAAAAAAAAAAAAAAAAAAA=="),
+                (SEC_WEBSOCKET_PROTOCOL, protocol),
+                (STREAM_PROTOCOL_VERSION, protocol),
+            ];
+            let headers = HeaderMap::from_iter(headers.map(|(name, value)| (name, HeaderValue::from_static(value))));
+            assert_eq!(!remote_command(&headers).unwrap().options.first_write_delay.is_zero(), waits, "{agent}");
         }
     }
 }

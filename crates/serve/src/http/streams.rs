@@ -75,7 +75,7 @@ pub async fn upgrade(
                 PortForwardProtocol::WebSocket { .. } => ports_of(&plan.request)?,
                 PortForwardProtocol::Spdy | PortForwardProtocol::SpdyInWebSocket => Vec::new(),
             };
-            task::spawn(forward(host, plan, upgrade, accepted.protocol, ports));
+            task::spawn(forward(host, plan, upgrade, accepted.protocol, ports, accepted.options));
             Ok(switching(accepted.headers))
         }
         subresource @ ("exec" | "attach") => {
@@ -89,8 +89,7 @@ pub async fn upgrade(
             }
             let accepted = handshake::remote_command(headers).map_err(refused)?;
             let session = Session { host, container, streams, command: is_exec.then_some(command) };
-            let first_write_delay = handshake::first_write_delay(headers, accepted.protocol);
-            task::spawn(session.run(upgrade, accepted.protocol, Options { first_write_delay, ..Options::default() }));
+            task::spawn(session.run(upgrade, accepted.protocol, accepted.options));
             Ok(switching(accepted.headers))
         }
         _ => Err(Status::no_such_path()),
@@ -247,9 +246,10 @@ async fn forward(
     upgrade: OnUpgrade,
     protocol: PortForwardProtocol,
     ports: Vec<u16>,
+    options: Options,
 ) {
     let Ok(socket) = upgrade.await else { return };
-    let mut session = PortForward::start(TokioIo::new(socket), protocol, &ports, &Options::default());
+    let mut session = PortForward::start(TokioIo::new(socket), protocol, &ports, &options);
     while let Some(connection) = session.next().await {
         task::spawn(forward_one(Arc::clone(&host), plan.pod_uid.clone(), connection));
     }

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use stead_json::{Value, json};
 use stead_stream::handshake::{self, Refusal};
-use stead_stream::{Options, PortForward, RemoteCommand, Streams};
+use stead_stream::{PortForward, RemoteCommand, Streams};
 use tokio::net::{TcpListener, TcpStream};
 
 pub struct Server {
@@ -90,9 +90,7 @@ fn command(mut request: Request<Incoming>, kind: Kind) -> Response<Full<Bytes>> 
         Ok(upgrade) => upgrade,
         Err(refusal) => return refused(refusal),
     };
-    let protocol = upgrade.protocol;
-    let first_write_delay = handshake::first_write_delay(request.headers(), protocol);
-    let options = Options { first_write_delay, ..Options::default() };
+    let (protocol, options) = (upgrade.protocol, upgrade.options);
     let upgraded = hyper::upgrade::on(&mut request);
     tokio::spawn(async move {
         let socket = TokioIo::new(upgraded.await.unwrap());
@@ -107,11 +105,11 @@ fn port_forward(mut request: Request<Incoming>) -> Response<Full<Bytes>> {
         Ok(upgrade) => upgrade,
         Err(refusal) => return refused(refusal),
     };
-    let protocol = upgrade.protocol;
+    let (protocol, options) = (upgrade.protocol, upgrade.options);
     let upgraded = hyper::upgrade::on(&mut request);
     tokio::spawn(async move {
         let socket = TokioIo::new(upgraded.await.unwrap());
-        let mut session = PortForward::start(socket, protocol, &[], &Options::default());
+        let mut session = PortForward::start(socket, protocol, &[], &options);
         while let Some(mut connection) = session.next().await {
             tokio::spawn(async move {
                 match TcpStream::connect(("127.0.0.1", connection.port)).await {
