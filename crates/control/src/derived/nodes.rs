@@ -240,21 +240,9 @@ impl Nodes {
         let is_indexed_alike = old
             .zip(object)
             .is_some_and(|(old, new)| old.meta.labels == new.meta.labels && has_joined(old) == has_joined(new));
-        for (node, is_added) in
-            [(old, false), (object.map(Arc::as_ref), true)].into_iter().filter(|_| !is_indexed_alike)
-        {
-            if let Some(hostname) = node.and_then(|node| node.meta.label(HOSTNAME)) {
-                super::storage::change(&mut self.by_hostname, &hostname.to_owned(), name.into(), is_added);
-            }
-            if let Some(entry) =
-                node.map(|node| (node.meta.label("type") == Some("fake"), has_joined(node), name.into()))
-            {
-                if is_added {
-                    self.by_origin.insert(entry)
-                } else {
-                    self.by_origin.remove(&entry)
-                };
-            }
+        if !is_indexed_alike {
+            old.into_iter().for_each(|old| self.index_node(name, old, false));
+            object.into_iter().for_each(|new| self.index_node(name, new, true));
         }
         let pod_range = |node: &NodeProperties| node.pod_cidr.map(|cidr| (cidr.last(), cidr.first()));
         let (mut before, after) = (None, object.map(NodeProperties::of));
@@ -262,6 +250,18 @@ impl Nodes {
         self.change(name, |info| before = std::mem::replace(&mut info.properties, after));
         before.iter().filter_map(pod_range).for_each(|range| count_down(&mut self.pod_ranges, &range));
         before
+    }
+
+    fn index_node(&mut self, name: &str, node: &Object, is_added: bool) {
+        if let Some(hostname) = node.meta.label(HOSTNAME) {
+            super::storage::change(&mut self.by_hostname, &hostname.to_owned(), name.into(), is_added);
+        }
+        let entry = (node.meta.label("type") == Some("fake"), has_joined(node), name.into());
+        if is_added {
+            self.by_origin.insert(entry);
+        } else {
+            self.by_origin.remove(&entry);
+        }
     }
 
     pub fn pod(&mut self, old: Option<&Object>, new: Option<&Object>) {
