@@ -1,12 +1,12 @@
 //! Texts that live as long as an object's version, in one allocation however many they are: labels, annotations, selectable fields.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use stead_json::Text;
 
 /// The order of `str`, for names in a search. Most differ so early that calling `memcmp` would take longer, and shared ones are not read.
 #[inline]
@@ -24,14 +24,33 @@ pub fn compare(a: &str, b: &str) -> Ordering {
     a.iter().zip(b).find(|(a, b)| a != b).map_or(a.len().cmp(&b.len()), |(a, b)| a.cmp(b))
 }
 
-/// A text as the key of a map that is searched often. It is ordered by [`compare`].
+/// A text as the key of a map that is searched often. It is ordered like the text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SortKey(pub &'static str);
+pub struct SortKey {
+    /// The first bytes, big-endian. They decide most comparisons without a read of the text.
+    start: u64,
+    text: &'static str,
+}
+
+impl SortKey {
+    #[inline]
+    pub fn of(text: &'static str) -> SortKey {
+        let start = match text.as_bytes().first_chunk() {
+            Some(bytes) => u64::from_be_bytes(*bytes),
+            None => text.bytes().rfold(0, |start, byte| start >> 8 | u64::from(byte) << 56),
+        };
+        SortKey { start, text }
+    }
+
+    pub fn text(&self) -> &'static str {
+        self.text
+    }
+}
 
 impl Ord for SortKey {
     #[inline]
     fn cmp(&self, other: &SortKey) -> Ordering {
-        compare(self.0, other.0)
+        self.start.cmp(&other.start).then_with(|| compare(self.text, other.text))
     }
 }
 
@@ -184,6 +203,10 @@ impl Serialize for TextMap {
 
 impl<'de> Deserialize<'de> for TextMap {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<TextMap, D::Error> {
+        #[derive(Deserialize)]
+        #[serde(transparent)]
+        struct Borrowed<'a>(#[serde(borrow)] Cow<'a, str>);
+
         struct Entries;
         impl<'de> serde::de::Visitor<'de> for Entries {
             type Value = TextMap;
@@ -193,9 +216,9 @@ impl<'de> Deserialize<'de> for TextMap {
             }
 
             fn visit_map<A: serde::de::MapAccess<'de>>(self, mut map: A) -> Result<TextMap, A::Error> {
-                let mut entries: Vec<(Text, Text)> = Vec::with_capacity(map.size_hint().unwrap_or(0).min(64));
-                while let Some(entry) = map.next_entry()? {
-                    entries.push(entry);
+                let mut entries = Vec::with_capacity(map.size_hint().unwrap_or(0).min(64));
+                while let Some((Borrowed(key), Borrowed(value))) = map.next_entry()? {
+                    entries.push((key, value));
                 }
                 Ok(entries.into_iter().collect())
             }
@@ -245,6 +268,14 @@ mod tests {
             let texts: Texts = list.iter().collect();
             assert_eq!((texts.len(), texts.is_empty()), (list.len(), list.is_empty()));
             assert!((0..9).all(|index| texts.get(index) == list.get(index).copied()));
+        }
+    }
+
+    #[test]
+    fn sort_keys_are_ordered_like_their_texts() {
+        let texts = ["", "pod", "pod\0", "pods", "podtemplates", "secrets", "services", "services.example.com", "ü"];
+        for (a, b) in texts.into_iter().flat_map(|a| texts.map(|b| (a, b))) {
+            assert_eq!(SortKey::of(a).cmp(&SortKey::of(b)), a.cmp(b), "{a:?} {b:?}");
         }
     }
 }

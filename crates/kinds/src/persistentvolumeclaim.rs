@@ -208,7 +208,7 @@ fn validate_update(at: Path, new: &PersistentVolumeClaim, old: &PersistentVolume
             requests.insert("storage".to_owned(), storage);
         }
     }
-    if !semantically_equal(&json!(same), &json!(before)) {
+    if same != *before && !semantically_equal(&json!(same), &json!(before)) {
         let detail =
             "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
         at.forbidden(errors, detail);

@@ -111,7 +111,7 @@ impl Registry {
     fn add(&mut self, kind: Kind) {
         let kind = Arc::new(kind);
         if kind.convert.is_none() || kind.is_stored {
-            self.stored.entry(SortKey(kind.storage)).or_insert(Arc::clone(&kind));
+            self.stored.entry(SortKey::of(kind.storage)).or_insert(Arc::clone(&kind));
         }
         if kind.served {
             self.by_plural.entry(digest(kind.plural)).or_default().push(Arc::clone(&kind));
@@ -145,7 +145,7 @@ impl Registry {
 
     /// The stored version, by storage name.
     pub fn stored(&self, name: KindName) -> Option<&Kind> {
-        self.stored.get(&SortKey(name)).map(Arc::as_ref)
+        self.stored.get(&SortKey::of(name)).map(Arc::as_ref)
     }
 
     /// The schema of a kind, for decoding, patches, server-side apply and OpenAPI.

@@ -284,9 +284,9 @@ impl History {
 
     /// Changes the events of a kind, and updates the totals.
     fn change(&mut self, kind: KindName, change: impl FnOnce(&mut Log)) {
-        let log = Arc::make_mut(match self.logs.get_mut(&SortKey(kind)) {
+        let log = Arc::make_mut(match self.logs.get_mut(&SortKey::of(kind)) {
             Some(log) => log,
-            None => self.logs.entry(SortKey(kind)).or_insert(Arc::new(Log::starting_at(self.start, &self.samples))),
+            None => self.logs.entry(SortKey::of(kind)).or_insert(Arc::new(Log::starting_at(self.start, &self.samples))),
         });
         let (recent, packed) = (log.recent_bytes, log.packed_bytes);
         change(log);
@@ -297,7 +297,7 @@ impl History {
     /// The kind with the highest memory usage among those that can drop events.
     fn heaviest(&self, weight: impl Fn(&Log) -> usize, may: impl Fn(&Log) -> bool) -> Option<KindName> {
         let those = self.logs.iter().filter(|(_, log)| may(log));
-        those.max_by_key(|(_, log)| weight(log)).map(|(kind, _)| kind.0)
+        those.max_by_key(|(_, log)| weight(log)).map(|(kind, _)| kind.text())
     }
 
     /// Sets the current time and revision.
@@ -335,8 +335,8 @@ impl History {
 
     /// Compresses some recent events before their turn. Returns false if that would free nothing.
     pub(crate) fn shrink(&mut self) -> bool {
-        let Some((&SortKey(kind), _)) = self.logs.iter().find(|(_, log)| log.can_shrink()) else { return false };
-        self.change(kind, |log| {
+        let Some((kind, _)) = self.logs.iter().find(|(_, log)| log.can_shrink()) else { return false };
+        self.change(kind.text(), |log| {
             let left = log.recent_bytes.saturating_sub(SHRUNK_AT_ONCE_BYTES);
             while log.recent_bytes > left {
                 log.pack();
@@ -379,7 +379,7 @@ impl History {
 
     /// The oldest revision from which a watch of this kind can continue.
     pub fn oldest(&self, kind: KindName) -> Revision {
-        self.logs.get(&SortKey(kind)).map_or(self.start, |log| log.dropped)
+        self.logs.get(&SortKey::of(kind)).map_or(self.start, |log| log.dropped)
     }
 
     /// The oldest revision at which a list of this kind can be continued.
@@ -400,7 +400,7 @@ impl History {
         self.reaches(kind, after)?;
         let events = self
             .logs
-            .get(&SortKey(kind))
+            .get(&SortKey::of(kind))
             .map(|log| log.packed.since(after).map(|packed| unpacked(packed)).chain(recent_after(log, after).cloned()));
         Ok(events.into_iter().flatten())
     }
@@ -420,7 +420,7 @@ impl History {
         if to < oldest {
             return Err(Expired { asked: to, oldest });
         }
-        let log = self.logs.get(&SortKey(kind));
+        let log = self.logs.get(&SortKey::of(kind));
         let mut recent = BTreeMap::new();
         for event in log.into_iter().flat_map(|log| recent_after(log, to)) {
             recent.entry(event.key()).or_insert(event.old.as_ref());

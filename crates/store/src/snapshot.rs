@@ -64,7 +64,7 @@ impl Snapshot {
     #[inline]
     fn of_kind(&self, kind: KindName) -> Option<&Arc<OfKind>> {
         let (word, bit) = filter_place(kind);
-        if self.kind_filter[word] & bit == 0 { None } else { self.kinds.get(&SortKey(kind)) }
+        if self.kind_filter[word] & bit == 0 { None } else { self.kinds.get(&SortKey::of(kind)) }
     }
 
     pub fn get(&self, key: &Key) -> Option<&Arc<Object>> {
@@ -105,14 +105,14 @@ impl Snapshot {
 
     /// The same, starting after a key.
     pub fn all_after<'a>(&'a self, after: Option<&Key>) -> impl Iterator<Item = &'a Arc<Object>> {
-        let kinds = self.kinds.range(SortKey(after.map_or("", |key| key.kind))..);
+        let kinds = self.kinds.range(SortKey::of(after.map_or("", |key| key.kind))..);
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         kinds.flat_map(move |(_, of)| of.objects.range::<_, Key>((start, Bound::Unbounded))).map(|(_, object)| object)
     }
 
     /// The kinds that have objects.
     pub fn kinds(&self) -> impl Iterator<Item = KindName> + '_ {
-        self.kinds.keys().map(|kind| kind.0)
+        self.kinds.keys().map(SortKey::text)
     }
 
     /// The objects whose ownerReferences name this uid.
@@ -162,10 +162,10 @@ impl Snapshot {
 
     pub(crate) fn insert(&mut self, object: Arc<Object>) -> Option<Arc<Object>> {
         self.revision = self.revision.max(object.revision());
-        let Some(of) = self.kinds.get_mut(&SortKey(object.key.kind)).map(Arc::make_mut) else {
+        let Some(of) = self.kinds.get_mut(&SortKey::of(object.key.kind)).map(Arc::make_mut) else {
             let (word, bit) = filter_place(object.key.kind);
             self.kind_filter[word] |= bit;
-            self.kinds.insert(SortKey(object.key.kind), Arc::default());
+            self.kinds.insert(SortKey::of(object.key.kind), Arc::default());
             return self.insert(object);
         };
         let old = of.objects.insert(object.key.clone(), Arc::clone(&object));
@@ -174,12 +174,12 @@ impl Snapshot {
     }
 
     pub(crate) fn remove(&mut self, key: &Key, revision: Revision) -> Option<Arc<Object>> {
-        let of = Arc::make_mut(self.kinds.get_mut(&SortKey(key.kind))?);
+        let of = Arc::make_mut(self.kinds.get_mut(&SortKey::of(key.kind))?);
         let old = of.objects.remove(key)?;
         self.revision = revision;
         reindex(&mut self.owned, &mut of.terms, Some(&old), None);
         if of.objects.is_empty() {
-            self.kinds.remove(&SortKey(key.kind));
+            self.kinds.remove(&SortKey::of(key.kind));
         }
         Some(old)
     }

@@ -58,7 +58,7 @@ impl Requirement {
                 let rule = "for 'Gt', 'Lt' operators, the value must be an integer";
                 errors.push(format!("values[{index}]: Invalid value: {value:?}: {rule}"));
             }
-            errors.extend(invalid(&format!("values[{index}][{key}]"), value, names::label_value(value)));
+            errors.extend(invalid(format_args!("values[{index}][{key}]"), value, names::label_value(value)));
         }
         match errors.len() {
             0 => {
@@ -101,7 +101,7 @@ impl Requirement {
     }
 }
 
-fn invalid(path: &str, value: &str, messages: Vec<String>) -> Vec<String> {
+fn invalid(path: impl fmt::Display, value: &str, messages: Vec<String>) -> Vec<String> {
     match messages.is_empty() {
         true => Vec::new(),
         false => vec![format!("{path}: Invalid value: {value:?}: {}", messages.join("; "))],

@@ -103,8 +103,8 @@ pub(super) fn claim(
     pending: &mut PendingWrite,
     _: &mut AdmissionOutput,
 ) -> Result<(), Status> {
-    let requests = resource_list::of_map(&pending.new["spec"]["resources"]["requests"]);
     for range in ranges(ctx, &pending.key.namespace) {
+        let requests = resource_list::of_map(&pending.new["spec"]["resources"]["requests"]);
         let mut faults = Vec::new();
         for item in items(&range, "PersistentVolumeClaim") {
             for (name, least) in of_decoded_map(item.min.as_ref()) {

@@ -23,16 +23,16 @@ impl Selectors {
         let (before, after) = (old.and_then(path), new.and_then(path));
         let Some(Object { key, .. }) = new.or(old).filter(|_| before != after) else { return };
         if let Some((scope, path)) = before {
-            self.0.remove(&(SortKey(key.kind), scope), &path, key);
+            self.0.remove(&(SortKey::of(key.kind), scope), &path, key);
         }
         if let Some((scope, path)) = after {
-            self.0.insert((SortKey(key.kind), scope), &path, key.clone());
+            self.0.insert((SortKey::of(key.kind), scope), &path, key.clone());
         }
     }
 
     /// The objects of a kind in a scope whose selectors can match these labels.
     pub fn of(&self, kind: KindName, scope: &Arc<str>, labels: &TextMap) -> Vec<&Key> {
-        self.0.find(&(SortKey(kind), Arc::clone(scope)), labels)
+        self.0.find(&(SortKey::of(kind), Arc::clone(scope)), labels)
     }
 }
 

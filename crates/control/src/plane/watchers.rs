@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use stead_api::KindName;
+use stead_api::texts::SortKey;
 use stead_store::Event;
 
 use crate::plan::{ANY, View, Watch};
@@ -11,22 +11,22 @@ use crate::plan::{ANY, View, Watch};
 type Watches<Woken> = Vec<(usize, &'static Watch<Woken>)>;
 
 pub(super) struct Watchers<Woken: 'static> {
-    by_kind: BTreeMap<KindName, Watches<Woken>>,
+    by_kind: BTreeMap<SortKey, Watches<Woken>>,
     of_any_kind: Watches<Woken>,
 }
 
 impl<Woken> Watchers<Woken> {
     pub fn of(controllers: impl Iterator<Item = &'static [Watch<Woken>]>) -> Watchers<Woken> {
-        let mut by_kind: BTreeMap<KindName, Watches<Woken>> = BTreeMap::new();
+        let mut by_kind: BTreeMap<SortKey, Watches<Woken>> = BTreeMap::new();
         for (index, watches) in controllers.enumerate() {
-            watches.iter().for_each(|watch| by_kind.entry(watch.kind).or_default().push((index, watch)));
+            watches.iter().for_each(|watch| by_kind.entry(SortKey::of(watch.kind)).or_default().push((index, watch)));
         }
-        Watchers { of_any_kind: by_kind.remove(ANY).unwrap_or_default(), by_kind }
+        Watchers { of_any_kind: by_kind.remove(&SortKey::of(ANY)).unwrap_or_default(), by_kind }
     }
 
     /// What an event wakes, with the index of the controller.
     pub fn woken(&self, view: &View, event: &Event) -> impl Iterator<Item = (usize, Woken)> {
-        let watches = self.by_kind.get(event.key().kind).into_iter().flatten().chain(&self.of_any_kind);
+        let watches = self.by_kind.get(&SortKey::of(event.key().kind)).into_iter().flatten().chain(&self.of_any_kind);
         watches.flat_map(|(index, watch)| (watch.keys)(view, event).into_iter().map(|woken| (*index, woken)))
     }
 }

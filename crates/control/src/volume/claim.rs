@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use stead_api::Object;
 use stead_apiserver::admission::default_storage_class;
 use stead_json::{Value, json};
@@ -226,6 +227,9 @@ fn keep(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
     let Some(volume) = view.get(VOLUME, "", &name) else {
         return lost("ClaimLost", "Bound claim has lost its PersistentVolume. Data on the volume is lost!", plan);
     };
+    if is_settled(claim, volume) {
+        return;
+    }
     let pv = volume.value();
     if pv["spec"]["claimRef"].is_null() {
         return plan.update(VOLUME, matching::reserved(volume, claim));
@@ -260,12 +264,26 @@ fn keep(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
     }
 }
 
+/// Whether a claim is Bound, has exactly the size that it asks for, and shows what its volume offers. Most claims are, and this needs no JSON.
+fn is_settled(claim: &Object, volume: &Object) -> bool {
+    let (typed_claim, typed_volume) = (claim.view::<PersistentVolumeClaim>(), volume.view::<PersistentVolume>());
+    let (Some(spec), Some(status), Some(offered)) = (&typed_claim.spec, &typed_claim.status, &typed_volume.spec) else {
+        return false;
+    };
+    status.phase.as_deref() == Some("Bound")
+        && spec.resources.as_ref().is_some_and(|resources| resources.requests == offered.capacity)
+        && (&status.capacity, &status.access_modes) == (&offered.capacity, &offered.access_modes)
+        && matching::names_claim(volume, claim)
+}
+
 /// V-16: expands a volume. For a directory only the recorded size changes. Returns whether the volume has to be written.
 fn expand(view: &View, claim: &Object, volume: &Arc<Object>, plan: &mut Plan) -> bool {
+    if matching::capacity(volume) >= matching::requested(claim) {
+        return false;
+    }
     let is_directory = directory::is_directory(volume) || nfs::is_provisioned(volume);
     let allows = class_of(view, claim).is_some_and(|(_, class)| class.allow_volume_expansion == Some(true));
-    let too_small = matching::capacity(volume) < matching::requested(claim);
-    if !(is_directory && allows && too_small) {
+    if !(is_directory && allows) {
         return false;
     }
     let mut value = volume.value();

@@ -5,36 +5,28 @@
 
 use stead_api::Errors;
 use stead_api::names::{dns1123_label, dns1123_subdomain};
-use stead_json::{Value, json};
+use stead_json::Value;
 
 use crate::defaulting::{object, set, set_text};
 use crate::validation::{Path, local_path, name, required_name};
 
 /// Sets the defaults of these volume sources.
 pub fn default(holder: &mut Value) {
-    let defaults: [(&str, &[(&str, Value)]); 4] = [
-        ("iscsi", &[("iscsiInterface", json!("default"))]),
-        ("rbd", &[("pool", json!("rbd")), ("user", json!("admin")), ("keyring", json!("/etc/ceph/keyring"))]),
-        ("scaleIO", &[("storageMode", json!("ThinProvisioned")), ("fsType", json!("xfs"))]),
-        (
-            "azureDisk",
-            &[
-                ("cachingMode", json!("ReadWrite")),
-                ("kind", json!("Shared")),
-                ("fsType", json!("ext4")),
-                ("readOnly", json!(false)),
-            ],
-        ),
+    let defaults: [(&str, &[(&str, &str)]); 3] = [
+        ("iscsi", &[("iscsiInterface", "default")]),
+        ("rbd", &[("pool", "rbd"), ("user", "admin"), ("keyring", "/etc/ceph/keyring")]),
+        ("scaleIO", &[("storageMode", "ThinProvisioned"), ("fsType", "xfs")]),
     ];
     for (kind, fields) in defaults {
         let Some(source) = object(holder, kind) else { continue };
-        for (field, value) in fields {
-            match value.as_str() {
-                // A pointer field may contain an empty string.
-                Some(text) if kind != "azureDisk" => set_text(source, field, text),
-                _ => set(source, field, value.clone()),
-            }
-        }
+        fields.iter().for_each(|(field, text)| set_text(source, field, text));
+    }
+    // These fields are pointers upstream, so an empty string stays.
+    if let Some(disk) = object(holder, "azureDisk") {
+        set(disk, "cachingMode", "ReadWrite");
+        set(disk, "kind", "Shared");
+        set(disk, "fsType", "ext4");
+        set(disk, "readOnly", false);
     }
 }
 
@@ -409,6 +401,7 @@ fn is_host_port(pair: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use stead_json::json;
 
     fn check(owner: Owner, source: Value) -> Vec<String> {
         let mut errors = Errors::default();
