@@ -217,6 +217,10 @@ fn bind_to(view: &View, claim: &Arc<Object>, volume: &Arc<Object>, plan: &mut Pl
 /// Keeps a claim Bound as long as its volume refers to it. Otherwise it becomes Lost.
 fn keep(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
     let name = volume_name(claim).unwrap_or_default();
+    let volume = view.get(VOLUME, "", &name);
+    if volume.is_some_and(|volume| is_settled(claim, volume)) {
+        return;
+    }
     let value = claim.value();
     let lost = |reason: &'static str, message: &str, plan: &mut Plan| {
         if value["status"]["phase"] != "Lost" {
@@ -224,12 +228,9 @@ fn keep(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
             plan.note(Note::warning(&claim.key, reason, message));
         }
     };
-    let Some(volume) = view.get(VOLUME, "", &name) else {
+    let Some(volume) = volume else {
         return lost("ClaimLost", "Bound claim has lost its PersistentVolume. Data on the volume is lost!", plan);
     };
-    if is_settled(claim, volume) {
-        return;
-    }
     let pv = volume.value();
     if pv["spec"]["claimRef"].is_null() {
         return plan.update(VOLUME, matching::reserved(volume, claim));

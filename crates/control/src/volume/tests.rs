@@ -175,6 +175,25 @@ fn claim_and_volume_become_bound_and_a_lost_volume_is_recorded() {
 }
 
 #[test]
+fn a_bound_claim_is_left_alone_until_it_differs_from_its_volume() {
+    let bound = r#"sc standard {"allowVolumeExpansion":true}
+        pv disk annotation=pv.kubernetes.io/provisioned-by:stead.local/directory {"spec":{"claimRef":{"namespace":"default","name":"data"}}}
+        pvc data finalizer=kubernetes.io/pvc-protection annotation=pv.kubernetes.io/bind-completed:yes {"spec":{"volumeName":"disk","storageClassName":"standard"},"status":{"phase":"Bound","accessModes":["ReadWriteOnce"],"capacity":{"storage":"1Gi"}}}"#;
+    check(bound, "pvc/data", expect![""]);
+    for (from, to, planned) in [
+        ("Bound", "Lost", "Bound"),
+        ("ReadWriteOnce", "ReadOnlyMany", "ReadWriteOnce"),
+        ("1Gi", "1Mi", "1Gi"),
+        (r#""name":"data""#, r#""name":"other""#, "ClaimMisbound"),
+        (r#""volumeName""#, r#""resources":{"requests":{"storage":"2Gi"}},"volumeName""#, "VolumeResizeSuccessful"),
+    ] {
+        let world = World::of(&bound.replace(from, to));
+        let plan = show(&world, &(CONTROLLER.reconcile)(&world.view(), &Key::new(CLAIM, "default", "data")));
+        assert!(plan.contains(planned), "{to}: {plan}");
+    }
+}
+
+#[test]
 fn a_released_volume_is_kept_or_deleted_v11() {
     let pv = format!("pv disk finalizer=kubernetes.io/pv-protection {BOUND}");
     check(

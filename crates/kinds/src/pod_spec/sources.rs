@@ -400,8 +400,9 @@ fn is_host_port(pair: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use stead_json::json;
+
+    use super::*;
 
     fn check(owner: Owner, source: Value) -> Vec<String> {
         let mut errors = Errors::default();
