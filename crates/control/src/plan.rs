@@ -131,6 +131,8 @@ pub struct Plan {
     /// Measure the pods' resource usage, then reconcile again.
     pub measure: bool,
     pub delegation: Option<Delegation>,
+    /// Its creates and updates also write the status. Only for delegated plans, whose writes no webhook or policy sees.
+    pub with_status: bool,
     /// Other keys of the same controller to reconcile.
     pub wake_group: Option<Group>,
     /// The cost of reading that the snapshot does not count, such as a pass over the scheduler's nodes. It counts towards the slice.

@@ -377,11 +377,11 @@ impl Plane {
             "lastTransitionTime": facts::time(self.now), "reason": blame.reason, "message": message}),
         );
         value["status"]["conditions"] = json!(conditions);
-        let _ = self.apply(item, Action::UpdateStatus { kind: blame.about.kind, value });
+        let _ = self.apply(item, Action::UpdateStatus { kind: blame.about.kind, value }, false);
         self.dispatch(Some(item));
     }
 
-    fn apply(&mut self, item: &Item, action: Action) -> Result<Applied, Status> {
+    fn apply(&mut self, item: &Item, action: Action, with_status: bool) -> Result<Applied, Status> {
         let controller = item.0;
         if let Action::Make { kind, subresource, value, work } = action {
             let request = self.request(controller, Verb::Update, kind, subresource, value, None)?;
@@ -415,6 +415,7 @@ impl Plane {
         };
         let is_delete = verb == Verb::Delete;
         let mut request = self.request(controller, verb, kind, subresource, body, deleted)?;
+        request.options.with_status = with_status && subresource.is_empty();
         request.replay = self.pending_webhooks.replay(item, verb, &request.target);
         let reply = serve_write(&mut self.context(), &request);
         if let Reply::Call(call) = reply {

@@ -4,7 +4,7 @@
 
 use stead_api::apply::{self, Write};
 use stead_api::{Request, Status};
-use stead_json::{Value, json};
+use stead_json::{Text, Value, json};
 use stead_kinds::Kind;
 
 use crate::Context;
@@ -21,27 +21,40 @@ fn ignored(kind: &Kind, part: Part) -> Vec<&'static str> {
 }
 
 /// The apiVersion in the request's path.
-fn api_version(request: &Request) -> String {
+fn api_version(request: &Request) -> Text {
     match request.resource() {
-        Some(resource) if !resource.group.is_empty() => [&*resource.group, &resource.version].join("/"),
-        Some(resource) => resource.version.to_string(),
-        None => String::new(),
+        Some(resource) if !resource.group.is_empty() => [&*resource.group, &resource.version].join("/").into(),
+        Some(resource) => resource.version.clone(),
+        None => Text::default(),
     }
 }
 
 /// Records the fields that an update, patch or create has changed.
 pub(crate) fn track(ctx: &Context, request: &Request, pending: &mut PendingWrite) {
-    let Some(schema) = ctx.registry.schema(&pending.kind) else { return };
-    let (manager, api_version) = (request.manager(), api_version(request));
-    let write = Write {
-        manager,
-        api_version: &api_version,
-        subresource: pending.part.subresource(),
-        now: ctx.now,
-        ignored: &ignored(&pending.kind, pending.part),
-    };
     let old = (!pending.is_creation()).then_some(&pending.old_value);
-    apply::track_update(&schema, old, &mut pending.new, &write);
+    track_part(ctx, request, (&pending.kind, pending.part), old, &mut pending.new);
+}
+
+/// Records the status that came with a create or update as if it had followed through the subresource.
+pub(crate) fn track_status(ctx: &Context, request: &Request, pending: &mut PendingWrite, replaced: Value) {
+    let mut old = pending.new.clone();
+    old["status"] = replaced;
+    track_part(ctx, request, (&pending.kind, Part::Status), Some(&old), &mut pending.new);
+}
+
+fn track_part(ctx: &Context, request: &Request, (kind, part): (&Kind, Part), old: Option<&Value>, new: &mut Value) {
+    let Some(schema) = ctx.registry.schema(kind) else { return };
+    with_write(ctx, request, (kind, part), |write| apply::track_update(&schema, old, new, write));
+}
+
+fn with_write<T>(ctx: &Context, request: &Request, (kind, part): (&Kind, Part), act: impl FnOnce(&Write) -> T) -> T {
+    act(&Write {
+        manager: request.manager(),
+        api_version: &api_version(request),
+        subresource: part.subresource(),
+        now: ctx.now,
+        ignored: &ignored(kind, part),
+    })
 }
 
 /// The result of server-side apply, including managedFields, in the served version.
@@ -54,14 +67,6 @@ pub(crate) fn apply(
     body: &Value,
 ) -> Result<Value, Status> {
     let schema = ctx.registry.schema(kind).ok_or_else(Status::no_such_path)?;
-    let (manager, api_version) = (request.manager(), api_version(request));
-    let write = Write {
-        manager,
-        api_version: &api_version,
-        subresource: part.subresource(),
-        now: ctx.now,
-        ignored: &ignored(kind, part),
-    };
     let of_scale;
     let config = match part {
         Part::Scale => {
@@ -70,7 +75,7 @@ pub(crate) fn apply(
         }
         _ => body,
     };
-    apply::apply(&schema, live, config, &write, request.options.force)
+    with_write(ctx, request, (kind, part), |write| apply::apply(&schema, live, config, write, request.options.force))
 }
 
 /// Converts an apply configuration for a Scale to one for the scaled object.

@@ -62,11 +62,16 @@ impl PendingWrite {
         // As upstream, before validating policies run. Also before the object is decoded, because nodes read the
         // generation from that.
         self.count_generation();
+        let take_status = || std::mem::replace(&mut self.new["status"], request.body["status"].clone());
+        let replaced_status = request.options.with_status.then(take_status);
         let typed = self.validate(ctx, admission_output)?;
         admission::check(ctx, request, &mut self, admission_output)?;
         policy::validate(ctx, request, &self, admission_output)?;
         if !self.is_creation() && !self.is_applied {
             managed_fields::track(ctx, request, &mut self);
+        }
+        if let Some(replaced) = replaced_status {
+            managed_fields::track_status(ctx, request, &mut self, replaced);
         }
         if webhook::is_concerned(ctx.store.snapshot(), request)
             && let Some(attributes) = Attributes::of(request, &self)

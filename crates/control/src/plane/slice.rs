@@ -29,7 +29,7 @@ pub const SLICE_COST: u64 = 512 * WRITE_COST;
 const POD_START_SHARE: u64 = 6;
 /// The most reconciliations of one key in a slice.
 pub const RECONCILES_PER_KEY_MAX: u32 = 256;
-/// The most plans of a delegate in a row. A claim needs three to become Bound.
+/// The most plans of a delegate in a row. A claim needs two to become Bound.
 const DELEGATE_PLANS_MAX: usize = 4;
 /// The end for plans that nothing cuts off.
 const WITHOUT_END: u64 = u64::MAX;
@@ -274,7 +274,7 @@ impl Plane {
         let mut actions = plan.actions.into_iter().peekable();
         while let Some(mut action) = actions.next() {
             let (on_success, on_failure) = take_notes(&mut action);
-            match self.apply(item, action) {
+            match self.apply(item, action, plan.with_status) {
                 Ok(Applied::Written) => {
                     if let Some(note) = on_success {
                         self.record_success(item.0, note);

@@ -180,13 +180,30 @@ fn pending(claim: &Object, plan: &mut Plan) {
 }
 
 fn set_status(mut claim: Value, status: Value, plan: &mut Plan) {
-    for (field, value) in status.as_object().into_iter().flatten() {
-        claim["status"][field] = value.clone();
-    }
+    merge_status(&mut claim, &status);
     plan.update_status(CLAIM, claim);
 }
 
-/// V-08: makes both objects refer to each other. Their statuses follow when each is reconciled again.
+fn merge_status(claim: &mut Value, status: &Value) {
+    for (field, value) in status.as_object().into_iter().flatten() {
+        claim["status"][field] = value.clone();
+    }
+}
+
+fn bound_status(volume: &Value) -> Value {
+    json!({"phase": "Bound", "accessModes": volume["spec"]["accessModes"], "capacity": volume["spec"]["capacity"]})
+}
+
+/// Later changes of the VolumeAttributesClass are the resizer's to report.
+fn first_bound_status(volume: &Value) -> Value {
+    let mut status = bound_status(volume);
+    if let Some(class) = volume["spec"]["volumeAttributesClassName"].as_str() {
+        status["currentVolumeAttributesClassName"] = json!(class);
+    }
+    status
+}
+
+/// V-08: makes both objects refer to each other. Unless the scheduler waits for this, their statuses follow when each is reconciled again.
 fn bind_to(view: &View, claim: &Arc<Object>, volume: &Arc<Object>, plan: &mut Plan) {
     if !directory::is_complete(volume) {
         return pending(claim, plan);
@@ -202,6 +219,8 @@ fn bind_to(view: &View, claim: &Arc<Object>, volume: &Arc<Object>, plan: &mut Pl
     let mut value = claim.value();
     if let Some(node) = view.selected_node {
         value["metadata"]["annotations"][SELECTED_NODE] = json!(node);
+        merge_status(&mut value, &first_bound_status(&volume.value()));
+        plan.with_status = true;
     }
     if value["spec"]["volumeName"].as_str().unwrap_or_default().is_empty() {
         value["spec"]["volumeName"] = json!(&*volume.key.name);
@@ -242,13 +261,11 @@ fn keep(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
     if expand(view, claim, volume, plan) {
         return;
     }
-    let mut status =
-        json!({"phase": "Bound", "accessModes": pv["spec"]["accessModes"], "capacity": pv["spec"]["capacity"]});
     if value["status"]["phase"] != "Bound" {
-        if let Some(class) = pv["spec"]["volumeAttributesClassName"].as_str() {
-            status["currentVolumeAttributesClassName"] = json!(class);
-        }
-    } else if pv["spec"]["csi"].is_object() {
+        return set_status(value, first_bound_status(&pv), plan);
+    }
+    let mut status = bound_status(&pv);
+    if pv["spec"]["csi"].is_object() {
         // From now on the resizer and the node write it: the volume is larger before its file system is.
         status["capacity"] = value["status"]["capacity"].clone();
         if matching::capacity(volume) < matching::requested(claim) {
@@ -260,7 +277,7 @@ fn keep(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
             );
         }
     }
-    if ["phase", "accessModes", "capacity"].iter().any(|field| value["status"][*field] != status[*field]) {
+    if ["accessModes", "capacity"].iter().any(|field| value["status"][*field] != status[*field]) {
         set_status(value, status, plan);
     }
 }

@@ -97,6 +97,10 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
     if is_limited {
         volume["metadata"]["annotations"][ENFORCE_SIZE] = json!("true");
     }
+    if view.selected_node.is_some() {
+        volume["status"] = json!({"phase": "Bound"});
+        plan.with_status = true;
+    }
     let success = match &source {
         Some(source) => {
             Note::normal(&claim.key, "Provisioning", format!("Volume {name} is being copied from {}", source.name))

@@ -166,3 +166,28 @@ fn each_of_many_pods_is_looked_at_under_its_own_name() {
     let created = world.events("rs").iter().filter(|event| event.contains("SuccessfulCreate")).count();
     assert_eq!(created, 3, "Events wait for their webhooks, too: {:?}", world.events("rs"));
 }
+
+#[test]
+fn a_volume_is_bound_in_fewer_writes_without_webhooks_and_with_the_same_result() {
+    let bind = |has_webhook: bool| {
+        let mut world = World::new();
+        world.node("n1");
+        if has_webhook {
+            configure(&mut world, "Validating", &["secrets"]);
+        }
+        world.create("/apis/apps/v1/namespaces/default/statefulsets", web(1));
+        let writes =
+            [CLAIM, VOLUME].map(|kind| world.plane.store.head().history.since(kind, 0).expect("events").count());
+        let statuses = [CLAIM, VOLUME].map(|kind| {
+            let object = world.value(kind, &world.names(kind));
+            let entries = facts::list(&object["metadata"]["managedFields"]).iter();
+            let owners = entries.filter(|entry| entry["fieldsV1"]["f:status"].is_object());
+            (object["status"].clone(), Vec::from_iter(owners.cloned()))
+        });
+        (writes, statuses)
+    };
+    let ((few, at_once), (many, step_by_step)) = (bind(false), bind(true));
+    assert_eq!((few, many), ([2, 1], [4, 2]));
+    assert_eq!(at_once, step_by_step);
+    assert!(at_once.iter().all(|(status, owners)| status["phase"] == "Bound" && owners[0]["subresource"] == "status"));
+}
