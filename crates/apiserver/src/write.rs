@@ -285,7 +285,7 @@ fn patch(
     }
     let old = old.ok_or_else(|| Status::not_found(kind.group, kind.plural, &resource.name))?;
     if let Some(renewed) = lease_renewal::next_version(ctx, request, &old) {
-        return Ok(Written { object: ctx.store.put(renewed), created: false });
+        return Ok(Written { object: ctx.store.renew(renewed), created: false });
     }
     let live = live_value(ctx, request, kind, &old)?;
     let mut patched = match part {

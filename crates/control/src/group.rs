@@ -7,6 +7,8 @@ use stead_api::{Key, KindName};
 use crate::derived::links::Link;
 use crate::derived::pending_pods::{ClassId, Classes};
 use crate::derived::read_count;
+use crate::names::{LEASE, NODE_LEASES};
+use crate::node::leases::late_node;
 use crate::plan::View;
 use crate::statefulset::address::holder;
 use crate::volume::attach;
@@ -25,6 +27,8 @@ pub enum Group {
     PendingWithClaims(Option<Key>),
     /// The first pending pod of each class.
     FirstPending(Classes),
+    /// The ready nodes that have not renewed their Leases lately.
+    LateNodes,
 }
 
 /// An entry of the index behind a group. Reading can go on after it, even if it was removed.
@@ -62,6 +66,10 @@ impl Group {
             Group::PendingWithClaims(set) => Box::new(pending.with_claims(set.as_ref(), key).map(itself)),
             Group::FirstPending(classes) => {
                 Box::new(pending.first_pods(*classes, class).map(|(class, pod)| (Position::Class(class), pod.cloned())))
+            }
+            Group::LateNodes => {
+                let leases = view.snapshot.list_after(LEASE, NODE_LEASES, key);
+                Box::new(leases.map(|lease| (Position::Key(lease.key.clone()), late_node(view, lease))))
             }
         };
         entries.inspect(|_| read_count::add(1))

@@ -119,8 +119,6 @@ pub struct NodeHeartbeat {
     pub posted: Option<Timestamp>,
     /// When the last of these changes was seen, by the server's clock.
     pub at: Timestamp,
-    /// The revision of the Node, if it was ready and had the right taints.
-    pub healthy: Option<Revision>,
 }
 
 /// The memory about a large Endpoints object, so that unchanged pods need not be decoded again.

@@ -8,6 +8,7 @@
 
 pub mod eviction;
 pub mod fence;
+pub(crate) mod leases;
 
 use std::sync::Arc;
 
@@ -33,33 +34,15 @@ pub const CONTROLLER: Controller = Controller {
     settles: Settles::Never,
     watches: &[
         Watch { kind: NODE, keys: |_, event| vec![event.key().clone()] },
-        Watch {
-            kind: LEASE,
-            keys: |_, event| match &*event.key().namespace {
-                // Renewals are looked at when the last known one would expire.
-                NODE_LEASES if event.old.is_none() || event.deleted => vec![Key::new(NODE, "", &event.key().name)],
-                _ => Vec::new(),
-            },
-        },
+        Watch { kind: LEASE, keys: leases::woken },
     ],
     group_watches: &[],
-    reconcile,
+    reconcile: |view, key| if key.kind == NODE { reconcile(view, key) } else { leases::check(view) },
 };
 
 fn reconcile(view: &View, key: &Key) -> Plan {
     let mut plan = Plan::none();
     let Some(object) = view.at(key).filter(|node| !node.meta.is_deleting()) else { return plan };
-    if let Some(Memory::Node(before)) = view.memory
-        && before.healthy == Some(object.revision())
-        && let Some((renewed, written)) = renewal(view, object)
-        && Some(renewed) != before.renewed
-        && facts::after(written, GRACE_SECONDS) > view.now
-    {
-        // Only the Lease has changed, as it does all the time, so the Node need not be decoded.
-        plan.remember = Some(Memory::Node(NodeHeartbeat { renewed: Some(renewed), at: written, ..*before }));
-        plan.wake(facts::after(written, GRACE_SECONDS));
-        return plan;
-    }
     let node = object.view::<Node>();
     let (heard, grace) = heartbeat(view, object, &node);
     let ends = facts::after(heard.at, grace);
@@ -68,15 +51,13 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         if silence(view, object, &node, &mut plan) {
             return plan;
         }
-    } else {
+    } else if !(crate::state::is_node_ready(&node) && leases::is_checked_in_time(view, &key.name, ends)) {
         plan.wake(ends);
     }
     if taint(view, object, &node, &mut plan) {
         return plan;
     }
-    if crate::state::is_node_ready(&node) {
-        plan.remember = Some(Memory::Node(NodeHeartbeat { healthy: Some(object.revision()), ..heard }));
-    } else {
+    if !crate::state::is_node_ready(&node) {
         unready_pods(view, object, &mut plan);
     }
     plan
@@ -85,13 +66,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
 /// The time in the node's Lease, and when this server wrote it.
 fn renewal(view: &View, node: &Object) -> Option<(Timestamp, Timestamp)> {
     let lease = view.get(LEASE, NODE_LEASES, &node.key.name)?;
-    let written = view.write_times.and_then(|times| times.of(lease.revision())).unwrap_or(view.now);
-    // Searching the text is faster than decoding it, but would also find a label or an annotation of that name.
-    let renewed = match lease.meta.label("renewTime").or(lease.meta.annotation("renewTime")) {
-        None => facts::last_time_in(&lease.json.bytes(), br#""renewTime":""#),
-        Some(_) => lease.value()["spec"]["renewTime"].as_str()?.parse().ok(),
-    };
-    Some((renewed?, written))
+    Some((leases::renew_time(lease)?, leases::written(view, lease)))
 }
 
 /// The last heartbeat of a node, and the seconds after which it counts as lost.
@@ -112,7 +87,7 @@ fn heartbeat(view: &View, object: &Object, node: &Node) -> (NodeHeartbeat, i64) 
         _ => first.min(view.now),
     };
     let grace = if renewed.or(posted).is_some() { GRACE_SECONDS } else { STARTUP_GRACE_SECONDS };
-    (NodeHeartbeat { renewed, posted, at, healthy: None }, grace)
+    (NodeHeartbeat { renewed, posted, at }, grace)
 }
 
 /// Sets the conditions to Unknown. Returns whether any has changed.

@@ -304,7 +304,7 @@ impl Plane {
     /// Wakes the watchers of all writes since the last call, except the key that is settled after these writes.
     fn dispatch(&mut self, settled: Option<&Item>) {
         let events = self.store.take_events();
-        let counted = events.iter().filter(|event| self.startup.has_counted(event.key()));
+        let counted = events.iter().filter(|event| !event.is_renewal && self.startup.has_counted(event.key()));
         let pods_in_turn = self.derived.apply(counted, self.store.snapshot());
         if !self.startup.is_counting() {
             // Most new affinity terms match a few pods, and their pod can then be scheduled in this slice.
@@ -321,8 +321,9 @@ impl Plane {
 
     fn wake_watchers(&mut self, event: &Event, settled: Option<&Item>) {
         let view = self.view();
-        let items = self.watchers.woken(&view, event).filter(|item| settled != Some(item)).collect();
-        let groups: Vec<_> = self.group_watchers.woken(&view, event).collect();
+        let mut items = self.watchers.woken(&view, event);
+        items.retain(|item| settled != Some(item));
+        let groups = self.group_watchers.woken(&view, event);
         self.queue.wake_all(items);
         groups.into_iter().for_each(|group| self.wake_group(group));
     }

@@ -1,4 +1,4 @@
-//! When this server wrote its recent revisions. With that, a controller can look at a heartbeat when it would expire, instead of each time
+//! When this server wrote its recent revisions. With that, a controller can look at a heartbeat when it is late, instead of each time
 //! that it is renewed.
 
 use std::collections::VecDeque;

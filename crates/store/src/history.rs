@@ -19,7 +19,7 @@ use jiff::{SignedDuration, Timestamp};
 use stead_api::texts::SortKey;
 use stead_api::{Key, KindName, Object, Revision};
 
-use crate::packed::{Packer, Version};
+use crate::packed::Packer;
 use crate::packed_log::{Packed, PackedLog, after_revision};
 use crate::past::Undone;
 
@@ -44,8 +44,8 @@ const PACKED_AT_ONCE_PART: usize = 32;
 const FORGOTTEN_AT_ONCE_MAX: usize = 256;
 /// This part of a kind's events is dropped before the kind is chosen again, which takes longer than dropping one.
 const FORGOTTEN_AT_ONCE_PART: usize = 1024;
-/// The memory of a compressed event without the JSON of its versions: the event, and its entries by time and by key.
-const PACKED_BYTES: usize = size_of::<Packed>() + 56;
+/// The memory of a compressed event without the JSON of its versions: the event, and its entry by key.
+const PACKED_BYTES: usize = size_of::<Packed>() + 24;
 
 /// One write, as watchers see it.
 pub struct Event {
@@ -54,6 +54,8 @@ pub struct Event {
     /// The new version. For a deletion, the last version with the revision of the deletion.
     pub object: Arc<Object>,
     pub deleted: bool,
+    /// Only the times of a Lease have changed. It is a hint that saves work: a renewal may also come as an ordinary event.
+    pub is_renewal: bool,
     /// The memory of the event, about.
     weight: usize,
     frame: OnceLock<Bytes>,
@@ -81,7 +83,7 @@ impl Event {
     pub fn new(old: Option<Arc<Object>>, object: Arc<Object>, deleted: bool) -> Event {
         // Includes the watch frame, which repeats the JSON, and the previous version, which nobody else may reference.
         let weight = object.weight() + object.json.len() + old.as_ref().map_or(0, |old| old.weight());
-        Event { old, object, deleted, weight, frame: OnceLock::new() }
+        Event { old, object, deleted, is_renewal: false, weight, frame: OnceLock::new() }
     }
 
     pub fn revision(&self) -> Revision {
@@ -177,7 +179,7 @@ impl Log {
 
     /// The revision of the oldest event.
     fn first(&self) -> Option<Revision> {
-        self.packed.first_revision().or_else(|| self.recent.front().map(|one| one.revision()))
+        self.packed.first().map(|one| one.object.revision).or_else(|| self.recent.front().map(|one| one.revision()))
     }
 
     fn push(&mut self, event: Arc<Event>) {
@@ -191,9 +193,9 @@ impl Log {
         self.recent_bytes -= event.weight;
         let (old, old_bytes) = event.old.as_ref().map(|old| self.packer.pack(old, true)).unzip();
         let (object, bytes) = self.packer.pack(&event.object, event.deleted);
-        let weight = PACKED_BYTES + old_bytes.map_or(0, |bytes| size_of::<Version>() + bytes) + bytes;
+        let weight = PACKED_BYTES + old_bytes.unwrap_or(0) + bytes;
         let weight = u32::try_from(weight).unwrap_or(u32::MAX);
-        let (key, fields, old) = (event.key().clone(), event.object.stored_fields(), old.map(Box::new));
+        let (key, fields) = (event.key().clone(), event.object.stored_fields());
         self.packed_bytes += weight as usize;
         self.packed.push(Packed { key, fields, deleted: event.deleted, old, object, weight });
     }
@@ -205,7 +207,7 @@ impl Log {
 
     /// Drops the oldest event.
     fn forget(&mut self) {
-        let Some(gone) = self.packed.pop() else {
+        let Some(gone) = self.packed.first() else {
             let Some(gone) = self.recent.pop_front() else { return };
             self.recent_bytes -= gone.weight;
             self.dropped = gone.revision();
@@ -213,11 +215,8 @@ impl Log {
         };
         self.packed_bytes -= gone.weight as usize;
         self.dropped = gone.object.revision;
-        gone.old
-            .as_deref()
-            .into_iter()
-            .chain([&gone.object])
-            .for_each(|version| self.packer.forget(&gone.key, version));
+        gone.versions().for_each(|version| self.packer.forget(&gone.key, version));
+        self.packed.drop_first();
     }
 }
 
@@ -401,7 +400,7 @@ impl History {
         let events = self
             .logs
             .get(&SortKey::of(kind))
-            .map(|log| log.packed.since(after).map(|packed| unpacked(packed)).chain(recent_after(log, after).cloned()));
+            .map(|log| log.packed.since(after).map(unpacked).chain(recent_after(log, after).cloned()));
         Ok(events.into_iter().flatten())
     }
 
@@ -430,5 +429,6 @@ impl History {
 }
 
 fn recent_after(log: &Log, after: Revision) -> impl Iterator<Item = &Arc<Event>> {
-    log.recent.focus().narrow(after_revision(&log.recent, after, |one| one.revision())..).into_iter()
+    let first = after_revision(log.recent.len(), after, |index| log.recent[index].revision());
+    log.recent.focus().narrow(first..).into_iter()
 }

@@ -64,6 +64,18 @@ enum Content {
 }
 
 impl Version {
+    /// Whether it holds a few kilobytes at most.
+    pub fn is_small(&self) -> bool {
+        matches!(self.content, Content::AsStored(_))
+    }
+
+    /// Reads the memory that dropping it will write.
+    pub fn prefetch(&self) {
+        if let Content::AsStored(json) = &self.content {
+            std::hint::black_box(json.len());
+        }
+    }
+
     /// Decompresses the object.
     pub fn object(&self, key: &Key, fields: &Fields) -> Arc<Object> {
         let json = match &self.content {

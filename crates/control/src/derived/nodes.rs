@@ -147,8 +147,8 @@ pub struct Nodes {
     /// Sorted by name. Boxed, because a new node moves those behind it.
     all: Vec<(Name, Box<NodeInfo>)>,
     existing: usize,
-    /// By whether a node is simulated, and whether it has joined.
-    by_origin: BTreeSet<(bool, bool, Name)>,
+    /// The names by whether a node is simulated, and then by whether it has joined.
+    by_origin: [[BTreeSet<Name>; 2]; 2],
     /// The names of the nodes by their hostname label, to which volumes are tied.
     by_hostname: BTreeMap<String, BTreeSet<Arc<str>>>,
     /// The number of nodes by the last and the first address of their pod range.
@@ -172,12 +172,12 @@ impl Nodes {
     }
 
     pub fn has_joined(&self, name: &str) -> bool {
-        [false, true].into_iter().any(|is_simulated| self.by_origin.contains(&(is_simulated, true, name.into())))
+        self.by_origin.iter().any(|[_, joined]| joined.contains(name))
     }
 
     /// The server's own nodes, which a cluster loses last, then those that have joined, then simulated ones.
     pub fn own_first(&self) -> impl Iterator<Item = &NodeProperties> {
-        self.by_origin.iter().filter_map(|(.., name)| self.get(name)?.properties.as_ref())
+        self.by_origin.iter().flatten().flatten().filter_map(|name| self.get(name)?.properties.as_ref())
     }
 
     /// The length of the list, which also has the missing nodes that pods are bound to.
@@ -256,11 +256,12 @@ impl Nodes {
         if let Some(hostname) = node.meta.label(HOSTNAME) {
             super::storage::change(&mut self.by_hostname, &hostname.to_owned(), name.into(), is_added);
         }
-        let entry = (node.meta.label("type") == Some("fake"), has_joined(node), name.into());
+        let is_simulated = node.meta.label("type") == Some("fake");
+        let names = &mut self.by_origin[usize::from(is_simulated)][usize::from(has_joined(node))];
         if is_added {
-            self.by_origin.insert(entry);
+            names.insert(name.into());
         } else {
-            self.by_origin.remove(&entry);
+            names.remove(name);
         }
     }
 

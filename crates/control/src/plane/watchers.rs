@@ -24,9 +24,17 @@ impl<Woken> Watchers<Woken> {
         Watchers { of_any_kind: by_kind.remove(&SortKey::of(ANY)).unwrap_or_default(), by_kind }
     }
 
-    /// What an event wakes, with the index of the controller.
-    pub fn woken(&self, view: &View, event: &Event) -> impl Iterator<Item = (usize, Woken)> {
-        let watches = self.by_kind.get(&SortKey::of(event.key().kind)).into_iter().flatten().chain(&self.of_any_kind);
-        watches.flat_map(|(index, watch)| (watch.keys)(view, event).into_iter().map(|woken| (*index, woken)))
+    /// What an event wakes, with the index of the controller. A renewal concerns only those that watch Leases in particular.
+    pub fn woken(&self, view: &View, event: &Event) -> Vec<(usize, Woken)> {
+        let of_kind = self.by_kind.get(&SortKey::of(event.key().kind)).map_or(&[][..], Vec::as_slice);
+        let of_any_kind = if event.is_renewal { &[][..] } else { &self.of_any_kind };
+        let mut all = Vec::new();
+        for (index, watch) in of_kind.iter().chain(of_any_kind) {
+            let woken = (watch.keys)(view, event);
+            if !woken.is_empty() {
+                all.extend(woken.into_iter().map(|one| (*index, one)));
+            }
+        }
+        all
     }
 }

@@ -14,7 +14,6 @@ fn a_node_is_lost_fifty_seconds_after_its_last_renewal_whatever_its_clock_says()
         world.node("n1");
         let spec =
             |world: &World| json!({"renewTime": stead_api::time::rfc3339_micro(crate::facts::after(world.now, skew))});
-        let ready = |world: &World| world.value(NODE, "n1")["status"]["conditions"][0]["status"].clone();
         world.create(LEASES, json!({"metadata": {"name": "n1"}, "spec": spec(&world)}));
         for _ in 0..renewals {
             world.wait(9);
@@ -22,8 +21,84 @@ fn a_node_is_lost_fifty_seconds_after_its_last_renewal_whatever_its_clock_says()
             world.send(Verb::Patch(PatchType::Merge), &format!("{LEASES}/n1"), patch).expect("a renewal");
         }
         world.wait(49);
-        assert_eq!(ready(&world), "True", "{renewals} renewals");
+        assert_eq!(readiness(&world), "True", "{renewals} renewals");
         world.wait(1);
-        assert_eq!(ready(&world), "Unknown", "{renewals} renewals");
+        assert_eq!(readiness(&world), "Unknown", "{renewals} renewals");
+    }
+}
+
+/// A node whose Lease is renewed as its agent does it.
+fn with_renewing_node() -> World {
+    let mut world = World::new();
+    world.node("n1");
+    let owner =
+        json!({"apiVersion": "v1", "kind": "Node", "name": "n1", "uid": world.value(NODE, "n1")["metadata"]["uid"]});
+    let metadata = json!({"name": "n1", "namespace": NODE_LEASES, "ownerReferences": [owner]});
+    let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata});
+    write_as_node(&mut world, Verb::Create, LEASES, lease);
+    renew(&mut world, 10);
+    world
+}
+
+fn write_as_node(world: &mut World, verb: Verb, path: &str, mut body: Value) {
+    let time = stead_api::time::rfc3339_micro(world.now);
+    body["spec"] = json!({"holderIdentity": "n1", "leaseDurationSeconds": 40, "renewTime": time});
+    let user = User { name: "system:node:n1".into(), groups: vec!["system:nodes".into()], ..User::default() };
+    let request = Request { user: Arc::new(user), user_agent: "kubelet".into(), ..admin_request(verb, path, body) };
+    let batch = world.plane.step(world.now, vec![(1, request)]);
+    assert_eq!(world.commit(batch)[0].status(), None);
+}
+
+fn renew(world: &mut World, times: usize) {
+    for _ in 0..times {
+        world.wait(10);
+        write_as_node(world, Verb::Patch(PatchType::Merge), &format!("{LEASES}/n1"), json!({}));
+    }
+}
+
+fn readiness(world: &World) -> Value {
+    world.value(NODE, "n1")["status"]["conditions"][0]["status"].clone()
+}
+
+#[test]
+fn a_node_that_renews_its_lease_is_not_reconciled() {
+    let mut world = with_renewing_node();
+    let controller = world.plane.index_of(crate::node::CONTROLLER.name).expect("the node controller");
+    let heard = |world: &World| world.plane.memory(&(controller, Key::new(NODE, "", "n1"))).cloned().expect("a memory");
+    let (before, revision) = (heard(&world), world.revision);
+    renew(&mut world, 30);
+    assert_eq!(heard(&world), before);
+    let events = world.plane.store.head().history.page(LEASE, revision, 100).expect("recent events");
+    assert_eq!(events.iter().filter(|event| event.is_renewal).count(), 30);
+}
+
+#[test]
+fn a_late_lease_is_found_in_time_at_any_moment_and_after_a_restart() {
+    for (delay, restarts) in (0..31).flat_map(|delay| [(delay, false), (delay, true)]) {
+        let mut world = with_renewing_node();
+        if restarts {
+            world.restart();
+        }
+        world.wait(delay);
+        renew(&mut world, 7);
+        world.wait(49);
+        assert_eq!(readiness(&world), "True", "{delay}");
+        world.wait(1);
+        assert_eq!(readiness(&world), "Unknown", "{delay}");
+    }
+}
+
+#[test]
+fn other_writes_of_its_lease_do_not_keep_a_node_ready() {
+    for verb in [Verb::Patch(PatchType::Merge), Verb::Delete] {
+        let mut world = with_renewing_node();
+        for round in 0..11 {
+            if round == 0 || verb != Verb::Delete {
+                let patch = json!({"metadata": {"labels": {"round": round.to_string()}}});
+                world.send(verb, &format!("{LEASES}/n1"), patch).expect("a write");
+            }
+            world.wait(5);
+        }
+        assert_eq!(readiness(&world), "Unknown", "{verb:?}");
     }
 }
