@@ -1,11 +1,11 @@
 //! Writes: which change a request means, and the objects it is made of.
 //!
 //! Every change to an object goes through `pending_write.rs`: create, update, patch and apply differ in how the new value comes about
-//! (this file), not in what happens to it. Deletion is `delete.rs`. `lease_renewal.rs` is a shortcut for the heartbeats of nodes.
+//! (this file), not in what happens to it. Deletion is `delete.rs`. `heartbeat.rs` is a shortcut for the heartbeats of nodes.
 
 pub(crate) mod delete;
 pub(crate) mod error;
-mod lease_renewal;
+mod heartbeat;
 pub(crate) mod managed_fields;
 pub(crate) mod memory_quota;
 pub(crate) mod options;
@@ -284,8 +284,8 @@ fn patch(
         return apply(ctx, request, kind, part, old, admission_output);
     }
     let old = old.ok_or_else(|| Status::not_found(kind.group, kind.plural, &resource.name))?;
-    if let Some(renewed) = lease_renewal::next_version(ctx, request, &old) {
-        return Ok(Written { object: ctx.store.renew(renewed), created: false });
+    if let Some(next) = heartbeat::next_version(ctx, request, (kind, part), &old) {
+        return Ok(Written { object: ctx.store.put_heartbeat(next), created: false });
     }
     let live = live_value(ctx, request, kind, &old)?;
     let mut patched = match part {

@@ -56,7 +56,7 @@ use std::sync::Arc;
 use stead_api::{Key, Object};
 use stead_store::{Event, Snapshot};
 
-use crate::names::{ATTACHMENT, CLAIM, EVENT, POD, QUOTA, SERVICE};
+use crate::names::{ATTACHMENT, CLAIM, EVENT, NODE, POD, QUOTA, SERVICE};
 
 /// How many objects a recount reads before the next one has its turn.
 const RECOUNTED_AT_ONCE: usize = 8;
@@ -119,7 +119,11 @@ impl Derived {
     /// Applies the writes that have led to a snapshot. Returns the pending pods whose turn has come.
     pub fn apply<'e>(&mut self, events: impl IntoIterator<Item = &'e Arc<Event>>, snapshot: &Snapshot) -> Vec<Key> {
         for event in events {
-            self.follow(event.old.as_ref(), Some(&event.object).filter(|_| !event.deleted), snapshot);
+            if !event.is_heartbeat {
+                self.follow(event.old.as_ref(), Some(&event.object).filter(|_| !event.deleted), snapshot);
+            } else if event.key().kind == NODE {
+                self.scheduling.nodes.heartbeat(&event.object);
+            }
         }
         self.service_endpoints.follow_zones(&self.selectors, snapshot);
         self.scheduling.pending_pods.take_turns()

@@ -81,9 +81,12 @@ fn heartbeat(view: &View, object: &Object, node: &Node) -> (NodeHeartbeat, i64) 
         None => object.meta.creation_timestamp.unwrap_or(view.now),
     };
     let at = match view.memory {
-        Some(Memory::Node(before)) if before.renewed == renewed && before.posted >= posted => before.at,
-        Some(Memory::Node(before)) if before.posted >= posted => written.unwrap_or(view.now),
-        Some(Memory::Node(_)) => view.now,
+        Some(Memory::Node(before)) => {
+            let renewed_at = (before.renewed != renewed).then(|| written.unwrap_or(view.now));
+            // Others may have written the Node since its status was posted, so a later renewal tells the time better.
+            let is_posted_last = posted > before.posted && (renewed_at.is_none() || posted > renewed);
+            renewed_at.max(is_posted_last.then(|| leases::written(view, object))).unwrap_or(before.at)
+        }
         _ => first.min(view.now),
     };
     let grace = if renewed.or(posted).is_some() { GRACE_SECONDS } else { STARTUP_GRACE_SECONDS };

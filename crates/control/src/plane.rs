@@ -304,7 +304,7 @@ impl Plane {
     /// Wakes the watchers of all writes since the last call, except the key that is settled after these writes.
     fn dispatch(&mut self, settled: Option<&Item>) {
         let events = self.store.take_events();
-        let counted = events.iter().filter(|event| !event.is_renewal && self.startup.has_counted(event.key()));
+        let counted = events.iter().filter(|event| self.startup.has_counted(event.key()));
         let pods_in_turn = self.derived.apply(counted, self.store.snapshot());
         if !self.startup.is_counting() {
             // Most new affinity terms match a few pods, and their pod can then be scheduled in this slice.

@@ -130,19 +130,19 @@ impl Store {
         self.insert(object, false)
     }
 
-    /// The same for a Lease of which only the times have changed.
-    pub fn renew(&mut self, lease: Object) -> Arc<Object> {
-        self.insert(lease, true)
+    /// The same for a Node or Lease of which only the times have changed.
+    pub fn put_heartbeat(&mut self, object: Object) -> Arc<Object> {
+        self.insert(object, true)
     }
 
-    fn insert(&mut self, mut object: Object, is_renewal: bool) -> Arc<Object> {
+    fn insert(&mut self, mut object: Object, is_heartbeat: bool) -> Arc<Object> {
         assert_eq!(object.revision(), self.next_revision(), "{object:?} was made for another revision");
         object.pack(&mut self.samples);
         self.dirty.insert(object.key.clone(), Some(object.json.clone()));
         let object = Arc::new(object);
         let old = self.head.snapshot.insert(Arc::clone(&object));
         let mut event = Event::new(old, Arc::clone(&object), false);
-        event.is_renewal = is_renewal;
+        event.is_heartbeat = is_heartbeat;
         self.record(event);
         object
     }

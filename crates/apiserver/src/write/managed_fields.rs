@@ -42,7 +42,13 @@ pub(crate) fn track_status(ctx: &Context, request: &Request, pending: &mut Pendi
     track_part(ctx, request, (&pending.kind, Part::Status), Some(&old), &mut pending.new);
 }
 
-fn track_part(ctx: &Context, request: &Request, (kind, part): (&Kind, Part), old: Option<&Value>, new: &mut Value) {
+pub(super) fn track_part(
+    ctx: &Context,
+    request: &Request,
+    (kind, part): (&Kind, Part),
+    old: Option<&Value>,
+    new: &mut Value,
+) {
     let Some(schema) = ctx.registry.schema(kind) else { return };
     with_write(ctx, request, (kind, part), |write| apply::track_update(&schema, old, new, write));
 }

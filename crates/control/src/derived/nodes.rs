@@ -252,6 +252,15 @@ impl Nodes {
         before
     }
 
+    /// Follows a write that changes no property of the node.
+    pub fn heartbeat(&mut self, node: &Arc<Object>) {
+        self.change(&node.key.name, |info| {
+            if let Some(properties) = &mut info.properties {
+                properties.object = ObjectVersion(Arc::clone(node));
+            }
+        });
+    }
+
     fn index_node(&mut self, name: &str, node: &Object, is_added: bool) {
         if let Some(hostname) = node.meta.label(HOSTNAME) {
             super::storage::change(&mut self.by_hostname, &hostname.to_owned(), name.into(), is_added);

@@ -19,7 +19,7 @@ const FOUND_AFTER_SECONDS: i64 = LATE_AFTER_SECONDS + CHECK_EVERY_SECONDS;
 
 /// The key of the Leases' namespace stands for the check. A write that is no renewal wakes its node, because it hides the Lease's age.
 pub(super) fn woken(_: &View, event: &Event) -> Vec<Key> {
-    if event.is_renewal || &*event.key().namespace != NODE_LEASES {
+    if event.is_heartbeat || &*event.key().namespace != NODE_LEASES {
         return Vec::new();
     }
     let node = Key::new(NODE, "", &event.key().name);
@@ -59,9 +59,9 @@ fn is_late(view: &View, lease: &Object) -> bool {
     view.now.duration_since(written(view, lease)).as_secs() >= LATE_AFTER_SECONDS
 }
 
-/// When this server wrote a Lease.
-pub(super) fn written(view: &View, lease: &Object) -> Timestamp {
-    view.write_times.and_then(|times| times.of(lease.revision())).unwrap_or(view.now)
+/// When this server wrote a Lease or Node.
+pub(super) fn written(view: &View, object: &Object) -> Timestamp {
+    view.write_times.and_then(|times| times.of(object.revision())).unwrap_or(view.now)
 }
 
 pub(super) fn renew_time(lease: &Object) -> Option<Timestamp> {

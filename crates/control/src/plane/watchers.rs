@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use stead_api::texts::SortKey;
 use stead_store::Event;
 
+use crate::names::LEASE;
 use crate::plan::{ANY, View, Watch};
 
 /// With the index of their controller.
@@ -24,10 +25,13 @@ impl<Woken> Watchers<Woken> {
         Watchers { of_any_kind: by_kind.remove(&SortKey::of(ANY)).unwrap_or_default(), by_kind }
     }
 
-    /// What an event wakes, with the index of the controller. A renewal concerns only those that watch Leases in particular.
+    /// What an event wakes, with the index of the controller. Heartbeats reach only the watches on Leases.
     pub fn woken(&self, view: &View, event: &Event) -> Vec<(usize, Woken)> {
+        if event.is_heartbeat && event.key().kind != LEASE {
+            return Vec::new();
+        }
         let of_kind = self.by_kind.get(&SortKey::of(event.key().kind)).map_or(&[][..], Vec::as_slice);
-        let of_any_kind = if event.is_renewal { &[][..] } else { &self.of_any_kind };
+        let of_any_kind = if event.is_heartbeat { &[][..] } else { &self.of_any_kind };
         let mut all = Vec::new();
         for (index, watch) in of_kind.iter().chain(of_any_kind) {
             let woken = (watch.keys)(view, event);

@@ -20,10 +20,7 @@ fn a_node_is_lost_fifty_seconds_after_its_last_renewal_whatever_its_clock_says()
             let patch = json!({"spec": spec(&world)});
             world.send(Verb::Patch(PatchType::Merge), &format!("{LEASES}/n1"), patch).expect("a renewal");
         }
-        world.wait(49);
-        assert_eq!(readiness(&world), "True", "{renewals} renewals");
-        world.wait(1);
-        assert_eq!(readiness(&world), "Unknown", "{renewals} renewals");
+        assert_lost_after(&mut world, 50, renewals);
     }
 }
 
@@ -35,14 +32,18 @@ fn with_renewing_node() -> World {
         json!({"apiVersion": "v1", "kind": "Node", "name": "n1", "uid": world.value(NODE, "n1")["metadata"]["uid"]});
     let metadata = json!({"name": "n1", "namespace": NODE_LEASES, "ownerReferences": [owner]});
     let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata});
-    write_as_node(&mut world, Verb::Create, LEASES, lease);
+    write_lease(&mut world, Verb::Create, LEASES, lease);
     renew(&mut world, 10);
     world
 }
 
-fn write_as_node(world: &mut World, verb: Verb, path: &str, mut body: Value) {
+fn write_lease(world: &mut World, verb: Verb, path: &str, mut body: Value) {
     let time = stead_api::time::rfc3339_micro(world.now);
     body["spec"] = json!({"holderIdentity": "n1", "leaseDurationSeconds": 40, "renewTime": time});
+    write_as_node(world, verb, path, body);
+}
+
+fn write_as_node(world: &mut World, verb: Verb, path: &str, body: Value) {
     let user = User { name: "system:node:n1".into(), groups: vec!["system:nodes".into()], ..User::default() };
     let request = Request { user: Arc::new(user), user_agent: "kubelet".into(), ..admin_request(verb, path, body) };
     let batch = world.plane.step(world.now, vec![(1, request)]);
@@ -52,8 +53,22 @@ fn write_as_node(world: &mut World, verb: Verb, path: &str, mut body: Value) {
 fn renew(world: &mut World, times: usize) {
     for _ in 0..times {
         world.wait(10);
-        write_as_node(world, Verb::Patch(PatchType::Merge), &format!("{LEASES}/n1"), json!({}));
+        write_lease(world, Verb::Patch(PatchType::Merge), &format!("{LEASES}/n1"), json!({}));
     }
+}
+
+fn post_status(world: &mut World) {
+    let revision = world.value(NODE, "n1")["metadata"]["resourceVersion"].clone();
+    let ready = json!({"type": "Ready", "lastHeartbeatTime": facts::time(world.now)});
+    let patch = json!({"metadata": {"resourceVersion": revision}, "status": {"conditions": [ready]}});
+    write_as_node(world, Verb::Patch(PatchType::Strategic), "/api/v1/nodes/n1/status", patch);
+}
+
+fn assert_lost_after(world: &mut World, seconds: i64, case: i64) {
+    world.wait(seconds - 1);
+    assert_eq!(readiness(world), "True", "{case}");
+    world.wait(1);
+    assert_eq!(readiness(world), "Unknown", "{case}");
 }
 
 fn readiness(world: &World) -> Value {
@@ -61,15 +76,16 @@ fn readiness(world: &World) -> Value {
 }
 
 #[test]
-fn a_node_that_renews_its_lease_is_not_reconciled() {
+fn heartbeats_cause_no_reconciliation_of_their_node() {
     let mut world = with_renewing_node();
     let controller = world.plane.index_of(crate::node::CONTROLLER.name).expect("the node controller");
     let heard = |world: &World| world.plane.memory(&(controller, Key::new(NODE, "", "n1"))).cloned().expect("a memory");
     let (before, revision) = (heard(&world), world.revision);
     renew(&mut world, 30);
+    post_status(&mut world);
     assert_eq!(heard(&world), before);
     let events = world.plane.store.head().history.page(LEASE, revision, 100).expect("recent events");
-    assert_eq!(events.iter().filter(|event| event.is_renewal).count(), 30);
+    assert_eq!(events.iter().filter(|event| event.is_heartbeat).count(), 30);
 }
 
 #[test]
@@ -81,10 +97,7 @@ fn a_late_lease_is_found_in_time_at_any_moment_and_after_a_restart() {
         }
         world.wait(delay);
         renew(&mut world, 7);
-        world.wait(49);
-        assert_eq!(readiness(&world), "True", "{delay}");
-        world.wait(1);
-        assert_eq!(readiness(&world), "Unknown", "{delay}");
+        assert_lost_after(&mut world, 50, delay);
     }
 }
 
@@ -101,4 +114,27 @@ fn other_writes_of_its_lease_do_not_keep_a_node_ready() {
         }
         assert_eq!(readiness(&world), "Unknown", "{verb:?}");
     }
+}
+
+#[test]
+fn posted_statuses_count_like_renewals() {
+    for pause in [3, 20, 45] {
+        let mut world = with_renewing_node();
+        for _ in 0..3 {
+            world.wait(pause);
+            post_status(&mut world);
+        }
+        assert_lost_after(&mut world, 50, pause);
+    }
+}
+
+#[test]
+fn cordoning_a_silent_node_gives_it_no_more_time() {
+    let mut world = with_renewing_node();
+    post_status(&mut world);
+    renew(&mut world, 1);
+    world.wait(12);
+    let cordon = json!({"spec": {"unschedulable": true}});
+    world.send(Verb::Patch(PatchType::Merge), "/api/v1/nodes/n1", cordon).expect("a patch");
+    assert_lost_after(&mut world, 38, 0);
 }
