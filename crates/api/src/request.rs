@@ -110,7 +110,7 @@ pub struct Options {
     pub send_initial_events: Option<bool>,
     /// Selects only objects that are being deleted. The server sets this; there is no such parameter.
     pub terminating_only: bool,
-    /// A create or update also writes the body's status, without the admission of that subresource. Only controllers can ask for this.
+    /// A create or update also writes the body's status, unless the cluster has admission webhooks or policies. Only controllers can ask for this.
     pub with_status: bool,
     pub dry_run: bool,
     pub field_manager: String,

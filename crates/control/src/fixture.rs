@@ -85,7 +85,7 @@ impl World {
             now: self.now,
             started: Timestamp::UNIX_EPOCH,
             memory: None,
-            write_times: None,
+            heartbeat_times: None,
             measured: None,
             selected_node: None,
             writes_max: usize::MAX,

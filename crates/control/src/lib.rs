@@ -61,7 +61,6 @@ mod template;
 mod token_cleaner;
 mod token_secret;
 mod volume;
-mod write_times;
 
 #[cfg(test)]
 mod fixture;

@@ -8,11 +8,12 @@
 
 pub mod eviction;
 pub mod fence;
+pub(crate) mod heartbeat_times;
 pub(crate) mod leases;
+mod write_times;
 
 use std::sync::Arc;
 
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use stead_api::{Key, Object};
 use stead_json::{Value, json};
@@ -44,14 +45,17 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let mut plan = Plan::none();
     let Some(object) = view.at(key).filter(|node| !node.meta.is_deleting()) else { return plan };
     let node = object.view::<Node>();
-    let (heard, grace) = heartbeat(view, object, &node);
+    let lease = view.get(LEASE, NODE_LEASES, &key.name).map(Arc::as_ref);
+    let (heard, grace) = heartbeat(view, object, lease);
     let ends = facts::after(heard.at, grace);
     plan.remember = Some(Memory::Node(heard));
     if ends <= view.now {
         if silence(view, object, &node, &mut plan) {
             return plan;
         }
-    } else if !(crate::state::is_node_ready(&node) && leases::is_checked_in_time(view, &key.name, ends)) {
+    } else if !(crate::state::is_node_ready(&node)
+        && lease.is_some_and(|lease| leases::is_checked_in_time(view, lease, ends)))
+    {
         plan.wake(ends);
     }
     if taint(view, object, &node, &mut plan) {
@@ -63,18 +67,9 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     plan
 }
 
-/// The time in the node's Lease, and when this server wrote it.
-fn renewal(view: &View, node: &Object) -> Option<(Timestamp, Timestamp)> {
-    let lease = view.get(LEASE, NODE_LEASES, &node.key.name)?;
-    Some((leases::renew_time(lease)?, leases::written(view, lease)))
-}
-
 /// The last heartbeat of a node, and the seconds after which it counts as lost.
-fn heartbeat(view: &View, object: &Object, node: &Node) -> (NodeHeartbeat, i64) {
-    let (renewed, written) = renewal(view, object).unzip();
-    let conditions = node.status.as_ref().and_then(|s| s.conditions.as_ref());
-    let ready = conditions.into_iter().flatten().find(|c| c.type_ == "Ready");
-    let posted = ready.and_then(|c| c.last_heartbeat_time.as_ref()).map(|t| t.0);
+fn heartbeat(view: &View, object: &Object, lease: Option<&Object>) -> (NodeHeartbeat, i64) {
+    let (renewed, posted) = (lease.and_then(heartbeat_times::renew_time), heartbeat_times::status_time(object));
     let first = match renewed.max(posted) {
         // No heartbeat could arrive while the server was down.
         Some(last) => last.max(view.started),
@@ -82,10 +77,14 @@ fn heartbeat(view: &View, object: &Object, node: &Node) -> (NodeHeartbeat, i64) 
     };
     let at = match view.memory {
         Some(Memory::Node(before)) => {
-            let renewed_at = (before.renewed != renewed).then(|| written.unwrap_or(view.now));
-            // Others may have written the Node since its status was posted, so a later renewal tells the time better.
-            let is_posted_last = posted > before.posted && (renewed_at.is_none() || posted > renewed);
-            renewed_at.max(is_posted_last.then(|| leases::written(view, object))).unwrap_or(before.at)
+            let renewed_at = match lease {
+                Some(lease) => (before.renewed != renewed).then(|| leases::written(view, lease)),
+                None => {
+                    before.renewed.and(view.heartbeat_times).and_then(|times| times.of_deleted_lease(&object.key.name))
+                }
+            };
+            let posted_at = (posted > before.posted).then(|| leases::written(view, object));
+            renewed_at.max(posted_at).map_or(before.at, |at| at.max(before.at))
         }
         _ => first.min(view.now),
     };
@@ -235,7 +234,7 @@ mod tests {
             let memory = memory.map(Memory::Node);
             let view = View { memory: memory.as_ref(), ..world.view() };
             let node = view.get(NODE, "", "n").expect("the node");
-            let (heard, grace) = heartbeat(&view, node, &node.view::<Node>());
+            let (heard, grace) = heartbeat(&view, node, view.get(LEASE, NODE_LEASES, "n").map(Arc::as_ref));
             assert_eq!(grace, GRACE_SECONDS);
             heard
         };
@@ -289,6 +288,6 @@ mod tests {
     #[test]
     fn an_annotation_is_no_renewal() {
         let world = World::of("node n\n lease kube-node-lease/n annotation=renewTime:1970-01-12T13:46:00Z");
-        assert_eq!(renewal(&world.view(), world.view().get(NODE, "", "n").unwrap()), None);
+        assert_eq!(heartbeat_times::renew_time(world.view().get(LEASE, NODE_LEASES, "n").unwrap()), None);
     }
 }

@@ -17,8 +17,8 @@ use crate::derived::{Derived, read_count};
 use crate::effect::Work;
 use crate::group::Group;
 use crate::memory::Memory;
+use crate::node::heartbeat_times::HeartbeatTimes;
 use crate::usage::Measured;
-use crate::write_times::WriteTimes;
 
 /// In `Watch::kind`: objects of every kind. The watch's `keys` has to be cheap, because it runs for every write.
 pub const ANY: KindName = "*";
@@ -36,8 +36,8 @@ pub struct View<'a> {
     pub started: Timestamp,
     /// What the controller remembers of the key.
     pub memory: Option<&'a Memory>,
-    /// When this server wrote its recent revisions.
-    pub write_times: Option<&'a WriteTimes>,
+    /// When this server wrote the heartbeats of nodes.
+    pub heartbeat_times: Option<&'a HeartbeatTimes>,
     /// The last measurement of the pods' resource usage.
     pub measured: Option<&'a Measured>,
     /// During a [`Delegation`]: the node that the scheduler has selected, and that no object names yet.

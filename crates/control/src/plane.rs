@@ -29,12 +29,12 @@ use crate::facts;
 use crate::group::Group;
 use crate::memory::{Memories, Memory};
 use crate::names::{CUSTOM_RESOURCE, EVENT, POD};
+use crate::node::heartbeat_times::HeartbeatTimes;
 use crate::pending_webhooks::{CallId, PendingWebhooks};
 use crate::plan::{Action, Blame, Controller, Note, Plan, View};
 use crate::queue::{Item, Queue, QueueMetrics};
 use crate::recorder::{self, Recorder, Write};
 use crate::usage::{Measured, Meter};
-use crate::write_times::WriteTimes;
 
 mod batch;
 mod groups;
@@ -73,7 +73,7 @@ pub struct Plane {
     pending_webhooks: PendingWebhooks,
     recorder: Recorder,
     memories: Memories,
-    write_times: WriteTimes,
+    heartbeat_times: HeartbeatTimes,
     meter: Meter,
     /// The effects and the replies since the last batch.
     effects: Vec<Effect>,
@@ -153,7 +153,7 @@ impl Plane {
         Plane {
             recorder: Recorder::default(),
             memories: Memories::default(),
-            write_times: WriteTimes::default(),
+            heartbeat_times: HeartbeatTimes::default(),
             meter: Meter::default(),
             effects: Vec::new(),
             derived: Derived::of_services(store.snapshot()),
@@ -274,7 +274,7 @@ impl Plane {
             now: self.now,
             started: self.started.unwrap_or(self.now),
             memory: None,
-            write_times: Some(&self.write_times),
+            heartbeat_times: Some(&self.heartbeat_times),
             measured: self.meter.last(),
             selected_node: None,
             writes_max: usize::MAX,
@@ -304,6 +304,7 @@ impl Plane {
     /// Wakes the watchers of all writes since the last call, except the key that is settled after these writes.
     fn dispatch(&mut self, settled: Option<&Item>) {
         let events = self.store.take_events();
+        events.iter().for_each(|event| self.heartbeat_times.follow(event, self.store.snapshot()));
         let counted = events.iter().filter(|event| self.startup.has_counted(event.key()));
         let pods_in_turn = self.derived.apply(counted, self.store.snapshot());
         if !self.startup.is_counting() {

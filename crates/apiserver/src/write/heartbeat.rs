@@ -22,19 +22,22 @@ pub(super) fn next_version(
     (kind, part): (&Kind, Part),
     old: &Object,
 ) -> Option<Object> {
-    let is_plain = node_of(&request.user) == Some(&old.key.name)
-        && !old.meta.is_deleting()
-        && kind.version == "v1"
-        && !request.options.dry_run
-        && request.strict_problems.is_empty()
-        && request.manager() == "kubelet"
-        && !unstored::is_concerned(ctx.store.snapshot(), request);
+    let is_plain = || {
+        node_of(&request.user) == Some(&old.key.name)
+            && !old.meta.is_deleting()
+            && kind.version == "v1"
+            && !request.options.dry_run
+            && request.strict_problems.is_empty()
+            && request.manager() == "kubelet"
+            && !unstored::is_concerned(ctx.store.snapshot(), request)
+    };
     match (old.key.kind, &*old.key.namespace, part, request.verb) {
-        _ if !is_plain => None,
-        ("leases.coordination.k8s.io", "kube-node-lease", Part::Whole, Verb::Patch(PatchType::Merge)) => {
+        ("leases.coordination.k8s.io", "kube-node-lease", Part::Whole, Verb::Patch(PatchType::Merge)) if is_plain() => {
             lease::renewed(ctx, request, old)
         }
-        ("nodes", "", Part::Status, Verb::Patch(PatchType::Strategic)) => node_status::posted(ctx, request, kind, old),
+        ("nodes", "", Part::Status, Verb::Patch(PatchType::Strategic)) if is_plain() => {
+            node_status::posted(ctx, request, kind, old)
+        }
         _ => None,
     }
 }

@@ -63,7 +63,8 @@ impl PendingWrite {
         // generation from that.
         self.count_generation();
         let take_status = || std::mem::replace(&mut self.new["status"], request.body["status"].clone());
-        let replaced_status = request.options.with_status.then(take_status);
+        let with_status = request.options.with_status && !admission::has_webhooks_or_policies(ctx.store.snapshot());
+        let replaced_status = with_status.then(take_status);
         let typed = self.validate(ctx, admission_output)?;
         admission::check(ctx, request, &mut self, admission_output)?;
         policy::validate(ctx, request, &self, admission_output)?;

@@ -1,6 +1,6 @@
 //! Finds the ready nodes whose Leases are late, so that all others need neither a timer nor a reconciliation for their renewals.
 //!
-//! Guarantee: the node controller wakes for a ready node at most `FOUND_AFTER_SECONDS` after the last write of its Lease, plus the time
+//! Guarantee: the node controller wakes for a ready node at most `FOUND_AFTER_SECONDS` after the last renewal of its Lease, plus the time
 //! that one pass over the Leases takes. That is before the grace period ends, for which the node then gets a timer.
 
 use jiff::Timestamp;
@@ -17,16 +17,15 @@ const LATE_AFTER_SECONDS: i64 = 15;
 const CHECK_EVERY_SECONDS: i64 = 30;
 const FOUND_AFTER_SECONDS: i64 = LATE_AFTER_SECONDS + CHECK_EVERY_SECONDS;
 
-/// The key of the Leases' namespace stands for the check. A write that is no renewal wakes its node, because it hides the Lease's age.
+/// The key of the Leases' namespace stands for the check.
 pub(super) fn woken(_: &View, event: &Event) -> Vec<Key> {
     if event.is_heartbeat || &*event.key().namespace != NODE_LEASES {
         return Vec::new();
     }
     let node = Key::new(NODE, "", &event.key().name);
-    let is_renewed = |old: &Object| renew_time(&event.object).is_some_and(|new| renew_time(old) != Some(new));
     match &event.old {
         None => vec![node, Key::new(NAMESPACE, "", NODE_LEASES)],
-        Some(old) => Vec::from_iter((event.deleted || !is_renewed(old)).then_some(node)),
+        Some(_) => Vec::from_iter(event.deleted.then_some(node)),
     }
 }
 
@@ -39,11 +38,9 @@ pub(super) fn check(view: &View) -> Plan {
     plan
 }
 
-/// Whether a check finds this ready node before a deadline, if it stops renewing its Lease.
-pub(super) fn is_checked_in_time(view: &View, node: &str, deadline: Timestamp) -> bool {
-    view.get(LEASE, NODE_LEASES, node).is_some_and(|lease| {
-        !is_late(view, lease) && facts::after(written(view, lease), FOUND_AFTER_SECONDS) < deadline
-    })
+/// Whether a check finds a ready node before a deadline, if it stops renewing this Lease.
+pub(super) fn is_checked_in_time(view: &View, lease: &Object, deadline: Timestamp) -> bool {
+    !is_late(view, lease) && facts::after(written(view, lease), FOUND_AFTER_SECONDS) < deadline
 }
 
 /// The node of a Lease, if it is ready and the Lease is late.
@@ -59,15 +56,7 @@ fn is_late(view: &View, lease: &Object) -> bool {
     view.now.duration_since(written(view, lease)).as_secs() >= LATE_AFTER_SECONDS
 }
 
-/// When this server wrote a Lease or Node.
+/// When this server wrote the heartbeat in a Lease or Node.
 pub(super) fn written(view: &View, object: &Object) -> Timestamp {
-    view.write_times.and_then(|times| times.of(object.revision())).unwrap_or(view.now)
-}
-
-pub(super) fn renew_time(lease: &Object) -> Option<Timestamp> {
-    // Searching the text is faster than decoding it, but would also find a label or an annotation of that name.
-    match lease.meta.label("renewTime").or(lease.meta.annotation("renewTime")) {
-        None => facts::last_time_in(&lease.json.bytes(), br#""renewTime":""#),
-        Some(_) => lease.value()["spec"]["renewTime"].as_str()?.parse().ok(),
-    }
+    view.heartbeat_times.and_then(|times| times.of(object)).unwrap_or(view.now)
 }

@@ -117,7 +117,7 @@ impl Plane {
     ) -> u64 {
         // Time never goes back, even if the clock does.
         self.now = self.now.max(now);
-        self.write_times.begin(self.store.next_revision(), self.now);
+        self.heartbeat_times.writes.begin(self.store.next_revision(), self.now);
         let before = self.spent();
         for (id, request) in requests {
             let reply = serve_write(&mut self.context(), &request);

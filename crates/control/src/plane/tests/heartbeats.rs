@@ -102,18 +102,26 @@ fn a_late_lease_is_found_in_time_at_any_moment_and_after_a_restart() {
 }
 
 #[test]
-fn other_writes_of_its_lease_do_not_keep_a_node_ready() {
-    for verb in [Verb::Patch(PatchType::Merge), Verb::Delete] {
+fn other_writes_of_its_lease_give_a_silent_node_no_more_time() {
+    for (last, pause) in
+        [Verb::Patch(PatchType::Merge), Verb::Delete].into_iter().flat_map(|verb| [(verb, 4), (verb, 14)])
+    {
         let mut world = with_renewing_node();
-        for round in 0..11 {
-            if round == 0 || verb != Verb::Delete {
-                let patch = json!({"metadata": {"labels": {"round": round.to_string()}}});
-                world.send(verb, &format!("{LEASES}/n1"), patch).expect("a write");
-            }
-            world.wait(5);
+        for (round, verb) in [Verb::Patch(PatchType::Merge), last].into_iter().enumerate() {
+            world.wait(pause);
+            let patch = json!({"metadata": {"labels": {"round": round.to_string()}}});
+            world.send(verb, &format!("{LEASES}/n1"), patch).expect("a write");
         }
-        assert_eq!(readiness(&world), "Unknown", "{verb:?}");
+        assert_lost_after(&mut world, 50 - 2 * pause, pause);
     }
+}
+
+#[test]
+fn renewals_count_after_their_lease_is_deleted() {
+    let mut world = with_renewing_node();
+    world.wait(8);
+    world.send(Verb::Delete, &format!("{LEASES}/n1"), json!({})).expect("a deletion");
+    assert_lost_after(&mut world, 42, 0);
 }
 
 #[test]
@@ -130,11 +138,16 @@ fn posted_statuses_count_like_renewals() {
 
 #[test]
 fn cordoning_a_silent_node_gives_it_no_more_time() {
-    let mut world = with_renewing_node();
-    post_status(&mut world);
-    renew(&mut world, 1);
-    world.wait(12);
-    let cordon = json!({"spec": {"unschedulable": true}});
-    world.send(Verb::Patch(PatchType::Merge), "/api/v1/nodes/n1", cordon).expect("a patch");
-    assert_lost_after(&mut world, 38, 0);
+    for renewals in 0..2 {
+        let mut world = with_renewing_node();
+        world.wait(2);
+        post_status(&mut world);
+        renew(&mut world, renewals);
+        for unschedulable in [true, false] {
+            world.wait(6);
+            let patch = json!({"spec": {"unschedulable": unschedulable}});
+            world.send(Verb::Patch(PatchType::Merge), "/api/v1/nodes/n1", patch).expect("a patch");
+        }
+        assert_lost_after(&mut world, 38, renewals as i64);
+    }
 }
