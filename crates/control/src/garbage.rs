@@ -48,7 +48,10 @@ fn woken(view: &View, event: &Event) -> Vec<Key> {
     let waits = object.meta.is_deleting() && object.meta.finalizers.iter().any(|f| f == ORPHAN || f == FOREGROUND);
     let is_new_dependent = !object.meta.owner_references.is_empty()
         && event.old.as_ref().is_none_or(|old| !old.meta.has_owners_of(&object.meta));
-    let mut keys = if waits || is_new_dependent { vec![object.key.clone()] } else { Vec::new() };
+    // An owner that is deleted later wakes its dependents itself.
+    let stays = |owner| owner_of(view, object, owner).existing().is_some_and(|owner| !owner.meta.is_deleting());
+    let lacks_owner = is_new_dependent && !object.meta.owner_references.iter().all(stays);
+    let mut keys = if waits || lacks_owner { vec![object.key.clone()] } else { Vec::new() };
     // An owner may have been waiting for this dependent, which no longer refers to it.
     if let Some(old) = event.old.as_ref().filter(|old| !old.meta.has_owners_of(&object.meta)) {
         let owners = old.meta.owner_references.iter().filter_map(|owner| owner_of(view, old, owner).existing());

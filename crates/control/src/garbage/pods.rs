@@ -35,16 +35,21 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-fn woken_by_pod(_: &View, event: &Event) -> Vec<Key> {
+fn woken_by_pod(view: &View, event: &Event) -> Vec<Key> {
     if event.deleted {
         return Vec::new();
     }
-    let pod = event.object.view::<Pod>();
-    let node = |pod: &Pod| pod.spec.as_ref().and_then(|s| s.node_name.clone());
-    let placed = event.old.as_ref().and_then(|old| node(&old.view::<Pod>())) != node(&pod);
-    let going = event.object.meta.is_deleting() && event.old.as_ref().is_none_or(|old| !old.meta.is_deleting());
-    let finished = facts::is_finished(&pod);
-    if placed || going || finished { vec![event.key().clone()] } else { Vec::new() }
+    let (pod, old) = (&event.object, event.old.as_ref());
+    let node = pod.field("spec.nodeName").filter(|name| !name.is_empty());
+    // A node that is deleted later wakes its pods itself.
+    let is_gone = |name| view.derived.scheduling.nodes.get(name).is_none_or(|info| info.properties.is_none());
+    let misplaced = old.and_then(|old| old.field("spec.nodeName")) != node && node.is_some_and(is_gone);
+    let going = pod.meta.is_deleting() && old.is_none_or(|old| !old.meta.is_deleting());
+    Vec::from_iter((misplaced || going || is_finished(pod)).then(|| pod.key.clone()))
+}
+
+fn is_finished(pod: &Object) -> bool {
+    matches!(pod.field("status.phase"), Some("Failed" | "Succeeded"))
 }
 
 fn woken_by_node(view: &View, event: &Event) -> Vec<Key> {
@@ -78,7 +83,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
             }
         }
     }
-    if plan.is_empty() && matches!(object.field("status.phase"), Some("Failed" | "Succeeded")) {
+    if plan.is_empty() && is_finished(object) {
         let too_many = view.derived.finished_pods.beyond(FINISHED_PODS_MAX).take(DELETIONS_PER_PLAN_MAX);
         too_many.filter_map(|key| view.at(key)).for_each(|pod| plan.delete(pod));
     }
