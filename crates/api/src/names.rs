@@ -42,6 +42,14 @@ fn is_label_1123(text: &str) -> bool {
     is_word(text, lower_or_digit, |byte| lower_or_digit(byte) | (byte == b'-'))
 }
 
+/// Labels with dots between them. One pass without branches is faster than splitting the text.
+fn is_subdomain_1123(text: &str) -> bool {
+    let is_separator = |byte: u8| (byte == b'-') | (byte == b'.');
+    let may_follow = |a: u8, b: u8| !(is_separator(a) & is_separator(b) & ((a == b'.') | (b == b'.')));
+    is_word(text, lower_or_digit, |byte| lower_or_digit(byte) | is_separator(byte))
+        && text.as_bytes().windows(2).fold(true, |all, pair| all & may_follow(pair[0], pair[1]))
+}
+
 fn is_name_word(text: &str) -> bool {
     is_word(
         text,
@@ -67,7 +75,7 @@ pub fn dns1123_subdomain(text: &str) -> Vec<String> {
     if text.len() > DNS1123_SUBDOMAIN_MAX {
         messages.push(too_long(DNS1123_SUBDOMAIN_MAX));
     }
-    if !text.split('.').all(is_label_1123) {
+    if !is_subdomain_1123(text) {
         let message = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character";
         messages.push(regex_message(message, &format!("{LABEL_1123}(\\.{LABEL_1123})*"), &["example.com"]));
     }
@@ -153,13 +161,14 @@ pub fn label_value(text: &str) -> Vec<String> {
 
 /// The text of a version 4 UUID that is made of two random numbers.
 pub fn uuid(high: u64, low: u64) -> String {
-    let (version, variant) = (0x4000 | high & 0xfff, 0x8000 | low >> 48 & 0x3fff);
-    format!(
-        "{:08x}-{:04x}-{version:04x}-{variant:04x}-{:012x}",
-        high >> 32,
-        high >> 16 & 0xffff,
-        low & 0xffff_ffff_ffff
-    )
+    let mut rest = u128::from(high & !0xf000 | 0x4000) << 64 | u128::from(low & u64::MAX >> 2 | 1 << 63);
+    // Every new object gets one, and `format!` takes several times as long.
+    let mut text = *b"00000000-0000-0000-0000-000000000000";
+    for digit in text.iter_mut().rev().filter(|byte| **byte != b'-') {
+        *digit = b"0123456789abcdef"[rest as usize & 0xf];
+        rest >>= 4;
+    }
+    String::from_utf8(text.into()).expect("digits are ASCII")
 }
 
 #[cfg(test)]
@@ -193,5 +202,18 @@ mod tests {
                 .ends_with("with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')")
         );
         assert_eq!(label_value("-a").len(), 1);
+    }
+
+    #[test]
+    fn a_uuid_has_its_version_and_variant() {
+        assert_eq!(uuid(0x0123_4567_89ab_cdef, 0xfedc_ba98_7654_3210), "01234567-89ab-4def-bedc-ba9876543210");
+        assert_eq!(uuid(0, 0), "00000000-0000-4000-8000-000000000000");
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn a_subdomain_consists_of_labels(text in "[a-c0A.-]{0,7}") {
+            assert_eq!(is_subdomain_1123(&text), text.split('.').all(is_label_1123));
+        }
     }
 }

@@ -364,6 +364,12 @@ impl TryFrom<&k8s_openapi::apimachinery::pkg::util::intstr::IntOrString> for Int
     }
 }
 
+/// Whether a text is one of the usual canonical quantities, such as `500m` or `10Gi`. That is much faster than parsing and printing it.
+pub fn is_plainly_canonical(text: &str) -> bool {
+    let (number, suffix) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
+    (1..=3).contains(&number.len()) && !number.starts_with('0') && matches!(suffix, "" | "m" | "Mi" | "Gi")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -478,5 +484,14 @@ mod tests {
         fn parsing_never_panics(text in "\\PC{0,40}|[-+]?[0-9.]{0,200}[eEKMi]{0,2}[-+]?[0-9]{0,12}") {
             let _ = text.parse::<Quantity>();
         }
+    }
+
+    #[test]
+    fn plainly_canonical_texts_print_as_they_are() {
+        let texts = (0..1100).flat_map(|n| ["", "m", "Mi", "Gi", ".0"].map(|suffix| format!("{n}{suffix}")));
+        let plain: Vec<_> =
+            texts.flat_map(|text| [format!("0{text}"), text]).filter(|text| is_plainly_canonical(text)).collect();
+        assert_eq!(plain.len(), 4 * 999);
+        plain.iter().for_each(|text| assert_eq!(text.parse::<Quantity>().unwrap().to_string(), *text));
     }
 }

@@ -24,42 +24,6 @@ pub fn compare(a: &str, b: &str) -> Ordering {
     a.iter().zip(b).find(|(a, b)| a != b).map_or(a.len().cmp(&b.len()), |(a, b)| a.cmp(b))
 }
 
-/// A text as the key of a map that is searched often. It is ordered like the text.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SortKey {
-    /// The first bytes, big-endian. They decide most comparisons without a read of the text.
-    start: u64,
-    text: &'static str,
-}
-
-impl SortKey {
-    #[inline]
-    pub fn of(text: &'static str) -> SortKey {
-        let start = match text.as_bytes().first_chunk() {
-            Some(bytes) => u64::from_be_bytes(*bytes),
-            None => text.bytes().rfold(0, |start, byte| start >> 8 | u64::from(byte) << 56),
-        };
-        SortKey { start, text }
-    }
-
-    pub fn text(&self) -> &'static str {
-        self.text
-    }
-}
-
-impl Ord for SortKey {
-    #[inline]
-    fn cmp(&self, other: &SortKey) -> Ordering {
-        self.start.cmp(&other.start).then_with(|| compare(self.text, other.text))
-    }
-}
-
-impl PartialOrd for SortKey {
-    fn partial_cmp(&self, other: &SortKey) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
 /// An offset is written as four ASCII characters of seven bits each, the highest first.
 const OFFSET_BYTES: usize = 4;
 
@@ -268,14 +232,6 @@ mod tests {
             let texts: Texts = list.iter().collect();
             assert_eq!((texts.len(), texts.is_empty()), (list.len(), list.is_empty()));
             assert!((0..9).all(|index| texts.get(index) == list.get(index).copied()));
-        }
-    }
-
-    #[test]
-    fn sort_keys_are_ordered_like_their_texts() {
-        let texts = ["", "pod", "pod\0", "pods", "podtemplates", "secrets", "services", "services.example.com", "ü"];
-        for (a, b) in texts.into_iter().flat_map(|a| texts.map(|b| (a, b))) {
-            assert_eq!(SortKey::of(a).cmp(&SortKey::of(b)), a.cmp(b), "{a:?} {b:?}");
         }
     }
 }

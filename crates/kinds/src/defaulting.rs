@@ -87,6 +87,7 @@ pub fn quantities(value: &mut Value, field: &str) {
 
 fn canonical(value: &mut Value) {
     if let Value::String(_) | Value::Number(_) = value
+        && !value.as_str().is_some_and(quantity::is_plainly_canonical)
         && let Ok(quantity) = quantity::Quantity::from_value(value)
     {
         let text = quantity.to_string();

@@ -7,8 +7,7 @@ use std::sync::Arc;
 
 use stead_api::object::Fields;
 use stead_api::schema::{self, KindSchema};
-use stead_api::texts::SortKey;
-use stead_api::{KindName, Revision, Schema, digest};
+use stead_api::{KindMap, KindName, Revision, Schema};
 use stead_json::Value;
 
 use crate::custom_resource::rules::{self, CompiledRules};
@@ -18,10 +17,10 @@ use crate::{ALL, Kind, SchemaRef, removed_versions, shipped};
 pub struct Registry {
     /// By group, version and plural name.
     served: BTreeMap<&'static str, BTreeMap<&'static str, BTreeMap<&'static str, Arc<Kind>>>>,
-    /// The same by the digest of the plural name, because each request looks its kind up several times.
-    by_plural: BTreeMap<u64, Vec<Arc<Kind>>>,
+    /// The same by the plural name alone, because each request looks its kind up several times.
+    by_plural: KindMap<Vec<Arc<Kind>>>,
     /// The stored version, by storage name.
-    stored: BTreeMap<SortKey, Arc<Kind>>,
+    stored: KindMap<Arc<Kind>>,
     /// The `openAPIV3Schema` of custom resources, by storage name and version.
     schemas: BTreeMap<KindName, BTreeMap<&'static str, Arc<Value>>>,
     /// The same schemas, compiled.
@@ -111,10 +110,10 @@ impl Registry {
     fn add(&mut self, kind: Kind) {
         let kind = Arc::new(kind);
         if kind.convert.is_none() || kind.is_stored {
-            self.stored.entry(SortKey::of(kind.storage)).or_insert(Arc::clone(&kind));
+            self.stored.get_or_insert_with(kind.storage, || Arc::clone(&kind));
         }
         if kind.served {
-            self.by_plural.entry(digest(kind.plural)).or_default().push(Arc::clone(&kind));
+            self.by_plural.get_or_insert_with(kind.plural, Vec::new).push(Arc::clone(&kind));
             self.served.entry(kind.group).or_default().entry(kind.version).or_default().insert(kind.plural, kind);
         }
     }
@@ -133,8 +132,8 @@ impl Registry {
 
     /// The same for a caller that keeps the kind.
     pub fn find_shared(&self, group: &str, version: &str, plural: &str) -> Option<&Arc<Kind>> {
-        let mut kinds = self.by_plural.get(&digest(plural))?.iter();
-        kinds.rfind(|kind| (kind.group, kind.version, kind.plural) == (group, version, plural))
+        let mut kinds = self.by_plural.get(plural)?.iter();
+        kinds.rfind(|kind| (kind.group, kind.version) == (group, version))
     }
 
     /// Finds a kind by apiVersion and kind, as in ownerReferences and manifests.
@@ -145,7 +144,7 @@ impl Registry {
 
     /// The stored version, by storage name.
     pub fn stored(&self, name: KindName) -> Option<&Kind> {
-        self.stored.get(&SortKey::of(name)).map(Arc::as_ref)
+        self.stored.get(name).map(Arc::as_ref)
     }
 
     /// The schema of a kind, for decoding, patches, server-side apply and OpenAPI.

@@ -14,10 +14,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
-use imbl::{OrdMap, Vector};
+use imbl::Vector;
 use jiff::{SignedDuration, Timestamp};
-use stead_api::texts::SortKey;
-use stead_api::{Key, KindName, Object, Revision};
+use stead_api::{Key, KindMap, KindName, Object, Revision};
 
 use crate::packed::Packer;
 use crate::packed_log::{Packed, PackedLog, after_revision};
@@ -225,7 +224,7 @@ impl Log {
 pub struct History {
     /// The start of the history of all kinds: the revision at the restore.
     start: Revision,
-    logs: OrdMap<SortKey, Arc<Log>>,
+    logs: Arc<KindMap<Arc<Log>>>,
     /// Points in time with their last revision.
     moments: Vector<(Timestamp, Revision)>,
     /// Events up to this revision are older than `KEPT_FOR`.
@@ -245,7 +244,7 @@ impl Default for History {
     fn default() -> History {
         History {
             start: 0,
-            logs: OrdMap::new(),
+            logs: Arc::default(),
             moments: Vector::new(),
             aged: 0,
             forgotten: (0, false),
@@ -283,10 +282,8 @@ impl History {
 
     /// Changes the events of a kind, and updates the totals.
     fn change(&mut self, kind: KindName, change: impl FnOnce(&mut Log)) {
-        let log = Arc::make_mut(match self.logs.get_mut(&SortKey::of(kind)) {
-            Some(log) => log,
-            None => self.logs.entry(SortKey::of(kind)).or_insert(Arc::new(Log::starting_at(self.start, &self.samples))),
-        });
+        let empty = || Arc::new(Log::starting_at(self.start, &self.samples));
+        let log = Arc::make_mut(Arc::make_mut(&mut self.logs).get_or_insert_with(kind, empty));
         let (recent, packed) = (log.recent_bytes, log.packed_bytes);
         change(log);
         self.recent_bytes = self.recent_bytes + log.recent_bytes - recent;
@@ -296,7 +293,7 @@ impl History {
     /// The kind with the highest memory usage among those that can drop events.
     fn heaviest(&self, weight: impl Fn(&Log) -> usize, may: impl Fn(&Log) -> bool) -> Option<KindName> {
         let those = self.logs.iter().filter(|(_, log)| may(log));
-        those.max_by_key(|(_, log)| weight(log)).map(|(kind, _)| kind.text())
+        those.max_by_key(|(_, log)| weight(log)).map(|(kind, _)| kind)
     }
 
     /// Sets the current time and revision.
@@ -335,7 +332,7 @@ impl History {
     /// Compresses some recent events before their turn. Returns false if that would free nothing.
     pub(crate) fn shrink(&mut self) -> bool {
         let Some((kind, _)) = self.logs.iter().find(|(_, log)| log.can_shrink()) else { return false };
-        self.change(kind.text(), |log| {
+        self.change(kind, |log| {
             let left = log.recent_bytes.saturating_sub(SHRUNK_AT_ONCE_BYTES);
             while log.recent_bytes > left {
                 log.pack();
@@ -378,7 +375,7 @@ impl History {
 
     /// The oldest revision from which a watch of this kind can continue.
     pub fn oldest(&self, kind: KindName) -> Revision {
-        self.logs.get(&SortKey::of(kind)).map_or(self.start, |log| log.dropped)
+        self.logs.get(kind).map_or(self.start, |log| log.dropped)
     }
 
     /// The oldest revision at which a list of this kind can be continued.
@@ -399,7 +396,7 @@ impl History {
         self.reaches(kind, after)?;
         let events = self
             .logs
-            .get(&SortKey::of(kind))
+            .get(kind)
             .map(|log| log.packed.since(after).map(unpacked).chain(recent_after(log, after).cloned()));
         Ok(events.into_iter().flatten())
     }
@@ -419,7 +416,7 @@ impl History {
         if to < oldest {
             return Err(Expired { asked: to, oldest });
         }
-        let log = self.logs.get(&SortKey::of(kind));
+        let log = self.logs.get(kind);
         let mut recent = BTreeMap::new();
         for event in log.into_iter().flat_map(|log| recent_after(log, to)) {
             recent.entry(event.key()).or_insert(event.old.as_ref());

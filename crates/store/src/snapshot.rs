@@ -7,8 +7,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use stead_api::object::{LABEL_TERM, Sought};
-use stead_api::texts::SortKey;
-use stead_api::{Key, KindName, LabelSelector, Object, Revision};
+use stead_api::{Key, KindMap, KindName, LabelSelector, Object, Revision};
 
 use crate::read_count::ReadCount;
 
@@ -28,9 +27,7 @@ struct OfKind {
 pub struct Snapshot {
     revision: Revision,
     /// Only kinds that have objects.
-    kinds: OrdMap<SortKey, Arc<OfKind>>,
-    /// A bit for each of these kinds, and for some others. Every write asks for a dozen kinds that have no objects.
-    kind_filter: [u64; 4],
+    kinds: Arc<KindMap<Arc<OfKind>>>,
     owned: Owned,
     read_count: ReadCount,
 }
@@ -63,8 +60,7 @@ impl Snapshot {
 
     #[inline]
     fn of_kind(&self, kind: KindName) -> Option<&Arc<OfKind>> {
-        let (word, bit) = filter_place(kind);
-        if self.kind_filter[word] & bit == 0 { None } else { self.kinds.get(&SortKey::of(kind)) }
+        self.kinds.get(kind)
     }
 
     pub fn get(&self, key: &Key) -> Option<&Arc<Object>> {
@@ -105,14 +101,14 @@ impl Snapshot {
 
     /// The same, starting after a key.
     pub fn all_after<'a>(&'a self, after: Option<&Key>) -> impl Iterator<Item = &'a Arc<Object>> {
-        let kinds = self.kinds.range(SortKey::of(after.map_or("", |key| key.kind))..);
+        let kinds = self.kinds.values_from(after.map_or("", |key| key.kind));
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-        kinds.flat_map(move |(_, of)| of.objects.range::<_, Key>((start, Bound::Unbounded))).map(|(_, object)| object)
+        kinds.flat_map(move |of| of.objects.range::<_, Key>((start, Bound::Unbounded))).map(|(_, object)| object)
     }
 
     /// The kinds that have objects.
     pub fn kinds(&self) -> impl Iterator<Item = KindName> + '_ {
-        self.kinds.keys().map(SortKey::text)
+        self.kinds.iter().map(|(kind, _)| kind)
     }
 
     /// The objects whose ownerReferences name this uid.
@@ -162,34 +158,23 @@ impl Snapshot {
 
     pub(crate) fn insert(&mut self, object: Arc<Object>) -> Option<Arc<Object>> {
         self.revision = self.revision.max(object.revision());
-        let Some(of) = self.kinds.get_mut(&SortKey::of(object.key.kind)).map(Arc::make_mut) else {
-            let (word, bit) = filter_place(object.key.kind);
-            self.kind_filter[word] |= bit;
-            self.kinds.insert(SortKey::of(object.key.kind), Arc::default());
-            return self.insert(object);
-        };
+        let of = Arc::make_mut(Arc::make_mut(&mut self.kinds).get_or_insert_with(object.key.kind, Arc::default));
         let old = of.objects.insert(object.key.clone(), Arc::clone(&object));
         reindex(&mut self.owned, &mut of.terms, old.as_deref(), Some(&object));
         old
     }
 
     pub(crate) fn remove(&mut self, key: &Key, revision: Revision) -> Option<Arc<Object>> {
-        let of = Arc::make_mut(self.kinds.get_mut(&SortKey::of(key.kind))?);
+        let kinds = Arc::make_mut(&mut self.kinds);
+        let of = Arc::make_mut(kinds.get_mut(key.kind)?);
         let old = of.objects.remove(key)?;
         self.revision = revision;
         reindex(&mut self.owned, &mut of.terms, Some(&old), None);
         if of.objects.is_empty() {
-            self.kinds.remove(&SortKey::of(key.kind));
+            kinds.remove(key.kind);
         }
         Some(old)
     }
-}
-
-/// The word and the bit of a kind in `kind_filter`. Its length and its first letter tell most kinds apart.
-#[inline]
-fn filter_place(kind: KindName) -> (usize, u64) {
-    let place = 7 * kind.len() + 11 * usize::from(kind.bytes().next().unwrap_or(0));
-    (place / 64 % 4, 1 << (place % 64))
 }
 
 /// The range of keys of a kind, starting after a key. An empty namespace means all namespaces. `None` if the range is

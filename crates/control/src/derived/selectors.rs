@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::storage::v1::CSIStorageCapacity;
-use stead_api::texts::SortKey;
 use stead_api::{Key, KindName, LabelSelector, Object, TextMap};
 
 use super::labels::INDIVIDUAL_LABELS;
@@ -16,23 +15,23 @@ use crate::{daemonset, deployment, disruption, endpointslice, job, replicaset, s
 
 /// By kind and scope: the namespace, or the storage class of a CSIStorageCapacity.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Selectors(SelectorTree<(SortKey, Arc<str>), Key>);
+pub struct Selectors(SelectorTree<(KindName, Arc<str>), Key>);
 
 impl Selectors {
     pub(super) fn follow(&mut self, old: Option<&Object>, new: Option<&Object>) {
         let (before, after) = (old.and_then(path), new.and_then(path));
         let Some(Object { key, .. }) = new.or(old).filter(|_| before != after) else { return };
         if let Some((scope, path)) = before {
-            self.0.remove(&(SortKey::of(key.kind), scope), &path, key);
+            self.0.remove(&(key.kind, scope), &path, key);
         }
         if let Some((scope, path)) = after {
-            self.0.insert((SortKey::of(key.kind), scope), &path, key.clone());
+            self.0.insert((key.kind, scope), &path, key.clone());
         }
     }
 
     /// The objects of a kind in a scope whose selectors can match these labels.
     pub fn of(&self, kind: KindName, scope: &Arc<str>, labels: &TextMap) -> Vec<&Key> {
-        self.0.find(&(SortKey::of(kind), Arc::clone(scope)), labels)
+        self.0.find(&(kind, Arc::clone(scope)), labels)
     }
 }
 

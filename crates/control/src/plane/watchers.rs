@@ -1,8 +1,6 @@
 //! The watches of all controllers by kind.
 
-use std::collections::BTreeMap;
-
-use stead_api::texts::SortKey;
+use stead_api::KindMap;
 use stead_store::Event;
 
 use crate::names::LEASE;
@@ -12,17 +10,17 @@ use crate::plan::{ANY, View, Watch};
 type Watches<Woken> = Vec<(usize, &'static Watch<Woken>)>;
 
 pub(super) struct Watchers<Woken: 'static> {
-    by_kind: BTreeMap<SortKey, Watches<Woken>>,
+    by_kind: KindMap<Watches<Woken>>,
     of_any_kind: Watches<Woken>,
 }
 
 impl<Woken> Watchers<Woken> {
     pub fn of(controllers: impl Iterator<Item = &'static [Watch<Woken>]>) -> Watchers<Woken> {
-        let mut by_kind: BTreeMap<SortKey, Watches<Woken>> = BTreeMap::new();
+        let mut by_kind: KindMap<Watches<Woken>> = KindMap::default();
         for (index, watches) in controllers.enumerate() {
-            watches.iter().for_each(|watch| by_kind.entry(SortKey::of(watch.kind)).or_default().push((index, watch)));
+            watches.iter().for_each(|watch| by_kind.get_or_insert_with(watch.kind, Vec::new).push((index, watch)));
         }
-        Watchers { of_any_kind: by_kind.remove(&SortKey::of(ANY)).unwrap_or_default(), by_kind }
+        Watchers { of_any_kind: by_kind.remove(ANY).unwrap_or_default(), by_kind }
     }
 
     /// What an event wakes, with the index of the controller. Heartbeats reach only the watches on Leases.
@@ -30,7 +28,7 @@ impl<Woken> Watchers<Woken> {
         if event.is_heartbeat && event.key().kind != LEASE {
             return Vec::new();
         }
-        let of_kind = self.by_kind.get(&SortKey::of(event.key().kind)).map_or(&[][..], Vec::as_slice);
+        let of_kind = self.by_kind.get(event.key().kind).map_or(&[][..], Vec::as_slice);
         let of_any_kind = if event.is_heartbeat { &[][..] } else { &self.of_any_kind };
         let mut all = Vec::new();
         for (index, watch) in of_kind.iter().chain(of_any_kind) {

@@ -12,6 +12,7 @@ use crate::token::TokenKey;
 pub type RequestId = u64;
 
 /// Something that happened.
+#[allow(clippy::large_enum_variant, reason = "most inputs are observations, and a box would cost each an allocation")]
 pub enum Input {
     /// The published objects, and the keys that changed since the last head: `None` for the first head and after a gap.
     Head {
