@@ -24,6 +24,13 @@ pub fn with_profile(profile: &str) -> Result<PathBuf> {
     Ok(target_dir()?.join(profile).join("stead"))
 }
 
+/// Builds the simulator or the benchmark and returns its path. Selecting `stead` too gives their libraries the same features, so that most
+/// are compiled once.
+pub fn tool(name: &str) -> Result<PathBuf> {
+    run(&mut cargo(&["build", "--release", "--quiet", "--package", "stead", "--package", name, "--bin", name]))?;
+    Ok(target_dir()?.join("release").join(name))
+}
+
 /// The compiler's flags for a static binary.
 pub fn static_linking() -> &'static [&'static str] {
     const STATIC: &str = "-Ctarget-feature=+crt-static";

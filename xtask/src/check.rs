@@ -105,11 +105,8 @@ pub fn simulate(flags: &[&str]) -> Result<()> {
     run(Command::new(build_simulator()?).args(flags))
 }
 
-/// It is built beside the binary, for then both have the same features of their libraries, which are compiled once.
 fn build_simulator() -> Result<PathBuf> {
-    let packages = ["--package", "stead", "--package", "stead-sim", "--bin", "stead-sim"];
-    run(cargo(&["build", "--release", "--quiet"]).args(packages))?;
-    Ok(build::target_dir()?.join("release/stead-sim"))
+    build::tool("stead-sim")
 }
 
 fn deny() -> Result<()> {

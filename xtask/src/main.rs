@@ -80,9 +80,7 @@ fn dispatch() -> Result<()> {
         ["page"] => page::write(),
         ["tidy"] => tidy::run(),
         ["sim", ref flags @ ..] => check::simulate(flags),
-        ["bench", ref flags @ ..] => {
-            run(cargo(&["run", "--release", "--quiet", "--package", "stead-bench", "--"]).args(flags))
-        }
+        ["bench", ref flags @ ..] => run(Command::new(build::tool("stead-bench")?).args(flags)),
         ["schema", definitions] => schema::run(definitions.as_ref()),
         ["protobuf", sources] => protobuf::run(sources.as_ref()),
         ["descriptions"] => descriptions::run(),
