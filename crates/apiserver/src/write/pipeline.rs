@@ -381,3 +381,32 @@ fn is_empty(value: &Value) -> bool {
         _ => false,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use stead_json::{Value, json};
+
+    use crate::fixture::Server;
+
+    /// The phase of a volume that a controller creates as Available.
+    fn phase_after_creation(server: &mut Server, name: &str) -> Value {
+        let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name},
+            "spec": {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}, "hostPath": {"path": "/data"}},
+            "status": {"phase": "Available"}});
+        let mut request = server.request("POST /api/v1/persistentvolumes", &volume.to_string()).expect("a request");
+        request.options.with_status = true;
+        server.perform(&request);
+        server.get(&format!("/api/v1/persistentvolumes/{name}"))["status"]["phase"].take()
+    }
+
+    #[test]
+    fn a_status_does_not_bypass_the_webhook_for_its_subresource() {
+        let mut server = Server::new();
+        assert_eq!(phase_after_creation(&mut server, "before"), "Available");
+        let webhook = json!({"metadata": {"name": "status"}, "webhooks": [{"name": "status.example.com", "sideEffects": "None",
+            "admissionReviewVersions": ["v1"], "clientConfig": {"url": "https://hook.example.com"},
+            "rules": [{"operations": ["UPDATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["persistentvolumes/status"]}]}]});
+        server.make("/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations", webhook);
+        assert_eq!(phase_after_creation(&mut server, "after"), "Pending");
+    }
+}
