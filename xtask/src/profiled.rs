@@ -16,10 +16,12 @@ const PROFILE: &str = "profiled";
 /// The runs of `stead-bench` against the first binary.
 const TRAINING: [&str; 4] = [
     "--pods 1500 scale",
-    "--pods 300 --workload Claims scale",
+    "--pods 2000 --workload Claims scale",
     "--objects 4000 --changes 1000 crud watch apply custom",
     "--objects 4000 --changes 1000 --protobuf --http2 64 crud watch",
 ];
+/// The simulated nodes of the first start, and of the later ones, whose nodes renew enough Leases for the compiler to take notice.
+const NODES: [&str; 2] = ["100", "3000"];
 /// Where a program writes its counts.
 const COUNTS_FILE: &str = "LLVM_PROFILE_FILE";
 
@@ -66,17 +68,18 @@ fn train(programs: &Path, data_dir: &Path) -> Result<()> {
         client.arg("--kubeconfig").arg(data_dir.join("kubeconfig")).args(words.split(' '));
         run(client.env(COUNTS_FILE, "/dev/null").stdout(Stdio::null()))
     };
-    with_server(&stead, data_dir, &|| TRAINING.into_iter().try_for_each(measure))?;
-    // The second start reads a store.
-    with_server(&stead, data_dir, &|| measure("--pods 300 --workload Deployment scale"))?;
+    with_server(&stead, data_dir, NODES[0], &|| TRAINING.into_iter().try_for_each(measure))?;
+    with_server(&stead, data_dir, NODES[1], &|| measure("--pods 20000 --workload Deployment --keep scale"))?;
+    // This start reads a large store.
+    with_server(&stead, data_dir, NODES[1], &|| measure("--objects 1000 crud"))?;
     run(Command::new(&bench).args(["scheduler", "--percent", "10"]).stdout(Stdio::null()))?;
     run(Command::new(&stead).arg("delete").arg("--data-dir").arg(data_dir).stdout(Stdio::null()))
 }
 
 /// Returns after the server has exited, which is when it writes its counts.
-fn with_server(stead: &Path, data_dir: &Path, work: &dyn Fn() -> Result<()>) -> Result<()> {
+fn with_server(stead: &Path, data_dir: &Path, nodes: &str, work: &dyn Fn() -> Result<()>) -> Result<()> {
     let mut start = Command::new(stead);
-    start.args(["server", "--no-node", "--fake-nodes", "100", "--data-dir"]).arg(data_dir);
+    start.args(["server", "--no-node", "--fake-nodes", nodes, "--data-dir"]).arg(data_dir);
     let mut server = start.stderr(Stdio::piped()).spawn().context("start the server")?;
     let log = BufReader::new(server.stderr.take().context("the server has no log")?);
     let mut lines = log.lines().map_while(Result::ok).inspect(|line| eprintln!("{line}"));
