@@ -10,6 +10,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::{build, cargo, packages, page, run, tidy};
 
+const SIMULATOR: &str = "stead-sim";
 /// Seeds of the simulator in every test run: what takes a few minutes on two cores. A night can have more: `stead-sim --seeds N`.
 const SEEDS: &str = "150";
 const SEEDS_TWICE: &str = "4";
@@ -57,9 +58,10 @@ fn test_after(downloads: Work, cargo_flags: &[&str]) -> Result<()> {
         let _ = unit_results.set(units.and(step("examples in docs", || run(&mut tests(&["--doc"])))));
         Ok(())
     };
-    let optimised_builds = || step("optimised builds", || build::release().and_then(|_| build_simulator()).map(drop));
+    let optimised_builds =
+        || step("optimised builds", || build::release().and_then(|_| build::tool(SIMULATOR)).map(drop));
     side_by_side(&[&unit_tests, &optimised_builds])?;
-    let (binary, simulator) = (build::release()?, build_simulator()?);
+    let (binary, simulator) = (build::release()?, build::tool(SIMULATOR)?);
     let simulate = |flags: &[&str]| run(in_idle_time(&simulator).args(flags));
     let simulations = || {
         step("the simulator's checks", || simulate(&["sabotage"]))?;
@@ -102,11 +104,7 @@ fn side_by_side(all: &[Work]) -> Result<()> {
 }
 
 pub fn simulate(flags: &[&str]) -> Result<()> {
-    run(Command::new(build_simulator()?).args(flags))
-}
-
-fn build_simulator() -> Result<PathBuf> {
-    build::tool("stead-sim")
+    run(Command::new(build::tool(SIMULATOR)?).args(flags))
 }
 
 fn deny() -> Result<()> {

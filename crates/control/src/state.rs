@@ -27,6 +27,11 @@ pub fn is_finished(pod: &Pod) -> bool {
     matches!(phase(pod), "Failed" | "Succeeded")
 }
 
+/// The same as [`is_finished`], without decoding the pod.
+pub fn has_final_phase(pod: &Object) -> bool {
+    matches!(pod.field("status.phase"), Some("Failed" | "Succeeded"))
+}
+
 pub fn pod_condition<'p>(pod: &'p Pod, name: &str) -> Option<&'p PodCondition> {
     pod.status.as_ref()?.conditions.as_ref()?.iter().find(|c| c.type_ == name)
 }

@@ -58,17 +58,12 @@ impl Snapshot {
         self.revision
     }
 
-    #[inline]
-    fn of_kind(&self, kind: KindName) -> Option<&Arc<OfKind>> {
-        self.kinds.get(kind)
-    }
-
     pub fn get(&self, key: &Key) -> Option<&Arc<Object>> {
-        self.of_kind(key.kind)?.objects.get(key)
+        self.kinds.get(key.kind)?.objects.get(key)
     }
 
     pub fn find(&self, kind: KindName, namespace: &str, name: &str) -> Option<&Arc<Object>> {
-        self.of_kind(kind)?.objects.get(&Sought::new(namespace, name))
+        self.kinds.get(kind)?.objects.get(&Sought::new(namespace, name))
     }
 
     /// The objects of a kind in key order; an empty namespace means all of them.
@@ -84,14 +79,14 @@ impl Snapshot {
         after: Option<&Key>,
     ) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
         // Most kinds have no objects, and admission lists many of them for every write.
-        let range = self.of_kind(kind).and_then(|of| Some(of.objects.range(range_of(kind, namespace, after)?)));
+        let range = self.kinds.get(kind).and_then(|of| Some(of.objects.range(range_of(kind, namespace, after)?)));
         self.read_count.each(range.into_iter().flatten().map(|(_, object)| object))
     }
 
     /// How many objects of a kind there are.
     #[inline]
     pub fn count(&self, kind: KindName) -> usize {
-        self.of_kind(kind).map_or(0, |of| of.objects.len())
+        self.kinds.get(kind).map_or(0, |of| of.objects.len())
     }
 
     /// All objects, in key order.
@@ -132,7 +127,7 @@ impl Snapshot {
         let (prefix, rest) = term.strip_prefix(LABEL_TERM).map_or(("", term), |rest| (LABEL_TERM, rest));
         let (name, text) = rest.split_once('=').unwrap_or_default();
         let digest = term_digest([prefix, name, "=", text]);
-        let found = self.of_kind(kind).and_then(|of| Some((of, of.terms.get(&digest)?, term.to_owned())));
+        let found = self.kinds.get(kind).and_then(|of| Some((of, of.terms.get(&digest)?, term.to_owned())));
         self.read_count.each(found.into_iter().flat_map(|(of, keys, term)| {
             keys.iter().filter_map(|key| of.objects.get(key)).filter(move |object| object.has_term(&term))
         }))
@@ -147,7 +142,7 @@ impl Snapshot {
         after: Option<&Key>,
     ) -> Box<dyn Iterator<Item = &'a Arc<Object>> + 'a> {
         let is_indexed = |of: &&Arc<OfKind>| of.objects.get_min().is_some_and(|(_, first)| first.has_indexed_labels());
-        let rarest = self.of_kind(kind).filter(is_indexed).and_then(|of| {
+        let rarest = self.kinds.get(kind).filter(is_indexed).and_then(|of| {
             let keys_of = |(name, value)| of.terms.get(&term_digest([LABEL_TERM, name, "=", value]));
             Some((of, selector.required_labels().map(keys_of).min_by_key(|keys| keys.map_or(0, OrdSet::len))?))
         });

@@ -286,7 +286,7 @@ fn candidates<'i>(
 fn node_of(pod: &Object) -> Option<&str> {
     let field = |name| pod.field(name).filter(|text| !text.is_empty());
     match field("spec.nodeName") {
-        Some(node) => (!matches!(field("status.phase"), Some("Failed" | "Succeeded"))).then_some(node),
+        Some(node) => (!state::has_final_phase(pod)).then_some(node),
         None => field("status.nominatedNodeName").filter(|_| placed(&pod.view()).is_some()),
     }
 }

@@ -17,7 +17,7 @@ use stead_store::Event;
 use crate::facts;
 use crate::names::{NODE, POD};
 use crate::plan::{Action, Controller, Plan, Settles, View, Watch};
-use crate::state::is_node_ready;
+use crate::state::{has_final_phase, is_node_ready};
 
 pub const NAME: &str = "pod-garbage-collector";
 const QUARANTINE_SECONDS: i64 = 40;
@@ -45,11 +45,7 @@ fn woken_by_pod(view: &View, event: &Event) -> Vec<Key> {
     let is_gone = |name| view.derived.scheduling.nodes.get(name).is_none_or(|info| info.properties.is_none());
     let misplaced = old.and_then(|old| old.field("spec.nodeName")) != node && node.is_some_and(is_gone);
     let going = pod.meta.is_deleting() && old.is_none_or(|old| !old.meta.is_deleting());
-    Vec::from_iter((misplaced || going || is_finished(pod)).then(|| pod.key.clone()))
-}
-
-fn is_finished(pod: &Object) -> bool {
-    matches!(pod.field("status.phase"), Some("Failed" | "Succeeded"))
+    Vec::from_iter((misplaced || going || has_final_phase(pod)).then(|| pod.key.clone()))
 }
 
 fn woken_by_node(view: &View, event: &Event) -> Vec<Key> {
@@ -83,7 +79,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
             }
         }
     }
-    if plan.is_empty() && is_finished(object) {
+    if plan.is_empty() && has_final_phase(object) {
         let too_many = view.derived.finished_pods.beyond(FINISHED_PODS_MAX).take(DELETIONS_PER_PLAN_MAX);
         too_many.filter_map(|key| view.at(key)).for_each(|pod| plan.delete(pod));
     }

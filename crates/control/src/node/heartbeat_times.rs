@@ -39,10 +39,13 @@ impl HeartbeatTimes {
             LEASE if &*key.namespace == NODE_LEASES => renew_time,
             _ => return,
         };
+        if !event.deleted && heartbeat_in(&event.object).is_some_and(|new| heartbeat_in(old) != Some(new)) {
+            return;
+        }
         if snapshot.find(NODE, "", &key.name).is_none() {
             self.node_edits.remove(&*key.name);
             self.lease_edits.remove(&*key.name);
-        } else if event.deleted || heartbeat_in(&event.object).is_none_or(|new| heartbeat_in(old) == Some(new)) {
+        } else {
             let edit = Edit { revision: event.object.revision(), heartbeat: self.revision_of(old) };
             let edits = if key.kind == NODE { &mut self.node_edits } else { &mut self.lease_edits };
             edits.insert(Arc::clone(&key.name), edit);
