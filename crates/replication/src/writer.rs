@@ -81,11 +81,16 @@ impl Writer {
             if number + 1 == entry.parts.len() {
                 puts.push(Op::put(keys::HEAD, entry.revision.to_string()));
             }
-            let outcome = etcd.txn(guarded(puts)).await?;
-            if outcome.succeeded {
-                continue;
-            }
-            // Nobody else moves the head in this term: an earlier attempt has arrived, although its answer was lost.
+            let outcome = match etcd.txn(guarded(puts)).await {
+                Ok(outcome) if outcome.succeeded => continue,
+                // A full etcd refuses every repetition, also of an entry that it has. Reads would then wait for a revision that is never published.
+                Err(Error::NoSpace) => match etcd.txn(guarded(Vec::new())).await? {
+                    unchanged if unchanged.succeeded => return Err(Error::NoSpace),
+                    outcome => outcome,
+                },
+                outcome => outcome?,
+            };
+            // Nobody else moves the head in this term: an earlier attempt has arrived, although its answer was lost or an error.
             let leads = outcome.get(keys::LEADER).is_some_and(|leader| leader.written_at == self.term);
             if leads && keys::head_in(&outcome)? == entry.revision {
                 break;

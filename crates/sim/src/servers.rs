@@ -109,7 +109,10 @@ fn inject(world: &World, link: &Rc<Link>) {
         // As after a refused connection, but also when the leader lives.
         5 => link.suspects_leader.set(true),
         6 => world.etcd.borrow_mut().no_quorum_until = until,
-        7 => world.etcd.borrow_mut().full_until = until,
+        7 => {
+            let mut etcd = world.etcd.borrow_mut();
+            (etcd.full_until, etcd.is_crossing_quota) = (until, until.is_multiple_of(2));
+        }
         _ => world.etcd.borrow_mut().compact(),
     }
 }

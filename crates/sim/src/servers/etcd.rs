@@ -35,6 +35,8 @@ pub struct Members {
     last_lease: LeaseId,
     pub no_quorum_until: Millis,
     pub full_until: Millis,
+    /// Whether the next write takes effect although it is refused, as the one does that crosses the quota.
+    pub is_crossing_quota: bool,
     sabotage: Option<Sabotage>,
 }
 
@@ -81,6 +83,18 @@ impl Members {
 
     pub fn txn(&mut self, now: Millis, txn: Txn) -> Result<Outcome, Error> {
         self.begin(now)?;
+        // etcd counts the puts of both branches, before it looks at the conditions.
+        let needs_space = txn.success.iter().chain(&txn.failure).any(|op| matches!(op, Op::Put { .. }));
+        if now >= self.full_until || !needs_space {
+            return self.apply(txn);
+        }
+        if std::mem::take(&mut self.is_crossing_quota) {
+            self.apply(txn)?;
+        }
+        Err(Error::NoSpace)
+    }
+
+    fn apply(&mut self, txn: Txn) -> Result<Outcome, Error> {
         let succeeded = txn.conditions.iter().all(|condition| self.holds(condition));
         let ops = if succeeded { txn.success } else { txn.failure };
         assert!(ops.len() <= OPS_MAX, "Bounded: a transaction has {} operations", ops.len());
@@ -89,7 +103,6 @@ impl Members {
                 Op::Put { value, .. } if value.len() > VALUE_BYTES_MAX => {
                     panic!("Bounded: a value has {} bytes", value.len())
                 }
-                Op::Put { .. } if now < self.full_until => return Err(Error::NoSpace),
                 Op::Put { lease, .. } if *lease != 0 && !self.leases.contains_key(lease) => {
                     return Err(Error::LeaseExpired);
                 }

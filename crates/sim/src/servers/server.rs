@@ -128,9 +128,13 @@ async fn lead(link: &Rc<Link>, term: Term, replica: Replica) {
 fn write(link: &Link, store: &mut Store, term: Term) {
     let key = Key::new("pods", "default", NAMES[link.world.below(NAMES.len() as u64) as usize]);
     let is_deleted = store.snapshot().get(&key).is_some() && link.world.below(3) == 0;
-    let json = format!(r#"{{"metadata":{{"resourceVersion":"{}","uid":"{term}"}}}}"#, store.next_revision());
-    let object = Object::of_json(key, json.into(), &REGISTRY.fields("configmaps")).expect("this is an object");
+    let object = next_version(store, key, term);
     let _ = if is_deleted { store.remove(object) } else { store.put(object) };
+}
+
+fn next_version(store: &Store, key: Key, term: Term) -> Object {
+    let json = format!(r#"{{"metadata":{{"resourceVersion":"{}","uid":"{term}"}}}}"#, store.next_revision());
+    Object::of_json(key, json.into(), &REGISTRY.fields("configmaps")).expect("this is an object")
 }
 
 /// Unlike a real server, this may overlap with an earlier attempt. That stands for its transactions which arrive late.
@@ -162,5 +166,64 @@ async fn read(link: Rc<Link>) {
         let mut ledger = link.world.ledger.borrow_mut();
         ledger.check(shown() >= acknowledged, "Fresh", || format!("a read shows {} after {acknowledged}", shown()));
         ledger.outcome.reads += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::task::{Context, Poll, Waker};
+
+    use stead_replication::Etcd;
+    use stead_replication::etcd::{Outcome, Txn};
+
+    use super::super::etcd::Members;
+    use super::*;
+
+    /// A connection without delays or losses.
+    struct Direct(RefCell<Members>);
+
+    impl Etcd for Direct {
+        async fn txn(&self, txn: Txn) -> Result<Outcome, Error> {
+            self.0.borrow_mut().txn(0, txn)
+        }
+    }
+
+    fn finish<T>(call: impl Future<Output = T>) -> T {
+        match std::pin::pin!(call).poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(answer) => answer,
+            Poll::Pending => panic!("a direct call does not wait"),
+        }
+    }
+
+    #[test]
+    fn a_commit_to_a_full_etcd_tells_whether_its_entry_is_in_the_log() {
+        for (is_crossing_quota, part_bytes, is_replaced, expected) in [
+            (true, PART_BYTES, false, Ok(())),
+            (true, 10, false, Err(Error::NoSpace)),
+            (false, PART_BYTES, false, Err(Error::NoSpace)),
+            (false, PART_BYTES, true, Err(Error::Deposed)),
+        ] {
+            let etcd = Direct(RefCell::new(Members::founded(None)));
+            let campaign = |replaced| finish(election::campaign(&etcd, replaced, "a".into(), 0)).unwrap().unwrap();
+            let term = campaign(0);
+            if is_replaced {
+                campaign(term);
+            }
+            let mut store = Store::continued(Head::default());
+            store.put(next_version(&store, Key::new("pods", "default", "db-0"), term));
+            let entry = Entry::of(&Plain, &store.take_events(), 1, part_bytes).unwrap();
+            etcd.0.borrow_mut().full_until = 1;
+            etcd.0.borrow_mut().is_crossing_quota = is_crossing_quota;
+
+            let mut writer = Writer::new(term, 0, 0);
+            assert_eq!(finish(writer.commit(&etcd, &entry)), expected);
+            assert_eq!(finish(committed(&etcd)), Ok(u64::from(expected.is_ok())));
+            if expected == Err(Error::NoSpace) {
+                etcd.0.borrow_mut().heal();
+                assert_eq!(finish(writer.commit(&etcd, &entry)), Ok(()));
+                assert_eq!(finish(committed(&etcd)), Ok(1));
+            }
+        }
     }
 }
