@@ -1,7 +1,7 @@
 //! Simulated nodes (`--fake-nodes N`) for tests of scale: real agents on in-memory machines, all on one thread.
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,31 +72,60 @@ struct Asker {
     is_renewal: bool,
 }
 
+/// What decides the line in which a changed object waits.
+#[derive(Clone, Copy, PartialEq)]
+enum Change {
+    PodOfSmallSet,
+    /// Its set is unknown, so the next pod of that name is judged again.
+    DeletedPod,
+    Other,
+}
+
+impl Change {
+    fn of(key: &Key, snapshot: &Snapshot) -> Change {
+        if key.kind != "pods" {
+            return Change::Other;
+        }
+        match snapshot.get(key) {
+            None => Change::DeletedPod,
+            Some(pod) if is_of_large_set(snapshot, pod) => Change::Other,
+            Some(_) => Change::PodOfSmallSet,
+        }
+    }
+}
+
 /// The objects that their nodes have not been told of yet.
 #[derive(Default)]
 struct Backlog {
     /// Pods that go first. Real nodes work side by side, so the pods of a large set must not delay them.
     of_small_sets: VecDeque<Key>,
-    /// All other objects. Both lines are in the order of the first change, and have each key once.
+    /// All other objects. Both lines are in the order of the first change. A key that is no longer in `queued` is skipped.
     changed: VecDeque<Key>,
-    is_queued: HashSet<Key>,
+    queued: HashMap<Key, Change>,
     /// Those that existed at the start. They wait for a quiet moment, so that they delay no change.
     restored: Vec<Key>,
 }
 
 impl Backlog {
     fn add(&mut self, keys: Vec<Key>, snapshot: &Snapshot) {
-        for key in keys.into_iter().filter(|key| self.is_queued.insert(key.clone())) {
-            let is_small = key.kind == "pods" && snapshot.get(&key).is_some_and(|pod| !is_of_large_set(snapshot, pod));
-            let line = if is_small { &mut self.of_small_sets } else { &mut self.changed };
-            line.push_back(key);
+        for key in keys {
+            if self.queued.get(&key).is_some_and(|change| *change != Change::DeletedPod) {
+                continue;
+            }
+            let change = Change::of(&key, snapshot);
+            let is_new = self.queued.insert(key.clone(), change).is_none();
+            if change == Change::PodOfSmallSet {
+                self.of_small_sets.push_back(key);
+            } else if is_new {
+                self.changed.push_back(key);
+            }
         }
     }
 
     /// Whether there are keys to take while this many requests have no reply.
     fn has_any(&self, requests: usize) -> bool {
         !self.of_small_sets.is_empty() && requests < REQUESTS_FOR_SMALL_SETS_MAX
-            || !self.is_queued.is_empty() && requests < REQUESTS_MAX
+            || !self.queued.is_empty() && requests < REQUESTS_MAX
             || !self.restored.is_empty() && requests < REQUESTS_MAX / 8
     }
 
@@ -104,12 +133,12 @@ impl Backlog {
         if !self.has_any(requests) {
             return Vec::new();
         }
-        if self.is_queued.is_empty() {
+        if self.queued.is_empty() {
             return self.restored.split_off(self.restored.len().saturating_sub(CHANGES_AT_ONCE));
         }
         let line = if self.of_small_sets.is_empty() { &mut self.changed } else { &mut self.of_small_sets };
         let first = line.drain(..line.len().min(CHANGES_AT_ONCE));
-        first.filter(|key| self.is_queued.remove(key)).collect()
+        first.filter(|key| self.queued.remove(key).is_some()).collect()
     }
 }
 
@@ -445,5 +474,28 @@ impl Fakes {
         if let Some(at) = wake {
             self.alarms.insert((at, node));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use stead_api::object::Fields;
+    use stead_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_pod_of_a_small_set_does_not_wait_behind_the_deletion_of_its_predecessor() {
+        let small = Key::new("pods", "default", "db-0");
+        let others: Vec<Key> = (0..20).map(|number| Key::new("pods", "default", &format!("web-{number}"))).collect();
+        let mut backlog = Backlog::default();
+        backlog.add(others.clone(), &Snapshot::default());
+        backlog.add(vec![small.clone(), small.clone()], &Snapshot::default());
+
+        let successor = Object::of_value(small.clone(), &json!({"metadata": {}}), &Fields::NONE).unwrap();
+        backlog.add(vec![small.clone(), small.clone()], &Snapshot::restored(1, [successor].into_iter()));
+        assert_eq!(backlog.take(0), [small]);
+        let rest = std::iter::from_fn(|| backlog.has_any(0).then(|| backlog.take(0)));
+        assert_eq!(rest.flatten().collect::<Vec<_>>(), others);
     }
 }
