@@ -20,8 +20,9 @@ const TRAINING: [&str; 4] = [
     "--objects 4000 --changes 1000 crud watch apply custom",
     "--objects 4000 --changes 1000 --protobuf --http2 64 crud watch",
 ];
-/// The simulated nodes of the first start, and of the later ones, whose nodes renew enough Leases for the compiler to take notice.
-const NODES: [&str; 2] = ["100", "3000"];
+const FEW_NODES: &str = "100";
+/// So many simulated nodes renew enough Leases for the compiler to take notice.
+const MANY_NODES: &str = "3000";
 /// Where a program writes its counts.
 const COUNTS_FILE: &str = "LLVM_PROFILE_FILE";
 
@@ -68,10 +69,10 @@ fn train(programs: &Path, data_dir: &Path) -> Result<()> {
         client.arg("--kubeconfig").arg(data_dir.join("kubeconfig")).args(words.split(' '));
         run(client.env(COUNTS_FILE, "/dev/null").stdout(Stdio::null()))
     };
-    with_server(&stead, data_dir, NODES[0], &|| TRAINING.into_iter().try_for_each(measure))?;
-    with_server(&stead, data_dir, NODES[1], &|| measure("--pods 20000 --workload Deployment --keep scale"))?;
+    with_server(&stead, data_dir, FEW_NODES, &|| TRAINING.into_iter().try_for_each(measure))?;
+    with_server(&stead, data_dir, MANY_NODES, &|| measure("--pods 20000 --workload Deployment --keep scale"))?;
     // This start reads a large store.
-    with_server(&stead, data_dir, NODES[1], &|| measure("--objects 1000 crud"))?;
+    with_server(&stead, data_dir, MANY_NODES, &|| measure("--objects 1000 crud"))?;
     run(Command::new(&bench).args(["scheduler", "--percent", "10"]).stdout(Stdio::null()))?;
     run(Command::new(&stead).arg("delete").arg("--data-dir").arg(data_dir).stdout(Stdio::null()))
 }

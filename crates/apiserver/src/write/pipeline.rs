@@ -403,9 +403,7 @@ mod tests {
     fn a_status_does_not_bypass_the_webhook_for_its_subresource() {
         let mut server = Server::new();
         assert_eq!(phase_after_creation(&mut server, "before"), "Available");
-        let webhook = json!({"metadata": {"name": "status"}, "webhooks": [{"name": "status.example.com", "sideEffects": "None",
-            "admissionReviewVersions": ["v1"], "clientConfig": {"url": "https://hook.example.com"},
-            "rules": [{"operations": ["UPDATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["persistentvolumes/status"]}]}]});
+        let webhook = crate::fixture::update_webhook("persistentvolumes/status");
         server.make("/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations", webhook);
         assert_eq!(phase_after_creation(&mut server, "after"), "Pending");
     }

@@ -90,9 +90,7 @@ fn unusual_requests_take_the_ordinary_path() {
 
 #[test]
 fn other_managers_and_webhooks_are_not_passed_over() {
-    let webhook = json!({"metadata": {"name": "leases"}, "webhooks": [{"name": "leases.example.com", "sideEffects": "None",
-        "admissionReviewVersions": ["v1"], "clientConfig": {"url": "https://hook.example.com"},
-        "rules": [{"operations": ["UPDATE"], "apiGroups": ["*"], "apiVersions": ["*"], "resources": ["leases"]}]}]});
+    let webhook = crate::fixture::update_webhook("leases");
     for (line, body) in [
         (format!("PATCH:merge {LEASES}/n1"), json!({"spec": {"renewTime": "2026-01-01T00:00:01.000000Z"}})),
         (format!("PATCH:merge {LEASES}/n1"), json!({"metadata": {"labels": {"a": "b"}}})),
