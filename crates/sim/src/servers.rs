@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn a_late_attempt_commits_no_base_whose_parts_were_deleted() {
-        for seed in [107, 180, 1278] {
+        for seed in [474, 709, 1286] {
             run(seed, None).unwrap();
         }
     }
