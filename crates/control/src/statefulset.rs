@@ -38,16 +38,13 @@ use crate::names::{CLAIM, CONTROLLER_REVISION, POD, SET_BACKUP, STATEFUL_SET};
 use crate::plan::{ANY, Controller, Plan, Settles, View, Watch};
 use crate::volume::matching;
 
-use pods::Pods;
+use pods::{Blocked, Pods, REPLACED_AFTER_SECONDS};
 pub(crate) use revision::Fnv32;
 use revision::Revisions;
 use set::{Member, Set, selector, wake_when_available};
 
 /// The most pods that one plan creates or deletes with Parallel (upstream: slow-start batches of up to 500).
 const PODS_PER_PLAN_MAX: usize = 100;
-
-/// The minimum age of a finished pod before it is replaced, in seconds.
-const REPLACED_AFTER_SECONDS: i64 = 1;
 
 pub const CONTROLLER: Controller = Controller {
     name: "statefulset-controller",
@@ -171,46 +168,62 @@ fn adopt_and_release(set: &Set, plan: &mut Plan) -> bool {
 }
 
 /// The pods of the set that no longer match it and are not being deleted.
-fn strangers<'a>(set: &Set<'a>) -> Vec<&'a Arc<Object>> {
+fn strangers<'a>(set: &Set<'a>) -> impl Iterator<Item = &'a Arc<Object>> {
     let pods = set.view.derived.statefulset_pods.of(&set.object.meta.uid);
-    let is_strange = |labels: &stead_api::TextMap| !set.selector.matches(labels);
-    let mut names: Vec<String> = pods.without_ordinal().map(|name| name.to_string()).collect();
-    for (_, ordinals) in pods.states().filter(|(state, _)| !state.is_terminating && is_strange(&state.labels)) {
-        let ordinals = std::iter::successors(ordinals.next(0), |ordinal| ordinals.next(ordinal + 1));
-        names.extend(ordinals.map(|ordinal| set.pod_name(ordinal)));
-    }
-    let found = names.iter().filter_map(|name| set.view.get(POD, set.namespace(), name));
+    let states = pods.states().filter(|(state, _)| !state.is_terminating && !set.selector.matches(&state.labels));
+    let unselected = states.flat_map(|(_, ordinals)| ordinals.iter()).map(|ordinal| set.pod_name(ordinal));
+    let names = pods.without_ordinal().map(|name| name.to_string()).chain(unselected);
+    let found = names.filter_map(|name| set.view.get(POD, set.namespace(), &name));
     // The selector can contain labels whose value differs for each pod.
     let fits = |pod: &Object| {
         set.selector.matches(&pod.meta.labels) && ordinal::ordinal_in(set.name(), &pod.key.name).is_some()
     };
-    found.filter(|pod| !fits(pod)).collect()
+    found.filter(move |pod| !fits(pod))
+}
+
+/// Visits the ordinals that `next` finds, until `visit` returns `false` or the slice is full. Returns whether it has visited all.
+fn visit_each(
+    set: &Set,
+    plan: &mut Plan,
+    next: impl Fn(i64, Blocked) -> Option<i64>,
+    mut visit: impl FnMut(&mut Plan, i64) -> bool,
+) -> bool {
+    let (mut from, mut changed, mut blocked) = (0, 0, 0);
+    while let Some(ordinal) = next(from, Blocked::after(blocked)) {
+        if changed == set.view.writes_max {
+            plan.wake(set.view.now);
+            return false;
+        }
+        let before = plan.actions.len();
+        if !visit(plan, ordinal) {
+            return false;
+        }
+        match plan.actions.len() > before {
+            true => changed += 1,
+            false => blocked += 1,
+        }
+        from = ordinal + 1;
+    }
+    true
 }
 
 /// Creates, replaces and repairs replicas in order (B-10, B-12, B-14, B-38). Returns whether the next phase may run.
 fn keep_replicas(set: &Set, pods: &Pods, revisions: &Revisions, plan: &mut Plan) -> bool {
+    if let Some(at) = pods.next_replacement(set) {
+        plan.wake(at);
+    }
     let mut made = 0;
-    let mut from = set.start();
-    while let Some(ordinal) = pods.next_in_need(set, from) {
-        from = ordinal + 1;
+    let next = |from, blocked| pods.next_in_need(set, from, blocked);
+    let has_visited_all = visit_each(set, plan, next, |plan, ordinal| {
         let Some(member) = pods.member(set, ordinal) else {
             // The name may be used again only now that the old pod object is gone (B-39).
-            let is_made = replica::create(set, ordinal, revisions, plan);
-            made += usize::from(is_made);
-            if set.is_ordered() || made == PODS_PER_PLAN_MAX.min(set.view.writes_max) {
-                return false;
-            }
-            continue;
+            made += usize::from(replica::create(set, ordinal, revisions, plan));
+            return !set.is_ordered() && made < PODS_PER_PLAN_MAX.min(set.view.writes_max);
         };
         if facts::is_finished(&member.pod) {
-            if !member.is_terminating() {
-                replace(set, &member, plan);
-            }
-            if set.is_ordered() {
-                return false;
-            }
+            replace(set, &member, plan);
             // With Parallel the others do not wait for the replacement.
-            continue;
+            return !set.is_ordered();
         }
         if facts::phase(&member.pod) == "Pending" {
             claims::create_missing(set, ordinal, plan);
@@ -220,25 +233,28 @@ fn keep_replicas(set: &Set, pods: &Pods, revisions: &Revisions, plan: &mut Plan)
             return false;
         }
         replica::repair(set, &member, plan);
-    }
-    made == 0
+        true
+    });
+    has_visited_all && made == 0
 }
 
 /// B-14: deletes a finished pod so that it can be replaced. The minimum age limits the rate if a node rejects each new pod at once.
 fn replace(set: &Set, member: &Member, plan: &mut Plan) {
-    let made = member.object.meta.creation_timestamp.unwrap_or(set.view.now);
-    match facts::after(made, REPLACED_AFTER_SECONDS) {
-        at if at > set.view.now => plan.wake(at),
-        _ => replica::delete(set, member, plan),
+    let created = member.object.meta.creation_timestamp.unwrap_or_default();
+    if !member.is_terminating() && facts::after(created, REPLACED_AFTER_SECONDS) <= set.view.now {
+        replica::delete(set, member, plan);
     }
 }
 
 /// B-11: deletes pods outside the range of ordinals from the highest one (B-26). Returns whether the next phase may run.
 fn remove_condemned(set: &Set, pods: &Pods, plan: &mut Plan) -> bool {
-    for ordinal in pods.condemned_with_misowned_claims(set) {
-        if let Some(member) = pods.member(set, ordinal) {
-            claims::retain_all(set, &member, true, plan);
-        }
+    let next = |from, blocked| pods.next_condemned_with_misowned_claims(set, from, blocked);
+    let are_owners_set = visit_each(set, plan, next, |plan, ordinal| {
+        pods.member(set, ordinal).iter().for_each(|member| claims::retain_all(set, member, true, plan));
+        true
+    });
+    if !are_owners_set {
+        return false;
     }
     let mut removed = 0;
     let mut from = i64::MAX;

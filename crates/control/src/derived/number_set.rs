@@ -100,6 +100,16 @@ impl NumberSet {
         self.range_of(from).map_or(from, |(_, last)| last + 1)
     }
 
+    /// The smallest number from `from` on that is in none of the sets.
+    pub fn next_gap_of_all<'s>(sets: impl IntoIterator<Item = &'s NumberSet> + Clone, mut from: i64) -> i64 {
+        loop {
+            match sets.clone().into_iter().fold(from, |at, set| set.next_gap(at)) {
+                gap if gap == from => return gap,
+                next => from = next,
+            }
+        }
+    }
+
     /// The smallest common member of two sets from a number on.
     pub fn next_common(&self, other: &NumberSet, mut from: i64) -> Option<i64> {
         loop {

@@ -19,6 +19,7 @@ pub struct TemplateClaims {
     all: NumberSet,
     /// Those that are bound and as large as requested.
     ready: NumberSet,
+    deleting: NumberSet,
     owners: BTreeMap<ClaimOwners, NumberSet>,
     /// By the requested size in bytes.
     sizes: BTreeMap<i64, NumberSet>,
@@ -28,22 +29,49 @@ pub struct TemplateClaims {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClaimOwners {
     pub has_pod: bool,
+    /// The StatefulSet whose pod of the claim's ordinal is an owner.
+    pub pod_of: Option<String>,
     /// The uids of the owners that are no pods, and whether they are the controller.
     pub others: Vec<(String, bool)>,
 }
 
-static NONE: TemplateClaims =
-    TemplateClaims { all: NumberSet::NONE, ready: NumberSet::NONE, owners: BTreeMap::new(), sizes: BTreeMap::new() };
+static NONE: TemplateClaims = TemplateClaims {
+    all: NumberSet::NONE,
+    ready: NumberSet::NONE,
+    deleting: NumberSet::NONE,
+    owners: BTreeMap::new(),
+    sizes: BTreeMap::new(),
+};
 
-type Entry = ((Arc<str>, String), i64, ClaimOwners, i64, bool);
+/// The relevant properties of one claim.
+#[derive(PartialEq)]
+struct Entry {
+    id: (Arc<str>, String),
+    ordinal: i64,
+    owners: ClaimOwners,
+    size: i64,
+    is_ready: bool,
+    is_deleting: bool,
+}
 
 fn entry(claim: &Object) -> Option<Entry> {
     let (stem, ordinal) = parent_and_ordinal(&claim.key.name)?;
     let owners = &claim.meta.owner_references;
     let others = owners.iter().filter(|owner| owner.kind != "Pod").map(|owner| (owner.uid.clone(), owner.controller));
-    let owners = ClaimOwners { has_pod: owners.iter().any(|owner| owner.kind == "Pod"), others: others.collect() };
-    let size = matching::requested(claim).value();
-    Some(((Arc::clone(&claim.key.namespace), stem.to_owned()), ordinal, owners, size, matching::is_ready(claim)))
+    let pods = || owners.iter().filter(|owner| owner.kind == "Pod");
+    let replica = pods().filter_map(|pod| parent_and_ordinal(&pod.name)).find(|(_, other)| *other == ordinal);
+    Some(Entry {
+        id: (Arc::clone(&claim.key.namespace), stem.to_owned()),
+        ordinal,
+        owners: ClaimOwners {
+            has_pod: pods().next().is_some(),
+            pod_of: replica.map(|(set, _)| set.to_owned()),
+            others: others.collect(),
+        },
+        size: matching::requested(claim).value(),
+        is_ready: matching::is_ready(claim),
+        is_deleting: claim.meta.is_deleting(),
+    })
 }
 
 impl StatefulSetClaims {
@@ -52,22 +80,26 @@ impl StatefulSetClaims {
         if old == new {
             return;
         }
-        if let Some((id, ordinal, owners, size, _)) = old
+        if let Some(Entry { id, ordinal, owners, size, .. }) = old
             && let Some(claims) = self.0.get_mut(&id)
         {
             claims.all.remove(ordinal);
             claims.ready.remove(ordinal);
+            claims.deleting.remove(ordinal);
             remove_from(&mut claims.owners, &owners, ordinal);
             remove_from(&mut claims.sizes, &size, ordinal);
             if claims.all.is_empty() {
                 self.0.remove(&id);
             }
         }
-        if let Some((id, ordinal, owners, size, is_ready)) = new {
+        if let Some(Entry { id, ordinal, owners, size, is_ready, is_deleting }) = new {
             let claims = self.0.entry(id).or_default();
             claims.all.insert(ordinal);
             if is_ready {
                 claims.ready.insert(ordinal);
+            }
+            if is_deleting {
+                claims.deleting.insert(ordinal);
             }
             claims.owners.entry(owners).or_default().insert(ordinal);
             claims.sizes.entry(size).or_default().insert(ordinal);
@@ -92,6 +124,10 @@ impl TemplateClaims {
 
     pub fn ready(&self) -> &NumberSet {
         &self.ready
+    }
+
+    pub fn deleting(&self) -> &NumberSet {
+        &self.deleting
     }
 
     pub fn by_owners(&self) -> impl Iterator<Item = (&ClaimOwners, &NumberSet)> {

@@ -12,7 +12,7 @@ use super::by_owner::{ByOwner, OwnedPods};
 use super::labels;
 use super::number_set::{NumberSet, remove_from};
 use crate::state;
-use crate::statefulset::in_place::UPDATING;
+use crate::statefulset::in_place::{self, Step, UPDATING};
 use crate::statefulset::ordinal::{POD_NAME_LABEL, ordinal_in};
 
 /// By the uid of the StatefulSet.
@@ -25,6 +25,10 @@ pub struct StatefulSetPods {
     all: NumberSet,
     /// Running and ready pods by the time since when they are ready. Unknown times come last.
     ready_since: BTreeMap<Timestamp, NumberSet>,
+    /// Finished pods that are not being deleted, by the time of their creation.
+    finished: BTreeMap<Timestamp, NumberSet>,
+    /// Pods that are updated in place, by their next step. Those that wait for their node have none.
+    steps: BTreeMap<Step, NumberSet>,
     /// The names of pods without an ordinal that are not being deleted.
     without_ordinal: BTreeSet<Arc<str>>,
 }
@@ -33,6 +37,8 @@ static NONE: StatefulSetPods = StatefulSetPods {
     states: BTreeMap::new(),
     all: NumberSet::NONE,
     ready_since: BTreeMap::new(),
+    finished: BTreeMap::new(),
+    steps: BTreeMap::new(),
     without_ordinal: BTreeSet::new(),
 };
 
@@ -73,6 +79,11 @@ impl PodState {
     /// Running, ready and not being deleted.
     pub fn is_healthy(&self) -> bool {
         self.is_running_and_ready() && !self.is_terminating
+    }
+
+    /// Finished and not being deleted.
+    pub fn needs_replacement(&self) -> bool {
+        self.phase == Phase::Finished && !self.is_terminating
     }
 
     fn of(object: &Object, pod: &Pod) -> PodState {
@@ -137,6 +148,8 @@ pub struct Entry<'o> {
     ordinal: Option<i64>,
     state: PodState,
     ready_since: Timestamp,
+    created: Timestamp,
+    step: Option<Step>,
 }
 
 impl<'o> Entry<'o> {
@@ -154,6 +167,8 @@ impl<'o> Entry<'o> {
             ordinal,
             state: PodState::of(object, &pod),
             ready_since: state::ready_since(&pod).unwrap_or(Timestamp::MAX),
+            created: object.meta.creation_timestamp.unwrap_or_default(),
+            step: in_place::next_step(object, &pod),
         })
     }
 }
@@ -182,6 +197,12 @@ impl OwnedPods for StatefulSetPods {
         if pod.state.is_running_and_ready() {
             self.ready_since.entry(pod.ready_since).or_default().insert(ordinal);
         }
+        if pod.state.needs_replacement() {
+            self.finished.entry(pod.created).or_default().insert(ordinal);
+        }
+        if let Some(step) = pod.step {
+            self.steps.entry(step).or_default().insert(ordinal);
+        }
         self.states.entry(pod.state).or_default().insert(ordinal);
     }
 
@@ -194,6 +215,8 @@ impl OwnedPods for StatefulSetPods {
         if pod.state.is_running_and_ready() {
             remove_from(&mut self.ready_since, &pod.ready_since, ordinal);
         }
+        remove_from(&mut self.finished, &pod.created, ordinal);
+        pod.step.iter().for_each(|step| remove_from(&mut self.steps, step, ordinal));
         remove_from(&mut self.states, &pod.state, ordinal);
     }
 }
@@ -210,6 +233,19 @@ impl StatefulSetPods {
 
     pub fn without_ordinal(&self) -> impl Iterator<Item = &Arc<str>> {
         self.without_ordinal.iter()
+    }
+
+    /// Finished pods that are not being deleted and were created after a time, by that time.
+    pub fn finished_and_created_after(
+        &self,
+        time: Timestamp,
+    ) -> impl Iterator<Item = (&Timestamp, &NumberSet)> + Clone {
+        self.finished.range((Bound::Excluded(time), Bound::Unbounded))
+    }
+
+    /// Pods that are updated in place, by their next step.
+    pub fn steps(&self) -> impl Iterator<Item = (Step, &NumberSet)> {
+        self.steps.iter().map(|(step, ordinals)| (*step, ordinals))
     }
 
     /// Running pods that became ready after a time, by that time. `Timestamp::MAX` stands for an unknown time.

@@ -156,15 +156,24 @@ pub fn is_stale(set: &Set, claim: &Object, pod: &str) -> bool {
     deletes_with_scale(set) && claim.meta.owner_references.iter().any(of_pod)
 }
 
+/// The same for all claims with these owners.
+pub fn are_stale(set: &Set, owners: &ClaimOwners) -> bool {
+    deletes_with_scale(set) && owners.pod_of.as_deref() == Some(set.name())
+}
+
+/// Whether another controller keeps the retention policy from claims with these owners.
+pub fn have_conflict(set: &Set, owners: &ClaimOwners) -> bool {
+    owners.others.iter().any(|(uid, controls)| *controls && *uid != set.object.meta.uid)
+        && (deletes_with_set(set) || deletes_with_scale(set))
+}
+
 /// Whether claims with these owners already match the retention policy.
 pub fn suits_policy(set: &Set, owners: &ClaimOwners, is_condemned: bool) -> bool {
     let wants_pod = deletes_with_scale(set) && is_condemned;
     let wants_set = deletes_with_set(set) && !wants_pod;
     let set_uid = &set.object.meta.uid;
-    let is_others = owners.others.iter().any(|(uid, controls)| *controls && uid != set_uid);
     let has_set = |as_controller: bool| owners.others.iter().any(|(uid, c)| uid == set_uid && *c == as_controller);
-    let retains_always = !deletes_with_set(set) && !deletes_with_scale(set);
-    (retains_always || !is_others) && has_set(true) == wants_set && !has_set(false) && owners.has_pod == wants_pod
+    !have_conflict(set, owners) && has_set(true) == wants_set && !has_set(false) && owners.has_pod == wants_pod
 }
 
 /// B-30 … B-33: the set owns the claims of replicas if `whenDeleted` is Delete. A condemned pod owns its claims if `whenScaled` is Delete.

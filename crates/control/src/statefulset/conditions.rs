@@ -99,10 +99,11 @@ fn progressing(set: &Set, pods: &Pods, revisions: &Revisions, plan: &mut Plan) -
 
 fn volumes(set: &Set, pods: &Pods) -> Value {
     for (template, claims) in pods.claims() {
-        let mut unready = std::iter::successors(set.wanted.next_without(claims.ready(), 0), |last| {
-            set.wanted.next_without(claims.ready(), last + 1)
-        });
         // A pod that is older than the template has no such claim.
+        let mut unready = std::iter::successors(set.wanted.next_without(claims.ready(), 0), |last| {
+            let next_claim = claims.all().next(last + 1).unwrap_or(i64::MAX);
+            set.wanted.next_without(claims.ready(), next_claim.min(pods.all().next_gap(last + 1)))
+        });
         let Some(ordinal) = unready.find(|ordinal| claims.all().contains(*ordinal) || !pods.all().contains(*ordinal))
         else {
             continue;

@@ -3,9 +3,10 @@
 //! One write gives the pod its new revision, images and metadata, and marks it. Resources follow through `resize`.
 //! Guarantee: a marked pod counts as unavailable, until its node runs what the spec says and the pod is ready.
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use serde::Deserialize;
-use stead_api::Errors;
+use stead_api::{Errors, Object};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::statefulset::options::STABLE_ADDRESS;
@@ -149,41 +150,69 @@ fn with_resources(mut pod: Value, resources: &Value) -> Value {
     pod
 }
 
-/// Takes the next step for each marked pod.
-pub fn finish(set: &Set, pods: &Pods, revisions: &Revisions, plan: &mut Plan) {
-    for member in
-        pods.with(|state| state.is_updating && !state.is_terminating).filter_map(|ordinal| pods.member(set, ordinal))
-    {
-        let mut pod = member.object.value();
-        let resources: Value = member
-            .object
-            .meta
-            .annotation(UPDATING)
-            .and_then(|text| serde_json::from_str(text).ok())
-            .unwrap_or_default();
-        let wanted = with_resources(pod.clone(), &resources);
-        let is_seen = pod["status"]["observedGeneration"].as_i64() >= Some(member.object.meta.generation);
-        let is_superseded = member.object.meta.label(REVISION_LABEL) != Some(&revisions.update);
-        let has_no_room = is_seen && facts::pod_condition(&member.pod, "PodResizePending").is_some();
-        // A quota may have refused the resources for so long that the template has changed again.
-        if has_no_room || wanted != pod && is_superseded {
-            replica::delete(set, &member, plan);
-        } else if wanted != pod {
-            plan.update_subresource(POD, "resize", wanted);
-        } else if let Some(since) = runs_its_spec_since(&member.pod).filter(|_| is_seen) {
-            match facts::after(since, set.min_ready_seconds().into()) {
-                at if at > set.view.now => plan.wake(at),
-                _ => {
-                    put(&mut pod["metadata"]["annotations"], UPDATING, None);
-                    plan.update(POD, pod);
-                }
-            }
-        }
+/// What a marked pod needs next. Resizes come last, because a quota may refuse one, which ends the plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Step {
+    /// Its node has no room for the new resources.
+    Replace,
+    Unmark {
+        ready_since: Timestamp,
+    },
+    Resize,
+}
+
+/// `None` if the pod has no mark or waits for its node.
+pub fn next_step(object: &Object, pod: &Pod) -> Option<Step> {
+    object.meta.annotation(UPDATING).filter(|_| !object.meta.is_deleting())?;
+    let is_seen = pod.status.as_ref().and_then(|status| status.observed_generation) >= Some(object.meta.generation);
+    if is_seen && facts::pod_condition(pod, "PodResizePending").is_some() {
+        Some(Step::Replace)
+    } else if with_marked_resources(object) != object.value() {
+        Some(Step::Resize)
+    } else {
+        runs_its_spec_since(pod).filter(|_| is_seen).map(|ready_since| Step::Unmark { ready_since })
     }
 }
 
+fn with_marked_resources(pod: &Object) -> Value {
+    let resources = pod.meta.annotation(UPDATING).and_then(|text| serde_json::from_str(text).ok());
+    with_resources(pod.value(), &resources.unwrap_or_default())
+}
+
+/// Takes the next step for marked pods.
+pub fn finish(set: &Set, pods: &Pods, revisions: &Revisions, plan: &mut Plan) {
+    let waits_until = |step| match step {
+        Step::Unmark { ready_since } => {
+            Some(facts::after(ready_since, set.min_ready_seconds().into())).filter(|at| *at > set.view.now)
+        }
+        Step::Replace | Step::Resize => None,
+    };
+    let marked = set.view.derived.statefulset_pods.of(&set.object.meta.uid);
+    if let Some(at) = marked.steps().find_map(|(step, _)| waits_until(step)) {
+        plan.wake(at);
+    }
+    let due = marked.steps().filter(|(step, _)| waits_until(*step).is_none());
+    let due = due.flat_map(|(step, ordinals)| ordinals.iter().map(move |ordinal| (step, ordinal)));
+    plan.add_for_each(&set.view, due, |plan, (step, ordinal)| {
+        let Some(member) = pods.member(set, ordinal) else { return };
+        // A quota may have refused the resources for so long that the template has changed again.
+        let is_superseded = member.object.meta.label(REVISION_LABEL) != Some(&revisions.update);
+        match step {
+            Step::Resize if !is_superseded => {
+                plan.update_subresource(POD, "resize", with_marked_resources(member.object))
+            }
+            Step::Resize | Step::Replace => replica::delete(set, &member, plan),
+            Step::Unmark { .. } => {
+                let mut pod = member.object.value();
+                put(&mut pod["metadata"]["annotations"], UPDATING, None);
+                plan.update(POD, pod);
+            }
+        }
+    });
+}
+
 /// When the last container started, if the pod is ready with the images and the resources of its spec.
-fn runs_its_spec_since(pod: &Pod) -> Option<jiff::Timestamp> {
+fn runs_its_spec_since(pod: &Pod) -> Option<Timestamp> {
     let (spec, status) = pod.spec.as_ref().zip(pod.status.as_ref())?;
     let mut since = facts::ready_since(pod).filter(|_| facts::pod_condition(pod, "PodResizeInProgress").is_none())?;
     let sidecars = spec.init_containers.iter().flatten().filter(|one| stead_kinds::pod::containers::is_sidecar(one));

@@ -14,6 +14,25 @@ use crate::derived::{NumberSet, Phase, PodState, StatefulSetPods, TemplateClaims
 use crate::facts;
 use crate::names::{POD, REVISION_LABEL};
 
+/// The minimum age of a finished pod before it is replaced, in seconds.
+pub const REPLACED_AFTER_SECONDS: i64 = 1;
+
+/// What a search does with replicas for which nothing can be done now: a claim is about to go or has another controller, or a finished pod
+/// is too young to be replaced.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Blocked {
+    Find,
+    Skip,
+}
+
+impl Blocked {
+    /// A plan reads the first few of them, so that Events tell the reason.
+    pub fn after(found: usize) -> Blocked {
+        const FOUND_MAX: usize = 8;
+        if found < FOUND_MAX { Blocked::Find } else { Blocked::Skip }
+    }
+}
+
 pub struct Pods<'a> {
     pods: &'a StatefulSetPods,
     states: Vec<(&'a PodState, &'a NumberSet)>,
@@ -94,38 +113,79 @@ impl<'a> Pods<'a> {
 
     /// The next replica that may need a change: it is missing or finished, lacks a claim or a part of its identity or, with OrderedReady, is
     /// not healthy.
-    pub fn next_in_need(&self, set: &Set, mut from: i64) -> Option<i64> {
+    pub fn next_in_need(&self, set: &Set, mut from: i64, blocked: Blocked) -> Option<i64> {
         loop {
-            from = self.next_ordinal_in_need(set, set.wanted.next(from)?);
+            from = self.next_ordinal_in_need(set, set.wanted.next(from)?, blocked);
             if set.wanted.contains(from) {
                 return Some(from);
             }
         }
     }
 
-    fn next_ordinal_in_need(&self, set: &Set, from: i64) -> i64 {
-        let missing = self.pods.all().next_gap(from);
-        let blocks_others = |state: &PodState| match set.is_ordered() {
-            true => !state.is_healthy(),
-            false => state.phase == Phase::Finished && !state.is_terminating,
-        };
+    fn next_ordinal_in_need(&self, set: &Set, from: i64, blocked: Blocked) -> i64 {
+        // With OrderedReady a missing or finished pod holds up the others, whatever it waits for.
+        let skips = blocked == Blocked::Skip && !set.is_ordered();
+        let missing = if skips { self.next_creatable(set, from) } else { self.pods.all().next_gap(from) };
+        let misowned = self.misowned_claims(set, false, blocked);
         let lacks_identity = |state: &PodState| {
             !state.has_name_label
                 || set.needs_all_volumes() && self.claims.iter().any(|(template, _)| !state.claims.contains(template))
         };
         let of_states = self.states.iter().filter_map(|(state, ordinals)| {
-            if blocks_others(state) || lacks_identity(state) {
+            if state.phase == Phase::Finished && !set.is_ordered() {
+                let first = ordinals.next(from).filter(|_| state.needs_replacement())?;
+                return if skips { self.next_replaceable(set, ordinals, first) } else { Some(first) };
+            }
+            if set.is_ordered() && !state.is_healthy() || lacks_identity(state) {
                 return ordinals.next(from);
             }
-            let without = |(_, claims): &(String, &TemplateClaims)| ordinals.next_without(claims.all(), from);
-            (state.phase == Phase::Pending).then(|| self.claims.iter().filter_map(without).min()).flatten()
+            let claims = self.claims.iter().filter(|_| state.phase == Phase::Pending);
+            let without_claim = claims.filter_map(|(_, claims)| ordinals.next_without(claims.all(), from));
+            without_claim.chain(misowned.iter().filter_map(|claims| ordinals.next_common(claims, from))).min()
         });
         let waiting = self.waiting.iter().filter(|_| set.is_ordered()).filter_map(|(_, ordinals)| ordinals.next(from));
-        let claims = self.claims.iter().flat_map(|(_, claims)| claims.by_owners());
-        let misowned = claims
-            .filter(|(owners, _)| !claims::suits_policy(set, owners, false))
-            .filter_map(|(_, ordinals)| ordinals.next(from));
-        of_states.chain(waiting).chain(misowned).fold(missing, i64::min)
+        of_states.chain(waiting).fold(missing, i64::min)
+    }
+
+    /// The next ordinal that has no pod, and no claim that is about to go.
+    fn next_creatable(&self, set: &Set, from: i64) -> i64 {
+        let mut taken = vec![self.pods.all()];
+        for (_, claims) in &self.claims {
+            taken.push(claims.deleting());
+            taken.extend(
+                claims.by_owners().filter(|(owners, _)| claims::are_stale(set, owners)).map(|(_, ordinals)| ordinals),
+            );
+        }
+        NumberSet::next_gap_of_all(taken.iter().copied(), from)
+    }
+
+    /// The next of these finished pods that is old enough to be replaced.
+    fn next_replaceable(&self, set: &Set, finished: &NumberSet, mut from: i64) -> Option<i64> {
+        loop {
+            let next = finished.next(from)?;
+            from = NumberSet::next_gap_of_all(self.too_young(set).map(|(_, ordinals)| ordinals), next);
+            if from == next {
+                return Some(next);
+            }
+        }
+    }
+
+    fn too_young(&self, set: &Set) -> impl Iterator<Item = (&Timestamp, &NumberSet)> + Clone {
+        self.pods.finished_and_created_after(facts::after(set.view.now, -REPLACED_AFTER_SECONDS))
+    }
+
+    /// When the next finished pod is old enough to be replaced.
+    pub fn next_replacement(&self, set: &Set) -> Option<Timestamp> {
+        self.too_young(set).next().map(|(created, _)| facts::after(*created, REPLACED_AFTER_SECONDS))
+    }
+
+    /// The claims that do not have the owners that the retention policy requires.
+    fn misowned_claims(&self, set: &Set, is_condemned: bool, blocked: Blocked) -> Vec<&'a NumberSet> {
+        let all = self.claims.iter().flat_map(|(_, claims)| claims.by_owners());
+        all.filter(|(owners, _)| !claims::suits_policy(set, owners, is_condemned))
+            .filter(|(owners, _)| blocked == Blocked::Find || !claims::have_conflict(set, owners))
+            .map(|(_, ordinals)| ordinals)
+            .collect()
     }
 
     /// The first unhealthy pod: first of the replicas, then of the condemned pods.
@@ -141,25 +201,16 @@ impl<'a> Pods<'a> {
         states.filter_map(|(_, ordinals)| ordinals.previous_without(&set.wanted, from)).max()
     }
 
-    /// The condemned pods whose claims do not have the owners that the retention policy requires.
-    pub fn condemned_with_misowned_claims(&self, set: &Set) -> Vec<i64> {
-        let claims = self.claims.iter().flat_map(|(_, claims)| claims.by_owners());
-        let mut found = Vec::new();
-        for (_, ordinals) in claims.filter(|(owners, _)| !claims::suits_policy(set, owners, true)) {
-            let mut from = 0;
-            while let Some(ordinal) = ordinals.next_common(self.pods.all(), from) {
-                match set.wanted.contains(ordinal) {
-                    true => from = set.wanted.next_gap(ordinal),
-                    false => {
-                        found.push(ordinal);
-                        from = ordinal + 1;
-                    }
-                }
+    /// The next condemned pod whose claims do not have the owners that the retention policy requires.
+    pub fn next_condemned_with_misowned_claims(&self, set: &Set, mut from: i64, blocked: Blocked) -> Option<i64> {
+        let misowned = self.misowned_claims(set, true, blocked);
+        loop {
+            from = set.wanted.next_gap(from);
+            from = misowned.iter().filter_map(|claims| claims.next_common(self.pods.all(), from)).min()?;
+            if !set.wanted.contains(from) {
+                return Some(from);
             }
         }
-        found.sort_unstable();
-        found.dedup();
-        found
     }
 
     /// Up to `most` replicas with a matching state that the rollout has yet to update, the highest ones first.

@@ -8,7 +8,7 @@
 
 use stead_api::IntOrPercent;
 
-use super::pods::Pods;
+use super::pods::{Blocked, Pods};
 use super::revision::{Revisions, counts_current};
 use super::set::{Member, Set, note};
 use super::{in_place, replica};
@@ -55,8 +55,9 @@ pub fn replace_stuck(set: &Set, pods: &Pods, revisions: &Revisions, plan: &mut P
         let is_stuck = |state: &PodState| {
             state.is_stuck && !state.is_terminating && super::pods::revision(state) != revisions.update
         };
-        let Some(first) =
-            pods.next_in_need(set, 0).filter(|first| pods.with(is_stuck).any(|ordinal| ordinal == *first))
+        let Some(first) = pods
+            .next_in_need(set, 0, Blocked::Skip)
+            .filter(|first| pods.with(is_stuck).any(|ordinal| ordinal == *first))
         else {
             return false;
         };
