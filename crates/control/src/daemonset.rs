@@ -25,7 +25,7 @@ use crate::facts;
 use crate::group::Group;
 use crate::names::{DAEMON_SET, NODE, POD};
 use crate::plan::{ANY, Controller, Note, Plan, Settles, View, Watch};
-use nodes::{DaemonPod, NodePods, Nodes};
+use nodes::{DaemonPod, FAILED_SECONDS, NodePods, Nodes};
 use pods::{create, remove, tolerations};
 
 pub const CONTROLLER: Controller = Controller {
@@ -39,9 +39,6 @@ pub const CONTROLLER: Controller = Controller {
     group_watches: &[Watch { kind: NODE, keys: sets_of_node }],
     reconcile,
 };
-
-/// A failed pod is not replaced before this age, in seconds.
-const FAILED_SECONDS: i64 = 10;
 
 fn sets_of_pod(view: &View, event: &Event) -> Vec<Key> {
     let mut keys: Vec<Key> = Vec::new();
@@ -98,12 +95,14 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let spec = typed.spec.as_ref().unwrap_or(&empty);
     let is_deleting = object.meta.is_deleting();
     let Some(hash) = revision::ensure(view, object, &mut plan) else { return plan };
-    let nodes = Nodes::of(view, object, spec, &hash, &mut plan);
+    let nodes = Nodes::of(view, object, spec, &hash);
+    if let Some(at) = nodes.next_change() {
+        plan.wake(at);
+    }
     if !is_deleting {
-        plan.add_for_each(view, &nodes.unsettled, |plan, node_pods| manage(view, object, &hash, node_pods, plan));
         plan.add_for_each(view, nodes.to_change(), |plan, node_pods| manage(view, object, &hash, &node_pods, plan));
         if plan.actions.is_empty() {
-            rollout::roll(object, spec, &hash, &nodes, &mut plan);
+            rollout::roll(object, spec, &nodes, &mut plan);
         }
         revision::trim(view, object, spec, &hash, &nodes, &mut plan);
     }
@@ -144,8 +143,8 @@ pub(crate) fn spec_of(set: &Object) -> PodSpec {
 }
 
 /// How a DaemonSet applies to a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Fit {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Fit {
     pub should_run: bool,
     pub may_stay: bool,
 }
@@ -161,28 +160,22 @@ pub(crate) fn fit(pod: &PodSpec, node: &NodeProperties) -> Fit {
 
 /// Creates missing pods, and deletes failed and surplus ones and those that no longer match their node.
 fn manage(view: &View, set: &Arc<Object>, hash: &str, node_pods: &NodePods, plan: &mut Plan) {
-    let mut failed = false;
     for pod in node_pods.pods.iter().filter(|pod| pod.has_failed() && !pod.is_deleting()) {
-        failed = true;
-        let made = pod.object.meta.creation_timestamp.unwrap_or(view.now);
-        match facts::after(made, FAILED_SECONDS) {
-            at if at > view.now => plan.wake(at),
-            _ => {
-                let key = &pod.object.key;
-                let message = format!(
-                    "Found failed daemon pod {}/{} on node {}, will try to kill it",
-                    key.namespace, key.name, node_pods.node.key.name
-                );
-                plan.note(Note::warning(&set.key, "FailedDaemonPod", message));
-                remove(set, pod, plan);
-            }
+        if facts::after(pod.object.meta.creation_timestamp.unwrap_or_default(), FAILED_SECONDS) <= view.now {
+            let key = &pod.object.key;
+            let message = format!(
+                "Found failed daemon pod {}/{} on node {}, will try to kill it",
+                key.namespace, key.name, node_pods.node.key.name
+            );
+            plan.note(Note::warning(&set.key, "FailedDaemonPod", message));
+            remove(set, pod, plan);
         }
     }
     let mut alive: Vec<&DaemonPod> =
         node_pods.pods.iter().filter(|pod| !pod.is_deleting() && !pod.has_failed()).collect();
     if !node_pods.may_stay {
         alive.iter().for_each(|pod| remove(set, pod, plan));
-    } else if node_pods.pods.is_empty() && node_pods.should_run && !failed {
+    } else if node_pods.pods.is_empty() && node_pods.should_run {
         create(set, hash, node_pods.node, plan);
     } else {
         // Of several pods of one template the oldest stays.
@@ -196,22 +189,9 @@ fn manage(view: &View, set: &Arc<Object>, hash: &str, node_pods: &NodePods, plan
 }
 
 fn status(set: &Arc<Object>, nodes: &Nodes, plan: &mut Plan) {
-    let settled = &nodes.settled;
-    let (mut desired, mut current, mut misplaced) =
-        (settled.all + nodes.without_pod(), settled.all + nodes.terminating, nodes.misplaced);
-    let (mut ready, mut available, mut updated) = (settled.ready, settled.available, settled.updated);
-    for node_pods in &nodes.unsettled {
-        if !node_pods.should_run {
-            misplaced += i64::from(!node_pods.pods.is_empty());
-            continue;
-        }
-        desired += 1;
-        current += i64::from(!node_pods.pods.is_empty());
-        let alive = || node_pods.pods.iter().filter(|pod| !pod.is_deleting());
-        ready += i64::from(alive().any(|pod| pod.is_ready));
-        available += i64::from(alive().any(|pod| pod.is_available));
-        updated += i64::from(alive().any(|pod| pod.is_current));
-    }
+    let (desired, misplaced, ready, available) = (nodes.desired(), nodes.misplaced(), nodes.ready(), nodes.available());
+    let current = nodes.count(|state| !state.pods.is_empty());
+    let updated = nodes.count(|state| state.pods.iter().any(|pod| !pod.is_deleting && pod.revision == nodes.hash));
     let mut value = set.value();
     let mut status = json!({"currentNumberScheduled": current, "numberMisscheduled": misplaced,
         "desiredNumberScheduled": desired, "numberReady": ready, "observedGeneration": set.meta.generation});

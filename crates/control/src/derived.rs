@@ -38,7 +38,7 @@ pub mod topology;
 
 pub use addresses::Addresses;
 pub use budget_pods::{BudgetPods, ControllerRef, PodCounts};
-pub use daemonset_nodes::{DaemonSetNodes, NodeState, NodesByDaemonSet};
+pub use daemonset_nodes::{DaemonSetNodes, NodeGroup, NodeState, NodesByDaemonSet, NodesByTime};
 pub use dependents::{Dependents, FinishedPods, NamespaceContents};
 pub use job_pods::{FinishedPod, JobPods, PodsByJob};
 pub use labels::{Orphans, selects_single_pods};

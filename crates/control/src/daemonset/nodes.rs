@@ -1,6 +1,7 @@
-//! The nodes of a DaemonSet: sums over the nodes in the usual states, and the pods of the other nodes.
+//! The nodes of a DaemonSet: sums over all of them, and searches for those that need a change.
 
 use std::collections::BTreeSet;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -8,17 +9,18 @@ use k8s_openapi::api::apps::v1::DaemonSetSpec;
 use k8s_openapi::api::core::v1::Pod;
 use stead_api::Object;
 
-use crate::derived::{DaemonSetNodes, NodeState};
-use crate::facts::{self, Availability};
+use crate::derived::{DaemonSetNodes, NodeGroup, NodeState, NodesByTime};
+use crate::facts;
 use crate::names::{NODE, POD, REVISION_LABEL};
-use crate::plan::{Plan, View};
+use crate::plan::View;
+
+/// A failed pod is not replaced before this age, in seconds.
+pub const FAILED_SECONDS: i64 = 10;
 
 /// A pod of the DaemonSet, with its state.
 pub(crate) struct DaemonPod<'a> {
     pub object: &'a Arc<Object>,
     pub is_current: bool,
-    pub is_ready: bool,
-    pub is_available: bool,
 }
 
 impl DaemonPod<'_> {
@@ -39,142 +41,122 @@ pub(crate) struct NodePods<'a> {
     pub pods: Vec<DaemonPod<'a>>,
 }
 
-/// Sums over the nodes that have exactly the pod that they should.
-#[derive(Default)]
-pub(crate) struct SettledNodes {
-    pub all: i64,
-    pub ready: i64,
-    pub available: i64,
-    pub updated: i64,
-}
-
 pub(crate) struct Nodes<'a> {
-    view: View<'a>,
+    pub view: View<'a>,
     namespace: &'a str,
-    hash: String,
-    seconds: i32,
+    pub hash: &'a str,
+    min_ready_seconds: i64,
     index: &'a DaemonSetNodes,
-    pub settled: SettledNodes,
-    /// The number of nodes that should have a pod, and have none or only one that is being deleted.
-    missing: i64,
-    pub terminating: i64,
-    /// The number of nodes that should have no pod, and whose only one is to be deleted or being deleted.
-    pub misplaced: i64,
-    /// The other nodes, except those that should have no pod and have none. The pod garbage collector deletes pods of removed nodes.
-    pub unsettled: Vec<NodePods<'a>>,
 }
 
 impl<'a> Nodes<'a> {
-    pub fn of(view: &View<'a>, set: &'a Object, spec: &DaemonSetSpec, hash: &str, plan: &mut Plan) -> Nodes<'a> {
-        let index = view.derived.daemonset_nodes.of(&set.meta.uid);
-        let mut found = Nodes {
+    pub fn of(view: &View<'a>, set: &'a Object, spec: &DaemonSetSpec, hash: &'a str) -> Nodes<'a> {
+        Nodes {
             view: *view,
             namespace: &set.key.namespace,
-            hash: hash.to_owned(),
-            seconds: spec.min_ready_seconds.unwrap_or(0),
-            index,
-            settled: SettledNodes::default(),
-            missing: 0,
-            terminating: 0,
-            misplaced: 0,
-            unsettled: Vec::new(),
-        };
-        for (state, nodes) in index.by_state() {
-            let count = nodes.len() as i64;
-            match state {
-                NodeState::Settled { revision, is_ready } => {
-                    found.settled.all += count;
-                    found.settled.ready += if *is_ready { count } else { 0 };
-                    found.settled.updated += if revision == hash { count } else { 0 };
-                }
-                NodeState::Missing => found.missing += count,
-                NodeState::Terminating { should_run: true, .. } => found.terminating += count,
-                NodeState::Terminating { .. } | NodeState::Unwanted { .. } => found.misplaced += count,
-                NodeState::Unsettled => {
-                    found.unsettled = nodes.iter().filter_map(|node| found.node_pods(node)).collect()
-                }
-            }
+            hash,
+            min_ready_seconds: spec.min_ready_seconds.unwrap_or(0).into(),
+            index: view.derived.daemonset_nodes.of(&set.meta.uid),
         }
-        found.settled.available = found.settled.ready;
-        for (since, nodes) in found.not_available() {
-            found.settled.available -= nodes.len() as i64;
+    }
+
+    /// The nodes that should have a pod.
+    pub fn wanted(&self) -> impl Iterator<Item = (&'a NodeState, &'a NodeGroup)> {
+        self.index.by_state().filter(|(state, _)| state.fit.should_run)
+    }
+
+    /// The number of these nodes with a matching state.
+    pub fn count(&self, matches: impl Fn(&NodeState) -> bool) -> usize {
+        self.wanted().filter(|(state, _)| matches(state)).map(|(_, group)| group.all.len()).sum()
+    }
+
+    pub fn desired(&self) -> usize {
+        self.count(|_| true)
+    }
+
+    pub fn ready(&self) -> usize {
+        self.count(|state| state.pods.iter().any(|pod| pod.is_ready))
+    }
+
+    pub fn available(&self) -> usize {
+        let waiting = self.wanted().flat_map(|(_, group)| after(&group.ready_since, self.available_up_to()));
+        self.ready() - waiting.map(|(_, nodes)| nodes.len()).sum::<usize>()
+    }
+
+    /// The number of nodes that should have no pod, and have one.
+    pub fn misplaced(&self) -> usize {
+        self.index.by_state().filter(|(state, _)| !state.fit.should_run).map(|(_, group)| group.all.len()).sum()
+    }
+
+    /// Pods that have been ready since this time are available.
+    fn available_up_to(&self) -> Timestamp {
+        if self.min_ready_seconds > 0 { facts::after(self.view.now, -self.min_ready_seconds) } else { Timestamp::MAX }
+    }
+
+    /// Failed pods that were created up to this time are replaced.
+    fn replaced_up_to(&self) -> Timestamp {
+        facts::after(self.view.now, -FAILED_SECONDS)
+    }
+
+    /// When the next pod becomes available, or old enough to be replaced.
+    pub fn next_change(&self) -> Option<Timestamp> {
+        let groups = || self.index.by_state().map(|(_, group)| group);
+        let end_of_wait = |nodes, up_to, seconds| {
+            let (since, _) = after(nodes, up_to).next()?;
             // A condition without a time counts as set now.
-            let since = if since == Timestamp::MAX { view.now } else { since };
-            plan.wake(facts::after(since, i64::from(found.seconds)));
-        }
-        let pods = found.unsettled.iter().flat_map(|node_pods| &node_pods.pods);
-        for pod in pods.filter(|pod| pod.is_ready && !pod.is_available) {
-            if let Availability::At(at) = facts::availability(&pod.object.view::<Pod>(), found.seconds, view.now) {
-                plan.wake(at);
-            }
-        }
-        found
-    }
-
-    /// Nodes whose pod is ready but not yet available.
-    fn not_available(&self) -> impl Iterator<Item = (Timestamp, &'a BTreeSet<Arc<str>>)> + use<'a> {
-        let seconds = i64::from(self.seconds);
-        let not_available = (seconds > 0).then(|| self.index.ready_after(facts::after(self.view.now, -seconds)));
-        not_available.into_iter().flatten()
-    }
-
-    fn node_pods(&self, node: &str) -> Option<NodePods<'a>> {
-        let fit = self.index.fit(node)?;
-        let pod = |name: &Arc<str>| {
-            let object = self.view.get(POD, self.namespace, name)?;
-            let pod = object.view::<Pod>();
-            Some(DaemonPod {
-                object,
-                is_current: object.meta.label(REVISION_LABEL) == Some(&self.hash),
-                is_ready: facts::is_ready(&pod),
-                is_available: facts::availability(&pod, self.seconds, self.view.now) == Availability::Available,
-            })
+            Some(facts::after(if *since == Timestamp::MAX { self.view.now } else { *since }, seconds))
         };
-        let pods = self.index.pods(node).filter_map(pod).collect();
+        let ready = groups().flat_map(|group| &group.pod_ready_since);
+        let available = ready.filter_map(|nodes| end_of_wait(nodes, self.available_up_to(), self.min_ready_seconds));
+        available
+            .chain(groups().filter_map(|group| end_of_wait(&group.failed, self.replaced_up_to(), FAILED_SECONDS)))
+            .min()
+    }
+
+    /// The positions in a state of the pods of the current or of an old template that have neither failed nor are being deleted.
+    pub fn alive(&self, state: &NodeState, is_current: bool) -> impl Iterator<Item = usize> {
+        let alive = state.pods.iter().enumerate().filter(|(_, pod)| !pod.is_deleting && !pod.has_failed);
+        alive.filter(move |(_, pod)| (pod.revision == self.hash) == is_current).map(|(position, _)| position)
+    }
+
+    /// The nodes of a group on which the pod at a position is available.
+    pub fn with_available(&self, (group, pod): (&'a NodeGroup, usize)) -> impl Iterator<Item = &'a Arc<str>> {
+        group.pod_ready_since[pod].range(..=self.available_up_to()).flat_map(|(_, nodes)| nodes)
+    }
+
+    /// The other nodes of that group.
+    pub fn with_unavailable(&self, (group, pod): (&'a NodeGroup, usize)) -> impl Iterator<Item = &'a Arc<str>> {
+        let ready = &group.pod_ready_since[pod];
+        let waiting = after(ready, self.available_up_to()).map(|(_, nodes)| nodes);
+        waiting.chain(ready.is_empty().then_some(&group.all)).flatten()
+    }
+
+    pub fn node_pods(&self, node: &str) -> Option<NodePods<'a>> {
+        let fit = self.index.fit(node)?;
+        let pods = self.index.pods(node).filter_map(|name| self.view.get(POD, self.namespace, name));
+        let pods =
+            pods.map(|object| DaemonPod { object, is_current: object.meta.label(REVISION_LABEL) == Some(self.hash) });
         let node = self.view.get(NODE, "", node)?;
-        Some(NodePods { node, should_run: fit.should_run, may_stay: fit.may_stay, pods })
+        Some(NodePods { node, should_run: fit.should_run, may_stay: fit.may_stay, pods: pods.collect() })
     }
 
-    /// The nodes outside `unsettled` on which a pod has to be deleted or created. Deletions come first, as they may free a quota.
+    /// The nodes on which a pod has to be deleted or created, apart from a rollout. Deletions come first, as they may free a quota.
     pub fn to_change(&self) -> impl Iterator<Item = NodePods<'a>> {
-        let due =
-            self.index.by_state().filter(|(state, _)| matches!(state, NodeState::Missing | NodeState::Unwanted { .. }));
-        due.flat_map(|(_, nodes)| nodes).filter_map(|node| self.node_pods(node))
-    }
-
-    /// The number of nodes outside `unsettled` that wait for a new pod.
-    pub fn without_pod(&self) -> i64 {
-        self.missing + self.terminating
-    }
-
-    /// The number of nodes that should have a pod.
-    pub fn desired(&self) -> i64 {
-        self.settled.all
-            + self.without_pod()
-            + self.unsettled.iter().filter(|node_pods| node_pods.should_run).count() as i64
-    }
-
-    /// Nodes with a pod of an old template: those whose pod is unavailable, and up to `most` others, as far as the slice has room.
-    pub fn outdated(&self, most: usize) -> Vec<NodePods<'a>> {
-        let old = || self.index.settled().filter(|(revision, _, _)| *revision != self.hash);
-        let broken = old().filter(|(_, is_ready, _)| !is_ready).flat_map(|(_, _, nodes)| nodes);
-        let not_available: BTreeSet<&Arc<str>> = self.not_available().flat_map(|(_, nodes)| nodes).collect();
-        let waiting = not_available.iter().copied().filter(|node| old().any(|(_, _, nodes)| nodes.contains(*node)));
-        let ready = old().filter(|(_, is_ready, _)| *is_ready).flat_map(|(_, _, nodes)| nodes);
-        let ready = ready.filter(|node| !not_available.contains(node)).take(most);
-        broken.chain(waiting).chain(ready).take(self.view.writes_max).filter_map(|node| self.node_pods(node)).collect()
+        let due = self.index.by_state().rev().flat_map(|(state, group)| {
+            let has_surplus = |is_current| self.alive(state, is_current).count() > usize::from(state.fit.may_stay);
+            let are_all_due = state.pods.is_empty() || has_surplus(true) || has_surplus(false);
+            let failed = group.failed.range(..=self.replaced_up_to()).map(|(_, nodes)| nodes);
+            failed.take_while(move |_| !are_all_due).chain(are_all_due.then_some(&group.all))
+        });
+        due.flatten().filter_map(|node| self.node_pods(node))
     }
 
     /// Whether any pod has this revision.
     pub fn has_revision(&self, revision: Option<&str>) -> bool {
-        let mut pods = self.unsettled.iter().flat_map(|node_pods| &node_pods.pods);
-        let has_it = |state: &NodeState| match state {
-            NodeState::Settled { revision: one, .. }
-            | NodeState::Unwanted { revision: one }
-            | NodeState::Terminating { revision: one, .. } => Some(one.as_str()) == revision,
-            NodeState::Missing | NodeState::Unsettled => false,
-        };
-        self.index.by_state().any(|(state, _)| has_it(state))
-            || pods.any(|pod| pod.object.meta.label(REVISION_LABEL) == revision)
+        self.index.by_state().flat_map(|(state, _)| &state.pods).any(|pod| pod.revision == revision.unwrap_or_default())
     }
+}
+
+fn after(nodes: &NodesByTime, time: Timestamp) -> impl Iterator<Item = (&Timestamp, &BTreeSet<Arc<str>>)> {
+    nodes.range((Bound::Excluded(time), Bound::Unbounded))
 }

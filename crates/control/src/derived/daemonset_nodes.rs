@@ -1,7 +1,6 @@
 //! The nodes of each DaemonSet, by the state of their pods. A new template is compared with the nodes in parts.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -10,6 +9,7 @@ use stead_api::Object;
 
 use super::nodes::Nodes;
 use super::object_version::ObjectVersion;
+use super::storage::change;
 use crate::daemonset::{Fit, fit, is_same_to_daemons, node_of, spec_of};
 use crate::names::{DAEMON_SET, NODE, POD, REVISION_LABEL};
 use crate::state;
@@ -30,27 +30,59 @@ pub struct NodesByDaemonSet {
 pub struct DaemonSetNodes {
     set: Option<ObjectVersion>,
     by_name: BTreeMap<Arc<str>, NodePods>,
-    by_state: BTreeMap<NodeState, BTreeSet<Arc<str>>>,
-    /// Nodes whose only pod is ready, by the time since when it is. Unknown times come last.
-    ready_since: BTreeMap<Timestamp, BTreeSet<Arc<str>>>,
+    /// Without the nodes that are gone, or that should have no pod and have none.
+    by_state: BTreeMap<NodeState, NodeGroup>,
 }
 
-static NONE: DaemonSetNodes =
-    DaemonSetNodes { set: None, by_name: BTreeMap::new(), by_state: BTreeMap::new(), ready_since: BTreeMap::new() };
+static NONE: DaemonSetNodes = DaemonSetNodes { set: None, by_name: BTreeMap::new(), by_state: BTreeMap::new() };
 
-/// The state of a node for a DaemonSet.
+/// Everything that the controller's decision for a node depends on, except times.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum NodeState {
-    /// The node should have a pod, and has exactly one, which has neither failed nor is being deleted.
-    Settled { revision: String, is_ready: bool },
-    /// The node has one pod, which has not failed and has to be deleted.
-    Unwanted { revision: String },
-    /// The node should have a pod, and has none.
-    Missing,
-    /// The node has one pod, which is being deleted.
-    Terminating { revision: String, should_run: bool },
-    /// Anything else. The controller reads the pods of these nodes for each plan.
-    Unsettled,
+pub struct NodeState {
+    /// Sorted.
+    pub pods: Vec<DaemonPodState>,
+    pub fit: Fit,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DaemonPodState {
+    pub revision: String,
+    pub is_deleting: bool,
+    /// Both are false for a pod that is being deleted.
+    pub has_failed: bool,
+    pub is_ready: bool,
+}
+
+/// Unknown times come last.
+pub type NodesByTime = BTreeMap<Timestamp, BTreeSet<Arc<str>>>;
+
+/// The nodes that have one state.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeGroup {
+    pub all: BTreeSet<Arc<str>>,
+    /// By the time since when any of their pods is ready.
+    pub ready_since: NodesByTime,
+    /// The same for each pod of the state.
+    pub pod_ready_since: Vec<NodesByTime>,
+    /// By the creation of their oldest failed pod.
+    pub failed: NodesByTime,
+}
+
+impl NodeGroup {
+    fn change(&mut self, node: &Arc<str>, pods: &[&DaemonPod], is_added: bool) {
+        if is_added {
+            self.all.insert(Arc::clone(node))
+        } else {
+            self.all.remove(node)
+        };
+        let index = |nodes: &mut NodesByTime, time: Option<Timestamp>| {
+            time.iter().for_each(|time| change(nodes, time, Arc::clone(node), is_added));
+        };
+        index(&mut self.ready_since, pods.iter().filter_map(|pod| pod.ready_since).min());
+        index(&mut self.failed, pods.iter().filter(|pod| pod.state.has_failed).map(|pod| pod.created).min());
+        self.pod_ready_since.resize_with(pods.len(), NodesByTime::new);
+        self.pod_ready_since.iter_mut().zip(pods).for_each(|(nodes, pod)| index(nodes, pod.ready_since));
+    }
 }
 
 /// A node and its pods of one DaemonSet.
@@ -61,32 +93,24 @@ struct NodePods {
     pods: BTreeMap<Arc<str>, DaemonPod>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct DaemonPod {
-    revision: String,
-    is_alive: bool,
-    is_deleting: bool,
-    is_ready: bool,
-    ready_since: Timestamp,
+    state: DaemonPodState,
+    ready_since: Option<Timestamp>,
+    created: Timestamp,
 }
 
 impl NodePods {
-    fn state(&self) -> Option<(NodeState, Option<Timestamp>)> {
-        let fit = self.fit?;
-        let mut pods = self.pods.values();
-        match (fit.should_run, pods.next(), pods.next()) {
-            (true, Some(only), None) if only.is_alive => {
-                let state = NodeState::Settled { revision: only.revision.clone(), is_ready: only.is_ready };
-                Some((state, only.is_ready.then_some(only.ready_since)))
-            }
-            (should_run, None, _) => should_run.then_some((NodeState::Missing, None)),
-            (should_run, Some(only), None) if only.is_deleting => {
-                Some((NodeState::Terminating { revision: only.revision.clone(), should_run }, None))
-            }
-            (_, Some(only), None) if only.is_alive && !fit.may_stay => {
-                Some((NodeState::Unwanted { revision: only.revision.clone() }, None))
-            }
-            _ => Some((NodeState::Unsettled, None)),
+    /// Adds the node to the group of its state, or removes it.
+    fn index(&self, groups: &mut BTreeMap<NodeState, NodeGroup>, node: &Arc<str>, is_added: bool) {
+        let Some(fit) = self.fit.filter(|fit| fit.should_run || !self.pods.is_empty()) else { return };
+        let mut pods = Vec::from_iter(self.pods.values());
+        pods.sort();
+        let state = NodeState { pods: pods.iter().map(|pod| pod.state.clone()).collect(), fit };
+        let group = groups.entry(state.clone()).or_default();
+        group.change(node, &pods, is_added);
+        if group.all.is_empty() {
+            groups.remove(&state);
         }
     }
 }
@@ -186,23 +210,14 @@ impl NodesByDaemonSet {
         }
         let nodes = self.sets.get_mut(uid).expect("it was put there if it was missing");
         let entry = nodes.by_name.entry(Arc::clone(node)).or_default();
-        let before = entry.state();
+        let before = entry.clone();
         change(entry);
-        let after = entry.state();
+        if *entry != before {
+            before.index(&mut nodes.by_state, node, false);
+            entry.index(&mut nodes.by_state, node, true);
+        }
         if *entry == NodePods::default() {
             nodes.by_name.remove(node);
-        }
-        if before != after {
-            if let Some((state, since)) = before {
-                remove_from(&mut nodes.by_state, &state, node);
-                since.iter().for_each(|since| remove_from(&mut nodes.ready_since, since, node));
-            }
-            if let Some((state, since)) = after {
-                nodes.by_state.entry(state).or_default().insert(Arc::clone(node));
-                since.into_iter().for_each(|since| {
-                    nodes.ready_since.entry(since).or_default().insert(Arc::clone(node));
-                });
-            }
         }
         if *nodes == NONE {
             self.sets.remove(uid);
@@ -215,41 +230,22 @@ type PodEntry<'o> = (&'o str, Arc<str>, &'o Arc<str>, DaemonPod);
 fn daemon_pod(object: &Arc<Object>) -> Option<PodEntry<'_>> {
     let owner = object.meta.controller().filter(|owner| owner.kind == "DaemonSet")?;
     let pod = object.view::<Pod>();
-    let daemon_pod = DaemonPod {
+    let is_deleting = object.meta.is_deleting();
+    let state = DaemonPodState {
         revision: object.meta.label(REVISION_LABEL).unwrap_or_default().to_owned(),
-        is_alive: !object.meta.is_deleting() && state::phase(&pod) != "Failed",
-        is_deleting: object.meta.is_deleting(),
-        is_ready: state::is_ready(&pod),
-        ready_since: state::ready_since(&pod).unwrap_or(Timestamp::MAX),
+        is_deleting,
+        has_failed: !is_deleting && state::phase(&pod) == "Failed",
+        is_ready: !is_deleting && state::is_ready(&pod),
     };
+    let ready_since = state.is_ready.then(|| state::ready_since(&pod).unwrap_or(Timestamp::MAX));
+    let daemon_pod = DaemonPod { state, ready_since, created: object.meta.creation_timestamp.unwrap_or_default() };
     Some((&owner.uid, Arc::from(node_of(&pod)?), &object.key.name, daemon_pod))
 }
 
-fn remove_from<K: Ord>(sets: &mut BTreeMap<K, BTreeSet<Arc<str>>>, of: &K, name: &Arc<str>) {
-    let Some(names) = sets.get_mut(of) else { return };
-    names.remove(name);
-    if names.is_empty() {
-        sets.remove(of);
-    }
-}
-
 impl DaemonSetNodes {
-    pub fn by_state(&self) -> impl Iterator<Item = (&NodeState, &BTreeSet<Arc<str>>)> {
+    /// Nodes without pods come first.
+    pub fn by_state(&self) -> impl DoubleEndedIterator<Item = (&NodeState, &NodeGroup)> {
         self.by_state.iter()
-    }
-
-    /// The nodes that have exactly the pod that they should, by its revision and whether it is ready.
-    pub fn settled(&self) -> impl Iterator<Item = (&str, bool, &BTreeSet<Arc<str>>)> {
-        self.by_state.iter().filter_map(|(state, nodes)| match state {
-            NodeState::Settled { revision, is_ready } => Some((revision.as_str(), *is_ready, nodes)),
-            _ => None,
-        })
-    }
-
-    /// The nodes of `settled` whose pod became ready after a time, by that time. `Timestamp::MAX` stands for an unknown time.
-    pub fn ready_after(&self, time: Timestamp) -> impl Iterator<Item = (Timestamp, &BTreeSet<Arc<str>>)> {
-        let late = self.ready_since.range((Bound::Excluded(time), Bound::Unbounded));
-        late.map(|(since, nodes)| (*since, nodes))
     }
 
     /// The names of the pods on a node.
