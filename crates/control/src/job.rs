@@ -19,7 +19,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use stead_api::{Key, LabelSelector, Object};
 use stead_json::{Value, json};
-use stead_kinds::job::{JOB_NAME, has_condition, is_finished};
+use stead_kinds::job::{has_condition, is_finished};
 use stead_store::Event;
 
 use crate::dependencies;
@@ -31,7 +31,7 @@ use tracking::untracked;
 
 pub(crate) use pods::{ended_at, restarts};
 pub(crate) use tally::index_of;
-pub(crate) use tracking::is_tracked;
+pub(crate) use tracking::{is_tracked, tracking_job};
 
 pub const CONTROLLER: Controller = Controller {
     name: "job-controller",
@@ -51,10 +51,11 @@ const MANAGER: &str = "kubernetes.io/job-controller";
 fn jobs_of_pod(view: &View, event: &Event) -> Vec<Key> {
     let mut keys = Vec::new();
     for object in event.old.iter().chain([&event.object]) {
-        let owner = object.meta.controller().filter(|owner| owner.kind == "Job").map(|owner| owner.name.as_str());
+        let owner = object.meta.controller().filter(|owner| owner.kind == "Job");
         // A pod whose Job is gone still needs its finalizer removed.
-        let label = object.meta.label(JOB_NAME).filter(|_| is_tracked(object));
-        keys.extend(owner.or(label).map(|name| Key::new(JOB, &object.key.namespace, name)));
+        keys.extend(
+            owner.map(|owner| Key::new(JOB, &object.key.namespace, &owner.name)).or_else(|| tracking_job(object)),
+        );
     }
     let pod = &event.object;
     if pod.meta.controller().is_none() && !event.deleted && !pod.meta.labels.is_empty() {
@@ -95,7 +96,15 @@ impl End {
 }
 
 fn reconcile(view: &View, key: &Key) -> Plan {
-    let Some(object) = view.at(key) else { return release_orphans(view, key) };
+    let job = view.at(key);
+    let mut plan = job.map_or_else(Plan::none, |job| run(view, job));
+    if plan.actions.is_empty() {
+        release_orphans(view, key, job, &mut plan);
+    }
+    plan
+}
+
+fn run(view: &View, object: &Arc<Object>) -> Plan {
     if let Some(waiting) = dependencies::hold(view, object) {
         return waiting;
     }
@@ -128,19 +137,18 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     match &end {
         Some(_) => plan.add_for_each(view, active(), |plan, pod| pods::remove(object, pod, plan)),
         None if suspended => plan.add_for_each(view, active(), |plan, pod| pods::give_up(object, pod, plan)),
-        None if object.meta.is_deleting() => {}
+        None if object.meta.is_deleting() || tally.is_partial => {}
         None => pods::scale(view, object, spec, &tally, &mut plan),
     }
     plan
 }
 
-/// Removes the finalizer from pods whose Job is gone, because nobody counts them.
-fn release_orphans(view: &View, key: &Key) -> Plan {
-    let mut plan = Plan::none();
-    let selector = LabelSelector::from_labels([(&JOB_NAME.to_owned(), &key.name.to_string())]);
-    let tracked = facts::selected(view, POD, &key.namespace, &selector).filter(|pod| is_tracked(pod));
-    plan.add_for_each(view, tracked, |plan, pod| plan.update(POD, untracked(pod)));
-    plan
+/// Removes the finalizer from pods whose Job is gone, because nobody counts them. A new Job may have its name by now.
+fn release_orphans(view: &View, key: &Key, job: Option<&Arc<Object>>, plan: &mut Plan) {
+    let groups =
+        view.derived.links.tracked_by(key).filter(|(uid, _)| job.is_none_or(|job| *uid != Some(&job.meta.uid)));
+    let orphans = groups.flat_map(|(_, pods)| pods).filter_map(|pod| view.at(pod));
+    plan.add_for_each(view, orphans, |plan, pod| plan.update(POD, untracked(pod)));
 }
 
 /// Whether the Job has to end, and why. An earlier decision is kept.
@@ -174,6 +182,10 @@ fn ending(view: &View, job: &Job, spec: &JobSpec, tally: &Tally, suspended: bool
     {
         let message = "Job has exceeded the specified maximal number of failed indexes";
         return Some(End::failure("MaxFailedIndexesExceeded", message));
+    }
+    // A pod that is not counted yet may fail the Job.
+    if tally.is_partial {
+        return None;
     }
     if let Some(rule) = policy::succeeded(spec, &tally.completed) {
         return Some(End::success("SuccessPolicy", format!("Matched rules at index {rule}")));

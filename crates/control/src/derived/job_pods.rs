@@ -30,7 +30,9 @@ pub struct JobPods {
     /// The number of pods that are being deleted and have not finished.
     terminating: usize,
     /// Finished or deleted pods that still have the tracking finalizer.
-    to_count: BTreeSet<Arc<str>>,
+    to_count: BTreeSet<PodToCount>,
+    /// Their names, by uid.
+    names_to_count: BTreeMap<String, Arc<str>>,
     finished: BTreeSet<FinishedPod>,
     /// By completion index.
     by_index: BTreeMap<i64, IndexPods>,
@@ -59,6 +61,14 @@ pub struct ActivePod {
     pub name: Reverse<Arc<str>>,
 }
 
+/// In the order in which pods are counted. That of their indexes keeps `completedIndexes` short.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct PodToCount {
+    is_running: bool,
+    index: Option<i64>,
+    name: Arc<str>,
+}
+
 /// The time and the result of a finished pod.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FinishedPod {
@@ -74,6 +84,7 @@ static NONE: JobPods = JobPods {
     restarts: 0,
     terminating: 0,
     to_count: BTreeSet::new(),
+    names_to_count: BTreeMap::new(),
     finished: BTreeSet::new(),
     by_index: BTreeMap::new(),
     active_indexes: NumberSet::NONE,
@@ -86,10 +97,11 @@ static NONE: JobPods = JobPods {
 pub struct Entry<'o> {
     owner: &'o str,
     name: &'o Arc<str>,
+    uid: &'o str,
     labels: Option<TextMap>,
     active: Option<(ActivePod, i64)>,
     is_terminating: bool,
-    must_count: bool,
+    to_count: Option<PodToCount>,
     finished: Option<FinishedPod>,
     index: Option<i64>,
 }
@@ -110,15 +122,22 @@ impl<'o> Entry<'o> {
             let has_failed = state::phase(&pod) == "Failed";
             Some(FinishedPod { at: ended_at(object, &pod)?, has_failed, name: Arc::clone(&object.key.name) })
         };
+        let index = index_of(object).map(i64::from);
+        let to_count = || PodToCount {
+            is_running: !has_ended && state::phase(&pod) != "Pending",
+            index,
+            name: Arc::clone(&object.key.name),
+        };
         Some(Entry {
             owner: &owner.uid,
             name: &object.key.name,
+            uid: &object.meta.uid,
             labels: (!is_deleting).then(|| labels::shared(&object.meta.labels)),
             active: (!has_ended && !is_deleting).then(|| (progress(), i64::from(restarts(object)))),
             is_terminating: !has_ended && is_deleting,
-            must_count: is_tracked(object) && (has_ended || is_deleting),
+            to_count: (is_tracked(object) && (has_ended || is_deleting)).then(to_count),
             finished: has_ended.then(finished).flatten(),
-            index: index_of(object).map(i64::from),
+            index,
         })
     }
 
@@ -127,7 +146,7 @@ impl<'o> Entry<'o> {
         self.labels.is_some()
             || self.active.is_some()
             || self.is_terminating
-            || self.must_count
+            || self.to_count.is_some()
             || self.finished.is_some()
     }
 }
@@ -157,8 +176,9 @@ impl OwnedPods for JobPods {
             self.restarts += restarts;
         }
         self.terminating += usize::from(pod.is_terminating);
-        if pod.must_count {
-            self.to_count.insert(Arc::clone(pod.name));
+        if let Some(to_count) = pod.to_count {
+            self.to_count.insert(to_count);
+            self.names_to_count.insert(pod.uid.to_owned(), Arc::clone(pod.name));
         }
         self.finished.extend(pod.finished.clone());
         if let Some(number) = pod.index {
@@ -185,7 +205,10 @@ impl OwnedPods for JobPods {
             self.restarts -= restarts;
         }
         self.terminating -= usize::from(pod.is_terminating);
-        self.to_count.remove(pod.name);
+        if let Some(to_count) = &pod.to_count {
+            self.to_count.remove(to_count);
+            self.names_to_count.remove(pod.uid);
+        }
         if let Some(finished) = &pod.finished {
             self.finished.remove(finished);
         }
@@ -242,8 +265,14 @@ impl JobPods {
         self.terminating
     }
 
-    pub fn to_count(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.to_count.iter()
+    /// The finished or deleted pods that still have the tracking finalizer, with or without those that are still running.
+    pub fn to_count(&self, with_running: bool) -> impl Iterator<Item = &Arc<str>> {
+        self.to_count.iter().take_while(move |pod| with_running || !pod.is_running).map(|pod| &pod.name)
+    }
+
+    /// The name of one of these pods.
+    pub fn name_to_count(&self, uid: &str) -> Option<&Arc<str>> {
+        self.names_to_count.get(uid)
     }
 
     pub fn finished(&self) -> &BTreeSet<FinishedPod> {

@@ -14,8 +14,8 @@ use stead_kinds::workload::dependency;
 use super::storage::{change, keys_after};
 use crate::load_balancer_ips;
 use crate::names::{
-    AUTOSCALER, CLAIM, CLUSTER_ROLE, GROUP_SNAPSHOT, INGRESS, INGRESS_CLASS, IP_ADDRESS, NAMESPACE, SECRET, SERVICE,
-    SERVICE_ACCOUNT, SET_BACKUP, SET_RESTORE, SNAPSHOT, VOLUME,
+    AUTOSCALER, CLAIM, CLUSTER_ROLE, GROUP_SNAPSHOT, INGRESS, INGRESS_CLASS, IP_ADDRESS, NAMESPACE, POD, SECRET,
+    SERVICE, SERVICE_ACCOUNT, SET_BACKUP, SET_RESTORE, SNAPSHOT, VOLUME,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,6 +56,8 @@ pub enum Link {
     UnfinishedIn(KindName, Arc<str>),
     /// Workloads that start after this one.
     DependsOn(Key),
+    /// Pods with the tracking finalizer of a Job of this name, and the uid of their controller.
+    TrackedBy(Key, Option<String>),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -73,6 +75,14 @@ impl Links {
 
     pub fn unfinished_in(&self, kind: KindName, namespace: &Arc<str>) -> impl Iterator<Item = &Key> + use<'_> {
         self.with(&Link::UnfinishedIn(kind, Arc::clone(namespace)))
+    }
+
+    /// The pods with the tracking finalizer of a Job of this name, by the uid of their controller.
+    pub fn tracked_by(&self, job: &Key) -> impl Iterator<Item = (Option<&String>, &BTreeSet<Key>)> {
+        self.0.range(Link::TrackedBy(job.clone(), None)..).map_while(move |(link, pods)| match link {
+            Link::TrackedBy(key, uid) if key == job => Some((uid.as_ref(), pods)),
+            _ => None,
+        })
     }
 
     pub(super) fn follow(&mut self, old: Option<&Object>, new: Option<&Object>) {
@@ -115,6 +125,9 @@ fn only_link_of(object: &Object) -> Option<Link> {
         INGRESS => Some(Link::To(Key::new(INGRESS_CLASS, "", &stead_kinds::ingress::class_name(object)?))),
         IP_ADDRESS => Some(Link::StableAddressIn(Arc::clone(&crate::statefulset::address::holder(object)?.namespace))),
         NAMESPACE => meta.is_deleting().then_some(Link::TerminatingNamespace),
+        POD => {
+            Some(Link::TrackedBy(crate::job::tracking_job(object)?, meta.controller().map(|owner| owner.uid.clone())))
+        }
         SECRET => {
             Some(Link::To(Key::new(SERVICE_ACCOUNT, &key.namespace, meta.annotation(crate::token_secret::ACCOUNT)?)))
         }

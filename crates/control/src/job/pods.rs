@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 use stead_api::Object;
 use stead_json::{Value, json};
 
-use super::tally::{INDEX, INDEX_FAILURES, Tally};
+use super::tally::{INDEX, INDEX_FAILURES, Tally, waits_for_end};
 use super::tracking::{TRACKED, is_tracked, untracked};
 use crate::derived::{FinishedPod, NumberSet};
 use crate::facts;
@@ -60,8 +60,7 @@ pub fn scale(view: &View, job: &Arc<Object>, spec: &JobSpec, tally: &Tally, plan
         .filter_map(|name| view.get(POD, &job.key.namespace, name))
         .collect();
     plan.add_for_each(view, &surplus, |plan, pod| give_up(job, pod, plan));
-    let waits = spec.pod_replacement_policy.as_deref() == Some("Failed");
-    let going = if waits { usize::try_from(tally.terminating).unwrap_or(0) } else { 0 };
+    let going = if waits_for_end(spec) { usize::try_from(tally.terminating).unwrap_or(0) } else { 0 };
     let missing = wanted.saturating_sub(active - surplus.len() + going).min(PODS_PER_PLAN_MAX).min(view.writes_max);
     if missing == 0 {
         return;
@@ -111,25 +110,18 @@ fn surplus(tally: &Tally, too_many: usize) -> BTreeSet<Arc<str>> {
 }
 
 fn make_indexed(view: &View, job: &Arc<Object>, spec: &JobSpec, tally: &Tally, missing: usize, plan: &mut Plan) {
-    let waits = spec.pod_replacement_policy.as_deref() == Some("Failed");
     let nobody = NumberSet::default();
     let taken = [
         &tally.completed,
         &tally.failed_indexes,
         tally.pods.active_indexes(),
-        if waits { tally.pods.terminating_indexes() } else { &nobody },
+        if waits_for_end(spec) { tally.pods.terminating_indexes() } else { &nobody },
     ];
-    let next_free = |mut from: i64| loop {
-        match taken.iter().fold(from, |at, numbers| numbers.next_gap(at)) {
-            free if free == from => break free,
-            next => from = next,
-        }
-    };
     let everything = spec.backoff_limit_per_index.is_none().then(|| backoff_end(tally.pods.finished())).flatten();
     let mut made = 0;
     let mut from = 0;
     while made < missing {
-        let number = next_free(from);
+        let number = NumberSet::next_gap_of_all(taken, from);
         if number >= i64::from(spec.completions.unwrap_or(0)) {
             return;
         }

@@ -20,6 +20,9 @@ pub const INDEX: &str = "batch.kubernetes.io/job-completion-index";
 /// The number of failures of the index when the pod was created.
 pub const INDEX_FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
 
+/// A plan counts this many pods however little is left of its slice, because they share one write of the status.
+const COUNTED_AT_ONCE_MIN: usize = 16;
+
 pub struct Tally<'a> {
     pub is_indexed: bool,
     /// The pods of the Job.
@@ -32,6 +35,8 @@ pub struct Tally<'a> {
     pub succeeded: i32,
     pub failed: i32,
     pub has_new_failure: bool,
+    /// Whether finished pods are left for the next plan. Until they are counted, nobody knows how many pods are missing.
+    pub is_partial: bool,
     pub completed: NumberSet,
     pub failed_indexes: NumberSet,
     /// The message if the pod failure policy fails the Job.
@@ -63,6 +68,7 @@ impl<'a> Tally<'a> {
             succeeded: status.succeeded.unwrap_or(0),
             failed: status.failed.unwrap_or(0),
             has_new_failure: false,
+            is_partial: false,
             completed: indexes::parse(status.completed_indexes.as_deref().unwrap_or_default()),
             failed_indexes: indexes::parse(status.failed_indexes.as_deref().unwrap_or_default()),
             fail_job: None,
@@ -70,12 +76,19 @@ impl<'a> Tally<'a> {
             uncounted_succeeded: uncounted.succeeded.unwrap_or_default().into_iter().collect(),
             uncounted_failed: uncounted.failed.unwrap_or_default().into_iter().collect(),
         };
-        let to_count: Vec<_> = pods.to_count().filter_map(|name| view.get(POD, &object.key.namespace, name)).collect();
         // The counters include uncounted pods. A uid leaves the list only when its pod has lost the finalizer.
-        let tracked: BTreeSet<&str> = to_count.iter().map(|pod| pod.meta.uid.as_str()).collect();
-        tally.uncounted_succeeded.retain(|uid| tracked.contains(uid.as_str()));
-        tally.uncounted_failed.retain(|uid| tracked.contains(uid.as_str()));
-        for object in to_count {
+        tally.uncounted_succeeded.retain(|uid| pods.name_to_count(uid).is_some());
+        tally.uncounted_failed.retain(|uid| pods.name_to_count(uid).is_some());
+        // The listed pods come first, which keeps the lists short.
+        let listed = tally.uncounted_succeeded.iter().chain(&tally.uncounted_failed);
+        let listed: BTreeSet<_> = listed.filter_map(|uid| pods.name_to_count(uid)).collect();
+        let others = pods.to_count(!waits_for_end(spec)).filter(|name| !listed.contains(name));
+        for object in listed.iter().copied().chain(others).filter_map(|name| view.get(POD, &object.key.namespace, name))
+        {
+            if tally.release.len() == view.writes_max.max(COUNTED_AT_ONCE_MIN) {
+                tally.is_partial = true;
+                break;
+            }
             tally.add(object, spec);
         }
         if is_indexed {
@@ -151,12 +164,16 @@ impl<'a> Tally<'a> {
     }
 }
 
+/// Whether a deleted pod is replaced only when it has finished.
+pub fn waits_for_end(spec: &JobSpec) -> bool {
+    spec.pod_replacement_policy.as_deref() == Some("Failed")
+}
+
 /// Whether a pod counts as failed. Deleted pods do, unless `podReplacementPolicy` is Failed: then they have to finish first.
 fn has_failed(pod: &Pod, is_going: bool, spec: &JobSpec) -> bool {
-    let waits = spec.pod_replacement_policy.as_deref() == Some("Failed");
     match facts::phase(pod) {
         "Failed" => true,
         "Pending" => is_going,
-        _ => is_going && !waits,
+        _ => is_going && !waits_for_end(spec),
     }
 }
