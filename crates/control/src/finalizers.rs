@@ -6,6 +6,13 @@ use stead_kinds::defaulting;
 
 use crate::status::list;
 
+/// Keeps an owner until no dependent blocks it.
+pub const FOREGROUND: &str = "foregroundDeletion";
+
+pub fn is_deleted_in_foreground(object: &Object) -> bool {
+    object.meta.is_deleting() && has(object, FOREGROUND)
+}
+
 pub fn has(object: &Object, name: &str) -> bool {
     object.meta.finalizers.iter().any(|finalizer| finalizer == name)
 }

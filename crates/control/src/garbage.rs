@@ -15,6 +15,7 @@ use stead_json::Value;
 use stead_store::Event;
 
 use crate::derived::links::Link;
+use crate::finalizers::{FOREGROUND, is_deleted_in_foreground};
 use crate::group::Group;
 use crate::names::CUSTOM_RESOURCE;
 use crate::plan::{ANY, Action, Controller, Plan, Settles, View, Watch};
@@ -23,9 +24,6 @@ use crate::{facts, finalizers};
 pub use pods::NAME as POD_COLLECTOR;
 
 const ORPHAN: &str = "orphan";
-const FOREGROUND: &str = "foregroundDeletion";
-/// The most dependents in one plan.
-const DEPENDENTS_PER_PLAN_MAX: usize = 200;
 
 pub const CONTROLLER: Controller = Controller {
     name: "generic-garbage-collector",
@@ -129,22 +127,12 @@ fn orphan(view: &View, owner: &Arc<Object>) -> Plan {
 fn wait_for_dependents(view: &View, owner: &Arc<Object>) -> Plan {
     let mut plan = Plan::none();
     let uid = &owner.meta.uid;
-    let blocks = |dependent: &Arc<Object>| {
-        let references = &dependent.meta.owner_references;
-        references.iter().any(|owner| owner.uid == *uid && owner.block_owner_deletion)
-    };
-    if !view.owned(uid).any(blocks) {
+    if view.snapshot.count_owned(uid) == view.derived.dependents.not_blocking(uid) {
         plan.update(owner.key.kind, finalizers::without(owner, FOREGROUND));
         return plan;
     }
-    let mut remaining = view.derived.dependents.remaining(uid);
-    for dependent in remaining.by_ref().take(DEPENDENTS_PER_PLAN_MAX).filter_map(|key| view.at(key)) {
-        plan.actions.extend(judge(view, dependent).actions);
-    }
-    if remaining.next().is_some() {
-        // The rest follows after a second, because an update that is refused now would be refused again at once.
-        plan.wake(facts::after(view.now, 1));
-    }
+    let remaining = view.derived.dependents.remaining(uid).filter_map(|key| view.at(key));
+    plan.add_for_each(view, remaining, |plan, dependent| plan.actions.extend(judge(view, dependent).actions));
     plan
 }
 
@@ -156,7 +144,7 @@ fn judge(view: &View, object: &Arc<Object>) -> Plan {
     for reference in references {
         match owner_of(view, object, reference) {
             Owner::Here(owner) => {
-                let waits = owner.meta.is_deleting() && owner.meta.finalizers.iter().any(|f| f == FOREGROUND);
+                let waits = is_deleted_in_foreground(owner);
                 lives |= !waits;
                 is_waited_for |= waits;
                 if waits {
@@ -202,11 +190,8 @@ fn judge(view: &View, object: &Arc<Object>) -> Plan {
 
 /// Whether an object blocks owners while its own dependents are blocked, too, so that there may be a cycle of owners.
 fn closes_a_circle(view: &View, object: &Object) -> bool {
-    let waits = |dependent: &Arc<Object>| {
-        dependent.meta.is_deleting() && dependent.meta.finalizers.iter().any(|finalizer| finalizer == FOREGROUND)
-    };
     object.meta.owner_references.iter().any(|owner| owner.block_owner_deletion)
-        && view.owned(&object.meta.uid).any(waits)
+        && view.derived.dependents.any_in_foreground(&object.meta.uid)
 }
 
 /// The object with `blockOwnerDeletion: false` in all its references.

@@ -8,14 +8,24 @@ use k8s_openapi::api::core::v1::Pod;
 use stead_api::{Key, KindName, Object};
 
 use super::counts::{count_down, count_up};
+use crate::finalizers::is_deleted_in_foreground;
 use crate::state;
 
-/// The dependents that are not being deleted, by the uid of the owner.
+/// By the uid of the owner.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Dependents(BTreeMap<String, BTreeSet<Key>>);
+pub struct Dependents {
+    /// Those that are not being deleted.
+    remaining: BTreeMap<String, BTreeSet<Key>>,
+    /// The number of those without `blockOwnerDeletion`, which are the rare ones.
+    not_blocking: BTreeMap<String, usize>,
+    /// The number of those that are being deleted in the foreground.
+    in_foreground: BTreeMap<String, usize>,
+}
 
 impl Dependents {
     pub(super) fn follow(&mut self, old: Option<&Object>, new: Option<&Object>) {
+        new.iter().for_each(|new| self.count(new, count_up));
+        old.iter().for_each(|old| self.count(old, count_down));
         let is_remaining = |object: &&Object| !object.meta.is_deleting();
         let owners = |object: Option<&Object>| -> BTreeSet<String> {
             let owners = object.filter(is_remaining).into_iter().flat_map(|object| &*object.meta.owner_references);
@@ -28,22 +38,48 @@ impl Dependents {
         }
         let (before, after) = (owners(old), owners(new));
         for (uid, object) in before.difference(&after).filter_map(|uid| Some((uid, old?))) {
-            let Some(keys) = self.0.get_mut(uid) else { continue };
+            let Some(keys) = self.remaining.get_mut(uid) else { continue };
             keys.remove(&object.key);
             if keys.is_empty() {
-                self.0.remove(uid);
+                self.remaining.remove(uid);
             }
         }
         if let Some(object) = new {
             for uid in after.difference(&before) {
-                self.0.entry(uid.clone()).or_default().insert(object.key.clone());
+                self.remaining.entry(uid.clone()).or_default().insert(object.key.clone());
             }
         }
     }
 
+    fn count(&mut self, object: &Object, change: fn(&mut BTreeMap<String, usize>, &String)) {
+        let owners = &object.meta.owner_references;
+        if is_deleted_in_foreground(object) {
+            owners.iter().for_each(|owner| change(&mut self.in_foreground, &owner.uid));
+        }
+        if owners.iter().any(|owner| !owner.block_owner_deletion) {
+            // An object may refer to the same owner twice.
+            let [blocked, others] = [true, false].map(|blocks| {
+                BTreeSet::from_iter(
+                    owners.iter().filter(|owner| owner.block_owner_deletion == blocks).map(|owner| &owner.uid),
+                )
+            });
+            others.difference(&blocked).for_each(|uid| change(&mut self.not_blocking, uid));
+        }
+    }
+
+    /// The number of an owner's dependents that do not block its deletion.
+    pub fn not_blocking(&self, owner: &str) -> usize {
+        self.not_blocking.get(owner).copied().unwrap_or(0)
+    }
+
+    /// Whether a dependent of an owner is being deleted in the foreground.
+    pub fn any_in_foreground(&self, owner: &str) -> bool {
+        self.in_foreground.contains_key(owner)
+    }
+
     /// The dependents of an owner that are not being deleted.
     pub fn remaining(&self, owner: &str) -> impl Iterator<Item = &Key> {
-        self.0.get(owner).into_iter().flatten()
+        self.remaining.get(owner).into_iter().flatten()
     }
 }
 

@@ -56,16 +56,19 @@ impl Ranking {
         {
             return Ranking { gone, ..known.clone() };
         }
-        let (start, mut candidates) = match known {
-            Some(Ranking { last_node: Some(last), candidates, .. }) => (Bound::Excluded(last), candidates.to_vec()),
-            _ => (Bound::Unbounded, Vec::new()),
+        let (start, earlier) = match known {
+            Some(Ranking { last_node: Some(last), candidates, .. }) => (Bound::Excluded(last), &**candidates),
+            _ => (Bound::Unbounded, &[][..]),
         };
         let mut rest = nodes.range((start, Bound::Unbounded));
-        candidates.extend(in_order(rest.clone().take(NODES_AT_ONCE), related).take(RANKED_MAX));
-        candidates.sort();
-        candidates.truncate(RANKED_MAX);
+        let mut earlier = earlier.iter().cloned().peekable();
+        let mut new = in_order(rest.clone().take(NODES_AT_ONCE), related).peekable();
+        let merged = std::iter::from_fn(move || {
+            earlier.next_if(|earlier| new.peek().is_none_or(|new| earlier < new)).or_else(|| new.next())
+        });
+        let candidates = merged.take(RANKED_MAX).collect();
         let last_node = rest.nth(NODES_AT_ONCE - 1).map(|(node, _)| node.clone());
-        Ranking { rank, read_at: now, last_node, candidates: candidates.into(), gone: 0 }
+        Ranking { rank, read_at: now, last_node, candidates, gone: 0 }
     }
 }
 
