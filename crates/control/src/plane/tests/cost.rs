@@ -8,6 +8,7 @@ use crate::derived::read_count;
 mod references;
 mod scheduling;
 mod storage;
+mod workloads;
 
 const SIZES: [usize; 2] = [150, 600];
 const SLICE: u64 = 16 * WRITE_COST;

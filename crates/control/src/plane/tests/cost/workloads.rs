@@ -1,0 +1,251 @@
+//! Workloads whose pods all change or wait at the same time.
+
+use super::*;
+use crate::statefulset::in_place::UPDATING;
+
+impl World {
+    /// A Parallel StatefulSet whose pods are bound to the node, which never starts or stops them.
+    fn with_set(replicas: usize, more: Value) -> World {
+        let mut set = web(replicas as i64);
+        let spec = json!({"podManagementPolicy": "Parallel", "template": {"spec": {"nodeName": "n1"}}});
+        crate::fixture::merge(&mut set, &json!({"metadata": {"namespace": "big"}, "spec": spec}));
+        crate::fixture::merge(&mut set, &more);
+        let mut world = World::with([]);
+        world.reads(vec![(Verb::Create, format!("{APPS}/statefulsets"), set)]);
+        world
+    }
+
+    fn count(&self, kind: KindName, matches: impl Fn(&stead_api::Object) -> bool) -> usize {
+        self.snapshot().list(kind, "big").filter(|object| matches(object)).count()
+    }
+
+    fn terminating(&self) -> usize {
+        self.count(POD, |pod| pod.meta.is_deleting())
+    }
+
+    fn reads_after(&mut self, seconds: i64) -> Reads {
+        self.now = facts::after(self.now, seconds);
+        self.reads(Vec::new())
+    }
+
+    fn change_spec(&mut self, plural: &str, spec: Value) -> Reads {
+        self.reads(vec![(PATCH, format!("{APPS}/{plural}/web"), json!({"spec": spec}))])
+    }
+
+    /// Sends a request for each object of a kind before any controller runs.
+    fn change_all(&mut self, kind: KindName, (verb, subresource): (Verb, &str), body: Value) -> Reads {
+        let paths = self.snapshot().list(kind, "big").map(|one| format!("{CORE}/{kind}/{}{subresource}", one.key.name));
+        let requests = Vec::from_iter(paths.map(|path| (1, admin_request(verb, &path, body.clone()))));
+        self.plane.set_slice(0);
+        for (_, reply) in self.plane.step(self.now, requests).synced().replies {
+            assert!(!matches!(reply, Reply::Failure { .. }), "{:?}", reply.status());
+        }
+        self.plane.set_slice(SLICE);
+        self.reads(Vec::new())
+    }
+
+    fn report_all(&mut self, status: Value) -> Reads {
+        self.change_all(POD, (PATCH, "/status"), json!({"status": status}))
+    }
+
+    fn run_all(&mut self, image: &str, generation: i64) -> Reads {
+        let now = facts::time(self.now);
+        self.report_all(json!({"phase": "Running", "observedGeneration": generation,
+            "conditions": [{"type": "Ready", "status": "True", "lastTransitionTime": now}],
+            "containerStatuses": [{"name": "main", "image": image, "imageID": image, "ready": true, "restartCount": 0,
+                "state": {"running": {"startedAt": now}}}]}))
+    }
+}
+
+fn retention(policy: Value) -> Value {
+    json!({"persistentVolumeClaimRetentionPolicy": policy})
+}
+
+fn image(name: &str) -> Value {
+    json!({"template": {"spec": {"containers": [{"name": "main", "image": name}]}}})
+}
+
+fn is_controlled_by(kind: &str) -> impl Fn(&stead_api::Object) -> bool {
+    move |object| object.meta.controller().is_some_and(|owner| owner.kind == kind)
+}
+
+#[test]
+fn a_retention_policy_reaches_the_claims_in_parts_and_before_their_pods_go() {
+    is_sliced(|count| {
+        let mut world = World::with_set(count, Value::Null);
+        let changed =
+            world.change_spec("statefulsets", retention(json!({"whenDeleted": "Delete", "whenScaled": "Delete"})));
+        assert_eq!(world.count(CLAIM, is_controlled_by("StatefulSet")), count);
+        let scaled = world.change_spec("statefulsets", json!({"replicas": 1}));
+        assert_eq!((world.count(CLAIM, is_controlled_by("Pod")), world.terminating()), (count - 1, count - 1));
+        let revision = |kind, name: String| world.snapshot().find(kind, "big", &name).unwrap().revision();
+        assert!((1..count).all(|n| revision(CLAIM, format!("data-web-{n}")) < revision(POD, format!("web-{n}"))));
+        [changed, scaled]
+    });
+}
+
+#[test]
+fn claims_of_another_controller_are_not_read_again_and_again() {
+    is_sliced(|count| {
+        let mut world = World::with_set(count, Value::Null);
+        let owner =
+            json!({"apiVersion": "example.com/v1", "kind": "Database", "name": "db", "uid": "db", "controller": true});
+        world.change_all(CLAIM, (PATCH, ""), json!({"metadata": {"ownerReferences": [owner]}}));
+        let changed = world.change_spec("statefulsets", retention(json!({"whenScaled": "Delete"})));
+        let scaled = world.change_spec("statefulsets", json!({"replicas": 0}));
+        assert_eq!((world.count(CLAIM, is_controlled_by("Database")), world.terminating()), (count, count));
+        [changed, scaled]
+    });
+}
+
+#[test]
+fn replicas_that_wait_for_the_end_of_their_claims_are_passed_over() {
+    is_sliced(|count| {
+        let mut world = World::with_set(count, json!({"spec": retention(json!({"whenScaled": "Delete"}))}));
+        world.change_all(CLAIM, (PATCH, ""), json!({"metadata": {"finalizers": ["example.com/hold"]}}));
+        world.change_spec("statefulsets", json!({"replicas": 0}));
+        world.change_all(POD, (Verb::Delete, ""), json!({"gracePeriodSeconds": 0}));
+        let waited = world.change_spec("statefulsets", json!({"replicas": count + 1}));
+        assert_eq!(world.snapshot().count(POD), 1);
+        let created = world.change_all(CLAIM, (PATCH, ""), json!({"metadata": {"finalizers": null}}));
+        assert_eq!(world.snapshot().count(POD), count + 1);
+        [waited, created]
+    });
+}
+
+#[test]
+fn failed_replicas_wait_for_a_second_and_are_replaced_in_parts() {
+    is_sliced(|count| {
+        let mut world = World::with_set(count, json!({"spec": {"volumeClaimTemplates": null}}));
+        let pending = |world: &World| world.count(POD, |pod| pod.field("status.phase") == Some("Pending"));
+        let failed = world.report_all(json!({"phase": "Failed"}));
+        assert_eq!(pending(&world), 0);
+        let replaced = world.reads_after(1);
+        assert_eq!(pending(&world), count);
+        [failed, replaced]
+    });
+}
+
+#[test]
+fn pods_that_are_updated_in_place_are_read_only_for_their_next_step() {
+    is_sliced(|count| {
+        let mut world = World::with_set(
+            count,
+            json!({"metadata": {"annotations": {"stead.local/update-policy": "InPlaceIfPossible"}},
+            "spec": {"volumeClaimTemplates": null, "minReadySeconds": 2, "updateStrategy": {"rollingUpdate": {"maxUnavailable": "100%"}}}}),
+        );
+        let marked = |world: &World| world.count(POD, |pod| pod.meta.annotation(UPDATING).is_some());
+        world.run_all("stead.local/demo:1", 1);
+        world.reads_after(2);
+        let begun = world.change_spec("statefulsets", image("demo:2"));
+        let restarted = world.run_all("demo:2", 2);
+        assert_eq!(marked(&world), count);
+        let finished = world.reads_after(2);
+        assert_eq!((marked(&world), world.terminating()), (0, 0));
+        [begun, restarted, finished]
+    });
+}
+
+#[test]
+fn a_daemon_set_surges_and_replaces_failed_pods_in_parts() {
+    is_sliced(|count| {
+        let mut world = World::with((1..count).map(|n| format!("node more-{n}")));
+        world.plane.set_slice(SLICE / 2);
+        let surging = json!({"minReadySeconds": 2, "updateStrategy": {"rollingUpdate": {"maxUnavailable": 0, "maxSurge": "100%"}}});
+        world.reads(vec![(Verb::Create, format!("{APPS}/daemonsets"), workload(surging))]);
+        world.run_all("demo:1", 1);
+        world.reads_after(2);
+        world.plane.set_slice(SLICE / 2);
+        let surged = world.change_spec("daemonsets", image("demo:2"));
+        world.reads_after(1);
+        assert_eq!(world.big(DAEMON_SET, "web")["status"]["numberAvailable"], count);
+        let started = world.run_all("demo:2", 1);
+        assert_eq!((world.snapshot().count(POD), world.terminating()), (2 * count, 0));
+        let stopped = world.reads_after(2);
+        assert_eq!(world.terminating(), count);
+        let failed = world.report_all(json!({"phase": "Failed"}));
+        assert_eq!(world.snapshot().count(POD), 2 * count);
+        let removed = world.reads_after(7);
+        assert_eq!(world.snapshot().count(POD), count);
+        [surged, started, stopped, failed, removed]
+    });
+}
+
+const JOBS: &str = "/apis/batch/v1/namespaces/big/jobs";
+
+fn create_job(count: usize, more: Value) -> (Verb, String, Value) {
+    let mut job = workload(json!({"selector": null, "parallelism": count, "completions": count,
+        "template": {"spec": {"nodeName": "n1", "restartPolicy": "Never"}}}));
+    crate::fixture::merge(&mut job["spec"], &more);
+    (Verb::Create, JOBS.into(), job)
+}
+
+fn with_job(count: usize, more: Value) -> World {
+    let mut world = World::with([]);
+    world.reads(vec![create_job(count, more)]);
+    world
+}
+
+#[test]
+fn a_job_counts_its_pods_in_parts_and_runs_none_twice() {
+    for mode in ["NonIndexed", "Indexed"] {
+        is_sliced(|count| {
+            let mut world = with_job(count, json!({"completionMode": mode}));
+            let counted = world.report_all(json!({"phase": "Succeeded"}));
+            let status = &world.big(JOB, "web")["status"];
+            assert!(status["succeeded"] == count && status["completionTime"].is_string(), "{status}");
+            assert_eq!(world.snapshot().count(POD), count);
+            [counted]
+        });
+    }
+}
+
+#[test]
+fn a_job_does_not_read_the_pods_whose_end_it_waits_for() {
+    is_sliced(|count| {
+        let mut world = with_job(count, json!({"podReplacementPolicy": "Failed"}));
+        world.run_all("x", 1);
+        let deleted = world.change_all(POD, (Verb::Delete, ""), json!({}));
+        assert_eq!(world.big(JOB, "web")["status"]["terminating"], count);
+        let counted = world.report_all(json!({"phase": "Failed"}));
+        assert_eq!(world.big(JOB, "web")["status"]["failed"], count);
+        [deleted, counted]
+    });
+}
+
+#[test]
+fn the_pods_of_a_deleted_job_are_released_in_parts() {
+    is_sliced(|count| {
+        let mut world = with_job(count, Value::Null);
+        let released =
+            world.reads(vec![(Verb::Delete, format!("{JOBS}/web"), json!({"propagationPolicy": "Background"}))]);
+        assert_eq!((world.count(POD, crate::job::is_tracked), world.terminating()), (0, count));
+        [released]
+    });
+}
+
+#[test]
+fn the_pods_of_a_deleted_job_are_released_although_a_new_job_has_its_name() {
+    let mut world = with_job(SIZES[0], Value::Null);
+    let delete = (Verb::Delete, format!("{JOBS}/web"), json!({"propagationPolicy": "Background"}));
+    world.reads(vec![delete, create_job(3, Value::Null)]);
+    assert_eq!((world.count(POD, crate::job::is_tracked), world.terminating()), (3, SIZES[0]));
+}
+
+#[test]
+fn a_deployment_is_deleted_in_the_foreground_in_parts() {
+    is_sliced(|count| {
+        let mut world = World::with([]);
+        let deployment = workload(json!({"replicas": count, "template": {"spec": {"nodeName": "n1"}}}));
+        world.reads(vec![(Verb::Create, format!("{APPS}/deployments"), deployment)]);
+        let deleted = world.reads(vec![(
+            Verb::Delete,
+            format!("{APPS}/deployments/web"),
+            json!({"propagationPolicy": "Foreground"}),
+        )]);
+        assert_eq!((world.snapshot().count(DEPLOYMENT), world.terminating()), (1, count));
+        world.change_all(POD, (Verb::Delete, ""), json!({"gracePeriodSeconds": 0}));
+        assert_eq!(world.snapshot().count(DEPLOYMENT), 0);
+        [deleted]
+    });
+}
