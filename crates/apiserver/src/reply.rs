@@ -215,8 +215,12 @@ impl Reply {
                 Reply::Noted(Box::new(first.followed_by(next)), notes)
             }
             (Reply::List { listed: first, warnings: before }, Reply::List { mut listed, mut warnings }) => {
-                let objects = first.objects.iter(&first.kind).chain(listed.objects.iter(&listed.kind));
-                listed.objects = Objects::These(objects.cloned().collect());
+                let mut objects = match first.objects {
+                    Objects::These(objects) => objects,
+                    all => all.iter(&first.kind).cloned().collect(),
+                };
+                objects.extend(listed.objects.iter(&listed.kind).cloned());
+                listed.objects = Objects::These(objects);
                 warnings.retain(|warning| !before.contains(warning));
                 Reply::List { listed, warnings: before.into_iter().chain(warnings).collect() }
             }

@@ -48,7 +48,7 @@ const KUBECTL_COMMAND: HeaderName = HeaderName::from_static("kubectl-command");
 /// The Cache-Control header of documents that never change.
 const CACHE_FOREVER: &str = "public, immutable, max-age=31536000";
 /// How many objects of a collection the plane deletes in one go: users who come meanwhile wait for their end.
-const DELETED_AT_ONCE: u64 = 32;
+const DELETED_AT_ONCE: u64 = 16;
 /// How long a request waits for the usage of a new ResourceQuota. After that, admission counts it or refuses the request.
 const QUOTA_WAIT_MAX: Duration = Duration::from_secs(2);
 
@@ -275,6 +275,7 @@ async fn write(server: &Server, request: Request) -> Reply {
     }
     let mut request = request;
     request.options.limit = Some(DELETED_AT_ONCE);
+    request.options.is_part = true;
     let mut reply = server.plane.call(request.clone()).await;
     while let Some(token) = reply.continue_token().map(str::to_owned) {
         request.options.continue_token = token;

@@ -3,6 +3,7 @@
 //! Contract: all pages of a list show the same revision. If the history no longer reaches back to it, the client gets a
 //! 410 with a token for the rest of the list at the current revision.
 
+use std::borrow::Borrow;
 use std::sync::Arc;
 
 use base64::Engine;
@@ -17,6 +18,9 @@ use stead_store::past::PastObject;
 use crate::Head;
 use crate::read::listed::Objects;
 use crate::read::select::Selection;
+
+/// How many objects are compared with the selection for one part of a deletion.
+const READ_FOR_A_PART_MAX: usize = 1024;
 
 /// The content of a continue token.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -123,22 +127,22 @@ pub(crate) struct Page {
 
 /// The page that the options ask for.
 pub(crate) fn page(head: &Head, kind: &Kind, selection: &Selection, options: &Options) -> Result<Page, Status> {
-    let limit = options.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
+    let tells_total = selection.is_everything() && !options.is_part;
     if options.continue_token.is_empty() {
         let snapshot = &head.store.snapshot;
         return match revision_of(options, head)? {
-            At::Head if selection.is_everything() && limit == usize::MAX => {
+            At::Head if selection.is_everything() && options.limit.is_none() => {
                 let objects = Objects::All { snapshot: snapshot.clone(), namespace: selection.namespace.clone() };
                 Ok(Page { revision: snapshot.revision(), objects, next: None })
             }
             At::Head => {
-                let total = selection.is_everything().then(|| count(head, kind, selection));
-                Ok(cut(selection.list(kind, snapshot).cloned(), limit, total, snapshot.revision()))
+                let total = tells_total.then(|| count(head, kind, selection));
+                Ok(cut(selection.candidates(kind, snapshot), selection, options, total, snapshot.revision()))
             }
             At::Exactly(revision) => {
                 let then = || list_at(head, kind, selection, None, revision).map_err(|_| gone());
-                let total = if selection.is_everything() { Some(then()?.count()) } else { None };
-                Ok(cut(then()?.filter_map(|then| selected(selection, &then)), limit, total, revision))
+                let total = if tells_total { Some(then()?.count()) } else { None };
+                Ok(cut(then()?.map(|then| then.object()), selection, options, total, revision))
             }
         };
     }
@@ -152,9 +156,9 @@ pub(crate) fn page(head: &Head, kind: &Kind, selection: &Selection, options: &Op
     let after = Key::new(kind.storage, &token.namespace, &token.name);
     let rest = || list_at(head, kind, selection, Some(&after), revision).map_err(|_| gone_continue(&token));
     // The rest of a list at the current revision has to be counted again.
-    let is_counted = token.revision.is_none() && selection.is_everything();
+    let is_counted = token.revision.is_none() && tells_total;
     let total = if is_counted { Some(rest()?.count()) } else { token.remaining };
-    Ok(cut(rest()?.filter_map(|then| selected(selection, &then)), limit, total, revision))
+    Ok(cut(rest()?.map(|then| then.object()), selection, options, total, revision))
 }
 
 /// The objects of the selection's namespace as they were at a revision.
@@ -168,11 +172,6 @@ fn list_at<'a>(
     head.store.list_at(kind.storage, &selection.namespace, after, revision)
 }
 
-fn selected(selection: &Selection, then: &PastObject) -> Option<Arc<Object>> {
-    let object = then.object();
-    selection.matches(&object).then_some(object)
-}
-
 fn count(head: &Head, kind: &Kind, selection: &Selection) -> usize {
     match selection.namespace.as_str() {
         "" => head.store.snapshot.count(kind.storage),
@@ -180,10 +179,29 @@ fn count(head: &Head, kind: &Kind, selection: &Selection) -> usize {
     }
 }
 
-fn cut(mut objects: impl Iterator<Item = Arc<Object>>, limit: usize, total: Option<usize>, revision: Revision) -> Page {
-    let taken: Vec<Arc<Object>> = objects.by_ref().take(limit).collect();
-    let has_more = objects.next().is_some();
-    let next = taken.last().filter(|_| has_more).map(|last| Token {
+fn cut(
+    candidates: impl Iterator<Item: Borrow<Arc<Object>>>,
+    selection: &Selection,
+    options: &Options,
+    total: Option<usize>,
+    revision: Revision,
+) -> Page {
+    let (mut taken, mut last) = (Vec::new(), None);
+    for (object, read) in candidates.zip(1..) {
+        let object = object.borrow();
+        if selection.matches(object) {
+            if Some(taken.len() as u64) == options.limit {
+                last = taken.last().cloned();
+                break;
+            }
+            taken.push(Arc::clone(object));
+        }
+        if options.is_part && read == READ_FOR_A_PART_MAX {
+            last = Some(Arc::clone(object));
+            break;
+        }
+    }
+    let next = last.map(|last| Token {
         revision: Some(revision),
         namespace: last.key.namespace.to_string(),
         name: last.key.name.to_string(),

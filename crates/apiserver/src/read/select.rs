@@ -68,7 +68,7 @@ impl Selection {
     }
 
     pub fn matches(&self, object: &Object) -> bool {
-        (self.namespace.is_empty() || *self.namespace == *object.key.namespace)
+        self.is_in_namespace(object)
             && (!self.terminating_only || object.meta.is_deleting())
             && self.labels.matches(&object.meta.labels)
             && self.fields.matches_by(|field| object.field(field))
@@ -76,21 +76,30 @@ impl Selection {
 
     /// The objects meant, in key order.
     pub fn list<'a>(&'a self, kind: &Kind, snapshot: &'a Snapshot) -> Box<dyn Iterator<Item = &'a Arc<Object>> + 'a> {
+        let candidates = self.candidates(kind, snapshot);
+        if self.is_everything() { candidates } else { Box::new(candidates.filter(|object| self.matches(object))) }
+    }
+
+    /// These, and the others of the namespace that no index rules out.
+    pub fn candidates<'a>(
+        &'a self,
+        kind: &Kind,
+        snapshot: &'a Snapshot,
+    ) -> Box<dyn Iterator<Item = &'a Arc<Object>> + 'a> {
         let storage = kind.storage;
         if let (Some(name), true) =
             (self.fields.required_value("metadata.name"), !self.namespace.is_empty() || !kind.namespaced)
         {
-            let found = snapshot.find(storage, &self.namespace, name);
-            return Box::new(found.into_iter().filter(|object| self.matches(object)));
+            return Box::new(snapshot.find(storage, &self.namespace, name).into_iter());
         }
         match self.index_term(kind) {
-            Some(term) => Box::new(snapshot.indexed(storage, &term).filter(|object| self.matches(object))),
-            None if self.is_everything() => Box::new(snapshot.list(storage, &self.namespace)),
-            None => {
-                let candidates = snapshot.candidates((storage, &self.namespace), &self.labels, None);
-                Box::new(candidates.filter(|object| self.matches(object)))
-            }
+            Some(term) => Box::new(snapshot.indexed(storage, &term).filter(|object| self.is_in_namespace(object))),
+            None => snapshot.candidates((storage, &self.namespace), &self.labels, None),
         }
+    }
+
+    fn is_in_namespace(&self, object: &Object) -> bool {
+        self.namespace.is_empty() || *self.namespace == *object.key.namespace
     }
 
     /// The index term of a field that narrows the selection, if the kind has one.

@@ -259,3 +259,21 @@ fn a_collection_is_deleted_page_by_page_where_a_limit_is_given() {
     assert_eq!(names(&gone), ["a", "b", "c", "e"]);
     assert_eq!(names(&server.get(&format!("{MAPS}?labelSelector=n"))), ["d"]);
 }
+
+#[test]
+fn a_part_of_a_deletion_ends_among_many_objects_that_are_not_selected() {
+    let mut server = Server::new();
+    let names_of_all = Vec::from_iter((1000..2100).map(|n| format!("m{n}")));
+    fill(&mut server, &Vec::from_iter(names_of_all.iter().map(String::as_str)));
+    for name in ["m1000", "m2099"] {
+        server.done(&format!("PUT {MAPS}/{name}"), json!({"metadata": {"name": name, "labels": {"old": "true"}}}));
+    }
+    let mut request = server.request(&format!("DELETE {MAPS}?labelSelector=old&limit=9"), "").unwrap();
+    request.options.is_part = true;
+    for name in ["m1000", "m2099"] {
+        let part = serve_write(&mut server.ctx(), &request);
+        request.options.continue_token = part.continue_token().unwrap_or_default().to_owned();
+        assert_eq!(names(&serde_json::from_slice(&part.flat().1).unwrap()), [name]);
+    }
+    assert_eq!(request.options.continue_token, "");
+}
