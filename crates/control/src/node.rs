@@ -22,7 +22,7 @@ use stead_kinds::defaulting;
 use crate::facts;
 use crate::memory::{Memory, NodeHeartbeat};
 use crate::names::{LEASE, NODE, NODE_LEASES, POD};
-use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
+use crate::plan::{Action, Controller, Note, Plan, Settles, View, Watch};
 
 const GRACE_SECONDS: i64 = 50;
 const STARTUP_GRACE_SECONDS: i64 = 60;
@@ -177,10 +177,8 @@ fn taint(view: &View, object: &Arc<Object>, node: &Node, plan: &mut Plan) -> boo
 
 /// Sets the pods of an unready node to not ready, so that Services do not use them.
 fn unready_pods(view: &View, node: &Arc<Object>, plan: &mut Plan) {
-    for object in facts::with_field(view, POD, "spec.nodeName", &node.key.name) {
-        if !facts::is_ready(&object.view::<Pod>()) {
-            continue;
-        }
+    let pods = facts::with_field(view, POD, "spec.nodeName", &node.key.name).into_iter();
+    plan.add_for_each(view, pods.filter(|pod| facts::is_ready(&pod.view::<Pod>())), |plan, object| {
         let mut value = object.value();
         for condition in value["status"]["conditions"].as_array_mut().into_iter().flatten() {
             if condition["type"] == "Ready" {
@@ -188,9 +186,15 @@ fn unready_pods(view: &View, node: &Arc<Object>, plan: &mut Plan) {
                 condition["lastTransitionTime"] = facts::time(view.now);
             }
         }
-        plan.update_status(POD, value);
-        plan.note(Note::warning(&object.key, "NodeNotReady", "Node is not ready"));
-    }
+        let on_success = Some(Note::warning(&object.key, "NodeNotReady", "Node is not ready"));
+        plan.actions.push(Action::UpdateSubresource {
+            kind: POD,
+            subresource: "status",
+            value,
+            on_success,
+            on_failure: None,
+        });
+    });
 }
 
 #[cfg(test)]
@@ -265,8 +269,7 @@ mod tests {
         check(
             &format!("node n {{{status},{taints}}}\n pod web-0 node=n ready"),
             expect![[r#"
-            status Pod web-0 {"conditions":[{"type":"Ready","status":"False","lastTransitionTime":"1970-01-12T13:46:40Z"}]}
-            event pods/default/web-0 Warning NodeNotReady: Node is not ready
+            status Pod web-0 {"status":{"conditions":[{"type":"Ready","status":"False","lastTransitionTime":"1970-01-12T13:46:40Z"}]}}
         "#]],
         );
     }
