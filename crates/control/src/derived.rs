@@ -14,6 +14,7 @@ mod daemonset_nodes;
 mod dependents;
 mod event_ages;
 mod job_pods;
+mod label_groups;
 mod labels;
 pub mod links;
 pub mod nodes;
@@ -37,7 +38,7 @@ pub mod term_counts;
 pub mod topology;
 
 pub use addresses::Addresses;
-pub use budget_pods::{BudgetPods, ControllerRef, PodCounts};
+pub use budget_pods::{BudgetPods, PodsByController};
 pub use daemonset_nodes::{DaemonSetNodes, NodeGroup, NodeState, NodesByDaemonSet, NodesByTime};
 pub use dependents::{Dependents, FinishedPods, NamespaceContents};
 pub use job_pods::{FinishedPod, JobPods, PodsByJob};
@@ -56,7 +57,7 @@ use std::sync::Arc;
 use stead_api::{Key, Object};
 use stead_store::{Event, Snapshot};
 
-use crate::names::{ATTACHMENT, CLAIM, EVENT, NODE, POD, QUOTA, SERVICE};
+use crate::names::{ATTACHMENT, CLAIM, DISRUPTION_BUDGET, EVENT, NODE, POD, QUOTA, SERVICE};
 
 /// How many objects a recount reads before the next one has its turn.
 const RECOUNTED_AT_ONCE: usize = 8;
@@ -77,7 +78,7 @@ pub struct Derived {
     pub job_pods: PodsByJob,
     /// The nodes of DaemonSets.
     pub daemonset_nodes: NodesByDaemonSet,
-    /// The number of healthy pods, for PodDisruptionBudgets.
+    /// The pods of PodDisruptionBudgets.
     pub budget_pods: BudgetPods,
     pub links: links::Links,
     pub addresses: Addresses,
@@ -90,7 +91,7 @@ pub struct Derived {
     pub event_ages: event_ages::EventAges,
     pub finished_pods: FinishedPods,
     pub quota_usage: quota_usage::UsageByQuota,
-    /// The Services and ResourceQuotas whose objects are being read, the next one first.
+    /// The Services, ResourceQuotas and PodDisruptionBudgets whose objects are being read, the next one first.
     recounts: VecDeque<Key>,
 }
 
@@ -110,7 +111,11 @@ impl Derived {
         derived
     }
 
+    /// Adds the next object in the order of their keys.
     pub(crate) fn add(&mut self, object: &Arc<Object>, snapshot: &Snapshot) {
+        if object.key.kind == DISRUPTION_BUDGET {
+            self.budget_pods.add_before_any_pod(object);
+        }
         self.follow(None, Some(object), snapshot);
         // A start wakes every pod anyway.
         self.scheduling.pending_pods.take_turns();
@@ -143,6 +148,7 @@ impl Derived {
             && let Some(key) = self.recounts.pop_front()
         {
             read += match key.kind {
+                DISRUPTION_BUDGET => self.budget_pods.recount(&key, snapshot, RECOUNTED_AT_ONCE),
                 QUOTA => self.quota_usage.recount(&key, snapshot, RECOUNTED_AT_ONCE),
                 _ => self.service_endpoints.recount(&key, snapshot, RECOUNTED_AT_ONCE),
             };
@@ -157,6 +163,7 @@ impl Derived {
     /// Whether the sums of an object are incomplete.
     pub fn needs_recount(&self, key: &Key) -> bool {
         match key.kind {
+            DISRUPTION_BUDGET => self.budget_pods.needs_recount(key),
             QUOTA => self.quota_usage.needs_recount(key),
             SERVICE => self.service_endpoints.of(key).needs_recount(),
             _ => false,
@@ -176,6 +183,7 @@ impl Derived {
         self.service_endpoints.follow(&self.selectors, old, new);
         self.daemonset_nodes.follow(&self.scheduling.nodes, old, new);
         self.quota_usage.follow(before, after);
+        self.budget_pods.follow(&self.selectors, before, after);
         if !was_recounting && self.needs_recount(key) {
             self.recounts.push_front(key.clone());
         }
@@ -184,7 +192,6 @@ impl Derived {
                 self.replicas.follow(before, after);
                 self.statefulset_pods.follow(before, after);
                 self.job_pods.follow(before, after);
-                self.budget_pods.follow(before, after);
                 self.orphans.follow(before, after);
                 self.finished_pods.follow(before, after);
             }

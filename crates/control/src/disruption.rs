@@ -2,7 +2,7 @@
 //!
 //! Upstream: pkg/controller/disruption.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -13,7 +13,7 @@ use stead_apiserver::scale_of;
 use stead_json::{Map, Value, json};
 use stead_store::Event;
 
-use crate::derived::{ControllerRef, PodCounts, selects_single_pods};
+use crate::derived::PodsByController;
 use crate::facts;
 use crate::names::{DEPLOYMENT, DISRUPTION_BUDGET, POD, REPLICA_SET, REPLICATION_CONTROLLER, STATEFUL_SET};
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
@@ -55,11 +55,7 @@ fn resized(view: &View, event: &Event) -> Vec<Key> {
     let workload = &event.object;
     let sets = (workload.key.kind == DEPLOYMENT).then(|| facts::controlled(view, REPLICA_SET, &workload.meta.uid));
     let controllers = sets.into_iter().flatten().chain([workload]);
-    let labels = controllers.flat_map(|controller| view.derived.budget_pods.labels_of(&controller.meta.uid));
-    labels
-        .flat_map(|labels| view.derived.selectors.of(DISRUPTION_BUDGET, &workload.key.namespace, labels))
-        .cloned()
-        .collect()
+    controllers.flat_map(|controller| view.derived.budget_pods.budgets_of(&controller.meta.uid)).cloned().collect()
 }
 
 pub(crate) fn selector_of(budget: &Object) -> LabelSelector {
@@ -77,7 +73,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let Some(object) = view.at(key) else { return plan };
     let budget = object.view::<PodDisruptionBudget>();
     let selector = selector(&budget);
-    let pods = pods(view, &key.namespace, &selector);
+    let Some(pods) = view.derived.budget_pods.of(key) else { return Plan { wake_at: Some(view.now), ..plan } };
     let disrupted = disrupted(view, key, &budget, &selector, &mut plan);
     let is_ready = |name: &str| {
         let pod = view.get(POD, &key.namespace, name);
@@ -85,7 +81,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     };
     let healthy: usize = pods.values().map(|counts| counts.healthy).sum();
     let healthy = (healthy - disrupted.keys().filter(|name| is_ready(name)).count()) as i32;
-    let (expected, desired, trouble) = match expectation(view, &key.namespace, &budget, &pods) {
+    let (expected, desired, trouble) = match expectation(view, &key.namespace, &budget, pods) {
         Ok((expected, desired)) => (expected, desired, None),
         Err(why) => (0, 0, Some(why)),
     };
@@ -135,20 +131,6 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     plan
 }
 
-/// The pods of a budget, by controller.
-type Pods = BTreeMap<Option<ControllerRef>, PodCounts>;
-
-fn pods(view: &View, namespace: &str, selector: &LabelSelector) -> Pods {
-    if !selects_single_pods(selector) {
-        return view.derived.budget_pods.selected(namespace, selector);
-    }
-    let mut pods = Pods::new();
-    for pod in facts::select(view, POD, namespace, selector) {
-        pods.entry(ControllerRef::of(pod)).or_default().add(PodCounts::of(pod));
-    }
-    pods
-}
-
 /// Granted evictions whose pods are not deleted yet.
 fn disrupted(view: &View, key: &Key, budget: &PodDisruptionBudget, selector: &LabelSelector, plan: &mut Plan) -> Map {
     let mut left = Map::new();
@@ -166,7 +148,12 @@ fn disrupted(view: &View, key: &Key, budget: &PodDisruptionBudget, selector: &La
 }
 
 /// The expected number of pods, and how many of them have to stay healthy.
-fn expectation(view: &View, namespace: &str, budget: &PodDisruptionBudget, pods: &Pods) -> Result<(i32, i32), String> {
+fn expectation(
+    view: &View,
+    namespace: &str,
+    budget: &PodDisruptionBudget,
+    pods: &PodsByController,
+) -> Result<(i32, i32), String> {
     let spec = budget.spec.clone().unwrap_or_default();
     let there_are = i32::try_from(pods.values().map(|counts| counts.all).sum::<usize>()).unwrap_or(i32::MAX);
     if let Some(limit) = &spec.max_unavailable {
@@ -209,7 +196,7 @@ fn unmanaged(budget: &PodDisruptionBudget) -> String {
 }
 
 /// The sum of the replicas that the pods' controllers want. Pods without a controller do not count.
-fn expected(view: &View, namespace: &str, pods: &Pods) -> Result<i32, String> {
+fn expected(view: &View, namespace: &str, pods: &PodsByController) -> Result<i32, String> {
     let mut seen = BTreeSet::new();
     let mut sum: i32 = 0;
     for owner in pods.keys().flatten() {

@@ -170,8 +170,10 @@ fn adopt_and_release(set: &Set, plan: &mut Plan) -> bool {
 /// The pods of the set that no longer match it and are not being deleted.
 fn strangers<'a>(set: &Set<'a>) -> impl Iterator<Item = &'a Arc<Object>> {
     let pods = set.view.derived.statefulset_pods.of(&set.object.meta.uid);
-    let states = pods.states().filter(|(state, _)| !state.is_terminating && !set.selector.matches(&state.labels));
-    let unselected = states.flat_map(|(_, ordinals)| ordinals.iter()).map(|ordinal| set.pod_name(ordinal));
+    let terminating = pods.states().filter(|(state, _)| state.is_terminating);
+    let ordinals = terminating.fold(pods.unselected(&set.selector), |rest, (_, ordinals)| rest.without(ordinals));
+    let unselected = std::iter::successors(ordinals.next(0), move |last| ordinals.next(last + 1))
+        .map(|ordinal| set.pod_name(ordinal));
     let names = pods.without_ordinal().map(|name| name.to_string()).chain(unselected);
     let found = names.filter_map(|name| set.view.get(POD, set.namespace(), &name));
     // The selector can contain labels whose value differs for each pod.

@@ -1,27 +1,33 @@
-//! The number of all and of healthy pods by labels and controller, for PodDisruptionBudgets.
+//! The number of all and of healthy pods of each PodDisruptionBudget, by their controller.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Pod;
-use stead_api::{LabelSelector, Object, OwnerRef, TextMap};
+use stead_api::{Key, LabelSelector, Object, OwnerRef};
+use stead_store::Snapshot;
 
-use super::labels::{self, LabelIndex};
-use super::read_count;
+use super::progress::Progress;
+use super::selectors::Selectors;
+use super::storage::change;
+use crate::disruption::selector_of;
+use crate::names::{DISRUPTION_BUDGET, POD};
 use crate::state;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BudgetPods {
-    groups: BTreeMap<Arc<PodGroup>, PodCounts>,
-    by_label: LabelIndex<Arc<PodGroup>>,
+    budgets: BTreeMap<Key, Budget>,
+    /// The budgets that count pods of each controller.
+    by_controller: BTreeMap<ControllerRef, BTreeSet<Key>>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct PodGroup {
-    controller: Option<ControllerRef>,
-    namespace: Arc<str>,
-    labels: TextMap,
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Budget {
+    selector: LabelSelector,
+    progress: Progress,
+    pods: PodsByController,
 }
+
+pub type PodsByController = BTreeMap<Option<ControllerRef>, PodCounts>;
 
 /// The controller of a pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,7 +46,7 @@ pub struct PodCounts {
 }
 
 impl ControllerRef {
-    pub fn of(pod: &Object) -> Option<ControllerRef> {
+    fn of(pod: &Object) -> Option<ControllerRef> {
         let reference = |controller: &OwnerRef| ControllerRef {
             uid: controller.uid.clone(),
             api_version: controller.api_version.clone(),
@@ -51,67 +57,92 @@ impl ControllerRef {
     }
 }
 
-impl PodCounts {
-    pub fn of(pod: &Object) -> PodCounts {
-        PodCounts { all: 1, healthy: usize::from(!pod.meta.is_deleting() && state::is_ready(&pod.view::<Pod>())) }
-    }
-
-    pub fn add(&mut self, more: PodCounts) {
-        self.all += more.all;
-        self.healthy += more.healthy;
-    }
-}
-
-fn entry(pod: &Object) -> (PodGroup, PodCounts) {
-    let (namespace, labels) = (Arc::clone(&pod.key.namespace), labels::shared(&pod.meta.labels));
-    (PodGroup { controller: ControllerRef::of(pod), namespace, labels }, PodCounts::of(pod))
+fn is_healthy(pod: &Object) -> bool {
+    !pod.meta.is_deleting() && state::is_ready(&pod.view::<Pod>())
 }
 
 impl BudgetPods {
-    pub(super) fn follow(&mut self, old: Option<&Object>, new: Option<&Object>) {
+    /// `None` until all pods are counted.
+    pub fn of(&self, budget: &Key) -> Option<&PodsByController> {
+        self.budgets.get(budget).filter(|budget| budget.progress == Progress::All).map(|budget| &budget.pods)
+    }
+
+    /// The budgets that count pods of a controller.
+    pub fn budgets_of(&self, uid: &str) -> impl Iterator<Item = &Key> {
+        let from = self.by_controller.range(ControllerRef { uid: uid.to_owned(), ..ControllerRef::default() }..);
+        from.take_while(move |(controller, _)| controller.uid == uid).flat_map(|(_, budgets)| budgets)
+    }
+
+    pub(super) fn needs_recount(&self, budget: &Key) -> bool {
+        self.budgets.get(budget).is_some_and(|budget| budget.progress != Progress::All)
+    }
+
+    /// Such a budget needs no recount.
+    pub(super) fn add_before_any_pod(&mut self, budget: &Object) {
+        self.follow_budget(&budget.key, Some(budget), Progress::All);
+    }
+
+    /// `selectors` has to contain the same write already.
+    pub(super) fn follow(&mut self, selectors: &Selectors, old: Option<&Object>, new: Option<&Object>) {
+        let Some(Object { key, .. }) = new.or(old) else { return };
+        if key.kind == DISRUPTION_BUDGET {
+            return self.follow_budget(key, new, Progress::UpTo(None));
+        }
         let is_same = |(old, new): (&Object, &Object)| {
             old.meta.labels == new.meta.labels
                 && old.meta.controller() == new.meta.controller()
-                && PodCounts::of(old) == PodCounts::of(new)
+                && is_healthy(old) == is_healthy(new)
         };
-        if old.zip(new).is_some_and(is_same) {
+        if key.kind != POD || self.budgets.is_empty() || old.zip(new).is_some_and(is_same) {
             return;
         }
-        if let Some((group, counts)) = new.map(entry) {
-            let sum = self.groups.entry(Arc::new(group)).or_insert_with_key(|group| {
-                self.by_label.change(&group.namespace, &group.labels, group, true);
-                PodCounts::default()
-            });
-            sum.add(counts);
-        }
-        if let Some((group, counts)) = old.map(entry)
-            && let Some(sum) = self.groups.get_mut(&group)
-        {
-            sum.all -= counts.all;
-            sum.healthy -= counts.healthy;
-            if sum.all == 0
-                && let Some((group, _)) = self.groups.remove_entry(&group)
-            {
-                self.by_label.change(&group.namespace, &group.labels, &group, false);
+        for (pod, is_added) in [(new, true), (old, false)] {
+            let Some(pod) = pod else { continue };
+            for budget in selectors.of(DISRUPTION_BUDGET, &key.namespace, &pod.meta.labels) {
+                self.count(budget, pod, is_added);
             }
         }
     }
 
-    /// The sets of labels that pods of a controller share.
-    pub fn labels_of(&self, uid: &str) -> impl Iterator<Item = &TextMap> {
-        let controller = Some(ControllerRef { uid: uid.to_owned(), ..ControllerRef::default() });
-        let groups = self.groups.range(PodGroup { controller, ..PodGroup::default() }..);
-        groups.map_while(move |(group, _)| (group.controller.as_ref()?.uid == uid).then_some(&group.labels))
+    fn follow_budget(&mut self, key: &Key, new: Option<&Object>, progress: Progress) {
+        let selector = new.map(selector_of);
+        if self.budgets.get(key).map(|known| &known.selector) == selector.as_ref() {
+            return;
+        }
+        for controller in self.budgets.remove(key).into_iter().flat_map(|known| known.pods.into_keys()).flatten() {
+            change(&mut self.by_controller, &controller, key.clone(), false);
+        }
+        self.budgets
+            .extend(selector.map(|selector| (key.clone(), Budget { selector, progress, pods: BTreeMap::new() })));
     }
 
-    /// The pods of a namespace that match a selector, by controller. The selector must not contain labels whose value differs for each pod
-    /// (`selects_single_pods`).
-    pub fn selected(&self, namespace: &str, selector: &LabelSelector) -> BTreeMap<Option<ControllerRef>, PodCounts> {
-        let groups = self.by_label.candidates(&namespace.into(), selector).inspect(|_| read_count::add(1));
-        let mut selected: BTreeMap<Option<ControllerRef>, PodCounts> = BTreeMap::new();
-        for group in groups.filter(|group| selector.matches(&group.labels)) {
-            selected.entry(group.controller.clone()).or_default().add(self.groups[group]);
+    fn count(&mut self, key: &Key, pod: &Object, is_added: bool) {
+        let Some(budget) = self.budgets.get_mut(key) else { return };
+        if !budget.progress.has_counted(&pod.key) || !budget.selector.matches(&pod.meta.labels) {
+            return;
         }
-        selected
+        let (controller, healthy) = (ControllerRef::of(pod), usize::from(is_healthy(pod)));
+        let counts = budget.pods.entry(controller.clone()).or_default();
+        *counts = match is_added {
+            true => PodCounts { all: counts.all + 1, healthy: counts.healthy + healthy },
+            false => PodCounts { all: counts.all - 1, healthy: counts.healthy - healthy },
+        };
+        if let Some(controller) = &controller {
+            change(&mut self.by_controller, controller, key.clone(), counts.all > 0);
+        }
+        if counts.all == 0 {
+            budget.pods.remove(&controller);
+        }
+    }
+
+    /// Continues the recount of a budget for up to this many pods. Returns their number.
+    pub(super) fn recount(&mut self, key: &Key, snapshot: &Snapshot, most: usize) -> usize {
+        let Some(budget) = self.budgets.get_mut(key) else { return 0 };
+        let Progress::UpTo(last) = &budget.progress else { return 0 };
+        let next =
+            Vec::from_iter(snapshot.candidates((POD, &key.namespace), &budget.selector, last.as_ref()).take(most));
+        budget.progress = next.get(most - 1).map_or(Progress::All, |last| Progress::UpTo(Some(last.key.clone())));
+        next.iter().for_each(|pod| self.count(key, pod, true));
+        next.len()
     }
 }

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 use stead_api::{LabelSelector, Object, TextMap};
 
 use super::by_owner::{ByOwner, OwnedPods};
+use super::label_groups::LabelGroups;
 use super::labels;
 use super::number_set::NumberSet;
 use crate::job::{ended_at, index_of, is_tracked, restarts};
@@ -21,7 +22,7 @@ pub type PodsByJob = ByOwner<JobPods>;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JobPods {
     /// The names of pods that are not being deleted, by their shared labels.
-    by_labels: BTreeMap<TextMap, BTreeSet<Arc<str>>>,
+    by_labels: LabelGroups<BTreeSet<Arc<str>>>,
     /// Active pods in the order in which they are deleted: pods that have made the least progress come first.
     active: BTreeSet<ActivePod>,
     ready: usize,
@@ -78,7 +79,7 @@ pub struct FinishedPod {
 }
 
 static NONE: JobPods = JobPods {
-    by_labels: BTreeMap::new(),
+    by_labels: LabelGroups::NONE,
     active: BTreeSet::new(),
     ready: 0,
     restarts: 0,
@@ -168,7 +169,7 @@ impl OwnedPods for JobPods {
 
     fn add(&mut self, pod: Entry) {
         if let Some(labels) = &pod.labels {
-            self.by_labels.entry(labels.clone()).or_default().insert(Arc::clone(pod.name));
+            self.by_labels.change(labels, |names| _ = names.insert(Arc::clone(pod.name)));
         }
         if let Some((progress, restarts)) = &pod.active {
             self.active.insert(progress.clone());
@@ -191,13 +192,8 @@ impl OwnedPods for JobPods {
     }
 
     fn remove(&mut self, pod: &Entry) {
-        if let Some(labels) = &pod.labels
-            && let Some(names) = self.by_labels.get_mut(labels)
-        {
-            names.remove(pod.name);
-            if names.is_empty() {
-                self.by_labels.remove(labels);
-            }
+        if let Some(labels) = &pod.labels {
+            self.by_labels.change(labels, |names| _ = names.remove(pod.name));
         }
         if let Some((progress, restarts)) = &pod.active {
             self.active.remove(progress);
@@ -245,7 +241,7 @@ impl JobPods {
 
     /// The names of pods that may not match a selector and are not being deleted.
     pub fn unselected<'c>(&'c self, selector: &'c LabelSelector) -> impl Iterator<Item = &'c Arc<str>> {
-        self.by_labels.iter().filter(|(labels, _)| !selector.matches(labels)).flat_map(|(_, names)| names)
+        self.by_labels.unselected(selector).flatten()
     }
 
     /// The active pods in the order in which they are deleted.

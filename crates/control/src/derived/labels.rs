@@ -24,7 +24,7 @@ pub fn selects_single_pods(selector: &LabelSelector) -> bool {
 
 /// Entries by their namespace and the digest of each of their labels. `None` stands for all entries of the namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LabelIndex<T>(BTreeMap<(Option<u64>, Arc<str>), BTreeSet<T>>);
+struct LabelIndex<T>(BTreeMap<(Option<u64>, Arc<str>), BTreeSet<T>>);
 
 impl<T> Default for LabelIndex<T> {
     fn default() -> LabelIndex<T> {
@@ -33,14 +33,14 @@ impl<T> Default for LabelIndex<T> {
 }
 
 impl<T: Ord + Clone> LabelIndex<T> {
-    pub fn change(&mut self, namespace: &Arc<str>, labels: &TextMap, entry: &T, is_added: bool) {
+    fn change(&mut self, namespace: &Arc<str>, labels: &TextMap, entry: &T, is_added: bool) {
         for label in labels.iter().map(|label| Some(stead_api::digest(label))).chain([None]) {
             change(&mut self.0, &(label, Arc::clone(namespace)), entry.clone(), is_added);
         }
     }
 
     /// The entries that can match a selector: those with its rarest label.
-    pub fn candidates(&self, namespace: &Arc<str>, selector: &LabelSelector) -> impl Iterator<Item = &T> + use<'_, T> {
+    fn candidates(&self, namespace: &Arc<str>, selector: &LabelSelector) -> impl Iterator<Item = &T> + use<'_, T> {
         let with = |label| self.0.get(&(label, Arc::clone(namespace)));
         let rarest = with(None).and_then(|all| {
             let sets = selector.required_labels().map(|label| with(Some(stead_api::digest(label))));

@@ -141,6 +141,26 @@ impl NumberSet {
         }
     }
 
+    /// The largest common member of two sets up to a number.
+    pub fn previous_common(&self, other: &NumberSet, mut from: i64) -> Option<i64> {
+        loop {
+            let mine = self.previous(from)?;
+            from = other.previous(mine)?;
+            if from == mine {
+                return Some(mine);
+            }
+        }
+    }
+
+    /// The members that are not in the other set.
+    pub fn without(&self, other: &NumberSet) -> NumberSet {
+        let next_range = |from| {
+            let first = self.next_without(other, from)?;
+            Some(first..=self.next_gap(first).min(other.next(first).unwrap_or(i64::MAX)) - 1)
+        };
+        std::iter::successors(next_range(i64::MIN), |range| next_range(range.end() + 1)).collect()
+    }
+
     /// The members in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = i64> {
         self.ranges().flat_map(|(first, last)| first..=last)
@@ -230,6 +250,16 @@ mod tests {
                 let common = set.range(range.clone()).filter(|n| other.contains(**n)).count();
                 assert_eq!(numbers.count_common(&other, &range), common);
             }
+        }
+    }
+
+    #[test]
+    fn differences_and_common_members_are_those_of_the_single_numbers() {
+        let of = |bits: u8| NumberSet::from_iter((0..6).filter(|n| bits >> n & 1 == 1).map(|n| n..=n));
+        for (a, b) in (0..64).flat_map(|a| (0..64).map(move |b| (a, b))) {
+            assert_eq!(of(a).without(&of(b)), of(a & !b));
+            assert_eq!(of(a).previous_common(&of(b), 4), of(a & b).previous(4));
+            assert_eq!(NumberSet::next_gap_of_all([&of(a), &of(b)], 1), of(a | b).next_gap(1));
         }
     }
 }

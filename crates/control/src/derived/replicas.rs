@@ -6,7 +6,7 @@ pub use ranking::Ranking;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::ops::{AddAssign, Bound, SubAssign};
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -16,6 +16,7 @@ use stead_json::Name;
 
 use super::by_owner::{ByOwner, OwnedPods};
 use super::counts::{count_down, count_up};
+use super::label_groups::LabelGroups;
 use crate::hashed::{Hashed, hashed};
 use crate::state;
 
@@ -29,7 +30,8 @@ type AgesByNode = BTreeMap<Hashed<Name>, BTreeSet<Age>>;
 /// The interchangeable pods of one controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replicas {
-    by_labels: BTreeMap<TextMap, LabelGroup>,
+    by_labels: LabelGroups<LabelGroup>,
+    counts: Counts,
     /// The active pods by rank and node.
     ranks: BTreeMap<Rank, AgesByNode>,
     /// The number of active pods by node.
@@ -39,7 +41,8 @@ pub struct Replicas {
 }
 
 static NONE: Replicas = Replicas {
-    by_labels: BTreeMap::new(),
+    by_labels: LabelGroups::NONE,
+    counts: Counts { active: 0, ready: 0, terminating: 0 },
     ranks: BTreeMap::new(),
     on_node: BTreeMap::new(),
     ready_since: BTreeMap::new(),
@@ -50,9 +53,22 @@ static NONE: Replicas = Replicas {
 struct LabelGroup {
     /// The names of pods that are not being deleted, including finished pods.
     not_deleting: BTreeSet<Hashed<Arc<str>>>,
+    counts: Counts,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Counts {
     active: usize,
     ready: usize,
     terminating: usize,
+}
+
+impl Counts {
+    fn change(&mut self, pod: &Entry, change: impl Fn(&mut usize, usize)) {
+        change(&mut self.active, usize::from(pod.state == State::Active));
+        change(&mut self.ready, usize::from(pod.state == State::Active && pod.rank.is_ready));
+        change(&mut self.terminating, usize::from(pod.state == State::Terminating));
+    }
 }
 
 /// The first criteria for deletion: pods without a node, in an early phase, not ready or with a low deletion cost come first.
@@ -101,7 +117,8 @@ impl<'o> Entry<'o> {
         let pod = object.view::<Pod>();
         let is_deleting = object.meta.is_deleting();
         let state = match (state::is_finished(&pod), is_deleting) {
-            (true, _) => State::Finished,
+            (true, true) => return None,
+            (true, false) => State::Finished,
             (false, true) => State::Terminating,
             (false, false) => State::Active,
         };
@@ -156,20 +173,15 @@ impl OwnedPods for Replicas {
     }
 
     fn add(&mut self, pod: Entry) {
-        if !self.by_labels.contains_key(pod.labels) {
-            self.by_labels.insert(pod.labels.clone(), LabelGroup::default());
-        }
-        let group = self.by_labels.get_mut(pod.labels).expect("it was put there if it was missing");
-        if !pod.is_deleting {
-            group.not_deleting.insert(hashed(Arc::clone(&pod.age.name)));
-        }
-        match pod.state {
-            State::Finished => return,
-            State::Terminating => return group.terminating += 1,
-            State::Active => group.active += 1,
+        self.counts.change(&pod, usize::add_assign);
+        self.by_labels.change(pod.labels, |group| {
+            group.counts.change(&pod, usize::add_assign);
+            group.not_deleting.extend((!pod.is_deleting).then(|| hashed(Arc::clone(&pod.age.name))));
+        });
+        if pod.state != State::Active {
+            return;
         }
         if pod.rank.is_ready {
-            group.ready += 1;
             count_up(&mut self.ready_since, &since(&pod.age));
         }
         count_up(&mut self.on_node, &pod.node);
@@ -177,19 +189,11 @@ impl OwnedPods for Replicas {
     }
 
     fn remove(&mut self, pod: &Entry) {
-        let Some(group) = self.by_labels.get_mut(pod.labels) else { return };
-        group.not_deleting.remove(&hashed(Arc::clone(&pod.age.name)));
-        match pod.state {
-            State::Finished => {}
-            State::Terminating => group.terminating -= 1,
-            State::Active => {
-                group.active -= 1;
-                group.ready -= usize::from(pod.rank.is_ready);
-            }
-        }
-        if *group == LabelGroup::default() {
-            self.by_labels.remove(pod.labels);
-        }
+        self.counts.change(pod, usize::sub_assign);
+        self.by_labels.change(pod.labels, |group| {
+            group.counts.change(pod, usize::sub_assign);
+            group.not_deleting.remove(&hashed(Arc::clone(&pod.age.name)));
+        });
         if pod.state != State::Active {
             return;
         }
@@ -213,41 +217,36 @@ impl OwnedPods for Replicas {
 impl Replicas {
     /// The names of pods that do not match a selector and are not being deleted.
     pub fn unselected<'c>(&'c self, selector: &'c LabelSelector) -> impl Iterator<Item = &'c Arc<str>> {
-        self.by_labels
-            .iter()
-            .filter(|(labels, _)| !selector.matches(labels))
-            .flat_map(|(_, group)| &group.not_deleting)
-            .map(|name| &name.text)
+        self.by_labels.unselected(selector).flat_map(|group| &group.not_deleting).map(|name| &name.text)
     }
 
     /// Whether any pod has not finished.
     pub fn has_unfinished(&self) -> bool {
-        self.by_labels.values().any(|group| group.active + group.terminating > 0)
+        self.counts.active + self.counts.terminating > 0
     }
 
     /// The number of pods that have not finished and are not being deleted.
     pub fn active(&self) -> usize {
-        self.sum(|_, group| group.active)
+        self.counts.active
     }
 
     /// The number of active pods with all of these labels.
     pub fn labeled(&self, wanted: &BTreeMap<String, String>) -> usize {
-        let has_all = |labels: &TextMap| wanted.iter().all(|(name, value)| labels.get(name) == Some(value.as_str()));
-        self.sum(|labels, group| if has_all(labels) { group.active } else { 0 })
+        self.selected(&LabelSelector::from_labels(wanted), |counts| counts.active)
     }
 
     /// The number of active pods that are ready.
     pub fn ready(&self) -> usize {
-        self.sum(|_, group| group.ready)
+        self.counts.ready
     }
 
     /// The number of pods that match a selector, are being deleted and have not finished.
     pub fn terminating(&self, selector: &LabelSelector) -> usize {
-        self.sum(|labels, group| if selector.matches(labels) { group.terminating } else { 0 })
+        self.selected(selector, |counts| counts.terminating)
     }
 
-    fn sum(&self, count: impl Fn(&TextMap, &LabelGroup) -> usize) -> usize {
-        self.by_labels.iter().map(|(labels, group)| count(labels, group)).sum()
+    fn selected(&self, selector: &LabelSelector, count: fn(&Counts) -> usize) -> usize {
+        count(&self.counts) - self.by_labels.unselected(selector).map(|group| count(&group.counts)).sum::<usize>()
     }
 
     /// The number of pods that became ready after a time, and when the first of them did. `Timestamp::MAX` stands for an unknown time.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use k8s_openapi::api::storage::v1::CSIStorageCapacity;
 use stead_api::{Key, KindName, LabelSelector, Object, TextMap};
 
-use super::labels::INDIVIDUAL_LABELS;
 use super::selector_tree::{self, SelectorTree};
 use crate::names::{
     DAEMON_SET, DEPLOYMENT, DISRUPTION_BUDGET, JOB, REPLICA_SET, REPLICATION_CONTROLLER, SERVICE, STATEFUL_SET,
@@ -52,8 +51,6 @@ fn path(object: &Object) -> Option<(Arc<str>, Vec<u64>)> {
         }
         _ => return None,
     };
-    // Budgets are also found by the labels that all pods of a controller share.
-    let counts = |(name, _): &(&str, &str)| object.key.kind != DISRUPTION_BUDGET || !INDIVIDUAL_LABELS.contains(name);
-    let path = selector_tree::path(selector.required_labels().filter(counts));
+    let path = selector_tree::path(selector.required_labels());
     (selector != LabelSelector::Nothing).then(|| (Arc::clone(&object.key.namespace), path))
 }

@@ -6,11 +6,14 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use stead_api::{Object, TextMap};
+use stead_api::{LabelSelector, Object, TextMap};
+use stead_json::Name;
 
 use super::by_owner::{ByOwner, OwnedPods};
+use super::label_groups::LabelGroups;
 use super::labels;
 use super::number_set::{NumberSet, remove_from};
+use crate::names::REVISION_LABEL;
 use crate::state;
 use crate::statefulset::in_place::{self, Step, UPDATING};
 use crate::statefulset::ordinal::{POD_NAME_LABEL, ordinal_in};
@@ -23,6 +26,8 @@ pub type PodsByStatefulSet = ByOwner<StatefulSetPods>;
 pub struct StatefulSetPods {
     states: BTreeMap<PodState, NumberSet>,
     all: NumberSet,
+    /// By the labels that pods share with others.
+    by_labels: LabelGroups<NumberSet>,
     /// Running and ready pods by the time since when they are ready. Unknown times come last.
     ready_since: BTreeMap<Timestamp, NumberSet>,
     /// Finished pods that are not being deleted, by the time of their creation.
@@ -36,6 +41,7 @@ pub struct StatefulSetPods {
 static NONE: StatefulSetPods = StatefulSetPods {
     states: BTreeMap::new(),
     all: NumberSet::NONE,
+    by_labels: LabelGroups::NONE,
     ready_since: BTreeMap::new(),
     finished: BTreeMap::new(),
     steps: BTreeMap::new(),
@@ -65,8 +71,7 @@ pub struct PodState {
     pub is_terminating: bool,
     /// Whether the pod-name label is correct.
     pub has_name_label: bool,
-    /// The labels that the pod shares with others.
-    pub labels: TextMap,
+    pub revision: Name,
     /// The volumes that use the pod's own claims.
     pub claims: BTreeSet<String>,
 }
@@ -110,7 +115,7 @@ impl PodState {
                 && (is_updating || cannot_run(pod) || !was_ready(pod)),
             is_terminating: object.meta.is_deleting(),
             has_name_label: object.meta.label(POD_NAME_LABEL) == Some(name),
-            labels: labels::shared(&object.meta.labels),
+            revision: Name::new(object.meta.label(REVISION_LABEL).unwrap_or_default()),
             claims: own.map(|volume| volume.name.clone()).collect(),
         }
     }
@@ -147,6 +152,7 @@ pub struct Entry<'o> {
     name: &'o Arc<str>,
     ordinal: Option<i64>,
     state: PodState,
+    labels: TextMap,
     ready_since: Timestamp,
     created: Timestamp,
     step: Option<Step>,
@@ -166,6 +172,7 @@ impl<'o> Entry<'o> {
             name: &object.key.name,
             ordinal,
             state: PodState::of(object, &pod),
+            labels: labels::shared(&object.meta.labels),
             ready_since: state::ready_since(&pod).unwrap_or(Timestamp::MAX),
             created: object.meta.creation_timestamp.unwrap_or_default(),
             step: in_place::next_step(object, &pod),
@@ -194,6 +201,7 @@ impl OwnedPods for StatefulSetPods {
             return;
         };
         self.all.insert(ordinal);
+        self.by_labels.change(&pod.labels, |ordinals| ordinals.insert(ordinal));
         if pod.state.is_running_and_ready() {
             self.ready_since.entry(pod.ready_since).or_default().insert(ordinal);
         }
@@ -212,6 +220,7 @@ impl OwnedPods for StatefulSetPods {
             return;
         };
         self.all.remove(ordinal);
+        self.by_labels.change(&pod.labels, |ordinals| ordinals.remove(ordinal));
         if pod.state.is_running_and_ready() {
             remove_from(&mut self.ready_since, &pod.ready_since, ordinal);
         }
@@ -229,6 +238,11 @@ impl StatefulSetPods {
 
     pub fn states(&self) -> impl Iterator<Item = (&PodState, &NumberSet)> {
         self.states.iter()
+    }
+
+    /// The pods whose shared labels do not match a selector.
+    pub fn unselected(&self, selector: &LabelSelector) -> NumberSet {
+        self.by_labels.unselected(selector).flat_map(NumberSet::ranges).map(|(first, last)| first..=last).collect()
     }
 
     pub fn without_ordinal(&self) -> impl Iterator<Item = &Arc<str>> {

@@ -5,7 +5,7 @@ use stead_json::{Value, json};
 use stead_kinds::statefulset::options::ROLLED_BACK;
 
 use super::claims;
-use super::pods::{Pods, revision};
+use super::pods::Pods;
 use super::revision::Revisions;
 use super::set::{Set, note};
 use crate::names::STATEFUL_SET;
@@ -24,7 +24,7 @@ pub fn of(set: &Set, pods: &Pods, revisions: &Revisions, waits_for: Option<&str>
     let is_available =
         pods.available().saturating_sub(pods.count(|state| state.is_terminating && state.is_running_and_ready()))
             >= replicas;
-    let is_updated = pods.outdated(set, revisions, 1, |_| true).is_empty();
+    let is_updated = pods.outdated(set, revisions, 1, &set.wanted, |_| true).is_empty();
     // A pod that fails later does not open the rollout again.
     let was_complete = stored(set, "RolloutComplete")["status"] == "True"
         && set.value["status"]["observedGeneration"] == set.object.meta.generation;
@@ -78,7 +78,7 @@ fn progressing(set: &Set, pods: &Pods, revisions: &Revisions, plan: &mut Plan) -
     let Some(seconds) = set.options.progress_deadline_seconds else {
         return condition(set, "Progressing", "True", "RollingOut", None);
     };
-    let updated = pods.count(|state| revision(state) == revisions.update);
+    let updated = pods.count(|state| state.revision == revisions.update);
     let message = format!("{updated} of {} pods have revision {}", pods.all().len(), revisions.update);
     let old = stored(set, "Progressing");
     if old["reason"] == EXCEEDED && old["message"] == *message {

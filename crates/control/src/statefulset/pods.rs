@@ -1,6 +1,7 @@
 //! The pods of a StatefulSet: sums over all pods, and searches for pods that may need a change. The cost does not depend on the number of
 //! pods that need none.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use jiff::Timestamp;
@@ -10,9 +11,9 @@ use super::claims;
 use super::in_place::UPDATING;
 use super::revision::Revisions;
 use super::set::{Member, Set};
-use crate::derived::{NumberSet, Phase, PodState, StatefulSetPods, TemplateClaims};
+use crate::derived::{NumberSet, Phase, PodState, StatefulSetPods, TemplateClaims, selects_single_pods};
 use crate::facts;
-use crate::names::{POD, REVISION_LABEL};
+use crate::names::POD;
 
 /// The minimum age of a finished pod before it is replaced, in seconds.
 pub const REPLACED_AFTER_SECONDS: i64 = 1;
@@ -35,7 +36,7 @@ impl Blocked {
 
 pub struct Pods<'a> {
     pods: &'a StatefulSetPods,
-    states: Vec<(&'a PodState, &'a NumberSet)>,
+    states: Vec<(&'a PodState, Cow<'a, NumberSet>)>,
     /// Pods that are ready but not yet available, by the time when they will be.
     waiting: Vec<(Timestamp, &'a NumberSet)>,
     /// The names of the volumeClaimTemplates, with the existing claims.
@@ -52,9 +53,18 @@ impl<'a> Pods<'a> {
         let available = |since: Timestamp| facts::after(or_now(since), seconds);
         let not_available = (seconds > 0).then(|| pods.ready_after(facts::after(set.view.now, -seconds)));
         let claims = |template: &str| derived.statefulset_claims.of(&set.object.key.namespace, template, set.name());
+        let unselected =
+            if selects_single_pods(&set.selector) { NumberSet::NONE } else { pods.unselected(&set.selector) };
+        let selected = |all: &'a NumberSet| {
+            if unselected.is_empty() { Cow::Borrowed(all) } else { Cow::Owned(all.without(&unselected)) }
+        };
         Pods {
             pods,
-            states: pods.states().filter(|(state, _)| set.picks(&state.labels)).collect(),
+            states: pods
+                .states()
+                .map(|(state, all)| (state, selected(all)))
+                .filter(|(_, ordinals)| !ordinals.is_empty())
+                .collect(),
             waiting: not_available
                 .into_iter()
                 .flatten()
@@ -91,6 +101,11 @@ impl<'a> Pods<'a> {
         self.states.iter().filter(move |(state, _)| matches(state)).flat_map(|(_, ordinals)| ordinals.iter())
     }
 
+    /// The pods that lead the others.
+    pub fn leaders(&self, set: &Set) -> NumberSet {
+        set.options.leader.as_ref().map_or(NumberSet::NONE, |leader| self.all().without(&self.pods.unselected(leader)))
+    }
+
     /// The number of pods with a matching state.
     pub fn count(&self, matches: impl Fn(&PodState) -> bool) -> usize {
         self.states.iter().filter(|(state, _)| matches(state)).map(|(_, ordinals)| ordinals.len()).sum()
@@ -108,7 +123,7 @@ impl<'a> Pods<'a> {
     }
 
     pub fn has_revision(&self, name: &str) -> bool {
-        self.states.iter().any(|(state, _)| revision(state) == name)
+        self.states.iter().any(|(state, _)| state.revision == name)
     }
 
     /// The next replica that may need a change: it is missing or finished, lacks a claim or a part of its identity or, with OrderedReady, is
@@ -190,7 +205,7 @@ impl<'a> Pods<'a> {
 
     /// The first unhealthy pod: first of the replicas, then of the condemned pods.
     pub fn first_unhealthy(&self, set: &Set) -> Option<i64> {
-        let unhealthy = || self.states.iter().filter(|(state, _)| !state.is_healthy()).map(|(_, ordinals)| *ordinals);
+        let unhealthy = || self.states.iter().filter(|(state, _)| !state.is_healthy()).map(|(_, ordinals)| ordinals);
         let replicas = unhealthy().filter_map(|ordinals| ordinals.next_common(&set.wanted, 0)).min();
         replicas.or_else(|| unhealthy().filter_map(|ordinals| ordinals.next(0)).min())
     }
@@ -213,24 +228,25 @@ impl<'a> Pods<'a> {
         }
     }
 
-    /// Up to `most` replicas with a matching state that the rollout has yet to update, the highest ones first.
+    /// Up to `most` of some replicas with a matching state that the rollout has yet to update, the highest ones first.
     pub fn outdated(
         &self,
         set: &Set,
         revisions: &Revisions,
         most: usize,
+        among: &NumberSet,
         matches: impl Fn(&PodState) -> bool,
     ) -> Vec<i64> {
-        let (mut found, top) = (Vec::new(), set.wanted.previous(i64::MAX).unwrap_or(-1));
+        let mut found = Vec::new();
         for (state, ordinals) in
             self.states.iter().filter(|(state, _)| is_outdated(state, &revisions.update) && matches(state))
         {
-            let is_withdrawn = revisions.withdrawn.as_deref() == Some(revision(state));
+            let is_withdrawn = revisions.withdrawn.as_deref() == Some(&state.revision);
             let first = set.start() + set.partition().filter(|_| !is_withdrawn).unwrap_or(0);
-            let last = std::iter::successors(ordinals.previous(top), |last| ordinals.previous(last - 1));
-            found.extend(
-                last.take_while(|ordinal| *ordinal >= first).filter(|ordinal| set.wanted.contains(*ordinal)).take(most),
-            );
+            let last = std::iter::successors(ordinals.previous_common(among, i64::MAX), |last| {
+                ordinals.previous_common(among, last - 1)
+            });
+            found.extend(last.take_while(|ordinal| *ordinal >= first).take(most));
         }
         found.sort_unstable_by(|a, b| b.cmp(a));
         found.truncate(most);
@@ -245,7 +261,7 @@ impl<'a> Pods<'a> {
     fn unavailable_in(&self, range: Range<i64>, revision: &str) -> usize {
         let missing = (range.end - range.start) as usize - self.pods.all().count_in(&range);
         let others = self.states.iter().filter(|(state, _)| state.is_updating || !is_outdated(state, revision));
-        let of_state = |(state, ordinals): &(&PodState, &NumberSet)| match state.is_healthy() {
+        let of_state = |(state, ordinals): &(&PodState, Cow<NumberSet>)| match state.is_healthy() {
             true => self.waiting.iter().map(|(_, waiting)| ordinals.count_common(waiting, &range)).sum(),
             false => ordinals.count_in(&range),
         };
@@ -253,10 +269,6 @@ impl<'a> Pods<'a> {
     }
 }
 
-pub fn revision(state: &PodState) -> &str {
-    state.labels.get(REVISION_LABEL).unwrap_or_default()
-}
-
 fn is_outdated(state: &PodState, revision: &str) -> bool {
-    self::revision(state) != revision && !state.is_terminating
+    state.revision != revision && !state.is_terminating
 }

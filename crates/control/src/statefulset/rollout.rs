@@ -22,13 +22,14 @@ const SWITCHOVER_RETRY_SECONDS: i64 = 10;
 
 /// Takes the next step of the rollout. Assumes that the replicas are complete and condemned pods are gone.
 pub fn replace(set: &Set, pods: &Pods, revisions: &Revisions, plan: &mut Plan) {
-    if pods.outdated(set, revisions, 1, |_| true).is_empty() {
+    if pods.outdated(set, revisions, 1, &set.wanted, |_| true).is_empty() {
         return;
     }
     let unavailable = pods.unavailable(set, &revisions.update);
     let budget = max_unavailable(set).saturating_sub(unavailable).min(set.view.writes_max);
-    let leader = pods.outdated(set, revisions, 1, |state| set.is_leader(&state.labels));
-    let followers = pods.outdated(set, revisions, budget.max(1), |state| !set.is_leader(&state.labels));
+    let all_followers = set.wanted.without(&pods.leaders(set));
+    let leader = pods.outdated(set, revisions, 1, &set.wanted.without(&all_followers), |_| true);
+    let followers = pods.outdated(set, revisions, budget.max(1), &all_followers, |_| true);
     let is_leaders_turn = followers.is_empty() || set.options.is_leader_first && !leader.is_empty();
     let (next, budget) = if is_leaders_turn { (leader, usize::from(unavailable == 0)) } else { (followers, budget) };
     for member in next.into_iter().take(budget).filter_map(|ordinal| pods.member(set, ordinal)) {
@@ -45,16 +46,14 @@ pub fn replace(set: &Set, pods: &Pods, revisions: &Revisions, plan: &mut Plan) {
 
 /// X-01, B-18: deletes outdated pods that are stuck. They serve nobody, and the rollout would wait for them for ever. Returns whether there were any.
 pub fn replace_stuck(set: &Set, pods: &Pods, revisions: &Revisions, plan: &mut Plan) -> bool {
-    let mut stuck = pods.outdated(set, revisions, super::PODS_PER_PLAN_MAX, |state| state.is_stuck);
+    let mut stuck = pods.outdated(set, revisions, super::PODS_PER_PLAN_MAX, &set.wanted, |state| state.is_stuck);
     if stuck.is_empty() {
         return false;
     }
     let mut most = set.view.writes_max;
     if set.is_ordered() {
         // One at a time, and only while the set waits for one of them: a pod above another that is not ready would not be created again.
-        let is_stuck = |state: &PodState| {
-            state.is_stuck && !state.is_terminating && super::pods::revision(state) != revisions.update
-        };
+        let is_stuck = |state: &PodState| state.is_stuck && !state.is_terminating && state.revision != revisions.update;
         let Some(first) = pods
             .next_in_need(set, 0, Blocked::Skip)
             .filter(|first| pods.with(is_stuck).any(|ordinal| ordinal == *first))
@@ -69,7 +68,7 @@ pub fn replace_stuck(set: &Set, pods: &Pods, revisions: &Revisions, plan: &mut P
         stuck.reverse();
         most = 1;
     }
-    let current = pods.count(|state| !state.is_terminating && super::pods::revision(state) == revisions.current) as i64;
+    let current = pods.count(|state| !state.is_terminating && state.revision == revisions.current) as i64;
     // Deleting a pod that would come back at the same revision (B-15) would go on for ever.
     let changes = |member: &Member| {
         !counts_current(set)

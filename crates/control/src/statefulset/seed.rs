@@ -62,7 +62,8 @@ pub fn volumes(set: &Set, ordinal: i64, plan: &mut Plan) -> Option<Vec<Value>> {
 pub fn replacement(set: &Set, ordinal: i64, plan: &mut Plan) -> Option<Vec<Value>> {
     if set.options.lost_volume == LostVolume::CloneFromPeer {
         let pods = Pods::of(set);
-        let follower = pods.with(|state| state.is_healthy() && !set.is_leader(&state.labels)).next();
+        let leaders = pods.leaders(set);
+        let follower = pods.with(PodState::is_healthy).find(|ordinal| !leaders.contains(*ordinal));
         return copy_of(set, ordinal, follower.or(pods.with(PodState::is_healthy).next()), plan);
     }
     let own = set

@@ -9,7 +9,7 @@ use stead_json::Value;
 use stead_kinds::statefulset::CLAIMS_FOLLOW;
 use stead_kinds::statefulset::options::{Options, replica_ranges};
 
-use crate::derived::{NumberSet, selects_single_pods};
+use crate::derived::NumberSet;
 use crate::facts::{self, Availability};
 use crate::plan::{Note, Plan, View};
 
@@ -104,11 +104,6 @@ impl<'a> Set<'a> {
     /// Whether a pod has to have a volume of every claim template. One that is older than a template gets its volume when it is replaced.
     pub fn needs_all_volumes(&self) -> bool {
         self.object.meta.annotation(CLAIMS_FOLLOW).is_none()
-    }
-
-    /// Whether the selector can match pods with these shared labels.
-    pub fn picks(&self, shared: &stead_api::TextMap) -> bool {
-        selects_single_pods(&self.selector) || self.selector.matches(shared)
     }
 
     pub fn is_ordered(&self) -> bool {

@@ -4,7 +4,7 @@
 
 use stead_json::json;
 
-use super::pods::{Pods, revision};
+use super::pods::Pods;
 use super::revision::Revisions;
 use super::set::Set;
 use crate::derived::{Phase, PodState};
@@ -15,7 +15,7 @@ use crate::status::list;
 /// Writes the status if it has changed. Advances `revisions.current` when the rollout is complete (ST-06).
 pub fn write(set: &Set, pods: &Pods, revisions: &mut Revisions, waits_for: Option<&str>, plan: &mut Plan) {
     let exists = |state: &PodState| state.phase != Phase::New;
-    let is_at = |state: &PodState, name: &str| exists(state) && !state.is_terminating && revision(state) == name;
+    let is_at = |state: &PodState, name: &str| exists(state) && !state.is_terminating && state.revision == name;
     let replicas = pods.count(exists) as i64;
     let ready = pods.count(PodState::is_running_and_ready) as i64;
     let available = pods.available() as i64;

@@ -249,3 +249,34 @@ fn a_deployment_is_deleted_in_the_foreground_in_parts() {
         [deleted]
     });
 }
+
+#[test]
+fn a_budget_counts_its_pods_once_and_in_parts_while_they_change() {
+    is_sliced(|count| {
+        let indexed = pods(count, "").zip(0..).map(|(pod, n)| format!("{pod} label=apps.kubernetes.io/pod-index:{n}"));
+        let mut world = World::with(indexed);
+        let budgets = "/apis/policy/v1/namespaces/big/poddisruptionbudgets";
+        let budget = |operator: &str| {
+            json!({"metadata": {"name": "web"}, "spec": {"minAvailable": 1,
+            "selector": {"matchExpressions": [{"key": "apps.kubernetes.io/pod-index", "operator": operator, "values": ["5"]}]}}})
+        };
+        let healthy = |world: &World| world.big(DISRUPTION_BUDGET, "web")["status"]["currentHealthy"].clone();
+        let delete = |n: usize| (Verb::Delete, format!("{CORE}/pods/web-{n}"), json!({"gracePeriodSeconds": 0}));
+        // The recount has passed the first of these pods, and has not reached the second.
+        let counted = world.reads(vec![(Verb::Create, budgets.into(), budget("NotIn")), delete(0), delete(99)]);
+        let changed = world.reads(vec![delete(1)]);
+        assert!(changed.all < 50, "{changed:?}");
+        assert_eq!(healthy(&world), count - 4);
+        let recounted = world.reads(vec![(PATCH, format!("{budgets}/web"), budget("In"))]);
+        assert_eq!(healthy(&world), 1);
+        [counted, recounted]
+    });
+}
+
+#[test]
+fn each_pod_of_an_unready_node_gets_an_event_although_that_takes_several_slices() {
+    let mut world = World::with(pods(100, ""));
+    let unready = json!({"status": {"conditions": [{"type": "Ready", "status": "False"}]}});
+    world.reads(vec![(PATCH, "/api/v1/nodes/n1/status".into(), unready)]);
+    assert_eq!(world.count(EVENT, |event| event.value()["reason"] == "NodeNotReady"), 100);
+}
