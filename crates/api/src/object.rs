@@ -39,6 +39,11 @@ pub const NODE_PORTS: &str = "spec.ports.nodePort";
 /// What the index term of a label begins with.
 pub const LABEL_TERM: &str = "label:";
 
+/// The name in the index terms of [`Fields::computed_terms`].
+pub const COMPUTED_TERM: &str = "computed";
+
+pub type ComputeTerms = fn(&Key, &Value) -> Vec<String>;
+
 /// The store's clock: one write is one revision. Its decimal text is `metadata.resourceVersion`.
 pub type Revision = u64;
 
@@ -156,6 +161,8 @@ pub struct Fields {
     pub indexed: &'static [&'static str],
     /// Whether every label is indexed too.
     pub labels_indexed: bool,
+    /// Texts under which an object is indexed although no field has them. Such objects are parsed whole when the server starts.
+    pub computed_terms: Option<ComputeTerms>,
     /// Whether an object is written several times in a row and then rarely read, so that its decoded forms are not kept for long.
     pub is_written_in_bursts: bool,
     pub decode: Decode,
@@ -167,16 +174,18 @@ impl Fields {
         selectable: &[],
         indexed: &[],
         labels_indexed: false,
+        computed_terms: None,
         is_written_in_bursts: false,
         decode: |_| Err("has no typed view".to_owned()),
     };
 
     /// The copy that all objects with these fields share. Like the lists in it, it lives for the whole process.
     fn interned(&self) -> &'static Fields {
-        static KNOWN: Mutex<BTreeMap<[usize; 7], &'static Fields>> = Mutex::new(BTreeMap::new());
-        let Fields { selectable, indexed, labels_indexed, is_written_in_bursts, decode } = *self;
+        static KNOWN: Mutex<BTreeMap<[usize; 8], &'static Fields>> = Mutex::new(BTreeMap::new());
+        let Fields { selectable, indexed, labels_indexed, computed_terms, is_written_in_bursts, decode } = *self;
         let identity = [
             decode as usize,
+            computed_terms.map_or(0, |terms| terms as usize),
             selectable.as_ptr().addr(),
             selectable.len(),
             indexed.as_ptr().addr(),
@@ -205,7 +214,7 @@ pub struct Object {
     pub meta: Meta,
     /// Canonical JSON, resourceVersion included.
     pub json: StoredJson,
-    /// Values of the selectable fields, in the order of `Fields::selectable`; absent fields are empty.
+    /// Values of the selectable fields, in the order of `Fields::selectable`; absent fields are empty. Then the computed terms.
     selected: Texts,
     fields: &'static Fields,
     decoded: Decoded,
@@ -232,7 +241,7 @@ impl Object {
         value.write_to(&mut json);
         let texts = read_paths(fields).map(|path| path_text(value, path)).collect();
         // The JSON lives as long as the version; spare capacity would, too.
-        Ok(Object::assemble(key, meta, Bytes::copy_from_slice(&json), texts, fields.interned()))
+        Ok(Object::assemble(key, meta, (Bytes::copy_from_slice(&json), Some(value)), texts, fields.interned()))
     }
 
     /// Reads an object back from its stored bytes. Only the metadata and selectable fields are decoded. For many objects, [`Reader`] is faster.
@@ -244,7 +253,7 @@ impl Object {
         let paths: Vec<&str> = read_paths(fields).collect();
         let text = std::str::from_utf8(&json).map_err(|e| fail(e.to_string()))?;
         let (meta, texts) = pick::pick(text, &paths).map_err(|e| fail(e.to_string()))?;
-        Ok(Object::assemble(key, meta, json.clone(), texts, fields.interned()))
+        Ok(Object::assemble(key, meta, (json.clone(), None), texts, fields.interned()))
     }
 
     /// The next version, whose JSON has this revision and differs in no other field that [`Meta`] or a selector reads.
@@ -261,7 +270,18 @@ impl Object {
     }
 
     /// `texts` are those at `read_paths`.
-    fn assemble(key: Key, meta: Meta, json: Bytes, texts: Vec<Cow<str>>, fields: &'static Fields) -> Object {
+    fn assemble(
+        key: Key,
+        meta: Meta,
+        (json, value): (Bytes, Option<&Value>),
+        texts: Vec<Cow<str>>,
+        fields: &'static Fields,
+    ) -> Object {
+        let json = StoredJson::from(json);
+        let computed = fields
+            .computed_terms
+            .map(|terms| value.map_or_else(|| terms(&key, &json.parse()), |value| terms(&key, value)))
+            .unwrap_or_default();
         let selected = fields.selectable.iter().zip(&texts).map(|(path, text)| match (*path, &**text) {
             // Flags are left out of the object when they are false.
             ("spec.hostNetwork" | "spec.unschedulable", "") => "false",
@@ -271,8 +291,8 @@ impl Object {
         Object {
             key,
             meta,
-            json: json.into(),
-            selected: selected.collect(),
+            json,
+            selected: selected.chain(computed.iter().map(String::as_str)).collect(),
             fields,
             decoded: Decoded::default(),
             protobuf: OnceLock::new(),
@@ -286,6 +306,11 @@ impl Object {
         indexed
             .filter(|[_, path, _, text]| self.fields.is_indexed(path, text))
             .chain(labels.map(|(key, value)| [LABEL_TERM, key, "=", value]))
+            .chain(self.computed_terms().map(|text| ["", COMPUTED_TERM, "=", text]))
+    }
+
+    fn computed_terms(&self) -> impl Iterator<Item = &str> {
+        (self.fields.selectable.len()..self.selected.len()).filter_map(|index| self.selected.get(index))
     }
 
     fn texts_of<'o>(&'o self, path: &str) -> impl Iterator<Item = &'o str> + use<'o> {
@@ -301,6 +326,7 @@ impl Object {
         let Some((name, text)) = term.split_once('=') else { return false };
         match name.strip_prefix(LABEL_TERM) {
             Some(key) => self.fields.labels_indexed && self.meta.label(key) == Some(text),
+            None if name == COMPUTED_TERM => self.computed_terms().any(|own| own == text),
             None => self.fields.is_indexed(name, text) && self.texts_of(name).any(|own| own == text),
         }
     }
@@ -310,6 +336,7 @@ impl Object {
         (!self.fields.labels_indexed || self.meta.labels == other.meta.labels)
             && self.fields.indexed.iter().all(|path| self.field(path) == other.field(path))
             && self.fields.labels_indexed == other.fields.labels_indexed
+            && self.computed_terms().eq(other.computed_terms())
             && self.fields.indexed == other.fields.indexed
     }
 

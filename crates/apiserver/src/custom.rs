@@ -22,21 +22,17 @@ pub(crate) const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8
 
 /// The registry of a snapshot: built-in kinds and those of its CustomResourceDefinitions.
 pub fn registry_of(snapshot: &Snapshot) -> Arc<Registry> {
-    renewed(&Registry::default(), snapshot)
-}
-
-fn renewed(before: &Registry, snapshot: &Snapshot) -> Arc<Registry> {
-    let mut registry = before.renewed(served(snapshot));
+    let mut registry = Registry::with([]);
     for definition in snapshot.list(DEFINITIONS, "") {
-        registry.note_definition(before, &definition.key.name, definition.revision());
+        registry.define(&definition.key.name, served(definition), definition.revision());
     }
     Arc::new(registry)
 }
 
-/// The kinds of established definitions.
-fn served(snapshot: &Snapshot) -> impl Iterator<Item = (Kind, Arc<Value>)> {
-    let definitions = snapshot.list(DEFINITIONS, "").map(|object| object.value());
-    definitions.filter(is_established).flat_map(|definition| Kind::of_crd(&definition))
+/// The kinds of a definition, if it is established.
+fn served(definition: &Object) -> Vec<(Kind, Arc<Value>)> {
+    let value = definition.value();
+    if is_established(&value) { Kind::of_crd(&value) } else { Vec::new() }
 }
 
 /// Validates a custom resource against its schema, then against the CEL rules if these can be evaluated.
@@ -114,7 +110,10 @@ pub(crate) fn after_write(ctx: &mut Context, object: &Object) {
 /// The same for any store: `snapshot` has the write of `object`.
 pub fn follow_definitions(registry: &mut Arc<Registry>, snapshot: &Snapshot, object: &Object) {
     if object.key.kind == DEFINITIONS {
-        *registry = renewed(registry, snapshot);
+        let versions = snapshot.get(&object.key).map(|definition| served(definition)).unwrap_or_default();
+        let mut changed = Registry::clone(registry);
+        changed.define(&object.key.name, versions, object.revision());
+        *registry = Arc::new(changed);
     }
 }
 

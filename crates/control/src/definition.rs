@@ -8,6 +8,7 @@
 use stead_api::{Key, intern};
 use stead_apiserver::may_have_its_names;
 use stead_json::json;
+use stead_kinds::customresourcedefinition::terms;
 use stead_store::Event;
 
 use crate::facts;
@@ -24,12 +25,10 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// Wakes the definitions of the same group, which share their names. A definition's name is its plural and its group.
+/// Wakes the definitions of the same group that wait for their names. A definition's name is its plural and its group.
 fn of_group(view: &View, event: &Event) -> Vec<Key> {
-    let group_of = |key: &Key| key.name.split_once('.').map(|(_, group)| group.to_owned());
-    let group = group_of(event.key());
-    let others = view.list(CUSTOM_RESOURCE, "").map(|one| &one.key);
-    let others = others.filter(|other| *other != event.key() && group_of(other) == group);
+    let (_, group) = event.key().name.split_once('.').unwrap_or_default();
+    let others = view.snapshot.with_computed(CUSTOM_RESOURCE, &terms::waiting_in(group)).map(|one| &one.key);
     std::iter::once(event.key()).chain(others).cloned().collect()
 }
 

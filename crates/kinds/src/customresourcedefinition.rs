@@ -7,6 +7,7 @@ mod extensions;
 mod nested;
 mod selectable;
 mod structural;
+pub mod terms;
 mod versions;
 
 use std::collections::BTreeSet;
@@ -14,6 +15,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use stead_api::Errors;
 use stead_api::names::{dns1035_label, dns1123_subdomain};
+use stead_api::object::Fields;
 use stead_api::schema::formats::is_known;
 use stead_json::{Map, Value, json};
 
@@ -34,6 +36,7 @@ pub const CUSTOMRESOURCEDEFINITION: Kind = Kind {
     unconditional_update: false,
     subresources: &[Subresource::Status],
     columns: &[NAME_COLUMN, CREATED_AT_COLUMN],
+    fields: Fields { computed_terms: Some(|_, definition| terms::of(definition)), ..Fields::NONE },
     hooks: Hooks::of::<Definition>(),
     ..Kind::plain(
         "customresourcedefinitions.apiextensions.k8s.io",

@@ -18,7 +18,7 @@ pub const PERSISTENTVOLUMECLAIM: Kind = Kind {
     short: &["pvc"],
     subresources: &[Subresource::Status],
     columns: COLUMNS,
-    fields: Fields { is_written_in_bursts: true, ..Fields::NONE },
+    fields: Fields { labels_indexed: true, is_written_in_bursts: true, ..Fields::NONE },
     hooks: Hooks::of::<PersistentVolumeClaim>(),
     ..Kind::plain(
         "persistentvolumeclaims",

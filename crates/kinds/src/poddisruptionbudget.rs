@@ -1,7 +1,8 @@
 //! PodDisruptionBudget.
 
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use stead_api::Errors;
+use stead_api::object::Fields;
+use stead_api::{Errors, Key, LabelSelector, Object};
 use stead_json::{Value, json};
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN};
@@ -26,6 +27,7 @@ pub const PODDISRUPTIONBUDGET: Kind = Kind {
         ),
         AGE_COLUMN,
     ],
+    fields: Fields { computed_terms: Some(selector_terms), ..Fields::NONE },
     hooks: Hooks::of::<PodDisruptionBudget>(),
     ..Kind::plain(
         "poddisruptionbudgets.policy",
@@ -35,6 +37,37 @@ pub const PODDISRUPTIONBUDGET: Kind = Kind {
         "io.k8s.api.policy.v1.PodDisruptionBudget",
     )
 };
+
+/// Further labels of a selector are not indexed.
+const INDEXED_LABELS_MAX: usize = 8;
+
+/// The terms form a tree of the labels that selectors require, in the order of their names. A budget has a term for each branch on its
+/// way, such as `shop,app=db`, and one for its end: `shop,app=db,tier=1;`.
+fn selector_terms(key: &Key, budget: &Value) -> Vec<String> {
+    let selector = LabelSelector::from_value(budget["spec"].get("selector")).unwrap_or(LabelSelector::Nothing);
+    let labels = std::collections::BTreeMap::from_iter(selector.required_labels());
+    let (mut path, mut terms) = (key.namespace.to_string(), Vec::new());
+    for label in labels.into_iter().take(INDEXED_LABELS_MAX) {
+        path = branch(&path, label);
+        terms.push(path.clone());
+    }
+    terms.push(path + ";");
+    terms
+}
+
+fn branch(path: &str, (name, value): (&str, &str)) -> String {
+    format!("{path},{name}={value}")
+}
+
+/// The index terms of the budgets that can select a pod. `exists` tells whether any budget has a term.
+pub fn terms_for(pod: &Object, exists: impl Fn(&str) -> bool) -> Vec<String> {
+    let mut paths = vec![pod.key.namespace.to_string()];
+    for label in pod.meta.labels.iter() {
+        let longer = Vec::from_iter(paths.iter().map(|path| branch(path, label)).filter(|path| exists(path)));
+        paths.extend(longer);
+    }
+    paths.into_iter().map(|path| path + ";").collect()
+}
 
 fn amount(value: &Value, field: &str) -> Value {
     match &value["spec"][field] {

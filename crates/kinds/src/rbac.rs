@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, PolicyRule, Role, RoleBinding, RoleRef, Subject};
 use stead_api::object::Fields;
-use stead_api::{Errors, Object};
+use stead_api::{Errors, Key, Object};
 use stead_json::{Value, json};
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN, wide};
@@ -19,6 +19,24 @@ const fn rbac(storage: &'static str, names: Names, definition: &'static str) -> 
         create_on_update: true,
         ..Kind::plain(storage, GROUP, "v1", names, definition)
     }
+}
+
+/// The index term of the bindings in a namespace for a user or a group of this name. ClusterRoleBindings have an empty namespace.
+pub fn subject_term(namespace: &str, name: &str) -> String {
+    [namespace, "/", name].concat()
+}
+
+fn subject_terms(key: &Key, binding: &Value) -> Vec<String> {
+    let namespace = &*key.namespace;
+    let term = |subject: &Value| {
+        let name = subject["name"].as_str().unwrap_or_default();
+        if subject["kind"] != "ServiceAccount" {
+            return subject_term(namespace, name);
+        }
+        let own = subject["namespace"].as_str().filter(|own| !own.is_empty()).unwrap_or(namespace);
+        subject_term(namespace, &format!("system:serviceaccount:{own}:{name}"))
+    };
+    binding["subjects"].as_array().into_iter().flatten().map(term).collect()
 }
 
 pub const ROLE: Kind = Kind {
@@ -41,6 +59,7 @@ pub const CLUSTERROLE: Kind = Kind {
 
 pub const ROLEBINDING: Kind = Kind {
     columns: BINDING_COLUMNS,
+    fields: Fields { computed_terms: Some(subject_terms), ..Fields::NONE },
     hooks: Hooks::of::<RoleBinding>(),
     ..rbac(
         "rolebindings.rbac.authorization.k8s.io",
@@ -52,6 +71,7 @@ pub const ROLEBINDING: Kind = Kind {
 pub const CLUSTERROLEBINDING: Kind = Kind {
     namespaced: false,
     columns: BINDING_COLUMNS,
+    fields: Fields { computed_terms: Some(subject_terms), ..Fields::NONE },
     hooks: Hooks::of::<ClusterRoleBinding>(),
     ..rbac(
         "clusterrolebindings.rbac.authorization.k8s.io",

@@ -1,6 +1,6 @@
 //! `Registry`: the kinds served at one moment, built-in and custom.
 //!
-//! Immutable; the API server replaces it when a CustomResourceDefinition changes.
+//! Readers share it, so the API server changes a copy when a CustomResourceDefinition changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,13 +21,17 @@ pub struct Registry {
     by_plural: KindMap<Vec<Arc<Kind>>>,
     /// The stored version, by storage name.
     stored: KindMap<Arc<Kind>>,
-    /// The `openAPIV3Schema` of custom resources, by storage name and version.
-    schemas: BTreeMap<KindName, BTreeMap<&'static str, Arc<Value>>>,
-    /// The same schemas, compiled.
-    structural: BTreeMap<KindName, BTreeMap<&'static str, Compiled>>,
-    /// The revision of the last schema change of each custom resource. Objects stored until then may lack new
-    /// defaults and contain fields that are now pruned.
-    since: BTreeMap<KindName, Revision>,
+    /// The installed definitions, by storage name.
+    definitions: BTreeMap<KindName, Arc<Definition>>,
+}
+
+#[derive(Default)]
+struct Definition {
+    /// The `openAPIV3Schema` of each version.
+    schemas: BTreeMap<&'static str, Arc<Value>>,
+    compiled: BTreeMap<&'static str, Compiled>,
+    /// The revision of the last change of a schema. Objects stored until then may lack new defaults and contain fields that are now pruned.
+    since: Revision,
 }
 
 /// The compiled schema and rules of a custom resource.
@@ -49,45 +53,58 @@ impl Compiled {
 impl Registry {
     /// The built-in kinds, these custom resources and those that are shipped.
     pub fn with(custom: impl IntoIterator<Item = (Kind, Arc<Value>)>) -> Registry {
-        Registry::default().renewed(custom)
-    }
-
-    /// As [`Registry::with`], reusing the compiled schemas of this registry.
-    pub fn renewed(&self, custom: impl IntoIterator<Item = (Kind, Arc<Value>)>) -> Registry {
         let mut registry = Registry::default();
-        for kind in ALL.iter().chain(removed_versions::ALL) {
-            registry.add(*kind);
-        }
-        for (kind, schema) in custom {
-            registry.add(kind);
-            let known = self.schemas.get(kind.storage).and_then(|versions| versions.get(kind.version));
-            let known = known.filter(|known| **known == schema);
-            let known = known.and_then(|_| self.structural.get(kind.storage)?.get(kind.version).cloned());
-            if let Some(compiled) = known.or_else(|| Compiled::of(&schema)) {
-                registry.structural.entry(kind.storage).or_default().insert(kind.version, compiled);
-            }
-            registry.schemas.entry(kind.storage).or_default().insert(kind.version, schema);
-        }
-        for kind in shipped::all().iter().flat_map(|one| &one.kinds) {
-            if !registry.schemas.contains_key(kind.storage) {
-                registry.add(*kind);
-            }
-        }
+        let shipped = shipped::all().iter().flat_map(|one| &one.kinds);
+        ALL.iter().chain(removed_versions::ALL).chain(shipped).for_each(|kind| registry.add(*kind));
+        let mut definitions: BTreeMap<KindName, Vec<_>> = BTreeMap::new();
+        custom.into_iter().for_each(|version| definitions.entry(version.0.storage).or_default().push(version));
+        definitions.into_iter().for_each(|(name, versions)| registry.define(name, versions, 0));
         registry
     }
 
-    /// Records the revision at which a CustomResourceDefinition was written, unless its schemas are the same as
-    /// `before`.
-    pub fn note_definition(&mut self, before: &Registry, name: &str, revision: Revision) {
-        let Some((storage, schemas)) = self.schemas.get_key_value(name) else { return };
-        let is_same = before.schemas.get(storage) == Some(schemas);
-        let since = before.since.get(storage).filter(|_| is_same).copied().unwrap_or(revision);
-        self.since.insert(storage, since);
+    /// Replaces the kinds of a CustomResourceDefinition that was written at a revision. Without any, the shipped ones are served.
+    pub fn define(&mut self, name: &str, versions: Vec<(Kind, Arc<Value>)>, revision: Revision) {
+        self.remove_custom(name);
+        let before = self.definitions.remove(name).unwrap_or_default();
+        let Some(storage) = versions.first().map(|(kind, _)| kind.storage) else {
+            let shipped = shipped::all().iter().flat_map(|one| &one.kinds);
+            return shipped.filter(|kind| kind.storage == name).for_each(|kind| self.add(*kind));
+        };
+        let mut definition = Definition::default();
+        for (kind, schema) in versions {
+            self.add(kind);
+            let known = before.compiled.get(kind.version).filter(|_| before.schemas.get(kind.version) == Some(&schema));
+            definition.compiled.extend(known.cloned().or_else(|| Compiled::of(&schema)).map(|one| (kind.version, one)));
+            definition.schemas.insert(kind.version, schema);
+        }
+        definition.since = if definition.schemas == before.schemas { before.since } else { revision };
+        self.definitions.insert(storage, Arc::new(definition));
+    }
+
+    /// Removes the kinds of a definition, whose name is their plural and their group. Built-in kinds of that name are served again.
+    fn remove_custom(&mut self, name: &str) {
+        if self.stored.get(name).is_some_and(|kind| kind.schema == SchemaRef::Custom) {
+            self.stored.remove(name);
+        }
+        let (plural, group) = name.split_once('.').unwrap_or_default();
+        let Some((kinds, versions)) = self.by_plural.get_mut(plural).zip(self.served.get_mut(group)) else { return };
+        kinds.retain(|kind| kind.group != group || kind.schema != SchemaRef::Custom);
+        versions.values_mut().for_each(|served| drop(served.remove(plural)));
+        for kind in kinds.iter().filter(|kind| kind.group == group) {
+            versions.entry(kind.version).or_default().insert(kind.plural, Arc::clone(kind));
+        }
+        versions.retain(|_, served| !served.is_empty());
+        if versions.is_empty() {
+            self.served.remove(group);
+        }
+        if kinds.is_empty() {
+            self.by_plural.remove(plural);
+        }
     }
 
     /// Whether an object was stored before the last schema change of its custom resource.
     pub fn is_older(&self, kind: &Kind, revision: Revision) -> bool {
-        kind.schema == SchemaRef::Custom && self.since.get(kind.storage).is_some_and(|since| revision <= *since)
+        kind.schema == SchemaRef::Custom && self.definitions.get(kind.storage).is_some_and(|one| revision <= one.since)
     }
 
     /// The compiled schema of one version of a custom resource.
@@ -96,15 +113,15 @@ impl Registry {
     }
 
     fn compiled(&self, kind: &Kind, version: &str) -> Option<&Compiled> {
-        match self.structural.get(kind.storage) {
-            Some(versions) => versions.get(version),
+        match self.definitions.get(kind.storage) {
+            Some(definition) => definition.compiled.get(version),
             None => shipped::find(kind)?.compiled(),
         }
     }
 
     /// Whether the kind is served without an installed definition.
     pub fn is_shipped(&self, kind: &Kind) -> bool {
-        kind.schema == SchemaRef::Custom && !self.schemas.contains_key(kind.storage)
+        kind.schema == SchemaRef::Custom && !self.definitions.contains_key(kind.storage)
     }
 
     fn add(&mut self, kind: Kind) {
@@ -120,8 +137,8 @@ impl Registry {
 
     /// The `openAPIV3Schema` of a custom resource.
     pub fn custom_schema(&self, kind: &Kind) -> Option<Arc<Value>> {
-        match self.schemas.get(kind.storage) {
-            Some(versions) => versions.get(kind.version).cloned(),
+        match self.definitions.get(kind.storage) {
+            Some(definition) => definition.schemas.get(kind.version).cloned(),
             None => shipped::find(kind)?.schema(),
         }
     }
@@ -192,5 +209,32 @@ mod tests {
         assert_eq!(registry.stored("events").map(|k| k.group), Some(""));
         let built_in = registry.all().filter(|kind| !registry.is_shipped(kind));
         assert_eq!(built_in.count(), ALL.len() + removed_versions::ALL.len());
+    }
+
+    #[test]
+    fn a_removed_definition_leaves_the_kinds_that_were_served_before_it() {
+        let kinds = |registry: &Registry| {
+            let all = registry
+                .all()
+                .chain(registry.by_plural.values().flatten().chain(registry.stored.values()).map(Arc::as_ref));
+            Vec::from_iter(all.map(|kind| (kind.storage, kind.version, kind.kind)))
+        };
+        for name in [
+            "pods.example.com",
+            "events.events.k8s.io",
+            "ingresses.networking.k8s.io",
+            "gateways.gateway.networking.k8s.io",
+        ] {
+            let (plural, group) = name.split_once('.').unwrap();
+            let definition = stead_json::json!({"spec": {"group": group, "names": {"plural": plural, "kind": "Own"},
+                "versions": [{"name": "v1", "served": true, "storage": true}, {"name": "v9", "served": true}]}});
+            let mut registry = Registry::with([]);
+            registry.define(name, Kind::of_crd(&definition), 5);
+            registry.define(name, Kind::of_crd(&definition), 9);
+            let own = registry.find(group, "v9", plural).unwrap();
+            assert!(registry.is_older(own, 5) && !registry.is_older(own, 6));
+            registry.define(name, Vec::new(), 10);
+            assert_eq!(kinds(&registry), kinds(&Registry::with([])), "{name}");
+        }
     }
 }

@@ -6,7 +6,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use stead_api::object::{LABEL_TERM, Sought};
+use stead_api::object::{COMPUTED_TERM, LABEL_TERM, Sought};
 use stead_api::{Key, KindMap, KindName, LabelSelector, Object, Revision};
 
 use crate::read_count::ReadCount;
@@ -133,6 +133,19 @@ impl Snapshot {
         }))
     }
 
+    /// The objects of a kind with this text among their computed terms.
+    pub fn with_computed<'a>(&'a self, kind: KindName, text: &str) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
+        self.indexed(kind, &[COMPUTED_TERM, "=", text].concat())
+    }
+
+    /// The same for any of several texts, in key order.
+    pub fn with_any_computed(&self, kind: KindName, texts: impl IntoIterator<Item = String>) -> Vec<&Arc<Object>> {
+        let mut found = Vec::from_iter(texts.into_iter().flat_map(|text| self.with_computed(kind, &text)));
+        found.sort_by_key(|object| &object.key);
+        found.dedup_by(|a, b| Arc::ptr_eq(a, b));
+        found
+    }
+
     /// As `list_after`, but without most of the objects that do not match a selector. If the kind has a label index, only those with the
     /// selector's rarest label are read.
     pub fn candidates<'a>(
@@ -211,15 +224,18 @@ fn term_digest([prefix, name, _, text]: [&str; 4]) -> u64 {
     stead_api::digest((prefix.len(), name, start)) ^ end.iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
-fn move_key<T: Ord + Clone>(index: &mut OrdMap<T, OrdSet<Key>>, key: &Key, [before, after]: [Vec<T>; 2]) {
-    for term in before.iter().filter(|term| !after.contains(term)) {
+fn move_key<T: Ord + Clone>(index: &mut OrdMap<T, OrdSet<Key>>, key: &Key, [mut before, mut after]: [Vec<T>; 2]) {
+    // A role binding may have thousands of terms.
+    before.sort_unstable();
+    after.sort_unstable();
+    for term in before.iter().filter(|term| after.binary_search(term).is_err()) {
         let Some(keys) = index.get_mut(term) else { continue };
         keys.remove(key);
         if keys.is_empty() {
             index.remove(term);
         }
     }
-    for term in after.into_iter().filter(|term| !before.contains(term)) {
+    for term in after.into_iter().filter(|term| before.binary_search(term).is_err()) {
         match index.get_mut(&term) {
             Some(keys) => drop(keys.insert(key.clone())),
             None => drop(index.insert(term, OrdSet::unit(key.clone()))),

@@ -38,7 +38,7 @@ impl Reader {
     pub fn read(&mut self, key: Key, json: Bytes) -> Result<Object, NotAnObject> {
         let fitting = self.shapes.iter().enumerate().find_map(|(index, shape)| Some((index, shape.read(&json)?)));
         if let Some((index, (meta, texts))) = fitting {
-            let object = Object::assemble(key, meta, json.clone(), texts, self.fields);
+            let object = Object::assemble(key, meta, (json.clone(), None), texts, self.fields);
             self.shapes.swap(0, index);
             return Ok(object);
         }

@@ -150,3 +150,17 @@ fn only_equal_fields_are_shared() {
     assert!(!Fields { labels_indexed: false, ..fields }.interned().labels_indexed);
     assert_eq!(Fields { selectable: &fields.selectable[..1], ..fields }.interned().selectable, ["spec.nodeName"]);
 }
+
+#[test]
+fn computed_terms_are_the_same_after_a_write_and_after_a_start() {
+    let terms = |_: &Key, value: &Value| vec![format!("size={}", value["size"]), "any".into()];
+    let fields = Fields { selectable: &["type"], computed_terms: Some(terms), ..Fields::NONE };
+    let [made, other] = [1, 2].map(|size| {
+        Object::of_value(Key::new("things", "", "a"), &json!({"metadata": {}, "size": size, "type": "t"}), &fields)
+            .unwrap()
+    });
+    let read = Object::of_json(made.key.clone(), made.value().to_bytes().into(), &fields).unwrap();
+    assert_eq!(Vec::from_iter(read.terms().map(|parts| parts.concat())), ["computed=size=1", "computed=any"]);
+    assert!(read.has_term("computed=size=1") && !read.has_term("computed=t"));
+    assert!(made.has_terms_of(&read) && !made.has_terms_of(&other));
+}

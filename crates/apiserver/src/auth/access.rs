@@ -3,8 +3,11 @@
 //! Contract: RBAC as in Kubernetes: a request is allowed if a rule of any bound role allows it; there are no deny
 //! rules. Members of `system:masters` may do everything. The error messages are those of Kubernetes.
 
+use std::sync::Arc;
+
 use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, PolicyRule, Role, RoleBinding, RoleRef, Subject};
-use stead_api::{Request, Status, User};
+use stead_api::{KindName, Object, Request, Status, User};
+use stead_kinds::rbac::{CLUSTERROLEBINDING, ROLEBINDING, subject_term};
 use stead_store::Snapshot;
 
 use crate::auth::attributes::Attributes;
@@ -101,14 +104,14 @@ pub fn explain(snapshot: &Snapshot, user: &User, wanted: &Attributes) -> (bool, 
         let (role, kind) = (format!("{} {:?}", role.kind, role.name), &subject.kind);
         (true, format!("RBAC: allowed by {binding} of {role} to {kind} {name:?}"))
     };
-    for object in snapshot.list("clusterrolebindings.rbac.authorization.k8s.io", "") {
+    for object in bindings(snapshot, CLUSTERROLEBINDING.storage, "", user) {
         let binding = object.view::<ClusterRoleBinding>();
         let subject = binding.subjects.iter().flatten().find(|one| applies(Some(std::slice::from_ref(*one)), user, ""));
         if let Some(subject) = subject.filter(|_| grants(&binding.role_ref)) {
             return tell(format!("ClusterRoleBinding {:?}", &*object.key.name), &binding.role_ref, subject, "");
         }
     }
-    for object in snapshot.list("rolebindings.rbac.authorization.k8s.io", namespace).filter(|_| !namespace.is_empty()) {
+    for object in bindings(snapshot, ROLEBINDING.storage, namespace, user) {
         let binding = object.view::<RoleBinding>();
         let subject =
             binding.subjects.iter().flatten().find(|one| applies(Some(std::slice::from_ref(*one)), user, namespace));
@@ -128,7 +131,7 @@ pub(crate) fn visit_rules(
     missing: &mut Vec<String>,
     visit: &mut dyn FnMut(&PolicyRule) -> bool,
 ) {
-    for object in snapshot.list("clusterrolebindings.rbac.authorization.k8s.io", "") {
+    for object in bindings(snapshot, CLUSTERROLEBINDING.storage, "", user) {
         let binding = object.view::<ClusterRoleBinding>();
         if !applies(binding.subjects.as_deref(), user, "") {
             continue;
@@ -140,7 +143,7 @@ pub(crate) fn visit_rules(
     if namespace.is_empty() {
         return;
     }
-    for object in snapshot.list("rolebindings.rbac.authorization.k8s.io", namespace) {
+    for object in bindings(snapshot, ROLEBINDING.storage, namespace, user) {
         let binding = object.view::<RoleBinding>();
         if !applies(binding.subjects.as_deref(), user, namespace) {
             continue;
@@ -149,6 +152,14 @@ pub(crate) fn visit_rules(
             return;
         }
     }
+}
+
+/// The bindings that can apply to a user, in the order of their names.
+fn bindings<'a>(snapshot: &'a Snapshot, kind: KindName, namespace: &str, user: &User) -> Vec<&'a Arc<Object>> {
+    let names = user.groups.iter().chain([&user.name]);
+    let mut found = snapshot.with_any_computed(kind, names.map(|name| subject_term(namespace, name)));
+    found.retain(|binding| *binding.key.namespace == *namespace);
+    found
 }
 
 fn visit_role(

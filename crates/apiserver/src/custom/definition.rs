@@ -6,7 +6,7 @@
 use stead_api::time::rfc3339;
 use stead_api::{Request, Status};
 use stead_json::{Value, json};
-use stead_kinds::customresourcedefinition::approval;
+use stead_kinds::customresourcedefinition::{approval, terms};
 use stead_store::Snapshot;
 
 use super::{DEFINITIONS, text};
@@ -70,18 +70,17 @@ pub(crate) fn accept_names(ctx: &mut Context, _: &Request, pending: &mut Pending
 
 /// Whether a definition waits for names that are free now.
 pub fn may_have_its_names(snapshot: &Snapshot, definition: &Value) -> bool {
-    let conditions = definition["status"]["conditions"].as_array().into_iter().flatten();
-    let is_refused = conditions.into_iter().any(|one| one["type"] == "NamesAccepted" && one["status"] == "False");
-    is_refused && conflict(snapshot, text(&definition["metadata"], "name"), &definition["spec"]).is_none()
+    terms::waits_for_names(definition)
+        && conflict(snapshot, text(&definition["metadata"], "name"), &definition["spec"]).is_none()
 }
 
 /// A name that another definition of the same group uses.
 fn conflict(snapshot: &Snapshot, name: &str, spec: &Value) -> Option<(&'static str, String)> {
     let others: Vec<Value> = snapshot
-        .list(DEFINITIONS, "")
+        .with_any_computed(DEFINITIONS, terms::of_names(text(spec, "group"), &spec["names"]))
+        .into_iter()
         .filter(|object| &*object.key.name != name)
         .map(|object| object.value())
-        .filter(|other| other["spec"]["group"] == spec["group"])
         .collect();
     let words = |names: &Value| -> Vec<String> {
         let mut words = vec![text(names, "plural").to_owned(), text(names, "singular").to_owned()];

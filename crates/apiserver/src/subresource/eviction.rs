@@ -7,7 +7,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use stead_api::time::rfc3339;
 use stead_api::{AdmissionOutput, Cause, LabelSelector, Object, Request, Status};
 use stead_json::{Value, json};
-use stead_kinds::Kind;
+use stead_kinds::{Kind, poddisruptionbudget};
 
 use crate::admission::attributes::Attributes;
 use crate::admission::unstored;
@@ -77,7 +77,9 @@ fn budgets_of(ctx: &Context, object: &Object) -> Vec<Arc<Object>> {
         let selector = view.spec.as_ref().and_then(|spec| spec.selector.as_ref());
         LabelSelector::from_typed(selector).is_ok_and(|selector| selector.matches(&object.meta.labels))
     };
-    ctx.store.snapshot().list(BUDGETS, &object.key.namespace).filter(matches).cloned().collect()
+    let snapshot = ctx.store.snapshot();
+    let terms = poddisruptionbudget::terms_for(object, |term| snapshot.with_computed(BUDGETS, term).next().is_some());
+    snapshot.with_any_computed(BUDGETS, terms).into_iter().filter(matches).cloned().collect()
 }
 
 /// Decreases the allowed disruptions of the pod's budget, if it has one.

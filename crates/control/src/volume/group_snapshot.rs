@@ -211,13 +211,13 @@ fn request_content(view: &View, group: &Object, plan: &mut Plan) -> Result<(), S
             claim.key.name
         )),
     };
-    let volumes =
-        facts::select(view, CLAIM, &key.namespace, &selector).into_iter().map(volume).collect::<Result<Vec<_>, _>>()?;
-    match volumes.len() {
+    let claims = facts::select(view, CLAIM, &key.namespace, &selector);
+    match claims.len() {
         0 => return Err(format!("label selector {selector} for group snapshot not applied to any PVC")),
         1..=MEMBERS_MAX => {}
         count => return Err(format!("the selector matches {count} claims; a group can have {MEMBERS_MAX}")),
     }
+    let volumes = claims.into_iter().map(volume).collect::<Result<Vec<_>, _>>()?;
     if !finalizers::has(group, BOUND) {
         plan.update(GROUP_SNAPSHOT, finalizers::with(group, BOUND));
         return Ok(());
