@@ -60,8 +60,10 @@ fn add_beside(set: &Arc<Object>, most: usize, nodes: &Nodes, plan: &mut Plan) {
     for node in new.flat_map(|pods| nodes.with_available(pods)).take(nodes.view.writes_max) {
         remove_old(set, nodes, node, plan);
     }
-    let budget = most.saturating_sub(nodes.count(|state| new_beside_old(state).is_some()));
-    let next = outdated(nodes, budget, |state| new_beside_old(state).is_none());
+    // A failed pod counts until it is deleted. Otherwise a bad template would reach one node after the other.
+    let has_new = |state: &NodeState| state.pods.iter().any(|pod| !pod.is_deleting && pod.revision == nodes.hash);
+    let surging = nodes.count(|state| has_new(state) && nodes.alive(state, false).next().is_some());
+    let next = outdated(nodes, most.saturating_sub(surging), |state| !has_new(state));
     for node_pods in next.into_iter().filter_map(|node| nodes.node_pods(node)) {
         create(set, nodes.hash, node_pods.node, plan);
     }
