@@ -4,6 +4,7 @@
 //! made up for, and only within `startingDeadlineSeconds`.
 //! Upstream: pkg/controller/cronjob.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -66,9 +67,10 @@ fn is_active(job: &Object) -> bool {
 /// Updates the list of active Jobs, and records Events about finished ones.
 fn note_ends(object: &Arc<Object>, jobs: &[&Arc<Object>], value: &mut Value, plan: &mut Plan) {
     let listed = facts::list(&value["status"]["active"]).to_vec();
+    let by_name = BTreeMap::from_iter(jobs.iter().map(|job| (&*job.key.name, job)));
     for entry in &listed {
         let name = entry["name"].as_str().unwrap_or_default();
-        let Some(job) = jobs.iter().find(|job| *job.key.name == *name) else {
+        let Some(job) = by_name.get(name) else {
             let message = format!("Active job went missing: {name}");
             plan.note(Note::normal(&object.key, "MissingJob", message));
             continue;

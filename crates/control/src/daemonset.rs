@@ -20,6 +20,7 @@ use stead_kinds::pod::placement::{node_matches, tolerates};
 use stead_store::Event;
 
 use crate::dependencies;
+use crate::derived::Adoptable;
 use crate::derived::nodes::NodeProperties;
 use crate::facts;
 use crate::group::Group;
@@ -119,7 +120,7 @@ fn claim(view: &View, set: &Arc<Object>, selector: &LabelSelector, plan: &mut Pl
     if set.meta.is_deleting() {
         return;
     }
-    plan.add_for_each(view, facts::orphans(view, &set.key.namespace, selector), |plan, pod| {
+    plan.add_for_each(view, facts::orphans(view, &set.key.namespace, selector, Adoptable::All), |plan, pod| {
         plan.update(POD, facts::adopted(pod, facts::controller_reference("apps/v1", "DaemonSet", set)));
     });
 }
@@ -167,8 +168,8 @@ fn manage(view: &View, set: &Arc<Object>, hash: &str, node_pods: &NodePods, plan
                 "Found failed daemon pod {}/{} on node {}, will try to kill it",
                 key.namespace, key.name, node_pods.node.key.name
             );
-            plan.note(Note::warning(&set.key, "FailedDaemonPod", message));
             remove(set, pod, plan);
+            plan.note(Note::warning(&set.key, "FailedDaemonPod", message));
         }
     }
     let mut alive: Vec<&DaemonPod> =

@@ -31,7 +31,7 @@ pub fn hold(view: &View, workload: &Object) -> Option<Plan> {
     let why = unmet(view, workload)?;
     let has_started =
         view.owned(&workload.meta.uid).next().is_some() || workload.value()["status"]["startTime"].is_string();
-    (!has_started).then(|| Plan { events: vec![Note::normal(&workload.key, WAITING, why)], ..Plan::none() })
+    (!has_started).then(|| Plan { events: vec![(0, Note::normal(&workload.key, WAITING, why))], ..Plan::none() })
 }
 
 fn is_met(view: &View, dependency: &Dependency) -> bool {

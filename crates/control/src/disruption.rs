@@ -2,8 +2,6 @@
 //!
 //! Upstream: pkg/controller/disruption.
 
-use std::collections::BTreeSet;
-
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -13,7 +11,7 @@ use stead_apiserver::scale_of;
 use stead_json::{Map, Value, json};
 use stead_store::Event;
 
-use crate::derived::PodsByController;
+use crate::derived::{BudgetSums, ControllerRef};
 use crate::facts;
 use crate::names::{DEPLOYMENT, DISRUPTION_BUDGET, POD, REPLICA_SET, REPLICATION_CONTROLLER, STATEFUL_SET};
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
@@ -45,17 +43,14 @@ fn budgets_of_pod(view: &View, event: &Event) -> Vec<Key> {
     keys
 }
 
-/// Wakes the budgets of a workload's pods, and of the pods of its ReplicaSets.
+/// Wakes the budgets that count a workload's replicas.
 fn resized(view: &View, event: &Event) -> Vec<Key> {
     let keeps_controller =
         event.old.as_ref().is_some_and(|old| old.meta.controller() == event.object.meta.controller());
     if !event.changes_spec() && keeps_controller {
         return Vec::new();
     }
-    let workload = &event.object;
-    let sets = (workload.key.kind == DEPLOYMENT).then(|| facts::controlled(view, REPLICA_SET, &workload.meta.uid));
-    let controllers = sets.into_iter().flatten().chain([workload]);
-    controllers.flat_map(|controller| view.derived.budget_pods.budgets_of(&controller.meta.uid)).cloned().collect()
+    view.derived.budget_pods.budgets_of(&event.object.meta.uid).cloned().collect()
 }
 
 pub(crate) fn selector_of(budget: &Object) -> LabelSelector {
@@ -73,15 +68,14 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let Some(object) = view.at(key) else { return plan };
     let budget = object.view::<PodDisruptionBudget>();
     let selector = selector(&budget);
-    let Some(pods) = view.derived.budget_pods.of(key) else { return Plan { wake_at: Some(view.now), ..plan } };
+    let Some(sums) = view.derived.budget_pods.of(key) else { return Plan { wake_at: Some(view.now), ..plan } };
     let disrupted = disrupted(view, key, &budget, &selector, &mut plan);
     let is_ready = |name: &str| {
         let pod = view.get(POD, &key.namespace, name);
         pod.is_some_and(|pod| facts::is_ready(&pod.view::<Pod>()))
     };
-    let healthy: usize = pods.values().map(|counts| counts.healthy).sum();
-    let healthy = (healthy - disrupted.keys().filter(|name| is_ready(name)).count()) as i32;
-    let (expected, desired, trouble) = match expectation(view, &key.namespace, &budget, pods) {
+    let healthy = sums.healthy as i32 - disrupted.keys().filter(|name| is_ready(name)).count() as i32;
+    let (expected, desired, trouble) = match expectation(view, &key.namespace, &budget, sums) {
         Ok((expected, desired)) => (expected, desired, None),
         Err(why) => (0, 0, Some(why)),
     };
@@ -100,7 +94,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
             format!("Failed to calculate the number of expected pods: {why}"),
         ));
     }
-    if trouble.is_none() && asks_controllers(&budget) && pods.contains_key(&None) {
+    if trouble.is_none() && asks_controllers(&budget) && sums.unmanaged > 0 {
         plan.note(Note::warning(key, "UnmanagedPods", unmanaged(&budget)));
     }
     let condition = json!({"type": "DisruptionAllowed", "status": status, "reason": reason,
@@ -152,12 +146,12 @@ fn expectation(
     view: &View,
     namespace: &str,
     budget: &PodDisruptionBudget,
-    pods: &PodsByController,
+    sums: &BudgetSums,
 ) -> Result<(i32, i32), String> {
     let spec = budget.spec.clone().unwrap_or_default();
-    let there_are = i32::try_from(pods.values().map(|counts| counts.all).sum::<usize>()).unwrap_or(i32::MAX);
+    let there_are = i32::try_from(sums.pods).unwrap_or(i32::MAX);
     if let Some(limit) = &spec.max_unavailable {
-        let expected = expected(view, namespace, pods)?;
+        let expected = expected(view, namespace, sums)?;
         let limit = IntOrPercent::try_from(limit).map_err(|e| e.to_string())?;
         return Ok((expected, (expected - limit.of(expected, true)).max(0)));
     }
@@ -165,7 +159,7 @@ fn expectation(
     match IntOrPercent::try_from(limit).map_err(|e| e.to_string())? {
         IntOrPercent::Int(number) => Ok((there_are, number)),
         percent => {
-            let expected = expected(view, namespace, pods)?;
+            let expected = expected(view, namespace, sums)?;
             Ok((expected, percent.of(expected, true)))
         }
     }
@@ -196,44 +190,32 @@ fn unmanaged(budget: &PodDisruptionBudget) -> String {
 }
 
 /// The sum of the replicas that the pods' controllers want. Pods without a controller do not count.
-fn expected(view: &View, namespace: &str, pods: &PodsByController) -> Result<i32, String> {
-    let mut seen = BTreeSet::new();
-    let mut sum: i32 = 0;
-    for owner in pods.keys().flatten() {
-        let found = size(view, namespace, &owner.uid, (&owner.api_version, &owner.kind, &owner.name))?;
-        let Some((uid, replicas)) = found else {
-            let mut its = view.owned(&owner.uid).filter(|object| object.key.kind == POD);
-            let name = its.next().map(|pod| pod.key.name.to_string()).unwrap_or_default();
-            return Err(format!("found no controllers for pod \"{name}\""));
-        };
-        if seen.insert(uid) {
-            sum = sum.saturating_add(replicas);
-        }
-    }
-    Ok(sum)
+fn expected(view: &View, namespace: &str, sums: &BudgetSums) -> Result<i32, String> {
+    let others = sums.other_controllers.iter().map(|controller| size(view, namespace, controller));
+    Ok(i32::try_from(sums.replicas + others.sum::<Result<i64, _>>()?).unwrap_or(i32::MAX))
 }
 
-/// The uid and the size of a pod's controller, which can be any kind with the scale subresource. A ReplicaSet with a controller has the uid
-/// and the size of that one.
-fn size(
-    view: &View,
-    namespace: &str,
-    uid: &str,
-    (api_version, kind, name): (&str, &str, &str),
-) -> Result<Option<(String, i32)>, String> {
-    let Some(kind) = view.registry.of_kind(api_version, kind) else { return Ok(None) };
-    let Some(object) = view.get(kind.storage, namespace, name).filter(|object| object.meta.uid == uid) else {
-        return Ok(None);
+/// The size of a controller of any kind with the scale subresource.
+fn size(view: &View, namespace: &str, controller: &ControllerRef) -> Result<i64, String> {
+    let controlled = || {
+        let in_namespace = view.owned(&controller.uid).filter(|one| *one.key.namespace == *namespace);
+        in_namespace.filter(|one| ControllerRef::of(one).as_ref() == Some(controller))
     };
-    if let Some(above) = object.meta.controller().filter(|_| kind.storage == REPLICA_SET) {
-        return size(view, namespace, &above.uid, (&above.api_version, &above.kind, &above.name));
-    }
+    let found = controlled().next().and_then(|one| {
+        let owner = one.meta.controller()?;
+        let kind = view.registry.of_kind(&owner.api_version, &owner.kind)?;
+        Some((kind, view.get(kind.storage, namespace, &owner.name).filter(|object| object.meta.uid == owner.uid)?))
+    });
+    let Some((kind, object)) = found else {
+        let mut below = controlled().flat_map(|one| std::iter::once(one).chain(view.owned(&one.meta.uid)));
+        let name = below.find(|one| one.key.kind == POD).map_or("", |pod| &pod.key.name);
+        return Err(format!("found no controllers for pod \"{name}\""));
+    };
     let Some(scale) = view.registry.stored(kind.storage).and_then(|stored| scale_of(stored, object)) else {
         let dot = if kind.group.is_empty() { "" } else { "." };
         return Err(format!("{}{dot}{} does not implement the scale subresource", kind.plural, kind.group));
     };
-    let replicas = scale["spec"]["replicas"].as_i64().unwrap_or(0);
-    Ok(Some((uid.to_owned(), i32::try_from(replicas).unwrap_or(i32::MAX))))
+    Ok(scale["spec"]["replicas"].as_i64().unwrap_or(0).clamp(0, i32::MAX.into()))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use stead_json::{Value, json};
 pub use crate::state::{Availability, after, availability, is_finished, is_ready, phase, pod_condition, ready_since};
 pub use crate::status::{last_time_in, list, set_condition, time, whole_seconds};
 
-use crate::derived::read_count;
+use crate::derived::{Adoptable, read_count};
 use crate::memory::Memory;
 use crate::plan::{Plan, View};
 
@@ -50,14 +50,17 @@ pub fn controlled<'a>(view: &View<'a>, kind: KindName, uid: &str) -> Vec<&'a Arc
     owned.filter(|o| is_controlled_by(o, uid)).collect()
 }
 
-/// The pods of a namespace that match a selector, have no controller and are not being deleted.
+/// The pods of a namespace that match a selector, have no controller, are not being deleted and can be adopted.
 pub fn orphans<'a>(
     view: &View<'a>,
     namespace: &Arc<str>,
     selector: &LabelSelector,
+    adoptable: Adoptable,
 ) -> impl Iterator<Item = &'a Arc<Object>> {
-    let found = view.derived.orphans.of(namespace, selector);
-    found.filter_map(|key| view.at(key)).filter(|pod| selector.matches(&pod.meta.labels))
+    let found = view.derived.orphans.of(namespace, selector, adoptable);
+    found
+        .filter_map(|key| view.at(key))
+        .filter(move |pod| adoptable.includes(pod) && selector.matches(&pod.meta.labels))
 }
 
 /// Whether an object of a kind in a namespace passes a test of this cost. The answer is for the snapshot in which the pass began.
@@ -89,15 +92,20 @@ pub fn any_in_parts(
 /// Deletes the objects of a kind in a namespace, where no new ones can be created. An empty namespace means all. Objects that wait for
 /// their end are passed only once.
 pub fn delete_all(view: &View, (kind, namespace): (KindName, &str), plan: &mut Plan) {
+    const READS_PER_WRITE: usize = 16;
     let passed = match view.memory {
         Some(Memory::DeletedUpTo(key)) if key.kind == kind => Some(key),
         _ => None,
     };
-    let mut objects = view.snapshot.list_after(kind, namespace, passed).inspect(|_| read_count::add(1)).peekable();
-    if let Some(last) = std::iter::from_fn(|| objects.next_if(|object| object.meta.is_deleting())).last() {
+    let mut objects = view.snapshot.list_after(kind, namespace, passed).inspect(|_| read_count::add(1));
+    let mut part = objects.by_ref().take(view.writes_max.saturating_mul(READS_PER_WRITE)).peekable();
+    if let Some(last) = std::iter::from_fn(|| part.next_if(|object| object.meta.is_deleting())).last() {
         plan.remember = Some(Memory::DeletedUpTo(last.key.clone()));
     }
-    plan.add_for_each(view, objects.filter(|object| !object.meta.is_deleting()), |plan, object| plan.delete(object));
+    plan.add_for_each(view, part.filter(|object| !object.meta.is_deleting()), |plan, object| plan.delete(object));
+    if objects.next().is_some() {
+        plan.wake(view.now);
+    }
 }
 
 /// The objects of a kind whose selector matches another object in their namespace.

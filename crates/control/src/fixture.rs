@@ -271,7 +271,7 @@ pub fn show(world: &World, plan: &Plan) -> String {
     for action in &plan.actions {
         let _ = writeln!(out, "{}", line(world, action));
     }
-    for note in &plan.events {
+    for (_, note) in &plan.events {
         let _ = writeln!(out, "{}", show_note(note));
     }
     if let Some(at) = plan.wake_at {

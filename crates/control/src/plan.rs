@@ -119,7 +119,8 @@ pub struct Controller {
 #[derive(Debug, Default)]
 pub struct Plan {
     pub actions: Vec<Action>,
-    pub events: Vec<Note>,
+    /// Each with the number of actions before it.
+    pub events: Vec<(usize, Note)>,
     /// When to reconcile again even if nothing changes.
     pub wake_at: Option<Timestamp>,
     /// A condition to set if an action fails, in addition to the Event.
@@ -236,8 +237,9 @@ impl Plan {
         }
     }
 
+    /// Records an Event, unless the plan is cut off before this point. So an Event about an action belongs after it.
     pub fn note(&mut self, note: Note) {
-        self.events.push(note);
+        self.events.push((self.actions.len(), note));
     }
 
     pub fn create(&mut self, kind: KindName, value: Value) {

@@ -16,12 +16,11 @@ use stead_api::{Key, KindName, LabelSelector, Object};
 use stead_json::{Value, json};
 use stead_store::Event;
 
-use crate::derived::Replicas;
+use crate::derived::{Adoptable, Replicas};
 use crate::facts;
 use crate::memory::Memory;
 use crate::names::{POD, REPLICA_SET, REPLICATION_CONTROLLER};
 use crate::plan::{Action, Blame, Controller, Note, Plan, Settles, View, Watch};
-use crate::state::has_final_phase;
 
 /// The most pods that one plan creates or deletes (upstream: 500 per sync).
 const PODS_PER_PLAN_MAX: usize = 100;
@@ -155,9 +154,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let unselected = pods.unselected(selector).filter_map(|name| view.get(POD, &key.namespace, name));
     plan.add_for_each(view, unselected, |plan, pod| plan.update(POD, facts::released(pod, uid)));
     if !set.meta.is_deleting() {
-        let orphans = facts::orphans(view, &key.namespace, selector);
-        let unfinished = orphans.filter(|pod| !has_final_phase(pod));
-        plan.add_for_each(view, unfinished, |plan, pod| {
+        plan.add_for_each(view, facts::orphans(view, &key.namespace, selector, Adoptable::Unfinished), |plan, pod| {
             let reference = facts::controller_reference(names(set).api_version, names(set).kind, set);
             plan.update(POD, facts::adopted(pod, reference));
         });

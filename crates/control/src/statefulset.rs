@@ -22,7 +22,7 @@ mod pods;
 mod replica;
 pub(crate) mod revision;
 mod rollout;
-mod seed;
+pub(crate) mod seed;
 pub mod set;
 mod status;
 
@@ -33,6 +33,7 @@ use stead_api::{Key, LabelSelector, Object};
 use stead_store::Event;
 
 use crate::dependencies;
+use crate::derived::{Adoptable, read_count};
 use crate::facts;
 use crate::names::{CLAIM, CONTROLLER_REVISION, POD, SET_BACKUP, STATEFUL_SET};
 use crate::plan::{ANY, Controller, Plan, Settles, View, Watch};
@@ -134,7 +135,9 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let waits_for = (pods.all().is_empty() && set.replicas() > 0).then(|| dependencies::unmet(view, object)).flatten();
     status::write(&set, &pods, &mut revisions, waits_for.as_deref(), &mut plan);
     if let Some(what) = waits_for {
-        plan.events.extend((!plan.is_empty()).then(|| set::note(&set, true, dependencies::WAITING, what)));
+        if !plan.is_empty() {
+            plan.note(set::note(&set, true, dependencies::WAITING, what));
+        }
     } else if !set.object.meta.is_deleting() {
         if plan.is_empty() && conditions::roll_back(&set, &revisions, &mut plan) {
             return plan;
@@ -160,8 +163,8 @@ fn adopt_and_release(set: &Set, plan: &mut Plan) -> bool {
     let uid = &set.object.meta.uid;
     plan.add_for_each(&set.view, strangers(set), |plan, pod| plan.update(POD, facts::released(pod, uid)));
     if !set.object.meta.is_deleting() {
-        let orphans = facts::orphans(&set.view, &set.object.key.namespace, &set.selector);
-        let members = orphans.filter(|pod| ordinal::ordinal_in(set.name(), &pod.key.name).is_some());
+        let members =
+            facts::orphans(&set.view, &set.object.key.namespace, &set.selector, Adoptable::NamedAfter(set.name()));
         plan.add_for_each(&set.view, members, |plan, pod| plan.update(POD, facts::adopted(pod, set.owner_reference())));
     }
     plan.actions.len() > before
@@ -192,6 +195,7 @@ fn visit_each(
 ) -> bool {
     let (mut from, mut changed, mut blocked) = (0, 0, 0);
     while let Some(ordinal) = next(from, Blocked::after(blocked)) {
+        read_count::add(1);
         if changed == set.view.writes_max {
             plan.wake(set.view.now);
             return false;

@@ -1,60 +1,85 @@
-//! The number of all and of healthy pods of each PodDisruptionBudget, by their controller.
+//! The number of all and of healthy pods of each PodDisruptionBudget, and the number of replicas that their workloads want.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::api::core::v1::Pod;
-use stead_api::{Key, LabelSelector, Object, OwnerRef};
+use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
+use k8s_openapi::api::core::v1::{Pod, ReplicationController};
+use stead_api::{Key, LabelSelector, Object};
+use stead_json::Name;
 use stead_store::Snapshot;
 
+use super::counts::{count_down, count_up};
 use super::progress::Progress;
 use super::selectors::Selectors;
 use super::storage::change;
 use crate::disruption::selector_of;
-use crate::names::{DISRUPTION_BUDGET, POD};
+use crate::names::{DEPLOYMENT, DISRUPTION_BUDGET, POD, REPLICA_SET, REPLICATION_CONTROLLER, STATEFUL_SET};
 use crate::state;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BudgetPods {
     budgets: BTreeMap<Key, Budget>,
-    /// The budgets that count pods of each controller.
+    /// The budgets that count each controller.
     by_controller: BTreeMap<ControllerRef, BTreeSet<Key>>,
+    /// Of all Deployments, ReplicaSets, ReplicationControllers and StatefulSets.
+    sizes: BTreeMap<ControllerRef, Size>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Budget {
     selector: LabelSelector,
     progress: Progress,
-    pods: PodsByController,
+    /// How many of its pods, or of their ReplicaSets, each controller has.
+    controllers: BTreeMap<ControllerRef, usize>,
+    sums: BudgetSums,
 }
 
-pub type PodsByController = BTreeMap<Option<ControllerRef>, PodCounts>;
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BudgetSums {
+    pub pods: i64,
+    /// Ready and not being deleted.
+    pub healthy: i64,
+    /// Without a controller.
+    pub unmanaged: i64,
+    /// What the pods' controllers want, except for `other_controllers`.
+    pub replicas: i64,
+    /// Those that are gone, or of a kind whose size only the registry can find.
+    pub other_controllers: BTreeSet<ControllerRef>,
+}
 
-/// The controller of a pod.
+/// The controller of a pod or of a ReplicaSet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ControllerRef {
     pub uid: String,
-    pub api_version: String,
-    pub kind: String,
-    pub name: String,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PodCounts {
-    pub all: usize,
-    /// Ready and not being deleted.
-    pub healthy: usize,
+    kind: Name,
 }
 
 impl ControllerRef {
-    fn of(pod: &Object) -> Option<ControllerRef> {
-        let reference = |controller: &OwnerRef| ControllerRef {
-            uid: controller.uid.clone(),
-            api_version: controller.api_version.clone(),
-            kind: controller.kind.clone(),
-            name: controller.name.clone(),
-        };
-        pod.meta.controller().map(reference)
+    pub fn of(object: &Object) -> Option<ControllerRef> {
+        object.meta.controller().map(|owner| ControllerRef { uid: owner.uid.clone(), kind: Name::new(&owner.kind) })
     }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Size {
+    Replicas(i32),
+    /// The ReplicaSets of a Deployment count as that, and only once.
+    OfDeployment(ControllerRef),
+}
+
+fn size_of(workload: &Object) -> Option<(ControllerRef, Size)> {
+    let (kind, replicas) = match workload.key.kind {
+        DEPLOYMENT => ("Deployment", workload.view::<Deployment>().spec.as_ref()?.replicas),
+        REPLICA_SET => ("ReplicaSet", workload.view::<ReplicaSet>().spec.as_ref()?.replicas),
+        REPLICATION_CONTROLLER => {
+            ("ReplicationController", workload.view::<ReplicationController>().spec.as_ref()?.replicas)
+        }
+        STATEFUL_SET => ("StatefulSet", workload.view::<StatefulSet>().spec.as_ref()?.replicas),
+        _ => return None,
+    };
+    let deployment = ControllerRef::of(workload).filter(|owner| kind == "ReplicaSet" && owner.kind == "Deployment");
+    let size = deployment.map_or(Size::Replicas(replicas.unwrap_or(0)), Size::OfDeployment);
+    Some((ControllerRef { uid: workload.meta.uid.clone(), kind: Name::new(kind) }, size))
 }
 
 fn is_healthy(pod: &Object) -> bool {
@@ -63,11 +88,11 @@ fn is_healthy(pod: &Object) -> bool {
 
 impl BudgetPods {
     /// `None` until all pods are counted.
-    pub fn of(&self, budget: &Key) -> Option<&PodsByController> {
-        self.budgets.get(budget).filter(|budget| budget.progress == Progress::All).map(|budget| &budget.pods)
+    pub fn of(&self, budget: &Key) -> Option<&BudgetSums> {
+        self.budgets.get(budget).filter(|budget| budget.progress == Progress::All).map(|budget| &budget.sums)
     }
 
-    /// The budgets that count pods of a controller.
+    /// The budgets that count a controller.
     pub fn budgets_of(&self, uid: &str) -> impl Iterator<Item = &Key> {
         let from = self.by_controller.range(ControllerRef { uid: uid.to_owned(), ..ControllerRef::default() }..);
         from.take_while(move |(controller, _)| controller.uid == uid).flat_map(|(_, budgets)| budgets)
@@ -88,12 +113,15 @@ impl BudgetPods {
         if key.kind == DISRUPTION_BUDGET {
             return self.follow_budget(key, new, Progress::UpTo(None));
         }
+        if key.kind != POD {
+            return self.follow_workload(old, new);
+        }
         let is_same = |(old, new): (&Object, &Object)| {
             old.meta.labels == new.meta.labels
                 && old.meta.controller() == new.meta.controller()
                 && is_healthy(old) == is_healthy(new)
         };
-        if key.kind != POD || self.budgets.is_empty() || old.zip(new).is_some_and(is_same) {
+        if self.budgets.is_empty() || old.zip(new).is_some_and(is_same) {
             return;
         }
         for (pod, is_added) in [(new, true), (old, false)] {
@@ -109,11 +137,12 @@ impl BudgetPods {
         if self.budgets.get(key).map(|known| &known.selector) == selector.as_ref() {
             return;
         }
-        for controller in self.budgets.remove(key).into_iter().flat_map(|known| known.pods.into_keys()).flatten() {
+        for controller in self.budgets.remove(key).into_iter().flat_map(|known| known.controllers.into_keys()) {
             change(&mut self.by_controller, &controller, key.clone(), false);
         }
-        self.budgets
-            .extend(selector.map(|selector| (key.clone(), Budget { selector, progress, pods: BTreeMap::new() })));
+        self.budgets.extend(selector.map(|selector| {
+            (key.clone(), Budget { selector, progress, controllers: BTreeMap::new(), sums: BudgetSums::default() })
+        }));
     }
 
     fn count(&mut self, key: &Key, pod: &Object, is_added: bool) {
@@ -121,18 +150,47 @@ impl BudgetPods {
         if !budget.progress.has_counted(&pod.key) || !budget.selector.matches(&pod.meta.labels) {
             return;
         }
-        let (controller, healthy) = (ControllerRef::of(pod), usize::from(is_healthy(pod)));
-        let counts = budget.pods.entry(controller.clone()).or_default();
-        *counts = match is_added {
-            true => PodCounts { all: counts.all + 1, healthy: counts.healthy + healthy },
-            false => PodCounts { all: counts.all - 1, healthy: counts.healthy - healthy },
-        };
-        if let Some(controller) = &controller {
-            change(&mut self.by_controller, controller, key.clone(), counts.all > 0);
+        let step = if is_added { 1 } else { -1 };
+        budget.sums.pods += step;
+        budget.sums.healthy += step * i64::from(is_healthy(pod));
+        match ControllerRef::of(pod) {
+            Some(controller) => self.count_controller(key, &controller, is_added),
+            None => budget.sums.unmanaged += step,
         }
-        if counts.all == 0 {
-            budget.pods.remove(&controller);
+    }
+
+    fn count_controller(&mut self, key: &Key, controller: &ControllerRef, is_added: bool) {
+        let Some(Budget { controllers, .. }) = self.budgets.get_mut(key) else { return };
+        let before = controllers.len();
+        match is_added {
+            true => count_up(controllers, controller),
+            false => count_down(controllers, controller),
         }
+        if controllers.len() != before {
+            change(&mut self.by_controller, controller, key.clone(), is_added);
+            self.count_size(key, controller, is_added);
+        }
+    }
+
+    fn count_size(&mut self, key: &Key, controller: &ControllerRef, is_added: bool) {
+        let Some(Budget { sums, .. }) = self.budgets.get_mut(key) else { return };
+        match (self.sizes.get(controller).cloned(), is_added) {
+            (Some(Size::OfDeployment(deployment)), _) => self.count_controller(key, &deployment, is_added),
+            (Some(Size::Replicas(replicas)), true) => sums.replicas += i64::from(replicas),
+            (Some(Size::Replicas(replicas)), false) => sums.replicas -= i64::from(replicas),
+            (None, true) => drop(sums.other_controllers.insert(controller.clone())),
+            (None, false) => drop(sums.other_controllers.remove(controller)),
+        }
+    }
+
+    fn follow_workload(&mut self, old: Option<&Object>, new: Option<&Object>) {
+        let [before, after] = [old, new].map(|workload| workload.and_then(size_of));
+        let Some((workload, _)) = after.as_ref().or(before.as_ref()).filter(|_| before != after) else { return };
+        let budgets = self.by_controller.get(workload).cloned().unwrap_or_default();
+        budgets.iter().for_each(|budget| self.count_size(budget, workload, false));
+        self.sizes.remove(workload);
+        self.sizes.extend(after.clone());
+        budgets.iter().for_each(|budget| self.count_size(budget, workload, true));
     }
 
     /// Continues the recount of a budget for up to this many pods. Returns their number.

@@ -10,10 +10,14 @@ use stead_api::{LabelSelector, Object, TextMap};
 
 use super::by_owner::{ByOwner, OwnedPods};
 use super::label_groups::LabelGroups;
-use super::labels;
-use super::number_set::NumberSet;
+use super::number_set::{NumberSet, remove_from};
+use super::{labels, read_count};
 use crate::job::{ended_at, index_of, is_tracked, restarts};
 use crate::state;
+
+/// The back-off before a failed pod is replaced. It doubles with each failure up to the maximum.
+const BACKOFF_SECONDS: i64 = 10;
+const BACKOFF_SECONDS_MAX: i64 = 600;
 
 /// By the uid of the Job.
 pub type PodsByJob = ByOwner<JobPods>;
@@ -42,6 +46,9 @@ pub struct JobPods {
     terminating_indexes: NumberSet,
     /// The indexes with more than one active pod.
     duplicated_indexes: BTreeSet<i64>,
+    /// The indexes without an active pod whose last pod has failed: all, and by the end of their back-off.
+    with_backoff: NumberSet,
+    by_backoff_end: BTreeMap<Timestamp, NumberSet>,
 }
 
 /// The pods of one completion index of an Indexed Job.
@@ -50,6 +57,7 @@ pub struct IndexPods {
     pub active: BTreeSet<ActivePod>,
     terminating: usize,
     pub finished: BTreeSet<FinishedPod>,
+    backoff_end: Option<Timestamp>,
 }
 
 /// The progress of an active pod.
@@ -78,6 +86,15 @@ pub struct FinishedPod {
     pub name: Arc<str>,
 }
 
+/// The end of the back-off after the failures since the last success.
+fn backoff_end(finished: &BTreeSet<FinishedPod>) -> Option<Timestamp> {
+    const DOUBLINGS_MAX: usize = 16;
+    let last = finished.last().filter(|pod| pod.has_failed)?;
+    let failures = finished.iter().rev().take(DOUBLINGS_MAX + 1).take_while(|pod| pod.has_failed).count();
+    let seconds = (BACKOFF_SECONDS << (failures - 1)).min(BACKOFF_SECONDS_MAX);
+    Some(state::after(last.at, seconds))
+}
+
 static NONE: JobPods = JobPods {
     by_labels: LabelGroups::NONE,
     active: BTreeSet::new(),
@@ -91,6 +108,8 @@ static NONE: JobPods = JobPods {
     active_indexes: NumberSet::NONE,
     terminating_indexes: NumberSet::NONE,
     duplicated_indexes: BTreeSet::new(),
+    with_backoff: NumberSet::NONE,
+    by_backoff_end: BTreeMap::new(),
 };
 
 /// The relevant properties of one pod.
@@ -226,10 +245,14 @@ impl OwnedPods for JobPods {
 impl JobPods {
     /// Updates the sets of indexes after a change of an index's pods.
     fn update_index(&mut self, number: i64) {
-        let Some(pods) = self.by_index.get(&number) else { return };
+        let Some(pods) = self.by_index.get_mut(&number) else { return };
         let mark = |set: &mut NumberSet, is_in: bool| if is_in { set.insert(number) } else { set.remove(number) };
         mark(&mut self.active_indexes, !pods.active.is_empty());
         mark(&mut self.terminating_indexes, pods.terminating > 0);
+        pods.backoff_end.iter().for_each(|end| remove_from(&mut self.by_backoff_end, end, number));
+        pods.backoff_end = backoff_end(&pods.finished).filter(|_| pods.active.is_empty());
+        pods.backoff_end.iter().for_each(|end| self.by_backoff_end.entry(*end).or_default().insert(number));
+        mark(&mut self.with_backoff, pods.backoff_end.is_some());
         match pods.active.len() > 1 {
             true => drop(self.duplicated_indexes.insert(number)),
             false => drop(self.duplicated_indexes.remove(&number)),
@@ -271,11 +294,21 @@ impl JobPods {
         self.names_to_count.get(uid)
     }
 
-    pub fn finished(&self) -> &BTreeSet<FinishedPod> {
-        &self.finished
+    /// The end of the back-off of the whole Job.
+    pub fn backoff_end(&self) -> Option<Timestamp> {
+        backoff_end(&self.finished)
+    }
+
+    pub fn indexes_with_backoff(&self) -> &NumberSet {
+        &self.with_backoff
+    }
+
+    pub fn indexes_by_backoff_end(&self) -> impl Iterator<Item = (Timestamp, &NumberSet)> {
+        self.by_backoff_end.iter().inspect(|_| read_count::add(1)).map(|(end, indexes)| (*end, indexes))
     }
 
     pub fn index(&self, number: i64) -> Option<&IndexPods> {
+        read_count::add(1);
         self.by_index.get(&number)
     }
 

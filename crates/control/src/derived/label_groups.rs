@@ -1,18 +1,18 @@
 //! The pods of one controller, grouped by their labels. There may be a group for each pod, if an operator gives each a label of its own.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use stead_api::{LabelSelector, TextMap};
 use stead_json::Name;
 
-use super::counts::{count_down, count_up};
-use super::read_count;
+use super::{read_count, storage};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LabelGroups<G> {
-    groups: BTreeMap<TextMap, G>,
-    /// The number of groups with each label and value.
-    labels: BTreeMap<(Name, Name), usize>,
+    groups: BTreeMap<Arc<TextMap>, G>,
+    /// The groups with each label and value.
+    labels: BTreeMap<(Name, Name), BTreeSet<Arc<TextMap>>>,
 }
 
 impl<G: Default + PartialEq> LabelGroups<G> {
@@ -20,34 +20,60 @@ impl<G: Default + PartialEq> LabelGroups<G> {
 
     /// Changes a group. It exists as long as it differs from the default.
     pub fn change(&mut self, labels: &TextMap, change: impl FnOnce(&mut G)) {
-        let each_label = || labels.iter().map(|(name, value)| (Name::new(name), Name::new(value)));
+        let mut index = |group: &Arc<TextMap>, is_added| {
+            for (name, value) in labels.iter() {
+                storage::change(&mut self.labels, &(Name::new(name), Name::new(value)), Arc::clone(group), is_added);
+            }
+        };
         let group = match self.groups.get_mut(labels) {
             Some(group) => group,
             None => {
-                each_label().for_each(|label| count_up(&mut self.labels, &label));
-                self.groups.entry(labels.clone()).or_default()
+                let labels = Arc::new(labels.clone());
+                index(&labels, true);
+                self.groups.entry(labels).or_default()
             }
         };
         change(group);
-        if *group == G::default() {
-            self.groups.remove(labels);
-            each_label().for_each(|label| count_down(&mut self.labels, &label));
+        if *group == G::default()
+            && let Some((labels, _)) = self.groups.remove_entry(labels)
+        {
+            index(&labels, false);
         }
+    }
+
+    /// The groups that match a selector. It reads those that meet its rarest requirement for a label.
+    pub fn selected(&self, selector: &LabelSelector) -> Vec<&G> {
+        let needing_a_label = selector.requirements().iter().filter(|requirement| !requirement.matches(None));
+        let meeting = needing_a_label.map(|requirement| {
+            let values = self.values_of(requirement.key()).filter(|(value, _)| requirement.matches(Some(value)));
+            Vec::from_iter(values.map(|(_, groups)| groups))
+        });
+        let rarest = meeting.min_by_key(|sets| sets.iter().map(|groups| groups.len()).sum::<usize>());
+        let all = rarest.is_none().then(|| self.groups.keys()).into_iter().flatten();
+        let read = rarest.into_iter().flatten().flatten().chain(all).inspect(|_| read_count::add(1));
+        read.filter(|labels| selector.matches(labels.as_ref())).map(|labels| &self.groups[labels]).collect()
+    }
+
+    fn values_of(&self, label: &str) -> impl Iterator<Item = (&Name, &BTreeSet<Arc<TextMap>>)> {
+        let labels = self.labels.range((Name::new(label), Name::default())..);
+        labels.map_while(move |((name, value), groups)| (name == label).then_some((value, groups)))
     }
 
     /// The groups that do not match a selector. If there are none, which is the usual case, it reads none.
     pub fn unselected<'g, 's>(&'g self, selector: &'s LabelSelector) -> impl Iterator<Item = &'g G> + use<'g, 's, G> {
         let groups = (!self.are_all_selected(selector)).then_some(&self.groups).into_iter().flatten();
-        groups.inspect(|_| read_count::add(1)).filter(|(labels, _)| !selector.matches(*labels)).map(|(_, group)| group)
+        groups
+            .inspect(|_| read_count::add(1))
+            .filter(|(labels, _)| !selector.matches(labels.as_ref()))
+            .map(|(_, group)| group)
     }
 
     fn are_all_selected(&self, selector: &LabelSelector) -> bool {
         *selector != LabelSelector::Nothing
             && selector.requirements().iter().all(|requirement| {
-                let labels = self.labels.range((Name::new(requirement.key()), Name::default())..);
-                let mut values = labels.take_while(|((name, _), _)| name == requirement.key());
-                let labelled = values
-                    .try_fold(0, |sum, ((_, value), groups)| requirement.matches(Some(value)).then_some(sum + groups));
+                let labelled = self
+                    .values_of(requirement.key())
+                    .try_fold(0, |sum, (value, groups)| requirement.matches(Some(value)).then_some(sum + groups.len()));
                 labelled.is_some_and(|labelled| labelled == self.groups.len() || requirement.matches(None))
             })
     }

@@ -54,6 +54,8 @@ pub enum Link {
     Unfinished(KindName),
     /// Unfinished group snapshots, backups or restores in this namespace.
     UnfinishedIn(KindName, Arc<str>),
+    /// The backups of a StatefulSet.
+    BackupOf(Key),
     /// Workloads that start after this one.
     DependsOn(Key),
     /// Pods with the tracking finalizer of a Job of this name, and the uid of their controller.
@@ -103,7 +105,7 @@ fn links_of(object: &Object) -> Vec<Link> {
         SERVICE => of_service(object),
         GATEWAYS => of_gateway(object),
         HTTP_ROUTES | GRPC_ROUTES => of_route(object),
-        SET_BACKUP => crate::backup::schedule::of(object).into_iter().map(Link::To).chain(unfinished(object)).collect(),
+        SET_BACKUP => of_backup(object),
         kind if dependency::is_workload(kind) => {
             dependency::of(object).into_iter().map(|one| Link::DependsOn(one.key)).collect()
         }
@@ -134,6 +136,11 @@ fn only_link_of(object: &Object) -> Option<Link> {
         SET_RESTORE => unfinished(object),
         _ => None,
     }
+}
+
+fn of_backup(backup: &Object) -> Vec<Link> {
+    let schedule = crate::backup::schedule::of(backup).into_iter().map(Link::To);
+    schedule.chain(unfinished(backup)).chain([Link::BackupOf(crate::statefulset::seed::set_of(backup))]).collect()
 }
 
 fn unfinished(backup_or_restore: &Object) -> Option<Link> {

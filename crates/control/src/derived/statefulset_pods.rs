@@ -240,7 +240,17 @@ impl StatefulSetPods {
         self.states.iter()
     }
 
-    /// The pods whose shared labels do not match a selector.
+    /// The pods whose shared labels match a selector.
+    pub fn selected(&self, selector: &LabelSelector) -> NumberSet {
+        self.by_labels
+            .selected(selector)
+            .into_iter()
+            .flat_map(NumberSet::ranges)
+            .map(|(first, last)| first..=last)
+            .collect()
+    }
+
+    /// The others.
     pub fn unselected(&self, selector: &LabelSelector) -> NumberSet {
         self.by_labels.unselected(selector).flat_map(NumberSet::ranges).map(|(first, last)| first..=last).collect()
     }

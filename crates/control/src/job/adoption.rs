@@ -8,6 +8,7 @@ use k8s_openapi::api::batch::v1::JobSpec;
 use stead_api::{LabelSelector, Object};
 
 use super::tracking::{TRACKED, untracked};
+use crate::derived::Adoptable;
 use crate::names::POD;
 use crate::plan::{Plan, View};
 use crate::{facts, finalizers};
@@ -32,7 +33,7 @@ pub fn claim(view: &View, job: &Arc<Object>, spec: &JobSpec, plan: &mut Plan) ->
         }
     });
     if !job.meta.is_deleting() {
-        plan.add_for_each(view, facts::orphans(view, &job.key.namespace, &selector), |plan, pod| {
+        plan.add_for_each(view, facts::orphans(view, &job.key.namespace, &selector, Adoptable::All), |plan, pod| {
             let mut value = facts::adopted(pod, facts::controller_reference("batch/v1", "Job", job));
             finalizers::add(&mut value, TRACKED);
             plan.update(POD, value);

@@ -11,16 +11,13 @@ use stead_json::{Value, json};
 
 use super::tally::{INDEX, INDEX_FAILURES, Tally, waits_for_end};
 use super::tracking::{TRACKED, is_tracked, untracked};
-use crate::derived::{FinishedPod, NumberSet};
+use crate::derived::NumberSet;
 use crate::facts;
 use crate::names::POD;
 use crate::plan::{Action, Note, Plan, View};
 
 /// The most pods that one plan creates or deletes.
 const PODS_PER_PLAN_MAX: usize = 100;
-/// The back-off before a failed pod is replaced. It doubles with each failure up to the maximum.
-const BACKOFF_SECONDS: i64 = 10;
-const BACKOFF_SECONDS_MAX: i64 = 600;
 
 /// Deletes a pod that will be counted when it has ended.
 pub fn remove(job: &Arc<Object>, pod: &Arc<Object>, plan: &mut Plan) {
@@ -65,11 +62,12 @@ pub fn scale(view: &View, job: &Arc<Object>, spec: &JobSpec, tally: &Tally, plan
     if missing == 0 {
         return;
     }
+    let is_per_index = tally.is_indexed && spec.backoff_limit_per_index.is_some();
+    if let Some(at) = tally.pods.backoff_end().filter(|at| !is_per_index && *at > view.now) {
+        return plan.wake(at);
+    }
     if tally.is_indexed {
         return make_indexed(view, job, spec, tally, missing, plan);
-    }
-    if let Some(at) = backoff_end(tally.pods.finished()).filter(|at| *at > view.now) {
-        return plan.wake(at);
     }
     (0..missing).for_each(|_| create(job, new_pod(job, None), plan));
 }
@@ -109,7 +107,8 @@ fn surplus(tally: &Tally, too_many: usize) -> BTreeSet<Arc<str>> {
     chosen
 }
 
-fn make_indexed(view: &View, job: &Arc<Object>, spec: &JobSpec, tally: &Tally, missing: usize, plan: &mut Plan) {
+/// The lowest indexes that need a pod and may have one now.
+fn next_indexes(view: &View, spec: &JobSpec, tally: &Tally, most: usize, plan: &mut Plan) -> BTreeSet<i64> {
     let nobody = NumberSet::default();
     let taken = [
         &tally.completed,
@@ -117,27 +116,37 @@ fn make_indexed(view: &View, job: &Arc<Object>, spec: &JobSpec, tally: &Tally, m
         tally.pods.active_indexes(),
         if waits_for_end(spec) { tally.pods.terminating_indexes() } else { &nobody },
     ];
-    let everything = spec.backoff_limit_per_index.is_none().then(|| backoff_end(tally.pods.finished())).flatten();
-    let mut made = 0;
-    let mut from = 0;
-    while made < missing {
-        let number = NumberSet::next_gap_of_all(taken, from);
-        if number >= i64::from(spec.completions.unwrap_or(0)) {
-            return;
-        }
-        from = number + 1;
-        let own = tally.pods.index(number);
-        let until = match spec.backoff_limit_per_index {
-            Some(_) => own.and_then(|index_pods| backoff_end(&index_pods.finished)),
-            None => everything,
-        };
-        if let Some(at) = until.filter(|at| *at > view.now) {
-            plan.wake(at);
-            if everything.is_some() {
-                return;
+    let (end, is_per_index) = (i64::from(spec.completions.unwrap_or(0)), spec.backoff_limit_per_index.is_some());
+    let failed = if is_per_index { tally.pods.indexes_with_backoff() } else { &nobody };
+    let next =
+        |from| Some(NumberSet::next_gap_of_all(taken.into_iter().chain([failed]), from)).filter(|next| *next < end);
+    let mut lowest = BTreeSet::from_iter(std::iter::successors(next(0), |last| next(last + 1)).take(most));
+    for (at, indexes) in tally.pods.indexes_by_backoff_end().take_while(|_| is_per_index) {
+        let mut from = 0;
+        while let Some(number) = indexes.next(from)
+            && number < *lowest.last().filter(|_| lowest.len() == most).unwrap_or(&end)
+        {
+            from = NumberSet::next_gap_of_all(taken, number);
+            if from > number {
+                continue;
             }
-            continue;
+            if at > view.now {
+                plan.wake(at);
+                return lowest;
+            }
+            if lowest.len() == most {
+                lowest.pop_last();
+            }
+            lowest.insert(number);
+            from += 1;
         }
+    }
+    lowest
+}
+
+fn make_indexed(view: &View, job: &Arc<Object>, spec: &JobSpec, tally: &Tally, missing: usize, plan: &mut Plan) {
+    for number in next_indexes(view, spec, tally, missing, plan) {
+        let own = tally.pods.index(number);
         let failed = own.into_iter().flat_map(|index_pods| &index_pods.finished).filter(|pod| pod.has_failed);
         let failed = failed.filter_map(|pod| view.get(POD, &job.key.namespace, &pod.name));
         let failures =
@@ -146,17 +155,7 @@ fn make_indexed(view: &View, job: &Arc<Object>, spec: &JobSpec, tally: &Tally, m
         let per_index = spec.backoff_limit_per_index.is_some();
         let number = i32::try_from(number).unwrap_or(i32::MAX);
         create(job, new_pod(job, Some((number, per_index.then_some(failures)))), plan);
-        made += 1;
     }
-}
-
-/// The end of the back-off after the failures since the last success.
-fn backoff_end(finished: &BTreeSet<FinishedPod>) -> Option<Timestamp> {
-    const DOUBLINGS_MAX: usize = 16;
-    let last = finished.last().filter(|pod| pod.has_failed)?;
-    let failures = finished.iter().rev().take(DOUBLINGS_MAX + 1).take_while(|pod| pod.has_failed).count();
-    let seconds = (BACKOFF_SECONDS << (failures - 1)).min(BACKOFF_SECONDS_MAX);
-    Some(facts::after(last.at, seconds))
 }
 
 /// When the last container of a pod has ended.

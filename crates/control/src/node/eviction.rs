@@ -95,8 +95,8 @@ fn evict(view: &View, object: &Arc<stead_api::Object>, plan: &mut Plan) {
         plan.update_status(POD, value);
     }
     let message = format!("Marking for deletion Pod {}/{}", object.key.namespace, object.key.name);
-    plan.note(Note::normal(&object.key, "TaintManagerEviction", message));
     plan.delete(object);
+    plan.note(Note::normal(&object.key, "TaintManagerEviction", message));
 }
 
 #[cfg(test)]

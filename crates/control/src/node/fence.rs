@@ -62,8 +62,8 @@ fn reconcile(view: &View, key: &Key) -> Plan {
                 "Node {} has been silent for {} s, and ends pod {}/{} by itself after {KILL_AFTER_SECONDS} s; deleting it, so that it can start elsewhere",
                 key.name, silence.seconds, pod.key.namespace, pod.key.name
             );
-            plan.note(Note::warning(key, "Fenced", text));
             crate::garbage::pods::remove(pod, &mut plan);
+            plan.note(Note::warning(key, "Fenced", text));
         }
     }
     plan

@@ -17,7 +17,7 @@ use stead_apiserver::serve_write;
 use super::{Applied, Plane, RequestId, is_namespace_terminating, take_notes};
 use crate::cost::{DECODE_COST, WRITE_COST};
 use crate::memory::Memory;
-use crate::plan::{Action, Delegation, Plan, Settles, View};
+use crate::plan::{Action, Delegation, Note, Plan, Settles, View};
 use crate::queue::Item;
 
 /// The cost of a reconciliation in addition to the objects that it reads.
@@ -271,8 +271,8 @@ impl Plane {
     fn perform(&mut self, item: &Item, plan: Plan, least: u64, end: u64) {
         let mut refused = false;
         let first_write = (!plan.actions.is_empty()).then(|| self.store.next_revision());
-        let mut actions = plan.actions.into_iter().peekable();
-        while let Some(mut action) = actions.next() {
+        let mut actions = plan.actions.into_iter().enumerate().peekable();
+        while let Some((applied, mut action)) = actions.next() {
             let (on_success, on_failure) = take_notes(&mut action);
             match self.apply(item, action, plan.with_status) {
                 Ok(Applied::Written) => {
@@ -281,6 +281,9 @@ impl Plane {
                     }
                 }
                 Ok(Applied::NeedsWebhooks(call)) => {
+                    if applied > 0 {
+                        self.record_up_to(item, &plan.events, applied);
+                    }
                     let until = self.pending_webhooks.defer(item, call, self.now);
                     return self.queue.wake_later(item.clone(), until);
                 }
@@ -298,6 +301,7 @@ impl Plane {
             }
             if actions.peek().is_some() && self.spent() >= least && self.has_reached(end) {
                 self.pending_webhooks.forget(item);
+                self.record_up_to(item, &plan.events, applied + 1);
                 self.remember(item, plan.remember.filter(Memory::holds_without_its_plan));
                 return self.queue.wake(item.clone());
             }
@@ -306,9 +310,7 @@ impl Plane {
         // If admission refuses the first part of a plan or undoes it, the rest has to wait for the back-off.
         let is_stuck = plan.wake_at.is_some_and(|at| at <= self.now)
             && (refused || first_write == Some(self.store.next_revision()));
-        for note in &plan.events {
-            self.record(item.0, note);
-        }
+        self.record_up_to(item, &plan.events, usize::MAX);
         if let Some(at) = plan.wake_at.filter(|_| !is_stuck) {
             self.queue.wake_later(item.clone(), at);
         }
@@ -324,6 +326,11 @@ impl Plane {
         } else {
             self.queue.succeeded(item);
         }
+    }
+
+    /// Records the Events of a plan's first actions. The next plan finds no reason for them any more.
+    fn record_up_to(&mut self, item: &Item, events: &[(usize, Note)], actions: usize) {
+        events.iter().take_while(|(after, _)| *after <= actions).for_each(|(_, note)| self.record(item.0, note));
     }
 
     fn remember(&mut self, item: &Item, memory: Option<Memory>) {

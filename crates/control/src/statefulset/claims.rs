@@ -80,7 +80,11 @@ fn new(set: &Set, name: &str, ordinal: i64, template: &Value) -> Value {
 
 /// The replica whose volume a new claim starts as a copy of.
 pub fn predecessor(set: &Set, template: &Value, ordinal: i64) -> Option<i64> {
-    set.wanted.previous(ordinal - 1).filter(|_| template["metadata"]["annotations"][DATA_SOURCE] == PREDECESSOR)
+    set.wanted.previous(ordinal - 1).filter(|_| copies_predecessor(template))
+}
+
+pub fn copies_predecessor(template: &Value) -> bool {
+    template["metadata"]["annotations"][DATA_SOURCE] == PREDECESSOR
 }
 
 /// The first claim that is smaller than its override says, or than its template if that was changed, with that size.

@@ -7,10 +7,10 @@ use std::ops::Range;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::claims;
 use super::in_place::UPDATING;
 use super::revision::Revisions;
 use super::set::{Member, Set};
+use super::{claims, seed};
 use crate::derived::{NumberSet, Phase, PodState, StatefulSetPods, TemplateClaims, selects_single_pods};
 use crate::facts;
 use crate::names::POD;
@@ -18,8 +18,8 @@ use crate::names::POD;
 /// The minimum age of a finished pod before it is replaced, in seconds.
 pub const REPLACED_AFTER_SECONDS: i64 = 1;
 
-/// What a search does with replicas for which nothing can be done now: a claim is about to go or has another controller, or a finished pod
-/// is too young to be replaced.
+/// What a search does with replicas for which nothing can be done now: a claim is about to go or has another controller, the replica
+/// to copy has no pod, or a finished pod is too young to be replaced.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Blocked {
     Find,
@@ -103,7 +103,7 @@ impl<'a> Pods<'a> {
 
     /// The pods that lead the others.
     pub fn leaders(&self, set: &Set) -> NumberSet {
-        set.options.leader.as_ref().map_or(NumberSet::NONE, |leader| self.all().without(&self.pods.unselected(leader)))
+        set.options.leader.as_ref().map_or(NumberSet::NONE, |leader| self.pods.selected(leader))
     }
 
     /// The number of pods with a matching state.
@@ -162,8 +162,8 @@ impl<'a> Pods<'a> {
         of_states.chain(waiting).fold(missing, i64::min)
     }
 
-    /// The next ordinal that has no pod, and no claim that is about to go.
-    fn next_creatable(&self, set: &Set, from: i64) -> i64 {
+    /// The next ordinal that has no pod, no claim that is about to go, and does not wait for the pod of its predecessor.
+    fn next_creatable(&self, set: &Set, mut from: i64) -> i64 {
         let mut taken = vec![self.pods.all()];
         for (_, claims) in &self.claims {
             taken.push(claims.deleting());
@@ -171,7 +171,18 @@ impl<'a> Pods<'a> {
                 claims.by_owners().filter(|(owners, _)| claims::are_stale(set, owners)).map(|(_, ordinals)| ordinals),
             );
         }
-        NumberSet::next_gap_of_all(taken.iter().copied(), from)
+        let copied =
+            set.claim_templates().zip(&self.claims).filter(|((_, template), _)| seed::needs_pod(set, template));
+        let copied = Vec::from_iter(copied.map(|(_, (_, claims))| claims.all()));
+        loop {
+            from = NumberSet::next_gap_of_all(taken.iter().copied(), from);
+            let lacks_source = set.wanted.previous(from - 1).is_some_and(|before| !self.pods.all().contains(before));
+            let Some(claims) = copied.iter().find(|claims| lacks_source && !claims.contains(from)) else { return from };
+            match claims.next(from).into_iter().chain(self.pods.all().next(from)).min() {
+                Some(next) => from = next,
+                None => return i64::MAX,
+            }
+        }
     }
 
     /// The next of these finished pods that is old enough to be replaced.

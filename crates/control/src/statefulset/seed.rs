@@ -14,6 +14,7 @@ use super::pods::Pods;
 use super::set::{Set, note};
 use super::{claims, lost_volume};
 use crate::derived::PodState;
+use crate::derived::links::Link;
 use crate::names::{SET_BACKUP, STATEFUL_SET};
 use crate::plan::Plan;
 use crate::{backup, facts};
@@ -44,9 +45,7 @@ pub fn volumes(set: &Set, ordinal: i64, plan: &mut Plan) -> Option<Vec<Value>> {
     {
         return replacement(set, ordinal, plan);
     }
-    let hooks = &set.options.hooks;
-    // Without hooks a clone does as well.
-    if hooks.before_snapshot.is_none() && hooks.after_snapshot.is_none() {
+    if !has_hooks(set) {
         return Some(Vec::new());
     }
     let copied: Vec<(&str, i64)> =
@@ -56,6 +55,16 @@ pub fn volumes(set: &Set, ordinal: i64, plan: &mut Plan) -> Option<Vec<Value>> {
     let mut volumes = copy_of(set, ordinal, source.map(|member| member.ordinal), plan)?;
     volumes.retain(|volume| copied.iter().any(|(name, _)| volume["template"] == **name));
     Some(volumes)
+}
+
+/// Without hooks a clone does as well as a backup.
+fn has_hooks(set: &Set) -> bool {
+    set.options.hooks.before_snapshot.is_some() || set.options.hooks.after_snapshot.is_some()
+}
+
+/// Whether a claim of this template has to wait until the pod of its predecessor runs.
+pub fn needs_pod(set: &Set, template: &Value) -> bool {
+    has_hooks(set) && claims::copies_predecessor(template)
 }
 
 /// What takes the place of lost volumes. `None` as long as there is nothing.
@@ -68,8 +77,8 @@ pub fn replacement(set: &Set, ordinal: i64, plan: &mut Plan) -> Option<Vec<Value
     }
     let own = set
         .view
-        .list(SET_BACKUP, set.namespace())
-        .filter(|one| set_of(one) == set.object.key && !one.meta.is_deleting() && backup::phase(one) == "Ready");
+        .linked(&Link::BackupOf(set.object.key.clone()))
+        .filter(|one| !one.meta.is_deleting() && backup::phase(one) == "Ready");
     let complete = own.filter_map(|one| {
         let status = &one.value()["status"];
         let volumes: Vec<Value> =

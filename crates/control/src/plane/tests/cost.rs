@@ -5,6 +5,7 @@ use stead_api::PatchType;
 use super::*;
 use crate::derived::read_count;
 
+mod policies;
 mod references;
 mod scheduling;
 mod storage;
@@ -96,6 +97,15 @@ fn is_sliced<const STEPS: usize>(scenario: impl Fn(usize) -> [Reads; STEPS]) {
     for (step, (small, large)) in small.iter().zip(&large).enumerate() {
         assert!(small.all > 0 && large.all <= 5 * small.all, "step {step}: {small:?}, {large:?}");
         assert!(large.at_once <= small.at_once * 3 / 2, "step {step}: {small:?}, {large:?}");
+    }
+}
+
+/// For a single change: it reads no more beside four times as many objects.
+#[track_caller]
+fn is_constant<const STEPS: usize>(scenario: impl Fn(usize) -> [Reads; STEPS]) {
+    let [small, large] = SIZES.map(scenario);
+    for (step, (small, large)) in small.iter().zip(&large).enumerate() {
+        assert!(small.all > 0 && large.all <= small.all + small.all / 10, "step {step}: {small:?}, {large:?}");
     }
 }
 

@@ -280,3 +280,109 @@ fn each_pod_of_an_unready_node_gets_an_event_although_that_takes_several_slices(
     world.reads(vec![(PATCH, "/api/v1/nodes/n1/status".into(), unready)]);
     assert_eq!(world.count(EVENT, |event| event.value()["reason"] == "NodeNotReady"), 100);
 }
+
+#[test]
+fn sets_do_not_read_the_orphans_that_they_cannot_adopt() {
+    is_constant(|count| {
+        ["statefulsets", "replicasets"].map(|plural| {
+            let finished = (0..count).map(|n| {
+                format!("pod big/job-{n} node=n1 label=app:web {}", json!({"status": {"phase": "Succeeded"}}))
+            });
+            let mut world = World::with(finished.chain(pods(1, "")));
+            let reads = world.reads(vec![(Verb::Create, format!("{APPS}/{plural}"), workload(json!({})))]);
+            assert!(world.big(POD, "web-0")["metadata"]["ownerReferences"].is_array());
+            reads
+        })
+    });
+}
+
+#[test]
+fn a_rollout_finds_its_leader_among_pods_with_labels_of_their_own() {
+    is_constant(|count| {
+        let options = json!({"stead.local/update-order": "LeaderFirst"});
+        let mut world = World::with_set(
+            count,
+            json!({"metadata": {"annotations": options}, "spec": {"volumeClaimTemplates": null}}),
+        );
+        let labels = |n: usize| json!({"metadata": {"labels": {"id": n.to_string(), "role": if n == 7 { "primary" } else { "replica" }}}});
+        world.reads((0..count).map(|n| (PATCH, format!("{CORE}/pods/web-{n}"), labels(n))).collect());
+        world.run_all("stead.local/demo:1", 1);
+        let begun = world.change_spec("statefulsets", image("demo:2"));
+        assert!(world.terminating() == 1 && world.big(POD, "web-7")["metadata"]["deletionTimestamp"].is_string());
+        [begun]
+    });
+}
+
+#[test]
+fn replicas_that_wait_for_a_copy_of_their_predecessor_are_passed_over() {
+    use stead_kinds::statefulset::{DATA_SOURCE, PREDECESSOR};
+    is_constant(|count| {
+        let mut claim = web(1)["spec"]["volumeClaimTemplates"][0].clone();
+        claim["metadata"]["annotations"][DATA_SOURCE] = json!(PREDECESSOR);
+        let hooks = json!({"stead.local/before-snapshot": json!({"exec": {"command": ["sync"]}}).to_string()});
+        let mut world =
+            World::with_set(1, json!({"metadata": {"annotations": hooks}, "spec": {"volumeClaimTemplates": [claim]}}));
+        claim["metadata"] = json!({"name": "data-web-100"});
+        world.reads(vec![(Verb::Create, format!("{CORE}/persistentvolumeclaims"), claim)]);
+        let scaled = world.change_spec("statefulsets", json!({"replicas": count}));
+        let copied = world.run_all("stead.local/demo:1", 1);
+        let seeds = Vec::from_iter(world.snapshot().list(SET_BACKUP, "big").map(|seed| &*seed.key.name));
+        assert_eq!(seeds, ["web-1-seed", "web-101-seed"]);
+        [scaled, copied]
+    });
+}
+
+#[test]
+fn indexes_are_not_read_until_their_back_off_ends() {
+    is_sliced(|count| {
+        let mut world = with_job(count, json!({"completionMode": "Indexed", "backoffLimitPerIndex": 1}));
+        let failed = world.report_all(json!({"phase": "Failed"}));
+        world.reads_after(9);
+        assert_eq!(world.snapshot().count(POD), count);
+        let replaced = world.reads_after(1);
+        assert_eq!(world.snapshot().count(POD), 2 * count);
+        [failed, replaced]
+    });
+}
+
+#[test]
+fn a_namespace_passes_its_terminating_objects_in_parts() {
+    is_sliced(|count| {
+        let mut world = World::with(pods(4 * count, "deleting").chain(["pod big/zoo node=n1 ready".into()]));
+        let deleted = world.reads(vec![(Verb::Delete, CORE.into(), json!({}))]);
+        assert_eq!(world.terminating(), 4 * count + 1);
+        [deleted]
+    });
+}
+
+#[test]
+fn a_failed_pod_keeps_its_share_of_a_surge() {
+    let mut world = World::with((1..4).map(|n| format!("node more-{n}")));
+    let surging = json!({"updateStrategy": {"rollingUpdate": {"maxUnavailable": 0, "maxSurge": 1}}});
+    world.reads(vec![(Verb::Create, format!("{APPS}/daemonsets"), workload(surging))]);
+    world.run_all("demo:1", 1);
+    world.change_spec("daemonsets", image("demo:2"));
+    let pending = |world: &World| Vec::from_iter(world.snapshot().indexed(POD, "status.phase=Pending").cloned());
+    let first = pending(&world).remove(0);
+    world.reads(vec![(
+        PATCH,
+        format!("{CORE}/pods/{}/status", first.key.name),
+        json!({"status": {"phase": "Failed"}}),
+    )]);
+    assert!(pending(&world).is_empty());
+    world.reads_after(10);
+    let node = |pod: &Arc<stead_api::Object>| pod.value()["spec"]["affinity"].clone();
+    assert_eq!(Vec::from_iter(pending(&world).iter().map(node)), [node(&first)]);
+}
+
+#[test]
+fn a_plan_that_is_cut_off_records_the_events_of_its_writes() {
+    let mut world = World::with((1..4).map(|n| format!("node more-{n}")));
+    world.reads(vec![(Verb::Create, format!("{APPS}/daemonsets"), workload(json!({})))]);
+    world.report_all(json!({"phase": "Failed"}));
+    world.plane.set_deadline(Some(Box::new(|| true)));
+    world.reads_after(10);
+    let events = world.snapshot().list(EVENT, "big").map(|event| event.value());
+    let counts = events.filter(|event| event["reason"] == "FailedDaemonPod").map(|event| event["count"].as_i64());
+    assert_eq!(Vec::from_iter(counts), [Some(1); 4]);
+}

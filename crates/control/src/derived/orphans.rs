@@ -1,0 +1,80 @@
+//! Pods without a controller that are not being deleted, by what decides who adopts them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use stead_api::{Key, LabelSelector, Object, digest};
+
+use super::storage::change;
+use crate::state::has_final_phase;
+use crate::statefulset::ordinal::parent_and_ordinal;
+
+/// Which of the orphans that it selects a controller adopts.
+#[derive(Clone, Copy)]
+pub enum Adoptable<'a> {
+    All,
+    Unfinished,
+    /// Those with the name of this StatefulSet and an ordinal.
+    NamedAfter(&'a str),
+}
+
+impl Adoptable<'_> {
+    pub fn includes(self, pod: &Object) -> bool {
+        match self {
+            Adoptable::All => true,
+            Adoptable::Unfinished => !has_final_phase(pod),
+            Adoptable::NamedAfter(set) => parent_and_ordinal(&pod.key.name).is_some_and(|(parent, _)| parent == set),
+        }
+    }
+}
+
+/// Texts are kept as their digests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Property {
+    Any,
+    Label(u64),
+    NamedAfter(u64),
+}
+
+/// By a property, whether they are finished, and their namespace.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Orphans(BTreeMap<(Property, bool, Arc<str>), BTreeSet<Key>>);
+
+impl Orphans {
+    pub(super) fn follow(&mut self, old: Option<&Object>, new: Option<&Object>) {
+        let is_orphan = |pod: &&Object| pod.meta.controller().is_none() && !pod.meta.is_deleting();
+        let [old, new] =
+            [old, new].map(|pod| pod.filter(is_orphan).map(|pod| (&pod.key, &pod.meta.labels, has_final_phase(pod))));
+        if old == new {
+            return;
+        }
+        for (pod, is_added) in [(old, false), (new, true)] {
+            let Some((key, labels, is_finished)) = pod else { continue };
+            let parent = parent_and_ordinal(&key.name).map(|(parent, _)| Property::NamedAfter(digest(parent)));
+            for property in
+                labels.iter().map(|label| Property::Label(digest(label))).chain(parent).chain([Property::Any])
+            {
+                change(&mut self.0, &(property, is_finished, Arc::clone(&key.namespace)), key.clone(), is_added);
+            }
+        }
+    }
+
+    /// The orphans in a namespace that have the rarest of the required properties.
+    pub fn of(
+        &self,
+        namespace: &Arc<str>,
+        selector: &LabelSelector,
+        adoptable: Adoptable,
+    ) -> impl Iterator<Item = &Key> + use<'_> {
+        let name =
+            if let Adoptable::NamedAfter(set) = adoptable { Property::NamedAfter(digest(set)) } else { Property::Any };
+        let rarest = |is_finished: bool| {
+            let with = |property| self.0.get(&(property, is_finished, Arc::clone(namespace)));
+            selector.required_labels().try_fold(with(name)?, |rarest, label| {
+                Some(std::cmp::min_by_key(rarest, with(Property::Label(digest(label)))?, |pods| pods.len()))
+            })
+        };
+        let finished = rarest(true).filter(|_| !matches!(adoptable, Adoptable::Unfinished));
+        rarest(false).into_iter().chain(finished).flatten()
+    }
+}
