@@ -4,7 +4,7 @@
 //! made up for, and only within `startingDeadlineSeconds`.
 //! Upstream: pkg/controller/cronjob.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -13,9 +13,10 @@ use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, Job};
 use stead_api::{Key, Object};
 use stead_json::{Value, json};
 use stead_kinds::cronjob::schedule::{self, Schedule};
-use stead_kinds::job::{has_condition, is_finished};
+use stead_kinds::job::has_condition;
 use stead_store::Event;
 
+use crate::derived::JobState;
 use crate::facts;
 use crate::names::{CRON_JOB, JOB};
 use crate::plan::{Action, Controller, Note, Plan, Settles, View, Watch};
@@ -47,12 +48,13 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let mut plan = Plan::none();
     let Some(object) = view.at(key) else { return plan };
     let cron = object.view::<CronJob>();
-    let jobs = facts::controlled(view, JOB, &object.meta.uid);
+    let active =
+        Vec::from_iter(view.derived.cronjob_jobs.of(&object.meta.uid, JobState::Active).filter_map(|key| view.at(key)));
     let mut value = object.value();
-    note_ends(object, &jobs, &mut value, &mut plan);
-    tidy(object, &cron.spec, &jobs, &mut plan);
+    note_ends(view, object, &active, &mut value, &mut plan);
+    tidy(view, object, &cron.spec, &mut plan);
     if !object.meta.is_deleting() {
-        start(view, object, &cron, &jobs, &mut value, &mut plan);
+        start(view, object, &cron, &active, &mut value, &mut plan);
     }
     if value["status"] != object.value()["status"] {
         plan.update_status(CRON_JOB, value);
@@ -60,24 +62,22 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     plan
 }
 
-fn is_active(job: &Object) -> bool {
-    !is_finished(&job.view::<Job>())
-}
-
 /// Updates the list of active Jobs, and records Events about finished ones.
-fn note_ends(object: &Arc<Object>, jobs: &[&Arc<Object>], value: &mut Value, plan: &mut Plan) {
+fn note_ends(view: &View, object: &Arc<Object>, active: &[&Arc<Object>], value: &mut Value, plan: &mut Plan) {
     let listed = facts::list(&value["status"]["active"]).to_vec();
-    let by_name = BTreeMap::from_iter(jobs.iter().map(|job| (&*job.key.name, job)));
+    let active_names = BTreeSet::from_iter(active.iter().map(|job| &*job.key.name));
     for entry in &listed {
         let name = entry["name"].as_str().unwrap_or_default();
-        let Some(job) = by_name.get(name) else {
+        if active_names.contains(name) {
+            continue;
+        }
+        let Some(job) =
+            view.get(JOB, &object.key.namespace, name).filter(|job| facts::is_controlled_by(job, &object.meta.uid))
+        else {
             let message = format!("Active job went missing: {name}");
             plan.note(Note::normal(&object.key, "MissingJob", message));
             continue;
         };
-        if is_active(job) {
-            continue;
-        }
         let view = job.view::<Job>();
         let end = if has_condition(&view, "Complete") { "Complete" } else { "Failed" };
         plan.note(Note::normal(&object.key, "SawCompletedJob", format!("Saw completed job: {name}, condition: {end}")));
@@ -87,8 +87,7 @@ fn note_ends(object: &Arc<Object>, jobs: &[&Arc<Object>], value: &mut Value, pla
             value["status"]["lastSuccessfulTime"] = facts::time(last.map_or(done, |last| last.max(done)));
         }
     }
-    let active: Vec<Value> = jobs.iter().filter(|job| is_active(job)).map(|job| reference(job)).collect();
-    list_active(value, active);
+    list_active(value, active.iter().map(|job| reference(job)).collect());
 }
 
 fn list_active(value: &mut Value, active: Vec<Value>) {
@@ -108,36 +107,33 @@ fn reference(job: &Object) -> Value {
 }
 
 /// Deletes the oldest finished Jobs beyond the history limits.
-fn tidy(object: &Arc<Object>, spec: &CronJobSpec, jobs: &[&Arc<Object>], plan: &mut Plan) {
-    let ended = |name: &'static str| {
-        let mut found: Vec<&Arc<Object>> = jobs
-            .iter()
-            .copied()
-            .filter(|job| !job.meta.is_deleting() && has_condition(&job.view::<Job>(), name))
-            .collect();
-        found.sort_by_key(|job| {
-            (job.view::<Job>().status.as_ref().and_then(|s| s.start_time.as_ref().map(|at| at.0)), job.key.clone())
-        });
-        found
-    };
-    for (name, limit) in [("Complete", spec.successful_jobs_history_limit), ("Failed", spec.failed_jobs_history_limit)]
+fn tidy(view: &View, object: &Arc<Object>, spec: &CronJobSpec, plan: &mut Plan) {
+    for (state, limit) in
+        [(JobState::Complete, spec.successful_jobs_history_limit), (JobState::Failed, spec.failed_jobs_history_limit)]
     {
         let Some(limit) = limit else { continue };
-        let found = ended(name);
-        let surplus = found.len().saturating_sub(usize::try_from(limit).unwrap_or(0));
-        for job in found.into_iter().take(surplus) {
+        let ended = view.derived.cronjob_jobs.of(&object.meta.uid, state);
+        let surplus = ended.len().saturating_sub(usize::try_from(limit).unwrap_or(0));
+        plan.add_for_each(view, ended.take(surplus).filter_map(|key| view.at(key)), |plan, job| {
             let note = Note::normal(&object.key, "SuccessfulDelete", format!("Deleted job {}", job.key.name));
             plan.delete_noted(
                 job,
                 Some(note),
                 Some(Note::warning(&object.key, "FailedDelete", "Deleted job: {error}")),
             );
-        }
+        });
     }
 }
 
 /// Creates the Job for the last scheduled time, and wakes the controller at the next one.
-fn start(view: &View, object: &Arc<Object>, cron: &CronJob, jobs: &[&Arc<Object>], value: &mut Value, plan: &mut Plan) {
+fn start(
+    view: &View,
+    object: &Arc<Object>,
+    cron: &CronJob,
+    active: &[&Arc<Object>],
+    value: &mut Value,
+    plan: &mut Plan,
+) {
     let spec = &cron.spec;
     if spec.suspend == Some(true) {
         return;
@@ -168,7 +164,6 @@ fn start(view: &View, object: &Arc<Object>, cron: &CronJob, jobs: &[&Arc<Object>
         let message = "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew";
         plan.note(Note::warning(&object.key, "TooManyMissedTimes", message));
     }
-    let active: Vec<&Arc<Object>> = jobs.iter().copied().filter(|job| is_active(job)).collect();
     match spec.concurrency_policy.as_deref() {
         Some("Forbid") if !active.is_empty() => {
             let message = "Not starting job because prior execution is running and concurrency policy is Forbid";

@@ -10,6 +10,7 @@ mod addresses;
 mod budget_pods;
 mod by_owner;
 mod counts;
+mod cronjob_jobs;
 mod daemonset_nodes;
 mod dependents;
 mod event_ages;
@@ -40,6 +41,7 @@ pub mod topology;
 
 pub use addresses::Addresses;
 pub use budget_pods::{BudgetPods, BudgetSums, ControllerRef};
+pub use cronjob_jobs::{JobState, JobsByCronJob};
 pub use daemonset_nodes::{DaemonSetNodes, NodeGroup, NodeState, NodesByDaemonSet, NodesByTime};
 pub use dependents::{Dependents, FinishedPods, NamespaceContents};
 pub use job_pods::{JobPods, PodsByJob};
@@ -59,7 +61,7 @@ use std::sync::Arc;
 use stead_api::{Key, Object};
 use stead_store::{Event, Snapshot};
 
-use crate::names::{ATTACHMENT, CLAIM, DISRUPTION_BUDGET, EVENT, NODE, POD, QUOTA, SERVICE};
+use crate::names::{ATTACHMENT, CLAIM, DISRUPTION_BUDGET, EVENT, JOB, NODE, POD, QUOTA, SERVICE};
 
 /// How many objects a recount reads before the next one has its turn.
 const RECOUNTED_AT_ONCE: usize = 8;
@@ -78,6 +80,7 @@ pub struct Derived {
     pub statefulset_claims: StatefulSetClaims,
     /// The pods of Jobs.
     pub job_pods: PodsByJob,
+    pub cronjob_jobs: JobsByCronJob,
     /// The nodes of DaemonSets.
     pub daemonset_nodes: NodesByDaemonSet,
     /// The pods of PodDisruptionBudgets.
@@ -198,6 +201,7 @@ impl Derived {
                 self.finished_pods.follow(before, after);
             }
             ATTACHMENT => self.scheduling.storage.attachment(before, after),
+            JOB => self.cronjob_jobs.follow(before, after),
             EVENT => self.event_ages.follow(before, after),
             CLAIM => self.statefulset_claims.follow(before, after),
             _ => {}

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use stead_api::selector::{Operator, Requirement};
 use stead_api::{Key, LabelSelector, Object, digest};
 
 use super::storage::change;
@@ -33,7 +34,21 @@ impl Adoptable<'_> {
 enum Property {
     Any,
     Label(u64),
+    LabelName(u64),
     NamedAfter(u64),
+}
+
+/// A pod that meets a requirement has one of these properties.
+fn properties_for(requirement: &Requirement) -> BTreeSet<Property> {
+    match requirement.operator() {
+        Operator::Equals | Operator::DoubleEquals | Operator::In => requirement
+            .values()
+            .iter()
+            .map(|value| Property::Label(digest((requirement.key(), value.as_str()))))
+            .collect(),
+        Operator::Exists => [Property::LabelName(digest(requirement.key()))].into(),
+        _ => [Property::Any].into(),
+    }
 }
 
 /// By a property, whether they are finished, and their namespace.
@@ -51,9 +66,9 @@ impl Orphans {
         for (pod, is_added) in [(old, false), (new, true)] {
             let Some((key, labels, is_finished)) = pod else { continue };
             let parent = parent_and_ordinal(&key.name).map(|(parent, _)| Property::NamedAfter(digest(parent)));
-            for property in
-                labels.iter().map(|label| Property::Label(digest(label))).chain(parent).chain([Property::Any])
-            {
+            let of_labels =
+                labels.iter().flat_map(|label| [Property::Label(digest(label)), Property::LabelName(digest(label.0))]);
+            for property in of_labels.chain(parent).chain([Property::Any]) {
                 change(&mut self.0, &(property, is_finished, Arc::clone(&key.namespace)), key.clone(), is_added);
             }
         }
@@ -70,11 +85,14 @@ impl Orphans {
             if let Adoptable::NamedAfter(set) = adoptable { Property::NamedAfter(digest(set)) } else { Property::Any };
         let rarest = |is_finished: bool| {
             let with = |property| self.0.get(&(property, is_finished, Arc::clone(namespace)));
-            selector.required_labels().try_fold(with(name)?, |rarest, label| {
-                Some(std::cmp::min_by_key(rarest, with(Property::Label(digest(label)))?, |pods| pods.len()))
-            })
+            let named = vec![with(name)?];
+            let meeting = selector
+                .requirements()
+                .iter()
+                .map(|one| Vec::from_iter(properties_for(one).into_iter().filter_map(with)));
+            meeting.chain([named]).min_by_key(|sets| sets.iter().map(|pods| pods.len()).sum::<usize>())
         };
         let finished = rarest(true).filter(|_| !matches!(adoptable, Adoptable::Unfinished));
-        rarest(false).into_iter().chain(finished).flatten()
+        rarest(false).into_iter().chain(finished).flatten().flatten()
     }
 }

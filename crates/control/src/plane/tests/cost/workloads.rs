@@ -386,3 +386,37 @@ fn a_plan_that_is_cut_off_records_the_events_of_its_writes() {
     let counts = events.filter(|event| event["reason"] == "FailedDaemonPod").map(|event| event["count"].as_i64());
     assert_eq!(Vec::from_iter(counts), [Some(1); 4]);
 }
+
+#[test]
+fn expressions_find_their_orphans_without_reading_the_others() {
+    is_constant(|count| {
+        [json!({"key": "app", "operator": "In", "values": ["a", "db"]}), json!({"key": "tier", "operator": "Exists"})]
+            .map(|expression| {
+                let mut world = World::with(pods(count, "").chain(["pod big/db-0 node=n1 ready label=tier:1".into()]));
+                let set = workload(json!({"selector": {"matchLabels": null, "matchExpressions": [expression]},
+                "template": {"metadata": {"labels": {"app": "db", "tier": "1"}}}}));
+                let reads = world.reads(vec![(Verb::Create, format!("{APPS}/replicasets"), set)]);
+                assert!(world.big(POD, "db-0")["metadata"]["ownerReferences"].is_array());
+                reads
+            })
+    });
+}
+
+#[test]
+fn a_cron_job_reads_only_the_finished_jobs_that_it_deletes() {
+    const CRON_JOBS: &str = "/apis/batch/v1/namespaces/big/cronjobs";
+    is_sliced(|count| {
+        let (mut world, (_, _, job)) = (World::with([]), create_job(0, Value::Null));
+        let spec =
+            json!({"schedule": "@yearly", "successfulJobsHistoryLimit": count, "jobTemplate": {"spec": job["spec"]}});
+        world.reads(vec![(Verb::Create, CRON_JOBS.into(), json!({"metadata": {"name": "web"}, "spec": spec}))]);
+        let owner =
+            facts::controller_reference("batch/v1", "CronJob", world.snapshot().find(CRON_JOB, "big", "web").unwrap());
+        let owned = |n: usize| json!({"metadata": {"name": format!("web-{n}"), "ownerReferences": [owner]}, "spec": job["spec"]});
+        let made = world.reads((0..count / 3).map(|n| (Verb::Create, JOBS.into(), owned(n))).collect());
+        let trimmed =
+            world.reads(vec![(PATCH, format!("{CRON_JOBS}/web"), json!({"spec": {"successfulJobsHistoryLimit": 2}}))]);
+        assert_eq!(world.snapshot().count(JOB), 2);
+        [made, trimmed]
+    });
+}
