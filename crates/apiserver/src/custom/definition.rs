@@ -81,6 +81,7 @@ fn conflict(snapshot: &Snapshot, name: &str, spec: &Value) -> Option<(&'static s
         .into_iter()
         .filter(|object| &*object.key.name != name)
         .map(|object| object.value())
+        .filter(|other| other["spec"]["group"] == spec["group"])
         .collect();
     let words = |names: &Value| -> Vec<String> {
         let mut words = vec![text(names, "plural").to_owned(), text(names, "singular").to_owned()];

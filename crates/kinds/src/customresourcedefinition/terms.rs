@@ -2,11 +2,13 @@
 
 use stead_json::Value;
 
-/// The terms of the definitions of a group that have been given one of these names.
+/// The terms of the definitions of a group that have been given one of these names. Other groups may share them.
 pub fn of_names(group: &str, names: &Value) -> Vec<String> {
+    // A long group would multiply the size of many short names.
+    let group = stead_api::digest(group);
     let short = names["shortNames"].as_array().into_iter().flatten();
     let all = ["plural", "singular", "kind", "listKind"].into_iter().map(|field| &names[field]).chain(short);
-    all.filter_map(Value::as_str).map(|name| format!("{group}/{name}")).collect()
+    all.filter_map(Value::as_str).map(|name| format!("{group:x}/{name}")).collect()
 }
 
 /// The term of the definitions of a group that wait for their names.
