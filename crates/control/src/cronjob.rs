@@ -51,7 +51,13 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let active =
         Vec::from_iter(view.derived.cronjob_jobs.of(&object.meta.uid, JobState::Active).filter_map(|key| view.at(key)));
     let mut value = object.value();
-    note_ends(view, object, &active, &mut value, &mut plan);
+    let ends = record_ends(view, object, &active, &mut value);
+    if !ends.is_empty() {
+        // The status has to have the outcome of a Job before that is deleted. This write wakes the CronJob again.
+        plan.update_status(CRON_JOB, value);
+        ends.into_iter().for_each(|note| plan.note(note));
+        return plan;
+    }
     tidy(view, object, &cron.spec, &mut plan);
     if !object.meta.is_deleting() {
         start(view, object, &cron, &active, &mut value, &mut plan);
@@ -62,8 +68,9 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     plan
 }
 
-/// Updates the list of active Jobs, and records Events about finished ones.
-fn note_ends(view: &View, object: &Arc<Object>, active: &[&Arc<Object>], value: &mut Value, plan: &mut Plan) {
+/// Updates the list of active Jobs, and returns Events about those that have left it.
+fn record_ends(view: &View, object: &Arc<Object>, active: &[&Arc<Object>], value: &mut Value) -> Vec<Note> {
+    let mut ends = Vec::new();
     let listed = facts::list(&value["status"]["active"]).to_vec();
     let active_names = BTreeSet::from_iter(active.iter().map(|job| &*job.key.name));
     for entry in &listed {
@@ -75,12 +82,12 @@ fn note_ends(view: &View, object: &Arc<Object>, active: &[&Arc<Object>], value: 
             view.get(JOB, &object.key.namespace, name).filter(|job| facts::is_controlled_by(job, &object.meta.uid))
         else {
             let message = format!("Active job went missing: {name}");
-            plan.note(Note::normal(&object.key, "MissingJob", message));
+            ends.push(Note::normal(&object.key, "MissingJob", message));
             continue;
         };
         let view = job.view::<Job>();
         let end = if has_condition(&view, "Complete") { "Complete" } else { "Failed" };
-        plan.note(Note::normal(&object.key, "SawCompletedJob", format!("Saw completed job: {name}, condition: {end}")));
+        ends.push(Note::normal(&object.key, "SawCompletedJob", format!("Saw completed job: {name}, condition: {end}")));
         let done = view.status.as_ref().and_then(|status| status.completion_time.as_ref()).map(|at| at.0);
         if let Some(done) = done.filter(|_| end == "Complete") {
             let last = value["status"]["lastSuccessfulTime"].as_str().and_then(|text| text.parse::<Timestamp>().ok());
@@ -88,6 +95,7 @@ fn note_ends(view: &View, object: &Arc<Object>, active: &[&Arc<Object>], value: 
         }
     }
     list_active(value, active.iter().map(|job| reference(job)).collect());
+    ends
 }
 
 fn list_active(value: &mut Value, active: Vec<Value>) {
@@ -297,15 +305,24 @@ mod tests {
     }
 
     #[test]
-    fn old_jobs_are_deleted_and_finished_ones_recorded() {
+    fn finished_jobs_are_recorded_before_old_ones_are_deleted() {
+        let jobs = r#"job nightly-1 owner=cron:nightly {"status":{"startTime":"1970-01-10T00:00:00Z","conditions":[{"type":"Complete","status":"True"}]}}
+               job nightly-2 owner=cron:nightly {"status":{"startTime":"1970-01-11T00:00:00Z","completionTime":"1970-01-11T00:05:00Z","conditions":[{"type":"Complete","status":"True"}]}}"#;
+        let with = |status: Value| {
+            let cron = json!({"spec": {"schedule": "0 0 1 1 *", "successfulJobsHistoryLimit": 1}, "status": status});
+            format!("cron nightly created=7200 {cron}\n{jobs}")
+        };
         check(
-            r#"cron nightly created=7200 {"spec":{"schedule":"0 0 1 1 *","successfulJobsHistoryLimit":1},"status":{"active":[{"name":"nightly-2"}]}}
-               job nightly-1 owner=cron:nightly {"status":{"startTime":"1970-01-10T00:00:00Z","conditions":[{"type":"Complete","status":"True"}]}}
-               job nightly-2 owner=cron:nightly {"status":{"startTime":"1970-01-11T00:00:00Z","completionTime":"1970-01-11T00:05:00Z","conditions":[{"type":"Complete","status":"True"}]}}"#,
+            &with(json!({"active": [{"name": "nightly-2"}]})),
             expect![[r#"
-                delete jobs.batch/default/nightly-1
                 status CronJob nightly {"lastSuccessfulTime":"1970-01-11T00:05:00Z","active":null}
                 event cronjobs.batch/default/nightly Normal SawCompletedJob: Saw completed job: nightly-2, condition: Complete
+            "#]],
+        );
+        check(
+            &with(json!({})),
+            expect![[r#"
+                delete jobs.batch/default/nightly-1
                 wake in 30536000 s
             "#]],
         );

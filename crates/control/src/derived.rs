@@ -27,6 +27,7 @@ pub mod pod_class;
 mod progress;
 pub mod quota_usage;
 pub mod read_count;
+mod replica_sources;
 mod replicas;
 pub mod scheduling;
 mod selector_tree;
@@ -61,7 +62,7 @@ use std::sync::Arc;
 use stead_api::{Key, Object};
 use stead_store::{Event, Snapshot};
 
-use crate::names::{ATTACHMENT, CLAIM, DISRUPTION_BUDGET, EVENT, JOB, NODE, POD, QUOTA, SERVICE};
+use crate::names::{ATTACHMENT, CLAIM, DISRUPTION_BUDGET, EVENT, JOB, NODE, POD, QUOTA, SERVICE, SET_BACKUP, VOLUME};
 
 /// How many objects a recount reads before the next one has its turn.
 const RECOUNTED_AT_ONCE: usize = 8;
@@ -78,6 +79,7 @@ pub struct Derived {
     pub statefulset_pods: PodsByStatefulSet,
     /// The claims of StatefulSets.
     pub statefulset_claims: StatefulSetClaims,
+    pub replica_sources: replica_sources::ReplicaSources,
     /// The pods of Jobs.
     pub job_pods: PodsByJob,
     pub cronjob_jobs: JobsByCronJob,
@@ -203,6 +205,7 @@ impl Derived {
             ATTACHMENT => self.scheduling.storage.attachment(before, after),
             JOB => self.cronjob_jobs.follow(before, after),
             EVENT => self.event_ages.follow(before, after),
+            SET_BACKUP | VOLUME => self.replica_sources.follow(before, after),
             CLAIM => self.statefulset_claims.follow(before, after),
             _ => {}
         }

@@ -8,7 +8,7 @@ use stead_api::{Key, LabelSelector, Object, digest};
 
 use super::storage::change;
 use crate::state::has_final_phase;
-use crate::statefulset::ordinal::parent_and_ordinal;
+use crate::statefulset::ordinal::{ordinal_in, parent_and_ordinal};
 
 /// Which of the orphans that it selects a controller adopts.
 #[derive(Clone, Copy)]
@@ -24,7 +24,7 @@ impl Adoptable<'_> {
         match self {
             Adoptable::All => true,
             Adoptable::Unfinished => !has_final_phase(pod),
-            Adoptable::NamedAfter(set) => parent_and_ordinal(&pod.key.name).is_some_and(|(parent, _)| parent == set),
+            Adoptable::NamedAfter(set) => ordinal_in(set, &pod.key.name).is_some(),
         }
     }
 }
@@ -92,7 +92,7 @@ impl Orphans {
                 .map(|one| Vec::from_iter(properties_for(one).into_iter().filter_map(with)));
             meeting.chain([named]).min_by_key(|sets| sets.iter().map(|pods| pods.len()).sum::<usize>())
         };
-        let finished = rarest(true).filter(|_| !matches!(adoptable, Adoptable::Unfinished));
+        let finished = if matches!(adoptable, Adoptable::Unfinished) { None } else { rarest(true) };
         rarest(false).into_iter().chain(finished).flatten().flatten()
     }
 }

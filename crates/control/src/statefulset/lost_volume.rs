@@ -23,6 +23,7 @@ use crate::names::{CLAIM, NODE, POD, SET_BACKUP, STATEFUL_SET, VOLUME};
 use crate::node::fence::is_fenced;
 use crate::plan::{Controller, Plan, Settles, View, Watch};
 use crate::volume::directory;
+use crate::volume::objects::claim_of;
 
 /// On a volume that was given up, until its replica has new ones: the uid of the set.
 const ABANDONED_BY: &str = "stead.local/abandoned-by";
@@ -88,6 +89,12 @@ pub fn abandoned<'a>(set: &Set<'a>, ordinal: i64) -> Vec<&'a Arc<Object>> {
         .flat_map(|claim| set.view.derived.scheduling.storage.volumes_for(claim))
         .filter_map(|key| set.view.at(key));
     volumes.filter(|volume| volume.meta.annotation(ABANDONED_BY) == Some(&set.object.meta.uid)).collect()
+}
+
+/// The uid of the set and the ordinal, if a replica has given up this volume.
+pub fn abandoned_by(volume: &Object) -> Option<(String, i64)> {
+    let uid = volume.meta.annotation(ABANDONED_BY)?;
+    Some((uid.to_owned(), parent_and_ordinal(&claim_of(volume)?.name)?.1))
 }
 
 fn reconcile(view: &View, key: &Key) -> Plan {

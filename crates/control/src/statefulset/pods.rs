@@ -178,7 +178,9 @@ impl<'a> Pods<'a> {
             from = NumberSet::next_gap_of_all(taken.iter().copied(), from);
             let lacks_source = set.wanted.previous(from - 1).is_some_and(|before| !self.pods.all().contains(before));
             let Some(claims) = copied.iter().find(|claims| lacks_source && !claims.contains(from)) else { return from };
-            match claims.next(from).into_iter().chain(self.pods.all().next(from)).min() {
+            let with_own_source = set.view.derived.replica_sources.next(&set.object.meta.uid, from);
+            match [claims.next(from), self.pods.all().next(from), with_own_source].into_iter().flatten().min() {
+                Some(next) if next == from => return from,
                 Some(next) => from = next,
                 None => return i64::MAX,
             }

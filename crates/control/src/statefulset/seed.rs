@@ -10,6 +10,7 @@ use stead_api::{Key, Object};
 use stead_json::{Value, json};
 use stead_kinds::statefulset::options::LostVolume;
 
+use super::ordinal::ordinal_in;
 use super::pods::Pods;
 use super::set::{Set, note};
 use super::{claims, lost_volume};
@@ -20,6 +21,7 @@ use crate::plan::Plan;
 use crate::{backup, facts};
 
 const RETRY_SECONDS: i64 = 30;
+const SUFFIX: &str = "-seed";
 
 pub fn set_of(backup: &Object) -> Key {
     Key::new(STATEFUL_SET, &backup.key.namespace, backup.value()["spec"]["statefulSet"].as_str().unwrap_or_default())
@@ -33,7 +35,13 @@ pub fn find<'a>(set: &Set<'a>, ordinal: i64) -> Option<&'a Arc<Object>> {
 }
 
 fn name(set: &Set, ordinal: i64) -> String {
-    format!("{}-seed", set.pod_name(ordinal))
+    set.pod_name(ordinal) + SUFFIX
+}
+
+/// The uid of the set and the ordinal, if a backup was made to start a replica.
+pub fn made_for(backup: &Object) -> Option<(String, i64)> {
+    let set = backup.meta.controller()?;
+    Some((set.uid.clone(), ordinal_in(&set.name, backup.key.name.strip_suffix(SUFFIX)?)?))
 }
 
 /// The volumes of a backup that the missing claims of a replica start with. `None` while they have to wait for those.

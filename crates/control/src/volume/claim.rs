@@ -208,11 +208,6 @@ fn bind_to(view: &View, claim: &Arc<Object>, volume: &Arc<Object>, plan: &mut Pl
     if !directory::is_complete(volume) {
         return pending(claim, plan);
     }
-    if nfs::is_provisioned(volume) {
-        plan.note(provision::provisioned(&claim.key, &volume.key.name, nfs::PROVISIONER));
-    } else if volume.meta.annotation(directory::COPY_OF).is_some() {
-        plan.note(provision::provisioned(&claim.key, &volume.key.name, DIRECTORY_PROVISIONER));
-    }
     if !matching::is_reserved_for(volume, claim) {
         plan.update(VOLUME, matching::reserved(volume, claim));
     }
@@ -231,6 +226,11 @@ fn bind_to(view: &View, claim: &Arc<Object>, volume: &Arc<Object>, plan: &mut Pl
         value["metadata"]["annotations"][STORAGE_PROVISIONER] = json!(provisioner);
     }
     plan.update(CLAIM, value);
+    if nfs::is_provisioned(volume) {
+        plan.note(provision::provisioned(&claim.key, &volume.key.name, nfs::PROVISIONER));
+    } else if volume.meta.annotation(directory::COPY_OF).is_some() {
+        plan.note(provision::provisioned(&claim.key, &volume.key.name, DIRECTORY_PROVISIONER));
+    }
 }
 
 /// Keeps a claim Bound as long as its volume refers to it. Otherwise it becomes Lost.

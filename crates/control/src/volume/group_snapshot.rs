@@ -260,12 +260,13 @@ fn follow(view: &View, group: &Object, content: &Object, plan: &mut Plan) -> Res
         prepare(view, group, content, plan)?;
     }
     if value["status"] != status {
-        if status["readyToUse"] == true {
+        let is_ready = status["readyToUse"] == true;
+        value["status"] = status;
+        plan.update_status(GROUP_SNAPSHOT, value);
+        if is_ready {
             let text = format!("GroupSnapshot {}/{} is ready to use.", group.key.namespace, group.key.name);
             plan.note(Note::normal(&group.key, "GroupSnapshotReady", text));
         }
-        value["status"] = status;
-        plan.update_status(GROUP_SNAPSHOT, value);
     }
     Ok(())
 }

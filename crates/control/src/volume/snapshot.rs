@@ -234,8 +234,10 @@ fn show(view: &View, snapshot: &Object, mut value: Value, content: &Object, plan
     if value["status"] == status {
         return;
     }
-    let key = &snapshot.key;
-    if is_ready && value["status"]["readyToUse"] != true {
+    let (key, was_ready) = (&snapshot.key, value["status"]["readyToUse"] == true);
+    value["status"] = status;
+    plan.update_status(SNAPSHOT, value);
+    if is_ready && !was_ready {
         let text = format!("Snapshot {}/{} was successfully created by the CSI driver.", key.namespace, key.name);
         plan.note(Note::normal(key, "SnapshotCreated", text));
         plan.note(Note::normal(
@@ -244,8 +246,6 @@ fn show(view: &View, snapshot: &Object, mut value: Value, content: &Object, plan
             format!("Snapshot {}/{} is ready to use.", key.namespace, key.name),
         ));
     }
-    value["status"] = status;
-    plan.update_status(SNAPSHOT, value);
 }
 
 pub(super) fn fail(

@@ -19,6 +19,11 @@ impl World {
         self.snapshot().list(kind, "big").filter(|object| matches(object)).count()
     }
 
+    fn event_counts(&self, reason: &str) -> Vec<i64> {
+        let events = self.snapshot().list(EVENT, "big").map(|event| event.value());
+        events.filter(|event| event["reason"] == reason).filter_map(|event| event["count"].as_i64()).collect()
+    }
+
     fn terminating(&self) -> usize {
         self.count(POD, |pod| pod.meta.is_deleting())
     }
@@ -313,15 +318,41 @@ fn a_rollout_finds_its_leader_among_pods_with_labels_of_their_own() {
     });
 }
 
+/// A set of one, whose further replicas start with a backup of their predecessor.
+fn with_copying_set() -> World {
+    use stead_kinds::statefulset::{DATA_SOURCE, PREDECESSOR};
+    let mut claim = web(1)["spec"]["volumeClaimTemplates"][0].clone();
+    claim["metadata"]["annotations"][DATA_SOURCE] = json!(PREDECESSOR);
+    let options = json!({"stead.local/before-snapshot": json!({"exec": {"command": ["sync"]}}).to_string(),
+        "stead.local/lost-volume": "CloneFromPeer"});
+    World::with_set(1, json!({"metadata": {"annotations": options}, "spec": {"volumeClaimTemplates": [claim]}}))
+}
+
+#[test]
+fn a_replica_with_a_source_of_its_own_does_not_wait_for_its_predecessor() {
+    let mut world = with_copying_set();
+    let set = world.snapshot().find(STATEFUL_SET, "big", "web").unwrap();
+    let volume = json!({"metadata": {"name": "lost", "annotations": {"stead.local/abandoned-by": set.meta.uid}},
+        "spec": {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": "/lost"},
+            "claimRef": {"namespace": "big", "name": "data-web-20", "uid": "gone"}}});
+    let seed = json!({"spec": {"statefulSet": "web", "ordinal": 29},
+        "metadata": {"name": "web-30-seed", "ownerReferences": [facts::controller_reference("apps/v1", "StatefulSet", set)]}});
+    let backups = format!("/apis/{}/namespaces/big/setbackups", crate::backup::API_VERSION);
+    world.reads(vec![
+        (Verb::Create, "/api/v1/persistentvolumes".into(), volume),
+        (Verb::Create, backups.clone(), seed),
+        (PATCH, format!("{backups}/web-30-seed/status"), json!({"status": {"phase": "Ready"}})),
+    ]);
+    world.run_all("stead.local/demo:1", 1);
+    world.change_spec("statefulsets", json!({"replicas": 40}));
+    let names = |kind| Vec::from_iter(world.snapshot().list(kind, "big").map(|one| &*one.key.name));
+    assert_eq!((names(SET_BACKUP).contains(&"web-20-seed"), names(POD)), (true, vec!["web-0", "web-30"]));
+}
+
 #[test]
 fn replicas_that_wait_for_a_copy_of_their_predecessor_are_passed_over() {
-    use stead_kinds::statefulset::{DATA_SOURCE, PREDECESSOR};
     is_constant(|count| {
-        let mut claim = web(1)["spec"]["volumeClaimTemplates"][0].clone();
-        claim["metadata"]["annotations"][DATA_SOURCE] = json!(PREDECESSOR);
-        let hooks = json!({"stead.local/before-snapshot": json!({"exec": {"command": ["sync"]}}).to_string()});
-        let mut world =
-            World::with_set(1, json!({"metadata": {"annotations": hooks}, "spec": {"volumeClaimTemplates": [claim]}}));
+        let (mut world, mut claim) = (with_copying_set(), web(1)["spec"]["volumeClaimTemplates"][0].clone());
         claim["metadata"] = json!({"name": "data-web-100"});
         world.reads(vec![(Verb::Create, format!("{CORE}/persistentvolumeclaims"), claim)]);
         let scaled = world.change_spec("statefulsets", json!({"replicas": count}));
@@ -382,9 +413,7 @@ fn a_plan_that_is_cut_off_records_the_events_of_its_writes() {
     world.report_all(json!({"phase": "Failed"}));
     world.plane.set_deadline(Some(Box::new(|| true)));
     world.reads_after(10);
-    let events = world.snapshot().list(EVENT, "big").map(|event| event.value());
-    let counts = events.filter(|event| event["reason"] == "FailedDaemonPod").map(|event| event["count"].as_i64());
-    assert_eq!(Vec::from_iter(counts), [Some(1); 4]);
+    assert_eq!(world.event_counts("FailedDaemonPod"), [1; 4]);
 }
 
 #[test]
@@ -402,9 +431,25 @@ fn expressions_find_their_orphans_without_reading_the_others() {
     });
 }
 
+const CRON_JOBS: &str = "/apis/batch/v1/namespaces/big/cronjobs";
+
+#[test]
+fn a_cron_job_without_history_records_a_success_although_its_plans_are_cut_off() {
+    let (mut world, (_, _, job)) = (World::with([]), create_job(1, Value::Null));
+    let spec = json!({"schedule": "* * * * *", "successfulJobsHistoryLimit": 0, "jobTemplate": {"spec": job["spec"]}});
+    world.reads(vec![(Verb::Create, CRON_JOBS.into(), json!({"metadata": {"name": "web"}, "spec": spec}))]);
+    world.reads_after(60);
+    world.plane.set_deadline(Some(Box::new(|| true)));
+    world.report_all(json!({"phase": "Succeeded"}));
+    world.reads_after(2);
+    assert_eq!(world.snapshot().count(JOB), 0);
+    assert!(world.big(CRON_JOB, "web")["status"]["lastSuccessfulTime"].is_string());
+    assert_eq!(world.event_counts("SawCompletedJob"), [1]);
+    assert!(world.event_counts("MissingJob").is_empty());
+}
+
 #[test]
 fn a_cron_job_reads_only_the_finished_jobs_that_it_deletes() {
-    const CRON_JOBS: &str = "/apis/batch/v1/namespaces/big/cronjobs";
     is_sliced(|count| {
         let (mut world, (_, _, job)) = (World::with([]), create_job(0, Value::Null));
         let spec =
