@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use tokio::process::{Child, Command};
 
-const START_WAIT: Duration = Duration::from_secs(10);
+pub const START_WAIT: Duration = Duration::from_secs(10);
 
 /// A directory that is removed with this value.
 pub struct Scratch(pub PathBuf);

@@ -3,12 +3,13 @@
 //! Start at `main`; each suite is a file: `crud.rs` (create, get, patch, list), `contract.rs` (server-side apply, custom resources),
 //! `fanout.rs` (watch), `sets.rs` (StatefulSets with a fake kubelet of our own), `scale.rs` (large workloads on the cluster's nodes, and
 //! who waits meanwhile), `dns.rs` (the cluster's DNS beside knot), `ingress.rs` (its proxy beside nginx), `process.rs` (start-up, idle memory and CPU),
-//! `memory.rs` (memory beside the objects' JSON).
+//! `memory.rs` (memory beside the objects' JSON), `curve.rs` (rates at three sizes, on servers of its own).
 
 mod beside;
 mod client;
 mod contract;
 mod crud;
+mod curve;
 mod dns;
 mod fanout;
 mod ingress;
@@ -33,6 +34,7 @@ use stead_api::Format;
 const HELP: &str = "\
 usage: stead-bench --kubeconfig FILE [FLAGS] SUITE…
        stead-bench scheduler [--percent N] [WORKLOAD…]: Stead's scheduler alone, in this process
+       stead-bench --binary STEAD [--pods N] [--workload NAME] curve: N, N/10 and N/100 pods, on new servers that take turns
 suites: crud watch sets scale apply custom dns ingress idle memory startup all (crud watch sets)
   --beside FILE     measure this cluster after the other in each suite, and print how many times faster the first is
   --context NAME    the context to use (default: the current one)
@@ -45,7 +47,7 @@ suites: crud watch sets scale apply custom dns ingress idle memory startup all (
   --protobuf        send and ask for protobuf, as Go's controllers do (default: JSON)
   --http2 N         speak HTTP/2, N workers or watchers to a connection (default: HTTP/1.1, a connection for each)
   --pods N          replicas of sets and scale (default 100); scale runs them on the cluster's own nodes (`stead up --fake-nodes N`)
-  --workload NAME   one workload of scale: Deployment, Parallel, OrderedReady or Claims; repeat for more (default: the first three)
+  --workload NAME   one workload of scale and curve: Deployment, Parallel, OrderedReady or Claims; repeat for more (default: the first three)
   --pid N           process of idle, memory and ingress, and whose memory crud and scale tell: repeat for servers of several processes
   --seconds N       how long idle looks, and each run of dns and ingress lasts (default 20)
   --via CMD         what runs dnsperf for dns (`nsenter --net=FILE`: from a pod's network)
@@ -75,6 +77,7 @@ async fn run(args: &[String]) -> Result<()> {
         workloads: Vec::new(),
         pids: Vec::new(),
         seconds: 20,
+        binary: None,
         via: None,
         start: None,
         stop: None,
@@ -101,6 +104,7 @@ async fn run(args: &[String]) -> Result<()> {
             "--workload" => plan.workloads.push(value()?.to_lowercase()),
             "--pid" => plan.pids.push(value()?.parse()?),
             "--seconds" => plan.seconds = value()?.parse()?,
+            "--binary" => plan.binary = Some(value()?.clone()),
             "--via" => plan.via = Some(value()?.clone()),
             "--start" => plan.start = Some(value()?.clone()),
             "--stop" => plan.stop = Some(value()?.clone()),
@@ -120,6 +124,7 @@ async fn run(args: &[String]) -> Result<()> {
     println!("{:<34} {:>12} {:>10} {:>10}", "measured", "per second", "p50 ms", "p99 ms");
     for suite in &suites {
         match suite.as_str() {
+            "curve" => curve::run(&plan).await?,
             "idle" => process::idle(&plan).await?,
             "memory" => memory::run(&first()?, &plan).await?,
             "startup" => process::startup(&plan).await?,

@@ -11,10 +11,12 @@ pub struct Plan {
     pub watchers: usize,
     pub changes: usize,
     pub pods: usize,
-    /// The workloads of scale; empty: all.
+    /// The workloads of scale and curve; empty: all but Claims.
     pub workloads: Vec<String>,
     pub pids: Vec<u32>,
     pub seconds: u64,
+    /// The server that curve starts.
+    pub binary: Option<String>,
     pub via: Option<String>,
     pub start: Option<String>,
     pub stop: Option<String>,

@@ -69,7 +69,8 @@ pub async fn run(target: &Target, plan: &Plan) -> Result<()> {
     if plan.keep { Ok(()) } else { remove_namespace(target, NAMESPACE).await }
 }
 
-fn chosen(plan: &Plan) -> Result<Vec<Workload>> {
+/// The workloads that the flags name.
+pub fn chosen(plan: &Plan) -> Result<Vec<Workload>> {
     let usual = [Kind::Deployment, Kind::StatefulSet("Parallel"), Kind::StatefulSet("OrderedReady")];
     let of = |kind| Workload {
         kind,

@@ -112,8 +112,14 @@ impl Workload {
 
     /// Replaces every pod and takes it down, and reports both.
     pub async fn update_and_remove(&self, target: &Target) -> Result<()> {
-        let pods = self.pods;
+        self.report("rolling update", self.update(target).await?);
+        self.report("down", self.remove(target).await?);
+        Ok(())
+    }
 
+    /// Changes its template. Returns the time until every pod was replaced.
+    pub async fn update(&self, target: &Target) -> Result<Duration> {
+        let pods = self.pods;
         let begun = Instant::now();
         let patch = json!({"spec": {"template": {"metadata": {"annotations": {"round": "2"}}}}});
         // A connection for each step: the server closes idle ones.
@@ -126,9 +132,7 @@ impl Workload {
                 && status["currentRevision"] == status["updateRevision"]
         })
         .await?;
-        self.report("rolling update", begun.elapsed());
-        self.report("down", self.remove(target).await?);
-        Ok(())
+        Ok(begun.elapsed())
     }
 
     /// Scales it to zero and deletes it. Returns the time until its pods were gone.
