@@ -10,6 +10,7 @@ mod rollout;
 mod sets;
 mod status;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::Deployment;
@@ -19,18 +20,17 @@ use stead_store::Event;
 
 use crate::dependencies;
 use crate::facts;
-use crate::names::{DEPLOYMENT, POD, REPLICA_SET};
+use crate::names::{DEPLOYMENT, DEPLOYMENT_REVISION, POD, REPLICA_SET, TEMPLATE_HASH_LABEL};
 use crate::plan::{ANY, Action, Controller, Note, Plan, Settles, View, Watch};
 use crate::statefulset::Fnv32;
 use crate::template;
-use sets::{DESIRED, Desired, MAX, REVISION, Set, Sets};
+use sets::{DESIRED, Desired, MAX, Set, Sets};
 
-const HASH_LABEL: &str = "pod-template-hash";
 const REVISION_HISTORY: &str = "deployment.kubernetes.io/revision-history";
 /// Annotations of a Deployment that are not copied to its ReplicaSets.
 const NOT_COPIED: [&str; 6] = [
     "kubectl.kubernetes.io/last-applied-configuration",
-    REVISION,
+    DEPLOYMENT_REVISION,
     REVISION_HISTORY,
     DESIRED,
     MAX,
@@ -113,33 +113,30 @@ fn reconcile(view: &View, key: &Key) -> Plan {
 }
 
 fn adopt(desired: &Desired, selector: &LabelSelector, plan: &mut Plan) -> bool {
-    let object = desired.object;
-    let uid = &object.meta.uid;
-    for set in facts::controlled(&desired.view, REPLICA_SET, uid) {
-        if !selector.matches(&set.meta.labels) && !set.meta.is_deleting() {
-            plan.update(REPLICA_SET, facts::released(set, uid));
-        }
+    let (object, view, history) = (desired.object, &desired.view, desired.history());
+    let on_all = selector.required_labels().filter(|label| history.kept_with(*label) == history.kept().len());
+    if on_all.count() < selector.requirements().len() {
+        let strays = history.kept().filter_map(|key| view.at(key)).filter(|set| !selector.matches(&set.meta.labels));
+        plan.add_for_each(view, strays, |plan, set| plan.update(REPLICA_SET, facts::released(set, &object.meta.uid)));
     }
     if !object.meta.is_deleting() {
-        for set in facts::select(&desired.view, REPLICA_SET, &object.key.namespace, selector) {
-            if set.meta.controller().is_none() && !set.meta.is_deleting() {
-                let reference = facts::controller_reference("apps/v1", "Deployment", object);
-                plan.update(REPLICA_SET, facts::adopted(set, reference));
-            }
-        }
+        let orphans = facts::orphaned_revisions(view, REPLICA_SET, &object.key.namespace, selector);
+        plan.add_for_each(view, orphans, |plan, set| {
+            let reference = facts::controller_reference("apps/v1", "Deployment", object);
+            plan.update(REPLICA_SET, facts::adopted(set, reference));
+        });
     }
     !plan.actions.is_empty()
 }
 
 /// Finds the Deployment's ReplicaSets. The new one is the oldest that has the Deployment's template.
 fn find<'a>(desired: &Desired<'a>) -> Sets<'a> {
-    let mut all: Vec<Set> =
-        facts::controlled(&desired.view, REPLICA_SET, &desired.object.meta.uid).into_iter().map(Set::of).collect();
-    all.sort_by(|a, b| {
-        let age = |s: &Set| (s.object.meta.creation_timestamp, s.object.key.name.clone());
-        age(a).cmp(&age(b))
-    });
-    let template = &desired.value["spec"]["template"];
+    let (history, template) = (desired.history(), &desired.value["spec"]["template"]);
+    // The two highest numbers decide that of the new one. While it is paused, a Deployment without a new one scales the latest.
+    let latest = history.newest_first().take(2).chain(history.last_created());
+    let keys = BTreeSet::from_iter(history.active().chain(history.resembling(template)).chain(latest));
+    let mut all = Vec::from_iter(keys.into_iter().filter_map(|key| desired.view.at(key)).map(Set::of));
+    all.sort_by_key(|set| set.object.meta.creation_timestamp);
     let new = all.iter().position(|set| is_same_template(&set.object.value()["spec"]["template"], template));
     let new = new.map(|index| all.remove(index));
     Sets { new, old: all }
@@ -149,7 +146,7 @@ fn find<'a>(desired: &Desired<'a>) -> Sets<'a> {
 fn is_same_template(of_set: &Value, of_deployment: &Value) -> bool {
     let mut template = of_set.clone();
     if let Some(labels) = template["metadata"]["labels"].as_object_mut() {
-        labels.remove(HASH_LABEL);
+        labels.remove(TEMPLATE_HASH_LABEL);
     }
     template::is_same(&template, of_deployment)
 }
@@ -167,7 +164,7 @@ fn number_new(desired: &Desired, sets: &Sets, plan: &mut Plan) -> bool {
             let all = history.map_or_else(|| new.revision().to_string(), |h| format!("{h},{}", new.revision()));
             value["metadata"]["annotations"][REVISION_HISTORY] = json!(all);
         }
-        value["metadata"]["annotations"][REVISION] = json!(newest.to_string());
+        value["metadata"]["annotations"][DEPLOYMENT_REVISION] = json!(newest.to_string());
     }
     if desired.spec().min_ready_seconds.unwrap_or(0) != value["spec"]["minReadySeconds"].as_i64().unwrap_or(0) as i32 {
         value["spec"]["minReadySeconds"] = json!(desired.spec().min_ready_seconds.unwrap_or(0));
@@ -177,9 +174,9 @@ fn number_new(desired: &Desired, sets: &Sets, plan: &mut Plan) -> bool {
         return true;
     }
     let revision = new.revision().to_string();
-    if desired.object.meta.annotation(REVISION) != Some(&revision) {
+    if desired.object.meta.annotation(DEPLOYMENT_REVISION) != Some(&revision) {
         let mut value = desired.value.clone();
-        value["metadata"]["annotations"][REVISION] = json!(revision);
+        value["metadata"]["annotations"][DEPLOYMENT_REVISION] = json!(revision);
         plan.update(DEPLOYMENT, value);
         return true;
     }
@@ -203,8 +200,7 @@ fn write_sets(desired: &Desired, sets: &Sets, plan: &mut Plan) {
     let (wanted, max) = sizes(desired);
     for set in sets.all() {
         let (before, after) = (set.before(), set.replicas);
-        let is_active =
-            after > 0 || before > 0 || sets.new.as_ref().is_some_and(|new| new.object.key == set.object.key);
+        let is_active = after > 0 || before > 0 || sets.is_new(set.object);
         let mut value = set.object.value();
         let annotations = &value["metadata"]["annotations"];
         let same = before == after && (!is_active || (annotations[DESIRED] == wanted && annotations[MAX] == max));
@@ -249,15 +245,15 @@ fn create(desired: &Desired, sets: &Sets, replicas: i64, plan: &mut Plan) -> Cre
         }
         collisions += 1;
     };
-    template["metadata"]["labels"][HASH_LABEL] = json!(hash);
+    template["metadata"]["labels"][TEMPLATE_HASH_LABEL] = json!(hash);
     let mut selector = desired.value["spec"]["selector"].clone();
-    selector["matchLabels"][HASH_LABEL] = json!(hash);
+    selector["matchLabels"][TEMPLATE_HASH_LABEL] = json!(hash);
     let (wanted, max) = sizes(desired);
     let revision = sets.old.iter().map(Set::revision).max().unwrap_or(0) + 1;
     let mut value = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet",
         "metadata": {"name": name, "namespace": &*desired.object.key.namespace,
             "labels": template["metadata"]["labels"],
-            "annotations": {REVISION: revision.to_string(), DESIRED: wanted, MAX: max},
+            "annotations": {DEPLOYMENT_REVISION: revision.to_string(), DESIRED: wanted, MAX: max},
             "ownerReferences": [facts::controller_reference("apps/v1", "Deployment", desired.object)]},
         "spec": {"replicas": replicas, "selector": selector, "template": template}});
     copy_annotations(desired, &mut value);
@@ -281,16 +277,17 @@ fn create(desired: &Desired, sets: &Sets, replicas: i64, plan: &mut Plan) -> Cre
 /// Deletes the oldest ReplicaSets without pods beyond the history limit.
 fn clean_up(desired: &Desired, sets: &Sets, plan: &mut Plan) {
     let Ok(limit) = usize::try_from(desired.spec().revision_history_limit.unwrap_or(10)) else { return };
-    let mut old: Vec<&Set> = sets.old.iter().filter(|set| !set.object.meta.is_deleting()).collect();
-    let surplus = old.len().saturating_sub(limit);
-    old.sort_by_key(|set| set.revision());
-    for set in old.into_iter().take(surplus) {
+    let (view, kept) = (&desired.view, desired.history().kept());
+    let surplus =
+        kept.len().saturating_sub(limit + sets.new.iter().filter(|new| !new.object.meta.is_deleting()).count());
+    let old = kept.filter_map(|key| view.at(key)).filter(|set| !sets.is_new(set));
+    plan.add_for_each(view, old.take(surplus).map(Set::of), |plan, set| {
         let pods = set.typed.status.as_ref().map_or(0, |s| s.replicas);
         let observed = set.typed.status.as_ref().and_then(|s| s.observed_generation).unwrap_or(0);
         if pods == 0 && set.replicas == 0 && observed >= set.object.meta.generation {
             plan.delete(set.object);
         }
-    }
+    });
 }
 
 #[cfg(test)]

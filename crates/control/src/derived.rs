@@ -29,6 +29,7 @@ pub mod quota_usage;
 pub mod read_count;
 mod replica_sources;
 mod replicas;
+mod revision_history;
 pub mod scheduling;
 mod selector_tree;
 mod selectors;
@@ -50,6 +51,7 @@ pub use labels::selects_single_pods;
 pub use number_set::NumberSet;
 pub use orphans::{Adoptable, Orphans};
 pub use replicas::{Ranking, Replicas, ReplicasByOwner};
+pub use revision_history::{RevisionHistories, RevisionHistory, revision_number};
 pub use scheduling::Scheduling;
 pub use selectors::Selectors;
 pub use service_endpoints::{EndpointsByService, ServiceEndpoints, SliceProperties};
@@ -62,7 +64,10 @@ use std::sync::Arc;
 use stead_api::{Key, Object};
 use stead_store::{Event, Snapshot};
 
-use crate::names::{ATTACHMENT, CLAIM, DISRUPTION_BUDGET, EVENT, JOB, NODE, POD, QUOTA, SERVICE, SET_BACKUP, VOLUME};
+use crate::names::{
+    ATTACHMENT, CLAIM, CONTROLLER_REVISION, DISRUPTION_BUDGET, EVENT, JOB, NODE, POD, QUOTA, REPLICA_SET, SERVICE,
+    SET_BACKUP, VOLUME,
+};
 
 /// How many objects a recount reads before the next one has its turn.
 const RECOUNTED_AT_ONCE: usize = 8;
@@ -80,6 +85,7 @@ pub struct Derived {
     /// The claims of StatefulSets.
     pub statefulset_claims: StatefulSetClaims,
     pub replica_sources: replica_sources::ReplicaSources,
+    pub revisions: RevisionHistories,
     /// The pods of Jobs.
     pub job_pods: PodsByJob,
     pub cronjob_jobs: JobsByCronJob,
@@ -206,6 +212,7 @@ impl Derived {
             JOB => self.cronjob_jobs.follow(before, after),
             EVENT => self.event_ages.follow(before, after),
             SET_BACKUP | VOLUME => self.replica_sources.follow(before, after),
+            CONTROLLER_REVISION | REPLICA_SET => self.revisions.follow(key.kind, before, after),
             CLAIM => self.statefulset_claims.follow(before, after),
             _ => {}
         }

@@ -50,6 +50,17 @@ pub fn controlled<'a>(view: &View<'a>, kind: KindName, uid: &str) -> Vec<&'a Arc
     owned.filter(|o| is_controlled_by(o, uid)).collect()
 }
 
+/// The ControllerRevisions or ReplicaSets that a workload with this selector can adopt.
+pub fn orphaned_revisions<'a>(
+    view: &View<'a>,
+    kind: KindName,
+    namespace: &Arc<str>,
+    selector: &LabelSelector,
+) -> impl Iterator<Item = &'a Arc<Object>> {
+    let found = view.derived.revisions.orphans(kind, namespace, selector);
+    found.filter_map(|key| view.at(key)).filter(|revision| selector.matches(&revision.meta.labels))
+}
+
 /// The pods of a namespace that match a selector, have no controller, are not being deleted and can be adopted.
 pub fn orphans<'a>(
     view: &View<'a>,

@@ -56,6 +56,10 @@ pub const NODE_LEASES: &str = "kube-node-lease";
 
 /// The label of pods and ControllerRevisions with the revision of the template.
 pub const REVISION_LABEL: &str = "controller-revision-hash";
+/// The label that tells the ReplicaSets of a Deployment and their pods apart.
+pub const TEMPLATE_HASH_LABEL: &str = "pod-template-hash";
+/// The annotation with the number of a Deployment's revision.
+pub const DEPLOYMENT_REVISION: &str = "deployment.kubernetes.io/revision";
 
 /// Set by a node on its own object: the directory in which it creates and deletes provisioned volumes.
 pub const VOLUMES_DIRECTORY: &str = "stead.local/volumes-directory";

@@ -220,8 +220,8 @@ fn to_remove<'a>(view: &View<'a>, set: &Object, pods: &Replicas, most: usize, pl
         return Vec::new();
     }
     // The pods of all ReplicaSets of a Deployment count as related, so an old pod is deleted on a node that has a new one.
-    let above = set.meta.controller().map(|owner| facts::controlled(view, REPLICA_SET, &owner.uid));
-    let siblings = above.into_iter().flatten().filter(|sibling| sibling.key != set.key);
+    let above = set.meta.controller().map(|owner| view.derived.revisions.of(REPLICA_SET, &owner.uid).active());
+    let siblings = above.into_iter().flatten().filter(|key| **key != set.key).filter_map(|key| view.at(key));
     let related: Vec<&Replicas> =
         siblings.map(|sibling| view.derived.replicas.of(&sibling.meta.uid)).chain([pods]).collect();
     let known = if let Some(Memory::Ranking(known)) = view.memory { Some(&**known) } else { None };

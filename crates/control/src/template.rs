@@ -3,8 +3,10 @@
 //! Earlier releases stored `hostNetwork: false` and other zero values, which Kubernetes omits. Templates that differ only in them are
 //! equal, so no pods are replaced because of them.
 
-use stead_api::schema;
+use stead_api::{digest, schema};
 use stead_json::{Map, Value};
+
+use crate::names::TEMPLATE_HASH_LABEL;
 
 const POD_TEMPLATE: &str = "io.k8s.api.core.v1.PodTemplateSpec";
 
@@ -21,6 +23,21 @@ pub fn stored(template: &Value) -> Value {
         let _ = definition.decode(&mut template);
     }
     template
+}
+
+/// A number that equal templates share. It leaves out the order of fields, zero values, and what a revision adds to its template.
+pub fn fingerprint(value: &Value) -> u64 {
+    match value {
+        _ if is_zero(value) => 0,
+        Value::Object(fields) => fields
+            .iter()
+            .filter(|(name, _)| !["$patch", TEMPLATE_HASH_LABEL].contains(&&name[..]))
+            .map(|(name, value)| (&name[..], fingerprint(value)))
+            .filter(|(_, value)| *value != 0)
+            .fold(0, |sum, field| sum ^ digest(field)),
+        Value::Array(items) => items.iter().fold(0, |before, item| digest((before, fingerprint(item)))),
+        _ => digest(value),
+    }
 }
 
 /// A cheap check that excludes most different templates: fields that only one of them has need to be zero.
@@ -71,5 +88,14 @@ mod tests {
         ] {
             assert!(!is_same(&old, &other) && !is_same(&other, &new), "{other}");
         }
+    }
+
+    #[test]
+    fn only_real_differences_change_the_fingerprint() {
+        let with_args = |args: [&str; 2]| json!({"spec": {"containers": [{"name": "main", "args": args}]}});
+        let in_revision = json!({"$patch": "replace", "metadata": {"labels": {TEMPLATE_HASH_LABEL: "x"}},
+            "spec": {"hostNetwork": false, "containers": [{"args": ["a", "b"], "name": "main", "env": []}]}});
+        assert_eq!(fingerprint(&in_revision), fingerprint(&with_args(["a", "b"])));
+        assert_ne!(fingerprint(&in_revision), fingerprint(&with_args(["b", "a"])));
     }
 }

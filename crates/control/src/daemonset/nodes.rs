@@ -151,9 +151,9 @@ impl<'a> Nodes<'a> {
         due.flatten().filter_map(|node| self.node_pods(node))
     }
 
-    /// Whether any pod has this revision.
-    pub fn has_revision(&self, revision: Option<&str>) -> bool {
-        self.index.by_state().flat_map(|(state, _)| &state.pods).any(|pod| pod.revision == revision.unwrap_or_default())
+    /// The hashes of the pods' revisions, some of them more than once.
+    pub fn revisions(&self) -> impl Iterator<Item = &str> {
+        self.index.by_state().flat_map(|(state, _)| &state.pods).map(|pod| &*pod.revision)
     }
 }
 

@@ -1,5 +1,6 @@
 //! The ControllerRevisions of a DaemonSet: one per template, so that a rollout can be undone.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::DaemonSetSpec;
@@ -7,29 +8,26 @@ use stead_api::Object;
 use stead_json::{Value, json};
 
 use super::nodes::Nodes;
+use crate::derived::revision_number;
 use crate::facts;
 use crate::names::{CONTROLLER_REVISION, DAEMON_SET, REVISION_LABEL};
 use crate::plan::{Plan, View};
-use crate::statefulset::revision::{data_of, data_text, hash, number, template as template_of};
+use crate::statefulset::revision::{data_of, data_text, hash, template as template_of};
 use crate::template;
-
-fn all<'a>(view: &View<'a>, set: &Object) -> Vec<&'a Arc<Object>> {
-    let mut all = facts::controlled(view, CONTROLLER_REVISION, &set.meta.uid);
-    all.sort_by_key(|revision| (number(revision), revision.key.clone()));
-    all
-}
 
 /// The hash of the current template. Creates its revision or makes an earlier one the newest. `None` if the plan has to be applied first.
 pub fn ensure(view: &View, set: &Arc<Object>, plan: &mut Plan) -> Option<String> {
     let value = set.value();
     let template = &value["spec"]["template"];
     let data = data_text(template);
-    let known = all(view, set);
-    let next = known.last().map_or(1, |newest| number(newest) + 1);
+    let history = view.derived.revisions.of(CONTROLLER_REVISION, &set.meta.uid);
+    let newest = history.newest_first().find_map(|key| view.at(key));
+    let next = newest.map_or(1, |newest| revision_number(newest) + 1);
     let label = |revision: &Object| revision.meta.label(REVISION_LABEL).unwrap_or_default().to_owned();
-    let newest = known.last().filter(|newest| template::is_same(&template_of(newest), template));
-    if let Some(same) = newest.or_else(|| known.iter().rev().find(|revision| data_of(revision) == data)) {
-        if number(same) != next - 1 && !set.meta.is_deleting() {
+    let newest = newest.filter(|newest| template::is_same(&template_of(newest), template));
+    let earlier = || history.resembling(template).filter_map(|key| view.at(key)).find(|one| data_of(one) == data);
+    if let Some(same) = newest.or_else(earlier) {
+        if revision_number(same) != next - 1 && !set.meta.is_deleting() {
             let mut value = same.value();
             value["revision"] = json!(next);
             plan.update(CONTROLLER_REVISION, value);
@@ -67,13 +65,11 @@ pub fn ensure(view: &View, set: &Arc<Object>, plan: &mut Plan) -> Option<String>
 /// Deletes the oldest revisions without pods beyond the history limit.
 pub fn trim(view: &View, set: &Object, spec: &DaemonSetSpec, hash: &str, nodes: &Nodes, plan: &mut Plan) {
     let Ok(limit) = usize::try_from(spec.revision_history_limit.unwrap_or(10)) else { return };
-    let in_use = |revision: &Object| {
-        let own = revision.meta.label(REVISION_LABEL);
-        own == Some(hash) || nodes.has_revision(own)
-    };
-    let dead: Vec<_> =
-        all(view, set).into_iter().filter(|revision| !in_use(revision) && !revision.meta.is_deleting()).collect();
-    for revision in dead.iter().take(dead.len().saturating_sub(limit)) {
-        plan.delete(revision);
-    }
+    let history = view.derived.revisions.of(CONTROLLER_REVISION, &set.meta.uid);
+    let live = BTreeSet::from_iter(nodes.revisions().chain([hash]));
+    let in_use: usize = live.iter().map(|hash| history.kept_with((REVISION_LABEL, hash))).sum();
+    let surplus = history.kept().len().saturating_sub(limit + in_use);
+    let kept = history.kept().filter_map(|key| view.at(key));
+    let unused = kept.filter(|revision| !live.contains(revision.meta.label(REVISION_LABEL).unwrap_or_default()));
+    plan.add_for_each(view, unused.take(surplus), |plan, revision| plan.delete(revision));
 }

@@ -87,7 +87,7 @@ fn recreate(desired: &Desired, sets: &mut Sets) -> Option<i64> {
         sets.old.iter_mut().for_each(|set| set.replicas = 0);
         return None;
     }
-    if runs_old_pods(desired, sets) {
+    if sets.new.as_ref().is_some_and(|new| new.replicas == desired.replicas()) || runs_old_pods(desired, sets) {
         return None;
     }
     match &mut sets.new {

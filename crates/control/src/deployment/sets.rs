@@ -7,9 +7,9 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use stead_api::{IntOrPercent, Object};
 use stead_json::Value;
 
+use crate::derived::{RevisionHistory, revision_number};
+use crate::names::REPLICA_SET;
 use crate::plan::View;
-
-pub const REVISION: &str = "deployment.kubernetes.io/revision";
 
 pub const DESIRED: &str = "deployment.kubernetes.io/desired-replicas";
 
@@ -57,6 +57,10 @@ impl Desired<'_> {
         self.spec().paused == Some(true)
     }
 
+    pub fn history(&self) -> &RevisionHistory {
+        self.view.derived.revisions.of(REPLICA_SET, &self.object.meta.uid)
+    }
+
     pub fn name(&self) -> &str {
         &self.object.key.name
     }
@@ -86,7 +90,7 @@ impl<'a> Set<'a> {
     }
 
     pub fn revision(&self) -> i64 {
-        self.object.meta.annotation(REVISION).and_then(|r| r.parse().ok()).unwrap_or(0)
+        revision_number(self.object)
     }
 
     pub fn annotated(&self, name: &str) -> Option<i64> {
@@ -94,7 +98,7 @@ impl<'a> Set<'a> {
     }
 }
 
-/// The ReplicaSet with the current template, if it exists, and the others, oldest first.
+/// The ReplicaSet with the current template, if it exists, and those of the others that bear on a decision, oldest first.
 pub(crate) struct Sets<'a> {
     pub new: Option<Set<'a>>,
     pub old: Vec<Set<'a>>,
@@ -105,12 +109,17 @@ impl<'a> Sets<'a> {
         self.new.iter().chain(&self.old)
     }
 
+    pub fn is_new(&self, set: &Object) -> bool {
+        self.new.as_ref().is_some_and(|new| new.object.key == set.key)
+    }
+
     pub fn total(&self) -> i64 {
         self.all().map(|set| set.replicas).sum()
     }
 }
 
-/// Whether any pod of an old ReplicaSet has not finished (Recreate).
+/// Whether any pod of an old ReplicaSet has not finished (Recreate). This asks for all of them, because a status may lag behind.
 pub fn runs_old_pods(desired: &Desired, sets: &Sets) -> bool {
-    sets.old.iter().any(|set| desired.view.derived.replicas.of(&set.object.meta.uid).has_unfinished())
+    let mut all = desired.history().newest_first().filter_map(|key| desired.view.at(key));
+    all.any(|set| !sets.is_new(set) && desired.view.derived.replicas.of(&set.meta.uid).has_unfinished())
 }

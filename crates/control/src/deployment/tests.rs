@@ -16,7 +16,7 @@ fn check(text: &str, expected: Expect) {
 /// A ReplicaSet with a revision, a size, a number of available pods, and the image of its template.
 fn set(name: &str, revision: u32, replicas: i64, available: i64, image: &str, desired: i64) -> String {
     format!(
-        r#"rs {name} owner=deploy:web created={} annotation={REVISION}:{revision} annotation={DESIRED}:{desired} annotation={MAX}:{} {{"metadata":{{"labels":{{"app":"web"}}}},"spec":{{"replicas":{replicas},"selector":{{"matchLabels":{{"app":"web"}}}},"template":{{"metadata":{{"labels":{{"app":"web","pod-template-hash":"{name}"}}}},"spec":{{"containers":[{{"name":"main","image":"{image}"}}]}}}}}},"status":{{"replicas":{replicas},"availableReplicas":{available},"readyReplicas":{available},"observedGeneration":1}}}}"#,
+        r#"rs {name} owner=deploy:web created={} annotation={DEPLOYMENT_REVISION}:{revision} annotation={DESIRED}:{desired} annotation={MAX}:{} {{"metadata":{{"labels":{{"app":"web"}}}},"spec":{{"replicas":{replicas},"selector":{{"matchLabels":{{"app":"web"}}}},"template":{{"metadata":{{"labels":{{"app":"web","pod-template-hash":"{name}"}}}},"spec":{{"containers":[{{"name":"main","image":"{image}"}}]}}}}}},"status":{{"replicas":{replicas},"availableReplicas":{available},"readyReplicas":{available},"observedGeneration":1}}}}"#,
         1000 - revision,
         desired + 1
     )
@@ -24,7 +24,7 @@ fn set(name: &str, revision: u32, replicas: i64, available: i64, image: &str, de
 
 fn deploy(revision: u32, more: &str) -> String {
     format!(
-        r#"deploy web annotation={REVISION}:{revision} {{"spec":{{"replicas":4,"progressDeadlineSeconds":600,"strategy":{{"type":"RollingUpdate","rollingUpdate":{{"maxSurge":1,"maxUnavailable":0}}}}{more}}}}}"#
+        r#"deploy web annotation={DEPLOYMENT_REVISION}:{revision} {{"spec":{{"replicas":4,"progressDeadlineSeconds":600,"strategy":{{"type":"RollingUpdate","rollingUpdate":{{"maxSurge":1,"maxUnavailable":0}}}}{more}}}}}"#
     )
 }
 
@@ -39,8 +39,8 @@ fn a_new_deployment_makes_its_replica_set() {
     };
     assert_eq!(value["spec"]["replicas"], 4);
     assert_eq!(
-        value["spec"]["selector"]["matchLabels"][HASH_LABEL],
-        value["spec"]["template"]["metadata"]["labels"][HASH_LABEL]
+        value["spec"]["selector"]["matchLabels"][TEMPLATE_HASH_LABEL],
+        value["spec"]["template"]["metadata"]["labels"][TEMPLATE_HASH_LABEL]
     );
     assert!(
         on_success

@@ -1,4 +1,4 @@
-//! Pods without a controller that are not being deleted, by what decides who adopts them.
+//! Pods or revisions without a controller that are not being deleted, by what decides who adopts them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -122,8 +122,9 @@ impl<'a> Pods<'a> {
         self.waiting.iter().map(|(at, _)| *at).min()
     }
 
-    pub fn has_revision(&self, name: &str) -> bool {
-        self.states.iter().any(|(state, _)| state.revision == name)
+    /// The names of the pods' revisions, some of them more than once.
+    pub fn revisions(&self) -> impl Iterator<Item = &str> {
+        self.states.iter().map(|(state, _)| &*state.revision)
     }
 
     /// The next replica that may need a change: it is missing or finished, lacks a claim or a part of its identity or, with OrderedReady, is

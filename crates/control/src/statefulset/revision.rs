@@ -4,6 +4,7 @@
 //! adopted), ST-06, ST-08.
 //! Upstream: pkg/controller/history and stateful_set_control.go, `getStatefulSetRevisions`, `truncateHistory`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::ControllerRevision;
@@ -13,6 +14,7 @@ use stead_kinds::statefulset::overrides;
 
 use super::pods::Pods;
 use super::set::Set;
+use crate::derived::revision_number;
 use crate::facts;
 use crate::names::CONTROLLER_REVISION;
 use crate::plan::Plan;
@@ -80,11 +82,11 @@ pub fn revisions(set: &Set, plan: &mut Plan) -> Option<Revisions> {
     if adopt(set, plan) {
         return None;
     }
-    let all = sorted(set);
+    let history = set.view.derived.revisions.of(CONTROLLER_REVISION, &set.object.meta.uid);
     let mut collision_count = set.typed.status.as_ref().and_then(|s| s.collision_count).unwrap_or(0);
     let template = set.value["spec"]["template"].clone();
-    let newest = all.last();
-    let next_number = newest.map_or(1, |r| number(r) + 1);
+    let newest = history.newest_first().find_map(|key| set.view.at(key));
+    let next_number = newest.map_or(1, |r| revision_number(r) + 1);
     let passes_partition = set.options.rollback_passes_partition || set.options.rolls_back;
     let mut withdrawn = None;
     let update = match newest {
@@ -92,7 +94,11 @@ pub fn revisions(set: &Set, plan: &mut Plan) -> Option<Revisions> {
             withdrawn = newest.meta.annotation(WITHDRAWS);
             newest.key.name.to_string()
         }
-        _ => match all.iter().rev().find(|revision| holds(revision, &template)) {
+        _ => match history
+            .resembling(&template)
+            .filter_map(|key| set.view.at(key))
+            .find(|revision| holds(revision, &template))
+        {
             Some(equal) => {
                 // A rollback: the earlier revision becomes the newest (B-22).
                 let mut value = equal.value();
@@ -112,7 +118,7 @@ pub fn revisions(set: &Set, plan: &mut Plan) -> Option<Revisions> {
         set.partition() > Some(0)
             && (set.options.rollback_passes_partition || set.options.rolls_back && *name != recorded)
     });
-    let current = all.iter().find(|r| &*r.key.name == recorded && withdrawn != Some(recorded));
+    let current = named(set, recorded).filter(|_| withdrawn != Some(recorded));
     let current_template = current.filter(|r| *r.key.name != *update).map(|r| self::template(r));
     Some(Revisions {
         current: current.map_or_else(|| update.clone(), |r| r.key.name.to_string()),
@@ -139,26 +145,17 @@ fn recorded(set: &Set) -> Revisions {
 
 fn adopt(set: &Set, plan: &mut Plan) -> bool {
     let before = plan.actions.len();
-    for revision in facts::select(&set.view, CONTROLLER_REVISION, set.namespace(), &set.selector) {
-        if revision.meta.controller().is_none() && !revision.meta.is_deleting() {
-            plan.update(CONTROLLER_REVISION, facts::adopted(revision, set.owner_reference()));
-        }
-    }
+    let orphans = facts::orphaned_revisions(&set.view, CONTROLLER_REVISION, &set.object.key.namespace, &set.selector);
+    plan.add_for_each(&set.view, orphans, |plan, revision| {
+        plan.update(CONTROLLER_REVISION, facts::adopted(revision, set.owner_reference()));
+    });
     plan.actions.len() > before
 }
 
-/// The revisions of a set, oldest first: by number, creation time and name (CR-04).
-fn sorted<'a>(set: &Set<'a>) -> Vec<&'a Arc<Object>> {
-    let mut all = facts::controlled(&set.view, CONTROLLER_REVISION, &set.object.meta.uid);
-    all.sort_by(|a, b| {
-        let rank = |r: &Arc<Object>| (number(r), r.meta.creation_timestamp);
-        rank(a).cmp(&rank(b)).then_with(|| a.key.name.cmp(&b.key.name))
-    });
-    all
-}
-
-pub fn number(revision: &Object) -> i64 {
-    revision.view::<ControllerRevision>().revision
+fn named<'a>(set: &Set<'a>, name: &str) -> Option<&'a Arc<Object>> {
+    set.view
+        .get(CONTROLLER_REVISION, set.namespace(), name)
+        .filter(|one| facts::is_controlled_by(one, &set.object.meta.uid))
 }
 
 /// The pod template in a revision.
@@ -272,15 +269,15 @@ pub fn trim(set: &Set, pods: &Pods, revisions: &Revisions, plan: &mut Plan) {
         return;
     }
     let Ok(limit) = usize::try_from(limit) else { return };
-    let all = sorted(set);
-    if all.len() <= limit {
+    let kept = set.view.derived.revisions.of(CONTROLLER_REVISION, &set.object.meta.uid).kept();
+    if kept.len() <= limit {
         return;
     }
-    let is_live = |name: &str| name == revisions.current || name == revisions.update || pods.has_revision(name);
-    let dead: Vec<_> = all.into_iter().filter(|r| !is_live(&r.key.name) && !r.meta.is_deleting()).collect();
-    for revision in dead.iter().take(dead.len().saturating_sub(limit)) {
-        plan.delete(revision);
-    }
+    let live = BTreeSet::from_iter(pods.revisions().chain([&*revisions.current, &*revisions.update]));
+    let in_use = live.iter().filter_map(|name| named(set, name)).filter(|one| !one.meta.is_deleting()).count();
+    let surplus = kept.len().saturating_sub(limit + in_use);
+    let unused = kept.filter(|key| !live.contains(&*key.name)).filter_map(|key| set.view.at(key));
+    plan.add_for_each(&set.view, unused.take(surplus), |plan, revision| plan.delete(revision));
 }
 
 #[cfg(test)]

@@ -465,3 +465,44 @@ fn a_cron_job_reads_only_the_finished_jobs_that_it_deletes() {
         [made, trimmed]
     });
 }
+
+/// Rolls out, rolls back and shortens a history that is at its limit.
+fn has_indexed_history(plural: &str, kind: KindName) {
+    let [small, large] = [40, 160].map(|count| {
+        let mut set =
+            workload(json!({"revisionHistoryLimit": count, "template": {"spec": {"nodeSelector": {"no": "node"}}}}));
+        if plural != "daemonsets" {
+            set["spec"]["replicas"] = json!(0);
+        }
+        let mut world = World::with([]);
+        world.reads(vec![(Verb::Create, format!("{APPS}/{plural}"), set)]);
+        for n in 0..count {
+            world.change_spec(plural, image(&format!("v{n}")));
+        }
+        let changes = ["new", "v7"].map(|name| world.change_spec(plural, image(name)).all);
+        assert_eq!(world.snapshot().count(kind), count + 1);
+        let shortened = world.change_spec(plural, json!({"revisionHistoryLimit": 1}));
+        let mut left = Vec::from_iter(world.snapshot().list(kind, "big").map(|one| {
+            (crate::derived::revision_number(one) as usize - count, one.value().to_string().contains("\"v7\""))
+        }));
+        left.sort_unstable();
+        assert_eq!(left, [(2, false), (3, true)]);
+        [changes[0], changes[1], shortened.at_once]
+    });
+    assert!(small.iter().zip(large).all(|(small, large)| large <= small * 3 / 2), "{small:?}, {large:?}");
+}
+
+#[test]
+fn a_statefulset_does_not_read_its_whole_history() {
+    has_indexed_history("statefulsets", CONTROLLER_REVISION);
+}
+
+#[test]
+fn a_daemonset_does_not_read_its_whole_history() {
+    has_indexed_history("daemonsets", CONTROLLER_REVISION);
+}
+
+#[test]
+fn a_deployment_does_not_read_its_whole_history() {
+    has_indexed_history("deployments", REPLICA_SET);
+}
