@@ -120,7 +120,7 @@ fn claim(view: &View, set: &Arc<Object>, selector: &LabelSelector, plan: &mut Pl
     if set.meta.is_deleting() {
         return;
     }
-    plan.add_for_each(view, facts::orphans(view, &set.key.namespace, selector, Adoptable::All), |plan, pod| {
+    plan.add_for_each(view, facts::orphans(view, (POD, &set.key.namespace), selector, Adoptable::All), |plan, pod| {
         plan.update(POD, facts::adopted(pod, facts::controller_reference("apps/v1", "DaemonSet", set)));
     });
 }

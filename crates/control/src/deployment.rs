@@ -19,6 +19,7 @@ use stead_json::{Value, json};
 use stead_store::Event;
 
 use crate::dependencies;
+use crate::derived::Adoptable;
 use crate::facts;
 use crate::names::{DEPLOYMENT, DEPLOYMENT_REVISION, POD, REPLICA_SET, TEMPLATE_HASH_LABEL};
 use crate::plan::{ANY, Action, Controller, Note, Plan, Settles, View, Watch};
@@ -120,7 +121,7 @@ fn adopt(desired: &Desired, selector: &LabelSelector, plan: &mut Plan) -> bool {
         plan.add_for_each(view, strays, |plan, set| plan.update(REPLICA_SET, facts::released(set, &object.meta.uid)));
     }
     if !object.meta.is_deleting() {
-        let orphans = facts::orphaned_revisions(view, REPLICA_SET, &object.key.namespace, selector);
+        let orphans = facts::orphans(view, (REPLICA_SET, &object.key.namespace), selector, Adoptable::All);
         plan.add_for_each(view, orphans, |plan, set| {
             let reference = facts::controller_reference("apps/v1", "Deployment", object);
             plan.update(REPLICA_SET, facts::adopted(set, reference));

@@ -212,7 +212,10 @@ impl Derived {
             JOB => self.cronjob_jobs.follow(before, after),
             EVENT => self.event_ages.follow(before, after),
             SET_BACKUP | VOLUME => self.replica_sources.follow(before, after),
-            CONTROLLER_REVISION | REPLICA_SET => self.revisions.follow(key.kind, before, after),
+            CONTROLLER_REVISION | REPLICA_SET => {
+                self.revisions.follow(before, after);
+                self.orphans.follow(before, after);
+            }
             CLAIM => self.statefulset_claims.follow(before, after),
             _ => {}
         }

@@ -50,28 +50,17 @@ pub fn controlled<'a>(view: &View<'a>, kind: KindName, uid: &str) -> Vec<&'a Arc
     owned.filter(|o| is_controlled_by(o, uid)).collect()
 }
 
-/// The ControllerRevisions or ReplicaSets that a workload with this selector can adopt.
-pub fn orphaned_revisions<'a>(
-    view: &View<'a>,
-    kind: KindName,
-    namespace: &Arc<str>,
-    selector: &LabelSelector,
-) -> impl Iterator<Item = &'a Arc<Object>> {
-    let found = view.derived.revisions.orphans(kind, namespace, selector);
-    found.filter_map(|key| view.at(key)).filter(|revision| selector.matches(&revision.meta.labels))
-}
-
-/// The pods of a namespace that match a selector, have no controller, are not being deleted and can be adopted.
+/// The pods, ControllerRevisions or ReplicaSets of a namespace that match a selector, have no controller, are not being deleted and can be adopted.
 pub fn orphans<'a>(
     view: &View<'a>,
-    namespace: &Arc<str>,
+    (kind, namespace): (KindName, &Arc<str>),
     selector: &LabelSelector,
     adoptable: Adoptable,
 ) -> impl Iterator<Item = &'a Arc<Object>> {
-    let found = view.derived.orphans.of(namespace, selector, adoptable);
+    let found = view.derived.orphans.of((kind, namespace), selector, adoptable);
     found
         .filter_map(|key| view.at(key))
-        .filter(move |pod| adoptable.includes(pod) && selector.matches(&pod.meta.labels))
+        .filter(move |orphan| adoptable.includes(orphan) && selector.matches(&orphan.meta.labels))
 }
 
 /// Whether an object of a kind in a namespace passes a test of this cost. The answer is for the snapshot in which the pass began.

@@ -154,7 +154,8 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let unselected = pods.unselected(selector).filter_map(|name| view.get(POD, &key.namespace, name));
     plan.add_for_each(view, unselected, |plan, pod| plan.update(POD, facts::released(pod, uid)));
     if !set.meta.is_deleting() {
-        plan.add_for_each(view, facts::orphans(view, &key.namespace, selector, Adoptable::Unfinished), |plan, pod| {
+        let orphans = facts::orphans(view, (POD, &key.namespace), selector, Adoptable::Unfinished);
+        plan.add_for_each(view, orphans, |plan, pod| {
             let reference = facts::controller_reference(names(set).api_version, names(set).kind, set);
             plan.update(POD, facts::adopted(pod, reference));
         });

@@ -163,8 +163,12 @@ fn adopt_and_release(set: &Set, plan: &mut Plan) -> bool {
     let uid = &set.object.meta.uid;
     plan.add_for_each(&set.view, strangers(set), |plan, pod| plan.update(POD, facts::released(pod, uid)));
     if !set.object.meta.is_deleting() {
-        let members =
-            facts::orphans(&set.view, &set.object.key.namespace, &set.selector, Adoptable::NamedAfter(set.name()));
+        let members = facts::orphans(
+            &set.view,
+            (POD, &set.object.key.namespace),
+            &set.selector,
+            Adoptable::NamedAfter(set.name()),
+        );
         plan.add_for_each(&set.view, members, |plan, pod| plan.update(POD, facts::adopted(pod, set.owner_reference())));
     }
     plan.actions.len() > before

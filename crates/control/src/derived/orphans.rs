@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use stead_api::selector::{Operator, Requirement};
-use stead_api::{Key, LabelSelector, Object, digest};
+use stead_api::{Key, KindName, LabelSelector, Object, digest};
 
 use super::storage::change;
 use crate::state::has_final_phase;
@@ -51,9 +51,9 @@ fn properties_for(requirement: &Requirement) -> BTreeSet<Property> {
     }
 }
 
-/// By a property, whether they are finished, and their namespace.
+/// By a property, whether they are finished, their kind and their namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Orphans(BTreeMap<(Property, bool, Arc<str>), BTreeSet<Key>>);
+pub struct Orphans(BTreeMap<(Property, bool, KindName, Arc<str>), BTreeSet<Key>>);
 
 impl Orphans {
     pub(super) fn follow(&mut self, old: Option<&Object>, new: Option<&Object>) {
@@ -69,22 +69,27 @@ impl Orphans {
             let of_labels =
                 labels.iter().flat_map(|label| [Property::Label(digest(label)), Property::LabelName(digest(label.0))]);
             for property in of_labels.chain(parent).chain([Property::Any]) {
-                change(&mut self.0, &(property, is_finished, Arc::clone(&key.namespace)), key.clone(), is_added);
+                change(
+                    &mut self.0,
+                    &(property, is_finished, key.kind, Arc::clone(&key.namespace)),
+                    key.clone(),
+                    is_added,
+                );
             }
         }
     }
 
-    /// The orphans in a namespace that have the rarest of the required properties.
+    /// The orphans of a kind in a namespace that have the rarest of the required properties.
     pub fn of(
         &self,
-        namespace: &Arc<str>,
+        (kind, namespace): (KindName, &Arc<str>),
         selector: &LabelSelector,
         adoptable: Adoptable,
     ) -> impl Iterator<Item = &Key> + use<'_> {
         let name =
             if let Adoptable::NamedAfter(set) = adoptable { Property::NamedAfter(digest(set)) } else { Property::Any };
         let rarest = |is_finished: bool| {
-            let with = |property| self.0.get(&(property, is_finished, Arc::clone(namespace)));
+            let with = |property| self.0.get(&(property, is_finished, kind, Arc::clone(namespace)));
             let named = vec![with(name)?];
             let meeting = selector
                 .requirements()

@@ -1,15 +1,13 @@
 //! The revisions of each workload: the ControllerRevisions of a StatefulSet or DaemonSet, and the ReplicaSets of a Deployment.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, ReplicaSet};
-use stead_api::{Key, KindName, LabelSelector, Object, digest};
+use stead_api::{Key, KindName, Object, digest};
 use stead_json::Value;
 
 use super::counts::{count_down, count_up};
-use super::{Adoptable, Orphans};
 use crate::names::{DEPLOYMENT_REVISION, REPLICA_SET, REVISION_LABEL};
 use crate::template::fingerprint;
 
@@ -17,7 +15,6 @@ use crate::template::fingerprint;
 pub struct RevisionHistories {
     /// By the kind of the revisions and the uid of their controller.
     by_owner: BTreeMap<(KindName, String), RevisionHistory>,
-    orphans: BTreeMap<KindName, Orphans>,
 }
 
 /// The order of revisions: by number, creation time and name (CR-04).
@@ -49,7 +46,8 @@ struct Entry {
     owner: (KindName, String),
     rank: Rank,
     labels: Vec<u64>,
-    template: u64,
+    /// Versions of an object usually share it, so comparing is cheaper than computing its fingerprint.
+    template: Value,
     is_kept: bool,
     is_active: bool,
 }
@@ -67,7 +65,7 @@ fn entry(object: &Object) -> Option<Entry> {
         owner,
         rank: (revision_number(object), meta.creation_timestamp, object.key.clone()),
         labels,
-        template: fingerprint(&spec["template"]),
+        template: spec["template"].clone(),
         is_kept: !meta.is_deleting(),
         is_active: is_replica_set && is_active(&object.view()),
     })
@@ -90,12 +88,7 @@ fn is_active(set: &ReplicaSet) -> bool {
 }
 
 impl RevisionHistories {
-    pub(super) fn follow(&mut self, kind: KindName, old: Option<&Object>, new: Option<&Object>) {
-        let orphans = self.orphans.entry(kind).or_default();
-        orphans.follow(old, new);
-        if *orphans == Orphans::default() {
-            self.orphans.remove(kind);
-        }
+    pub(super) fn follow(&mut self, old: Option<&Object>, new: Option<&Object>) {
         let (old, new) = (old.and_then(entry), new.and_then(entry));
         if old == new {
             return;
@@ -113,16 +106,6 @@ impl RevisionHistories {
     pub fn of(&self, kind: KindName, uid: &str) -> &RevisionHistory {
         self.by_owner.get(&(kind, uid.to_owned())).unwrap_or(&NONE)
     }
-
-    /// The revisions without a controller that may match a selector.
-    pub fn orphans(
-        &self,
-        kind: KindName,
-        namespace: &Arc<str>,
-        selector: &LabelSelector,
-    ) -> impl Iterator<Item = &Key> + use<'_> {
-        self.orphans.get(kind).map(|orphans| orphans.of(namespace, selector, Adoptable::All)).into_iter().flatten()
-    }
 }
 
 impl RevisionHistory {
@@ -139,7 +122,7 @@ impl RevisionHistory {
         put(&mut self.kept, &entry.rank, is_added && entry.is_kept);
         put(&mut self.by_age, &(*created, key.clone()), is_added);
         put(&mut self.active, key, is_added && entry.is_active);
-        super::storage::change(&mut self.by_template, &entry.template, entry.rank.clone(), is_added);
+        super::storage::change(&mut self.by_template, &fingerprint(&entry.template), entry.rank.clone(), is_added);
         for label in entry.labels.iter().filter(|_| entry.is_kept) {
             if is_added { count_up(&mut self.labels, label) } else { count_down(&mut self.labels, label) }
         }

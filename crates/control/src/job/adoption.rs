@@ -33,7 +33,8 @@ pub fn claim(view: &View, job: &Arc<Object>, spec: &JobSpec, plan: &mut Plan) ->
         }
     });
     if !job.meta.is_deleting() {
-        plan.add_for_each(view, facts::orphans(view, &job.key.namespace, &selector, Adoptable::All), |plan, pod| {
+        let orphans = facts::orphans(view, (POD, &job.key.namespace), &selector, Adoptable::All);
+        plan.add_for_each(view, orphans, |plan, pod| {
             let mut value = facts::adopted(pod, facts::controller_reference("batch/v1", "Job", job));
             finalizers::add(&mut value, TRACKED);
             plan.update(POD, value);

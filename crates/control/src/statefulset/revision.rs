@@ -14,7 +14,7 @@ use stead_kinds::statefulset::overrides;
 
 use super::pods::Pods;
 use super::set::Set;
-use crate::derived::revision_number;
+use crate::derived::{Adoptable, revision_number};
 use crate::facts;
 use crate::names::CONTROLLER_REVISION;
 use crate::plan::Plan;
@@ -145,7 +145,8 @@ fn recorded(set: &Set) -> Revisions {
 
 fn adopt(set: &Set, plan: &mut Plan) -> bool {
     let before = plan.actions.len();
-    let orphans = facts::orphaned_revisions(&set.view, CONTROLLER_REVISION, &set.object.key.namespace, &set.selector);
+    let orphans =
+        facts::orphans(&set.view, (CONTROLLER_REVISION, &set.object.key.namespace), &set.selector, Adoptable::All);
     plan.add_for_each(&set.view, orphans, |plan, revision| {
         plan.update(CONTROLLER_REVISION, facts::adopted(revision, set.owner_reference()));
     });
