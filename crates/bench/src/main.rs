@@ -25,7 +25,10 @@ mod sets;
 mod slices;
 mod stats;
 
+use std::process::ExitCode;
+
 use anyhow::{Context, Result, bail};
+use tokio::signal::unix::{SignalKind, signal};
 
 use client::Target;
 use plan::Plan;
@@ -55,17 +58,30 @@ suites: crud watch sets scale apply custom dns ingress idle memory startup all (
   --stop CMD
 ";
 
-fn main() -> Result<()> {
+fn main() -> Result<ExitCode> {
+    let args = Vec::from_iter(std::env::args().skip(1));
+    if let [suite, flags @ ..] = &args[..]
+        && suite == "scheduler"
+    {
+        return scheduler::run(flags).map(|()| ExitCode::SUCCESS);
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    runtime.block_on(run(&std::env::args().skip(1).collect::<Vec<_>>()))
+    runtime.block_on(run_until_signal(&args))
+}
+
+/// A signal drops the running suite, which stops the servers that it has started and removes their files.
+async fn run_until_signal(args: &[String]) -> Result<ExitCode> {
+    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    tokio::select! {
+        biased;
+        // What a shell reports for a process that these signals have killed.
+        _ = interrupt.recv() => Ok(ExitCode::from(130)),
+        _ = terminate.recv() => Ok(ExitCode::from(143)),
+        result = run(args) => result.map(|()| ExitCode::SUCCESS),
+    }
 }
 
 async fn run(args: &[String]) -> Result<()> {
-    if let [suite, flags @ ..] = args
-        && suite == "scheduler"
-    {
-        return scheduler::run(flags);
-    }
     let mut plan = Plan {
         objects: 20_000,
         calls: None,
