@@ -115,8 +115,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
 
 fn adopt(desired: &Desired, selector: &LabelSelector, plan: &mut Plan) -> bool {
     let (object, view, history) = (desired.object, &desired.view, desired.history());
-    let on_all = selector.required_labels().filter(|label| history.kept_with(*label) == history.kept().len());
-    if on_all.count() < selector.requirements().len() {
+    if !selector.requirements().iter().all(|requirement| history.all_kept_meet(requirement)) {
         let strays = history.kept().filter_map(|key| view.at(key)).filter(|set| !selector.matches(&set.meta.labels));
         plan.add_for_each(view, strays, |plan, set| plan.update(REPLICA_SET, facts::released(set, &object.meta.uid)));
     }

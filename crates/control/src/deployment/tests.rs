@@ -208,3 +208,25 @@ fn conditions_tell_availability_progress_and_the_deadline() {
     "#]]
     .assert_eq(&conditions(&format!("{stuck}\n {}", sets(1))));
 }
+
+#[test]
+fn a_replica_set_that_misses_one_expression_is_released() {
+    let (gold, bronze) = (r#","tier":"gold""#, r#","tier":"bronze""#);
+    for (operator, values, fitting, stray) in [
+        ("In", json!(["gold", "silver"]), gold, bronze),
+        ("NotIn", json!(["bronze"]), gold, bronze),
+        ("Exists", json!([]), gold, ""),
+        ("DoesNotExist", json!([]), "", gold),
+    ] {
+        let selector = json!({"matchExpressions": [{"key": "tier", "operator": operator, "values": values}]});
+        let labeled = |name, more: &str| {
+            set(name, 1, 0, 0, name, 4).replacen(r#""app":"web""#, &format!(r#""app":"web"{more}"#), 1)
+        };
+        let deployment = deploy(1, &format!(r#","selector":{selector}"#));
+        let world = World::of(&[deployment, labeled("fitting", fitting), labeled("stray", stray)].join("\n"));
+        let plan = reconcile(&world.view(), &Key::new(DEPLOYMENT, "default", "web"));
+        let [Action::Update { value, .. }] = &plan.actions[..] else { panic!("{operator}: {}", show(&world, &plan)) };
+        assert_eq!(value["metadata"]["name"], "stray", "{operator}");
+        assert!(value["metadata"]["ownerReferences"][0].is_null(), "{operator}");
+    }
+}

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, ReplicaSet};
+use stead_api::selector::{Operator, Requirement};
 use stead_api::{Key, KindName, Object, digest};
 use stead_json::Value;
 
@@ -25,7 +26,7 @@ pub struct RevisionHistory {
     all: BTreeSet<Rank>,
     /// Those that are not being deleted.
     kept: BTreeSet<Rank>,
-    /// How many of those have a label, by its digest.
+    /// How many of those have a label, by the digest of its name and by that of its name and value.
     labels: BTreeMap<u64, usize>,
     by_age: BTreeSet<(Option<Timestamp>, Key)>,
     by_template: BTreeMap<u64, BTreeSet<Rank>>,
@@ -56,7 +57,7 @@ fn entry(object: &Object) -> Option<Entry> {
     let (meta, owner) = (&object.meta, (object.key.kind, object.meta.controller()?.uid.clone()));
     let (value, is_replica_set) = (object.value(), object.key.kind == REPLICA_SET);
     let (labels, spec) = match is_replica_set {
-        true => (meta.labels.iter().map(digest).collect(), &value["spec"]),
+        true => (meta.labels.iter().flat_map(|label| [digest(label.0), digest(label)]).collect(), &value["spec"]),
         false => {
             (vec![digest((REVISION_LABEL, meta.label(REVISION_LABEL).unwrap_or_default()))], &value["data"]["spec"])
         }
@@ -140,6 +141,20 @@ impl RevisionHistory {
     /// How many of those have a label. Of ControllerRevisions only the hash counts, and a missing one is empty.
     pub fn kept_with(&self, label: (&str, &str)) -> usize {
         self.labels.get(&digest(label)).copied().unwrap_or(0)
+    }
+
+    /// Whether the counts show that all ReplicaSets that are not being deleted meet a requirement.
+    pub fn all_kept_meet(&self, requirement: &Requirement) -> bool {
+        let name = requirement.key();
+        let with_name = self.labels.get(&digest(name)).copied().unwrap_or(0);
+        let with_value: usize = requirement.values().iter().map(|value| self.kept_with((name, value))).sum();
+        match requirement.operator() {
+            Operator::Equals | Operator::DoubleEquals | Operator::In => with_value == self.kept.len(),
+            Operator::NotEquals | Operator::NotIn => with_value == 0,
+            Operator::Exists => with_name == self.kept.len(),
+            Operator::DoesNotExist => with_name == 0,
+            Operator::GreaterThan | Operator::LessThan => false,
+        }
     }
 
     pub fn last_created(&self) -> Option<&Key> {

@@ -471,6 +471,12 @@ fn has_indexed_history(plural: &str, kind: KindName) {
     let [small, large] = [40, 160].map(|count| {
         let mut set =
             workload(json!({"revisionHistoryLimit": count, "template": {"spec": {"nodeSelector": {"no": "node"}}}}));
+        set["spec"]["selector"]["matchExpressions"] = json!([
+            {"key": "app", "operator": "In", "values": ["web", "www"]},
+            {"key": "app", "operator": "NotIn", "values": ["db"]},
+            {"key": "app", "operator": "Exists"},
+            {"key": "canary", "operator": "DoesNotExist"},
+        ]);
         if plural != "daemonsets" {
             set["spec"]["replicas"] = json!(0);
         }
