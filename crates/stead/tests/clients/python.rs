@@ -41,7 +41,7 @@ fn passed(module: &str, outcome: &Outcome) {
 
 fn tests(cluster: &Cluster, python: &std::path::Path, module: &str, variables: &str) -> Outcome {
     cluster.sh(&format!(
-        "cd {} && PYTHONDONTWRITEBYTECODE=1 {variables} {} -W ignore -m unittest -v {module}",
+        "cd {} && PYTHONDONTWRITEBYTECODE=1 {variables} {} -X faulthandler -W ignore -m unittest -v {module}",
         install::sources("python").display(),
         python.display()
     ))

@@ -4,6 +4,7 @@
 //! what the cluster looked like.
 
 use std::fs::{self, File};
+use std::os::unix::process::ExitStatusExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -52,6 +53,7 @@ pub fn shared_manifests(name: &str) -> Option<PathBuf> {
 #[derive(Debug)]
 pub struct Outcome {
     pub command: String,
+    /// 128 plus the number of the signal if one killed it, as in a shell.
     pub code: i32,
     pub out: String,
     pub err: String,
@@ -187,7 +189,7 @@ impl Cluster {
             .unwrap_or_else(|error| panic!("{command}: {error}"));
         Outcome {
             command: command.to_owned(),
-            code: output.status.code().unwrap_or(-1),
+            code: output.status.code().unwrap_or_else(|| 128 + output.status.signal().unwrap_or_default()),
             out: String::from_utf8_lossy(&output.stdout).into_owned(),
             err: String::from_utf8_lossy(&output.stderr).into_owned(),
         }

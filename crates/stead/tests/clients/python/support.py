@@ -1,6 +1,7 @@
 """What the tests share: a namespace for each class of tests, and waiting for something with a deadline."""
 
 import json
+import threading
 import time
 import unittest
 
@@ -22,6 +23,15 @@ class Case(unittest.TestCase):
     @classmethod
     def tearDownClass(cls):
         cls.core.delete_namespace(cls.namespace, grace_period_seconds=0)
+
+    def setUp(self):
+        self.addCleanup(self.threads_end)
+
+    def threads_end(self):
+        """The interpreter can crash if it exits while one of the client's daemon threads runs native code."""
+        for thread in set(threading.enumerate()) - {threading.current_thread()}:
+            thread.join(30)
+            self.assertFalse(thread.is_alive(), f"the test left a thread behind: {thread.name}")
 
     def refused(self, status, reason, call, *arguments, **named):
         """The body of the error that a call must fail with."""

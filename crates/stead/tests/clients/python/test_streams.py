@@ -26,6 +26,7 @@ class Streams(Case):
         cls.core.create_namespaced_pod(cls.namespace, body)
 
     def setUp(self):
+        super().setUp()
         read = lambda: self.core.read_namespaced_pod("p", self.namespace).status
         self.eventually(
             lambda: read().phase == "Running" and all(one.ready for one in read().container_statuses), "the pod runs")

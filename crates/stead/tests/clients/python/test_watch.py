@@ -128,6 +128,7 @@ class Watches(Case):
         self.eventually(lambda: "two" in leading and "no one" in leading, "the second leads", 20)
         self.assertEqual(second.get(name, self.namespace)[1].holder_identity, "two")
         second.update = lambda *_: False
+        self.eventually(lambda: "no two" in leading, "the second stops leading", 20)
 
 
 if __name__ == "__main__":
