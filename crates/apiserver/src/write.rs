@@ -13,6 +13,7 @@ pub(crate) mod owners;
 pub(crate) mod pending_write;
 pub(crate) mod pipeline;
 pub(crate) mod replay;
+mod volume_phase;
 
 use std::sync::Arc;
 

@@ -19,7 +19,7 @@ use crate::admission::{policy, webhook};
 use crate::custom::conversion;
 use crate::write::error::WriteError;
 use crate::write::pending_write::{Part, PendingWrite, restore};
-use crate::write::{managed_fields, memory_quota, owners};
+use crate::write::{managed_fields, memory_quota, owners, volume_phase};
 use crate::{Context, admission, custom};
 
 /// Kinds that the control plane never decodes. Keeping the decoded object would double their memory.
@@ -74,6 +74,7 @@ impl PendingWrite {
         if let Some(replaced) = replaced_status {
             managed_fields::track_status(ctx, request, &mut self, replaced);
         }
+        volume_phase::set_transition_time(&mut self, ctx.now);
         if webhook::is_concerned(ctx.store.snapshot(), request)
             && let Some(attributes) = Attributes::of(request, &self)
         {
