@@ -38,6 +38,7 @@ use crate::usage::{Measured, Meter};
 
 mod batch;
 mod groups;
+mod postponed_status;
 mod renewal;
 mod room;
 mod slice;

@@ -223,12 +223,14 @@ fn keep_replicas(set: &Set, pods: &Pods, revisions: &Revisions, plan: &mut Plan)
         plan.wake(at);
     }
     let mut made = 0;
+    // Claims take room in the slice, too.
+    let actions_max = plan.actions.len().saturating_add(set.view.writes_max);
     let next = |from, blocked| pods.next_in_need(set, from, blocked);
     let has_visited_all = visit_each(set, plan, next, |plan, ordinal| {
         let Some(member) = pods.member(set, ordinal) else {
             // The name may be used again only now that the old pod object is gone (B-39).
             made += usize::from(replica::create(set, ordinal, revisions, plan));
-            return !set.is_ordered() && made < PODS_PER_PLAN_MAX.min(set.view.writes_max);
+            return !set.is_ordered() && made < PODS_PER_PLAN_MAX && plan.actions.len() < actions_max;
         };
         if facts::is_finished(&member.pod) {
             replace(set, &member, plan);

@@ -14,9 +14,10 @@ use jiff::Timestamp;
 use stead_api::Request;
 use stead_apiserver::serve_write;
 
-use super::{Applied, Plane, RequestId, is_namespace_terminating, take_notes};
+use super::{Applied, Plane, RequestId, is_namespace_terminating, postponed_status, take_notes};
 use crate::cost::{DECODE_COST, WRITE_COST};
 use crate::memory::Memory;
+use crate::names::{CLAIM, POD};
 use crate::plan::{Action, Delegation, Note, Plan, Settles, View};
 use crate::queue::Item;
 
@@ -271,8 +272,12 @@ impl Plane {
     fn perform(&mut self, item: &Item, plan: Plan, least: u64, end: u64) {
         let mut refused = false;
         let first_write = (!plan.actions.is_empty()).then(|| self.store.next_revision());
-        let mut actions = plan.actions.into_iter().enumerate().peekable();
+        // While pods are refused, every plan tries to create one, so the status would wait for ever.
+        let skips_status =
+            !self.queue.is_failing(item) && postponed_status::can_wait(self.store.snapshot(), &item.1, &plan.actions);
+        let mut actions = plan.actions.into_iter().enumerate().skip(skips_status.into()).peekable();
         while let Some((applied, mut action)) = actions.next() {
+            let may_cut = actions.peek().is_some_and(|(_, next)| !is_claim_and_pod(&action, next));
             let (on_success, on_failure) = take_notes(&mut action);
             match self.apply(item, action, plan.with_status) {
                 Ok(Applied::Written) => {
@@ -299,7 +304,7 @@ impl Plane {
                     break;
                 }
             }
-            if actions.peek().is_some() && self.spent() >= least && self.has_reached(end) {
+            if may_cut && self.spent() >= least && self.has_reached(end) {
                 self.pending_webhooks.forget(item);
                 self.record_up_to(item, &plan.events, applied + 1);
                 self.remember(item, plan.remember.filter(Memory::holds_without_its_plan));
@@ -336,4 +341,9 @@ impl Plane {
     fn remember(&mut self, item: &Item, memory: Option<Memory>) {
         self.memories.keep(item, || self.store.snapshot().get(&item.1).map(AsRef::as_ref), memory);
     }
+}
+
+/// These stay in one slice, or the claim would get an Event that it waits for a pod.
+fn is_claim_and_pod(action: &Action, next: &Action) -> bool {
+    matches!((action, next), (Action::Create { kind: CLAIM, .. }, Action::Create { kind: POD, .. }))
 }

@@ -1,5 +1,7 @@
 //! Checks that a large set does not delay others, counted in slices and writes.
 
+mod growing_sets;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::*;
