@@ -19,6 +19,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::cluster::{Cluster, Outcome, binary};
+use crate::processor::Processor;
 use crate::{images, install};
 
 /// Emulation is slow, and slower with other tests beside.
@@ -29,11 +30,13 @@ pub struct Guest {
     answers: RefCell<BufReader<ChildStdout>>,
     /// Runs kubectl on this machine. No cluster is started in it.
     pub host: Cluster,
+    _processor: Processor,
 }
 
 impl Guest {
     /// Boots a machine whose working directory has the image `box:1` as `box.tar`.
     pub fn boot(name: &str) -> Guest {
+        let _processor = Processor::take();
         let (kernel, place) = (kernel(), Cluster::new(name));
         let image = images::archive(&place.dir, &images::busybox("box:1"));
         let root = "local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap";
@@ -56,7 +59,7 @@ impl Guest {
             .spawn()
             .expect("the package qemu-system-x86 is installed");
         let answers = RefCell::new(BufReader::new(process.stdout.take().expect("it is a pipe")));
-        let guest = Guest { process: RefCell::new(process), answers, host: place };
+        let guest = Guest { process: RefCell::new(process), answers, host: place, _processor };
         assert_eq!(guest.answer(), "ready");
         guest.sh(&format!("ln -s {} bin/stead && ln -s {} box.tar", binary().display(), image.display())).ok();
         guest

@@ -17,6 +17,7 @@ mod install;
 mod node;
 mod patroni;
 mod postgres;
+mod processor;
 mod python;
 mod rabbitmq;
 #[allow(dead_code, reason = "the whole-system tests use the rest")]

@@ -5,20 +5,22 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
+use crate::processor::Processor;
 use crate::{debian, install};
 
 const MEMBERS: [&str; 3] = ["rabbitmq-0", "rabbitmq-1", "rabbitmq-2"];
-/// Members start one after the other, each an Erlang machine of its own.
-const SECONDS_MAX: u64 = 120;
+/// A member is an Erlang machine, which takes 6 to 10 s of processor time to start. Then the members join one after the other.
+const SECONDS_MAX: u64 = 170;
 
 #[test]
 fn rabbitmq_forms_a_cluster_and_keeps_its_queues() {
+    let _processor = Processor::take();
     let cluster = Cluster::up("rabbitmq");
     let settings = json!({"Env": ["PATH=/usr/lib/rabbitmq/bin:/usr/sbin:/usr/bin", "LANG=C.UTF-8", "HOME=/tmp"]});
     debian::load(&cluster, "test/rabbitmq:1", &["rabbitmq-server"], settings);
     let manifest = install::sources("rabbitmq").join("rabbitmq.yaml");
     cluster.apply(&std::fs::read_to_string(manifest).expect("it is in the repository"));
-    cluster.kubectl("rollout status statefulset/rabbitmq --timeout=150s").ok();
+    wait_until_ready(&cluster);
     assert_eq!(running(&cluster, MEMBERS[0]), MEMBERS, "one cluster, found through the API");
     let told = cluster.value("events", "{.items[*].source.component}");
     assert!(told.split(' ').any(|source| source.starts_with("rabbitmq")), "the plugin posts events: {told}");
@@ -30,11 +32,21 @@ fn rabbitmq_forms_a_cluster_and_keeps_its_queues() {
     assert_eq!(numbers(&cluster, "take", MEMBERS[1], ""), all.join(" ") + "\n");
 }
 
+#[track_caller]
+fn wait_until_ready(cluster: &Cluster) {
+    let rollout = cluster.kubectl(&format!("rollout status statefulset/rabbitmq --timeout={SECONDS_MAX}s"));
+    assert_eq!(rollout.code, 0, "{rollout}\n{}", logs(cluster));
+}
+
+fn logs(cluster: &Cluster) -> String {
+    cluster.sh("for i in 0 1 2; do kubectl logs rabbitmq-$i -c rabbitmq --tail=20; done").out
+}
+
 /// A pod is deleted: it comes back under its name, joins again and has its part of the queue.
 fn a_member_restarts(cluster: &Cluster) {
     let before = cluster.value("pod rabbitmq-1", "{.metadata.uid}");
     cluster.kubectl("delete pod rabbitmq-1").ok();
-    cluster.kubectl("rollout status statefulset/rabbitmq --timeout=90s").ok();
+    wait_until_ready(cluster);
     assert_ne!(cluster.value("pod rabbitmq-1", "{.metadata.uid}"), before);
     settled(cluster);
 }
@@ -91,8 +103,7 @@ fn settled(cluster: &Cluster) {
         if roles("leader") == 1 && roles("follower") == 2 && running(cluster, MEMBERS[0]) == MEMBERS {
             return;
         }
-        let logs = || cluster.sh("for i in 0 1 2; do kubectl logs rabbitmq-$i -c rabbitmq --tail=20; done");
-        assert!(Instant::now() < end, "the queue is not whole: {state:?}\n{}", logs());
+        assert!(Instant::now() < end, "the queue is not whole: {state:?}\n{}", logs(cluster));
         std::thread::sleep(Duration::from_secs(2));
     }
 }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::cluster::Cluster;
+use crate::processor::Processor;
 use crate::{images, install};
 
 #[test]
@@ -16,6 +17,7 @@ fn the_rust_client_notices_no_difference() {
 
 /// Compiled beside the rest, so that what both need is compiled once.
 fn build() -> PathBuf {
+    let _processor = Processor::take();
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("it is in the target directory");
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".into());
     let manifest = install::sources("rust").join("Cargo.toml");

@@ -9,6 +9,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use serde_json::json;
 
 use crate::cluster::{Cluster, shared_manifests};
+use crate::processor::Processor;
 use crate::registry_process::Registry;
 use crate::{debian, install};
 
@@ -17,6 +18,7 @@ const PATH: &str = "PATH=/usr/local/bin:/usr/sbin:/usr/bin";
 #[test]
 fn mysql_replicas_clone_their_predecessors() {
     let Some(folder) = shared_manifests("kubernetes-website-mysql-clone") else { return };
+    let _processor = Processor::take();
     let cluster = Cluster::new("mysql");
     // Its four pods ask for more than two processors.
     cluster.start("--nodes 2").ok();
@@ -57,6 +59,7 @@ fn mysql_replicas_clone_their_predecessors() {
 #[test]
 fn zookeeper_keeps_its_quorum_and_its_data() {
     let Some(folder) = shared_manifests("kubernetes-website-zookeeper") else { return };
+    let _processor = Processor::take();
     let cluster = Cluster::new("zookeeper");
     // The manifest pulls its image at each start.
     let registry = Registry::start_as(&cluster, "registry.k8s.io");
