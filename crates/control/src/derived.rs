@@ -7,6 +7,7 @@
 //! nodes. [`Derived::recount`] makes that in parts. Until it ends, the sums are incomplete, and the controllers that need them wait.
 
 mod addresses;
+mod backups;
 mod budget_pods;
 mod by_owner;
 mod counts;
@@ -42,6 +43,7 @@ pub mod term_counts;
 pub mod topology;
 
 pub use addresses::Addresses;
+pub use backups::{BackupState, Backups};
 pub use budget_pods::{BudgetPods, BudgetSums, ControllerRef};
 pub use cronjob_jobs::{JobState, JobsByCronJob};
 pub use daemonset_nodes::{DaemonSetNodes, NodeGroup, NodeState, NodesByDaemonSet, NodesByTime};
@@ -85,6 +87,7 @@ pub struct Derived {
     /// The claims of StatefulSets.
     pub statefulset_claims: StatefulSetClaims,
     pub replica_sources: replica_sources::ReplicaSources,
+    pub backups: Backups,
     pub revisions: RevisionHistories,
     /// The pods of Jobs.
     pub job_pods: PodsByJob,
@@ -211,7 +214,11 @@ impl Derived {
             ATTACHMENT => self.scheduling.storage.attachment(before, after),
             JOB => self.cronjob_jobs.follow(before, after),
             EVENT => self.event_ages.follow(before, after),
-            SET_BACKUP | VOLUME => self.replica_sources.follow(before, after),
+            SET_BACKUP => {
+                self.backups.follow(before, after);
+                self.replica_sources.follow(before, after);
+            }
+            VOLUME => self.replica_sources.follow(before, after),
             CONTROLLER_REVISION | REPLICA_SET => {
                 self.revisions.follow(before, after);
                 self.orphans.follow(before, after);

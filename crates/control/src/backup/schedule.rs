@@ -9,8 +9,8 @@ use stead_json::json;
 use stead_kinds::cronjob::schedule::Schedule;
 use stead_kinds::defaulting::put;
 
-use super::{API_VERSION, phase, show};
-use crate::derived::links::Link;
+use super::{API_VERSION, show};
+use crate::derived::BackupState;
 use crate::facts;
 use crate::names::SET_BACKUP;
 use crate::plan::{Plan, View};
@@ -30,16 +30,17 @@ pub fn reconcile(view: &View, object: &Object) -> Plan {
     let spec = value["spec"].clone();
     let schedule = Schedule::parse(spec["schedule"].as_str().unwrap_or_default()).ok();
     let Some(schedule) = schedule.filter(|_| !object.meta.is_deleting()) else { return plan };
-    let is_own = |one: &Object| one.value()["spec"]["statefulSet"] == spec["statefulSet"];
-    // Their names sort by time.
-    let made: Vec<_> =
-        view.linked(&Link::To(key.clone())).filter(|one| is_own(one) && !one.meta.is_deleting()).collect();
-    for (state, kept) in [("Ready", spec["keep"].as_u64().unwrap_or(KEPT_DEFAULT)), ("Failed", FAILED_KEPT)] {
-        made.iter().rev().filter(|one| phase(one) == state).skip(kept as usize).for_each(|one| plan.delete(one));
+    let made = |state| view.derived.backups.made_by(object, state);
+    let keep = spec["keep"].as_u64().unwrap_or(KEPT_DEFAULT);
+    for (backups, kept) in [(made(BackupState::Ready), keep), (made(BackupState::Failed), FAILED_KEPT)] {
+        let surplus = backups.len().saturating_sub(kept as usize);
+        plan.add_for_each(view, backups.take(surplus).filter_map(|key| view.at(key)), |plan, one| plan.delete(one));
     }
+    let states = [BackupState::Unfinished, BackupState::Ready, BackupState::Failed];
+    let newest = states.into_iter().filter_map(|state| made(state).next_back()).max().and_then(|key| view.at(key));
     let last = value["status"]["lastScheduleTime"].as_str().and_then(|text| text.parse::<Timestamp>().ok());
-    let last = last.max(made.last().and_then(|one| one.meta.creation_timestamp)).max(object.meta.creation_timestamp);
-    let unfinished = made.iter().find(|one| !matches!(&*phase(one), "Ready" | "Failed"));
+    let last = last.max(newest.and_then(|one| one.meta.creation_timestamp)).max(object.meta.creation_timestamp);
+    let unfinished = made(BackupState::Unfinished).next();
     match schedule.next(last.unwrap_or(view.now), &TimeZone::UTC) {
         Some(at) if at > view.now => plan.wake(at),
         Some(_) if unfinished.is_none() => {
@@ -60,7 +61,7 @@ pub fn reconcile(view: &View, object: &Object) -> Plan {
         object,
         value,
         "Scheduled",
-        unfinished.map(|one| format!("backup {} is not finished", one.key.name)),
+        unfinished.map(|one| format!("backup {} is not finished", one.name)),
         &mut plan,
     );
     plan

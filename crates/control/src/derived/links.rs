@@ -21,7 +21,7 @@ use crate::names::{
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Link {
     /// The routes of a Gateway or a Service, the Gateways of a Secret, the Ingresses of an IngressClass, the Secrets of a ServiceAccount,
-    /// the autoscalers of a workload, and the backups of a schedule.
+    /// and the autoscalers of a workload.
     To(Key),
     /// Objects with an owner of this group and kind, if that may be a custom resource.
     OwnerKind(String, String),
@@ -54,8 +54,6 @@ pub enum Link {
     Unfinished(KindName),
     /// Unfinished group snapshots, backups or restores in this namespace.
     UnfinishedIn(KindName, Arc<str>),
-    /// The backups of a StatefulSet.
-    BackupOf(Key),
     /// Workloads that start after this one.
     DependsOn(Key),
     /// Pods with the tracking finalizer of a Job of this name, and the uid of their controller.
@@ -105,7 +103,6 @@ fn links_of(object: &Object) -> Vec<Link> {
         SERVICE => of_service(object),
         GATEWAYS => of_gateway(object),
         HTTP_ROUTES | GRPC_ROUTES => of_route(object),
-        SET_BACKUP => of_backup(object),
         kind if dependency::is_workload(kind) => {
             dependency::of(object).into_iter().map(|one| Link::DependsOn(one.key)).collect()
         }
@@ -133,14 +130,9 @@ fn only_link_of(object: &Object) -> Option<Link> {
         SECRET => {
             Some(Link::To(Key::new(SERVICE_ACCOUNT, &key.namespace, meta.annotation(crate::token_secret::ACCOUNT)?)))
         }
-        SET_RESTORE => unfinished(object),
+        SET_BACKUP | SET_RESTORE => unfinished(object),
         _ => None,
     }
-}
-
-fn of_backup(backup: &Object) -> Vec<Link> {
-    let schedule = crate::backup::schedule::of(backup).into_iter().map(Link::To);
-    schedule.chain(unfinished(backup)).chain([Link::BackupOf(crate::statefulset::seed::set_of(backup))]).collect()
 }
 
 fn unfinished(backup_or_restore: &Object) -> Option<Link> {

@@ -15,7 +15,6 @@ use super::pods::Pods;
 use super::set::{Set, note};
 use super::{claims, lost_volume};
 use crate::derived::PodState;
-use crate::derived::links::Link;
 use crate::names::{SET_BACKUP, STATEFUL_SET};
 use crate::plan::Plan;
 use crate::{backup, facts};
@@ -83,18 +82,14 @@ pub fn replacement(set: &Set, ordinal: i64, plan: &mut Plan) -> Option<Vec<Value
         let follower = pods.with(PodState::is_healthy).find(|ordinal| !leaders.contains(*ordinal));
         return copy_of(set, ordinal, follower.or(pods.with(PodState::is_healthy).next()), plan);
     }
-    let own = set
-        .view
-        .linked(&Link::BackupOf(set.object.key.clone()))
-        .filter(|one| !one.meta.is_deleting() && backup::phase(one) == "Ready");
-    let complete = own.filter_map(|one| {
-        let status = &one.value()["status"];
+    let newest_first = set.view.derived.backups.of_replica(&set.object.key, ordinal);
+    newest_first.filter_map(|key| set.view.at(key)).find_map(|backup| {
+        let status = &backup.value()["status"];
         let volumes: Vec<Value> =
             facts::list(&status["volumes"]).iter().filter(|volume| volume["ordinal"] == ordinal).cloned().collect();
         let has_all = set.claim_templates().all(|(name, _)| volumes.iter().any(|volume| volume["template"] == name));
-        has_all.then_some((status["startTime"].as_str()?.parse::<jiff::Timestamp>().ok()?, volumes))
-    });
-    complete.max_by_key(|(at, _)| *at).map(|(_, volumes)| volumes)
+        has_all.then_some(volumes)
+    })
 }
 
 fn copy_of(set: &Set, ordinal: i64, source: Option<i64>, plan: &mut Plan) -> Option<Vec<Value>> {

@@ -5,6 +5,7 @@ use stead_api::PatchType;
 use super::*;
 use crate::derived::read_count;
 
+mod backups;
 mod policies;
 mod references;
 mod scheduling;
