@@ -9,7 +9,7 @@ use crate::processor::Processor;
 use crate::{debian, install};
 
 const MEMBERS: [&str; 3] = ["rabbitmq-0", "rabbitmq-1", "rabbitmq-2"];
-/// A member is an Erlang machine, which takes 6 to 10 s of processor time to start. Then the members join one after the other.
+/// A member is an Erlang machine, which takes about 6 s of processor time to start. Then the members join one after the other.
 const SECONDS_MAX: u64 = 170;
 
 #[test]
