@@ -51,6 +51,7 @@ pub use dependents::{Dependents, FinishedPods, NamespaceContents};
 pub use job_pods::{JobPods, PodsByJob};
 pub use labels::selects_single_pods;
 pub use number_set::NumberSet;
+pub use object_version::ObjectVersion;
 pub use orphans::{Adoptable, Orphans};
 pub use replicas::{Ranking, Replicas, ReplicasByOwner};
 pub use revision_history::{RevisionHistories, RevisionHistory, revision_number};

@@ -8,15 +8,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Endpoints, Pod, Service, ServiceSpec};
+use k8s_openapi::api::core::v1::{Endpoints, Service, ServiceSpec};
 use stead_api::{Key, Object};
 use stead_json::{Value, json};
 use stead_kinds::defaulting;
 
 use crate::cost::DECODE_COST;
-use crate::endpointslice::{
-    HEADLESS_LABEL, addresses, hostname, is_managed, services_of_pod, target_port, target_reference,
-};
+use crate::endpointslice::serving_pod::ServingPod;
+use crate::endpointslice::{HEADLESS_LABEL, is_managed, services_of_pod};
 use crate::facts;
 use crate::memory::{Address, AddressPass, Addresses, Memory};
 use crate::names::{ENDPOINTS, POD, SERVICE};
@@ -29,7 +28,8 @@ const ADDRESSES_AT_ONCE_MAX: usize = 50;
 const ADDRESSES_IN_SHARED_SLICE_MAX: usize = 200;
 /// A plan may cost this much however little is left of its slice. The pods of a large Service take several slices.
 const BUDGET_MIN: u64 = 16 * DECODE_COST;
-/// For a pod that is not decoded.
+/// For making the address of a pod, and for a pod whose address is known.
+const ADDRESS_COST: u64 = DECODE_COST / 2;
 const LOOK_UP_COST: u64 = 8;
 const WRITE_SECONDS: i64 = 1;
 const TRIGGER_TIME: &str = "endpoints.kubernetes.io/last-change-trigger-time";
@@ -146,14 +146,15 @@ fn read_part(view: &View, service: &Object, spec: &ServiceSpec, pass: &mut Addre
     let (mut part, mut cost) = (Vec::new(), 0);
     while cost < budget
         && part.len() < room
-        && let Some(pod) = pods.next()
+        && let Some(serving) = pods.next()
     {
+        let pod = serving.object();
         pass.last = Arc::clone(&pod.key.name);
         cost += LOOK_UP_COST;
         if spec.publish_not_ready_addresses == Some(true) || !pod.meta.is_deleting() {
             let known = pass.known.get(&pod.revision()).cloned();
-            cost += if known.is_some() { 0 } else { DECODE_COST };
-            part.push((pod.revision(), known.unwrap_or_else(|| address(service, spec, pod).map(Arc::new))));
+            cost += if known.is_some() { 0 } else { ADDRESS_COST };
+            part.push((pod.revision(), known.unwrap_or_else(|| address(service, spec, serving).map(Arc::new))));
         }
     }
     pass.parts.extend((!part.is_empty()).then(|| part.into()));
@@ -182,13 +183,10 @@ fn subsets<'a>(addresses: impl Iterator<Item = &'a Address>) -> Vec<Value> {
 }
 
 /// `None` if the pod has no address of the Service's first family, or none of its ports.
-fn address(service: &Object, spec: &ServiceSpec, object: &Object) -> Option<Address> {
-    let pod = object.view::<Pod>();
-    let is_v6 = spec.ip_families.iter().flatten().next().is_some_and(|family| family == "IPv6");
-    let ip = addresses(&pod).into_iter().find(|ip| ip.is_ipv6() == is_v6)?;
+fn address(service: &Object, spec: &ServiceSpec, pod: &ServingPod) -> Option<Address> {
+    let ip = pod.address(spec.ip_families.iter().flatten().next().map_or("IPv4", String::as_str))?;
     let ports = spec.ports.iter().flatten().filter_map(|port| {
-        let mut value =
-            json!({"port": target_port(port, &pod)?, "protocol": port.protocol.as_deref().unwrap_or("TCP")});
+        let mut value = json!({"port": pod.target_port(port)?, "protocol": port.protocol.as_deref().unwrap_or("TCP")});
         if let Some(name) = port.name.as_deref().filter(|name| !name.is_empty()) {
             value["name"] = json!(name);
         }
@@ -198,24 +196,19 @@ fn address(service: &Object, spec: &ServiceSpec, object: &Object) -> Option<Addr
     if ports.is_empty() && spec.ports.iter().flatten().next().is_some() {
         return None;
     }
-    let is_ready = spec.publish_not_ready_addresses == Some(true) || facts::is_ready(&pod);
-    Some(Address {
-        ip,
-        is_ready,
-        ports: Value::from(ports).to_string(),
-        entry: entry(service, object, &pod, &ip.to_string()),
-    })
+    let is_ready = spec.publish_not_ready_addresses == Some(true) || pod.is_ready;
+    Some(Address { ip, is_ready, ports: Value::from(ports).to_string(), entry: entry(service, pod, &ip.to_string()) })
 }
 
-fn entry(service: &Object, object: &Object, pod: &Pod, address: &str) -> Value {
+fn entry(service: &Object, pod: &ServingPod, address: &str) -> Value {
     let mut value = json!({"ip": address});
-    if let Some(hostname) = hostname(service, pod) {
+    if let Some(hostname) = pod.hostname(service) {
         value["hostname"] = json!(hostname);
     }
-    if let Some(node) = pod.spec.as_ref().and_then(|s| s.node_name.as_deref()).filter(|n| !n.is_empty()) {
-        value["nodeName"] = json!(node);
+    if !pod.node().is_empty() {
+        value["nodeName"] = json!(pod.node());
     }
-    value["targetRef"] = target_reference(object);
+    value["targetRef"] = pod.target_reference();
     value
 }
 

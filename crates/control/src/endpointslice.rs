@@ -7,20 +7,16 @@
 //! function of the Service and a number. A Service with a selector always has a slice per address family, even if it is empty.
 //! Upstream: pkg/controller/endpointslice and staging endpointslice/reconciler.go.
 
-mod decode_ahead;
 pub mod endpoint;
 pub mod mirror;
+pub mod serving_pod;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Pod, Service, ServicePort, ServiceSpec};
-
-use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use stead_api::{Key, LabelSelector, Object};
+use k8s_openapi::api::core::v1::{Service, ServiceSpec};
+use stead_api::{Key, LabelSelector, Object, TextMap};
 use stead_json::{Value, json};
-use stead_kinds::pod::containers::main_and_sidecars;
 use stead_store::Event;
 
 use crate::derived::{ServiceEndpoints, SliceProperties};
@@ -29,11 +25,12 @@ use crate::names::{ENDPOINT_SLICE, NODE, POD, SERVICE};
 use crate::plan::{Controller, Plan, Settles, View, Watch};
 use crate::statefulset::Fnv32;
 use endpoint::Endpoint;
+use serving_pod::ServingPod;
 
 pub const ENDPOINTS_PER_SLICE_MAX: usize = 100;
 /// The most slices that one plan fills or corrects, about.
 const SLICES_PER_PLAN_MAX: usize = 4;
-/// Decoding the pods of a slice takes as long as this many ordinary writes.
+/// A plan writes one slice for this many ordinary writes that it has room for.
 const WRITES_PER_SLICE: usize = 64;
 pub const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 const MANAGED_BY_LABEL: &str = "endpointslice.kubernetes.io/managed-by";
@@ -56,29 +53,18 @@ pub const CONTROLLER: Controller = Controller {
 
 /// The Services that select a pod, before or after a change that affects its endpoint.
 pub fn services_of_pod(view: &View, event: &Event) -> Vec<Key> {
-    let pod = &event.object;
-    let is_endpoint = event.old.iter().chain([pod]).any(|version| may_serve(version));
-    if !is_endpoint || !event.deleted && event.old.as_ref().is_some_and(|old| is_same_endpoint(old, pod)) {
+    let old = event.old.as_ref().and_then(ServingPod::of);
+    let new = if event.deleted { None } else { ServingPod::of(&event.object) };
+    if old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| old.serves_like(new)) {
         return Vec::new();
     }
-    let mut keys = facts::selecting(view, SERVICE, pod, selector);
-    if let Some(old) = event.old.as_ref().filter(|old| old.meta.labels != pod.meta.labels) {
-        keys.extend(facts::selecting(view, SERVICE, old, selector));
-    }
-    keys
-}
-
-/// Whether a change of a pod does not affect its endpoint.
-pub fn is_same_endpoint(old: &Object, new: &Object) -> bool {
-    let (a, b) = (old.view::<Pod>(), new.view::<Pod>());
-    let ips = |p: &Pod| p.status.as_ref().map(|s| (s.pod_ip.clone(), s.pod_ips.clone()));
-    let place = |p: &Pod| p.spec.as_ref().map(|s| (s.node_name.clone(), s.hostname.clone(), s.subdomain.clone()));
-    facts::is_ready(&a) == facts::is_ready(&b)
-        && facts::is_finished(&a) == facts::is_finished(&b)
-        && ips(&a) == ips(&b)
-        && place(&a) == place(&b)
-        && old.meta.labels == new.meta.labels
-        && old.meta.is_deleting() == new.meta.is_deleting()
+    let mut versions = Vec::from_iter([&old, &new].into_iter().flatten().map(|pod| &pod.object().meta.labels));
+    versions.dedup();
+    let selecting = |labels| {
+        let candidates = view.derived.selectors.of(SERVICE, &event.key().namespace, labels).into_iter();
+        candidates.filter(move |key| view.at(key).is_some_and(|service| selects(&service.view(), labels)))
+    };
+    versions.into_iter().flat_map(selecting).cloned().collect()
 }
 
 /// Wakes the Services of a node's pods if its zone changes, because endpoints contain the zone.
@@ -96,6 +82,12 @@ pub(crate) fn selector(service: &Object) -> LabelSelector {
     selector.map_or(LabelSelector::Nothing, LabelSelector::from_labels)
 }
 
+/// The same as matching its [`selector`], which takes longer to build.
+fn selects(service: &Service, labels: &TextMap) -> bool {
+    let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref()).filter(|one| !one.is_empty());
+    selector.is_some_and(|selector| selector.iter().all(|(name, value)| labels.get(name) == Some(value)))
+}
+
 /// The Service of a slice, if this controller manages it.
 pub fn service_of_slice(slice: &Object) -> Option<Key> {
     let is_ours = slice.meta.label(MANAGED_BY_LABEL) == Some(MANAGED_BY);
@@ -103,52 +95,9 @@ pub fn service_of_slice(slice: &Object) -> Option<Key> {
     Some(Key::new(SERVICE, &slice.key.namespace, service))
 }
 
-/// Whether a pod can be an endpoint: it has an IP and has not finished (D-14).
-pub fn may_serve(object: &Object) -> bool {
-    let pod = object.view::<Pod>();
-    !facts::is_finished(&pod) && !addresses(&pod).is_empty()
-}
-
-pub fn addresses(pod: &Pod) -> Vec<IpAddr> {
-    let Some(status) = &pod.status else { return Vec::new() };
-    let all = status.pod_ips.iter().flatten().map(|ip| ip.ip.as_str());
-    let first = status.pod_ip.as_deref().filter(|_| status.pod_ips.as_ref().is_none_or(Vec::is_empty));
-    all.chain(first).filter_map(|ip| ip.parse().ok()).collect()
-}
-
 /// Whether controllers manage the endpoints of this Service.
 pub fn is_managed(spec: &ServiceSpec) -> bool {
     spec.type_.as_deref() != Some("ExternalName") && spec.selector.as_ref().is_some_and(|s| !s.is_empty())
-}
-
-/// The number of a Service's target port on a pod. `None` if the pod has no port with that name.
-pub fn target_port(port: &ServicePort, pod: &Pod) -> Option<i32> {
-    match &port.target_port {
-        None => Some(port.port),
-        Some(IntOrString::Int(0)) => Some(port.port),
-        Some(IntOrString::Int(number)) => Some(*number),
-        Some(IntOrString::String(name)) => {
-            let spec = pod.spec.as_ref()?;
-            // Sidecars can have ports, too.
-            let containers = main_and_sidecars(spec);
-            let protocol = port.protocol.as_deref().unwrap_or("TCP");
-            let is_it = |p: &&k8s_openapi::api::core::v1::ContainerPort| {
-                p.name.as_deref() == Some(name) && p.protocol.as_deref().unwrap_or("TCP") == protocol
-            };
-            containers.flat_map(|c| c.ports.iter().flatten()).find(is_it).map(|p| p.container_port)
-        }
-    }
-}
-
-/// The hostname of an endpoint, if the pod's subdomain is this Service (D-11).
-pub fn hostname<'p>(service: &Object, pod: &'p Pod) -> Option<&'p str> {
-    let spec = pod.spec.as_ref()?;
-    let hostname = spec.hostname.as_deref().filter(|name| !name.is_empty())?;
-    (spec.subdomain.as_deref() == Some(&*service.key.name)).then_some(hostname)
-}
-
-pub fn target_reference(pod: &Object) -> Value {
-    json!({"kind": "Pod", "namespace": &*pod.key.namespace, "name": &*pod.key.name, "uid": pod.meta.uid})
 }
 
 fn reconcile(view: &View, key: &Key) -> Plan {
@@ -171,9 +120,6 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         plan.wake(view.now);
         return plan;
     }
-    if let Some(unfinished) = decode_ahead::next_part(view, key) {
-        return unfinished;
-    }
     let labels = labels(service, spec);
     let families = endpoint::families(spec);
     let slices_max = (view.writes_max / WRITES_PER_SLICE).clamp(1, SLICES_PER_PLAN_MAX);
@@ -186,9 +132,9 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     for (slice, properties) in slices.iter().filter_map(|name| find(name).zip(current.properties(name))) {
         for value in facts::list(&slice.value()["endpoints"]) {
             let pod = endpoint::pod_name(value);
-            // Other endpoints stay as they are, which saves decoding their pods.
+            // Other endpoints stay as they are.
             if current.is_outdated(pod) && current.slices_of(pod).all(|slice| slices.contains(slice)) {
-                pods.entry(pod.into()).or_insert_with(|| endpoints_of(view, service, pod));
+                pods.entry(pod.into()).or_insert_with_key(|pod| endpoints_of(view, service, pod));
             } else {
                 endpoints.push(Endpoint {
                     family: properties.family.clone(),
@@ -239,9 +185,9 @@ fn next_pods(current: &ServiceEndpoints, slices_max: usize) -> impl Iterator<Ite
 /// The endpoints that outdated pods should have.
 type EndpointsByPod = BTreeMap<Arc<str>, Vec<Endpoint>>;
 
-fn endpoints_of(view: &View, service: &Object, pod: &str) -> Vec<Endpoint> {
-    let Some(pod) = view.get(POD, &service.key.namespace, pod).filter(|pod| may_serve(pod)) else { return Vec::new() };
-    let node = view.get(NODE, "", pod.field("spec.nodeName").unwrap_or_default());
+fn endpoints_of(view: &View, service: &Object, pod: &Arc<str>) -> Vec<Endpoint> {
+    let Some(pod) = view.derived.service_endpoints.pod(&service.key.namespace, pod) else { return Vec::new() };
+    let node = view.get(NODE, "", pod.node());
     endpoint::all(service, pod, node.and_then(|node| node.meta.label(ZONE_LABEL)))
 }
 

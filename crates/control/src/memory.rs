@@ -31,8 +31,6 @@ pub enum Memory {
     Search(Box<Search>),
     /// A pass over the objects of this snapshot has reached this key.
     ReadUpTo(Box<(Snapshot, Key)>),
-    /// This many of the objects that the plan needs are in the cache of decoded ones.
-    Decoded(usize),
     RouteCounts(RouteCounts),
     Ranking(Box<Ranking>),
 }
@@ -49,7 +47,6 @@ impl Memory {
             self,
             Memory::Search(_)
                 | Memory::ReadUpTo(_)
-                | Memory::Decoded(_)
                 | Memory::RouteCounts(_)
                 | Memory::AddressPass(_)
                 | Memory::Subsets(_)
@@ -121,7 +118,7 @@ pub struct NodeHeartbeat {
     pub at: Timestamp,
 }
 
-/// The memory about a large Endpoints object, so that unchanged pods need not be decoded again.
+/// The memory about a large Endpoints object, so that the addresses of unchanged pods need not be made again.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Addresses {
     pub looked_at: Timestamp,

@@ -1,8 +1,8 @@
 //! The EndpointSlices of each Service and the pods whose endpoints in them are outdated, so that the cost of a change of one pod does not
 //! depend on the number of pods of the Service.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use stead_store::Snapshot;
 
 use super::object_version::ObjectVersion;
 use super::selectors::Selectors;
+use crate::endpointslice::serving_pod::ServingPod;
 use crate::endpointslice::{self, ENDPOINTS_PER_SLICE_MAX, ZONE_LABEL, endpoint, is_managed, service_of_slice};
 use crate::hashed::{Hashed, hashed};
 use crate::names::{ENDPOINT_SLICE, NODE, POD, SERVICE};
@@ -22,7 +23,7 @@ use crate::status;
 pub struct EndpointsByService {
     services: BTreeMap<Key, ServiceEndpoints>,
     /// The pods that can be endpoints, by namespace.
-    pods: BTreeMap<Arc<str>, BTreeMap<Hashed<Arc<str>>, ObjectVersion>>,
+    pods: BTreeMap<Arc<str>, BTreeMap<Hashed<Arc<str>>, ServingPod>>,
     /// The zones of nodes.
     zones: BTreeMap<Arc<str>, String>,
     /// The nodes whose zone has changed since the last `follow_zones`.
@@ -82,12 +83,14 @@ impl EndpointsByService {
     }
 
     /// The pods that are endpoints of a Service (D-14), by name, starting after a name.
-    pub fn pods_of(&self, service: &Key, after: &str) -> impl Iterator<Item = &Arc<Object>> + use<'_> {
+    pub fn pods_of(&self, service: &Key, after: &str) -> impl Iterator<Item = &ServingPod> + use<'_> {
         let pods = self.pods.get(&service.namespace);
         let names = self.of(service).wanted.range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
-        names
-            .inspect(|_| super::read_count::add(1))
-            .filter_map(move |(name, _)| Some(&pods?.get(&hashed(Arc::clone(name)))?.0))
+        names.inspect(|_| super::read_count::add(1)).filter_map(move |(name, _)| pods?.get(&hashed(Arc::clone(name))))
+    }
+
+    pub fn pod(&self, namespace: &str, name: &Arc<str>) -> Option<&ServingPod> {
+        self.pods.get(namespace)?.get(&hashed(Arc::clone(name))).inspect(|_| super::read_count::add(1))
     }
 
     /// The Services with outdated endpoints.
@@ -117,11 +120,15 @@ impl EndpointsByService {
     fn follow_pod(&mut self, selectors: &Selectors, old: Option<&Arc<Object>>, new: Option<&Arc<Object>>) {
         let Some(either) = new.or(old) else { return };
         let (namespace, name) = (&either.key.namespace, &either.key.name);
-        match new.filter(|pod| endpointslice::may_serve(pod)) {
-            Some(pod) => {
-                let pods = self.pods.entry(Arc::clone(namespace)).or_default();
-                pods.insert(hashed(Arc::clone(name)), ObjectVersion(Arc::clone(pod)));
-            }
+        match new.and_then(ServingPod::of) {
+            Some(pod) => match self.pods.entry(Arc::clone(namespace)).or_default().entry(hashed(Arc::clone(name))) {
+                Entry::Occupied(mut known) => {
+                    if known.insert(pod).serves_like(known.get()) {
+                        return;
+                    }
+                }
+                Entry::Vacant(place) => drop(place.insert(pod)),
+            },
             None => {
                 let Some(pods) = self.pods.get_mut(namespace) else { return };
                 if pods.remove(&hashed(Arc::clone(name))).is_none() {
@@ -132,15 +139,9 @@ impl EndpointsByService {
                 }
             }
         }
-        if let (Some(old), Some(new)) = (old, new)
-            && endpointslice::is_same_endpoint(old, new)
-        {
-            return;
-        }
-        let mut services: BTreeSet<&Key> = BTreeSet::new();
-        for pod in old.into_iter().chain(new) {
-            services.extend(selectors.of(SERVICE, namespace, &pod.meta.labels));
-        }
+        let relabelled = old.filter(|old| old.meta.labels != either.meta.labels);
+        let versions = relabelled.into_iter().chain([either]);
+        let services = BTreeSet::from_iter(versions.flat_map(|pod| selectors.of(SERVICE, namespace, &pod.meta.labels)));
         services.iter().for_each(|service| self.update_wanted(service, name));
     }
 
@@ -172,7 +173,7 @@ impl EndpointsByService {
                 let cleared: Vec<_> = std::iter::from_fn(|| state.wanted.pop_first()).take(most).collect();
                 cleared.iter().for_each(|(pod, _)| state.update_outdated(pod));
                 state.recount = Some(if state.wanted.is_empty() { Recount::Reading(None) } else { Recount::Clearing });
-                // Nothing was decoded, so all of them cost as much as one.
+                // No endpoint was made, so all of them cost as much as one.
                 return 1;
             }
             (Some(Recount::Reading(last)), Some(service)) => {
@@ -219,9 +220,8 @@ impl EndpointsByService {
         let object = self.pods.get(&service.namespace).and_then(|pods| pods.get(&hashed(Arc::clone(pod))));
         let wanted = match (&state.service, object) {
             (Some(service), Some(object)) => {
-                let node = object.0.field("spec.nodeName").unwrap_or_default();
-                let zone = self.zones.get(node).map(String::as_str);
-                let all = endpoint::all(&service.0, &object.0, zone);
+                let zone = self.zones.get(object.node()).map(String::as_str);
+                let all = endpoint::all(&service.0, object, zone);
                 all.iter().map(|one| digest(&one.family, &one.ports, &one.value)).collect()
             }
             _ => BTreeSet::new(),

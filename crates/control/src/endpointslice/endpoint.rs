@@ -2,12 +2,12 @@
 
 use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::{Pod, Service, ServicePort, ServiceSpec};
+use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use stead_api::Object;
 use stead_json::{Value, json};
 
-use super::{addresses, hostname, selector, target_port, target_reference};
-use crate::facts;
+use super::selects;
+use super::serving_pod::ServingPod;
 
 /// The endpoint of a pod for one address family of the Service.
 pub struct Endpoint {
@@ -36,24 +36,22 @@ pub fn are_the_same_for(old: &Object, new: &Object) -> bool {
 }
 
 /// The endpoints of a pod for a Service, one per address family that both have.
-pub fn all(service: &Object, object: &Object, zone: Option<&str>) -> Vec<Endpoint> {
+pub fn all(service: &Object, pod: &ServingPod, zone: Option<&str>) -> Vec<Endpoint> {
     let typed = service.view::<Service>();
-    let Some(spec) = typed.spec.as_ref().filter(|_| selector(service).matches(&object.meta.labels)) else {
+    let Some(spec) = typed.spec.as_ref().filter(|_| selects(&typed, &pod.object().meta.labels)) else {
         return Vec::new();
     };
-    let pod = object.view::<Pod>();
-    let addresses = addresses(&pod);
     let of_family = |family: String| {
-        let address = addresses.iter().find(|address| address.is_ipv6() == (family == "IPv6"))?;
-        let ports: Vec<Value> = spec.ports.iter().flatten().filter_map(|port| slice_port(port, &pod)).collect();
-        let value = endpoint(service, spec, object, &pod, *address, zone);
-        Some(Endpoint { family, ports: json!(ports).to_string(), value })
+        let address = pod.address(&family)?;
+        let ports: Vec<Value> = spec.ports.iter().flatten().filter_map(|port| slice_port(port, pod)).collect();
+        let value = endpoint(service, spec, pod, address, zone);
+        Some(Endpoint { family, ports: Value::from(ports).to_string(), value })
     };
     families(spec).into_iter().filter_map(of_family).collect()
 }
 
-fn slice_port(port: &ServicePort, pod: &Pod) -> Option<Value> {
-    let number = target_port(port, pod)?;
+fn slice_port(port: &ServicePort, pod: &ServingPod) -> Option<Value> {
+    let number = pod.target_port(port)?;
     let mut value = json!({"name": port.name.as_deref().unwrap_or_default(),
         "protocol": port.protocol.as_deref().unwrap_or("TCP"), "port": number});
     if let Some(protocol) = &port.app_protocol {
@@ -62,24 +60,17 @@ fn slice_port(port: &ServicePort, pod: &Pod) -> Option<Value> {
     Some(value)
 }
 
-fn endpoint(
-    service: &Object,
-    spec: &ServiceSpec,
-    object: &Object,
-    pod: &Pod,
-    address: IpAddr,
-    zone: Option<&str>,
-) -> Value {
-    let serving = facts::is_ready(pod);
-    let terminating = object.meta.is_deleting();
+fn endpoint(service: &Object, spec: &ServiceSpec, pod: &ServingPod, address: IpAddr, zone: Option<&str>) -> Value {
+    let serving = pod.is_ready;
+    let terminating = pod.object().meta.is_deleting();
     let ready = spec.publish_not_ready_addresses == Some(true) || (serving && !terminating);
     let mut value = json!({"addresses": [address.to_string()],
         "conditions": {"ready": ready, "serving": serving, "terminating": terminating},
-        "targetRef": target_reference(object)});
-    if let Some(hostname) = hostname(service, pod) {
+        "targetRef": pod.target_reference()});
+    if let Some(hostname) = pod.hostname(service) {
         value["hostname"] = json!(hostname);
     }
-    let node = pod.spec.as_ref().and_then(|s| s.node_name.as_deref()).unwrap_or_default();
+    let node = pod.node();
     if !node.is_empty() {
         value["nodeName"] = json!(node);
     }
