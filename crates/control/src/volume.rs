@@ -85,14 +85,18 @@ fn woken_by_class(_: &View, event: &Event) -> Vec<Group> {
 }
 
 /// Wakes the claims of a pod: a new pod may be their first consumer, and a deleted one may have been the last that protected them.
-fn woken_by_pod(_view: &View, event: &Event) -> Vec<Key> {
+fn woken_by_pod(view: &View, event: &Event) -> Vec<Key> {
     let is_shut_down_now = |old: &Arc<Object>| claim::is_shut_down(&event.object) && !claim::is_shut_down(old);
     if !event.deleted && event.old.as_ref().is_some_and(|old| !is_shut_down_now(old)) {
         return Vec::new();
     }
     let pod = &event.object;
     let names = claim_names(&pod.key.name, &pod.view::<Pod>());
-    names.iter().map(|name| Key::new(CLAIM, &pod.key.namespace, name)).collect()
+    let claims = names.iter().filter_map(|name| view.get(CLAIM, &pod.key.namespace, name));
+    claims
+        .filter(|claim| claim.meta.is_deleting() || !matching::is_bound(claim))
+        .map(|claim| claim.key.clone())
+        .collect()
 }
 
 /// Wakes claims that wait for a node's volumes directory, and the volumes of a deleted node, which can no longer delete their directories.
