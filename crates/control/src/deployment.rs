@@ -115,10 +115,8 @@ fn reconcile(view: &View, key: &Key) -> Plan {
 
 fn adopt(desired: &Desired, selector: &LabelSelector, plan: &mut Plan) -> bool {
     let (object, view, history) = (desired.object, &desired.view, desired.history());
-    if !selector.requirements().iter().all(|requirement| history.all_kept_meet(requirement)) {
-        let strays = history.kept().filter_map(|key| view.at(key)).filter(|set| !selector.matches(&set.meta.labels));
-        plan.add_for_each(view, strays, |plan, set| plan.update(REPLICA_SET, facts::released(set, &object.meta.uid)));
-    }
+    let strays = history.unselected(selector).filter_map(|key| view.at(key));
+    plan.add_for_each(view, strays, |plan, set| plan.update(REPLICA_SET, facts::released(set, &object.meta.uid)));
     if !object.meta.is_deleting() {
         let orphans = facts::orphans(view, (REPLICA_SET, &object.key.namespace), selector, Adoptable::All);
         plan.add_for_each(view, orphans, |plan, set| {

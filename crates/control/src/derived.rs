@@ -207,6 +207,7 @@ impl Derived {
         match key.kind {
             POD => {
                 self.replicas.follow(before, after);
+                self.revisions.follow_pod(&self.replicas, before, after);
                 self.statefulset_pods.follow(before, after);
                 self.job_pods.follow(before, after);
                 self.orphans.follow(before, after);
@@ -221,7 +222,7 @@ impl Derived {
             }
             VOLUME => self.replica_sources.follow(before, after),
             CONTROLLER_REVISION | REPLICA_SET => {
-                self.revisions.follow(before, after);
+                self.revisions.follow(&self.replicas, before, after);
                 self.orphans.follow(before, after);
             }
             CLAIM => self.statefulset_claims.follow(before, after),

@@ -67,7 +67,7 @@ pub fn trim(view: &View, set: &Object, spec: &DaemonSetSpec, hash: &str, nodes: 
     let Ok(limit) = usize::try_from(spec.revision_history_limit.unwrap_or(10)) else { return };
     let history = view.derived.revisions.of(CONTROLLER_REVISION, &set.meta.uid);
     let live = BTreeSet::from_iter(nodes.revisions().chain([hash]));
-    let in_use: usize = live.iter().map(|hash| history.kept_with((REVISION_LABEL, hash))).sum();
+    let in_use: usize = live.iter().map(|hash| history.kept_with_hash(hash)).sum();
     let surplus = history.kept().len().saturating_sub(limit + in_use);
     let kept = history.kept().filter_map(|key| view.at(key));
     let unused = kept.filter(|revision| !live.contains(revision.meta.label(REVISION_LABEL).unwrap_or_default()));

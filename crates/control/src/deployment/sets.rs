@@ -118,8 +118,7 @@ impl<'a> Sets<'a> {
     }
 }
 
-/// Whether any pod of an old ReplicaSet has not finished (Recreate). This asks for all of them, because a status may lag behind.
+/// Whether any pod of an old ReplicaSet has not finished (Recreate).
 pub fn runs_old_pods(desired: &Desired, sets: &Sets) -> bool {
-    let mut all = desired.history().newest_first().filter_map(|key| desired.view.at(key));
-    all.any(|set| !sets.is_new(set) && desired.view.derived.replicas.of(&set.meta.uid).has_unfinished())
+    desired.history().running().filter_map(|key| desired.view.at(key)).any(|set| !sets.is_new(set))
 }

@@ -1,29 +1,45 @@
-//! The pods of one controller, grouped by their labels. There may be a group for each pod, if an operator gives each a label of its own.
+//! The pods or ReplicaSets of one controller, grouped by their labels. There may be a group for each, if each has a label of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use stead_api::selector::{Operator, Requirement};
 use stead_api::{LabelSelector, TextMap};
 use stead_json::Name;
 
+use super::counts::{count_down, count_up};
 use super::{read_count, storage};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LabelGroups<G> {
     groups: BTreeMap<Arc<TextMap>, G>,
     /// The groups with each label and value.
-    labels: BTreeMap<(Name, Name), BTreeSet<Arc<TextMap>>>,
+    labels: BTreeMap<(Name, Name), Groups>,
+    /// The groups by the names of all their labels, to find those that lack one.
+    by_names: BTreeMap<Vec<Name>, Groups>,
+    /// How many groups have each label.
+    with_name: BTreeMap<Name, usize>,
 }
 
+type Groups = BTreeSet<Arc<TextMap>>;
+
 impl<G: Default + PartialEq> LabelGroups<G> {
-    pub const NONE: LabelGroups<G> = LabelGroups { groups: BTreeMap::new(), labels: BTreeMap::new() };
+    pub const NONE: LabelGroups<G> = LabelGroups {
+        groups: BTreeMap::new(),
+        labels: BTreeMap::new(),
+        by_names: BTreeMap::new(),
+        with_name: BTreeMap::new(),
+    };
 
     /// Changes a group. It exists as long as it differs from the default.
     pub fn change(&mut self, labels: &TextMap, change: impl FnOnce(&mut G)) {
         let mut index = |group: &Arc<TextMap>, is_added| {
-            for (name, value) in labels.iter() {
-                storage::change(&mut self.labels, &(Name::new(name), Name::new(value)), Arc::clone(group), is_added);
+            let names = Vec::from_iter(labels.iter().map(|(name, _)| Name::new(name)));
+            for (name, (_, value)) in names.iter().zip(labels.iter()) {
+                storage::change(&mut self.labels, &(name.clone(), Name::new(value)), Arc::clone(group), is_added);
+                if is_added { count_up(&mut self.with_name, name) } else { count_down(&mut self.with_name, name) }
             }
+            storage::change(&mut self.by_names, &names, Arc::clone(group), is_added);
         };
         let group = match self.groups.get_mut(labels) {
             Some(group) => group,
@@ -54,28 +70,40 @@ impl<G: Default + PartialEq> LabelGroups<G> {
         read.filter(|labels| selector.matches(labels.as_ref())).map(|labels| &self.groups[labels]).collect()
     }
 
-    fn values_of(&self, label: &str) -> impl Iterator<Item = (&Name, &BTreeSet<Arc<TextMap>>)> {
+    fn values_of(&self, label: &str) -> impl Iterator<Item = (&Name, &Groups)> {
         let labels = self.labels.range((Name::new(label), Name::default())..);
         labels.map_while(move |((name, value), groups)| (name == label).then_some((value, groups)))
     }
 
-    /// The groups that do not match a selector. If there are none, which is the usual case, it reads none.
-    pub fn unselected<'g, 's>(&'g self, selector: &'s LabelSelector) -> impl Iterator<Item = &'g G> + use<'g, 's, G> {
-        let groups = (!self.are_all_selected(selector)).then_some(&self.groups).into_iter().flatten();
-        groups
-            .inspect(|_| read_count::add(1))
-            .filter(|(labels, _)| !selector.matches(labels.as_ref()))
-            .map(|(_, group)| group)
+    /// The groups that do not match a selector. It reads none of the others.
+    pub fn unselected<'g>(&'g self, selector: &'g LabelSelector) -> impl Iterator<Item = &'g G> {
+        let requirements = selector.requirements();
+        let failing = requirements.iter().enumerate().flat_map(move |(index, requirement)| {
+            let meets_earlier = move |labels: &&Arc<TextMap>| {
+                requirements[..index].iter().all(|earlier| earlier.matches(labels.get(earlier.key())))
+            };
+            self.failing(requirement).flatten().inspect(|_| read_count::add(1)).filter(meets_earlier)
+        });
+        let all = (*selector == LabelSelector::Nothing).then(|| self.groups.keys()).into_iter().flatten();
+        failing.chain(all).map(|labels| &self.groups[labels])
     }
 
-    fn are_all_selected(&self, selector: &LabelSelector) -> bool {
-        *selector != LabelSelector::Nothing
-            && selector.requirements().iter().all(|requirement| {
-                let labelled = self
-                    .values_of(requirement.key())
-                    .try_fold(0, |sum, (value, groups)| requirement.matches(Some(value)).then_some(sum + groups.len()));
-                labelled.is_some_and(|labelled| labelled == self.groups.len() || requirement.matches(None))
-            })
+    fn failing<'g>(&'g self, requirement: &'g Requirement) -> impl Iterator<Item = &'g Groups> {
+        let name = requirement.key();
+        let with_wrong_value: Box<dyn Iterator<Item = &Groups>> = match requirement.operator() {
+            Operator::Exists => Box::new(std::iter::empty()),
+            Operator::NotEquals | Operator::NotIn => {
+                let listed = BTreeSet::from_iter(requirement.values().iter().map(Name::new));
+                Box::new(listed.into_iter().filter_map(move |value| self.labels.get(&(Name::new(name), value))))
+            }
+            _ => Box::new(
+                self.values_of(name).filter(|(value, _)| !requirement.matches(Some(value))).map(|(_, groups)| groups),
+            ),
+        };
+        let is_missed = !requirement.matches(None) && self.with_name.get(name) != Some(&self.groups.len());
+        let by_names = is_missed.then_some(&self.by_names).into_iter().flatten();
+        let without = by_names.filter(move |(names, _)| !names.iter().any(|one| one == name));
+        with_wrong_value.chain(without.map(|(_, groups)| groups))
     }
 }
 
@@ -84,18 +112,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_unselected_groups_are_found_and_none_is_read_if_there_are_none() {
+    fn the_unselected_groups_are_found_without_reading_the_others() {
         let labels: [&[_]; 4] = [&[], &[("a", "1")], &[("a", "2"), ("b", "1")], &[("a", "1"), ("b", "2")]];
         let labels = labels.map(|pairs| TextMap::from_iter(pairs.iter().copied()));
         let mut groups = LabelGroups::<bool>::NONE;
         for subset in (0..16).rev() {
             let is_in = |index: usize| subset >> index & 1 == 1;
             (0..4).for_each(|index| groups.change(&labels[index], |group| *group = is_in(index)));
-            for text in ["a=1", "a!=2", "a", "!b", "a in (1,2),b", "b notin (1)", "c=1"] {
+            for text in ["a=1", "a!=2", "a", "!b", "a in (1,2),b", "b notin (1)", "c=1", "a=2,b=1"] {
                 let selector = LabelSelector::parse(text).unwrap();
                 let expected = (0..4).filter(|index| is_in(*index) && !selector.matches(&labels[*index])).count();
                 assert_eq!(groups.unselected(&selector).count(), expected, "{text} in {subset:b}");
-                assert_eq!(read_count::take() == 0, expected == 0, "{text} in {subset:b}");
+                assert!(read_count::take() <= expected * selector.requirements().len(), "{text} in {subset:b}");
             }
         }
         assert_eq!(groups, LabelGroups::NONE);

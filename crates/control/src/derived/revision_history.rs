@@ -4,19 +4,24 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, ReplicaSet};
-use stead_api::selector::{Operator, Requirement};
-use stead_api::{Key, KindName, Object, digest};
-use stead_json::Value;
+use stead_api::{Key, KindName, LabelSelector, Object, TextMap};
+use stead_json::{Name, Value};
 
 use super::counts::{count_down, count_up};
+use super::label_groups::LabelGroups;
+use super::replicas::ReplicasByOwner;
 use crate::names::{DEPLOYMENT_REVISION, REPLICA_SET, REVISION_LABEL};
 use crate::template::fingerprint;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RevisionHistories {
-    /// By the kind of the revisions and the uid of their controller.
-    by_owner: BTreeMap<(KindName, String), RevisionHistory>,
+    by_owner: BTreeMap<Owner, RevisionHistory>,
+    /// The controller and the key of each ReplicaSet, by its uid.
+    replica_sets: BTreeMap<String, (Owner, Key)>,
 }
+
+/// The kind of the revisions and the uid of their controller.
+type Owner = (KindName, String);
 
 /// The order of revisions: by number, creation time and name (CR-04).
 type Rank = (i64, Option<Timestamp>, Key);
@@ -26,46 +31,47 @@ pub struct RevisionHistory {
     all: BTreeSet<Rank>,
     /// Those that are not being deleted.
     kept: BTreeSet<Rank>,
-    /// How many of those have a label, by the digest of its name and by that of its name and value.
-    labels: BTreeMap<u64, usize>,
+    /// The ReplicaSets among those by their labels, and the number of ControllerRevisions by their hash.
+    by_labels: LabelGroups<BTreeSet<Key>>,
+    hashes: BTreeMap<Name, usize>,
     by_age: BTreeSet<(Option<Timestamp>, Key)>,
     by_template: BTreeMap<u64, BTreeSet<Rank>>,
     active: BTreeSet<Key>,
+    running: BTreeSet<Key>,
 }
 
 static NONE: RevisionHistory = RevisionHistory {
     all: BTreeSet::new(),
     kept: BTreeSet::new(),
-    labels: BTreeMap::new(),
+    by_labels: LabelGroups::NONE,
+    hashes: BTreeMap::new(),
     by_age: BTreeSet::new(),
     by_template: BTreeMap::new(),
     active: BTreeSet::new(),
+    running: BTreeSet::new(),
 };
 
 #[derive(PartialEq)]
-struct Entry {
-    owner: (KindName, String),
+struct Entry<'o> {
+    owner: Owner,
+    uid: &'o str,
     rank: Rank,
-    labels: Vec<u64>,
+    labels: &'o TextMap,
     /// Versions of an object usually share it, so comparing is cheaper than computing its fingerprint.
     template: Value,
     is_kept: bool,
     is_active: bool,
 }
 
-fn entry(object: &Object) -> Option<Entry> {
+fn entry(object: &Object) -> Option<Entry<'_>> {
     let (meta, owner) = (&object.meta, (object.key.kind, object.meta.controller()?.uid.clone()));
     let (value, is_replica_set) = (object.value(), object.key.kind == REPLICA_SET);
-    let (labels, spec) = match is_replica_set {
-        true => (meta.labels.iter().flat_map(|label| [digest(label.0), digest(label)]).collect(), &value["spec"]),
-        false => {
-            (vec![digest((REVISION_LABEL, meta.label(REVISION_LABEL).unwrap_or_default()))], &value["data"]["spec"])
-        }
-    };
+    let spec = if is_replica_set { &value["spec"] } else { &value["data"]["spec"] };
     Some(Entry {
         owner,
+        uid: &meta.uid,
         rank: (revision_number(object), meta.creation_timestamp, object.key.clone()),
-        labels,
+        labels: &meta.labels,
         template: spec["template"].clone(),
         is_kept: !meta.is_deleting(),
         is_active: is_replica_set && is_active(&object.view()),
@@ -89,7 +95,7 @@ fn is_active(set: &ReplicaSet) -> bool {
 }
 
 impl RevisionHistories {
-    pub(super) fn follow(&mut self, old: Option<&Object>, new: Option<&Object>) {
+    pub(super) fn follow(&mut self, pods: &ReplicasByOwner, old: Option<&Object>, new: Option<&Object>) {
         let (old, new) = (old.and_then(entry), new.and_then(entry));
         if old == new {
             return;
@@ -98,8 +104,27 @@ impl RevisionHistories {
             let Some(entry) = entry else { continue };
             let history = self.by_owner.entry(entry.owner.clone()).or_default();
             history.change(&entry, is_added);
+            if entry.owner.0 == REPLICA_SET {
+                let key = &entry.rank.2;
+                put(&mut history.running, key, is_added && pods.of(entry.uid).has_unfinished());
+                match is_added {
+                    true => self.replica_sets.insert(entry.uid.to_owned(), (entry.owner.clone(), key.clone())),
+                    false => self.replica_sets.remove(entry.uid),
+                };
+            }
             if history.all.is_empty() {
                 self.by_owner.remove(&entry.owner);
+            }
+        }
+    }
+
+    /// `pods` has to contain the same write already.
+    pub(super) fn follow_pod(&mut self, pods: &ReplicasByOwner, old: Option<&Object>, new: Option<&Object>) {
+        for set in [old, new].into_iter().flatten().filter_map(|pod| pod.meta.controller()) {
+            if let Some((owner, key)) = self.replica_sets.get(&set.uid)
+                && let Some(history) = self.by_owner.get_mut(owner)
+            {
+                put(&mut history.running, key, pods.of(&set.uid).has_unfinished());
             }
         }
     }
@@ -109,24 +134,30 @@ impl RevisionHistories {
     }
 }
 
+fn put<T: Ord + Clone>(set: &mut BTreeSet<T>, item: &T, is_member: bool) {
+    if is_member {
+        set.insert(item.clone())
+    } else {
+        set.remove(item)
+    };
+}
+
 impl RevisionHistory {
     fn change(&mut self, entry: &Entry, is_added: bool) {
-        fn put<T: Ord + Clone>(set: &mut BTreeSet<T>, item: &T, is_member: bool) {
-            if is_member {
-                set.insert(item.clone())
-            } else {
-                set.remove(item)
-            };
-        }
         let (_, created, key) = &entry.rank;
         put(&mut self.all, &entry.rank, is_added);
         put(&mut self.kept, &entry.rank, is_added && entry.is_kept);
         put(&mut self.by_age, &(*created, key.clone()), is_added);
         put(&mut self.active, key, is_added && entry.is_active);
         super::storage::change(&mut self.by_template, &fingerprint(&entry.template), entry.rank.clone(), is_added);
-        for label in entry.labels.iter().filter(|_| entry.is_kept) {
-            if is_added { count_up(&mut self.labels, label) } else { count_down(&mut self.labels, label) }
+        if !entry.is_kept {
+            return;
         }
+        if key.kind == REPLICA_SET {
+            return self.by_labels.change(entry.labels, |keys| put(keys, key, is_added));
+        }
+        let hash = Name::new(entry.labels.get(REVISION_LABEL).unwrap_or_default());
+        if is_added { count_up(&mut self.hashes, &hash) } else { count_down(&mut self.hashes, &hash) }
     }
 
     pub fn newest_first(&self) -> impl Iterator<Item = &Key> {
@@ -138,23 +169,14 @@ impl RevisionHistory {
         self.kept.iter().map(|(_, _, key)| key)
     }
 
-    /// How many of those have a label. Of ControllerRevisions only the hash counts, and a missing one is empty.
-    pub fn kept_with(&self, label: (&str, &str)) -> usize {
-        self.labels.get(&digest(label)).copied().unwrap_or(0)
+    /// How many of those are ControllerRevisions with this hash. A missing one is empty.
+    pub fn kept_with_hash(&self, hash: &str) -> usize {
+        self.hashes.get(hash).copied().unwrap_or(0)
     }
 
-    /// Whether the counts show that all ReplicaSets that are not being deleted meet a requirement.
-    pub fn all_kept_meet(&self, requirement: &Requirement) -> bool {
-        let name = requirement.key();
-        let with_name = self.labels.get(&digest(name)).copied().unwrap_or(0);
-        let with_value: usize = requirement.values().iter().map(|value| self.kept_with((name, value))).sum();
-        match requirement.operator() {
-            Operator::Equals | Operator::DoubleEquals | Operator::In => with_value == self.kept.len(),
-            Operator::NotEquals | Operator::NotIn => with_value == 0,
-            Operator::Exists => with_name == self.kept.len(),
-            Operator::DoesNotExist => with_name == 0,
-            Operator::GreaterThan | Operator::LessThan => false,
-        }
+    /// The ReplicaSets that are not being deleted and do not match a selector.
+    pub fn unselected<'h>(&'h self, selector: &'h LabelSelector) -> impl Iterator<Item = &'h Key> {
+        self.by_labels.unselected(selector).flatten()
     }
 
     pub fn last_created(&self) -> Option<&Key> {
@@ -169,5 +191,10 @@ impl RevisionHistory {
     /// The ReplicaSets that want pods, or report pods or conditions.
     pub fn active(&self) -> impl Iterator<Item = &Key> {
         self.active.iter()
+    }
+
+    /// The ReplicaSets with a pod that has not finished, whatever their status says.
+    pub fn running(&self) -> impl Iterator<Item = &Key> {
+        self.running.iter()
     }
 }

@@ -512,3 +512,31 @@ fn a_daemonset_does_not_read_its_whole_history() {
 fn a_deployment_does_not_read_its_whole_history() {
     has_indexed_history("deployments", REPLICA_SET);
 }
+
+#[test]
+fn a_deployment_recreates_its_pods_and_releases_a_replica_set_without_reading_its_history() {
+    is_constant(|count| {
+        let mut world = World::with([]);
+        let set = workload(json!({"replicas": 0, "revisionHistoryLimit": count, "strategy": {"type": "Recreate"},
+            "template": {"spec": {"nodeName": "n1"}}}));
+        world.reads(vec![(Verb::Create, format!("{APPS}/deployments"), set)]);
+        for n in 0..count / 5 {
+            world.change_spec("deployments", image(&format!("v{n}")));
+        }
+        world.change_spec("deployments", json!({"replicas": 1}));
+        let pods = |world: &World| Vec::from_iter(world.snapshot().list(POD, "big").map(|pod| pod.key.name.clone()));
+        let old = pods(&world);
+        let stopped = world.change_spec("deployments", image("new"));
+        assert_eq!((pods(&world), world.terminating()), (old.clone(), 1));
+        let gone = (Verb::Delete, format!("{CORE}/pods/{}", old[0]), json!({"gracePeriodSeconds": 0}));
+        let started = world.reads(vec![gone]);
+        assert_eq!((pods(&world).len(), world.terminating()), (1, 0));
+
+        let idle = world.snapshot().list(REPLICA_SET, "big").find(|set| set.value()["spec"]["replicas"] == 0);
+        let stray = idle.unwrap().key.name.clone();
+        let unlabel = json!({"metadata": {"labels": {"app": null}}});
+        let released = world.reads(vec![(PATCH, format!("{APPS}/replicasets/{stray}"), unlabel)]);
+        assert!(world.big(REPLICA_SET, &stray)["metadata"]["ownerReferences"].is_null());
+        [stopped, started, released]
+    });
+}
