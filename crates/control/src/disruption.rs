@@ -11,8 +11,10 @@ use stead_apiserver::scale_of;
 use stead_json::{Map, Value, json};
 use stead_store::Event;
 
+use crate::cost::DECODE_COST;
 use crate::derived::{BudgetSums, ControllerRef};
 use crate::facts;
+use crate::memory::Memory;
 use crate::names::{DEPLOYMENT, DISRUPTION_BUDGET, POD, REPLICA_SET, REPLICATION_CONTROLLER, STATEFUL_SET};
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
 
@@ -65,17 +67,26 @@ fn selector(budget: &PodDisruptionBudget) -> LabelSelector {
 
 fn reconcile(view: &View, key: &Key) -> Plan {
     let mut plan = Plan::none();
+    // A plan of several slices is made for the snapshot of the first. If an eviction has changed the budget since, the write conflicts.
+    let (view, sums) = match view.memory {
+        Some(Memory::Sizes(pass)) => (&View { snapshot: &pass.0, ..*view }, Some(&pass.1)),
+        _ => (view, view.derived.budget_pods.of(key)),
+    };
     let Some(object) = view.at(key) else { return plan };
     let budget = object.view::<PodDisruptionBudget>();
     let selector = selector(&budget);
-    let Some(sums) = view.derived.budget_pods.of(key) else { return Plan { wake_at: Some(view.now), ..plan } };
+    let Some(mut sums) = sums.cloned() else { return Plan { wake_at: Some(view.now), ..plan } };
+    let sizes = if asks_controllers(&budget) { add_sizes(view, &key.namespace, &mut sums) } else { Ok(true) };
+    if sizes == Ok(false) {
+        return Plan::unfinished(Memory::Sizes(Box::new((view.snapshot.clone(), sums))), view.budget());
+    }
     let disrupted = disrupted(view, key, &budget, &selector, &mut plan);
     let is_ready = |name: &str| {
         let pod = view.get(POD, &key.namespace, name);
         pod.is_some_and(|pod| facts::is_ready(&pod.view::<Pod>()))
     };
     let healthy = sums.healthy as i32 - disrupted.keys().filter(|name| is_ready(name)).count() as i32;
-    let (expected, desired, trouble) = match expectation(view, &key.namespace, &budget, sums) {
+    let (expected, desired, trouble) = match sizes.and_then(|_| expectation(&budget, &sums)) {
         Ok((expected, desired)) => (expected, desired, None),
         Err(why) => (0, 0, Some(why)),
     };
@@ -142,26 +153,17 @@ fn disrupted(view: &View, key: &Key, budget: &PodDisruptionBudget, selector: &La
 }
 
 /// The expected number of pods, and how many of them have to stay healthy.
-fn expectation(
-    view: &View,
-    namespace: &str,
-    budget: &PodDisruptionBudget,
-    sums: &BudgetSums,
-) -> Result<(i32, i32), String> {
+fn expectation(budget: &PodDisruptionBudget, sums: &BudgetSums) -> Result<(i32, i32), String> {
     let spec = budget.spec.clone().unwrap_or_default();
-    let there_are = i32::try_from(sums.pods).unwrap_or(i32::MAX);
+    let [there_are, expected] = [sums.pods, sums.replicas].map(|count| i32::try_from(count).unwrap_or(i32::MAX));
     if let Some(limit) = &spec.max_unavailable {
-        let expected = expected(view, namespace, sums)?;
         let limit = IntOrPercent::try_from(limit).map_err(|e| e.to_string())?;
         return Ok((expected, (expected - limit.of(expected, true)).max(0)));
     }
     let Some(limit) = &spec.min_available else { return Ok((there_are, 0)) };
     match IntOrPercent::try_from(limit).map_err(|e| e.to_string())? {
         IntOrPercent::Int(number) => Ok((there_are, number)),
-        percent => {
-            let expected = expected(view, namespace, sums)?;
-            Ok((expected, percent.of(expected, true)))
-        }
+        percent => Ok((expected, percent.of(expected, true))),
     }
 }
 
@@ -189,10 +191,13 @@ fn unmanaged(budget: &PodDisruptionBudget) -> String {
     )
 }
 
-/// The sum of the replicas that the pods' controllers want. Pods without a controller do not count.
-fn expected(view: &View, namespace: &str, sums: &BudgetSums) -> Result<i32, String> {
-    let others = sums.other_controllers.iter().map(|controller| size(view, namespace, controller));
-    Ok(i32::try_from(sums.replicas + others.sum::<Result<i64, _>>()?).unwrap_or(i32::MAX))
+/// Adds the sizes of as many other controllers as the slice has room for. Returns whether none is left.
+fn add_sizes(view: &View, namespace: &str, sums: &mut BudgetSums) -> Result<bool, String> {
+    for _ in 0..view.budget() / DECODE_COST {
+        let Some(controller) = sums.other_controllers.remove_min() else { break };
+        sums.replicas += size(view, namespace, &controller)?;
+    }
+    Ok(sums.other_controllers.is_empty())
 }
 
 /// The size of a controller of any kind with the scale subresource.

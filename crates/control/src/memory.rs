@@ -13,7 +13,7 @@ use stead_api::{Key, Object, Revision};
 use stead_json::{Name, Value};
 use stead_store::Snapshot;
 
-use crate::derived::Ranking;
+use crate::derived::{BudgetSums, Ranking};
 use crate::queue::{HashedItem, Item, hashed_item};
 use crate::usage::UsageSums;
 
@@ -32,6 +32,8 @@ pub enum Memory {
     /// A pass over the objects of this snapshot has reached this key.
     ReadUpTo(Box<(Snapshot, Key)>),
     RouteCounts(RouteCounts),
+    /// The sums of a PodDisruptionBudget in this snapshot. The controllers whose size was read have moved into `replicas`.
+    Sizes(Box<(Snapshot, BudgetSums)>),
     Ranking(Box<Ranking>),
 }
 
@@ -48,6 +50,7 @@ impl Memory {
             Memory::Search(_)
                 | Memory::ReadUpTo(_)
                 | Memory::RouteCounts(_)
+                | Memory::Sizes(_)
                 | Memory::AddressPass(_)
                 | Memory::Subsets(_)
         )

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use imbl::OrdSet;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::core::v1::{Pod, ReplicationController};
 use stead_api::{Key, LabelSelector, Object};
@@ -43,8 +44,8 @@ pub struct BudgetSums {
     pub unmanaged: i64,
     /// What the pods' controllers want, except for `other_controllers`.
     pub replicas: i64,
-    /// Those that are gone, or of a kind whose size only the registry can find.
-    pub other_controllers: BTreeSet<ControllerRef>,
+    /// Those that are gone, or of a kind whose size only the registry can find. Cloning takes constant time.
+    pub other_controllers: OrdSet<ControllerRef>,
 }
 
 /// The controller of a pod or of a ReplicaSet.

@@ -1,4 +1,4 @@
-//! Many disruption budgets, role bindings or CustomResourceDefinitions, of which a request concerns few.
+//! Many disruption budgets, role bindings, classes, admission policies or CustomResourceDefinitions, of which a request concerns few.
 
 use stead_api::User;
 
@@ -136,5 +136,42 @@ fn a_definition_is_compared_only_with_those_that_have_its_names() {
         let freed = world.reads(vec![(Verb::Delete, format!("{DEFINITIONS}/k1s.example.com"), json!({}))]);
         assert_eq!(served(&world), [false, true]);
         [refused, freed]
+    });
+}
+
+#[test]
+fn a_budget_reads_the_sizes_of_custom_controllers_in_parts() {
+    is_sliced(|count| {
+        let mut world = World::with(pods(count, ""));
+        let version = json!({"name": "v1", "served": true, "storage": true,
+            "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}},
+            "subresources": {"scale": {"specReplicasPath": ".spec.size", "statusReplicasPath": ".status.size"}}});
+        let spec = json!({"group": "example.com", "scope": "Namespaced", "names": {"plural": "shards", "kind": "Shard"},
+            "versions": [version]});
+        let definition = json!({"metadata": {"name": "shards.example.com"}, "spec": spec});
+        world.reads(vec![(Verb::Create, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions".into(), definition)]);
+        let create = |n: usize| {
+            let shard = json!({"apiVersion": "example.com/v1", "kind": "Shard", "metadata": {"name": format!("web-{n}")},
+                "spec": {"size": 2}});
+            (Verb::Create, "/apis/example.com/v1/namespaces/big/shards".into(), shard)
+        };
+        world.reads((0..count).map(create).collect());
+        let adopt = |shard: &Arc<stead_api::Object>| {
+            let owner = facts::controller_reference("example.com/v1", "Shard", shard);
+            (PATCH, format!("{CORE}/pods/{}", shard.key.name), json!({"metadata": {"ownerReferences": [owner]}}))
+        };
+        let adoptions = world.snapshot().list("shards.example.com", "big").map(adopt).collect();
+        world.reads(adoptions);
+        let counts = |world: &World| {
+            let status = world.big(DISRUPTION_BUDGET, "all")["status"].take();
+            ["expectedPods", "currentHealthy"].map(|field| status[field].as_i64().unwrap() as usize)
+        };
+        let created = world.reads(vec![create_budget("all", json!({"selector": {}, "maxUnavailable": 1}))]);
+        assert_eq!(counts(&world), [2 * count, count]);
+        // The second pod goes while the sizes are read because of the first.
+        let delete = |n: usize| (Verb::Delete, format!("{CORE}/pods/web-{n}"), json!({"gracePeriodSeconds": 0}));
+        let changed = world.reads(vec![delete(0), delete(99)]);
+        assert_eq!(counts(&world), [2 * count - 4, count - 2]);
+        [created, changed]
     });
 }
