@@ -9,6 +9,7 @@ use k8s_openapi::api::admissionregistration::v1::{
     MatchResources, MutatingAdmissionPolicy, MutatingAdmissionPolicyBinding, NamedRuleWithOperations, ParamKind,
     ParamRef, RuleWithOperations, ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding, Variable,
 };
+use stead_api::object::Fields;
 use stead_api::{Errors, Object};
 use stead_json::{Value, json};
 
@@ -64,6 +65,7 @@ pub const MUTATINGADMISSIONPOLICY: Kind = Kind {
 
 pub const VALIDATINGADMISSIONPOLICYBINDING: Kind = Kind {
     columns: BINDING_COLUMNS,
+    fields: BY_POLICY,
     hooks: Hooks::of::<ValidatingAdmissionPolicyBinding>(),
     ..policy(
         "validatingadmissionpolicybindings.admissionregistration.k8s.io",
@@ -78,6 +80,7 @@ pub const VALIDATINGADMISSIONPOLICYBINDING: Kind = Kind {
 
 pub const MUTATINGADMISSIONPOLICYBINDING: Kind = Kind {
     columns: BINDING_COLUMNS,
+    fields: BY_POLICY,
     hooks: Hooks::of::<MutatingAdmissionPolicyBinding>(),
     ..policy(
         "mutatingadmissionpolicybindings.admissionregistration.k8s.io",
@@ -88,6 +91,12 @@ pub const MUTATINGADMISSIONPOLICYBINDING: Kind = Kind {
         ),
         "io.k8s.api.admissionregistration.v1.MutatingAdmissionPolicyBinding",
     )
+};
+
+/// The computed term of a binding is the name of its policy.
+const BY_POLICY: Fields = Fields {
+    computed_terms: Some(|_, binding| Vec::from_iter(binding["spec"]["policyName"].as_str().map(str::to_owned))),
+    ..Fields::NONE
 };
 
 const BINDING_COLUMNS: &[crate::Column] = &[

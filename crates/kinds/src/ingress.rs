@@ -6,6 +6,7 @@ pub mod pattern;
 
 use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend, IngressClass, IngressSpec};
 use stead_api::names::{dns1035_label, dns1123_subdomain, regex_message};
+use stead_api::object::Fields;
 use stead_api::{Errors, Object};
 use stead_json::{Value, json};
 
@@ -16,7 +17,7 @@ use crate::validation::{
     FIELD_IS_IMMUTABLE, Path, list, name, names, one_of, port_name, port_number, required_name, text,
 };
 use crate::workload::view;
-use crate::{Behavior, Hooks, Kind, Subresource};
+use crate::{Behavior, Hooks, Kind, Subresource, default_class};
 
 pub use options::Options;
 
@@ -97,6 +98,12 @@ pub const INGRESSCLASS: Kind = Kind {
         columns::text("Parameters", parameters, "Where its configuration is."),
         AGE_COLUMN,
     ],
+    fields: Fields {
+        computed_terms: Some(|_, class| {
+            default_class::terms(class["metadata"]["annotations"][DEFAULT_CLASS] == "true")
+        }),
+        ..Fields::NONE
+    },
     hooks: Hooks::of::<IngressClass>(),
     ..Kind::plain(
         "ingressclasses.networking.k8s.io",

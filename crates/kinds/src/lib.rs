@@ -57,6 +57,7 @@ pub mod csi;
 pub mod custom_resource;
 pub mod customresourcedefinition;
 pub mod daemonset;
+pub mod default_class;
 pub mod defaulting;
 pub mod deployment;
 pub mod dra;

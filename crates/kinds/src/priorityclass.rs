@@ -2,13 +2,14 @@
 
 use k8s_openapi::api::scheduling::v1::PriorityClass;
 use stead_api::Errors;
+use stead_api::object::Fields;
 use stead_json::Value;
 
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN};
 use crate::defaulting::set_text;
 use crate::kind::kind_names;
 use crate::validation::{Path, one_of, text};
-use crate::{Behavior, Hooks, Kind};
+use crate::{Behavior, Hooks, Kind, default_class};
 
 pub const PRIORITYCLASS: Kind = Kind {
     short: &["pc"],
@@ -26,6 +27,10 @@ pub const PRIORITYCLASS: Kind = Kind {
         AGE_COLUMN,
         columns::path("PreemptionPolicy", "preemptionPolicy", "Whether its pods push others out."),
     ],
+    fields: Fields {
+        computed_terms: Some(|_, class| default_class::terms(class["globalDefault"] == true)),
+        ..Fields::NONE
+    },
     hooks: Hooks::of::<PriorityClass>(),
     ..Kind::plain(
         "priorityclasses.scheduling.k8s.io",

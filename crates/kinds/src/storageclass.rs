@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::TopologySelectorTerm;
 use k8s_openapi::api::storage::v1::StorageClass;
 use stead_api::names::qualified_name;
+use stead_api::object::Fields;
 use stead_api::{Errors, Object};
 use stead_json::Value;
 
@@ -12,12 +13,13 @@ use crate::columns::{self, AGE_COLUMN};
 use crate::defaulting::set_text;
 use crate::kind::kind_names;
 use crate::validation::{FIELD_IS_IMMUTABLE, Path, list, one_of, required_name, text};
-use crate::{Behavior, Column, Hooks, Kind};
+use crate::{Behavior, Column, Hooks, Kind, default_class};
 
 pub const STORAGECLASS: Kind = Kind {
     short: &["sc"],
     namespaced: false,
     columns: COLUMNS,
+    fields: Fields { computed_terms: Some(|_, class| default_class::terms(is_marked(class))), ..Fields::NONE },
     hooks: Hooks::of::<StorageClass>(),
     ..Kind::plain(
         "storageclasses.storage.k8s.io",
@@ -30,6 +32,11 @@ pub const STORAGECLASS: Kind = Kind {
 
 /// Marks the default StorageClass.
 pub const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
+const OLD_DEFAULT_CLASS: &str = "storageclass.beta.kubernetes.io/is-default-class";
+
+fn is_marked(class: &Value) -> bool {
+    [DEFAULT_CLASS, OLD_DEFAULT_CLASS].iter().any(|mark| class["metadata"]["annotations"][*mark] == "true")
+}
 
 const COLUMNS: &[Column] = &[
     Column { format: "name", ..columns::text("Name", name, "Its name, and whether it is the default.") },

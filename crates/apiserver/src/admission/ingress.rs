@@ -2,7 +2,7 @@
 
 use stead_api::{AdmissionOutput, Object, Request, Status};
 use stead_json::json;
-use stead_kinds::ingress::{DEFAULT_CLASS, OLD_CLASS, is_served, problems};
+use stead_kinds::ingress::{OLD_CLASS, is_served, problems};
 
 use crate::Context;
 use crate::write::pending_write::PendingWrite;
@@ -16,8 +16,7 @@ pub(super) fn default_class(ctx: &mut Context, _: &Request, pending: &mut Pendin
     if !pending.is_creation() || has_class {
         return Ok(());
     }
-    let classes = ctx.store.snapshot().list(CLASSES, "");
-    let marked = classes.filter(|class| class.meta.annotation(DEFAULT_CLASS) == Some("true"));
+    let marked = ctx.store.snapshot().with_computed(CLASSES, stead_kinds::default_class::TERM);
     let newest = marked.min_by_key(|class| (std::cmp::Reverse(class.meta.creation_timestamp), class.key.clone()));
     if let Some(class) = newest {
         pending.new["spec"]["ingressClassName"] = json!(&*class.key.name);

@@ -104,9 +104,8 @@ pub(super) fn priority(ctx: &mut Context, _: &Request, pending: &mut PendingWrit
     let asked = pending.new["spec"]["priorityClassName"].as_str().unwrap_or_default();
     let class = match asked {
         "" => snapshot
-            .list(CLASSES, "")
+            .with_computed(CLASSES, stead_kinds::default_class::TERM)
             .map(|object| object.view::<PriorityClass>())
-            .filter(|class| class.global_default == Some(true))
             .min_by_key(|class| class.value),
         name => match snapshot.find(CLASSES, "", name) {
             Some(object) => Some(object.view::<PriorityClass>()),
@@ -148,8 +147,12 @@ pub(super) fn one_default_priority(ctx: &mut Context, _: &Request, pending: &mut
     if pending.new["globalDefault"] != true {
         return Ok(());
     }
-    let mut others = ctx.store.snapshot().list(CLASSES, "").filter(|class| class.key != pending.key);
-    match others.find(|class| class.value()["globalDefault"] == true) {
+    match ctx
+        .store
+        .snapshot()
+        .with_computed(CLASSES, stead_kinds::default_class::TERM)
+        .find(|class| class.key != pending.key)
+    {
         Some(other) => Err(pending.forbidden(&format!(
             "PriorityClass {} is already marked as default. Only one default can exist",
             other.key.name

@@ -75,11 +75,8 @@ pub(crate) fn look_at(
     for object in snapshot.list(POLICIES, "") {
         let policy = object.view::<Policy<ValidatingAdmissionPolicy>>();
         let mut annotations = Annotations::default();
-        for binding in snapshot.list(BINDINGS, "") {
+        for binding in snapshot.with_computed(BINDINGS, &object.key.name) {
             let typed = binding.view::<ValidatingAdmissionPolicyBinding>();
-            if typed.spec.policy_name != *object.key.name {
-                continue;
-            }
             let found = ask(place, attributes, &policy, &typed.spec, &mut annotations);
             let names = (&*object.key.name, &*binding.key.name);
             let refused = judge(attributes, names, &typed.spec.validation_actions, found, admission_output);

@@ -11,14 +11,10 @@ use crate::Context;
 use crate::write::pending_write::PendingWrite;
 
 const CLASSES: &str = "storageclasses.storage.k8s.io";
-const IS_DEFAULT: [&str; 2] =
-    ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
 
 /// The class of claims that name none: the newest of those marked, then by name.
 pub fn default_storage_class(snapshot: &Snapshot) -> Option<String> {
-    let marked = snapshot
-        .list(CLASSES, "")
-        .filter(|class| IS_DEFAULT.iter().any(|key| class.meta.annotation(key) == Some("true")));
+    let marked = snapshot.with_computed(CLASSES, stead_kinds::default_class::TERM);
     let newest = marked.min_by_key(|class| (std::cmp::Reverse(class.meta.creation_timestamp), class.key.clone()));
     newest.map(|class| class.key.name.to_string())
 }

@@ -131,8 +131,8 @@ fn class_of(view: &View, snapshot: &Object, value: &Value) -> Result<Value, Stri
     let csi = claim.and_then(|claim| attach::csi_of(volume_of(view, claim)?));
     let fits = |driver: String| csi.as_ref().map_or_else(|| serves(view, &driver), |(own, _)| *own == driver);
     let is_default = |class: &&Arc<Object>| {
-        let driver = class.value()["driver"].as_str().map(str::to_owned);
-        class.meta.annotation(IS_DEFAULT) == Some("true") && driver.is_some_and(fits)
+        let driver = || class.value()["driver"].as_str().map(str::to_owned);
+        class.meta.annotation(IS_DEFAULT) == Some("true") && driver().is_some_and(fits)
     };
     let mut classes = view.list(SNAPSHOT_CLASS, "").filter(is_default);
     match (classes.next(), classes.next()) {

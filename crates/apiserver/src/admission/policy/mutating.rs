@@ -112,12 +112,9 @@ fn round(place: ReadContext, attributes: &mut Attributes, last: Option<&str>) ->
         if last.is_some_and(|last| !again || &*object.key.name >= last) {
             continue;
         }
-        for binding in place.snapshot.list(BINDINGS, "") {
+        for binding in place.snapshot.with_computed(BINDINGS, &object.key.name) {
             let typed = binding.view::<MutatingAdmissionPolicyBinding>();
             let Some(spec) = &typed.spec else { continue };
-            if spec.policy_name.as_deref() != Some(&*object.key.name) {
-                continue;
-            }
             match perform(place, attributes, &policy, spec) {
                 Ok(None) => {}
                 Ok(Some(new)) if new == attributes.new => {}

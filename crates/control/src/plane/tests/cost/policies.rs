@@ -175,3 +175,81 @@ fn a_budget_reads_the_sizes_of_custom_controllers_in_parts() {
         [created, changed]
     });
 }
+
+#[test]
+fn a_write_finds_the_default_class_without_reading_the_others() {
+    is_constant(|count| {
+        let mut world = World::with([]);
+        let classes = [
+            ("scheduling.k8s.io/v1/priorityclasses", json!({"value": 1}), json!({"globalDefault": true})),
+            (
+                "storage.k8s.io/v1/storageclasses",
+                json!({"provisioner": "example.com/disks"}),
+                json!({"metadata": {"annotations": {"storageclass.beta.kubernetes.io/is-default-class": "true"}}}),
+            ),
+            (
+                "networking.k8s.io/v1/ingressclasses",
+                json!({"spec": {"controller": "example.com/proxy"}}),
+                json!({"metadata": {"annotations": {"ingressclass.kubernetes.io/is-default-class": "true"}}}),
+            ),
+        ];
+        world.wait(1);
+        for (path, class, mark) in classes {
+            let create = |n: usize| {
+                let mut class = class.clone();
+                class["metadata"] = json!({"name": format!("c{n}")});
+                (Verb::Create, format!("/apis/{path}"), class)
+            };
+            world.reads((0..count / 5).map(create).chain([(PATCH, format!("/apis/{path}/c7"), mark)]).collect());
+        }
+        let named = |spec: Value| json!({"metadata": {"name": "new"}, "spec": spec});
+        let claim = named(json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}));
+        let ingress = named(json!({"defaultBackend": {"service": {"name": "web", "port": {"number": 80}}}}));
+        let ingresses = "/apis/networking.k8s.io/v1/namespaces/big/ingresses".to_owned();
+        [
+            (format!("{CORE}/pods"), new_pod("new", Value::Null), POD, "priorityClassName"),
+            (format!("{CORE}/persistentvolumeclaims"), claim, CLAIM, "storageClassName"),
+            (ingresses, ingress, "ingresses.networking.k8s.io", "ingressClassName"),
+        ]
+        .map(|(path, body, kind, field)| {
+            let reads = world.reads(vec![(Verb::Create, path, body)]);
+            assert_eq!(world.big(kind, "new")["spec"][field], "c7");
+            reads
+        })
+    });
+}
+
+#[test]
+fn a_write_reads_each_admission_policy_and_binding_once() {
+    const POLICIES: &str = "/apis/admissionregistration.k8s.io/v1";
+    let rules = json!({"resourceRules": [{"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["configmaps"]}]});
+    let [small, large] = [10, 40].map(|count| {
+        let mut world = World::with([]);
+        for n in 0..count {
+            let name = format!("p{n}");
+            let patch = format!("[JSONPatch{{op: 'add', path: '/data/{name}', value: 'set'}}]");
+            let specs = [
+                (
+                    "validatingadmissionpolicies",
+                    json!({"matchConstraints": rules, "validations": [{"expression": "true"}]}),
+                ),
+                ("validatingadmissionpolicybindings", json!({"policyName": name, "validationActions": ["Deny"]})),
+                (
+                    "mutatingadmissionpolicies",
+                    json!({"matchConstraints": rules, "reinvocationPolicy": "Never",
+                    "mutations": [{"patchType": "JSONPatch", "jsonPatch": {"expression": patch}}]}),
+                ),
+                ("mutatingadmissionpolicybindings", json!({"policyName": name})),
+            ];
+            let create = |(plural, spec): (&str, Value)| {
+                (Verb::Create, format!("{POLICIES}/{plural}"), json!({"metadata": {"name": name}, "spec": spec}))
+            };
+            world.reads(specs.map(create).into());
+        }
+        let map = json!({"metadata": {"name": "new"}, "data": {"own": "text"}});
+        let reads = world.reads(vec![(Verb::Create, format!("{CORE}/configmaps"), map)]);
+        assert_eq!(world.big("configmaps", "new")["data"].as_object().unwrap().len(), count + 1);
+        reads.all
+    });
+    assert!(large <= 4 * small, "{small}, {large}");
+}
