@@ -108,7 +108,7 @@ fn woken_by_node(view: &View, event: &Event) -> Vec<Group> {
     if event.old.as_ref().is_some_and(|old| directory(old) == directory(&event.object)) {
         return Vec::new();
     }
-    let classes = view.list(STORAGE_CLASS, "").map(|class| &*class.key.name);
+    let classes = view.derived.links.awaited_classes().filter(|class| view.get(STORAGE_CLASS, "", class).is_some());
     let immediate = classes.filter(|class| !objects::binds_for_first_consumer(view, class));
     let selected = Link::SelectedNode(event.key().name.to_string());
     immediate.map(|class| Link::Unbound(class.to_owned())).chain([selected]).map(Group::Linked).collect()

@@ -77,6 +77,14 @@ impl Links {
         self.with(&Link::UnfinishedIn(kind, Arc::clone(namespace)))
     }
 
+    /// The names of the storage classes that claims wait for.
+    pub fn awaited_classes(&self) -> impl Iterator<Item = &str> {
+        self.0.range(Link::Unbound(String::new())..).map_while(|(link, _)| match link {
+            Link::Unbound(class) => Some(class.as_str()),
+            _ => None,
+        })
+    }
+
     /// The pods with the tracking finalizer of a Job of this name, by the uid of their controller.
     pub fn tracked_by(&self, job: &Key) -> impl Iterator<Item = (Option<&String>, &BTreeSet<Key>)> {
         self.0.range(Link::TrackedBy(job.clone(), None)..).map_while(move |(link, pods)| match link {

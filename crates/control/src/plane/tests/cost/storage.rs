@@ -213,3 +213,16 @@ fn only_the_capacities_of_candidate_nodes_are_read() {
     });
     assert_eq!(few, many);
 }
+
+#[test]
+fn a_new_node_reads_only_the_classes_that_claims_wait_for() {
+    is_constant(|count| {
+        let mut world = World::with([]);
+        let create = |n: usize| {
+            let class = json!({"metadata": {"name": format!("c{n}")}, "provisioner": "example.com/disks"});
+            (Verb::Create, "/apis/storage.k8s.io/v1/storageclasses".into(), class)
+        };
+        world.reads((0..count / 5).map(create).collect());
+        [world.reads(vec![(Verb::Create, "/api/v1/nodes".into(), json!({"metadata": {"name": "n2"}}))])]
+    });
+}
