@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
-use stead_api::{Key, LabelSelector, Object, TextMap};
+use stead_api::{Key, LabelSelector, Object};
 use stead_json::{Value, json};
 use stead_store::Event;
 
@@ -58,13 +58,9 @@ pub fn services_of_pod(view: &View, event: &Event) -> Vec<Key> {
     if old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| old.serves_like(new)) {
         return Vec::new();
     }
-    let mut versions = Vec::from_iter([&old, &new].into_iter().flatten().map(|pod| &pod.object().meta.labels));
-    versions.dedup();
-    let selecting = |labels| {
-        let candidates = view.derived.selectors.of(SERVICE, &event.key().namespace, labels).into_iter();
-        candidates.filter(move |key| view.at(key).is_some_and(|service| selects(&service.view(), labels)))
-    };
-    versions.into_iter().flat_map(selecting).cloned().collect()
+    let mut versions = Vec::from_iter([&old, &new].into_iter().flatten().map(ServingPod::object));
+    versions.dedup_by(|a, b| a.meta.labels == b.meta.labels);
+    versions.into_iter().flat_map(|pod| facts::selecting(view, SERVICE, pod, selector)).collect()
 }
 
 /// Wakes the Services of a node's pods if its zone changes, because endpoints contain the zone.
@@ -80,12 +76,6 @@ pub(crate) fn selector(service: &Object) -> LabelSelector {
     let typed = service.view::<Service>();
     let selector = typed.spec.as_ref().and_then(|s| s.selector.as_ref()).filter(|s| !s.is_empty());
     selector.map_or(LabelSelector::Nothing, LabelSelector::from_labels)
-}
-
-/// The same as matching its [`selector`], which takes longer to build.
-fn selects(service: &Service, labels: &TextMap) -> bool {
-    let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref()).filter(|one| !one.is_empty());
-    selector.is_some_and(|selector| selector.iter().all(|(name, value)| labels.get(name) == Some(value)))
 }
 
 /// The Service of a slice, if this controller manages it.

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use stead_api::Object;
 use stead_json::{Value, json};
 
-use super::selects;
+use super::selector;
 use super::serving_pod::ServingPod;
 
 /// The endpoint of a pod for one address family of the Service.
@@ -38,7 +38,7 @@ pub fn are_the_same_for(old: &Object, new: &Object) -> bool {
 /// The endpoints of a pod for a Service, one per address family that both have.
 pub fn all(service: &Object, pod: &ServingPod, zone: Option<&str>) -> Vec<Endpoint> {
     let typed = service.view::<Service>();
-    let Some(spec) = typed.spec.as_ref().filter(|_| selects(&typed, &pod.object().meta.labels)) else {
+    let Some(spec) = typed.spec.as_ref().filter(|_| selector(service).matches(&pod.object().meta.labels)) else {
         return Vec::new();
     };
     let of_family = |family: String| {
