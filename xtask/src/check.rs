@@ -89,6 +89,7 @@ fn test_after(downloads: Work, cargo_flags: &[&str], length: &Length) -> Result<
         step("the simulator's determinism", || simulate(&["meta", "--seeds", length.seeds_twice]))?;
         step("simulator", || simulate(&["--seeds", length.seeds]))?;
         step("simulator of replicas", || simulate(&["replicas", "--seeds", length.seeds_of_servers]))?;
+        step("simulator of copies", || simulate(&["copies", "--seeds", length.seeds]))?;
         step("simulator of several servers", || simulate(&["servers", "--seeds", length.seeds_of_servers]))
     };
     let whole_system = || step("whole-system tests", || system_tests(tests(&["--test", "*"]), &binary));

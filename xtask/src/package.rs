@@ -125,7 +125,8 @@ fn debian(tree: &Path, output: &Path) -> Result<PathBuf> {
     let architecture = architecture();
     let control = format!(
         "Package: stead\nVersion: {VERSION}\nArchitecture: {architecture}\nMaintainer: The Stead authors <stead@localhost>\n\
-         Section: admin\nPriority: optional\nDescription: Kubernetes for stateful applications, in one binary\n \
+         Section: admin\nPriority: optional\nRecommends: etcd-server, etcd-client\n\
+         Description: Kubernetes for stateful applications, in one binary\n \
          API server, controllers, node agent, DNS and Services in one process, for databases,\n queues and other \
          workloads whose copies have names, volumes and an order.\n"
     );

@@ -88,6 +88,8 @@ impl LegacyClaims {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Credential {
     Bound(TokenClaims),
+    /// The user in a verified token of an OIDC provider.
+    External(Box<crate::User>),
     Legacy {
         claims: LegacyClaims,
         /// The token itself, since its Secret must still contain it.

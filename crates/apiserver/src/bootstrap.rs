@@ -12,22 +12,23 @@ mod installer;
 mod joining;
 mod services;
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use installer::{AUTOUPDATE, Installer, RBAC};
 use stead_api::time::rfc3339;
 use stead_api::{User, Verb};
 use stead_json::{Value, json};
+use stead_kinds::site::{self, Site};
 use stead_kinds::{defaulting, gateway, ingress};
-
-pub use delegation::{CONFIG_MAP as DELEGATION, FRONT_PROXY};
-use std::net::Ipv4Addr;
 
 use crate::Context;
 use crate::auth::legacy_tokens;
-use installer::{AUTOUPDATE, Installer, RBAC};
+pub use delegation::{CONFIG_MAP as DELEGATION, FRONT_PROXY};
 
-/// Creates the initial objects that are missing. Called at every start.
-///
+/// The component in whose name a server writes its own settings.
+pub const INSTALLER: &str = "stead-bootstrap";
+
 /// What the shell knows and the objects need.
 #[derive(Clone, Debug)]
 pub struct Bootstrap {
@@ -35,6 +36,8 @@ pub struct Bootstrap {
     pub api_address: Ipv4Addr,
     /// The same for the other servers of the cluster.
     pub more_api_addresses: Vec<Ipv4Addr>,
+    /// Where other machines reach the proxies of the servers.
+    pub listen_addresses: Vec<Ipv4Addr>,
     pub api_port: u16,
     /// The address of the Service kube-system/kube-dns.
     pub dns_ip: Ipv4Addr,
@@ -44,10 +47,12 @@ pub struct Bootstrap {
     pub tells_usage: bool,
 }
 
+/// Creates the initial objects that are missing. Called at every start.
+///
 /// # Panics
 /// When an initial object is refused: they are constants of this file, so that is a mistake in it.
 pub fn bootstrap(ctx: &mut Context, facts: &Bootstrap) {
-    let mut installer = Installer { user: Arc::new(User::controller("stead-bootstrap")), ctx };
+    let mut installer = Installer { user: Arc::new(User::controller(INSTALLER)), ctx };
     for name in ["default", "kube-system", "kube-public", "kube-node-lease"] {
         installer.missing("", "namespaces", "", json!({"metadata": {"name": name}}));
     }
@@ -58,6 +63,7 @@ pub fn bootstrap(ctx: &mut Context, facts: &Bootstrap) {
     make_snapshot_class(&mut installer);
     make_services(&mut installer, facts);
     make_ranges(&mut installer);
+    note_listen_addresses(&mut installer, facts);
     make_cluster_info(&mut installer, facts);
     delegation::make(&mut installer, facts);
     installer.missing("", "configmaps", "kube-system", legacy_tokens::tracking(installer.ctx.now));
@@ -70,8 +76,9 @@ pub fn bootstrap(ctx: &mut Context, facts: &Bootstrap) {
 
 /// Updates the objects that contain the cluster's CAs or its servers' addresses while the server runs. Deleted ConfigMaps are not created again.
 pub fn tell_authorities(ctx: &mut Context, facts: &Bootstrap) {
-    let mut installer = Installer { user: Arc::new(User::controller("stead-bootstrap")), ctx };
+    let mut installer = Installer { user: Arc::new(User::controller(INSTALLER)), ctx };
     make_endpoints(&mut installer, facts);
+    note_listen_addresses(&mut installer, facts);
     if installer.ctx.store.snapshot().find("configmaps", "kube-public", "cluster-info").is_some() {
         make_cluster_info(&mut installer, facts);
     }
@@ -242,6 +249,17 @@ fn make_snapshot_class(installer: &mut Installer) {
     let _ = installer.ask(Verb::Update, "", "namespaces", "", system);
 }
 
+fn note_listen_addresses(installer: &mut Installer, facts: &Bootstrap) {
+    if Site::of(installer.ctx.store.snapshot()).listen_addresses != facts.listen_addresses
+        && let Some(mut system) =
+            installer.stored("", "namespaces", "", &json!({"metadata": {"name": site::NAMESPACE}}))
+    {
+        let texts: Vec<String> = facts.listen_addresses.iter().map(ToString::to_string).collect();
+        system["metadata"]["annotations"][site::LISTEN_ADDRESSES] = json!(texts.join(","));
+        let _ = installer.ask(Verb::Update, "", "namespaces", "", system);
+    }
+}
+
 /// The ServiceCIDR, for clients that read the range.
 fn make_ranges(installer: &mut Installer) {
     let cidrs: Vec<String> = installer.ctx.cluster.service_ranges().map(|range| range.to_string()).collect();
@@ -262,7 +280,8 @@ fn make_cluster_info(installer: &mut Installer, facts: &Bootstrap) {
     let kubeconfig = format!(
         "apiVersion: v1\nclusters:\n- cluster:\n    certificate-authority-data: {authority}\n    server: \
          https://{}:{}\n  name: \"\"\ncontexts: null\ncurrent-context: \"\"\nkind: Config\npreferences: {{}}\nusers: null\n",
-        facts.api_address, facts.api_port
+        Site::of(installer.ctx.store.snapshot()).address.unwrap_or(facts.api_address),
+        facts.api_port
     );
     let mut map = json!({"metadata": {"name": "cluster-info", "namespace": "kube-public"}, "data": {}});
     if let Some(stored) = installer.stored("", "configmaps", "kube-public", &map) {
@@ -318,6 +337,7 @@ pub(crate) mod tests {
         Bootstrap {
             api_address: Ipv4Addr::new(192, 0, 2, 7),
             more_api_addresses: Vec::new(),
+            listen_addresses: Vec::new(),
             api_port: port,
             dns_ip: Ipv4Addr::new(10, 96, 0, 10),
             front_proxy_ca: "FRONT".into(),

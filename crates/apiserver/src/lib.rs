@@ -30,6 +30,7 @@ mod fixture;
 #[cfg(test)]
 mod tests;
 
+pub use admission::node::is_restricted_label;
 pub use auth::access::{authorize, authorize_request};
 pub use auth::attributes::Attributes;
 pub use auth::authenticate::authenticate;
@@ -37,7 +38,7 @@ pub use auth::impersonate::{Impersonation, impersonate};
 pub use auth::issuer::{DEFAULT_AUDIENCE, Issuer};
 pub use auth::legacy_tokens::note_use;
 pub use auth::node_authorizer::node_of;
-pub use bootstrap::{Bootstrap, DELEGATION, FRONT_PROXY, bootstrap, tell_authorities};
+pub use bootstrap::{Bootstrap, DELEGATION, FRONT_PROXY, INSTALLER, bootstrap, tell_authorities};
 pub use codec::accept::{error_form, negotiate};
 pub use codec::body::{Decoded, decode_body};
 pub use codec::present::{present, present_failure, takes_long};

@@ -10,12 +10,13 @@ mod daily;
 mod data;
 mod machines;
 pub(crate) mod minikube;
+mod site;
 mod testing;
 
 pub use cluster::Cluster;
 pub use daily::{Addons, Kubectl, Logs, Nodes, OnNode, Pause, Profiles, Service, Ssh};
 pub use data::{Backup, Repair, Restore, Volumes};
-pub use machines::{EtcdFlags, Join, Migrate, Token};
+pub use machines::{Certificates, EtcdFlags, Join, Migrate, Token};
 pub use minikube::MinikubeFlags;
 pub use testing::{Checkpoint, Contents, Reset, Run, Wait, WaitFor};
 
@@ -83,13 +84,32 @@ pub enum Command {
     /// Let other machines join
     #[command(subcommand)]
     Token(Token),
-    /// Make this machine a node of another machine's cluster
+    /// Make this machine a node or a server of another machine's cluster
     Join(Join),
     /// Stop this machine's pods and take it out of the cluster that it has joined
     Leave {
         #[command(flatten)]
         cluster: Cluster,
     },
+    /// Tell this machine the new address of its server; its pods run on
+    Reconnect {
+        /// The API server
+        #[arg(value_name = "HOST:PORT")]
+        server: String,
+        #[command(flatten)]
+        cluster: Cluster,
+    },
+    /// Go on with this server alone after a cluster with --ha has lost its quorum; all volumes are kept
+    Recover {
+        #[command(flatten)]
+        cluster: Cluster,
+        /// Take the objects from this snapshot of etcd
+        #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+        snapshot: Option<PathBuf>,
+    },
+    /// Revoke the administrator's kubeconfigs, or replace the cluster's CA
+    #[command(subcommand)]
+    Certificates(Certificates),
     /// Move a cluster that is down into etcd, or back into its data directory
     Migrate(Migrate),
     /// Print the URLs of Services as this machine reaches them
@@ -159,7 +179,7 @@ pub struct ServerFlags {
     /// YAML file with flags by their names; those on the command line win
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub config: Option<PathBuf>,
-    /// Port of the API server; 0 takes a free one (default: 6443)
+    /// Port of the API server; 0 takes a free one (default: 6443; on a node that joins: 10250)
     #[arg(long, value_name = "N")]
     pub api_port: Option<String>,
     /// 127.0.0.1 keeps the API to this machine and its pods (default: 0.0.0.0)
@@ -220,7 +240,14 @@ pub struct ServerFlags {
     pub encryption_provider_config: Option<String>,
     #[command(flatten)]
     pub etcd: EtcdFlags,
-    /// With --etcd: the name of this server's node (default: the host name)
+    /// Run etcd, so that more servers can join; a single server keeps its objects and its running pods
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    pub ha: Option<bool>,
+    #[command(flatten)]
+    pub site: site::SiteFlags,
+    #[command(flatten)]
+    pub oidc: site::OidcFlags,
+    /// With --ha, --etcd or `stead join`: the name of this machine's node (default: the host name)
     #[arg(long, value_name = "NAME")]
     pub node_name: Option<String>,
     /// Audit policy (audit.k8s.io/v1); without one nothing is audited
@@ -249,7 +276,6 @@ pub struct ServerFlags {
 impl ServerFlags {
     /// The given flags as arguments for `stead server`.
     pub fn words(&self) -> Vec<String> {
-        let list = |items: &[String]| items.first().map(|_| items.join(","));
         let values = [
             ("--bind-address", &self.bind_address),
             ("--tls-san", &list(&self.tls_san)),
@@ -273,6 +299,7 @@ impl ServerFlags {
             ("--etcd-cafile", &self.etcd.etcd_cafile),
             ("--etcd-certfile", &self.etcd.etcd_certfile),
             ("--etcd-keyfile", &self.etcd.etcd_keyfile),
+            ("--ha", &self.ha.filter(|is| *is).map(|is| is.to_string())),
             ("--node-name", &self.node_name),
             ("--audit-policy-file", &self.audit_policy_file),
             ("--audit-log-path", &self.audit_log_path),
@@ -282,7 +309,12 @@ impl ServerFlags {
             ("--log-level", &self.log_level),
             ("--log-format", &self.log_format),
         ];
-        let given = values.into_iter().filter_map(|(flag, value)| Some([flag.to_owned(), value.clone()?]));
+        let all = values
+            .into_iter()
+            .map(|(flag, value)| (flag, value.clone()))
+            .chain(self.site.values())
+            .chain(self.oidc.values());
+        let given = all.filter_map(|(flag, value)| Some([flag.to_owned(), value?]));
         given.flatten().chain(self.no_node.then(|| "--no-node".to_owned())).collect()
     }
 }
@@ -447,6 +479,10 @@ pub enum Shell {
     Bash,
     Zsh,
     Fish,
+}
+
+fn list(items: &[String]) -> Option<String> {
+    items.first().map(|_| items.join(","))
 }
 
 /// Makes a path absolute: a server that systemd starts has another working directory.

@@ -93,6 +93,9 @@ pub fn run(command: Command) -> Result<()> {
         | Command::Join(_)
         | Command::Leave { .. }
         | Command::Migrate(_)
+        | Command::Reconnect { .. }
+        | Command::Recover { .. }
+        | Command::Certificates(_)
         | Command::Dashboard(_)
         | Command::Backup(_)
         | Command::Restore(_)

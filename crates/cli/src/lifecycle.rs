@@ -30,6 +30,16 @@ pub fn up(up: &Up) -> Result<Merged> {
     let begun = Instant::now();
     let data_dir = up.cluster.data_dir.as_path();
     up.minikube.notes.iter().for_each(|note| complain!("stead: {note}"));
+    if up.server.ha == Some(true)
+        && client::is_up(data_dir)
+        && description(data_dir)["etcd"].is_null()
+        && !crate::rights::is_foreign(data_dir)
+        && !in_force::Running::of(data_dir)?.is_service
+    {
+        in_force::understood(&up.server.words())?;
+        restart_around(data_dir, &up.server.words(), || Ok(()))?;
+        tell!("the objects are in etcd now; no pod was stopped");
+    }
     if client::is_up(data_dir) {
         let running = match crate::rights::is_foreign(data_dir) {
             true => kubeconfig::access::find(None, data_dir).map(|known| Merged {
@@ -129,6 +139,41 @@ pub fn start_with(data_dir: &Path, flags: &[String]) -> Result<()> {
 pub fn restart(up: &Up) -> Result<()> {
     end_server(&up.cluster.data_dir, Containers::Keep)?;
     start(up)
+}
+
+/// Does some work while the server is down and its containers run, and starts it as before, with more flags. If the work or those flags fail,
+/// a server that ran is started without them.
+pub fn restart_around(data_dir: &Path, more: &[String], work: impl FnOnce() -> Result<()>) -> Result<()> {
+    let (running, none) =
+        (client::is_up(data_dir).then(|| in_force::Running::of(data_dir)).transpose()?, in_force::Settings::new());
+    let kept: Vec<String> = running
+        .iter()
+        .flat_map(|running| running.passing(&none))
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect();
+    let start = |flags: &[String]| match running.as_ref().is_some_and(|running| running.is_service) {
+        true => Command::new("systemctl")
+            .args(["restart", &profile::unit(data_dir)])
+            .status()?
+            .success()
+            .then_some(())
+            .context("systemd has not started the server"),
+        false => start_with(data_dir, flags),
+    };
+    running.iter().try_for_each(|_| end_server(data_dir, Containers::Keep))?;
+    work().and_then(|()| start(&[&kept, more].concat())).inspect_err(|_| drop(running.as_ref().map(|_| start(&kept))))
+}
+
+/// Takes a running server with `--ha` out of a cluster that has other servers and a quorum. Returns whether it was one.
+pub fn leave_servers(data_dir: &Path) -> Result<bool> {
+    let status = client::get(data_dir, "/-/status")?;
+    let members = status["etcd"]["members"].as_array().into_iter().flatten();
+    let has_others = members.into_iter().any(|one| one["own"] != true && one["state"] == "votes")
+        && status["servers"][1].is_object()
+        && status["trouble"].is_null();
+    let Some(node) = status["settings"]["--node-name"].as_str().filter(|_| has_others) else { return Ok(false) };
+    client::accepted(client::request(data_dir, "DELETE", &format!("/api/v1/nodes/{node}"), "", "")?)?;
+    wait_gone(data_dir).map(|()| true)
 }
 
 fn tell_files(running: &Merged) {
@@ -310,12 +355,15 @@ pub fn delete(data_dir: &Path, config: Option<&Path>) -> Result<()> {
         tell!("{} holds no cluster, so nothing is deleted", data_dir.display());
         return Ok(());
     }
-    if client::is_up(data_dir) {
+    if client::is_up(data_dir)
+        && !leave_servers(data_dir)
+            .context("this server cannot leave; to delete it all the same, run `stead down` first")?
+    {
         let begun = Instant::now();
         end_server(data_dir, Containers::Stop { within_seconds: Some(DELETE_GRACE_SECONDS) })?;
         tell!("stead is down ({} ms)", begun.elapsed().as_millis());
     }
-    let is_on_etcd = description(data_dir)["etcd"].is_object();
+    let is_on_etcd = description(data_dir)["etcd"].is_object() && !data_dir.join("etcd").exists();
     if !has_joined(data_dir) {
         kubeconfig::remove(config, data_dir)?;
     }

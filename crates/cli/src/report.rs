@@ -32,7 +32,7 @@ pub(crate) fn of(data_dir: &Path) -> Result<Value> {
     let mut report = client::get(data_dir, "/-/status")?;
     report["state"] = json!("up");
     report["dataDir"] = json!(data_dir.to_string_lossy());
-    if report["node"].is_string() {
+    if report["node"].is_string() || report["waiting"] == true {
         return Ok(report);
     }
     report["nodes"] = ready(&client::get(data_dir, "/api/v1/nodes?resourceVersion=0")?);

@@ -82,6 +82,9 @@ fn picture(data_dir: &Path) -> Result<String> {
         }
     }
     let own = client::get(data_dir, "/-/status")?;
+    if own["waiting"] == true {
+        return Ok(format!("stead     pid {}, {}", own["pid"], own["trouble"].as_str().unwrap_or_default()));
+    }
     lines.push(format!(
         "stead     up {} at {}, pid {}, {} MB",
         own["uptime"].as_str().unwrap_or_default(),
@@ -114,6 +117,7 @@ fn picture(data_dir: &Path) -> Result<String> {
             ["name", "address", "route"].map(|field| machine[field].as_str().unwrap_or_default());
         lines.push(format!("machine   {name} at {address}: {route}"));
     }
+    lines.extend(site_lines(&own));
     if let Some(node) = own["node"].as_str() {
         return Ok(format!("{}\njoined    as node {node}", lines.join("\n")));
     }
@@ -150,6 +154,31 @@ fn picture(data_dir: &Path) -> Result<String> {
     lines.extend(crate::findings::lines(&findings));
     // Messages quote what users wrote, which must not steer the terminal.
     Ok(lines.iter().map(|line| line.trim_end().replace(char::is_control, " ")).collect::<Vec<_>>().join("\n"))
+}
+
+/// The members of etcd, the floating addresses, and what else the server has to say.
+fn site_lines(own: &Value) -> Vec<String> {
+    let (etcd, text) = (&own["etcd"], |value: &Value| value.as_str().unwrap_or_default().to_owned());
+    let items = |list: &Value| list.as_array().cloned().unwrap_or_default().to_vec();
+    let members = items(&etcd["members"]);
+    let mut lines: Vec<String> = members
+        .iter()
+        .map(|one| format!("etcd      {} at {}: {}", text(&one["name"]), text(&one["address"]), text(&one["state"])))
+        .collect();
+    let count = |state: &str| members.iter().filter(|one| one["state"] == state).count();
+    if !members.is_empty() && count("votes") < count("does not answer") + 3 {
+        lines.push("etcd      cannot lose a server now; that takes three that answer".into());
+    }
+    lines.extend(etcd["snapshot"].as_str().map(|path| format!("etcd      last snapshot: {path}")));
+    lines.extend(
+        ["trouble", "maintenance"]
+            .iter()
+            .filter_map(|field| etcd[*field].as_str())
+            .map(|why| format!("etcd      {why}")),
+    );
+    lines.extend(items(&own["addresses"]).iter().map(|line| format!("address   {}", text(line))));
+    lines.extend(items(&own["notes"]).iter().map(|note| format!("{:9} {}", text(&note[0]), text(&note[1]))));
+    lines
 }
 
 fn backup_lines(own: &Value) -> Vec<String> {

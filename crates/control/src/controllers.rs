@@ -104,6 +104,7 @@ pub static ALL: &[Controller] = &[
     node::CONTROLLER,
     node::eviction::CONTROLLER,
     node::fence::CONTROLLER,
+    node::roll_call::CONTROLLER,
     disruption::CONTROLLER,
     quota::CONTROLLER,
     hpa::CONTROLLER,

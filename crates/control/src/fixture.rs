@@ -348,6 +348,7 @@ pub fn bootstrap_facts() -> stead_apiserver::Bootstrap {
     stead_apiserver::Bootstrap {
         api_address: std::net::Ipv4Addr::new(192, 0, 2, 1),
         more_api_addresses: Vec::new(),
+        listen_addresses: Vec::new(),
         api_port: 6443,
         dns_ip: std::net::Ipv4Addr::new(10, 96, 0, 10),
         front_proxy_ca: "FRONT".into(),

@@ -8,7 +8,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use jiff::Timestamp;
 use stead_node::action::{
-    Action, ContainerRef, ContainerState, Credentials, Failure, FsStats, Image, Machine, Observation, Reason, World,
+    Action, ContainerRef, ContainerState, Credentials, Failure, FsStats, Image, Machine, Observation, Reason,
+    Resources, World,
 };
 
 use crate::cgroup::Cgroups;
@@ -250,6 +251,26 @@ impl Host {
     /// Whether the attempt has exited or is gone. Tells a reader that follows the log when to stop.
     pub fn has_ended(&self, key: &ContainerRef) -> bool {
         self.tracked(key).is_none_or(|known| !known.is_running())
+    }
+
+    /// Limits the memory of all pods together, so that they cannot take what is reserved for the machine.
+    pub fn limit_pods(&self, memory_bytes: i64) -> io::Result<()> {
+        self.cgroups.ensure(
+            &self.node_group(),
+            &Resources { memory_bytes: memory_bytes.try_into().ok(), ..Resources::default() },
+        )
+    }
+
+    pub fn volumes_directory(&self) -> PathBuf {
+        self.paths.volumes()
+    }
+
+    pub fn node(&self) -> &str {
+        &self.config.node
+    }
+
+    pub fn image_store(&self) -> &ImageStore {
+        &self.images
     }
 
     fn node_group(&self) -> String {

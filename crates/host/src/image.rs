@@ -11,6 +11,7 @@ pub mod platform;
 mod proxy;
 pub mod pull;
 mod registry;
+mod share;
 mod store;
 pub mod tar;
 mod tls;

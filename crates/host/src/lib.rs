@@ -28,7 +28,7 @@ mod machine;
 mod mount;
 pub mod network;
 mod probe;
-mod program;
+pub mod program;
 mod record;
 pub mod room;
 mod sandbox;

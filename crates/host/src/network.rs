@@ -17,6 +17,7 @@
 
 mod config;
 mod firewall;
+pub mod floating;
 mod ipam;
 mod leftovers;
 mod links;
@@ -315,6 +316,23 @@ fn check_config(config: &NetworkConfig) -> Result<(), NetworkError> {
         return refuse("there is no node".into());
     }
     Ok(())
+}
+
+/// Tells this machine from a copy of its disk: hypervisors give a clone another UUID and other MAC addresses.
+pub fn hardware_id() -> Result<String, NetworkError> {
+    let read = async || nlink::Connection::<nlink::Route>::new()?.get_links().await;
+    let links =
+        on_separate_thread(|runtime| runtime.block_on(read()).map_err(|e| NetworkError::new("read", "interfaces", e)))?;
+    // Bridges and tunnels get random addresses. In a container the uplink is a veth, and older than those of pods.
+    let cards = links.iter().filter(|link| matches!(link.kind(), None | Some("veth" | "macvlan")));
+    let cards = cards.filter_map(|link| {
+        Some((
+            link.kind().map(|_| link.ifindex()),
+            link.address().filter(|mac| mac.len() == 6 && *mac != [0; 6] && *mac != links::HOST_MAC)?,
+        ))
+    });
+    let uuid = std::fs::read("/sys/class/dmi/id/product_uuid").unwrap_or_default();
+    Ok(format!("{:016x}", stead_api::fnv1a(&[&uuid, cards.min().unwrap_or_default().1].concat())))
 }
 
 #[cfg(test)]

@@ -100,6 +100,7 @@ pub mod service;
 pub mod serviceaccount;
 pub mod servicecidr;
 pub mod shipped;
+pub mod site;
 pub mod statefulset;
 pub mod storageclass;
 pub mod validation;

@@ -2,7 +2,9 @@
 //!
 //! Fencing rests on three times since a node sent the last renewal of its Lease that took effect. Each side counts on its own clock.
 
+use k8s_openapi::api::core::v1::Node;
 use stead_api::Object;
+use stead_store::Snapshot;
 
 /// The label of nodes that are machines of their own: all but those in the process of a single server.
 pub const JOINED: &str = "stead.local/joined";
@@ -37,4 +39,41 @@ pub fn has_joined(node: &Object) -> bool {
 
 pub fn has_fence(pod: &Object) -> bool {
     pod.meta.annotation(FENCE) == Some("true")
+}
+
+/// The namespace of the nodes' Leases.
+pub const NODE_LEASES: &str = "kube-node-lease";
+/// The annotation of a node's Lease that names the hardware which holds it. A copy of the disk has the same keys on other hardware.
+pub const INSTANCE: &str = "stead.local/instance";
+/// The annotation of [`NODE_LEASES`] with the id of a roll call in progress, and of each Lease with the last one that its node has answered.
+pub const ROLL_CALL: &str = "stead.local/roll-call";
+/// The id begins with this if the objects are known to be older than they were, so that machines may be missing from them.
+pub const AFTER_RESTORE: &str = "restored-";
+
+/// Labels that give a machine more than its own pods need. It gets them when it joins, and cannot set them itself.
+pub const SERVES_INGRESSES: &str = "node-restriction.kubernetes.io/serves-ingresses";
+pub const SHARES_IMAGES: &str = "node-restriction.kubernetes.io/shares-images";
+
+pub fn roll_call(snapshot: &Snapshot) -> Option<&str> {
+    snapshot.find("namespaces", "", NODE_LEASES)?.meta.annotation(ROLL_CALL)
+}
+
+/// Whether this hardware may be the node. It takes over from other hardware only when that is fenced and its fenced pods are deleted,
+/// so the old holder sees the takeover before it sees another such pod.
+pub fn may_be(snapshot: &Snapshot, node: &str, instance: &str) -> bool {
+    let lease = snapshot.find("leases.coordination.k8s.io", NODE_LEASES, node);
+    lease.and_then(|lease| lease.meta.annotation(INSTANCE)).is_none_or(|holder| holder == instance)
+        || snapshot.find("nodes", "", node).is_some_and(|node| is_fenced(node))
+            && !snapshot.indexed("pods", &format!("spec.nodeName={node}")).any(|pod| has_fence(pod))
+}
+
+pub fn twin_refusal(node: &str) -> String {
+    format!(
+        "other hardware is node {node}, so this disk was copied or moved; it takes over when that machine has been silent for \
+        {REPLACE_AFTER_SECONDS} s. To make a copy a node of its own, run `stead delete` and `stead join` on it"
+    )
+}
+
+pub fn is_fenced(node: &Object) -> bool {
+    node.view::<Node>().spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == FENCED)
 }

@@ -16,12 +16,22 @@ mod router;
 mod rules;
 mod table;
 
+use std::sync::Arc;
+
+use stead_api::{Key, Object};
+use stead_store::Snapshot;
+
 pub use affinity::{Choice, Ticket, same_site_is_understood, set_cookie};
 pub use backend::{Backend, BackendKey, Endpoint, PortRef, digest};
 pub use host::ACME_CHALLENGES;
 pub use route::{BackendTls, ClientTrust, Goal, Matcher, Route, Settings, Variant};
 pub use router::Router;
 pub use table::{Certificate, Host, Table};
+
+/// The Secrets and ConfigMaps that the proxy needs for an Ingress.
+pub fn references(ingress: &Arc<Object>, snapshot: &Snapshot) -> Vec<Key> {
+    rules::Rules::of(ingress, snapshot).into_iter().flat_map(|rules| rules.references).collect()
+}
 
 #[cfg(test)]
 mod tests;

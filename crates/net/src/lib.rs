@@ -7,6 +7,7 @@
 
 pub mod catalog;
 pub mod dns;
+pub mod floating;
 pub mod gateway;
 pub mod ingress;
 pub mod policy;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use jiff::SignedDuration;
 use stead_api::{PodRanges, Quantity, User};
+use stead_json::Value;
 
 use crate::action::Machine;
 use crate::eviction::thresholds::EvictionHard;
@@ -27,6 +28,12 @@ pub struct NodeConfig {
     pub volumes_dir: PathBuf,
     pub machine: Machine,
     pub max_pods: u32,
+    /// What pods may not use of the machine, by resource.
+    pub reserved: BTreeMap<String, Quantity>,
+    /// The taints with which the node registers.
+    pub taints: Vec<Value>,
+    /// The hardware, on a machine whose disk could run a second time in the same cluster.
+    pub instance: Option<String>,
     /// Labels in addition to the standard ones.
     pub labels: BTreeMap<String, String>,
     /// `status.daemonEndpoints.kubeletEndpoint.Port`.
@@ -112,8 +119,12 @@ impl NodeConfig {
         PodRanges::both(self.dual_stack, first).iter().map(ToString::to_string).collect()
     }
 
-    /// The node's capacity of a resource, all of which is allocatable.
     pub fn allocatable(&self, resource: &str) -> Option<Quantity> {
+        let capacity = self.capacity(resource)?;
+        Some(self.reserved.get(resource).map_or(capacity, |reserved| capacity - *reserved))
+    }
+
+    pub fn capacity(&self, resource: &str) -> Option<Quantity> {
         let bytes = |n: u64| Quantity::from_bytes(i64::try_from(n).unwrap_or(i64::MAX));
         match resource {
             "cpu" => Some(Quantity::from_int(self.machine.cpus.into())),

@@ -4,24 +4,27 @@
 //! A frame is a line of JSON: `{"revision": N, "whole": bool, "changes": [[kind, namespace, name, object or null]]}`.
 //!
 //! Guarantees: of Secrets, ConfigMaps and claims a node gets those of its own pods, as the node authorizer allows, and the settings
-//! of DNS. Of other pods it gets only what NetworkPolicies and routes need.
+//! of DNS; with the label for it, also those that Ingresses and Gateways name. Of other pods it gets only what NetworkPolicies and routes need.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use stead_api::{Key, KindName, Object, Revision};
 use stead_json::{Value, json};
-use stead_kinds::Registry;
 use stead_kinds::configmap::coredns;
+use stead_kinds::machine::SERVES_INGRESSES;
 use stead_kinds::persistentvolume::directory::{DIRECTORY_ERROR, DIRECTORY_MADE, FOUND_BY};
 use stead_kinds::persistentvolume::replicas::{RECORD, Replicas};
 use stead_kinds::persistentvolume::{COPY_FROM, moves};
 use stead_kinds::statefulset::options::ADDRESS;
+use stead_kinds::{Registry, gateway};
 use stead_store::{Head, Snapshot, Store};
 
 use crate::volume::directory_owner::{SNAPSHOTS, VOLUMES, node_of_directory};
 
 pub const LEASES: KindName = "leases.coordination.k8s.io";
+const INGRESSES: KindName = "ingresses.networking.k8s.io";
 const POLICIES: KindName = "networkpolicies.networking.k8s.io";
 const ATTACHMENTS: KindName = "volumeattachments.storage.k8s.io";
 const CSI_NODES: KindName = "csinodes.storage.k8s.io";
@@ -37,6 +40,16 @@ const COMMON: [KindName; 8] = [
     "runtimeclasses.node.k8s.io",
     "csidrivers.storage.k8s.io",
 ];
+/// Nodes that serve Ingresses and Gateways get all of these.
+const PROXIED: [KindName; 7] = [
+    INGRESSES,
+    "ingressclasses.networking.k8s.io",
+    gateway::GATEWAYS,
+    gateway::CLASSES,
+    gateway::GRANTS,
+    gateway::HTTP_ROUTES,
+    gateway::GRPC_ROUTES,
+];
 /// Each of these says for which node it is.
 const ADDRESSED: [KindName; 5] = ["pods", moves::KIND, VOLUMES, SNAPSHOTS, ATTACHMENTS];
 /// These are found by their names.
@@ -45,7 +58,7 @@ const NAMED: [KindName; 5] = ["secrets", "configmaps", CLAIMS, LEASES, CSI_NODES
 const EVENTS_KEPT: usize = 128;
 
 pub fn kinds() -> impl Iterator<Item = KindName> {
-    COMMON.into_iter().chain(ADDRESSED).chain(NAMED)
+    COMMON.into_iter().chain(PROXIED).chain(ADDRESSED).chain(NAMED)
 }
 
 /// The server's side.
@@ -53,13 +66,23 @@ pub struct Feed {
     node: String,
     seen: Option<Revision>,
     has_policies: bool,
+    has_proxies: bool,
+    /// The Secrets and ConfigMaps of each Ingress and Gateway.
+    for_proxies: BTreeMap<Key, Vec<Key>>,
     /// What the node and its pods refer to.
     named: BTreeSet<Key>,
 }
 
 impl Feed {
     pub fn new(node: &str) -> Feed {
-        Feed { node: node.into(), seen: None, has_policies: false, named: BTreeSet::new() }
+        Feed {
+            node: node.into(),
+            seen: None,
+            has_policies: false,
+            has_proxies: false,
+            for_proxies: BTreeMap::new(),
+            named: BTreeSet::new(),
+        }
     }
 
     /// The frame that brings the node to this head. `None` if nothing has changed for it.
@@ -77,9 +100,12 @@ impl Feed {
     }
 
     fn everything(&mut self, snapshot: &Snapshot) -> BTreeSet<Key> {
+        self.has_proxies = self.serves_ingresses(snapshot);
+        self.note_proxied(snapshot, None);
         (self.has_policies, self.named) = (snapshot.count(POLICIES) > 0, self.names(snapshot));
         let listed = COMMON
             .into_iter()
+            .chain(PROXIED)
             .chain(ADDRESSED)
             .flat_map(|kind| snapshot.list(kind, ""))
             .filter(|object| self.sees(object));
@@ -87,7 +113,10 @@ impl Feed {
     }
 
     fn changed(&mut self, head: &Head) -> Option<BTreeSet<Key>> {
-        let seen = self.seen.filter(|_| self.has_policies == (head.snapshot.count(POLICIES) > 0))?;
+        let seen = self.seen.filter(|_| {
+            (self.has_policies, self.has_proxies)
+                == (head.snapshot.count(POLICIES) > 0, self.serves_ingresses(&head.snapshot))
+        })?;
         let (mut keys, mut may_name_others) = (BTreeSet::new(), false);
         for kind in kinds() {
             for event in head
@@ -101,12 +130,46 @@ impl Feed {
                 keys.insert(event.key().clone());
             }
         }
+        for key in keys.iter().filter(|key| PROXIED.contains(&key.kind)) {
+            self.note_proxied(&head.snapshot, Some(key));
+            may_name_others = true;
+        }
         if may_name_others {
             let named = self.names(&head.snapshot);
             keys.extend(named.symmetric_difference(&self.named).cloned());
             self.named = named;
         }
         Some(keys)
+    }
+
+    /// What the proxies need for an object, or for all if it can change the meaning of others.
+    fn note_proxied(&mut self, snapshot: &Snapshot, key: Option<&Key>) {
+        let all = || [INGRESSES, gateway::GATEWAYS].into_iter().flat_map(|kind| snapshot.list(kind, ""));
+        let objects: Vec<&Arc<Object>> = match key.map(|key| (key, key.kind)) {
+            Some((key, INGRESSES | gateway::GATEWAYS)) => {
+                self.for_proxies.remove(key);
+                Vec::from_iter(snapshot.get(key))
+            }
+            Some((_, kind)) if kind.contains("routes.") => return,
+            _ => {
+                self.for_proxies.clear();
+                all().take_while(|_| self.has_proxies).collect()
+            }
+        };
+        for object in objects {
+            let keys = match object.key.kind {
+                INGRESSES => stead_net::ingress::references(object, snapshot),
+                _ => stead_net::gateway::Gateway::of(object, snapshot)
+                    .into_iter()
+                    .flat_map(|gateway| gateway.secrets)
+                    .collect(),
+            };
+            self.for_proxies.insert(object.key.clone(), keys);
+        }
+    }
+
+    fn serves_ingresses(&self, snapshot: &Snapshot) -> bool {
+        snapshot.find("nodes", "", &self.node).is_some_and(|node| node.meta.label(SERVES_INGRESSES) == Some("true"))
     }
 
     fn runs(&self, pod: &Object) -> bool {
@@ -124,7 +187,7 @@ impl Feed {
             }
             moves::KIND => ["from", "to"].iter().any(|end| object.value()["status"][*end] == *self.node),
             ATTACHMENTS => object.value()["spec"]["nodeName"] == *self.node,
-            kind => COMMON.contains(&kind),
+            kind => COMMON.contains(&kind) || self.has_proxies && PROXIED.contains(&kind),
         }
     }
 
@@ -134,6 +197,7 @@ impl Feed {
             Key::new(CSI_NODES, "", &self.node),
             Key::new("configmaps", coredns::NAMESPACE, coredns::NAME),
         ]);
+        keys.extend(self.for_proxies.values().flatten().cloned());
         let pods = snapshot.indexed("pods", &format!("spec.nodeName={}", self.node));
         for pod in pods.filter(|pod| pod.meta.annotation("kubernetes.io/config.mirror").is_none()) {
             for (kind, name) in

@@ -33,6 +33,9 @@ pub(crate) struct Heartbeat {
     /// When the lease was last renewed successfully, by the agent's clock.
     pub renewed_at: Option<Timestamp>,
     pub is_lost: bool,
+    /// Whether a roll call is in progress, and the last one that the node has answered.
+    pub is_called: bool,
+    pub answered: Option<String>,
     pub has_started: bool,
     pub is_reboot_recorded: bool,
 }

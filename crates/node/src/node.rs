@@ -9,10 +9,11 @@ use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
-use stead_api::Object;
 use stead_api::request::{PatchType, Resource, Verb};
 use stead_api::time::rfc3339;
+use stead_api::{Object, Quantity};
 use stead_json::{Text, Value, json};
+use stead_kinds::machine::{INSTANCE, ROLL_CALL, roll_call};
 use stead_kinds::persistentvolume::moves::TRANSFERS;
 use stead_store::Snapshot;
 
@@ -20,6 +21,7 @@ use crate::agent::NodeAgent;
 use crate::agent::messages::{Output, Pending};
 use crate::config::NodeConfig;
 use crate::event::Event;
+use crate::pod::state::PodState;
 
 const LEASE_SECONDS: i64 = 40;
 const STATUS_EVERY: SignedDuration = SignedDuration::from_secs(300);
@@ -33,6 +35,7 @@ const VOLUMES_DIRECTORY: &str = "stead.local/volumes-directory";
 
 impl NodeAgent {
     pub(crate) fn sync_node(&mut self, now: Timestamp, snapshot: &Snapshot) {
+        self.answer_roll_call(now, snapshot);
         if !self.heartbeat.is_steady(now) {
             let object = snapshot.find("nodes", "", &self.config.name).map(|object| &**object);
             self.sync_lease(now, snapshot, object);
@@ -169,29 +172,53 @@ impl NodeAgent {
             ..Resource::default()
         };
         let spec = json!({"holderIdentity": name, "leaseDurationSeconds": LEASE_SECONDS, "renewTime": renew});
+        let notes = [(INSTANCE, &self.config.instance), (ROLL_CALL, &self.heartbeat.answered)];
+        let annotated = |mut body: Value| {
+            for (name, value) in notes.iter().filter(|(_, value)| value.is_some()) {
+                body["metadata"]["annotations"][*name] = json!(value);
+            }
+            body
+        };
         let (id, request) = if let Some(node) = create_for {
             let owner = json!([{"apiVersion": "v1", "kind": "Node", "name": name, "uid": node.meta.uid}]);
             let body = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
                 "metadata": {"name": name, "namespace": LEASE_NAMESPACE, "ownerReferences": owner}, "spec": spec});
-            self.new_request(Verb::Create, resource, body)
+            self.new_request(Verb::Create, resource, annotated(body))
         } else {
             resource.name = name;
-            self.new_request(Verb::Patch(PatchType::Merge), resource, json!({"spec": spec}))
+            self.new_request(Verb::Patch(PatchType::Merge), resource, annotated(json!({"spec": spec})))
         };
         self.heartbeat.lease_in_flight = Some((id, now));
         Output::Request(id, request)
+    }
+
+    /// Answers with the next renewal, as soon as nothing runs here that the snapshot lacks.
+    fn answer_roll_call(&mut self, now: Timestamp, snapshot: &Snapshot) {
+        let call = roll_call(snapshot);
+        if std::mem::replace(&mut self.heartbeat.is_called, call.is_some()) != call.is_some() {
+            self.dirty.extend(self.pods.keys().cloned());
+        }
+        let is_stray = |pod: &PodState| pod.object.is_none() && (pod.is_any_running() || !pod.in_flight.is_empty());
+        if call.is_some()
+            && call != self.heartbeat.answered.as_deref()
+            && self.heartbeat.lease_in_flight.is_none()
+            && !self.pods.values().any(|pod| is_stray(pod))
+        {
+            (self.heartbeat.answered, self.heartbeat.lease_at) = (call.map(str::to_owned), Some(now));
+        }
     }
 
     /// Stops the pods with a fence while the Lease is expired, because another node may run their replacements. A renewal counts when the
     /// snapshot has it: then the snapshot also lacks the pods that the server has deleted before it.
     fn fence(&mut self, now: Timestamp, snapshot: &Snapshot) {
         let Some(after) = self.config.fence_after else { return };
-        let lease = snapshot
-            .find(LEASES, LEASE_NAMESPACE, &self.config.name)
-            .map(|lease| lease.view::<k8s_openapi::api::coordination::v1::Lease>());
+        let lease = snapshot.find(LEASES, LEASE_NAMESPACE, &self.config.name);
+        let holder = lease.and_then(|lease| lease.meta.annotation(INSTANCE));
+        let is_taken_over = holder.zip(self.config.instance.as_deref()).is_some_and(|(holder, own)| holder != own);
+        let lease = lease.map(|lease| lease.view::<k8s_openapi::api::coordination::v1::Lease>());
         self.heartbeat.renewed_at =
             lease.and_then(|lease| Some(lease.spec.as_ref()?.renew_time.as_ref()?.0)).or(self.heartbeat.renewed_at);
-        let is_lost = self.heartbeat.renewed_at.is_some_and(|at| now >= at + after);
+        let is_lost = is_taken_over || self.heartbeat.renewed_at.is_some_and(|at| now >= at + after);
         self.heartbeat.is_lost = is_lost;
         for (uid, state) in &mut self.pods {
             let is_fenced = is_lost && state.object.as_deref().is_some_and(stead_kinds::machine::has_fence);
@@ -250,6 +277,7 @@ fn node_object(config: &NodeConfig, health: &Health, now: Timestamp) -> Value {
     if !config.pod_cidr.is_empty() {
         spec = json!({"podCIDR": config.pod_cidr, "podCIDRs": pod_cidrs(config)});
     }
+    stead_kinds::defaulting::put_list(&mut spec, "taints", config.taints.clone());
     json!({
         "apiVersion": "v1",
         "kind": "Node",
@@ -282,16 +310,15 @@ fn meta_patch(config: &NodeConfig, object: &Object) -> Option<Value> {
 
 fn node_status(config: &NodeConfig, health: &Health, node: &Node, now: Timestamp) -> Value {
     let machine = &config.machine;
-    let mut resources: BTreeMap<&str, String> = ["cpu", "memory", "ephemeral-storage", "pods"]
-        .into_iter()
-        .filter_map(|name| Some((name, config.allocatable(name)?.to_string())))
-        .collect();
-    resources.extend(advertised(node));
+    let resources = |amount: fn(&NodeConfig, &str) -> Option<Quantity>| -> BTreeMap<&str, String> {
+        let own = ["cpu", "memory", "ephemeral-storage", "pods"].into_iter();
+        own.filter_map(|name| Some((name, amount(config, name)?.to_string()))).chain(advertised(node)).collect()
+    };
     let internal = config.addresses(config.node_ip).into_iter().map(|ip| json!({"type": "InternalIP", "address": ip}));
     let addresses: Value = internal.chain([json!({"type": "Hostname", "address": config.name})]).collect();
     json!({
-        "capacity": resources,
-        "allocatable": resources,
+        "capacity": resources(NodeConfig::capacity),
+        "allocatable": resources(NodeConfig::allocatable),
         "conditions": conditions(health, node, now),
         "addresses": addresses,
         "daemonEndpoints": {"kubeletEndpoint": {"Port": config.port}},

@@ -18,21 +18,18 @@ pub mod status;
 pub mod termination;
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{self as core, Pod, PodSpec};
+use k8s_openapi::api::core::v1 as core;
+use k8s_openapi::api::core::v1::{Pod, PodSpec};
+use stead_kinds::machine::{has_fence, roll_call};
 use stead_kinds::pod::containers::is_sidecar;
 
 use self::plan::{Plan, PlanContext};
 use self::spec::post_start;
 use self::state::{EVICTED, HookState, InFlight, Outcome, PodState, Run, VolumesDigest, Waiting};
 use crate::action::{Action, Container, ContainerState, Exit, Hook, SandboxState, VolumeSource};
-use crate::cgroup;
-use crate::container;
 use crate::event::Event;
-use crate::image;
-use crate::probe_action;
-use crate::sandbox;
-use crate::volume;
 use crate::volume::csi::REPUBLISH_SECONDS;
+use crate::{cgroup, container, image, probe_action, sandbox, volume};
 
 /// Ended attempts that are kept per container beside the newest one, for `kubectl logs --previous`.
 const ENDED_KEPT: usize = 1;
@@ -46,6 +43,16 @@ pub fn plan_pod(pod: &PodState, context: &PlanContext, now: Timestamp) -> Plan {
     match (&pod.object, pod.spec()) {
         (Some(_), _) if pod.is_fenced || pod.shutdown_at.is_some() => termination::terminate(pod, now, &mut plan),
         (Some(object), Some(typed)) if !object.meta.is_deleting() => match (outcome(pod, typed, now), &typed.spec) {
+            (None, Some(spec))
+                if has_fence(object) && !pod.is_any_running() && roll_call(context.snapshot).is_some() =>
+            {
+                let message = Some(
+                    "a server has started, so pods with a fence wait until each machine has answered or is fenced"
+                        .into(),
+                );
+                let waiting = Waiting { reason: "RollCall".into(), message };
+                plan.waiting.extend(spec.containers.iter().map(|one| (one.name.clone(), waiting.clone())));
+            }
             (None, Some(spec)) => Running { pod, typed, spec, context, now }.plan(&mut plan),
             (Some(_), _) | (_, None) => termination::terminate(pod, now, &mut plan),
         },

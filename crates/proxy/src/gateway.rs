@@ -19,6 +19,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use stead_api::Cidr;
 use stead_io::logging::warn;
+use stead_kinds::site::Site;
 use stead_net::gateway::{ListenAddress, Router, Table};
 use stead_net::proxy::Endpoint;
 
@@ -79,7 +80,10 @@ impl Service for Gateways {
             return Next::Change;
         }
         // A status that somebody else has written must not take over what is not a Gateway's.
-        let is_ours = |place: &ListenAddress| self.range.contains(place.0);
+        let site = Site::of(&server.head().store.snapshot);
+        let is_ours = |(ip, _): &ListenAddress| {
+            self.range.contains(*ip) || site.is_floating(*ip) || site.listen_addresses.contains(ip)
+        };
         match sockets.show(table, self.node, is_ours) {
             Ok(()) => Next::Change,
             Err(error) => {

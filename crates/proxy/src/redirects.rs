@@ -20,11 +20,14 @@ type Ports = BTreeMap<PortId, Arc<ServicePort>>;
 pub struct Redirects {
     ports: ArcSwap<Ports>,
     gateways: ArcSwap<Ports>,
-    outside: OnceLock<ExternalAddresses>,
+    /// The sockets of Ingresses by port.
+    ingresses: ArcSwap<Ports>,
+    outside: ArcSwap<Vec<ExternalAddresses>>,
     changed: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
 /// Where other machines reach the cluster.
+#[derive(PartialEq)]
 struct ExternalAddresses {
     address: Ipv4Addr,
     /// The ranges of load balancers.
@@ -34,11 +37,24 @@ struct ExternalAddresses {
 impl ExternalAddresses {
     /// Adds the address to those of Gateways and load balancers whose ports are free.
     fn open(&self, rules: &mut Ruleset, ingresses: &Ports, gateways: &Ports) {
-        let ingresses = ingresses.values().filter(|port| port.cluster_ip == Some(self.address.into()));
-        let mut used: BTreeSet<(Protocol, u16)> = ingresses.map(|port| (port.protocol, port.port)).collect();
-        let free = gateways.values().filter(|port| used.insert((port.protocol, port.port)));
-        let gates: Ports = free
-            .flat_map(|port| port.endpoints.iter().map(|to| lead("gateway-of-others", (self.address, port.port), *to)))
+        let is_here =
+            |port: &&Arc<ServicePort>| port.cluster_ip.iter().chain(&port.external_ips).any(|ip| *ip == self.address);
+        // What has the address in its status has the port.
+        let mut used: BTreeSet<(Protocol, u16)> = rules
+            .ports
+            .values()
+            .chain(gateways.values())
+            .filter(is_here)
+            .map(|port| (port.protocol, port.port))
+            .collect();
+        used.extend(ingresses.values().map(|port| (port.protocol, port.port)));
+        let free = gateways
+            .values()
+            .filter(|port| used.insert((port.protocol, port.port)))
+            .map(|port| ("gateway-of-others", port));
+        let opened = ingresses.values().map(|port| ("ingress-of-others", port)).chain(free);
+        let gates: Ports = opened
+            .flat_map(|(name, port)| port.endpoints.iter().map(move |to| lead(name, (self.address, port.port), *to)))
             .collect();
         for port in rules.ports.values_mut() {
             let is_balancer =
@@ -56,10 +72,12 @@ impl ExternalAddresses {
 }
 
 impl Redirects {
-    /// Lets other machines reach Ingresses and load balancers at this address. Called before the first rules are made.
-    pub fn open_to_others(&self, address: Ipv4Addr, balancers: &[Cidr]) {
-        // A cluster has one such address.
-        let _ = self.outside.set(ExternalAddresses { address, balancers: balancers.to_vec() });
+    /// Lets other machines reach Ingresses and load balancers at these addresses. Returns whether they are others than before.
+    pub fn open_to_others(&self, addresses: impl IntoIterator<Item = Ipv4Addr>, balancers: &[Cidr]) -> bool {
+        let outside = Arc::new(
+            addresses.into_iter().map(|address| ExternalAddresses { address, balancers: balancers.to_vec() }).collect(),
+        );
+        self.outside.swap(Arc::clone(&outside)) != outside
     }
 
     /// Calls this whenever there are other redirects than before.
@@ -70,15 +88,10 @@ impl Redirects {
 
     /// Leads ports to others of an address, and no more those of before.
     pub fn set(&self, address: Ipv4Addr, ports: &[(u16, u16)]) {
-        let detour = |service, from, port: &u16, to: &u16| {
-            lead(service, (from, *port), Endpoint { ip: address.into(), port: *to })
-        };
-        let own = ports.iter().filter(|(port, to)| port != to).map(|(port, to)| detour("ingress", address, port, to));
-        let outside = self.outside.get().map(|outside| outside.address);
-        let others = outside
-            .into_iter()
-            .flat_map(|outside| ports.iter().map(move |(port, to)| detour("ingress-of-others", outside, port, to)));
-        self.replace(&self.ports, own.chain(others).collect());
+        let detour =
+            |(port, to): &(u16, u16)| lead("ingress", (address, *port), Endpoint { ip: address.into(), port: *to });
+        self.replace(&self.ingresses, ports.iter().map(detour).collect());
+        self.replace(&self.ports, ports.iter().filter(|(port, to)| port != to).map(detour).collect());
     }
 
     /// Leads ports of Gateways' addresses to sockets, and no more those of before.
@@ -98,11 +111,11 @@ impl Redirects {
 
     /// The rules with the redirects.
     pub fn with(&self, rules: &Ruleset) -> Option<Ruleset> {
-        let (ports, gateways, outside) = (self.ports.load(), self.gateways.load(), self.outside.get());
-        (!ports.is_empty() || !gateways.is_empty() || outside.is_some()).then(|| {
+        let (ports, gateways, outside) = (self.ports.load(), self.gateways.load(), self.outside.load());
+        (!ports.is_empty() || !gateways.is_empty() || !outside.is_empty()).then(|| {
             let mut rules = rules.clone();
-            if let Some(outside) = outside {
-                outside.open(&mut rules, &ports, &gateways);
+            for outside in outside.iter() {
+                outside.open(&mut rules, &self.ingresses.load(), &gateways);
             }
             rules.ports.extend(ports.iter().chain(gateways.iter()).map(|(id, port)| (id.clone(), Arc::clone(port))));
             rules
@@ -112,8 +125,8 @@ impl Redirects {
 
 /// The rule for one port of one address. No Service has its id, because the namespace is empty.
 fn lead(service: &str, (address, port): (Ipv4Addr, u16), to: Endpoint) -> (PortId, Arc<ServicePort>) {
-    // Several Gateways may have the same port.
-    let name = if service == "gateway" { format!("{address}:{port}") } else { port.to_string() };
+    // Several addresses may have the same port.
+    let name = if service != "ingress" { format!("{address}:{port}") } else { port.to_string() };
     let id = PortId { namespace: String::new(), service: service.to_owned(), port: name, protocol: Protocol::Tcp };
     let port = ServicePort {
         protocol: Protocol::Tcp,
@@ -152,7 +165,7 @@ mod tests {
     fn other_machines_reach_ingresses_and_load_balancers_where_they_may() {
         let [own, outside, balancer] = [[10, 9, 0, 1], [192, 0, 2, 1], [10, 64, 0, 5]].map(Ipv4Addr::from);
         let redirects = Redirects::default();
-        redirects.open_to_others(outside, &["10.64.0.0/24".parse().unwrap()]);
+        redirects.open_to_others([outside], &["10.64.0.0/24".parse().unwrap()]);
         let mut rules = Ruleset::default();
         for (name, port, external) in [("a", 80, balancer), ("b", 81, balancer), ("c", 81, balancer), ("d", 82, own)] {
             let endpoints = vec![Endpoint { ip: own.into(), port: 8080 }];
@@ -201,7 +214,7 @@ mod tests {
             /gateway:10.64.0.1:81/TCP 10.64.0.1:81 -> 10.9.0.1:4002\n\
             /gateway:10.64.0.2:81/TCP 10.64.0.2:81 -> 10.9.0.1:4003\n";
         assert_eq!(shown(&redirects), gates);
-        redirects.open_to_others(outside, &["10.64.0.0/24".parse().unwrap()]);
+        redirects.open_to_others([outside], &["10.64.0.0/24".parse().unwrap()]);
         redirects.set(own, &[(80, 80)]);
         let others = "/gateway-of-others:81/TCP 192.0.2.1:81 -> 10.9.0.1:4002\n\
             /ingress-of-others:80/TCP 192.0.2.1:80 -> 10.9.0.1:80\n";

@@ -26,6 +26,11 @@ pub use down::{Admin, Containers, Down};
 pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Option<Response<Out>> {
     match path {
         "/-/status" => Some(json_response(status(server))),
+        "/-/reconnect" => {
+            let address = query?;
+            server.machines.link.get().into_iter().for_each(|link| link.turn_to(address));
+            Some(outcome(server.own_etcd.get().map_or(Ok(()), |etcd| etcd.add_peer(address)).map(|()| json!(null))))
+        }
         _ if server.machines.link.get().is_some() && !["/-/down", "/-/pause", "/-/unpause"].contains(&path) => {
             let why = format!("this machine is a node of {}: run the command there", server.admin.url);
             Some(refusal(http::StatusCode::BAD_REQUEST, &why))
@@ -41,6 +46,10 @@ pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Option<R
                 Ok(outcome) => json_response(outcome),
                 Err(why) => refusal(http::StatusCode::INTERNAL_SERVER_ERROR, &why),
             })
+        }
+        "/-/certificates/revoke" => Some(outcome(crate::auth::rotation::revoke(server).await)),
+        "/-/certificates/rotate" => {
+            Some(outcome(crate::auth::rotation::rotate(server, query == Some("force=true")).await))
         }
         "/-/down" => {
             let Some(containers) = Containers::of_query(query) else {
@@ -73,12 +82,30 @@ fn status(server: &Server) -> stead_json::Value {
     json!({"server": server.admin.url, "uptime": uptime, "pid": std::process::id(), "memoryMegabytes": resident_megabytes(),
         "backups": schedules::all(&server.plane.head().store.snapshot, server.admin.data_dir.get()), "retainedBackups": schedules::retained(&server.plane.head().store.snapshot),
         "paused": pause::paused(server), "machines": *server.machines.ways.load_full(), "node": server.machines.link.get().map(|link| &link.name),
-        "servers": server.servers.get().map(|servers| servers.status()), "uptimeSeconds": seconds, "settings": server.admin.settings.get(), "service": is_service(),
+        "servers": server.servers.get().map(|servers| servers.status()), "etcd": server.own_etcd.get().map(|etcd| etcd.status.borrow().clone()), "addresses": crate::site::status(server),
+        "notes": notes(server),
+        "uptimeSeconds": seconds, "settings": server.admin.settings.get(), "service": is_service(),
         "trouble": server.plane.outage().map(|why| why.to_string()).or_else(|| server.plane.shortage())})
 }
 
+/// Pairs of a subject and a sentence.
+fn notes(server: &Server) -> Vec<(&'static str, String)> {
+    let volumes =
+        crate::machines::restored::volumes_without_object(server).into_iter().map(|(_, text)| ("volumes", text));
+    let compaction =
+        server.servers.get().and_then(|servers| servers.compaction_advice()).map(|text| ("etcd", text.into()));
+    let rotation = server.certificates.get().filter(|own| !own.pki.state().retiring.is_empty());
+    let rotation = rotation.map(|_| ("keys", "the old CA still counts; run `stead certificates rotate` again".into()));
+    let oidc = server.oidc.get().into_iter().flat_map(|oidc| oidc.troubles()).map(|text| ("oidc", text));
+    volumes.chain(compaction).chain(rotation).chain(oidc).collect()
+}
+
+fn outcome(result: anyhow::Result<stead_json::Value>) -> Response<Out> {
+    result.map_or_else(|why| refusal(http::StatusCode::CONFLICT, &format!("{why:#}")), json_response)
+}
+
 /// Whether an init system started the server instead of `stead up`.
-fn is_service() -> bool {
+pub(crate) fn is_service() -> bool {
     std::env::var_os("NOTIFY_SOCKET").is_some()
 }
 

@@ -1,11 +1,15 @@
-//! Authentication: client certificates, service account tokens and anonymous requests. Also signs tokens.
+//! Authentication: client certificates, service account tokens, OIDC and anonymous requests. Also signs tokens.
 
 pub(crate) mod authority;
 pub mod ca;
 pub mod certificates;
+pub mod client_trust;
 pub mod front_proxy;
+pub mod key_files;
+pub mod oidc;
 pub(crate) mod own_kubeconfig;
 pub mod pki;
+pub(crate) mod rotation;
 pub mod token;
 pub(crate) mod validity;
 
@@ -75,14 +79,18 @@ fn authenticated(server: &Server, peer: Option<Arc<User>>, headers: &HeaderMap) 
 }
 
 fn credential(server: &Server, token: &str) -> Result<Credential, String> {
-    server.signer.credential(token).ok_or_else(|| "invalid bearer token".to_owned())
+    let external = || Some(server.oidc.get()?.user(token)?.map(|user| Credential::External(Box::new(user))));
+    server.signer.credential(token).map(Ok).or_else(external).unwrap_or_else(|| Err("invalid bearer token".into()))
 }
 
 /// Adds the verified claims to a TokenReview, so that the API server needs no key.
-pub fn review(server: &Server, request: &mut Request) {
+pub async fn review(server: &Server, request: &mut Request) {
     let asks = request.resource().is_some_and(|r| r.group == "authentication.k8s.io" && r.plural == "tokenreviews");
     if asks {
         let token = request.body["spec"]["token"].as_str().unwrap_or_default();
+        if let Some(oidc) = server.oidc.get() {
+            Box::pin(oidc.fetch_keys_for(server, token)).await;
+        }
         request.reviewed = Some(credential(server, token).map(Arc::new));
     }
 }

@@ -20,6 +20,7 @@ mod balancer;
 pub mod ipv6;
 mod joined;
 pub mod local;
+pub mod node_flags;
 mod renumber;
 mod settle;
 mod several;
@@ -52,6 +53,8 @@ pub struct Options {
     pub volume_disk: Option<stead_host::xfs_disk::Disk>,
     pub encryption_config: Option<PathBuf>,
     pub etcd: EtcdOptions,
+    pub is_ha: bool,
+    pub site: crate::site::SiteFlags,
     pub node_name: Option<String>,
     pub local: local::LocalFlags,
     /// Counts for this start only.

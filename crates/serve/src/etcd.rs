@@ -1,9 +1,10 @@
-//! A client for etcd's gRPC API, with the six calls that Stead needs. The existing client crate would bring a second HTTP stack, and
+//! A client for etcd's gRPC API, with the calls that Stead needs. The existing client crate would bring a second HTTP stack, and
 //! needs `protoc` for every build.
 //!
 //! All calls share one connection to one member. A call that fails or times out gives it up, which also ends the other calls and the watches, and the next call
 //! connects to the next member. etcd drops clients that ping it more often than every five seconds, so calls are the only sign of life.
 
+pub mod administration;
 mod messages;
 pub mod options;
 
@@ -12,6 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::Result;
+use arc_swap::ArcSwap;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http::{HeaderMap, Request, Uri};
 use http_body_util::{BodyExt, Full};
@@ -37,8 +39,7 @@ const HEAD_START: Duration = Duration::from_millis(100);
 const MESSAGE_BYTES_MAX: usize = 1 << 30;
 
 pub struct Client {
-    endpoints: Vec<Uri>,
-    connector: Connector,
+    options: ArcSwap<EtcdOptions>,
     /// Counts the connections that have failed.
     attempt: watch::Sender<usize>,
     /// The current member is this number modulo the number of endpoints.
@@ -57,11 +58,9 @@ impl Client {
     /// # Errors
     /// A certificate or a key cannot be read.
     pub fn new(options: &EtcdOptions) -> Result<Arc<Client>> {
-        let (trust, identity) = options.credentials()?;
-        let connector = Connector::new(&Peer { identity, ..Peer::of_url(trust) })?;
+        connector(options)?;
         Ok(Arc::new(Client {
-            endpoints: options.endpoints.clone(),
-            connector,
+            options: ArcSwap::from_pointee(options.clone()),
             attempt: watch::Sender::new(0),
             member: AtomicUsize::new(0),
             current: Mutex::default(),
@@ -102,7 +101,7 @@ impl Client {
     }
 
     fn lease_wait(&self) -> Duration {
-        LEASE_WAIT * (1 << (self.timeouts.load(Ordering::Relaxed) / self.endpoints.len() as u32).min(3))
+        LEASE_WAIT * (1 << (self.timeouts.load(Ordering::Relaxed) / self.options.load().endpoints.len() as u32).min(3))
     }
 
     async fn call<T: Message + Default>(
@@ -141,11 +140,17 @@ impl Client {
             self.member.fetch_add(usize::from(is_current), Ordering::Relaxed);
             is_current
         });
-        Err(Error::Unavailable(format!("etcd at {}: {why}", options::address(self.endpoint(member)))))
+        Err(Error::Unavailable(format!("etcd at {}: {why}", options::address(&self.endpoint(member)))))
     }
 
-    fn endpoint(&self, member: usize) -> &Uri {
-        &self.endpoints[member % self.endpoints.len()]
+    fn endpoint(&self, member: usize) -> Uri {
+        let all = &self.options.load().endpoints;
+        all[member % all.len()].clone()
+    }
+
+    /// Names other members for the next connections.
+    pub fn set_options(&self, options: EtcdOptions) {
+        self.options.store(Arc::new(options));
     }
 
     async fn open(&self, attempt: usize, method: &str, message: &impl Message) -> Result<Answers, Error> {
@@ -192,9 +197,11 @@ impl Client {
 
     /// Connects to the current member, or to a later one that answers sooner: a lost machine does not even refuse.
     async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, Error> {
+        // The files are read for each connection, because certificates are renewed.
+        let connector = connector(&self.options.load()).map_err(|error| unavailable(format!("{error:#}")))?;
         let (first, mut tries) = (self.member.load(Ordering::Relaxed), JoinSet::new());
-        for nth in 0..self.endpoints.len() {
-            let (connector, endpoint) = (self.connector.clone(), self.endpoint(first + nth).clone());
+        for nth in 0..self.options.load().endpoints.len() {
+            let (connector, endpoint) = (connector.clone(), self.endpoint(first + nth));
             tries.spawn(async move {
                 tokio::time::sleep(HEAD_START * nth as u32).await;
                 (nth, connector.connect(endpoint).await)
@@ -219,6 +226,11 @@ impl Etcd for Client {
     async fn txn(&self, txn: Txn) -> Result<Outcome, Error> {
         self.call("KV/Txn", &wire::TxnRequest::from(txn), CALL_WAIT).await.map(wire::TxnResponse::into)
     }
+}
+
+fn connector(options: &EtcdOptions) -> Result<Connector> {
+    let (trust, identity) = options.credentials()?;
+    Ok(Connector::new(&Peer { identity, ..Peer::of_url(trust) })?)
 }
 
 async fn given_up(attempts: &mut watch::Receiver<usize>, attempt: usize) {

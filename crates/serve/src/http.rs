@@ -168,6 +168,9 @@ async fn answer<'a>(
         }
     };
     crate::auth::take_protocol_token(&mut parts.headers)?;
+    if let Some(oidc) = server.oidc.get() {
+        Box::pin(oidc.prepare(server, peer.is_some(), &parts)).await?;
+    }
     let is_of_machines = parts.uri.path().starts_with(crate::machines::PREFIX);
     let extension = crate::outbound::aggregator::route(server, parts.uri.path());
     let is_proxied = extension.is_none() && stead_apiserver::is_proxied(parts.uri.path());
@@ -212,7 +215,7 @@ async fn answer<'a>(
     let head = server.plane.head();
     if !bytes.is_empty() {
         decode(&head, &mut request, &bytes, header(&parts.headers, &CONTENT_TYPE))?;
-        crate::auth::review(server, &mut request);
+        crate::auth::review(server, &mut request).await;
         crate::machines::lend_rights(&head, &mut request);
     }
     let command = header(&parts.headers, &KUBECTL_COMMAND);
@@ -231,6 +234,7 @@ async fn answer<'a>(
         crate::outbound::aggregator::complete(server, &head, &request, reply)
     } else {
         drop(head);
+        let _turn = crate::own_etcd::keeper::guard_quorum(server, &request).await?;
         write(server, request).await
     };
     let (reply, notes) = reply.split();

@@ -10,7 +10,6 @@ mod membership;
 pub mod port;
 
 use std::fs::File;
-use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,11 +22,12 @@ use tokio::sync::mpsc;
 use self::follow::News;
 pub use self::identity::authority_hash;
 pub use self::link::Link;
-pub use self::membership::{Invitation, join, leave, new_token};
+pub use self::membership::{Invitation, join, leave, new_token, reconnect};
+pub(crate) use self::membership::{prepare_directory, sign_in};
 use crate::admin::{Containers, Down};
 use crate::auth::front_proxy::FrontProxy;
 use crate::auth::pki::Pki;
-use crate::config::{Config, Options, local};
+use crate::config::{Config, Options, local, node_flags};
 use crate::http::listen;
 use crate::machines::REMOVED_GRACE;
 use crate::node::Nodes;
@@ -36,7 +36,13 @@ use crate::plane_thread::PlaneHandle;
 use crate::{Server, run, settings};
 
 /// The flags of `stead up` that are about one machine.
-const FLAGS: [&str; 8] = [
+const FLAGS: [&str; 14] = [
+    node_flags::LABELS,
+    node_flags::TAINTS,
+    node_flags::MAX_PODS,
+    node_flags::SYSTEM_RESERVED,
+    node_flags::KUBE_RESERVED,
+    "--listen-address",
     local::INSECURE_REGISTRY,
     local::REGISTRY_MIRROR,
     local::PRIVATE_REGISTRY,
@@ -108,7 +114,10 @@ pub(crate) fn start(options: &Options) -> Result<Running> {
         listen::api(Arc::clone(&server), tokio::net::TcpListener::from_std(listener)?, port),
     );
     task::spawn_on(runtime.handle(), listen::admin(Arc::clone(&server), run::bind_admin(dir)?));
-    task::spawn_on(runtime.handle(), identity::keep(Arc::clone(&link), dir.clone()));
+    task::spawn_on(
+        runtime.handle(),
+        identity::keep(Arc::clone(&link), dir.clone(), plane.clone(), Arc::clone(&kubelet_certificate)),
+    );
     task::spawn_on(
         runtime.handle(),
         follow::Follower { link, plane, pki, dir: dir.clone(), config: config.clone(), joined: joined.clone(), teller }
@@ -135,18 +144,26 @@ pub(crate) fn start(options: &Options) -> Result<Running> {
     Ok(running)
 }
 
-fn settle(options: &Options) -> Result<Config> {
+/// Refuses the flags that only a server has.
+pub fn check_flags(options: &Options) -> Result<()> {
     let dir = &options.data_dir;
     if let Some(flag) = settings::of_options(options).into_keys().find(|flag| !FLAGS.contains(flag)) {
         bail!("{flag} is for the server: {} belongs to a machine that has joined another", dir.display());
     }
     ensure!(options.api_port != Some(0), "a machine that has joined needs a fixed --api-port");
+    Ok(())
+}
+
+fn settle(options: &Options) -> Result<Config> {
+    let dir = &options.data_dir;
+    check_flags(options)?;
     let neighbours = Neighbours::of_machine()?;
     ensure!(
         Config::load(dir)?.is_some(),
         "{} is a copy of another node's directory, and cannot run beside it",
         dir.display()
     );
+    node_flags::check_taints_are_kept(options)?;
     let config = Config::settle(options, &[], "")?;
     config.save(dir)?;
     neighbours.add(&config, dir)?;
@@ -167,7 +184,9 @@ impl Running {
                 Err(news) => self.take(news)?,
             }
         };
-        let stopped = self.stop(down.as_ref().map_or(Containers::Keep, |down| down.containers));
+        let containers = down.as_ref().map_or(Containers::Keep, |down| down.containers);
+        self.runtime.block_on(self.server.site.hand_over(containers));
+        let stopped = self.stop(containers);
         run::finish(self.runtime, down, stopped)
     }
 
@@ -182,15 +201,17 @@ impl Running {
                     None,
                 )?);
                 nodes.serve_kubelets(&self.server, &self.kubelet_certificate, self.runtime.handle())?;
+                crate::proxies::start(
+                    &self.server,
+                    self.config.node_ip(0),
+                    self.config.balancer_cidrs.first().copied(),
+                );
+                crate::site::holder::start(&self.server, &self.config, self.runtime.handle());
                 tracing::info!("this machine is a node of {}", self.server.admin.url);
                 Ok(())
             }
             // Agent, rules and DNS all count on revisions that grow.
-            News::WentBack => Err(std::process::Command::new("/proc/self/exe")
-                .arg0("stead")
-                .args(std::env::args_os().skip(1))
-                .exec()
-                .into()),
+            News::WentBack => Err(run::start_anew()),
             News::Removed => {
                 self.stop(Containers::Stop { within: Some(REMOVED_GRACE) })?;
                 bail!(

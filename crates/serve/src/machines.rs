@@ -5,16 +5,19 @@
 
 pub mod admission;
 mod feed;
+mod images;
 pub mod lease;
 pub mod own_node;
 pub mod pipe;
 pub(crate) mod remote;
+pub(crate) mod restored;
 pub mod routes;
 pub mod transfer;
 pub mod usage;
 mod wireguard;
 
-use std::sync::{Arc, OnceLock};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -24,7 +27,7 @@ use stead_api::request::PatchType;
 use stead_api::{Request, Status, Verb};
 use stead_apiserver::Head;
 use stead_control::names::{SNAPSHOT_CONTENT, VOLUME};
-use stead_json::Value;
+use stead_json::{Value, json};
 use stead_node::feed::{is_report_of_directory, is_report_of_replica};
 
 pub use self::remote::Remote;
@@ -47,11 +50,16 @@ pub struct Machines {
     pub(crate) volumes: OnceLock<Arc<crate::volumes::Volumes>>,
     /// How the other machines are reached, for `stead status`.
     pub ways: ArcSwap<Vec<Value>>,
+    /// What has become of the address with which this server has started.
+    pub address_change: arc_swap::ArcSwapOption<String>,
+    /// The nodes that have had their Warning about a twin.
+    twins: Mutex<BTreeSet<String>>,
 }
 
 pub async fn serve(server: &Arc<Server>, request: &Request, parts: Parts) -> Result<Response<Out>, Status> {
     let route = format!("{} {}", parts.method, &parts.uri.path()[PREFIX.len()..]);
     let route: Vec<&str> = route.split('/').collect();
+    let param = |name: &str| request.options.param(name).unwrap_or_default();
     if server.machines.link.get().is_some() || request.user.is_server() {
         let own = server
             .hosts
@@ -61,6 +69,8 @@ pub async fn serve(server: &Arc<Server>, request: &Request, parts: Parts) -> Res
         return match route[..] {
             ["GET usage"] => usage::of_this_machine(server, own).map(json_response),
             ["POST snapshots", name] => transfer::send(server, own, name, parts),
+            ["GET image"] => Ok(json_response(images::is_here(server, param("image")).into())),
+            ["POST image"] => images::send(server, param("image"), parts),
             ["POST volumes"] => crate::volumes::serve_session(server, parts),
             ["POST group"] => {
                 let server = Arc::clone(server);
@@ -69,15 +79,26 @@ pub async fn serve(server: &Arc<Server>, request: &Request, parts: Parts) -> Res
             _ => Err(Status::no_such_path()),
         };
     }
+    if let ["POST servers", name] = route[..] {
+        return crate::own_etcd::commands::welcome(server, &request.user, name).map(json_response);
+    }
     let node = stead_apiserver::node_of(&request.user)
         .ok_or_else(|| Status::new(403, "Forbidden", "this path is for nodes"))?;
     match route[..] {
-        ["POST join"] => admission::join(server, node).await.map(json_response),
+        ["POST join"] => admission::join(server, node, param("taints")).await.map(json_response),
         ["POST leave", uid] => admission::leave(server, node, uid).await.map(json_response),
-        ["GET feed", uid] => feed::serve(server, node, uid),
+        ["GET feed", uid] => feed::serve(server, node, uid, param("instance")),
         ["GET volume-secrets", volume, what] => {
             crate::volumes::secret_for(server, node, volume, what).map(json_response)
         }
+        ["GET trust"] => {
+            Ok(json_response(json!(server.certificates.get().map(|own| own.pki.clients.borrow().clone()))))
+        }
+        ["POST addresses"] => crate::site::leases::report(server, node, param("links")).await.map(json_response),
+        ["GET image-source"] => {
+            Ok(json_response(json!(images::source(server, node, param("image"), param("pulled") == "true").await)))
+        }
+        ["POST image-source", holder] => images::relay(server, node, holder, param("image"), parts).await,
         ["POST sources", volume] => transfer::source(server, node, volume, parts).await,
         _ => Err(Status::no_such_path()),
     }
@@ -109,4 +130,8 @@ fn host(server: &Server, node: &str) -> Result<Arc<stead_host::Host>, Status> {
         .get()
         .and_then(|hosts| hosts.get(node).cloned())
         .ok_or_else(|| Status::unavailable(format!("node {node} cannot be reached")))
+}
+
+fn escaped(text: &str) -> impl std::fmt::Display {
+    percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC)
 }

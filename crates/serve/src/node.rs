@@ -38,14 +38,13 @@ use tokio::runtime::Handle;
 
 use crate::Server;
 use crate::admin::Containers;
+use crate::config::node_flags::NodeSettings;
 use crate::config::{Config, node_name};
 use crate::http::listen;
 use crate::node::agent_thread::{AgentThread, News};
 use crate::node::kubelet_api::Activity;
 use crate::node::mailbox::Mailbox;
 
-/// The number of addresses in a node's range, without the node's own and the broadcast address.
-const PODS_MAX: u32 = 250;
 /// The grace period of containers without an agent that knows their pods.
 const SWEEP_GRACE: Duration = Duration::from_secs(10);
 
@@ -158,6 +157,9 @@ impl Nodes {
         nodes.replicas = Some(crate::volumes::start(server, config, data_dir, runtime)?);
         if ends.is_none() {
             crate::node::fake::start(server, config)?;
+            for (node, text) in crate::machines::restored::volumes_without_object(server) {
+                events::warn_of_node(&server.plane, &node, "VolumesWithoutObject", &text);
+            }
         }
         Ok(nodes)
     }
@@ -269,7 +271,20 @@ fn start_node(n: u32, place: &NodeParts, ends: Option<Containers>) -> Result<Nod
     let bind = |port: u16| listen::bind_early(place.config.node_ip(n), port);
     let listener =
         bind(KUBELET_PORT).or_else(|_| bind(0)).with_context(|| format!("listen for the metrics of {name}"))?;
-    let config = node_config(n, place.config, place.data_dir, &host, listener.local_addr()?.port());
+    let config = node_config(n, place.config, place.data_dir, &host, listener.local_addr()?.port())?;
+    for (resource, amount) in &config.reserved {
+        anyhow::ensure!(
+            config.capacity(resource).is_some_and(|all| *amount < all),
+            "this machine has less {resource} than the {amount} that are reserved"
+        );
+    }
+    // Also for the value `none`, which lifts the limit of an earlier start.
+    if let Some(memory) =
+        config.allocatable("memory").filter(|_| place.config.local.keys().any(|flag| flag.ends_with("-reserved")))
+        && let Err(error) = host.limit_pods(memory.value())
+    {
+        warn(format_args!("pods can take the reserved memory: {error}"));
+    }
     let agent = NodeAgent::new(config, u64::from(std::process::id()));
     if let Some(Containers::Stop { within }) = ends {
         // Before the first head, so that the agent starts nothing.
@@ -286,9 +301,9 @@ fn start_node(n: u32, place: &NodeParts, ends: Option<Containers>) -> Result<Nod
     Ok(Node { name, host, thread, activity, listener: Some(listener) })
 }
 
-fn node_config(n: u32, config: &Config, data_dir: &Path, host: &Host, port: u16) -> NodeConfig {
-    let name = config.node_name(n);
-    NodeConfig {
+fn node_config(n: u32, config: &Config, data_dir: &Path, host: &Host, port: u16) -> Result<NodeConfig> {
+    let (name, NodeSettings { labels, taints, max_pods, reserved }) = (config.node_name(n), config.node_settings()?);
+    Ok(NodeConfig {
         node_ip: IpAddr::V4(config.node_ip(n)),
         pod_cidr: config.node_cidr(n).to_string(),
         dual_stack: config.dual_stack(),
@@ -296,8 +311,11 @@ fn node_config(n: u32, config: &Config, data_dir: &Path, host: &Host, port: u16)
         domain: config.domain.clone(),
         volumes_dir: node_dir(data_dir, &name).join("volumes"),
         machine: host.machine().clone(),
-        max_pods: PODS_MAX,
-        labels: Default::default(),
+        max_pods,
+        labels,
+        taints,
+        reserved,
+        instance: config.instance(),
         port,
         version: format!("{}.0+stead", crate::KUBERNETES_VERSION),
         user: node_user(&name),
@@ -308,7 +326,7 @@ fn node_config(n: u32, config: &Config, data_dir: &Path, host: &Host, port: u16)
         transfers_volumes: true,
         retired: (n >= config.nodes).then(|| format!("a start with `stead up --nodes {}`", n + 1)),
         name,
-    }
+    })
 }
 
 /// Stops everything that a dead server has left running, and removes all of the cluster from the machine except for

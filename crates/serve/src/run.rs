@@ -11,6 +11,7 @@ use std::os::fd::AsRawFd;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::os::unix::net::{SocketAddr, UnixDatagram, UnixStream};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
@@ -26,6 +27,7 @@ use stead_io::files::make_dirs;
 use stead_io::logging::warn;
 use stead_io::{clock, task};
 use stead_plane::Plane;
+use stead_replication::Error;
 use tokio::sync::mpsc;
 
 use crate::admin::{Admin, Containers, Down};
@@ -57,7 +59,7 @@ pub fn run(options: &Options, follow: Follow) -> Result<()> {
         Ok(Some(Config { joined: Some(_), .. })) => {
             crate::joined::start(options).map(|node| Box::new(|| node.until_stopped()) as UntilStopped)
         }
-        _ => start(options, follow).map(|server| Box::new(|| server.until_stopped()) as UntilStopped),
+        _ => start(options, follow, &mut starter).map(|server| Box::new(|| server.until_stopped()) as UntilStopped),
     };
     match started {
         Ok(until_stopped) => {
@@ -119,13 +121,14 @@ struct Running {
     /// Before the runtime, which it needs until it is dropped.
     plane: PlaneThread,
     runtime: tokio::runtime::Runtime,
+    server: Arc<Server>,
     nodes: Nodes,
     down: mpsc::Receiver<Down>,
     /// Held until the process ends.
     _lock: File,
 }
 
-fn start(options: &Options, follow: Follow) -> Result<Running> {
+fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Running> {
     let started = Instant::now();
     let kept_nodes = || {
         Config::read(&options.data_dir)
@@ -147,6 +150,17 @@ fn start(options: &Options, follow: Follow) -> Result<Running> {
         leave_terminal(dir)?;
     }
     let runtime = new_runtime()?;
+    crate::config::node_flags::check_taints_are_kept(options)?;
+    let is_imported = dir.join(exported::FILE).exists();
+    let own_etcd = crate::own_etcd::start::start(options, &runtime, &mut |why| {
+        starter.tell(why);
+        starter.tell("ready");
+        tell_init();
+    })?;
+    let options = &match &own_etcd {
+        Some(own) => Options { is_ha: true, etcd: own.options(), node_name: Some(own.name()), ..options.clone() },
+        None => options.clone(),
+    };
     runtime.block_on(servers::settings::prepare(options))?;
     let (config, listener) = crate::config::settle(options, nodes_wanted)?;
 
@@ -169,8 +183,12 @@ fn start(options: &Options, follow: Follow) -> Result<Running> {
     let _ = server.admin.data_dir.set(dir.clone());
     crate::plane_thread::remote_effects::start(&server, runtime.handle());
     let config = runtime.block_on(crate::machines::own_node::register(&server, config, dir))?;
-    let _ = server.admin.settings.set(settings::in_force(options, &config));
-    let certificates = Arc::new(Certificates::open(dir, &config, &pki, &url)?);
+    runtime.block_on(crate::machines::restored::begin_roll_call(&server, dir, is_imported))?;
+    let site = runtime.block_on(options.site.apply(&server, &config, &pki))?;
+    let _ = server.admin.settings.set(settings::in_force(&Options { site, ..options.clone() }, &config));
+    crate::auth::oidc::start(&server, &config, runtime.handle())?;
+    let certificates = Arc::new(Certificates::open(dir, &config, &pki, &crate::site::api_url(&server, &config))?);
+    let _ = server.certificates.set(Arc::clone(&certificates));
     let guard = runtime.enter();
     listener.set_nonblocking(true)?;
     let listener = tokio::net::TcpListener::from_std(listener)?;
@@ -195,10 +213,26 @@ fn start(options: &Options, follow: Follow) -> Result<Running> {
     }
     crate::registry::start(&server, dir, runtime.handle());
     task::spawn_on(runtime.handle(), certificates::keep(Arc::clone(&certificates), Arc::downgrade(&server), follow));
+    if let Some(servers) = server.servers.get() {
+        task::spawn_on(
+            runtime.handle(),
+            Arc::clone(servers).follow_keys(Arc::clone(&server), Arc::clone(&certificates)),
+        );
+        if let Some(own) = own_etcd {
+            let _ = server.own_etcd.set(Arc::clone(&own));
+            task::spawn_on(
+                runtime.handle(),
+                crate::own_etcd::keeper::run(own, Arc::clone(&server), Arc::clone(servers)),
+            );
+        }
+    }
     task::spawn_on(runtime.handle(), listen::api(Arc::clone(&server), listener, certificates));
-    task::spawn_on(runtime.handle(), listen::admin(server, admin_socket));
+    if config.nodes > 0 {
+        crate::site::holder::start(&server, &config, runtime.handle());
+    }
+    task::spawn_on(runtime.handle(), listen::admin(Arc::clone(&server), admin_socket));
     tracing::info!("the API server listens on {url}");
-    Ok(Running { plane: thread, runtime, nodes, down, _lock: lock })
+    Ok(Running { plane: thread, runtime, server, nodes, down, _lock: lock })
 }
 
 /// What a control plane needs of the data directory besides the store.
@@ -286,11 +320,25 @@ pub(crate) fn facts(config: &Config, front_proxy: &FrontProxy) -> Bootstrap {
     Bootstrap {
         api_address: api_address(config),
         more_api_addresses: Vec::new(),
+        listen_addresses: Vec::from_iter(config.public_listen_address()),
         api_port: config.api_port,
         dns_ip: config.dns_ip,
         front_proxy_ca: front_proxy.ca_pem().to_string(),
         tells_usage: config.nodes > 0,
     }
+}
+
+/// Has the leader update the objects that name the CAs and the API's address.
+pub(crate) fn update_facts(server: &Server, config: &Config, pki: &Pki) {
+    match server.servers.get() {
+        Some(servers) => servers.renewed(),
+        None => server.plane.renewed(cluster(config, pki), facts(config, &server.front_proxy)),
+    }
+}
+
+/// Replaces this process by a new one with the same flags. Containers run on.
+pub(crate) fn start_anew() -> anyhow::Error {
+    std::process::Command::new("/proc/self/exe").arg0("stead").args(std::env::args_os().skip(1)).exec().into()
 }
 
 pub(crate) fn new_runtime() -> Result<tokio::runtime::Runtime> {
@@ -339,6 +387,10 @@ pub(crate) fn new_server(
         reserved: Arc::default(),
         machines: crate::machines::Machines::default(),
         servers: OnceLock::new(),
+        site: Default::default(),
+        certificates: OnceLock::new(),
+        oidc: OnceLock::new(),
+        own_etcd: OnceLock::new(),
     };
     (Arc::new(server), is_down)
 }
@@ -356,7 +408,8 @@ impl Running {
             tokio::select! {
                 down = told_to_stop(&mut self.down) => Ok(down?),
                 never = crate::plane_thread::follow_trims() => match never {},
-                why = failed => Err(anyhow::anyhow!(why)),
+                // After `stead recover` on another server, a new start finds its way back.
+                why = failed => Err(if self.server.own_etcd.get().is_some() && why == Error::WentBack.to_string() { start_anew() } else { anyhow::anyhow!(why) }),
             }
         })?;
         // Init systems restart the server with a signal, so containers keep running. Only `stead down` stops them.
@@ -365,7 +418,9 @@ impl Running {
             "the server stops, {} its containers",
             if containers == Containers::Keep { "without" } else { "with" }
         );
-        let stopped = self.nodes.stop(containers);
+        self.runtime.block_on(self.server.site.hand_over(containers));
+        let (stopped, own_etcd) = (self.nodes.stop(containers), self.server.own_etcd.get());
+        own_etcd.into_iter().for_each(|own| self.runtime.block_on(own.prepare_stop(&self.server)));
         match self.plane {
             PlaneThread::AmongServers(membership) => drop(membership),
             PlaneThread::Alone(plane, thread) => {
@@ -373,6 +428,7 @@ impl Running {
                 let _ = thread.join();
             }
         }
+        own_etcd.into_iter().for_each(|own| own.stop());
         finish(self.runtime, down, stopped)
     }
 }

@@ -2,21 +2,29 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
-use stead_api::User;
+use anyhow::{Result, anyhow};
+use stead_api::request::PatchType;
+use stead_api::{Request, Resource, Status, User, Verb};
 use stead_host::Host;
 use stead_io::client::Outbound;
+use stead_json::{Value, json};
 use stead_proxy::redirects::Redirects;
+use tokio::sync::oneshot;
 
 use crate::admin::Admin;
 use crate::audit::Audit;
+use crate::auth::certificates::Certificates;
 use crate::auth::front_proxy::FrontProxy;
+use crate::auth::oidc::Oidc;
 use crate::auth::token::Signer;
 use crate::fairness::Fairness;
 use crate::http::streams::Ends;
 use crate::metrics::Metrics;
 use crate::node::metrics_api::Meter;
 use crate::outbound::aggregator::Extensions;
+use crate::own_etcd::OwnEtcd;
 use crate::plane_thread::PlaneHandle;
 
 /// The version whose API is served.
@@ -48,6 +56,51 @@ pub struct Server {
     pub redirects: Arc<Redirects>,
     pub reserved: Arc<arc_swap::ArcSwap<stead_net::proxy::Reserved>>,
     pub machines: crate::machines::Machines,
+    pub site: crate::site::FloatingAddresses,
+    /// These are set before a server answers, if it has them.
+    pub certificates: OnceLock<Arc<Certificates>>,
+    pub oidc: OnceLock<Arc<Oidc>>,
+    pub own_etcd: OnceLock<Arc<OwnEtcd>>,
     /// Set on a server that is one of several.
     pub servers: OnceLock<Arc<crate::servers::Servers>>,
+}
+
+/// How long a write of the server itself is repeated while the leader changes.
+const PATIENCE: Duration = Duration::from_secs(10);
+const RETRY: Duration = Duration::from_millis(100);
+
+impl Server {
+    /// Writes at whichever server leads.
+    pub(crate) async fn write(&self, verb: Verb, resource: Resource, body: Value) -> Result<(), Status> {
+        let (sender, reply) = oneshot::channel();
+        self.plane.ask_leader(
+            Request::of(Arc::new(User::controller(stead_apiserver::INSTALLER)), verb, resource, body),
+            Box::new(move |reply| drop(sender.send(reply))),
+        );
+        reply
+            .await
+            .map_err(|_| Status::unavailable("the server is shutting down"))?
+            .status()
+            .cloned()
+            .map_or(Ok(()), Err)
+    }
+
+    /// Returns when this server's head shows the annotations.
+    pub(crate) async fn annotate_namespace(&self, name: &str, annotations: Value) -> Result<()> {
+        let resource =
+            Resource { version: "v1".into(), plural: "namespaces".into(), name: name.into(), ..Resource::default() };
+        let (patch, begun) = (json!({"metadata": {"annotations": annotations}}), Instant::now());
+        loop {
+            let mut outcome = self.write(Verb::Patch(PatchType::Merge), resource.clone(), patch.clone()).await;
+            if let (Ok(()), Some(servers)) = (&outcome, self.servers.get()) {
+                outcome = servers.catch_up().await;
+            }
+            match outcome {
+                Err(status) if status.code > 500 && self.servers.get().is_some() && begun.elapsed() < PATIENCE => {
+                    tokio::time::sleep(RETRY).await
+                }
+                outcome => return outcome.map_err(|status| anyhow!(status.message)),
+            }
+        }
+    }
 }

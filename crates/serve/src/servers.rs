@@ -16,8 +16,9 @@ mod session;
 pub mod settings;
 mod watchdog;
 
+use std::net::SocketAddrV4;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -55,6 +56,8 @@ pub struct Servers {
     /// The last term whose leader has answered this server, and the last one whose leader has stopped doing so.
     reached_term: AtomicI64,
     dead_term: watch::Sender<i64>,
+    is_compaction_refused: AtomicBool,
+    codec: StoreCodec,
     is_stopping: watch::Sender<bool>,
     /// Why this server cannot go on.
     fault: watch::Sender<Option<String>>,
@@ -80,6 +83,7 @@ pub(crate) fn start(config: &Config, parts: PlaneParts, runtime: &Handle) -> Res
         bail!("`stead migrate --to-etcd` was interrupted: run it again");
     }
     let etcd = Client::new(config.etcd.as_ref().context("this cluster is not on etcd")?)?;
+    runtime.block_on(refuse_twin(&etcd, config))?;
     let codec = StoreCodec::new(parts.encryption.clone());
     let replica = runtime.block_on(role::load(&etcd, &codec))?;
     let (plane, inbox) = PlaneHandle::new(role::head_of(&replica, config), 0, config.nodes > 0);
@@ -94,6 +98,8 @@ pub(crate) fn start(config: &Config, parts: PlaneParts, runtime: &Handle) -> Res
         identity: peer::Identity::new(&parts.keys.pki)?,
         reached_term: AtomicI64::new(0),
         dead_term: watch::Sender::new(0),
+        is_compaction_refused: AtomicBool::new(false),
+        codec: codec.fresh(),
         is_stopping: watch::Sender::new(false),
         fault: watch::Sender::new(None),
     });
@@ -114,6 +120,20 @@ pub(crate) fn start(config: &Config, parts: PlaneParts, runtime: &Handle) -> Res
         )
     })?;
     Ok(membership)
+}
+
+/// Refuses to start while a copy of this data directory runs on other hardware.
+pub(crate) async fn refuse_twin(etcd: &Client, config: &Config) -> Result<()> {
+    let (members, _) = settings::patiently(async || stead_replication::election::members(etcd).await).await?;
+    let mut all = members.servers.iter().filter_map(|one| Member::decode(one));
+    match all.find(|one| one.id == config.id && one.instance.is_some() && one.instance != config.instance()) {
+        Some(twin) => bail!(
+            "this disk is a copy of server {}, which runs at {}: `stead delete` the copy, and join it anew",
+            twin.name,
+            twin.address
+        ),
+        None => Ok(()),
+    }
 }
 
 impl Servers {
@@ -143,6 +163,24 @@ impl Servers {
     /// Tells the other servers at which address pods reach this one.
     pub(crate) fn set_pod_address(&self, address: std::net::Ipv4Addr) {
         self.own.send_modify(|own| own.pod_address = Some(address));
+    }
+
+    pub(crate) fn etcd(&self) -> &Client {
+        &self.etcd
+    }
+
+    pub(crate) fn address(&self) -> SocketAddrV4 {
+        self.own.borrow().address
+    }
+
+    pub(crate) fn set_address(&self, address: SocketAddrV4) {
+        self.own.send_modify(|own| own.address = address);
+    }
+
+    /// What the operator has to do about an etcd that refuses compactions.
+    pub(crate) fn compaction_advice(&self) -> Option<&'static str> {
+        let advice = "etcd lets only the role root compact its history, which so grows to the quota unless etcd runs with --auto-compaction-retention=5m; or give the user of --etcd-certfile that role";
+        self.is_compaction_refused.load(Ordering::Relaxed).then_some(advice)
     }
 
     /// Has the leader update the objects that name the CAs.

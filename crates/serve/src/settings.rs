@@ -32,6 +32,9 @@ pub fn of_options(options: &Options) -> Settings {
     let listen_address =
         |address: Option<std::net::Ipv4Addr>| address.map_or("none".into(), |address| address.to_string());
     add("--listen-address", options.listen_address.map(listen_address));
+    add("--site-address", options.site.address.map(listen_address));
+    add("--site-range", options.site.range.map(|range| range.map_or("none".into(), |range| range.to_string())));
+    add("--ha", options.is_ha.then(|| "true".into()));
     add("--dns-ip", options.dns_ip.map(|address| address.to_string()));
     add("--volume-disk", options.volume_disk.as_ref().map(ToString::to_string));
     add("--domain", options.domain.clone());
@@ -41,7 +44,7 @@ pub fn of_options(options: &Options) -> Settings {
     add("--etcd-cafile", path(&options.etcd.ca_file));
     add("--etcd-certfile", path(&options.etcd.cert_file));
     add("--etcd-keyfile", path(&options.etcd.key_file));
-    crate::config::local::FLAGS.into_iter().for_each(|flag| add(flag, options.local.get(flag).cloned()));
+    crate::config::local::flags().for_each(|flag| add(flag, options.local.get(flag).cloned()));
     add("--node-name", options.node_name.clone());
     add("--audit-policy-file", path(&audit.policy));
     add("--audit-log-path", path(&audit.path));

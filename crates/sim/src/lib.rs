@@ -5,6 +5,7 @@
 //! invariants), `monkey.rs` (the users) and `faults.rs` (the faults).
 
 pub mod checks;
+pub mod copies;
 pub mod replicas;
 pub mod sabotage;
 pub mod servers;

@@ -2,14 +2,14 @@
 //!
 //! `stead-sim [--seeds N] [--seed FIRST] [--jobs N] [--trace]`, and `stead-sim meta [--seeds N] [--seed FIRST]`, which runs each seed twice
 //! and compares the results. `stead-sim servers` simulates several servers on etcd, and `stead-sim replicas` a replicated volume.
-//! `stead-sim sabotage` shows that the checks find faults.
+//! `stead-sim copies` has restored objects and cloned machines. `stead-sim sabotage` shows that the checks find faults.
 //! Seeds are distributed over threads; each run is single-threaded.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use stead_sim::{Failure, Options, run, sabotage};
 
-const HELP: &str = "usage: stead-sim [meta | servers | replicas] [--seeds N] [--seed FIRST] [--jobs N] [--trace]\n       stead-sim sabotage";
+const HELP: &str = "usage: stead-sim [meta | servers | replicas | copies] [--seeds N] [--seed FIRST] [--jobs N] [--trace]\n       stead-sim sabotage";
 
 struct Arguments {
     seeds: u64,
@@ -19,6 +19,7 @@ struct Arguments {
     is_meta: bool,
     is_of_servers: bool,
     is_of_replicas: bool,
+    is_of_copies: bool,
 }
 
 fn arguments() -> Result<Arguments, String> {
@@ -30,6 +31,7 @@ fn arguments() -> Result<Arguments, String> {
         is_meta: false,
         is_of_servers: false,
         is_of_replicas: false,
+        is_of_copies: false,
     };
     let mut is_one = false;
     let mut words = std::env::args().skip(1);
@@ -42,6 +44,7 @@ fn arguments() -> Result<Arguments, String> {
             "meta" => given.is_meta = true,
             "servers" => given.is_of_servers = true,
             "replicas" => given.is_of_replicas = true,
+            "copies" => given.is_of_copies = true,
             "--trace" => given.is_loud = true,
             "--seeds" => given.seeds = number()?,
             "--jobs" => given.jobs = number()?.max(1),
@@ -59,6 +62,9 @@ fn arguments() -> Result<Arguments, String> {
 fn check(seed: u64, given: &Arguments) -> Result<[u64; 2], String> {
     if given.is_of_servers {
         return stead_sim::servers::run(seed, None).map(|outcome| [outcome.writes, outcome.terms]);
+    }
+    if given.is_of_copies {
+        return stead_sim::copies::run(seed, None);
     }
     if given.is_of_replicas {
         return stead_sim::replicas::run(seed, None).map(|outcome| [outcome.writes, outcome.terms]);
@@ -126,8 +132,13 @@ fn main() -> Result<(), &'static str> {
         }
     });
     let ([first, second], failed) = (totals.map(AtomicU64::into_inner), failed.into_inner());
-    let [firsts, seconds] =
-        if given.is_of_servers || given.is_of_replicas { ["writes", "terms"] } else { ["messages", "crashes"] };
+    let [firsts, seconds] = if given.is_of_servers || given.is_of_replicas {
+        ["writes", "terms"]
+    } else if given.is_of_copies {
+        ["starts", "restores"]
+    } else {
+        ["messages", "crashes"]
+    };
     println!("{} seeds, {first} {firsts}, {second} {seconds}, {failed} failed", given.seeds);
     if failed > 0 { Err("not every seed held") } else { Ok(()) }
 }

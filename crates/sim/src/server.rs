@@ -39,12 +39,24 @@ pub fn cluster() -> Cluster {
     }
 }
 
+pub fn facts() -> Bootstrap {
+    Bootstrap {
+        api_address: Ipv4Addr::new(192, 0, 2, 1),
+        more_api_addresses: Vec::new(),
+        listen_addresses: Vec::new(),
+        api_port: 6443,
+        dns_ip: Ipv4Addr::new(10, 96, 0, 10),
+        front_proxy_ca: "FRONT".into(),
+        tells_usage: true,
+    }
+}
+
 fn records(disk: &Disk) -> Vec<Record> {
     disk.objects.iter().map(|(key, json)| Record { key: key.clone(), json: json.clone() }).collect()
 }
 
 /// The body of a reply, or its error, as the real server passes them to agents.
-fn flat(reply: Reply) -> Result<Bytes, Status> {
+pub fn flat(reply: Reply) -> Result<Bytes, Status> {
     let reply = match reply {
         Reply::Sign(plan) => plan.signed("a-token"),
         other => other,
@@ -81,15 +93,7 @@ impl World {
         disk::fold(&head.store.snapshot, &head.registry, records(&self.server.disk), revision)?;
         disk::named(&plane.plans_left())?;
         self.server.restored = revision;
-        let facts = Bootstrap {
-            api_address: Ipv4Addr::new(192, 0, 2, 1),
-            more_api_addresses: Vec::new(),
-            api_port: 6443,
-            dns_ip: Ipv4Addr::new(10, 96, 0, 10),
-            front_proxy_ca: "FRONT".into(),
-            tells_usage: true,
-        };
-        let batch = plane.bootstrap(self.clock(), &facts);
+        let batch = plane.bootstrap(self.clock(), &facts());
         self.server.write_loop = Some(WriteLoop::committing_first_batch(plane));
         self.server.was_at_rest = false;
         self.write_to_disk(&batch);

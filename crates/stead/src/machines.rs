@@ -1,4 +1,6 @@
-//! `stead token create`, `stead join`, `stead leave` and `stead migrate`.
+//! `stead token create`, `stead join`, `stead reconnect`, `stead leave` and `stead migrate`.
+
+use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use stead_cli::flags::{Cluster, Join, Migrate, Token, Up};
@@ -8,12 +10,19 @@ use stead_serve::config::Config;
 use stead_serve::etcd::EtcdOptions;
 use stead_serve::etcd::options::parse_endpoints;
 use stead_serve::joined::{self, Invitation};
+use stead_serve::own_etcd;
 use stead_serve::servers::migrate;
 
-pub fn token(Token::Create { cluster, print_join_command, ttl }: &Token) -> Result<()> {
+pub fn token(Token::Create { cluster, print_join_command, server, ttl }: &Token) -> Result<()> {
+    ensure!(!server || own_etcd::is_in(&cluster.data_dir), "servers can join only after `stead up --ha`");
+    let groups = Vec::from_iter(
+        ["system:bootstrappers:kubeadm:default-node-token"]
+            .into_iter()
+            .chain(server.then_some(own_etcd::commands::SERVERS_GROUP)),
+    );
     let (dir, (id, secret)) = (&cluster.data_dir, joined::new_token()?);
     let data = json!({"token-id": id, "token-secret": secret, "expiration": stead_api::time::rfc3339(jiff::Timestamp::now().checked_add(*ttl)?),
-        "usage-bootstrap-authentication": "true", "usage-bootstrap-signing": "true", "auth-extra-groups": "system:bootstrappers:kubeadm:default-node-token"});
+        "usage-bootstrap-authentication": "true", "usage-bootstrap-signing": "true", "auth-extra-groups": groups.join(",")});
     let object = json!({"apiVersion": "v1", "kind": "Secret", "type": "bootstrap.kubernetes.io/token", "metadata": {"name": format!("bootstrap-token-{id}")}, "stringData": data});
     let (code, answer) = client::request(
         dir,
@@ -43,40 +52,79 @@ pub fn token(Token::Create { cluster, print_join_command, ttl }: &Token) -> Resu
         complain!("stead: this machine has no default route; replace HOST with its address");
     }
     tell!(
-        "stead join {}:{} --token {id}.{secret} --ca-hash {hash}",
+        "stead join {}{}:{} --token {id}.{secret} --ca-hash {hash}",
+        if *server { "--server " } else { "" },
         address.map_or("HOST".into(), |address| address.to_string()),
         config.api_port
     );
     Ok(())
 }
 
+/// `HOST:PORT` of a server as people type it.
+fn host_and_port(text: &str) -> String {
+    let server = text.trim().trim_start_matches("https://").trim_end_matches('/');
+    if server.contains(':') { server.into() } else { format!("{server}:6443") }
+}
+
 pub fn join(asked: &Join) -> Result<()> {
-    let name = asked.node_name.clone().unwrap_or_else(stead_serve::node::host_name);
-    let server = asked.server.trim_start_matches("https://").trim_end_matches('/');
+    let (dir, server, mut flags) =
+        (std::path::absolute(&asked.cluster.data_dir)?, host_and_port(&asked.server), asked.flags.clone());
+    let name = flags.node_name.take().unwrap_or_else(stead_serve::node::host_name).trim().to_lowercase();
+    // The Service `kubernetes` and the site's address need one port on all servers.
+    let usual_port = server
+        .rsplit(':')
+        .next()
+        .filter(|_| asked.as_server)
+        .map_or(stead_node::config::KUBELET_PORT.to_string(), str::to_owned);
+    flags.api_port.get_or_insert(usual_port);
+    let options = stead_serve::Options { data_dir: dir.clone(), ..crate::server::options(&flags.words())? };
     let invitation = Invitation {
-        server: if server.contains(':') { server.into() } else { format!("{server}:6443") },
+        server,
         token: asked.token.trim().into(),
         authority_hash: format!("sha256:{}", asked.ca_hash.trim().trim_start_matches("sha256:")),
-        name: name.trim().to_lowercase(),
-        port: asked.api_port,
+        name,
+        port: options.api_port.unwrap_or_default(),
         wants_tunnel: asked.tunnel,
+        local: options.local.clone(),
     };
-    progress::during("joining", |_| joined::join(&std::path::absolute(&asked.cluster.data_dir)?, &invitation))?;
-    lifecycle::up_as_node(&Up {
+    let up = Up {
         cluster: asked.cluster.clone(),
         kubeconfig: None,
-        server: stead_cli::flags::ServerFlags { volume_disk: asked.volume_disk.clone(), ..Default::default() },
+        server: flags,
         minikube: Default::default(),
         contents: Default::default(),
         foreground: false,
-    })?;
+    };
+    if asked.as_server {
+        progress::during("joining", |_| own_etcd::commands::join(&dir, &invitation))?;
+        lifecycle::up(&up)?;
+        crate::servers::wait_for_vote(&dir)?;
+    } else {
+        joined::check_flags(&options)?;
+        progress::during("joining", |_| joined::join(&dir, &invitation))?;
+        lifecycle::up_as_node(&up)?;
+    }
     tell!("`stead install-service{}` makes it start at boot", in_force::place(&asked.cluster.data_dir));
+    Ok(())
+}
+
+pub fn reconnect(dir: &Path, server: &str) -> Result<()> {
+    let server = host_and_port(server);
+    joined::reconnect(dir, &server)?;
+    if client::is_up(dir) {
+        client::accepted(client::request(dir, "POST", &format!("/-/reconnect?{server}"), "", "")?)?;
+    }
+    tell!("this machine looks for its cluster at {server} now");
     Ok(())
 }
 
 pub fn leave(cluster: &Cluster) -> Result<()> {
     let dir = &cluster.data_dir;
     let config = Config::read(dir)?;
+    if own_etcd::is_in(dir) && client::is_up(dir) && progress::during("leaving", |_| lifecycle::leave_servers(dir))? {
+        tell!("this server has left; `stead up` brings it back with its volumes, and `stead delete` removes them");
+        return Ok(());
+    }
     if let Some(server) = config.as_ref().filter(|config| config.etcd.is_some()) {
         anyhow::bail!(
             "this machine is a server: `kubectl delete node {}` takes it out of the cluster",

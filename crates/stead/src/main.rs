@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use stead_cli::{Command, complain, out, tell};
 
+mod certificates;
 mod dashboard;
 mod doctor;
 mod foreground;
@@ -15,6 +16,7 @@ mod machines;
 mod private;
 mod repair;
 mod server;
+mod servers;
 mod signals;
 
 fn main() -> ExitCode {
@@ -33,6 +35,7 @@ fn main() -> ExitCode {
         Some("shim") => exit(stead_host::shim::main(rest)),
         Some("demo") => stead_demo::run(rest),
         Some(stead_repository::worker::COMMAND) => report(stead_repository::worker::main()),
+        Some(stead_serve::own_etcd::process::COMMAND) => report(stead_serve::own_etcd::process::tethered(rest)),
         Some("server") => server::main(rest),
         Some(private::KEEPER) => report(private::keep(rest)),
         _ => match stead_cli::args::parse(&args) {
@@ -46,7 +49,11 @@ fn perform(command: Command) -> Result<()> {
     match command {
         Command::Up(ref up) | Command::Try(ref up) => {
             doctor::warn(&up.server);
-            if up.foreground { foreground::run(&up.cluster, command.clone()) } else { stead_cli::run(command) }
+            if up.foreground {
+                foreground::run(&up.cluster, command.clone())
+            } else {
+                stead_cli::run(command.clone()).and_then(|()| servers::invite(up))
+            }
         }
         Command::Doctor { cluster } => doctor::run(&cluster.data_dir),
         Command::Checkpoint(asked) => stead_backup::checkpoint::run(&asked),
@@ -60,6 +67,13 @@ fn perform(command: Command) -> Result<()> {
         Command::Token(asked) => machines::token(&asked).map_err(stead_cli::rights::advise),
         Command::Join(asked) => machines::join(&asked),
         Command::Leave { cluster } => machines::leave(&cluster).map_err(stead_cli::rights::advise),
+        Command::Reconnect { server, cluster } => {
+            machines::reconnect(&cluster.data_dir, &server).map_err(stead_cli::rights::advise)
+        }
+        Command::Recover { cluster, snapshot } => {
+            servers::recover(&cluster.data_dir, snapshot.as_deref()).map_err(stead_cli::rights::advise)
+        }
+        Command::Certificates(asked) => certificates::run(&asked).map_err(stead_cli::rights::advise),
         Command::Migrate(asked) => machines::migrate(&asked).map_err(stead_cli::rights::advise),
         Command::Version => {
             tell!("stead {} (Kubernetes {})", env!("CARGO_PKG_VERSION"), stead_serve::KUBERNETES_VERSION);

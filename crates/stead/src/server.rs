@@ -68,10 +68,14 @@ enum Task {
     TellSettings,
 }
 
+pub fn options(flags: &[String]) -> Result<Options> {
+    parse(flags).map(|(options, _)| options)
+}
+
 fn parse(flags: &[String]) -> Result<(Options, Task)> {
     let mut options = Options { data_dir: DATA_DIR.into(), ..Options::default() };
     let mut task = Task::Run;
-    let mut words = flags.iter().map(String::as_str);
+    let mut words = flags.iter().map(String::as_str).peekable();
     while let Some(word) = words.next() {
         let (flag, given) = word.split_once('=').map_or((word, None), |(flag, value)| (flag, Some(value)));
         let mut value = || match given.or_else(|| words.next().filter(|next| !next.starts_with("--"))) {
@@ -82,6 +86,13 @@ fn parse(flags: &[String]) -> Result<(Options, Task)> {
         match flag {
             "--help" | "-h" => task = Task::Help,
             "--no-node" => options.no_node = true,
+            "--ha" => {
+                options.is_ha = given
+                    .or_else(|| words.next_if(|next| !next.starts_with("--")))
+                    .unwrap_or("true")
+                    .parse()
+                    .context("--ha")?
+            }
             "--tell-settings" => task = Task::TellSettings,
             "--forget" => task = Task::Forget,
             "--stop" => task = Task::Stop(None),
@@ -124,6 +135,18 @@ fn set(options: &mut Options, flag: &str, value: &str) -> Result<()> {
             options.listen_address =
                 Some(parse_listen_address(value).with_context(|| wrong("address of this machine, nor `none`"))?)
         }
+        "--site-address" => {
+            options.site.address = Some(
+                parse_listen_address(value)
+                    .with_context(|| wrong("IPv4 address, nor `none`; a range goes to --site-range"))?,
+            )
+        }
+        "--site-range" => {
+            options.site.range = Some(
+                stead_serve::site::SiteFlags::parse_range(value)
+                    .with_context(|| wrong("range of up to 1024 addresses, such as 192.168.1.200-192.168.1.220"))?,
+            )
+        }
         "--volume-disk" => options.volume_disk = Some(value.parse().map_err(|why| anyhow!("{flag} {value}: {why}"))?),
         "--dns-ip" => options.dns_ip = Some(value.parse().with_context(|| wrong("address"))?),
         "--eviction-hard" => {
@@ -151,7 +174,9 @@ fn set(options: &mut Options, flag: &str, value: &str) -> Result<()> {
         "--log-level" => options.log.level = value.parse().map_err(|_| anyhow!(wrong("level of the log")))?,
         "--log-format" => options.log.format = value.parse().map_err(|()| anyhow!(wrong("format of the log")))?,
         "--domain" => options.domain = Some(value.trim_end_matches('.').to_owned()),
-        _ if stead_serve::config::local::FLAGS.contains(&flag) => _ = options.local.insert(flag.into(), value.into()),
+        _ if stead_serve::config::local::flags().any(|known| known == flag) => {
+            _ = options.local.insert(flag.into(), value.into())
+        }
         _ => bail!("there is no flag {flag}; `stead help` lists them"),
     }
     Ok(())

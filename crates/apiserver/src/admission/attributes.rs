@@ -50,7 +50,9 @@ pub(crate) fn is_exempt(kind: &Kind) -> bool {
 
 impl<'a> Attributes<'a> {
     pub(crate) fn of(request: &'a Request, pending: &'a PendingWrite) -> Option<Attributes<'a>> {
-        if pending.part == Part::Internal || is_exempt(&pending.kind) {
+        // A server writes these before any webhook can run.
+        let is_of_start = || request.user.is_controller() && request.user.name.ends_with(crate::INSTALLER);
+        if pending.part == Part::Internal || is_of_start() || is_exempt(&pending.kind) {
             return None;
         }
         let is_scale = pending.part == Part::Scale;

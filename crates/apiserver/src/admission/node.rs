@@ -10,8 +10,8 @@ use k8s_openapi::api::core::v1::{Pod, Volume};
 use serde::Deserialize;
 use stead_api::{Object, Request, Resource, Status};
 use stead_json::Value;
-use stead_kinds::Kind;
 use stead_kinds::pod::references;
+use stead_kinds::{Kind, machine};
 
 use super::certificates;
 use crate::auth::node_authorizer::node_of;
@@ -54,6 +54,12 @@ pub(super) fn restrict(ctx: &Context, request: &Request, pending: &PendingWrite)
         }
         ("leases.coordination.k8s.io", _) if pending.name() != node => {
             Some("can only access node lease with the same name as the requesting node".into())
+        }
+        ("leases.coordination.k8s.io", _) => {
+            let instance = pending.new["metadata"]["annotations"][machine::INSTANCE].as_str();
+            instance
+                .filter(|own| !machine::may_be(ctx.store.snapshot(), node, own))
+                .map(|_| machine::twin_refusal(node))
         }
         ("csinodes.storage.k8s.io", _) if pending.name() != node => {
             Some("can only access CSINode with the same name as the requesting node".into())
@@ -257,10 +263,11 @@ fn forbidden_labels(new: &Value, old: &Value) -> Vec<String> {
     let (new, old) = (labels(new), labels(old));
     let names: BTreeSet<_> = new.keys().chain(old.keys()).collect();
     let changed = names.into_iter().filter(|name| new.get(name) != old.get(name));
-    changed.filter(|name| is_forbidden(name)).map(ToString::to_string).collect()
+    changed.filter(|name| is_restricted_label(name)).map(ToString::to_string).collect()
 }
 
-fn is_forbidden(label: &str) -> bool {
+/// Whether a node may not give itself this label.
+pub fn is_restricted_label(label: &str) -> bool {
     let domain = label.split_once('/').map_or("", |(domain, _)| domain);
     let is_in = |wanted: &str| domain == wanted || domain.strip_suffix(wanted).is_some_and(|rest| rest.ends_with('.'));
     if is_in("node-restriction.kubernetes.io") {

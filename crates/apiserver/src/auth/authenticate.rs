@@ -32,6 +32,7 @@ pub fn authenticate(
     let (user, of_token) = match credential {
         Credential::Bound(claims) => (bound_user(snapshot, now, claims)?, claims.aud.as_slice()),
         Credential::Legacy { claims, token } => (legacy_user(snapshot, now, claims, token)?, own.as_slice()),
+        Credential::External(user) => (User::clone(user), own.as_slice()),
         Credential::Bootstrap { id, secret } => {
             (bootstrap_token::user(snapshot, now, id, secret).ok_or("invalid bearer token")?, own.as_slice())
         }

@@ -18,6 +18,7 @@ pub(super) fn cluster() -> Server {
     let facts = Bootstrap {
         api_address: Ipv4Addr::LOCALHOST,
         more_api_addresses: Vec::new(),
+        listen_addresses: Vec::new(),
         api_port: 6443,
         dns_ip: Ipv4Addr::new(10, 96, 0, 10),
         front_proxy_ca: String::new(),

@@ -15,6 +15,9 @@ pub enum Token {
         /// Print the whole command for the other machine
         #[arg(long)]
         print_join_command: bool,
+        /// Let servers join with it, too, which gives its holder all keys of the cluster
+        #[arg(long)]
+        server: bool,
         /// How long the token is valid
         #[arg(long, value_name = "TIME", default_value = "24h", value_parser = super::interval)]
         ttl: Duration,
@@ -34,18 +37,14 @@ pub struct Join {
     /// The hash of the cluster's CA, by which this machine recognizes the server
     #[arg(long, alias = "discovery-token-ca-cert-hash", value_name = "HASH")]
     pub ca_hash: String,
-    /// The name of the node, if it is not to be the host name
-    #[arg(long, value_name = "NAME")]
-    pub node_name: Option<String>,
-    /// The port at which the server calls this machine
-    #[arg(long, value_name = "PORT", default_value = "10250", value_parser = clap::value_parser!(u16).range(1..))]
-    pub api_port: u16,
+    /// Join as a further server of a cluster with --ha
+    #[arg(long = "server", conflicts_with = "tunnel")]
+    pub as_server: bool,
     /// Use VXLAN also to machines on the same link
     #[arg(long)]
     pub tunnel: bool,
-    /// Keep the volumes on XFS, for short pauses: on this empty device, or in a file of this size
-    #[arg(long, value_name = "DISK")]
-    pub volume_disk: Option<String>,
+    #[command(flatten)]
+    pub flags: super::ServerFlags,
 }
 
 #[derive(Args, Clone, Debug, Default, PartialEq)]
@@ -76,4 +75,21 @@ pub struct Migrate {
     pub from_etcd: bool,
     #[command(flatten)]
     pub etcd: EtcdFlags,
+}
+
+#[derive(Clone, Debug, PartialEq, Subcommand)]
+pub enum Certificates {
+    /// Make all copies of the administrator's kubeconfig useless, and write a new one on each server
+    Revoke {
+        #[command(flatten)]
+        cluster: Cluster,
+    },
+    /// Replace the cluster's CA, and with it all client certificates; nodes stay joined and pods run on
+    Rotate {
+        #[command(flatten)]
+        cluster: Cluster,
+        /// Finish without the nodes that do not answer; they have to join again
+        #[arg(long)]
+        force: bool,
+    },
 }

@@ -74,7 +74,6 @@ const FLAGS: &[(&str, Verdict)] = &[
     ("dry-run", Refused("`stead doctor` checks the machine, and `stead run FLAGS -- true` the flags")),
     ("extra-disks=", Refused("use --volume-disk, or claims with volumeMode: Block")),
     ("gpus= g= kvm-gpu", Refused("there are no device plugins; a privileged pod sees the machine's devices")),
-    ("ha", Refused("start a server on each machine with --etcd; see docs/servers.md")),
     ("keep-context", Refused("give the cluster a file of its own with --kubeconfig")),
     ("namespace=", Refused("run `kubectl config set-context --current --namespace NAME` afterwards")),
     ("no-kubernetes", Refused("the machine is this one; leave this step out")),
@@ -124,7 +123,7 @@ mod tests {
     #[test]
     fn a_flag_is_renamed_explained_or_refused() {
         let of = |text: &str| translate(&Vec::from_iter(text.split(' ').map(str::to_owned)));
-        let taken = of("--mount start --apiserver-port 8443 --ha=false -p vm");
+        let taken = of("--mount start --apiserver-port 8443 --dry-run=false -p vm");
         assert_eq!((taken.words.join(" "), taken.refusal), ("start --api-port=8443 -p vm".into(), None));
         assert_eq!(taken.notes, ["--mount changes nothing: a node sees the directories of this machine"]);
         assert_eq!(of("start -o json").refusal.unwrap(), "-o is not supported: run `stead status -o json` afterwards");

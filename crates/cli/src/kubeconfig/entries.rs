@@ -99,7 +99,9 @@ pub fn places(config: &Value) -> Vec<String> {
 
 /// The names that the cluster has in a file.
 fn names(config: &Value, own: &OwnKubeconfig) -> Vec<String> {
-    let authority = authorities(own.cluster());
+    let authority =
+        [authorities(own.cluster()), certificates(own.config["formerAuthorities"].as_str().unwrap_or_default())]
+            .concat();
     let is_ours = |one: &&Value| authorities(one).iter().any(|known| authority.contains(known)) && !own.is_other(one);
     let ours = entries(config, "clusters").filter(is_ours);
     ours.filter_map(|one| one["name"].as_str().map(str::to_owned)).collect()
@@ -109,7 +111,11 @@ fn names(config: &Value, own: &OwnKubeconfig) -> Vec<String> {
 fn authorities(cluster: &Value) -> Vec<String> {
     let data = cluster["cluster"]["certificate-authority-data"].as_str().unwrap_or_default();
     let text = BASE64.decode(data).ok().and_then(|bytes| String::from_utf8(bytes).ok());
-    let parts = text.as_deref().unwrap_or_default().split("-----END CERTIFICATE-----");
+    certificates(&text.unwrap_or_default())
+}
+
+fn certificates(pem: &str) -> Vec<String> {
+    let parts = pem.split("-----END CERTIFICATE-----");
     parts.map(|one| one.trim().to_owned()).filter(|one| !one.is_empty()).collect()
 }
 

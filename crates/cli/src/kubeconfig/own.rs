@@ -29,6 +29,10 @@ impl OwnKubeconfig {
         let text = fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
         let mut config: Value =
             serde_json::from_str(&text).with_context(|| format!("understand {}", path.display()))?;
+        // After `stead certificates rotate`, entries that are not yet updated have one of these.
+        let keys: Value =
+            serde_json::from_slice(&fs::read(data_dir.join("pki/state.json")).unwrap_or_default()).unwrap_or_default();
+        config["formerAuthorities"] = keys["former"].clone();
         let place = fs::canonicalize(data_dir).unwrap_or_else(|_| data_dir.to_owned());
         set_place(&mut config["clusters"][0], &place.to_string_lossy());
         Ok(OwnKubeconfig { data_dir: data_dir.to_owned(), config, others: Vec::new() })

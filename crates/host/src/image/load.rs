@@ -125,6 +125,7 @@ fn load_image(
         size_bytes,
         config: contents.config,
         pulled,
+        is_loaded: true,
     };
     let mut image = store.add(stored, &names)?;
     image.names = names;

@@ -160,6 +160,7 @@ fn pull_from(
         size_bytes: manifest.layers.iter().map(|l| l.size).sum(),
         config: contents.config,
         pulled: PullRecord::of(&name.without_version(), registry.secret()),
+        is_loaded: false,
     };
     store.add(stored, &names(name))
 }

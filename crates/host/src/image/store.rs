@@ -101,6 +101,9 @@ pub struct Stored {
     /// Which pods may use the image without pulling it.
     #[serde(default, skip_serializing_if = "PullRecord::is_empty")]
     pub pulled: PullRecord,
+    /// Whether it came from `stead image load`, on this machine or another.
+    #[serde(default)]
+    pub is_loaded: bool,
 }
 
 impl ImageStore {
@@ -183,6 +186,10 @@ impl ImageStore {
             config: stored.config.clone(),
             pulled: stored.pulled.clone(),
         })
+    }
+
+    pub(super) fn stored(&self, id: &str) -> Option<Stored> {
+        self.state().images.get(id).cloned()
     }
 
     /// The directories of an image's layers, lowest first.
@@ -278,6 +285,7 @@ impl ImageStore {
         if let Some(known) = state.images.get(&id) {
             let more: Vec<String> = known.digests.iter().filter(|d| !stored.digests.contains(d)).cloned().collect();
             stored.digests.extend(more);
+            stored.is_loaded |= known.is_loaded;
             let newer = std::mem::replace(&mut stored.pulled, known.pulled.clone());
             stored.pulled.merge(newer);
         }
@@ -372,6 +380,7 @@ impl ImageStore {
             size_bytes: exe.size(),
             config,
             pulled: PullRecord::default(),
+            is_loaded: false,
         };
         self.add(stored, &[BUILT_IN.to_string()])
     }

@@ -67,6 +67,10 @@ impl Firewall {
             link_prefix: config.link_prefix(),
             api_port,
             has_ipv6: config.ipv6.is_some(),
+            ranges: [config.pod_range.into(), config.service_range.into()]
+                .into_iter()
+                .chain(config.ipv6.map(|ranges| ranges.pods.into()))
+                .collect(),
         };
         let notes = notes(&config.run_dir);
         // On this thread, so that the rules exist when the call returns.
@@ -91,7 +95,13 @@ impl Drop for Firewall {
 pub async fn close(cluster_id: &str) -> Result<(), NetworkError> {
     let failed = |e| NetworkError::new("take rules out of", "the machine's firewall", e);
     let nft = Connection::<Nftables>::new().map_err(failed)?;
-    let own = ClusterRules { name: name(cluster_id), link_prefix: String::new(), api_port: 0, has_ipv6: true };
+    let own = ClusterRules {
+        name: name(cluster_id),
+        link_prefix: String::new(),
+        api_port: 0,
+        has_ipv6: true,
+        ranges: Vec::new(),
+    };
     update(&nft, &own, false).await.map(drop).map_err(failed)
 }
 
@@ -135,11 +145,7 @@ fn check(own: &ClusterRules, notes: &Path) -> bool {
     };
     let found = work();
     let is_open = found.is_ok();
-    let mut lines = match found {
-        Ok(places) if places.is_empty() => Vec::new(),
-        Ok(places) => vec![format!("refuses what it does not know; opened for this cluster in {}", places.join(", "))],
-        Err(error) => vec![format!("could not be opened for this cluster: {error}")],
-    };
+    let mut lines = found.unwrap_or_else(|error| vec![format!("could not be opened for this cluster: {error}")]);
     lines.extend(legacy(own));
     let _ = match lines.is_empty() {
         true => fs::remove_file(notes),
@@ -162,7 +168,7 @@ fn legacy(own: &ClusterRules) -> Option<String> {
 }
 
 /// Inserts the cluster's rules into the chains that need them and removes them from all others; if `opens` is false,
-/// from all. Returns the chains with rules.
+/// from all. Returns the notes.
 async fn update(nft: &Connection<Nftables>, own: &ClusterRules, opens: bool) -> nlink::Result<Vec<String>> {
     let mut found: BTreeMap<(String, String), Vec<(ChainInfo, Hook)>> = BTreeMap::new();
     for chain in nft.list_chains().await? {
@@ -172,9 +178,9 @@ async fn update(nft: &Connection<Nftables>, own: &ClusterRules, opens: bool) -> 
             found.entry((chain.family.to_string(), chain.table.clone())).or_default().push((chain, hook));
         }
     }
-    let mut open = Vec::new();
-    let mut change = Change { batch: nft.transaction(), is_any: false };
-    for bases in found.into_values() {
+    let (mut open, mut notes) = (Vec::new(), Vec::new());
+    for ((_, table), bases) in found {
+        let (mut change, known) = (Change { batch: nft.transaction(), is_any: false }, open.len());
         let Some((first, _)) = bases.first() else { continue };
         let rules = chains(nft.list_rules(&first.table, first.family).await?);
         for (chain, hook) in bases {
@@ -184,11 +190,33 @@ async fn update(nft: &Connection<Nftables>, own: &ClusterRules, opens: bool) -> 
             }
             change = change.of(own, &rules, &chain, hook, at);
         }
+        match if change.is_any { change.batch.commit(nft).await } else { Ok(()) } {
+            Err(error) if error.is_permission_denied() => {
+                open.truncate(known);
+                notes.push(owned(own, &table));
+            }
+            outcome => outcome?,
+        }
     }
-    if change.is_any {
-        change.batch.commit(nft).await?;
+    if !open.is_empty() {
+        notes.insert(0, format!("refuses what it does not know; opened for this cluster in {}", open.join(", ")));
     }
-    Ok(open)
+    Ok(notes)
+}
+
+/// The kernel lets only its owner change a table that has one, as that of firewalld has since 2.2.
+fn owned(own: &ClusterRules, table: &str) -> String {
+    let links = &own.link_prefix;
+    let remedy = match table {
+        "firewalld" => format!(
+            "run `firewall-cmd --permanent --zone=trusted {} && firewall-cmd --reload`",
+            own.ranges.iter().map(|range| format!("--add-source={range}")).collect::<Vec<_>>().join(" ")
+        ),
+        _ => format!("let that program accept the traffic of the interfaces {links}*"),
+    };
+    format!(
+        "another program owns the table {table}, which refuses what it does not know; unless you have done so, {remedy}"
+    )
 }
 
 fn end_for(own: &ClusterRules, rules: &Chains, chain: &ChainInfo) -> Option<End> {

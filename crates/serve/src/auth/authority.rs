@@ -30,7 +30,7 @@ const END: &str = "-----END CERTIFICATE-----";
 /// When the file cannot be read, written or understood.
 pub fn certificates(path: &Path, key: &KeyPair, now: Timestamp) -> Result<String> {
     if !path.exists() {
-        let first = certificate(key, now)?;
+        let first = certificate(key, None, now)?;
         write_private(path, first.as_bytes())?;
         return Ok(first);
     }
@@ -46,7 +46,7 @@ pub fn certificates(path: &Path, key: &KeyPair, now: Timestamp) -> Result<String
         Some(0) => return Ok(text),
         // The clock was wrong for a while.
         Some(earlier) => all[..=earlier].rotate_right(1),
-        None => all.insert(0, certificate(key, now)?),
+        None => all.insert(0, certificate(key, unit(&text).as_deref(), now)?),
     }
     all.truncate(CERTIFICATES_MAX);
     let renewed = all.concat();
@@ -66,9 +66,32 @@ fn is_ours(pem: &str) -> bool {
         && certificate.subject().iter_common_name().any(|name| name.as_str() == Ok(NAME))
 }
 
-fn certificate(key: &KeyPair, now: Timestamp) -> Result<String> {
+fn unit(pem: &str) -> Option<String> {
+    super::client_trust::unit_of(&x509_parser::pem::parse_x509_pem(pem.as_bytes()).ok()?.1.contents)
+}
+
+/// A new CA: its key, its certificate, and its certificate as signed by the old one. It has another name, by which clients find the chain.
+pub fn successor(old_key: &str, old: &str, now: Timestamp) -> Result<[String; 3]> {
+    anyhow::ensure!(is_ours(old), "you have provided the CA in pki/, so only you can replace it");
+    let (key, unit) = (KeyPair::generate()?, format!("{:016x}", stead_io::random::number()?));
+    let mut bridge = parameters(Some(&unit), now)?;
+    bridge.use_authority_key_identifier_extension = true;
+    let bridge = bridge.signed_by(&key, &rcgen::Issuer::from_ca_cert_pem(old, KeyPair::from_pem(old_key)?)?)?;
+    Ok([key.serialize_pem(), certificate(&key, Some(&unit), now)?, bridge.pem()])
+}
+
+fn certificate(key: &KeyPair, unit: Option<&str>, now: Timestamp) -> Result<String> {
+    Ok(parameters(unit, now)?
+        .self_signed(key)
+        .context("make the cluster's certificate authority")?
+        .pem()
+        .replace("\r\n", "\n"))
+}
+
+fn parameters(unit: Option<&str>, now: Timestamp) -> Result<CertificateParams> {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, NAME);
+    unit.into_iter().for_each(|unit| params.distinguished_name.push(DnType::OrganizationalUnitName, unit));
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
     // Otherwise the serial number would follow from the key, and two certificates of one issuer must have different
@@ -78,7 +101,7 @@ fn certificate(key: &KeyPair, now: Timestamp) -> Result<String> {
     serial[0] = serial[0] & 0x7f | 0x40;
     params.serial_number = Some(SerialNumber::from_slice(&serial));
     Validity::of_days(now, VALID_DAYS).enter(&mut params);
-    Ok(params.self_signed(key).context("make the cluster's certificate authority")?.pem().replace("\r\n", "\n"))
+    Ok(params)
 }
 
 #[cfg(test)]

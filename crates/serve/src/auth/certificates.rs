@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -16,7 +16,9 @@ use jiff::Timestamp;
 use rustls::ServerConfig;
 use stead_io::logging::warn;
 use stead_io::task;
+use stead_json::Value;
 
+use crate::auth::key_files::KeyState;
 use crate::auth::own_kubeconfig;
 use crate::auth::pki::Pki;
 use crate::auth::validity::Validity;
@@ -34,10 +36,11 @@ const MET_MAX: usize = 64;
 pub type Follow = fn(&Path) -> Result<()>;
 
 pub struct Certificates {
-    data_dir: PathBuf,
+    pub(super) data_dir: PathBuf,
     config: Config,
-    url: String,
-    pki: Pki,
+    pub(crate) pki: Pki,
+    /// Held while files are written.
+    turn: Mutex<()>,
     serving: ArcSwap<Serving>,
     /// Addresses of this machine that clients have used, besides the default one.
     met: Mutex<BTreeSet<IpAddr>>,
@@ -48,6 +51,7 @@ struct Serving {
     tls: Arc<ServerConfig>,
     names: Names,
     validity: Validity,
+    authorities: Arc<str>,
 }
 
 /// The names and addresses at which clients reach the API.
@@ -90,7 +94,7 @@ impl Serving {
         let identity = pki.server(&texts, &addresses, now)?;
         let validity = Validity::of_pem(identity.certificate.as_bytes());
         let validity = validity.ok_or_else(|| anyhow::anyhow!("the new certificate cannot be read"))?;
-        Ok(Serving { tls: pki.tls(&identity)?, names, validity })
+        Ok(Serving { tls: pki.tls(&identity)?, names, validity, authorities: pki.ca_pem() })
     }
 }
 
@@ -112,7 +116,7 @@ impl Certificates {
         Ok(Certificates {
             data_dir: data_dir.to_owned(),
             config: config.clone(),
-            url: url.to_owned(),
+            turn: Mutex::default(),
             pki: pki.clone(),
             serving: ArcSwap::from_pointee(serving),
             met: Mutex::default(),
@@ -150,26 +154,35 @@ impl Certificates {
         let met = self.met.lock().unwrap_or_else(|e| e.into_inner());
         let names = Names::of_machine(&self.config, &met);
         let serving = self.serving.load();
-        if serving.names != names || serving.validity.is_due(now) {
+        if serving.names != names || serving.authorities != self.pki.ca_pem() || serving.validity.is_due(now) {
             self.serving.store(Arc::new(Serving::new(&self.pki, names, now)?));
         }
         Ok(())
     }
 
+    /// Goes on with these key files, if they are newer than the own ones.
+    pub(crate) fn adopt(&self, server: &Server, files: &Value) -> Result<()> {
+        let turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        if KeyState::of(files)?.epoch > self.pki.state().epoch {
+            super::key_files::write(&self.data_dir.join("pki"), files)?;
+            self.pki.reload(Timestamp::now())?;
+            self.renew_serving(Timestamp::now())?;
+            run::update_facts(server, &self.config, &self.pki);
+        }
+        drop(turn);
+        self.look(server, Timestamp::now()).map(drop)
+    }
+
     /// Renews certificates that are due. Returns whether the administrator's kubeconfig has changed.
     fn look(&self, server: &Server, now: Timestamp) -> Result<bool> {
+        let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
         // If one renewal fails, the others still happen.
         let renewed = [self.pki.renew(now), server.front_proxy.renew(now)];
         if renewed.iter().any(|renewed| matches!(renewed, Ok(true))) {
-            match server.servers.get() {
-                Some(servers) => servers.renewed(),
-                None => server
-                    .plane
-                    .renewed(run::cluster(&self.config, &self.pki), run::facts(&self.config, &server.front_proxy)),
-            }
+            run::update_facts(server, &self.config, &self.pki);
         }
         let serving = self.renew_serving(now);
-        let is_new = own_kubeconfig::keep(&self.data_dir, &self.pki, &self.url, now)?;
+        let is_new = own_kubeconfig::keep(&self.data_dir, &self.pki, &crate::site::api_url(server, &self.config), now)?;
         renewed.into_iter().collect::<Result<Vec<bool>>>()?;
         serving.map(|()| is_new)
     }
@@ -183,7 +196,9 @@ fn is_ours(address: &IpAddr) -> bool {
 /// Checks the certificates regularly as long as the server lives.
 pub async fn keep(certificates: Arc<Certificates>, server: Weak<Server>, follow: Follow) {
     let (mut said, mut looks) = (String::new(), 0u32);
+    let mut keys = certificates.pki.clients.subscribe();
     while let Some(server) = server.upgrade() {
+        let site_changed = crate::site::until_changed(&server.plane);
         let own = Arc::clone(&certificates);
         let follows = looks.is_multiple_of(LOOKS_PER_FOLLOW) || !said.is_empty();
         let look = task::spawn_blocking(move || {
@@ -196,7 +211,11 @@ pub async fn keep(certificates: Arc<Certificates>, server: Weak<Server>, follow:
         }
         said = trouble;
         looks = looks.wrapping_add(1);
-        tokio::time::sleep(PAUSE).await;
+        tokio::select! {
+            () = tokio::time::sleep(PAUSE) => {}
+            () = site_changed => {}
+            _ = keys.changed() => looks = 0,
+        }
     }
 }
 

@@ -7,26 +7,29 @@ use anyhow::Result;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use jiff::Timestamp;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use stead_io::files::write_private;
 use stead_json::{Value, json};
 
+use crate::auth::client_trust::ADMINISTRATOR;
 use crate::auth::pki::Pki;
 use crate::auth::validity::Validity;
 
 /// Its name in the data directory.
 const FILE: &str = "kubeconfig";
 
-/// Writes it if it is missing, about to expire, or has another URL or CA. Returns whether it was written.
+/// Writes it if it is missing, revoked, about to expire, or has another URL or CA. Returns whether it was written.
 ///
 /// # Errors
 /// When it cannot be written.
 pub fn keep(dir: &Path, pki: &Pki, url: &str, now: Timestamp) -> Result<bool> {
     let path = dir.join(FILE);
     let ca_data = BASE64.encode(pki.ca_pem().as_bytes());
-    if fs::read_to_string(&path).is_ok_and(|text| is_good(&text, &ca_data, url, now)) {
+    if fs::read_to_string(&path).is_ok_and(|text| is_good(&text, pki, &ca_data, url, now)) {
         return Ok(false);
     }
-    let identity = pki.client("kubernetes-admin", &["system:masters"], now)?;
+    let identity = pki.client(ADMINISTRATOR, &["system:masters"], now)?;
     // JSON is YAML, too.
     let config = json!({"apiVersion": "v1", "kind": "Config", "preferences": {}, "current-context": "stead",
         "clusters": [{"name": "stead", "cluster": {"server": url, "certificate-authority-data": ca_data}}],
@@ -37,13 +40,15 @@ pub fn keep(dir: &Path, pki: &Pki, url: &str, now: Timestamp) -> Result<bool> {
     Ok(true)
 }
 
-fn is_good(text: &str, ca_data: &str, url: &str, now: Timestamp) -> bool {
+fn is_good(text: &str, pki: &Pki, ca_data: &str, url: &str, now: Timestamp) -> bool {
     let config: Value = serde_json::from_str(text).unwrap_or_default();
     let cluster = &config["clusters"][0]["cluster"];
     let shown = &config["users"][0]["user"]["client-certificate-data"];
-    let validity = BASE64.decode(shown.as_str().unwrap_or_default()).ok().and_then(|pem| Validity::of_pem(&pem));
+    let pem = BASE64.decode(shown.as_str().unwrap_or_default()).unwrap_or_default();
+    let validity = Validity::of_pem(&pem);
     cluster["server"] == url
         && cluster["certificate-authority-data"] == ca_data
+        && CertificateDer::from_pem_slice(&pem).is_ok_and(|own| !pki.clients.borrow().is_revoked(&own))
         && validity.is_some_and(|validity| !validity.is_due(now))
 }
 

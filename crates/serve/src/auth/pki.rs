@@ -1,7 +1,7 @@
 //! The cluster's keys: its CA, the certificates of the server and the administrator, and the key that signs service
 //! account tokens.
 //!
-//! Guarantees: the CA's key and the token key are created once and stored in `pki/` (mode 0600). The caller passes the
+//! Guarantees: the CA's key and the token key are stored in `pki/` (mode 0600). The caller passes the
 //! current time, so nothing here depends on the clock.
 
 use std::fs;
@@ -13,17 +13,19 @@ use anyhow::{Context, Result};
 use arc_swap::ArcSwap;
 use jiff::Timestamp;
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair, KeyUsagePurpose, SanType};
+use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::WebPkiClientVerifier;
-use rustls::{RootCertStore, ServerConfig};
 use stead_api::User;
 use stead_control::CertificateOrder;
 use stead_io::files::{make_dirs, write_private};
+use tokio::sync::watch;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::auth::authority;
 use crate::auth::ca::Authority;
+use crate::auth::client_trust::{ADMINISTRATOR, ClientTrust};
+use crate::auth::key_files::KeyState;
 use crate::auth::validity::Validity;
 
 /// The validity of server and client certificates.
@@ -34,6 +36,7 @@ const LEAF_VALID_DAYS: i32 = 365;
 pub struct Pki {
     dir: Arc<Path>,
     signing: Arc<ArcSwap<Signing>>,
+    pub clients: watch::Sender<ClientTrust>,
     /// PKCS#8 of the P-256 key that signs service account tokens.
     pub token_key: Arc<[u8]>,
 }
@@ -43,6 +46,8 @@ struct Signing {
     ca: Issuer<'static, KeyPair>,
     ca_pem: Arc<str>,
     requests: Authority,
+    state: KeyState,
+    clients: ClientTrust,
 }
 
 /// A certificate and its key, both PEM.
@@ -53,13 +58,19 @@ pub struct Identity {
 
 impl Signing {
     fn open(dir: &Path, now: Timestamp) -> Result<Signing> {
-        let key = key_file(&dir.join("ca.key"))?;
+        super::key_files::finish_writing(dir)?;
+        let (key, state) = (key_file(&dir.join("ca.key"))?, KeyState::read(dir)?);
         let path = dir.join("ca.crt");
         let ca_pem = authority::certificates(&path, &key, now)?;
         let understand = || format!("understand {}", path.display());
         let requests = Authority::new(&ca_pem, &key.serialize_der()).with_context(understand)?;
         let ca = Issuer::from_ca_cert_pem(&ca_pem, key).with_context(understand)?;
-        Ok(Signing { ca, ca_pem: ca_pem.into(), requests })
+        let clients = ClientTrust {
+            authority: ca_pem,
+            retiring: state.retiring.clone(),
+            administrator: Some(state.administrator.clone()),
+        };
+        Ok(Signing { ca, ca_pem: clients.authorities().into(), requests, state, clients })
     }
 }
 
@@ -80,7 +91,8 @@ impl Pki {
         make_dirs(dir, 0o755).with_context(|| format!("make {}", dir.display()))?;
         let signing = Arc::new(ArcSwap::from_pointee(Signing::open(dir, now)?));
         let token_key = key_file(&dir.join("sa.key"))?.serialize_der().into();
-        Ok(Pki { dir: dir.into(), signing, token_key })
+        let clients = watch::Sender::new(signing.load().clients.clone());
+        Ok(Pki { dir: dir.into(), signing, clients, token_key })
     }
 
     /// Renews the CA's certificate if it is time. Returns whether [`Pki::ca_pem`] has changed.
@@ -92,10 +104,32 @@ impl Pki {
         if Validity::of_pem(before.as_bytes()).is_some_and(|validity| !validity.is_due(now)) {
             return Ok(false);
         }
-        let signing = Signing::open(&self.dir, now)?;
-        let is_new = signing.ca_pem != before;
-        self.signing.store(Arc::new(signing));
-        Ok(is_new)
+        self.reload(now).map(|()| self.ca_pem() != before)
+    }
+
+    /// Reads the files again.
+    pub fn reload(&self, now: Timestamp) -> Result<()> {
+        self.signing.store(Arc::new(Signing::open(&self.dir, now)?));
+        self.clients.send_replace(self.signing.load().clients.clone());
+        Ok(())
+    }
+
+    pub fn state(&self) -> KeyState {
+        self.signing.load().state.clone()
+    }
+
+    /// Adds the certificates with which the holders of an earlier CA accept an identity.
+    pub fn bridged(&self, identity: Identity) -> Identity {
+        Identity { certificate: identity.certificate + &self.state().bridges.concat(), ..identity }
+    }
+
+    /// A member of etcd is server and client to the others.
+    pub fn etcd_member(&self, addresses: impl IntoIterator<Item = IpAddr>, now: Timestamp) -> Result<Identity> {
+        let mut params = leaf_params(ExtendedKeyUsagePurpose::ServerAuth, now);
+        params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
+        params.distinguished_name.push(DnType::CommonName, "stead-etcd");
+        params.subject_alt_names.extend(addresses.into_iter().map(SanType::IpAddress));
+        self.issue(params)
     }
 
     /// The CA's certificates, the current one first.
@@ -118,6 +152,9 @@ impl Pki {
     pub fn client(&self, name: &str, groups: &[&str], now: Timestamp) -> Result<Identity> {
         let mut params = leaf_params(ExtendedKeyUsagePurpose::ClientAuth, now);
         params.distinguished_name.push(DnType::CommonName, name);
+        if let Some(mark) = Some(self.state().administrator).filter(|mark| name == ADMINISTRATOR && !mark.is_empty()) {
+            params.distinguished_name.push(DnType::OrganizationalUnitName, mark);
+        }
         for group in groups {
             params.distinguished_name.push(DnType::OrganizationName, *group);
         }
@@ -135,7 +172,7 @@ impl Pki {
             params.subject_alt_names.push(SanType::DnsName((*name).try_into()?));
         }
         params.subject_alt_names.extend(addresses.iter().map(|address| SanType::IpAddress(*address)));
-        self.issue(params)
+        self.issue(params).map(|identity| self.bridged(identity))
     }
 
     fn issue(&self, params: CertificateParams) -> Result<Identity> {
@@ -154,15 +191,9 @@ impl Pki {
 
     /// The same for the clients of another CA.
     pub fn tls_for_clients_of(ca_pem: &str, identity: &Identity) -> Result<Arc<ServerConfig>> {
-        let mut roots = RootCertStore::empty();
-        for certificate in CertificateDer::pem_slice_iter(ca_pem.as_bytes()) {
-            roots.add(certificate?)?;
-        }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
-            .allow_unauthenticated()
-            .build()?;
-        let chain = vec![CertificateDer::from_pem_slice(identity.certificate.as_bytes())?];
+        let (provider, verifier) =
+            (Arc::new(rustls::crypto::ring::default_provider()), super::client_trust::verifier(ca_pem)?);
+        let chain = CertificateDer::pem_slice_iter(identity.certificate.as_bytes()).collect::<Result<_, _>>()?;
         let key = PrivateKeyDer::from_pem_slice(identity.key.as_bytes())?;
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
@@ -232,7 +263,7 @@ mod tests {
 
     /// Whether a client that has these CAs trusts a server.
     fn is_believed(ca_pem: &str, identity: &Identity, now: Timestamp) -> bool {
-        let mut roots = RootCertStore::empty();
+        let mut roots = rustls::RootCertStore::empty();
         for one in CertificateDer::pem_slice_iter(ca_pem.as_bytes()) {
             roots.add(one.unwrap()).unwrap();
         }

@@ -16,17 +16,21 @@ const CONTROLLERS: &str = "--controllers";
 pub const INSECURE_REGISTRY: &str = "--insecure-registry";
 pub const REGISTRY_MIRROR: &str = "--registry-mirror";
 pub const PRIVATE_REGISTRY: &str = "--private-registry";
-pub const FLAGS: [&str; 6] = [BIND_ADDRESS, TLS_SAN, CONTROLLERS, INSECURE_REGISTRY, REGISTRY_MIRROR, PRIVATE_REGISTRY];
+
+pub fn flags() -> impl Iterator<Item = &'static str> {
+    let own = [BIND_ADDRESS, TLS_SAN, CONTROLLERS, INSECURE_REGISTRY, REGISTRY_MIRROR, PRIVATE_REGISTRY];
+    own.into_iter().chain(super::node_flags::FLAGS).chain(crate::auth::oidc::FLAGS)
+}
 
 /// Values by flag.
 pub type LocalFlags = BTreeMap<String, String>;
 
 impl Config {
-    fn local_value(&self, flag: &str) -> Option<&str> {
+    pub(crate) fn local_value(&self, flag: &str) -> Option<&str> {
         self.local.get(flag).map(String::as_str).filter(|value| *value != "none")
     }
 
-    fn local_list(&self, flag: &str) -> Vec<String> {
+    pub(crate) fn local_list(&self, flag: &str) -> Vec<String> {
         self.local_value(flag).into_iter().flat_map(|list| list.split(',')).map(|item| item.trim().to_owned()).collect()
     }
 
@@ -66,6 +70,10 @@ impl Config {
             );
         }
         self.controllers()?;
+        self.node_settings()?;
+        if given.keys().any(|flag| crate::auth::oidc::FLAGS.contains(&flag.as_str())) {
+            crate::auth::oidc::check(self)?;
+        }
         // A file that was lost since stops pulls, and not the cluster.
         if given.keys().any(|flag| flag.contains("registry")) {
             self.registries().check().map_err(|why| anyhow!(why))?;

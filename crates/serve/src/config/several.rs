@@ -1,5 +1,8 @@
 //! The parts of the configuration that concern a server which is one of several.
 
+use std::net::Ipv4Addr;
+use std::sync::OnceLock;
+
 use anyhow::{Result, ensure};
 use stead_api::Cidr;
 use stead_json::{Value, json};
@@ -35,6 +38,17 @@ impl Config {
             own_node: None,
             ..self.clone()
         }
+    }
+
+    /// The hardware of a machine whose disk could run a second time in the same cluster.
+    pub(crate) fn instance(&self) -> Option<String> {
+        static ID: OnceLock<Option<String>> = OnceLock::new();
+        (self.etcd.is_some() || self.joined.is_some())
+            .then(|| ID.get_or_init(|| stead_host::network::hardware_id().ok()).clone())?
+    }
+
+    pub(crate) fn public_listen_address(&self) -> Option<Ipv4Addr> {
+        self.listen_address.filter(|address| !address.is_loopback() && self.nodes > 0)
     }
 
     /// Refuses what only a single server can have.

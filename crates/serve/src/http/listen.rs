@@ -14,11 +14,12 @@ use stead_api::User;
 use stead_io::accept::{self, Stream};
 use stead_io::task;
 use tokio::net::{TcpListener, UnixListener};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio_rustls::TlsAcceptor;
 
 use crate::audit::Peer;
 use crate::auth::certificates::Certificates;
+use crate::auth::client_trust::ClientTrust;
 use crate::auth::pki;
 use crate::{Server, http};
 
@@ -55,9 +56,15 @@ fn connections_max(server: &Server) -> usize {
 pub trait Serving: Send + Sync + 'static {
     /// The TLS configuration for a connection to this local address.
     fn tls(&self, local: Option<std::net::IpAddr>) -> Arc<rustls::ServerConfig>;
+
+    fn clients(&self) -> watch::Receiver<ClientTrust>;
 }
 
 impl Serving for Certificates {
+    fn clients(&self) -> watch::Receiver<ClientTrust> {
+        self.pki.clients.subscribe()
+    }
+
     fn tls(&self, local: Option<std::net::IpAddr>) -> Arc<rustls::ServerConfig> {
         Certificates::tls(self, local)
     }
@@ -112,11 +119,21 @@ async fn accept_tls(
             let _ = sockopt::set_tcp_keepidle(&stream, SILENCE);
             let _ = sockopt::set_tcp_keepintvl(&stream, SILENCE);
             let local = stream.local_addr().ok().map(|address| address.ip());
+            let mut clients = certificates.clients();
             let acceptor = TlsAcceptor::from(certificates.tls(local));
             let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await else { return };
-            let certificates = stream.get_ref().1.peer_certificates();
-            let peer = certificates.and_then(|chain| pki::user_of(chain.first()?)).map(Arc::new);
-            connection(server, Box::new(stream), peer, origin).await;
+            let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+            let peer = chain.first().and_then(pki::user_of).map(Arc::new);
+            let origin = if chain.first().is_some_and(|own| clients.borrow().is_revoked(own)) {
+                Origin::Revoked
+            } else {
+                origin
+            };
+            let is_distrusted = async { while clients.changed().await.is_ok() && clients.borrow().admits(&chain) {} };
+            tokio::select! {
+                () = connection(server, Box::new(stream), peer, origin) => {}
+                () = is_distrusted => {}
+            }
         });
     }
 }
@@ -143,6 +160,8 @@ enum Origin {
     /// The port of this node.
     Kubelet(Arc<str>),
     Network(Peer),
+    /// A client whose certificate is revoked.
+    Revoked,
     /// Only this socket serves all routes of `admin.rs`.
     AdminSocket,
 }
@@ -161,6 +180,7 @@ async fn connection(server: Arc<Server>, stream: Box<dyn Stream>, peer: Option<A
                     ))
                     .await);
                 }
+                Origin::Revoked => return Ok(crate::admin::refusal(hyper::StatusCode::UNAUTHORIZED, "Unauthorized")),
                 Origin::Network(from) => _ = request.extensions_mut().insert(from),
                 Origin::AdminSocket => {
                     let uri = request.uri().clone();

@@ -56,7 +56,9 @@ impl Follower {
                 0 => "containers run on, but none is started and DNS does not answer",
                 _ => "pods, Services and DNS go on as last known",
             };
-            let text = format!("no connection to the server ({error:#}); {meanwhile}");
+            let text = format!(
+                "no connection to the server ({error:#}); {meanwhile}. If the server has a new address, run `stead reconnect HOST:PORT`"
+            );
             if self.plane.set_outage(Some(text.clone())) {
                 tracing::warn!("{text}");
             }
@@ -65,13 +67,18 @@ impl Follower {
     }
 
     async fn follow(&self, store: &mut Store) -> Result<News> {
-        let request = http::Request::get(self.link.url(&format!("{PREFIX}feed/{}", self.joined.uid)))
-            .body(stead_io::client::whole(bytes::Bytes::new()))?;
+        let request = http::Request::get(self.link.url(&format!(
+            "{PREFIX}feed/{}?instance={}",
+            self.joined.uid,
+            self.config.instance().unwrap_or_default()
+        )))
+        .body(stead_io::client::whole(bytes::Bytes::new()))?;
         let answer = self.link.outbound.send(&self.link.peer(), request, Some(SILENCE_MAX)).await;
         let mut answer = answer.map_err(|failure| anyhow::anyhow!(failure.why()))?;
         if answer.status() == http::StatusCode::GONE {
             return Ok(News::Removed);
         }
+        ensure!(answer.status() != http::StatusCode::CONFLICT, stead_kinds::machine::twin_refusal(&self.joined.name));
         ensure!(answer.status().is_success(), "it answers {}", answer.status());
         self.introduce().await?;
         let (mut line, mut trim_at) = (Vec::new(), Instant::now());

@@ -9,16 +9,23 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use stead_api::Verb;
+use stead_api::request::PatchType;
+use stead_io::tls_client::Trust;
 use stead_json::{Value, json};
 
 use super::Link;
+use super::port::Port;
+use crate::auth::client_trust::ClientTrust;
+use crate::auth::rotation::{KEY_EPOCH, SIGNED_BY};
 use crate::auth::validity::Validity;
+use crate::plane_thread::PlaneHandle;
 
 /// Certificate and key in one file, so that a crash cannot leave one without the other.
 const FILE: &str = "node.pem";
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 const APPROVAL_WAIT: Duration = Duration::from_secs(120);
 const APPROVAL_PAUSE: Duration = Duration::from_millis(100);
+const RETRY: Duration = Duration::from_secs(5);
 const CHECK_EVERY: Duration = Duration::from_secs(600);
 
 pub fn read(dir: &Path) -> Result<String> {
@@ -54,19 +61,51 @@ pub async fn request(link: &Link) -> Result<String> {
     bail!("the certificate was not issued: see `kubectl describe csr {name}`")
 }
 
-/// Renews the certificate when a third of its time is left.
-pub async fn keep(link: Arc<Link>, dir: PathBuf) {
+/// Renews the certificate when a third of its time is left, and when the cluster has a new CA.
+pub async fn keep(link: Arc<Link>, dir: PathBuf, plane: PlaneHandle, kubelet: Arc<Port>) {
+    let epoch = || {
+        Some(plane.head().store.snapshot.find("namespaces", "", "kube-system")?.meta.annotation(KEY_EPOCH)?.to_owned())
+    };
+    let mut namespaces = plane.changes("namespaces");
+    plane.reached(1).await;
     loop {
-        let validity =
-            link.certificate.load_full().and_then(|identity| Validity::of_pem(identity.certificate.as_bytes()));
-        if validity.is_some_and(|validity| validity.is_due(stead_io::clock::now())) {
-            match request(&link).await.and_then(|pem| save(&dir, &pem).map(|()| link.use_identity(&pem))) {
-                Ok(()) => tracing::info!("the node's certificate is renewed"),
-                Err(error) => tracing::warn!("renew the node's certificate: {error:#}"),
-            }
+        let (seen, outcome) = (epoch(), renew(&link, &dir, &kubelet).await);
+        if let (Err(error), None) = (&outcome, plane.outage()) {
+            tracing::warn!("renew the node's certificate: {error:#}");
         }
-        tokio::time::sleep(CHECK_EVERY).await;
+        let _ = tokio::time::timeout(
+            if outcome.is_ok() { CHECK_EVERY } else { RETRY },
+            namespaces.wait_for(|_| epoch() != seen),
+        )
+        .await;
     }
+}
+
+async fn renew(link: &Link, dir: &Path, kubelet: &Port) -> Result<()> {
+    let trust: ClientTrust = stead_json::from_value(
+        link.call(Verb::Get, &format!("{}trust", crate::machines::PREFIX), &Value::Null).await?,
+    )?;
+    kubelet.trust(&trust)?;
+    super::membership::change(dir, |joined| joined.authority = trust.authorities())?;
+    link.trust.store(Arc::new(Trust::bundle(trust.authorities().as_bytes())));
+    let is_good = |pem: &str| {
+        trust.is_current(pem)
+            && Validity::of_pem(pem.as_bytes()).is_some_and(|validity| !validity.is_due(stead_io::clock::now()))
+    };
+    if !is_good(&read(dir)?) {
+        let pem = request(link).await?;
+        save(dir, &pem)?;
+        link.use_identity(&pem);
+        tracing::info!("the node's certificate is renewed");
+    }
+    let hash = authority_hash(&trust.authority).filter(|_| read(dir).is_ok_and(|pem| trust.is_current(&pem)));
+    link.call(
+        Verb::Patch(PatchType::Merge),
+        &format!("/api/v1/nodes/{}", link.name),
+        &json!({"metadata": {"annotations": {SIGNED_BY: hash}}}),
+    )
+    .await
+    .map(drop)
 }
 
 /// The hash of the public key of the first certificate, as kubeadm writes it.

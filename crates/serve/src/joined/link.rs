@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use http::HeaderValue;
 use http::header::AUTHORIZATION;
@@ -34,9 +34,9 @@ pub struct Link {
     /// The name of this machine's node.
     pub name: String,
     /// The server that this machine has joined, and all that it can ask, the current one first.
-    joined: String,
+    joined: ArcSwap<String>,
     servers: Mutex<Vec<String>>,
-    trust: Trust,
+    pub(super) trust: ArcSwap<Trust>,
     pub(super) outbound: Outbound,
     pub(super) token: Option<HeaderValue>,
     pub(super) certificate: ArcSwapOption<ClientIdentity>,
@@ -47,9 +47,9 @@ impl Link {
     pub(super) fn new(server: &str, name: &str, trust: Trust) -> Link {
         Link {
             name: name.into(),
-            joined: server.into(),
+            joined: ArcSwap::from_pointee(server.into()),
             servers: Mutex::new(vec![server.into()]),
-            trust,
+            trust: ArcSwap::from_pointee(trust),
             outbound: Outbound::default(),
             token: None,
             certificate: ArcSwapOption::empty(),
@@ -88,9 +88,10 @@ impl Link {
 
     /// Takes the servers that the cluster has now, and keeps them for the next start.
     pub(super) fn learn(&self, dir: &Path, mut others: Vec<String>) -> Result<()> {
-        others.retain(|other| *other != self.joined);
+        let joined = self.joined.load().to_string();
+        others.retain(|other| *other != joined);
         let mut servers = self.servers();
-        let mut all: Vec<String> = std::iter::once(self.joined.clone()).chain(others.iter().cloned()).collect();
+        let mut all: Vec<String> = std::iter::once(joined).chain(others.iter().cloned()).collect();
         let current = all.iter().position(|one| *one == servers[0]).unwrap_or(0);
         all.rotate_left(current);
         if std::mem::replace(&mut *servers, all) == *servers {
@@ -98,6 +99,12 @@ impl Link {
         }
         drop(servers);
         stead_io::files::write_private(&dir.join(SERVERS), others.join("\n").as_bytes())
+    }
+
+    /// Asks this server from now on, in place of the one that the machine has joined.
+    pub(crate) fn turn_to(&self, server: &str) {
+        self.joined.store(Arc::new(server.into()));
+        *self.servers() = vec![server.into()];
     }
 
     pub fn url(&self, path: &str) -> String {
@@ -110,7 +117,7 @@ impl Link {
             server_name: Some("kubernetes".into()),
             identity: self.certificate.load_full(),
             only_http1: true,
-            ..Peer::of_url(self.trust.clone())
+            ..Peer::of_url(Trust::clone(&self.trust.load()))
         }
     }
 

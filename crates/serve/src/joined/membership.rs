@@ -13,6 +13,7 @@ use stead_io::tls_client::Trust;
 use stead_json::Value;
 
 use super::{Link, identity};
+use crate::config::local::LocalFlags;
 use crate::config::{Config, Joined, Options};
 use crate::machines::PREFIX;
 use crate::{preflight, run};
@@ -24,6 +25,8 @@ pub struct Invitation {
     pub name: String,
     pub port: u16,
     pub wants_tunnel: bool,
+    /// The flags that the machine keeps.
+    pub local: LocalFlags,
 }
 
 /// The id and the secret of a bootstrap token.
@@ -38,44 +41,30 @@ pub fn new_token() -> Result<(String, String)> {
 
 /// Makes `dir` the data directory of a node. One that was a node of this name before keeps its volumes and images.
 pub fn join(dir: &Path, invitation: &Invitation) -> Result<()> {
-    let Invitation { server, name, .. } = invitation;
-    crate::node::check_name(name)?;
-    preflight::preflight(&Options { data_dir: dir.into(), ..Options::default() }, true)?;
-    let (_lock, kept) = (run::take_lock(dir)?, Config::read(dir)?);
-    // A server on etcd has no objects of its own, so it can become a plain node.
-    let earlier_name =
-        |kept: &Config| (kept.joined.is_some() || kept.etcd.is_some() && kept.nodes > 0).then(|| kept.node_name(0));
-    match kept.as_ref().map(|kept| (earlier_name(kept), crate::node::has_remains(kept))) {
-        Some((None, _)) => {
-            bail!("{} has a cluster of its own: choose another --data-dir, or `stead delete` it", dir.display())
-        }
-        Some((Some(was), _)) if was != *name => {
-            bail!("{} has the volumes of node {}: use that --node-name", dir.display(), was)
-        }
-        Some((_, true)) => {
-            bail!("containers of this node still run: `stead up` goes on with them, `stead leave` ends them")
-        }
-        _ => {}
-    }
-    stead_io::files::make_dirs(&dir.join("run"), 0o700)?;
-    stead_host::check_overlay(&dir.join("run"))?;
-    preflight::bind_api(std::net::Ipv4Addr::UNSPECIFIED, invitation.port)?;
+    let server = &invitation.server;
+    let (_lock, kept) = prepare_directory(dir, invitation)?;
     run::new_runtime()?.block_on(async {
-        let authority = discover(invitation).await.with_context(|| format!("connect to {server}"))?;
-        let mut link = Link::new(server, name, Trust::Bundle(authority.as_bytes().into()));
-        link.token = Some(format!("Bearer {}", invitation.token).parse()?);
+        let (mut link, authority) = sign_in(invitation).await?;
         let pem = identity::request(&link)
             .await
             .context("sign in with the token, which may have expired (`stead token create` makes another)")?;
         link.token = None;
         link.use_identity(&pem);
-        let given = Config::of_json(&link.call(Verb::Create, &format!("{PREFIX}join"), &Value::Null).await?);
+        let given = Config::of_json(
+            &link.call(Verb::Create, &crate::machines::admission::join_path(&invitation.local), &Value::Null).await?,
+        );
         let Some((joined, given)) = given.and_then(|given| Some((given.joined.clone()?, given))) else {
             bail!("the server's answer is not understood")
         };
         let joined = Joined { server: server.clone(), authority, wants_tunnel: invitation.wants_tunnel, ..joined };
         let id = kept.map_or(format!("{:06x}", random::number()? & 0xff_ffff), |kept| kept.id);
-        let config = Config { id, api_port: invitation.port, joined: Some(joined.clone()), ..given };
+        let config = Config {
+            id,
+            api_port: invitation.port,
+            joined: Some(joined.clone()),
+            local: invitation.local.clone(),
+            ..given
+        };
         let saved = check_ranges(&config)
             .and_then(|()| identity::save(dir, &pem))
             .and_then(|()| forget_keys(dir))
@@ -90,6 +79,7 @@ pub fn join(dir: &Path, invitation: &Invitation) -> Result<()> {
 /// A machine that was a server must not keep the keys of the cluster.
 fn forget_keys(dir: &Path) -> Result<()> {
     if Config::read(dir)?.is_some_and(|kept| kept.etcd.is_some()) {
+        ["etcd", "etcd.old"].iter().for_each(|name| drop(std::fs::remove_dir_all(dir.join(name))));
         std::fs::remove_dir_all(dir.join("pki"))?;
         std::fs::remove_file(dir.join("kubeconfig"))?;
     }
@@ -132,4 +122,60 @@ pub fn leave(dir: &Path, joined: &Joined) -> Result<()> {
     deleted.with_context(|| {
         format!("the pods are stopped, but the server was not told; run `kubectl delete node {}` there", joined.name)
     })
+}
+
+/// Checks that a machine can join with this data directory. Returns its lock, and what it was before.
+pub(crate) fn prepare_directory(dir: &Path, invitation: &Invitation) -> Result<(std::fs::File, Option<Config>)> {
+    let name = &invitation.name;
+    Config::under_flags(None, &Options { local: invitation.local.clone(), ..Options::default() }, &[], "")?;
+    crate::node::check_name(name)?;
+    preflight::preflight(&Options { data_dir: dir.into(), ..Options::default() }, true)?;
+    let (lock, kept) = (run::take_lock(dir)?, Config::read(dir)?);
+    // A server on etcd has no objects of its own, so it can become a plain node.
+    let earlier_name =
+        |kept: &Config| (kept.joined.is_some() || kept.etcd.is_some() && kept.nodes > 0).then(|| kept.node_name(0));
+    match kept.as_ref().map(|kept| (earlier_name(kept), crate::node::has_remains(kept))) {
+        Some((None, _)) => {
+            bail!("{} has a cluster of its own: choose another --data-dir, or `stead delete` it", dir.display())
+        }
+        Some((Some(was), _)) if was != *name => {
+            bail!("{} has the volumes of node {}: use that --node-name", dir.display(), was)
+        }
+        Some((_, true)) => {
+            bail!("containers of this node still run: `stead up` goes on with them, `stead leave` ends them")
+        }
+        _ => {}
+    }
+    stead_io::files::make_dirs(&dir.join("run"), 0o700)?;
+    stead_host::check_overlay(&dir.join("run"))?;
+    preflight::bind_api(std::net::Ipv4Addr::UNSPECIFIED, invitation.port)?;
+    Ok((lock, kept))
+}
+
+/// A client that has the token, and the cluster's CA.
+pub(crate) async fn sign_in(invitation: &Invitation) -> Result<(Link, String)> {
+    let authority = discover(invitation).await.with_context(|| format!("connect to {}", invitation.server))?;
+    let mut link = Link::new(&invitation.server, &invitation.name, Trust::Bundle(authority.as_bytes().into()));
+    link.token = Some(format!("Bearer {}", invitation.token).parse()?);
+    Ok((link, authority))
+}
+
+pub(super) fn change(dir: &Path, edit: impl FnOnce(&mut Joined)) -> Result<()> {
+    let mut config = Config::read(dir)?.context("cluster.json is missing")?;
+    config.joined.as_mut().map(edit);
+    config.save(dir)
+}
+
+/// `stead reconnect`: keeps another address of the server, once this machine's cluster has answered there.
+pub fn reconnect(dir: &Path, server: &str) -> Result<()> {
+    let Some(joined) = Config::read(dir)?.and_then(|config| config.joined) else {
+        return crate::own_etcd::commands::open(dir)
+            .context("this machine stores no address of a server")?
+            .add_peer(server);
+    };
+    let link = Link::open(dir, &Joined { server: server.into(), ..joined })?;
+    run::new_runtime()?
+        .block_on(link.call(Verb::Get, "/version", &Value::Null))
+        .with_context(|| format!("find this cluster at {server}"))?;
+    change(dir, |joined| joined.server = server.into())
 }

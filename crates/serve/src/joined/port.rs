@@ -8,8 +8,10 @@ use http::request::Parts;
 use rustls::ServerConfig;
 use stead_api::{Status, Target, User};
 use stead_io::clock;
+use tokio::sync::watch;
 
 use crate::Server;
+use crate::auth::client_trust::ClientTrust;
 use crate::auth::pki::Pki;
 use crate::auth::validity::Validity;
 
@@ -18,13 +20,23 @@ pub const NAME: &str = "stead-node";
 
 pub struct Port {
     pki: Pki,
-    callers: String,
+    callers: watch::Sender<ClientTrust>,
     current: Mutex<(Validity, Arc<ServerConfig>)>,
 }
 
 impl Port {
     pub fn open(pki: &Pki, callers: &str) -> Result<Port> {
-        Ok(Port { pki: pki.clone(), callers: callers.into(), current: Mutex::new(issue(pki, callers)?) })
+        Ok(Port {
+            pki: pki.clone(),
+            callers: watch::Sender::new(ClientTrust::of(callers)),
+            current: Mutex::new(issue(pki, callers)?),
+        })
+    }
+
+    pub fn trust(&self, callers: &ClientTrust) -> Result<()> {
+        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = issue(&self.pki, &callers.authorities())?;
+        self.callers.send_replace(callers.clone());
+        Ok(())
     }
 }
 
@@ -37,10 +49,14 @@ fn issue(pki: &Pki, callers: &str) -> Result<(Validity, Arc<ServerConfig>)> {
 }
 
 impl crate::http::listen::Serving for Port {
+    fn clients(&self) -> watch::Receiver<ClientTrust> {
+        self.callers.subscribe()
+    }
+
     fn tls(&self, _: Option<IpAddr>) -> Arc<ServerConfig> {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         if current.0.is_due(clock::now())
-            && let Ok(renewed) = issue(&self.pki, &self.callers)
+            && let Ok(renewed) = issue(&self.pki, &self.callers.borrow().authorities())
         {
             *current = renewed;
         }

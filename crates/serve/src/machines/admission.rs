@@ -6,13 +6,15 @@ use std::sync::Arc;
 
 use stead_api::{Cidr, Object, Request, Resource, Status, Verb};
 use stead_json::{Value, json};
-use stead_kinds::machine::{JOINED, has_joined};
+use stead_kinds::machine::{JOINED, SERVES_INGRESSES, SHARES_IMAGES, has_joined};
+use stead_store::Snapshot;
 
 use crate::Server;
-use crate::config::{Config, Joined, NODE_PREFIX};
+use crate::config::local::LocalFlags;
+use crate::config::{Config, Joined, NODE_PREFIX, node_flags};
 
 /// Creates the Node, and returns the machine's configuration as far as the server decides it.
-pub async fn join(server: &Server, name: &str) -> Result<Value, Status> {
+pub async fn join(server: &Server, name: &str, taints: &str) -> Result<Value, Status> {
     static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let _turn = ONE_AT_A_TIME.lock().await;
     let config = server
@@ -27,13 +29,8 @@ pub async fn join(server: &Server, name: &str) -> Result<Value, Status> {
         ));
     }
     let snapshot = server.plane.head().store.snapshot.clone();
-    if snapshot.find("nodes", "", name).is_some() {
-        return Err(Status::new(
-            409,
-            "AlreadyExists",
-            format!("the cluster has a node {name} already: choose another --node-name, or delete that node"),
-        ));
-    }
+    check_name_is_free(&snapshot, name)?;
+    let taints = node_flags::taints(taints).map_err(|error| Status::bad_request(error.to_string()))?;
     let taken: Vec<Cidr> = snapshot.list("nodes", "").filter_map(|node| range_of(node)).collect();
     let parts = 1u32 << (NODE_PREFIX - config.pod_cidr.prefix_len());
     let mut ranges =
@@ -43,9 +40,11 @@ pub async fn join(server: &Server, name: &str) -> Result<Value, Status> {
         Status::bad_request(format!("the pod range {} has no room for another node", config.pod_cidr))
     })?;
     // A machine that comes back finds pods and volumes that select it by these.
-    let labels = json!({JOINED: "true", "kubernetes.io/hostname": name, "kubernetes.io/os": "linux"});
-    let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels},
+    let labels = json!({JOINED: "true", SERVES_INGRESSES: "true", SHARES_IMAGES: "true",
+        "kubernetes.io/hostname": name, "kubernetes.io/os": "linux"});
+    let mut node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels},
         "spec": {"podCIDR": range.to_string(), "podCIDRs": [range.to_string()]}});
+    stead_kinds::defaulting::put_list(&mut node["spec"], "taints", taints);
     let uid = write(server, Verb::Create, "", node).await?["metadata"]["uid"].as_str().unwrap_or_default().to_owned();
     let joined = Joined {
         name: name.into(),
@@ -97,4 +96,20 @@ pub fn check_own_nodes(server: &Server, config: &Config) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+pub(crate) fn check_name_is_free(snapshot: &Snapshot, name: &str) -> Result<(), Status> {
+    if snapshot.find("nodes", "", name).is_some() {
+        return Err(Status::new(
+            409,
+            "AlreadyExists",
+            format!("the cluster has a node {name} already: choose another --node-name, or delete that node"),
+        ));
+    }
+    Ok(())
+}
+
+/// A node has its taints from its first moment, and may not set them itself later.
+pub(crate) fn join_path(flags: &LocalFlags) -> String {
+    format!("{}join?taints={}", super::PREFIX, super::escaped(flags.get(node_flags::TAINTS).map_or("", String::as_str)))
 }

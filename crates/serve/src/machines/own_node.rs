@@ -9,35 +9,39 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail};
 use stead_api::request::PatchType;
 use stead_api::{Key, Request, Resource, Status, Verb};
+use stead_io::task;
 use stead_json::{Value, json};
 use stead_kinds::machine::{ENDPOINT, JOINED, SERVER};
 use tokio::sync::oneshot;
 
-use super::{PREFIX, admission};
+use super::admission;
 use crate::Server;
 use crate::admin::{Containers, Down};
+use crate::config::local::LocalFlags;
 use crate::config::{Config, OwnNode};
+use crate::node::reserved_ports::is_local;
 use crate::outbound::api_client;
 
 /// How long a start tries to register the node while the leader changes.
 const PATIENCE: Duration = Duration::from_secs(30);
+const ADDRESS_CHECK_EVERY: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_millis(100);
 
 /// Where other machines reach this server: at `--listen-address`, else at the address from which it reaches etcd or its default route.
 pub fn endpoint(config: &Config) -> SocketAddrV4 {
-    let towards = |peer: SocketAddr| {
-        // This sends nothing; it only asks the routing table.
-        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
-        socket.connect(peer).and_then(|()| socket.local_addr()).ok().map(|own| own.ip())
-    };
     let members = config.etcd.iter().flat_map(|etcd| &etcd.endpoints);
     let members = members.filter_map(|url| crate::etcd::options::address(url).to_socket_addrs().ok()).flatten();
-    let routed = members.filter_map(towards).chain(crate::node::host_addresses()).find_map(|address| match address {
-        IpAddr::V4(four) if !four.is_loopback() => Some(four),
-        _ => None,
-    });
+    let routed =
+        members.filter_map(source_towards).chain(crate::node::host_addresses()).find_map(|address| match address {
+            IpAddr::V4(four) if !four.is_loopback() => Some(four),
+            _ => None,
+        });
     SocketAddrV4::new(
-        config.listen_address.filter(|address| !address.is_loopback()).or(routed).unwrap_or(Ipv4Addr::LOCALHOST),
+        config
+            .listen_address
+            .filter(|address| !address.is_loopback() && is_local((*address).into()))
+            .or(routed)
+            .unwrap_or(Ipv4Addr::LOCALHOST),
         config.api_port,
     )
 }
@@ -68,6 +72,7 @@ pub async fn register(server: &Arc<Server>, config: Config, dir: &Path) -> Resul
     if let Some(servers) = server.servers.get() {
         servers.set_pod_address(config.node_ip(0));
     }
+    task::spawn(follow_address(Arc::clone(server), config.clone()));
     stop_when_deleted(server, Key::new("nodes", "", &config.node_name(0)));
     Ok(config)
 }
@@ -80,7 +85,9 @@ async fn introduce(server: &Server, config: &Config, own: &OwnNode) -> Result<Re
         return Ok(Err(status));
     }
     let Some(node) = server.plane.head().store.snapshot.find("nodes", "", &own.name).cloned() else {
-        return Ok(create(server, &own.name).await.and(Err(Status::unavailable("its Node has not arrived"))));
+        return Ok(create(server, &own.name, &config.local)
+            .await
+            .and(Err(Status::unavailable("its Node has not arrived"))));
     };
     let is_own = match node.meta.annotation(SERVER) {
         // A single server may have been restored from a backup, under another id.
@@ -110,18 +117,20 @@ async fn introduce(server: &Server, config: &Config, own: &OwnNode) -> Result<Re
 }
 
 /// Only the leader hands out parts of the pod range, one at a time.
-async fn create(server: &Server, name: &str) -> Result<(), Status> {
+async fn create(server: &Server, name: &str, flags: &LocalFlags) -> Result<(), Status> {
     if let Some(servers) = server.servers.get() {
         let (method, headers, body) = api_client::encode(Verb::Create, &Value::Null)?;
         if servers
-            .call(&stead_node::node_user(name), (&method, &format!("{PREFIX}join"), headers), body)
+            .call(&stead_node::node_user(name), (&method, &admission::join_path(flags), headers), body)
             .await?
             .is_some()
         {
             return Ok(());
         }
     }
-    admission::join(server, name).await.map(drop)
+    admission::join(server, name, flags.get(crate::config::node_flags::TAINTS).map_or("", String::as_str))
+        .await
+        .map(drop)
 }
 
 /// A deleted Node takes its machine out of the cluster: its part of the pod range may go to another.
@@ -135,4 +144,35 @@ fn stop_when_deleted(server: &Server, node: Key) {
                 down.try_send(Down { containers, done: oneshot::channel().0, connections: Arc::clone(&connections) });
         }
     }));
+}
+
+/// This sends nothing; it only asks the routing table.
+pub(crate) fn source_towards(peer: SocketAddr) -> Option<IpAddr> {
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
+    socket.connect(peer).and_then(|()| socket.local_addr()).ok().map(|own| own.ip())
+}
+
+/// Tells the cluster the machine's new address when it has lost the old one.
+async fn follow_address(server: Arc<Server>, config: Config) {
+    let mut told = endpoint(&config);
+    while let Some(own) = &config.own_node {
+        tokio::time::sleep(ADDRESS_CHECK_EVERY).await;
+        if is_local((*told.ip()).into()) && !told.ip().is_loopback() {
+            continue;
+        }
+        let now = tokio::task::block_in_place(|| endpoint(&config));
+        if now.ip().is_loopback() {
+            continue;
+        }
+        server.machines.address_change.store(Some(Arc::new(format!(
+            "this machine has moved from {} to {}",
+            told.ip(),
+            now.ip()
+        ))));
+        server.servers.get().into_iter().for_each(|servers| servers.set_address(now));
+        let is_member = server.plane.head().store.snapshot.find("nodes", "", &own.name).is_some();
+        if is_member && matches!(introduce(&server, &config, own).await, Ok(Ok(_))) {
+            told = now;
+        }
+    }
 }

@@ -30,7 +30,15 @@ pub fn warning(component: &'static str, kind: (&str, &str), object: &Object, rea
     let about = reference(kind, &namespace, &object.key.name, &object.meta.uid);
     let event = NewEvent { about, r#type: "Warning", reason, message, component, host: "" };
     let body = event.body(now.as_nanosecond().unsigned_abs() as u64, now);
+    let namespace = if namespace.is_empty() { "default" } else { &namespace };
     let resource =
         Resource { version: "v1".into(), plural: "events".into(), namespace: namespace.into(), ..Resource::default() };
     Request::of(Arc::new(User::controller(component)), Verb::Create, resource, body)
+}
+
+/// Events about nodes are in the namespace `default`. On a machine that has joined, the node records it.
+pub fn warn_of_node(plane: &PlaneHandle, node: &str, reason: &str, message: &str) {
+    if let Some(object) = plane.head().store.snapshot.find("nodes", "", node) {
+        plane.ask_leader(warning("node-controller", ("v1", "Node"), object, reason, message), Box::new(drop));
+    }
 }

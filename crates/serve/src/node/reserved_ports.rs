@@ -6,12 +6,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use stead_api::Revision;
+use stead_api::{IpNet, Revision};
 use stead_apiserver::Head;
 use stead_host::network::{VXLAN_PORT, WIREGUARD_PORT};
 use stead_io::logging::warn;
 use stead_kinds::gateway::{GATEWAYS, Gateway};
 use stead_kinds::machine::SERVER;
+use stead_kinds::site::Site;
 use stead_net::proxy::Protocol::{Tcp, Udp};
 use stead_net::proxy::{HostPort, HostPortUsers, PortUser, Refusal, Reserved};
 use stead_store::Event;
@@ -22,14 +23,14 @@ use crate::machines::remote::endpoint;
 use crate::plane_thread::PlaneHandle;
 
 const SSH_PORT: u16 = 22;
-const ETCD_PORTS: [u16; 2] = [2379, 2380];
+const ETCD_PORTS: [u16; 4] = [2379, 2380, crate::own_etcd::CLIENT_PORT, crate::own_etcd::PEER_PORT];
 
 pub struct ReservedPorts {
     /// What does not depend on the cluster's objects.
     fixed: Reserved,
     pub current: Arc<ArcSwap<Reserved>>,
-    /// The revision and the registry's port at the last look.
-    seen: Option<(Revision, Option<u16>)>,
+    /// The revision, the registry's port and the site's addresses at the last look.
+    seen: Option<(Revision, Option<u16>, Site)>,
     told: BTreeSet<(Refusal, Option<PortUser>)>,
 }
 
@@ -68,13 +69,22 @@ impl ReservedPorts {
         let is_news = |event: Arc<Event>| {
             event.old.as_deref().and_then(endpoint) != endpoint(&event.object).filter(|_| !event.deleted)
         };
-        let is_current = self.seen.replace((snapshot.revision(), registry)).is_some_and(|(seen, before)| {
-            before == registry && head.store.history.since("nodes", seen).is_ok_and(|mut events| !events.any(is_news))
-        });
+        let site = Site::of(snapshot);
+        let is_current = self.seen.replace((snapshot.revision(), registry, site.clone())).is_some_and(
+            |(seen, before, site_before)| {
+                before == registry
+                    && site_before == site
+                    && head.store.history.since("nodes", seen).is_ok_and(|mut events| !events.any(is_news))
+            },
+        );
         if is_current {
             return false;
         }
         let mut all = self.fixed.clone();
+        all.machines.extend(site.address.map(IpAddr::V4));
+        all.balancer_ranges.extend(
+            site.range.into_iter().flat_map(|range| range.first..=range.last).map(|ip| IpNet::from(IpAddr::V4(ip))),
+        );
         all.ports.extend(registry.map(|port| ((Tcp, port), "the image registry")));
         for (node, socket) in snapshot.list("nodes", "").filter_map(|node| Some((node, endpoint(node)?))) {
             all.machines.insert((*socket.ip()).into());

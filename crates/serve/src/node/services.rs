@@ -9,10 +9,11 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use stead_api::{IpFamily, PodRanges};
+use stead_api::{Cidr, IpFamily, PodRanges};
 use stead_host::dns_server::{DnsConfig, DnsServer, Listeners};
 use stead_host::network::{Network, NetworkError};
 use stead_io::logging::warn;
+use stead_kinds::site::Site;
 use stead_net::dns::ZoneConfig;
 use stead_net::policy::{Policies, PolicyRules};
 use stead_net::proxy::{Proxy, Refusal, Reserved};
@@ -140,9 +141,6 @@ pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>, runt
     };
     let (tables, dual_stack) = (families.map(table).collect(), config.dual_stack());
     let teller = Arc::clone(&news);
-    if let Some(address) = config.listen_address {
-        server.redirects.open_to_others(address, &config.balancer_cidrs);
-    }
     server.redirects.on_change(move || teller.tell(|news| news.is_filter_changed = true));
     let teller = Arc::clone(&news);
     network.before_start(move |uid, ip| {
@@ -161,9 +159,9 @@ pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>, runt
     let nodes = (0..config.nodes).map(|n| (IpAddr::V4(config.node_ip(n)), config.node_name(n))).collect();
     let health_checks = HealthChecks::new(runtime.clone(), nodes);
     let reserved = ReservedPorts::new(config, Arc::clone(&server.reserved));
-    let inbox = Arc::clone(&news);
+    let (inbox, config) = (Arc::clone(&news), config.clone());
     let thread = crate::vital_thread::spawn("services", move || {
-        keep(tables, (conflicts, health_checks, reserved), &plane, (&network, &redirects), &inbox);
+        keep(tables, (conflicts, health_checks, reserved), &plane, (&network, &redirects, &config), &inbox);
         inbox.close();
     });
     let thread = Some(thread.context("start the services' thread")?);
@@ -187,7 +185,7 @@ fn keep(
     mut tables: Vec<Table>,
     (mut conflicts, mut health_checks, mut reserved): (Conflicts, HealthChecks, ReservedPorts),
     plane: &PlaneHandle,
-    (network, redirects): (&Network, &Redirects),
+    (network, redirects, config): (&Network, &Redirects, &Config),
     inbox: &Mailbox<News>,
 ) {
     // The table may be that of an earlier run, so the first rules are always applied.
@@ -203,6 +201,9 @@ fn keep(
             }
         }
         is_due |= reserved.follow(&head);
+        let site = Site::of(&head.store.snapshot);
+        let balancers: Vec<Cidr> = site.ranges().chain(config.balancer_cidrs.iter().copied()).collect();
+        is_due |= redirects.open_to_others(config.listen_address.into_iter().chain(site.address), &balancers);
         drop(head);
         let host_ports = || tables.iter().rev().flat_map(|table| table.proxy.host_ports());
         let may_differ = is_due || others_differ;

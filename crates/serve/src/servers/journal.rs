@@ -1,6 +1,7 @@
 //! The leader's journal: commits batches to etcd, and replaces the log by a base when it has grown long.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -97,13 +98,17 @@ impl Journal for EtcdJournal {
         // If it fails, it is tried again when as much has been written again.
         self.writer.log_weight = 0;
         let (term, keeps_log) = (self.writer.term, !std::mem::take(&mut self.is_outdated));
-        let (etcd, codec, runtime, snapshot) =
-            (Arc::clone(&self.servers.etcd), self.codec.clone(), self.runtime.clone(), snapshot.clone());
+        let (servers, codec, runtime, snapshot) =
+            (Arc::clone(&self.servers), self.codec.clone(), self.runtime.clone(), snapshot.clone());
         let work = async move {
-            let (base, revision) = base::replace(&*etcd, &codec, &snapshot, (term, keeps_log), PART_BYTES).await?;
-            match etcd.compact(revision).await {
-                // etcd's own compaction was faster.
-                Ok(()) | Err(Error::Compacted) => Ok(base),
+            let (base, revision) =
+                base::replace(&*servers.etcd, &codec, &snapshot, (term, keeps_log), PART_BYTES).await?;
+            let compacted = servers.etcd.compact(revision).await;
+            servers.is_compaction_refused.store(matches!(compacted, Err(Error::Refused(_))), Ordering::Relaxed);
+            servers.compaction_advice().into_iter().for_each(|advice| tracing::warn!("{advice}"));
+            match compacted {
+                // etcd's own compaction was faster, or has to do it.
+                Ok(()) | Err(Error::Compacted | Error::Refused(_)) => Ok(base),
                 Err(error) => Err(error),
             }
         };

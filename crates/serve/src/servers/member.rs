@@ -16,18 +16,32 @@ pub struct Member {
     pub address: SocketAddrV4,
     /// Where pods reach it: the address of its node.
     pub pod_address: Option<Ipv4Addr>,
+    pub listen_address: Option<Ipv4Addr>,
+    /// Its hardware. Earlier releases do not tell it.
+    pub instance: Option<String>,
+    /// The epoch of the keys that it uses.
+    pub key_epoch: u64,
 }
 
 impl Member {
     pub fn of(config: &Config) -> Member {
         let name = config.own_node.as_ref().map_or_else(crate::node::host_name, |node| node.name.clone());
-        Member { id: config.id.clone(), name, address: crate::machines::own_node::endpoint(config), pod_address: None }
+        Member {
+            id: config.id.clone(),
+            name,
+            address: crate::machines::own_node::endpoint(config),
+            pod_address: None,
+            listen_address: config.public_listen_address(),
+            instance: config.instance(),
+            key_epoch: 0,
+        }
     }
 
     pub fn encode(&self) -> Bytes {
-        json!({"id": self.id, "name": self.name, "address": self.address.to_string(), "podAddress": self.pod_address})
-            .to_string()
-            .into()
+        json!({"id": self.id, "name": self.name, "address": self.address.to_string(), "podAddress": self.pod_address,
+            "listenAddress": self.listen_address, "instance": self.instance, "keyEpoch": self.key_epoch})
+        .to_string()
+        .into()
     }
 
     pub fn decode(bytes: &[u8]) -> Option<Member> {
@@ -36,6 +50,9 @@ impl Member {
             id: value["id"].as_str()?.into(),
             name: value["name"].as_str()?.into(),
             address: value["address"].as_str()?.parse().ok()?,
+            listen_address: value["listenAddress"].as_str().and_then(|address| address.parse().ok()),
+            instance: value["instance"].as_str().map(str::to_owned),
+            key_epoch: value["keyEpoch"].as_u64().unwrap_or(0),
             pod_address: value["podAddress"].as_str().and_then(|address| address.parse().ok()),
         })
     }

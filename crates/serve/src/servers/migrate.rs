@@ -32,7 +32,15 @@ pub const OLD_STORE: &str = "store.before-etcd";
 /// # Errors
 /// The server runs, the cluster needs something that several servers cannot offer, or etcd has another cluster.
 pub fn to_etcd(dir: &Path, given: &EtcdOptions) -> Result<usize> {
-    let (mut config, _lock) = open(dir)?;
+    let (config, _lock) = open(dir)?;
+    if config.etcd.is_none() {
+        crate::own_etcd::retire(dir)?;
+    }
+    move_to_etcd(dir, config, given)
+}
+
+/// The same for a caller that has the lock.
+pub(crate) fn move_to_etcd(dir: &Path, mut config: Config, given: &EtcdOptions) -> Result<usize> {
     let store = dir.join("store");
     ensure!(config.joined.is_none(), "this machine is a node of another's cluster: run the command on the server");
     let encryption = config.encryption()?;
@@ -90,6 +98,7 @@ pub fn to_etcd(dir: &Path, given: &EtcdOptions) -> Result<usize> {
 /// A server runs, or etcd cannot be read.
 pub fn from_etcd(dir: &Path) -> Result<usize> {
     let (config, _lock) = open(dir)?;
+    let _own = crate::own_etcd::is_in(dir).then(|| crate::own_etcd::commands::run_last(dir)).transpose()?;
     let client =
         Client::new(config.etcd.as_ref().with_context(|| format!("the cluster in {} is not on etcd", dir.display()))?)?;
     ensure!(!dir.join("store").exists(), "`stead migrate --to-etcd` was interrupted: run it again first");

@@ -33,7 +33,7 @@ impl Identity {
 
     pub fn peer(&self) -> Peer {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        if current.0.is_due(clock::now())
+        if (current.0.is_due(clock::now()) || current.1.trust != Trust::bundle(self.pki.ca_pem().as_bytes()))
             && let Ok(renewed) = issue(&self.pki)
         {
             *current = renewed;
@@ -43,7 +43,7 @@ impl Identity {
 }
 
 fn issue(pki: &Pki) -> Result<(Validity, Peer)> {
-    let identity = pki.client(SERVER, &["system:masters"], clock::now())?;
+    let identity = pki.bridged(pki.client(SERVER, &["system:masters"], clock::now())?);
     let validity = Validity::of_pem(identity.certificate.as_bytes()).context("read the new certificate")?;
     let identity = Some(Arc::new(ClientIdentity { certificate: identity.certificate, key: identity.key }));
     // Every server's certificate has this name, however it is reached.

@@ -3,6 +3,7 @@
 //! Guarantees: both roles continue from the published head, which has committed batches only. So watches go on across a change of role,
 //! and what a deposed leader had decided but not committed is dropped with its plane.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -205,10 +206,12 @@ async fn mind(servers: Arc<Servers>, config: Config, parts: PlaneParts, term: Te
 /// The Service `kubernetes` leads to all servers that have the leader's port, since its endpoints share one.
 fn facts(config: &Config, parts: &PlaneParts, session: &Session) -> Bootstrap {
     let alike = session.servers.iter().filter(|server| server.address.port() == config.api_port);
+    let listening = session.servers.iter().filter_map(|server| server.listen_address);
     let mut addresses = alike.filter_map(|server| server.pod_address);
     Bootstrap {
         api_address: addresses.next().unwrap_or(Ipv4Addr::LOCALHOST),
         more_api_addresses: addresses.collect(),
+        listen_addresses: BTreeSet::from_iter(listening.chain(config.public_listen_address())).into_iter().collect(),
         ..run::facts(config, &parts.front_proxy)
     }
 }

@@ -8,23 +8,25 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use stead_disk::encryption::Encryption;
-use stead_io::files::{make_dirs, write_private};
 use stead_json::{Value, json};
 use stead_replication::election::{self, Term};
-use stead_replication::etcd::{Condition, Op, Txn};
+use stead_replication::etcd::{Condition, Op, Outcome, Txn};
 use stead_replication::{Codec, Error, Etcd, keys};
 
 use super::codec::StoreCodec;
 use super::migrate::{HAS_MOVED, MOVED};
+use crate::Server;
+use crate::auth::certificates::Certificates;
 use crate::auth::front_proxy::FrontProxy;
+use crate::auth::key_files::{self, KeyState};
 use crate::auth::pki::Pki;
 use crate::config::{Config, Options, OwnNode};
 use crate::etcd::Client;
 
 /// The layout of the keys and values in etcd.
 const FORMAT: u32 = 1;
-/// Below `pki/`. The first identifies the cluster.
-const KEY_FILES: [&str; 5] = ["ca.key", "ca.crt", "sa.key", "front-proxy/ca.key", "front-proxy/ca.crt"];
+/// The file in `pki/` that is never replaced.
+const IDENTITY: &str = "sa.key";
 /// How long a start waits for etcd.
 const PATIENCE: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(100);
@@ -56,7 +58,7 @@ pub async fn prepare(options: &Options) -> Result<()> {
     let Some(etcd) = options.etcd.over(kept.as_ref().and_then(|kept| kept.etcd.as_ref()))? else {
         ensure!(
             options.node_name.is_none() || kept.is_some_and(|kept| kept.own_node.is_some()),
-            "--node-name needs --etcd"
+            "--node-name needs --etcd or --ha"
         );
         return Ok(());
     };
@@ -71,7 +73,13 @@ pub async fn prepare(options: &Options) -> Result<()> {
     let (members, _) = patiently(async || election::members(&*client).await).await?;
     ensure!(members.leader.is_none_or(|leader| leader != MOVED), HAS_MOVED);
     if kept.is_some() {
-        return check(dir, shared.as_ref());
+        check(dir, shared.as_ref())?;
+        let (pki, files) = (dir.join("pki"), &shared.unwrap_or_default()["keys"]);
+        return if KeyState::of(files)?.epoch > KeyState::read(&pki)?.epoch {
+            key_files::write(&pki, files)
+        } else {
+            Ok(())
+        };
     }
     let proposed = Config { etcd: Some(etcd), ..Config::propose(options)? };
     proposed.check_for_etcd()?;
@@ -87,11 +95,7 @@ pub async fn prepare(options: &Options) -> Result<()> {
     let config = Config { id, api_port, etcd, own_node, ..cluster };
     // Refuses flags that contradict the cluster before anything is written.
     let config = Config::under_flags(Some(config), &Options { nodes: Some(nodes), ..options.clone() }, &[], "")?;
-    for name in KEY_FILES {
-        let path = dir.join("pki").join(name);
-        make_dirs(path.parent().unwrap_or(dir), 0o755)?;
-        write_private(&path, shared["keys"][name].as_str().with_context(|| format!("etcd lacks {name}"))?.as_bytes())?;
-    }
+    key_files::write(&dir.join("pki"), &shared["keys"])?;
     config.save(dir)
 }
 
@@ -99,8 +103,8 @@ pub async fn prepare(options: &Options) -> Result<()> {
 pub(super) fn check(dir: &Path, shared: Option<&Value>) -> Result<()> {
     let shared = shared
         .context("etcd has no cluster any more: restore etcd from a snapshot, or the cluster from `stead backup`")?;
-    let own = fs::read_to_string(dir.join("pki").join(KEY_FILES[0])).context("read the key of the cluster's CA")?;
-    ensure!(shared["keys"][KEY_FILES[0]] == *own, "this etcd has another cluster than {}", dir.display());
+    let own = fs::read_to_string(dir.join("pki").join(IDENTITY)).context("read the key of the cluster's tokens")?;
+    ensure!(shared["keys"][IDENTITY] == *own, "this etcd has another cluster than {}", dir.display());
     Ok(())
 }
 
@@ -124,10 +128,16 @@ pub(super) async fn refresh(etcd: &Client, codec: &StoreCodec, dir: &Path, term:
     let outcome = etcd.txn(Txn::always(vec![Op::get(keys::SETTINGS)])).await?;
     let codec = codec.fresh();
     let mut shared = decode(&codec, &outcome.get(keys::SETTINGS).context("they are missing")?.value)?;
-    let own = key_files(dir)?;
-    if codec.take_outdated() || shared["keys"] != own {
+    let own = key_files::read(&dir.join("pki"))?;
+    if (codec.take_outdated() || shared["keys"] != own)
+        && KeyState::of(&own)?.epoch >= KeyState::of(&shared["keys"])?.epoch
+    {
         shared["keys"] = own;
-        etcd.txn(Txn { conditions: vec![election::holds(term)], ..Txn::always(vec![put(&codec, &shared)?]) }).await?;
+        etcd.txn(Txn {
+            conditions: vec![election::holds(term), is_unchanged(&outcome)],
+            ..Txn::always(vec![put(&codec, &shared)?])
+        })
+        .await?;
     }
     Ok(())
 }
@@ -138,14 +148,7 @@ pub(super) fn is_empty() -> Condition {
 }
 
 pub(super) fn describe(dir: &Path, config: &Config) -> Result<Value> {
-    Ok(json!({"format": FORMAT, "cluster": config.shared().to_json(), "keys": key_files(dir)?}))
-}
-
-fn key_files(dir: &Path) -> Result<Value> {
-    let read = |name| {
-        Ok((name, json!(fs::read_to_string(dir.join("pki").join(name)).with_context(|| format!("read pki/{name}"))?)))
-    };
-    KEY_FILES.into_iter().map(read).collect()
+    Ok(json!({"format": FORMAT, "cluster": config.shared().to_json(), "keys": key_files::read(&dir.join("pki"))?}))
 }
 
 pub(super) fn put(codec: &StoreCodec, shared: &Value) -> Result<Op> {
@@ -166,4 +169,50 @@ fn decode(codec: &StoreCodec, stored: &[u8]) -> Result<Value> {
         shared["format"]
     );
     Ok(shared)
+}
+
+fn is_unchanged(read: &Outcome) -> Condition {
+    Condition::WrittenAt(keys::SETTINGS.into(), read.get(keys::SETTINGS).map_or(0, |stored| stored.written_at))
+}
+
+impl super::Servers {
+    async fn settings(&self) -> Result<(Value, Outcome)> {
+        let outcome = self.etcd.txn(Txn::always(vec![Op::get(keys::SETTINGS)])).await?;
+        Ok((decode(&self.codec, &outcome.get(keys::SETTINGS).context("etcd lacks the settings")?.value)?, outcome))
+    }
+
+    /// Replaces the key files, and waits until all running servers use them.
+    pub(crate) async fn share_keys(&self, files: &Value) -> Result<()> {
+        ensure!(self.session.borrow().servers.iter().all(|one| one.instance.is_some()), "upgrade all servers first");
+        let ((mut shared, read), epoch) = (self.settings().await?, KeyState::of(files)?.epoch);
+        let is_newer = KeyState::of(&std::mem::replace(&mut shared["keys"], files.clone()))?.epoch < epoch;
+        let txn = Txn { conditions: vec![is_unchanged(&read)], ..Txn::always(vec![put(&self.codec, &shared)?]) };
+        ensure!(
+            is_newer && self.etcd.txn(txn).await?.succeeded,
+            "another server has changed the keys meanwhile; run this again"
+        );
+        let mut session = self.session.subscribe();
+        let adopted = session.wait_for(|session| session.servers.iter().all(|one| one.key_epoch >= epoch));
+        tokio::time::timeout(PATIENCE, adopted)
+            .await
+            .map(drop)
+            .context("not all servers use the new keys; see their logs")
+    }
+
+    /// Takes the keys that any server writes.
+    pub(crate) async fn follow_keys(self: Arc<Self>, server: Arc<Server>, certificates: Arc<Certificates>) {
+        loop {
+            let step = async {
+                let (shared, read) = self.settings().await?;
+                tokio::task::block_in_place(|| certificates.adopt(&server, &shared["keys"]))
+                    .inspect_err(|error| tracing::warn!("take the cluster's keys: {error:#}"))?;
+                let epoch = certificates.pki.state().epoch;
+                self.own.send_if_modified(|own| std::mem::replace(&mut own.key_epoch, epoch) != epoch);
+                anyhow::Ok(self.etcd.watch(keys::SETTINGS, read.revision, false).await?.next().await?)
+            };
+            if step.await.is_err() {
+                tokio::time::sleep(RETRY * 10).await;
+            }
+        }
+    }
 }

@@ -32,52 +32,68 @@ fn start(cluster: &Cluster, manifest: &str) {
     writes_on(cluster);
 }
 
-/// Each machine has a member of etcd, a server and a member of the database. The writer is on a fourth one.
+/// Three commands make the cluster. The writer is on a fourth machine, which knows only the site's address.
 #[test]
-fn patroni_outlives_the_machine_of_its_leader_and_that_of_the_clusters() {
-    let rack = Rack::new("patroni-machines", 3, "");
+fn patroni_behind_one_address_outlives_each_of_its_machines() {
+    let rack = Rack::bare("patroni-machines");
     let cluster = &rack.cluster;
-    rack.start_servers("");
-    cluster.sh("on d $(on a stead token create --print-join-command --data-dir a) --node-name d --data-dir d").ok();
+    let invitation = cluster.sh(&rack.up("a", "--ha --node-name a --site-address 192.168.1.100")).ok();
+    ["b", "c"].iter().for_each(|machine| drop(rack.join(machine, &invitation)));
     let image = debian::archive(&cluster.dir, &[IMAGE], &PACKAGES, None, settings());
-    ["a", "b", "c", "d"]
-        .iter()
-        .for_each(|dir| drop(cluster.sh(&format!("stead image load {} --data-dir {dir}", image.display())).ok()));
-    cluster.kubectl("cordon d").ok();
+    cluster.sh(&format!("stead image load {} --data-dir a", image.display())).ok();
     let apart = json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution":
         [{"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"cluster-name": "pg"}}}]}});
     let placed = manifest()
         .replace("      serviceAccountName:", &format!("      affinity: {apart}\n      serviceAccountName:"))
-        .replace("  terminationGracePeriodSeconds: 0", "  nodeName: d\n  terminationGracePeriodSeconds: 0");
-    start(cluster, &placed);
-
-    let primary = replicates(cluster, 1);
-    let machine = cluster.value(&format!("pod {primary}"), "{.spec.nodeName}");
-    let address = cluster.value(&format!("pod {primary}"), "{.status.podIP}");
-    lose(&rack, &machine, || {
-        eventually(cluster, "another leads", || {
-            Some(leader(cluster)).filter(|now| !now.is_empty() && *now != primary).ok_or_else(String::new)
-        });
-        cluster
-            .sh(&format!("on {machine} curl -sm 5 -o /dev/null -w '%{{http_code}}' {address}:8008/primary"))
-            .says("503");
-    });
-    lose(&rack, rack.leader("a"), || {});
+        .replace("spec: {ports:", "spec: {type: LoadBalancer, ports:");
+    let (without_writer, _) = placed.rsplit_once("---").unwrap();
+    cluster.apply(without_writer);
+    query(cluster, &replicates(cluster, 1), "create table numbers (number int primary key)").ok();
+    let _writer = OutsideWriter::start(cluster, &cluster.value("service pg", "{.status.loadBalancer.ingress[0].ip}"));
+    writes_on(cluster);
+    for (machine, other) in [("a", "b"), ("b", "c"), ("c", "a")] {
+        let pod = cluster.value(&format!("pods --field-selector spec.nodeName={machine}"), "{.items[0].metadata.name}");
+        rack.ask(other);
+        rack.power_off(machine);
+        cluster.eventually("kubectl create configmap alive-$RANDOM --request-timeout 10s");
+        cluster.sh(&format!("on {machine} stead delete --data-dir {machine} && kubectl delete node {machine}")).ok();
+        writes_on(cluster);
+        cluster.sh(&format!("kubectl delete pvc data-{pod} --wait=false && kubectl delete pod {pod} --force")).ok();
+        rack.connect(machine, true);
+        rack.join(
+            machine,
+            &cluster
+                .sh(&format!("on {other} stead token create --server --print-join-command --data-dir {other}"))
+                .ok(),
+        );
+        cluster.wait("pods -l cluster-name=pg", "condition=Ready");
+        replicates(cluster, 1);
+    }
+    writes_on(cluster);
     nothing_is_lost(cluster);
 }
 
-/// Cuts a machine off until the database takes writes without it.
-fn lose(rack: &Rack, machine: &str, meanwhile: impl FnOnce()) {
-    let cluster = &rack.cluster;
-    rack.ask(if machine == "a" { "b" } else { "a" });
-    rack.connect(machine, false);
-    cluster.eventually("kubectl create configmap alive-$RANDOM --request-timeout 10s");
-    meanwhile();
-    writes_on(cluster);
-    rack.connect(machine, true);
-    cluster.eventually(&format!("via {machine} get pods"));
-    cluster.wait("pods -l cluster-name=pg", "condition=Ready");
-    replicates(cluster, 2);
+/// Notes the accepted numbers in the file `accepted`.
+struct OutsideWriter(std::process::Child);
+
+impl OutsideWriter {
+    fn start(cluster: &Cluster, address: &str) -> OutsideWriter {
+        let psql = format!(
+            "timeout 5 /usr/lib/postgresql/15/bin/psql -q postgres://postgres:secret@{address}?connect_timeout=2"
+        );
+        let script = format!(
+            "for n in $(seq 9999); do {psql} -c \"insert into numbers values ($n)\" 2>/dev/null && echo $n; sleep 0.1; done"
+        );
+        let mut command = std::process::Command::new("nsenter");
+        command.args(["--net=net-d", "sh", "-c", &script]).current_dir(&cluster.dir);
+        OutsideWriter(command.stdout(std::fs::File::create(cluster.dir.join("accepted")).unwrap()).spawn().unwrap())
+    }
+}
+
+impl Drop for OutsideWriter {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
 }
 
 #[test]
@@ -146,7 +162,7 @@ fn replicates(cluster: &Cluster, term: u32) -> String {
 }
 
 fn accepted(cluster: &Cluster) -> Vec<u32> {
-    let said = cluster.kubectl("logs writer").ok();
+    let said = cluster.sh("cat accepted || kubectl logs writer").ok();
     said.lines().filter_map(|line| line.parse().ok()).collect()
 }
 
@@ -256,7 +272,8 @@ fn it_is_updated_resized_rolled_back_and_shrunk(cluster: &Cluster) {
 /// Every number that was accepted is there, on the leader and on the followers.
 fn nothing_is_lost(cluster: &Cluster) {
     let accepted = accepted(cluster);
-    cluster.kubectl("delete pod writer").ok();
+    println!("{} writes were acknowledged", accepted.len());
+    cluster.kubectl("delete pod writer --ignore-not-found").ok();
     let leader = leader(cluster);
     let there = |pod: &str| -> Vec<u32> {
         let said = query(cluster, pod, "select number from numbers order by number").ok();

@@ -118,7 +118,7 @@ pub fn sha256(bytes: &[u8]) -> String {
 
 /// A layer that grows file by file.
 #[derive(Default)]
-struct Layer {
+pub struct Layer {
     tar: Option<tar::Builder<Vec<u8>>>,
     seen: BTreeSet<String>,
 }
@@ -139,7 +139,7 @@ impl Layer {
         tar.append_data(&mut header, path, bytes).expect("memory takes it");
     }
 
-    fn file(&mut self, path: &str, bytes: &[u8], mode: u32) {
+    pub fn file(&mut self, path: &str, bytes: &[u8], mode: u32) {
         self.add(path.trim_start_matches('/'), tar::EntryType::Regular, mode, bytes, None);
     }
 
@@ -188,7 +188,7 @@ impl Layer {
         self.directory("tmp");
     }
 
-    fn done(self) -> Vec<u8> {
+    pub fn done(self) -> Vec<u8> {
         self.tar.expect("something was added").into_inner().expect("memory takes it")
     }
 }

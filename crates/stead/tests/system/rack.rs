@@ -43,11 +43,36 @@ pub fn address(machine: &str) -> String {
 }
 
 impl Rack {
-    /// Starts etcd with this many members and more flags, and no server.
-    pub fn new(name: &str, members: usize, flags: &str) -> Rack {
-        let rack = Rack { cluster: Cluster::new(name), members: &SERVERS[..members], processes: Mutex::default() };
+    /// Machines on which nothing runs.
+    pub fn bare(name: &str) -> Rack {
+        let rack = Rack { cluster: Cluster::new(name), members: &[], processes: Mutex::default() };
         rack.cluster.sh(SETUP).ok();
         rack.ask("a");
+        rack
+    }
+
+    /// Runs the command that `stead up --ha` has printed on another machine.
+    pub fn join(&self, machine: &str, invitation: &str) -> String {
+        let command = invitation.lines().last().unwrap_or_default();
+        self.cluster.sh(&format!("on {machine} {command} --node-name {machine} --data-dir {machine}")).ok()
+    }
+
+    /// Cuts a machine off, and kills its server and its member of etcd.
+    pub fn power_off(&self, machine: &str) {
+        self.cluster.sh(&format!("pid=$(stead status --data-dir {machine} | grep -oP 'pid \\K\\d+') && on switch ip link set to-{machine} nomaster && kill -9 $pid")).ok();
+    }
+
+    /// The server that has a floating address, once exactly one has.
+    pub fn holder(&self, address: &str) -> &'static str {
+        self.cluster.eventually(&format!("[ $(for m in a b c; do on $m ip address | grep -qF {address}/32 && echo $m; done | tee holder | wc -l) = 1 ]"));
+        let holder = self.cluster.sh("cat holder").ok();
+        SERVERS.into_iter().find(|machine| *machine == holder.trim()).expect("it is one of them")
+    }
+
+    /// Starts etcd with this many members and more flags, and no server.
+    pub fn new(name: &str, members: usize, flags: &str) -> Rack {
+        let mut rack = Rack::bare(name);
+        rack.members = &SERVERS[..members];
         rack.start_etcd(flags);
         rack.cluster.eventually(&rack.etcdctl("endpoint health"));
         rack
@@ -155,11 +180,11 @@ impl Drop for Rack {
             eprintln!(
                 "{}",
                 self.cluster.sh(
-                    "kubectl get nodes,pods -o wide --request-timeout 5s; tail -n 25 ?/stead.log; tail -n 5 etcd-?.log"
+                    "kubectl get nodes,pods -o wide --request-timeout 5s; tail -n 25 ?/stead.log; tail -n 5 etcd-?.log ?/etcd/etcd.log; for m in a b c d; do stead status --data-dir $m; done"
                 )
             );
         }
-        self.cluster.sh("for m in a b c d; do on switch ip link set to-$m master lan; done; for m in d c b a; do on $m stead delete --data-dir $m; done");
+        self.cluster.sh("for m in a b c d; do on switch ip link set to-$m master lan; done; for m in d c b a; do on $m stead down --grace-period 1 --data-dir $m; on $m stead delete --data-dir $m; done");
         self.kill_etcd();
         self.cluster.sh("umount net-*");
     }

@@ -7,11 +7,11 @@ use crate::images;
 use crate::rack::{Rack, SERVERS, address};
 use crate::sets::{manifest, of_pods, roll_out};
 
-fn others(machine: &str) -> Vec<&'static str> {
+pub fn others(machine: &str) -> Vec<&'static str> {
     SERVERS.into_iter().filter(|other| *other != machine).collect()
 }
 
-fn load_image(cluster: &Cluster, machines: &str) {
+pub fn load_image(cluster: &Cluster, machines: &str) {
     let image = images::archive(&cluster.dir, &images::busybox("box:1"));
     cluster.sh(&format!("for dir in {machines}; do stead image load {} --data-dir $dir; done", image.display())).ok();
 }
@@ -24,7 +24,7 @@ fn a_cluster_of_three_servers_outlives_the_machine_of_its_leader() {
     let lost = rack.leader("a");
     let join = cluster.sh(&format!("on {lost} stead token create --print-join-command --data-dir {lost}")).ok();
     cluster.sh(&format!("on d {} --node-name d --data-dir d", join.trim())).says("stead is up: node d of");
-    load_image(cluster, "a b c d");
+    load_image(cluster, "a");
     rack.ask(others(lost)[0]);
     cluster.wait("nodes --all", "condition=Ready");
 

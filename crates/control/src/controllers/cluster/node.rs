@@ -9,6 +9,7 @@
 pub mod eviction;
 pub mod fence;
 pub(crate) mod leases;
+pub mod roll_call;
 
 use std::sync::Arc;
 

@@ -20,10 +20,10 @@ use stead_net::gateway::{Fault, Gateway, Listener, Route, Rules, attach, is_own_
 use stead_store::Event;
 
 use self::status::{condition, settle, verdict};
-use crate::controllers::network::load_balancer_ips::Range;
+use crate::controllers::network::load_balancer_ips::{Range, displaced_by_ingress, if_site_changed};
 use crate::facts;
 use crate::facts::cost::DECODE_COST;
-use crate::facts::names::{CUSTOM_RESOURCE, NAMESPACE, SECRET, SERVICE};
+use crate::facts::names::{CUSTOM_RESOURCE, INGRESS, NAMESPACE, SECRET, SERVICE};
 use crate::facts::service::of_gateway as addresses;
 use crate::index::links::{Link, parents};
 use crate::plan::group::Group;
@@ -39,11 +39,15 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: HTTP_ROUTES, keys: of_route },
         Watch { kind: GRPC_ROUTES, keys: of_route },
         Watch { kind: CUSTOM_RESOURCE, keys: of_definition },
+        Watch { kind: INGRESS, keys: |view, event| displaced_by_ingress(view, event, GATEWAYS) },
     ],
     group_watches: &[
         Watch { kind: CLASSES, keys: |_, _| EVERYTHING.into() },
         Watch { kind: GRANTS, keys: |_, _| EVERYTHING.into() },
-        Watch { kind: NAMESPACE, keys: of_namespace },
+        Watch {
+            kind: NAMESPACE,
+            keys: |view, event| [of_namespace(view, event), if_site_changed(event, GATEWAYS)].concat(),
+        },
         Watch {
             kind: GATEWAYS,
             keys: |_, event| if event.changes_spec() { routes_and_waiting(event) } else { Vec::new() },
@@ -135,7 +139,7 @@ fn class(view: &View, object: &Object) -> Option<Value> {
 
 /// Those that the Gateway is to have, and what is wrong with those that it asks for.
 fn choose(view: &View, object: &Object) -> (Vec<Ipv4Addr>, Option<Fault>) {
-    let Some(range) = Range::for_object(view, &object.key) else {
+    let Some(range) = Range::for_object(view, object) else {
         return (
             Vec::new(),
             Some(Fault::new("AddressNotAssigned", "the cluster has no range of addresses for Gateways")),
@@ -145,13 +149,13 @@ fn choose(view: &View, object: &Object) -> (Vec<Ipv4Addr>, Option<Fault>) {
     let typed = object.view::<kinds::Gateway>();
     let asked: Vec<&str> = typed.spec.addresses.iter().filter_map(|one| one.value.as_deref()).collect();
     if asked.is_empty() {
-        let found = addresses(object).into_iter().find(is_free).or_else(|| range.first_free());
-        let fault = Fault::new("AddressNotAssigned", format!("no address is free in {}", range.cidr));
-        return (found.into_iter().collect(), found.is_none().then_some(fault));
+        let found = range.choose(addresses(object).first().copied());
+        let fault = Fault::new("AddressNotAssigned", format!("no address is free in {}", range));
+        return (found.clone(), found.is_empty().then_some(fault));
     }
     let given = |text: &&str| text.parse().ok().filter(is_free);
     let bad = asked.iter().find(|text| given(text).is_none());
-    let fault = bad.map(|text| Fault::new("AddressNotUsable", format!("{text} is taken or not in {}", range.cidr)));
+    let fault = bad.map(|text| Fault::new("AddressNotUsable", format!("{text} is taken or not in {}", range)));
     (asked.iter().filter_map(given).collect(), fault)
 }
 

@@ -7,9 +7,10 @@
 use stead_api::Key;
 use stead_json::{Value, json};
 use stead_kinds::ingress::{is_served, problems};
+use stead_kinds::site::Site;
 use stead_store::Event;
 
-use crate::facts::names::{ENDPOINT_SLICE, INGRESS, INGRESS_CLASS};
+use crate::facts::names::{ENDPOINT_SLICE, INGRESS, INGRESS_CLASS, NAMESPACE};
 use crate::index::links::Link;
 use crate::plan::group::Group;
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
@@ -23,6 +24,7 @@ pub const CONTROLLER: Controller = Controller {
     group_watches: &[
         Watch { kind: INGRESS_CLASS, keys: |_, event| vec![Group::Linked(Link::To(event.key().clone()))] },
         Watch { kind: ENDPOINT_SLICE, keys: of_address },
+        Watch { kind: NAMESPACE, keys: |_, event| super::load_balancer_ips::if_site_changed(event, INGRESS) },
     ],
     reconcile,
 };
@@ -38,11 +40,11 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let is_served = is_served(ingress, |class| view.get(INGRESS_CLASS, "", class).map(|class| &**class));
     let mut value = ingress.value();
     let stored = addresses(&value);
-    let writer = writer(&value);
+    let writer = writer_of_status(&value);
     let wanted = match Some(own_addresses(view)).filter(|own| is_served && !own.is_empty()) {
-        _ if !stored.is_empty() && writer == Writer::Other => stored.clone(),
+        _ if !stored.is_empty() && writer.is_some_and(|writer| writer != NAME) => stored.clone(),
         Some(own) => own,
-        None if writer == Writer::Own => Vec::new(),
+        None if writer == Some(NAME) => Vec::new(),
         None => stored.clone(),
     };
     if wanted != stored {
@@ -55,8 +57,12 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     plan
 }
 
-/// The addresses on which the proxies listen, one for each server.
+/// The addresses that other machines reach, else those on which the proxies of the servers listen.
 fn own_addresses(view: &View) -> Vec<Value> {
+    let common = Site::of(view.snapshot).common_addresses();
+    if !common.is_empty() {
+        return common.iter().map(|address| json!({"ip": address})).collect();
+    }
     let slice = view.get(ENDPOINT_SLICE, "default", "kubernetes").map(|slice| slice.value()).unwrap_or_default();
     let all =
         slice["endpoints"].as_array().into_iter().flatten().filter_map(|endpoint| endpoint["addresses"][0].as_str());
@@ -68,23 +74,12 @@ fn addresses(ingress: &Value) -> Vec<Value> {
     ingress["status"]["loadBalancer"]["ingress"].as_array().cloned().unwrap_or_default()
 }
 
-/// The writer of the addresses in the status.
-#[derive(PartialEq)]
-enum Writer {
-    Own,
-    Other,
-    Nobody,
-}
-
-fn writer(ingress: &Value) -> Writer {
-    let managers = ingress["metadata"]["managedFields"].as_array().into_iter().flatten();
-    let of_status = |entry: &&Value| !entry["fieldsV1"]["f:status"]["f:loadBalancer"].is_null();
-    let mut writers = managers.filter(of_status).map(|entry| entry["manager"].as_str().unwrap_or_default());
-    match writers.next() {
-        None => Writer::Nobody,
-        Some(NAME) => Writer::Own,
-        Some(_) => Writer::Other,
-    }
+/// The manager that has written the addresses of an Ingress or a Service.
+pub(super) fn writer_of_status(object: &Value) -> Option<&str> {
+    let mut managers = object["metadata"]["managedFields"].as_array()?.iter();
+    managers
+        .find(|entry| !entry["fieldsV1"]["f:status"]["f:loadBalancer"].is_null())
+        .map(|entry| entry["manager"].as_str().unwrap_or_default())
 }
 
 #[cfg(test)]

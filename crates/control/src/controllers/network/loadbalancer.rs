@@ -1,6 +1,7 @@
 //! Assigns an address to each Service of type LoadBalancer. The rules of the nodes forward its traffic to the pods.
 //!
-//! Guarantees: a Service keeps its address until it is deleted or changes its type. It gets `spec.loadBalancerIP` if that is in the range
+//! Guarantees: a Service keeps its address until it is deleted, changes its type, or the site's addresses change.
+//! It gets `spec.loadBalancerIP` if that is in the range
 //! and free. Addresses that others wrote to the status, and Services with a `loadBalancerClass`, are left alone. A Service with an address has the
 //! finalizer of cloud providers, too, since programs wait for it.
 //! Upstream: cloud-provider controllers/service, which asks a cloud for the address.
@@ -9,26 +10,32 @@ use std::net::Ipv4Addr;
 
 use k8s_openapi::api::core::v1::Service;
 use stead_api::{Key, Object};
-use stead_json::json;
+use stead_json::{Value, json};
 use stead_kinds::gateway::GATEWAYS;
 use stead_store::Event;
 
-use crate::controllers::network::load_balancer_ips::Range;
+use crate::controllers::network::load_balancer_ips::{Range, displaced_by_ingress, if_site_changed};
 use crate::facts::finalizers;
-use crate::facts::names::SERVICE;
+use crate::facts::names::{INGRESS, NAMESPACE, SERVICE};
 use crate::facts::service::{is_balanced, of_service as address};
 use crate::index::links::Link;
 use crate::plan::group::Group;
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
 
+/// In place of the deprecated `spec.loadBalancerIP`.
+const ASKED_ADDRESS: [&str; 2] = ["metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs"];
 /// Kept until the address is given up.
 const CLEANUP: &str = "service.kubernetes.io/load-balancer-cleanup";
 
 pub const CONTROLLER: Controller = Controller {
     name: "service-controller",
     settles: Settles::AfterStatus,
-    watches: &[Watch { kind: SERVICE, keys: if_ours }],
+    watches: &[
+        Watch { kind: SERVICE, keys: if_ours },
+        Watch { kind: INGRESS, keys: |view, event| displaced_by_ingress(view, event, SERVICE) },
+    ],
     group_watches: &[
+        Watch { kind: NAMESPACE, keys: |_, event| if_site_changed(event, SERVICE) },
         Watch { kind: SERVICE, keys: if_address_released },
         Watch { kind: GATEWAYS, keys: if_gateway_deleted },
     ],
@@ -64,10 +71,13 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     }
     let has = address(object);
     let is_given = |ip: Ipv4Addr| view.cluster.balancer_cidrs.iter().any(|range| range.contains(ip));
-    if !is_without_address(object) && !has.is_some_and(is_given) {
+    if !is_without_address(object)
+        && !has.is_some_and(is_given)
+        && super::ingress::writer_of_status(&object.value()) != Some(CONTROLLER.name)
+    {
         return plan;
     }
-    let Some(range) = Range::for_object(view, key) else { return plan };
+    let Some(range) = Range::for_object(view, object) else { return plan };
     let is_free = |ip: &Ipv4Addr| range.is_free(ip);
     let service = object.view::<Service>();
     if service.spec.as_ref().and_then(|spec| spec.ip_families.as_ref()).is_some_and(|families| *families == ["IPv6"]) {
@@ -76,13 +86,17 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         return plan;
     }
     let asked = service.spec.as_ref().and_then(|spec| spec.load_balancer_ip.as_deref()).filter(|ip| !ip.is_empty());
+    let asked = ASKED_ADDRESS.iter().find_map(|name| object.meta.annotation(name)).map(str::trim).or(asked);
     let wanted = asked.and_then(|ip| ip.parse().ok()).filter(is_free);
-    let Some(ip) = wanted.or_else(|| has.filter(is_free)).or_else(|| range.first_free()) else {
-        let why = format!("no address is free in {}", range.cidr);
+    let given = wanted.map_or_else(|| range.choose(has), |ip| vec![ip]);
+    let Some(&ip) = given.first() else {
+        let why = format!("no address is free in {}", range);
         plan.note(Note::warning(key, "SyncLoadBalancerFailed", format!("Error syncing load balancer: {why}")));
         return plan;
     };
-    if has == Some(ip) {
+    let entries: Value = given.iter().map(|ip| json!({"ip": ip, "ipMode": "VIP"})).collect();
+    let mut value = object.value();
+    if value["status"]["loadBalancer"]["ingress"] == entries {
         return plan;
     }
     if !finalizers::has(object, CLEANUP) {
@@ -91,11 +105,11 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         return plan;
     }
     if let Some(asked) = asked.filter(|_| wanted.is_none()) {
-        let why = format!("spec.loadBalancerIP {asked} is taken or not in {}: the Service gets {ip}", range.cidr);
+        let why = format!("spec.loadBalancerIP {asked} is taken or not in {}: the Service gets {ip}", range);
         plan.note(Note::warning(key, "LoadBalancerIPNotGiven", why));
     }
-    let mut value = object.value();
-    value["status"]["loadBalancer"] = json!({"ingress": [{"ip": ip, "ipMode": "VIP"}]});
+    range.warning(ip).filter(|_| wanted.is_none()).into_iter().for_each(|note| plan.note(note));
+    value["status"]["loadBalancer"] = json!({"ingress": entries});
     plan.update_status(SERVICE, value);
     plan.note(Note::normal(key, "EnsuredLoadBalancer", "Ensured load balancer"));
     plan

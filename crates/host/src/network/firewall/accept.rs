@@ -6,6 +6,7 @@
 //! Numbers: `linux/netfilter/nf_tables.h`, `xt_conntrack.h`, `xt_tcpudp.h`, `xt_comment.h`.
 
 use nlink::netlink::nftables::{Family, RawMessage};
+use stead_api::IpNet;
 
 use super::attributes::{attribute, nest, number, text};
 
@@ -71,6 +72,8 @@ pub struct ClusterRules {
     pub link_prefix: String,
     pub api_port: u16,
     pub has_ipv6: bool,
+    /// The addresses of pods and of the DNS server.
+    pub ranges: Vec<IpNet>,
 }
 
 impl ClusterRules {
@@ -92,6 +95,9 @@ impl ClusterRules {
                 rule("answers of pods", vec![pods(From), Test::Answers]),
                 rule(&format!("API {port}"), vec![pods(From), api(To)]),
                 rule("kubelet", vec![pods(From), Test::TcpPort(To, stead_node::config::KUBELET_PORT)]),
+                rule("Ingresses by HTTP", vec![pods(From), Test::TcpPort(To, 80)]),
+                rule("Ingresses by HTTPS", vec![pods(From), Test::TcpPort(To, 443)]),
+                rule("Gateways and Services", vec![pods(From), Test::Translated]),
                 rule(&format!("API {port} on this machine"), vec![loopback(From), api(To)]),
                 rule(&format!("answers of API {port}"), vec![loopback(From), api(From)]),
             ],

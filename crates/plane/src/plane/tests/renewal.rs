@@ -14,6 +14,7 @@ fn everything_that_tells_of_the_authority_follows_it() {
     let facts = Bootstrap {
         api_address: Ipv4Addr::new(192, 0, 2, 1),
         more_api_addresses: Vec::new(),
+        listen_addresses: Vec::new(),
         api_port: 6443,
         dns_ip: Ipv4Addr::new(10, 96, 0, 10),
         front_proxy_ca: "FRONT2".into(),

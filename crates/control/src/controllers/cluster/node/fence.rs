@@ -3,10 +3,9 @@
 //! Guarantees (AtMostOne): the time is counted in steps, each of which this life of the server has waited for. So a jump of the clock or a
 //! pause of the server shortens it by one step at most, and a restart begins it anew.
 
-use k8s_openapi::api::core::v1::Node;
-use stead_api::{Key, Object};
+use stead_api::Key;
 use stead_json::json;
-use stead_kinds::machine::{FENCED, KILL_AFTER_SECONDS, REPLACE_AFTER_SECONDS, has_fence, has_joined};
+use stead_kinds::machine::{FENCED, KILL_AFTER_SECONDS, REPLACE_AFTER_SECONDS, has_fence, has_joined, is_fenced};
 use stead_store::Event;
 
 use crate::facts;
@@ -14,7 +13,7 @@ use crate::facts::names::{LEASE, NODE, NODE_LEASES, POD};
 use crate::plan::memory::{Memory, Silence};
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch, lookup};
 
-const STEP_SECONDS: i64 = 3;
+pub(super) const STEP_SECONDS: i64 = 3;
 
 pub const CONTROLLER: Controller = Controller {
     name: "node-fence-controller",
@@ -29,10 +28,6 @@ fn joined_node(view: &View, event: &Event) -> Vec<Key> {
     let is_joined =
         if event.key().kind == NODE { has_joined(&event.object) } else { view.index.scheduling.nodes.has_joined(name) };
     Vec::from_iter(is_joined.then(|| Key::new(NODE, "", name)))
-}
-
-pub fn is_fenced(node: &Object) -> bool {
-    node.view::<Node>().spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == FENCED)
 }
 
 fn reconcile(view: &View, key: &Key) -> Plan {
@@ -66,7 +61,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     plan
 }
 
-fn count(before: Option<Silence>, lease: Option<stead_api::Revision>, now: jiff::Timestamp) -> Silence {
+pub(super) fn count(before: Option<Silence>, lease: Option<stead_api::Revision>, now: jiff::Timestamp) -> Silence {
     match before.filter(|before| before.lease == lease && before.counted_at <= now) {
         Some(before) if now < facts::after(before.counted_at, STEP_SECONDS) => before,
         before => Silence { lease, counted_at: now, seconds: before.map_or(0, |before| before.seconds + STEP_SECONDS) },

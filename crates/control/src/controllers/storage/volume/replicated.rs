@@ -17,13 +17,13 @@ use stead_store::Event;
 use super::users::{self, ready_node};
 use super::{directory, parameters};
 use crate::controllers::cluster::garbage::pods::is_out_of_service;
-use crate::controllers::cluster::node::fence::is_fenced;
 use crate::facts::names::{CLAIM, NODE, POD, VOLUME};
 use crate::facts::volume::{VOLUME_PROTECTION, claim_spec};
 use crate::facts::{self, finalizers};
 use crate::index::links::Link;
 use crate::plan::lookup::claim_of_volume;
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
+use stead_kinds::machine::is_fenced;
 
 /// A node may become ready, get room or be lost for long enough at any time.
 pub const LOOK_EVERY_SECONDS: i64 = 5;

@@ -19,7 +19,6 @@ use stead_store::Event;
 use super::set::{Set, note};
 use super::{claims, seed};
 use crate::controllers::cluster::garbage::pods::is_out_of_service;
-use crate::controllers::cluster::node::fence::is_fenced;
 use crate::controllers::storage::volume::directory;
 use crate::controllers::storage::volume::search::reserved;
 use crate::facts::names::{CLAIM, NODE, POD, SET_BACKUP, STATEFUL_SET, VOLUME};
@@ -33,6 +32,7 @@ use crate::index::links::Link;
 use crate::plan::group::Group;
 use crate::plan::lookup::class_of;
 use crate::plan::{Controller, Plan, Settles, View, Watch};
+use stead_kinds::machine::is_fenced;
 
 /// On such a volume: the reclaim policy that it had.
 const EARLIER_POLICY: &str = "stead.local/earlier-reclaim-policy";

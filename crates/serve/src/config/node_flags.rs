@@ -1,0 +1,115 @@
+//! The flags that describe the nodes of a machine: labels, taints, the number of pods and reserved resources.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, Result, bail, ensure};
+use stead_api::names::{label_value, qualified_name};
+use stead_api::quantity::Quantity;
+use stead_json::{Value, json};
+
+use super::{Config, Options};
+
+pub const LABELS: &str = "--node-label";
+pub const TAINTS: &str = "--node-taint";
+pub const MAX_PODS: &str = "--max-pods";
+pub const SYSTEM_RESERVED: &str = "--system-reserved";
+pub const KUBE_RESERVED: &str = "--kube-reserved";
+pub const FLAGS: [&str; 5] = [LABELS, TAINTS, MAX_PODS, SYSTEM_RESERVED, KUBE_RESERVED];
+/// The number of addresses in a node's range, without the node's own and the broadcast address.
+const PODS_MAX: u32 = 250;
+
+pub struct NodeSettings {
+    pub labels: BTreeMap<String, String>,
+    pub taints: Vec<Value>,
+    pub max_pods: u32,
+    pub reserved: BTreeMap<String, Quantity>,
+}
+
+fn key_and_value<'a>(flag: &str, text: &'a str) -> Result<(&'a str, &'a str)> {
+    let (key, value) = text.split_once('=').unwrap_or((text, ""));
+    let faults = [qualified_name(key), label_value(value)].concat();
+    ensure!(faults.is_empty(), "{flag} {text}: {}", faults.join("; "));
+    Ok((key, value))
+}
+
+pub(crate) fn taints(list: &str) -> Result<Vec<Value>> {
+    let parse = |text: &str| {
+        let Some((rest, effect @ ("NoSchedule" | "PreferNoSchedule" | "NoExecute"))) = text.rsplit_once(':') else {
+            bail!("{TAINTS} {text}: write KEY=VALUE:EFFECT, with NoSchedule, PreferNoSchedule or NoExecute")
+        };
+        key_and_value(TAINTS, rest).map(|(key, value)| json!({"key": key, "value": value, "effect": effect}))
+    };
+    list.split(',').map(str::trim).filter(|text| !["", "none"].contains(text)).map(parse).collect()
+}
+
+/// A node may not change its taints, so other ones at a later start would have no effect.
+pub(crate) fn check_taints_are_kept(options: &Options) -> Result<()> {
+    if let Some(given) = options.local.get(TAINTS).filter(|_| options.data_dir.join("nodes").exists())
+        && let Some(kept) = Config::read(&options.data_dir)?
+    {
+        ensure!(
+            kept.local.get(TAINTS) == Some(given),
+            "{TAINTS} counts when a node registers; change it with `kubectl taint node {}`",
+            kept.node_name(0)
+        );
+    }
+    Ok(())
+}
+
+impl Config {
+    pub(crate) fn node_settings(&self) -> Result<NodeSettings> {
+        let (mut labels, mut reserved) = (BTreeMap::new(), BTreeMap::new());
+        for text in self.local_list(LABELS) {
+            let (key, value) = key_and_value(LABELS, &text)?;
+            let is_own = key.starts_with("stead.local/")
+                || key.starts_with("kubernetes.io/")
+                || (key, value) == ("type", "fake");
+            ensure!(
+                !is_own && !stead_apiserver::is_restricted_label(key),
+                "{LABELS} {key}: a node may not give itself this label; use `kubectl label node`"
+            );
+            labels.insert(key.into(), value.into());
+        }
+        for (flag, text) in [SYSTEM_RESERVED, KUBE_RESERVED]
+            .into_iter()
+            .flat_map(|flag| self.local_list(flag).into_iter().map(move |text| (flag, text)))
+        {
+            let amount = text.split_once('=').and_then(|(name, amount)| {
+                Some((name, amount.parse::<Quantity>().ok().filter(|_| !amount.starts_with('-'))?))
+            });
+            let Some((name @ ("cpu" | "memory" | "ephemeral-storage"), amount)) = amount else {
+                bail!("{flag} {text}: write amounts such as cpu=500m,memory=1Gi,ephemeral-storage=5Gi")
+            };
+            reserved.entry(name.to_owned()).and_modify(|sum: &mut Quantity| *sum = *sum + amount).or_insert(amount);
+        }
+        let max_pods = self
+            .local_value(MAX_PODS)
+            .map_or(Some(PODS_MAX), |text| text.parse().ok())
+            .filter(|count| (1..=PODS_MAX).contains(count));
+        let max_pods =
+            max_pods.with_context(|| format!("{MAX_PODS} takes 1 to {PODS_MAX}, the addresses of a node"))?;
+        Ok(NodeSettings { labels, taints: taints(self.local_value(TAINTS).unwrap_or_default())?, max_pods, reserved })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wrong_values_are_refused_with_their_flag() {
+        for (flag, value) in [
+            (LABELS, "node-role.kubernetes.io/worker="),
+            (LABELS, "a=b c"),
+            (TAINTS, "a=b"),
+            (TAINTS, "=b:NoSchedule"),
+            (MAX_PODS, "251"),
+            (KUBE_RESERVED, "pid=5"),
+            (SYSTEM_RESERVED, "cpu=-1"),
+        ] {
+            let options = Options { local: [(flag.into(), value.into())].into(), ..Options::default() };
+            let refusal = Config::under_flags(None, &options, &[], "").unwrap_err().to_string();
+            assert!(refusal.starts_with(flag), "{refusal}");
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! The etcd that Stead runs itself (`stead up --ha`): one member beside each server.
+//!
+//! A server needs no member of its own to work. It starts on the members of the others, and only then adds its own as a learner
+//! (`keeper.rs`). So a start that fails never changes the quorum, and joining, coming back and replacing lost data are the same steps.
+
+pub mod commands;
+pub(crate) mod keeper;
+mod maintenance;
+mod membership;
+pub mod process;
+mod program;
+pub(crate) mod start;
+mod waiting;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use serde::{Deserialize, Serialize};
+use stead_io::{clock, files};
+use stead_json::Value;
+use tokio::sync::watch;
+
+use self::process::Process;
+use crate::auth::pki::Pki;
+use crate::auth::validity::Validity;
+use crate::etcd::administration::EtcdMember;
+use crate::etcd::{Client, EtcdOptions};
+
+/// Not etcd's usual ones, which the service of Debian's package takes.
+pub const CLIENT_PORT: u16 = 12379;
+pub const PEER_PORT: u16 = 12380;
+const ANSWER_WAIT: Duration = Duration::from_secs(2);
+const RECORD: &str = "member.json";
+/// Certificate and key in one file, so that etcd never reads half of a renewal.
+const IDENTITY: &str = "member.pem";
+const AUTHORITY: &str = "pki/etcd";
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+struct Record {
+    /// That of the server's node.
+    name: String,
+    /// The other members, as last known.
+    peers: Vec<Ipv4Addr>,
+    /// The release that has written the data, or that the other members run.
+    version: Option<String>,
+}
+
+pub struct OwnEtcd {
+    data_dir: PathBuf,
+    registries: stead_host::Registries,
+    record: Mutex<Record>,
+    process: Mutex<Option<Process>>,
+    /// For `stead status`.
+    pub(crate) status: watch::Sender<Value>,
+}
+
+/// The members that have a quorum, each with the list that it gave. The own one is at loopback.
+type Survey = BTreeMap<Ipv4Addr, Vec<EtcdMember>>;
+
+fn peer_url(address: Ipv4Addr) -> String {
+    format!("https://{address}:{PEER_PORT}")
+}
+
+/// Renames a directory, in place of the one that was set aside before.
+fn set_aside(path: &Path) -> Result<()> {
+    if !path.exists() {
+        return Ok(());
+    }
+    let aside = path.with_extension("old");
+    let _ = fs::remove_dir_all(&aside);
+    files::rename(path, &aside)
+}
+
+/// For a data directory whose cluster is no longer in its own etcd.
+pub(crate) fn retire(data_dir: &Path) -> Result<()> {
+    set_aside(&data_dir.join("etcd"))
+}
+
+pub fn is_in(data_dir: &Path) -> bool {
+    data_dir.join("etcd").join(RECORD).exists()
+}
+
+impl OwnEtcd {
+    fn create(data_dir: &Path, record: &Record) -> Result<()> {
+        for port in [CLIENT_PORT, PEER_PORT] {
+            std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))
+                .with_context(|| format!("etcd needs port {port}; one cluster of a machine can have --ha"))?;
+        }
+        files::make_dirs(&data_dir.join("etcd"), 0o700)?;
+        files::write_private(&data_dir.join("etcd").join(RECORD), &serde_json::to_vec(record)?)
+    }
+
+    fn open(data_dir: &Path, registries: stead_host::Registries) -> Result<OwnEtcd> {
+        let path = data_dir.join("etcd").join(RECORD);
+        let record = fs::read(&path)
+            .and_then(|bytes| Ok(serde_json::from_slice(&bytes)?))
+            .with_context(|| format!("read {}", path.display()))?;
+        Ok(OwnEtcd {
+            data_dir: data_dir.into(),
+            registries,
+            record: Mutex::new(record),
+            process: Mutex::default(),
+            status: Default::default(),
+        })
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.data_dir.join("etcd").join(name)
+    }
+
+    fn record(&self) -> Record {
+        self.record.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn change(&self, edit: impl FnOnce(&mut Record)) -> Result<()> {
+        let mut record = self.record.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = record.clone();
+        edit(&mut next);
+        if next != *record {
+            files::write_private(&self.path(RECORD), &serde_json::to_vec(&next)?)?;
+            *record = next;
+        }
+        Ok(())
+    }
+
+    fn has_data(&self) -> bool {
+        self.path("data/member/wal").exists()
+    }
+
+    fn addresses(&self) -> Vec<Ipv4Addr> {
+        std::iter::once(Ipv4Addr::LOCALHOST).chain(self.record().peers).collect()
+    }
+
+    pub(crate) fn options(&self) -> EtcdOptions {
+        self.options_for(&self.addresses())
+    }
+
+    fn options_for(&self, members: &[Ipv4Addr]) -> EtcdOptions {
+        EtcdOptions {
+            endpoints: members.iter().filter_map(|ip| format!("https://{ip}:{CLIENT_PORT}/").parse().ok()).collect(),
+            ca_file: Some(self.data_dir.join(AUTHORITY).join("ca.crt")),
+            cert_file: Some(self.path(IDENTITY)),
+            key_file: Some(self.path(IDENTITY)),
+        }
+    }
+
+    fn client(&self, member: Ipv4Addr) -> Result<Arc<Client>> {
+        Client::new(&self.options_for(&[member]))
+    }
+
+    async fn survey(&self, members: Vec<Ipv4Addr>) -> Survey {
+        let mut asked = tokio::task::JoinSet::new();
+        for (member, client) in members.into_iter().filter_map(|member| Some((member, self.client(member).ok()?))) {
+            asked.spawn(async move {
+                Some((member, tokio::time::timeout(ANSWER_WAIT, client.members()).await.ok()?.ok()?))
+            });
+        }
+        let mut answers = Survey::new();
+        while let Some(answer) = asked.join_next().await {
+            answers.extend(answer.ok().flatten());
+        }
+        answers
+    }
+
+    /// Issues a certificate if the last one is due or lacks an address. etcd also compares it with the source of a peer's connection.
+    fn certify(&self, own: Option<Ipv4Addr>) -> Result<()> {
+        let sources = self
+            .addresses()
+            .into_iter()
+            .filter_map(|peer| crate::machines::own_node::source_towards((peer, PEER_PORT).into()));
+        let addresses: BTreeSet<IpAddr> =
+            sources.chain(own.map(Into::into)).chain(crate::node::host_addresses()).collect();
+        let (heading, known) =
+            (format!("for {addresses:?}\n"), fs::read_to_string(self.path(IDENTITY)).unwrap_or_default());
+        if known
+            .strip_prefix(&heading)
+            .and_then(|pem| Validity::of_pem(pem.as_bytes()))
+            .is_some_and(|validity| !validity.is_due(clock::now()))
+        {
+            return Ok(());
+        }
+        let identity = Pki::open(&self.data_dir.join(AUTHORITY))?.etcd_member(addresses, clock::now())?;
+        files::write_private(&self.path(IDENTITY), (heading + &identity.certificate + &identity.key).as_bytes())
+    }
+
+    /// Stops a member that etcd no longer has. Its data could only form a second cluster.
+    fn withdraw(&self) -> Result<()> {
+        self.stop();
+        tracing::warn!("etcd no longer has this server's member; its data goes to {}", self.path("data.old").display());
+        set_aside(&self.path("data"))
+    }
+}

@@ -1,0 +1,85 @@
+//! Takes snapshots of the own member, and defragments it.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use stead_io::clock;
+use stead_json::json;
+
+use super::OwnEtcd;
+use crate::etcd::administration::MemberStatus;
+
+const LOOK_EVERY: Duration = Duration::from_secs(20);
+const SNAPSHOT_EVERY: Duration = Duration::from_secs(6 * 3600);
+const SNAPSHOTS_KEPT: usize = 5;
+/// etcd reuses free pages, so only a file that is mostly empty is worth the pause.
+const FREE_BYTES_MIN: i64 = 128 << 20;
+
+pub(super) async fn run(etcd: Arc<OwnEtcd>) {
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let members = etcd.status.borrow()["members"].as_array().cloned().unwrap_or_default();
+        let Some(place) = members.iter().position(|member| member["own"] == true && member["state"] == "votes") else {
+            continue;
+        };
+        // A member answers nothing meanwhile, so each has its minutes.
+        let is_turn = members.iter().all(|member| member["state"] == "votes")
+            && clock::now().as_second() as usize / 60 % members.len() == place;
+        let defragmented = if is_turn { etcd.defragment().await.context("defragment") } else { Ok(()) };
+        let outcome = etcd.take_snapshot().await.context("take a snapshot").and(defragmented);
+        etcd.status.send_modify(|status| {
+            status["snapshot"] = json!(etcd.snapshots().last());
+            status["maintenance"] = json!(outcome.err().map(|error| format!("{error:#}")));
+        });
+    }
+}
+
+impl OwnEtcd {
+    /// The oldest first.
+    fn snapshots(&self) -> Vec<PathBuf> {
+        let files = fs::read_dir(self.path("snapshots")).into_iter().flatten().flatten();
+        let own = files.filter(|file| {
+            file.file_name().to_str().is_some_and(|name| name.starts_with("etcd-") && name.ends_with("Z.db"))
+        });
+        own.map(|file| file.path()).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    async fn take_snapshot(&self) -> Result<()> {
+        let (known, partial) = (self.snapshots(), self.path("snapshot.partial"));
+        if known
+            .iter()
+            .filter_map(|path| path.metadata().ok()?.modified().ok()?.elapsed().ok())
+            .any(|age| age < SNAPSHOT_EVERY)
+        {
+            return Ok(());
+        }
+        let client = self.client(Ipv4Addr::LOCALHOST)?;
+        stead_host::room::Room::of(&self.data_dir)?.take(client.member_status().await?.file_bytes.unsigned_abs())?;
+        let mut file =
+            tokio::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial).await?;
+        client.snapshot(&mut file).await.inspect_err(|_| drop(fs::remove_file(&partial)))?;
+        stead_io::files::make_dirs(&self.path("snapshots"), 0o700)?;
+        stead_io::files::rename(
+            &partial,
+            &self.path(&format!("snapshots/etcd-{}.db", clock::now().strftime("%Y%m%dT%H%M%SZ"))),
+        )?;
+        Ok(known.iter().rev().skip(SNAPSHOTS_KEPT - 1).try_for_each(fs::remove_file)?)
+    }
+
+    async fn defragment(&self) -> Result<()> {
+        let client = self.client(Ipv4Addr::LOCALHOST)?;
+        let MemberStatus { file_bytes, used_bytes, .. } = client.member_status().await?;
+        if file_bytes - used_bytes > FREE_BYTES_MIN.max(used_bytes) {
+            stead_host::room::Room::of(&self.data_dir)?.take(used_bytes.unsigned_abs())?;
+            self.give_up_lead().await;
+            client.defragment().await?;
+            tracing::info!("etcd's file is defragmented, from {} to {} MiB", file_bytes >> 20, used_bytes >> 20);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,115 @@
+//! Runs the member's process, and starts it again when it ends. It never outlives the server.
+
+use std::fs;
+use std::net::Ipv4Addr;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::PoisonError;
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+
+use super::{AUTHORITY, CLIENT_PORT, IDENTITY, OwnEtcd, peer_url, program};
+
+/// `stead tethered PARENT PROGRAM ARGUMENTS`
+pub const COMMAND: &str = "tethered";
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+const LOG_BYTES_MAX: u64 = 16 << 20;
+/// The largest that etcd recommends.
+const QUOTA_BYTES: u64 = 8 << 30;
+/// The default of 3.6. Earlier releases keep ten times as many entries in memory.
+const ENTRIES_IN_MEMORY: u32 = 10_000;
+
+/// Becomes a program that the kernel kills when its parent ends.
+pub fn tethered(words: &[String]) -> Result<()> {
+    let [parent, program, arguments @ ..] = words else { bail!("this command is for the server") };
+    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
+    ensure!(std::os::unix::process::parent_id().to_string() == *parent, "the server has ended");
+    Err(Command::new(program).args(arguments).exec()).with_context(|| format!("run {program}"))
+}
+
+/// Dropping this kills the process: on a signal etcd would wait seconds for the watches of the other servers.
+pub(super) struct Process {
+    stop: Sender<()>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.stop.send(());
+        self.thread.take().map(JoinHandle::join);
+    }
+}
+
+/// The flags of a cluster's only member. The keeper gives it its real address.
+pub(super) fn founding_flags(name: &str) -> Result<Vec<String>> {
+    let url = peer_url(Ipv4Addr::LOCALHOST);
+    Ok(vec![
+        format!("--initial-cluster={name}={url}"),
+        format!("--initial-advertise-peer-urls={url}"),
+        format!("--initial-cluster-token={:x}", stead_io::random::number()?),
+    ])
+}
+
+impl OwnEtcd {
+    /// Does nothing if the member runs. etcd ignores the flags `--initial-*` once it has data.
+    pub(super) fn run(&self, flags: &[String]) -> Result<()> {
+        let mut process = self.process.lock().unwrap_or_else(PoisonError::into_inner);
+        if process.is_some() {
+            return Ok(());
+        }
+        let mut command = program::command("/proc/self/exe".as_ref());
+        command.arg0("stead").args([COMMAND, &std::process::id().to_string()]).arg(self.program()?).process_group(0);
+        command
+            .args(["--logger=zap", "--log-level=warn", "--name", &self.record().name, "--data-dir"])
+            .arg(self.path("data"));
+        command.args([
+            format!("--listen-peer-urls={}", peer_url(Ipv4Addr::UNSPECIFIED)),
+            format!("--listen-client-urls=https://0.0.0.0:{CLIENT_PORT}"),
+            format!("--advertise-client-urls=https://127.0.0.1:{CLIENT_PORT}"),
+            format!("--quota-backend-bytes={QUOTA_BYTES}"),
+            format!("--snapshot-count={ENTRIES_IN_MEMORY}"),
+        ]);
+        for side in ["--", "--peer-"] {
+            command
+                .arg(format!("{side}cert-file"))
+                .arg(self.path(IDENTITY))
+                .arg(format!("{side}key-file"))
+                .arg(self.path(IDENTITY));
+            command
+                .arg(format!("{side}client-cert-auth"))
+                .arg(format!("{side}trusted-ca-file"))
+                .arg(self.data_dir.join(AUTHORITY).join("ca.crt"));
+        }
+        let log = fs::File::options().create(true).append(true).open(self.log())?;
+        command.args(flags).stdout(log.try_clone()?).stderr(log.try_clone()?);
+        let ((stop, is_stopping), wal) = (channel(), self.path("data/member/wal"));
+        let thread = crate::vital_thread::spawn("etcd", move || {
+            let (mut child, mut had_data) = (command.spawn(), wal.exists());
+            while is_stopping.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
+                had_data |= wal.exists();
+                // A member that has lost its data would found an empty cluster.
+                if !child.as_mut().is_ok_and(|child| matches!(child.try_wait(), Ok(None))) && had_data == wal.exists() {
+                    child = command.spawn();
+                }
+                if log.metadata().is_ok_and(|log| log.len() > LOG_BYTES_MAX) {
+                    let _ = log.set_len(0);
+                }
+            }
+            let _ = child.and_then(|mut child| child.kill().and_then(|()| child.wait()));
+        })?;
+        *process = Some(Process { stop, thread: Some(thread) });
+        Ok(())
+    }
+
+    pub(crate) fn stop(&self) {
+        *self.process.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
+    pub(super) fn log(&self) -> PathBuf {
+        self.path("etcd.log")
+    }
+}

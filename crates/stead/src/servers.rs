@@ -1,0 +1,67 @@
+//! What the commands do for a cluster with `--ha`: they invite further servers, wait for them, and recover from their loss.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use stead_cli::flags::{Token, Up};
+use stead_cli::{client, lifecycle, progress, tell};
+use stead_serve::own_etcd::commands;
+
+const SERVERS_WANTED: usize = 3;
+const INVITATION_TIME: Duration = Duration::from_secs(2 * 3600);
+const VOTE_WAIT: Duration = Duration::from_secs(120);
+const LOOK_PAUSE: Duration = Duration::from_millis(100);
+
+/// After `stead up --ha`: prints the command for the other machines while the cluster lacks servers.
+pub fn invite(up: &Up) -> Result<()> {
+    let dir = &up.cluster.data_dir;
+    if up.server.ha != Some(true)
+        || stead_cli::rights::is_foreign(dir)
+        || client::get(dir, "/-/status")?["settings"]["--ha"].is_null()
+        || members_once_voting(dir)? >= SERVERS_WANTED
+    {
+        return Ok(());
+    }
+    tell!("with three servers any one may fail; run this as root on the others within two hours:");
+    crate::machines::token(&Token::Create {
+        cluster: up.cluster.clone(),
+        print_join_command: true,
+        server: true,
+        ttl: INVITATION_TIME,
+    })
+}
+
+pub fn wait_for_vote(dir: &Path) -> Result<()> {
+    match progress::during("copying etcd", |_| members_once_voting(dir))? {
+        count @ SERVERS_WANTED.. => tell!("the cluster has {count} servers, and any one of them may fail"),
+        count => tell!("the cluster has {count} servers and needs both until a third has joined"),
+    }
+    Ok(())
+}
+
+fn members_once_voting(dir: &Path) -> Result<usize> {
+    let begun = Instant::now();
+    loop {
+        let etcd = client::get(dir, "/-/status")?["etcd"].take();
+        let members = etcd["members"].as_array().into_iter().flatten();
+        if members.clone().any(|one| one["own"] == true && one["state"] == "votes") {
+            return Ok(members.filter(|one| one["state"] != "learns").count());
+        }
+        let why = etcd["trouble"].as_str().unwrap_or("is TCP port 12380 open between the servers? See etcd/etcd.log");
+        ensure!(
+            begun.elapsed() < VOTE_WAIT,
+            "this server runs and keeps trying, but its member of etcd does not vote yet: {why}"
+        );
+        std::thread::sleep(LOOK_PAUSE);
+    }
+}
+
+pub fn recover(dir: &Path, snapshot: Option<&Path>) -> Result<()> {
+    let dir = &std::path::absolute(dir)?;
+    commands::check_quorum_is_lost(dir)?;
+    progress::during("recovering", |_| lifecycle::restart_around(dir, &[], || commands::recover(dir, snapshot)))?;
+    tell!("this server runs the cluster alone; all nodes and volumes are kept");
+    tell!("the other servers come back when they start; `kubectl delete node` those that are lost, and join new ones");
+    Ok(())
+}

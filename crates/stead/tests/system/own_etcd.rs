@@ -1,0 +1,127 @@
+//! `stead up --ha`: Stead's own etcd grows, guards its quorum, recovers, and goes back to a snapshot without running a pod twice.
+
+use serde_json::json;
+
+use crate::cluster::Cluster;
+use crate::images;
+use crate::rack::Rack;
+use crate::servers::load_image;
+use crate::sets::{manifest, of_pods, roll_out};
+
+fn voters(cluster: &Cluster, machine: &str, count: usize) {
+    cluster.eventually(&format!("stead status --data-dir {machine} | grep '^etcd .* at [0-9]' > members && [ $(grep -c votes members) = {count} ] && ! grep -v votes members"));
+}
+
+#[test]
+fn a_single_server_becomes_three_and_comes_back_from_each_loss() {
+    let rack = Rack::bare("own-etcd");
+    let cluster = &rack.cluster;
+    cluster.sh(&rack.up("a", "")).ok();
+    load_image(cluster, "a");
+    roll_out(cluster, &manifest(cluster, "db", &[]));
+    let containers = || of_pods(cluster, "db", "status.containerStatuses[0].containerID");
+    let before = containers();
+    let invitation = cluster.sh("on a stead up --ha --data-dir a").says("no pod was stopped");
+    let refusal = cluster
+        .sh("on b $(on a stead token create --print-join-command --data-dir a) --server --node-name b --data-dir b")
+        .fails();
+    assert!(refusal.contains("this token is for nodes"), "{refusal}");
+    assert!(rack.join("b", &invitation).contains("needs both"));
+    assert!(rack.join("c", &invitation).contains("any one of them may fail"));
+
+    // A new address.
+    cluster.sh("on c sh -c 'ip address del 192.168.1.3/24 dev eth0 && ip address add 192.168.1.33/24 dev eth0'").ok();
+    cluster.eventually("stead status --data-dir a | grep 'c at 192.168.1.33: votes'");
+    cluster.sh("stead status --data-dir c").says("has moved from 192.168.1.3 to 192.168.1.33");
+
+    // A member whose data is lost.
+    cluster.sh("on c stead down --data-dir c && rm -r c/etcd/data").ok();
+    for command in ["kubectl delete node b", "on b stead delete --data-dir b"] {
+        let refusal = cluster.sh(command).fails();
+        assert!(refusal.contains("would lose its quorum: first bring back or delete node c"), "{refusal}");
+    }
+    assert!(cluster.sh("on a stead recover --data-dir a").fails().contains("etcd has a quorum at"));
+    cluster.sh("on c stead up --data-dir c").ok();
+    voters(cluster, "a", 3);
+
+    // Two machines are lost, and the third restarts.
+    cluster.kubectl("create configmap last").ok();
+    ["b", "c"].iter().for_each(|machine| rack.power_off(machine));
+    cluster
+        .sh("stead down --keep-containers --data-dir a && on a stead up --data-dir a")
+        .says("waiting for etcd's quorum");
+    cluster.sh("stead status --data-dir a").says("`stead recover`");
+    cluster.sh("on a stead recover --data-dir a").says("runs the cluster alone");
+    cluster.sh("kubectl get configmap last && kubectl delete node c").ok();
+    rack.connect("b", true);
+    cluster.sh("on b stead up --data-dir b").ok();
+    voters(cluster, "a", 2);
+
+    cluster.sh("on b stead leave --data-dir b").says("has left");
+    voters(cluster, "a", 1);
+    assert!(cluster.kubectl("delete node node-0").fails().contains("no server would be left"));
+    cluster.sh("stead down --keep-containers --data-dir a && on a stead migrate --from-etcd --data-dir a && on a stead up --data-dir a").ok();
+    assert_eq!(containers(), before);
+}
+
+#[test]
+fn neither_a_snapshot_nor_a_copied_disk_runs_a_fenced_pod_twice() {
+    let rack = Rack::bare("own-etcd-copies");
+    let cluster = &rack.cluster;
+    cluster.sh(&rack.up("a", "--ha --node-name a")).ok();
+    rack.join("b", &cluster.sh("on a stead token create --print-join-command --data-dir a").ok());
+    load_image(cluster, "a");
+    let mut set = manifest(cluster, "db", &[]);
+    let (script, log) =
+        ("while :; do echo $NODE >> /log/writers; sleep 0.2; done", json!([{"name": "log", "mountPath": "/log"}]));
+    (set["spec"]["replicas"], set["spec"]["volumeClaimTemplates"]) = (json!(1), json!([]));
+    set["spec"]["template"]["metadata"]["annotations"] = json!({"stead.local/fence": "true"});
+    set["spec"]["template"]["spec"]["containers"] = json!([{"name": "main", "image": "box:1", "command": ["sh", "-c", format!("trap 'exit' TERM; {script}")],
+        "volumeMounts": log, "env": [{"name": "NODE", "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}}]}]);
+    cluster.kubectl("cordon b").ok();
+    roll_out(cluster, &set);
+    cluster.sh("rm -f a/etcd/snapshots/*").ok();
+    cluster.eventually("cp a/etcd/snapshots/*.db snapshot.db");
+    cluster.sh("kubectl uncordon b && kubectl cordon a && kubectl delete pod db-0").ok();
+    roll_out(cluster, &manifest(cluster, "newer", &[]));
+
+    // The copy needs another id only because both are on one kernel.
+    cluster.sh(r#"mkdir c && cp -a b/pki b/node.pem c && sed "s/\"id\": \"../\"id\": \"zz/" b/cluster.json > c/cluster.json"#).ok();
+    cluster.sh("on c stead up --data-dir c").ok();
+    cluster.eventually("stead status --data-dir c | grep 'other hardware is node b'");
+    cluster.event("A second machine has the disk of this node");
+    cluster.sh("on c stead down --data-dir c && ! ls c/nodes/b/sandboxes/*").ok();
+
+    cluster.sh("stead down --keep-containers --data-dir b").ok();
+    cluster.sh("head -c 20000 snapshot.db > torn.db && ! on a stead recover --snapshot torn.db --data-dir a && kubectl get sts newer").ok();
+    cluster.sh("on a stead recover --snapshot snapshot.db --data-dir a").ok();
+    cluster.eventually("kubectl get pod db-0 | grep RollCall");
+    cluster.sh("on b stead up --data-dir b").ok();
+    cluster.event("without a PersistentVolume, as after a restore");
+    cluster.sh("stead status --data-dir b").says("volumes 3 in");
+    cluster.eventually("tail -1 log/writers | grep a");
+    assert_eq!(cluster.sh("uniq log/writers | xargs").ok(), "a b a\n");
+}
+
+#[test]
+fn without_a_fitting_program_etcd_comes_from_its_image() {
+    let rack = Rack::bare("own-etcd-image");
+    let cluster = &rack.cluster;
+    cluster
+        .sh(&format!(
+            "echo '#!/bin/sh\necho etcd Version: 3.3.25' > bin/etcd && chmod +x bin/etcd && {}",
+            rack.up("a", "")
+        ))
+        .ok();
+    let mut layer = images::Layer::default();
+    layer.file("usr/local/bin/etcd", &std::fs::read("/usr/bin/etcd").unwrap(), 0o755);
+    let image = images::Image {
+        names: vec!["gcr.io/etcd-development/etcd:v3.6.13".into()],
+        layer: layer.done(),
+        config: json!({}),
+    };
+    cluster.sh(&format!("stead image load {} --data-dir a", images::archive(&cluster.dir, &image).display())).ok();
+    cluster
+        .sh("on a stead up --ha --data-dir a && cmp a/etcd/etcd /usr/bin/etcd")
+        .says("stead join --server 192.168.1.1:6443");
+}
