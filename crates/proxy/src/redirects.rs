@@ -189,7 +189,7 @@ mod tests {
         }
         redirects.set(own, &[(80, 80)]);
         let shown = redirects.with(&rules).map(|rules| rules.to_string()).unwrap_or_default();
-        let expected = "/ingress-of-others:80/TCP 192.0.2.1:80 -> 10.9.0.1:80\n\
+        let expected = "/ingress-of-others:192.0.2.1:80/TCP 192.0.2.1:80 -> 10.9.0.1:80\n\
             n/a:/TCP 10.64.0.5:80 -> 10.9.0.1:8080\n\
             n/b:/TCP 10.64.0.5:81 192.0.2.1:81 -> 10.9.0.1:8080\n\
             n/c:/TCP 10.64.0.5:81 -> 10.9.0.1:8080\n\
@@ -216,10 +216,10 @@ mod tests {
         assert_eq!(shown(&redirects), gates);
         redirects.open_to_others([outside], &["10.64.0.0/24".parse().unwrap()]);
         redirects.set(own, &[(80, 80)]);
-        let others = "/gateway-of-others:81/TCP 192.0.2.1:81 -> 10.9.0.1:4002\n\
-            /ingress-of-others:80/TCP 192.0.2.1:80 -> 10.9.0.1:80\n";
+        let others = "/gateway-of-others:192.0.2.1:81/TCP 192.0.2.1:81 -> 10.9.0.1:4002\n\
+            /ingress-of-others:192.0.2.1:80/TCP 192.0.2.1:80 -> 10.9.0.1:80\n";
         assert_eq!(shown(&redirects), format!("{gates}{others}"));
         redirects.set_gateways(std::iter::empty());
-        assert_eq!(shown(&redirects), "/ingress-of-others:80/TCP 192.0.2.1:80 -> 10.9.0.1:80\n");
+        assert_eq!(shown(&redirects), "/ingress-of-others:192.0.2.1:80/TCP 192.0.2.1:80 -> 10.9.0.1:80\n");
     }
 }

@@ -54,7 +54,7 @@ checks! {
     SUMMED = "Summed": "sums that follow the events equal a count of everything";
     NAMED = "Named": "every update and delete in a plan carries the uid, and the resourceVersion where content matters";
     STABLE = "Stable": "once faults and users stop, the desired state is reached and nothing is written any more";
-    AT_MOST_ONE = "AtMostOne": "at most one live container set per pod identity in the whole cluster, unless a user forced it";
+    AT_MOST_ONE = "AtMostOne": "at most one live container set per pod identity in the whole cluster, unless a user forced it; `sim/copies.rs` adds restores and cloned disks";
     ORDER = "Order": "OrderedReady: web-n is made only when all below are ready; a claim exists before its pod; removal from the top; under Parallel none waits for another";
     ROLLOUT = "Rollout": "a rolling update takes outdated pods alone, none below the partition, and of those that are ready at most maxUnavailable at a time; below the partition pods are made at the current revision";
     LEADER = "Leader": "a rollout takes a leader alone, after its followers and after its switchover; a paused one takes nothing";
