@@ -12,7 +12,16 @@ use serde_json::Value;
 use crate::shipped::{find, read, schema_of, write};
 
 /// Whose schema is read first comes first: each cluster has GatewayClasses.
-const SERVED: [&str; 5] = ["gatewayclasses", "referencegrants", "gateways", "grpcroutes", "httproutes"];
+const SERVED: [&str; 8] = [
+    "gatewayclasses",
+    "referencegrants",
+    "gateways",
+    "grpcroutes",
+    "httproutes",
+    "tcproutes",
+    "tlsroutes",
+    "udproutes",
+];
 /// Fields of a kind's spec.
 const UNSUPPORTED: [(&str, &str); 2] = [("gateways", "tls"), ("gateways", "allowedListeners")];
 const SESSIONS: &str = "/properties/spec/properties/rules/items/properties";

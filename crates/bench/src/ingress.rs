@@ -42,7 +42,7 @@ pub async fn run(target: &Target, plan: &Plan) -> Result<()> {
     let proxy = nginx(
         &files,
         ("proxy", "auto"),
-        &proxy_settings(address, &certificate, &key),
+        &proxy_settings(&files.write("access.log", "")?, address, &certificate, &key),
         &format!("{address}:{}", NGINX_PORTS[0]),
     )
     .await?;
@@ -86,14 +86,21 @@ async fn nginx(files: &Scratch, (name, workers): (&str, &str), servers: &str, ad
     Daemon::start(&["nginx", "-c", &files.write(name, &settings)?], address).await
 }
 
-fn proxy_settings(address: &str, certificate: &str, key: &str) -> String {
+/// Both proxies write an access log with the same fields.
+const LOG_FORMAT: &str = "$remote_addr - $remote_user [$time_local] \"$request\" $status $body_bytes_sent \
+    \"$http_referer\" \"$http_user_agent\" $request_length $request_time [$proxy_host] [] $upstream_addr \
+    $upstream_response_length $upstream_response_time $upstream_status $request_id";
+
+fn proxy_settings(log: &str, address: &str, certificate: &str, key: &str) -> String {
     let headers = "Connection '', Host $http_host, X-Request-ID $request_id, X-Real-IP $remote_addr, X-Forwarded-For $remote_addr, \
         X-Forwarded-Host $http_host, X-Forwarded-Port $server_port, X-Forwarded-Proto $scheme, X-Forwarded-Scheme $scheme, X-Scheme $scheme";
     let headers: String = headers.split(", ").map(|header| format!("proxy_set_header {header}; ")).collect();
     let [http, https] = NGINX_PORTS;
     format!(
-        "upstream pods {{ hash $cookie_route; server {address}:{SERVER_PORT}; keepalive 320; keepalive_requests 1000000000; }}
-        server {{ listen {address}:{http}; listen {address}:{https} ssl; ssl_certificate {certificate}; ssl_certificate_key {key};
+        "log_format usual '{LOG_FORMAT}';
+        upstream pods {{ hash $cookie_route; server {address}:{SERVER_PORT}; keepalive 320; keepalive_requests 1000000000; }}
+        server {{ access_log {log} usual buffer=64k;
+        listen {address}:{http}; listen {address}:{https} ssl; ssl_certificate {certificate}; ssl_certificate_key {key};
         ssl_protocols TLSv1.2 TLSv1.3; location / {{ proxy_pass http://pods; proxy_http_version 1.1; {headers} }} }}"
     )
 }

@@ -17,6 +17,7 @@ use crate::flags::Logs;
 use crate::{client, profile};
 
 const FILE: &str = "stead.log";
+const ACCESS_LOG: &str = "ingress.log";
 const BLOCK_BYTES: u64 = 64 << 10;
 /// How often to look for new lines.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -28,7 +29,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub fn run(logs: &Logs) -> Result<()> {
     let data_dir = &logs.cluster.data_dir;
     let is_service = client::get(data_dir, "/-/status").is_ok_and(|status| status["service"] == true);
-    if is_service {
+    if is_service && !logs.ingress {
         let mut journal = Command::new("journalctl");
         journal.args(["--no-pager", "--unit", &profile::unit(data_dir), "--lines"]).arg(logs.length.to_string());
         if logs.follow {
@@ -36,8 +37,11 @@ pub fn run(logs: &Logs) -> Result<()> {
         }
         return Err(journal.exec()).context("run journalctl, which has the log of a server that systemd starts");
     }
-    let path = data_dir.join(FILE);
+    let path = data_dir.join(if logs.ingress { ACCESS_LOG } else { FILE });
     let mut file = match File::open(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound && logs.ingress => {
+            bail!("no request to an Ingress has been logged on this machine")
+        }
         Err(error) if error.kind() == ErrorKind::NotFound => {
             bail!("{} has no log; `stead up` begins one", data_dir.display())
         }

@@ -47,7 +47,7 @@ impl Sidecar {
         let authority = std::fs::read(format!("{ACCOUNT}/ca.crt")).context("read the Kubernetes API's authority")?;
         let tls = TlsConfig::builder()
             .root_certs(RootCerts::Specific(Arc::new(vec![Certificate::from_pem(&authority)?])))
-            .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .unversioned_rustls_crypto_provider(stead_tls::provider())
             .build();
         let namespace = std::fs::read_to_string(format!("{ACCOUNT}/namespace")).context("read the namespace")?;
         let peers = std::env::var("PEERS").context("$PEERS has to say how many members there are")?;

@@ -2,6 +2,7 @@
 
 mod documents;
 mod files;
+mod ingress;
 mod network;
 mod streams;
 
@@ -25,6 +26,8 @@ pub const TARGETS: &[Target] = &[
     Target { name: "dns", run: network::dns, seeds: network::exchanges },
     Target { name: "coredns", run: network::coredns, seeds: network::server_blocks },
     Target { name: "request", run: network::request, seeds: network::requests },
+    Target { name: "snippet", run: ingress::snippet, seeds: ingress::snippets },
+    Target { name: "targets", run: ingress::targets, seeds: ingress::connections },
 ];
 
 #[cfg(test)]

@@ -95,14 +95,13 @@ fn routed(input: &[u8]) -> Option<()> {
     let builder = Request::builder().method(head.method?).uri(head.path?);
     let request = head.headers.iter().fold(builder, |builder, header| builder.header(header.name, header.value));
     let peer = Peer::new(([192, 0, 2, 1], 1).into(), HeaderValue::from_static("80"), false)?;
-    let mut asked = ClientRequest::new(&peer, request.body(()).ok()?.into_parts().0)?;
-    let route = ROUTER.table().find(&asked.host(), asked.path())?;
-    asked.settle_path(&route.matcher)?;
+    let mut asked = ClientRequest::new(&peer.into(), request.body(()).ok()?.into_parts().0)?;
+    let matched = asked.path().to_owned();
+    let route = stead_proxy::ingress::route(ROUTER.table(), &mut asked)?;
     let url: Uri = format!("http://{}{}", asked.authority(), asked.uri()).parse().unwrap();
-    assert_eq!(path::normalize(url.path()).unwrap(), asked.path());
+    assert_eq!(path::normalize(url.path()).unwrap(), matched);
     assert!(route.matcher.matches(url.path()) && !path::has_dot_segments(url.path()), "{url}");
-    if let Some(target) = route.rewritten(asked.path(), url.query()) {
-        asked.rewrite(target)?;
+    if route.settings.options.rewrite_target.is_some() {
         assert!(path::normalize(asked.target()?.path()).unwrap().starts_with("/static/"));
     }
     assert!(

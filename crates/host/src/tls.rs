@@ -1,17 +1,11 @@
-//! TLS configurations for clients: the crypto provider for all of them, and a configuration for probes, which do not
-//! verify certificates.
+//! The TLS configuration of probes.
 
 use std::sync::{Arc, OnceLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
-
-pub fn provider() -> Arc<CryptoProvider> {
-    static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
-    PROVIDER.get_or_init(|| Arc::new(ring::default_provider())).clone()
-}
+use stead_tls::provider;
 
 /// For probes. Like the kubelet they do not verify certificates, because those of pods are usually not signed by a known CA.
 pub fn unverified() -> Arc<ClientConfig> {

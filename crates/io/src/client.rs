@@ -258,7 +258,7 @@ impl Connector {
 fn refused(error: &std::io::Error, name: &str) -> String {
     let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     match tls {
-        Some(tls) => tls_client::describe(tls, name),
+        Some(tls) => stead_tls::describe(tls, name),
         None if error.kind() == std::io::ErrorKind::UnexpectedEof => "EOF".into(),
         None => words(error),
     }
@@ -305,7 +305,7 @@ fn describe(error: &ClientError) -> String {
         }
         if let Some(broken) = one.downcast_ref::<std::io::Error>() {
             let tls = broken.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
-            return tls.map_or_else(|| words(broken), |tls| tls_client::describe(tls, ""));
+            return tls.map_or_else(|| words(broken), |tls| stead_tls::describe(tls, ""));
         }
         if one.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_incomplete_message) {
             return "EOF".into();

@@ -17,6 +17,10 @@ pub const CLASSES: KindName = "gatewayclasses.gateway.networking.k8s.io";
 pub const GATEWAYS: KindName = "gateways.gateway.networking.k8s.io";
 pub const HTTP_ROUTES: KindName = "httproutes.gateway.networking.k8s.io";
 pub const GRPC_ROUTES: KindName = "grpcroutes.gateway.networking.k8s.io";
+pub const TCP_ROUTES: KindName = "tcproutes.gateway.networking.k8s.io";
+pub const TLS_ROUTES: KindName = "tlsroutes.gateway.networking.k8s.io";
+pub const UDP_ROUTES: KindName = "udproutes.gateway.networking.k8s.io";
+pub const ROUTES: [KindName; 5] = [HTTP_ROUTES, GRPC_ROUTES, TCP_ROUTES, TLS_ROUTES, UDP_ROUTES];
 pub const GRANTS: KindName = "referencegrants.gateway.networking.k8s.io";
 /// Names this server in GatewayClasses and in the status of routes.
 pub const CONTROLLER: &str = "stead.local/gateway";
@@ -35,7 +39,7 @@ pub(crate) fn hooks(storage: &str) -> Hooks {
     match storage {
         CLASSES => lenient::<GatewayClass>(),
         GATEWAYS => lenient::<Gateway>(),
-        HTTP_ROUTES | GRPC_ROUTES => lenient::<Route>(),
+        kind if ROUTES.contains(&kind) => lenient::<Route>(),
         GRANTS => lenient::<ReferenceGrant>(),
         _ => Hooks::NONE,
     }

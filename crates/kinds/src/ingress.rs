@@ -1,9 +1,17 @@
 //! Ingress and IngressClass, and the options from the annotations of an Ingress ([`Options`]).
 
 mod annotations;
+pub mod config;
+mod config_keys;
 pub mod options;
 pub mod pattern;
 mod protections;
+mod read;
+pub mod snippet;
+pub mod template;
+pub mod upstream;
+mod values;
+mod verdicts;
 
 use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend, IngressClass, IngressSpec};
 use stead_api::names::{dns1035_label, dns1123_subdomain, regex_message};

@@ -17,7 +17,7 @@ mod table;
 
 pub use attach::{Attached, Route, RouteKind, attach, parent};
 pub use change::{Arrival, changed, location};
-pub use listener::{Fault, Gateway, Listener, is_own_class};
+pub use listener::{Fault, Gateway, Listener, Mode, is_own_class};
 pub use matcher::MatchedRequest;
 pub use router::Router;
 pub use rule::{Filters, Rule, Rules, Target};

@@ -19,6 +19,7 @@ use stead_kinds::persistentvolume::replicas::{RECORD, Replicas};
 use stead_kinds::persistentvolume::{COPY_FROM, moves};
 use stead_kinds::statefulset::options::ADDRESS;
 use stead_kinds::{Registry, gateway};
+use stead_net::ingress::controller;
 use stead_store::{Head, Snapshot, Store};
 
 use crate::volume::directory_owner::{SNAPSHOTS, VOLUMES, node_of_directory};
@@ -41,7 +42,7 @@ const COMMON: [KindName; 8] = [
     "csidrivers.storage.k8s.io",
 ];
 /// Nodes that serve Ingresses and Gateways get all of these.
-const PROXIED: [KindName; 7] = [
+const PROXIED: [KindName; 10] = [
     INGRESSES,
     "ingressclasses.networking.k8s.io",
     gateway::GATEWAYS,
@@ -49,6 +50,9 @@ const PROXIED: [KindName; 7] = [
     gateway::GRANTS,
     gateway::HTTP_ROUTES,
     gateway::GRPC_ROUTES,
+    gateway::TCP_ROUTES,
+    gateway::TLS_ROUTES,
+    gateway::UDP_ROUTES,
 ];
 /// Each of these says for which node it is.
 const ADDRESSED: [KindName; 5] = ["pods", moves::KIND, VOLUMES, SNAPSHOTS, ATTACHMENTS];
@@ -130,7 +134,7 @@ impl Feed {
                 keys.insert(event.key().clone());
             }
         }
-        for key in keys.iter().filter(|key| PROXIED.contains(&key.kind)) {
+        for key in keys.iter().filter(|key| PROXIED.contains(&key.kind) || controller::is_own(key)) {
             self.note_proxied(&head.snapshot, Some(key));
             may_name_others = true;
         }
@@ -156,9 +160,13 @@ impl Feed {
                 all().take_while(|_| self.has_proxies).collect()
             }
         };
+        let own = controller::Controller::of(snapshot);
+        if self.has_proxies {
+            self.for_proxies.insert(controller::key(), own.references.into_iter().collect());
+        }
         for object in objects {
             let keys = match object.key.kind {
-                INGRESSES => stead_net::ingress::references(object, snapshot),
+                INGRESSES => stead_net::ingress::references(object, snapshot, &own.config),
                 _ => stead_net::gateway::Gateway::of(object, snapshot)
                     .into_iter()
                     .flat_map(|gateway| gateway.secrets)

@@ -3,63 +3,99 @@
 //! Routing is decided in `stead_net::ingress`; here are the sockets. A thread follows the published heads and makes the table, others
 //! serve by it. They exist only while there is an Ingress to serve: a cluster without one has no thread, socket or memory for it.
 
+mod access;
+mod access_log;
 pub(crate) mod answer;
 mod auth;
 mod backend_tls;
+pub(crate) mod balance;
 pub(crate) mod bodies;
-mod client_certificate;
+pub(crate) mod client_certificate;
 pub(crate) mod connection;
 mod cors;
+mod digest;
 pub(crate) mod events;
+mod filters;
 pub(crate) mod forward;
 pub(crate) mod headers;
 mod limits;
+pub(crate) mod metrics;
+pub(crate) mod mirror;
 mod names;
+pub(crate) mod origin;
+pub(crate) mod pages;
 mod passwords;
+mod pipe;
 mod pool;
+mod ports;
+pub(crate) mod record;
 pub(crate) mod request;
-mod socket;
+mod response;
+mod routing;
+mod script;
+pub(crate) mod socket;
+mod spool;
+pub mod targets;
 pub(crate) mod tls;
-mod tunnel;
+pub(crate) mod tunnel;
+mod variables;
+mod wire;
 pub(crate) mod worker;
 
-use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, TcpListener};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use arc_swap::ArcSwap;
+use anyhow::Result;
 use stead_api::Key;
-use stead_net::ingress::{Router, Table};
+use stead_net::ingress::{Route, Router, Table, controller};
+use stead_net::proxy::Protocol;
 
 use self::client_certificate::ClientAuthorities;
 use self::events::ProblemReporter;
-use self::limits::Limits;
+pub use self::metrics::Metrics;
+use self::ports::{HTTP, HTTPS};
 pub use self::request::ClientRequest;
-use self::tls::Certificates;
+use self::tls::Configurations;
 pub use self::worker::Peer;
-use self::worker::{Shared, WORKERS_MAX, Workers};
+use self::worker::Shared;
 use crate::redirects::Redirects;
+use crate::threads::{Port, Threads};
 use crate::{Kinds, Next, Server, Service};
 
-const HTTP: u16 = 80;
-const HTTPS: u16 = 443;
 /// How soon it is tried again to listen where somebody else does.
 const LISTEN_AGAIN: Duration = Duration::from_secs(5);
 
+const INGRESSES: &str = "ingresses.networking.k8s.io";
+
 pub static KINDS: Kinds = Kinds {
-    served: "ingresses.networking.k8s.io",
-    class: "ingressclasses.networking.k8s.io",
+    decides: |key| matches!(key.kind, INGRESSES | "ingressclasses.networking.k8s.io") || controller::is_own(key),
+    has_work: |head| head.store.snapshot.count(INGRESSES) > 0 || controller::has_ports(&head.store.snapshot),
     more: &["services", "endpointslices.discovery.k8s.io", "secrets", "configmaps"],
 };
 
-/// Serves the cluster's Ingresses at this address.
-pub fn service(address: Ipv4Addr) -> Box<dyn Service> {
-    Box::new(Ingresses { address, router: Router::default(), state: None })
+/// Serves the cluster's Ingresses at this address. The log and large bodies are kept in the directory.
+pub fn service(address: Ipv4Addr, directory: &Path, metrics: &Arc<Metrics>) -> Box<dyn Service> {
+    Box::new(Ingresses {
+        address,
+        directory: directory.into(),
+        metrics: Arc::clone(metrics),
+        router: Router::default(),
+        state: None,
+    })
+}
+
+/// Routes and rewrites a request as the proxy does. None: the proxy answers it itself.
+pub fn route<'t>(table: &'t Table, asked: &mut ClientRequest) -> Option<&'t Route> {
+    routing::route(table, asked, &mut script::Script::default()).ok()
 }
 
 struct Ingresses {
+    directory: PathBuf,
+    metrics: Arc<Metrics>,
     address: Ipv4Addr,
     router: Router,
     /// None while there is nothing to serve.
@@ -75,13 +111,13 @@ impl Service for Ingresses {
             return Next::End;
         }
         if self.state.is_none() {
-            match ProxyState::new(server) {
+            match ProxyState::new(Some(server), &self.directory, &self.metrics) {
                 Ok(new) => self.state = Some(new),
                 Err(error) => tracing::error!("Ingresses cannot be served: {error:#}"),
             }
         }
         let Some(state) = &mut self.state else { return Next::Within(LISTEN_AGAIN) };
-        if differs || state.workers.is_none() {
+        if differs || state.threads.is_none() {
             state.show(table);
         }
         if state.listen(self.address, table) { Next::Change } else { Next::Within(LISTEN_AGAIN) }
@@ -91,8 +127,9 @@ impl Service for Ingresses {
 /// The state of the proxy: its workers, and the problems that were reported.
 struct ProxyState {
     shared: Arc<Shared>,
-    certificates: Arc<Certificates>,
-    workers: Option<Workers>,
+    tls: Arc<Configurations>,
+    threads: Option<Threads>,
+    ports: BTreeMap<(Protocol, u16), Arc<Port>>,
     /// None in tests, which have no plane.
     reporter: Option<ProblemReporter>,
     /// Secrets without a usable certificate.
@@ -103,75 +140,77 @@ struct ProxyState {
 }
 
 impl ProxyState {
-    fn new(server: &Arc<dyn Server>) -> Result<ProxyState> {
-        let certificates = Arc::new(Certificates::new()?);
-        let shared = Arc::new(Shared {
-            table: ArcSwap::default(),
-            limits: Arc::new(Limits::default()),
-            tls: Some(tls::both(&certificates)?),
-            client_authorities: ArcSwap::default(),
-            server: Some(Arc::downgrade(server)),
-        });
-        let reporter = Some(ProblemReporter::new(Arc::downgrade(server), "ingress-controller"));
+    fn new(server: Option<&Arc<dyn Server>>, directory: &Path, metrics: &Arc<Metrics>) -> Result<ProxyState> {
+        let shared = Shared {
+            metrics: Arc::clone(metrics),
+            log: Some(access_log::start(directory)?),
+            directory: directory.into(),
+            ..Shared::new(server.map(Arc::downgrade))
+        };
         Ok(ProxyState {
-            shared,
-            certificates,
-            workers: None,
-            reporter,
+            shared: Arc::new(shared),
+            tls: Arc::new(Configurations::new()?),
+            threads: None,
+            ports: BTreeMap::new(),
+            reporter: server.map(|server| ProblemReporter::new(Arc::downgrade(server), "ingress-controller")),
             bad: BTreeMap::new(),
             bad_authorities: BTreeMap::new(),
-            redirects: server.redirects(),
+            redirects: server.map(|server| server.redirects()).unwrap_or_default(),
         })
     }
 
     fn show(&mut self, table: &Arc<Table>) {
         let is_same = Arc::ptr_eq(self.shared.table.load().certificates(), table.certificates());
         if !is_same {
-            self.bad = self.certificates.set(table.certificates());
+            self.bad = self.tls.certificates.set(table.certificates());
         }
         // Before the table, so that no request finds its Ingress without them.
         let (authorities, bad) = ClientAuthorities::of(table, &self.shared.client_authorities.load());
         self.shared.client_authorities.store(Arc::new(authorities));
         self.bad_authorities = bad;
+        self.shared.metrics.show(table);
         self.shared.table.store(Arc::clone(table));
         if let Some(reporter) = &mut self.reporter {
             reporter.report_objects(table, &self.bad, &self.bad_authorities);
         }
     }
 
-    /// Returns whether somebody listens.
+    /// Returns whether all ports are served.
     fn listen(&mut self, address: Ipv4Addr, table: &Table) -> bool {
-        if self.workers.is_some() {
-            return true;
+        let opened = self.open(address, table, true);
+        if let (Err(error), Some(reporter)) = (&opened, &mut self.reporter) {
+            reporter.report_address(table, &format!("{error:#}"));
         }
-        match self.open(address) {
-            Ok(workers) => {
-                tracing::info!("Ingresses are served at http://{address} and https://{address}");
-                self.workers = Some(workers);
-                true
-            }
-            Err(error) => {
-                if let Some(reporter) = &mut self.reporter {
-                    reporter.report_address(table, &format!("{error:#}"));
-                }
-                false
-            }
-        }
+        opened.is_ok()
     }
 
-    /// Listens at the address; if a program of the machine listens there on all addresses, at other ports that the cluster's rules lead to.
-    fn open(&self, address: Ipv4Addr) -> Result<Workers> {
-        let listen =
-            |port: u16| TcpListener::bind((address, port)).with_context(|| format!("listen on {address}:{port}"));
-        let (http, https) = match (listen(HTTP), listen(HTTPS)) {
-            (Ok(http), Ok(https)) => (http, https),
-            _ => (listen(0)?, listen(0)?),
-        };
-        let ports = [(HTTP, http.local_addr()?.port()), (HTTPS, https.local_addr()?.port())];
-        let count = std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX);
-        let workers = Workers::start(&self.shared, &http, &https, count)?;
-        self.redirects.set(address, &ports);
-        Ok(workers)
+    /// HTTP and HTTPS get their own numbers if `tries_public` and no program of the machine has them. The cluster's rules lead to the others.
+    fn open(&mut self, address: Ipv4Addr, table: &Table, tries_public: bool) -> Result<()> {
+        let web = [(Protocol::Tcp, HTTP), (Protocol::Tcp, HTTPS)];
+        let wanted: BTreeSet<(Protocol, u16)> = table.streams().keys().copied().chain(web).collect();
+        self.threads.take_if(|threads| !threads.suit(&table.config.connections));
+        if self.threads.is_some() && self.ports.keys().eq(&wanted) {
+            return Ok(());
+        }
+        self.ports.retain(|port, _| wanted.contains(port));
+        for port in wanted {
+            if let Entry::Vacant(place) = self.ports.entry(port) {
+                let public = (tries_public && web.contains(&port))
+                    .then(|| ports::open(address, port, port.1, &self.tls).ok())
+                    .flatten();
+                place.insert(public.map_or_else(|| ports::open(address, port, 0, &self.tls), Ok)?);
+            }
+        }
+        if self.threads.is_none() {
+            self.threads = Some(Threads::start("ingress", &self.shared)?);
+            tracing::info!("Ingresses are served at http://{address} and https://{address}");
+        }
+        self.threads.iter().for_each(|threads| threads.open(self.ports.values()));
+        self.redirects.set(
+            address,
+            &Vec::from_iter(self.ports.iter().map(|((protocol, public), port)| (*public, port.bound, *protocol))),
+        );
+        Ok(())
     }
 }
 

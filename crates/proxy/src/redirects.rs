@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use stead_api::{Cidr, IpNet};
+use stead_net::gateway::ListenAddress;
 use stead_net::proxy::{Endpoint, PortId, Protocol, Ruleset, ServicePort};
 
 type Ports = BTreeMap<PortId, Arc<ServicePort>>;
@@ -54,7 +55,9 @@ impl ExternalAddresses {
             .map(|port| ("gateway-of-others", port));
         let opened = ingresses.values().map(|port| ("ingress-of-others", port)).chain(free);
         let gates: Ports = opened
-            .flat_map(|(name, port)| port.endpoints.iter().map(move |to| lead(name, (self.address, port.port), *to)))
+            .flat_map(|(name, port)| {
+                port.endpoints.iter().map(move |to| lead(name, (self.address, port.port, port.protocol), *to))
+            })
             .collect();
         for port in rules.ports.values_mut() {
             let is_balancer =
@@ -87,15 +90,16 @@ impl Redirects {
     }
 
     /// Leads ports to others of an address, and no more those of before.
-    pub fn set(&self, address: Ipv4Addr, ports: &[(u16, u16)]) {
-        let detour =
-            |(port, to): &(u16, u16)| lead("ingress", (address, *port), Endpoint { ip: address.into(), port: *to });
+    pub fn set(&self, address: Ipv4Addr, ports: &[(u16, u16, Protocol)]) {
+        let detour = |(port, to, protocol): &(u16, u16, Protocol)| {
+            lead("ingress", (address, *port, *protocol), Endpoint { ip: address.into(), port: *to })
+        };
         self.replace(&self.ingresses, ports.iter().map(detour).collect());
-        self.replace(&self.ports, ports.iter().filter(|(port, to)| port != to).map(detour).collect());
+        self.replace(&self.ports, ports.iter().filter(|(port, to, _)| port != to).map(detour).collect());
     }
 
     /// Leads ports of Gateways' addresses to sockets, and no more those of before.
-    pub fn set_gateways(&self, ports: impl Iterator<Item = ((Ipv4Addr, u16), Endpoint)>) {
+    pub fn set_gateways(&self, ports: impl Iterator<Item = (ListenAddress, Endpoint)>) {
         self.replace(&self.gateways, ports.map(|(from, to)| lead("gateway", from, to)).collect());
     }
 
@@ -124,12 +128,12 @@ impl Redirects {
 }
 
 /// The rule for one port of one address. No Service has its id, because the namespace is empty.
-fn lead(service: &str, (address, port): (Ipv4Addr, u16), to: Endpoint) -> (PortId, Arc<ServicePort>) {
+fn lead(service: &str, (address, port, protocol): ListenAddress, to: Endpoint) -> (PortId, Arc<ServicePort>) {
     // Several addresses may have the same port.
     let name = if service != "ingress" { format!("{address}:{port}") } else { port.to_string() };
-    let id = PortId { namespace: String::new(), service: service.to_owned(), port: name, protocol: Protocol::Tcp };
+    let id = PortId { namespace: String::new(), service: service.to_owned(), port: name, protocol };
     let port = ServicePort {
-        protocol: Protocol::Tcp,
+        protocol,
         cluster_ip: Some(address.into()),
         port,
         node_port: None,
@@ -154,7 +158,7 @@ mod tests {
         let (redirects, rules) = (Redirects::default(), Ruleset::default());
         assert_eq!(redirects.with(&rules), None);
         let address = Ipv4Addr::new(10, 9, 0, 1);
-        redirects.set(address, &[(80, 40_080), (443, 443)]);
+        redirects.set(address, &[(80, 40_080, Protocol::Tcp), (443, 443, Protocol::Tcp)]);
         let shown = redirects.with(&rules).map(|rules| rules.to_string());
         assert_eq!(shown.as_deref(), Some("/ingress:80/TCP 10.9.0.1:80 -> 10.9.0.1:40080\n"));
         redirects.set(address, &[]);
@@ -187,7 +191,7 @@ mod tests {
             };
             rules.ports.insert(id, Arc::new(service));
         }
-        redirects.set(own, &[(80, 80)]);
+        redirects.set(own, &[(80, 80, Protocol::Tcp)]);
         let shown = redirects.with(&rules).map(|rules| rules.to_string()).unwrap_or_default();
         let expected = "/ingress-of-others:192.0.2.1:80/TCP 192.0.2.1:80 -> 10.9.0.1:80\n\
             n/a:/TCP 10.64.0.5:80 -> 10.9.0.1:8080\n\
@@ -206,7 +210,7 @@ mod tests {
         let redirects = Redirects::default();
         let to = |port| Endpoint { ip: own.into(), port };
         let gateways = [((one, 80), to(4001)), ((one, 81), to(4002)), ((two, 81), to(4003))];
-        redirects.set_gateways(gateways.into_iter());
+        redirects.set_gateways(gateways.into_iter().map(|((address, port), to)| ((address, port, Protocol::Tcp), to)));
         let shown = |redirects: &Redirects| {
             redirects.with(&Ruleset::default()).map(|rules| rules.to_string()).unwrap_or_default()
         };
@@ -215,7 +219,7 @@ mod tests {
             /gateway:10.64.0.2:81/TCP 10.64.0.2:81 -> 10.9.0.1:4003\n";
         assert_eq!(shown(&redirects), gates);
         redirects.open_to_others([outside], &["10.64.0.0/24".parse().unwrap()]);
-        redirects.set(own, &[(80, 80)]);
+        redirects.set(own, &[(80, 80, Protocol::Tcp)]);
         let others = "/gateway-of-others:192.0.2.1:81/TCP 192.0.2.1:81 -> 10.9.0.1:4002\n\
             /ingress-of-others:192.0.2.1:80/TCP 192.0.2.1:80 -> 10.9.0.1:80\n";
         assert_eq!(shown(&redirects), format!("{gates}{others}"));

@@ -44,10 +44,9 @@ pub enum Next {
 
 /// Which objects a service is about.
 pub struct Kinds {
-    /// There is nothing to serve without such an object.
-    pub served: KindName,
-    /// Says whether they are this server's.
-    pub class: KindName,
+    /// Whether a change of this object can give a service work that had none.
+    pub decides: fn(&stead_api::Key) -> bool,
+    pub has_work: fn(&Head) -> bool,
     /// The other kinds that the proxy reads.
     pub more: &'static [KindName],
 }

@@ -203,6 +203,7 @@ impl Running {
                 nodes.serve_kubelets(&self.server, &self.kubelet_certificate, self.runtime.handle())?;
                 crate::proxies::start(
                     &self.server,
+                    &self.dir,
                     self.config.node_ip(0),
                     self.config.balancer_cidrs.first().copied(),
                 );

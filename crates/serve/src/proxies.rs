@@ -16,8 +16,9 @@ use crate::node::events::warning;
 use crate::node::reserved_ports::is_local;
 
 /// Their sockets are at the address of the first node. Gateways need a range for their addresses.
-pub fn start(server: &Arc<Server>, node: Ipv4Addr, range: Option<Cidr>) {
-    on_demand::start(server, "ingress-table", &ingress::KINDS, move || ingress::service(node));
+pub fn start(server: &Arc<Server>, directory: &std::path::Path, node: Ipv4Addr, range: Option<Cidr>) {
+    let (directory, metrics) = (directory.to_owned(), Arc::clone(&server.ingress_metrics));
+    on_demand::start(server, "ingress-table", &ingress::KINDS, move || ingress::service(node, &directory, &metrics));
     if let Some(range) = range {
         on_demand::start(server, "gateway-table", &gateway::KINDS, move || gateway::service(node, range));
     }

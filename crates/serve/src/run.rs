@@ -209,7 +209,7 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
     drop(guard);
     if config.nodes > 0 {
         crate::node::group_snapshots::enable();
-        crate::proxies::start(&server, config.node_ip(0), config.balancer_cidrs.first().copied());
+        crate::proxies::start(&server, dir, config.node_ip(0), config.balancer_cidrs.first().copied());
     }
     crate::registry::start(&server, dir, runtime.handle());
     task::spawn_on(runtime.handle(), certificates::keep(Arc::clone(&certificates), Arc::downgrade(&server), follow));
@@ -384,6 +384,7 @@ pub(crate) fn new_server(
         fairness: crate::fairness::Fairness::follow(plane),
         meter: crate::node::metrics_api::Meter::default(),
         redirects: Arc::default(),
+        ingress_metrics: Arc::default(),
         reserved: Arc::default(),
         machines: crate::machines::Machines::default(),
         servers: OnceLock::new(),

@@ -54,6 +54,7 @@ pub struct Server {
     pub meter: Meter,
     pub extensions: Extensions,
     pub redirects: Arc<Redirects>,
+    pub ingress_metrics: Arc<stead_proxy::ingress::Metrics>,
     pub reserved: Arc<arc_swap::ArcSwap<stead_net::proxy::Reserved>>,
     pub machines: crate::machines::Machines,
     pub site: crate::site::FloatingAddresses,

@@ -82,6 +82,9 @@ pub struct Pause {
 pub struct Logs {
     #[command(flatten)]
     pub cluster: Cluster,
+    /// Print this machine's access log of Ingresses instead
+    #[arg(long)]
+    pub ingress: bool,
     /// Go on printing what the server logs
     #[arg(long, short)]
     pub follow: bool,

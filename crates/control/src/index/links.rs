@@ -9,7 +9,7 @@ use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::rbac::v1::ClusterRole;
 use stead_api::{Key, KindName, Object};
-use stead_kinds::gateway::{GATEWAYS, GRPC_ROUTES, Gateway, HTTP_ROUTES, Reference, Route, RuleSpec};
+use stead_kinds::gateway::{GATEWAYS, Gateway, ROUTES, Reference, Route, RuleSpec};
 use stead_kinds::workload::dependency;
 use stead_net::gateway::parent;
 
@@ -131,7 +131,7 @@ fn links_of(object: &Object) -> Vec<Link> {
         VOLUME_MOVE => storage::of_move(object),
         SERVICE => of_service(object),
         GATEWAYS => of_gateway(object),
-        HTTP_ROUTES | GRPC_ROUTES => of_route(object),
+        kind if ROUTES.contains(&kind) => of_route(object),
         kind if dependency::is_workload(kind) => {
             let policy = object.meta.annotation("stead.local/lost-volume").map(|_| Link::ReplacesVolumes);
             dependency::of(object).into_iter().map(|one| Link::DependsOn(one.key)).chain(policy).collect()

@@ -10,15 +10,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::client::WebPkiServerVerifier;
+use rustls::ClientConfig;
+use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
 use ureq::Agent;
 
 use super::mirrors::Endpoint;
 use crate::image::ImageError;
-use crate::image::tls::Verifier;
 
 const PROBE_WAIT: Duration = Duration::from_secs(5);
 const DOCKER_CERTS: &str = "/etc/docker/certs.d";
@@ -40,7 +38,7 @@ pub struct Transport {
 #[derive(Default)]
 struct RegistryCerts {
     authorities: Vec<CertificateDer<'static>>,
-    client: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
+    client: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 /// How to connect to a registry. `certs` is the `certs.d` of the data directory.
@@ -56,7 +54,7 @@ pub fn transport(endpoint: &Endpoint, certs: &Path) -> Result<Transport, ImageEr
     let mut own = own.unwrap_or_default();
     own.authorities.extend(tls.ca_file.as_deref().map(certificates).transpose()?.unwrap_or_default());
     if let Some(path) = &tls.cert_file {
-        own.client = Some((certificates(path)?, private_key(tls.key_file.as_ref().unwrap_or(path))?));
+        own.client = Some((read(path)?, read(tls.key_file.as_ref().unwrap_or(path))?));
     }
     let scheme = if is_plain { "http" } else { "https" };
     if is_insecure || tls.insecure_skip_verify {
@@ -81,29 +79,11 @@ pub fn trusting(pem: &[u8]) -> Result<ClientConfig, ImageError> {
 
 fn client_config(
     known: Vec<CertificateDer<'static>>,
-    client: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
+    client: Option<(Vec<u8>, Vec<u8>)>,
 ) -> Result<ClientConfig, ImageError> {
-    let damaged = |what: &str, why: &dyn std::fmt::Display| ImageError::Damaged(format!("{what}: {why}"));
-    let provider = crate::tls::provider();
-    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
-        .with_safe_default_protocol_versions()
-        .map_err(|e| damaged("TLS", &e))?;
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(known.iter().cloned());
-    let builder = match roots.is_empty() {
-        true => builder.with_root_certificates(roots),
-        false => {
-            let authorities = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
-            let authorities = authorities.map_err(|e| damaged("the trusted certificates", &e))?;
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(Verifier { authorities, known }))
-        }
-    };
-    match client {
-        None => Ok(builder.with_no_client_auth()),
-        Some((chain, key)) => {
-            builder.with_client_auth_cert(chain, key).map_err(|e| damaged("the client certificate", &e))
-        }
-    }
+    let own = client.as_ref().map(|(chain, key)| (&chain[..], &key[..]));
+    stead_tls::client_config(stead_tls::provider(), Some(stead_tls::Authorities::new(known)), own)
+        .map_err(|why| ImageError::Damaged(format!("the client certificate: {why}")))
 }
 
 /// Reads a registry's directory; `None` if it has none.
@@ -124,17 +104,12 @@ fn registry_certs(host: &str, certs: &Path) -> Result<Option<RegistryCerts>, Ima
                     let why = "CA certificates must use the extension .crt";
                     return Err(ImageError::Damaged(format!("missing key {key} for client certificate {path}. {why}")));
                 }
-                own.client = Some((certificates(&path)?, private_key(&key)?));
+                own.client = Some((read(&path)?, read(&key)?));
             }
             _ => {}
         }
     }
     Ok(Some(own))
-}
-
-fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, ImageError> {
-    PrivateKeyDer::from_pem_slice(&read(path)?)
-        .map_err(|_| ImageError::Damaged(format!("{} holds no private key", path.display())))
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, ImageError> {
@@ -184,18 +159,13 @@ fn is_loopback(host: &str) -> bool {
 pub fn describe_error(error: &ureq::Error) -> String {
     let text = error.to_string();
     let known = [
-        // A self-signed certificate that is not trusted.
-        ("CaUsedAsEndEntity", "tls: failed to verify certificate: x509: certificate signed by unknown authority"),
-        ("UnknownIssuer", "tls: failed to verify certificate: x509: certificate signed by unknown authority"),
-        ("NotValidForName", "tls: failed to verify certificate: x509: certificate is not valid for this name"),
-        ("Expired", "tls: failed to verify certificate: x509: certificate has expired or is not yet valid"),
         ("alert: BadCertificate", "remote error: tls: bad certificate"),
         ("alert: CertificateRequired", "remote error: tls: certificate required"),
         ("alert: HandshakeFailure", "remote error: tls: handshake failure"),
         ("Connection refused", "dial tcp: connect: connection refused"),
         ("No route to host", "dial tcp: connect: no route to host"),
         (
-            "InvalidContentType",
+            "gave HTTP response",
             "http: server gave HTTP response to HTTPS client; `stead up --insecure-registry HOST:PORT` allows that",
         ),
         ("host not found", "dial tcp: lookup: no such host"),

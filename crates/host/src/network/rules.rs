@@ -9,19 +9,19 @@
 
 mod base;
 mod family;
+mod flows;
 mod policy;
 mod port;
 mod table;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use nlink::netlink::netfilter::{ConntrackFilter, ConntrackStatus, IpProtocol};
 use nlink::netlink::nftables::Verdict;
-use nlink::netlink::{Connection, Netfilter, Nftables};
+use nlink::netlink::{Connection, Nftables};
 use stead_api::IpFamily;
 use stead_net::policy::PolicyRules;
-use stead_net::proxy::{Endpoint, PortId, Protocol, Ruleset, ServicePort};
+use stead_net::proxy::{PortId, Ruleset, ServicePort};
 
 use super::config::{NetworkConfig, NetworkError};
 use base::Base;
@@ -94,7 +94,7 @@ impl Rules {
                 Applied::default()
             }
         };
-        let abandoned = abandoned_flows(&known.ruleset, &wanted);
+        let stale = flows::stale(&known.ruleset, &wanted);
         let mut next = change(&self.base, known, wanted, &mut steps);
         next.isolation = next.isolation.change(&self.base, self.policies.clone(), &mut steps);
         if !steps.is_empty() {
@@ -104,26 +104,7 @@ impl Rules {
             self.handle = self.table_handle().await?;
         }
         self.applied = Some(next);
-        self.forget_flows(abandoned).await
-    }
-
-    /// Deletes the conntrack entries of removed UDP endpoints. Otherwise the kernel would keep sending a client's
-    /// packets to the old endpoint for as long as the client sends. The next packet selects another endpoint.
-    async fn forget_flows(&self, endpoints: BTreeSet<Endpoint>) -> Result<(), NetworkError> {
-        if endpoints.is_empty() {
-            return Ok(());
-        }
-        let failed = |e| fail("forget flows of", "removed endpoints", e);
-        let flows = Connection::<Netfilter>::new().map_err(failed)?;
-        for endpoint in endpoints {
-            let translated = ConntrackFilter::new()
-                .proto(IpProtocol::Udp)
-                .reply_src(endpoint.ip)
-                .reply_src_port(endpoint.port)
-                .status(ConntrackStatus::DST_NAT, ConntrackStatus::DST_NAT);
-            flows.flush_conntrack_matching(&translated).await.map_err(failed)?;
-        }
-        Ok(())
+        flows::forget(stale).await.map_err(|e| fail("forget flows of", "changed UDP ports", e))
     }
 
     pub async fn remove_all(&mut self) -> Result<(), NetworkError> {
@@ -214,26 +195,6 @@ fn change(base: &Base, known: Applied, wanted: Ruleset, steps: &mut Vec<Step>) -
         steps.push(Step::AddElements(Box::new(base.shared(key)), vec![element]));
     }
     Applied { ruleset: wanted, claims, isolation }
-}
-
-/// UDP endpoints that were removed from a Service, or from those of a node. The two lists lose an endpoint at different times: a node uses one
-/// that is about to end as long as it has no other (N-13).
-fn abandoned_flows(known: &Ruleset, wanted: &Ruleset) -> BTreeSet<Endpoint> {
-    let mut gone = BTreeSet::new();
-    let mut lose = |old: &[Endpoint], new: Option<&Vec<Endpoint>>| {
-        gone.extend(old.iter().filter(|endpoint| new.is_none_or(|new| !new.contains(endpoint))));
-    };
-    for (id, old) in known.ports.iter().filter(|(id, _)| id.protocol == Protocol::Udp) {
-        let new = wanted.ports.get(id);
-        if new.is_some_and(|new| Arc::ptr_eq(new, old)) {
-            continue;
-        }
-        lose(&old.endpoints, new.map(|new| &new.endpoints));
-        for (node, endpoints) in &old.local {
-            lose(endpoints, new.and_then(|new| new.local.get(node)));
-        }
-    }
-    gone
 }
 
 fn render(

@@ -200,6 +200,7 @@ fn over_tls(url: &Url, mut socket: Timed) -> io::Result<StreamOwned<ClientConnec
     if socket.socket.peek(&mut first)? == 1 && first == *b"H" {
         return Err(io::Error::other(PLAIN_ANSWER));
     }
+    client.complete_io(&mut socket).map_err(|error| stead_tls::explained(error, &url.host))?;
     Ok(StreamOwned::new(client, socket))
 }
 

@@ -62,8 +62,16 @@ impl CertificateRequest {
     /// Why the signature is invalid.
     pub fn check_signature(&self) -> Result<(), String> {
         let parsed = X509CertificationRequest::from_der(&self.der).map(|(_, parsed)| parsed);
-        let checked =
-            parsed.map_err(|error| error.to_string()).and_then(|p| p.verify_signature().map_err(|e| e.to_string()));
+        let checked = parsed.map_err(|error| error.to_string()).and_then(|p| {
+            let info = &p.certification_request_info;
+            match p.verify_signature() {
+                // The parser's own verification lacks P-521.
+                Err(error) if !stead_tls::is_signature_of(&info.subject_pki, info.raw, &p.signature_value.data) => {
+                    Err(error.to_string())
+                }
+                _ => Ok(()),
+            }
+        });
         checked.map_err(|error| format!("unable to verify certificate request signature: {error}"))
     }
 

@@ -1,11 +1,9 @@
 //! The annotations that the built-in ingress controller supports, each with a function that sets its option.
 
-use std::time::Duration;
-
-use stead_api::names::dns1123_subdomain;
-
-use super::options::{HashBy, IpRange, Options, Protocol, Reference, SameSite, VerifyClient};
+use super::options::{Options, Protocol, SameSite, VerifyClient};
 use super::pattern;
+use super::upstream::{Replacement, Searched, unquoted};
+use super::values::*;
 
 /// Sets an option from the value of an annotation. The error completes the sentence "… is not a number".
 pub(super) type Setter = fn(&mut Options, &str) -> Result<(), &'static str>;
@@ -16,7 +14,7 @@ pub(super) fn setter(name: &str) -> Option<Setter> {
 
 pub(super) const POD_SETTER: Setter = |o, v| put(&mut o.pod, filled(v)?);
 
-const ANNOTATIONS: &[(&str, Setter)] = &[
+pub(super) const ANNOTATIONS: &[(&str, Setter)] = &[
     ("affinity", |o, v| match v {
         "cookie" => put(&mut o.affinity.is_on, true),
         _ => Err("\"cookie\", the only kind of affinity"),
@@ -44,7 +42,7 @@ const ANNOTATIONS: &[(&str, Setter)] = &[
     ("session-cookie-change-on-failure", |o, v| put(&mut o.affinity.change_on_failure, boolean(v)?)),
     // Obsolete: selected the digest in the cookie, and has no effect.
     ("session-cookie-hash", |_, _| Ok(())),
-    ("rewrite-target", |o, v| put(&mut o.rewrite_target, filled(v)?)),
+    ("rewrite-target", |o, v| put(&mut o.rewrite_target, filled(v)?.as_deref().map(Into::into))),
     ("use-regex", |o, v| put(&mut o.use_regex, boolean(v)?)),
     ("app-root", |o, v| put(&mut o.app_root, Some(path(v)?))),
     ("permanent-redirect", |o, v| put(&mut o.redirect.permanent, Some(url(v)?))),
@@ -54,9 +52,9 @@ const ANNOTATIONS: &[(&str, Setter)] = &[
     ("ssl-redirect", |o, v| put(&mut o.ssl_redirect, boolean(v)?)),
     ("force-ssl-redirect", |o, v| put(&mut o.force_ssl_redirect, boolean(v)?)),
     ("preserve-trailing-slash", |o, v| put(&mut o.preserve_trailing_slash, boolean(v)?)),
-    ("auth-type", |o, v| match v {
-        "basic" => put(&mut o.basic_auth.is_on, true),
-        _ => Err("\"basic\", the only kind that is supported"),
+    ("auth-type", |o, v| {
+        o.basic_auth.is_digest = one_of(v, &[("basic", false), ("digest", true)]).ok_or("\"basic\" or \"digest\"")?;
+        put(&mut o.basic_auth.is_on, true)
     }),
     ("auth-secret", |o, v| put(&mut o.basic_auth.secret, Some(reference(v)?))),
     ("auth-secret-type", |o, v| {
@@ -128,10 +126,11 @@ const ANNOTATIONS: &[(&str, Setter)] = &[
         let known = [
             ("HTTP", Protocol::Http),
             ("HTTPS", Protocol::Https),
+            ("AUTO_HTTP", Protocol::AsClient),
             ("GRPC", Protocol::Grpc),
             ("GRPCS", Protocol::Grpcs),
         ];
-        put(&mut o.protocol, one_of(&v.to_ascii_uppercase(), &known).ok_or("HTTP, HTTPS, GRPC or GRPCS")?)
+        put(&mut o.protocol, one_of(&v.to_ascii_uppercase(), &known).ok_or("HTTP, HTTPS, AUTO_HTTP, GRPC or GRPCS")?)
     }),
     ("proxy-ssl-secret", |o, v| put(&mut o.proxy_ssl.secret, Some(reference(v)?))),
     ("proxy-ssl-verify", |o, v| put(&mut o.proxy_ssl.verifies, switch(v)?)),
@@ -141,136 +140,66 @@ const ANNOTATIONS: &[(&str, Setter)] = &[
         put(&mut o.proxy_ssl.name, Some(is_name.then(|| v.to_owned()).ok_or("a host name")?))
     }),
     ("proxy-ssl-server-name", |o, v| put(&mut o.proxy_ssl.sends_name, switch(v)?)),
-    ("upstream-vhost", |o, v| put(&mut o.upstream_vhost, Some(header_value(v)?))),
-    ("x-forwarded-prefix", |o, v| put(&mut o.forwarded_prefix, Some(header_value(v)?))),
+    ("upstream-vhost", |o, v| put(&mut o.upstream_vhost, Some(header_value(v)?.as_str().into()))),
+    ("x-forwarded-prefix", |o, v| put(&mut o.forwarded_prefix, Some(header_value(v)?.as_str().into()))),
     ("custom-headers", |o, v| put(&mut o.custom_headers, Some(reference(v)?))),
     ("server-alias", |o, v| put(&mut o.aliases, each(v, host)?)),
-    ("upstream-hash-by", |o, v| {
-        let known = [
-            ("$remote_addr", HashBy::Address),
-            ("$binary_remote_addr", HashBy::Address),
-            ("$request_uri", HashBy::Uri),
-            ("$host", HashBy::Host),
-        ];
-        let given = one_of(v, &known).ok_or("$remote_addr, $binary_remote_addr, $request_uri or $host")?;
-        put(&mut o.hash_by, Some(given))
+    ("upstream-hash-by", |o, v| put(&mut o.balancing.hash_by, Some(variables(v)?))),
+    ("upstream-hash-by-subset", |o, v| put(&mut o.balancing.uses_subsets, boolean(v)?)),
+    ("upstream-hash-by-subset-size", |o, v| put(&mut o.balancing.subset_size, number::<usize>(v)?.max(1))),
+    ("load-balance", |o, v| {
+        put(
+            &mut o.balancing.by_latency,
+            one_of(v, &[("round_robin", false), ("ewma", true)]).ok_or("\"round_robin\" or \"ewma\"")?,
+        )
     }),
+    ("service-upstream", |o, v| put(&mut o.balancing.by_service, boolean(v)?)),
+    ("auth-always-set-cookie", |o, v| put(&mut o.external_auth.always_sets_cookie, boolean(v)?)),
+    ("auth-cache-key", |o, v| put(&mut o.external_auth.cache_key, Some(variables(v)?).filter(|key| !key.is_empty()))),
+    ("auth-cache-duration", |o, v| put(&mut o.external_auth.cache_lifetimes, each(v, lifetime)?)),
+    ("auth-proxy-set-headers", |o, v| put(&mut o.external_auth.headers_from, Some(reference(v)?))),
+    ("auth-request-redirect", |o, v| put(&mut o.external_auth.request_redirect, Some(variables(v)?))),
+    ("enable-global-auth", |o, v| put(&mut o.skips_global_auth, !boolean(v)?)),
+    ("client-body-buffer-size", |o, v| put(&mut o.buffering.request_memory, size(v)?)),
+    ("proxy-request-buffering", |o, v| put(&mut o.buffering.of_requests, switch(v)?)),
+    ("proxy-buffering", |o, v| put(&mut o.buffering.of_responses, switch(v)?)),
+    ("proxy-buffers-number", |o, v| put(&mut o.buffering.buffers, number(v)?)),
+    ("proxy-buffer-size", |o, v| put(&mut o.buffering.buffer_size, size(v)?)),
+    ("proxy-max-temp-file-size", |o, v| put(&mut o.buffering.response_file, size(v)?)),
+    ("connection-proxy-header", |o, v| put(&mut o.connection_header, Some(token(v)?))),
+    ("proxy-http-version", |o, v| {
+        put(&mut o.speaks_http_10, one_of(v, &[("1.0", true), ("1.1", false)]).ok_or("\"1.0\" or \"1.1\"")?)
+    }),
+    ("proxy-next-upstream", |o, v| o.retries.set(v)),
+    ("proxy-next-upstream-timeout", |o, v| put(&mut o.retries.within, Some(time(v)?).filter(|time| !time.is_zero()))),
+    ("custom-http-errors", |o, v| put(&mut o.error_pages.statuses, each(v, status)?)),
+    ("default-backend", |o, v| put(&mut o.error_pages.service, Some(token(v)?))),
+    ("disable-proxy-intercept-errors", |o, v| put(&mut o.error_pages.spares_pods, boolean(v)?)),
+    ("enable-access-log", |o, v| put(&mut o.is_unlogged, !boolean(v)?)),
+    ("enable-rewrite-log", |o, v| put(&mut o.logs_rewrites, boolean(v)?)),
+    ("from-to-www-redirect", |o, v| put(&mut o.redirects_www, boolean(v)?)),
+    ("relative-redirects", |o, v| put(&mut o.relative_redirects, boolean(v)?)),
+    ("use-port-in-redirects", |o, v| put(&mut o.port_in_redirects, boolean(v)?)),
+    ("limit-rate", |o, v| put(&mut o.rate_kib, number(v)?)),
+    ("limit-rate-after", |o, v| put(&mut o.rate_after_kib, number(v)?)),
+    ("mirror-target", |o, v| put(&mut o.mirror.target, Some(url(v)?))),
+    ("mirror-host", |o, v| put(&mut o.mirror.host, Some(variables(v)?))),
+    ("mirror-request-body", |o, v| put(&mut o.mirror.omits_body, !switch(v)?)),
+    ("proxy-cookie-domain", |o, v| put(&mut o.cookie_domain, Replacement::parse(v)?)),
+    ("proxy-cookie-path", |o, v| put(&mut o.cookie_path, Replacement::parse(v)?)),
+    ("proxy-redirect-from", |o, v| put(&mut o.location.from, Searched::parse(v)?)),
+    ("proxy-redirect-to", |o, v| put(&mut o.location.to, (v != "off").then(|| unquoted(v).into()))),
+    ("proxy-ssl-ciphers", |o, v| o.proxy_ssl.policy.set_ciphers(v)),
+    ("proxy-ssl-protocols", |o, v| o.proxy_ssl.policy.set_versions(v)),
+    ("ssl-ciphers", |o, v| o.tls.set_ciphers(v)),
+    ("ssl-prefer-server-ciphers", |o, v| put(&mut o.tls.prefers_own_order, boolean(v)?)),
+    ("ssl-passthrough", |o, v| put(&mut o.passthrough, boolean(v)?)),
 ];
-
-fn put<T>(place: &mut T, value: T) -> Result<(), &'static str> {
-    *place = value;
-    Ok(())
-}
-
-fn one_of<T: Copy>(text: &str, known: &[(&str, T)]) -> Option<T> {
-    known.iter().find(|(word, _)| *word == text).map(|(_, value)| *value)
-}
-
-fn filled(text: &str) -> Result<Option<String>, &'static str> {
-    Ok(Some(text.to_owned()).filter(|text| !text.is_empty()))
-}
-
-/// Parses a boolean like Go's `strconv.ParseBool`.
-pub(super) fn boolean(text: &str) -> Result<bool, &'static str> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err("\"true\" or \"false\""),
-    }
-}
-
-fn switch(text: &str) -> Result<bool, &'static str> {
-    one_of(text, &[("on", true), ("off", false)]).ok_or("\"on\" or \"off\"")
-}
-
-fn number<T: std::str::FromStr>(text: &str) -> Result<T, &'static str> {
-    text.parse().map_err(|_| "a number")
-}
-
-fn limit(text: &str) -> Result<Option<u32>, &'static str> {
-    Ok(Some(number(text)?).filter(|limit| *limit > 0))
-}
-
-fn seconds(text: &str) -> Result<Duration, &'static str> {
-    match text.parse() {
-        Ok(seconds @ 1..) => Ok(Duration::from_secs(u64::from(seconds as u32))),
-        _ => Err("a number of seconds"),
-    }
-}
-
-/// Parses a size such as `8m`, `512k`, `1g`, or a number of bytes.
-fn size(text: &str) -> Result<u64, &'static str> {
-    let text = text.to_ascii_lowercase();
-    let (digits, shift) = match text.as_bytes().last() {
-        Some(b'k') => (&text[..text.len() - 1], 10),
-        Some(b'm') => (&text[..text.len() - 1], 20),
-        Some(b'g') => (&text[..text.len() - 1], 30),
-        _ => (&text[..], 0),
-    };
-    let size = digits.parse::<u64>().ok().and_then(|count| count.checked_mul(1 << shift));
-    size.ok_or("a size such as 8m")
-}
-
-fn redirect_code(text: &str) -> Result<u16, &'static str> {
-    text.parse().ok().filter(|code| (300..=308).contains(code)).ok_or("a status code from 300 to 308")
-}
-
-fn path(text: &str) -> Result<String, &'static str> {
-    let is_path = text.starts_with('/') && text.bytes().all(|byte| byte.is_ascii_graphic());
-    if is_path { Ok(text.to_owned()) } else { Err("a path that begins with /") }
-}
-
-/// Checks a URL, which can contain variables such as `$host`.
-fn url(text: &str) -> Result<String, &'static str> {
-    let is_url = text.contains("://") && text.bytes().all(|byte| byte.is_ascii_graphic());
-    if is_url { Ok(text.to_owned()) } else { Err("a URL") }
-}
-
-/// Checks the name of a cookie, a header or a method.
-fn token(text: &str) -> Result<String, &'static str> {
-    let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
-    if !text.is_empty() && text.bytes().all(is_token) { Ok(text.to_owned()) } else { Err("a name") }
-}
-
-fn header_value(text: &str) -> Result<String, &'static str> {
-    let is_value = text.bytes().all(|byte| (b' '..=b'~').contains(&byte));
-    if is_value { Ok(text.to_owned()) } else { Err("a text for a header") }
-}
-
-/// Checks an attribute of a cookie, which must not contain a semicolon.
-fn attribute(text: &str) -> Result<Option<String>, &'static str> {
-    match header_value(text) {
-        Ok(text) if !text.contains(';') => Ok(Some(text).filter(|text| !text.is_empty())),
-        _ => Err("an attribute of a cookie"),
-    }
-}
-
-fn host(text: &str) -> Result<String, &'static str> {
-    let plain = text.strip_prefix("*.").unwrap_or(text);
-    if dns1123_subdomain(plain).is_empty() { Ok(text.to_owned()) } else { Err("a list of host names") }
-}
-
-fn range(text: &str) -> Result<IpRange, &'static str> {
-    IpRange::parse(text).ok_or("a list of address ranges")
-}
-
-/// Parses a reference: `name` or `namespace/name`.
-fn reference(text: &str) -> Result<Reference, &'static str> {
-    let (namespace, name) = text.split_once('/').map_or((None, text), |(namespace, name)| (Some(namespace), name));
-    let is_name = |name: &str| dns1123_subdomain(name).is_empty();
-    if !is_name(name) || !namespace.is_none_or(is_name) {
-        return Err("the name of an object");
-    }
-    Ok(Reference { namespace: namespace.map(str::to_owned), name: name.to_owned() })
-}
-
-/// Parses the items of a comma-separated list.
-fn each<T>(text: &str, item: fn(&str) -> Result<T, &'static str>) -> Result<Vec<T>, &'static str> {
-    text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(item).collect()
-}
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::ingress::options::PREFIX;
 
@@ -316,7 +245,7 @@ mod tests {
             [
                 "annotation \"nginx.ingress.kubernetes.io/affinity\": \"ip\" is not \"cookie\", the only kind of affinity; it has no effect",
                 "annotation \"nginx.ingress.kubernetes.io/proxy-read-timeout\": \"1h\" is not a number of seconds; it has no effect",
-                "annotation \"nginx.ingress.kubernetes.io/server-snippet\" is not supported; it has no effect",
+                "annotation \"nginx.ingress.kubernetes.io/server-snippet\": these directives have no effect: gzip",
                 "annotation \"nginx.ingress.kubernetes.io/session-cookie-path\": \"/; Domain=example.com\" is not an attribute of a cookie; it has no effect",
                 "the canary annotations need nginx.ingress.kubernetes.io/canary: \"true\"; they have no effect",
             ]
@@ -326,10 +255,10 @@ mod tests {
     #[test]
     fn nobody_comes_past_a_guard_that_is_not_understood() {
         for (name, value) in [
-            ("auth-type", "digest"),
+            ("auth-type", "ntlm"),
             ("auth-tls-match-cn", "anna"),
             ("denylist-source-range", "x"),
-            ("configuration-snippet", "deny all;"),
+            ("configuration-snippet", "auth_request /a;"),
             ("enable-modsecurity", "true"),
             ("modsecurity-snippet", "SecRuleEngine On"),
             ("auth-uri", "http://a"),

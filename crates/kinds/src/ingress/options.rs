@@ -6,10 +6,10 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use regex::Regex;
-use stead_api::TextMap;
-
-use super::{annotations, protections};
+use super::pattern::Pattern;
+use super::snippet::Snippet;
+use super::template::Template;
+use super::upstream::{Balancing, Buffering, ErrorPages, Mirror, Replacement, Retries};
 
 /// The prefix of the annotations.
 pub const PREFIX: &str = "nginx.ingress.kubernetes.io/";
@@ -20,7 +20,7 @@ pub const POD: &str = "stead.local/ingress-pod";
 pub struct Options {
     pub affinity: Affinity,
     /// The path of the request to the backend. `$1` and so on are the groups of the Ingress's path.
-    pub rewrite_target: Option<String>,
+    pub rewrite_target: Option<Template>,
     pub use_regex: bool,
     /// The target of a redirect from `/`.
     pub app_root: Option<String>,
@@ -53,14 +53,39 @@ pub struct Options {
     pub protocol: Protocol,
     pub proxy_ssl: ProxySsl,
     /// The Host header of requests to the backend, instead of the client's.
-    pub upstream_vhost: Option<String>,
-    pub forwarded_prefix: Option<String>,
+    pub upstream_vhost: Option<Template>,
+    pub forwarded_prefix: Option<Template>,
     /// The ConfigMap with headers for every response.
     pub custom_headers: Option<Reference>,
     /// Additional hosts with the same rules.
     pub aliases: Vec<String>,
-    /// The property by which requests are assigned to endpoints.
-    pub hash_by: Option<HashBy>,
+    pub retries: Retries,
+    pub balancing: Balancing,
+    pub buffering: Buffering,
+    pub mirror: Mirror,
+    pub error_pages: ErrorPages,
+    /// For the response's `Location` and `Refresh`, and for the attributes of its cookies.
+    pub location: Replacement,
+    pub cookie_domain: Replacement,
+    pub cookie_path: Replacement,
+    pub connection_header: Option<String>,
+    pub speaks_http_10: bool,
+    /// The KiB of a response per second, 0 for no limit, and the KiB before that limit.
+    pub rate_kib: u32,
+    pub rate_after_kib: u32,
+    /// For the paths of the Ingress, and for all paths of its hosts.
+    pub snippet: Snippet,
+    pub server_snippet: Snippet,
+    /// TLS between clients and the proxy.
+    pub tls: stead_tls::policy::Policy,
+    /// Whether clients speak TLS with the pods themselves.
+    pub passthrough: bool,
+    pub redirects_www: bool,
+    pub relative_redirects: bool,
+    pub port_in_redirects: bool,
+    pub skips_global_auth: bool,
+    pub is_unlogged: bool,
+    pub logs_rewrites: bool,
     /// See [`POD`].
     pub pod: Option<String>,
     /// Whether all requests are refused, because an annotation that restricts access is invalid.
@@ -80,6 +105,7 @@ pub struct ProxySsl {
     /// The name that the backend's certificate must have, and whether the handshake tells it (SNI).
     pub name: Option<String>,
     pub sends_name: bool,
+    pub policy: stead_tls::policy::Policy,
 }
 
 /// A reference to an object. Without a namespace it is in that of the Ingress.
@@ -96,13 +122,8 @@ pub enum Protocol {
     Https,
     Grpc,
     Grpcs,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HashBy {
-    Address,
-    Uri,
-    Host,
+    /// HTTP or HTTPS, as the client has come.
+    AsClient,
 }
 
 /// Session affinity: requests with the same cookie go to the same pod.
@@ -133,9 +154,9 @@ pub enum SameSite {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Redirect {
-    pub permanent: Option<String>,
+    pub permanent: Option<Template>,
     pub permanent_code: u16,
-    pub temporal: Option<String>,
+    pub temporal: Option<Template>,
     pub temporal_code: u16,
 }
 
@@ -146,22 +167,31 @@ pub struct BasicAuth {
     /// Whether the keys of the Secret are user names (`auth-map`). Otherwise its key `auth` has a password file.
     pub is_map: bool,
     pub realm: String,
+    pub is_digest: bool,
 }
 
 /// An external server that authorizes each request.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct ExternalAuth {
-    pub url: Option<String>,
+    pub url: Option<Template>,
     pub method: Option<String>,
     /// The login page for unauthorized clients, and its parameter for the original URL.
-    pub signin: Option<String>,
+    pub signin: Option<Template>,
     pub signin_parameter: Option<String>,
     /// The headers of its response that are added to the request.
     pub response_headers: Vec<String>,
+    /// Whether its cookies reach the client with error responses, too.
+    pub always_sets_cookie: bool,
+    pub cache_key: Option<Template>,
+    pub cache_lifetimes: Vec<(Vec<u16>, Duration)>,
+    /// The ConfigMap with more headers for it.
+    pub headers_from: Option<Reference>,
+    pub request_redirect: Option<Template>,
+    pub snippet: Snippet,
 }
 
 /// Verification of client certificates.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct ClientCertificate {
     /// The Secret with the certificate authorities in `ca.crt`.
     pub authorities: Option<Reference>,
@@ -169,11 +199,11 @@ pub struct ClientCertificate {
     /// The maximum number of intermediate certificates.
     pub depth: usize,
     /// The page to which clients without a valid certificate are redirected.
-    pub error_page: Option<String>,
+    pub error_page: Option<Template>,
     /// Whether the backend gets the certificate in a header.
     pub pass_on: bool,
     /// The pattern that the certificate's subject has to match.
-    pub subject: Option<Regex>,
+    pub subject: Option<Pattern>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -274,12 +304,47 @@ impl Default for Options {
             read_timeout: Duration::from_secs(60),
             tries: 3,
             protocol: Protocol::Http,
-            proxy_ssl: ProxySsl { secret: None, verifies: false, depth: 1, name: None, sends_name: false },
+            proxy_ssl: ProxySsl {
+                secret: None,
+                verifies: false,
+                depth: 1,
+                name: None,
+                sends_name: false,
+                policy: Default::default(),
+            },
             upstream_vhost: None,
             forwarded_prefix: None,
             custom_headers: None,
             aliases: Vec::new(),
-            hash_by: None,
+            retries: Retries { on_error: true, on_timeout: true, ..Retries::default() },
+            balancing: Balancing { subset_size: 3, ..Balancing::default() },
+            buffering: Buffering {
+                of_requests: true,
+                request_memory: 256 << 10,
+                of_responses: false,
+                buffers: 4,
+                buffer_size: 4 << 10,
+                response_file: 1 << 30,
+            },
+            mirror: Mirror::default(),
+            error_pages: ErrorPages::default(),
+            location: Replacement::default(),
+            cookie_domain: Replacement::default(),
+            cookie_path: Replacement::default(),
+            connection_header: None,
+            speaks_http_10: false,
+            rate_kib: 0,
+            rate_after_kib: 0,
+            snippet: Snippet::default(),
+            server_snippet: Snippet::default(),
+            tls: stead_tls::policy::Policy::default(),
+            passthrough: false,
+            redirects_www: false,
+            relative_redirects: false,
+            port_in_redirects: false,
+            skips_global_auth: false,
+            is_unlogged: false,
+            logs_rewrites: false,
             pod: None,
             is_closed: false,
             closes_hosts: false,
@@ -319,14 +384,6 @@ impl Default for ClientCertificate {
     }
 }
 
-impl PartialEq for ClientCertificate {
-    fn eq(&self, other: &ClientCertificate) -> bool {
-        let pattern = |of: &ClientCertificate| of.subject.as_ref().map(|pattern| pattern.as_str().to_owned());
-        (&self.authorities, self.verify, self.depth, &self.error_page, self.pass_on, pattern(self))
-            == (&other.authorities, other.verify, other.depth, &other.error_page, other.pass_on, pattern(other))
-    }
-}
-
 impl Default for Cors {
     fn default() -> Cors {
         Cors {
@@ -363,62 +420,7 @@ impl Options {
         self.use_regex || self.rewrite_target.is_some()
     }
 
-    /// The options of an Ingress, and warnings about its annotations.
-    pub fn parse(annotations: &TextMap) -> (Options, Vec<String>) {
-        let mut options = Options::default();
-        let mut problems = Vec::new();
-        for (key, value) in annotations.iter() {
-            let set = match key.strip_prefix(PREFIX) {
-                Some(name) => annotations::setter(name),
-                None if key == POD => Some(annotations::POD_SETTER),
-                None => continue,
-            };
-            let why = match set.map(|set| set(&mut options, value.trim())) {
-                Some(Ok(())) => continue,
-                Some(Err(why)) => format!(": \"{}\" is not {why}", short(value)),
-                None => " is not supported".to_owned(),
-            };
-            let name = key.strip_prefix(PREFIX).unwrap_or_default();
-            let protects = protections::protects(name, value.trim());
-            options.is_closed |= protects;
-            options.closes_hosts |= protects && (name == "server-snippet" || name.starts_with("auth-tls-"));
-            let effect = if protects { "all requests are refused" } else { "it has no effect" };
-            problems.push(format!("annotation \"{key}\"{why}; {effect}"));
-        }
-        let is_given = |name: &str| annotations.iter().any(|(key, _)| key.strip_prefix(PREFIX) == Some(name));
-        let (certificate, verifies) = (&options.client_certificate, options.proxy_ssl.verifies);
-        let lacks_authorities = certificate.authorities.is_none() && certificate.verify == VerifyClient::Required;
-        let needs = [
-            ("auth-type", "auth-secret", options.basic_auth.is_on && options.basic_auth.secret.is_none()),
-            ("auth-tls-verify-client", "auth-tls-secret", lacks_authorities),
-            ("auth-tls-match-cn", "auth-tls-secret", certificate.authorities.is_none()),
-            ("proxy-ssl-verify", "proxy-ssl-secret", verifies && options.proxy_ssl.secret.is_none()),
-            (
-                "proxy-ssl-verify",
-                "backend-protocol: HTTPS",
-                verifies && matches!(options.protocol, Protocol::Http | Protocol::Grpc),
-            ),
-        ];
-        for (name, needed, _) in needs.into_iter().filter(|(name, _, is_lacking)| *is_lacking && is_given(name)) {
-            options.is_closed = true;
-            problems.push(format!("annotation \"{PREFIX}{name}\" needs {PREFIX}{needed}; all requests are refused"));
-        }
-        if is_given("auth-secret") && !is_given("auth-type") {
-            problems.push(format!("annotation \"{PREFIX}auth-secret\" needs {PREFIX}auth-type; it has no effect"));
-        }
-        let canary = &options.canary;
-        if !canary.is_on && (canary.weight > 0 || canary.header.is_some() || canary.cookie.is_some()) {
-            problems.push(format!("the canary annotations need {PREFIX}canary: \"true\"; they have no effect"));
-        }
-        (options, problems)
-    }
-}
-
-/// The beginning of a value, for a message.
-fn short(value: &str) -> String {
-    const SHOWN: usize = 60;
-    match value.char_indices().nth(SHOWN) {
-        Some((end, _)) => format!("{}…", &value[..end]),
-        None => value.to_owned(),
+    pub fn authenticates(&self) -> bool {
+        self.basic_auth.is_on || self.external_auth.url.is_some()
     }
 }

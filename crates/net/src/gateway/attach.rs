@@ -4,7 +4,11 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use stead_api::{Key, KindName, Object};
-use stead_kinds::gateway::{self as kinds, GATEWAYS, GROUP, GRPC_ROUTES, HTTP_ROUTES, ParentRef, RouteSpec};
+use stead_kinds::gateway as kinds;
+use stead_kinds::gateway::{
+    GATEWAYS, GROUP, GRPC_ROUTES, HTTP_ROUTES, ParentRef, RouteSpec, TCP_ROUTES, TLS_ROUTES, UDP_ROUTES,
+};
+use stead_kinds::ingress::options::POD;
 use stead_store::Snapshot;
 
 use super::listener::{Fault, Gateway, Listener};
@@ -16,15 +20,21 @@ pub type Attached = Vec<(usize, Vec<String>)>;
 pub enum RouteKind {
     Http,
     Grpc,
+    Tcp,
+    Tls,
+    Udp,
 }
 
 impl RouteKind {
-    pub const ALL: [RouteKind; 2] = [RouteKind::Http, RouteKind::Grpc];
+    pub const ALL: [RouteKind; 5] = [RouteKind::Http, RouteKind::Grpc, RouteKind::Tcp, RouteKind::Tls, RouteKind::Udp];
 
     pub fn name(self) -> &'static str {
         match self {
             RouteKind::Http => "HTTPRoute",
             RouteKind::Grpc => "GRPCRoute",
+            RouteKind::Tcp => "TCPRoute",
+            RouteKind::Tls => "TLSRoute",
+            RouteKind::Udp => "UDPRoute",
         }
     }
 
@@ -32,16 +42,21 @@ impl RouteKind {
         match self {
             RouteKind::Http => HTTP_ROUTES,
             RouteKind::Grpc => GRPC_ROUTES,
+            RouteKind::Tcp => TCP_ROUTES,
+            RouteKind::Tls => TLS_ROUTES,
+            RouteKind::Udp => UDP_ROUTES,
         }
     }
 }
 
-/// A route of either kind.
+/// A route of any kind.
 #[derive(Clone, Debug)]
 pub struct Route {
     pub kind: RouteKind,
     pub key: Key,
     pub created: Option<Timestamp>,
+    /// See [`POD`].
+    pub pod: Option<String>,
     typed: Arc<kinds::Route>,
 }
 
@@ -50,7 +65,13 @@ impl Route {
     pub fn of(object: &Object) -> Option<Route> {
         let kind = RouteKind::ALL.into_iter().find(|kind| kind.storage() == object.key.kind)?;
         let (key, created) = (object.key.clone(), object.meta.creation_timestamp);
-        (!object.meta.is_deleting()).then(|| Route { kind, key, created, typed: object.view() })
+        (!object.meta.is_deleting()).then(|| Route {
+            kind,
+            key,
+            created,
+            pod: object.meta.annotation(POD).map(str::to_owned),
+            typed: object.view(),
+        })
     }
 
     pub fn spec(&self) -> &RouteSpec {

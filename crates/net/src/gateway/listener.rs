@@ -29,6 +29,52 @@ impl Fault {
     }
 }
 
+/// What a listener does with a connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Mode {
+    #[default]
+    Http,
+    Https,
+    Tcp,
+    TlsPassthrough,
+    TlsTerminated,
+    Udp,
+}
+
+impl Mode {
+    fn of(spec: &ListenerSpec) -> Option<Mode> {
+        Some(match &*spec.protocol {
+            "HTTP" => Mode::Http,
+            "HTTPS" => Mode::Https,
+            "TCP" => Mode::Tcp,
+            "UDP" => Mode::Udp,
+            "TLS" if spec.tls.as_ref().is_some_and(|tls| tls.mode.as_deref() == Some("Passthrough")) => {
+                Mode::TlsPassthrough
+            }
+            "TLS" => Mode::TlsTerminated,
+            _ => return None,
+        })
+    }
+
+    fn kinds(self) -> &'static [RouteKind] {
+        match self {
+            Mode::Http | Mode::Https => &[RouteKind::Http, RouteKind::Grpc],
+            Mode::Tcp => &[RouteKind::Tcp],
+            Mode::TlsPassthrough | Mode::TlsTerminated => &[RouteKind::Tls],
+            Mode::Udp => &[RouteKind::Udp],
+        }
+    }
+
+    fn needs_certificate(self) -> bool {
+        matches!(self, Mode::Https | Mode::TlsTerminated)
+    }
+
+    /// Such listeners can share a port: the client's first message names one.
+    pub fn begins_with_tls(self) -> bool {
+        self.needs_certificate() || self == Mode::TlsPassthrough
+    }
+}
+
 /// A Gateway of a class that this server serves.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Gateway {
@@ -45,6 +91,7 @@ pub struct Gateway {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Listener {
     pub spec: ListenerSpec,
+    pub mode: Mode,
     /// The kinds of routes that it takes.
     pub kinds: Vec<RouteKind>,
     /// What keeps it from being accepted: a protocol or field that is not supported.
@@ -104,10 +151,17 @@ fn find_conflicts(listeners: &mut [Listener]) {
     for listener in listeners.iter_mut().filter(|listener| listener.refused.is_none()) {
         let own = &listener.spec;
         let others = || {
-            specs.iter().filter(|(is_accepted, other)| *is_accepted && other.name != own.name && other.port == own.port)
+            specs.iter().filter(|(is_accepted, other)| {
+                *is_accepted
+                    && other.name != own.name
+                    && other.port == own.port
+                    && (other.protocol == "UDP") == (own.protocol == "UDP")
+            })
         };
         let host = |spec: &ListenerSpec| spec.hostname.clone().unwrap_or_default();
-        let of_protocol = others().find(|(_, other)| other.protocol != own.protocol);
+        let has_tls = |spec: &ListenerSpec| Mode::of(spec).is_some_and(Mode::begins_with_tls);
+        let of_protocol =
+            others().find(|(_, other)| other.protocol != own.protocol && !(has_tls(own) && has_tls(other)));
         let of_host = others().find(|(_, other)| host(other) == host(own));
         let fault = |reason, other: &ListenerSpec, what| {
             Fault::new(reason, format!("listener {} has the same port and {what}", other.name))
@@ -122,27 +176,25 @@ impl Listener {
     fn of(spec: &ListenerSpec, gateway: &Key, snapshot: &Snapshot, secrets: &mut BTreeSet<Key>) -> Listener {
         let mut listener = Listener {
             spec: spec.clone(),
+            mode: Mode::default(),
             kinds: Vec::new(),
             refused: None,
             conflict: None,
             unresolved: None,
             certificates: Vec::new(),
         };
-        let is_https = match &*spec.protocol {
-            "HTTP" => false,
-            "HTTPS" => true,
-            other => {
-                let message = format!("protocol {other} is not supported, only HTTP and HTTPS");
-                listener.refused = Some(Fault::new("UnsupportedProtocol", message));
-                return listener;
-            }
+        let Some(mode) = Mode::of(spec) else {
+            let message = format!("protocol {} is not supported, only HTTP, HTTPS, TLS, TCP and UDP", spec.protocol);
+            listener.refused = Some(Fault::new("UnsupportedProtocol", message));
+            return listener;
         };
+        listener.mode = mode;
         listener.find_kinds();
         let tls = spec.tls.clone().unwrap_or_default();
         if let Some(option) = tls.options.keys().next() {
             listener.refused = Some(Fault::new("UnsupportedValue", format!("tls.options {option} is not supported")));
         }
-        if !is_https {
+        if !mode.needs_certificate() {
             return listener;
         }
         for reference in &tls.certificate_refs {
@@ -161,30 +213,25 @@ impl Listener {
     fn find_kinds(&mut self) {
         let wanted = &self.spec.allowed_routes.kinds;
         if wanted.is_empty() {
-            self.kinds = RouteKind::ALL.to_vec();
+            self.kinds = self.mode.kinds().to_vec();
             return;
         }
         for one in wanted {
             let is_group = one.group.as_deref().is_none_or(|group| group == GROUP);
-            match RouteKind::ALL.into_iter().find(|kind| is_group && kind.name() == one.kind) {
+            match self.mode.kinds().iter().copied().find(|kind| is_group && kind.name() == one.kind) {
                 Some(kind) => self.kinds.push(kind),
                 None => {
-                    let message =
-                        format!("routes of kind {} are not supported, only HTTPRoute and GRPCRoute", one.kind);
+                    let message = format!("routes of kind {} do not suit protocol {}", one.kind, self.spec.protocol);
                     self.unresolved.get_or_insert(Fault::new("InvalidRouteKinds", message));
                 }
             }
         }
     }
 
-    pub fn is_https(&self) -> bool {
-        self.spec.protocol == "HTTPS"
-    }
-
     /// Whether it can be served: it is accepted, and has a certificate if it needs one.
     pub fn is_ready(&self) -> bool {
         let is_good = self.refused.is_none() && self.conflict.is_none() && !self.kinds.is_empty();
-        is_good && (!self.is_https() || !self.certificates.is_empty())
+        is_good && (!self.mode.needs_certificate() || !self.certificates.is_empty())
     }
 
     /// Whether it takes routes of a namespace.
@@ -225,16 +272,9 @@ fn certificate(
         return Err(invalid(format!("there is no Secret {namespace}/{}", reference.name)));
     };
     let typed = secret.view::<Secret>();
-    let part = |name: &str, mark: &str| {
-        let bytes = &typed.data.as_ref()?.get(name)?.0;
-        let is_pem = bytes.windows(mark.len()).any(|window| window == mark.as_bytes());
-        is_pem.then(|| bytes.clone())
-    };
-    let (chain, private) = (part("tls.crt", "-----BEGIN CERTIFICATE-----"), part("tls.key", "PRIVATE KEY-----"));
-    match (chain, private) {
-        (Some(chain), Some(private)) => Ok(Certificate { secret: key, chain, key: private }),
-        _ => {
-            Err(invalid(format!("Secret {namespace}/{} holds no certificate with its key in PEM form", reference.name)))
-        }
-    }
+    let part = |name: &str| typed.data.as_ref().and_then(|data| Some(data.get(name)?.0.clone())).unwrap_or_default();
+    let (chain, private) = (part("tls.crt"), part("tls.key"));
+    stead_tls::check_identity(&chain, &private)
+        .map_err(|why| invalid(format!("Secret {namespace}/{}: {why}", reference.name)))?;
+    Ok(Certificate { secret: key, chain, key: private })
 }

@@ -177,7 +177,10 @@ fn whole(text: &str) -> Option<Regex> {
 }
 
 fn expression(path: &str) -> Matcher {
-    whole(path).map_or_else(|| Matcher::Unknown(beginning(path).into()), Matcher::Pattern)
+    whole(path).map_or_else(
+        || Matcher::Unknown(beginning(path).into()),
+        |linear| Matcher::Pattern(stead_kinds::ingress::pattern::Pattern::Linear(linear)),
+    )
 }
 
 /// The first value of a parameter in a query.

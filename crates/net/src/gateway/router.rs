@@ -6,8 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use stead_api::{Key, KindName, Object, Revision};
-use stead_kinds::gateway::{self as kinds, CLASSES, GATEWAYS, GRANTS, GRPC_ROUTES, HTTP_ROUTES};
+use stead_kinds::gateway as kinds;
+use stead_kinds::gateway::{CLASSES, GATEWAYS, GRANTS, ROUTES};
 use stead_kinds::ingress::Options;
+use stead_kinds::ingress::options::POD;
 use stead_store::{Event, Expired, Head, Snapshot};
 
 use super::attach::{Route, RouteKind, attach, parent};
@@ -18,6 +20,7 @@ use super::table::{Duplicate, Goal, ListenAddress, PortListeners, Served, Table}
 use crate::catalog::Catalog;
 use crate::ingress::backend::refreshed;
 use crate::ingress::{self, Backend, BackendKey, Settings};
+use crate::proxy::Protocol;
 
 const SERVICES: KindName = "services";
 const SECRETS: KindName = "secrets";
@@ -62,7 +65,7 @@ impl Router {
 
     /// Whether something has changed that more than one backend depends on.
     fn is_stale(&self, head: &Head, seen: Revision) -> Result<bool, Expired> {
-        for kind in [CLASSES, GATEWAYS, HTTP_ROUTES, GRPC_ROUTES, GRANTS, NAMESPACES] {
+        for kind in [CLASSES, GATEWAYS, GRANTS, NAMESPACES].into_iter().chain(ROUTES) {
             if head.history.since(kind, seen)?.any(|event| is_news(&event)) {
                 return Ok(true);
             }
@@ -91,6 +94,10 @@ impl Router {
     }
 }
 
+fn listen_address(address: std::net::Ipv4Addr, spec: &kinds::ListenerSpec) -> ListenAddress {
+    (address, spec.port, if spec.protocol == "UDP" { Protocol::Udp } else { Protocol::Tcp })
+}
+
 /// All routes. Of two rules that are equal the older route's counts.
 fn routes(snapshot: &Snapshot) -> Vec<Route> {
     let objects = RouteKind::ALL.into_iter().flat_map(|kind| snapshot.list(kind.storage(), ""));
@@ -106,6 +113,7 @@ fn is_news(event: &Arc<Event>) -> bool {
     let status = |object: &Object| object.view::<kinds::Gateway>().status.clone();
     event.changes_spec()
         || old.meta.labels != new.meta.labels
+        || old.meta.annotation(POD) != new.meta.annotation(POD)
         || (new.key.kind == GATEWAYS && status(old) != status(new))
 }
 
@@ -127,10 +135,11 @@ impl Builder<'_> {
     fn open(&mut self, gateway: &Gateway) {
         for address in &gateway.addresses {
             for listener in gateway.listeners.iter().filter(|listener| gateway.serves(listener)) {
-                let group = self.by_address.entry((*address, listener.spec.port)).or_default();
-                group.is_https = listener.is_https();
+                let group = self.by_address.entry(listen_address(*address, &listener.spec)).or_default();
+                group.mode = listener.mode;
                 group.listeners.push(Served {
                     name: listener.spec.name.clone(),
+                    mode: listener.mode,
                     hostname: listener.spec.hostname.clone().unwrap_or_default().to_ascii_lowercase(),
                     certificates: listener.certificates.clone(),
                     ..Served::default()
@@ -141,7 +150,7 @@ impl Builder<'_> {
                 gateway.listeners.iter().filter(|listener| listener.refused.is_some()).map(|listener| &listener.spec)
             {
                 if let Some((group, hostname)) =
-                    self.by_address.get_mut(&(*address, spec.port)).zip(spec.hostname.as_ref())
+                    self.by_address.get_mut(&listen_address(*address, spec)).zip(spec.hostname.as_ref())
                 {
                     group.listeners.insert(0, Served { hostname: hostname.to_ascii_lowercase(), ..Served::default() });
                 }
@@ -159,7 +168,7 @@ impl Builder<'_> {
             for (place, hosts) in attached {
                 let spec = &gateway.listeners[place].spec;
                 for address in &gateway.addresses {
-                    let group = self.by_address.get_mut(&(*address, spec.port));
+                    let group = self.by_address.get_mut(&listen_address(*address, spec));
                     let served = group.and_then(|group| group.listeners.iter_mut().find(|one| one.name == spec.name));
                     let Some(served) = served else { continue };
                     for (host, (goal, matches)) in

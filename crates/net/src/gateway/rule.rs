@@ -132,10 +132,12 @@ impl BackendResolver<'_> {
                 // How much a client may send is the application's to say.
                 body_max: None,
                 protocol,
-                upstream_vhost: rewrite.and_then(|rewrite| rewrite.hostname.clone()),
+                upstream_vhost: rewrite.and_then(|rewrite| rewrite.hostname.as_deref()).map(Into::into),
+                pod: self.route.pod.clone(),
                 affinity: affinity.clone().unwrap_or_default(),
                 ..Options::default()
             };
+
             if timeouts_are_given(spec) {
                 let silence = timeout.unwrap_or(NO_TIMEOUT);
                 (options.read_timeout, options.send_timeout) = (silence, silence);
@@ -220,20 +222,20 @@ impl BackendResolver<'_> {
             let message = format!("Service {namespace}/{} is of type ExternalName, which is not supported", to.name);
             return Err(Fault::new("InvalidKind", message));
         }
-        let mut ports = spec.and_then(|spec| spec.ports.as_deref()).unwrap_or_default().iter();
-        let Some(port) = ports.find(|port| port.port == i32::from(number)) else {
+        let wanted = if self.route.kind == RouteKind::Udp { PortRef::Udp } else { PortRef::Number }(number.into());
+        let Some(port) = crate::ingress::backend::find_port(&typed, &wanted) else {
             return Err(missing(format!("Service {namespace}/{} has no port {number}", to.name)));
         };
         let protocol = match port.app_protocol.as_deref() {
             Some("kubernetes.io/h2c") => Protocol::Grpc,
             _ if self.route.kind == RouteKind::Grpc => Protocol::Grpc,
-            Some("kubernetes.io/wss") => {
+            Some("kubernetes.io/wss") if self.route.kind == RouteKind::Http => {
                 return Err(Fault::new("UnsupportedProtocol", format!("port {number} speaks kubernetes.io/wss")));
             }
             _ => Protocol::Http,
         };
         let service = ServiceKey { namespace: namespace.into(), name: to.name.as_str().into() };
-        Ok((BackendKey { service, port: PortRef::Number(number.into()) }, protocol))
+        Ok((BackendKey { service, port: wanted }, protocol))
     }
 }
 

@@ -10,7 +10,7 @@ use super::rule::Rule;
 use crate::ingress::{self, Backend, Certificate};
 
 /// An address and port of a Gateway.
-pub type ListenAddress = (Ipv4Addr, u16);
+pub type ListenAddress = (Ipv4Addr, u16, crate::proxy::Protocol);
 
 #[derive(Clone, Debug, Default)]
 pub struct Table {
@@ -22,13 +22,15 @@ pub struct Table {
 /// The listeners that share an address and port. They differ in their hostnames.
 #[derive(Debug, Default)]
 pub struct PortListeners {
-    pub is_https: bool,
+    /// That of one of them. The others begin alike.
+    pub mode: super::Mode,
     pub listeners: Vec<Served>,
 }
 
 #[derive(Debug, Default)]
 pub struct Served {
     pub name: String,
+    pub mode: super::Mode,
     /// Empty: all hosts.
     pub hostname: String,
     pub certificates: Vec<Arc<Certificate>>,
@@ -92,6 +94,21 @@ impl Table {
     }
 }
 
+impl Goal {
+    /// The place of a target, each as often as its weight says. None: it leads nowhere.
+    pub fn draw(&self, chance: u64) -> Option<usize> {
+        let targets = &self.rule.targets;
+        let sum: u64 = targets.iter().map(|target| u64::from(target.weight)).sum();
+        let mut rest = chance.checked_rem(sum)?;
+        let place = targets.iter().position(|target| {
+            let is_it = rest < u64::from(target.weight);
+            rest = rest.saturating_sub(u64::from(target.weight));
+            is_it
+        });
+        place.filter(|place| targets[*place].backend.is_some())
+    }
+}
+
 impl PortListeners {
     /// The listener whose hostname is the closest to a host.
     pub fn listener(&self, host: &str) -> Option<&Served> {
@@ -115,6 +132,11 @@ impl Hosts {
     fn sort(&mut self) {
         let all = self.exact.values_mut().chain(self.wildcard.values_mut()).chain([&mut self.any]);
         all.for_each(|entries| entries.sort_by_key(|entry| entry.rank));
+    }
+
+    /// The rule for a connection whose bytes are not looked at.
+    pub fn of_stream(&self, host: &str) -> Option<&Goal> {
+        Some(self.find(host, &MatchedRequest { method: "", path: "/", query: "", header: &|_| None })?.goal)
     }
 
     /// The first rule that a request fits. The closest host comes first.

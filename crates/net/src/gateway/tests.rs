@@ -44,7 +44,8 @@ fn lead(table: &Table, line: &str) -> String {
     let (host, uri) = place.split_at(place.find('/').unwrap());
     let (path, query) = uri.split_once('?').unwrap_or((uri, ""));
     let header = |name: &str| headers.iter().find(|(known, _)| *known == name).map(|(_, value)| Cow::Borrowed(*value));
-    let group = table.by_address.get(&(ADDRESS.into(), 80)).expect("the Gateway has listeners");
+    let group =
+        table.by_address.get(&(ADDRESS.into(), 80, crate::proxy::Protocol::Tcp)).expect("the Gateway has listeners");
     let Some(listener) = group.listener(host) else { return "no listener".into() };
     let Some(found) = listener.hosts.find(host, &MatchedRequest { method, path, query, header: &header }) else {
         return "404".into();
@@ -149,7 +150,7 @@ fn a_request_belongs_to_the_listener_with_the_closest_hostname() {
     gateway(&mut cluster, listeners.map(|(name, host)| listener(name, host)).to_vec().into());
     let mut router = Router::default();
     router.follow(cluster.head());
-    let group = &router.table().by_address[&(ADDRESS.into(), 80)];
+    let group = &router.table().by_address[&(ADDRESS.into(), 80, crate::proxy::Protocol::Tcp)];
     for (host, expected) in [("x.org", "any"), ("x.test", "wild"), ("x.a.test", "deep"), ("b.a.test", "one")] {
         assert_eq!(group.listener(host).map(|listener| &*listener.name), Some(expected), "{host}");
     }
@@ -189,7 +190,7 @@ fn listeners_say_why_they_are_not_served() {
         &mut cluster,
         json!([
             {"name": "good", "port": 80, "protocol": "HTTP"},
-            {"name": "tcp", "port": 81, "protocol": "TCP"},
+            {"name": "tcp", "port": 81, "protocol": "SCTP"},
             {"name": "a", "port": 82, "protocol": "HTTP"}, {"name": "b", "port": 82, "protocol": "HTTPS", "tls": tls("bad")},
             {"name": "missing", "port": 443, "protocol": "HTTPS", "tls": tls("gone")},
             {"name": "kinds", "port": 83, "protocol": "HTTP", "allowedRoutes": {"kinds": [{"kind": "TCPRoute"}]}},
@@ -253,12 +254,12 @@ fn the_table_follows_its_pods_and_ends_with_its_class() {
     route(&mut cluster, "a", json!([]), json!([{"backendRefs": to("web")}]));
     let mut router = Router::default();
     router.follow(cluster.head());
-    let first = std::sync::Arc::clone(&router.table().by_address[&(ADDRESS.into(), 80)]);
+    let first = std::sync::Arc::clone(&router.table().by_address[&(ADDRESS.into(), 80, crate::proxy::Protocol::Tcp)]);
     cluster.slice_named("web-1", "web", "http:8080/TCP", "10.244.0.7");
     assert!(router.follow(cluster.head()));
     assert_eq!(lead(router.table(), "GET a.test/"), "10.244.0.7");
     assert!(
-        std::sync::Arc::ptr_eq(&first, &router.table().by_address[&(ADDRESS.into(), 80)]),
+        std::sync::Arc::ptr_eq(&first, &router.table().by_address[&(ADDRESS.into(), 80, crate::proxy::Protocol::Tcp)]),
         "only the backend is new"
     );
     cluster.put("secrets", "default", "other", json!({}));

@@ -27,6 +27,15 @@ pub struct BackendKey {
 pub enum PortRef {
     Number(i32),
     Name(String),
+    /// A Service may have the same number for TCP and UDP.
+    Udp(i32),
+    First,
+}
+
+impl BackendKey {
+    pub(crate) fn new(namespace: &str, name: &str, port: PortRef) -> BackendKey {
+        BackendKey { service: ServiceKey { namespace: namespace.into(), name: name.into() }, port }
+    }
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -39,6 +48,12 @@ pub struct Backend {
     pub draining: Vec<Endpoint>,
     /// The server that a Service of type ExternalName stands for.
     pub external: Option<(String, u16)>,
+    /// The Service's cluster IP and port.
+    pub own_address: Option<SocketAddr>,
+    /// The names for logs and metrics.
+    pub service: String,
+    pub port: String,
+    pub label: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,15 +68,25 @@ pub struct Endpoint {
 impl Backend {
     pub(crate) fn of(key: &BackendKey, entry: Option<&Entry>, snapshot: &Snapshot) -> Backend {
         let port = match &key.port {
-            PortRef::Number(number) => number.to_string(),
+            PortRef::Number(number) | PortRef::Udp(number) => number.to_string(),
+            PortRef::First => String::new(),
             PortRef::Name(name) => name.clone(),
         };
         let ServiceKey { namespace, name } = &key.service;
-        let mut backend = Backend { id: digest(&format!("{namespace}/{name}:{port}")), ..Backend::default() };
+        let mut backend = Backend {
+            id: digest(&format!("{namespace}/{name}:{port}")),
+            service: name.to_string(),
+            label: format!("{namespace}-{name}-{port}"),
+            port,
+            ..Backend::default()
+        };
         let Some(entry) = entry else { return backend };
         let Some(service) = entry.service() else { return backend };
         backend.external = external(&service, &key.port);
-        let Some(port) = port_name(&service, &key.port) else { return backend };
+        let Some(port) = find_port(&service, &key.port) else { return backend };
+        let own_ip = service.spec.as_ref().and_then(|spec| spec.cluster_ip.as_ref()?.parse::<IpAddr>().ok());
+        backend.own_address = own_ip.zip(u16::try_from(port.port).ok()).map(SocketAddr::from);
+        let port = port.name.clone().unwrap_or_default();
         // With a selector, each pod is in the slices of both families.
         let family = service.spec.as_ref().filter(|spec| spec.selector.is_some()).map(crate::catalog::first_family);
         for slice in entry.slices().into_iter().filter(|slice| family.is_none_or(|family| slice.address_type == family))
@@ -113,6 +138,10 @@ impl Backend {
         self.ready.iter().chain(&self.draining)
     }
 
+    pub fn has(&self, address: SocketAddr) -> bool {
+        self.external.is_some() || self.all().any(|endpoint| endpoint.address == address)
+    }
+
     /// The next one in turn that has not failed.
     pub fn next(&self, turn: usize, failed: &[u64]) -> Option<&Endpoint> {
         let open = self.open();
@@ -125,8 +154,18 @@ impl Backend {
         highest(self.open().iter().filter(|endpoint| !failed.contains(&endpoint.identity)), key)
     }
 
-    pub fn of_pod(&self, name: &str) -> Option<&Endpoint> {
-        self.all().find(|endpoint| &*endpoint.pod == name)
+    /// One of the `size` endpoints that a key ranks first.
+    pub fn of_subset(&self, key: u64, size: usize, turn: usize, failed: &[u64]) -> Option<&Endpoint> {
+        let mut ranked: Vec<&Endpoint> =
+            self.open().iter().filter(|endpoint| !failed.contains(&endpoint.identity)).collect();
+        ranked.sort_by_key(|endpoint| mix(key ^ endpoint.identity));
+        ranked.get(turn.checked_rem(size.min(ranked.len()))?).copied()
+    }
+
+    /// `*` in the name stands for the first label of the host.
+    pub fn of_pod(&self, name: &str, host: &str) -> Option<&Endpoint> {
+        let name = name.replace('*', host.split('.').next().unwrap_or_default());
+        self.all().find(|endpoint| *endpoint.pod == name)
     }
 }
 
@@ -156,19 +195,19 @@ fn external(service: &core::Service, wanted: &PortRef) -> Option<(String, u16)> 
     let spec = service.spec.as_ref().filter(|spec| spec.type_.as_deref() == Some("ExternalName"))?;
     let port = match wanted {
         PortRef::Number(number) => *number,
-        PortRef::Name(name) => spec.ports.iter().flatten().find(|port| port.name.as_ref() == Some(name))?.port,
+        other => find_port(service, other)?.port,
     };
     Some((spec.external_name.clone()?, u16::try_from(port).ok()?))
 }
 
-/// The name of the Service's port, by which slices know it.
-fn port_name(service: &core::Service, wanted: &PortRef) -> Option<String> {
-    let mut ports = service.spec.as_ref()?.ports.iter().flatten();
-    let found = ports.find(|port| match wanted {
-        PortRef::Number(number) => port.port == *number,
+pub(crate) fn find_port<'a>(service: &'a core::Service, wanted: &PortRef) -> Option<&'a core::ServicePort> {
+    let is_udp = |port: &core::ServicePort| port.protocol.as_deref() == Some("UDP");
+    service.spec.as_ref()?.ports.iter().flatten().find(|port| match wanted {
+        PortRef::Number(number) => port.port == *number && !is_udp(port),
+        PortRef::Udp(number) => port.port == *number && is_udp(port),
         PortRef::Name(name) => port.name.as_ref() == Some(name),
-    });
-    found.map(|port| port.name.clone().unwrap_or_default())
+        PortRef::First => true,
+    })
 }
 
 /// Rendezvous hashing: each key ranks all endpoints in an order of its own.

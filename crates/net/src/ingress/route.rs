@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::networking::v1::HTTPIngressPath;
-use regex::Regex;
 use stead_api::Key;
 use stead_kinds::ingress::options::{Canary, ProxySsl};
 use stead_kinds::ingress::{Options, pattern};
@@ -12,11 +11,19 @@ use stead_kinds::ingress::{Options, pattern};
 /// One path of one host.
 #[derive(Debug)]
 pub struct Route {
+    /// `_` for any.
+    pub host: Box<str>,
+    /// A digest of its Ingress, host and path.
+    pub id: u64,
     /// As the Ingress has it, `/` if it has none.
     pub path: Box<str>,
     pub matcher: Matcher,
     pub settings: std::sync::Arc<Settings>,
     pub goal: Goal,
+    /// Where error pages come from.
+    pub fallback: Option<Box<Route>>,
+    /// The Ingresses whose `server-snippet` holds for it.
+    pub server_snippets: Vec<Arc<Settings>>,
     /// The variant that some requests get.
     pub canary: Option<Variant>,
     /// Whether any Ingress of the host has a `tls` section for it.
@@ -36,7 +43,7 @@ pub struct Goal(pub Option<usize>);
 pub struct Variant {
     pub goal: Goal,
     pub rules: Canary,
-    pub pattern: Option<Regex>,
+    pub pattern: Option<pattern::Pattern>,
 }
 
 /// What holds for all paths of an Ingress.
@@ -49,6 +56,8 @@ pub struct Settings {
     /// The certificate authorities of clients. None: clients need no certificate.
     pub client_authorities: Option<ClientTrust>,
     pub backend_tls: Option<Arc<BackendTls>>,
+    /// How the server of `mirror-target` is reached.
+    pub mirror: Option<Arc<Settings>>,
     /// Headers for every answer.
     pub headers: Vec<(String, String)>,
     /// Something that is to keep requests away is missing or not understood: all get 503.
@@ -79,7 +88,7 @@ pub enum Matcher {
     Exact(Box<str>),
     /// Whole elements of the path: `/a` is the beginning of `/a/b` and not of `/ab`. Without the slash at its end.
     Prefix(Box<str>),
-    Pattern(Regex),
+    Pattern(pattern::Pattern),
     /// An expression that is not understood stands for all paths with its beginning, in any case.
     Unknown(Box<str>),
 }
@@ -94,6 +103,7 @@ impl Settings {
             users: BTreeMap::new(),
             client_authorities: None,
             backend_tls: None,
+            mirror: None,
             headers: Vec::new(),
             missing: Vec::new(),
         }
@@ -118,7 +128,7 @@ impl Variant {
         if let Some(value) = rules.header.as_deref().and_then(header) {
             match (&rules.header_value, &self.pattern) {
                 (Some(wanted), _) if value == wanted => return true,
-                (None, Some(pattern)) if pattern.is_match(value) => return true,
+                (None, Some(pattern)) if pattern.is_match(value) == Ok(true) => return true,
                 (None, None) if said(value).is_some() => return said(value).is_some_and(|(_, is_for)| is_for),
                 _ => {}
             }
@@ -157,7 +167,8 @@ impl Matcher {
             Matcher::Prefix(text) => {
                 path.strip_prefix(&**text).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
             }
-            Matcher::Pattern(pattern) => pattern.is_match(path),
+            // A path that is too costly to judge stays with this rule, and the proxy refuses it.
+            Matcher::Pattern(pattern) => pattern.is_match(path).unwrap_or(true),
             Matcher::Unknown(beginning) => {
                 path.get(..beginning.len()).is_some_and(|own| own.eq_ignore_ascii_case(beginning))
             }
@@ -176,6 +187,10 @@ impl Route {
             settings,
             goal,
             canary: None,
+            host: "_".into(),
+            id: 0,
+            fallback: None,
+            server_snippets: Vec::new(),
             has_tls: false,
             verified_by,
             is_closed,
@@ -196,47 +211,4 @@ impl Route {
             .map_or(&text[..end], |(last, _)| &text[..last]);
         if literal.is_empty() { "/" } else { literal }
     }
-
-    /// The path and query that take the place of those of the request, if the Ingress rewrites them.
-    pub fn rewritten(&self, path: &str, query: Option<&str>) -> Option<String> {
-        let target = self.settings.options.rewrite_target.as_deref().filter(|target| **target != *self.path)?;
-        let (target, own_query) = target.split_once('?').map_or((target, None), |(path, query)| (path, Some(query)));
-        let groups = match &self.matcher {
-            Matcher::Pattern(pattern) => pattern.captures(path),
-            _ => None,
-        };
-        let fill = |text: &str| fill(text, |number| groups.as_ref()?.get(number).map(|group| group.as_str()));
-        let mut out = super::path::encode(&fill(target));
-        if !out.starts_with('/') {
-            out.insert(0, '/');
-        }
-        // As nginx: the client's own query comes after the one that is set, and not at all after a lone question mark.
-        let own = own_query.map(|query| super::path::encode(&fill(query)));
-        let queries = [own.as_deref(), query.filter(|_| own_query != Some(""))];
-        for (nth, query) in queries.into_iter().flatten().filter(|query| !query.is_empty()).enumerate() {
-            out.push(if nth == 0 { '?' } else { '&' });
-            out.push_str(query);
-        }
-        Some(out)
-    }
-}
-
-/// Puts groups in the place of `$1` to `$9`.
-fn fill<'a>(text: &str, group: impl Fn(usize) -> Option<&'a str>) -> String {
-    let mut out = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some((before, after)) = rest.split_once('$') {
-        out.push_str(before);
-        match after.chars().next().and_then(|digit| digit.to_digit(10)) {
-            Some(number) => {
-                out.push_str(group(number as usize).unwrap_or_default());
-                rest = &after[1..];
-            }
-            None => {
-                out.push('$');
-                rest = after;
-            }
-        }
-    }
-    out + rest
 }

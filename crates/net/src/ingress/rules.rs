@@ -7,7 +7,9 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use k8s_openapi::api::networking::v1 as networking;
 use stead_api::{Key, KindName, Object};
+use stead_kinds::ingress::config::Config;
 use stead_kinds::ingress::options::{Protocol, Reference, VerifyClient};
+use stead_kinds::ingress::snippet::HeaderAction;
 use stead_kinds::ingress::{self, Options};
 use stead_store::Snapshot;
 
@@ -39,14 +41,14 @@ pub(super) struct Rules {
 
 impl Rules {
     /// None: another controller serves the Ingress.
-    pub fn of(object: &Arc<Object>, snapshot: &Snapshot) -> Option<Rules> {
+    pub fn of(object: &Arc<Object>, snapshot: &Snapshot, config: &Config) -> Option<Rules> {
         if !ingress::is_served(object, |class| snapshot.find(CLASSES, "", class).map(|class| &**class)) {
             return None;
         }
         let typed = object.view::<networking::Ingress>();
         let spec = typed.spec.clone().unwrap_or_default();
         let mut references = BTreeSet::new();
-        let mut settings = settings(object, snapshot, &mut references);
+        let mut settings = settings(object, snapshot, config, &mut references);
         let (mut hosts, mut paths) = (BTreeSet::new(), Vec::new());
         for rule in spec.rules.iter().flatten() {
             let host = rule.host.clone().unwrap_or_default();
@@ -65,6 +67,11 @@ impl Rules {
             if certificate.is_none() {
                 let text = "has no tls.crt and tls.key: clients are shown a self-signed certificate";
                 settings.missing.push(format!("Secret \"{name}\" {text}"));
+            }
+            if let Some(Err(why)) = certificate.as_ref().map(|own| stead_tls::check_identity(&own.chain, &own.key)) {
+                settings.missing.push(format!(
+                    "Secret \"{name}\" is not used, and clients are shown the default certificate: {why}"
+                ));
             }
             if let Some(certificate) = certificate {
                 let named = tls.hosts.as_deref().unwrap_or_default();
@@ -110,17 +117,40 @@ fn backend_key(ingress: &Key, backend: &networking::IngressBackend) -> Option<Ba
     Some(BackendKey { service, port })
 }
 
-fn settings(object: &Object, snapshot: &Snapshot, references: &mut BTreeSet<Key>) -> Settings {
-    let (options, _) = Options::parse(&object.meta.annotations);
+fn settings(object: &Object, snapshot: &Snapshot, config: &Config, references: &mut BTreeSet<Key>) -> Settings {
+    let (options, problems) = Options::read(&object.meta.annotations, config);
     // The right to create Ingresses here must not give access to the Secrets of another namespace.
     let mut look = |kind: KindName, reference: &Reference| {
         let is_own = reference.namespace.as_deref().is_none_or(|namespace| *namespace == *object.key.namespace);
-        let key = Key::new(kind, &object.key.namespace, &reference.name);
-        let found = snapshot.get(&key).filter(|_| is_own).cloned();
+        if !is_own && !config.tenants.cross_namespaces {
+            return None;
+        }
+        let key = Key::new(kind, reference.namespace.as_deref().unwrap_or(&object.key.namespace), &reference.name);
+        let found = snapshot.get(&key).cloned();
         references.insert(key);
         found
     };
     let mut settings = Settings::new(object.key.clone(), options.clone());
+    // The API has warned of the others, and does not know the controller's settings.
+    settings.missing.extend(problems.into_iter().filter(|problem| problem.contains("by the controller's")));
+    if config.defaults.is_closed {
+        settings.close("A protection in the controller's ConfigMap cannot be applied");
+    }
+    if let Some(reference) = &options.external_auth.headers_from {
+        match look(CONFIG_MAPS, reference) {
+            Some(map) => settings
+                .options
+                .external_auth
+                .snippet
+                .directives
+                .extend(super::controller::headers(HeaderAction::SetForPod, Some(&map))),
+            None => settings.close(&format!("ConfigMap \"{}\" is not there", reference.name)),
+        }
+    }
+    settings.mirror = options.mirror.target.as_ref().map(|url| {
+        let protocol = if url.starts_with("https:") { Protocol::Https } else { Protocol::Http };
+        Arc::new(Settings::new(object.key.clone(), Options { protocol, ..Options::default() }))
+    });
     if let Some(reference) = options.basic_auth.secret.as_ref().filter(|_| options.basic_auth.is_on) {
         settings.users =
             look(SECRETS, reference).map(|secret| users_of(&secret, options.basic_auth.is_map)).unwrap_or_default();
@@ -142,7 +172,7 @@ fn settings(object: &Object, snapshot: &Snapshot, references: &mut BTreeSet<Key>
             settings.close(&format!("Secret \"{}\" has no ca.crt", reference.name));
         }
     }
-    if matches!(options.protocol, Protocol::Https | Protocol::Grpcs) {
+    if matches!(options.protocol, Protocol::Https | Protocol::Grpcs | Protocol::AsClient) {
         let secret = options.proxy_ssl.secret.as_ref().and_then(|reference| look(SECRETS, reference));
         let authorities = secret.as_ref().and_then(|secret| file(secret, "ca.crt"));
         match &options.proxy_ssl.secret {
@@ -167,6 +197,15 @@ fn settings(object: &Object, snapshot: &Snapshot, references: &mut BTreeSet<Key>
         }
         let data = map.and_then(|map| map.view::<ConfigMap>().data.clone());
         settings.headers.extend(data.into_iter().flatten());
+        let allowed = &config.tenants.response_headers;
+        if let Some((name, _)) = settings
+            .headers
+            .iter()
+            .find(|(name, _)| !allowed.is_empty() && !allowed.iter().any(|one| one.eq_ignore_ascii_case(name)))
+        {
+            settings.close(&format!("Header \"{name}\" is not in the controller's global-allowed-response-headers"));
+            settings.headers.clear();
+        }
     }
     settings
 }
@@ -189,6 +228,6 @@ fn file(secret: &Object, name: &str) -> Option<Vec<u8>> {
     Some(secret.view::<Secret>().data.as_ref()?.get(name)?.0.clone())
 }
 
-fn certificate(secret: &Object) -> Option<Certificate> {
+pub(super) fn certificate(secret: &Object) -> Option<Certificate> {
     Some(Certificate { secret: secret.key.clone(), chain: file(secret, "tls.crt")?, key: file(secret, "tls.key")? })
 }

@@ -5,12 +5,16 @@ use std::fmt;
 use std::sync::Arc;
 
 use stead_api::Key;
+use stead_kinds::ingress::config::Config;
+use stead_tls::policy::Policy;
 
 use super::backend::Backend;
 use super::route::{Goal, Route};
+use crate::proxy::Protocol;
 
 #[derive(Clone, Debug, Default)]
 pub struct Table {
+    pub config: Arc<Config>,
     pub(super) hosts: Arc<Hosts>,
     pub(super) backends: Vec<Arc<Backend>>,
     /// By host, `*.` for one label.
@@ -26,11 +30,26 @@ pub(super) struct Hosts {
     /// For what no rule matches.
     pub default: Option<Arc<Route>>,
     pub unserved: Vec<(Key, String)>,
+    pub streams: BTreeMap<(Protocol, u16), StreamRoute>,
 }
 
 /// The routes of a host, in the order in which they are tried.
 #[derive(Debug, Default)]
-pub struct Host(pub Vec<Arc<Route>>);
+pub struct Host {
+    pub routes: Vec<Arc<Route>>,
+    /// The route whose pods get the host's TLS connections.
+    pub passthrough: Option<Arc<Route>>,
+    /// Set if it is not the controller's.
+    pub tls: Option<Policy>,
+}
+
+/// Where a port of `tcp-services` or `udp-services` leads.
+#[derive(Debug)]
+pub struct StreamRoute {
+    pub route: Arc<Route>,
+    pub reads_proxy_header: bool,
+    pub sends_proxy_header: bool,
+}
 
 /// A `kubernetes.io/tls` Secret, both parts PEM.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,10 +77,23 @@ impl Table {
 
     /// The route for a host in lower case without a port, and a path as `path::normalize` gives it.
     pub fn find(&self, host: &str, path: &str) -> Option<&Arc<Route>> {
-        let hosts = &*self.hosts;
-        let suffix = || host.find('.').filter(|dot| *dot > 0).and_then(|dot| hosts.wildcard.get(&host[dot..]));
-        let routes = hosts.exact.get(host).or_else(suffix).unwrap_or(&hosts.any);
-        routes.0.iter().find(|route| route.matcher.matches(path)).or(hosts.default.as_ref())
+        let routes = &self.host(host).unwrap_or(&self.hosts.any).routes;
+        routes.iter().find(|route| route.matcher.matches(path)).or(self.hosts.default.as_ref())
+    }
+
+    /// None if no rule names it.
+    pub fn host(&self, name: &str) -> Option<&Host> {
+        let suffix = || name.find('.').filter(|dot| *dot > 0).and_then(|dot| self.hosts.wildcard.get(&name[dot..]));
+        self.hosts.exact.get(name).or_else(suffix)
+    }
+
+    /// Whether the two differ in their pods at most.
+    pub fn has_rules_of(&self, other: &Table) -> bool {
+        Arc::ptr_eq(&self.hosts, &other.hosts)
+    }
+
+    pub fn streams(&self) -> &BTreeMap<(Protocol, u16), StreamRoute> {
+        &self.hosts.streams
     }
 
     pub fn backend(&self, goal: Goal) -> Option<&Arc<Backend>> {
@@ -71,14 +103,18 @@ impl Table {
     /// Whether there is no Ingress to serve.
     pub fn is_empty(&self) -> bool {
         let hosts = &*self.hosts;
-        hosts.exact.is_empty() && hosts.wildcard.is_empty() && hosts.any.0.is_empty() && hosts.default.is_none()
+        hosts.exact.is_empty()
+            && hosts.wildcard.is_empty()
+            && hosts.any.routes.is_empty()
+            && hosts.streams.is_empty()
+            && hosts.default.is_none()
     }
 
     pub fn certificates(&self) -> &Arc<BTreeMap<String, Arc<Certificate>>> {
         &self.certificates
     }
 
-    /// Ingresses with a path that is not served as they say, and why.
+    /// Ingresses and ConfigMaps that are not served as they say, and why.
     pub fn unserved(&self) -> &[(Key, String)] {
         &self.hosts.unserved
     }
@@ -89,7 +125,7 @@ impl Table {
         let exact = hosts.exact.iter().map(|(name, host)| (name.to_string(), host));
         let wildcard = hosts.wildcard.iter().map(|(suffix, host)| (format!("*{suffix}"), host));
         let all = exact.chain(wildcard).chain([(String::from("*"), &hosts.any)]);
-        let routes = all.flat_map(|(name, host)| host.0.iter().map(move |route| (name.clone(), route)));
+        let routes = all.flat_map(|(name, host)| host.routes.iter().map(move |route| (name.clone(), route)));
         routes.chain(hosts.default.iter().map(|route| (String::from("default"), route)))
     }
 }

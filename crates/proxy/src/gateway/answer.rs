@@ -8,22 +8,23 @@ use std::time::Duration;
 use http::{Request, Response, StatusCode};
 use hyper::body::{Body, Incoming};
 use stead_net::gateway::{
-    Arrival, Found, Goal, ListenAddress, MatchedRequest, PortListeners, Served, Table, changed, location,
+    Arrival, Found, Goal, ListenAddress, MatchedRequest, Mode, PortListeners, Served, Table, changed, location,
 };
 use stead_net::ingress::Ticket;
 use tokio::time::{Instant, timeout_at};
 
-use super::{cors, headers, mirror};
-use crate::ingress::answer::{empty, moved, page};
+use super::{cors, headers};
 use crate::ingress::bodies::Answer;
 use crate::ingress::forward::forward;
+use crate::ingress::mirror;
+use crate::ingress::pages::{empty, moved, page};
 use crate::ingress::request::ClientRequest;
 use crate::ingress::worker::{Peer, Worker};
 
 /// Where a connection came in.
 pub struct LocalEnd {
     pub place: ListenAddress,
-    pub peer: Peer,
+    pub peer: Rc<Peer>,
     /// The name that the client asked for in its TLS handshake.
     pub name: Option<String>,
 }
@@ -37,6 +38,7 @@ pub async fn answer(
     let (parts, body) = request.into_parts();
     let Some(mut asked) = ClientRequest::new(&local_end.peer, parts) else { return page(StatusCode::BAD_REQUEST) };
     let Some(group) = table.by_address.get(&local_end.place) else { return page(StatusCode::NOT_FOUND) };
+    asked.id = [worker.random(), worker.random()];
     let host = asked.host().into_owned();
     let listener = match listener(group, &host, local_end.name.as_deref()) {
         Ok(listener) => listener,
@@ -71,8 +73,12 @@ pub async fn answer(
                 return page(StatusCode::BAD_REQUEST);
             }
         }
-        mirror::send(worker, &table, goal, place, &mut asked, !body.is_end_stream());
-        let passed = forward(worker, &table.backends, &goal.routes[place], &mut asked, body, None);
+        for copy in goal.mirrors.iter().filter(|copy| copy.target.is_none_or(|target| target == place)) {
+            if worker.random() % u64::from(copy.share.1) < u64::from(copy.share.0) {
+                mirror::to_route(worker, &table.backends, &copy.route, &mut asked, !body.is_end_stream());
+            }
+        }
+        let passed = forward(worker, &table.backends, &goal.routes[place], &mut asked, body.into(), None);
         let mut response = within(goal.rule.timeout, passed).await;
         headers::change(&target.filters.response, response.headers_mut());
         response
@@ -86,7 +92,9 @@ pub async fn answer(
 fn listener<'a>(group: &'a PortListeners, host: &str, name: Option<&str>) -> Result<&'a Served, StatusCode> {
     let listener = group.listener(host).ok_or(StatusCode::NOT_FOUND)?;
     let greeted = name.and_then(|name| group.listener(name));
-    match greeted.is_none_or(|greeted| greeted.name == listener.name) {
+    match matches!(listener.mode, Mode::Http | Mode::Https)
+        && greeted.is_none_or(|greeted| greeted.name == listener.name)
+    {
         true => Ok(listener),
         false => Err(StatusCode::MISDIRECTED_REQUEST),
     }
@@ -115,14 +123,7 @@ fn choose(worker: &Worker, table: &Table, goal: &Goal, asked: &ClientRequest) ->
             return Some(place);
         }
     }
-    let sum: u64 = targets.iter().map(|target| u64::from(target.weight)).sum();
-    let mut rest = worker.random().checked_rem(sum)?;
-    let place = targets.iter().position(|target| {
-        let is_it = rest < u64::from(target.weight);
-        rest = rest.saturating_sub(u64::from(target.weight));
-        is_it
-    });
-    place.filter(|place| targets[*place].backend.is_some())
+    goal.draw(worker.random())
 }
 
 /// An answer that does not begin in time is status 504; one that is not complete in time is cut off.

@@ -1,7 +1,7 @@
 //! Gateways on loopback, in front of small servers that stand for pods.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 
 use http::{HeaderMap, Method};
 use stead_io::client::{Outbound, Peer};
@@ -40,7 +40,7 @@ impl Stage {
                 "ports": [{"name": "http", "port": port}], "endpoints": pods.iter().map(endpoint).collect::<Vec<_>>()});
             cluster.put("endpointslices.discovery.k8s.io", "default", service, body);
         }
-        let sockets = GatewaySockets::new(Threads::start(None).unwrap(), Arc::default(), None);
+        let sockets = GatewaySockets::new(None).unwrap();
         Stage { cluster, router: Router::default(), sockets }
     }
 
@@ -58,7 +58,8 @@ impl Stage {
     }
 
     fn socket(&self, port: u16) -> SocketAddr {
-        (Ipv4Addr::LOCALHOST, self.sockets.open_ports[&(ADDRESS, port)].port).into()
+        (Ipv4Addr::LOCALHOST, self.sockets.open_ports.iter().find(|(place, _)| place.1 == port).unwrap().1.1.bound)
+            .into()
     }
 
     /// The whole answer to a request; the connection ends with it.

@@ -1,12 +1,10 @@
 //! Chooses a Gateway's certificate: that of the listener whose hostname matches the client's SNI name best.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use stead_api::Key;
 use stead_net::gateway::{PortListeners, Served};
 use stead_net::ingress::Certificate;
 
@@ -22,8 +20,6 @@ pub struct Certificates(ArcSwap<Loaded>);
 struct Loaded {
     group: Arc<PortListeners>,
     keys: Keys,
-    /// Secrets that hold no certificate with its key, and why.
-    bad: BTreeMap<Key, String>,
 }
 
 impl Certificates {
@@ -32,21 +28,11 @@ impl Certificates {
         if Arc::ptr_eq(&before.group, group) {
             return;
         }
-        let mut bad = BTreeMap::new();
-        let mut read = |given: &Arc<Certificate>| match certified(&given.chain, &given.key) {
-            Ok(key) => Some(Arc::new(key)),
-            Err(why) => {
-                bad.insert(given.secret.clone(), format!("{why:#}"));
-                None
-            }
-        };
-        let of_listener = |listener: &Served| listener.certificates.iter().filter_map(&mut read).collect();
+        // Listeners have only certificates that can be loaded.
+        let read = |given: &Arc<Certificate>| certified(&given.chain, &given.key).ok().map(Arc::new);
+        let of_listener = |listener: &Served| listener.certificates.iter().filter_map(read).collect();
         let keys = group.listeners.iter().map(of_listener).collect();
-        self.0.store(Arc::new(Loaded { keys, bad, group: Arc::clone(group) }));
-    }
-
-    pub fn bad(&self) -> BTreeMap<Key, String> {
-        self.0.load().bad.clone()
+        self.0.store(Arc::new(Loaded { keys, group: Arc::clone(group) }));
     }
 }
 

@@ -1,153 +1,119 @@
-//! Answers a request to the Ingress proxy: finds the rule, then refuses, redirects or forwards the request.
-//!
-//! Status codes and the order of the checks are nginx's.
+//! Answers a request to the Ingress proxy, in the order of nginx's phases: routing, access, the pod, error pages, the response's filters.
 
 use std::rc::Rc;
 
-use http::header::{HeaderName, HeaderValue, LOCATION, STRICT_TRANSPORT_SECURITY};
-use http::{Method, Request, Response, StatusCode};
+use http::header::{AUTHORIZATION, CONTENT_LENGTH, WWW_AUTHENTICATE};
+use http::{HeaderName, Request, Response, StatusCode};
 use hyper::body::Incoming;
-use stead_net::ingress::{ACME_CHALLENGES, Route, Table};
+use stead_kinds::ingress::options::Protocol;
+use stead_kinds::ingress::snippet::HeaderAction;
+use stead_net::ingress::{Route, Table};
 
-use super::bodies::Answer;
-use super::request::{ClientRequest, filled};
+use super::bodies::{Answer, RequestBody};
+use super::forward::forward;
+use super::pages::{Early, page};
+use super::record::Record;
+use super::request::ClientRequest;
+use super::script::Script;
+use super::variables::header_value;
 use super::worker::{Peer, Worker};
-use super::{auth, client_certificate, cors, forward, headers};
+use super::{access, filters, headers, mirror, response, routing, spool};
 
-/// A year, as ingress-nginx has it.
-const HSTS: HeaderValue = HeaderValue::from_static("max-age=31536000; includeSubDomains");
+/// The headers that tell an error page's server what has failed.
+const ABOUT_ERROR: [(&str, &str); 6] = [
+    ("x-format", "$http_accept"),
+    ("x-original-uri", "$request_uri"),
+    ("x-namespace", "$namespace"),
+    ("x-ingress-name", "$ingress_name"),
+    ("x-service-name", "$service_name"),
+    ("x-service-port", "$service_port"),
+];
 
-pub async fn answer(worker: &Rc<Worker>, peer: &Peer, request: Request<Incoming>) -> Response<Answer> {
-    let (parts, body) = request.into_parts();
-    let Some(mut asked) = ClientRequest::new(peer, parts) else { return page(StatusCode::BAD_REQUEST) };
-    headers::remove_if(&mut asked.parts.headers, |name| !headers::is_plain(name));
-    let table = worker.table();
-    let Some(route) = table.find(&asked.host(), asked.path()) else {
-        return page(if asked.path() == "/healthz" { StatusCode::OK } else { StatusCode::NOT_FOUND });
-    };
-    let rewritten = route.rewritten(asked.path(), asked.parts.uri.query());
-    if asked.settle_path(&route.matcher).is_none() || rewritten.is_some_and(|target| asked.rewrite(target).is_none()) {
+pub async fn answer(worker: &Rc<Worker>, peer: &Rc<Peer>, request: Request<Incoming>) -> Response<Answer> {
+    let ((parts, body), table) = (request.into_parts(), worker.table());
+    let Some(mut record) = ClientRequest::new(peer, parts).map(|asked| Record::begin(worker, &table, asked)) else {
         return page(StatusCode::BAD_REQUEST);
-    }
-    let options = &route.settings.options;
-    let origin = asked.parts.headers.get(http::header::ORIGIN).filter(|_| options.cors.is_on).cloned();
-    let mut answer = match turned(route, &asked) {
-        Some(answer) => answer,
-        None => admitted(worker, &table, route, &mut asked, body).await,
     };
-    if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
-        return answer;
+    let (asked, config, mut script) = (&mut record.asked, &*table.config, Script::default());
+    if !config.headers.allows_any_name {
+        headers::remove_if(&mut asked.parts.headers, |name| {
+            !(headers::is_plain(name)
+                || config.headers.allows_underscores && headers::is_plain(&name.replace('_', "-")))
+        });
     }
-    let headers = answer.headers_mut();
-    if options.cors.is_on {
-        cors::allow(&options.cors, origin.as_ref(), headers);
+    asked.origin.follow(&config.forwarding, peer, &asked.parts.headers);
+    let mut response = match routing::route(&table, asked, &mut script) {
+        Ok(route) => serve(worker, &table, route, &script, asked, body).await.unwrap_or_else(|early| *early),
+        Err(early) => *early,
+    };
+    let route = asked.route.clone();
+    let options = route.as_ref().map_or(&config.defaults, |route| &route.settings.options);
+    if options.error_pages.statuses.contains(&response.status().as_u16())
+        && !(options.error_pages.spares_pods && asked.outcome.pod_status.is_some())
+    {
+        response = Box::pin(error_page(worker, &table, route.as_deref(), asked, response)).await;
     }
-    if peer.is_https && route.has_tls {
-        headers.insert(STRICT_TRANSPORT_SECURITY, HSTS);
-    }
-    for (name, value) in &route.settings.headers {
-        if let (Ok(name), Ok(value)) = (HeaderName::try_from(name.as_str()), HeaderValue::from_str(value)) {
-            headers.insert(name, value);
-        }
-    }
-    answer
+    response::set_headers(config, options, &script, asked, &mut response);
+    let response = filters::apply(worker, config, options, asked, response);
+    record.end(response)
 }
 
-/// Answers that take no look at who asks.
-fn turned(route: &Route, asked: &ClientRequest) -> Option<Response<Answer>> {
-    let options = &route.settings.options;
-    if route.is_closed {
-        return Some(page(StatusCode::SERVICE_UNAVAILABLE));
-    }
-    let length = asked.parts.headers.get(http::header::CONTENT_LENGTH);
-    let length = length.and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
-    if options.body_max.is_some_and(|most| length.is_some_and(|length| length > most)) {
-        return Some(page(StatusCode::PAYLOAD_TOO_LARGE));
-    }
-    let scheme = if asked.peer.is_https { "https" } else { "http" };
-    if let Some(root) = options.app_root.as_deref().filter(|_| asked.path() == "/") {
-        return Some(moved(302, &format!("{scheme}://{}{root}", asked.authority())));
-    }
-    if options.cors.is_on && asked.parts.method == Method::OPTIONS {
-        return Some(empty(StatusCode::NO_CONTENT));
-    }
-    let redirect = &options.redirect;
-    let redirects = [(&redirect.temporal, redirect.temporal_code), (&redirect.permanent, redirect.permanent_code)];
-    if let Some((to, code)) = redirects.into_iter().find_map(|(to, code)| Some((to.as_ref()?, code))) {
-        return Some(moved(code, &filled(to, asked)));
-    }
-    let wants_https = options.force_ssl_redirect || (options.ssl_redirect && route.has_tls);
-    if wants_https && !asked.peer.is_https && !asked.path().starts_with(ACME_CHALLENGES) {
-        let uri = asked.uri();
-        let uri = if options.preserve_trailing_slash { uri } else { uri.strip_suffix('/').unwrap_or(uri) };
-        return Some(moved(308, &format!("https://{}{uri}", asked.host())));
-    }
-    None
-}
-
-async fn admitted(
+async fn serve(
     worker: &Rc<Worker>,
     table: &Table,
-    route: &Route,
-    asked: &mut ClientRequest<'_>,
+    mut route: &Route,
+    script: &Script<'_>,
+    asked: &mut ClientRequest,
     body: Incoming,
-) -> Response<Answer> {
-    let (options, address) = (&route.settings.options, asked.peer.address);
-    let Some(seat) = worker.shared.limits.enter(&route.settings.ingress, address, &options.limits) else {
-        return page(StatusCode::SERVICE_UNAVAILABLE);
+) -> Result<Response<Answer>, Early> {
+    let (settings, config) = (&route.settings, &table.config);
+    let options = &settings.options;
+    let seat = access::admit(worker, config, route, script, asked).await?;
+    asked.for_pod = script.headers(HeaderAction::SetForPod, asked);
+    let is_grpc = matches!(options.protocol, Protocol::Grpc | Protocol::Grpcs);
+    let body = match RequestBody::from(body) {
+        RequestBody::Streamed(Some(body)) if options.buffering.of_requests && !is_grpc => {
+            Box::pin(spool::gather(worker, config, options, asked, body)).await?
+        }
+        other => other,
     };
-    let is_in = |ranges: &[stead_kinds::ingress::options::IpRange]| ranges.iter().any(|range| range.contains(address));
-    let is_welcome = !is_in(&options.denied) && (options.allowed.is_empty() || is_in(&options.allowed));
-    let is_enough = options.satisfy_any && is_welcome && !options.allowed.is_empty();
-    if !is_welcome && !options.satisfy_any {
-        return page(StatusCode::FORBIDDEN);
+    mirror::to_url(worker, config, settings, asked, &body);
+    let has_pods =
+        asked.backend.as_ref().is_some_and(|backend| !backend.open().is_empty() || backend.external.is_some());
+    if let Some(fallback) = route.fallback.as_ref().filter(|_| !has_pods && options.error_pages.service.is_some()) {
+        describe_error(asked, StatusCode::SERVICE_UNAVAILABLE);
+        route = fallback;
     }
-    if let Some(answer) =
-        route.verified_by.as_ref().and_then(|settings| client_certificate::refuse(worker, settings, asked))
+    Ok(forward(worker, table, route, asked, body, seat).await)
+}
+
+async fn error_page(
+    worker: &Rc<Worker>,
+    table: &Table,
+    route: Option<&Route>,
+    asked: &mut ClientRequest,
+    failed: Response<Answer>,
+) -> Response<Answer> {
+    let (failed, _) = failed.into_parts();
+    let mut response = page(failed.status);
+    if let Some(fallback) = route.and_then(|route| route.fallback.as_ref())
+        && asked.rewrite(asked.with_query("/")).is_some()
     {
-        return answer;
+        asked.for_pod = vec![(CONTENT_LENGTH, None), (AUTHORIZATION, None)];
+        describe_error(asked, failed.status);
+        asked.outcome.pod_status = None;
+        let custom = forward(worker, table, fallback, asked, RequestBody::Empty, None).await;
+        if asked.outcome.pod_status.is_some() {
+            response = custom;
+        }
     }
-    let has_authentication = options.basic_auth.is_on || options.external_auth.url.is_some();
-    if is_enough && options.external_auth.url.is_some() {
-        auth::remove_imitations(&options.external_auth, &mut asked.parts.headers);
-    }
-    if !is_enough
-        && has_authentication
-        && let Err(answer) = Box::pin(auth::admit(worker, &route.settings, asked)).await
-    {
-        return answer;
-    }
-    if !is_welcome && !has_authentication {
-        return page(StatusCode::FORBIDDEN);
-    }
-    forward::forward(worker, table, route, asked, body, seat).await
-}
-
-pub fn empty(status: StatusCode) -> Response<Answer> {
-    let mut response = Response::new(Answer::Whole(None));
-    *response.status_mut() = status;
+    headers::pass(&failed.headers, response.headers_mut(), &WWW_AUTHENTICATE);
     response
 }
 
-/// An answer of the proxy itself.
-pub fn page(status: StatusCode) -> Response<Answer> {
-    if status == StatusCode::OK {
-        return empty(status);
+fn describe_error(asked: &mut ClientRequest, status: StatusCode) {
+    asked.for_pod.push((HeaderName::from_static("x-code"), Some(status.as_u16().into())));
+    for (name, value) in ABOUT_ERROR {
+        asked.for_pod.push((HeaderName::from_static(name), header_value(&value.into(), asked)));
     }
-    let mut response = Response::new(Answer::text(format!(
-        "<html>\n<head><title>{status}</title></head>\n<body>\n<center><h1>{status}</h1></center>\n<hr><center>stead</center>\n\
-         </body>\n</html>\n"
-    )));
-    *response.status_mut() = status;
-    response.headers_mut().insert(http::header::CONTENT_TYPE, HeaderValue::from_static("text/html"));
-    response
-}
-
-pub fn moved(code: u16, to: &str) -> Response<Answer> {
-    let mut response = page(StatusCode::from_u16(code).unwrap_or(StatusCode::FOUND));
-    match HeaderValue::from_str(to) {
-        Ok(to) => drop(response.headers_mut().insert(LOCATION, to)),
-        Err(_) => return page(StatusCode::BAD_REQUEST),
-    }
-    response
 }

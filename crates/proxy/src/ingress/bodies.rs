@@ -9,14 +9,52 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::limits::Seat;
 use super::pool::Returning;
+use super::spool::Spool;
 
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
+pub type LocalBody = Pin<Box<dyn Body<Data = Bytes, Error = Error>>>;
+
+pub fn length<E>(next: &Option<Result<Frame<Bytes>, E>>) -> u64 {
+    next.iter().flatten().filter_map(Frame::data_ref).map(|data| data.len() as u64).sum()
+}
+
+/// The body of a client's request.
+pub enum RequestBody {
+    Empty,
+    /// It can be sent once.
+    Streamed(Option<LocalBody>),
+    Gathered(Rc<Spool>),
+}
+
+impl From<Incoming> for RequestBody {
+    fn from(body: Incoming) -> RequestBody {
+        if body.is_end_stream() {
+            RequestBody::Empty
+        } else {
+            RequestBody::Streamed(Some(Box::pin(body.map_err(Error::from))))
+        }
+    }
+}
+
+impl RequestBody {
+    pub fn upload(&mut self, left: Option<u64>, progress: &Rc<Progress>, taps: Taps) -> Upload {
+        let body = match self {
+            RequestBody::Empty => None,
+            RequestBody::Streamed(body) => body.take(),
+            RequestBody::Gathered(spool) => Some(Rc::clone(spool).replay(None)),
+        };
+        progress.phase.set(if body.is_some() { Phase::Server } else { Phase::Sent });
+        progress.uploaded.set(0);
+        body.map_or(Upload::Nothing, |body| Upload::Passed { body, left, progress: Rc::clone(progress), taps })
+    }
+}
 
 /// Whom the sending of a request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,12 +71,19 @@ pub enum Phase {
 pub struct Progress {
     pub phase: Cell<Phase>,
     pub moved: Cell<Instant>,
+    /// The bytes of the two bodies.
+    pub uploaded: Cell<u64>,
+    pub downloaded: Cell<u64>,
 }
 
 impl Progress {
-    pub fn new(is_sent: bool) -> Progress {
-        let phase = if is_sent { Phase::Sent } else { Phase::Server };
-        Progress { phase: Cell::new(phase), moved: Cell::new(Instant::now()) }
+    pub fn new(now: Instant) -> Progress {
+        Progress {
+            phase: Cell::new(Phase::Sent),
+            moved: Cell::new(now),
+            uploaded: Cell::new(0),
+            downloaded: Cell::new(0),
+        }
     }
 
     fn turn(&self, phase: Phase) {
@@ -51,7 +96,7 @@ impl Progress {
 pub enum Upload {
     Nothing,
     Passed {
-        body: Incoming,
+        body: LocalBody,
         left: Option<u64>,
         progress: Rc<Progress>,
         taps: Taps,
@@ -128,6 +173,7 @@ impl Body for Upload {
         }
         if let Some(data) = frame.data_ref() {
             taps.send(data, body.is_end_stream());
+            progress.uploaded.update(|before| before + data.len() as u64);
         }
         progress.turn(Phase::Server);
         Poll::Ready(Some(Ok(frame)))
@@ -160,13 +206,14 @@ impl Body for Upload {
 pub enum Answer {
     Whole(Option<Bytes>),
     Passed(Box<Download>),
+    Filtered(LocalBody),
 }
 
 impl Answer {
     /// Ends the body with an error unless it is complete by then.
     pub fn cut_off_at(&mut self, until: Instant) {
         match self {
-            Answer::Whole(_) => {}
+            Answer::Whole(_) | Answer::Filtered(_) => {}
             Answer::Passed(download) => download.until = Some(until),
         }
     }
@@ -200,6 +247,7 @@ impl Body for Answer {
         match self.get_mut() {
             Answer::Whole(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
             Answer::Passed(download) => download.poll(cx),
+            Answer::Filtered(body) => body.as_mut().poll_frame(cx),
         }
     }
 
@@ -207,6 +255,7 @@ impl Body for Answer {
         match self {
             Answer::Whole(bytes) => bytes.is_none(),
             Answer::Passed(download) => download.body.is_end_stream(),
+            Answer::Filtered(body) => body.is_end_stream(),
         }
     }
 
@@ -214,6 +263,7 @@ impl Body for Answer {
         match self {
             Answer::Whole(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64)),
             Answer::Passed(download) => download.body.size_hint(),
+            Answer::Filtered(body) => body.size_hint(),
         }
     }
 }
@@ -226,6 +276,7 @@ impl Download {
         }
         if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx) {
             self.timer = None;
+            self.upload.downloaded.update(|before| before + length(&frame));
             self.is_read |= frame.is_none();
             return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
         }

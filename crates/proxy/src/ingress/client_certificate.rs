@@ -12,22 +12,17 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use http::{Response, StatusCode};
-use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring as provider, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
-use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
+use rustls::pki_types::{CertificateDer, UnixTime};
 use stead_api::Key;
 use stead_kinds::ingress::options::VerifyClient;
 use stead_net::ingress::{ClientTrust, Settings, Table};
 use x509_parser::prelude::{FromDer, X509Certificate, X509Name};
 
-use super::answer::{moved, page};
 use super::bodies::Answer;
 use super::request::ClientRequest;
+use super::variables::filled;
 use super::worker::Worker;
+use crate::ingress::pages::{moved, page};
 
 const VERIFY: HeaderName = HeaderName::from_static("ssl-client-verify");
 const SUBJECT: HeaderName = HeaderName::from_static("ssl-client-subject-dn");
@@ -45,7 +40,7 @@ pub struct ClientAuthorities {
 /// The certificate authorities of one Ingress.
 struct Authority {
     pem: ClientTrust,
-    verifier: Arc<dyn ClientCertVerifier>,
+    verifier: stead_tls::Authorities,
 }
 
 /// The certificates that a client has sent, its own first.
@@ -93,22 +88,12 @@ impl ClientAuthorities {
 
 impl Authority {
     fn new(pem: &ClientTrust) -> Result<Authority> {
-        let mut roots = RootCertStore::empty();
-        for certificate in CertificateDer::pem_slice_iter(&pem.authorities) {
-            roots.add(certificate.context("ca.crt is not PEM")?).context("ca.crt has an invalid certificate")?;
+        let mut verifier = stead_tls::Authorities::from_pem(&pem.authorities)
+            .ok()
+            .context("ca.crt is not PEM, or has no valid certificate")?;
+        if let Some(lists) = &pem.revoked {
+            verifier.add_revocation_lists(lists).map_err(|why| anyhow::anyhow!("ca.crl {why}"))?;
         }
-        let provider = Arc::new(provider::default_provider());
-        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
-        let lists = CertificateRevocationListDer::pem_slice_iter(pem.revoked.as_deref().unwrap_or_default());
-        let lists = lists.collect::<Result<Vec<_>, _>>().ok().filter(|lists| lists.is_empty() == pem.revoked.is_none());
-        // As in nginx, each authority of a chain needs a list that has not expired.
-        let verifier =
-            match verifier.with_crls(lists.context("ca.crl is not PEM")?).enforce_revocation_expiration().build() {
-                Err(error @ VerifierBuilderError::InvalidCrl(_)) => {
-                    Err(error).context("ca.crl needs lists of version 2, with a CRL number")?
-                }
-                built => built?,
-            };
         Ok(Authority { pem: pem.clone(), verifier })
     }
 }
@@ -127,8 +112,8 @@ impl ClientChain {
         }
         let intermediates = &self.chain[1..];
         let intermediates = &intermediates[..intermediates.len().min(depth)];
-        let result = authority.verifier.verify_client_cert(&self.chain[0], intermediates, UnixTime::now());
-        let result = result.map(drop).map_err(|error| error.to_string());
+        let result = authority.verifier.verify_client(&self.chain[0], intermediates, UnixTime::now());
+        let result = result.map_err(|error| error.to_string());
         *self.verified.borrow_mut() = Some(Verified { authority: Arc::clone(authority), result: result.clone() });
         result
     }
@@ -136,7 +121,7 @@ impl ClientChain {
 
 /// Verifies the client's certificate as the Ingress requires, and sets the headers about it for the pod. Returns the response for a client that
 /// is refused.
-pub fn refuse(worker: &Worker, settings: &Settings, asked: &mut ClientRequest<'_>) -> Option<Response<Answer>> {
+pub fn refuse(worker: &Worker, settings: &Settings, asked: &mut ClientRequest) -> Option<Response<Answer>> {
     let options = &settings.options.client_certificate;
     let authorities = worker.shared.client_authorities.load();
     let Some(authority) = authorities.by_ingress.get(&settings.ingress) else {
@@ -150,11 +135,13 @@ pub fn refuse(worker: &Worker, settings: &Settings, asked: &mut ClientRequest<'_
         _ => None,
     };
     if let Some(refusal) = refusal {
-        return Some(options.error_page.as_ref().map_or_else(|| bad_request(refusal), |to| moved(302, to)));
+        return Some(
+            options.error_page.as_ref().map_or_else(|| bad_request(refusal), |to| moved(302, &filled(to, asked))),
+        );
     }
     let own = chain.and_then(|chain| X509Certificate::from_der(&chain.chain[0]).ok());
     let subject = own.as_ref().map(|(_, own)| distinguished_name(own.subject())).unwrap_or_default();
-    if options.subject.as_ref().is_some_and(|pattern| !pattern.is_match(&subject)) {
+    if options.subject.as_ref().is_some_and(|pattern| pattern.is_match(&subject) != Ok(true)) {
         return Some(page(StatusCode::FORBIDDEN));
     }
     let headers = &mut asked.parts.headers;
@@ -231,55 +218,4 @@ fn escaped_pem(certificate: &CertificateDer) -> String {
         }
     }
     out
-}
-
-/// Accepts every certificate whose key the client has.
-#[derive(Debug)]
-pub struct AnyCertificate(WebPkiSupportedAlgorithms);
-
-impl AnyCertificate {
-    pub fn new() -> AnyCertificate {
-        AnyCertificate(provider::default_provider().signature_verification_algorithms)
-    }
-}
-
-impl ClientCertVerifier for AnyCertificate {
-    fn client_auth_mandatory(&self) -> bool {
-        false
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &[]
-    }
-
-    fn verify_client_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: UnixTime,
-    ) -> Result<ClientCertVerified, rustls::Error> {
-        Ok(ClientCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.0)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.0)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_schemes()
-    }
 }

@@ -1,4 +1,4 @@
-//! Creates Events for the problems of the Ingress and Gateway proxies, once for as long as a problem lasts.
+//! Creates Events for the problems of the Ingress proxy, once for as long as a problem lasts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
@@ -46,24 +46,21 @@ impl ProblemReporter {
         for (_, route) in table.routes() {
             let settings = &route.settings;
             found.extend(settings.missing.iter().map(|text| (settings.ingress.clone(), "Missing", text.clone())));
-            if settings.users.values().any(|digest| !passwords::is_known(digest)) {
+            if !settings.options.basic_auth.is_digest
+                && settings.users.values().any(|digest| !passwords::is_known(digest))
+            {
                 let text = "Some users cannot sign in: their passwords are not stored as htpasswd, openssl passwd or mkpasswd do, or take too long to check";
                 found.insert((settings.ingress.clone(), "UnknownDigest", text.to_owned()));
             }
         }
-        found.extend(table.unserved().iter().map(|(ingress, why)| (ingress.clone(), "PathNotServed", why.clone())));
+        found.extend(table.unserved().iter().map(|(key, why)| {
+            (key.clone(), if key.kind == "configmaps" { "SettingNotApplied" } else { "PathNotServed" }, why.clone())
+        }));
         found.extend(bad_certificates(bad));
         for (ingress, why) in closed {
             found.insert((ingress.clone(), "BadAuthority", format!("All requests are refused: {why}")));
         }
         found.difference(&self.of_objects).for_each(|found| self.tell(found));
-        self.of_objects = found;
-    }
-
-    /// The Secrets that hold no certificate, and why.
-    pub fn report_secrets(&mut self, bad: &BTreeMap<Key, String>) {
-        let found = bad_certificates(bad).collect();
-        BTreeSet::difference(&found, &self.of_objects).for_each(|found| self.tell(found));
         self.of_objects = found;
     }
 
@@ -74,6 +71,7 @@ impl ProblemReporter {
         let Some(object) = head.store.snapshot.get(about) else { return };
         let kind = match about.kind {
             "secrets" => ("v1", "Secret"),
+            "configmaps" => ("v1", "ConfigMap"),
             _ => ("networking.k8s.io/v1", "Ingress"),
         };
         server.warn(self.source, kind, object, reason, message);

@@ -1,18 +1,19 @@
 //! Sets the headers that describe the client to the pod, as ingress-nginx does, and removes the client's imitations of them.
 
 use http::header::{
-    CONNECTION, COOKIE, EXPECT, HOST, HeaderName, HeaderValue, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, TE, TRAILER,
-    TRANSFER_ENCODING, UPGRADE,
+    CONNECTION, COOKIE, EXPECT, HOST, HeaderName, HeaderValue, TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
 };
 use http::{HeaderMap, Version};
+use stead_kinds::ingress::config::Config;
+use stead_kinds::ingress::options::Options;
+use stead_kinds::ingress::template::Template;
 
-use super::worker::Peer;
+use super::request::ClientRequest;
+use super::variables::header_value;
 
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
-/// A client could have programs behind the proxy use a proxy of its own (CVE-2016-5385).
-const PROXY: HeaderName = HeaderName::from_static("proxy");
-const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 const FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
@@ -23,9 +24,8 @@ const SCHEME: HeaderName = HeaderName::from_static("x-scheme");
 const ORIGINAL_FOR: HeaderName = HeaderName::from_static("x-original-forwarded-for");
 const ORIGINAL_HOST: HeaderName = HeaderName::from_static("x-original-forwarded-host");
 const PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
-static HOP_BY_HOP: [HeaderName; 8] =
-    [KEEP_ALIVE, PROXY_CONNECTION, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, TE, TRAILER, TRANSFER_ENCODING, UPGRADE];
-/// How many headers [`tell`] adds to every request.
+static HOP_BY_HOP: [HeaderName; 6] = [KEEP_ALIVE, PROXY_CONNECTION, TE, TRAILER, TRANSFER_ENCODING, UPGRADE];
+/// How many headers [`told`] adds to every request.
 const ADDED: usize = 8;
 
 /// Prepares the headers of a client before any rule looks at them or adds its own.
@@ -61,6 +61,7 @@ pub fn clean(headers: &mut HeaderMap, version: Version) {
 }
 
 /// Headers that the proxy sets only for some requests, and `Forwarded`, which applications prefer to `X-Forwarded-For`.
+/// With `Proxy`, a client could have applications use a proxy of its own (CVE-2016-5385).
 fn is_only_for_proxy(name: &str) -> bool {
     name.starts_with("ssl-client-")
         || name.starts_with("x-original-forwarded-")
@@ -104,47 +105,81 @@ pub fn strip(headers: &mut HeaderMap) {
     }
 }
 
-/// Adds the forwarding headers. `authority` is the host that the client named, `random` makes a number for the request.
-pub fn tell(headers: &mut HeaderMap, peer: &Peer, authority: &HeaderValue, own: UpstreamNames, random: [u64; 2]) {
-    headers.reserve(ADDED);
-    if let Some(before) = headers.remove(FOR) {
-        headers.insert(ORIGINAL_FOR, before);
-    }
-    if let Some(before) = headers.remove(FORWARDED_HOST) {
-        headers.insert(ORIGINAL_HOST, before);
-    }
+/// The client's headers, with those that describe it.
+pub fn told(config: &Config, options: &Options, asked: &ClientRequest) -> HeaderMap {
+    let (given, origin) = (&asked.parts.headers, &asked.origin);
+    let mut headers = HeaderMap::with_capacity(given.len() + ADDED);
     // A client may ask whether to go on; the proxy has said so already.
-    headers.remove(EXPECT);
-    headers.remove(PROXY);
-    if !headers.contains_key(REQUEST_ID)
-        && let Ok(id) = HeaderValue::from_bytes(&hex_digits(random))
+    for (name, value) in
+        given.iter().filter(|(name, _)| *name != CONNECTION && *name != EXPECT && !HOP_BY_HOP.contains(name))
+    {
+        headers.append(name, value.clone());
+    }
+    for (original, configured, usual) in [
+        (ORIGINAL_FOR, &config.forwarding.address_header, "x-forwarded-for"),
+        (ORIGINAL_HOST, &config.forwarding.host_header, "x-forwarded-host"),
+    ] {
+        let mut all = Vec::new();
+        super::variables::join(given, configured.as_deref().unwrap_or(usual), &mut all);
+        if !all.is_empty()
+            && let Ok(all) = all.try_into()
+        {
+            headers.insert(original, all);
+        }
+    }
+    if !config.headers.omits_request_id
+        && !given.contains_key(REQUEST_ID)
+        && let Ok(id) = HeaderValue::from_bytes(&hex_digits(asked.id))
     {
         headers.insert(REQUEST_ID, id);
     }
-    let scheme = HeaderValue::from_static(if peer.is_https { "https" } else { "http" });
-    headers.insert(REAL_IP, peer.text.clone());
-    headers.insert(FOR, peer.text.clone());
-    headers.insert(PORT, peer.port.clone());
-    headers.insert(PROTO, scheme.clone());
-    headers.insert(FORWARDED_SCHEME, scheme.clone());
-    headers.insert(SCHEME, scheme);
-    if let Some(prefix) = own.prefix.and_then(|prefix| HeaderValue::from_str(prefix).ok()) {
+    if config.headers.tells_uri
+        && let Ok(uri) = asked.uri().parse()
+    {
+        headers.insert("x-original-uri", uri);
+    }
+    let own = |template: &Option<Template>| header_value(template.as_ref()?, asked);
+    if let Some(prefix) = own(&options.forwarded_prefix) {
         headers.insert(PREFIX, prefix);
     }
-    let vhost = own.vhost.and_then(|vhost| HeaderValue::from_str(vhost).ok());
-    headers.insert(HOST, vhost.unwrap_or_else(|| authority.clone()));
-    headers.insert(FORWARDED_HOST, authority.clone());
+    headers.insert(HOST, own(&options.upstream_vhost).unwrap_or_else(|| origin.host.clone()));
+    for (name, value) in [
+        (REAL_IP, &origin.text),
+        (FOR, origin.chain.as_ref().unwrap_or(&origin.text)),
+        (FORWARDED_HOST, &origin.host),
+        (PORT, &origin.port),
+        (PROTO, &origin.scheme),
+        (FORWARDED_SCHEME, &origin.scheme),
+        (SCHEME, &origin.scheme),
+    ] {
+        headers.insert(name, value.clone());
+    }
+    replace(&mut headers, &asked.for_pod);
+    headers
 }
 
-fn hex_digits(numbers: [u64; 2]) -> [u8; 32] {
+/// A header to set, or to remove. A name to remove may end with `*`.
+pub type Change = (HeaderName, Option<HeaderValue>);
+
+pub fn replace(headers: &mut HeaderMap, changes: &[Change]) {
+    for (name, value) in changes {
+        remove_if(headers, |known| {
+            name.as_str()
+                .strip_suffix('*')
+                .map_or_else(|| are_alike(known, name.as_str()), |beginning| known.starts_with(beginning))
+        });
+        headers.extend(value.clone().map(|value| (name.clone(), value)));
+    }
+}
+
+pub fn pass(from: &HeaderMap, to: &mut HeaderMap, name: &HeaderName) {
+    for value in from.get_all(name) {
+        to.append(name.clone(), value.clone());
+    }
+}
+
+pub fn hex_digits(numbers: [u64; 2]) -> [u8; 32] {
     std::array::from_fn(|index| b"0123456789abcdef"[(numbers[index / 16] >> (60 - index % 16 * 4)) as usize % 16])
-}
-
-/// The `Host` and `X-Forwarded-Prefix` that annotations set.
-#[derive(Clone, Copy, Default)]
-pub struct UpstreamNames<'a> {
-    pub vhost: Option<&'a str>,
-    pub prefix: Option<&'a str>,
 }
 
 /// The protocol that a request asks its connection to be switched to.
@@ -153,44 +188,4 @@ pub fn upgrade_of(headers: &HeaderMap, version: Version) -> Option<HeaderValue> 
         return None;
     }
     stead_io::upgrade::upgrade_of(headers)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_a_client_says_of_itself_is_not_believed() {
-        let given = [("x-forwarded-for", "10.0.0.1"), ("x-real-ip", "10.0.0.1"), ("proxy", "x"), ("x-request-id", "7")];
-        let mut headers: HeaderMap = given
-            .iter()
-            .map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)))
-            .collect();
-        let peer = Peer::new("192.0.2.7:9".parse().unwrap(), HeaderValue::from_static("443"), true).unwrap();
-        tell(
-            &mut headers,
-            &peer,
-            &HeaderValue::from_static("a.com:8443"),
-            UpstreamNames { vhost: Some("inner"), prefix: None },
-            [1, 2],
-        );
-        let mut lines: Vec<String> =
-            headers.iter().map(|(name, value)| format!("{name}: {}", value.to_str().unwrap())).collect();
-        lines.sort();
-        assert_eq!(
-            lines,
-            [
-                "host: inner",
-                "x-forwarded-for: 192.0.2.7",
-                "x-forwarded-host: a.com:8443",
-                "x-forwarded-port: 443",
-                "x-forwarded-proto: https",
-                "x-forwarded-scheme: https",
-                "x-original-forwarded-for: 10.0.0.1",
-                "x-real-ip: 192.0.2.7",
-                "x-request-id: 7",
-                "x-scheme: https",
-            ]
-        );
-    }
 }

@@ -13,7 +13,14 @@ use stead_kinds::ingress::options;
 /// How many clients are remembered. Those that asked for nothing lately are forgotten first.
 const CLIENTS_MAX: usize = 1 << 16;
 
-type Client = (Key, IpAddr);
+/// An Ingress, and a client's address or the digest of another key.
+type Client = (Key, Option<IpAddr>, Option<u64>);
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Excess {
+    Rate,
+    Connections,
+}
 
 #[derive(Default)]
 pub struct Limits(Mutex<HashMap<Client, Use>>);
@@ -32,28 +39,28 @@ pub struct Seat {
 }
 
 impl Limits {
-    /// None: it is one too many.
     pub fn enter(
         self: &Arc<Limits>,
         ingress: &Key,
         address: IpAddr,
+        key: Option<u64>,
         allowed: &options::Limits,
-    ) -> Option<Option<Seat>> {
+    ) -> Result<Option<Seat>, Excess> {
         if allowed.exempt.iter().any(|range| range.contains(address)) {
-            return Some(None);
+            return Ok(None);
         }
         let rates = [allowed.per_second.map(f64::from), allowed.per_minute.map(|limit| f64::from(limit) / 60.0)];
         if rates == [None, None] && allowed.connections.is_none() {
-            return Some(None);
+            return Ok(None);
         }
-        let (client, now) = ((ingress.clone(), address), Instant::now());
+        let (client, now) = ((ingress.clone(), key.is_none().then_some(address), key), Instant::now());
         let mut clients = self.0.lock().unwrap_or_else(|e| e.into_inner());
         if clients.len() >= CLIENTS_MAX {
             clients.retain(|_, client| client.open > 0 || now.duration_since(client.at).as_secs() < 60);
         }
         let known = clients.entry(client.clone()).or_insert(Use { excess: [0.0; 2], at: now, open: 0 });
         if allowed.connections.is_some_and(|most| known.open >= most) {
-            return None;
+            return Err(Excess::Connections);
         }
         let passed = now.duration_since(known.at).as_secs_f64();
         let mut excess = known.excess;
@@ -63,12 +70,12 @@ impl Limits {
             *excess = (*excess - passed * rate).max(0.0) + 1.0;
             // As nginx: the first is in time, and so many more may come at once.
             if *excess - 1.0 > f64::from(limit) * f64::from(allowed.burst) {
-                return None;
+                return Err(Excess::Rate);
             }
         }
         (known.excess, known.at) = (excess, now);
         known.open += 1;
-        Some(Some(Seat { limits: Arc::clone(self), client }))
+        Ok(Some(Seat { limits: Arc::clone(self), client }))
     }
 }
 
@@ -95,7 +102,9 @@ mod tests {
             burst: 2,
             ..options::Options::default().limits
         };
-        let ask = |last: u8, allowed: &options::Limits| limits.enter(&key, IpAddr::from([192, 0, 2, last]), allowed);
+        let ask = |last: u8, allowed: &options::Limits| {
+            limits.enter(&key, IpAddr::from([192, 0, 2, last]), None, allowed).ok()
+        };
         let passed = (0..50).filter(|_| ask(1, &allowed(Some(5), None)).is_some()).count();
         assert!((11..14).contains(&passed), "the first, a burst of twice five, and what time allows: {passed}");
         assert!(ask(2, &allowed(Some(5), None)).is_some());

@@ -41,8 +41,10 @@ impl Names {
             return address;
         }
         let is_reserved = |address: &SocketAddr| server.is_some_and(|server| server.is_reserved(*address));
-        let mut addresses = timeout(within, tokio::net::lookup_host(place.clone())).await.ok()?.ok()?;
-        let found = addresses.find(|address| !is_private(address.ip()) && !is_reserved(address));
+        let addresses = timeout(within, tokio::net::lookup_host(place.clone())).await.ok()?.ok()?;
+        let found = addresses
+            .filter(|address| !is_private(address.ip()) && !is_reserved(address))
+            .min_by_key(SocketAddr::is_ipv6);
         if found.is_none() && known.is_none() {
             tracing::warn!(
                 "an Ingress may not reach {place}: the address is private to this machine or to the cluster"

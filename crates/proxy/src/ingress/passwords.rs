@@ -99,12 +99,12 @@ fn sha1(bytes: &[u8]) -> ring::digest::Digest {
     digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes)
 }
 
-fn md5(bytes: &[u8]) -> [u8; 16] {
+pub fn md5(bytes: &[u8]) -> [u8; 16] {
     Md5::digest(bytes).into()
 }
 
 /// Compares without telling by its time where two texts differ.
-fn is_same(a: &[u8], b: &[u8]) -> bool {
+pub fn is_same(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && a.iter().zip(b).fold(0, |differs, (a, b)| differs | (a ^ b)) == 0
 }
 

@@ -2,18 +2,18 @@
 //!
 //! A worker is one thread, so that nothing here is locked.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::TokioIo;
 use stead_io::task;
+use stead_kinds::ingress::config;
 use stead_kinds::ingress::options::Protocol;
 use stead_net::ingress::{BackendTls, Settings};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -24,17 +24,20 @@ use super::backend_tls;
 use super::bodies::Upload;
 use super::socket::Socket;
 
-/// How many unused connections a worker keeps, and how long.
-const IDLE_MAX: usize = 320;
-const IDLE: Duration = Duration::from_secs(60);
-
 /// Ingresses share a connection only if they verify the pod alike and show it the same certificate.
 type Backend = (SocketAddr, u8, Option<Arc<BackendTls>>);
 /// A connection, and since when it is not used.
-type Unused = (http1::SendRequest<Upload>, Instant);
+type Unused = (Kept, Instant);
 
-#[derive(Default)]
+/// An HTTP/1 connection.
+pub struct Kept {
+    requests: http1::SendRequest<Upload>,
+    uses: u32,
+    opened: Instant,
+}
+
 pub struct Pool {
+    pub limits: Cell<config::Pool>,
     idle: RefCell<BTreeMap<Backend, Vec<Unused>>>,
     /// HTTP/2 carries many requests at once, so that one connection for each pod is enough.
     shared: RefCell<BTreeMap<Backend, http2::SendRequest<Upload>>>,
@@ -42,13 +45,13 @@ pub struct Pool {
 
 /// A connection that is ready for a request.
 pub enum PodConnection {
-    One { sender: http1::SendRequest<Upload>, place: Backend, is_used: bool },
+    One { sender: Kept, place: Backend, is_used: bool },
     Many(http2::SendRequest<Upload>),
 }
 
 /// A connection whose answer is being read.
 pub struct Returning {
-    sender: http1::SendRequest<Upload>,
+    sender: Kept,
     place: Backend,
     pool: Rc<Pool>,
 }
@@ -67,10 +70,19 @@ pub struct NoAnswer {
 }
 
 impl Pool {
+    pub fn new(limits: config::Pool) -> Pool {
+        Pool { limits: Cell::new(limits), idle: RefCell::default(), shared: RefCell::default() }
+    }
+
     /// # Errors
     /// When the pod does not take the connection, or not in time.
-    pub async fn line(&self, address: SocketAddr, settings: &Settings) -> Result<PodConnection, ConnectError> {
-        let (protocol, within) = (settings.options.protocol, settings.options.connect_timeout);
+    pub async fn line(
+        &self,
+        address: SocketAddr,
+        protocol: Protocol,
+        settings: &Settings,
+    ) -> Result<PodConnection, ConnectError> {
+        let within = settings.options.connect_timeout;
         let place = (address, protocol as u8, settings.backend_tls.clone());
         let is_h2 = matches!(protocol, Protocol::Grpc | Protocol::Grpcs);
         if is_h2 {
@@ -81,7 +93,7 @@ impl Pool {
         }
         while let Some(mut sender) = self.take(&place) {
             // It is ready at once, or closes.
-            if sender.is_ready() || matches!(timeout(within, sender.ready()).await, Ok(Ok(()))) {
+            if sender.requests.is_ready() || matches!(timeout(within, sender.requests.ready()).await, Ok(Ok(()))) {
                 return Ok(PodConnection::One { sender, place, is_used: true });
             }
         }
@@ -89,11 +101,11 @@ impl Pool {
         connected.unwrap_or(Err(ConnectError::Late))
     }
 
-    fn take(&self, place: &Backend) -> Option<http1::SendRequest<Upload>> {
+    fn take(&self, place: &Backend) -> Option<Kept> {
         let mut idle = self.idle.borrow_mut();
         let of_place = idle.get_mut(place)?;
-        while let Some((sender, _)) = of_place.pop() {
-            if !sender.is_closed() {
+        while let Some((sender, since)) = of_place.pop() {
+            if !sender.requests.is_closed() && since.elapsed() < self.limits.get().idle_timeout {
                 return Some(sender);
             }
         }
@@ -106,7 +118,7 @@ impl Pool {
         let stream = Socket(stream);
         match protocol {
             Protocol::Http | Protocol::Grpc => self.begin(stream, place, is_h2).await,
-            Protocol::Https | Protocol::Grpcs => {
+            _ => {
                 let stream = backend_tls::connect(stream, place.0.ip(), place.2.as_deref(), is_h2).await;
                 let stream =
                     stream.inspect_err(|why| tracing::info!("no TLS connection to backend {}: {why}", place.0));
@@ -127,16 +139,24 @@ impl Pool {
             self.shared.borrow_mut().insert(place, sender.clone());
             return Ok(PodConnection::Many(sender));
         }
-        let (sender, connection) = http1::handshake(io).await.map_err(|_| ConnectError::Refused)?;
+        let (requests, connection) = http1::Builder::new()
+            .max_headers(super::connection::HEADERS_MAX)
+            .preserve_header_case(true)
+            .ignore_invalid_headers_in_responses(true)
+            .handshake(io)
+            .await
+            .map_err(|_| ConnectError::Refused)?;
         task::spawn_local(connection.with_upgrades());
-        Ok(PodConnection::One { sender, place, is_used: false })
+        Ok(PodConnection::One { sender: Kept { requests, uses: 0, opened: Instant::now() }, place, is_used: false })
     }
 
     /// Lets go of connections that nobody uses any more.
     pub fn sweep(&self) {
         let now = Instant::now();
         self.idle.borrow_mut().retain(|_, idle| {
-            idle.retain(|(sender, since)| !sender.is_closed() && now.duration_since(*since) < IDLE);
+            idle.retain(|(sender, since)| {
+                !sender.requests.is_closed() && now.duration_since(*since) < self.limits.get().idle_timeout
+            });
             !idle.is_empty()
         });
         self.shared.borrow_mut().retain(|_, sender| !sender.is_closed());
@@ -159,7 +179,7 @@ impl PodConnection {
         pool: &Rc<Pool>,
     ) -> Result<(Response<Incoming>, Option<Returning>), NoAnswer> {
         match self {
-            PodConnection::One { mut sender, place, .. } => match sender.try_send_request(request).await {
+            PodConnection::One { mut sender, place, .. } => match sender.requests.try_send_request(request).await {
                 Ok(response) => Ok((response, Some(Returning { sender, place, pool: Rc::clone(pool) }))),
                 Err(mut error) => Err(NoAnswer { unsent: error.take_message() }),
             },
@@ -173,11 +193,17 @@ impl PodConnection {
 
 impl Returning {
     pub fn give_back(self) {
-        let Returning { sender, place, pool } = self;
+        let Returning { mut sender, place, pool } = self;
+        let (limits, now) = (pool.limits.get(), Instant::now());
+        sender.uses += 1;
         let mut idle = pool.idle.borrow_mut();
         let of_place = idle.entry(place).or_default();
-        if !sender.is_closed() && of_place.len() < IDLE_MAX {
-            of_place.push((sender, Instant::now()));
+        if !sender.requests.is_closed()
+            && of_place.len() < limits.idle_max
+            && sender.uses < limits.requests_max
+            && now - sender.opened < limits.age_max
+        {
+            of_place.push((sender, now));
         }
     }
 }

@@ -1,36 +1,68 @@
 //! A client's request in the one form that routing, authentication and the pod all get.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
 
 use http::header::{HOST, HeaderValue};
 use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, Version};
-use stead_net::ingress::{Matcher, path};
+use stead_net::ingress::{Backend, Matcher, Route, path};
 
+use super::origin::Origin;
+use super::record::Outcome;
 use super::worker::Peer;
 
-#[derive(Clone)]
-pub struct ClientRequest<'a> {
-    pub peer: &'a Peer,
+pub struct ClientRequest {
+    pub peer: Rc<Peer>,
+    pub origin: Origin,
     pub parts: Parts,
     /// As the client names it, with its port.
     pub authority: HeaderValue,
     /// Decoded and without detours, where that is another than what the client wrote.
     path: Option<String>,
     rewritten: Option<PathAndQuery>,
+    /// The random number of `X-Request-ID`.
+    pub id: [u64; 2],
+    pub route: Option<Arc<Route>>,
+    pub backend: Option<Arc<Backend>>,
+    /// The variables of snippets, and the groups of the expression that has matched last.
+    pub variables: BTreeMap<String, String>,
+    pub groups: Vec<String>,
+    /// The user whose password was right.
+    pub user: Option<String>,
+    /// These replace the headers of the client and of the proxy.
+    pub for_pod: Vec<super::headers::Change>,
+    pub outcome: Outcome,
 }
 
-impl<'a> ClientRequest<'a> {
+impl ClientRequest {
     /// None: its host or its path is none.
-    pub fn new(peer: &'a Peer, mut parts: Parts) -> Option<ClientRequest<'a>> {
+    pub fn new(peer: &Rc<Peer>, mut parts: Parts) -> Option<ClientRequest> {
         let authority = authority(&parts)?;
         let path = match path::normalize(parts.uri.path())? {
             Cow::Borrowed(_) => None,
             Cow::Owned(path) => Some(path),
         };
         super::headers::clean(&mut parts.headers, parts.version);
-        Some(ClientRequest { peer, parts, authority, path, rewritten: None })
+        Some(ClientRequest {
+            peer: Rc::clone(peer),
+            origin: Origin::of(peer, authority.clone()),
+            parts,
+            authority,
+            path,
+            rewritten: None,
+            id: [0; 2],
+            route: None,
+            backend: None,
+            variables: BTreeMap::new(),
+            groups: Vec::new(),
+            user: None,
+            for_pod: Vec::new(),
+            outcome: Outcome::default(),
+        })
     }
 
     /// Replaces the client's path by the one that has matched, if an application could take it for a path outside the rule.
@@ -47,8 +79,27 @@ impl<'a> ClientRequest<'a> {
     /// Gives the pod another path and query. None: they are invalid, or lead out of the directory that the rule names.
     pub fn rewrite(&mut self, target: String) -> Option<()> {
         let is_inside = |target: &PathAndQuery| !path::decode(target.path()).split('/').any(|segment| segment == "..");
-        self.rewritten = Some(PathAndQuery::try_from(target).ok().filter(is_inside)?);
+        let target = PathAndQuery::try_from(target).ok().filter(is_inside)?;
+        if self.route.as_ref().is_some_and(|route| route.settings.options.logs_rewrites) {
+            tracing::info!("{}{} is rewritten to {target}", self.host(), self.uri());
+        }
+        (self.path, self.rewritten) = (Some(path::normalize(target.path())?.into_owned()), Some(target));
         Some(())
+    }
+
+    /// The query for the pod.
+    pub fn query(&self) -> Option<&str> {
+        self.target()?.query()
+    }
+
+    /// Completes a redirect to a path, unless the Ingress wants it relative.
+    pub fn absolute(&self, target: String) -> String {
+        match target.starts_with('/')
+            && !self.route.as_ref().is_some_and(|route| route.settings.options.relative_redirects)
+        {
+            true => format!("{}://{}{target}", self.peer.scheme(), self.host()),
+            false => target,
+        }
     }
 
     pub fn with_query(&self, path: &str) -> String {
@@ -94,27 +145,6 @@ pub fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     pairs.find(|(known, _)| *known == name).map(|(_, value)| value)
 }
 
-/// Puts what was asked for in the place of nginx's variables.
-pub fn filled(text: &str, asked: &ClientRequest) -> String {
-    // In one pass: what a client has sent is not searched for variables.
-    let mut pieces = text.split('$');
-    let mut out = pieces.next().unwrap_or_default().to_owned();
-    for piece in pieces {
-        let (name, rest) =
-            piece.split_at(piece.find(|next: char| !next.is_ascii_lowercase() && next != '_').unwrap_or(piece.len()));
-        let value: Cow<str> = match name {
-            "escaped_request_uri" => path::encode(asked.uri()).replace('&', "%26").into(),
-            "request_uri" => asked.uri().into(),
-            "http_host" | "best_http_host" => asked.authority().into(),
-            "host" => asked.host(),
-            "scheme" => if asked.peer.is_https { "https" } else { "http" }.into(),
-            _ => format!("${name}").into(),
-        };
-        out.extend([&value, rest]);
-    }
-    out
-}
-
 /// The host that is asked for (RFC 9112, 3.2); HTTP/1.0 clients may name none.
 fn authority(parts: &Parts) -> Option<HeaderValue> {
     let mut named = parts.headers.get_all(HOST).iter();
@@ -126,7 +156,7 @@ fn authority(parts: &Parts) -> Option<HeaderValue> {
     (named.next().is_none() && found.to_str().is_ok_and(is_authority)).then_some(found)
 }
 
-fn is_authority(text: &str) -> bool {
+pub fn is_authority(text: &str) -> bool {
     let (host, port) = text.rsplit_once(':').filter(|_| !text.ends_with(']')).unwrap_or((text, ""));
     let is_label = |label: &str| {
         !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_~".contains(&byte))
@@ -138,7 +168,7 @@ fn is_authority(text: &str) -> bool {
     is_host && port.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-fn host(authority: &str) -> Cow<'_, str> {
+pub fn host(authority: &str) -> Cow<'_, str> {
     let end = match authority.rfind(':') {
         Some(colon) if !authority[colon..].contains(']') => colon,
         _ => authority.len(),

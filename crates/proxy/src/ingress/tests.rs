@@ -1,6 +1,11 @@
 //! The proxy on loopback, in front of small servers that stand for pods.
 
+mod annotations;
+mod certificates;
+mod nginx;
 mod protections;
+mod scripted;
+mod settings;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -65,6 +70,16 @@ struct Stage {
     port: u16,
 }
 
+impl Drop for Stage {
+    fn drop(&mut self) {
+        self.state.threads = None;
+        // The log's thread may write once more.
+        while std::fs::remove_dir_all(&self.state.shared.directory)
+            .is_err_and(|error| error.kind() == std::io::ErrorKind::DirectoryNotEmpty)
+        {}
+    }
+}
+
 impl Stage {
     /// Service `web` has pod web-0 at 127.0.0.1 and web-1 at 127.0.0.2.
     fn new() -> Stage {
@@ -77,26 +92,12 @@ impl Stage {
         let class = json!({"spec": {"controller": "k8s.io/ingress-nginx"}});
         cluster.put("ingressclasses.networking.k8s.io", "", "nginx", class);
         cluster.service("web", json!({"clusterIP": "10.96.0.9", "ports": [{"name": "http", "port": 80}]}));
-        let certificates = Arc::new(Certificates::new().unwrap());
-        let shared = Arc::new(Shared {
-            table: ArcSwap::default(),
-            limits: Arc::default(),
-            tls: Some(tls::both(&certificates).unwrap()),
-            client_authorities: ArcSwap::default(),
-            server: None,
-        });
-        let (http, https) = (listen("127.0.0.1:0"), listen("127.0.0.1:0"));
-        let workers = Some(Workers::start(&shared, &http, &https, 2).unwrap());
-        let (http, https) = (http.local_addr().unwrap(), https.local_addr().unwrap());
-        let state = ProxyState {
-            shared,
-            certificates,
-            workers,
-            reporter: None,
-            bad: BTreeMap::new(),
-            bad_authorities: BTreeMap::new(),
-            redirects: Arc::default(),
-        };
+        let directory = std::env::temp_dir().join(format!("stead-proxy-{}-{port}", std::process::id()));
+        std::fs::create_dir(&directory).unwrap();
+        let mut state = ProxyState::new(None, &directory, &Arc::default()).unwrap();
+        state.open(Ipv4Addr::LOCALHOST, &Table::default(), false).unwrap();
+        let [http, https] =
+            [HTTP, HTTPS].map(|port| (Ipv4Addr::LOCALHOST, state.ports[&(Protocol::Tcp, port)].bound).into());
         let mut stage = Stage { cluster, router: Router::default(), state, http, https, port };
         stage.pods(&[("web-0", "127.0.0.1"), ("web-1", "127.0.0.2")]);
         stage
@@ -113,6 +114,7 @@ impl Stage {
     fn show(&mut self) {
         self.router.follow(self.cluster.head());
         self.state.show(self.router.table());
+        self.state.open(Ipv4Addr::LOCALHOST, self.router.table(), false).unwrap();
     }
 
     /// An Ingress for a host, with these annotations and more in its spec.
@@ -151,7 +153,7 @@ impl Stage {
 fn a_request_carries_little_room() {
     const BYTES_MAX: usize = 4500;
     type Asked = http::Request<hyper::body::Incoming>;
-    fn size<'a, F: Future>(_: impl FnOnce(&'a Rc<worker::Worker>, &'a worker::Peer, Asked) -> F) -> usize {
+    fn size<'a, F: Future>(_: impl FnOnce(&'a Rc<worker::Worker>, &'a Rc<worker::Peer>, Asked) -> F) -> usize {
         size_of::<F>()
     }
     assert!(size(answer::answer) <= BYTES_MAX, "{} bytes", size(answer::answer));

@@ -1,4 +1,4 @@
-//! Copies bytes in both directions of an upgraded connection, such as a WebSocket, until one side closes it or it is idle for too long.
+//! Copies bytes in both directions of a connection until one side closes it or it is idle for too long.
 
 use std::cell::Cell;
 use std::io;
@@ -7,51 +7,63 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use hyper::upgrade::{OnUpgrade, Upgraded};
+use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use stead_io::accept::Stream;
 use stead_io::task;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, copy_bidirectional};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, sleep_until};
 
 use super::limits::Seat;
 
-/// Joins two ends in the background.
+const BUFFER_BYTES: usize = 16 << 10;
+
+/// Joins the two ends of an upgraded connection in the background.
 pub fn join(client: OnUpgrade, pod: OnUpgrade, silence: Duration, seat: Option<Seat>) {
     task::spawn_local(async move {
         let _seat = seat;
         let (Ok(client), Ok(pod)) = tokio::join!(client, pod) else { return };
-        let heard = Rc::new(Cell::new(Instant::now()));
-        let mut client = End { io: TokioIo::new(client), heard: Rc::clone(&heard) };
-        let mut pod = End { io: TokioIo::new(pod), heard: Rc::clone(&heard) };
-        let carried = copy_bidirectional(&mut client, &mut pod);
-        tokio::pin!(carried);
-        loop {
-            let end = heard.get() + silence;
-            tokio::select! {
-                _ = &mut carried => return,
-                () = sleep_until(end) => if heard.get() + silence <= Instant::now() { return },
-            }
-        }
+        carry(TokioIo::new(client), TokioIo::new(pod), silence).await;
     });
 }
 
+/// Returns the bytes from the client and from the pod.
+pub async fn carry(client: impl Stream, pod: impl Stream, silence: Duration) -> (u64, u64) {
+    let heard = Rc::new(Cell::new(Instant::now()));
+    let mut client = End { io: client, heard: Rc::clone(&heard), bytes: 0 };
+    let mut pod = End { io: pod, heard: Rc::clone(&heard), bytes: 0 };
+    let idle = async {
+        while heard.get().elapsed() < silence {
+            sleep_until(heard.get() + silence).await;
+        }
+    };
+    tokio::select! {
+        _ = tokio::io::copy_bidirectional_with_sizes(&mut client, &mut pod, BUFFER_BYTES, BUFFER_BYTES) => {}
+        () = idle => {}
+    }
+    (client.bytes, pod.bytes)
+}
+
 /// One end, which notes when it was last heard.
-struct End {
-    io: TokioIo<Upgraded>,
+struct End<S> {
+    bytes: u64,
+    io: S,
     heard: Rc<Cell<Instant>>,
 }
 
-impl AsyncRead for End {
+impl<S: Stream> AsyncRead for End<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
         let read = Pin::new(&mut self.io).poll_read(cx, buffer);
         if read.is_ready() {
+            self.bytes += (buffer.filled().len() - before) as u64;
             self.heard.set(Instant::now());
         }
         read
     }
 }
 
-impl AsyncWrite for End {
+impl<S: Stream> AsyncWrite for End<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.io).poll_write(cx, bytes)
     }

@@ -1,58 +1,57 @@
-//! The worker threads of the Ingress proxy. Each accepts connections and serves them. They share only the routing table, which is immutable.
+//! The state of a proxy's threads: what they share, and what each has for itself.
 
 use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
-use std::net::{self, IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
-use anyhow::Result;
 use arc_swap::ArcSwap;
-use http::{HeaderValue, Request, Response};
-use hyper::body::Incoming;
-use rustls::ServerConfig;
-use rustls::server::Acceptor;
-use stead_io::{accept, task};
+use http::HeaderValue;
 use stead_net::ingress::Table;
-use tokio::net::TcpListener;
-use tokio::runtime::{LocalOptions, LocalRuntime};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
-use tokio_rustls::LazyConfigAcceptor;
-use tokio_rustls::server::TlsStream;
+use tokio::sync::OwnedSemaphorePermit;
 
-use super::bodies::Answer;
+use super::access_log;
 use super::client_certificate::{ClientAuthorities, ClientChain};
-use super::connection::serve_connection;
 use super::limits::Limits;
+use super::metrics::Metrics;
 use super::names::Names;
 use super::passwords::Passwords;
 use super::pool::Pool;
-use super::socket::Socket;
 use crate::Server;
 
-pub const WORKERS_MAX: usize = 16;
-/// Connections of clients that one worker carries at once.
-pub const CONNECTIONS_MAX: usize = 16_384;
 /// How long a client may take for its handshake.
 pub const HANDSHAKE: Duration = Duration::from_secs(10);
-/// Threads beside each worker, for what takes long: names that the machine looks up, and passwords.
-const HELPERS_MAX: usize = 8;
-pub const SWEEP: Duration = Duration::from_secs(15);
 
 /// The state that all workers share.
 pub struct Shared {
     pub table: ArcSwap<Table>,
     pub limits: Arc<Limits>,
-    /// For all hosts, and for those that request a certificate from clients. None for Gateways, whose ports have their own.
-    pub tls: Option<(Arc<ServerConfig>, Arc<ServerConfig>)>,
+    pub nonces: super::digest::Nonces,
+    pub metrics: Arc<Metrics>,
+    /// None for Gateways, which have no log and buffer no bodies.
+    pub log: Option<std::sync::mpsc::SyncSender<access_log::Batch>>,
+    pub directory: Arc<Path>,
     pub client_authorities: ArcSwap<ClientAuthorities>,
     /// `None` in tests.
     pub server: Option<Weak<dyn Server>>,
 }
 
 impl Shared {
+    pub fn new(server: Option<Weak<dyn Server>>) -> Shared {
+        Shared {
+            table: ArcSwap::default(),
+            limits: Arc::default(),
+            nonces: Default::default(),
+            metrics: Arc::default(),
+            log: None,
+            directory: Path::new("").into(),
+            client_authorities: ArcSwap::default(),
+            server,
+        }
+    }
+
     pub fn server(&self) -> Option<Arc<dyn Server>> {
         self.server.as_ref()?.upgrade()
     }
@@ -67,6 +66,10 @@ pub struct Worker {
     pub pool: Rc<Pool>,
     pub names: Names,
     pub passwords: Passwords,
+    pub verdicts: super::auth::Cache,
+    pub latencies: super::balance::Latencies,
+    pub counts: Arc<super::metrics::Counts>,
+    pub log: access_log::Buffer,
     table: RefCell<OwnTable>,
     turn: Cell<usize>,
     random: Cell<u64>,
@@ -74,32 +77,44 @@ pub struct Worker {
 
 /// Where a connection comes from.
 pub struct Peer {
-    pub address: IpAddr,
+    pub address: SocketAddr,
     /// The same as headers have it.
     pub text: HeaderValue,
     pub is_https: bool,
+    pub is_tls12: bool,
+    /// The balancer that has told the address in a PROXY header.
+    pub proxy: Option<IpAddr>,
     /// The port that the client came to.
     pub port: HeaderValue,
     pub certificates: Option<ClientChain>,
-    /// Its place among the connections of the worker, unless its task holds that.
-    pub place: Option<OwnedSemaphorePermit>,
+    /// Its place among the connections of the worker, and in their count.
+    pub place: Option<(OwnedSemaphorePermit, Arc<()>)>,
 }
 
 impl Peer {
     /// A client that has come to this port.
     pub fn new(address: SocketAddr, port: HeaderValue, is_https: bool) -> Option<Peer> {
-        let address = address.ip().to_canonical();
-        let text = HeaderValue::from_str(&address.to_string()).ok()?;
-        Some(Peer { address, text, is_https, port, certificates: None, place: None })
+        let address = SocketAddr::new(address.ip().to_canonical(), address.port());
+        let text = HeaderValue::from_str(&address.ip().to_string()).ok()?;
+        Some(Peer { address, text, is_https, port, certificates: None, place: None, is_tls12: false, proxy: None })
+    }
+
+    pub fn scheme(&self) -> &'static str {
+        if self.is_https { "https" } else { "http" }
     }
 }
 
 impl Worker {
     pub fn new(shared: Arc<Shared>, seed: u64) -> Worker {
         let table = RefCell::new(Rc::new(shared.table.load_full()));
+        let limits = table.borrow().config.pool;
         Worker {
+            pool: Rc::new(Pool::new(limits)),
+            counts: shared.metrics.add_worker(),
+            log: access_log::Buffer::new(shared.log.clone()),
             shared,
-            pool: Rc::default(),
+            verdicts: Default::default(),
+            latencies: Default::default(),
             names: Names::default(),
             passwords: Passwords::default(),
             table,
@@ -114,6 +129,7 @@ impl Worker {
         let mut known = self.table.borrow_mut();
         if !Arc::ptr_eq(&newest, &known) {
             *known = Rc::new(Arc::clone(&newest));
+            self.pool.limits.set(newest.config.pool);
         }
         Rc::clone(&known)
     }
@@ -133,127 +149,4 @@ impl Worker {
         self.random.set(state);
         state.wrapping_mul(0x2545_f491_4f6c_dd1d)
     }
-}
-
-/// The listening sockets and their threads. Both end when this is dropped.
-pub struct Workers {
-    stop: watch::Sender<bool>,
-    threads: Vec<JoinHandle<()>>,
-}
-
-impl Workers {
-    /// Accepts connections for HTTP and HTTPS from now on.
-    ///
-    /// # Errors
-    /// When a thread cannot be started.
-    pub fn start(
-        shared: &Arc<Shared>,
-        http: &net::TcpListener,
-        https: &net::TcpListener,
-        count: usize,
-    ) -> Result<Workers> {
-        http.set_nonblocking(true)?;
-        https.set_nonblocking(true)?;
-        let (stop, stopped) = watch::channel(false);
-        let mut workers = Workers { stop, threads: Vec::new() };
-        for _ in 0..count {
-            // All of them accept from the same sockets: an idle worker takes the next connection.
-            let sockets = (http.try_clone()?, https.try_clone()?);
-            let (shared, stopped, seed) = (Arc::clone(shared), stopped.clone(), stead_io::random::number()?);
-            let thread = std::thread::Builder::new().name("ingress".into());
-            workers.threads.push(thread.spawn(move || run(&shared, sockets, stopped, seed))?);
-        }
-        Ok(workers)
-    }
-}
-
-impl Drop for Workers {
-    fn drop(&mut self) {
-        let _ = self.stop.send(true);
-        for thread in self.threads.drain(..) {
-            let _ = thread.join();
-        }
-    }
-}
-
-/// The runtime of one worker. A `LocalSet` would put a second queue and a system call between a socket and its task.
-pub fn new_runtime() -> std::io::Result<LocalRuntime> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .max_blocking_threads(HELPERS_MAX)
-        .build_local(LocalOptions::default())
-}
-
-fn run(
-    shared: &Arc<Shared>,
-    sockets: (net::TcpListener, net::TcpListener),
-    mut stopped: watch::Receiver<bool>,
-    seed: u64,
-) {
-    let runtime = match new_runtime() {
-        Ok(runtime) => runtime,
-        Err(error) => return tracing::error!("a thread that serves Ingresses could not be started: {error}"),
-    };
-    let worker = Rc::new(Worker::new(Arc::clone(shared), seed));
-    runtime.block_on(async move {
-        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        for (listening, is_https) in [(sockets.0, false), (sockets.1, true)] {
-            match TcpListener::from_std(listening) {
-                Ok(listening) => {
-                    task::spawn_local(accept(Rc::clone(&worker), listening, is_https, Arc::clone(&places)));
-                }
-                Err(error) => tracing::error!("a socket for Ingresses could not be used: {error}"),
-            }
-        }
-        let mut sweep = tokio::time::interval(SWEEP);
-        loop {
-            tokio::select! {
-                _ = stopped.wait_for(|stopped| *stopped) => return,
-                _ = sweep.tick() => worker.pool.sweep(),
-            }
-        }
-    });
-}
-
-async fn accept(worker: Rc<Worker>, listening: TcpListener, is_https: bool, places: Arc<Semaphore>) {
-    let port = HeaderValue::from_static(if is_https { "443" } else { "80" });
-    let serve = |stream, address, place| {
-        let Some(mut peer) = Peer::new(address, port.clone(), is_https) else { return };
-        peer.place = Some(place);
-        match is_https {
-            true => drop(task::spawn_local(serve_https(Rc::clone(&worker), Socket(stream), peer))),
-            false => {
-                let (worker, peer) = (Rc::clone(&worker), Rc::new(peer));
-                task::spawn_local(serve_connection(Socket(stream), move |request| {
-                    answer(Rc::clone(&worker), Rc::clone(&peer), request)
-                }));
-            }
-        }
-    };
-    accept::with_places(&listening, &places, serve).await;
-}
-
-async fn serve_https(worker: Rc<Worker>, stream: Socket, mut peer: Peer) {
-    let Ok(Ok(stream)) = Box::pin(tokio::time::timeout(HANDSHAKE, shake_hands(&worker.shared, stream))).await else {
-        return;
-    };
-    peer.certificates = stream.get_ref().1.peer_certificates().and_then(ClientChain::new);
-    let peer = Rc::new(peer);
-    serve_connection(stream, move |request| answer(Rc::clone(&worker), Rc::clone(&peer), request)).await;
-}
-
-async fn shake_hands(shared: &Shared, stream: Socket) -> std::io::Result<Box<TlsStream<Socket>>> {
-    let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
-    let wants_certificate =
-        start.client_hello().server_name().is_some_and(|name| shared.client_authorities.load().are_for(name));
-    let (all, mutual) = shared.tls.as_ref().ok_or(std::io::ErrorKind::Unsupported)?;
-    start.into_stream(Arc::clone(if wants_certificate { mutual } else { all })).await.map(Box::new)
-}
-
-async fn answer(
-    worker: Rc<Worker>,
-    peer: Rc<Peer>,
-    request: Request<Incoming>,
-) -> Result<Response<Answer>, Infallible> {
-    Ok(super::answer::answer(&worker, &peer, request).await)
 }

@@ -3,10 +3,8 @@
 use std::sync::Arc;
 
 use anyhow::Result;
-use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use serde::{Deserialize, Serialize};
 use stead_api::User;
@@ -25,12 +23,9 @@ pub struct ClientTrust {
 
 /// Certificates are optional, because clients can use tokens instead.
 pub fn verifier(authorities: &str) -> Result<Arc<dyn ClientCertVerifier>> {
-    let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(authorities.as_bytes()) {
-        roots.add(certificate?)?;
-    }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    Ok(WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).allow_unauthenticated().build()?)
+    Ok(Arc::new(stead_tls::Verifier(Some(
+        stead_tls::Authorities::from_pem(authorities.as_bytes()).map_err(anyhow::Error::msg)?,
+    ))))
 }
 
 fn is_signed_by(authorities: &str, chain: &[CertificateDer]) -> bool {

@@ -14,8 +14,8 @@ use arc_swap::ArcSwap;
 use jiff::Timestamp;
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair, KeyUsagePurpose, SanType};
 use rustls::ServerConfig;
+use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use stead_api::User;
 use stead_control::CertificateOrder;
 use stead_io::files::{make_dirs, write_private};
@@ -191,14 +191,12 @@ impl Pki {
 
     /// The same for the clients of another CA.
     pub fn tls_for_clients_of(ca_pem: &str, identity: &Identity) -> Result<Arc<ServerConfig>> {
-        let (provider, verifier) =
-            (Arc::new(rustls::crypto::ring::default_provider()), super::client_trust::verifier(ca_pem)?);
-        let chain = CertificateDer::pem_slice_iter(identity.certificate.as_bytes()).collect::<Result<_, _>>()?;
-        let key = PrivateKeyDer::from_pem_slice(identity.key.as_bytes())?;
-        let mut config = ServerConfig::builder_with_provider(provider)
+        let own = stead_tls::identity(identity.certificate.as_bytes(), identity.key.as_bytes())
+            .map_err(anyhow::Error::msg)?;
+        let mut config = ServerConfig::builder_with_provider(stead_tls::provider())
             .with_safe_default_protocol_versions()?
-            .with_client_cert_verifier(verifier)
-            .with_single_cert(chain, key)?;
+            .with_client_cert_verifier(super::client_trust::verifier(ca_pem)?)
+            .with_cert_resolver(own);
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         config.send_tls13_tickets = 0;
         Ok(Arc::new(config))

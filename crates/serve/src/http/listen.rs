@@ -121,7 +121,11 @@ async fn accept_tls(
             let local = stream.local_addr().ok().map(|address| address.ip());
             let mut clients = certificates.clients();
             let acceptor = TlsAcceptor::from(certificates.tls(local));
-            let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await else { return };
+            let stream = match tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await {
+                Ok(Ok(stream)) => stream,
+                Ok(Err(error)) => return log_refusal(&error),
+                Err(_) => return,
+            };
             let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
             let peer = chain.first().and_then(pki::user_of).map(Arc::new);
             let origin = if chain.first().is_some_and(|own| clients.borrow().is_revoked(own)) {
@@ -214,4 +218,11 @@ fn builder() -> Builder<task::Executor> {
         .max_concurrent_streams(STREAMS_MAX)
         .max_header_list_size(HEADERS_BYTES_MAX);
     builder
+}
+
+/// TLS tells a client only that its handshake has failed, so the log has what is wrong with its key or signature.
+fn log_refusal(error: &std::io::Error) {
+    if let Some(rustls::Error::General(cause)) = error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        tracing::info!("a client's certificate is refused: {cause}");
+    }
 }

@@ -21,6 +21,7 @@ pub fn all(server: &Server) -> String {
     sizes(&mut out, server);
     controllers(&mut out, server);
     backups(&mut out, server);
+    out += &server.ingress_metrics.text();
     build(&mut out);
     for (name, kind, help, value) in process::facts() {
         family(&mut out, name, kind, help);

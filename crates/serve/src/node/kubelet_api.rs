@@ -59,6 +59,7 @@ pub fn serve(server: &Arc<Server>, node: &str, path: &str, parts: &Parts) -> Res
             Ok(text(metrics::CONTENT_TYPE, metrics::of_agent(server, host, node) + &activity.operations() + &volumes))
         }
         "/metrics/cadvisor" => Ok(text(metrics::CONTENT_TYPE, cadvisor::all(server, host, node))),
+        "/metrics/ingress" => Ok(text(metrics::CONTENT_TYPE, server.ingress_metrics.text())),
         "/metrics/probes" => {
             Ok(text(metrics::CONTENT_TYPE, activity.probes(&server.plane.head().store.snapshot, node)))
         }

@@ -27,12 +27,12 @@ pub fn start(
         Arc::new(OnDemand { server: Arc::downgrade(server), name, make: Box::new(make), news: Mutex::new(None) });
     let told = Arc::clone(&on_demand);
     server.plane.listen(Box::new(move |head, keys| {
-        let decides = keys.iter().any(|key| key.kind == kinds.served || key.kind == kinds.class);
+        let decides = keys.iter().any(kinds.decides);
         if decides || keys.iter().any(|key| kinds.more.contains(&key.kind)) {
-            told.tell(decides && head.store.snapshot.count(kinds.served) > 0);
+            told.tell(decides && (kinds.has_work)(head));
         }
     }));
-    if server.plane.head().store.snapshot.count(kinds.served) > 0 {
+    if (kinds.has_work)(&server.plane.head()) {
         on_demand.tell(true);
     }
 }

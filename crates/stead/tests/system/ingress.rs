@@ -114,8 +114,8 @@ fn another_server_is_asked(cluster: &Cluster) {
 }
 
 fn what_has_no_effect_is_told(cluster: &Cluster) {
-    let told = cluster.kubectl("annotate ingress shop nginx.ingress.kubernetes.io/load-balance=x");
-    let text = "annotation \"nginx.ingress.kubernetes.io/load-balance\" is not supported; it has no effect";
+    let told = cluster.kubectl("annotate ingress shop nginx.ingress.kubernetes.io/load-balancer=x");
+    let text = "annotation \"nginx.ingress.kubernetes.io/load-balancer\" is not supported; it has no effect";
     assert!(told.code == 0 && told.err.contains(&format!("Warning: {text}")), "{told}");
     cluster.kubectl("describe ingress shop").says(text);
 }

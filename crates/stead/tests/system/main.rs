@@ -79,6 +79,7 @@ mod tenants;
 mod text;
 mod tls;
 mod tokens;
+mod traffic;
 mod users;
 mod volume_disk;
 mod volume_moves;

@@ -15,7 +15,9 @@ use std::net::Ipv4Addr;
 use stead_api::{Key, Object};
 use stead_json::{Value, json};
 use stead_kinds::gateway as kinds;
-use stead_kinds::gateway::{CLASSES, CONTROLLER as OWN, GATEWAYS, GRANTS, GRPC_ROUTES, HTTP_ROUTES};
+use stead_kinds::gateway::{
+    CLASSES, CONTROLLER as OWN, GATEWAYS, GRANTS, GRPC_ROUTES, HTTP_ROUTES, ROUTES, TCP_ROUTES, TLS_ROUTES, UDP_ROUTES,
+};
 use stead_net::gateway::{Fault, Gateway, Listener, Route, Rules, attach, is_own_class, parent};
 use stead_store::Event;
 
@@ -38,6 +40,9 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: GATEWAYS, keys: |_, event| vec![event.key().clone()] },
         Watch { kind: HTTP_ROUTES, keys: of_route },
         Watch { kind: GRPC_ROUTES, keys: of_route },
+        Watch { kind: TCP_ROUTES, keys: of_route },
+        Watch { kind: TLS_ROUTES, keys: of_route },
+        Watch { kind: UDP_ROUTES, keys: of_route },
         Watch { kind: CUSTOM_RESOURCE, keys: of_definition },
         Watch { kind: INGRESS, keys: |view, event| displaced_by_ingress(view, event, GATEWAYS) },
     ],
@@ -58,7 +63,14 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-const EVERYTHING: [Group; 3] = [Group::All(GATEWAYS), Group::All(HTTP_ROUTES), Group::All(GRPC_ROUTES)];
+const EVERYTHING: [Group; 6] = [
+    Group::All(GATEWAYS),
+    Group::All(HTTP_ROUTES),
+    Group::All(GRPC_ROUTES),
+    Group::All(TCP_ROUTES),
+    Group::All(TLS_ROUTES),
+    Group::All(UDP_ROUTES),
+];
 
 /// The routes that name a Gateway or a Service and, if that is deleted, the Gateways that wait for an address.
 fn routes_and_waiting(event: &Event) -> Vec<Group> {
@@ -76,9 +88,7 @@ fn of_route(_: &View, event: &Event) -> Vec<Key> {
 /// Listeners may choose namespaces by their labels.
 fn of_namespace(view: &View, event: &Event) -> Vec<Group> {
     let is_same = event.old.as_ref().is_some_and(|old| old.meta.labels == event.object.meta.labels);
-    let has_routes = || {
-        view.index.namespace_contents.of(&event.key().name).any(|(kind, _)| matches!(kind, HTTP_ROUTES | GRPC_ROUTES))
-    };
+    let has_routes = || view.index.namespace_contents.of(&event.key().name).any(|(kind, _)| ROUTES.contains(&kind));
     if !is_same && has_routes() { EVERYTHING.into() } else { Vec::new() }
 }
 
@@ -111,7 +121,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
             }
             Some(gateway(view, object, &judged, counts.by_listener))
         }
-        HTTP_ROUTES | GRPC_ROUTES => route(view, object),
+        kind if ROUTES.contains(&kind) => route(view, object),
         _ => None,
     };
     let mut plan = Plan::none();

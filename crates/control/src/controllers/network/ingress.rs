@@ -149,11 +149,11 @@ mod tests {
 
     #[test]
     fn what_has_no_effect_is_told() {
-        let snippet = "ing web annotation=kubernetes.io/ingress.class:nginx annotation=nginx.ingress.kubernetes.io/load-balance:x";
+        let snippet = "ing web annotation=kubernetes.io/ingress.class:nginx annotation=nginx.ingress.kubernetes.io/load-balancer:x";
         check(
             &[CLASS, snippet],
             expect![[r#"
-            event ingresses.networking.k8s.io/default/web Warning NoEffect: annotation "nginx.ingress.kubernetes.io/load-balance" is not supported; it has no effect
+            event ingresses.networking.k8s.io/default/web Warning NoEffect: annotation "nginx.ingress.kubernetes.io/load-balancer" is not supported; it has no effect
         "#]],
         );
     }

@@ -121,7 +121,7 @@ fn silent_servers_time_out_and_missing_ones_refuse_the_connection() {
 fn certificates_are_not_verified_and_plain_http_servers_are_recognised() {
     let own = rcgen::generate_simple_self_signed(["elsewhere.test".to_owned()]).unwrap();
     let key = rustls::pki_types::PrivateKeyDer::try_from(own.signing_key.serialize_der()).unwrap();
-    let config = rustls::ServerConfig::builder_with_provider(crate::tls::provider())
+    let config = rustls::ServerConfig::builder_with_provider(stead_tls::provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

@@ -6,14 +6,14 @@ use super::*;
 
 impl Stage {
     /// A further Ingress with one path of a host.
-    fn path(&mut self, name: &str, place: &str, annotations: &[(&str, &str)]) {
+    pub(super) fn path(&mut self, name: &str, place: &str, annotations: &[(&str, &str)]) {
         let (host, path) = place.split_at(place.find('/').unwrap());
         let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
         let paths = json!([{"path": path, "pathType": "ImplementationSpecific", "backend": backend}]);
         self.ingress(name, annotations, json!({"rules": [{"host": host, "http": {"paths": paths}}]}));
     }
 
-    fn secret(&mut self, name: &str, files: &[(&str, &str)]) {
+    pub(super) fn secret(&mut self, name: &str, files: &[(&str, &str)]) {
         let encoded = |text: &str| base64::Engine::encode(&base64::engine::general_purpose::STANDARD, text);
         let data: Value = files.iter().map(|(name, text)| (*name, json!(encoded(text)))).collect();
         self.cluster.put("secrets", "default", name, json!({"data": data}));
@@ -21,7 +21,7 @@ impl Stage {
     }
 
     #[track_caller]
-    fn answers(&self, expected: &[(&str, u16)]) {
+    pub(super) fn answers(&self, expected: &[(&str, u16)]) {
         for (place, status) in expected {
             let (host, path) = place.split_at(place.find('/').unwrap());
             assert_eq!(self.status(host, &format!("GET {path}"), ""), *status, "{place}");
@@ -46,8 +46,8 @@ fn a_rule_that_cannot_be_applied_leaves_no_request_to_a_more_open_one() {
     let mut stage = Stage::new();
     let nobody = ("whitelist-source-range", "203.0.113.1");
     stage.ingress("a.test", &[], json!({}));
-    stage.path("snippet", "a.test/snippet", &[("configuration-snippet", "deny all;")]);
-    stage.path("lookahead", "a.test/admin/(?!login).+", &[("use-regex", "true"), nobody]);
+    stage.path("snippet", "a.test/snippet", &[("configuration-snippet", "access_by_lua_file a;")]);
+    stage.path("lookahead", "a.test/admin/(?!login.+", &[("use-regex", "true"), nobody]);
     stage.path("pattern-of-host", "a.test/v[0-9]/.*/secret", &[nobody]);
     stage.path("chosen-server", "/", &[("auth-url", "http://$host/auth")]);
     stage.secret("users", &[("auth", "user:{PLAIN}word")]);
@@ -66,7 +66,7 @@ fn a_rule_that_cannot_be_applied_leaves_no_request_to_a_more_open_one() {
         ("a.test/either", 401),
         ("other.test/", 503),
     ]);
-    stage.path("server", "a.test/server", &[("server-snippet", "location /metrics { deny all; }")]);
+    stage.path("server", "a.test/server", &[("server-snippet", "location /metrics { auth_basic a; }")]);
     stage.answers(&[("a.test/metrics", 503)]);
     let told = stage.router.table().unserved().iter().find(|(ingress, _)| &*ingress.name == "a.test").unwrap();
     assert!(told.1.contains("Ingress default/server wants for the host"), "{told:?}");
