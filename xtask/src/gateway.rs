@@ -31,7 +31,10 @@ pub fn run(standard: &Path, experimental: &Path) -> Result<()> {
     let (standard, experimental) = (read(standard)?, read(experimental)?);
     let mut served = Vec::new();
     for plural in SERVED {
-        let definition = find(&standard, plural)?.clone();
+        let mut definition = find(&standard, plural)?.clone();
+        if let Some(versions) = definition["spec"]["versions"].as_array_mut() {
+            versions.retain(|version| version["served"] == true);
+        }
         let mut schema = schema_of(&definition)?;
         for (_, field) in UNSUPPORTED.iter().filter(|(of, _)| *of == plural) {
             let spec = schema.pointer_mut("/properties/spec/properties").and_then(Value::as_object_mut);

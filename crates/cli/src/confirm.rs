@@ -23,7 +23,8 @@ const OWN: [&str; 12] = [
     "run",
     "store",
 ];
-const OWN_FILES: [&str; 4] = ["archives.json", "volume-disk.img", "volume-disk.json", "stead.log"];
+const OWN_FILES: [&str; 6] =
+    ["archives.json", "volume-disk.img", "volume-disk.json", "stead.log", "ingress.log", "ingress.log.1"];
 const SHOWN_MAX: usize = 20;
 
 /// # Errors

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Request, Response, StatusCode};
-use hyper::body::{Body, Incoming};
+use hyper::body::Incoming;
 use stead_net::gateway::{
     Arrival, Found, Goal, ListenAddress, MatchedRequest, Mode, PortListeners, Served, Table, changed, location,
 };
@@ -14,7 +14,7 @@ use stead_net::ingress::Ticket;
 use tokio::time::{Instant, timeout_at};
 
 use super::{cors, headers};
-use crate::ingress::bodies::Answer;
+use crate::ingress::bodies::{Answer, RequestBody};
 use crate::ingress::forward::forward;
 use crate::ingress::mirror;
 use crate::ingress::pages::{empty, moved, page};
@@ -35,7 +35,19 @@ pub async fn answer(
     local_end: &LocalEnd,
     request: Request<Incoming>,
 ) -> Response<Answer> {
-    let (parts, body) = request.into_parts();
+    let (version, (parts, mut body)) = (request.version(), request.map(RequestBody::from).into_parts());
+    let response = respond(worker, table, local_end, parts, &mut body).await;
+    body.discard(version);
+    response
+}
+
+async fn respond(
+    worker: &Rc<Worker>,
+    table: Arc<Table>,
+    local_end: &LocalEnd,
+    parts: http::request::Parts,
+    body: &mut RequestBody,
+) -> Response<Answer> {
     let Some(mut asked) = ClientRequest::new(&local_end.peer, parts) else { return page(StatusCode::BAD_REQUEST) };
     let Some(group) = table.by_address.get(&local_end.place) else { return page(StatusCode::NOT_FOUND) };
     asked.id = [worker.random(), worker.random()];
@@ -75,10 +87,10 @@ pub async fn answer(
         }
         for copy in goal.mirrors.iter().filter(|copy| copy.target.is_none_or(|target| target == place)) {
             if worker.random() % u64::from(copy.share.1) < u64::from(copy.share.0) {
-                mirror::to_route(worker, &table.backends, &copy.route, &mut asked, !body.is_end_stream());
+                mirror::to_route(worker, &table.backends, &copy.route, &mut asked, !matches!(body, RequestBody::Empty));
             }
         }
-        let passed = forward(worker, &table.backends, &goal.routes[place], &mut asked, body.into(), None);
+        let passed = forward(worker, &table.backends, &goal.routes[place], &mut asked, body, None);
         let mut response = within(goal.rule.timeout, passed).await;
         headers::change(&target.filters.response, response.headers_mut());
         response

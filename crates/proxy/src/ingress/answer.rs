@@ -42,10 +42,12 @@ pub async fn answer(worker: &Rc<Worker>, peer: &Rc<Peer>, request: Request<Incom
         });
     }
     asked.origin.follow(&config.forwarding, peer, &asked.parts.headers);
+    let mut body = RequestBody::from(body);
     let mut response = match routing::route(&table, asked, &mut script) {
-        Ok(route) => serve(worker, &table, route, &script, asked, body).await.unwrap_or_else(|early| *early),
+        Ok(route) => serve(worker, &table, route, &script, asked, &mut body).await.unwrap_or_else(|early| *early),
         Err(early) => *early,
     };
+    body.discard(asked.parts.version);
     let route = asked.route.clone();
     let options = route.as_ref().map_or(&config.defaults, |route| &route.settings.options);
     if options.error_pages.statuses.contains(&response.status().as_u16())
@@ -64,20 +66,17 @@ async fn serve(
     mut route: &Route,
     script: &Script<'_>,
     asked: &mut ClientRequest,
-    body: Incoming,
+    body: &mut RequestBody,
 ) -> Result<Response<Answer>, Early> {
     let (settings, config) = (&route.settings, &table.config);
     let options = &settings.options;
     let seat = access::admit(worker, config, route, script, asked).await?;
     asked.for_pod = script.headers(HeaderAction::SetForPod, asked);
     let is_grpc = matches!(options.protocol, Protocol::Grpc | Protocol::Grpcs);
-    let body = match RequestBody::from(body) {
-        RequestBody::Streamed(Some(body)) if options.buffering.of_requests && !is_grpc => {
-            Box::pin(spool::gather(worker, config, options, asked, body)).await?
-        }
-        other => other,
-    };
-    mirror::to_url(worker, config, settings, asked, &body);
+    if matches!(body, RequestBody::Streamed(_)) && options.buffering.of_requests && !is_grpc {
+        Box::pin(spool::gather(worker, config, options, asked, body)).await?;
+    }
+    mirror::to_url(worker, config, settings, asked, body);
     let has_pods =
         asked.backend.as_ref().is_some_and(|backend| !backend.open().is_empty() || backend.external.is_some());
     if let Some(fallback) = route.fallback.as_ref().filter(|_| !has_pods && options.error_pages.service.is_some()) {
@@ -102,7 +101,7 @@ async fn error_page(
         asked.for_pod = vec![(CONTENT_LENGTH, None), (AUTHORIZATION, None)];
         describe_error(asked, failed.status);
         asked.outcome.pod_status = None;
-        let custom = forward(worker, table, fallback, asked, RequestBody::Empty, None).await;
+        let custom = forward(worker, table, fallback, asked, &mut RequestBody::Empty, None).await;
         if asked.outcome.pod_status.is_some() {
             response = custom;
         }

@@ -44,6 +44,15 @@ impl From<Incoming> for RequestBody {
 }
 
 impl RequestBody {
+    /// Reads what no pod has got. In HTTP/2 the stream would be reset otherwise, and curl then drops the response.
+    pub fn discard(self, version: http::Version) {
+        if let (RequestBody::Streamed(Some(mut rest)), http::Version::HTTP_2) = (self, version) {
+            stead_io::task::spawn_local(tokio::time::timeout(super::wire::LINGER, async move {
+                while let Some(Ok(_)) = rest.frame().await {}
+            }));
+        }
+    }
+
     pub fn upload(&mut self, left: Option<u64>, progress: &Rc<Progress>, taps: Taps) -> Upload {
         let body = match self {
             RequestBody::Empty => None,

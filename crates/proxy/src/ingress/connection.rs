@@ -71,7 +71,12 @@ async fn serve_http2<F: Future<Output = Result<Response<Answer>, Infallible>> + 
         .max_concurrent_streams(limits.streams_max)
         .max_header_list_size(limits.head_bytes_max)
         .keep_alive_interval(PING_EVERY);
-    let _ = builder.serve_connection(TokioIo::new(wire), service_fn(answer)).await;
+    let service = service_fn(|request: Request<Incoming>| {
+        // In HTTP/1 hyper leaves the body out itself.
+        let (is_head, response) = (request.method() == http::Method::HEAD, Box::pin(answer(request)));
+        async move { response.await.map(|response| response.map(|body| if is_head { Answer::Whole(None) } else { body })) }
+    });
+    let _ = builder.serve_connection(TokioIo::new(wire), service).await;
 }
 
 /// Returns the connection once it is idle, with what has come of the next request. `deadline` is when that has to be complete.

@@ -33,7 +33,7 @@ pub async fn forward(
     table: &Table,
     route: &Route,
     asked: &mut ClientRequest,
-    mut body: RequestBody,
+    body: &mut RequestBody,
     seat: Option<Seat>,
 ) -> Response<Answer> {
     let options @ Options { retries, .. } = &route.settings.options;
@@ -47,8 +47,8 @@ pub async fn forward(
     let progress = Rc::new(Progress::new(begun));
     (asked.outcome.canary, asked.outcome.progress, asked.outcome.forwarded) =
         (canary.cloned(), Some(Rc::clone(&progress)), Some(begun));
-    let is_repeatable =
-        !matches!(body, RequestBody::Streamed(_)) && (asked.parts.method.is_idempotent() || retries.non_idempotent);
+    let is_repeatable = !matches!(body, RequestBody::Streamed(_))
+        && (!matches!(asked.parts.method.as_str(), "POST" | "PATCH" | "LOCK") || retries.non_idempotent);
     let protocol = match options.protocol {
         Protocol::AsClient if asked.peer.is_https => Protocol::Https,
         Protocol::AsClient => Protocol::Http,

@@ -36,6 +36,9 @@ pub fn set_headers(
         replace(headers, &script.headers(HeaderAction::HideFromPod, asked));
         rewrite_addresses(options, asked, headers);
     }
+    if asked.outcome.status == 204 && asked.parts.version == http::Version::HTTP_2 {
+        headers.remove(http::header::CONTENT_TYPE);
+    }
     if config.headers.names_server {
         headers.entry(SERVER).or_insert(HeaderValue::from_static("stead"));
     }
@@ -84,17 +87,23 @@ fn rewrite_addresses(options: &Options, asked: &mut ClientRequest, headers: &mut
             "refresh" => text.to_ascii_lowercase().find("url=").map(|at| text.split_at(at + "url=".len())).and_then(
                 |(delay, url)| Some(delay.to_owned() + &replaced(&options.location, url, asked, after_prefix)?),
             ),
-            "set-cookie" => text.split_once(';').map(|(cookie, attributes)| {
-                attributes.split(';').fold(cookie.to_owned(), |all, one| {
-                    all + ";" + attribute(options, one, asked).as_deref().unwrap_or(one)
-                })
-            }),
+            "set-cookie" => cookie(options, text, asked),
             _ => None,
         };
         if let Some(Ok(new)) = new.map(HeaderValue::try_from) {
             *value = new;
         }
     }
+}
+
+fn cookie(options: &Options, text: &str, asked: &mut ClientRequest) -> Option<String> {
+    let (mut parts, mut is_changed) = (Vec::from_iter(text.split(';').map(|part| part.trim().to_owned())), false);
+    for part in &mut parts[1..] {
+        if let Some(new) = attribute(options, part, asked) {
+            (*part, is_changed) = (new, true);
+        }
+    }
+    is_changed.then(|| parts.join("; "))
 }
 
 fn attribute(options: &Options, text: &str, asked: &mut ClientRequest) -> Option<String> {
@@ -106,7 +115,10 @@ fn attribute(options: &Options, text: &str, asked: &mut ClientRequest) -> Option
         })?,
         _ => return None,
     };
-    Some(format!("{name}={new}"))
+    let keeps_dot = value.starts_with('.')
+        && !new.starts_with('.')
+        && matches!(options.cookie_domain.from, Some(Searched::Text(_)));
+    Some(format!("{name}={}{new}", if keeps_dot { "." } else { "" }))
 }
 
 fn after_prefix<'a>(text: &'a str, prefix: &str) -> Option<&'a str> {

@@ -139,21 +139,26 @@ pub async fn gather(
     config: &Config,
     options: &Options,
     asked: &mut ClientRequest,
-    mut body: LocalBody,
-) -> Result<RequestBody, Early> {
+    body: &mut RequestBody,
+) -> Result<(), Early> {
     let mut spool = Spool::new(worker, options.buffering.request_memory);
     let silence = config.connections.body_timeout.unwrap_or(options.send_timeout.max(CLIENT_SILENCE));
-    while let Some(frame) = timeout(silence, body.frame()).await.map_err(|_| early(StatusCode::REQUEST_TIMEOUT))? {
+    let RequestBody::Streamed(rest) = body else { return Ok(()) };
+    while let Some(source) = rest
+        && let Some(frame) = timeout(silence, source.frame()).await.map_err(|_| early(StatusCode::REQUEST_TIMEOUT))?
+    {
         let Ok(data) = frame.map_err(|_| early(StatusCode::BAD_REQUEST))?.into_data() else { continue };
         if options.body_max.is_some_and(|most| spool.len() + data.len() as u64 > most) {
             return Err(early(StatusCode::PAYLOAD_TOO_LARGE));
         }
         if !spool.push(&data).await {
-            return Ok(RequestBody::Streamed(Some(Rc::new(spool).replay(Some(body)))));
+            *rest = Some(Rc::new(spool).replay(rest.take()));
+            return Ok(());
         }
     }
     asked.parts.headers.insert(CONTENT_LENGTH, spool.len().into());
-    Ok(RequestBody::Gathered(Rc::new(spool)))
+    *body = RequestBody::Gathered(Rc::new(spool));
+    Ok(())
 }
 
 /// Takes a response from its pod faster than the client reads it.

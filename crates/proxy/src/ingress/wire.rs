@@ -17,7 +17,7 @@ use super::targets::{Scanner, Step};
 
 /// TCP does not tell a client that has stopped sending from one that has left. One that does it this soon after its request still listens.
 const HALF_CLOSE: Duration = Duration::from_millis(500);
-const LINGER: Duration = Duration::from_secs(5);
+pub const LINGER: Duration = Duration::from_secs(5);
 
 /// What the wire and the code above hyper tell each other.
 #[derive(Default)]
