@@ -72,6 +72,9 @@ async fn serve(
     let options = &settings.options;
     let seat = access::admit(worker, config, route, script, asked).await?;
     asked.for_pod = script.headers(HeaderAction::SetForPod, asked);
+    if super::variables::are_cut(asked) {
+        return Err(page(StatusCode::INTERNAL_SERVER_ERROR).into());
+    }
     let is_grpc = matches!(options.protocol, Protocol::Grpc | Protocol::Grpcs);
     if matches!(body, RequestBody::Streamed(_)) && options.buffering.of_requests && !is_grpc {
         Box::pin(spool::gather(worker, config, options, asked, body)).await?;

@@ -150,7 +150,7 @@ async fn verdict(
         return Some(known.verdict.clone());
     }
     let verdict = ask(worker, settings, &script, url.parse().ok()?, asked).await?;
-    if let Some((key, lifetime)) = key.zip(lifetime(options, &verdict)) {
+    if let Some((key, lifetime)) = key.filter(|_| !super::variables::are_cut(asked)).zip(lifetime(options, &verdict)) {
         let mut all = worker.verdicts.0.borrow_mut();
         if all.len() >= CACHED_MAX {
             all.pop_first();

@@ -43,7 +43,7 @@ pub async fn serve_connection<F: Future<Output = Result<Response<Answer>, Infall
     config: Arc<Config>,
     answer: impl Fn(Request<Incoming>) -> F + 'static,
 ) {
-    let mut wire = Wire::new(stream);
+    let mut wire = Box::new(Wire::new(stream));
     let (limits, mut served) = (&config.connections, 0);
     let mut deadline = Instant::now() + limits.head_timeout;
     while wire.unread.len() < HTTP2_PREFACE.len() && HTTP2_PREFACE.starts_with(&wire.unread) {
@@ -61,7 +61,7 @@ pub async fn serve_connection<F: Future<Output = Result<Response<Answer>, Infall
 }
 
 async fn serve_http2<F: Future<Output = Result<Response<Answer>, Infallible>> + 'static>(
-    wire: Wire<impl Stream>,
+    wire: Box<Wire<impl Stream>>,
     limits: &Connections,
     answer: impl Fn(Request<Incoming>) -> F + 'static,
 ) {
@@ -81,12 +81,12 @@ async fn serve_http2<F: Future<Output = Result<Response<Answer>, Infallible>> + 
 
 /// Returns the connection once it is idle, with what has come of the next request. `deadline` is when that has to be complete.
 async fn serve_http1<S: Stream, F: Future<Output = Result<Response<Answer>, Infallible>>>(
-    wire: Wire<S>,
+    wire: Box<Wire<S>>,
     limits: &Connections,
     answer: &impl Fn(Request<Incoming>) -> F,
     deadline: &mut Instant,
     served: &mut u32,
-) -> Option<Wire<S>> {
+) -> Option<Box<Wire<S>>> {
     let (activity, served) =
         (Rc::new(Activity { signals: Arc::clone(&wire.signals), ..Activity::default() }), Cell::from_mut(served));
     let service = service_fn(|request: Request<Incoming>| {

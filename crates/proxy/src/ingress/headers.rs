@@ -116,11 +116,14 @@ pub fn told(config: &Config, options: &Options, asked: &ClientRequest) -> Header
         headers.append(name, value.clone());
     }
     for (original, configured, usual) in [
-        (ORIGINAL_FOR, &config.forwarding.address_header, "x-forwarded-for"),
-        (ORIGINAL_HOST, &config.forwarding.host_header, "x-forwarded-host"),
+        (ORIGINAL_FOR, &config.forwarding.address_header, FOR),
+        (ORIGINAL_HOST, &config.forwarding.host_header, FORWARDED_HOST),
     ] {
+        if configured.is_none() && !given.contains_key(&usual) {
+            continue;
+        }
         let mut all = Vec::new();
-        super::variables::join(given, configured.as_deref().unwrap_or(usual), &mut all);
+        super::variables::join(given, configured.as_deref().unwrap_or(usual.as_str()), &mut all);
         if !all.is_empty()
             && let Ok(all) = all.try_into()
         {

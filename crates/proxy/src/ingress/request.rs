@@ -31,6 +31,7 @@ pub struct ClientRequest {
     /// The variables of snippets, and the groups of the expression that has matched last.
     pub variables: BTreeMap<String, String>,
     pub groups: Vec<String>,
+    pub filled_bytes: std::cell::Cell<usize>,
     /// The user whose password was right.
     pub user: Option<String>,
     /// These replace the headers of the client and of the proxy.
@@ -59,6 +60,7 @@ impl ClientRequest {
             backend: None,
             variables: BTreeMap::new(),
             groups: Vec::new(),
+            filled_bytes: 0.into(),
             user: None,
             for_pod: Vec::new(),
             outcome: Outcome::default(),

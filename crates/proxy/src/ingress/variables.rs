@@ -12,8 +12,13 @@ use stead_net::ingress::path;
 use super::headers;
 use super::request::ClientRequest;
 
-/// `set $a $a$a` doubles a text.
-const FILLED_BYTES_MAX: usize = 64 << 10;
+/// For all texts of one request: `set $a $a$a` doubles one.
+const FILLED_BYTES_MAX: usize = 2 << 20;
+
+/// Whether texts have been cut short. Conditions may then have come out wrong, so the request must not go on.
+pub fn are_cut(asked: &ClientRequest) -> bool {
+    asked.filled_bytes.get() > FILLED_BYTES_MAX
+}
 
 pub fn filled(template: &Template, asked: &ClientRequest) -> String {
     String::from_utf8_lossy(&bytes(&template.pieces, asked)).into_owned()
@@ -25,14 +30,11 @@ pub fn header_value(template: &Template, asked: &ClientRequest) -> Option<Header
 }
 
 fn bytes(pieces: &[Piece], asked: &ClientRequest) -> Vec<u8> {
-    let mut out = Vec::new();
-    for piece in pieces {
-        if out.len() >= FILLED_BYTES_MAX {
-            break;
-        }
+    let (mut out, before) = (Vec::new(), asked.filled_bytes.get());
+    for piece in pieces.iter().take_while(|_| !are_cut(asked)) {
         append(piece, asked, &mut out);
+        asked.filled_bytes.set(before + out.len());
     }
-    out.truncate(FILLED_BYTES_MAX);
     out
 }
 
@@ -44,7 +46,6 @@ pub fn rewritten(template: &Template, asked: &ClientRequest, is_redirect: bool) 
         let value = String::from_utf8_lossy(&value);
         // Paths and their groups are decoded.
         match (piece, value.find('?')) {
-            _ if out.len() >= FILLED_BYTES_MAX => break,
             (Piece::Group(_) | Piece::Builtin(Variable::Path), _) => out += &path::encode(&value),
             _ if is_encoded => out += &value.replace(' ', "%20").replace('"', "%22"),
             (Piece::Text(_), Some(mark)) => {

@@ -15,7 +15,6 @@ use jiff::Timestamp;
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair, KeyUsagePurpose, SanType};
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use stead_api::User;
 use stead_control::CertificateOrder;
 use stead_io::files::{make_dirs, write_private};
@@ -235,6 +234,7 @@ fn key_file(path: &PathBuf) -> Result<KeyPair> {
 mod tests {
     use rustls::client::WebPkiServerVerifier;
     use rustls::client::danger::ServerCertVerifier;
+    use rustls::pki_types::pem::PemObject;
     use rustls::pki_types::{ServerName, UnixTime};
 
     use super::*;

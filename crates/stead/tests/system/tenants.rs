@@ -194,9 +194,9 @@ fn the_pod_gets_what_authentication_has_seen(cluster: &Cluster) {
 fn a_protection_that_cannot_be_applied_closes_its_path(cluster: &Cluster) {
     ingress(cluster, "open", "closed.test/*=web:80", &[]);
     answers(cluster, "http://closed.test/cgi-bin/env", 200);
-    ingress(cluster, "closed", "closed.test/cgi-bin*=web:80", &["configuration-snippet=deny all;"]);
+    ingress(cluster, "closed", "closed.test/cgi-bin*=web:80", &["configuration-snippet=auth_request /a;"]);
     answers(cluster, "http://closed.test/cgi-bin/env", 503);
-    cluster.event("configuration-snippet\" is not supported; all requests are refused");
+    cluster.event("auth_request /a\" is not supported; all requests are refused");
 }
 
 fn a_browser_keeps_its_pod_and_its_cookies_over_https(cluster: &Cluster) {

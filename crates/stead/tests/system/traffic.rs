@@ -151,7 +151,7 @@ fn users_have_certificates_of_openssl(cluster: &Cluster) {
     cluster.stead("logs").says("has 1024 bits");
     sign_in(P521).says("student");
     cluster.apply(&format!(
-        "{{apiVersion: certificates.k8s.io/v1, kind: CertificateSigningRequest, metadata: {{name: user}},
+        "---\n{{apiVersion: certificates.k8s.io/v1, kind: CertificateSigningRequest, metadata: {{name: user}},
         spec: {{request: {}, signerName: kubernetes.io/kube-apiserver-client, usages: [client auth]}}}}",
         cluster.sh("base64 -w0 user.csr").ok()
     ));

@@ -134,6 +134,8 @@ fn snippets_restrict_access_and_only_the_owner_of_a_host_decides_for_it() {
     assert_eq!(header(&stage.ask("a.test", "GET /app/%0d%0ab:c", ""), "x-a"), None);
     let answer = stage.ask("a.test", "GET /near", "x-user-name: a");
     assert!(!answer.contains("x-user") && !answer.contains("x-a:"), "{answer}");
+    stage.path("large", "a.test/large", &[("configuration-snippet", &"set $a a$a$a;".repeat(99))]);
+    stage.answers(&[("a.test/large", 500)]);
     let guest = json!({"metadata": {"annotations": {"nginx.ingress.kubernetes.io/server-snippet": "return 302 https://b.test/$http_cookie;"}},
         "spec": {"ingressClassName": "nginx", "rules": [{"host": "a.test"}]}});
     stage.cluster.put(INGRESSES, "guest", "a", guest);
