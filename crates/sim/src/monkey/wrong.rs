@@ -32,6 +32,11 @@ impl World {
     /// Deletes a pod with the condition of an eviction, but ignores disruption budgets.
     fn evict_anyway(&mut self) {
         let Some(pod) = self.some(POD) else { return };
+        // Few seeds have a tight budget of their own.
+        let path = format!("/apis/policy/v1/namespaces/{}/poddisruptionbudgets", pod.key.namespace);
+        let body = json!({"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": {"name": "tight"},
+            "spec": {"minAvailable": 99, "selector": {}}});
+        self.ask_as_user(Verb::Create, &path, body);
         let condition = json!({"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI"});
         let path = path_of(&pod);
         self.patch(PatchType::Strategic, &format!("{path}/status"), json!({"status": {"conditions": [condition]}}));
