@@ -74,9 +74,16 @@ async fn serve_http2<F: Future<Output = Result<Response<Answer>, Infallible>> + 
     let service = service_fn(|request: Request<Incoming>| {
         // In HTTP/1 hyper leaves the body out itself.
         let (is_head, response) = (request.method() == http::Method::HEAD, Box::pin(answer(request)));
-        async move { response.await.map(|response| response.map(|body| if is_head { Answer::Whole(None) } else { body })) }
+        async move { response.await.map(|response| if is_head { without_body(response) } else { response }) }
     });
     let _ = builder.serve_connection(TokioIo::new(wire), service).await;
+}
+
+fn without_body(mut response: Response<Answer>) -> Response<Answer> {
+    if let Some(length @ 1..) = response.body().size_hint().exact() {
+        response.headers_mut().insert(http::header::CONTENT_LENGTH, length.into());
+    }
+    response.map(|_| Answer::Whole(None))
 }
 
 /// Returns the connection once it is idle, with what has come of the next request. `deadline` is when that has to be complete.

@@ -5,6 +5,8 @@ use super::scripted::{Message, Process, Scripted, curl, exchange};
 use super::*;
 
 const CASES: u64 = 400;
+/// Later seeds that have found a difference.
+const ONCE_DIFFERENT: [u64; 4] = [858, 2282, 2486, 3002];
 const SNIPPET: &str = r#"
     add_header X-Asked "$request_method $scheme $host $arg_a $cookie_b $remote_user";
     add_header X-Always "$status" always;
@@ -310,7 +312,7 @@ fn many() -> String {
 #[test]
 fn generated_exchanges_look_the_same_at_both_ends() {
     let (mut pair, cases) = (Pair::start(), std::env::var("STEAD_CASES").map_or(CASES, |count| count.parse().unwrap()));
-    let forwarded = (0..cases).filter(|seed| {
+    let forwarded = (0..cases).chain(ONCE_DIFFERENT).filter(|seed| {
         let mut draw = Draw(*seed);
         let version = draw.of(&["--http1.0", "--http1.1", "--http2"]);
         let (words, response) = (draw.request(version, &pair.stage.file("body")), draw.response());
