@@ -23,8 +23,15 @@ const OWN: [&str; 12] = [
     "run",
     "store",
 ];
-const OWN_FILES: [&str; 6] =
-    ["archives.json", "volume-disk.img", "volume-disk.json", "stead.log", "ingress.log", "ingress.log.1"];
+const OWN_FILES: [&str; 7] = [
+    "archives.json",
+    "volume-disk.img",
+    "volume-disk.json",
+    "stead.log",
+    "ingress.log",
+    "ingress.log.1",
+    "machines-known-at",
+];
 const SHOWN_MAX: usize = 20;
 
 /// # Errors

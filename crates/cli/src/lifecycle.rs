@@ -363,7 +363,7 @@ pub fn delete(data_dir: &Path, config: Option<&Path>) -> Result<()> {
         end_server(data_dir, Containers::Stop { within_seconds: Some(DELETE_GRACE_SECONDS) })?;
         tell!("stead is down ({} ms)", begun.elapsed().as_millis());
     }
-    let is_on_etcd = description(data_dir)["etcd"].is_object() && !data_dir.join("etcd").exists();
+    let is_on_etcd = description(data_dir)["etcd"].is_object() && !data_dir.join("etcd/member.json").exists();
     if !has_joined(data_dir) {
         kubeconfig::remove(config, data_dir)?;
     }

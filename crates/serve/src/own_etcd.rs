@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 use stead_io::{clock, files};
 use stead_json::Value;
@@ -35,6 +35,8 @@ use crate::etcd::{Client, EtcdOptions};
 pub const CLIENT_PORT: u16 = 12379;
 pub const PEER_PORT: u16 = 12380;
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
+/// In the data directory: the member's, and the one that [`retire`] has set aside. They are Stead's only if they have a record.
+const DIRECTORIES: [&str; 2] = ["etcd", "etcd.old"];
 const RECORD: &str = "member.json";
 /// Certificate and key in one file, so that etcd never reads half of a renewal.
 const IDENTITY: &str = "member.pem";
@@ -78,7 +80,38 @@ fn set_aside(path: &Path) -> Result<()> {
 
 /// For a data directory whose cluster is no longer in its own etcd.
 pub(crate) fn retire(data_dir: &Path) -> Result<()> {
-    set_aside(&data_dir.join("etcd"))
+    if is_in(data_dir) { set_aside(&data_dir.join("etcd")) } else { Ok(()) }
+}
+
+/// Deletes the member's data, which contains the cluster's keys.
+pub(crate) fn forget(data_dir: &Path) -> Result<()> {
+    for directory in DIRECTORIES.map(|name| data_dir.join(name)).iter().filter(|path| path.join(RECORD).exists()) {
+        // The record outlasts the data, so the next call finishes a deletion that was interrupted.
+        let data = fs::read_dir(directory)?.flatten().map(|entry| entry.path()).filter(|path| path.is_dir());
+        data.chain([directory.clone()])
+            .try_for_each(fs::remove_dir_all)
+            .with_context(|| format!("delete {}", directory.display()))?;
+    }
+    Ok(())
+}
+
+/// Users may keep their own etcd, or its certificates, under the names that a member needs.
+fn refuse_foreign_files(data_dir: &Path) -> Result<()> {
+    for directory in DIRECTORIES.map(|name| data_dir.join(name)) {
+        let record = directory.join(RECORD);
+        // An interrupted start leaves at most an unfinished record.
+        let is_unused = fs::read_dir(&directory)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .all(|entry| entry.path() == record.with_extension("new"));
+        ensure!(
+            is_unused || record.exists(),
+            "Stead's etcd needs {}, which has other files; move them away",
+            directory.display()
+        );
+    }
+    Ok(())
 }
 
 pub fn is_in(data_dir: &Path) -> bool {
@@ -87,6 +120,7 @@ pub fn is_in(data_dir: &Path) -> bool {
 
 impl OwnEtcd {
     fn create(data_dir: &Path, record: &Record) -> Result<()> {
+        refuse_foreign_files(data_dir)?;
         for port in [CLIENT_PORT, PEER_PORT] {
             std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))
                 .with_context(|| format!("etcd needs port {port}; one cluster of a machine can have --ha"))?;
@@ -193,5 +227,25 @@ impl OwnEtcd {
         self.stop();
         tracing::warn!("etcd no longer has this server's member; its data goes to {}", self.path("data.old").display());
         set_aside(&self.path("data"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_directories_of_another_etcd_are_left_alone() {
+        let dir = std::env::temp_dir().join(format!("stead-other-etcd-{}", std::process::id()));
+        let theirs = ["etcd/member", "etcd.old/earlier"].map(|name| dir.join(name));
+        theirs.iter().for_each(|path| fs::create_dir_all(path).unwrap());
+        retire(&dir).unwrap();
+        forget(&dir).unwrap();
+        assert!(OwnEtcd::create(&dir, &Record::default()).unwrap_err().to_string().contains("has other files"));
+        assert!(theirs.iter().all(|path| path.exists()));
+        fs::write(dir.join("etcd").join(RECORD), "{}").unwrap();
+        forget(&dir).unwrap();
+        assert!(!dir.join("etcd").exists() && theirs[1].exists());
+        fs::remove_dir_all(dir).unwrap();
     }
 }

@@ -51,6 +51,7 @@ pub(crate) fn welcome(server: &Server, user: &User, name: &str) -> Result<Value,
 /// Prepares a data directory so that its next start is that of a server. One that was a node of this name keeps its volumes and images.
 pub fn join(dir: &Path, invitation: &Invitation) -> Result<()> {
     let (_lock, kept) = crate::joined::prepare_directory(dir, invitation)?;
+    super::refuse_foreign_files(dir)?;
     let answer = run::new_runtime()?.block_on(async {
         let (link, _) = crate::joined::sign_in(invitation).await?;
         let answer = link
