@@ -94,7 +94,7 @@ fn routed(input: &[u8]) -> Option<()> {
     head.parse(input).ok().filter(httparse::Status::is_complete)?;
     let builder = Request::builder().method(head.method?).uri(head.path?);
     let request = head.headers.iter().fold(builder, |builder, header| builder.header(header.name, header.value));
-    let peer = Peer::new(([192, 0, 2, 1], 1).into(), HeaderValue::from_static("80"), false)?;
+    let peer = Peer::new(([192, 0, 2, 1], 1).into(), HeaderValue::from_static("80"))?;
     let mut asked = ClientRequest::new(&peer.into(), request.body(()).ok()?.into_parts().0)?;
     let matched = asked.path().to_owned();
     let route = stead_proxy::ingress::route(ROUTER.table(), &mut asked)?;

@@ -37,6 +37,16 @@ pub fn has_joined(node: &Object) -> bool {
     node.meta.label(JOINED).is_some()
 }
 
+/// Whether the node runs in the process of a server. A machine that only claims so is called with the cluster's CA, and cannot answer.
+pub fn is_server(node: &Object) -> bool {
+    !has_joined(node) || node.meta.annotation(SERVER).is_some()
+}
+
+/// Whether a machine that has joined has the label for that. Servers need none.
+pub fn serves_ingresses(node: &Object) -> bool {
+    node.meta.label(SERVES_INGRESSES) == Some("true")
+}
+
 pub fn has_fence(pod: &Object) -> bool {
     pod.meta.annotation(FENCE) == Some("true")
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use stead_api::{Cidr, Object};
 use stead_kinds::gateway::GATEWAYS;
-use stead_kinds::machine::{SERVER, SERVES_INGRESSES, has_joined};
+use stead_kinds::machine::{self, has_joined};
 use stead_kinds::site::Site;
 use stead_store::Snapshot;
 
@@ -92,16 +92,14 @@ impl Reports {
     ) -> bool {
         let is =
             |name: &str, test: fn(&Object) -> bool| snapshot.find("nodes", "", name).is_some_and(|node| test(node));
-        let is_server = |name: &str| is(name, |node| !has_joined(node) || node.meta.annotation(SERVER).is_some());
+        let is_server = |name: &str| is(name, machine::is_server);
         let is_same_machine = |one: &str, other: &str| one == other || !is(one, has_joined) && !is(other, has_joined);
         let fits = |name: &str| {
             self.reaches(name, address)
                 && is(name, |_| true)
                 && match need {
                     Need::Server => is_server(name),
-                    Need::Proxy => {
-                        is_server(name) || is(name, |node| node.meta.label(SERVES_INGRESSES) == Some("true"))
-                    }
+                    Need::Proxy => is_server(name) || is(name, machine::serves_ingresses),
                     Need::Machine => true,
                     Need::Pods(nodes) => nodes.iter().any(|with_pod| is_same_machine(with_pod, name)),
                 }
@@ -122,7 +120,7 @@ mod tests {
 
     /// Who takes the address from `a`, and after how many milliseconds, if these machines report in this order.
     fn heir(need: Need, machines: impl Fn(u64) -> &'static [&'static str]) -> Option<(&'static str, u64)> {
-        let nodes = [("a", SERVER), ("b", SERVER), ("worker", "other")].map(|(name, annotation)| {
+        let nodes = [("a", machine::SERVER), ("b", machine::SERVER), ("worker", "other")].map(|(name, annotation)| {
             let metadata =
                 json!({"name": name, "labels": {"stead.local/joined": "true"}, "annotations": {annotation: "1"}});
             Object::of_value(

@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::Pod;
 use stead_api::{Key, KindName, Object, Revision};
 use stead_json::{Value, json};
 use stead_kinds::configmap::coredns;
-use stead_kinds::machine::SERVES_INGRESSES;
+use stead_kinds::machine::serves_ingresses;
 use stead_kinds::persistentvolume::directory::{DIRECTORY_ERROR, DIRECTORY_MADE, FOUND_BY};
 use stead_kinds::persistentvolume::replicas::{RECORD, Replicas};
 use stead_kinds::persistentvolume::{COPY_FROM, moves};
@@ -154,7 +154,7 @@ impl Feed {
                 self.for_proxies.remove(key);
                 Vec::from_iter(snapshot.get(key))
             }
-            Some((_, kind)) if kind.contains("routes.") => return,
+            Some((_, kind)) if gateway::ROUTES.contains(&kind) => return,
             _ => {
                 self.for_proxies.clear();
                 all().take_while(|_| self.has_proxies).collect()
@@ -169,7 +169,7 @@ impl Feed {
                 INGRESSES => stead_net::ingress::references(object, snapshot, &own.config),
                 _ => stead_net::gateway::Gateway::of(object, snapshot)
                     .into_iter()
-                    .flat_map(|gateway| gateway.secrets)
+                    .flat_map(|gateway| gateway.secrets.into_keys())
                     .collect(),
             };
             self.for_proxies.insert(object.key.clone(), keys);
@@ -177,7 +177,7 @@ impl Feed {
     }
 
     fn serves_ingresses(&self, snapshot: &Snapshot) -> bool {
-        snapshot.find("nodes", "", &self.node).is_some_and(|node| node.meta.label(SERVES_INGRESSES) == Some("true"))
+        snapshot.find("nodes", "", &self.node).is_some_and(|node| serves_ingresses(node))
     }
 
     fn runs(&self, pod: &Object) -> bool {

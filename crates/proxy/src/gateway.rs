@@ -25,6 +25,7 @@ use stead_net::gateway::{ListenAddress, Router, Table};
 use stead_net::proxy::Endpoint;
 
 use self::listeners::Listener;
+use crate::ingress::events::ProblemReporter;
 use crate::ingress::worker::Shared;
 use crate::redirects::Redirects;
 use crate::threads::{Port, Threads};
@@ -52,7 +53,7 @@ pub static KINDS: Kinds = Kinds {
 
 /// Serves the cluster's Gateways, with sockets at `node`, for addresses of `range`.
 pub fn service(node: Ipv4Addr, range: Cidr) -> Box<dyn Service> {
-    Box::new(Gateways { node, range, router: Router::default(), sockets: None })
+    Box::new(Gateways { node, range, router: Router::default(), sockets: None, reporter: None })
 }
 
 struct Gateways {
@@ -61,15 +62,20 @@ struct Gateways {
     router: Router,
     /// None while there is nothing to serve.
     sockets: Option<GatewaySockets>,
+    reporter: Option<ProblemReporter>,
 }
 
 impl Service for Gateways {
     fn follow(&mut self, server: &Arc<dyn Server>) -> Next {
         let differs = self.router.follow(&server.head().store);
-        let table = self.router.table();
+        let (table, bad_secrets) = (self.router.table(), self.router.bad_secrets());
+        self.reporter
+            .get_or_insert_with(|| ProblemReporter::new(Arc::downgrade(server), "gateway-controller"))
+            .report_secrets(bad_secrets);
         if table.is_empty() {
             self.sockets = None;
-            return Next::End;
+            // A new reporter would repeat the Events.
+            return if bad_secrets.is_empty() { Next::End } else { Next::Change };
         }
         if self.sockets.is_none() {
             match GatewaySockets::new(Some(server)) {

@@ -76,7 +76,7 @@ impl Port {
             }
             Listening::Tcp(socket, accept) => {
                 let serve = |stream: TcpStream, address: SocketAddr, place: OwnedSemaphorePermit| {
-                    if let Some(peer) = Peer::new(address, public.clone(), false) {
+                    if let Some(peer) = Peer::new(address, public.clone()) {
                         accept(
                             worker,
                             stream,

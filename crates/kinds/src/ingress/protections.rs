@@ -51,3 +51,33 @@ pub(super) fn protects(name: &str, value: &str) -> bool {
 fn begins_with_any(word: &str, beginnings: &[&str]) -> bool {
     beginnings.iter().any(|beginning| word.starts_with(beginning))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snippet_protects_unless_all_its_directives_are_known_not_to() {
+        for snippet in [
+            "",
+            "more_set_headers \"Content-Security-Policy: default-src 'self'; deny all\"; # deny all;",
+            "proxy_set_header Upgrade $http_upgrade;\nproxy_read_timeout 1h;",
+        ] {
+            assert!(!protects("configuration-snippet", snippet), "{snippet}");
+        }
+        for snippet in [
+            "deny all;",
+            "gzip on;deny all;",
+            "gzip on; # note\nreturn 403;",
+            "add_header a b#; deny all;",
+            "add_header a b'; deny all; #';",
+            "location /a { internal; }",
+            "proxy_set_header X-User \"\";",
+            "proxy_set_header X-Forwarded-User \"\";",
+            "add_header a \"b;",
+            "gzip on",
+        ] {
+            assert!(protects("server-snippet", snippet), "{snippet}");
+        }
+    }
+}

@@ -114,6 +114,18 @@ pub enum Location {
     Pattern(Pattern),
 }
 
+/// Request headers that no client can forge, whether a snippet sets them or not.
+const OWN_HEADERS: &[&str] = &[
+    "connection",
+    "host",
+    "upgrade",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-forwarded-port",
+    "x-forwarded-proto",
+    "x-real-ip",
+];
+
 impl Snippet {
     /// The error says what is not understood.
     pub fn parse(text: &str) -> Result<Snippet, String> {
@@ -128,9 +140,7 @@ impl Snippet {
     /// Whether it does more than to change the headers of responses and those that the proxy sets anyway.
     pub fn decides(&self) -> bool {
         self.directives.iter().any(|directive| match directive {
-            Directive::Header(HeaderAction::SetForPod, name, _) => {
-                !name.starts_with("x-forwarded-") && !matches!(&**name, "connection" | "upgrade" | "host" | "x-real-ip")
-            }
+            Directive::Header(HeaderAction::SetForPod, name, _) => !OWN_HEADERS.contains(&&**name),
             Directive::Header(action, ..) => *action == HeaderAction::SetInput,
             _ => true,
         })

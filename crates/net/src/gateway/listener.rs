@@ -1,15 +1,14 @@
 //! Validates the listeners of Gateways. The status of a Gateway and the sockets that serve it come from the same
 //! judgement, so that they cannot differ.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Secret;
 use stead_api::{Key, LabelSelector, Object};
-use stead_kinds::gateway::{
-    self as kinds, CLASSES, CONTROLLER, GROUP, GatewayClass, GatewaySpec, ListenerSpec, Reference,
-};
+use stead_kinds::gateway as kinds;
+use stead_kinds::gateway::{CLASSES, CONTROLLER, GROUP, GatewayClass, GatewaySpec, ListenerSpec, Reference};
 use stead_store::Snapshot;
 
 use super::attach::RouteKind;
@@ -84,9 +83,11 @@ pub struct Gateway {
     pub listeners: Vec<Listener>,
     /// The addresses that it has been given.
     pub addresses: Vec<Ipv4Addr>,
-    /// The Secrets that it names, whether they exist or not.
-    pub secrets: BTreeSet<Key>,
+    pub secrets: Secrets,
 }
+
+/// The Secrets that a Gateway names, whether they exist or not, each with the reason if its certificate is unusable.
+type Secrets = BTreeMap<Key, Option<String>>;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Listener {
@@ -112,7 +113,7 @@ impl Gateway {
         if !is_own_class(class) || object.meta.is_deleting() {
             return None;
         }
-        let mut secrets = BTreeSet::new();
+        let mut secrets = Secrets::new();
         let judge = |listener: &ListenerSpec| Listener::of(listener, &object.key, snapshot, &mut secrets);
         let mut listeners: Vec<Listener> = spec.listeners.iter().map(judge).collect();
         find_conflicts(&mut listeners);
@@ -173,7 +174,7 @@ fn find_conflicts(listeners: &mut [Listener]) {
 }
 
 impl Listener {
-    fn of(spec: &ListenerSpec, gateway: &Key, snapshot: &Snapshot, secrets: &mut BTreeSet<Key>) -> Listener {
+    fn of(spec: &ListenerSpec, gateway: &Key, snapshot: &Snapshot, secrets: &mut Secrets) -> Listener {
         let mut listener = Listener {
             spec: spec.clone(),
             mode: Mode::default(),
@@ -254,7 +255,7 @@ fn certificate(
     reference: &Reference,
     gateway: &Key,
     snapshot: &Snapshot,
-    secrets: &mut BTreeSet<Key>,
+    secrets: &mut Secrets,
 ) -> Result<Certificate, Fault> {
     let invalid = |message: String| Fault::new("InvalidCertificateRef", message);
     let (group, kind) = (reference.group.as_deref().unwrap_or_default(), reference.kind.as_deref());
@@ -263,7 +264,7 @@ fn certificate(
     }
     let namespace = reference.namespace.as_deref().unwrap_or(&gateway.namespace);
     let key = Key::new("secrets", namespace, &reference.name);
-    secrets.insert(key.clone());
+    let unusable = secrets.entry(key.clone()).or_default();
     if !is_granted(snapshot, ("Gateway", &gateway.namespace), ("Secret", &key)) {
         let message = format!("no ReferenceGrant in namespace {namespace} allows Secret {}", reference.name);
         return Err(Fault::new("RefNotPermitted", message));
@@ -275,6 +276,7 @@ fn certificate(
     let part = |name: &str| typed.data.as_ref().and_then(|data| Some(data.get(name)?.0.clone())).unwrap_or_default();
     let (chain, private) = (part("tls.crt"), part("tls.key"));
     stead_tls::check_identity(&chain, &private)
+        .inspect_err(|why| *unusable = Some(why.clone()))
         .map_err(|why| invalid(format!("Secret {namespace}/{}: {why}", reference.name)))?;
     Ok(Certificate { secret: key, chain, key: private })
 }

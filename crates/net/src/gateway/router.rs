@@ -34,11 +34,17 @@ pub struct Router {
     named: BTreeSet<Key>,
     places: BTreeMap<BackendKey, usize>,
     table: Arc<Table>,
+    bad_secrets: BTreeMap<Key, String>,
 }
 
 impl Router {
     pub fn table(&self) -> &Arc<Table> {
         &self.table
+    }
+
+    /// The Secrets whose certificates are unusable, each with the reason.
+    pub fn bad_secrets(&self) -> &BTreeMap<Key, String> {
+        &self.bad_secrets
     }
 
     /// Updates the table to this head. Returns whether it is another than before.
@@ -81,13 +87,15 @@ impl Router {
         let mut builder = Builder {
             head,
             catalog: &self.catalog,
-            named: gateways.values().flat_map(|gateway| gateway.secrets.iter().cloned()).collect(),
+            named: gateways.values().flat_map(|gateway| gateway.secrets.keys().cloned()).collect(),
             places: BTreeMap::new(),
             backends: Vec::new(),
             by_address: BTreeMap::new(),
         };
         gateways.values().for_each(|gateway| builder.open(gateway));
         routes.iter().for_each(|route| builder.add(route, &gateways));
+        let secrets = gateways.into_values().flat_map(|gateway| gateway.secrets);
+        self.bad_secrets = secrets.filter_map(|(secret, why)| Some((secret, why?))).collect();
         self.named = builder.named;
         self.places = builder.places;
         self.table = Arc::new(Table::new(builder.by_address, builder.backends));

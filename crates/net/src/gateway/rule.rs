@@ -17,7 +17,6 @@ use super::attach::{Route, RouteKind};
 use super::grant::is_granted;
 use super::listener::Fault;
 use super::matcher::Match;
-use crate::catalog::ServiceKey;
 use crate::ingress::{BackendKey, PortRef};
 
 /// A timeout of zero lets a pod take as long as it likes.
@@ -234,8 +233,7 @@ impl BackendResolver<'_> {
             }
             _ => Protocol::Http,
         };
-        let service = ServiceKey { namespace: namespace.into(), name: to.name.as_str().into() };
-        Ok((BackendKey { service, port: wanted }, protocol))
+        Ok((BackendKey::new(namespace, &to.name, wanted), protocol))
     }
 }
 

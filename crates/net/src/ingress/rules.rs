@@ -16,7 +16,6 @@ use stead_store::Snapshot;
 use super::backend::{BackendKey, PortRef};
 use super::route::{BackendTls, ClientTrust, Settings};
 use super::table::Certificate;
-use crate::catalog::ServiceKey;
 
 pub(super) const CLASSES: KindName = "ingressclasses.networking.k8s.io";
 pub(super) const SECRETS: KindName = "secrets";
@@ -113,8 +112,7 @@ fn backend_key(ingress: &Key, backend: &networking::IngressBackend) -> Option<Ba
         (Some(name), _) if !name.is_empty() => PortRef::Name(name.clone()),
         (_, number) => PortRef::Number(number?),
     };
-    let service = ServiceKey { namespace: Arc::clone(&ingress.namespace), name: service.name.as_str().into() };
-    Some(BackendKey { service, port })
+    Some(BackendKey::new(&ingress.namespace, &service.name, port))
 }
 
 fn settings(object: &Object, snapshot: &Snapshot, config: &Config, references: &mut BTreeSet<Key>) -> Settings {

@@ -5,7 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Request, Response, StatusCode};
+use http::header::{PROXY_AUTHENTICATE, PROXY_AUTHORIZATION};
+use http::{HeaderMap, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use stead_net::gateway::{
     Arrival, Found, Goal, ListenAddress, MatchedRequest, Mode, PortListeners, Served, Table, changed, location,
@@ -85,6 +86,7 @@ async fn respond(
                 return page(StatusCode::BAD_REQUEST);
             }
         }
+        remove_proxy_authentication(&mut asked.parts.headers);
         for copy in goal.mirrors.iter().filter(|copy| copy.target.is_none_or(|target| target == place)) {
             if worker.random() % u64::from(copy.share.1) < u64::from(copy.share.0) {
                 mirror::to_route(worker, &table.backends, &copy.route, &mut asked, !matches!(body, RequestBody::Empty));
@@ -92,12 +94,19 @@ async fn respond(
         }
         let passed = forward(worker, &table.backends, &goal.routes[place], &mut asked, body, None);
         let mut response = within(goal.rule.timeout, passed).await;
+        remove_proxy_authentication(response.headers_mut());
         headers::change(&target.filters.response, response.headers_mut());
         response
     };
     headers::change(&filters.response, response.headers_mut());
     response.headers_mut().extend(cross.unwrap_or_default());
     response
+}
+
+/// These headers are for one hop (RFC 9110, 11.7). Ingresses pass them on only because nginx does.
+fn remove_proxy_authentication(headers: &mut HeaderMap) {
+    headers.remove(PROXY_AUTHENTICATE);
+    headers.remove(PROXY_AUTHORIZATION);
 }
 
 /// The listener for a host. A client that uses a connection for a name of another listener is told to make a new one.

@@ -241,3 +241,12 @@ fn each_listener_has_its_own_certificate() {
     assert_eq!(ask(&trusted[0], "one.test", "two.test"), Some(421), "the connection was made for another listener");
     assert_eq!(ask(&trusted[0], "one.test", "three.test"), Some(404));
 }
+
+#[test]
+fn credentials_for_a_proxy_do_not_reach_the_pod() {
+    let mut stage = Stage::new();
+    stage.gateway(json!([{"name": "http", "port": 80, "protocol": "HTTP"}]));
+    stage.route("a", json!(["a.test"]), json!([rule("/", json!({}))]));
+    let answer = stage.ask("a.test", "GET /", "proxy-authorization: Basic YTpi\nx-a: 1");
+    assert!(answer.contains("x-a: 1") && !answer.contains("YTpi"), "{answer}");
+}

@@ -87,7 +87,7 @@ pub async fn choose(
         (Some(place), _) => {
             Box::pin(worker.names.find(worker.shared.server().as_deref(), place, options.connect_timeout)).await?
         }
-        (None, Some(address)) if options.balancing.by_service => address,
+        (None, Some(address)) if options.balancing.by_service && options.pod.is_none() => address,
         _ => return pod(worker, route, backend, asked, failed),
     };
     Some(Upstream { address, identity: 0, cookie: None })

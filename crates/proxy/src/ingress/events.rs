@@ -64,6 +64,13 @@ impl ProblemReporter {
         self.of_objects = found;
     }
 
+    /// The Secrets that hold no certificate, and why.
+    pub fn report_secrets(&mut self, bad: &BTreeMap<Key, String>) {
+        let found = bad_certificates(bad).collect();
+        BTreeSet::difference(&found, &self.of_objects).for_each(|found| self.tell(found));
+        self.of_objects = found;
+    }
+
     /// Best effort, as an Event is.
     fn tell(&self, (about, reason, message): &Found) {
         let Some(server) = self.server.upgrade() else { return };

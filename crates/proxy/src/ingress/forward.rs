@@ -48,7 +48,11 @@ pub async fn forward(
     (asked.outcome.canary, asked.outcome.progress, asked.outcome.forwarded) =
         (canary.cloned(), Some(Rc::clone(&progress)), Some(begun));
     let is_repeatable = !matches!(body, RequestBody::Streamed(_))
-        && (!matches!(asked.parts.method.as_str(), "POST" | "PATCH" | "LOCK") || retries.non_idempotent);
+        && match asked.parts.method.as_str() {
+            "GET" | "HEAD" | "OPTIONS" => true,
+            "POST" | "PATCH" | "LOCK" => retries.non_idempotent,
+            _ => retries.after_sending,
+        };
     let protocol = match options.protocol {
         Protocol::AsClient if asked.peer.is_https => Protocol::Https,
         Protocol::AsClient => Protocol::Http,

@@ -192,3 +192,39 @@ pub fn upgrade_of(headers: &HeaderMap, version: Version) -> Option<HeaderValue> 
     }
     stead_io::upgrade::upgrade_of(headers)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ingress::worker::Peer;
+
+    #[test]
+    fn what_a_client_says_of_itself_is_not_believed() {
+        let given = [("x-forwarded-for", "10.0.0.1"), ("x-real-ip", "10.0.0.1"), ("proxy", "x"), ("x-request-id", "7")];
+        let request =
+            given.into_iter().fold(http::Request::get("/"), |request, (name, value)| request.header(name, value));
+        let (parts, ()) = request.header(HOST, "a.com:8443").body(()).unwrap().into_parts();
+        let peer = Peer::new("192.0.2.7:9".parse().unwrap(), HeaderValue::from_static("443")).unwrap();
+        let asked = ClientRequest::new(&Peer { is_https: true, ..peer }.into(), parts).unwrap();
+        let options = Options { upstream_vhost: Some("inner".into()), ..Options::default() };
+        let headers = told(&Config::default(), &options, &asked);
+        let mut lines: Vec<String> =
+            headers.iter().map(|(name, value)| format!("{name}: {}", value.to_str().unwrap())).collect();
+        lines.sort();
+        assert_eq!(
+            lines,
+            [
+                "host: inner",
+                "x-forwarded-for: 192.0.2.7",
+                "x-forwarded-host: a.com:8443",
+                "x-forwarded-port: 443",
+                "x-forwarded-proto: https",
+                "x-forwarded-scheme: https",
+                "x-original-forwarded-for: 10.0.0.1",
+                "x-real-ip: 192.0.2.7",
+                "x-request-id: 7",
+                "x-scheme: https",
+            ]
+        );
+    }
+}

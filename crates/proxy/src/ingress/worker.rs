@@ -93,10 +93,19 @@ pub struct Peer {
 
 impl Peer {
     /// A client that has come to this port.
-    pub fn new(address: SocketAddr, port: HeaderValue, is_https: bool) -> Option<Peer> {
+    pub fn new(address: SocketAddr, port: HeaderValue) -> Option<Peer> {
         let address = SocketAddr::new(address.ip().to_canonical(), address.port());
         let text = HeaderValue::from_str(&address.ip().to_string()).ok()?;
-        Some(Peer { address, text, is_https, port, certificates: None, place: None, is_tls12: false, proxy: None })
+        Some(Peer {
+            address,
+            text,
+            is_https: false,
+            port,
+            certificates: None,
+            place: None,
+            is_tls12: false,
+            proxy: None,
+        })
     }
 
     pub fn scheme(&self) -> &'static str {

@@ -32,7 +32,7 @@ pub async fn read(client: &mut TcpStream, forwarding: &Forwarding, peer: Peer) -
         // The balancer's own health check.
         _ => return Some(peer),
     };
-    Some(Peer { proxy: Some(peer.address.ip()), place: peer.place, ..Peer::new(source, port.into(), false)? })
+    Some(Peer { proxy: Some(peer.address.ip()), place: peer.place, ..Peer::new(source, port.into())? })
 }
 
 async fn header(client: &mut TcpStream) -> io::Result<Vec<u8>> {

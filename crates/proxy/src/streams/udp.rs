@@ -92,7 +92,7 @@ async fn open(
     routes: &dyn Routes,
 ) -> Option<(Rc<Session>, Duration)> {
     let Destination { route, backend } = routes.draw(worker)?;
-    let mut record = Record::of_stream(worker, Peer::new(client, port.clone(), false)?, Protocol::Udp, "")?;
+    let mut record = Record::of_stream(worker, Peer::new(client, port.clone())?, Protocol::Udp, "")?;
     let pod = balance::choose(worker, &route, &backend, &record.asked, &[], Instant::now()).await?.address;
     let socket = UdpSocket::bind(if pod.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).await.ok()?;
     socket.connect(pod).await.ok()?;

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use stead_api::Object;
 use stead_io::clock;
 use stead_json::{Value, json};
-use stead_kinds::machine::{SERVER, has_joined};
+use stead_kinds::machine::is_server;
 
 use super::key_files::{self, KeyState};
 use crate::Server;
@@ -52,9 +52,7 @@ pub async fn rotate(server: &Server, is_forced: bool) -> Result<Value> {
     })
     .await?;
     let hash = files["ca.crt"].as_str().and_then(crate::joined::authority_hash);
-    let is_late = |node: &&Arc<Object>| {
-        has_joined(node) && node.meta.annotation(SERVER).is_none() && node.meta.annotation(SIGNED_BY) != hash.as_deref()
-    };
+    let is_late = |node: &&Arc<Object>| !is_server(node) && node.meta.annotation(SIGNED_BY) != hash.as_deref();
     let late = || -> Vec<String> {
         server
             .plane

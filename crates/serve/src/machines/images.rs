@@ -14,7 +14,7 @@ use stead_api::{Object, Status, Verb};
 use stead_host::Host;
 use stead_io::task;
 use stead_json::Value;
-use stead_kinds::machine::{SERVER, SHARES_IMAGES, has_joined};
+use stead_kinds::machine::{SHARES_IMAGES, is_server};
 use stead_node::action::{Action, Observation};
 use tokio::runtime::Handle;
 
@@ -64,11 +64,6 @@ fn fetch(server: &Arc<Server>, runtime: &Handle, own: &Host, image: &str, was_pu
     )?;
     tracing::info!("image {image} has come from node {holder}");
     Ok(true)
-}
-
-/// A machine that claims this in its Node is called with the cluster's CA, and so cannot answer.
-fn is_server(node: &Object) -> bool {
-    !has_joined(node) || node.meta.annotation(SERVER).is_some()
 }
 
 fn path(image: &str) -> String {

@@ -86,6 +86,7 @@ fn gateways_lead_to_pods() {
         ("sessions", a_cookie_leads_back),
         ("redirects", clients_are_led_elsewhere),
         ("pods", pods_reach_it),
+        ("certificates", an_unusable_certificate_gets_an_event),
         ("definitions", an_installed_definition_takes_no_harm),
     ]);
 }
@@ -126,4 +127,24 @@ fn an_installed_definition_takes_no_harm(cluster: &Cluster) {
     cluster.apply(SHOP);
     cluster.wait("gateway/web", "condition=Programmed");
     assert!(curl(cluster, "/sticky", "").contains("has counted"));
+}
+
+fn an_unusable_certificate_gets_an_event(cluster: &Cluster) {
+    cluster.apply(
+        "
+apiVersion: v1
+kind: Secret
+metadata: {name: broken}
+stringData: {tls.crt: none, tls.key: none}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: broken}
+spec:
+  gatewayClassName: example
+  listeners: [{name: https, protocol: HTTPS, port: 443, tls: {certificateRefs: [{name: broken}]}}]
+",
+    );
+    cluster.eventually("kubectl get events --field-selector=reason=BadCertificate | grep secret/broken");
+    cluster.kubectl("delete gateway broken").says("deleted");
 }

@@ -47,11 +47,19 @@ fn paths_are_matched_with_lookarounds_and_rewritten_by_their_groups() {
     let mut stage = Stage::new();
     stage.ingress("a.test", &[], json!({}));
     stage.path("shop", "a.test/shop/((?!admin).*)", &[("rewrite-target", "/$1"), ("x-forwarded-prefix", "/$host")]);
+    stage.path("api", "a.test/api(/|$)(.*)", &[("rewrite-target", "/$2")]);
+    stage.path("v2", "a.test/v2", &[("rewrite-target", "/?version=2")]);
     stage.path("same", "a.test/same", &[("rewrite-target", "/same")]);
     stage.path("costly", "a.test/c/((?=x)x+x+)+\\1y", &[("whitelist-source-range", "203.0.113.1")]);
-    for (asked, passed) in
-        [("/SHOP/a%20b?q=1", "/a%20b?q=1"), ("/shop/", "/"), ("/shop/admin", "/shop/admin"), ("/same/x", "/same/x")]
-    {
+    for (asked, passed) in [
+        ("/SHOP/a%20b?q=1", "/a%20b?q=1"),
+        ("/shop/", "/"),
+        ("/shop/admin", "/shop/admin"),
+        ("/same/x", "/same/x"),
+        ("/api/users/7?q=1", "/users/7?q=1"),
+        ("/API", "/"),
+        ("/v2/x%20y?q=1", "/?version=2&q=1"),
+    ] {
         assert!(stage.ask("a.test", &format!("GET {asked}"), "").contains(&format!("GET {passed} HTTP")), "{asked}");
     }
     assert!(stage.ask("a.test", "GET /shop/", "").contains("x-forwarded-prefix: /a.test"));
@@ -163,6 +171,13 @@ fn pods_are_chosen_by_key_latency_or_service() {
         json!({"rules": [], "defaultBackend": {"service": {"name": "direct", "port": {"number": stage.port}}}});
     stage.ingress("a.test", &[("service-upstream", "true")], direct);
     assert_eq!(pods(&stage), ["web-1".into()].into());
+    // A named pod wins over the Service, which could lead to any pod.
+    stage.cluster.service("web", json!({"clusterIP": "127.0.0.2", "ports": [{"name": "http", "port": stage.port}]}));
+    let pinned = json!({"metadata": {"annotations": {"stead.local/ingress-pod": "web-0", "nginx.ingress.kubernetes.io/service-upstream": "true"}},
+        "spec": {"ingressClassName": "nginx", "defaultBackend": {"service": {"name": "web", "port": {"name": "http"}}}}});
+    stage.cluster.put(INGRESSES, "default", "a.test", pinned);
+    stage.show();
+    assert_eq!(pods(&stage), ["web-0".into()].into());
 }
 
 #[test]
