@@ -7,6 +7,7 @@ pub mod commands;
 pub(crate) mod keeper;
 mod maintenance;
 mod membership;
+mod peer_sockets;
 pub mod process;
 mod program;
 pub(crate) mod start;

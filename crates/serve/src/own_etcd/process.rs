@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::{AUTHORITY, CLIENT_PORT, IDENTITY, OwnEtcd, peer_url, program};
+use super::{AUTHORITY, CLIENT_PORT, IDENTITY, OwnEtcd, peer_sockets, peer_url, program};
 
 /// `stead tethered PARENT PROGRAM ARGUMENTS`
 pub const COMMAND: &str = "tethered";
@@ -88,12 +88,21 @@ impl OwnEtcd {
         command.args(flags).stdout(log.try_clone()?).stderr(log.try_clone()?);
         let ((stop, is_stopping), wal) = (channel(), self.path("data/member/wal"));
         let thread = crate::vital_thread::spawn("etcd", move || {
-            let (mut child, mut had_data) = (command.spawn(), wal.exists());
+            let (mut child, mut had_data, mut has_warned) = (command.spawn(), wal.exists(), false);
             while is_stopping.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
                 had_data |= wal.exists();
                 // A member that has lost its data would found an empty cluster.
                 if !child.as_mut().is_ok_and(|child| matches!(child.try_wait(), Ok(None))) && had_data == wal.exists() {
                     child = command.spawn();
+                }
+                if let Ok(child) = &mut child
+                    && matches!(child.try_wait(), Ok(None))
+                    && let Err(error) = peer_sockets::set_timeouts(child)
+                    && !std::mem::replace(&mut has_warned, true)
+                {
+                    tracing::warn!(
+                        "cannot set a timeout on etcd's sockets ({error}), so deleting a lost server may pause writes"
+                    );
                 }
                 if log.metadata().is_ok_and(|log| log.len() > LOG_BYTES_MAX) {
                     let _ = log.set_len(0);

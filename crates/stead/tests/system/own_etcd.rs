@@ -65,6 +65,24 @@ fn a_single_server_becomes_three_and_comes_back_from_each_loss() {
 }
 
 #[test]
+fn writes_go_on_while_a_lost_server_is_removed() {
+    let rack = Rack::bare("own-etcd-removal");
+    let cluster = &rack.cluster;
+    let invitation = cluster.sh(&rack.up("a", "--ha --node-name a")).ok();
+    ["b", "c"].iter().for_each(|machine| drop(rack.join(machine, &invitation)));
+    voters(cluster, "a", 3);
+    cluster.sh("head -c 700000 /dev/urandom > large").ok();
+    rack.power_off("c");
+    // These fill the socket from etcd's leader to the lost member.
+    (0..3)
+        .for_each(|nth| cluster.eventually(&format!("kubectl create configmap large-{nth}-$RANDOM --from-file large")));
+    cluster.kubectl("delete node c").ok();
+    voters(cluster, "a", 2);
+    cluster.kubectl("create configmap after").ok();
+    cluster.sh("! grep 'WARN.*etcd' a/stead.log b/stead.log").ok();
+}
+
+#[test]
 fn neither_a_snapshot_nor_a_copied_disk_runs_a_fenced_pod_twice() {
     let rack = Rack::bare("own-etcd-copies");
     let cluster = &rack.cluster;
