@@ -250,3 +250,18 @@ fn credentials_for_a_proxy_do_not_reach_the_pod() {
     let answer = stage.ask("a.test", "GET /", "proxy-authorization: Basic YTpi\nx-a: 1");
     assert!(answer.contains("x-a: 1") && !answer.contains("YTpi"), "{answer}");
 }
+
+#[test]
+fn a_write_that_a_pod_has_read_is_not_repeated() {
+    let mut stage = Stage::new();
+    stage.gateway(json!([{"name": "http", "port": 80, "protocol": "HTTP"}]));
+    stage.route("a", json!(["a.test"]), json!([rule("/", json!({"backendRefs": [{"name": "api", "port": 80}]}))]));
+    for (method, expected) in [("GET", "200"), ("PUT", "502"), ("DELETE", "502"), ("POST", "502")] {
+        // Both requests share a connection, so that one worker has them and keeps its connection to the pod.
+        let second = format!("{method} /once HTTP/1.1\r\nhost: a.test\r\nconnection: close\r\n\r\n");
+        let mut stream = TcpStream::connect(stage.socket(80)).unwrap();
+        write!(stream, "GET /last HTTP/1.1\r\nhost: a.test\r\n\r\n{second}").unwrap();
+        let answers = std::io::read_to_string(stream).unwrap();
+        assert_eq!(status(&answers[answers.rfind("HTTP/1.1 ").unwrap()..]), expected, "{method}: {answers}");
+    }
+}

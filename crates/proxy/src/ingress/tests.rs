@@ -57,7 +57,13 @@ fn answer(name: &str, mut stream: &TcpStream) -> Option<()> {
     let mut body = vec![0; length.unwrap_or(0)];
     reader.read_exact(&mut body).ok()?;
     let text = format!("{name}\n{head}{}", String::from_utf8_lossy(&body));
-    stream.write_all(format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{text}", text.len()).as_bytes()).ok()
+    stream.write_all(format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{text}", text.len()).as_bytes()).ok()?;
+    if head.starts_with("GET /last ") {
+        // Hangs up on the next request.
+        reader.read_line(&mut head).ok()?;
+        return None;
+    }
+    Some(())
 }
 
 /// A proxy and the cluster whose Ingresses it serves.
