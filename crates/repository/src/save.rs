@@ -3,7 +3,6 @@
 //! Guarantee (Complete): the library skips what it cannot read, so its counts are compared with those of the directories.
 
 use std::fs::{self, File};
-use std::io::BufReader;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -22,9 +21,6 @@ use stead_io::channel::Meter;
 
 use crate::catalog::{self, Backup};
 use crate::tasks::Member;
-
-/// The library asks for 4 KiB at a time while it looks for the end of a chunk.
-const READ_BYTES: usize = 128 << 10;
 
 /// Returns the sum of the files' sizes.
 pub fn save(
@@ -75,11 +71,10 @@ struct Unopened(PathBuf);
 type Entry = ReadSourceEntry<Unopened>;
 
 impl ReadSourceOpen for Unopened {
-    type Reader = BufReader<File>;
+    type Reader = File;
 
-    fn open(self) -> RusticResult<Self::Reader> {
-        let file = File::open(self.0).map_err(|error| RusticError::from(ErrorKind::InputOutput, error))?;
-        Ok(BufReader::with_capacity(READ_BYTES, file))
+    fn open(self) -> RusticResult<File> {
+        File::open(self.0).map_err(|error| RusticError::from(ErrorKind::InputOutput, error))
     }
 }
 
