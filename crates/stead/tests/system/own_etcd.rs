@@ -79,7 +79,7 @@ fn writes_go_on_while_a_lost_server_is_removed() {
     cluster.kubectl("delete node c").ok();
     voters(cluster, "a", 2);
     cluster.kubectl("create configmap after").ok();
-    cluster.sh("! grep 'WARN.*etcd' a/stead.log b/stead.log").ok();
+    cluster.sh("cat a/stead.log b/stead.log > logs && ! grep 'WARN.*etcd' logs").ok();
 }
 
 #[test]
