@@ -11,12 +11,13 @@
 //! It is a separate process because creating a container in a multithreaded process can deadlock.
 
 mod client;
-mod descendants;
 pub mod exec;
-mod join;
+pub(crate) mod join;
 pub(crate) mod node_dev;
 mod program;
 pub mod protocol;
+mod reaper;
+mod stdio;
 pub(crate) mod thaw;
 mod trace;
 
@@ -29,9 +30,11 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use libcontainer::container::builder::ContainerBuilder;
+use libcontainer::oci_spec::runtime::Spec;
 use libcontainer::syscall::syscall::SyscallType;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, WaitId, WaitIdOptions};
+use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer};
 
 use crate::cgroup::{Cgroups, devices};
 use crate::fence::Alarm;
@@ -60,7 +63,7 @@ pub fn main(args: &[String]) -> i32 {
         ["thaw", record] => thaw::main(Path::new(record)),
         ["users"] => user_namespace::main(None),
         ["users", group] => user_namespace::main(Some(group)),
-        ["exec", rest @ ..] => return exec::main(rest),
+        ["exec"] => return exec::main(),
         ["nfs", rest @ ..] => return nfs::main(rest),
         ["nfs-directory", rest @ ..] => return crate::mount::nfs_directory::main(rest),
         _ => Err(io::Error::other("this is an internal command of the server")),
@@ -83,7 +86,7 @@ fn run(dir: &Path) -> io::Result<()> {
     rustix::stdio::dup2_stdout(&null)?;
     drop(null);
     rustix::process::setsid()?;
-    if let Fork::Parent = sys::fork_single_threaded()? {
+    if let Fork::Parent(_) = sys::fork_single_threaded()? {
         return Ok(());
     }
     // By descriptor, because the data directory may be moved while the container runs.
@@ -111,6 +114,15 @@ fn run(dir: &Path) -> io::Result<()> {
 /// The cgroup for the helper processes of the cluster that a container's cgroup belongs to.
 fn group_of_shims(container: &str) -> String {
     Path::new(container).components().nth(1).map(|c| format!("/{}/shims", c.as_os_str().display())).unwrap_or_default()
+}
+
+/// libcontainer passes the OOM score to a container by setting it on the calling process.
+fn keeping_oom_score<T>(start: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    const SCORE: &str = "/proc/self/oom_score_adj";
+    let own = fs::read_to_string(SCORE)?;
+    let started = start();
+    let _ = fs::write(SCORE, own.trim());
+    started
 }
 
 struct Shim {
@@ -152,9 +164,7 @@ impl Shim {
         let _ = fs::remove_file(&spec.socket);
         let listener = UnixListener::bind(&spec.socket)?;
         listener.set_nonblocking(true)?;
-        let own_oom_score = fs::read_to_string("/proc/self/oom_score_adj")?;
-        let created = create(dir, &record, &cgroups);
-        let _ = fs::write("/proc/self/oom_score_adj", own_oom_score.trim());
+        let created = keeping_oom_score(|| create(dir, &record, &cgroups));
         let created = created.inspect_err(|_| {
             let _ = fs::remove_file(&spec.socket);
             let _ = cgroups.kill_all(&spec.cgroup);
@@ -207,7 +217,7 @@ impl Shim {
         let _ = self.cgroups.kill_all(&self.record.shim.cgroup);
         self.drain(&mut buffer);
         let signal = status.as_ref().and_then(|s| s.terminating_signal());
-        let code = status.as_ref().and_then(|s| s.exit_status()).or(signal.map(|s| 128 + s)).unwrap_or(255);
+        let code = reaper::exit_code(status.as_ref().and_then(|s| s.exit_status()), signal);
         Ok(ExitRecord {
             code,
             signal,
@@ -377,8 +387,9 @@ fn create(dir: &Path, record: &ContainerRecord, cgroups: &Cgroups) -> io::Result
     let mut builder = ContainerBuilder::new(record.id.clone(), SyscallType::Linux)
         .with_root_path(&spec.libcontainer_root)
         .map_err(io::Error::other)?
-        // The server waits no longer than until the container has started.
-        .with_executor(ProgramExecutor { reports_to_stderr: true });
+        .with_executor(ProgramExecutor);
+    let config = Spec::load(dir.join("config.json")).map_err(io::Error::other)?;
+    let owner = stdio::owner(&config)?;
     let mut outputs = Vec::new();
     let mut stdin = None;
     let mut terminal = None;
@@ -389,6 +400,7 @@ fn create(dir: &Path, record: &ContainerRecord, cgroups: &Cgroups) -> io::Result
     } else {
         for stream in [Stream::Stdout, Stream::Stderr] {
             let (read, write) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?;
+            stdio::give(&write, owner)?;
             builder = match stream {
                 Stream::Stdout => builder.with_stdout(write),
                 Stream::Stderr => builder.with_stderr(write),
@@ -398,11 +410,13 @@ fn create(dir: &Path, record: &ContainerRecord, cgroups: &Cgroups) -> io::Result
         if spec.stdin {
             let (read, write) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?;
             rustix::io::ioctl_fionbio(&write, true)?;
+            stdio::give(&read, owner)?;
             builder = builder.with_stdin(read);
             stdin = Some(File::from(write));
         }
     }
     sys::default_signals();
+    sys::leave_session_keyring();
     sys::set_undumpable()?;
     let sockets = spec.socket.parent().unwrap_or(&spec.libcontainer_root);
     let staged = StagedMounts::enter(dir, &[&spec.libcontainer_root, sockets])?;
@@ -412,11 +426,15 @@ fn create(dir: &Path, record: &ContainerRecord, cgroups: &Cgroups) -> io::Result
     if let Some(listener) = terminal {
         let master = receive_terminal(&listener)?;
         let _ = fs::remove_file(&console);
+        stdio::give(
+            ioctl_tiocgptpeer(&master, OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)?,
+            owner,
+        )?;
         rustix::io::ioctl_fionbio(&master, true)?;
         stdin = Some(master.try_clone()?);
         outputs.push(Output { file: master, stream: Stream::Stdout });
     }
-    devices::enforce(cgroups, &spec.cgroup, &dir.join("config.json"))?;
+    devices::enforce(cgroups, &spec.cgroup, &config)?;
     let pid = container.pid().and_then(|p| Pid::from_raw(p.as_raw())).ok_or_else(|| io::Error::other("no pid"))?;
     container.start().map_err(|e| describe(&e))?;
     Ok(Created { pid, outputs, stdin })

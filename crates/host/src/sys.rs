@@ -11,7 +11,8 @@ use std::path::PathBuf;
 
 /// Which process [`fork_single_threaded`] has returned in.
 pub enum Fork {
-    Parent,
+    /// With the id of the child.
+    Parent(rustix::process::Pid),
     Child,
 }
 
@@ -20,11 +21,21 @@ pub fn fork_single_threaded() -> io::Result<Fork> {
     let threads = std::fs::read_dir("/proc/self/task")?.count();
     assert_eq!(threads, 1, "fork is only sound in a process of one thread");
     // SAFETY: with a single thread (asserted above) no lock can be held by a thread that is missing in the child.
-    match unsafe { libc::fork() } {
-        -1 => Err(io::Error::last_os_error()),
-        0 => Ok(Fork::Child),
-        _ => Ok(Fork::Parent),
-    }
+    let child = check(unsafe { libc::fork() })?;
+    Ok(rustix::process::Pid::from_raw(child).map_or(Fork::Child, Fork::Parent))
+}
+
+/// Ends this process without exit handlers.
+pub fn exit_now(code: i32) -> ! {
+    // SAFETY: takes no pointers.
+    unsafe { libc::_exit(code) }
+}
+
+/// Replaces the session keyring, which may hold keys of whoever started the server, by an empty one. A kernel without
+/// keyrings has nothing to leave.
+pub fn leave_session_keyring() {
+    // SAFETY: a null name asks for an anonymous keyring.
+    unsafe { libc::syscall(libc::SYS_keyctl, libc::KEYCTL_JOIN_SESSION_KEYRING, std::ptr::null::<libc::c_char>()) };
 }
 
 /// Whether no process has opened this file a second time. Only then does the kernel grant a write lease (`F_SETLEASE(2const)`).
@@ -51,7 +62,8 @@ pub fn setns(fd: BorrowedFd<'_>, kind: libc::c_int) -> io::Result<()> {
 
 /// Closes all descriptors from `first` on. Only for processes in which no Rust value owns one of them.
 pub fn close_from(first: RawFd) {
-    // SAFETY: called when the re-executed shim starts, before it opens anything.
+    // SAFETY: called when the re-executed shim starts, before it opens anything, and by the reaper, which never returns
+    // to the owners.
     unsafe { libc::syscall(libc::SYS_close_range, first, libc::c_uint::MAX, 0) };
 }
 
@@ -182,15 +194,27 @@ pub fn ignore_sigpipe(ignore: bool) {
 /// Resets all signals to their default and unblocks them. Ignored signals are inherited across exec, and the server may have been
 /// started with some ignored, for instance by `nohup` or as a background job of a script. A shell could not even trap these.
 pub fn default_signals() {
-    // SAFETY: the disposition is a constant of libc and no handler is installed. Signals that cannot be set stay as
-    // they are. The set is initialised before it is used.
+    // The kernel's `sigaction` for SIG_DFL is all zeros. The C library's function would skip the two signals that the
+    // library reserves, which its `posix_spawn` leaves ignored.
+    let default = [0u64; 4];
+    // SAFETY: the array has the size of the kernel's structure, and no handler is installed. Signals that cannot be set
+    // stay as they are. The set is initialised before it is used.
     unsafe {
         for signal in 1..=libc::SIGRTMAX() {
-            libc::signal(signal, libc::SIG_DFL);
+            libc::syscall(libc::SYS_rt_sigaction, signal, &default, std::ptr::null_mut::<u64>(), size_of::<u64>());
         }
         let mut none: libc::sigset_t = std::mem::zeroed();
         libc::sigemptyset(&mut none);
         libc::sigprocmask(libc::SIG_SETMASK, &none, std::ptr::null_mut());
+    }
+}
+
+pub fn block_signals() {
+    // SAFETY: the set is initialised before it is used.
+    unsafe {
+        let mut all: libc::sigset_t = std::mem::zeroed();
+        libc::sigfillset(&mut all);
+        libc::sigprocmask(libc::SIG_SETMASK, &all, std::ptr::null_mut());
     }
 }
 

@@ -52,8 +52,7 @@ pub fn oci(is_privileged: bool, given: &[DeviceNode]) -> Vec<Value> {
 
 /// Applies the device rules of the bundle's `config.json` to the container's cgroup. libcontainer's own rules are less
 /// strict on v1, and it applies none on v2.
-pub fn enforce(cgroups: &Cgroups, group: &str, config: &Path) -> io::Result<()> {
-    let config = Spec::load(config).map_err(io::Error::other)?;
+pub fn enforce(cgroups: &Cgroups, group: &str, config: &Spec) -> io::Result<()> {
     let resources = config.linux().as_ref().and_then(|linux| linux.resources().as_ref());
     let rules: Vec<Rule> =
         resources.and_then(|all| all.devices().as_ref()).into_iter().flatten().map(Rule::of).collect();

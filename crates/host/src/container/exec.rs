@@ -14,7 +14,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use stead_node::action::ContainerRef;
 
-use crate::shim::exec::ExecSpec;
+use crate::shim::exec::{ExecSpec, PROCESS_FILE, SPEC_VARIABLE};
+use crate::shim::join;
 use crate::shim::protocol::{self, Request};
 use crate::{Host, record};
 
@@ -24,9 +25,9 @@ pub struct ExecRequest {
     pub command: Vec<String>,
     pub tty: bool,
     pub stdin: bool,
-    /// Kill the command after this time.
+    /// Kill the command and its descendants after this time.
     pub timeout: Option<Duration>,
-    /// With a timeout: kill its descendants, too, and do so as well when this process ends.
+    /// With a timeout: kill them, too, when this process ends.
     pub is_supervised: bool,
 }
 
@@ -112,24 +113,21 @@ impl Host {
             return Err(io::Error::other("cannot exec in a paused container; `stead unpause` lets it go on"));
         }
         let dir = self.paths.container(key);
-        let number = self.next_exec();
-        let process_file = self.paths.run.join("e").join(format!("{number}.json"));
-        std::fs::create_dir_all(self.paths.run.join("e"))?;
         let config: Value = record::read(&dir.join("config.json"))?.ok_or(io::ErrorKind::NotFound)?;
-        record::write(&process_file, &process(&config, request))?;
-        let container_config = (has_filter(&config) || has_user_namespace(&config)).then(|| dir.join("config.json"));
-        let console = request.tty.then(|| self.paths.run.join("e").join(format!("{number}.tty")));
+        let scratch = self.paths.run.join("e").join(self.next_exec());
+        std::fs::create_dir_all(&scratch)?;
+        record::write(&scratch.join(PROCESS_FILE), &process(&config, request))?;
         let spec = ExecSpec {
             libcontainer_root: known.record.shim.libcontainer_root.clone(),
             id: known.record.id.clone(),
-            process: process_file.clone(),
-            container_config,
-            console,
+            scratch,
+            container_config: dir.join("config.json"),
+            tty: request.tty,
             supervisor: request.is_supervised.then(|| std::process::id().cast_signed()),
-            timeout_ms: request.timeout.map(|t| u64::try_from(t.as_millis()).unwrap_or(u64::MAX)),
+            timeout: request.timeout,
         };
         let mut command = Command::new("/proc/self/exe");
-        command.args(["shim", "exec", &serde_json::to_string(&spec)?]).current_dir("/").env_clear();
+        command.args(["shim", "exec"]).current_dir("/").env_clear().env(SPEC_VARIABLE, serde_json::to_string(&spec)?);
         // A process group of its own, so that signals from our terminal do not reach it.
         command.process_group(0);
         if request.tty { exec_terminal(command) } else { exec_pipes(command, request.stdin) }
@@ -227,41 +225,16 @@ fn read_until(
     Ok(())
 }
 
-/// The capabilities needed to load a seccomp filter, and to drop them again.
-const FILTER_CAPABILITIES: [&str; 2] = ["CAP_SYS_ADMIN", "CAP_SETPCAP"];
-/// The capabilities needed to become a user of the pod's user namespace.
-const USER_NAMESPACE_CAPABILITIES: [&str; 3] = ["CAP_SYS_ADMIN", "CAP_SETPCAP", "CAP_CHOWN"];
-
-fn has_user_namespace(config: &Value) -> bool {
-    config["linux"]["namespaces"].as_array().into_iter().flatten().any(|one| one["type"] == "user")
-}
-
-fn has_filter(config: &Value) -> bool {
-    config["linux"]["seccomp"].is_object()
-}
-
 /// The OCI process of the container with another command.
 fn process(config: &Value, request: &ExecRequest) -> Value {
     let mut process = config["process"].clone();
     process["args"] = json!(request.command);
     process["terminal"] = json!(request.tty);
-    if let Some(map) = process.as_object_mut() {
-        map.remove("oomScoreAdj");
-    }
-    let needed: &[&str] = match has_filter(config) && process["noNewPrivileges"] != json!(true) {
-        _ if has_user_namespace(config) => &USER_NAMESPACE_CAPABILITIES,
-        true => &FILTER_CAPABILITIES,
-        false => &[],
-    };
-    if has_user_namespace(config) {
-        // Root of the machine, until the helper has joined the pod's user namespace.
-        process["user"] = json!({"uid": 0, "gid": 0});
-    }
-    if !needed.is_empty() {
-        // The helper drops them before the command starts.
-        for set in ["bounding", "effective", "permitted"] {
-            let Some(own) = process["capabilities"][set].as_array_mut() else { continue };
-            own.extend(needed.iter().map(|name| json!(name)).filter(|name| !own.contains(name)).collect::<Vec<_>>());
+    // `JoinExecutor` changes the user and drops these capabilities before the command starts.
+    process["user"] = json!({"uid": 0, "gid": 0});
+    for set in ["bounding", "effective", "permitted"] {
+        if let Some(own) = process["capabilities"][set].as_array_mut() {
+            own.extend(join::CAPABILITIES.map(|name| json!(name)));
         }
     }
     if request.tty

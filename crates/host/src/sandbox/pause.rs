@@ -29,7 +29,7 @@ pub fn hold(pin: &Path, group: &str) -> io::Result<()> {
 /// Forks the process that reaps zombies, and returns once that has no access to files any more.
 pub fn start_reaper() -> io::Result<()> {
     let (mut ready, mut done) = io::pipe()?;
-    if let Fork::Parent = sys::fork_single_threaded()? {
+    if let Fork::Parent(_) = sys::fork_single_threaded()? {
         drop(done);
         let died = |_| io::Error::other("the first process of the pod's process namespace ended");
         return ready.read_exact(&mut [0]).map_err(died);

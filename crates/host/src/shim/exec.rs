@@ -3,37 +3,40 @@
 //! Assumes: its standard streams are those of the command. With a terminal, descriptor 0 is a socket over which it sends the terminal.
 //! Upstream: exit code 126 if the command cannot be executed and 127 if it does not exist, as with shells and container runtimes.
 
+use std::fs;
 use std::io::{self, Write};
-use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use libcontainer::container::builder::ContainerBuilder;
 use libcontainer::syscall::syscall::SyscallType;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Pid, PidfdFlags, Signal, WaitId, WaitIdOptions};
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use serde::{Deserialize, Serialize};
 
-use crate::shim::descendants::{self, Subreaper};
 use crate::shim::join::JoinExecutor;
-use crate::shim::program::ProgramExecutor;
 use crate::shim::protocol::{receive_terminal, send};
+use crate::shim::reaper::{self, Reaper};
 use crate::sys;
 
-/// The argument of `stead shim exec`, as JSON.
+/// The variable with the [`ExecSpec`] as JSON. An argument would show in the reaper's command line, where a probe such as
+/// `pgrep -f postgres` could find the container's name.
+pub const SPEC_VARIABLE: &str = "STEAD_EXEC";
+/// The file in the scratch directory with the OCI process.
+pub const PROCESS_FILE: &str = "process.json";
+
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ExecSpec {
-    pub libcontainer_root: std::path::PathBuf,
+    pub libcontainer_root: PathBuf,
     pub id: String,
-    /// The file with the OCI process, derived from the container's.
-    pub process: std::path::PathBuf,
-    /// The container's `config.json`, if it has a seccomp filter or a user namespace.
-    pub container_config: Option<std::path::PathBuf>,
-    pub console: Option<std::path::PathBuf>,
-    /// The command is killed after this time.
-    pub timeout_ms: Option<u64>,
-    /// The process that waits for the outcome. If that ends, or the time is up, the command is killed with its descendants.
+    /// A directory of this exec alone, which is removed once the command runs.
+    pub scratch: PathBuf,
+    /// The container's `config.json`.
+    pub container_config: PathBuf,
+    pub tty: bool,
+    /// The command runs under a reaper, and is killed with its descendants after this time.
+    pub timeout: Option<Duration>,
+    /// The process that waits for the outcome. Its end counts as a timeout.
     pub supervisor: Option<i32>,
 }
 
@@ -44,8 +47,8 @@ pub const NOT_FOUND: i32 = 127;
 /// The exit code if the command was killed because of its timeout.
 pub const TIMED_OUT: i32 = 124;
 
-pub fn main(args: &[&str]) -> i32 {
-    let spec = args.first().and_then(|text| serde_json::from_str::<ExecSpec>(text).ok());
+pub fn main() -> i32 {
+    let spec = std::env::var(SPEC_VARIABLE).ok().and_then(|text| serde_json::from_str::<ExecSpec>(&text).ok());
     let Some(spec) = spec else { return CANNOT_RUN };
     match run(&spec) {
         Ok(code) => code,
@@ -62,64 +65,52 @@ pub fn main(args: &[&str]) -> i32 {
 }
 
 fn run(spec: &ExecSpec) -> io::Result<i32> {
-    let handover = match spec.console {
-        Some(_) => Some(UnixStream::from(sys::inherited_fd(0)?)),
-        None => None,
-    };
-    sys::close_on_exec_from(3);
-    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
-    let mut builder = ContainerBuilder::new(spec.id.clone(), SyscallType::Linux)
-        .with_root_path(&spec.libcontainer_root)
-        .map_err(io::Error::other)?;
-    let supervisor = spec.supervisor.and_then(Pid::from_raw);
-    let supervisor = supervisor.map(|pid| rustix::process::pidfd_open(pid, PidfdFlags::empty())).transpose()?;
-    let is_wanted = supervisor.is_some();
-    builder = match &spec.container_config {
-        Some(path) => builder.with_executor(Subreaper { is_wanted, executor: JoinExecutor::of(path)? }),
-        None => builder.with_executor(Subreaper { is_wanted, executor: ProgramExecutor { reports_to_stderr: false } }),
-    };
-    let mut terminal = None;
-    if let Some(path) = &spec.console {
-        terminal = Some(UnixListener::bind(path)?);
-        builder = builder.with_console_socket(Some(path));
-    }
-    sys::ignore_sigpipe(false);
-    sys::set_undumpable()?;
-    let built = builder.as_tenant().with_detach(true).with_process(Some(&spec.process)).build();
-    sys::ignore_sigpipe(true);
-    if let Some(path) = &spec.console {
-        let _ = std::fs::remove_file(path);
-    }
-    let pid = built.map_err(|e| io::Error::other(innermost(&e)))?;
-    let pid = Pid::from_raw(pid.as_raw()).ok_or_else(|| io::Error::other("no pid"))?;
-    let pidfd = rustix::process::pidfd_open(pid, PidfdFlags::empty())?;
-    if let (Some(listener), Some(conn)) = (terminal, handover) {
-        let master = receive_terminal(&listener)?;
-        send(&conn, b"\n", &[master.into()])?;
-    }
+    let supervisor =
+        spec.supervisor.and_then(Pid::from_raw).map(|pid| pidfd_open(pid, PidfdFlags::empty())).transpose()?;
+    let (pipe, reaper_pipe) = io::pipe()?;
+    let executor = JoinExecutor::of(&spec.container_config, spec.timeout.map(|_| reaper_pipe));
+    let started = executor.and_then(|executor| super::keeping_oom_score(|| start(spec, executor)));
+    let _ = fs::remove_dir_all(&spec.scratch);
+    let pid = started?;
+    let pidfd = pidfd_open(pid, PidfdFlags::empty())?;
     release_streams()?;
-    let timeout = spec.timeout_ms.map(Duration::from_millis);
-    if let Some(timeout) = timeout
-        && !ends_in_time(&pidfd, timeout, supervisor.as_ref())?
-    {
-        if supervisor.is_some() {
-            descendants::kill(pid);
-        }
-        let _ = rustix::process::pidfd_send_signal(&pidfd, Signal::KILL);
-        rustix::process::waitid(WaitId::PidFd(pidfd.as_fd()), WaitIdOptions::EXITED)?;
-        return Ok(TIMED_OUT);
+    let Some(timeout) = spec.timeout else { return reaper::wait_for(&pidfd) };
+    let mut reaper = Reaper { pid, pidfd, pipe };
+    if let Some(code) = reaper.wait(timeout, supervisor.as_ref())? {
+        return Ok(code);
     }
-    let status = rustix::process::waitid(WaitId::PidFd(pidfd.as_fd()), WaitIdOptions::EXITED)?;
-    let signal = status.as_ref().and_then(|s| s.terminating_signal());
-    Ok(status.as_ref().and_then(|s| s.exit_status()).or(signal.map(|s| 128 + s)).unwrap_or(255))
+    reaper.kill_descendants()?;
+    Ok(TIMED_OUT)
 }
 
-/// Waits for the end of a command. False if the time is up first, or its supervisor ends.
-fn ends_in_time(command: &OwnedFd, timeout: Duration, supervisor: Option<&OwnedFd>) -> io::Result<bool> {
-    let mut ends: Vec<PollFd<'_>> =
-        [command].into_iter().chain(supervisor).map(|fd| PollFd::new(fd, PollFlags::IN)).collect();
-    rustix::io::retry_on_intr(|| poll(&mut ends, Timespec::try_from(timeout).ok().as_ref()))?;
-    Ok(!ends[0].revents().is_empty())
+fn start(spec: &ExecSpec, executor: JoinExecutor) -> io::Result<Pid> {
+    sys::close_on_exec_from(3);
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
+    // libcontainer leaves a socket beside the container's state for each command, so it gets a copy of the state.
+    let state = Path::new(&spec.id).join("state.json");
+    fs::create_dir_all(spec.scratch.join(&spec.id))?;
+    fs::copy(spec.libcontainer_root.join(&state), spec.scratch.join(&state))?;
+    let mut builder = ContainerBuilder::new(spec.id.clone(), SyscallType::Linux)
+        .with_root_path(&spec.scratch)
+        .map_err(io::Error::other)?
+        .with_executor(executor);
+    let mut terminal = None;
+    if spec.tty {
+        let console = spec.scratch.join("tty");
+        terminal = Some(UnixListener::bind(&console)?);
+        builder = builder.with_console_socket(Some(console));
+    }
+    sys::default_signals();
+    sys::leave_session_keyring();
+    sys::set_undumpable()?;
+    let built = builder.as_tenant().with_detach(true).with_process(Some(spec.scratch.join(PROCESS_FILE))).build();
+    sys::ignore_sigpipe(true);
+    let pid = built.map_err(|error| io::Error::other(innermost(&error)))?;
+    if let Some(listener) = terminal {
+        let server = UnixStream::from(sys::inherited_fd(0)?);
+        send(&server, b"\n", &[receive_terminal(&listener)?.into()])?;
+    }
+    Pid::from_raw(pid.as_raw()).ok_or_else(|| io::Error::other("no pid"))
 }
 
 /// Closes the command's streams in this process. Otherwise their readers would not see the end until this process exits.
@@ -136,5 +127,6 @@ fn innermost(error: &dyn std::error::Error) -> String {
     while let Some(inner) = last.source() {
         last = inner;
     }
-    last.to_string()
+    // libcontainer pads the errors of an executor with zeros.
+    last.to_string().trim_end_matches('\0').to_owned()
 }

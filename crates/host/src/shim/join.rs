@@ -1,110 +1,110 @@
-//! Applies the seccomp filter and the user namespace of a container to commands that join it. libcontainer does that
-//! only for the container's first process.
+//! Makes a command that joins a container like the container's first process: its user, user namespace, capabilities and
+//! seccomp filter. libcontainer applies only some of these to such commands.
 //!
-//! Guarantees: no command runs without its container's seccomp filter, or with a user or capability that the container does not have.
-//! Loading a filter needs CAP_SYS_ADMIN unless no_new_privs is set, and joining a user namespace needs root of the
-//! machine. The process has both until then, and drops them before the command starts.
+//! Guarantees: no command runs without its container's seccomp filter, or with a user or capability that the container
+//! does not have.
+//! Assumes: libcontainer has left the process as root of the machine, with [`CAPABILITIES`] besides the container's.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, PipeWriter};
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
 
 use libcontainer::capabilities::{drop_privileges, reset_effective};
-use libcontainer::oci_spec::runtime::{LinuxCapabilities, LinuxNamespaceType, LinuxSeccomp, Spec};
+use libcontainer::oci_spec::runtime::{LinuxSeccomp, Process, Spec};
 use libcontainer::seccomp::initialize_seccomp;
 use libcontainer::syscall::syscall::create_syscall;
 use libcontainer::workload::{Executor, ExecutorError, ExecutorValidationError};
 use rustix::process::{Gid, Uid};
 use rustix::thread::{set_keep_capabilities, set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 
-use crate::sandbox::user_namespace;
-use crate::shim::program;
+use crate::shim::{program, reaper, stdio};
 use crate::sys;
+
+/// What the steps below need. They are dropped before the command starts.
+pub const CAPABILITIES: [&str; 5] = ["CAP_SYS_ADMIN", "CAP_SETPCAP", "CAP_CHOWN", "CAP_SETUID", "CAP_SETGID"];
 
 #[derive(Clone)]
 pub struct JoinExecutor {
+    first_process: Process,
     filter: Option<LinuxSeccomp>,
-    /// The container's capabilities; `None` if the command already has exactly these.
-    capabilities: Option<LinuxCapabilities>,
-    users: Option<Users>,
-}
-
-/// A pod's user namespace, and the user of the command in it.
-#[derive(Clone)]
-struct Users {
-    namespace: Arc<File>,
-    /// The uid of the pod's root on the machine.
-    first: u32,
-    uid: u32,
-    gid: u32,
-    groups: Vec<u32>,
+    user_namespace: Option<Arc<File>>,
+    stream_owner: Uid,
+    /// Set if the command is to run under a reaper.
+    reaper_pipe: Option<Arc<PipeWriter>>,
 }
 
 impl JoinExecutor {
     /// Reads the container's `config.json`.
-    pub fn of(config: &Path) -> io::Result<JoinExecutor> {
-        let spec = Spec::load(config).map_err(io::Error::other)?;
-        let linux = spec.linux().as_ref();
-        let filter = linux.and_then(|linux| linux.seccomp().clone());
-        let namespaces = linux.and_then(|linux| linux.namespaces().as_deref()).unwrap_or_default();
-        let pin =
-            namespaces.iter().find(|one| one.typ() == LinuxNamespaceType::User).and_then(|one| one.path().clone());
-        let process = spec.process().as_ref().ok_or_else(|| io::Error::other("the container has no process"))?;
-        let users = pin.map(|pin| {
-            let user = process.user();
-            io::Result::Ok(Users {
-                first: user_namespace::first_id_of(&pin)?,
-                namespace: Arc::new(File::open(&pin)?),
-                uid: user.uid(),
-                gid: user.gid(),
-                groups: user.additional_gids().clone().unwrap_or_default(),
-            })
-        });
-        let users = users.transpose()?;
-        let is_given = process.no_new_privileges() == Some(true) && users.is_none();
-        Ok(JoinExecutor { filter, capabilities: process.capabilities().clone().filter(|_| !is_given), users })
+    pub fn of(config: &Path, reaper_pipe: Option<PipeWriter>) -> io::Result<JoinExecutor> {
+        let config = Spec::load(config).map_err(io::Error::other)?;
+        Ok(JoinExecutor {
+            first_process: config.process().clone().ok_or_else(|| io::Error::other("the container has no process"))?,
+            filter: config.linux().as_ref().and_then(|linux| linux.seccomp().clone()),
+            user_namespace: stdio::user_namespace_of(&config).map(File::open).transpose()?.map(Arc::new),
+            stream_owner: stdio::owner(&config)?,
+            reaper_pipe: reaper_pipe.map(Arc::new),
+        })
     }
-}
 
-impl Users {
-    /// Joins the user namespace as the container's user, with all capabilities there and none outside.
-    fn enter(&self) -> io::Result<()> {
-        if rustix::termios::isatty(io::stdin()) {
-            // The terminal was created by root of the machine, whose uid does not exist in the namespace.
-            rustix::fs::fchown(io::stdin(), Some(Uid::from_raw(self.first + self.uid)), None)?;
+    fn prepare(&self) -> io::Result<()> {
+        for stream in [rustix::stdio::stdin(), rustix::stdio::stdout(), rustix::stdio::stderr()] {
+            stdio::give(stream, self.stream_owner)?;
         }
-        sys::setns(self.namespace.as_fd(), libc::CLONE_NEWUSER)?;
+        if let Some(pipe) = &self.reaper_pipe {
+            reaper::start(pipe)?;
+        }
+        self.become_user()?;
+        // The filter may forbid dropping capabilities, but without no_new_privs loading it needs CAP_SYS_ADMIN.
+        if self.first_process.no_new_privileges() == Some(true) {
+            self.drop_capabilities()?;
+            self.load_filter()
+        } else {
+            self.load_filter()?;
+            self.drop_capabilities()
+        }
+    }
+
+    /// Keeps the capabilities.
+    fn become_user(&self) -> io::Result<()> {
+        if let Some(namespace) = &self.user_namespace {
+            sys::setns(namespace.as_fd(), libc::CLONE_NEWUSER)?;
+        }
         set_keep_capabilities(true)?;
-        let groups: Vec<Gid> = self.groups.iter().map(|group| Gid::from_raw(*group)).collect();
+        let user = self.first_process.user();
+        let groups: Vec<Gid> = user.additional_gids().iter().flatten().map(|group| Gid::from_raw(*group)).collect();
         set_thread_groups(&groups)?;
-        let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
+        let gid = Gid::from_raw(user.gid());
         set_thread_res_gid(gid, gid, gid)?;
+        let uid = Uid::from_raw(user.uid());
         set_thread_res_uid(uid, uid, uid)?;
         reset_effective(create_syscall().as_ref()).map_err(io::Error::other)
+    }
+
+    fn load_filter(&self) -> io::Result<()> {
+        if let Some(filter) = &self.filter {
+            initialize_seccomp(filter).map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+
+    fn drop_capabilities(&self) -> io::Result<()> {
+        let own = self.first_process.capabilities().as_ref();
+        let own = own.ok_or_else(|| io::Error::other("the container lists no capabilities"))?;
+        drop_privileges(own, create_syscall().as_ref()).map_err(io::Error::other)
     }
 }
 
 impl Executor for JoinExecutor {
     fn exec(&self, spec: &Spec) -> Result<(), ExecutorError> {
-        let other = |what: &str, why: &dyn std::error::Error| ExecutorError::Other(format!("{what}: {why}"));
-        if let Some(users) = &self.users {
-            users.enter().map_err(|e| other("enter the user namespace", &e))?;
-            program::check(spec).map_err(|e| ExecutorError::Other(e.to_string()))?;
-        }
-        if let Some(filter) = &self.filter {
-            initialize_seccomp(filter).map_err(|e| other("load the seccomp filter", &e))?;
-        }
-        if let Some(own) = &self.capabilities {
-            let given_up = drop_privileges(own, create_syscall().as_ref());
-            given_up.map_err(|e| other("give up capabilities", &e))?;
-        }
+        self.prepare().map_err(|error| ExecutorError::Other(format!("exec: join the container: {error}")))?;
+        program::check(spec).map_err(|error| ExecutorError::Other(error.to_string()))?;
         Err(ExecutorError::Other(program::run(spec)))
     }
 
-    fn validate(&self, spec: &Spec) -> Result<(), ExecutorValidationError> {
-        // With a user namespace the user changes later, and `exec` checks the program then.
-        if self.users.is_some() { Ok(()) } else { program::check(spec) }
+    /// Whether the user may run the program shows only in `exec`, after the change of user.
+    fn validate(&self, _: &Spec) -> Result<(), ExecutorValidationError> {
+        Ok(())
     }
 }

@@ -15,17 +15,13 @@ use rustix::fs::{Access, AtFlags, CWD};
 
 /// Executes the program in a process that libcontainer has prepared.
 #[derive(Clone)]
-pub struct ProgramExecutor {
-    /// Write the reason of a failure to the container's output, because nobody waits for it.
-    pub reports_to_stderr: bool,
-}
+pub struct ProgramExecutor;
 
 impl Executor for ProgramExecutor {
     fn exec(&self, spec: &Spec) -> Result<(), ExecutorError> {
         let why = run(spec);
-        if self.reports_to_stderr {
-            let _ = writeln!(std::io::stderr(), "{why}");
-        }
+        // The server has stopped waiting by now, so the reason goes to the container's log.
+        let _ = writeln!(std::io::stderr(), "{why}");
         Err(ExecutorError::Other(why))
     }
 

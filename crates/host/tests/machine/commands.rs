@@ -27,6 +27,8 @@ pub const TESTS: &[Test] = &[
     ),
     ("mount_points_behind_symlinks_are_resolved", mount_points_behind_symlinks_are_resolved),
     ("environment_variables_are_read_from_files", environment_variables_are_read_from_files),
+    ("any_user_can_open_its_standard_streams", any_user_can_open_its_standard_streams),
+    ("children_of_probes_and_hooks_never_reach_process_1", children_of_probes_and_hooks_never_reach_process_1),
     ("exec_can_use_a_terminal", exec_can_use_a_terminal),
     ("exec_works_after_a_restart_of_the_server", exec_works_after_a_restart_of_the_server),
     ("attach_connects_to_the_first_process", attach_connects_to_the_first_process),
@@ -397,4 +399,50 @@ fn hooks_report_success_and_failure() {
     let start = Instant::now();
     assert_eq!(run(HookAction::Sleep(Duration::from_millis(200))), Ok(None));
     assert!(start.elapsed() >= Duration::from_millis(200));
+}
+
+fn any_user_can_open_its_standard_streams() {
+    let world = World::new("stdio");
+    let script = "for stream in in out err; do : <> /dev/std$stream || exit 1; done";
+    for (pod, user_namespace) in [("uid-1", false), ("uid-2", true)] {
+        world.perform(Action::EnsureSandbox(Box::new(SandboxSpec { user_namespace, ..sandbox(pod) })));
+        let as_user = |name: &str, script: &str| {
+            let security = Security { run_as_user: Some(101), ..Security::default() };
+            ContainerSpec { security, stdin: true, ..container(pod, name, script) }
+        };
+        world.start_spec(as_user("main", IDLE));
+        for tty in [false, true] {
+            let (exit, said) = world.run_spec(ContainerSpec { tty, ..as_user(&format!("tty-{tty}"), script) });
+            assert_eq!(exit.code, 0, "{pod}: {said}");
+            let command = vec!["sh".into(), "-c".into(), script.into()];
+            let request = ExecRequest { command, tty, stdin: true, ..ExecRequest::default() };
+            assert_eq!(world.host().exec(&key(pod, "main", 0), &request).unwrap().wait().unwrap(), 0, "{pod} {tty}");
+        }
+    }
+}
+
+fn children_of_probes_and_hooks_never_reach_process_1() {
+    let world = World::new("reaper");
+    world.sandbox("uid-1");
+    // It waits for no child, so each one that it is handed stays in the list.
+    world.start("uid-1", "main", "exec sleep 999");
+    let count = |pattern: &str| {
+        read_all(exec(&world, &format!("ps -o ppid,args | grep -c '{pattern}'"), false).take_streams().stdout)
+    };
+    let hook = |hook: Hook, script: &str, timeout: Duration| {
+        let action = HookAction::Run(shell(script));
+        match world.perform(Action::RunHook { container: key("uid-1", "main", 0), hook, action, timeout }) {
+            Observation::HookDone { result, .. } => result,
+            other => panic!("{other:?}"),
+        }
+    };
+    let slow = "(setsid sleep 3600 &); sh -c 'sleep 3600; true'; true";
+    let short = Duration::from_millis(500);
+    assert!(matches!(probe(&world, shell(slow), short), ProbeResult::Failure(_)));
+    assert!(hook(Hook::Requested, slow, short).is_err());
+    assert_eq!(count("[s]leep 3600"), "0\n");
+    // A hook may start a daemon.
+    assert_eq!(hook(Hook::PostStart, "sleep 3601 > /dev/null 2>&1 &", PATIENCE), Ok(None));
+    assert_eq!(count("[s]leep 3601"), "1\n");
+    assert_eq!(count("^ *1 "), "0\n");
 }
