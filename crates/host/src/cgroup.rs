@@ -19,7 +19,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use stead_node::action::Resources;
 
-const ROOT: &str = "/sys/fs/cgroup";
+pub(crate) const ROOT: &str = "/sys/fs/cgroup";
 /// How long a process may take to exit after SIGKILL. One that takes longer hangs in the kernel, for instance on a dead disk.
 const KILL_WAIT: Duration = Duration::from_secs(10);
 
@@ -78,17 +78,6 @@ impl Cgroups {
             root.file_name().and_then(|n| n.to_str()).is_some_and(|n| n.split(',').any(|c| c == controller))
         };
         self.roots.iter().find(names).map(|root| root.join(relative))
-    }
-
-    /// The v1 mount points, preceded by the directory that contains them. Empty on v2.
-    pub fn v1_mounts(&self) -> Vec<String> {
-        if self.is_v2 {
-            return Vec::new();
-        }
-        std::iter::once(Path::new(ROOT))
-            .chain(self.roots.iter().map(PathBuf::as_path))
-            .map(|path| path.display().to_string())
-            .collect()
     }
 
     fn make(&self, dir: &Path) -> io::Result<()> {

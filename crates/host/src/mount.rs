@@ -388,8 +388,33 @@ pub fn bind_fd(source: std::os::fd::BorrowedFd<'_>, target: &Path) -> io::Result
         | OpenTreeFlags::AT_EMPTY_PATH
         | OpenTreeFlags::AT_RECURSIVE;
     let tree = rustix::mount::open_tree(source, "", flags)?;
-    rustix::mount::move_mount(tree.as_fd(), "", CWD, target, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
-    Ok(())
+    attach(&tree, target)
+}
+
+/// A detached bind mount of a path.
+pub(crate) fn open_tree(source: &Path, is_recursive: bool) -> io::Result<OwnedFd> {
+    let mut flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
+    if is_recursive {
+        flags |= OpenTreeFlags::AT_RECURSIVE;
+    }
+    rustix::mount::open_tree(CWD, source, flags)
+        .map_err(|e| io::Error::new(e.kind(), format!("mount {}: {}", source.display(), io::Error::from(e))))
+}
+
+pub(crate) fn attach(tree: &OwnedFd, target: &Path) -> io::Result<()> {
+    Ok(rustix::mount::move_mount(tree.as_fd(), "", CWD, target, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?)
+}
+
+/// Replaces all mounts by an empty tmpfs. The calling process must have a mount namespace of its own.
+pub(crate) fn enter_empty_root() -> io::Result<()> {
+    rustix::mount::mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
+    let place = crate::run_dir("");
+    mount("tmpfs", "tmpfs", &place, MountFlags::NOSUID | MountFlags::NODEV, "mode=755")?;
+    rustix::process::chdir(&place)?;
+    // The old root is now mounted on top of the new one.
+    rustix::process::pivot_root(".", ".")?;
+    rustix::mount::unmount(".", UnmountFlags::DETACH)?;
+    Ok(rustix::process::chdir("/")?)
 }
 
 /// An open directory, named by its descriptor: the name is short, needs no escaping, and stays valid when the directory is moved.

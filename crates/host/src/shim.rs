@@ -17,6 +17,7 @@ pub(crate) mod node_dev;
 mod program;
 pub mod protocol;
 mod reaper;
+mod stage;
 mod stdio;
 pub(crate) mod thaw;
 mod trace;
@@ -39,7 +40,6 @@ use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer};
 use crate::cgroup::{Cgroups, devices};
 use crate::fence::Alarm;
 use crate::log::{Stream, Writer};
-use crate::mount::idmap::StagedMounts;
 use crate::mount::{DirFd, nfs};
 use crate::record::{self, ContainerRecord, ExitRecord, RunningRecord};
 use crate::sandbox::{pause, user_namespace};
@@ -59,7 +59,7 @@ pub fn main(args: &[String]) -> i32 {
     let result = match args.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
         ["run", dir] => run(Path::new(dir)),
         ["hold", pin, group] => pause::hold(Path::new(pin), group),
-        ["dev", root] => node_dev::main(Path::new(root)),
+        ["dev"] => node_dev::main(Path::new(stage::ROOT)),
         ["thaw", record] => thaw::main(Path::new(record)),
         ["users"] => user_namespace::main(None),
         ["users", group] => user_namespace::main(Some(group)),
@@ -418,11 +418,9 @@ fn create(dir: &Path, record: &ContainerRecord, cgroups: &Cgroups) -> io::Result
     sys::default_signals();
     sys::leave_session_keyring();
     sys::set_undumpable()?;
-    let sockets = spec.socket.parent().unwrap_or(&spec.libcontainer_root);
-    let staged = StagedMounts::enter(dir, &[&spec.libcontainer_root, sockets])?;
-    let built = builder.as_init(dir).with_systemd(false).with_detach(true).build().map_err(|e| describe(&e));
-    staged.map(StagedMounts::leave).transpose()?;
-    let mut container = built?;
+    let mut container = stage::with(dir, spec, cgroups, |bundle| {
+        builder.as_init(bundle).with_systemd(false).with_detach(true).build().map_err(|e| describe(&e))
+    })?;
     if let Some(listener) = terminal {
         let master = receive_terminal(&listener)?;
         let _ = fs::remove_file(&console);

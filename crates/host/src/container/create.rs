@@ -103,7 +103,7 @@ impl Host {
             user: &user,
             root: &root,
             cgroup: &group,
-            cgroup_mounts: &self.cgroups.v1_mounts(),
+            is_cgroup_v2: self.cgroups.is_v2,
             pod_run: &self.paths.pod_run(&key.pod),
             mounts: &mounts,
             devices: &devices,

@@ -103,9 +103,7 @@ pub struct Context<'a> {
     pub user: &'a User,
     pub root: &'a Path,
     pub cgroup: &'a str,
-    /// Where the container sees the cgroup v1 hierarchies. libcontainer mounts them writable, so a container could
-    /// raise its own limits: they are made read-only.
-    pub cgroup_mounts: &'a [String],
+    pub is_cgroup_v2: bool,
     /// `/run/…/pods/<uid>`, which holds the pod's namespaces and shared memory.
     pub pod_run: &'a Path,
     pub mounts: &'a [BindMount],
@@ -319,12 +317,16 @@ fn mounts(spec: &ContainerSpec, context: &Context) -> Vec<Value> {
     all
 }
 
-fn namespaces(context: &Context) -> Vec<Value> {
+fn namespaces(spec: &ContainerSpec, context: &Context) -> Vec<Value> {
     let own = |kind: &str| json!({"type": kind});
     let at = |kind: &str, path: &Path| json!({"type": kind, "path": path});
     let pins = context.pod_run.join("ns");
     let sandbox = context.sandbox;
-    let mut all = vec![own("mount"), own("cgroup")];
+    let mut all = vec![own("mount")];
+    // As with containerd. Privileged agents watch the cgroups of the whole node.
+    if context.is_cgroup_v2 && !spec.security.privileged {
+        all.push(own("cgroup"));
+    }
     match (sandbox.host_pid, context.pid_namespace) {
         (true, _) => {}
         (false, Some(path)) => all.push(at("pid", path)),
@@ -397,7 +399,7 @@ pub fn oci(spec: &ContainerSpec, context: &Context, seccomp_profile: Option<Valu
         "root": {"path": context.root, "readonly": spec.security.read_only_root},
         "mounts": mounts(spec, context),
         "linux": {
-            "namespaces": namespaces(context),
+            "namespaces": namespaces(spec, context),
             "cgroupsPath": context.cgroup,
             "resources": resources(spec, context),
             "rootfsPropagation": "private",
@@ -408,8 +410,7 @@ pub fn oci(spec: &ContainerSpec, context: &Context, seccomp_profile: Option<Valu
         config["process"]["noNewPrivileges"] = json!(true);
     }
     if context.mounts.iter().any(BindMount::is_node_dev) {
-        config["hooks"] =
-            json!({"createContainer": [{"path": "/proc/self/exe", "args": ["stead", "shim", "dev", context.root]}]});
+        config["hooks"] = json!({"createContainer": [{"path": "/proc/self/exe", "args": ["stead", "shim", "dev"]}]});
     }
     let shares = context.mounts.iter().map(|m| m.propagation);
     if let Some(most) = shares.filter(|p| *p != Propagation::None).max_by_key(|p| *p == Propagation::Bidirectional) {
@@ -422,8 +423,7 @@ pub fn oci(spec: &ContainerSpec, context: &Context, seccomp_profile: Option<Valu
             false => (&MASKED_PATHS[..], &READONLY_PATHS[..]),
         };
         config["linux"]["maskedPaths"] = json!(masked);
-        let read_only = read_only.iter().copied().chain(context.cgroup_mounts.iter().map(String::as_str));
-        config["linux"]["readonlyPaths"] = json!(read_only.collect::<Vec<_>>());
+        config["linux"]["readonlyPaths"] = json!(read_only);
     }
     let devices: Vec<Value> = context
         .devices
@@ -481,7 +481,7 @@ mod tests {
             user: &user,
             root: Path::new("/r"),
             cgroup: "/g",
-            cgroup_mounts: &[],
+            is_cgroup_v2: true,
             pod_run: Path::new("/p"),
             mounts: &[],
             devices: &[],

@@ -7,11 +7,9 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::Path;
 
-use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags};
-use rustix::process::{chdir, pivot_root};
+use rustix::mount::MountFlags;
 
 use crate::cgroup::Cgroups;
-use crate::record::run_dir;
 use crate::sys::{self, Fork};
 
 /// `stead shim hold PIN GROUP`: creates the PID namespace and pins it at `pin`.
@@ -48,14 +46,6 @@ pub fn start_reaper() -> io::Result<()> {
 /// Moves to a mount namespace that contains a single empty directory.
 fn leave_file_systems() -> io::Result<()> {
     sys::unshare(libc::CLONE_NEWNS)?;
-    rustix::mount::mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
-    let place = run_dir("");
-    let flags = MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
-    rustix::mount::mount("tmpfs", &place, "tmpfs", flags, Some(c"size=4k,mode=555"))?;
-    chdir(&place)?;
-    // The old root is now mounted on top of the new one.
-    pivot_root(".", ".")?;
-    rustix::mount::unmount(".", UnmountFlags::DETACH)?;
-    chdir("/")?;
-    Ok(())
+    crate::mount::enter_empty_root()?;
+    Ok(rustix::mount::mount_remount("/", MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV, "")?)
 }
