@@ -21,6 +21,7 @@ use stead_node::action::{FileContent, FsGroup, HostPathKind, Volume, VolumeSourc
 pub mod fs_group;
 pub mod idmap;
 pub mod image_volume;
+pub mod local;
 pub mod loop_device;
 pub mod nfs;
 pub mod nfs_directory;
@@ -79,16 +80,21 @@ pub fn mounts_below(path: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(below.into_iter().rev().map(|mount| mount.point).collect())
 }
 
+/// Where a volume is mounted for one pod.
+pub fn pod_mount(pod_run: &Path, volume: &str) -> PathBuf {
+    pod_run.join("volumes").join(volume)
+}
+
 /// The path of a volume on the node, unless `csi.rs` chooses it.
 pub fn volume_path(volume: &Volume, sandbox: &Path, pod_run: &Path) -> PathBuf {
     match &volume.source {
         VolumeSource::EmptyDir => sandbox.join("volumes").join(&volume.name),
         VolumeSource::Memory { .. } | VolumeSource::Files { .. } | VolumeSource::Nfs(_) | VolumeSource::Csi(_) => {
-            pod_run.join("volumes").join(&volume.name)
+            pod_mount(pod_run, &volume.name)
         }
-        VolumeSource::HostPath { path, .. } | VolumeSource::Directory { path, .. } | VolumeSource::Local { path } => {
-            path.clone()
-        }
+        VolumeSource::HostPath { path, .. } | VolumeSource::Directory { path, .. } => path.clone(),
+        VolumeSource::Local(source) if local::is_device(source) => pod_mount(pod_run, &volume.name),
+        VolumeSource::Local(source) => source.path.clone(),
         VolumeSource::Block { device } => device.clone(),
         VolumeSource::Disk { path, .. } => path.join(loop_device::FILE),
     }
@@ -96,7 +102,7 @@ pub fn volume_path(volume: &Volume, sandbox: &Path, pod_run: &Path) -> PathBuf {
 
 /// Creates a volume and, for a mounted one, mounts it; `pod_run` is the pod's tmpfs. If containers may already use the
 /// volume (`is_in_use`), owners and modes of its files are not changed.
-pub fn ensure_volume(volume: &Volume, at: &Path, is_in_use: bool, now: Timestamp) -> io::Result<()> {
+pub fn ensure_volume(volume: &Volume, at: &Path, pod_run: &Path, is_in_use: bool, now: Timestamp) -> io::Result<()> {
     match &volume.source {
         VolumeSource::EmptyDir => return make_empty_directory(at, volume.fs_group),
         VolumeSource::Memory { size_bytes } => {
@@ -111,14 +117,9 @@ pub fn ensure_volume(volume: &Volume, at: &Path, is_in_use: bool, now: Timestamp
         VolumeSource::Disk { path, bytes } => {
             return make_persistent_directory(path).and_then(|()| loop_device::ensure(path, *bytes));
         }
-        VolumeSource::Local { path } => match fs::metadata(path) {
-            Ok(meta) if meta.is_dir() => {}
-            Ok(_) => return Err(io::Error::other(format!("path {:?} is not a directory", path.display().to_string()))),
-            Err(e) if e.kind() == io::ErrorKind::NotFound => {
-                return Err(io::Error::new(e.kind(), format!("path {:?} does not exist", path.display().to_string())));
-            }
-            Err(e) => return Err(e),
-        },
+        VolumeSource::Local(source) => {
+            return local::ensure(source, &pod_mount(pod_run, &volume.name), volume.fs_group.filter(|_| !is_in_use));
+        }
         VolumeSource::HostPath { kind, .. } => return ensure_host_path(at, *kind),
         // Its driver has mounted it.
         VolumeSource::Csi(_) => return Ok(()),

@@ -16,7 +16,8 @@ pub fn find(name: &str) -> io::Result<PathBuf> {
         .find(|path| path.is_file());
     let package = match name {
         "mkfs.xfs" | "xfs_growfs" => "xfsprogs",
-        "mkfs.ext4" | "resize2fs" => "e2fsprogs",
+        "mkfs.btrfs" => "btrfs-progs",
+        "mkfs.ext3" | "mkfs.ext4" | "resize2fs" => "e2fsprogs",
         "drbdadm" | "drbdsetup" => "drbd-utils",
         "apparmor_parser" => "apparmor",
         "modprobe" => "kmod",
@@ -35,7 +36,12 @@ pub fn command(words: &str, last: impl AsRef<OsStr>) -> io::Result<Command> {
 
 /// Returns what it has printed.
 pub fn run(words: &str, last: impl AsRef<OsStr>) -> io::Result<String> {
-    let Output { status, stdout, stderr } = command(words, last)?.output()?;
+    output_of(words, &mut command(words, last)?)
+}
+
+/// The same for a command with more arguments. Errors begin with `words`.
+pub fn output_of(words: &str, command: &mut Command) -> io::Result<String> {
+    let Output { status, stdout, stderr } = command.output()?;
     if !status.success() {
         let said = String::from_utf8_lossy(&stderr).split_whitespace().collect::<Vec<_>>().join(" ");
         return Err(io::Error::other(format!("{words}: {said:.400}")));

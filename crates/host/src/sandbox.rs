@@ -212,9 +212,10 @@ impl Host {
                 _ => mount::volume_path(volume, &sandbox, &self.paths.pod_run(uid)),
             };
             // Otherwise two pods that start with the same volume could both find it unused.
-            let _volume = self.locks.lock(&format!("volume {}", at.display()));
+            let shared = if let VolumeSource::Local(source) = &volume.source { &source.path } else { &at };
+            let _volume = self.locks.lock(&format!("volume {}", shared.display()));
             let is_in_use = places.contains_key(&volume.name) || volume.fs_group.is_some() && self.is_used(&at, uid);
-            mount::ensure_volume(volume, &at, is_in_use, now).map_err(fault)?;
+            mount::ensure_volume(volume, &at, &self.paths.pod_run(uid), is_in_use, now).map_err(fault)?;
             if places.insert(volume.name.clone(), at.clone()) != Some(at) {
                 record::write(&sandbox.join("volumes.json"), &places).map_err(fault)?;
             }

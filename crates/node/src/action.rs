@@ -25,7 +25,8 @@ mod volumes;
 pub use csi::{CsiDriver, CsiState, CsiVolume, Expansion, KUBELET_DIRECTORIES, KUBELET_ROOT, in_kubelet_root};
 pub use probes::{Hook, HookAction, ProbeAction, ProbeKind, ProbeResult};
 pub use volumes::{
-    Device, FileContent, FsGroup, HostPathKind, Mount, NfsChange, NfsExport, Propagation, Volume, VolumeSource,
+    Device, FileContent, FsGroup, HostPathKind, LocalVolume, Mount, NfsChange, NfsExport, Propagation, Volume,
+    VolumeSource,
 };
 
 /// `metadata.uid` of a pod.

@@ -29,7 +29,7 @@ use stead_kinds::persistentvolume::replicas::is_replicated;
 use stead_kinds::persistentvolume::{ENFORCE_SIZE, SHARED_FROM};
 use stead_kinds::pod::placement::node_selector_matches;
 
-use crate::action::{FileContent, FsGroup, HostPathKind, NfsExport, Volume, VolumeSource};
+use crate::action::{FileContent, FsGroup, HostPathKind, LocalVolume, NfsExport, Volume, VolumeSource};
 use crate::cgroup;
 use crate::config::NodeConfig;
 use crate::container::env;
@@ -464,7 +464,12 @@ impl Resolving<'_> {
             (Some(local), _) if is_block => Ok(VolumeSource::Block { device: local.path.clone().into() }),
             (None, Some(host)) if is_block => Ok(VolumeSource::Block { device: host.path.clone().into() }),
             (_, Some(host)) => host_path(host),
-            (Some(local), None) => Ok(VolumeSource::Local { path: local.path.clone().into() }),
+            (Some(local), None) => Ok(VolumeSource::Local(LocalVolume {
+                path: local.path.clone().into(),
+                fs_type: local.fs_type.clone().filter(|kind| !kind.is_empty()),
+                read_only,
+                options: mount_options(&volume),
+            })),
             (None, None) => problem("no volume plugin matched"),
         }
     }

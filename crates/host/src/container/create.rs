@@ -71,6 +71,11 @@ impl Host {
             ));
         }
         let (mut mounts, mut devices) = self.mounts_of(spec, &volumes, sandbox, dir)?;
+        // As with containerd's `device_ownership_from_security_context`: a block volume is of no use to others.
+        for device in &mut devices {
+            device.uid = user.uid;
+            device.gid = user.gid;
+        }
         for (number, device) in devices.iter().enumerate().filter(|(_, device)| !device.is_in_dev()) {
             let pin = self.paths.pod_run(&key.pod).join("sub").join(format!(
                 "{}-{}-{}",
@@ -191,6 +196,11 @@ impl Host {
                 true => self.image_as_volume(&key.pod, &wanted.volume, wanted.sub_path.as_deref())?,
                 false => place(&wanted.volume)?.clone(),
             };
+            // A directory of the node has such a mount if it has `mountOptions`.
+            let with_options = mount::pod_mount(&self.paths.pod_run(&key.pod), &wanted.volume);
+            if mount::is_mount_point(&with_options).map_err(error)? {
+                source = with_options;
+            }
             if let Some(sub_path) = wanted.sub_path.as_deref().filter(|s| !s.is_empty()) {
                 let pin =
                     self.paths.pod_run(&key.pod).join("sub").join(format!("{}-{}-{number}", key.name, key.attempt));
@@ -270,7 +280,6 @@ impl Host {
     }
 }
 
-/// A block volume's device belongs to root in the container, whoever owns it on the node.
 fn device_node(source: &Path, target: &Path, read_only: bool) -> io::Result<DeviceNode> {
     let mut meta = fs::metadata(source)?;
     if meta.is_file() {
@@ -279,7 +288,7 @@ fn device_node(source: &Path, target: &Path, read_only: bool) -> io::Result<Devi
             fs::metadata(device.ok_or_else(|| io::Error::other(format!("{} has no loop device", source.display())))?)?;
     }
     let node = DeviceNode::of(&meta, target.display().to_string());
-    Ok(DeviceNode { read_only, mode: 0o660, uid: 0, gid: 0, ..node })
+    Ok(DeviceNode { read_only, mode: 0o660, ..node })
 }
 
 /// Makes a node for the device in a mount of its own, because the pod's file systems forbid devices.
@@ -291,6 +300,7 @@ fn pin_device(device: &DeviceNode, pin: &Path) -> io::Result<()> {
     let kind = if device.is_block { FileType::BlockDevice } else { FileType::CharacterDevice };
     rustix::fs::mknodat(CWD, pin, kind, Mode::empty(), makedev(device.major, device.minor))?;
     rustix::fs::chmod(pin, Mode::from_raw_mode(device.mode))?;
+    std::os::unix::fs::chown(pin, Some(device.uid), Some(device.gid))?;
     rustix::mount::mount_bind(pin, pin)?;
     Ok(rustix::mount::mount_remount(pin, rustix::mount::MountFlags::BIND, "")?)
 }

@@ -32,6 +32,7 @@ pub const TESTS: &[Test] = &[
         provisioned_directories_are_deleted_only_where_they_belong,
     ),
     ("a_copied_cluster_does_not_affect_the_original", a_copied_cluster_does_not_affect_the_original),
+    ("a_local_device_is_formatted_only_if_it_is_blank", a_local_device_is_formatted_only_if_it_is_blank),
     ("copies_show_a_volume_at_one_moment", copies_show_a_volume_at_one_moment),
 ];
 
@@ -403,4 +404,37 @@ fn a_copied_cluster_does_not_affect_the_original() {
     std::fs::remove_dir_all(copy).unwrap();
     assert!(matches!(world.state(&key("uid-1", "main", 0)), ContainerState::Running { .. }));
     assert_eq!(world.log(&key("uid-1", "main", 0)), "hello\n");
+}
+
+fn a_local_device_is_formatted_only_if_it_is_blank() {
+    let world = World::new("device");
+    let disk = world.dir.join("disk");
+    let sh = |script: &str| {
+        let output = std::process::Command::new("sh").args(["-ec", script]).arg(&disk).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap().trim().to_owned()
+    };
+    let device = sh("truncate -s 16M $0; mkswap -q $0; losetup --find --show $0");
+    // The kernel detaches the device when this is closed.
+    let _open = std::fs::File::open(&device).unwrap();
+    sh(&format!("losetup -d {device}"));
+    let ensure_for = |pod: &str, read_only: bool| {
+        let source =
+            VolumeSource::Local(LocalVolume { path: device.clone().into(), read_only, ..LocalVolume::default() });
+        Action::EnsureVolumes { pod: pod.into(), volumes: vec![volume("disk", source)] }
+    };
+    assert!(world.failure(ensure_for("uid-1", false)).message.contains("holds swap"));
+    assert!(sh(&format!("wipefs --all {device}")).contains("swap"));
+    assert!(world.failure(ensure_for("uid-1", true)).message.contains("cannot mount unformatted disk"));
+    let append = |pod: &str| {
+        world.sandbox(pod);
+        world.perform(ensure_for(pod, false));
+        let mounts = vec![mount("disk", "/disk")];
+        world.run_spec(ContainerSpec { mounts, ..container(pod, "main", "echo >> /disk/f; wc -l < /disk/f") }).1
+    };
+    assert_eq!([append("uid-1"), append("uid-2")], ["1\n", "2\n"]);
+    for pod in ["uid-1", "uid-2"] {
+        world.perform(Action::RemovePod { pod: pod.into() });
+    }
+    assert_eq!(append("uid-3"), "3\n");
 }

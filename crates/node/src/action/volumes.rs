@@ -25,8 +25,8 @@ pub enum VolumeSource {
     Directory { path: PathBuf, limit: Option<u64> },
     /// A provisioned block volume: the same directory, with a file of at least this size that containers get as a device.
     Disk { path: PathBuf, bytes: u64 },
-    /// The directory of a `local` volume, which has to exist.
-    Local { path: PathBuf },
+    /// A `local` volume with a file system.
+    Local(LocalVolume),
     /// An export of an NFS server.
     Nfs(NfsExport),
     /// A volume of a CSI driver.
@@ -36,6 +36,16 @@ pub enum VolumeSource {
     /// The files of a configMap, secret, downwardAPI or projected volume, on a tmpfs. They are replaced atomically through a `..data`
     /// symlink.
     Files { files: BTreeMap<String, FileContent> },
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct LocalVolume {
+    /// A directory or a block device, which has to exist.
+    pub path: PathBuf,
+    pub fs_type: Option<String>,
+    pub read_only: bool,
+    /// `mountOptions` of the persistent volume.
+    pub options: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]

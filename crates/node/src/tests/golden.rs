@@ -510,7 +510,7 @@ fn volumes_have_the_files_and_modes_of_their_sources() {
     expect![[r#"
         made Directory { path: "/data/volumes/made", limit: None } Some(FsGroup { gid: 5, only_on_root_mismatch: true })
         host HostPath { path: "/mnt", kind: Directory } None
-        local Local { path: "/disk" } Some(FsGroup { gid: 5, only_on_root_mismatch: true })
+        local Local(LocalVolume { path: "/disk", fs_type: None, read_only: false, options: [] }) Some(FsGroup { gid: 5, only_on_root_mismatch: true })
         empty EmptyDir Some(FsGroup { gid: 5, only_on_root_mismatch: true })
         memory Memory { size_bytes: Some(1048576) } Some(FsGroup { gid: 5, only_on_root_mismatch: true })
         all files

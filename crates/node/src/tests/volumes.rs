@@ -61,8 +61,8 @@ fn fs_group_applies_to_the_same_volumes_as_upstream() {
         Memory { size_bytes: Some(67108864) } of the group
         Memory { size_bytes: Some(1048576) } of the group
         MountVolume.SetUp failed for volume "v" : medium HugePages: hugePages storage requested, but there is no resource request for huge pages
-        Local { path: "/mnt/a" } of the group
-        Local { path: "/mnt/a" }
+        Local(LocalVolume { path: "/mnt/a", fs_type: None, read_only: false, options: [] }) of the group
+        Local(LocalVolume { path: "/mnt/a", fs_type: None, read_only: true, options: [] })
         HostPath { path: "/mnt/a", kind: Any }
         Nfs(NfsExport { server: "s", path: "/a", read_only: false, options: ["nfsvers=4.1"] })
         Nfs(NfsExport { server: "s", path: "/a", read_only: true, options: [] })
