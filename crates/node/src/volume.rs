@@ -72,13 +72,7 @@ pub fn resolve(
     wanted: &mut Vec<TokenKey>,
 ) -> Result<Vec<Volume>, VolumeError> {
     let spec = typed.spec.as_ref();
-    let fs_group = spec.and_then(|s| s.security_context.as_ref()).and_then(|security| {
-        let gid = u32::try_from(security.fs_group?).ok()?;
-        Some(FsGroup {
-            gid,
-            only_on_root_mismatch: security.fs_group_change_policy.as_deref() == Some("OnRootMismatch"),
-        })
-    });
+    let security = spec.and_then(|s| s.security_context.as_ref());
     let mut volumes = Vec::new();
     let mut is_pending = false;
     // Image volumes are mounted per container (`image/volume.rs`).
@@ -86,7 +80,9 @@ pub fn resolve(
         let resolving = Resolving { typed, context, now };
         match resolving.source(volume, wanted) {
             Ok(source) => {
-                let fs_group = fs_group.filter(|_| takes_fs_group(volume, &source));
+                let fs_group = security
+                    .filter(|_| takes_fs_group(volume, &source))
+                    .and_then(|security| fs_group(security, &source));
                 volumes.push(Volume { name: volume.name.clone(), source, fs_group });
             }
             Err(VolumeError::Pending) => is_pending = true,
@@ -105,6 +101,16 @@ pub fn resolve(
         }
     }
     if is_pending { Err(VolumeError::Pending) } else { Ok(volumes) }
+}
+
+pub(crate) fn fs_group(security: &core::PodSecurityContext, source: &VolumeSource) -> Option<FsGroup> {
+    let only_on_root_mismatch = match security.fs_group_change_policy.as_deref() {
+        Some(policy) => policy == "OnRootMismatch",
+        // PostgreSQL refuses a data directory that the group can write. The default classes of kind and minikube leave
+        // modes alone, so many manifests name no policy.
+        None => matches!(source, VolumeSource::Directory { .. }),
+    };
+    Some(FsGroup { gid: u32::try_from(security.fs_group?).ok()?, only_on_root_mismatch })
 }
 
 /// Whether `fsGroup` applies to this volume: not to paths shared with the node or with other machines, nor to read-only claims.

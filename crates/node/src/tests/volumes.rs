@@ -71,3 +71,20 @@ fn fs_group_applies_to_the_same_volumes_as_upstream() {
         MountVolume.SetUp failed for volume "v" : PVC ns/p-v was not created for pod ns/p (pod is not owner)
     "#]].assert_eq(&(lines.join("\n") + "\n"));
 }
+
+#[test]
+fn own_volumes_are_walked_at_each_start_only_if_the_pod_says_always() {
+    use crate::action::VolumeSource;
+    let is_always = |policy: Option<&str>, source: &VolumeSource| {
+        let security = k8s_openapi::api::core::v1::PodSecurityContext {
+            fs_group: Some(5),
+            fs_group_change_policy: policy.map(str::to_owned),
+            ..Default::default()
+        };
+        !crate::volume::fs_group(&security, source).unwrap().only_on_root_mismatch
+    };
+    let policies = [None, Some("Always"), Some("OnRootMismatch")];
+    let own = VolumeSource::Directory { path: "/a".into(), limit: None };
+    assert_eq!(policies.map(|policy| is_always(policy, &own)), [false, true, false]);
+    assert_eq!(policies.map(|policy| is_always(policy, &VolumeSource::Local(Default::default()))), [true, true, false]);
+}
