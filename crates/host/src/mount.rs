@@ -274,6 +274,10 @@ fn is_inner_path(path: &str) -> bool {
 fn has_files(dir: &Path, files: &BTreeMap<String, FileContent>) -> io::Result<bool> {
     let mut found = BTreeSet::new();
     list_files(dir, Path::new(""), &mut found)?;
+    // A mount point has no permissions.
+    let is_mount_point =
+        |path: &PathBuf| fs::metadata(dir.join(path)).is_ok_and(|meta| meta.len() == 0 && meta.mode() & 0o777 == 0);
+    found.retain(|path| files.contains_key(path.to_string_lossy().as_ref()) || !is_mount_point(path));
     if found.len() != files.len() {
         return Ok(false);
     }
@@ -310,9 +314,11 @@ fn list_files(dir: &Path, prefix: &Path, found: &mut BTreeSet<PathBuf>) -> io::R
 fn link_names(dir: &Path, files: &BTreeMap<String, FileContent>) -> io::Result<()> {
     let wanted: BTreeSet<&str> = files.keys().filter_map(|path| path.split('/').next()).collect();
     for entry in fs::read_dir(dir)? {
-        let name = entry?.file_name();
+        let entry = entry?;
+        let name = entry.file_name();
         let text = name.to_string_lossy();
-        if !text.starts_with("..") && !wanted.contains(text.as_ref()) {
+        // Other entries are mount points.
+        if entry.file_type()?.is_symlink() && !text.starts_with("..") && !wanted.contains(text.as_ref()) {
             fs::remove_file(dir.join(&name))?;
         }
     }
@@ -323,6 +329,22 @@ fn link_names(dir: &Path, files: &BTreeMap<String, FileContent>) -> io::Result<(
         }
     }
     Ok(())
+}
+
+/// Creates a mount point in a ConfigMap, Secret or projected volume, which is read-only in the container. In other
+/// places the runtime creates it.
+pub fn make_nested_mount_point(volume: &Path, inner: &Path, is_directory: bool) -> io::Result<()> {
+    if !volume.join(DATA).is_symlink() {
+        return Ok(());
+    }
+    let Some(name) = inner.file_name().filter(|_| !is_directory) else {
+        return open_or_make(volume, inner, 0o755).map(drop);
+    };
+    let parent = open_or_make(volume, &inner.with_file_name(""), 0o755)?;
+    match rustix::fs::mknodat(parent, name, rustix::fs::FileType::RegularFile, Mode::empty(), 0) {
+        Err(rustix::io::Errno::EXIST) => Ok(()),
+        made => Ok(made?),
+    }
 }
 
 /// Resolves a subPath within its volume and pins the result with a bind mount at `pin`.

@@ -1,4 +1,4 @@
-//! Creates the working directory of a container.
+//! Creates the working directory of a container, and the mount points that the runtime cannot create.
 
 use std::io;
 use std::path::Path;
@@ -26,6 +26,15 @@ impl Host {
         for mount in mounts.iter_mut() {
             mount.target = view.resolve(&mount.target)?;
             view.mount(mount.target.clone(), mount.source.clone());
+        }
+        mounts.sort_by_key(|mount| mount.target.components().count());
+        for (index, nested) in mounts.iter().enumerate() {
+            if let Some(outer) = mounts[..index].iter().rfind(|outer| nested.target.starts_with(&outer.target))
+                && outer.source.starts_with(self.paths.pod_run(&key.pod))
+                && let Ok(inner) = nested.target.strip_prefix(&outer.target)
+            {
+                mount::make_nested_mount_point(&outer.source, inner, nested.source.is_dir())?;
+            }
         }
         let place = view.resolve(wanted)?;
         let is_read_only = mounts.iter().any(|mount| mount.read_only && place.starts_with(&mount.target));

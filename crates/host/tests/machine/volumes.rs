@@ -33,6 +33,7 @@ pub const TESTS: &[Test] = &[
     ),
     ("a_copied_cluster_does_not_affect_the_original", a_copied_cluster_does_not_affect_the_original),
     ("a_local_device_is_formatted_only_if_it_is_blank", a_local_device_is_formatted_only_if_it_is_blank),
+    ("volumes_can_be_mounted_inside_a_config_map", volumes_can_be_mounted_inside_a_config_map),
     ("copies_show_a_volume_at_one_moment", copies_show_a_volume_at_one_moment),
 ];
 
@@ -437,4 +438,23 @@ fn a_local_device_is_formatted_only_if_it_is_blank() {
         world.perform(Action::RemovePod { pod: pod.into() });
     }
     assert_eq!(append("uid-3"), "3\n");
+}
+
+fn volumes_can_be_mounted_inside_a_config_map() {
+    let world = World::new("nested");
+    world.sandbox("uid-1");
+    let set =
+        |text| ensure(&world, vec![volume("outer", files(&[("a", text)])), volume("inner", files(&[("b", "2")]))]);
+    set("old");
+    let script = "until grep -q 1 /app/a; do sleep 0.02; done; cat /app/a /app/conf.d/tls/b /app/single";
+    let mounts = vec![
+        mount("inner", "/app/conf.d/tls"),
+        Mount { sub_path: Some("b".into()), ..mount("inner", "/app/single") },
+        Mount { read_only: true, ..mount("outer", "/app") },
+    ];
+    world.start_spec(ContainerSpec { mounts, ..container("uid-1", "main", script) });
+    // An update keeps the mount points.
+    set("1");
+    assert_eq!(world.exited().1.code, 0);
+    assert_eq!(world.log(&key("uid-1", "main", 0)).trim(), "122");
 }
