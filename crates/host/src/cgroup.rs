@@ -227,6 +227,12 @@ impl Cgroups {
         wanted.into_iter().filter(|(file, _)| dir.as_ref().is_some_and(|dir| dir.join(file).exists())).collect()
     }
 
+    /// Without a limit this is `None` on v2, and more than any machine has on v1.
+    pub fn memory_limit(&self, group: &str) -> Option<u64> {
+        let file = if self.is_v2 { "memory.max" } else { "memory.limit_in_bytes" };
+        fs::read_to_string(self.controller_dir("memory", group)?.join(file)).ok()?.trim().parse().ok()
+    }
+
     /// How many processes of the cgroup the OOM killer has killed.
     pub fn oom_kills(&self, group: &str) -> u64 {
         let file = if self.is_v2 { "memory.events" } else { "memory.oom_control" };

@@ -12,6 +12,7 @@ pub mod exec;
 mod exit;
 mod mount_target;
 mod seccomp;
+mod shared_memory;
 mod signal;
 pub mod spec;
 mod user;

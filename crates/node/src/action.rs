@@ -2,7 +2,8 @@
 //!
 //! Guarantees: plain data, no handles. Actions are idempotent: the machine answers a repeated one again but acts only once. So a restarted
 //! agent reads the state of the machine ([`World`]) and plans again. Every action gives exactly one observation; [`Observation::Failed`]
-//! contains the failed action. Only [`Observation::Exited`], [`Observation::PullProgress`] and [`Observation::Csi`] come without an action.
+//! contains the failed action. Only [`Observation::Exited`], [`Observation::PullProgress`], [`Observation::Warning`]
+//! and [`Observation::Csi`] come without an action.
 //! Assumes: the agent has resolved names, commands, environment, mounts and users (`$(VAR)` to values, claims to directories, named ports
 //! to numbers). Only what needs the files of the image (user names, entrypoint) is left to the host.
 //! Upstream: comparable to the container runtime interface (CRI), plus the kubelet's volume plugins.
@@ -169,6 +170,12 @@ pub enum Observation {
     /// A container ended, by itself or because it was stopped. Comes once per attempt and run of the agent, without an action. It may
     /// overtake the answer that says `Running`, so the end of an attempt is final.
     Exited(Container),
+    /// Something for an Event of the pod. Comes without an action.
+    Warning {
+        container: ContainerRef,
+        reason: &'static str,
+        message: String,
+    },
     ContainerRemoved {
         container: ContainerRef,
     },

@@ -71,6 +71,7 @@ impl Host {
             ));
         }
         let (mut mounts, mut devices) = self.mounts_of(spec, &volumes, sandbox, dir)?;
+        self.free_shared_memory(key, &mounts).map_err(create)?;
         // As with containerd's `device_ownership_from_security_context`: a block volume is of no use to others.
         for device in &mut devices {
             device.uid = user.uid;
@@ -222,7 +223,9 @@ impl Host {
         let open = fs::Permissions::from_mode(0o666);
         fs::set_permissions(dir.join("termination-log"), open).map_err(error)?;
         let read_only = spec.security.read_only_root;
+        let shm = if sandbox.host_ipc { "/dev/shm".into() } else { self.paths.pod_run(&key.pod).join("shm") };
         let mut own = vec![
+            (shm, "/dev/shm", false),
             (pod_dir.join("hostname"), "/etc/hostname", read_only),
             (pod_dir.join("resolv.conf"), "/etc/resolv.conf", read_only),
         ];

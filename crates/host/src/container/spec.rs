@@ -292,10 +292,8 @@ fn mounts(spec: &ContainerSpec, context: &Context) -> Vec<Value> {
         system("/sys", "sysfs", &["nosuid", "noexec", "nodev", access]),
         system("/sys/fs/cgroup", "cgroup", &["nosuid", "noexec", "nodev", "relatime", access]),
     ];
-    let shm = if context.sandbox.host_ipc { Path::new("/dev/shm").to_path_buf() } else { context.pod_run.join("shm") };
-    let shm = BindMount::own(shm, "/dev/shm", false);
     // A mount point has to be mounted before the mounts below it.
-    let mut binds: Vec<&BindMount> = std::iter::once(&shm).chain(context.mounts).collect();
+    let mut binds: Vec<&BindMount> = context.mounts.iter().collect();
     binds.sort_by_key(|m| m.target.components().count());
     let overridden =
         |value: &Value| binds.iter().any(|b| value["destination"] == b.destination().display().to_string());

@@ -88,7 +88,7 @@ impl World {
                 Observation::Exited(Container { container, state: ContainerState::Exited(exit), .. }) => {
                     return (container, exit);
                 }
-                Observation::PullProgress { .. } => {}
+                Observation::PullProgress { .. } | Observation::Warning { .. } => {}
                 other => panic!("{other:?}"),
             }
         }

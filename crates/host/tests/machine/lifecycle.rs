@@ -22,6 +22,7 @@ pub const TESTS: &[Test] = &[
         "a_short_grace_period_is_skipped_if_the_signal_is_not_delivered",
         a_short_grace_period_is_skipped_if_the_signal_is_not_delivered,
     ),
+    ("shared_memory_that_prevents_restarts_is_freed", shared_memory_that_prevents_restarts_is_freed),
     ("an_oom_kill_is_reported", an_oom_kill_is_reported),
     (
         "a_restarted_server_adopts_running_and_exited_containers",
@@ -379,4 +380,21 @@ fn the_log_replaces_a_missing_termination_message() {
     spec.container.name = "fine".into();
     spec.command[2] = "echo fine".into();
     assert_eq!(world.run_spec(spec).0.message, "");
+}
+
+fn shared_memory_that_prevents_restarts_is_freed() {
+    let world = World::new("shm");
+    let resources = Resources { memory_bytes: Some(64 << 20), ..Resources::default() };
+    world.perform(Action::EnsureSandbox(Box::new(SandboxSpec { resources, ..crate::fixture::sandbox("uid-1") })));
+    world.run_spec(container("uid-1", "init", "echo > /dev/shm/of-init"));
+    let attempt = |number: u32, script: &str| {
+        let spec = container("uid-1", "main", script);
+        world.run_spec(ContainerSpec { container: key("uid-1", "main", number), oom_score_adj: 1000, ..spec })
+    };
+    attempt(0, "mkdir /dev/shm/d; head -c 45000000 /dev/zero > /dev/shm/d/segment");
+    world.start("uid-1", "other", "exec sleep 999 > /dev/shm/in-use");
+    let start = "until [ -e /dev/shm/in-use ]; do sleep 0.02; done
+        dd if=/dev/zero of=/dev/null bs=30M count=1 2> /dev/null && find /dev/shm -type f | sort";
+    assert!(attempt(1, start).0.oom_killed);
+    assert_eq!(attempt(2, start).1, "/dev/shm/in-use\n/dev/shm/of-init\n");
 }

@@ -33,6 +33,9 @@ impl NodeAgent {
             Observation::PodRemoved { pod } => self.pod_removed(&pod),
             Observation::Container(container) => self.container_answered(now, container),
             Observation::Exited(container) => self.container_ended(now, container),
+            Observation::Warning { container, reason, message } => {
+                self.record_pod_event(&container.pod, &Event::warning(reason, message).of(&container.name), now);
+            }
             Observation::PodResized { pod } => self.with_pod(&pod, |state| {
                 state.in_flight.remove(&InFlight::ResizePod);
                 if let Some(asked) = state.size.asked.take() {
