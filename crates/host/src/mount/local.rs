@@ -43,7 +43,7 @@ pub fn ensure(volume: &LocalVolume, at: &Path, group: Option<FsGroup>) -> io::Re
     if let Some(group) = group {
         fs_group::apply(path, group)?;
     }
-    if volume.options.is_empty() { Ok(()) } else { mount("mount --bind", volume, at) }
+    if volume.options.is_empty() { Ok(()) } else { mount("mount --options bind", volume, at) }
 }
 
 fn mount_device(volume: &LocalVolume, at: &Path, group: Option<FsGroup>) -> io::Result<()> {
