@@ -2,32 +2,42 @@
 //!
 //! Guarantees: system calls that reach outside the container fail with EPERM, unless the container has the capability
 //! that covers them. All others are allowed, including those of newer kernels until they are listed here.
-//! Upstream: the system calls that Docker documents as blocked by its default profile.
+//! Upstream: the system calls that the default profile of containerd 2 refuses.
 
 use serde_json::{Value, json};
 
 /// Denied whatever capabilities the container has.
 const ALWAYS: &[&str] = &[
     "add_key",
+    "afs_syscall",
     "create_module",
     "get_kernel_syms",
+    "getpmsg",
     "io_uring_enter",
     "io_uring_register",
     "io_uring_setup",
     "keyctl",
     "kexec_file_load",
     "kexec_load",
+    "migrate_pages",
     "move_pages",
     "nfsservctl",
+    "pivot_root",
+    "putpmsg",
     "query_module",
     "request_key",
+    "security",
+    "swapoff",
+    "swapon",
     "sysfs",
     "_sysctl",
+    "tuxcall",
     "uselib",
     "userfaultfd",
     "ustat",
     "vm86",
     "vm86old",
+    "vserver",
 ];
 
 /// Denied without the capability.
@@ -47,25 +57,24 @@ const GUARDED: &[(&str, &[&str])] = &[
             "move_mount",
             "open_tree",
             "perf_event_open",
-            "pivot_root",
             "quotactl",
             "quotactl_fd",
             "setdomainname",
             "sethostname",
             "setns",
-            "swapon",
-            "swapoff",
+            "syslog",
             "umount",
             "umount2",
             "unshare",
         ],
     ),
     ("CAP_SYS_BOOT", &["reboot"]),
+    ("CAP_SYS_CHROOT", &["chroot"]),
     ("CAP_SYS_MODULE", &["delete_module", "finit_module", "init_module"]),
     ("CAP_SYS_PACCT", &["acct"]),
-    ("CAP_SYS_PTRACE", &["kcmp", "pidfd_getfd", "process_madvise", "process_vm_readv", "process_vm_writev"]),
+    ("CAP_SYS_PTRACE", &["kcmp", "pidfd_getfd", "process_madvise"]),
     ("CAP_SYS_RAWIO", &["iopl", "ioperm"]),
-    ("CAP_SYS_TIME", &["clock_adjtime", "clock_settime", "settimeofday", "stime"]),
+    ("CAP_SYS_TIME", &["clock_settime", "clock_settime64", "settimeofday", "stime"]),
     ("CAP_SYS_TTY_CONFIG", &["vhangup"]),
     ("CAP_SYS_NICE", &["get_mempolicy", "mbind", "set_mempolicy", "set_mempolicy_home_node"]),
     ("CAP_DAC_READ_SEARCH", &["open_by_handle_at"]),
@@ -74,28 +83,68 @@ const GUARDED: &[(&str, &[&str])] = &[
 /// All CLONE_NEW* flags, which create namespaces.
 const CLONE_NAMESPACES: u64 = 0x7E02_0000;
 
+/// Each of these allows one call of CAP_SYS_ADMIN, too.
+const NARROW: [(&str, &str); 3] = [("CAP_BPF", "bpf"), ("CAP_PERFMON", "perf_event_open"), ("CAP_SYSLOG", "syslog")];
+
+/// PER_LINUX32 and UNAME26. Other flags weaken the protection of memory.
+const HARMLESS_PERSONALITIES: u64 = 0x2_0008;
+
+const ARCHITECTURES: &[&str] = if cfg!(target_arch = "aarch64") {
+    &["SCMP_ARCH_AARCH64", "SCMP_ARCH_ARM"]
+} else {
+    &["SCMP_ARCH_X86_64", "SCMP_ARCH_X86", "SCMP_ARCH_X32"]
+};
+
 pub fn default_profile(capabilities: &[String]) -> Value {
     let has = |name: &str| capabilities.iter().any(|c| c == name);
     let mut refused: Vec<&str> = ALWAYS.to_vec();
-    for (capability, calls) in GUARDED.iter().filter(|(capability, _)| !has(capability)) {
-        // CAP_BPF and CAP_PERFMON each allow one of these calls, too.
-        let calls = calls
-            .iter()
-            .filter(|call| !(**call == "bpf" && has("CAP_BPF") || **call == "perf_event_open" && has("CAP_PERFMON")));
-        debug_assert!(capability.starts_with("CAP_"));
-        refused.extend(calls);
+    for (capability, calls) in GUARDED {
+        if !has(capability) {
+            refused.extend(*calls);
+        }
     }
+    refused.retain(|call| !NARROW.iter().any(|(capability, allowed)| allowed == call && has(capability)));
     let mut rules = vec![json!({"names": refused, "action": "SCMP_ACT_ERRNO", "errnoRet": libc::EPERM})];
     if !has("CAP_SYS_ADMIN") {
         // A filter cannot see the flags of clone3, which are behind a pointer. ENOSYS makes the libc fall back to clone.
         rules.push(json!({"names": ["clone3"], "action": "SCMP_ACT_ERRNO", "errnoRet": libc::ENOSYS}));
-        for bit in (0..32).map(|n| 1u64 << n).filter(|bit| CLONE_NAMESPACES & bit != 0) {
-            let flag = json!({"index": 0, "value": bit, "valueTwo": bit, "op": "SCMP_CMP_MASKED_EQ"});
-            rules
-                .push(json!({"names": ["clone"], "action": "SCMP_ACT_ERRNO", "errnoRet": libc::EPERM, "args": [flag]}));
+        rules.extend(bits(CLONE_NAMESPACES).map(|bit| refuse_if("clone", bit, bit)));
+    }
+    for family in [libc::AF_ALG, libc::AF_VSOCK] {
+        rules.push(refuse_if("socket", u32::MAX.into(), family.unsigned_abs().into()));
+    }
+    // All bits together only ask for the present personality. Any other value with a harmful bit has one whose
+    // successor in this ring is clear.
+    let harmful: Vec<u64> = bits(!HARMLESS_PERSONALITIES).collect();
+    for (index, bit) in harmful.iter().enumerate() {
+        rules.push(refuse_if("personality", bit | harmful[(index + 1) % harmful.len()], *bit));
+    }
+    rules.extend(bits(HARMLESS_PERSONALITIES).map(|bit| refuse_if("personality", bit | harmful[0], harmful[0])));
+    json!({"defaultAction": "SCMP_ACT_ALLOW", "architectures": ARCHITECTURES, "syscalls": rules})
+}
+
+fn bits(flags: u64) -> impl Iterator<Item = u64> {
+    (0..32).map(|place| 1 << place).filter(move |bit| flags & bit != 0)
+}
+
+/// Refuses a call whose first argument has this value under the mask.
+fn refuse_if(call: &str, mask: u64, value: u64) -> Value {
+    let condition = json!({"index": 0, "value": mask, "valueTwo": value, "op": "SCMP_CMP_MASKED_EQ"});
+    json!({"names": [call], "action": "SCMP_ACT_ERRNO", "errnoRet": libc::EPERM, "args": [condition]})
+}
+
+/// Profiles have the mask of a comparison in `value`, as runc reads them. libcontainer takes it from `valueTwo`.
+pub fn for_libcontainer(mut profile: Value) -> Value {
+    for rule in profile.get_mut("syscalls").and_then(Value::as_array_mut).into_iter().flatten() {
+        for condition in rule.get_mut("args").and_then(Value::as_array_mut).into_iter().flatten() {
+            if condition["op"] == "SCMP_CMP_MASKED_EQ" {
+                let mask = condition["value"].take();
+                condition["value"] = json!(condition["valueTwo"].as_u64().unwrap_or(0));
+                condition["valueTwo"] = mask;
+            }
         }
     }
-    json!({"defaultAction": "SCMP_ACT_ALLOW", "architectures": ["SCMP_ARCH_X86_64", "SCMP_ARCH_X86", "SCMP_ARCH_X32"], "syscalls": rules})
+    profile
 }
 
 #[cfg(test)]

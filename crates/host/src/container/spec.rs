@@ -12,6 +12,7 @@ use stead_node::action::{ContainerSpec, ImageConfig, Propagation, Resources, Sec
 
 use crate::cgroup::Cgroups;
 use crate::cgroup::devices;
+use crate::container::seccomp;
 use crate::container::user::User;
 use crate::record::SandboxRecord;
 
@@ -435,9 +436,9 @@ pub fn oci(spec: &ContainerSpec, context: &Context, seccomp_profile: Option<Valu
     if !spec.security.privileged {
         match (&spec.security.seccomp, seccomp_profile) {
             (Seccomp::RuntimeDefault, _) => {
-                config["linux"]["seccomp"] = crate::container::seccomp::default_profile(&caps)
+                config["linux"]["seccomp"] = seccomp::for_libcontainer(seccomp::default_profile(&caps))
             }
-            (Seccomp::Localhost(_), Some(profile)) => config["linux"]["seccomp"] = profile,
+            (Seccomp::Localhost(_), Some(profile)) => config["linux"]["seccomp"] = seccomp::for_libcontainer(profile),
             _ => {}
         }
     }
