@@ -112,6 +112,10 @@ impl Cgroups {
 
     /// Sets the limits of an existing cgroup. A limit of `None` is left as it is.
     pub fn set_limits(&self, group: &str, limits: &Resources) -> io::Result<()> {
+        let swap_limit = limits.memory_bytes.zip(self.swap_limit_file(group));
+        if let Some((_, file)) = &swap_limit {
+            fs::write(file, "-1")?;
+        }
         for (controller, file, value) in limit_files(self.is_v2, &self.enforceable(limits)) {
             if self.is_v2 && !self.has(controller) {
                 return Err(io::Error::other(format!(
@@ -123,7 +127,7 @@ impl Cgroups {
                     .map_err(|e| io::Error::new(e.kind(), format!("set {file} of {group} to {value}: {e}")))?;
             }
         }
-        Ok(())
+        swap_limit.map_or(Ok(()), |(bytes, file)| fs::write(file, bytes.to_string()))
     }
 
     /// Enables the controllers in every cgroup above `group` (v2).
@@ -225,6 +229,11 @@ impl Cgroups {
         let dir = self.roots.first().filter(|_| self.is_v2).map(|root| root.join(pod_group.trim_start_matches('/')));
         let wanted = [("memory.oom.group", "1"), ("memory.swap.max", "0")];
         wanted.into_iter().filter(|(file, _)| dir.as_ref().is_some_and(|dir| dir.join(file).exists())).collect()
+    }
+
+    /// On v1, the limit of memory and swap together, if the kernel counts swap. It may never be below the memory limit.
+    pub fn swap_limit_file(&self, group: &str) -> Option<PathBuf> {
+        Some(self.controller_dir("memory", group)?.join("memory.memsw.limit_in_bytes")).filter(|file| file.exists())
     }
 
     /// Without a limit this is `None` on v2, and more than any machine has on v1.

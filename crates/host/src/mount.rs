@@ -108,7 +108,7 @@ pub fn ensure_volume(volume: &Volume, at: &Path, pod_run: &Path, is_in_use: bool
         VolumeSource::Memory { size_bytes } => {
             let size = size_bytes.map(|n| format!(",size={n}")).unwrap_or_default();
             let root = volume.fs_group.map_or("mode=1777".into(), |group| format!("mode=3777,gid={}", group.gid));
-            return tmpfs(at, &format!("{root}{size}"), MountFlags::NOSUID | MountFlags::NODEV);
+            return tmpfs(at, &format!("{root}{size}"), MountFlags::empty());
         }
         VolumeSource::Directory { path, limit } => {
             make_persistent_directory(path)?;
@@ -237,8 +237,7 @@ fn write_files(
     }
     let name = format!("..{}", now.strftime("%Y_%m_%d_%H_%M_%S.%9f"));
     let fresh = dir.join(&name);
-    fs::create_dir(&fresh)?;
-    fs::set_permissions(&fresh, fs::Permissions::from_mode(0o755))?;
+    make_directory(&fresh, inner_mode(dir)?)?;
     for (path, content) in files {
         write_one(&fresh, path, content, fs_group)?;
     }
@@ -253,11 +252,14 @@ fn write_files(
     Ok(())
 }
 
+/// The mode of the directories in a volume of files, which pass its `fsGroup` on.
+fn inner_mode(volume: &Path) -> io::Result<u32> {
+    Ok(0o755 | fs::metadata(volume)?.mode() & libc::S_ISGID)
+}
+
 fn write_one(fresh: &Path, path: &str, content: &FileContent, fs_group: Option<FsGroup>) -> io::Result<()> {
     let target = fresh.join(path);
-    if let Some(parent) = target.parent() {
-        fs::create_dir_all(parent)?;
-    }
+    open_or_make(fresh, &Path::new(path).with_file_name(""), inner_mode(fresh)?)?;
     fs::write(&target, &content.data)?;
     lchown(&target, content.uid, fs_group.map(|g| g.gid))?;
     let readable = if fs_group.is_some() { 0o440 } else { 0 };
@@ -338,9 +340,9 @@ pub fn make_nested_mount_point(volume: &Path, inner: &Path, is_directory: bool) 
         return Ok(());
     }
     let Some(name) = inner.file_name().filter(|_| !is_directory) else {
-        return open_or_make(volume, inner, 0o755).map(drop);
+        return open_or_make(volume, inner, inner_mode(volume)?).map(drop);
     };
-    let parent = open_or_make(volume, &inner.with_file_name(""), 0o755)?;
+    let parent = open_or_make(volume, &inner.with_file_name(""), inner_mode(volume)?)?;
     match rustix::fs::mknodat(parent, name, rustix::fs::FileType::RegularFile, Mode::empty(), 0) {
         Err(rustix::io::Errno::EXIST) => Ok(()),
         made => Ok(made?),

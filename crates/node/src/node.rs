@@ -330,7 +330,7 @@ fn node_status(config: &NodeConfig, health: &Health, node: &Node, now: Timestamp
             "osImage": machine.os_image,
             "containerRuntimeVersion": machine.runtime_version,
             "kubeletVersion": config.version,
-            "kubeProxyVersion": config.version,
+            "kubeProxyVersion": "",
             "operatingSystem": "linux",
             "architecture": machine.architecture,
         },

@@ -123,6 +123,9 @@ impl Host {
         if let Some(profile) = apparmor::profile(security).map_err(|why| fault(Reason::CreateContainerError, why))? {
             config["process"]["apparmorProfile"] = json!(profile);
         }
+        if self.cgroups.swap_limit_file(&self.pod_group(&key.pod)).is_some() {
+            config["linux"]["resources"]["memory"]["swap"] = json!(spec.resources.memory_bytes);
+        }
         record::write(&dir.join("config.json"), &config).map_err(create)?;
         let stop_signal = image.config.stop_signal.as_deref().and_then(parse_signal).unwrap_or(libc::SIGTERM);
         let record = ContainerRecord {
@@ -230,7 +233,7 @@ impl Host {
             (pod_dir.join("resolv.conf"), "/etc/resolv.conf", read_only),
         ];
         if spec.etc_hosts.is_some() {
-            own.push((pod_dir.join("hosts"), "/etc/hosts", read_only));
+            own.push((pod_dir.join("hosts"), "/etc/hosts", false));
         }
         let message = spec.termination_message.path.display().to_string();
         if message.starts_with('/') {
@@ -256,7 +259,10 @@ impl Host {
 
     /// Overwrites the file in place, because running containers have it mounted.
     fn write_hosts(&self, hosts: &NodeFile, pod_dir: &Path) -> io::Result<()> {
-        let text = node_file(hosts, "/etc/hosts")?;
+        let mut text = node_file(hosts, "/etc/hosts")?;
+        if matches!(hosts, NodeFile::FromNode { .. }) {
+            text.insert_str(0, "# Kubernetes-managed hosts file (host network).\n");
+        }
         let path = pod_dir.join("hosts");
         match fs::read_to_string(&path) {
             Ok(same) if same == text => Ok(()),

@@ -239,6 +239,9 @@ fn environment(spec: &ContainerSpec, context: &Context) -> Vec<String> {
     for (name, value) in &spec.env {
         put(name, value);
     }
+    if let Some((_, home)) = all.iter_mut().find(|(name, value)| name == "HOME" && value.is_empty()) {
+        home.clone_from(&context.user.home);
+    }
     all.into_iter().map(|(name, value)| format!("{name}={value}")).collect()
 }
 
@@ -274,7 +277,7 @@ fn capabilities(spec: &ContainerSpec, context: &Context) -> Vec<String> {
         }
         // Without device rules no container may create device nodes.
         let default = DEFAULT_CAPABILITIES.contains(&name) && (name != "MKNOD" || context.limits.device_rules);
-        if is_all(&drop) { add.iter().any(|c| c == name) } else { (default || added) && !dropped }
+        !dropped && if is_all(&drop) { add.iter().any(|c| c == name) } else { default || added }
     };
     let bounding = context.limits.bounding;
     let numbered = CAPABILITIES.iter().enumerate().filter(|(number, _)| bounding & (1 << number) != 0);

@@ -19,6 +19,12 @@ pub struct ProgramExecutor;
 
 impl Executor for ProgramExecutor {
     fn exec(&self, spec: &Spec) -> Result<(), ExecutorError> {
+        // libcontainer opens it only for reading.
+        if rustix::fs::fstat(io::stdin()).is_ok_and(|stdin| stdin.st_rdev == rustix::fs::makedev(1, 3))
+            && let Ok(null) = std::fs::File::options().read(true).write(true).open("/dev/null")
+        {
+            let _ = rustix::stdio::dup2_stdin(null);
+        }
         let why = run(spec);
         // The server has stopped waiting by now, so the reason goes to the container's log.
         let _ = writeln!(std::io::stderr(), "{why}");

@@ -161,7 +161,24 @@ fn container_status(pod: &PodState, spec: &PodSpec, container: &core::Container)
                 .unwrap_or_default(),
         ),
         user: newest.and_then(|c| c.user.as_ref()).map(user),
+        volume_mounts: container
+            .volume_mounts
+            .as_ref()
+            .filter(|mounts| !mounts.is_empty())
+            .map(|mounts| mounts.iter().map(mount_status).collect()),
         ..ContainerStatus::default()
+    }
+}
+
+fn mount_status(mount: &core::VolumeMount) -> core::VolumeMountStatus {
+    let read_only = mount.read_only.filter(|read_only| *read_only);
+    let is_recursive = matches!(mount.recursive_read_only.as_deref(), Some("Enabled" | "IfPossible"));
+    core::VolumeMountStatus {
+        name: mount.name.clone(),
+        mount_path: mount.mount_path.clone(),
+        read_only,
+        recursive_read_only: read_only.map(|_| if is_recursive { "Enabled" } else { "Disabled" }.into()),
+        ..core::VolumeMountStatus::default()
     }
 }
 
