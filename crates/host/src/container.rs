@@ -123,7 +123,8 @@ impl Host {
         let complaints = File::options().create(true).append(true).open(dir.join("shim.log")).map_err(run)?;
         let (mut ready, child_end) = io::pipe().map_err(run)?;
         let mut command = Command::new("/proc/self/exe");
-        command.args(["shim", "run"]).arg(dir).current_dir("/").env_clear();
+        // The shim changes its own directory: with `current_dir`, a static binary would fork the whole server.
+        command.args(["shim", "run"]).arg(dir).env_clear();
         command.stdin(Stdio::from(lock)).stdout(child_end).stderr(complaints);
         let mut child = command.spawn().map_err(run)?;
         // `Command` holds copies of the lock and of the pipe's write end; the read below would never end.

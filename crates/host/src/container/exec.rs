@@ -127,7 +127,7 @@ impl Host {
             timeout: request.timeout,
         };
         let mut command = Command::new("/proc/self/exe");
-        command.args(["shim", "exec"]).current_dir("/").env_clear().env(SPEC_VARIABLE, serde_json::to_string(&spec)?);
+        command.args(["shim", "exec"]).env_clear().env(SPEC_VARIABLE, serde_json::to_string(&spec)?);
         // A process group of its own, so that signals from our terminal do not reach it.
         command.process_group(0);
         if request.tty { exec_terminal(command) } else { exec_pipes(command, request.stdin) }

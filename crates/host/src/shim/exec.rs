@@ -84,6 +84,7 @@ fn run(spec: &ExecSpec) -> io::Result<i32> {
 }
 
 fn start(spec: &ExecSpec, executor: JoinExecutor) -> io::Result<Pid> {
+    rustix::process::chdir("/")?;
     sys::close_on_exec_from(3);
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     // libcontainer leaves a socket beside the container's state for each command, so it gets a copy of the state.

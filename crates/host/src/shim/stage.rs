@@ -43,14 +43,16 @@ pub fn with<T>(
 fn build(bundle: &Path, spec: &ShimSpec, cgroups: &Cgroups) -> io::Result<()> {
     let config_file = bundle.join("config.json");
     let mut config: Value = record::read(&config_file)?.ok_or(io::ErrorKind::NotFound)?;
-    let mut trees = take_sources(&mut config)?;
-    let mut kept: Vec<PathBuf> = ["/proc", "/sys", "/dev"].map(PathBuf::from).into();
+    let mut trees = Vec::new();
+    // The cgroups come first, because libcgroups reads the table until it finds them.
+    let mut kept: Vec<PathBuf> = ["/sys", "/proc", "/dev"].map(PathBuf::from).into();
     kept.extend([spec.libcontainer_root.clone(), spec.socket.with_file_name("")]);
     // Hooks run this program again.
     kept.extend(sys::loaded_libraries());
     for path in kept {
         trees.push(Tree { mounts: open_tree(&path, true)?, place: path, propagation: Propagation::PRIVATE });
     }
+    trees.extend(take_sources(&mut config)?);
     mount::enter_empty_root()?;
     for tree in &trees {
         tree.attach()?;
