@@ -102,8 +102,9 @@ fn rotation(own: &OsStr, name: &OsStr) -> Option<Rotation> {
 /// Drops files and moves offsets so that only the last `lines` lines remain. An unfinished last line counts, too.
 pub(crate) fn skip_to_tail(files: &mut Vec<LogFile>, lines: u64) -> io::Result<()> {
     let mut wanted = lines;
-    let newest = files.len().saturating_sub(1);
-    for index in (0..files.len()).rev() {
+    // Right after a rotation the current file is empty, and has no unfinished line.
+    let newest = files.iter().rposition(|file| file.length > 0).unwrap_or(0);
+    for index in (0..=newest).rev() {
         let Some(file) = files.get_mut(index) else { continue };
         if let Some(offset) = tail_offset(&file.file, file.length, &mut wanted, index == newest)? {
             file.offset = offset;
@@ -156,4 +157,22 @@ fn tail_offset(file: &File, mut end: u64, wanted: &mut u64, mut is_last: bool) -
 fn is_full(line: &[u8]) -> bool {
     let line = line.strip_suffix(b"\n").unwrap_or(line);
     LogLine::parse(line).is_some_and(|line| line.is_full)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_line_is_found_right_after_a_rotation() {
+        let dir = std::env::temp_dir().join(format!("stead-tail-rotated-{}", std::process::id()));
+        let line = "2026-01-02T15:04:05.000000000Z stdout F text\n";
+        fs::create_dir_all(&dir).unwrap();
+        fs::write(dir.join("0.log.1"), line.repeat(2)).unwrap();
+        fs::write(dir.join("0.log"), "").unwrap();
+        let mut files = open_all(&dir.join("0.log")).unwrap();
+        fs::remove_dir_all(dir).unwrap();
+        skip_to_tail(&mut files, 1).unwrap();
+        assert_eq!(files[0].offset, line.len() as u64);
+    }
 }
