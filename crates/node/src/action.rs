@@ -124,8 +124,10 @@ pub struct FsStats {
 /// The ephemeral storage of a pod, in bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PodDisk {
-    /// Writable layers and logs, by container.
+    /// The writable layer and the log of each running container.
     pub containers: BTreeMap<String, u64>,
+    /// Those of attempts that have ended. An eviction frees them, but they count against no limit.
+    pub ended: u64,
     /// emptyDirs on disk, by name.
     pub volumes: BTreeMap<String, u64>,
     /// The inodes of all of it.

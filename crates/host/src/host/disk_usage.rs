@@ -24,16 +24,22 @@ impl Host {
 
     fn measure(&self, uid: &str) -> io::Result<PodDisk> {
         let mut found = PodDisk::default();
-        let Some(record) = self.sandbox_record(uid)? else { return Ok(found) };
+        check_name(uid)?;
         let sandbox = self.paths.sandbox(uid);
         let device = fs::metadata(&sandbox)?.dev();
         for name in names_in(&sandbox.join("containers"))? {
-            let mut usage = usage_below(&self.paths.logs(&record.pod()).join(&name), device);
             for attempt in names_in(&self.paths.containers(uid, &name))? {
-                usage += usage_below(&self.paths.containers(uid, &name).join(attempt).join("upper"), device);
+                let Ok(attempt) = attempt.parse() else { continue };
+                let key = ContainerRef { pod: uid.to_owned(), name: name.clone(), attempt };
+                let mut usage = self.usage_of_layer(&key);
+                usage += self.usage_of_log(&key);
+                found.inodes += usage.inodes;
+                if self.has_ended(&key) {
+                    found.ended += usage.bytes;
+                } else {
+                    found.containers.insert(key.name, usage.bytes);
+                }
             }
-            found.inodes += usage.inodes;
-            found.containers.insert(name, usage.bytes);
         }
         let volumes = sandbox.join("volumes");
         for name in names_in(&volumes)? {
@@ -42,6 +48,24 @@ impl Host {
             found.volumes.insert(name, usage.bytes);
         }
         Ok(found)
+    }
+
+    /// What the writable layer of an attempt takes.
+    pub fn usage_of_layer(&self, key: &ContainerRef) -> DiskUsage {
+        usage_of_directory(&self.paths.container(key).join("upper")).unwrap_or_default()
+    }
+
+    /// What the log of an attempt takes of the node's disk, with its rotated files.
+    pub fn usage_of_log(&self, key: &ContainerRef) -> DiskUsage {
+        let mut usage = DiskUsage::default();
+        if let Some(log) = self.log_path(key)
+            && let Ok(directory) = fs::metadata(self.paths.sandboxes())
+        {
+            for file in crate::log::files::names(&log).unwrap_or_default() {
+                usage += usage_below(&file, directory.dev());
+            }
+        }
+        usage
     }
 
     /// Deletes the writable layers and emptyDir volumes of a stopped pod, which has no running containers and no mounts.

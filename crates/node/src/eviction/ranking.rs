@@ -49,7 +49,7 @@ fn requested(container: &Container) -> u64 {
 /// How much of the scarce resource the pod's eviction would free.
 fn usage(disk: &PodDisk, signal: &DiskSignal) -> u64 {
     match signal.resource {
-        DiskResource::Bytes => disk.containers.values().chain(disk.volumes.values()).sum(),
+        DiskResource::Bytes => disk.containers.values().chain(disk.volumes.values()).sum::<u64>() + disk.ended,
         DiskResource::Inodes => disk.inodes,
     }
 }

@@ -35,7 +35,7 @@ fn pods_that_exceed_their_own_storage_limit_are_evicted_without_disk_pressure() 
     world.pod("modest", "u3", with_limit("4Gi"));
     for uid in ["u1", "u2", "u3"] {
         let both = |name: &str, gib: u64| BTreeMap::from([(name.to_owned(), gib * GIB)]);
-        let disk = PodDisk { containers: both("main", 1), volumes: both("scratch", 2), inodes: 1 };
+        let disk = PodDisk { containers: both("main", 1), volumes: both("scratch", 2), ended: 9 * GIB, inodes: 1 };
         world.machine.pods_on_disk.insert(uid.into(), disk);
     }
     world.run(75);
