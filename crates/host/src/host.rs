@@ -18,7 +18,7 @@ use crate::csi::Csi;
 use crate::host::gate::Gate;
 use crate::host::locks::Locks;
 use crate::host::watcher::Watcher;
-use crate::image::{self, BUILT_IN, ImageError, ImageStore};
+use crate::image::{self, ImageError, ImageStore};
 use crate::network::Network;
 use crate::record::{self, Paths, TrackedContainer, check_name, remove_all};
 use crate::{machine, mount, sys};
@@ -314,8 +314,7 @@ impl Host {
     fn look_at_disk(&self) -> Result<Observation, Fault> {
         let (total_bytes, free_bytes) = machine::disk(&self.config.data_dir)
             .map_err(|e| Fault { reason: Reason::FailedCleanup, message: format!("measure the disk: {e}") })?;
-        let is_built_in = |image: &Image| image.names.iter().any(|name| name == BUILT_IN);
-        let images = self.images.list().into_iter().filter(|image| !is_built_in(image)).collect();
+        let images = self.images.collectable();
         let (total_inodes, free_inodes) = machine::inodes(&self.config.data_dir).unwrap_or_default();
         // This notes a disk that was mounted meanwhile.
         let _ = crate::volumes_disk::require(&self.paths.volumes());

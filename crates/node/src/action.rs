@@ -117,7 +117,7 @@ pub struct FsStats {
     /// 0 if the file system does not limit them.
     pub total_inodes: u64,
     pub free_inodes: u64,
-    /// All images except the built-in one, which is never removed.
+    /// The images that may be removed: all but the built-in one and those that were loaded.
     pub images: Vec<Image>,
 }
 

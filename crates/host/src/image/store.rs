@@ -106,6 +106,14 @@ pub struct Stored {
     pub is_loaded: bool,
 }
 
+impl Stored {
+    /// Whether this may be the only copy. Records from before `is_loaded` tell by their digests: a pull leaves one.
+    fn is_pinned(&self) -> bool {
+        let is_built_in = self.layers.first() == Some(&self.id);
+        self.is_loaded || self.digests.is_empty() && !is_built_in
+    }
+}
+
 impl ImageStore {
     pub fn open(dir: &Path) -> Result<ImageStore, ImageError> {
         let at = |what: &str| ImageError::disk(format!("open image store {}: {what}", dir.display()));
@@ -173,6 +181,14 @@ impl ImageStore {
     pub fn list(&self) -> Vec<Image> {
         let ids: Vec<String> = self.state().images.keys().cloned().collect();
         ids.iter().filter_map(|id| self.image(id)).collect()
+    }
+
+    /// The images that the node may remove to free space, because a registry can give them back.
+    pub fn collectable(&self) -> Vec<Image> {
+        let mut images = self.list();
+        images.retain(|image| !image.names.iter().any(|name| name == BUILT_IN));
+        images.retain(|image| self.stored(&image.id).is_some_and(|stored| !stored.is_pinned()));
+        images
     }
 
     fn image(&self, id: &str) -> Option<Image> {
@@ -492,5 +508,35 @@ impl ConfigFile {
             stop_signal: config.stop_signal.clone().filter(|s| !s.is_empty()),
             volumes: config.volumes.iter().flat_map(|v| v.keys().cloned()).collect(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_images_that_can_be_had_again_are_collected() {
+        let dir = std::env::temp_dir().join(format!("stead-collectable-{}", std::process::id()));
+        let store = ImageStore::open(&dir).unwrap();
+        let pulled = Stored {
+            id: "pulled".into(),
+            digests: vec!["db@sha256:1".into()],
+            layers: Vec::new(),
+            size_bytes: 1,
+            config: ImageConfig::default(),
+            pulled: PullRecord::default(),
+            is_loaded: false,
+        };
+        let loaded = Stored { id: "loaded".into(), is_loaded: true, ..pulled.clone() };
+        let pulled_later = Stored { is_loaded: false, ..loaded.clone() };
+        let loaded_long_ago = Stored { id: "old".into(), digests: Vec::new(), ..pulled.clone() };
+        let earlier_binary = Stored { id: "binary".into(), layers: vec!["binary".into()], ..loaded_long_ago.clone() };
+        for stored in [pulled, loaded, pulled_later, loaded_long_ago, earlier_binary] {
+            store.add(stored, &[]).unwrap();
+        }
+        let ids: Vec<String> = store.collectable().into_iter().map(|image| image.id).collect();
+        fs::remove_dir_all(dir).unwrap();
+        assert_eq!(ids, ["binary", "pulled"]);
     }
 }

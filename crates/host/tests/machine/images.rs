@@ -285,7 +285,7 @@ fn unused_images_can_be_removed() {
         assert!(room.total_bytes > room.free_bytes && room.free_bytes > 0, "{room:?}");
         room.images.iter().flat_map(|image| image.names.clone()).collect::<Vec<_>>()
     };
-    assert_eq!(listed(), [IMAGE]);
+    assert!(listed().is_empty(), "a loaded image is not offered for collection");
     world.perform(Action::RemovePod { pod: "uid-1".into() });
     assert_eq!(world.perform(remove()), Observation::ImageRemoved { image: IMAGE.into() });
     assert_eq!(find(&world, IMAGE), None);
