@@ -36,6 +36,9 @@ fn failed(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
     match text(&value["status"]["reason"]) {
         _ if cluster.controller_of(pod).is_some_and(is_made_up_for) => None,
         "" => containers::first_fault(cluster, pod, value),
+        "SysctlForbidden" => {
+            advice!("has failed: {why}", "allow it with `stead up --allowed-unsafe-sysctls`, and create the pod again")
+        }
         "Evicted" => advice!("was evicted: {why}", "free the node's disk or raise the limit, and create the pod again"),
         _ => advice!("has failed: {why}", "correct that, and create the pod again"),
     }

@@ -11,6 +11,7 @@ use stead_json::Value;
 
 use crate::action::Machine;
 use crate::eviction::thresholds::EvictionHard;
+use crate::policy::Policy;
 
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
@@ -47,6 +48,7 @@ pub struct NodeConfig {
     pub fence_after: Option<SignedDuration>,
     /// The thresholds for disk pressure and eviction.
     pub eviction_hard: EvictionHard,
+    pub policy: Policy,
     /// Whether the volumes are real directories, which the process can send elsewhere.
     pub transfers_volumes: bool,
     /// Set for a retired node: the command that brings it back (`retired.rs`).

@@ -24,6 +24,7 @@ pub mod image;
 pub mod machine;
 mod node;
 mod pod;
+pub mod policy;
 mod probe;
 mod probe_action;
 pub mod replica;

@@ -36,7 +36,7 @@ use crate::plane_thread::PlaneHandle;
 use crate::{Server, run, settings};
 
 /// The flags of `stead up` that are about one machine.
-const FLAGS: [&str; 14] = [
+const FLAGS: [&str; 15] = [
     node_flags::LABELS,
     node_flags::TAINTS,
     node_flags::MAX_PODS,
@@ -51,6 +51,7 @@ const FLAGS: [&str; 14] = [
     "--eviction-hard",
     "--log-level",
     "--log-format",
+    node_flags::UNSAFE_SYSCTLS,
 ];
 /// How long a start waits for the server before it reports that the process runs.
 const FIRST_FRAME_WAIT: Duration = Duration::from_secs(3);

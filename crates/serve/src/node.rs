@@ -302,7 +302,8 @@ fn start_node(n: u32, place: &NodeParts, ends: Option<Containers>) -> Result<Nod
 }
 
 fn node_config(n: u32, config: &Config, data_dir: &Path, host: &Host, port: u16) -> Result<NodeConfig> {
-    let (name, NodeSettings { labels, taints, max_pods, reserved }) = (config.node_name(n), config.node_settings()?);
+    let name = config.node_name(n);
+    let NodeSettings { labels, taints, max_pods, reserved, policy } = config.node_settings()?;
     Ok(NodeConfig {
         node_ip: IpAddr::V4(config.node_ip(n)),
         pod_cidr: config.node_cidr(n).to_string(),
@@ -323,6 +324,7 @@ fn node_config(n: u32, config: &Config, data_dir: &Path, host: &Host, port: u16)
             .is_machine()
             .then(|| jiff::SignedDuration::from_secs(stead_kinds::machine::STOP_AFTER_SECONDS)),
         eviction_hard: config.eviction_hard.clone(),
+        policy,
         transfers_volumes: true,
         retired: (n >= config.nodes).then(|| format!("a start with `stead up --nodes {}`", n + 1)),
         name,

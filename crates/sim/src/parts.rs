@@ -174,6 +174,7 @@ impl Node {
             user: node_user(&self.name),
             fence_after: self.fence_after,
             eviction_hard: stead_node::EvictionHard::default(),
+            policy: Default::default(),
             transfers_volumes: false,
             retired: None,
         }

@@ -27,6 +27,9 @@ pub struct SiteFlags {
     /// What they leave to Stead and etcd in addition
     #[arg(long, value_name = "AMOUNTS")]
     pub kube_reserved: Vec<String>,
+    /// Further sysctls that pods may set, such as net.core.somaxconn,kernel.shm*
+    #[arg(long, value_name = "NAMES")]
+    pub allowed_unsafe_sysctls: Vec<String>,
 }
 
 impl SiteFlags {
@@ -39,6 +42,7 @@ impl SiteFlags {
             ("--max-pods", self.max_pods.clone()),
             ("--system-reserved", list(&self.system_reserved)),
             ("--kube-reserved", list(&self.kube_reserved)),
+            ("--allowed-unsafe-sysctls", list(&self.allowed_unsafe_sysctls)),
         ]
     }
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod, PodSpec};
 use stead_api::{Object, Quantity};
-use stead_kinds::pod::placement::{PodHostPort, SAFE_SYSCTLS, host_ports, node_matches, ports_meet, tolerates};
+use stead_kinds::pod::placement::{PodHostPort, host_ports, node_matches, ports_meet, tolerates};
 use stead_kinds::pod::resource_list::{self, ResourceList};
 use stead_store::Snapshot;
 
@@ -17,6 +17,7 @@ use crate::agent::NodeAgent;
 use crate::event::Event;
 use crate::pod::resize::requests;
 use crate::pod::state::{Needs, PodState, Rejection};
+use crate::policy::Policy;
 
 const OS_LABEL: &str = "kubernetes.io/os";
 
@@ -60,7 +61,8 @@ impl NodeAgent {
         let has_app_armor = self.config.machine.has_app_armor;
         let unprotected = node.filter(|_| !has_app_armor).and_then(|_| crate::container::app_armor::refusal(typed));
         let unprotected = unprotected.map(|why| Rejection::of("AppArmor", why));
-        let rejection = unprotected.or_else(|| node.and_then(|node| rejection(typed, node, &self.usage)));
+        let rejection =
+            unprotected.or_else(|| node.and_then(|node| rejection(typed, node, &self.usage, &self.config.policy)));
         let Some(state) = self.pods.get_mut(uid) else { return };
         state.is_admitted = rejection.is_none();
         if let Some(why) = rejection {
@@ -95,10 +97,11 @@ fn has_started(state: &PodState, typed: &Pod) -> bool {
     state.sandbox.is_some() || typed.status.as_ref().is_some_and(|status| status.start_time.is_some())
 }
 
-fn rejection(pod: &Pod, node: &Object, usage: &NodeUsage) -> Option<Rejection> {
+fn rejection(pod: &Pod, node: &Object, usage: &NodeUsage, policy: &Policy) -> Option<Rejection> {
     let spec = pod.spec.as_ref()?;
     let typed = node.view::<Node>();
-    wrong_os(spec, node).or_else(|| forbidden_sysctl(spec)).or_else(|| insufficient(pod, node, usage)).or_else(|| {
+    let forbidden_sysctl = || policy.unsafe_sysctls.refusal(spec).map(|why| Rejection::of("SysctlForbidden", why));
+    wrong_os(spec, node).or_else(forbidden_sysctl).or_else(|| insufficient(pod, node, usage)).or_else(|| {
         let ports = host_ports(pod);
         if !node_matches(spec, node) {
             Some(Rejection::predicate("NodeAffinity", "node(s) didn't match Pod's node affinity/selector"))
@@ -122,13 +125,6 @@ fn wrong_os(spec: &PodSpec, node: &Object) -> Option<Rejection> {
     let message = "Failed to admit pod as the OS field doesn't match node OS";
     let is_other = spec.os.as_ref().is_some_and(|os| os.name != "linux");
     is_other.then(|| Rejection::of("PodOSNotSupported", message))
-}
-
-fn forbidden_sysctl(spec: &PodSpec) -> Option<Rejection> {
-    let sysctls = spec.security_context.as_ref()?.sysctls.as_ref()?;
-    let name =
-        sysctls.iter().map(|one| one.name.replace('/', ".")).find(|name| !SAFE_SYSCTLS.contains(&name.as_str()))?;
-    Some(Rejection::of("SysctlForbidden", format!("forbidden sysctl: \"{name}\" not allowlisted")))
 }
 
 fn insufficient(pod: &Pod, node: &Object, usage: &NodeUsage) -> Option<Rejection> {

@@ -82,6 +82,7 @@ pub fn config() -> NodeConfig {
         user: node_user("n1"),
         fence_after: None,
         eviction_hard: crate::EvictionHard::default(),
+        policy: Default::default(),
         transfers_volumes: false,
         retired: None,
     }

@@ -1,11 +1,13 @@
-//! The flags that describe the nodes of a machine: labels, taints, the number of pods and reserved resources.
+//! The flags that describe the nodes of a machine: labels, taints, reserved resources and what pods may do.
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use stead_api::names::{label_value, qualified_name};
 use stead_api::quantity::Quantity;
 use stead_json::{Value, json};
+use stead_node::policy::Policy;
+use stead_node::policy::sysctls::AllowedSysctls;
 
 use super::{Config, Options};
 
@@ -14,7 +16,8 @@ pub const TAINTS: &str = "--node-taint";
 pub const MAX_PODS: &str = "--max-pods";
 pub const SYSTEM_RESERVED: &str = "--system-reserved";
 pub const KUBE_RESERVED: &str = "--kube-reserved";
-pub const FLAGS: [&str; 5] = [LABELS, TAINTS, MAX_PODS, SYSTEM_RESERVED, KUBE_RESERVED];
+pub const UNSAFE_SYSCTLS: &str = "--allowed-unsafe-sysctls";
+pub const FLAGS: [&str; 6] = [LABELS, TAINTS, MAX_PODS, SYSTEM_RESERVED, KUBE_RESERVED, UNSAFE_SYSCTLS];
 /// The number of addresses in a node's range, without the node's own and the broadcast address.
 const PODS_MAX: u32 = 250;
 
@@ -23,6 +26,7 @@ pub struct NodeSettings {
     pub taints: Vec<Value>,
     pub max_pods: u32,
     pub reserved: BTreeMap<String, Quantity>,
+    pub policy: Policy,
 }
 
 fn key_and_value<'a>(flag: &str, text: &'a str) -> Result<(&'a str, &'a str)> {
@@ -88,7 +92,21 @@ impl Config {
             .filter(|count| (1..=PODS_MAX).contains(count));
         let max_pods =
             max_pods.with_context(|| format!("{MAX_PODS} takes 1 to {PODS_MAX}, the addresses of a node"))?;
-        Ok(NodeSettings { labels, taints: taints(self.local_value(TAINTS).unwrap_or_default())?, max_pods, reserved })
+        Ok(NodeSettings {
+            labels,
+            taints: taints(self.local_value(TAINTS).unwrap_or_default())?,
+            max_pods,
+            reserved,
+            policy: self.flags_over(Policy::default())?,
+        })
+    }
+
+    fn flags_over(&self, mut policy: Policy) -> Result<Policy> {
+        if self.local_value(UNSAFE_SYSCTLS).is_some() {
+            let allowed = AllowedSysctls::parse(&self.local_list(UNSAFE_SYSCTLS));
+            policy.unsafe_sysctls = allowed.map_err(|why| anyhow!("{UNSAFE_SYSCTLS}: {why}"))?;
+        }
+        Ok(policy)
     }
 }
 
@@ -104,6 +122,7 @@ mod tests {
             (TAINTS, "a=b"),
             (TAINTS, "=b:NoSchedule"),
             (MAX_PODS, "251"),
+            (UNSAFE_SYSCTLS, "vm.swappiness"),
             (KUBE_RESERVED, "pid=5"),
             (SYSTEM_RESERVED, "cpu=-1"),
         ] {

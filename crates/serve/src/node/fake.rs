@@ -202,6 +202,7 @@ fn fake_node(n: u32, config: &Config) -> FakeNode {
         user: node_user(&name),
         fence_after: None,
         eviction_hard: stead_node::EvictionHard::default(),
+        policy: Default::default(),
         transfers_volumes: false,
         retired: None,
         name: name.clone(),
