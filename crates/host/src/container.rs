@@ -11,6 +11,7 @@ mod env_file;
 pub mod exec;
 mod exit;
 mod mount_target;
+mod rlimits;
 mod seccomp;
 mod shared_memory;
 mod signal;

@@ -21,6 +21,7 @@ pub fn container(pod: &str, name: &str, attempt: u32) -> ContainerSpec {
         etc_hosts: None,
         security: Security::default(),
         resources: Resources::default(),
+        ulimits: stead_node::policy::ulimits::UlimitPolicy::default().of_pod("").unwrap(),
         oom_score_adj: 0,
         process_namespace_of: None,
         tty: false,

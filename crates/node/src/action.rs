@@ -18,6 +18,7 @@ use stead_api::Quantity;
 
 pub use crate::image::keyring::Credentials;
 pub use crate::image::{Image, ImageConfig};
+use crate::policy::ulimits::Ulimits;
 
 mod csi;
 mod probes;
@@ -393,6 +394,7 @@ pub struct ContainerSpec {
     pub etc_hosts: Option<NodeFile>,
     pub security: Security,
     pub resources: Resources,
+    pub ulimits: Ulimits,
     pub oom_score_adj: i32,
     /// The running container whose process namespace it joins. With `None` the sandbox decides.
     pub process_namespace_of: Option<ContainerRef>,

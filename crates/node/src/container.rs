@@ -17,6 +17,7 @@ use crate::cgroup;
 use crate::image;
 use crate::pod::plan::PlanContext;
 use crate::pod::state::PodState;
+use crate::policy::ulimits;
 use crate::sandbox;
 use crate::volume;
 
@@ -45,6 +46,8 @@ pub fn spec(
     let mut mounts = mounts(typed, container, &variables)?;
     image::volume::resolve_mounts(pod, &mut mounts);
     let has_own_hosts = mounts.iter().any(|m| m.container_path == Path::new("/etc/hosts"));
+    let policy = &context.config.policy;
+    let asked_ulimits = pod.object.as_ref().and_then(|object| object.meta.annotation(ulimits::ANNOTATION));
     Ok(ContainerSpec {
         has_fence: context.config.fence_after.is_some()
             && pod.object.as_deref().is_some_and(stead_kinds::machine::has_fence),
@@ -61,6 +64,7 @@ pub fn spec(
         etc_hosts: (!has_own_hosts).then(|| sandbox::hosts(pod, typed, context.config)),
         security,
         resources: cgroup::resources(container.resources.as_ref(), typed.spec.as_ref().unwrap_or(&PodSpec::default())),
+        ulimits: policy.ulimits.of_pod(asked_ulimits.unwrap_or_default())?,
         oom_score_adj: cgroup::oom_score_adj(typed, container, context.config.machine.memory_bytes),
         process_namespace_of: target(pod, &container.name)?,
         tty: container.tty == Some(true),

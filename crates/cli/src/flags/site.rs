@@ -30,6 +30,12 @@ pub struct SiteFlags {
     /// Further sysctls that pods may set, such as net.core.somaxconn,kernel.shm*
     #[arg(long, value_name = "NAMES")]
     pub allowed_unsafe_sysctls: Vec<String>,
+    /// Limits of processes in containers (default: nofile=1048576,nproc=unlimited,memlock=8Mi)
+    #[arg(long, value_name = "LIMITS")]
+    pub default_ulimit: Vec<String>,
+    /// How far a pod may raise them, such as memlock=unlimited (default: to the default hard limits)
+    #[arg(long, value_name = "LIMITS")]
+    pub max_ulimit: Vec<String>,
 }
 
 impl SiteFlags {
@@ -43,6 +49,8 @@ impl SiteFlags {
             ("--system-reserved", list(&self.system_reserved)),
             ("--kube-reserved", list(&self.kube_reserved)),
             ("--allowed-unsafe-sysctls", list(&self.allowed_unsafe_sysctls)),
+            ("--default-ulimit", list(&self.default_ulimit)),
+            ("--max-ulimit", list(&self.max_ulimit)),
         ]
     }
 }

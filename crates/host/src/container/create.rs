@@ -126,6 +126,8 @@ impl Host {
         if self.cgroups.swap_limit_file(&self.pod_group(&key.pod)).is_some() {
             config["linux"]["resources"]["memory"]["swap"] = json!(spec.resources.memory_bytes);
         }
+        config["process"]["rlimits"] =
+            super::rlimits::oci(&spec.ulimits).map_err(|why| fault(Reason::CreateContainerError, why))?;
         record::write(&dir.join("config.json"), &config).map_err(create)?;
         let stop_signal = image.config.stop_signal.as_deref().and_then(parse_signal).unwrap_or(libc::SIGTERM);
         let record = ContainerRecord {

@@ -228,6 +228,7 @@ fn read_until(
 /// The OCI process of the container with another command.
 fn process(config: &Value, request: &ExecRequest) -> Value {
     let mut process = config["process"].clone();
+    super::rlimits::refit(&mut process);
     process["args"] = json!(request.command);
     process["terminal"] = json!(request.tty);
     // `JoinExecutor` changes the user and drops these capabilities before the command starts.

@@ -1,6 +1,6 @@
 //! Generates a container's OCI `config.json` from the pod's container spec, the image's configuration and the limits of this machine.
 //!
-//! Guarantees: values that the kernel would refuse here are clamped (rlimits, oomScoreAdj, capabilities outside the
+//! Guarantees: values that the kernel would refuse here are clamped (oomScoreAdj, capabilities outside the
 //! bounding set), so a pod that runs on another machine also runs on this one.
 //! Upstream: the OCI runtime specification; the defaults of Kubernetes' container runtimes.
 
@@ -184,7 +184,6 @@ impl DeviceNode {
 #[derive(Debug, Clone)]
 pub struct Limits {
     pub bounding: u64,
-    pub files_max: u64,
     pub oom_score_adj_min: i32,
     /// Whether the kernel can restrict the container's access to devices.
     pub device_rules: bool,
@@ -194,13 +193,12 @@ impl Limits {
     pub fn of_this_process() -> std::io::Result<Limits> {
         let status = std::fs::read_to_string("/proc/self/status")?;
         let bounding = status.lines().find_map(|l| l.strip_prefix("CapBnd:"));
-        let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum;
         let bounding = bounding.and_then(|h| u64::from_str_radix(h.trim(), 16).ok()).unwrap_or(0);
         let own = std::fs::read_to_string("/proc/self/oom_score_adj")?.trim().parse().unwrap_or(0);
         // Lowering the score below that of this process needs CAP_SYS_RESOURCE (24).
         let oom_score_adj_min = if bounding & (1 << 24) != 0 { -1000 } else { own };
         let device_rules = devices::are_supported(&Cgroups::detect()?);
-        Ok(Limits { bounding, files_max: files.unwrap_or(1 << 20), oom_score_adj_min, device_rules })
+        Ok(Limits { bounding, oom_score_adj_min, device_rules })
     }
 }
 
@@ -385,7 +383,6 @@ pub fn groups(spec: &ContainerSpec, user: &User) -> Vec<u32> {
 /// The whole `config.json`.
 pub fn oci(spec: &ContainerSpec, context: &Context, seccomp_profile: Option<Value>) -> Value {
     let caps = capabilities(spec, context);
-    let files = context.limits.files_max.min(1 << 20);
     let mut config = json!({
         "ociVersion": "1.0.2",
         "process": {
@@ -395,7 +392,6 @@ pub fn oci(spec: &ContainerSpec, context: &Context, seccomp_profile: Option<Valu
             "env": environment(spec, context),
             "cwd": working_dir(spec, context.image),
             "capabilities": {"bounding": caps, "effective": caps, "permitted": caps, "inheritable": [], "ambient": []},
-            "rlimits": [{"type": "RLIMIT_NOFILE", "hard": files, "soft": files}],
             "oomScoreAdj": spec.oom_score_adj.clamp(context.limits.oom_score_adj_min, 1000),
         },
         "root": {"path": context.root, "readonly": spec.security.read_only_root},
@@ -476,7 +472,7 @@ mod tests {
         spec.security.capabilities_drop = drop.iter().map(|s| s.to_string()).collect();
         let (sandbox, image) = (crate::fixture::sandbox_record("uid"), image());
         let user = User { uid: 0, gid: 0, groups: vec![], home: "/".into() };
-        let limits = Limits { bounding, files_max: 10, oom_score_adj_min: 0, device_rules: true };
+        let limits = Limits { bounding, oom_score_adj_min: 0, device_rules: true };
         let context = Context {
             sandbox: &sandbox,
             image: &image,

@@ -251,6 +251,7 @@ pub fn container(pod: &str, name: &str, script: &str) -> ContainerSpec {
         etc_hosts: Some(NodeFile::Text("127.0.0.1 localhost\n".into())),
         security: Security::default(),
         resources: Resources::default(),
+        ulimits: stead_node::policy::ulimits::UlimitPolicy::default().of_pod("").unwrap(),
         oom_score_adj: 500,
         process_namespace_of: None,
         tty: false,

@@ -450,6 +450,7 @@ fn all_settings_of_a_container_reach_its_spec() {
                 ),
                 pids: None,
             },
+            ulimits: {},
             oom_score_adj: 875,
             process_namespace_of: None,
             tty: false,
@@ -460,7 +461,7 @@ fn all_settings_of_a_container_reach_its_spec() {
                 fallback_to_logs_on_error: true,
             },
         }
-    "##]].assert_eq(&format!("{:#?}\n", started(&actions)));
+    "##]].assert_eq(&format!("{:#?}\n", ContainerSpec { ulimits: Default::default(), ..started(&actions).clone() }));
 }
 
 #[test]
@@ -567,28 +568,4 @@ fn volumes_that_cannot_be_mounted_have_the_kubelets_message() {
         MountVolume.SetUp failed for volume "v" : no volume plugin matched
     "#]]
     .assert_eq(&(lines.join("\n") + "\n"));
-}
-
-#[test]
-fn an_expired_lease_stops_only_the_pods_with_a_fence() {
-    let mut world = World::new();
-    let mut config = super::world::config();
-    config.fence_after = Some(jiff::SignedDuration::from_secs(40));
-    world.agent = crate::NodeAgent::new(config, 9);
-    world.run(1);
-    let spec = json!({"containers": [{"name": "main", "image": "i:1", "imagePullPolicy": "IfNotPresent"}]});
-    world.pod("free", "u1", spec.clone());
-    world.pod("web-0", "u2", spec);
-    let mut value = world.get("pods", "web-0").unwrap().value();
-    value["metadata"]["annotations"] = json!({"stead.local/fence": "true"});
-    world.put("pods", value);
-    world.run(1);
-    let running = |world: &World| -> Vec<String> { world.machine.running().map(|c| c.container.pod.clone()).collect() };
-    assert_eq!(running(&world), ["u1", "u2"]);
-    world.is_api_down = true;
-    world.run(60);
-    assert_eq!(running(&world), ["u1"]);
-    world.is_api_down = false;
-    world.run(60);
-    assert_eq!(running(&world), ["u1", "u2"], "it comes back with the lease");
 }

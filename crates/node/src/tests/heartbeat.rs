@@ -161,3 +161,27 @@ fn extended_resources_in_the_capacity_are_allocatable() {
     world.run(60);
     assert!(node(&world)["status"]["allocatable"]["example.com/fake"].is_null());
 }
+
+#[test]
+fn an_expired_lease_stops_only_the_pods_with_a_fence() {
+    let mut world = World::new();
+    let mut config = super::world::config();
+    config.fence_after = Some(jiff::SignedDuration::from_secs(40));
+    world.agent = crate::NodeAgent::new(config, 9);
+    world.run(1);
+    let spec = json!({"containers": [{"name": "main", "image": "i:1", "imagePullPolicy": "IfNotPresent"}]});
+    world.pod("free", "u1", spec.clone());
+    world.pod("web-0", "u2", spec);
+    let mut value = world.get("pods", "web-0").unwrap().value();
+    value["metadata"]["annotations"] = json!({"stead.local/fence": "true"});
+    world.put("pods", value);
+    world.run(1);
+    let running = |world: &World| -> Vec<String> { world.machine.running().map(|c| c.container.pod.clone()).collect() };
+    assert_eq!(running(&world), ["u1", "u2"]);
+    world.is_api_down = true;
+    world.run(60);
+    assert_eq!(running(&world), ["u1"]);
+    world.is_api_down = false;
+    world.run(60);
+    assert_eq!(running(&world), ["u1", "u2"], "it comes back with the lease");
+}

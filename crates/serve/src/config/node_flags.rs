@@ -8,6 +8,7 @@ use stead_api::quantity::Quantity;
 use stead_json::{Value, json};
 use stead_node::policy::Policy;
 use stead_node::policy::sysctls::AllowedSysctls;
+use stead_node::policy::ulimits::{self, UlimitPolicy};
 
 use super::{Config, Options};
 
@@ -17,7 +18,10 @@ pub const MAX_PODS: &str = "--max-pods";
 pub const SYSTEM_RESERVED: &str = "--system-reserved";
 pub const KUBE_RESERVED: &str = "--kube-reserved";
 pub const UNSAFE_SYSCTLS: &str = "--allowed-unsafe-sysctls";
-pub const FLAGS: [&str; 6] = [LABELS, TAINTS, MAX_PODS, SYSTEM_RESERVED, KUBE_RESERVED, UNSAFE_SYSCTLS];
+pub const DEFAULT_ULIMIT: &str = "--default-ulimit";
+pub const MAX_ULIMIT: &str = "--max-ulimit";
+pub const FLAGS: [&str; 8] =
+    [LABELS, TAINTS, MAX_PODS, SYSTEM_RESERVED, KUBE_RESERVED, UNSAFE_SYSCTLS, DEFAULT_ULIMIT, MAX_ULIMIT];
 /// The number of addresses in a node's range, without the node's own and the broadcast address.
 const PODS_MAX: u32 = 250;
 
@@ -106,6 +110,10 @@ impl Config {
             let allowed = AllowedSysctls::parse(&self.local_list(UNSAFE_SYSCTLS));
             policy.unsafe_sysctls = allowed.map_err(|why| anyhow!("{UNSAFE_SYSCTLS}: {why}"))?;
         }
+        let limits =
+            |flag| ulimits::parse(self.local_value(flag).unwrap_or_default()).map_err(|why| anyhow!("{flag}: {why}"));
+        let ulimits = UlimitPolicy::new(limits(DEFAULT_ULIMIT)?, limits(MAX_ULIMIT)?);
+        policy.ulimits = ulimits.map_err(|why| anyhow!("{MAX_ULIMIT}: {why}"))?;
         Ok(policy)
     }
 }
@@ -122,6 +130,8 @@ mod tests {
             (TAINTS, "a=b"),
             (TAINTS, "=b:NoSchedule"),
             (MAX_PODS, "251"),
+            (DEFAULT_ULIMIT, "files=1"),
+            (MAX_ULIMIT, "nofile=1:2"),
             (UNSAFE_SYSCTLS, "vm.swappiness"),
             (KUBE_RESERVED, "pid=5"),
             (SYSTEM_RESERVED, "cpu=-1"),
