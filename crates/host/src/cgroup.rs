@@ -5,6 +5,7 @@
 
 pub mod devices;
 mod freezer;
+pub mod huge_pages;
 pub mod statistics;
 pub mod usage;
 

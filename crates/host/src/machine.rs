@@ -24,6 +24,7 @@ pub fn read(data_dir: &Path) -> io::Result<Machine> {
         runtime_version: format!("stead://{}", env!("CARGO_PKG_VERSION")),
         cpus: std::thread::available_parallelism().map_or(1, |n| u32::try_from(n.get()).unwrap_or(u32::MAX)),
         memory_bytes: memory_kib.unwrap_or(0) * 1024,
+        huge_pages: crate::cgroup::huge_pages::of_machine(),
         disk_bytes,
         disk_free_bytes,
         has_app_armor: line("/sys/module/apparmor/parameters/enabled") == "Y",

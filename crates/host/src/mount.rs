@@ -48,6 +48,16 @@ pub fn tmpfs(target: &Path, options: &str, flags: MountFlags) -> io::Result<()> 
     Ok(())
 }
 
+/// Mounts a file system of huge pages, unless something is mounted there.
+fn hugetlbfs(target: &Path, page_bytes: u64) -> io::Result<()> {
+    if is_mount_point(target)? {
+        return Ok(());
+    }
+    fs::create_dir_all(target)?;
+    let options = format!("pagesize={page_bytes},mode=777");
+    Ok(mount("nodev", "hugetlbfs", target, MountFlags::NOSUID | MountFlags::NODEV, &options)?)
+}
+
 pub fn is_mount_point(path: &Path) -> io::Result<bool> {
     let flags = rustix::fs::StatxFlags::BASIC_STATS;
     match rustix::fs::statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, flags) {
@@ -89,9 +99,11 @@ pub fn pod_mount(pod_run: &Path, volume: &str) -> PathBuf {
 pub fn volume_path(volume: &Volume, sandbox: &Path, pod_run: &Path) -> PathBuf {
     match &volume.source {
         VolumeSource::EmptyDir => sandbox.join("volumes").join(&volume.name),
-        VolumeSource::Memory { .. } | VolumeSource::Files { .. } | VolumeSource::Nfs(_) | VolumeSource::Csi(_) => {
-            pod_mount(pod_run, &volume.name)
-        }
+        VolumeSource::Memory { .. }
+        | VolumeSource::HugePages { .. }
+        | VolumeSource::Files { .. }
+        | VolumeSource::Nfs(_)
+        | VolumeSource::Csi(_) => pod_mount(pod_run, &volume.name),
         VolumeSource::HostPath { path, .. } | VolumeSource::Directory { path, .. } => path.clone(),
         VolumeSource::Local(source) if local::is_device(source) => pod_mount(pod_run, &volume.name),
         VolumeSource::Local(source) => source.path.clone(),
@@ -110,6 +122,7 @@ pub fn ensure_volume(volume: &Volume, at: &Path, pod_run: &Path, is_in_use: bool
             let root = volume.fs_group.map_or("mode=1777".into(), |group| format!("mode=3777,gid={}", group.gid));
             return tmpfs(at, &format!("{root}{size}"), MountFlags::empty());
         }
+        VolumeSource::HugePages { page_bytes } => hugetlbfs(at, *page_bytes)?,
         VolumeSource::Directory { path, limit } => {
             make_persistent_directory(path)?;
             limit.map_or(Ok(()), |bytes| quota::enforce(path, bytes))?;

@@ -115,6 +115,7 @@ impl Host {
         let owner = spec.user_namespace.then(|| self.first_id(uid)).transpose()?;
         pin_namespaces(spec, &pins, &hostname, netns.as_deref(), owner)?;
         self.cgroups.ensure(&self.pod_group(uid), &spec.resources)?;
+        self.cgroups.limit_huge_pages(&self.pod_group(uid), &self.machine.huge_pages, &spec.resources.huge_pages)?;
         if spec.share_process_namespace && !spec.host_pid && !spec.user_namespace {
             self.hold_process_namespace(uid, &pins.join("pid"))?;
         }

@@ -16,6 +16,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use stead_api::Quantity;
 
+pub use crate::huge_pages::HugePages;
 pub use crate::image::keyring::Credentials;
 pub use crate::image::{Image, ImageConfig};
 use crate::policy::ulimits::Ulimits;
@@ -475,6 +476,8 @@ pub struct Resources {
     pub cpu_period_us: Option<u64>,
     pub memory_bytes: Option<u64>,
     pub pids: Option<u64>,
+    /// A pod or a container gets no pages of a size that is missing here.
+    pub huge_pages: HugePages,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -549,6 +552,8 @@ pub struct Machine {
     pub runtime_version: String,
     pub cpus: u32,
     pub memory_bytes: u64,
+    /// The pool of each size that the kernel has. `memory_bytes` includes them.
+    pub huge_pages: HugePages,
     pub disk_bytes: u64,
     pub disk_free_bytes: u64,
     /// Whether AppArmor is enabled.

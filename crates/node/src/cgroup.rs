@@ -9,6 +9,7 @@ use stead_kinds::pod::qos;
 use stead_kinds::pod::resource_list::{self, ResourceField};
 
 use crate::action::Resources;
+use crate::huge_pages;
 use crate::pod::spec::{qos_class, quantity};
 
 const CPU_PERIOD_US: i64 = 100_000;
@@ -39,6 +40,7 @@ pub fn resources(of: Option<&core::ResourceRequirements>, pod: &PodSpec) -> Reso
         cpu_period_us: None,
         memory_bytes: limit("memory").map(|q| q.value().unsigned_abs()).filter(|b| *b > 0),
         pids: None,
+        huge_pages: huge_pages::of_container(of, pod),
     }
 }
 
@@ -64,6 +66,7 @@ pub fn pod_resources(spec: &PodSpec) -> Resources {
         cpu_period_us: None,
         memory_bytes: limit("memory").map(|q| q.value().unsigned_abs()),
         pids: None,
+        huge_pages: huge_pages::of_list(&requests),
     }
 }
 

@@ -121,7 +121,18 @@ impl NodeConfig {
         PodRanges::both(self.dual_stack, first).iter().map(ToString::to_string).collect()
     }
 
+    /// What pods may request.
     pub fn allocatable(&self, resource: &str) -> Option<Quantity> {
+        let unreserved = self.unreserved(resource)?;
+        let held_back: u64 = match resource {
+            "memory" => self.machine.huge_pages.values().sum(),
+            _ => return Some(unreserved),
+        };
+        Some(Quantity::from_bytes(unreserved.value().saturating_sub_unsigned(held_back).max(0)))
+    }
+
+    /// What all pods together may use.
+    pub fn unreserved(&self, resource: &str) -> Option<Quantity> {
         let capacity = self.capacity(resource)?;
         Some(self.reserved.get(resource).map_or(capacity, |reserved| capacity - *reserved))
     }
@@ -133,7 +144,7 @@ impl NodeConfig {
             "memory" => Some(bytes(self.machine.memory_bytes)),
             "ephemeral-storage" => Some(bytes(self.machine.disk_bytes)),
             "pods" => Some(Quantity::from_int(self.max_pods.into())),
-            _ => None,
+            _ => self.machine.huge_pages.get(&crate::huge_pages::page_size(resource)?).copied().map(bytes),
         }
     }
 }

@@ -20,6 +20,7 @@ mod event;
 mod eviction;
 pub mod feed;
 mod heartbeat;
+mod huge_pages;
 pub mod image;
 pub mod machine;
 mod node;

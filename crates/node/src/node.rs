@@ -310,8 +310,10 @@ fn meta_patch(config: &NodeConfig, object: &Object) -> Option<Value> {
 
 fn node_status(config: &NodeConfig, health: &Health, node: &Node, now: Timestamp) -> Value {
     let machine = &config.machine;
+    let huge_pages: Vec<String> = machine.huge_pages.keys().copied().map(crate::huge_pages::resource_name).collect();
     let resources = |amount: fn(&NodeConfig, &str) -> Option<Quantity>| -> BTreeMap<&str, String> {
-        let own = ["cpu", "memory", "ephemeral-storage", "pods"].into_iter();
+        let own =
+            ["cpu", "memory", "ephemeral-storage", "pods"].into_iter().chain(huge_pages.iter().map(String::as_str));
         own.filter_map(|name| Some((name, amount(config, name)?.to_string()))).chain(advertised(node)).collect()
     };
     let internal = config.addresses(config.node_ip).into_iter().map(|ip| json!({"type": "InternalIP", "address": ip}));
@@ -347,14 +349,15 @@ fn advertised(node: &Node) -> impl Iterator<Item = (&str, String)> {
     extended.map(|(name, amount)| (name.as_str(), amount.0.clone()))
 }
 
-/// The patch that turns the stored status into the wanted one. Resources that are no longer allocatable are removed explicitly.
+/// The patch that turns the stored status into the wanted one. Resources that the node no longer has are removed explicitly.
 fn status_patch(mut wanted: Value, stored: &Value) -> Value {
     if let Some(fields) = wanted.as_object_mut() {
         fields.retain(|name, value| name == "conditions" || *value != stored[name]);
     }
-    if let Some(Value::Object(allocatable)) = wanted.get_mut("allocatable") {
-        for (name, _) in stored["allocatable"].as_object().into_iter().flatten() {
-            allocatable.entry(name.as_str()).or_insert(Value::Null);
+    for side in ["capacity", "allocatable"] {
+        let Some(Value::Object(amounts)) = wanted.get_mut(side) else { continue };
+        for (name, _) in stored[side].as_object().into_iter().flatten() {
+            amounts.entry(name.as_str()).or_insert(Value::Null);
         }
     }
     // The list is merged by type, which would make one address of two.

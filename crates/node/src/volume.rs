@@ -167,9 +167,10 @@ impl Resolving<'_> {
             return match empty.medium.as_deref().unwrap_or_default() {
                 "" => Ok(VolumeSource::EmptyDir),
                 "Memory" => Ok(VolumeSource::Memory { size_bytes: self.size_in_memory(empty) }),
-                medium => problem(format!(
-                    "medium {medium}: hugePages storage requested, but there is no resource request for huge pages"
-                )),
+                medium => match crate::huge_pages::of_medium(medium, self.typed.spec.as_ref()) {
+                    Ok(page_bytes) => Ok(VolumeSource::HugePages { page_bytes }),
+                    Err(why) => problem(why),
+                },
             };
         }
         if let Some(host) = &volume.host_path {

@@ -280,7 +280,7 @@ fn start_node(n: u32, place: &NodeParts, ends: Option<Containers>) -> Result<Nod
     }
     // Also for the value `none`, which lifts the limit of an earlier start.
     if let Some(memory) =
-        config.allocatable("memory").filter(|_| place.config.local.keys().any(|flag| flag.ends_with("-reserved")))
+        config.unreserved("memory").filter(|_| place.config.local.keys().any(|flag| flag.ends_with("-reserved")))
         && let Err(error) = host.limit_pods(memory.value())
     {
         warn(format_args!("pods can take the reserved memory: {error}"));

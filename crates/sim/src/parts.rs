@@ -159,6 +159,7 @@ impl Node {
                 runtime_version: "fake://1".into(),
                 cpus: 16,
                 memory_bytes: 64 << 30,
+                huge_pages: Default::default(),
                 disk_bytes: 1 << 40,
                 disk_free_bytes: 1 << 39,
                 has_app_armor: true,

@@ -102,6 +102,7 @@ impl Host {
             devices.extend(more);
         }
         let group = self.container_group(key);
+        self.cgroups.limit_huge_pages(&group, &self.machine.huge_pages, &spec.resources.huge_pages).map_err(create)?;
         let pid_namespace = self.pid_namespace(sandbox, spec)?;
         let context = Context {
             sandbox,

@@ -18,6 +18,8 @@ pub enum VolumeSource {
     EmptyDir,
     /// A tmpfs that lives as long as the pod. `None` means no limit of its own.
     Memory { size_bytes: Option<u64> },
+    /// A hugetlbfs that lives as long as the pod.
+    HugePages { page_bytes: u64 },
     /// A path on the node, checked or created according to `hostPath.type`.
     HostPath { path: PathBuf, kind: HostPathKind },
     /// The directory of a provisioned volume. Created with mode 0777 if it is missing, and not removed with the pod.

@@ -139,8 +139,9 @@ fn insufficient(pod: &Pod, node: &Object, usage: &NodeUsage) -> Option<Rejection
         requests(pod).iter().find_map(|(name, wanted)| {
             let number = |amount: Quantity| if name == "cpu" { amount.milli_value() } else { amount.value() };
             let used = usage.amounts.get(name).copied().unwrap_or(Quantity::ZERO);
-            // Resources that the node does not report are not checked.
-            has.get(name).and_then(|has| lacks(name, number(*wanted), number(used), number(*has)))
+            // Of the resources that the node does not report, only huge pages are checked.
+            let has = has.get(name).copied().or(crate::huge_pages::page_size(name).map(|_| Quantity::ZERO))?;
+            lacks(name, number(*wanted), number(used), number(has))
         })
     })
 }

@@ -247,9 +247,9 @@ pub fn resource_field(
     };
     let given = list.and_then(|l| l.get(which)).and_then(quantity);
     let of_pod = || spec?.resources.as_ref()?.limits.as_ref()?.get(which).and_then(quantity).filter(|q| !q.is_zero());
-    let found = given
-        .filter(|q| !q.is_zero())
-        .or_else(|| (side == "limits").then(|| of_pod().or_else(|| config.allocatable(which))).flatten());
+    let of_node = || config.allocatable(which).filter(|_| crate::huge_pages::page_size(which).is_none());
+    let found =
+        given.filter(|q| !q.is_zero()).or_else(|| (side == "limits").then(|| of_pod().or_else(of_node)).flatten());
     let value = found.unwrap_or(Quantity::ZERO);
     let divisor =
         selector.divisor.as_ref().and_then(quantity).filter(|d| !d.is_zero()).unwrap_or(Quantity::from_int(1));

@@ -15,7 +15,7 @@ const RESOURCE: &str = "ephemeral-storage";
 /// The emptyDirs on disk that have a size limit, and their limits.
 fn limited_volumes(spec: &PodSpec) -> impl Iterator<Item = (&str, Quantity)> {
     spec.volumes.iter().flatten().filter_map(|volume| {
-        let empty = volume.empty_dir.as_ref().filter(|empty| empty.medium.as_deref() != Some("Memory"))?;
+        let empty = volume.empty_dir.as_ref().filter(|empty| empty.medium.as_deref().is_none_or(str::is_empty))?;
         let limit = empty.size_limit.as_ref().and_then(quantity)?;
         (limit.sign() > 0).then_some((volume.name.as_str(), limit))
     })

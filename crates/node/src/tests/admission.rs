@@ -62,3 +62,22 @@ fn pods_that_do_not_fit_their_node_are_rejected() {
     assert!(status_of(&world, "first").starts_with("Running"));
     assert!(status_of(&world, "second").starts_with("Failed(NodePorts)"));
 }
+
+#[test]
+fn huge_pages_are_taken_from_the_memory_and_handed_out_once() {
+    let mut world = ready();
+    world.config.machine.memory_bytes = 8 << 30;
+    world.config.machine.huge_pages = [(2 << 20, 1 << 30)].into();
+    world.boot();
+    world.run(15);
+    assert_eq!(world.config.allocatable("memory").unwrap().to_string(), "7Gi");
+    for (name, size, status) in [
+        ("first", "hugepages-2Mi", "Running"),
+        ("second", "hugepages-2Mi", "Failed(OutOfhugepages-2Mi)"),
+        ("other", "hugepages-1Gi", "Failed(OutOfhugepages-1Gi)"),
+    ] {
+        world.pod(name, name, json!({"containers": [requesting(size, "1Gi")]}));
+        world.run(5);
+        assert!(status_of(&world, name).starts_with(status), "{name}: {}", status_of(&world, name));
+    }
+}

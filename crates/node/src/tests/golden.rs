@@ -449,6 +449,7 @@ fn all_settings_of_a_container_reach_its_spec() {
                     1073741824,
                 ),
                 pids: None,
+                huge_pages: {},
             },
             ulimits: {},
             oom_score_adj: 875,

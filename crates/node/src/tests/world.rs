@@ -67,6 +67,7 @@ pub fn config() -> NodeConfig {
             runtime_version: "stead://0.1".into(),
             cpus: 4,
             memory_bytes: 8 << 30,
+            huge_pages: Default::default(),
             disk_bytes: 100 << 30,
             disk_free_bytes: 50 << 30,
             has_app_armor: false,

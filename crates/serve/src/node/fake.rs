@@ -222,6 +222,7 @@ fn facts() -> Facts {
         runtime_version: "fake://1".into(),
         cpus: CPUS,
         memory_bytes: MEMORY_BYTES,
+        huge_pages: Default::default(),
         disk_bytes: DISK_BYTES,
         disk_free_bytes: DISK_BYTES,
         has_app_armor: true,
