@@ -23,10 +23,12 @@ use crate::policy::ulimits::Ulimits;
 
 mod csi;
 mod probes;
+mod usage;
 mod volumes;
 
 pub use csi::{CsiDriver, CsiState, CsiVolume, Expansion, KUBELET_DIRECTORIES, KUBELET_ROOT, in_kubelet_root};
 pub use probes::{Hook, HookAction, ProbeAction, ProbeKind, ProbeResult};
+pub use usage::PodUsage;
 pub use volumes::{
     Device, FileContent, FsGroup, HostPathKind, LocalVolume, Mount, NfsChange, NfsExport, Propagation, Volume,
     VolumeSource,

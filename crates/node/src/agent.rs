@@ -20,8 +20,9 @@ use crate::agent::messages::{Input, Output, Pending, RequestId};
 use crate::config::{NodeConfig, provisioner_user};
 use crate::event::{Event, InvolvedObject, Recorder};
 use crate::eviction::disk::Disk;
+use crate::eviction::gauge::Shortage;
 use crate::eviction::storage_limits;
-use crate::eviction::thresholds::DiskSignal;
+use crate::eviction::thresholds::Signal;
 use crate::heartbeat::Heartbeat;
 use crate::pod::state::PodState;
 use crate::token::{TokenKey, Tokens, tokens_of};
@@ -108,7 +109,7 @@ pub struct NodeAgent {
     pub(crate) heartbeat: Heartbeat,
     pub(crate) disk: Disk,
     /// The resource for whose sake pods are being measured, because one has to be evicted.
-    pub(crate) eviction_signal: Option<DiskSignal>,
+    pub(crate) eviction_signal: Option<Shortage>,
     pub(crate) reclaim: ProvisionedVolumes,
     pub(crate) csi: CsiStatus,
     /// Set when the node shuts down: when the last pod is killed.
@@ -128,9 +129,9 @@ impl NodeAgent {
         let machine = &config.machine;
         let stats =
             FsStats { total_bytes: machine.disk_bytes, free_bytes: machine.disk_free_bytes, ..FsStats::default() };
-        let short = config.eviction_hard.signals(&stats).into_iter().find(DiskSignal::is_under_pressure);
+        let short = config.eviction_hard.signals(&stats).into_iter().find(Signal::is_under_pressure);
         NodeAgent {
-            disk: Disk::at_start(short),
+            disk: Disk::at_start(short, &config.policy),
             eviction_signal: None,
             recorder: Recorder::new(&config.name),
             config,

@@ -10,7 +10,7 @@ use stead_api::{PodRanges, Quantity, User};
 use stead_json::Value;
 
 use crate::action::Machine;
-use crate::eviction::thresholds::EvictionHard;
+use crate::eviction::thresholds::{EvictionHard, Resource};
 use crate::policy::Policy;
 
 #[derive(Clone, Debug)]
@@ -46,7 +46,7 @@ pub struct NodeConfig {
     /// How long after the last Lease renewal the pods with a fence are stopped. `None` never stops them, which is right for a single
     /// node that runs in one process with the API server.
     pub fence_after: Option<SignedDuration>,
-    /// The thresholds for disk pressure and eviction.
+    /// The thresholds for pressure and eviction.
     pub eviction_hard: EvictionHard,
     pub policy: Policy,
     /// Whether the volumes are real directories, which the process can send elsewhere.
@@ -61,6 +61,8 @@ pub const KUBELET_PORT: u16 = 10250;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Threshold {
     Percent(u64),
+    /// A percentage with decimals, in millionths of the whole.
+    Fraction(u32),
     Bytes(u64),
 }
 
@@ -71,6 +73,10 @@ impl Threshold {
     /// Parses `10%` or a quantity such as `5Gi`.
     pub fn parse(text: &str) -> Option<Threshold> {
         match text.strip_suffix('%') {
+            Some(percent) if percent.contains('.') => {
+                let percent = percent.parse::<f64>().ok().filter(|percent| (0.0..=100.0).contains(percent))?;
+                Some(Threshold::Fraction((percent * 1e4).round() as u32))
+            }
             Some(percent) => percent.parse().ok().filter(|p| *p <= 100).map(Threshold::Percent),
             None => {
                 let bytes = text.parse::<Quantity>().ok()?.value();
@@ -79,10 +85,16 @@ impl Threshold {
         }
     }
 
-    /// The amount that the threshold stands for on a disk of this size.
+    /// The kubelet takes `100%` to turn a signal off.
+    pub(crate) fn or_off(self) -> Threshold {
+        if self == Threshold::Percent(100) { Threshold::Percent(0) } else { self }
+    }
+
+    /// The amount that the threshold stands for out of this total.
     pub fn of(self, total: u64) -> u64 {
         match self {
             Threshold::Percent(percent) => total / 100 * percent,
+            Threshold::Fraction(millionths) => (u128::from(total) * u128::from(millionths) / 1_000_000) as u64,
             Threshold::Bytes(amount) => amount,
         }
     }
@@ -92,6 +104,7 @@ impl std::fmt::Display for Threshold {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Threshold::Percent(percent) => write!(f, "{percent}%"),
+            Threshold::Fraction(millionths) => write!(f, "{:?}%", f64::from(*millionths) / 1e4),
             Threshold::Bytes(bytes) => write!(f, "{bytes}"),
         }
     }
@@ -124,8 +137,12 @@ impl NodeConfig {
     /// What pods may request.
     pub fn allocatable(&self, resource: &str) -> Option<Quantity> {
         let unreserved = self.unreserved(resource)?;
-        let held_back: u64 = match resource {
-            "memory" => self.machine.huge_pages.values().sum(),
+        let held_back = match resource {
+            "memory" => {
+                let threshold = self.eviction_hard.amount(Resource::Memory, self.machine.memory_bytes);
+                threshold + self.machine.huge_pages.values().sum::<u64>()
+            }
+            "ephemeral-storage" => self.eviction_hard.amount(Resource::Bytes, self.machine.disk_bytes),
             _ => return Some(unreserved),
         };
         Some(Quantity::from_bytes(unreserved.value().saturating_sub_unsigned(held_back).max(0)))

@@ -4,6 +4,7 @@
 //! to evict, and `eviction/storage_limits.rs` finds pods that exceed limits of their own.
 
 pub mod disk;
+pub mod gauge;
 mod ranking;
 pub mod storage_limits;
 pub mod thresholds;
@@ -17,6 +18,15 @@ use crate::agent::NodeAgent;
 use crate::agent::messages::Output;
 use crate::event::{Event, InvolvedObject};
 use crate::pod::state::{EVICTED, PodState};
+
+/// The node's decision to end a pod.
+#[derive(Clone, Debug)]
+pub struct Eviction {
+    /// The message in the pod's status.
+    pub message: String,
+    /// The most that it gets of its grace period.
+    pub grace_seconds: u32,
+}
 
 impl NodeAgent {
     pub(crate) fn look_at_disk(&mut self, now: Timestamp) {
@@ -34,10 +44,8 @@ impl NodeAgent {
         }
         let judged = self.disk.seen(now, stats, &self.config.eviction_hard, &used);
         if judged.is_turn {
-            self.heartbeat.look_again();
             let turn = if self.disk.is_under_pressure() { "NodeHasDiskPressure" } else { "NodeHasNoDiskPressure" };
-            let text = format!("Node {} status is now: {turn}", self.config.name);
-            self.record_node_event(&Event::normal(turn, text), now);
+            self.record_turn(now, turn);
         }
         for event in &judged.events {
             self.record_node_event(event, now);
@@ -84,17 +92,31 @@ impl NodeAgent {
         let beyond = going_on.filter_map(|(pod, disk)| {
             Some((pod.pod.uid.clone(), storage_limits::exceeded(ranking::spec(pod)?, disk)?))
         });
-        let mut going: Vec<(PodUid, String)> = beyond.collect();
-        if let Some(signal) = wanted.filter(|_| going.is_empty()) {
-            going.extend(ranking::select(measured(), &signal, now));
+        let going: Vec<(PodUid, String)> = beyond.collect();
+        if let Some(shortage) = wanted.filter(|_| going.is_empty()) {
+            let helpful = measured().filter_map(|(pod, disk)| Some((pod, ranking::helpful_usage(disk, &shortage)?)));
+            if let Some((uid, message)) = ranking::select(helpful, &shortage, now) {
+                self.evict(now, &uid, message, shortage.pod_grace_seconds);
+            }
         }
         for (uid, message) in going {
-            if let Some(state) = self.pods.get_mut(&uid) {
-                state.evicted = Some(message.clone());
-            }
-            self.dirty.insert(uid.clone());
-            self.record_pod_event(&uid, &Event::warning(EVICTED, message), now);
+            self.evict(now, &uid, message, 0);
         }
+    }
+
+    fn evict(&mut self, now: Timestamp, uid: &str, message: String, grace_seconds: u32) {
+        if let Some(state) = self.pods.get_mut(uid) {
+            state.evicted = Some(Box::new(Eviction { message: message.clone(), grace_seconds }));
+        }
+        self.dirty.insert(uid.to_owned());
+        self.record_pod_event(uid, &Event::warning(EVICTED, message), now);
+    }
+
+    /// Has the node's conditions written again, and records the Event that goes with the change.
+    fn record_turn(&mut self, now: Timestamp, reason: &str) {
+        self.heartbeat.look_again();
+        let text = format!("Node {} status is now: {reason}", self.config.name);
+        self.record_node_event(&Event::normal(reason, text), now);
     }
 
     pub(crate) fn image_not_removed(&mut self, now: Timestamp, failure: &Failure) {

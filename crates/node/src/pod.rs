@@ -79,7 +79,7 @@ pub fn outcome(pod: &PodState, typed: &Pod, now: Timestamp) -> Option<Outcome> {
         let message = format!("Pod was rejected: {}", why.message);
         return Some(Outcome { phase: "Failed", reason: Some(why.reason.clone()), message: Some(message) });
     }
-    if let Some(message) = &pod.evicted {
+    if let Some(message) = pod.evicted.as_ref().map(|eviction| &eviction.message) {
         return Some(Outcome { phase: "Failed", reason: Some(EVICTED.into()), message: Some(message.clone()) });
     }
     if deadline(pod, typed).is_some_and(|at| now >= at) {

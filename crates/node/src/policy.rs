@@ -5,9 +5,13 @@ pub mod ulimits;
 
 use self::sysctls::AllowedSysctls;
 use self::ulimits::UlimitPolicy;
+use crate::eviction::disk::ImageCollection;
+use crate::eviction::gauge::EvictionPolicy;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Policy {
     pub unsafe_sysctls: AllowedSysctls,
     pub ulimits: UlimitPolicy,
+    pub eviction: EvictionPolicy,
+    pub images: ImageCollection,
 }

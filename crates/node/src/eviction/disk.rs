@@ -7,28 +7,41 @@
 //! Upstream: pkg/kubelet/eviction (10 s, `evictionPressureTransitionPeriod`) and pkg/kubelet/images/image_gc_manager.go.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use jiff::{SignedDuration, Timestamp};
 
 use crate::action::{FsStats, Image};
 use crate::event::Event;
-use crate::eviction::thresholds::{DiskResource, DiskSignal, EvictionHard};
+use crate::eviction::gauge::{EvictionPolicy, Gauge, Shortage};
+use crate::eviction::thresholds::{EvictionHard, Resource, Signal};
+use crate::policy::Policy;
 
 /// How often the disk is measured: with plenty of space, and close to a threshold.
 const INTERVAL: SignedDuration = SignedDuration::from_secs(60);
 const INTERVAL_CLOSE: SignedDuration = SignedDuration::from_secs(10);
 /// There is plenty of space when this multiple of the pressure threshold is available.
 const PLENTY: u64 = 2;
-/// `evictionPressureTransitionPeriod`.
-const TRANSITION: SignedDuration = SignedDuration::from_secs(300);
 /// If less than the first is available, images are removed until the second is. Each is a percentage (`imageGCHighThresholdPercent`,
 /// `imageGCLowThresholdPercent`), but at most this many bytes of a large disk.
 const GC_START: (u64, u64) = (15, 20 << 30);
 const GC_STOP: (u64, u64) = (20, 25 << 30);
-/// `imageMinimumGCAge`.
-const AGE_MIN: SignedDuration = SignedDuration::from_secs(120);
 /// How often images are collected because of these thresholds.
 const COLLECT_EVERY: SignedDuration = SignedDuration::from_secs(300);
+
+/// When unused images are removed.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ImageCollection {
+    /// The used percentages of the disk at which a collection ends and begins, in place of the defaults.
+    pub used_percent: Option<Range<u64>>,
+    pub age_min: SignedDuration,
+}
+
+impl Default for ImageCollection {
+    fn default() -> ImageCollection {
+        ImageCollection { used_percent: None, age_min: SignedDuration::from_secs(120) }
+    }
+}
 
 #[derive(Clone, Copy, Debug)]
 struct ImageUse {
@@ -40,13 +53,17 @@ struct ImageUse {
 /// What the agent knows about the node's disk.
 #[derive(Debug, Default)]
 pub(crate) struct Disk {
+    eviction: EvictionPolicy,
+    collection: ImageCollection,
+    bytes: Gauge,
+    inodes: Gauge,
     is_asked: bool,
     ask_at: Option<Timestamp>,
     /// While under pressure: when it ends at the earliest.
     pressed_until: Option<Timestamp>,
     images: BTreeMap<String, ImageUse>,
     /// The signal that last showed pressure.
-    short: Option<DiskSignal>,
+    short: Option<Signal>,
     has_looked: bool,
     collect_at: Option<Timestamp>,
     /// Whether the last image collection freed too little.
@@ -62,13 +79,19 @@ pub(crate) struct DiskDecision {
     /// Whether pressure began or ended.
     pub is_turn: bool,
     /// Set if a pod has to be evicted, because no more images can be removed.
-    pub must_evict: Option<DiskSignal>,
+    pub must_evict: Option<Shortage>,
 }
 
 impl Disk {
     /// The state at the start of the agent, possibly under pressure.
-    pub fn at_start(short: Option<DiskSignal>) -> Disk {
-        Disk { pressed_until: short.map(|_| Timestamp::MIN), short, ..Disk::default() }
+    pub fn at_start(short: Option<Signal>, policy: &Policy) -> Disk {
+        Disk {
+            pressed_until: short.map(|_| Timestamp::MIN),
+            short,
+            eviction: policy.eviction.clone(),
+            collection: policy.images.clone(),
+            ..Disk::default()
+        }
     }
 
     pub fn is_under_pressure(&self) -> bool {
@@ -77,18 +100,13 @@ impl Disk {
 
     /// The detail in the message of the DiskPressure condition.
     pub fn trouble(&self) -> Option<String> {
-        self.short.filter(|_| self.is_under_pressure()).map(|signal| match signal.resource {
-            DiskResource::Bytes => {
-                let (free, pressure_threshold) = (mebibytes(signal.free), mebibytes(signal.pressure_threshold));
-                format!("{free} of the disk are free; with less than {pressure_threshold} the node takes no new pods")
-            }
-            DiskResource::Inodes => {
-                let (free, pressure_threshold) = (signal.free, signal.pressure_threshold);
-                format!(
-                    "{free} inodes of the disk are free; with less than {pressure_threshold} the node takes no new pods"
-                )
-            }
-        })
+        let Signal { resource, free, pressure_threshold, .. } = self.short.filter(|_| self.is_under_pressure())?;
+        let amounts = if resource == Resource::Inodes {
+            format!("{free} inodes of the disk are free; with less than {pressure_threshold}")
+        } else {
+            format!("{} of the disk are free; with less than {}", mebibytes(free), mebibytes(pressure_threshold))
+        };
+        Some(format!("{amounts} the node takes no new pods"))
     }
 
     /// Whether to measure the disk now. If so, the measurement counts as in flight.
@@ -124,13 +142,16 @@ impl Disk {
         self.is_asked = false;
         self.note_uses(now, &stats.images, used);
         let mut judged = DiskDecision::default();
-        let signals = asked.signals(stats);
-        let short = signals.into_iter().find(DiskSignal::is_under_pressure);
+        let [mut bytes, mut inodes] = asked.signals(stats);
+        let lacks_bytes = self.bytes.read(now, &mut bytes, &self.eviction);
+        let lacks_inodes = self.inodes.read(now, &mut inodes, &self.eviction);
+        let signals = [bytes, inodes];
+        let short = signals.into_iter().find(Signal::is_under_pressure);
         self.short = short.or(self.short);
         self.judge_pressure(now, short, &mut judged);
         self.collect(now, stats, judged.is_turn && self.is_under_pressure(), used, &mut judged);
-        judged.must_evict = signals.into_iter().find(|signal| signal.needs_eviction() && judged.remove.is_empty());
-        let is_spare = |signal: &DiskSignal| signal.free >= signal.pressure_threshold.saturating_mul(PLENTY);
+        judged.must_evict = lacks_bytes.or(lacks_inodes).filter(|_| judged.remove.is_empty());
+        let is_spare = |signal: &Signal| signal.free >= signal.pressure_threshold.saturating_mul(PLENTY);
         let is_calm = !self.is_under_pressure() && signals.iter().all(is_spare);
         self.ask_at = Some(now + if is_calm { INTERVAL } else { INTERVAL_CLOSE });
         judged
@@ -149,10 +170,10 @@ impl Disk {
         }
     }
 
-    fn judge_pressure(&mut self, now: Timestamp, short: Option<DiskSignal>, judged: &mut DiskDecision) {
+    fn judge_pressure(&mut self, now: Timestamp, short: Option<Signal>, judged: &mut DiskDecision) {
         let was = self.is_under_pressure();
         if short.is_some() {
-            self.pressed_until = Some(now + TRANSITION);
+            self.pressed_until = Some(now + self.eviction.transition);
         } else if self.pressed_until.is_some_and(|until| until <= now) {
             self.pressed_until = None;
         }
@@ -173,7 +194,11 @@ impl Disk {
         judged: &mut DiskDecision,
     ) {
         let part = |(percent, most): (u64, u64)| (stats.total_bytes / 100 * percent).min(most);
-        let is_full = stats.total_bytes > 0 && stats.free_bytes <= part(GC_START);
+        let free_at = |used_percent: u64| stats.total_bytes / 100 * (100 - used_percent);
+        let given = self.collection.used_percent.as_ref();
+        let start = given.map_or(part(GC_START), |used| free_at(used.end));
+        let stop = given.map_or(part(GC_STOP), |used| free_at(used.start));
+        let is_full = start > 0 && stats.free_bytes <= start;
         let is_due = is_full && self.collect_at.is_none_or(|at| at <= now);
         if !is_full {
             self.has_failed = false;
@@ -182,7 +207,7 @@ impl Disk {
             return;
         }
         self.collect_at = Some(now + COLLECT_EVERY);
-        let wanted = part(GC_STOP).saturating_sub(stats.free_bytes);
+        let wanted = stop.saturating_sub(stats.free_bytes);
         let mut freed = 0;
         for image in self.unused(now, &stats.images, used) {
             if !is_urgent && freed >= wanted {
@@ -210,7 +235,9 @@ impl Disk {
 
     /// The images that may be removed, least recently used first.
     fn unused<'i>(&self, now: Timestamp, images: &'i [Image], used: &BTreeSet<&str>) -> Vec<&'i Image> {
-        let is_old = |one: &ImageUse| one.first_seen == Timestamp::MIN || now.duration_since(one.first_seen) >= AGE_MIN;
+        let is_old = |one: &ImageUse| {
+            one.first_seen == Timestamp::MIN || now.duration_since(one.first_seen) >= self.collection.age_min
+        };
         let mut found: Vec<(&ImageUse, &Image)> = images
             .iter()
             .filter(|image| !is_used(image, used))
@@ -278,8 +305,10 @@ mod tests {
     #[test]
     fn a_node_that_starts_short_is_short_until_it_has_looked() {
         let stats = FsStats { total_bytes: 100 << 20, free_bytes: 3 << 20, ..FsStats::default() };
-        let mut disk =
-            Disk::at_start(EvictionHard::default().signals(&stats).into_iter().find(DiskSignal::is_under_pressure));
+        let mut disk = Disk::at_start(
+            EvictionHard::default().signals(&stats).into_iter().find(Signal::is_under_pressure),
+            &Policy::default(),
+        );
         assert!(disk.is_under_pressure());
         assert!(disk.trouble().is_some_and(|text| text.starts_with("3 MiB of the disk are free")));
         let stats = FsStats { total_bytes: 100, free_bytes: 90, ..FsStats::default() };
@@ -317,13 +346,24 @@ mod tests {
         assert_eq!(disk.seen(now, &stats, &EvictionHard::default(), &BTreeSet::new()).must_evict, None);
         stats.free_bytes = GIB / 2;
         let judged = disk.seen(now, &stats, &EvictionHard::default(), &BTreeSet::new());
-        assert_eq!(judged.must_evict.map(|signal| signal.resource), Some(DiskResource::Bytes));
+        assert_eq!(judged.must_evict.map(|signal| signal.resource), Some(Resource::Bytes));
         // So do inodes count.
         let mut disk = Disk::default();
         stats = FsStats { free_bytes: 100 * GIB, total_inodes: 1 << 28, free_inodes: 50_000, ..stats };
         let judged = disk.seen(now, &stats, &EvictionHard::default(), &BTreeSet::new());
         assert_eq!((judged.must_evict, judged.events[0].message.as_str()), (None, "Attempting to reclaim inodes"));
         assert!(disk.trouble().is_some_and(|text| text.starts_with("50000 inodes of the disk are free")));
+    }
+
+    #[test]
+    fn the_administrator_moves_the_thresholds_of_images() {
+        let mut looks = Looks::new();
+        let all = [image("a", 6), image("b", 6), image("c", 6)];
+        looks.disk.collection.used_percent = Some(40..50);
+        assert_eq!(looks.look(0, 51, &all, &[]), "fine");
+        assert_eq!(looks.look(60, 50, &all, &[]), "fine sha256:a,sha256:b");
+        looks.disk.collection.used_percent = Some(80..100);
+        assert_eq!(looks.look(600, 11, &all, &[]), "fine");
     }
 
     #[test]

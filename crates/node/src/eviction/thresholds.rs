@@ -1,6 +1,6 @@
-//! Eviction thresholds: with how much available disk space the node reports DiskPressure, and with how much it evicts pods.
+//! Eviction thresholds: with how much left the node reports pressure, and with how much it evicts pods.
 //!
-//! By default both are a percentage of a small disk and a fixed amount of a large one, because a tenth of four terabytes is plenty. A
+//! For the disk, both are by default a percentage of a small disk and a fixed amount of a large one, because a tenth of four terabytes is plenty. A
 //! threshold in `--eviction-hard` applies to both, as with the kubelet. The node has one disk, so `nodefs` and `imagefs` are the same.
 //! Upstream: pkg/kubelet/eviction, `ParseThresholdConfig`.
 
@@ -20,32 +20,60 @@ const BYTES: DefaultThresholds = DefaultThresholds { pressure_threshold: (10, 5 
 const INODES: DefaultThresholds =
     DefaultThresholds { pressure_threshold: (5, 100_000), eviction_threshold: (1, 10_000) };
 
-/// The thresholds of `--eviction-hard`. The defaults apply where a list is empty.
+/// The thresholds of `--eviction-hard`. For the disk, the defaults apply where a list is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EvictionHard {
     bytes: Vec<Threshold>,
     inodes: Vec<Threshold>,
+    memory: Option<Threshold>,
 }
 
 impl EvictionHard {
-    /// Parses `nodefs.available<10%,nodefs.inodesFree<5%`: the kubelet's disk signals, each at most once.
+    /// Parses `nodefs.available<10%,nodefs.inodesFree<5%`: the kubelet's signals, each at most once.
     pub fn parse(text: &str) -> Option<EvictionHard> {
         let mut found = EvictionHard::default();
         let mut seen = Vec::new();
         for part in text.split(',') {
             let (signal, amount) = part.trim().split_once('<')?;
-            let list = match signal {
-                "nodefs.available" | "imagefs.available" => &mut found.bytes,
-                "nodefs.inodesFree" | "imagefs.inodesFree" => &mut found.inodes,
-                _ => return None,
-            };
             if seen.contains(&signal) {
                 return None;
             }
             seen.push(signal);
-            list.push(Threshold::parse(amount)?);
+            found.add(Resource::of_signal(signal)?, Threshold::parse(amount)?);
         }
         Some(found)
+    }
+
+    pub(crate) fn add(&mut self, resource: Resource, threshold: Threshold) {
+        match resource {
+            Resource::Bytes => self.bytes.push(threshold),
+            Resource::Inodes => self.inodes.push(threshold),
+            Resource::Memory => self.memory = Some(threshold.or_off()),
+        }
+    }
+
+    /// Takes the thresholds of `other` for each resource that has none here.
+    pub fn or(self, other: EvictionHard) -> EvictionHard {
+        EvictionHard {
+            bytes: if self.bytes.is_empty() { other.bytes } else { self.bytes },
+            inodes: if self.inodes.is_empty() { other.inodes } else { self.inodes },
+            memory: self.memory.or(other.memory),
+        }
+    }
+
+    /// The kubelet's default for memory, which only real machines can run out of.
+    pub fn of_real_machine() -> EvictionHard {
+        EvictionHard { memory: Some(Threshold::Bytes(100 << 20)), ..EvictionHard::default() }
+    }
+
+    /// The highest threshold that was given for a resource, or 0.
+    pub(crate) fn amount(&self, resource: Resource, total: u64) -> u64 {
+        let given = match resource {
+            Resource::Bytes => self.bytes.as_slice(),
+            Resource::Inodes => self.inodes.as_slice(),
+            Resource::Memory => self.memory.as_slice(),
+        };
+        given.iter().map(|threshold| threshold.of(total)).max().unwrap_or(0)
     }
 }
 
@@ -53,7 +81,7 @@ impl From<Threshold> for EvictionHard {
     /// The kubelet's default means that nothing was set: earlier releases stored it for everybody.
     fn from(bytes: Threshold) -> EvictionHard {
         let bytes = if bytes == Threshold::DISK_PRESSURE { Vec::new() } else { vec![bytes] };
-        EvictionHard { bytes, inodes: Vec::new() }
+        EvictionHard { bytes, ..EvictionHard::default() }
     }
 }
 
@@ -64,51 +92,61 @@ impl std::fmt::Display for EvictionHard {
         };
         let mut parts = named(["nodefs.available", "imagefs.available"], &self.bytes);
         parts.extend(named(["nodefs.inodesFree", "imagefs.inodesFree"], &self.inodes));
+        parts.extend(self.memory.map(|amount| format!("memory.available<{amount}")));
         f.write_str(&parts.join(","))
     }
 }
 
-/// What a disk can run out of.
+/// What a node can run out of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DiskResource {
+pub enum Resource {
     Bytes,
     Inodes,
+    Memory,
 }
 
-impl DiskResource {
+impl Resource {
+    /// The resource of one of the kubelet's signals.
+    pub fn of_signal(signal: &str) -> Option<Resource> {
+        match signal {
+            "nodefs.available" | "imagefs.available" => Some(Resource::Bytes),
+            "nodefs.inodesFree" | "imagefs.inodesFree" => Some(Resource::Inodes),
+            "memory.available" => Some(Resource::Memory),
+            _ => None,
+        }
+    }
+
     /// Its name in Events and messages of Kubernetes.
     pub fn name(self) -> &'static str {
         match self {
-            DiskResource::Bytes => "ephemeral-storage",
-            DiskResource::Inodes => "inodes",
+            Resource::Bytes => "ephemeral-storage",
+            Resource::Inodes => "inodes",
+            Resource::Memory => "memory",
         }
     }
 }
 
-/// How much of a resource is available on the disk, and its thresholds.
+/// How much of a resource is available, and its thresholds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DiskSignal {
-    pub resource: DiskResource,
+pub struct Signal {
+    pub resource: Resource,
+    pub total: u64,
     pub free: u64,
-    /// With less available the node has DiskPressure and takes no new pods.
+    /// With less available the node is under pressure and takes no new pods.
     pub pressure_threshold: u64,
     /// With less available pods are evicted.
     pub eviction_threshold: u64,
 }
 
-impl DiskSignal {
+impl Signal {
     pub fn is_under_pressure(&self) -> bool {
         self.free < self.pressure_threshold
-    }
-
-    pub fn needs_eviction(&self) -> bool {
-        self.free < self.eviction_threshold
     }
 }
 
 impl EvictionHard {
     /// The signals of a disk. File systems that create inodes on demand report none, and cannot run out of them.
-    pub fn signals(&self, stats: &FsStats) -> [DiskSignal; 2] {
+    pub fn signals(&self, stats: &FsStats) -> [Signal; 2] {
         let signal = |resource, total: u64, free, given: &[Threshold], own: DefaultThresholds| {
             let asked = given.iter().map(|threshold| threshold.of(total)).max();
             let part = |(percent, most): (u64, u64)| (total / 100 * percent).min(most);
@@ -116,18 +154,19 @@ impl EvictionHard {
                 Some(asked) => (asked, asked),
                 None => (part(own.pressure_threshold), part(own.eviction_threshold)),
             };
-            DiskSignal { resource, free, pressure_threshold, eviction_threshold }
+            Signal { resource, total, free, pressure_threshold, eviction_threshold }
         };
         [
-            signal(DiskResource::Bytes, stats.total_bytes, stats.free_bytes, &self.bytes, BYTES),
+            signal(Resource::Bytes, stats.total_bytes, stats.free_bytes, &self.bytes, BYTES),
             match stats.total_inodes {
-                0 => DiskSignal {
-                    resource: DiskResource::Inodes,
+                0 => Signal {
+                    resource: Resource::Inodes,
+                    total: 0,
                     free: u64::MAX,
                     pressure_threshold: 0,
                     eviction_threshold: 0,
                 },
-                total => signal(DiskResource::Inodes, total, stats.free_inodes, &self.inodes, INODES),
+                total => signal(Resource::Inodes, total, stats.free_inodes, &self.inodes, INODES),
             },
         ]
     }
@@ -154,10 +193,9 @@ mod tests {
     #[test]
     fn what_the_user_asks_for_counts_as_with_the_kubelet() {
         assert_eq!(thresholds("nodefs.available<10%", 1000, 1000)[0], (100, 100));
-        let all = "nodefs.available<5%,imagefs.available<200,nodefs.inodesFree<7%";
+        let all = "nodefs.available<5%,imagefs.available<200,nodefs.inodesFree<7%,memory.available<2.5%";
         assert_eq!(thresholds(all, 1000, 1000), [(200, 200), (70, 70)]);
-        for wrong in ["", "10%", "memory.available<1Gi", "nodefs.available<", "nodefs.available<1%,nodefs.available<2%"]
-        {
+        for wrong in ["", "10%", "pid.available<1", "nodefs.available<", "nodefs.available<1%,nodefs.available<2%"] {
             assert_eq!(EvictionHard::parse(wrong), None, "{wrong}");
         }
     }

@@ -22,6 +22,7 @@ use crate::action::{
     Container, ContainerRef, ContainerState, CsiVolume, Exit, Failure, Image, PodRef, Sandbox, SandboxState, Volume,
     VolumeSource,
 };
+use crate::eviction::Eviction;
 use crate::pod::restart_rules;
 use crate::pod::{resize, size};
 use crate::probe::Probes;
@@ -274,8 +275,7 @@ pub struct PodState {
     /// Whether the node has admitted the pod.
     pub is_admitted: bool,
     pub rejected: Option<Box<Rejection>>,
-    /// Set when the node evicts the pod: the message in its status.
-    pub evicted: Option<String>,
+    pub evicted: Option<Box<Eviction>>,
     /// Whether its writable layers and emptyDirs were removed.
     pub is_emptied: bool,
     pub requested_hook: Option<Box<super::requested_hook::RequestedHook>>,

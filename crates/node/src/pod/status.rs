@@ -334,7 +334,7 @@ fn conditions(
         ("ContainersReady", containers_ready),
         ("PodScheduled", ConditionValue::yes()),
     ]);
-    if let Some(message) = &pod.evicted {
+    if let Some(message) = pod.evicted.as_ref().map(|eviction| &eviction.message) {
         let reason = Some("TerminationByKubelet");
         list.insert("DisruptionTarget", ConditionValue { is_true: true, reason, message: Some(message.clone()) });
     }

@@ -20,8 +20,6 @@ use crate::probe_action;
 
 /// The least time between the stop signal and SIGKILL, even if the preStop hook has used up the grace period.
 const GRACE_MIN: SignedDuration = SignedDuration::from_secs(2);
-/// The grace period of an evicted pod (`immediateEvictionGracePeriodSeconds`).
-const GRACE_OF_EVICTED: SignedDuration = SignedDuration::from_secs(1);
 /// The grace period if the spec has none.
 const GRACE_DEFAULT_SECONDS: i64 = 30;
 
@@ -138,13 +136,11 @@ fn grace(pod: &PodState) -> SignedDuration {
     if pod.object.is_none() {
         return GRACE_MIN;
     }
-    if pod.evicted.is_some() {
-        return GRACE_OF_EVICTED;
-    }
     let deletion = pod.object.as_ref().filter(|o| o.meta.is_deleting());
     let deletion = deletion.and_then(|o| o.meta.deletion_grace_period_seconds());
     let spec = || pod.spec()?.spec.as_ref()?.termination_grace_period_seconds;
-    SignedDuration::from_secs(deletion.or_else(spec).unwrap_or(GRACE_DEFAULT_SECONDS).max(1))
+    let most = pod.evicted.as_ref().map_or(i64::MAX, |eviction| eviction.grace_seconds.into());
+    SignedDuration::from_secs(deletion.or_else(spec).unwrap_or(GRACE_DEFAULT_SECONDS).min(most).max(1))
 }
 
 /// When all containers of the pod are killed: the grace period after its termination began, but not later than `deletionTimestamp`.
