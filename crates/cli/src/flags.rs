@@ -227,9 +227,9 @@ pub struct ServerFlags {
     /// Cluster domain (default: cluster.local)
     #[arg(long, value_name = "NAME")]
     pub domain: Option<String>,
-    /// Free disk space below which a node takes no new pods and evicts those that fill it, such as
-    /// nodefs.available<10% or nodefs.inodesFree<5% (default: no new pods below 10 % or 5 GiB, whichever is less;
-    /// evictions below 2 % or 1 GiB)
+    /// Free disk space or memory below which a node takes no new pods and evicts some, such as nodefs.available<10%
+    /// or memory.available<500Mi (default: 100Mi of memory; no new pods below 10 % or 5 GiB of the disk, whichever is
+    /// less; evictions below 2 % or 1 GiB)
     #[arg(long, value_name = "EXPR")]
     pub eviction_hard: Option<String>,
     /// Keep the volumes on XFS, for short pauses: on this empty device, or in a file of this size

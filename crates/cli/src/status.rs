@@ -215,9 +215,9 @@ pub(crate) fn condition(object: &Value, name: &str) -> bool {
     conditions.into_iter().flatten().any(|c| c["type"] == name && c["status"] == "True")
 }
 
-/// The messages of nodes that are not ready or have disk pressure.
+/// The messages of nodes that are not ready or are under pressure.
 pub fn troubles(nodes: &Value) -> Vec<String> {
-    let wrong = [("Ready", "False"), ("Ready", "Unknown"), ("DiskPressure", "True")];
+    let wrong = [("Ready", "False"), ("Ready", "Unknown"), ("DiskPressure", "True"), ("MemoryPressure", "True")];
     let mut found = Vec::new();
     for node in nodes["items"].as_array().into_iter().flatten() {
         for condition in node["status"]["conditions"].as_array().into_iter().flatten() {

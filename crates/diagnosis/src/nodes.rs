@@ -19,6 +19,12 @@ pub fn node(cluster: &Cluster, node: &Object, value: &Value) -> Option<Advice> {
     if let Some(why) = message(value, "Ready", "False").filter(|_| !cluster.is_new(value)) {
         return advice!("is not ready: {why}", "run `stead doctor` and `stead logs` on that machine");
     }
+    if condition(value, "MemoryPressure", "True").is_some() {
+        return advice!(
+            "takes no pods, because it is short of memory",
+            "see `kubectl top pods -A`, and give pods requests and limits that fit the machine"
+        );
+    }
     let why = message(value, "DiskPressure", "True")?;
     advice!(
         "takes no pods, because its disk is nearly full: {why}",

@@ -39,6 +39,9 @@ fn failed(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
         "SysctlForbidden" => {
             advice!("has failed: {why}", "allow it with `stead up --allowed-unsafe-sysctls`, and create the pod again")
         }
+        "Evicted" if why.contains("resource: memory") || why.contains("MemoryPressure") => {
+            advice!("was evicted: {why}", "request the memory that it needs, and create the pod again")
+        }
         "Evicted" => advice!("was evicted: {why}", "free the node's disk or raise the limit, and create the pod again"),
         _ => advice!("has failed: {why}", "correct that, and create the pod again"),
     }

@@ -8,7 +8,7 @@ use stead_json::Value;
 use crate::{Advice, Cluster, advice, condition, containers, labels, pods, storage, text};
 
 /// Words of the scheduler, their meaning, and the next step. A reason of the pod's own comes before one that keeps all pods off a node.
-const REASONS: [(&str, &str, &str); 10] = [
+const REASONS: [(&str, &str, &str); 11] = [
     (
         "volume node affinity",
         "waits for its volume, whose node takes no pod",
@@ -39,6 +39,7 @@ const REASONS: [(&str, &str, &str); 10] = [
         "fits on no node: their disks are nearly full",
         "free disk space, or lower `stead up --eviction-hard`",
     ),
+    ("memory-pressure", "fits on no node: they are short of memory", "free memory, or add a machine"),
 ];
 
 pub fn unscheduled(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {

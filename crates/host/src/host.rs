@@ -28,6 +28,7 @@ mod directories;
 pub mod disk_usage;
 mod gate;
 pub mod locks;
+mod memory;
 mod orphans;
 mod pause;
 mod recover;
@@ -184,6 +185,7 @@ impl Host {
                 at: Timestamp::now(),
             }),
             Action::LookAtDisk => self.look_at_disk(),
+            Action::LookAtMemory { with_pods } => self.look_at_memory(*with_pods),
             Action::MeasurePods { pods } => Ok(Observation::PodsOnDisk(self.measure_pods(pods))),
             Action::EmptyPod { pod } => self.empty_pod(pod),
             Action::ChangeNfsDirectory { volume, share, subdirectory, change } => {

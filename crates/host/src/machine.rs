@@ -10,9 +10,6 @@ pub fn read(data_dir: &Path) -> io::Result<Machine> {
     let line = |path: &str| fs::read_to_string(path).map(|text| text.trim().to_string()).unwrap_or_default();
     let release = fs::read_to_string("/etc/os-release").unwrap_or_default();
     let name = release.lines().find_map(|l| l.strip_prefix("PRETTY_NAME=")).unwrap_or("Linux");
-    let memory = fs::read_to_string("/proc/meminfo")?;
-    let memory_kib = memory.lines().find_map(|l| l.strip_prefix("MemTotal:"));
-    let memory_kib = memory_kib.and_then(|l| l.split_whitespace().next()).and_then(|n| n.parse::<u64>().ok());
     let (disk_bytes, disk_free_bytes) = disk(data_dir)?;
     let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_string();
     Ok(Machine {
@@ -23,7 +20,7 @@ pub fn read(data_dir: &Path) -> io::Result<Machine> {
         architecture: stead_api::ARCHITECTURE.to_string(),
         runtime_version: format!("stead://{}", env!("CARGO_PKG_VERSION")),
         cpus: std::thread::available_parallelism().map_or(1, |n| u32::try_from(n.get()).unwrap_or(u32::MAX)),
-        memory_bytes: memory_kib.unwrap_or(0) * 1024,
+        memory_bytes: memory("MemTotal").ok_or_else(|| io::Error::other("/proc/meminfo cannot be read"))?,
         huge_pages: crate::cgroup::huge_pages::of_machine(),
         disk_bytes,
         disk_free_bytes,
@@ -43,4 +40,11 @@ pub fn disk(dir: &Path) -> io::Result<(u64, u64)> {
 pub fn inodes(dir: &Path) -> io::Result<(u64, u64)> {
     let disk = rustix::fs::statvfs(dir)?;
     Ok((disk.f_files, disk.f_favail))
+}
+
+/// A line of `/proc/meminfo`, in bytes.
+pub fn memory(name: &str) -> Option<u64> {
+    let text = fs::read_to_string("/proc/meminfo").ok()?;
+    let amount = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
+    Some(amount.split_whitespace().next()?.parse::<u64>().ok()? * 1024)
 }

@@ -28,7 +28,7 @@ mod volumes;
 
 pub use csi::{CsiDriver, CsiState, CsiVolume, Expansion, KUBELET_DIRECTORIES, KUBELET_ROOT, in_kubelet_root};
 pub use probes::{Hook, HookAction, ProbeAction, ProbeKind, ProbeResult};
-pub use usage::PodUsage;
+pub use usage::{MemoryStats, PodUsage};
 pub use volumes::{
     Device, FileContent, FsGroup, HostPathKind, LocalVolume, Mount, NfsChange, NfsExport, Propagation, Volume,
     VolumeSource,
@@ -66,6 +66,8 @@ pub enum Action {
     LookAtDisk,
     /// Measure the ephemeral storage of these pods. Answers [`Observation::PodsOnDisk`].
     MeasurePods { pods: Vec<PodUid> },
+    /// Measure the available memory. Answers [`Observation::Memory`].
+    LookAtMemory { with_pods: bool },
 
     /// Create the namespaces, network, cgroup and directories of a pod. Answers [`Observation::Sandbox`].
     EnsureSandbox(Box<SandboxSpec>),
@@ -155,6 +157,7 @@ pub enum Observation {
         image: String,
     },
     Disk(FsStats),
+    Memory(MemoryStats),
     /// Comes whenever it changes, once the node has had a driver.
     Csi(CsiState),
     PodsOnDisk(BTreeMap<PodUid, PodDisk>),

@@ -21,6 +21,7 @@ use crate::config::{NodeConfig, provisioner_user};
 use crate::event::{Event, InvolvedObject, Recorder};
 use crate::eviction::disk::Disk;
 use crate::eviction::gauge::Shortage;
+use crate::eviction::memory::Memory;
 use crate::eviction::storage_limits;
 use crate::eviction::thresholds::Signal;
 use crate::heartbeat::Heartbeat;
@@ -67,7 +68,7 @@ pub(crate) struct StatusSync {
 /// | `agent/admit.rs` | admits or rejects new pods |
 /// | `pod/resize.rs` | allocates in-place resizes |
 /// | `node.rs` | Node object, Lease, fencing |
-/// | `eviction.rs` | disk pressure, image garbage collection, eviction |
+/// | `eviction.rs` | disk and memory pressure, image garbage collection, eviction |
 /// | `volume/reclaim.rs`, `volume/first_mount.rs` | the directories of provisioned volumes |
 /// | `volume/csi_status.rs` | CSINode, volumes in use, expansions |
 /// | `shutdown.rs`, `retired.rs` | a node that shuts down, and one that the cluster was started without |
@@ -108,6 +109,7 @@ pub struct NodeAgent {
     pub(crate) recorder: Recorder,
     pub(crate) heartbeat: Heartbeat,
     pub(crate) disk: Disk,
+    pub(crate) memory: Memory,
     /// The resource for whose sake pods are being measured, because one has to be evicted.
     pub(crate) eviction_signal: Option<Shortage>,
     pub(crate) reclaim: ProvisionedVolumes,
@@ -133,6 +135,7 @@ impl NodeAgent {
         NodeAgent {
             disk: Disk::at_start(short, &config.policy),
             eviction_signal: None,
+            memory: Memory::default(),
             recorder: Recorder::new(&config.name),
             config,
             snapshot: None,
@@ -206,6 +209,7 @@ impl NodeAgent {
             self.sync_csi(now, &snapshot);
             self.record_retirement(now, &snapshot);
             self.look_at_disk(now);
+            self.look_at_memory(now);
         }
         self.note_down(now);
         // An emptied map keeps its memory, and these have large entries.
@@ -233,10 +237,17 @@ impl NodeAgent {
             return None;
         }
         let pods = self.timers.earliest();
-        [pods, self.heartbeat.wake_at(&self.config), self.reclaim.wake_at(), self.disk.wake_at(), self.csi.retry_at]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            pods,
+            self.heartbeat.wake_at(&self.config),
+            self.reclaim.wake_at(),
+            self.disk.wake_at(),
+            self.memory.poll.wake_at(),
+            self.csi.retry_at,
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Whether a container runs to completion. Fake machines need it to end such containers.

@@ -2,9 +2,12 @@
 //!
 //! `eviction/disk.rs` decides about pressure and images, `eviction/thresholds.rs` has the thresholds, `eviction/ranking.rs` selects the pod
 //! to evict, and `eviction/storage_limits.rs` finds pods that exceed limits of their own.
+//! `eviction/memory.rs` does the same for memory.
 
 pub mod disk;
 pub mod gauge;
+pub mod memory;
+pub mod poll;
 mod ranking;
 pub mod storage_limits;
 pub mod thresholds;

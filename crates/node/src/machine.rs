@@ -9,8 +9,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use jiff::Timestamp;
 
 use crate::action::{
-    Action, Container, ContainerRef, ContainerState, CopiedDirectory, Exit, Failure, FsStats, Image, Observation,
-    PodDisk, PodUid, ProbeResult, Reason, Sandbox, SandboxState, World,
+    Action, Container, ContainerRef, ContainerState, CopiedDirectory, Exit, Failure, FsStats, Image, MemoryStats,
+    Observation, PodDisk, PodUid, ProbeResult, Reason, Sandbox, SandboxState, World,
 };
 
 const DISK_BYTES: u64 = 1 << 40;
@@ -29,6 +29,7 @@ pub struct FakeMachine {
     pub directories: BTreeSet<std::path::PathBuf>,
     /// The state of the disk.
     pub disk: FsStats,
+    pub memory: MemoryStats,
     /// The disk usage of pods.
     pub pods_on_disk: BTreeMap<PodUid, PodDisk>,
 }
@@ -45,6 +46,7 @@ impl FakeMachine {
             unknown_images: BTreeSet::new(),
             directories: BTreeSet::new(),
             pods_on_disk: BTreeMap::new(),
+            memory: MemoryStats { available: u64::MAX, ..MemoryStats::default() },
             disk: FsStats { total_bytes: DISK_BYTES, free_bytes: DISK_BYTES, ..FsStats::default() },
         }
     }
@@ -76,6 +78,10 @@ impl FakeMachine {
             Action::LookAtDisk => {
                 let images = self.images.iter().flatten().map(|name| fake_image(name)).collect();
                 Observation::Disk(FsStats { images, ..self.disk.clone() })
+            }
+            Action::LookAtMemory { with_pods } => {
+                let pods = with_pods.then(|| self.memory.pods.clone().unwrap_or_default());
+                Observation::Memory(MemoryStats { pods, ..self.memory })
             }
             Action::RemoveImage { image } => {
                 let is_it = |name: &String| *name == image || fake_image(name).id == image;

@@ -131,7 +131,11 @@ impl NodeAgent {
 
     fn health(&self) -> Health {
         let detail = || self.disk.trouble().map(|text| format!(": {text}")).unwrap_or_default();
-        Health { disk: self.disk.is_under_pressure().then(detail), retired: self.retirement() }
+        Health {
+            disk: self.disk.is_under_pressure().then(detail),
+            is_memory_short: self.memory.is_under_pressure(),
+            retired: self.retirement(),
+        }
     }
 
     /// Records an Event if the Node object still has the boot id from before a reboot.
@@ -238,6 +242,7 @@ impl NodeAgent {
 struct Health {
     /// Set under disk pressure: the detail for the condition's message.
     disk: Option<String>,
+    is_memory_short: bool,
     /// Set on a retired node: the message of its Ready condition.
     retired: Option<String>,
 }
@@ -373,7 +378,11 @@ fn conditions(health: &Health, node: &Node, now: Timestamp) -> Vec<Value> {
         Some(text) => ("True", "KubeletHasDiskPressure", text.as_str()),
         None => ("False", "KubeletHasNoDiskPressure", "kubelet has no disk pressure"),
     };
-    let memory = ("False", "KubeletHasSufficientMemory", "kubelet has sufficient memory available");
+    let memory = if health.is_memory_short {
+        ("True", "KubeletHasInsufficientMemory", "kubelet has insufficient memory available")
+    } else {
+        ("False", "KubeletHasSufficientMemory", "kubelet has sufficient memory available")
+    };
     let pids = ("False", "KubeletHasSufficientPID", "kubelet has sufficient PID available");
     let ready = match &health.retired {
         Some(text) => ("False", "KubeletNotReady", text.as_str()),

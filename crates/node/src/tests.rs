@@ -10,6 +10,7 @@ mod heartbeat;
 mod image_update;
 mod images;
 mod lifecycle;
+mod memory;
 mod probes;
 mod reboot;
 mod resize;

@@ -323,7 +323,7 @@ fn node_config(n: u32, config: &Config, data_dir: &Path, host: &Host, port: u16)
         fence_after: config
             .is_machine()
             .then(|| jiff::SignedDuration::from_secs(stead_kinds::machine::STOP_AFTER_SECONDS)),
-        eviction_hard: config.eviction_hard.clone(),
+        eviction_hard: config.eviction_hard.clone().or(stead_node::EvictionHard::of_real_machine()),
         policy,
         transfers_volumes: true,
         retired: (n >= config.nodes).then(|| format!("a start with `stead up --nodes {}`", n + 1)),

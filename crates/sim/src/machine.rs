@@ -120,6 +120,7 @@ fn failure_of(action: Action, now: Timestamp, rng: &mut Rng) -> Observation {
         | Action::DeleteDirectory { .. }
         | Action::MeasurePods { .. }
         | Action::EmptyPod { .. }
+        | Action::LookAtMemory { .. }
         | Action::LookAtDisk => Reason::FailedCleanup,
     };
     let failure = Failure { reason, message: "the machine failed".into() };
@@ -134,6 +135,7 @@ pub fn show(action: &Action) -> String {
         Action::PullImage { image, .. } => format!("pull {image}"),
         Action::RemoveImage { image } => format!("remove image {image}"),
         Action::LookAtDisk => "look at the disk".into(),
+        Action::LookAtMemory { .. } => "look at the memory".into(),
         Action::MeasurePods { pods } => format!("measure {} pods", pods.len()),
         Action::ResizeContainer { container, .. } => format!("resize {}", of(container)),
         Action::ResizePod { pod, .. } => format!("resize pod {}", short(pod)),
@@ -185,6 +187,8 @@ pub fn show_observation(observation: &Observation) -> String {
         | Observation::DirectoryDeleted { .. }
         | Observation::DirectoryCopied { .. }
         | Observation::PodsOnDisk(_)
+        | Observation::Memory(_)
+        | Observation::VolumeDisks(_)
         | Observation::PodEmptied { .. }
         | Observation::Csi(_)
         | Observation::NfsDirectoryChanged { .. }

@@ -149,13 +149,11 @@ fn set(options: &mut Options, flag: &str, value: &str) -> Result<()> {
         }
         "--volume-disk" => options.volume_disk = Some(value.parse().map_err(|why| anyhow!("{flag} {value}: {why}"))?),
         "--dns-ip" => options.dns_ip = Some(value.parse().with_context(|| wrong("address"))?),
-        "--eviction-hard" => {
-            options.eviction_hard = Some(EvictionHard::parse(value).with_context(|| {
-                wrong(
-                    "threshold such as nodefs.available<10%; others are nodefs.inodesFree and imagefs.*, after commas",
-                )
-            })?)
-        }
+        "--eviction-hard" => options.eviction_hard = Some(EvictionHard::parse(value).with_context(|| {
+            wrong(
+                "threshold such as nodefs.available<10%; others are memory.available, nodefs.inodesFree and imagefs.*",
+            )
+        })?),
         "--encryption-provider-config" => options.encryption_config = Some(std::path::absolute(value)?),
         "--etcd" => options.etcd.endpoints = parse_endpoints(value).context("--etcd")?,
         "--etcd-cafile" => options.etcd.ca_file = Some(std::path::absolute(value)?),

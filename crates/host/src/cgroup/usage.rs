@@ -67,6 +67,17 @@ fn parse(stat: &str, meminfo: &str) -> io::Result<Usage> {
 }
 
 impl Cgroups {
+    /// The memory of a cgroup without the caches that the kernel can drop.
+    pub(crate) fn unreclaimable_memory(&self, group: &str) -> Option<u64> {
+        let statistics = fs::read_to_string(self.controller_dir("memory", group)?.join("memory.stat")).ok()?;
+        let parts: &[&str] = if self.is_v2 {
+            &["active_anon", "inactive_anon", "unevictable", "pagetables", "kernel_stack", "slab_unreclaimable", "sock"]
+        } else {
+            &["total_active_anon", "total_inactive_anon", "total_unevictable"]
+        };
+        Some(parts.iter().filter_map(|part| field(&statistics, part)).sum())
+    }
+
     pub(crate) fn usage(&self, group: &str) -> io::Result<Usage> {
         let dir = |controller: &str| {
             let found = self.controller_dir(controller, group);

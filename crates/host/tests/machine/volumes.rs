@@ -106,7 +106,8 @@ fn the_disk_usage_of_a_pod_is_measured_and_freed() {
         let pods = vec!["uid-1".to_owned(), "uid-2".to_owned()];
         let Observation::PodsOnDisk(found) = world.perform(Action::MeasurePods { pods }) else { panic!("no measure") };
         assert_eq!(found["uid-2"], PodDisk::default(), "what is not here has nothing");
-        (found["uid-1"].containers["writer"] >> 20, found["uid-1"].volumes.values().sum::<u64>() >> 20)
+        assert!(found["uid-1"].containers.is_empty(), "an ended container counts against no limit");
+        (found["uid-1"].ended >> 20, found["uid-1"].volumes.values().sum::<u64>() >> 20)
     };
     assert_eq!(measure(), (2, 3));
     world.perform(Action::StopSandbox { pod: "uid-1".into() });

@@ -61,8 +61,10 @@ impl NodeAgent {
         let has_app_armor = self.config.machine.has_app_armor;
         let unprotected = node.filter(|_| !has_app_armor).and_then(|_| crate::container::app_armor::refusal(typed));
         let unprotected = unprotected.map(|why| Rejection::of("AppArmor", why));
-        let rejection =
-            unprotected.or_else(|| node.and_then(|node| rejection(typed, node, &self.usage, &self.config.policy)));
+        let pressed = node.and_then(|_| self.memory.rejection(state));
+        let rejection = pressed
+            .or(unprotected)
+            .or_else(|| node.and_then(|node| rejection(typed, node, &self.usage, &self.config.policy)));
         let Some(state) = self.pods.get_mut(uid) else { return };
         state.is_admitted = rejection.is_none();
         if let Some(why) = rejection {

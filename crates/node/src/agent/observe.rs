@@ -50,6 +50,7 @@ impl NodeAgent {
                 self.disk_seen(now, &room);
                 self.directories_listed(now, room.directories);
             }
+            Observation::Memory(stats) => self.memory_seen(now, stats),
             Observation::DirectoryFound { path } => self.directory_sought(now, &path, Ok(())),
             Observation::PodsOnDisk(found) => self.evict_for_disk(now, &found),
             Observation::PodEmptied { pod } => self.with_pod(&pod, |state| {
@@ -323,6 +324,7 @@ impl NodeAgent {
             Action::FindImage { image } | Action::PullImage { image, .. } => self.image_failed(now, &image, &failure),
             Action::RemoveImage { .. } => self.image_not_removed(now, &failure),
             Action::LookAtDisk => self.disk.lost(now),
+            Action::LookAtMemory { .. } => self.memory.poll.answered(now),
             // They are measured again with the next look at the disk.
             Action::MeasurePods { .. } => {}
             Action::EmptyPod { pod } => self.with_pod(&pod, |state| {

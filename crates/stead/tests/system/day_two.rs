@@ -26,8 +26,8 @@ fn a_node_has_its_flags_gets_images_and_follows_its_server() {
             .parse::<u64>()
             .unwrap()
     };
-    assert_eq!(bytes("capacity") - bytes("allocatable"), 128 << 20);
-    cluster.sh(r#"group=stead-$(grep -oP '"id": "\K\w+' b/cluster.json)/b; cd /sys/fs/cgroup; cat $group/memory.max || cat memory/$group/memory.limit_in_bytes"#).says(&bytes("allocatable").to_string());
+    assert_eq!(bytes("capacity") - bytes("allocatable"), (128 + 100) << 20, "the reserves and the eviction threshold");
+    cluster.sh(r#"group=stead-$(grep -oP '"id": "\K\w+' b/cluster.json)/b; cd /sys/fs/cgroup; cat $group/memory.max || cat memory/$group/memory.limit_in_bytes"#).says(&(bytes("capacity") - (128 << 20)).to_string());
 
     load_image(cluster, "b");
     let run = |node: &str| {
