@@ -217,7 +217,13 @@ pub(crate) fn condition(object: &Value, name: &str) -> bool {
 
 /// The messages of nodes that are not ready or are under pressure.
 pub fn troubles(nodes: &Value) -> Vec<String> {
-    let wrong = [("Ready", "False"), ("Ready", "Unknown"), ("DiskPressure", "True"), ("MemoryPressure", "True")];
+    let wrong = [
+        ("Ready", "False"),
+        ("Ready", "Unknown"),
+        ("DiskPressure", "True"),
+        ("VolumeDiskPressure", "True"),
+        ("MemoryPressure", "True"),
+    ];
     let mut found = Vec::new();
     for node in nodes["items"].as_array().into_iter().flatten() {
         for condition in node["status"]["conditions"].as_array().into_iter().flatten() {

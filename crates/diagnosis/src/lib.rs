@@ -34,8 +34,9 @@ const OWNERS_MAX: usize = 3;
 type Rule = fn(&Cluster, &Object, &Value) -> Option<Advice>;
 
 /// Causes come before their effects.
-const RULES: [(KindName, &str, Rule); 22] = [
+const RULES: [(KindName, &str, Rule); 23] = [
     (NODE, "Node", nodes::node),
+    (NODE, "Node", nodes::volume_disks),
     (NAMESPACE, "Namespace", |_, _, _| None),
     (CONFIG_MAP, "ConfigMap", network::dns),
     (VOLUME, "PersistentVolume", storage::failed),

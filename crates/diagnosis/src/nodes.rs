@@ -32,6 +32,11 @@ pub fn node(cluster: &Cluster, node: &Object, value: &Value) -> Option<Advice> {
     )
 }
 
+pub fn volume_disks(_: &Cluster, _: &Object, value: &Value) -> Option<Advice> {
+    let why = message(value, "VolumeDiskPressure", "True")?;
+    advice!("is running out of space for volumes: {why}", "delete data or snapshots, or enlarge the disk or the claim")
+}
+
 pub fn deletion(cluster: &Cluster, object: &Object, value: &Value) -> Option<Advice> {
     // What it owns or contains has a grace period of its own, by default 30 s.
     let patience = if object.key.kind == POD { PATIENCE_SECONDS } else { 6 * PATIENCE_SECONDS };

@@ -49,3 +49,12 @@ fn what_never_ends() {
     let expected = "Pod keeps its Job from completing: container work has finished, and proxy runs on. ";
     assert_eq!(findings(&[READY, (JOB, "{}"), (POD, sidecar)]), expected);
 }
+
+#[test]
+fn a_node_that_runs_short() {
+    let short = "status: {conditions: [{type: MemoryPressure, status: 'True'}, \
+        {type: VolumeDiskPressure, status: 'True', message: little}]}";
+    let expected =
+        "Node takes no pods, because it is short of memory. Node is running out of space for volumes: little. ";
+    assert_eq!(findings(&[(NODE, short)]), expected);
+}

@@ -32,6 +32,7 @@ mod memory;
 mod orphans;
 mod pause;
 mod recover;
+mod volume_disks;
 pub mod watcher;
 
 /// How to open a [`Host`].
@@ -185,6 +186,7 @@ impl Host {
                 at: Timestamp::now(),
             }),
             Action::LookAtDisk => self.look_at_disk(),
+            Action::LookAtVolumeDisks { claims } => Ok(Observation::VolumeDisks(self.volume_disks(claims))),
             Action::LookAtMemory { with_pods } => self.look_at_memory(*with_pods),
             Action::MeasurePods { pods } => Ok(Observation::PodsOnDisk(self.measure_pods(pods))),
             Action::EmptyPod { pod } => self.empty_pod(pod),

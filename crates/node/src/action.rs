@@ -28,7 +28,7 @@ mod volumes;
 
 pub use csi::{CsiDriver, CsiState, CsiVolume, Expansion, KUBELET_DIRECTORIES, KUBELET_ROOT, in_kubelet_root};
 pub use probes::{Hook, HookAction, ProbeAction, ProbeKind, ProbeResult};
-pub use usage::{MemoryStats, PodUsage};
+pub use usage::{MemoryStats, MountedClaim, PodUsage, VolumeDisk};
 pub use volumes::{
     Device, FileContent, FsGroup, HostPathKind, LocalVolume, Mount, NfsChange, NfsExport, Propagation, Volume,
     VolumeSource,
@@ -68,6 +68,9 @@ pub enum Action {
     MeasurePods { pods: Vec<PodUid> },
     /// Measure the available memory. Answers [`Observation::Memory`].
     LookAtMemory { with_pods: bool },
+    /// Measure the disks of the volumes directory and of these claims, except for the node's own disk.
+    /// Answers [`Observation::VolumeDisks`].
+    LookAtVolumeDisks { claims: Vec<MountedClaim> },
 
     /// Create the namespaces, network, cgroup and directories of a pod. Answers [`Observation::Sandbox`].
     EnsureSandbox(Box<SandboxSpec>),
@@ -157,6 +160,7 @@ pub enum Observation {
         image: String,
     },
     Disk(FsStats),
+    VolumeDisks(Vec<VolumeDisk>),
     Memory(MemoryStats),
     /// Comes whenever it changes, once the node has had a driver.
     Csi(CsiState),

@@ -28,6 +28,7 @@ use crate::heartbeat::Heartbeat;
 use crate::pod::state::PodState;
 use crate::token::{TokenKey, Tokens, tokens_of};
 use crate::volume::csi_status::CsiStatus;
+use crate::volume::disks::VolumeDisks;
 use crate::volume::reclaim::ProvisionedVolumes;
 
 /// A look-up or pull of an image, and the containers that wait for it. There is one operation per image at a time.
@@ -70,6 +71,7 @@ pub(crate) struct StatusSync {
 /// | `node.rs` | Node object, Lease, fencing |
 /// | `eviction.rs` | disk and memory pressure, image garbage collection, eviction |
 /// | `volume/reclaim.rs`, `volume/first_mount.rs` | the directories of provisioned volumes |
+/// | `volume/disks.rs` | the free space on the disks of volumes |
 /// | `volume/csi_status.rs` | CSINode, volumes in use, expansions |
 /// | `shutdown.rs`, `retired.rs` | a node that shuts down, and one that the cluster was started without |
 pub struct NodeAgent {
@@ -109,6 +111,7 @@ pub struct NodeAgent {
     pub(crate) recorder: Recorder,
     pub(crate) heartbeat: Heartbeat,
     pub(crate) disk: Disk,
+    pub(crate) volume_disks: VolumeDisks,
     pub(crate) memory: Memory,
     /// The resource for whose sake pods are being measured, because one has to be evicted.
     pub(crate) eviction_signal: Option<Shortage>,
@@ -135,6 +138,7 @@ impl NodeAgent {
         NodeAgent {
             disk: Disk::at_start(short, &config.policy),
             eviction_signal: None,
+            volume_disks: VolumeDisks::default(),
             memory: Memory::default(),
             recorder: Recorder::new(&config.name),
             config,
@@ -209,6 +213,7 @@ impl NodeAgent {
             self.sync_csi(now, &snapshot);
             self.record_retirement(now, &snapshot);
             self.look_at_disk(now);
+            self.look_at_volume_disks(now, &snapshot);
             self.look_at_memory(now);
         }
         self.note_down(now);
@@ -242,6 +247,7 @@ impl NodeAgent {
             self.heartbeat.wake_at(&self.config),
             self.reclaim.wake_at(),
             self.disk.wake_at(),
+            self.volume_disks.poll.wake_at(),
             self.memory.poll.wake_at(),
             self.csi.retry_at,
         ]

@@ -116,7 +116,7 @@ impl NodeAgent {
     }
 
     /// Has the node's conditions written again, and records the Event that goes with the change.
-    fn record_turn(&mut self, now: Timestamp, reason: &str) {
+    pub(crate) fn record_turn(&mut self, now: Timestamp, reason: &str) {
         self.heartbeat.look_again();
         let text = format!("Node {} status is now: {reason}", self.config.name);
         self.record_node_event(&Event::normal(reason, text), now);

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 
 use crate::action::{
     Action, Container, ContainerRef, ContainerState, CopiedDirectory, Exit, Failure, FsStats, Image, MemoryStats,
-    Observation, PodDisk, PodUid, ProbeResult, Reason, Sandbox, SandboxState, World,
+    Observation, PodDisk, PodUid, ProbeResult, Reason, Sandbox, SandboxState, VolumeDisk, World,
 };
 
 const DISK_BYTES: u64 = 1 << 40;
@@ -29,6 +29,7 @@ pub struct FakeMachine {
     pub directories: BTreeSet<std::path::PathBuf>,
     /// The state of the disk.
     pub disk: FsStats,
+    pub volume_disks: Vec<VolumeDisk>,
     pub memory: MemoryStats,
     /// The disk usage of pods.
     pub pods_on_disk: BTreeMap<PodUid, PodDisk>,
@@ -46,6 +47,7 @@ impl FakeMachine {
             unknown_images: BTreeSet::new(),
             directories: BTreeSet::new(),
             pods_on_disk: BTreeMap::new(),
+            volume_disks: Vec::new(),
             memory: MemoryStats { available: u64::MAX, ..MemoryStats::default() },
             disk: FsStats { total_bytes: DISK_BYTES, free_bytes: DISK_BYTES, ..FsStats::default() },
         }
@@ -83,6 +85,7 @@ impl FakeMachine {
                 let pods = with_pods.then(|| self.memory.pods.clone().unwrap_or_default());
                 Observation::Memory(MemoryStats { pods, ..self.memory })
             }
+            Action::LookAtVolumeDisks { .. } => Observation::VolumeDisks(self.volume_disks.clone()),
             Action::RemoveImage { image } => {
                 let is_it = |name: &String| *name == image || fake_image(name).id == image;
                 if let Some(all) = &mut self.images {

@@ -22,6 +22,7 @@ use crate::agent::messages::{Output, Pending};
 use crate::config::NodeConfig;
 use crate::event::Event;
 use crate::pod::state::PodState;
+use crate::volume::disks::{self, Space};
 
 const LEASE_SECONDS: i64 = 40;
 const STATUS_EVERY: SignedDuration = SignedDuration::from_secs(300);
@@ -133,6 +134,7 @@ impl NodeAgent {
         let detail = || self.disk.trouble().map(|text| format!(": {text}")).unwrap_or_default();
         Health {
             disk: self.disk.is_under_pressure().then(detail),
+            volume_disks: self.volume_disks.space.clone(),
             is_memory_short: self.memory.is_under_pressure(),
             retired: self.retirement(),
         }
@@ -242,6 +244,7 @@ impl NodeAgent {
 struct Health {
     /// Set under disk pressure: the detail for the condition's message.
     disk: Option<String>,
+    volume_disks: Space,
     is_memory_short: bool,
     /// Set on a retired node: the message of its Ready condition.
     retired: Option<String>,
@@ -389,9 +392,18 @@ fn conditions(health: &Health, node: &Node, now: Timestamp) -> Vec<Value> {
         None => ("True", "KubeletReady", "kubelet is posting ready status"),
     };
     let old = node.status.as_ref().and_then(|s| s.conditions.as_ref());
-    CONDITIONS
+    // Kubernetes lacks this condition, so only a node that has once needed it has it.
+    let volumes = match &health.volume_disks {
+        Space::Short(text) => Some(("True", "VolumeDiskIsNearlyFull", text.as_str())),
+        Space::Enough if old.into_iter().flatten().any(|one| one.type_ == disks::CONDITION) => {
+            Some(("False", "VolumeDisksHaveSpace", "the disks of the volumes have enough space"))
+        }
+        Space::Enough | Space::Unmeasured => None,
+    };
+    volumes
+        .map(|state| (disks::CONDITION, state))
         .into_iter()
-        .zip([memory, disk, pids, ready])
+        .chain(CONDITIONS.into_iter().zip([memory, disk, pids, ready]))
         .map(|(name, (status, reason, message))| {
             let before = old.into_iter().flatten().find(|c| c.type_ == name && c.status == status);
             let since = before.and_then(|c| c.last_transition_time.as_ref()).map_or(now, |t| t.0);
@@ -406,7 +418,9 @@ fn is_same(wanted: &Value, stored: &Value) -> bool {
     let pick = |status: &Value| -> Vec<(String, String)> {
         let text = |c: &Value, field: &str| c[field].as_str().unwrap_or_default().to_owned();
         let conditions = status["conditions"].as_array().into_iter().flatten();
-        let mut all: Vec<_> = conditions.map(|c| (text(c, "type"), text(c, "status"))).collect();
+        // That message names the disks, which may change while the status stays.
+        let state = |c: &Value| text(c, if c["type"] == disks::CONDITION { "message" } else { "status" });
+        let mut all: Vec<_> = conditions.map(|c| (text(c, "type"), state(c))).collect();
         all.sort();
         all
     };

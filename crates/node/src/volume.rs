@@ -11,6 +11,7 @@ mod copies;
 pub mod csi;
 pub mod csi_status;
 pub mod directory_owner;
+pub mod disks;
 pub mod first_mount;
 mod nfs;
 mod presence;

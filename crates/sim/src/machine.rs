@@ -121,6 +121,7 @@ fn failure_of(action: Action, now: Timestamp, rng: &mut Rng) -> Observation {
         | Action::MeasurePods { .. }
         | Action::EmptyPod { .. }
         | Action::LookAtMemory { .. }
+        | Action::LookAtVolumeDisks { .. }
         | Action::LookAtDisk => Reason::FailedCleanup,
     };
     let failure = Failure { reason, message: "the machine failed".into() };
@@ -135,6 +136,7 @@ pub fn show(action: &Action) -> String {
         Action::PullImage { image, .. } => format!("pull {image}"),
         Action::RemoveImage { image } => format!("remove image {image}"),
         Action::LookAtDisk => "look at the disk".into(),
+        Action::LookAtVolumeDisks { .. } => "look at the disks of volumes".into(),
         Action::LookAtMemory { .. } => "look at the memory".into(),
         Action::MeasurePods { pods } => format!("measure {} pods", pods.len()),
         Action::ResizeContainer { container, .. } => format!("resize {}", of(container)),

@@ -20,3 +20,22 @@ pub struct MemoryStats {
     /// The working set of each pod with a running container, if the agent has asked for them.
     pub pods: Option<BTreeMap<super::PodUid, PodUsage>>,
 }
+
+/// A claim as a pod has mounted it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MountedClaim {
+    pub pod: super::PodUid,
+    /// The name in the pod's `spec.volumes`.
+    pub volume: String,
+    /// `NAMESPACE/NAME`.
+    pub claim: String,
+}
+
+/// A file system with volumes, or a volume with a quota.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct VolumeDisk {
+    /// A directory on it.
+    pub path: std::path::PathBuf,
+    pub room: super::FsStats,
+    pub claims: Vec<MountedClaim>,
+}

@@ -48,9 +48,11 @@ impl NodeAgent {
             Observation::HookDone { container, hook, result, .. } => self.hook_done(now, &container, hook, result),
             Observation::Disk(room) => {
                 self.disk_seen(now, &room);
+                self.volume_disks.are_real |= room.directories.is_some();
                 self.directories_listed(now, room.directories);
             }
             Observation::Memory(stats) => self.memory_seen(now, stats),
+            Observation::VolumeDisks(disks) => self.volume_disks_seen(now, &disks),
             Observation::DirectoryFound { path } => self.directory_sought(now, &path, Ok(())),
             Observation::PodsOnDisk(found) => self.evict_for_disk(now, &found),
             Observation::PodEmptied { pod } => self.with_pod(&pod, |state| {
@@ -324,6 +326,7 @@ impl NodeAgent {
             Action::FindImage { image } | Action::PullImage { image, .. } => self.image_failed(now, &image, &failure),
             Action::RemoveImage { .. } => self.image_not_removed(now, &failure),
             Action::LookAtDisk => self.disk.lost(now),
+            Action::LookAtVolumeDisks { .. } => self.volume_disks.poll.answered(now),
             Action::LookAtMemory { .. } => self.memory.poll.answered(now),
             // They are measured again with the next look at the disk.
             Action::MeasurePods { .. } => {}

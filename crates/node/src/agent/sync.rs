@@ -387,6 +387,7 @@ fn issued(state: &mut PodState, action: &Action, now: Timestamp) {
         | Action::RemoveImage { .. }
         | Action::RunHook { hook: Hook::Requested, .. }
         | Action::LookAtDisk
+        | Action::LookAtVolumeDisks { .. }
         | Action::LookAtMemory { .. }
         | Action::MeasurePods { .. }
         | Action::DeleteDirectory { .. }

@@ -8,7 +8,7 @@ use stead_json::{Value, json};
 use super::lifecycle::{check, container, ready, status_of};
 use super::world::{Shows, World};
 use crate::EvictionHard;
-use crate::action::PodDisk;
+use crate::action::{FsStats, MountedClaim, PodDisk, VolumeDisk};
 
 const GIB: u64 = 1 << 30;
 
@@ -122,4 +122,29 @@ fn pods_whose_eviction_would_free_nothing_are_kept() {
     world.run(300);
     assert!(status_of(&world, "writer").starts_with("Failed(Evicted)"));
     assert!(["db-0", "db-1"].into_iter().all(|name| is_running(&world, name)), "their end would free nothing");
+}
+
+#[test]
+fn a_full_disk_of_volumes_is_reported_and_evicts_nothing() {
+    let mut world = ready();
+    world.shows = Shows::All;
+    world.machine.disk.directories = Some(Default::default());
+    pod(&mut world, "db", "u1", 0, "0", 40);
+    let mut with_free = |mebibytes: u64| {
+        let room = FsStats { total_bytes: 100 * GIB, free_bytes: mebibytes << 20, ..FsStats::default() };
+        let claims = vec![MountedClaim { pod: "u1".into(), volume: "data".into(), claim: "shop/db".into() }];
+        world.machine.volume_disks = vec![VolumeDisk { path: "/mnt".into(), room, claims }];
+        world.run(70);
+        let node = world.store.snapshot().find("nodes", "", "n1").unwrap().value();
+        let all = node["status"]["conditions"].as_array().unwrap();
+        let found = all.iter().find(|one| one["type"] == "VolumeDiskPressure" && one["status"] == "True");
+        found.and_then(|one| one["message"].as_str()).unwrap_or_default().to_owned()
+    };
+    assert_eq!(with_free(5200), "");
+    assert_eq!(with_free(5000), "the disk of /mnt has less than 5120 MiB free for shop/db");
+    assert_ne!(with_free(5200), "", "the condition does not flap");
+    assert_eq!(with_free(0), "the disk of /mnt has less than 1024 MiB free for shop/db");
+    assert_eq!(with_free(9000), "");
+    assert_eq!(world.log.matches("Warning VolumeDiskPressure").count(), 4, "twice for the node, twice for the pod");
+    assert!(status_of(&world, "db").starts_with("Running"));
 }

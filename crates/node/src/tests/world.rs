@@ -144,7 +144,9 @@ impl World {
         match message {
             Message::Act(action) => {
                 let text = show(&action);
-                if self.shows != Shows::Nothing && action != Action::LookAtDisk {
+                if self.shows != Shows::Nothing
+                    && !matches!(action, Action::LookAtDisk | Action::LookAtVolumeDisks { .. })
+                {
                     self.say(&text);
                 }
                 if self.held.iter().any(|prefix| text.starts_with(prefix)) {
@@ -429,6 +431,7 @@ pub fn show(action: &Action) -> String {
         Action::PullImage { image, .. } => format!("pull {image}"),
         Action::RemoveImage { image } => format!("remove image {image}"),
         Action::LookAtDisk => "look at the disk".into(),
+        Action::LookAtVolumeDisks { .. } => "look at the disks of volumes".into(),
         Action::LookAtMemory { .. } => "look at the memory".into(),
         Action::MeasurePods { pods } => format!("measure {}", pods.join(" ")),
         Action::EmptyPod { pod } => format!("empty {pod}"),
