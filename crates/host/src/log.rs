@@ -1,7 +1,7 @@
 //! Container logs in CRI format: `<rfc3339nano> stdout F line`.
 //!
-//! Guarantees: [`Writer`] writes every chunk of output with one write call. Files are rotated between lines at
-//! [`FILE_BYTES_MAX`], and [`FILES_MAX`] are kept. [`LogFollow`] reads them for `kubectl logs`.
+//! Guarantees: [`Writer`] writes every chunk of output with one write call. Files are rotated between lines, as
+//! [`LogRotation`] says. [`LogFollow`] reads them for `kubectl logs`.
 //! Upstream: the CRI logging format.
 
 pub mod directory;
@@ -15,14 +15,11 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
+use stead_node::policy::LogRotation;
 
 pub use self::follow::{LogFollow, LogOptions};
 use crate::log::directory::LogDirectory;
 
-/// containerLogMaxSize
-pub const FILE_BYTES_MAX: u64 = 10 << 20;
-/// containerLogMaxFiles
-pub const FILES_MAX: u32 = 5;
 /// Longer lines are split into parts with tag `P`.
 const LINE_BYTES_MAX: usize = 16 << 10;
 /// How much of a log makes a termination message.
@@ -49,20 +46,20 @@ pub struct Writer {
     path: PathBuf,
     file: File,
     size: u64,
-    size_max: u64,
+    rotation: LogRotation,
     stdout: Vec<u8>,
     stderr: Vec<u8>,
 }
 
 impl Writer {
-    pub fn open(path: &Path) -> io::Result<Writer> {
+    pub fn open(path: &Path, rotation: LogRotation) -> io::Result<Writer> {
         if let Some(dir) = path.parent() {
             fs::create_dir_all(dir)?;
         }
         let file = open_private(path)?;
         let size = file.metadata()?.len();
         let path = path.to_path_buf();
-        Ok(Writer { path, file, size, size_max: FILE_BYTES_MAX, stdout: Vec::new(), stderr: Vec::new() })
+        Ok(Writer { path, file, size, rotation, stdout: Vec::new(), stderr: Vec::new() })
     }
 
     /// Writes the complete lines of a chunk of output. If the disk is full lines are lost, but the container continues.
@@ -115,13 +112,13 @@ impl Writer {
         if self.file.write_all(lines).is_ok() {
             self.size += lines.len() as u64;
         }
-        if self.size >= self.size_max {
+        if self.size >= self.rotation.file_bytes {
             let _ = self.rotate();
         }
     }
 
     fn rotate(&mut self) -> io::Result<()> {
-        for number in (1..FILES_MAX - 1).rev() {
+        for number in (1..self.rotation.files.saturating_sub(1)).rev() {
             let _ = fs::rename(rotated(&self.path, number), rotated(&self.path, number + 1));
         }
         fs::rename(&self.path, rotated(&self.path, 1))?;
@@ -217,7 +214,7 @@ mod tests {
     async fn lines_are_written_whole_however_the_output_is_chunked() {
         let dir = dir("chunks");
         let path = dir.join("0.log");
-        let mut log = Writer::open(&path).unwrap();
+        let mut log = Writer::open(&path, LogRotation::default()).unwrap();
         log.write(at(0), Stream::Stdout, b"one\ntw");
         log.write(at(1), Stream::Stderr, b"oops\n");
         log.write(at(2), Stream::Stdout, b"o\n\nlast");
@@ -242,7 +239,7 @@ mod tests {
     async fn a_long_line_is_split_on_disk_and_joined_for_the_reader() {
         let dir = dir("long");
         let path = dir.join("0.log");
-        let mut log = Writer::open(&path).unwrap();
+        let mut log = Writer::open(&path, LogRotation::default()).unwrap();
         let long = "x".repeat(LINE_BYTES_MAX * 2 + 7);
         log.write(at(0), Stream::Stdout, format!("{long}\nnext\n").as_bytes());
         let tags: Vec<String> =
@@ -257,8 +254,8 @@ mod tests {
     async fn rotation_keeps_five_files_and_loses_nothing_for_a_follower() {
         let dir = dir("rotate");
         let path = dir.join("0.log");
-        let mut log = Writer::open(&path).unwrap();
-        log.size_max = 200;
+        let mut log = Writer::open(&path, LogRotation::default()).unwrap();
+        log.rotation.file_bytes = 200;
         log.write(at(0), Stream::Stdout, b"first\n");
         let (_running, ended) = watch::channel(false);
         let options = LogOptions { follow: true, ..LogOptions::default() };

@@ -158,6 +158,8 @@ pub struct ShimSpec {
     pub socket: PathBuf,
     pub cgroup: String,
     pub log: PathBuf,
+    #[serde(default)]
+    pub log_rotation: stead_node::policy::LogRotation,
     pub tty: bool,
     pub stdin: bool,
     pub stdin_once: bool,

@@ -160,7 +160,8 @@ impl Shim {
         let logs = spec.log.parent().ok_or(io::ErrorKind::InvalidInput)?;
         fs::create_dir_all(logs)?;
         let logs = DirFd::open(logs)?;
-        let log = Writer::open(&Path::new(&logs.path()).join(spec.log.file_name().unwrap_or_default()))?;
+        let log =
+            Writer::open(&Path::new(&logs.path()).join(spec.log.file_name().unwrap_or_default()), spec.log_rotation)?;
         let _ = fs::remove_file(&spec.socket);
         let listener = UnixListener::bind(&spec.socket)?;
         listener.set_nonblocking(true)?;

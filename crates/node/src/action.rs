@@ -19,6 +19,7 @@ use stead_api::Quantity;
 pub use crate::huge_pages::HugePages;
 pub use crate::image::keyring::Credentials;
 pub use crate::image::{Image, ImageConfig};
+use crate::policy::LogRotation;
 use crate::policy::ulimits::Ulimits;
 
 mod csi;
@@ -406,6 +407,9 @@ pub struct ContainerSpec {
     pub resources: Resources,
     pub ulimits: Ulimits,
     pub oom_score_adj: i32,
+    /// Whether the OOM killer spares the other processes of the container.
+    pub single_process_oom_kill: bool,
+    pub log_rotation: LogRotation,
     /// The running container whose process namespace it joins. With `None` the sandbox decides.
     pub process_namespace_of: Option<ContainerRef>,
     pub tty: bool,

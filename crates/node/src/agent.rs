@@ -379,9 +379,8 @@ impl NodeAgent {
         if !names.contains(&pod.uid) {
             names.push(pod.uid.clone());
         }
-        let node_ip = self.config.node_ip;
         let state =
-            self.pods.entry(pod.uid.clone()).or_insert_with(|| Box::new(PodState::new(pod.clone(), node_ip, now)));
+            self.pods.entry(pod.uid.clone()).or_insert_with(|| Box::new(PodState::new(pod.clone(), &self.config, now)));
         if !pod.name.is_empty() {
             state.pod = pod;
         }

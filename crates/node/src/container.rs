@@ -66,6 +66,8 @@ pub fn spec(
         resources: cgroup::resources(container.resources.as_ref(), typed.spec.as_ref().unwrap_or(&PodSpec::default())),
         ulimits: policy.ulimits.of_pod(asked_ulimits.unwrap_or_default())?,
         oom_score_adj: cgroup::oom_score_adj(typed, container, context.config.machine.memory_bytes),
+        single_process_oom_kill: policy.single_process_oom_kill == Some(true),
+        log_rotation: policy.logs,
         process_namespace_of: target(pod, &container.name)?,
         tty: container.tty == Some(true),
         stdin: container.stdin == Some(true),

@@ -6,6 +6,7 @@
 //! A container that cannot start yet has the reason in `state.waiting`.
 //! Upstream: `computePodActions` of the kubelet. How pods end is in `pod/termination.rs`.
 
+mod backoff;
 pub mod image_update;
 pub mod plan;
 pub mod requested_hook;
@@ -444,7 +445,7 @@ impl<'a> Running<'a> {
 }
 
 fn crash_loop(pod: &PodState, container: &core::Container, restarts: u32) -> Waiting {
-    let wait = go_duration(self::state::backoff(restarts).as_secs());
+    let wait = go_duration(backoff::backoff(restarts, pod.backoff_max).as_secs());
     let message = format!("back-off {wait} restarting failed container={} pod={}", container.name, pod.full_name());
     Waiting { reason: "CrashLoopBackOff".into(), message: Some(message) }
 }

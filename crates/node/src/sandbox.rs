@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{Pod, PodDNSConfig, PodSpec};
 use stead_kinds::statefulset::options::{ADDRESS, STABLE_ADDRESS};
 
 use crate::NodeConfig;
-use crate::action::{NodeFile, SandboxSpec};
+use crate::action::{NodeFile, Resources, SandboxSpec};
 use crate::cgroup;
 use crate::pod::plan::PlanContext;
 use crate::pod::state::PodState;
@@ -33,7 +33,7 @@ pub fn spec(pod: &PodState, typed: &Pod, spec: &PodSpec, context: &PlanContext, 
         runtime_handler: runtime_handler(spec, context),
         resolv_conf: resolv_conf(spec, &pod.pod.namespace, config),
         sysctls: sysctls.into_iter().flatten().map(|s| (s.name.replace('/', "."), s.value.clone())).collect(),
-        resources: cgroup::pod_resources(spec),
+        resources: Resources { pids: config.policy.pod_pids, ..cgroup::pod_resources(spec) },
     }
 }
 

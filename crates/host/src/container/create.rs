@@ -104,6 +104,10 @@ impl Host {
         let group = self.container_group(key);
         self.cgroups.limit_huge_pages(&group, &self.machine.huge_pages, &spec.resources.huge_pages).map_err(create)?;
         let pid_namespace = self.pid_namespace(sandbox, spec)?;
+        let mut unified = self.cgroups.unified(&self.pod_group(&key.pod));
+        if spec.single_process_oom_kill {
+            unified.remove("memory.oom.group");
+        }
         let context = Context {
             sandbox,
             image: &image.config,
@@ -116,7 +120,7 @@ impl Host {
             devices: &devices,
             pid_namespace: pid_namespace.as_deref(),
             user_namespace: users.as_deref(),
-            unified: &self.cgroups.unified(&self.pod_group(&key.pod)),
+            unified: &unified,
             resources: &self.cgroups.enforceable(&spec.resources),
             limits: &self.limits,
         };
@@ -148,6 +152,7 @@ impl Host {
                 socket: self.paths.socket(&self.container_id(key)),
                 cgroup: group,
                 log: log_file(&self.paths.logs(&sandbox.pod()).join(&key.name), key.attempt),
+                log_rotation: spec.log_rotation,
                 tty: spec.tty,
                 stdin: spec.stdin,
                 stdin_once: spec.stdin_once,

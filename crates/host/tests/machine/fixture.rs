@@ -252,6 +252,8 @@ pub fn container(pod: &str, name: &str, script: &str) -> ContainerSpec {
         security: Security::default(),
         resources: Resources::default(),
         ulimits: stead_node::policy::ulimits::UlimitPolicy::default().of_pod("").unwrap(),
+        single_process_oom_kill: false,
+        log_rotation: Default::default(),
         oom_score_adj: 500,
         process_namespace_of: None,
         tty: false,

@@ -19,10 +19,12 @@ use stead_kinds::pod::resource_list::ResourceList;
 use stead_kinds::pod_spec::ephemeral::as_container;
 
 use crate::action::{
-    Container, ContainerRef, ContainerState, CsiVolume, Exit, Failure, Image, PodRef, Sandbox, SandboxState, Volume,
+    Container, ContainerRef, ContainerState, CsiVolume, Failure, Image, PodRef, Sandbox, SandboxState, Volume,
     VolumeSource,
 };
+use crate::config::NodeConfig;
 use crate::eviction::Eviction;
+use crate::pod::backoff::restart_at;
 use crate::pod::restart_rules;
 use crate::pod::{resize, size};
 use crate::probe::Probes;
@@ -32,8 +34,6 @@ pub const EVICTED: &str = "Evicted";
 /// The first and the longest back-off before a container restarts (CrashLoopBackOff) or an image is pulled again.
 pub const BACKOFF_FIRST: SignedDuration = SignedDuration::from_secs(10);
 pub const BACKOFF_MAX: SignedDuration = SignedDuration::from_secs(300);
-/// A container that has run for longer than this starts with a fresh back-off.
-pub const BACKOFF_RESET: SignedDuration = SignedDuration::from_secs(600);
 /// The first and the longest back-off after a failure of the machine itself (sandbox, mounts, clean-up).
 const RETRY_FIRST: SignedDuration = SignedDuration::from_secs(1);
 const RETRY_MAX: SignedDuration = SignedDuration::from_secs(60);
@@ -262,6 +262,8 @@ pub struct PodState {
     /// When the agent first saw the pod: its `status.startTime`, unless the API server has one.
     pub seen_at: Timestamp,
     pub node_ip: IpAddr,
+    /// The longest wait before a restart.
+    pub backoff_max: SignedDuration,
     pub waiting: BTreeMap<String, Waiting>,
     /// `status.imageID` by the image's id, for the containers of this pod.
     pub image_ids: LiteMap<String, String>,
@@ -288,10 +290,11 @@ pub struct PodState {
 }
 
 impl PodState {
-    pub fn new(pod: PodRef, node_ip: IpAddr, now: Timestamp) -> PodState {
+    pub fn new(pod: PodRef, config: &NodeConfig, now: Timestamp) -> PodState {
         PodState {
             pod,
-            node_ip,
+            node_ip: config.node_ip,
+            backoff_max: config.policy.backoff_max.unwrap_or(BACKOFF_MAX),
             object: None,
             spec: OnceLock::new(),
             counted: None,
@@ -423,7 +426,9 @@ impl PodState {
                         run.probes = Probes::adopted(started, ready);
                     }
                 }
-                ContainerState::Exited(exit) => run.restart_at = is_sandbox_ready.then(|| restart_at(run, exit)),
+                ContainerState::Exited(exit) => {
+                    run.restart_at = is_sandbox_ready.then(|| restart_at(run, exit, self.backoff_max))
+                }
             }
         }
     }
@@ -563,30 +568,13 @@ impl PodState {
             && attempt > 0;
         self.run(&name).restarts += u32::from(is_restart);
         if let (Some(exit), true) = (exit, is_newest) {
+            let most = self.backoff_max;
             let run = self.run(&name);
             if was_running || run.restart_at.is_none() {
-                run.restart_at = Some(restart_at(run, &exit));
+                run.restart_at = Some(restart_at(run, &exit, most));
             }
             run.stop = None;
         }
-    }
-}
-
-/// When an ended container may restart: at once the first time, then after 10 s doubling to 300 s. A long run resets the back-off.
-fn restart_at(run: &mut Run, exit: &Exit) -> Timestamp {
-    let ran = exit.started_at.map_or(SignedDuration::ZERO, |start| exit.finished_at.duration_since(start));
-    if ran > BACKOFF_RESET {
-        run.restarts = 0;
-    }
-    exit.finished_at + backoff(run.restarts)
-}
-
-/// The back-off before restart number `restarts + 1`.
-pub fn backoff(restarts: u32) -> SignedDuration {
-    match restarts {
-        0 => SignedDuration::ZERO,
-        1..=5 => (BACKOFF_FIRST * (1 << (restarts - 1))).min(BACKOFF_MAX),
-        _ => BACKOFF_MAX,
     }
 }
 

@@ -453,6 +453,11 @@ fn all_settings_of_a_container_reach_its_spec() {
             },
             ulimits: {},
             oom_score_adj: 875,
+            single_process_oom_kill: false,
+            log_rotation: LogRotation {
+                file_bytes: 10485760,
+                files: 5,
+            },
             process_namespace_of: None,
             tty: false,
             stdin: false,
