@@ -1,5 +1,6 @@
 //! What the administrator has decided about the pods of a node, by flags or in a file.
 
+pub mod kubelet_config;
 pub mod sysctls;
 pub mod ulimits;
 
