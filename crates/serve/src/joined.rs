@@ -36,7 +36,7 @@ use crate::plane_thread::PlaneHandle;
 use crate::{Server, run, settings};
 
 /// The flags of `stead up` that are about one machine.
-const FLAGS: [&str; 17] = [
+const FLAGS: [&str; 18] = [
     node_flags::LABELS,
     node_flags::TAINTS,
     node_flags::MAX_PODS,
@@ -54,6 +54,7 @@ const FLAGS: [&str; 17] = [
     node_flags::UNSAFE_SYSCTLS,
     node_flags::DEFAULT_ULIMIT,
     node_flags::MAX_ULIMIT,
+    node_flags::KUBELET_CONFIG,
 ];
 /// How long a start waits for the server before it reports that the process runs.
 const FIRST_FRAME_WAIT: Duration = Duration::from_secs(3);

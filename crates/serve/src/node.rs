@@ -38,7 +38,7 @@ use tokio::runtime::Handle;
 
 use crate::Server;
 use crate::admin::Containers;
-use crate::config::node_flags::NodeSettings;
+use crate::config::node_flags::{KUBELET_CONFIG, NodeSettings};
 use crate::config::{Config, node_name};
 use crate::http::listen;
 use crate::node::agent_thread::{AgentThread, News};
@@ -257,6 +257,12 @@ fn host_config(
 
 fn start_node(n: u32, place: &NodeParts, ends: Option<Containers>) -> Result<Node> {
     let name = place.config.node_name(n);
+    let file = match place.config.kubelet_config() {
+        // Pods can be stopped without it.
+        Err(_) if ends.is_some() => Default::default(),
+        file => file?,
+    };
+    let settings = place.config.node_settings(file)?;
     let news = Arc::new(Mailbox::<News>::default());
     let (unasked, streams) = (Arc::clone(&news), Arc::downgrade(place.server));
     let host = Host::open(place.host_config(&name), move |observation| {
@@ -271,7 +277,7 @@ fn start_node(n: u32, place: &NodeParts, ends: Option<Containers>) -> Result<Nod
     let bind = |port: u16| listen::bind_early(place.config.node_ip(n), port);
     let listener =
         bind(KUBELET_PORT).or_else(|_| bind(0)).with_context(|| format!("listen for the metrics of {name}"))?;
-    let config = node_config(n, place.config, place.data_dir, &host, listener.local_addr()?.port())?;
+    let config = node_config(n, place, settings, &host, listener.local_addr()?.port());
     for (resource, amount) in &config.reserved {
         anyhow::ensure!(
             config.capacity(resource).is_some_and(|all| *amount < all),
@@ -279,8 +285,8 @@ fn start_node(n: u32, place: &NodeParts, ends: Option<Containers>) -> Result<Nod
         );
     }
     // Also for the value `none`, which lifts the limit of an earlier start.
-    if let Some(memory) =
-        config.unreserved("memory").filter(|_| place.config.local.keys().any(|flag| flag.ends_with("-reserved")))
+    let may_reserve = place.config.local.keys().any(|flag| flag.ends_with("-reserved") || flag == KUBELET_CONFIG);
+    if let Some(memory) = config.unreserved("memory").filter(|_| may_reserve)
         && let Err(error) = host.limit_pods(memory.value())
     {
         warn(format_args!("pods can take the reserved memory: {error}"));
@@ -301,10 +307,11 @@ fn start_node(n: u32, place: &NodeParts, ends: Option<Containers>) -> Result<Nod
     Ok(Node { name, host, thread, activity, listener: Some(listener) })
 }
 
-fn node_config(n: u32, config: &Config, data_dir: &Path, host: &Host, port: u16) -> Result<NodeConfig> {
+fn node_config(n: u32, place: &NodeParts, settings: NodeSettings, host: &Host, port: u16) -> NodeConfig {
+    let NodeParts { config, data_dir, .. } = *place;
     let name = config.node_name(n);
-    let NodeSettings { labels, taints, max_pods, reserved, policy } = config.node_settings()?;
-    Ok(NodeConfig {
+    let NodeSettings { labels, taints, max_pods, reserved, eviction_hard, policy } = settings;
+    NodeConfig {
         node_ip: IpAddr::V4(config.node_ip(n)),
         pod_cidr: config.node_cidr(n).to_string(),
         dual_stack: config.dual_stack(),
@@ -323,12 +330,12 @@ fn node_config(n: u32, config: &Config, data_dir: &Path, host: &Host, port: u16)
         fence_after: config
             .is_machine()
             .then(|| jiff::SignedDuration::from_secs(stead_kinds::machine::STOP_AFTER_SECONDS)),
-        eviction_hard: config.eviction_hard.clone().or(stead_node::EvictionHard::of_real_machine()),
+        eviction_hard,
         policy,
         transfers_volumes: true,
         retired: (n >= config.nodes).then(|| format!("a start with `stead up --nodes {}`", n + 1)),
         name,
-    })
+    }
 }
 
 /// Stops everything that a dead server has left running, and removes all of the cluster from the machine except for

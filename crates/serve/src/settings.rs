@@ -38,7 +38,8 @@ pub fn of_options(options: &Options) -> Settings {
     add("--dns-ip", options.dns_ip.map(|address| address.to_string()));
     add("--volume-disk", options.volume_disk.as_ref().map(ToString::to_string));
     add("--domain", options.domain.clone());
-    add("--eviction-hard", options.eviction_hard.as_ref().map(ToString::to_string));
+    let thresholds = options.eviction_hard.as_ref().map(ToString::to_string);
+    add("--eviction-hard", thresholds.map(|text| if text.is_empty() { "none".into() } else { text }));
     add("--encryption-provider-config", path(&options.encryption_config));
     add("--etcd", Some(options.etcd.endpoints_text()).filter(|urls| !urls.is_empty()));
     add("--etcd-cafile", path(&options.etcd.ca_file));
@@ -86,7 +87,8 @@ pub fn in_force(options: &Options, config: &Config) -> Settings {
         dns_ip: Some(config.dns_ip),
         volume_disk: stead_host::xfs_disk::of(&options.data_dir),
         domain: Some(config.domain.clone()),
-        eviction_hard: Some(config.eviction_hard.clone()).filter(|asked| *asked != EvictionHard::default()),
+        eviction_hard: Some(config.eviction_hard.clone())
+            .filter(|asked| *asked != EvictionHard::default() || options.eviction_hard.is_some()),
         encryption_config: config.encryption_config.clone(),
         etcd: config.etcd.clone().unwrap_or_default(),
         node_name: config.own_node.as_ref().map(|own| own.name.clone()),

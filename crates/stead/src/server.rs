@@ -149,6 +149,7 @@ fn set(options: &mut Options, flag: &str, value: &str) -> Result<()> {
         }
         "--volume-disk" => options.volume_disk = Some(value.parse().map_err(|why| anyhow!("{flag} {value}: {why}"))?),
         "--dns-ip" => options.dns_ip = Some(value.parse().with_context(|| wrong("address"))?),
+        "--eviction-hard" if value == "none" => options.eviction_hard = Some(EvictionHard::default()),
         "--eviction-hard" => options.eviction_hard = Some(EvictionHard::parse(value).with_context(|| {
             wrong(
                 "threshold such as nodefs.available<10%; others are memory.available, nodefs.inodesFree and imagefs.*",

@@ -36,6 +36,9 @@ pub struct SiteFlags {
     /// How far a pod may raise them, such as memlock=unlimited (default: to the default hard limits)
     #[arg(long, value_name = "LIMITS")]
     pub max_ulimit: Vec<String>,
+    /// KubeletConfiguration for this machine's nodes; flags win over it
+    #[arg(long, value_name = "FILE", value_parser = super::absolute_or_none, value_hint = ValueHint::FilePath)]
+    pub kubelet_config: Option<String>,
 }
 
 impl SiteFlags {
@@ -51,6 +54,7 @@ impl SiteFlags {
             ("--allowed-unsafe-sysctls", list(&self.allowed_unsafe_sysctls)),
             ("--default-ulimit", list(&self.default_ulimit)),
             ("--max-ulimit", list(&self.max_ulimit)),
+            ("--kubelet-config", self.kubelet_config.clone()),
         ]
     }
 }

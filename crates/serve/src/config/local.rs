@@ -70,7 +70,11 @@ impl Config {
             );
         }
         self.controllers()?;
-        self.node_settings()?;
+        self.node_settings(Default::default())?;
+        // The nodes read it at each start. A file that was lost since must not keep the cluster from being stopped.
+        if given.contains_key(super::node_flags::KUBELET_CONFIG) {
+            self.kubelet_config()?;
+        }
         if given.keys().any(|flag| crate::auth::oidc::FLAGS.contains(&flag.as_str())) {
             crate::auth::oidc::check(self)?;
         }

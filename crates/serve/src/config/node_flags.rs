@@ -1,12 +1,15 @@
 //! The flags that describe the nodes of a machine: labels, taints, reserved resources and what pods may do.
 
 use std::collections::BTreeMap;
+use std::io::Read;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use stead_api::names::{label_value, qualified_name};
 use stead_api::quantity::Quantity;
 use stead_json::{Value, json};
+use stead_node::EvictionHard;
 use stead_node::policy::Policy;
+use stead_node::policy::kubelet_config::{KubeletConfig, PODS_MAX, Surroundings};
 use stead_node::policy::sysctls::AllowedSysctls;
 use stead_node::policy::ulimits::{self, UlimitPolicy};
 
@@ -20,16 +23,26 @@ pub const KUBE_RESERVED: &str = "--kube-reserved";
 pub const UNSAFE_SYSCTLS: &str = "--allowed-unsafe-sysctls";
 pub const DEFAULT_ULIMIT: &str = "--default-ulimit";
 pub const MAX_ULIMIT: &str = "--max-ulimit";
-pub const FLAGS: [&str; 8] =
-    [LABELS, TAINTS, MAX_PODS, SYSTEM_RESERVED, KUBE_RESERVED, UNSAFE_SYSCTLS, DEFAULT_ULIMIT, MAX_ULIMIT];
-/// The number of addresses in a node's range, without the node's own and the broadcast address.
-const PODS_MAX: u32 = 250;
+pub const KUBELET_CONFIG: &str = "--kubelet-config";
+pub const FLAGS: [&str; 9] = [
+    LABELS,
+    TAINTS,
+    MAX_PODS,
+    SYSTEM_RESERVED,
+    KUBE_RESERVED,
+    UNSAFE_SYSCTLS,
+    DEFAULT_ULIMIT,
+    MAX_ULIMIT,
+    KUBELET_CONFIG,
+];
+const FILE_BYTES_MAX: u64 = 1 << 20;
 
 pub struct NodeSettings {
     pub labels: BTreeMap<String, String>,
     pub taints: Vec<Value>,
     pub max_pods: u32,
     pub reserved: BTreeMap<String, Quantity>,
+    pub eviction_hard: EvictionHard,
     pub policy: Policy,
 }
 
@@ -64,9 +77,37 @@ pub(crate) fn check_taints_are_kept(options: &Options) -> Result<()> {
     Ok(())
 }
 
+fn add(amounts: &mut BTreeMap<String, Quantity>, name: String, amount: Quantity) {
+    amounts.entry(name).and_modify(|sum| *sum = *sum + amount).or_insert(amount);
+}
+
+fn read_yaml(path: &str) -> Result<Value> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    ensure!(bytes.len() as u64 <= FILE_BYTES_MAX, "it is larger than 1 MiB");
+    let text = stead_api::document::decode_text(&bytes).map_err(|why| anyhow!(why))?;
+    stead_io::files::parse_yaml(text.as_bytes())
+}
+
 impl Config {
-    pub(crate) fn node_settings(&self) -> Result<NodeSettings> {
-        let (mut labels, mut reserved) = (BTreeMap::new(), BTreeMap::new());
+    /// Reads the file of `--kubelet-config`, if there is one.
+    pub(crate) fn kubelet_config(&self) -> Result<KubeletConfig> {
+        let Some(path) = self.local_value(KUBELET_CONFIG) else { return Ok(KubeletConfig::default()) };
+        let document = read_yaml(path).with_context(|| format!("{KUBELET_CONFIG} {path} (`none` drops it)"))?;
+        // A machine checks its flags before it joins, and has no id until then.
+        let knows_cluster = !self.id.is_empty();
+        let surroundings = Surroundings {
+            domain: knows_cluster.then_some(self.domain.as_str()),
+            dns_ip: knows_cluster.then_some(self.dns_ip.into()),
+            has_cgroup_v1: !std::path::Path::new("/sys/fs/cgroup/cgroup.controllers").exists(),
+        };
+        KubeletConfig::read(&document, &surroundings)
+            .map_err(|faults| anyhow!("{KUBELET_CONFIG} {path}: correct or remove these fields: {}", faults.join("; ")))
+    }
+
+    /// The flags, and what the file has where they say nothing.
+    pub(crate) fn node_settings(&self, file: KubeletConfig) -> Result<NodeSettings> {
+        let mut labels = BTreeMap::new();
         for text in self.local_list(LABELS) {
             let (key, value) = key_and_value(LABELS, &text)?;
             let is_own = key.starts_with("stead.local/")
@@ -78,31 +119,37 @@ impl Config {
             );
             labels.insert(key.into(), value.into());
         }
-        for (flag, text) in [SYSTEM_RESERVED, KUBE_RESERVED]
-            .into_iter()
-            .flat_map(|flag| self.local_list(flag).into_iter().map(move |text| (flag, text)))
-        {
+        let mut reserved = self.reserved(SYSTEM_RESERVED)?.unwrap_or(file.system_reserved);
+        for (name, amount) in self.reserved(KUBE_RESERVED)?.unwrap_or(file.kube_reserved) {
+            add(&mut reserved, name, amount);
+        }
+        let max_pods = match self.local_value(MAX_PODS) {
+            Some(text) => text.parse().ok().filter(|count| (1..=PODS_MAX).contains(count)),
+            None => file.max_pods.or(Some(PODS_MAX)),
+        };
+        Ok(NodeSettings {
+            labels,
+            taints: taints(self.local_value(TAINTS).unwrap_or_default())?,
+            max_pods: max_pods.with_context(|| format!("{MAX_PODS} takes 1 to {PODS_MAX}, the addresses of a node"))?,
+            reserved,
+            eviction_hard: self.eviction_hard.clone().or(file.eviction_hard).or(EvictionHard::of_real_machine()),
+            policy: self.flags_over(file.policy)?,
+        })
+    }
+
+    /// `None` without the flag.
+    fn reserved(&self, flag: &str) -> Result<Option<BTreeMap<String, Quantity>>> {
+        let mut reserved = None;
+        for text in self.local_list(flag) {
             let amount = text.split_once('=').and_then(|(name, amount)| {
                 Some((name, amount.parse::<Quantity>().ok().filter(|_| !amount.starts_with('-'))?))
             });
             let Some((name @ ("cpu" | "memory" | "ephemeral-storage"), amount)) = amount else {
                 bail!("{flag} {text}: write amounts such as cpu=500m,memory=1Gi,ephemeral-storage=5Gi")
             };
-            reserved.entry(name.to_owned()).and_modify(|sum: &mut Quantity| *sum = *sum + amount).or_insert(amount);
+            add(reserved.get_or_insert_default(), name.into(), amount);
         }
-        let max_pods = self
-            .local_value(MAX_PODS)
-            .map_or(Some(PODS_MAX), |text| text.parse().ok())
-            .filter(|count| (1..=PODS_MAX).contains(count));
-        let max_pods =
-            max_pods.with_context(|| format!("{MAX_PODS} takes 1 to {PODS_MAX}, the addresses of a node"))?;
-        Ok(NodeSettings {
-            labels,
-            taints: taints(self.local_value(TAINTS).unwrap_or_default())?,
-            max_pods,
-            reserved,
-            policy: self.flags_over(Policy::default())?,
-        })
+        Ok(reserved)
     }
 
     fn flags_over(&self, mut policy: Policy) -> Result<Policy> {
@@ -130,6 +177,8 @@ mod tests {
             (TAINTS, "a=b"),
             (TAINTS, "=b:NoSchedule"),
             (MAX_PODS, "251"),
+            (KUBELET_CONFIG, "/dev/zero"),
+            (KUBELET_CONFIG, "/dev/null"),
             (DEFAULT_ULIMIT, "files=1"),
             (MAX_ULIMIT, "nofile=1:2"),
             (UNSAFE_SYSCTLS, "vm.swappiness"),

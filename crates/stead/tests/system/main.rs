@@ -48,6 +48,7 @@ mod minikube;
 mod monitoring;
 mod moved;
 mod neighbourhood;
+mod node_settings;
 mod noderights;
 mod nodes;
 mod oidc;
