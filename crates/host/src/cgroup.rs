@@ -3,6 +3,7 @@
 //! Guarantees: `kill_all` returns once the cgroup is empty; it waits on pidfds. `remove` removes the cgroup from every
 //! hierarchy. Each version works without a mount of the other; a hybrid machine counts as v1, as libcontainer treats it.
 
+pub mod counters;
 pub mod devices;
 mod freezer;
 pub mod huge_pages;

@@ -265,6 +265,10 @@ impl Host {
         )
     }
 
+    pub fn data_directory(&self) -> &Path {
+        &self.config.data_dir
+    }
+
     pub fn volumes_directory(&self) -> PathBuf {
         self.paths.volumes()
     }
@@ -277,7 +281,7 @@ impl Host {
         &self.images
     }
 
-    fn node_group(&self) -> String {
+    pub(crate) fn node_group(&self) -> String {
         format!("/stead-{}/{}", self.config.cluster_id, self.config.node)
     }
 

@@ -40,11 +40,11 @@ pub mod workspace;
 pub mod xattr;
 pub mod xfs_disk;
 
-pub use cgroup::{statistics, usage};
+pub use cgroup::{counters, statistics, usage};
 pub use container::exec::{Attach, Exec, ExecRequest, Streams};
 pub use error_text::error_text;
 pub use host::copy_pause::CopyPause;
-pub use host::disk_usage::usage_of_directory;
+pub use host::disk_usage::{DiskUsage, usage_of_directory};
 pub use host::{Host, HostConfig, HostError};
 pub use image::built_in::PROGRAMS as BUILT_IN_PROGRAMS;
 pub use image::http::agent_for;

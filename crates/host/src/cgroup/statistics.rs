@@ -52,6 +52,11 @@ impl Host {
         }
     }
 
+    /// Whether an interface of the machine leads to a pod of this cluster or to its DNS server.
+    pub fn is_link_to_pod(&self, interface: &str) -> bool {
+        interface.strip_prefix('s').is_some_and(|rest| rest.starts_with(&self.config.cluster_id))
+    }
+
     /// `/proc/PID/net` of a running container of the pod.
     pub fn network_tables(&self, pod: &str) -> Option<PathBuf> {
         let container = self.inner.state().values().find(|one| one.record.pod == pod && one.is_running())?.record.key();

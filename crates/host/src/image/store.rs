@@ -129,6 +129,10 @@ impl ImageStore {
         Ok(store)
     }
 
+    pub fn directory(&self) -> &Path {
+        &self.dir
+    }
+
     /// The directory with certificates of registries, next to the store.
     pub fn certs_dir(&self) -> PathBuf {
         self.dir.with_file_name("certs.d")

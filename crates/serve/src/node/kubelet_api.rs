@@ -1,10 +1,12 @@
 //! The kubelet's read-only endpoints of a node, on its own port and for `nodes/NAME/proxy`: pods, resource usage, metrics and health.
 
 mod activity;
+mod background;
 mod cadvisor;
 mod measure;
 mod metrics;
 pub mod port;
+mod summary;
 mod volume_stats;
 
 use std::sync::Arc;
@@ -16,7 +18,6 @@ use http::{Method, Response, StatusCode};
 use stead_api::{Object, Status};
 use stead_host::Host;
 use stead_host::usage::Usage;
-use stead_io::clock;
 use stead_json::{Value, json};
 
 use crate::Server;
@@ -44,18 +45,16 @@ pub fn serve(server: &Arc<Server>, node: &str, path: &str, parts: &Parts) -> Res
     if !matches!(parts.method, Method::GET | Method::HEAD) {
         return Ok(plain(StatusCode::METHOD_NOT_ALLOWED, "405: Method Not Allowed"));
     }
-    let machine = Machine { server, host, node };
+    let machine = Machine { server, host, node, activity };
     match path.trim_end_matches('/') {
         "/healthz" | "/healthz/ping" | "/healthz/log" | "/healthz/syncloop" => Ok(plain(StatusCode::OK, "ok")),
         "/pods" => Ok(json_response(machine.pods())),
         "/runningpods" => Ok(json_response(machine.running_pods().to_string().into())),
         "/stats/summary" => {
-            let volumes_of =
-                parts.uri.query().unwrap_or_default().split('&').find_map(|pair| pair.strip_prefix("volumesOf="));
-            Ok(json_response(machine.summary(volumes_of).to_string().into()))
+            Ok(json_response(summary::of(&machine, parts.uri.query().unwrap_or_default()).to_string().into()))
         }
         "/metrics" => {
-            let volumes = activity.volumes.latest(server, host, node);
+            let volumes = volume_stats::metrics(&machine.volumes());
             Ok(text(metrics::CONTENT_TYPE, metrics::of_agent(server, host, node) + &activity.operations() + &volumes))
         }
         "/metrics/cadvisor" => Ok(text(metrics::CONTENT_TYPE, cadvisor::all(server, host, node))),
@@ -74,7 +73,8 @@ pub fn serve(server: &Arc<Server>, node: &str, path: &str, parts: &Parts) -> Res
 /// A node and what runs on it.
 struct Machine<'a> {
     server: &'a Server,
-    host: &'a Host,
+    host: &'a Arc<Host>,
+    activity: &'a Activity,
     node: &'a str,
 }
 
@@ -119,52 +119,12 @@ impl Machine<'_> {
         "inodesUsed": usage.inodes, "capacityBytes": capacity}))
     }
 
-    /// Measuring a volume reads all its directories, so only the pod with the UID `volumes_of` gets it.
-    fn summary(&self, volumes_of: Option<&str>) -> Value {
-        let now = clock::now().to_string();
-        let measured = |usage: &Usage| {
-            let cpu =
-                json!({"time": now, "usageCoreNanoSeconds": u64::try_from(usage.cpu.as_nanos()).unwrap_or(u64::MAX)});
-            (
-                cpu,
-                json!({"time": now, "workingSetBytes": usage.working_set, "usageBytes": usage.memory, "rssBytes": usage.rss}),
-            )
-        };
-        let pods = usage_of_pods(self.server, self.host, self.node);
-        let shown: Vec<Value> = pods
-            .iter()
-            .map(|pod| {
-                let value = pod.pod.value();
-                let start = &value["status"]["startTime"];
-                let containers: Vec<Value> = pod
-                    .containers
-                    .iter()
-                    .map(|(name, usage)| {
-                        let (cpu, memory) = measured(usage);
-                        json!({"name": name, "startTime": started(&value, name), "cpu": cpu, "memory": memory})
-                    })
-                    .collect();
-                let (cpu, memory) = measured(&pod.usage);
-                let meta = &pod.pod.meta;
-                let mut shown = json!({"podRef": {"name": &*pod.pod.key.name, "namespace": &*pod.pod.key.namespace, "uid": meta.uid}, "startTime": start,
-                    "containers": containers, "cpu": cpu, "memory": memory});
-                if volumes_of == Some(&meta.uid) {
-                    let volumes = value["spec"]["volumes"].as_array().into_iter().flatten();
-                    shown["volume"] = volumes.filter_map(|volume| self.volume(&pod.pod.key.namespace, volume)).collect();
-                }
-                shown
-            })
-            .collect();
-        let (cpu, memory) = measured(&usage_of_node(self.server, &pods));
-        json!({"node": {"nodeName": self.node, "cpu": cpu, "memory": memory}, "pods": shown})
+    fn volumes(&self) -> Arc<volume_stats::Volumes> {
+        let snapshot = self.server.plane.head().store.snapshot.clone();
+        let host = Arc::clone(self.host);
+        let node = self.node.to_owned();
+        self.activity.volumes.latest(move || volume_stats::measure(&snapshot, &host, &node))
     }
-}
-
-/// When a container began to run.
-fn started(pod: &Value, container: &str) -> Value {
-    let mut statuses = pod["status"]["containerStatuses"].as_array().into_iter().flatten();
-    let found = statuses.find(|status| status["name"] == container);
-    found.map_or(Value::Null, |status| status["state"]["running"]["startedAt"].clone())
 }
 
 fn plain(code: StatusCode, body: &str) -> Response<Out> {

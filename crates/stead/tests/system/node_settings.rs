@@ -57,6 +57,18 @@ fn a_kubelet_configuration_and_limits_reach_containers() {
         assert!(limits.contains("open files 600 700") && !limits.contains("locked memory 0 "), "{limits}");
     }
 
+    let summary = "kubectl get --raw /api/v1/nodes/node-0/proxy/stats/summary";
+    cluster.eventually(&format!(r#"{summary} | grep rootfs | grep imageFs | grep '"volume"'"#));
+    let summary: serde_json::Value = serde_json::from_str(&cluster.sh(summary).ok()).expect("JSON");
+    let number = |path: &str| summary.pointer(path).and_then(|number| number.as_u64()).expect(path);
+    assert!((1_200_000..1_400_000).contains(&number("/pods/0/containers/0/rootfs/usedBytes")), "{summary}");
+    assert!((1_200_000..2_000_000).contains(&number("/pods/0/ephemeral-storage/usedBytes")), "{summary}");
+    assert_eq!(number("/pods/0/volume/0/inodesUsed"), 2);
+    assert_eq!(number("/pods/0/process_stats/process_count"), 1);
+    assert_eq!(number("/pods/0/network/txErrors"), 0);
+    assert!(number("/node/fs/capacityBytes") > number("/node/runtime/imageFs/usedBytes"));
+    assert!(number("/node/rlimit/maxpid") > number("/node/rlimit/curproc"));
+
     // A start remembers the flags, and measures the storage of its pods at once.
     cluster.stead("down --keep-containers").ok();
     cluster.start("--max-pods none").ok();

@@ -7,8 +7,9 @@ use std::time::Instant;
 use stead_node::action::{Action, Observation, ProbeKind, ProbeResult};
 use stead_store::Snapshot;
 
+use super::background::Background;
 use super::metrics::{Samples, labels};
-use super::volume_stats::VolumeStats;
+use super::volume_stats::Volumes;
 use crate::metrics::{Histogram, family, histogram};
 
 const MOUNT: &str = "volume_mount";
@@ -16,7 +17,8 @@ const MOUNT: &str = "volume_mount";
 #[derive(Default)]
 pub struct Activity {
     counts: Mutex<Counts>,
-    pub(super) volumes: VolumeStats,
+    pub(super) volumes: Background<Volumes>,
+    pub(super) summary: super::summary::Memory,
 }
 
 /// Container, type and result.

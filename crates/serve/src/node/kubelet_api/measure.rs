@@ -17,7 +17,10 @@ pub fn usage_of_pods(server: &Server, host: &Host, node: &str) -> Vec<PodUsage> 
         let uid = &pod.meta.uid;
         let usage = host.usage_of_pod(uid).ok()?;
         let typed = pod.view::<Pod>();
-        let statuses = typed.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
+        let statuses = typed
+            .status
+            .iter()
+            .flat_map(|status| status.container_statuses.iter().chain(&status.init_container_statuses).flatten());
         let running = statuses.filter(|one| one.state.as_ref().is_some_and(|state| state.running.is_some()));
         let containers = running.filter_map(|one| {
             let usage = host.usage_of_container(&host.current(uid, &one.name)?).ok()?;

@@ -1,55 +1,94 @@
-//! `kubelet_volume_stats_*` for the claims of a node's pods.
-//!
-//! A scrape gets the last measurement and starts the next: a directory takes long to measure, and an NFS server may hang.
+//! Measures the volumes of a node's pods, for `kubelet_volume_stats_*` and the summary.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
 
-use stead_api::Object;
+use jiff::Timestamp;
 use stead_api::quantity::Quantity;
+use stead_api::{Key, Object};
 use stead_control::names::{CLAIM, POD, VOLUME};
-use stead_host::Host;
+use stead_host::{DiskUsage, Host};
+use stead_json::{Value, json};
 use stead_kinds::persistentvolume::{is_reserved_for, replicas};
 use stead_store::Snapshot;
 
 use super::metrics::{Samples, labels};
-use crate::Server;
 
-const PAUSE_MIN: Duration = Duration::from_secs(5);
-/// Measuring takes at most one part in so many of the time.
-const PAUSE_FACTOR: u32 = 100;
-
-#[derive(Default)]
-pub struct VolumeStats(Arc<Mutex<Measurement>>);
-
-#[derive(Default)]
-struct Measurement {
-    text: String,
-    due: Option<Instant>,
-    is_running: bool,
+/// A file system, and what is used of it by everybody or by one directory.
+#[derive(Clone, Copy, Default)]
+pub struct Space {
+    pub time: Timestamp,
+    pub capacity: u64,
+    pub available: u64,
+    pub inodes: u64,
+    pub inodes_free: u64,
+    pub used: DiskUsage,
 }
 
-impl VolumeStats {
-    pub fn latest(&self, server: &Server, host: &Arc<Host>, node: &str) -> String {
-        let (mut last, begun) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
-        if !last.is_running && last.due <= Some(begun) {
-            let (snapshot, host, node, shared) =
-                (server.plane.head().store.snapshot.clone(), Arc::clone(host), node.to_owned(), Arc::clone(&self.0));
-            let work = move || {
-                let (text, due) =
-                    (measure(&snapshot, &host, &node), Some(begun + PAUSE_MIN.max(begun.elapsed() * PAUSE_FACTOR)));
-                *shared.lock().unwrap_or_else(PoisonError::into_inner) = Measurement { text, due, is_running: false };
-            };
-            last.is_running = std::thread::Builder::new().name("volume-stats".into()).spawn(work).is_ok();
-        }
-        last.text.clone()
+impl Space {
+    pub fn of_disk(path: &Path) -> Option<Space> {
+        let disk = rustix::fs::statvfs(path).ok().filter(|_| path.is_dir())?;
+        let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+        Some(Space {
+            time: stead_io::clock::now(),
+            capacity: bytes(disk.f_blocks),
+            available: bytes(disk.f_bavail),
+            inodes: disk.f_files,
+            inodes_free: disk.f_ffree,
+            used: DiskUsage {
+                bytes: bytes(disk.f_blocks.saturating_sub(disk.f_bfree)),
+                inodes: disk.f_files.saturating_sub(disk.f_ffree),
+            },
+        })
+    }
+
+    pub fn of_directory(path: &Path) -> Option<Space> {
+        Some(Space { used: stead_host::usage_of_directory(path).ok()?, ..Space::of_disk(path)? })
+    }
+
+    /// The kubelet's `FsStats`.
+    pub fn to_json(self) -> Value {
+        json!({"time": stead_api::time::rfc3339(self.time), "availableBytes": self.available,
+            "capacityBytes": self.capacity, "usedBytes": self.used.bytes, "inodesFree": self.inodes_free,
+            "inodes": self.inodes, "inodesUsed": self.used.inodes})
     }
 }
 
-fn measure(snapshot: &Snapshot, host: &Host, node: &str) -> String {
-    let (mut samples, mut seen) = (Samples::default(), BTreeSet::new());
+pub struct VolumeUse {
+    pub name: String,
+    pub claim: Option<Key>,
+    /// Whether it is part of the pod's ephemeral storage.
+    pub is_ephemeral: bool,
+    pub space: Space,
+}
+
+/// By the uid of the pod.
+pub type Volumes = BTreeMap<String, Vec<VolumeUse>>;
+
+pub fn metrics(volumes: &Volumes) -> String {
+    let mut samples = Samples::default();
+    let mut seen = BTreeSet::new();
+    for VolumeUse { claim, space, .. } in volumes.values().flatten() {
+        let Some(claim) = claim.as_ref().filter(|claim| seen.insert(*claim)) else { continue };
+        let labels = labels(&[("namespace", &claim.namespace), ("persistentvolumeclaim", &claim.name)]);
+        for (name, value) in [
+            ("capacity_bytes", space.capacity),
+            ("used_bytes", space.used.bytes),
+            ("available_bytes", space.available),
+            ("inodes", space.inodes),
+            ("inodes_used", space.used.inodes),
+            ("inodes_free", space.inodes_free),
+        ] {
+            samples.add(&format!("kubelet_volume_stats_{name}"), &labels, value);
+        }
+    }
+    samples.into_text()
+}
+
+pub fn measure(snapshot: &Snapshot, host: &Host, node: &str) -> Volumes {
+    let mut found = Volumes::new();
+    // Several pods may have the same claim.
+    let mut claims = BTreeMap::new();
     for pod in snapshot
         .indexed(POD, &format!("spec.nodeName={node}"))
         .filter(|pod| pod.field("status.phase") == Some("Running"))
@@ -57,45 +96,42 @@ fn measure(snapshot: &Snapshot, host: &Host, node: &str) -> String {
         let paths = host.volumes_of(&pod.meta.uid).unwrap_or_default();
         for volume in stead_control::facts::list(&pod.value()["spec"]["volumes"]) {
             let name = volume["name"].as_str().unwrap_or_default();
+            let Some(path) = paths.get(name) else { continue };
             let own = volume.get("ephemeral").map(|_| format!("{}-{name}", &*pod.key.name));
             let claim = volume["persistentVolumeClaim"]["claimName"].as_str().or(own.as_deref());
-            let Some(claim) = claim
-                .and_then(|name| snapshot.find(CLAIM, &pod.key.namespace, name))
-                .filter(|claim| seen.insert(&claim.key))
-            else {
-                continue;
+            let claim = claim.and_then(|name| snapshot.find(CLAIM, &pod.key.namespace, name));
+            let is_of_pod = ["emptyDir", "configMap", "secret", "projected", "downwardAPI"]
+                .iter()
+                .any(|kind| volume[*kind].is_object());
+            let space = match claim {
+                Some(claim) => *claims.entry(&claim.key).or_insert_with(|| of_claim(snapshot, claim, path)),
+                None if is_of_pod => Space::of_directory(path),
+                None => None,
             };
-            let labels = labels(&[("namespace", &claim.key.namespace), ("persistentvolumeclaim", &claim.key.name)]);
-            let names = ["capacity_bytes", "used_bytes", "available_bytes", "inodes", "inodes_used", "inodes_free"];
-            for (name, value) in
-                names.iter().zip(paths.get(name).and_then(|path| of_claim(snapshot, claim, path)).into_iter().flatten())
-            {
-                samples.add(&format!("kubelet_volume_stats_{name}"), &labels, value);
-            }
+            let Some(space) = space else { continue };
+            let is_ephemeral =
+                volume.get("emptyDir").is_some_and(|empty| empty["medium"].as_str().is_none_or(str::is_empty));
+            let claim = claim.map(|claim| claim.key.clone());
+            found.entry(pod.meta.uid.clone()).or_default().push(VolumeUse {
+                name: name.into(),
+                claim,
+                is_ephemeral,
+                space,
+            });
         }
     }
-    samples.into_text()
+    found
 }
 
 /// A directory has the size of its claim, and no more room than its disk.
-fn of_claim(snapshot: &Snapshot, claim: &Object, path: &Path) -> Option<[u64; 6]> {
+fn of_claim(snapshot: &Snapshot, claim: &Object, path: &Path) -> Option<Space> {
     let volume = snapshot
         .find(VOLUME, "", claim.value()["spec"]["volumeName"].as_str()?)
         .filter(|volume| is_reserved_for(volume, claim))?;
-    let disk = rustix::fs::statvfs(path).ok().filter(|_| path.is_dir())?;
-    let [size, free, available] =
-        [disk.f_blocks, disk.f_bfree, disk.f_bavail].map(|blocks| blocks.saturating_mul(disk.f_frsize));
     if !stead_control::is_directory(volume) || replicas::is_replicated(volume) {
-        return Some([
-            size,
-            size.saturating_sub(free),
-            available,
-            disk.f_files,
-            disk.f_files.saturating_sub(disk.f_ffree),
-            disk.f_ffree,
-        ]);
+        return Space::of_disk(path);
     }
-    let size = Quantity::from_value(&volume.value()["spec"]["capacity"]["storage"]).ok()?.value().unsigned_abs();
-    let used = stead_host::usage_of_directory(path).ok()?;
-    Some([size, used.bytes, available.min(size.saturating_sub(used.bytes)), disk.f_files, used.inodes, disk.f_ffree])
+    let capacity = Quantity::from_value(&volume.value()["spec"]["capacity"]["storage"]).ok()?.value().unsigned_abs();
+    let space = Space::of_directory(path)?;
+    Some(Space { capacity, available: space.available.min(capacity.saturating_sub(space.used.bytes)), ..space })
 }
