@@ -357,7 +357,7 @@ fn advertised(node: &Node) -> impl Iterator<Item = (&str, String)> {
     extended.map(|(name, amount)| (name.as_str(), amount.0.clone()))
 }
 
-/// The patch that turns the stored status into the wanted one. Resources that the node no longer has are removed explicitly.
+/// The patch that turns the stored status into the wanted one. It removes resources that the node no longer has.
 fn status_patch(mut wanted: Value, stored: &Value) -> Value {
     if let Some(fields) = wanted.as_object_mut() {
         fields.retain(|name, value| name == "conditions" || *value != stored[name]);

@@ -1,4 +1,5 @@
-//! Page faults, swap and processes of a container, a pod, a node or the machine. What the kernel does not count is zero.
+//! Page faults, swap and processes of a container, a pod, a node or the machine. What the kernel does not count is
+//! zero.
 
 use std::fs;
 

@@ -1,8 +1,8 @@
 //! Selects the pod to evict when memory is short, or when the disk is nearly full and no image can be removed.
 //!
-//! Pods that use more than they request go first, then those with lower priority, then those that exceed their requests most. Critical
-//! pods are never evicted, nor are pods whose eviction frees next to nothing of the disk: the data of a database is in a persistent volume, which
-//! outlives its pod.
+//! Pods that use more than they request go first, then those with lower priority, then those that exceed their requests
+//! most. Critical pods are never evicted, nor are pods whose eviction frees next to nothing of the disk: the data of a
+//! database is in a persistent volume, which outlives its pod.
 //! Upstream: `rankMemoryPressure`, `rankDiskPressureFunc` and `evictionMessage` of pkg/kubelet/eviction.
 
 use std::cmp::Reverse;

@@ -1,7 +1,8 @@
 //! Eviction thresholds: with how much left the node reports pressure, and with how much it evicts pods.
 //!
-//! For the disk, both are by default a percentage of a small disk and a fixed amount of a large one, because a tenth of four terabytes is plenty. A
-//! threshold in `--eviction-hard` applies to both, as with the kubelet. The node has one disk, so `nodefs` and `imagefs` are the same.
+//! For the disk, both are by default a percentage of a small disk and a fixed amount of a large one, because a tenth of
+//! four terabytes is plenty. A threshold in `--eviction-hard` applies to both, as with the kubelet. The node has one
+//! disk, so `nodefs` and `imagefs` are the same.
 //! Upstream: pkg/kubelet/eviction, `ParseThresholdConfig`.
 
 use crate::action::FsStats;

@@ -1,4 +1,5 @@
-//! A measurement that requests start but do not depend on: a directory takes long to measure, and an NFS server may hang.
+//! A measurement that requests start but do not depend on: a directory takes long to measure, and an NFS server may
+//! hang.
 
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};

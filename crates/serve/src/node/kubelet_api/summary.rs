@@ -135,7 +135,8 @@ impl Summary<'_> {
             "startTime": rfc3339(start),
             "cpu": {"time": self.now.to_string(), "usageNanoCores": rate.nano_cores, "usageCoreNanoSeconds": cpu},
             "memory": {"time": time, "usageBytes": usage.memory, "workingSetBytes": usage.working_set,
-                "rssBytes": usage.rss, "pageFaults": counters.page_faults, "majorPageFaults": counters.major_page_faults},
+                "rssBytes": usage.rss, "pageFaults": counters.page_faults,
+                "majorPageFaults": counters.major_page_faults},
             "swap": {"time": time, "swapUsageBytes": counters.swap_bytes},
         });
         if let Some(limit) = counters.memory_limit {
@@ -238,7 +239,8 @@ fn interfaces(devices: &str, routes: &str, leads_to_pod: impl Fn(&str) -> bool) 
     for (name, counts) in devices.lines().filter_map(|line| line.trim_start().split_once(':')) {
         let count = |column| counts.split_whitespace().nth(column).and_then(|count| count.parse::<u64>().ok());
         if name != "lo" && !name.starts_with("veth") && !leads_to_pod(name) {
-            all.push(json!({"name": name, "rxBytes": count(0), "rxErrors": count(2), "txBytes": count(8), "txErrors": count(10)}));
+            all.push(json!({"name": name, "rxBytes": count(0), "rxErrors": count(2),
+                "txBytes": count(8), "txErrors": count(10)}));
         }
     }
     let mut shown = all.iter().find(|one| one["name"] == default).cloned().unwrap_or_else(|| json!({"name": ""}));
