@@ -1,8 +1,8 @@
-//! Selects the proxy for a server from the environment variables `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and
-//! `NO_PROXY`, in upper or lower case.
+//! Selects the proxy for a server: `HTTPS_PROXY` for `https://` and `HTTP_PROXY` for `http://`, unless `NO_PROXY` names
+//! the server. If a variable is missing or empty, the one in lower case counts.
 //!
-//! `NO_PROXY` is a list of names (which include subdomains), `.names` (only the subdomains), addresses, ranges such as
-//! 10.0.0.0/8, each optionally with a port, or `*`. Loopback addresses never use a proxy.
+//! `NO_PROXY` is a list of names (which include subdomains), `.names` (only the subdomains) and addresses, each
+//! optionally with a port, of ranges such as 10.0.0.0/8, or `*`. Loopback addresses never use a proxy.
 //! Upstream: Go's golang.org/x/net/http/httpproxy.
 
 use std::net::IpAddr;
@@ -19,6 +19,7 @@ pub struct Proxies {
 enum NoProxy {
     All,
     Range(IpAddr, u32),
+    Address { address: IpAddr, port: Option<u16> },
     Name { name: String, only_below: bool, port: Option<u16> },
 }
 
@@ -28,14 +29,11 @@ impl Proxies {
     }
 
     fn of(variable: impl Fn(&str) -> Option<String>) -> Proxies {
-        let get = |name: &str| {
-            let given = variable(name).or_else(|| variable(&name.to_lowercase()));
-            given.map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
-        };
-        let [http, https, all] = ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"].map(get);
+        let filled = |name: &str| variable(name).map(|value| value.trim().to_owned()).filter(|value| !value.is_empty());
+        let get = |name: &str| filled(name).or_else(|| filled(&name.to_lowercase()));
         Proxies {
-            http: http.clone().or_else(|| all.clone()).or_else(|| https.clone()),
-            https: https.or(all).or(http),
+            http: get("HTTP_PROXY"),
+            https: get("HTTPS_PROXY"),
             no_proxy: get("NO_PROXY").unwrap_or_default().split(',').filter_map(NoProxy::parse).collect(),
         }
     }
@@ -44,8 +42,8 @@ impl Proxies {
     pub fn for_server(&self, scheme: &str, host: &str, port: Option<u16>) -> Option<&str> {
         let proxy = if scheme == "http" { &self.http } else { &self.https };
         let port = port.unwrap_or(if scheme == "http" { 80 } else { 443 });
-        let host = host.trim_matches(['[', ']']).trim_end_matches('.').to_ascii_lowercase();
-        let address = host.parse::<IpAddr>().ok();
+        let host = host.trim_matches(['[', ']']).to_ascii_lowercase();
+        let address = host.parse::<IpAddr>().ok().map(|address| address.to_canonical());
         let is_loopback = host == "localhost" || address.is_some_and(|address| address.is_loopback());
         let is_direct = is_loopback || self.no_proxy.iter().any(|entry| entry.fits(&host, address, port));
         proxy.as_deref().filter(|_| !is_direct)
@@ -61,22 +59,29 @@ impl NoProxy {
         if let Some((address, bits)) = text.split_once('/') {
             return Some(NoProxy::Range(address.parse().ok()?, bits.parse().ok()?));
         }
-        if let Ok(address) = text.trim_matches(['[', ']']).parse::<IpAddr>() {
-            return Some(NoProxy::Range(address, if address.is_ipv4() { 32 } else { 128 }));
+        if let Ok(address) = text.parse() {
+            return Some(NoProxy::Address { address, port: None });
         }
-        let (name, port) = match text.rsplit_once(':') {
-            Some((name, port)) => (name, Some(port.parse().ok()?)),
+        let (host, port) = match text.rsplit_once(':') {
+            Some((host, "")) => (host, None),
+            Some((host, port)) => (host, Some(port.parse().ok()?)),
             None => (text.as_str(), None),
         };
-        let bare = name.trim_start_matches('*').trim_start_matches('.').trim_matches(['[', ']']);
-        let only_below = name.starts_with(['*', '.']);
-        (!bare.is_empty()).then(|| NoProxy::Name { name: bare.to_owned(), only_below, port })
+        if let Ok(address) = host.trim_matches(['[', ']']).parse() {
+            return Some(NoProxy::Address { address, port });
+        }
+        let parent = host.strip_prefix("*.").or_else(|| host.strip_prefix('.'));
+        let name = parent.unwrap_or(host).to_owned();
+        (!host.is_empty()).then_some(NoProxy::Name { name, only_below: parent.is_some(), port })
     }
 
     fn fits(&self, host: &str, address: Option<IpAddr>, port: u16) -> bool {
         match self {
             NoProxy::All => true,
             NoProxy::Range(range, bits) => address.is_some_and(|address| is_within(address, *range, *bits)),
+            NoProxy::Address { address: own, port: only } => {
+                address == Some(own.to_canonical()) && only.is_none_or(|only| only == port)
+            }
             NoProxy::Name { name, only_below, port: only } => {
                 let is_below = host.strip_suffix(name.as_str()).is_some_and(|rest| rest.ends_with('.'));
                 only.is_none_or(|only| only == port) && (is_below || !only_below && host == name)
@@ -108,13 +113,18 @@ mod tests {
         let both = proxies(&[("HTTP_PROXY", "http://a:1"), ("https_proxy", "http://b:2")]);
         assert_eq!(both.for_server("http", "r.test", None), Some("http://a:1"));
         assert_eq!(both.for_server("https", "r.test", None), Some("http://b:2"));
-        assert_eq!(proxies(&[("ALL_PROXY", "http://c")]).for_server("https", "r.test", None), Some("http://c"));
+        for (variable, scheme) in [("HTTPS_PROXY", "http"), ("HTTP_PROXY", "https"), ("ALL_PROXY", "https")] {
+            assert_eq!(proxies(&[(variable, "http://c")]).for_server(scheme, "r.test", None), None, "{variable}");
+        }
+        let lower = proxies(&[("HTTPS_PROXY", ""), ("https_proxy", "b:2")]);
+        assert_eq!(lower.for_server("https", "r.test", None), Some("b:2"));
         assert_eq!(proxies(&[("HTTP_PROXY", " ")]).for_server("http", "r.test", None), None);
     }
 
     #[test]
     fn servers_in_no_proxy_are_connected_to_directly() {
-        let no_proxy = "10.0.0.0/8, fd00::/8,192.168.1.7, corp.test,.below.test,*.star.test,port.test:5000,2001:db8::1";
+        let no_proxy = "10.0.0.0/8, fd00::/8,192.168.1.7, corp.test,.below.test,*.star.test,port.test:5000,\
+                        2001:db8::1,[2001:db8:0::2]:5000,*glued.test";
         let some = proxies(&[("HTTPS_PROXY", "http://p"), ("NO_PROXY", no_proxy)]);
         let is_direct = |host: &str, port: u16| some.for_server("https", host, Some(port)).is_none();
         let all_direct = [
@@ -122,7 +132,9 @@ mod tests {
             ("[fd00::1]", 443),
             ("192.168.1.7", 5000),
             ("corp.test", 443),
-            ("r.CORP.test.", 443),
+            ("r.CORP.test", 443),
+            ("[2001:db8::2]", 5000),
+            ("[::ffff:10.0.0.1]", 443),
             ("a.below.test", 443),
             ("a.star.test", 443),
             ("port.test", 5000),
@@ -138,6 +150,8 @@ mod tests {
             ("11.0.0.1", 443),
             ("192.168.1.8", 443),
             ("xcorp.test", 443),
+            ("a.glued.test", 443),
+            ("[2001:db8::2]", 443),
             ("below.test", 443),
             ("star.test", 443),
             ("port.test", 443),
