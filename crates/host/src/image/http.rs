@@ -1,8 +1,8 @@
 //! HTTP requests to registries, with retries.
 //!
 //! Guarantees: a server that stops sending is given up after a timeout. Requests that may succeed later are repeated,
-//! after the time in `Retry-After` or with exponential back-off. Redirects are followed without the credentials for the
-//! first server, each through the proxy for its own target.
+//! after the time in `Retry-After` or with exponential back-off. Each step of a redirect goes through the proxy for its
+//! own target, and carries only the `Authorization` header of that target.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,7 +13,7 @@ use rustls::ClientConfig;
 use ureq::http::{Response, StatusCode, Uri};
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
-use ureq::{Agent, Body, Proxy};
+use ureq::{Agent, Body, Proxy, ProxyProtocol};
 
 use crate::image::ImageError;
 use crate::image::proxy::Proxies;
@@ -64,6 +64,39 @@ impl Method<'_> {
 
 pub type Headers<'a> = &'a [(&'static str, String)];
 
+/// The server of a URL.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Origin {
+    has_tls: bool,
+    host: String,
+    /// `None` for the usual port of the scheme.
+    port: Option<u16>,
+}
+
+impl Origin {
+    pub fn of(url: &str) -> Option<Origin> {
+        let uri: Uri = url.parse().ok()?;
+        let has_tls = uri.scheme_str()? == "https";
+        let usual_port = if has_tls { 443 } else { 80 };
+        let port = uri.port_u16().filter(|port| *port != usual_port);
+        Some(Origin { has_tls, host: uri.host()?.to_ascii_lowercase(), port })
+    }
+
+    /// Whether `other` may get the password of this server: it is the same one, and has not dropped TLS.
+    pub fn shares_login_with(&self, other: &Origin) -> bool {
+        self.host == other.host && self.port == other.port && (other.has_tls || !self.has_tls)
+    }
+}
+
+/// The `Authorization` header for each server.
+pub type Authorizations = BTreeMap<Origin, String>;
+
+/// A response, and the server that has given it after all redirects.
+pub struct Answer {
+    pub from: Origin,
+    pub response: Response<Body>,
+}
+
 pub struct Client {
     tls: Arc<ClientConfig>,
     proxies: Proxies,
@@ -90,13 +123,21 @@ impl Client {
     }
 
     /// Sends a request, repeating it if necessary, and returns the response whatever its status. Error messages are for users.
-    pub fn send(&self, method: Method, url: &str, headers: Headers) -> Result<Response<Body>, ImageError> {
+    pub fn send(
+        &self,
+        method: Method,
+        url: &str,
+        headers: Headers,
+        authorizations: &Authorizations,
+    ) -> Result<Answer, ImageError> {
         let mut pause = self.retry.pause;
         let mut tries = 1;
         loop {
-            let outcome = self.follow(method, url, headers);
+            let outcome = self.follow(method, url, headers, authorizations);
             let wait = match &outcome {
-                Ok(answer) if is_retryable(answer.status()) => Some(retry_after(answer).unwrap_or(pause)),
+                Ok(Answer { response, .. }) if is_retryable(response.status()) => {
+                    Some(retry_after(response).unwrap_or(pause))
+                }
                 Err(error) if is_transient(error) => Some(pause),
                 _ => None,
             };
@@ -117,31 +158,34 @@ impl Client {
         }
     }
 
-    fn follow(&self, method: Method, url: &str, headers: Headers) -> Result<Response<Body>, ureq::Error> {
+    fn follow(
+        &self,
+        method: Method,
+        url: &str,
+        headers: Headers,
+        authorizations: &Authorizations,
+    ) -> Result<Answer, ureq::Error> {
         let mut url = url.to_owned();
-        for hop in 0..=REDIRECTS_MAX {
-            let answer = self.send_once(method, &url, headers, hop == 0)?;
-            let place = answer.headers().get("location").and_then(|place| place.to_str().ok());
-            match place.filter(|_| answer.status().is_redirection() && !matches!(method, Method::Post(_))) {
+        for _ in 0..=REDIRECTS_MAX {
+            let from = Origin::of(&url).ok_or_else(|| ureq::Error::BadUri(url.clone()))?;
+            let mut headers = headers.to_vec();
+            headers.extend(authorizations.get(&from).map(|value| ("authorization", value.clone())));
+            let response = self.send_once(method, &url, &headers)?;
+            let place = response.headers().get("location").and_then(|place| place.to_str().ok());
+            match place.filter(|_| response.status().is_redirection() && !matches!(method, Method::Post(_))) {
                 Some(place) => url = join(&url, place).ok_or_else(|| ureq::Error::BadUri(place.to_owned()))?,
-                None => return Ok(answer),
+                None => return Ok(Answer { from, response }),
             }
         }
         Err(ureq::Error::TooManyRedirects)
     }
 
-    fn send_once(
-        &self,
-        method: Method,
-        url: &str,
-        headers: Headers,
-        is_first: bool,
-    ) -> Result<Response<Body>, ureq::Error> {
+    fn send_once(&self, method: Method, url: &str, headers: Headers) -> Result<Response<Body>, ureq::Error> {
         let uri: Uri = url.parse().map_err(|_| ureq::Error::BadUri(url.to_owned()))?;
         let scheme = uri.scheme_str().unwrap_or("https");
         let proxy = self.proxies.for_server(scheme, uri.host().unwrap_or_default(), uri.port_u16());
         let agent = self.agent(proxy)?;
-        let headers = headers.iter().filter(|(name, _)| is_first || *name != "authorization");
+        let headers = headers.iter();
         match method {
             Method::Get => headers.fold(agent.get(url), |request, (name, value)| request.header(*name, value)).call(),
             Method::Head => headers.fold(agent.head(url), |request, (name, value)| request.header(*name, value)).call(),
@@ -159,7 +203,7 @@ impl Client {
         let config = Agent::config_builder()
             .http_status_as_error(false)
             .max_redirects(0)
-            .proxy(proxy.map(Proxy::new).transpose()?)
+            .proxy(proxy.map(parse_proxy).transpose()?)
             .timeout_connect(Some(self.retry.connect))
             .timeout_per_read(Some(self.retry.read))
             .timeout_per_write(Some(self.retry.read))
@@ -171,6 +215,14 @@ impl Client {
         agents.insert(proxy.map(str::to_owned), agent.clone());
         Ok(agent)
     }
+}
+
+fn parse_proxy(url: &str) -> Result<Proxy, ureq::Error> {
+    let proxy = Proxy::new(url)?;
+    if !matches!(proxy.protocol(), ProxyProtocol::Http | ProxyProtocol::Https) {
+        return Err(io::Error::other("SOCKS proxies are not supported; name an http:// or https:// proxy").into());
+    }
+    Ok(proxy)
 }
 
 /// Statuses for which a later attempt may succeed.
@@ -203,7 +255,7 @@ fn retry_after(answer: &Response<Body>) -> Option<Duration> {
 
 /// Resolves a `Location` header relative to the URL of the request.
 fn join(base: &str, place: &str) -> Option<String> {
-    if place.contains("://") {
+    if place.split_once("://").is_some_and(|(scheme, _)| !scheme.contains(['/', '?'])) {
         return Some(place.to_owned());
     }
     let (scheme, rest) = base.split_once("://")?;
@@ -246,12 +298,29 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_login_stays_with_its_server_and_with_tls() {
+        let shares = |own, other| Origin::of(own).unwrap().shares_login_with(&Origin::of(other).unwrap());
+        assert!(shares("https://r.test/v2", "https://R.test:443/other"));
+        assert!(shares("http://r.test", "https://r.test"));
+        for other in ["http://r.test", "https://r.test:5000", "https://cdn.r.test", "https://r.test@cdn.test"] {
+            assert!(!shares("https://r.test", other), "{other}");
+        }
+    }
+
+    #[test]
+    fn a_socks_proxy_is_refused() {
+        assert_eq!(parse_proxy("p.test:3128").unwrap().protocol(), ProxyProtocol::Http);
+        assert!(parse_proxy("socks5://p.test").unwrap_err().to_string().contains("not supported"));
+    }
+
+    #[test]
     fn locations_are_resolved_relative_to_the_request() {
         let base = "https://r.test:5000/v2/a/blobs/x?y=/z";
         for (place, joined) in [
             ("http://cdn.test/b?c", "http://cdn.test/b?c"),
             ("//cdn.test/b", "https://cdn.test/b"),
             ("/b", "https://r.test:5000/b"),
+            ("/b?from=https://c", "https://r.test:5000/b?from=https://c"),
             ("b?c", "https://r.test:5000/v2/a/blobs/b?c"),
         ] {
             assert_eq!(join(base, place).unwrap(), joined);

@@ -1,7 +1,8 @@
 //! Accesses one repository of an OCI registry, anonymously, with a password or with a token.
 //!
 //! Guarantees: every document is verified against its digest. Credentials are sent only to the registry and to the
-//! token server that it names, never to the target of a redirect. An interrupted download of a blob is resumed.
+//! token server that it names. Another server that it redirects to gets only an anonymous token of its own. An
+//! interrupted download of a blob is resumed.
 //! Upstream: the OCI distribution specification; Docker's token authentication, with OAuth2 for identity tokens.
 
 use std::io::{self, Read};
@@ -16,12 +17,14 @@ use ureq::Body;
 use ureq::http::{Response, StatusCode};
 
 use super::mirrors::Endpoint;
-use crate::image::http::{Client, Method, RetryPolicy, explain};
+use crate::image::http::{Answer, Authorizations, Client, Method, Origin, RetryPolicy, explain};
 use crate::image::load::{Descriptor, Manifest};
 use crate::image::transport::{self, Transport};
 use crate::image::{ImageError, sha256};
 
 const DOCUMENT_BYTES_MAX: u64 = 16 << 20;
+/// How many servers may each demand a token for one request.
+const CHALLENGES_MAX: usize = 5;
 
 const ACCEPT: &str = "application/vnd.oci.image.index.v1+json, application/vnd.docker.distribution.manifest.list.v2+json, \
                       application/vnd.oci.image.manifest.v1+json, application/vnd.docker.distribution.manifest.v2+json";
@@ -33,8 +36,8 @@ pub struct Registry {
     query: String,
     repository: String,
     login: Option<Login>,
-    /// The `Authorization` header obtained for the last challenge.
-    authorization: Mutex<Option<String>>,
+    /// What was obtained for the last challenge of each server.
+    authorizations: Mutex<Authorizations>,
 }
 
 impl Registry {
@@ -54,7 +57,7 @@ impl Registry {
             query: if endpoint.is_mirror { format!("?ns={}", name.registry) } else { String::new() },
             repository: repository.clone(),
             login: login.cloned(),
-            authorization: Mutex::new(None),
+            authorizations: Mutex::default(),
         })
     }
 
@@ -159,20 +162,19 @@ impl Registry {
         headers: &[(&'static str, String)],
     ) -> Result<Response<Body>, ImageError> {
         let url = format!("{}/{path}{}", self.base, self.query);
-        let send = || {
-            let authorization = self.authorization.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            let mut headers = headers.to_vec();
-            headers.extend(authorization.map(|value| ("authorization", value)));
-            self.client.send(method, &url, &headers)
-        };
-        let answer = send()?;
-        if answer.status() != StatusCode::UNAUTHORIZED {
-            return Ok(answer);
+        let mut challengers = Vec::new();
+        loop {
+            let known = self.authorizations.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let Answer { from, response } = self.client.send(method, &url, headers, &known)?;
+            let may_try = !challengers.contains(&from) && challengers.len() < CHALLENGES_MAX;
+            if response.status() != StatusCode::UNAUTHORIZED || !may_try {
+                return Ok(response);
+            }
+            let challenges = response.headers().get_all("www-authenticate").iter();
+            let challenges: Vec<String> = challenges.filter_map(|v| v.to_str().ok().map(str::to_string)).collect();
+            self.authorize(&from, &challenges)?;
+            challengers.push(from);
         }
-        let challenges = answer.headers().get_all("www-authenticate").iter();
-        let challenges: Vec<String> = challenges.filter_map(|v| v.to_str().ok().map(str::to_string)).collect();
-        self.authorize(&challenges)?;
-        send()
     }
 
     fn shown(&self, path: &str) -> String {
@@ -185,33 +187,29 @@ impl Registry {
         }
     }
 
-    fn basic(&self) -> Option<String> {
-        let login = self.login.as_ref()?;
-        let pair = format!("{}:{}", login.username, login.password);
-        Some(format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(pair)))
-    }
-
-    fn authorize(&self, challenges: &[String]) -> Result<(), ImageError> {
+    fn authorize(&self, server: &Origin, challenges: &[String]) -> Result<(), ImageError> {
+        let is_registry = Origin::of(&self.base).is_some_and(|own| own.shares_login_with(server));
+        let login = self.login.as_ref().filter(|_| is_registry);
         let denied = |why: String| ImageError::Refused(format!("failed to authorize: {why}"));
         let bearer = challenges.iter().find_map(|c| strip_scheme(c, "bearer"));
         let value = if let Some(parameters) = bearer {
-            self.token(&parse_parameters(parameters))?
+            self.token(login, &parse_parameters(parameters))?
         } else if challenges.iter().any(|c| strip_scheme(c, "basic").is_some()) {
-            self.basic().ok_or_else(|| denied("no basic auth credentials".into()))?
+            login.map(basic).ok_or_else(|| denied("no basic auth credentials".into()))?
         } else {
             return Err(denied("the registry requires an unsupported authentication scheme".into()));
         };
-        *self.authorization.lock().unwrap_or_else(PoisonError::into_inner) = Some(value);
+        self.authorizations.lock().unwrap_or_else(PoisonError::into_inner).insert(server.clone(), value);
         Ok(())
     }
 
-    fn token(&self, parameters: &[(String, String)]) -> Result<String, ImageError> {
+    fn token(&self, login: Option<&Login>, parameters: &[(String, String)]) -> Result<String, ImageError> {
         let get = |name: &str| parameters.iter().find(|(n, _)| n == name).map(|(_, v)| v.as_str());
         let realm = get("realm")
             .ok_or_else(|| ImageError::Refused("the registry's challenge does not name a token server".into()))?;
         let own_scope = format!("repository:{}:pull", self.repository);
         let (scope, service) = (get("scope").unwrap_or(&own_scope), get("service").unwrap_or_default());
-        let identity = self.login.as_ref().and_then(|login| login.identity_token.as_deref());
+        let identity = login.and_then(|login| login.identity_token.as_deref());
         let (method, mut answer) = match identity {
             Some(identity) => {
                 let form = [
@@ -221,7 +219,7 @@ impl Registry {
                     ("service", service),
                     ("scope", scope),
                 ];
-                ("POST", self.client.send(Method::Post(&form), realm, &[])?)
+                ("POST", self.client.send(Method::Post(&form), realm, &[], &Authorizations::new())?.response)
             }
             None => {
                 let separator = if realm.contains('?') { '&' } else { '?' };
@@ -229,8 +227,8 @@ impl Registry {
                 if !service.is_empty() {
                     url.push_str(&format!("&service={}", in_query(service)));
                 }
-                let headers: Vec<_> = self.basic().map(|basic| ("authorization", basic)).into_iter().collect();
-                ("GET", self.client.send(Method::Get, &url, &headers)?)
+                let password = Authorizations::from_iter(Origin::of(realm).zip(login.map(basic)));
+                ("GET", self.client.send(Method::Get, &url, &[], &password)?.response)
             }
         };
         if answer.status() != StatusCode::OK {
@@ -250,6 +248,11 @@ impl Registry {
             .map(|t| format!("Bearer {t}"))
             .ok_or_else(|| ImageError::Refused("the token server returned no token".into()))
     }
+}
+
+fn basic(login: &Login) -> String {
+    let pair = format!("{}:{}", login.username, login.password);
+    format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(pair))
 }
 
 #[derive(Deserialize)]

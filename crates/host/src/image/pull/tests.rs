@@ -181,7 +181,7 @@ fn answer(mut connection: TcpStream, behaviour: &Mutex<Behaviour>) {
             .filter(|(key, _)| path.starts_with("/v2/") && header("authorization").as_ref() != Some(key))
         {
             (None, None, format!("401 Unauthorized\r\nWWW-Authenticate: {challenge}\r\n"))
-        } else if let Some(storage) = behaviour.storage.clone().filter(|_| path.contains("/blobs/")) {
+        } else if let Some(storage) = behaviour.storage.clone().filter(|_| path.starts_with("/v2/app/blobs/")) {
             (None, None, format!("307 Temporary Redirect\r\nLocation: {storage}{path}\r\n"))
         } else {
             let at = behaviour.faults.iter().position(|(start, _)| path.contains(start));
@@ -319,6 +319,46 @@ fn credentials_are_sent_only_to_the_registry() {
     picky.pull_as(Some(&both)).unwrap();
     let asked = storage.lock().unwrap().requests.clone();
     assert!(asked.len() == 2 && asked.iter().all(|request| !request.contains("Basic")), "{asked:?}");
+}
+
+/// Makes a registry demand this token, which its own token server gives to everyone.
+fn demand_token(picky: &Picky, token: &str) {
+    picky.change(|b| {
+        b.guard = Some((format!("Bearer {token}"), format!("Bearer realm=\"http://{}/token\"", picky.address)));
+        b.contents.insert("/token".into(), json!({"token": token}).to_string().into_bytes());
+    });
+}
+
+#[test]
+fn a_token_follows_a_redirect_within_the_registry() {
+    let picky = Picky::new("moved", &[large()]);
+    demand_token(&picky, "own");
+    picky.change(|b| {
+        b.storage = Some("/v2/moved".into());
+        for (path, content) in b.contents.clone() {
+            b.contents.insert(format!("/v2/moved{path}"), content);
+        }
+    });
+    picky.pull().unwrap();
+    assert_eq!(picky.asked().iter().filter(|request| request.starts_with("GET /token")).count(), 1);
+}
+
+#[test]
+fn the_target_of_a_redirect_gets_its_own_token_without_the_login() {
+    for identity_token in [None, Some("identity".to_owned())] {
+        let front = Picky::new("front", &[large()]);
+        let back = Picky::new("back", &[large()]);
+        demand_token(&front, "front");
+        demand_token(&back, "back");
+        front.change(|b| b.storage = Some(format!("http://{}", back.address)));
+        let mut credentials = Credentials::of("me", "secret");
+        credentials.logins[0].identity_token = identity_token;
+        front.pull_as(Some(&credentials)).unwrap();
+        let asked = back.asked().join("\n");
+        assert!(asked.contains("Bearer back"), "{asked}");
+        assert!(["Basic", "identity", "front"].iter().all(|secret| !asked.contains(secret)), "{asked}");
+        assert!(!front.asked().concat().contains("Bearer back"));
+    }
 }
 
 #[test]
