@@ -38,6 +38,8 @@ impl Access {
 /// Its standard input is a [`Channel`].
 pub fn main() -> Result<()> {
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
+    // A task can be repeated, so the kernel should kill it rather than a database. It has inherited the server's score.
+    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     let channel = Channel::new(std::io::stdin().as_fd().try_clone_to_owned()?.into())?;
     let (access, task) = channel.frame()?.message()?;
     // The parent may have died before the signal was set.

@@ -54,6 +54,7 @@ const LOCK_PAUSE: Duration = Duration::from_millis(10);
 ///
 /// `follow`: updates the users' kubeconfigs.
 pub fn run(options: &Options, follow: Follow) -> Result<()> {
+    avoid_oom_killer();
     let mut starter = Starter::connect(options.notify.as_deref());
     let started = match Config::read(&options.data_dir) {
         Ok(Some(Config { joined: Some(_), .. })) => {
@@ -72,6 +73,13 @@ pub fn run(options: &Options, follow: Follow) -> Result<()> {
             starter.tell(&format!("error {error:#}"));
             Err(error)
         }
+    }
+}
+
+/// Takes the kubelet's score, which is below that of every pod. Without `CAP_SYS_RESOURCE` the kernel refuses that.
+fn avoid_oom_killer() {
+    if let Err(error) = std::fs::write("/proc/self/oom_score_adj", "-999") {
+        tracing::debug!("the server keeps its OOM score: {error}");
     }
 }
 
