@@ -42,6 +42,7 @@ pub const TEST: &[&str] = &[
     "default-jre-headless",
     "qemu-system-x86",
     "kmod",
+    "systemd",
     "nfs-kernel-server",
     "xfsprogs",
     "restic",

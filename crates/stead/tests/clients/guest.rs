@@ -8,6 +8,7 @@ mod drbd;
 mod machines;
 mod nfs;
 mod quotas;
+mod systemd;
 mod wireguard;
 
 use std::cell::RefCell;
@@ -30,6 +31,7 @@ const WAIT_SECONDS: u32 = 170;
 const QEMU: &str = "qemu-system-x86_64";
 
 pub struct Guest {
+    qemu: Command,
     process: RefCell<Child>,
     answers: RefCell<BufReader<ChildStdout>>,
     /// Runs kubectl on this machine. No cluster is started in it.
@@ -45,13 +47,40 @@ impl Guest {
 
     /// The same with more words on the kernel's command line.
     fn boot_with(name: &str, options: &str) -> Guest {
-        let (processor, place) = (Processor::take(), Cluster::new(name));
-        let network =
-            format!("user,model=virtio-net-pci,restrict=on,ipv6=off,hostfwd=tcp:127.0.0.1:{}-:6443", place.api_port);
-        Guest::start(place, Command::new(QEMU).args(["-nic", &network]), Some(processor), options)
+        let processor = Processor::take();
+        let place = Cluster::new(name);
+        let qemu = qemu_for(&place);
+        Guest::start(place, qemu, Some(processor), options)
     }
 
-    fn start(place: Cluster, qemu: &mut Command, _processor: Option<Processor>, options: &str) -> Guest {
+    /// Boots systemd, with Stead's unit installed but not enabled. `modprobe nvme` connects the empty disk `/dev/nvme0n1`.
+    pub fn boot_systemd(name: &str) -> Guest {
+        let processor = Processor::take();
+        let place = Cluster::new(name);
+        place.sh("truncate -s 4G first.img second.img && mkfs.ext4 -q first.img").ok();
+        let mut qemu = qemu_for(&place);
+        let directory = place.dir.display();
+        qemu.args(["-drive", &format!("file={directory}/first.img,format=raw,if=virtio")]);
+        qemu.args(["-drive", &format!("file={directory}/second.img,format=raw,if=none,id=second")]);
+        qemu.args(["-device", "nvme,drive=second,serial=second"]);
+        Guest::start(place, qemu, Some(processor), &format!("NEXT=systemd.sh STEAD={}", binary().display()))
+    }
+
+    /// Has systemd shut the machine down, and boots it again.
+    pub fn reboot(&mut self) {
+        // The shutdown may or may not leave time for the answer.
+        self.send("systemctl reboot");
+        let process = self.process.get_mut();
+        std::io::copy(self.answers.get_mut(), &mut std::io::sink()).expect("the pipe is read until QEMU ends");
+        process.wait().expect("QEMU was started");
+        let console = fs::read_to_string(self.host.dir.join("console")).expect("QEMU has written it");
+        assert!(console.contains("reboot: Restarting system"), "{console}");
+        *process = self.qemu.spawn().expect("it has started before");
+        self.answers.replace(BufReader::new(process.stdout.take().expect("it is a pipe")));
+        assert_eq!(self.answer(), "ready");
+    }
+
+    fn start(place: Cluster, mut qemu: Command, _processor: Option<Processor>, options: &str) -> Guest {
         let kernel = kernel();
         let image = images::archive(&place.dir, &images::busybox("box:1"));
         let root = "local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap";
@@ -71,7 +100,7 @@ impl Guest {
             .spawn()
             .expect("the package qemu-system-x86 is installed");
         let answers = RefCell::new(BufReader::new(process.stdout.take().expect("it is a pipe")));
-        let guest = Guest { process: RefCell::new(process), answers, host: place, _processor };
+        let guest = Guest { qemu, process: RefCell::new(process), answers, host: place, _processor };
         assert_eq!(guest.answer(), "ready");
         guest.sh(&format!("ln -s {} bin/stead && ln -s {} box.tar", binary().display(), image.display())).ok();
         guest
@@ -80,6 +109,11 @@ impl Guest {
     /// Starts a cluster in the directory `data`.
     pub fn up(&self) {
         self.sh("stead up --data-dir data --eviction-hard 'nodefs.available<1Mi' && stead image load box.tar --data-dir data").ok();
+        self.connect();
+    }
+
+    /// Gives kubectl on this machine the context that `stead up` has written.
+    fn connect(&self) {
         let config = self.sh("cat .kube/config").ok().replace(":6443", &format!(":{}", self.host.api_port));
         fs::write(self.host.kubeconfig(), config).expect("the scratch directory is writable");
     }
@@ -99,10 +133,13 @@ impl Guest {
         self.wait("node/node-0 node/near", "condition=Ready");
     }
 
-    pub fn sh(&self, command: &str) -> Outcome {
+    fn send(&self, command: &str) {
         let mut process = self.process.borrow_mut();
         writeln!(process.stdin.as_mut().expect("it is a pipe"), "{}", STANDARD.encode(command)).expect("QEMU runs");
-        drop(process);
+    }
+
+    pub fn sh(&self, command: &str) -> Outcome {
+        self.send(command);
         let answer = self.answer();
         let [code, out, err] = answer.split(':').collect::<Vec<_>>()[..] else { panic!("{command}: {answer}") };
         let text = |part: &str| String::from_utf8_lossy(&STANDARD.decode(part).expect("it is base64")).into_owned();
@@ -137,12 +174,21 @@ impl Drop for Guest {
     fn drop(&mut self) {
         if std::thread::panicking() && self.process.borrow_mut().try_wait().is_ok_and(|status| status.is_none()) {
             eprintln!("{}", self.host.sh("kubectl get nodes,pods,pvc,pv -o wide; kubectl events | tail -30"));
+            let logs = "tail -n 20 */stead.log; journalctl -u stead -n 30; dmesg | tail";
             // The machine may end meanwhile, and a panic that leaves this function would abort all tests.
-            let _ = catch_unwind(AssertUnwindSafe(|| eprintln!("{}", self.sh("tail -n 20 */stead.log; dmesg | tail"))));
+            let _ = catch_unwind(AssertUnwindSafe(|| eprintln!("{}", self.sh(logs))));
         }
         let mut process = self.process.borrow_mut();
         let _ = process.kill().and_then(|()| process.wait());
     }
+}
+
+/// QEMU with a network that only forwards the API port of `place`.
+fn qemu_for(place: &Cluster) -> Command {
+    let forward = format!("hostfwd=tcp:127.0.0.1:{}-:6443", place.api_port);
+    let mut qemu = Command::new(QEMU);
+    qemu.args(["-nic", &format!("user,model=virtio-net-pci,restrict=on,ipv6=off,{forward}")]);
+    qemu
 }
 
 /// A pod that sleeps, with the volume at `/data`.

@@ -1,4 +1,4 @@
-# The first process of the virtual machine. It reads commands from the second serial line, and answers CODE:OUTPUT:ERRORS, all text in base64.
+# The first process of the virtual machine. It sets up mounts and the network, and then becomes the script that NEXT names.
 set -e
 export PATH=/mnt/bin:/usr/sbin:/usr/bin HOME=/mnt
 mount -t proc proc /proc
@@ -20,12 +20,4 @@ nft 'table ip host { chain api { type nat hook prerouting priority dstnat; iif e
 mkdir /mnt/bin /run/lock
 cd /mnt
 
-exec <> /dev/ttyS1 >&0
-stty raw -echo
-echo ready
-set +e
-while read -r command; do
-    base64 -d <<< "$command" > /run/command
-    timeout 300 bash /run/command < /dev/null > /run/output 2> /run/errors
-    echo "$?:$(base64 -w0 /run/output):$(base64 -w0 /run/errors)"
-done
+exec bash "$(dirname "$0")/${NEXT:-commands.sh}"

@@ -41,7 +41,7 @@ impl Lan {
         qemu.arg(format!(
             "tap,ifname={name},script=no,downscript=no,model=virtio-net-pci,mac=52:54:00:00:00:0{number}"
         ));
-        let guest = Guest::start(Cluster::new(&format!("drbd-{name}")), &mut qemu, None, "");
+        let guest = Guest::start(Cluster::new(&format!("drbd-{name}")), qemu, None, "");
         let script = format!(
             "set -e; hostname {name}; nft delete table ip host; ip address flush eth0; ip address add 192.168.1.{number}/24 dev eth0
             ip route add default via 192.168.1.254; modprobe virtio_blk; mkdir data; mount /dev/vda data; {then}"
