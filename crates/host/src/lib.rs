@@ -47,7 +47,7 @@ pub use host::copy_pause::CopyPause;
 pub use host::disk_usage::{DiskUsage, usage_of_directory};
 pub use host::{Host, HostConfig, HostError};
 pub use image::built_in::PROGRAMS as BUILT_IN_PROGRAMS;
-pub use image::http::agent_for;
+pub use image::http::{agent_for, fetch_https};
 pub use image::load::load as load_images;
 pub use image::mirrors::Registries;
 pub use image::pull::pull as pull_image;

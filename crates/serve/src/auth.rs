@@ -89,7 +89,7 @@ pub async fn review(server: &Server, request: &mut Request) {
     if asks {
         let token = request.body["spec"]["token"].as_str().unwrap_or_default();
         if let Some(oidc) = server.oidc.get() {
-            Box::pin(oidc.fetch_keys_for(server, token)).await;
+            Box::pin(oidc.fetch_keys_for(token)).await;
         }
         request.reviewed = Some(credential(server, token).map(Arc::new));
     }

@@ -169,7 +169,7 @@ async fn answer<'a>(
     };
     crate::auth::take_protocol_token(&mut parts.headers)?;
     if let Some(oidc) = server.oidc.get() {
-        Box::pin(oidc.prepare(server, peer.is_some(), &parts)).await?;
+        Box::pin(oidc.prepare(peer.is_some(), &parts)).await?;
     }
     let is_of_machines = parts.uri.path().starts_with(crate::machines::PREFIX);
     let extension = crate::outbound::aggregator::route(server, parts.uri.path());

@@ -103,6 +103,9 @@ pub struct Client {
     /// One agent per proxy, and one for direct connections.
     agents: Mutex<BTreeMap<Option<String>, Agent>>,
     pub retry: RetryPolicy,
+    only_https: bool,
+    /// The limit for one request with its whole response.
+    request_time_max: Option<Duration>,
 }
 
 /// A client for another server than a registry, with the same proxies and timeouts. It follows no redirect.
@@ -117,9 +120,29 @@ pub fn agent_for(server: &Uri, more_authorities: &[u8]) -> io::Result<Agent> {
     client.agent(proxy).map_err(io::Error::other)
 }
 
+/// Downloads a small document in one attempt, with the proxies of pulls. It follows redirects, but none to plain HTTP.
+/// Each request may take the time `within`.
+pub fn fetch_https(url: &str, tls: ClientConfig, within: Duration, bytes_max: u64) -> io::Result<Vec<u8>> {
+    let once = RetryPolicy { tries: 1, ..RetryPolicy::default() };
+    let client = Client { only_https: true, request_time_max: Some(within), ..Client::new(Arc::new(tls), once) };
+    let mut response = client.send(Method::Get, url, &[], &Authorizations::new()).map_err(io::Error::other)?.response;
+    if !response.status().is_success() {
+        return Err(io::Error::other(format!("{url} answers {}", response.status())));
+    }
+    let body = response.body_mut().with_config().limit(bytes_max).read_to_vec();
+    body.map_err(|error| io::Error::other(format!("read {url}: {error}")))
+}
+
 impl Client {
     pub fn new(tls: Arc<ClientConfig>, retry: RetryPolicy) -> Client {
-        Client { tls, proxies: Proxies::from_environment(), agents: Mutex::default(), retry }
+        Client {
+            tls,
+            proxies: Proxies::from_environment(),
+            agents: Mutex::default(),
+            retry,
+            only_https: false,
+            request_time_max: None,
+        }
     }
 
     /// Sends a request, repeating it if necessary, and returns the response whatever its status. Error messages are for users.
@@ -203,6 +226,8 @@ impl Client {
         let config = Agent::config_builder()
             .http_status_as_error(false)
             .max_redirects(0)
+            .https_only(self.only_https)
+            .timeout_global(self.request_time_max)
             .proxy(proxy.map(parse_proxy).transpose()?)
             .timeout_connect(Some(self.retry.connect))
             .timeout_per_read(Some(self.retry.read))

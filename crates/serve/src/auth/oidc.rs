@@ -14,14 +14,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use arc_swap::{ArcSwap, ArcSwapOption};
-use bytes::Bytes;
 use http::request::Parts;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{DecodingKey, Validation};
 use stead_api::{Status, User};
-use stead_io::client::Peer;
 use stead_io::task;
-use stead_io::tls_client::Trust;
+use stead_io::tls_client::{Trust, client_config};
 use stead_json::Value;
 use tokio::runtime::Handle;
 
@@ -34,7 +32,7 @@ const FETCH_PAUSE: Duration = Duration::from_secs(2);
 const FETCH_WAIT: Duration = Duration::from_secs(10);
 /// For the file, and for keys that a provider has withdrawn.
 const RELOAD_EVERY: Duration = Duration::from_secs(60);
-const DOCUMENT_BYTES_MAX: usize = 1 << 20;
+const DOCUMENT_BYTES_MAX: u64 = 1 << 20;
 /// How far the provider's clock may be ahead.
 const NOT_BEFORE_LEEWAY_SECONDS: u64 = 60;
 
@@ -64,11 +62,11 @@ pub fn start(server: &Arc<Server>, config: &Config, runtime: &Handle) -> Result<
         reload_error: ArcSwapOption::empty(),
     });
     let _ = server.oidc.set(Arc::clone(&oidc));
-    let (server, config) = (Arc::clone(server), config.clone());
+    let config = config.clone();
     task::spawn_on(runtime, async move {
         loop {
             for one in &oidc.configuration.load_full().jwt {
-                oidc.provider(one).refresh(&server, one).await;
+                oidc.provider(one).refresh(one).await;
             }
             tokio::time::sleep(RELOAD_EVERY).await;
             let reloaded =
@@ -97,20 +95,20 @@ impl Oidc {
     }
 
     /// Fetches the key of a request's token, and refuses an anonymous request where the configuration says so.
-    pub async fn prepare(&self, server: &Server, has_certificate: bool, parts: &Parts) -> Result<(), Status> {
+    pub async fn prepare(&self, has_certificate: bool, parts: &Parts) -> Result<(), Status> {
         match super::bearer(&parts.headers) {
-            Some(token) => self.fetch_keys_for(server, token).await,
+            Some(token) => self.fetch_keys_for(token).await,
             None if has_certificate || self.configuration.load().allows_anonymous(parts.uri.path()) => {}
             None => return Err(Status::unauthorized()),
         }
         Ok(())
     }
 
-    pub async fn fetch_keys_for(&self, server: &Server, token: &str) {
+    pub async fn fetch_keys_for(&self, token: &str) {
         if let Some((authenticator, header)) = self.configuration.load_full().find(token) {
             let provider = self.provider(authenticator);
             if !provider.keys.load().iter().any(|key| header.kid.is_none() || key.common.key_id == header.kid) {
-                provider.refresh(server, authenticator).await;
+                provider.refresh(authenticator).await;
             }
         }
     }
@@ -153,12 +151,12 @@ impl Oidc {
 }
 
 impl Provider {
-    async fn refresh(&self, server: &Server, of: &Authenticator) {
+    async fn refresh(&self, of: &Authenticator) {
         let mut fetched_at = self.fetched_at.lock().await;
         if fetched_at.is_none_or(|at| at.elapsed() >= FETCH_PAUSE) {
             // Also before, because the client may go away meanwhile.
             *fetched_at = Some(Instant::now());
-            let outcome = fetch_keys(server, &of.issuer).await.map(|keys| self.keys.store(Arc::new(keys)));
+            let outcome = fetch_keys(&of.issuer).await.map(|keys| self.keys.store(Arc::new(keys)));
             self.error
                 .store(outcome.err().map(|error| Arc::new(format!("fetch the keys of {}: {error:#}", of.issuer.url))));
             *fetched_at = Some(Instant::now());
@@ -166,26 +164,31 @@ impl Provider {
     }
 }
 
-async fn fetch_keys(server: &Server, issuer: &configuration::Issuer) -> Result<Vec<Jwk>> {
+async fn fetch_keys(issuer: &configuration::Issuer) -> Result<Vec<Jwk>> {
     let usual = || format!("{}/.well-known/openid-configuration", issuer.url.trim_end_matches('/'));
-    let discovery = fetch(server, issuer, &issuer.discovery_url.clone().unwrap_or_else(usual)).await?;
+    let discovery = fetch(issuer, &issuer.discovery_url.clone().unwrap_or_else(usual)).await?;
     ensure!(
         discovery["issuer"] == *issuer.url,
         "issuer did not match the issuer returned by provider: {}",
         discovery["issuer"]
     );
-    let set = fetch(server, issuer, discovery["jwks_uri"].as_str().unwrap_or_default()).await?;
+    let set = fetch(issuer, discovery["jwks_uri"].as_str().unwrap_or_default()).await?;
     let signing = set["keys"].as_array().context("it lists no keys")?.iter().filter(|key| key["use"] != "enc");
     Ok(signing.filter_map(|key| serde_json::from_str(&key.to_string()).ok()).collect())
 }
 
-async fn fetch(server: &Server, issuer: &configuration::Issuer, url: &str) -> Result<Value> {
+async fn fetch(issuer: &configuration::Issuer, url: &str) -> Result<Value> {
     ensure!(url.starts_with("https://"), "{url:?} is no https URL");
-    let (peer, call) = (
-        Peer::of_url(Trust::bundle(issuer.certificate_authority.as_bytes())),
-        (http::Method::GET, url.parse()?, http::HeaderMap::new()),
-    );
-    let (code, _, body) = server.outbound.exchange(&peer, call, Bytes::new(), FETCH_WAIT, DOCUMENT_BYTES_MAX).await?;
-    ensure!(code.is_success(), "{url} answers {code}");
+    let tls = client_config(&Trust::bundle(issuer.certificate_authority.as_bytes()), None)
+        .map_err(|why| anyhow!("unable to load root certificates: {why}"))?;
+    let (sender, fetched) = tokio::sync::oneshot::channel();
+    let target = url.to_owned();
+    // The runtime would wait for a blocking task, so a silent provider would delay the server's exit.
+    std::thread::Builder::new().name("oidc".into()).spawn(move || {
+        let _ = sender.send(stead_host::fetch_https(&target, tls, FETCH_WAIT, DOCUMENT_BYTES_MAX));
+    })?;
+    let in_time = tokio::time::timeout(FETCH_WAIT, fetched).await;
+    let outcome = in_time.map_err(|_| anyhow!("Get {url:?}: context deadline exceeded"))?;
+    let body = outcome??;
     serde_json::from_slice(&body).with_context(|| format!("{url} is not JSON"))
 }

@@ -11,6 +11,15 @@ token() { text=$(printf '{"alg": "%s", "kid": "%s"}' $3 $2 | b64).$(b64); printf
 
 struct Provider(std::process::Child);
 
+impl Provider {
+    /// Starts a server on the machine `b`.
+    fn start(rack: &Rack, command: &str) -> Provider {
+        let mut server = std::process::Command::new("nsenter");
+        server.arg("--net=net-b").args(command.split(' ')).current_dir(&rack.cluster.dir);
+        Provider(server.stdin(std::process::Stdio::null()).spawn().unwrap())
+    }
+}
+
 impl Drop for Provider {
     fn drop(&mut self) {
         let _ = self.0.kill().and_then(|()| self.0.wait());
@@ -36,15 +45,7 @@ fn tokens_of_a_provider_name_users_by_flags_and_by_file() {
             .up("a", &format!("--no-node {}", flags.map(|(name, value)| format!("--oidc-{name} {value}")).join(" "))))
         .ok();
     cluster.eventually("stead status --data-dir a | grep 'oidc .*connection refused'");
-    let words = "--net=net-b openssl s_server -quiet -WWW -accept 8443 -cert etcd.crt -key etcd.key".split(' ');
-    let _provider = Provider(
-        std::process::Command::new("nsenter")
-            .args(words)
-            .current_dir(&cluster.dir)
-            .stdin(std::process::Stdio::null())
-            .spawn()
-            .unwrap(),
-    );
+    let _provider = Provider::start(&rack, "openssl s_server -quiet -WWW -accept 8443 -cert etcd.crt -key etcd.key");
 
     let now: i64 = cluster.sh("date +%s").ok().trim().parse().unwrap();
     let token = |how: &str, (claim, value): (&str, Value)| {
@@ -86,4 +87,34 @@ fn tokens_of_a_provider_name_users_by_flags_and_by_file() {
     cluster.sh(&format!("{start} {}", flags.map(|(name, _)| format!("--oidc-{name} none")).join(" "))).ok();
     cluster.sh(&whoami(&token("two two RS512", plain))).says("staff-7");
     cluster.sh("for path in livez version; do on d curl -sko /dev/null -w '%{http_code} ' https://192.168.1.1:6443/$path; done").says("200 401");
+}
+
+#[test]
+fn keys_are_fetched_through_the_proxy_and_after_redirects() {
+    let rack = Rack::bare("oidc-proxy");
+    let cluster = &rack.cluster;
+    let discovery = json!({"issuer": ISSUER, "jwks_uri": format!("{ISSUER}/moved")});
+    let redirect =
+        |to: &str| cluster.feed("cat > moved", &format!("HTTP/1.0 302 Found\r\nLocation: {to}\r\n\r\n")).ok();
+    cluster
+        .sh(&format!(
+            r"{TOOLS}; openssl genrsa -out one.key; publish one; mkdir .well-known
+            echo '{discovery}' > .well-known/openid-configuration
+            sed -i '1i HTTP/1.0 200 OK\r\n\r' keys .well-known/openid-configuration"
+        ))
+        .ok();
+    redirect("http://192.168.1.2:8443/keys");
+    let _provider = Provider::start(&rack, "openssl s_server -quiet -HTTP -accept 8443 -cert etcd.crt -key etcd.key");
+    let _proxy = Provider::start(&rack, "ncat --listen --proxy-type http --proxy-auth me:p@ss 192.168.1.2 3128");
+    // Only the proxy reaches the provider.
+    let rule = "type filter hook input priority 0; iif != lo tcp dport 8443 drop;";
+    cluster.sh(&format!("on b nft 'table ip provider {{ chain input {{ {rule} }}; }}'")).ok();
+    let up = rack.up("a", &format!("--no-node --oidc-issuer-url {ISSUER} --oidc-client-id shop --oidc-ca-file ca.crt"));
+    cluster.sh(&format!("export HTTPS_PROXY=http://me:p%40ss@192.168.1.2:3128 NO_PROXY= no_proxy=; {up}")).ok();
+    let claims = json!({"iss": ISSUER, "aud": "shop", "exp": u32::MAX, "sub": "anna"});
+    let token = cluster.feed(&format!("{TOOLS}; token one one RS256"), &claims.to_string()).ok();
+    let whoami = format!("kubectl auth whoami --token {token}");
+    cluster.eventually(&format!("! {whoami} && stead status --data-dir a | grep 'oidc .*https only'"));
+    redirect("/keys");
+    cluster.eventually(&format!("{whoami} | grep '#anna'"));
 }
