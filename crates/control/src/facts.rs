@@ -28,7 +28,8 @@ use stead_api::Object;
 use stead_json::{Value, json};
 
 pub use crate::facts::state::{
-    Availability, after, availability, is_finished, is_ready, phase, pod_condition, ready_since,
+    Availability, after, availability, has_final_phase, is_finished, is_ready, phase, pod_condition, ready_since,
+    rejection,
 };
 pub use crate::facts::status::{last_time_in, list, set_condition, time, whole_seconds};
 

@@ -27,6 +27,12 @@ pub fn is_finished(pod: &Pod) -> bool {
     matches!(phase(pod), "Failed" | "Succeeded")
 }
 
+/// Why the node has refused to start a pod, if it has. The reasons are many, but the message always begins alike.
+pub fn rejection(pod: &Pod) -> Option<&str> {
+    let message = pod.status.as_ref()?.message.as_deref()?;
+    message.strip_prefix("Pod was rejected: ").filter(|_| phase(pod) == "Failed")
+}
+
 /// The same as [`is_finished`], without decoding the pod.
 pub fn has_final_phase(pod: &Object) -> bool {
     matches!(pod.field("status.phase"), Some("Failed" | "Succeeded"))

@@ -1,6 +1,7 @@
 //! The pods of each ReplicaSet, ReplicationController and DaemonSet: their number by state, and the order in which a scale-down deletes them.
 
 mod ranking;
+mod rejections;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +19,7 @@ use super::label_groups::LabelGroups;
 use crate::facts::hashed::{Hashed, hashed};
 use crate::facts::state;
 pub use ranking::Ranking;
+use rejections::Rejections;
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
@@ -37,6 +39,7 @@ pub struct Replicas {
     on_node: BTreeMap<Hashed<Name>, usize>,
     /// The number of ready pods by the time since when they are. Unknown times come last.
     ready_since: BTreeMap<Timestamp, usize>,
+    pub rejections: Rejections,
 }
 
 static NONE: Replicas = Replicas {
@@ -45,6 +48,7 @@ static NONE: Replicas = Replicas {
     ranks: BTreeMap::new(),
     on_node: BTreeMap::new(),
     ready_since: BTreeMap::new(),
+    rejections: Rejections::NONE,
 };
 
 /// Pods with the same labels.
@@ -93,6 +97,7 @@ enum State {
     Active,
     Terminating,
     Finished,
+    Rejected { created: Timestamp },
 }
 
 /// The relevant properties of one pod.
@@ -116,6 +121,9 @@ impl<'o> Entry<'o> {
         let is_deleting = object.meta.is_deleting();
         let state = match (state::is_finished(&pod), is_deleting) {
             (true, true) => return None,
+            (true, false) if state::rejection(&pod).is_some() => {
+                State::Rejected { created: object.meta.creation_timestamp.unwrap_or_default() }
+            }
             (true, false) => State::Finished,
             (false, true) => State::Terminating,
             (false, false) => State::Active,
@@ -159,6 +167,9 @@ impl OwnedPods for Replicas {
     }
 
     fn add(&mut self, pod: Entry) {
+        if let State::Rejected { created } = pod.state {
+            self.rejections.add(created, &pod.age.name);
+        }
         self.counts.change(&pod, usize::add_assign);
         self.by_labels.change(pod.labels, |group| {
             group.counts.change(&pod, usize::add_assign);
@@ -175,6 +186,9 @@ impl OwnedPods for Replicas {
     }
 
     fn remove(&mut self, pod: &Entry) {
+        if let State::Rejected { created } = pod.state {
+            self.rejections.remove(created, &pod.age.name);
+        }
         self.counts.change(pod, usize::sub_assign);
         self.by_labels.change(pod.labels, |group| {
             group.counts.change(pod, usize::sub_assign);

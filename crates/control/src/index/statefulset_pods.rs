@@ -18,6 +18,11 @@ use crate::facts::names::REVISION_LABEL;
 use crate::facts::ordinal::{POD_NAME_LABEL, ordinal_in};
 use crate::facts::state;
 
+/// The minimum age of a finished pod before it is replaced, in seconds.
+const REPLACED_AFTER_SECONDS: i64 = 1;
+/// The same for a pod that its node has rejected, and whose successor it will probably reject too.
+const REJECTED_REPLACED_AFTER_SECONDS: i64 = 10;
+
 /// By the uid of the StatefulSet.
 pub type PodsByStatefulSet = ByOwner<StatefulSetPods>;
 
@@ -30,7 +35,7 @@ pub struct StatefulSetPods {
     by_labels: LabelGroups<NumberSet>,
     /// Running and ready pods by the time since when they are ready. Unknown times come last.
     ready_since: BTreeMap<Timestamp, NumberSet>,
-    /// Finished pods that are not being deleted, by the time of their creation.
+    /// Finished pods that are not being deleted, by the time from which they may be replaced.
     finished: BTreeMap<Timestamp, NumberSet>,
     /// Pods that are updated in place, by their next step. Those that wait for their node have none.
     steps: BTreeMap<Step, NumberSet>,
@@ -153,7 +158,7 @@ pub struct Entry<'o> {
     state: PodState,
     labels: TextMap,
     ready_since: Timestamp,
-    created: Timestamp,
+    replaceable_at: Timestamp,
     step: Option<Step>,
 }
 
@@ -172,7 +177,7 @@ impl<'o> Entry<'o> {
             state: PodState::of(object, &pod),
             labels: labels::shared(&object.meta.labels),
             ready_since: state::ready_since(&pod).unwrap_or(Timestamp::MAX),
-            created: object.meta.creation_timestamp.unwrap_or_default(),
+            replaceable_at: StatefulSetPods::replaceable_at(object, &pod),
             step: next_step(object, &pod),
         })
     }
@@ -200,7 +205,7 @@ impl OwnedPods for StatefulSetPods {
             self.ready_since.entry(pod.ready_since).or_default().insert(ordinal);
         }
         if pod.state.needs_replacement() {
-            self.finished.entry(pod.created).or_default().insert(ordinal);
+            self.finished.entry(pod.replaceable_at).or_default().insert(ordinal);
         }
         if let Some(step) = pod.step {
             self.steps.entry(step).or_default().insert(ordinal);
@@ -218,13 +223,20 @@ impl OwnedPods for StatefulSetPods {
         if pod.state.is_running_and_ready() {
             remove_from(&mut self.ready_since, &pod.ready_since, ordinal);
         }
-        remove_from(&mut self.finished, &pod.created, ordinal);
+        remove_from(&mut self.finished, &pod.replaceable_at, ordinal);
         pod.step.iter().for_each(|step| remove_from(&mut self.steps, step, ordinal));
         remove_from(&mut self.states, &pod.state, ordinal);
     }
 }
 
 impl StatefulSetPods {
+    /// The time from which a finished pod may be replaced.
+    pub fn replaceable_at(object: &Object, pod: &Pod) -> Timestamp {
+        let seconds =
+            if state::rejection(pod).is_some() { REJECTED_REPLACED_AFTER_SECONDS } else { REPLACED_AFTER_SECONDS };
+        state::after(object.meta.creation_timestamp.unwrap_or_default(), seconds)
+    }
+
     /// The ordinals that have a pod.
     pub fn all(&self) -> &NumberSet {
         &self.all
@@ -253,11 +265,8 @@ impl StatefulSetPods {
         self.without_ordinal.iter()
     }
 
-    /// Finished pods that are not being deleted and were created after a time, by that time.
-    pub fn finished_and_created_after(
-        &self,
-        time: Timestamp,
-    ) -> impl Iterator<Item = (&Timestamp, &NumberSet)> + Clone {
+    /// Finished pods that are not being deleted and may be replaced only after a time, by that time.
+    pub fn replaceable_after(&self, time: Timestamp) -> impl Iterator<Item = (&Timestamp, &NumberSet)> + Clone {
         self.finished.range((Bound::Excluded(time), Bound::Unbounded))
     }
 

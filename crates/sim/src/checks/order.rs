@@ -105,7 +105,8 @@ fn waits_for_claim(ledger: &Ledger, object: &Object, set: &StatefulSet, ordinal:
 pub fn of_count(ledger: &Ledger, event: &Event) -> Verdict {
     let pod = &event.object;
     let makes = event.old.is_none() && !event.deleted;
-    let takes = starts_deletion(event) && !ledger.is_excused(pod);
+    // A finished pod is no replica any more.
+    let takes = starts_deletion(event) && !ledger.is_excused(pod) && !is_finished(&pod.view::<Pod>());
     let Some(owner) = pod.meta.controller().filter(|o| o.kind == "ReplicaSet" && (makes || takes)) else {
         return Ok(());
     };

@@ -3,6 +3,7 @@
 //! Guarantees: keeps the requested number of active pods, created in slow-start batches. A scale-down deletes pods in the order of
 //! Kubernetes: unassigned, pending and unready ones, then by lower deletion cost, more related pods on the node, and younger age.
 //! A terminating pod does not count and is replaced at once, even on a dead node (F-04).
+//! Unlike upstream, it backs off when nodes reject its pods, and keeps only a few of those (X-22).
 //! Upstream: pkg/controller/replicaset.
 
 use std::collections::BTreeMap;
@@ -132,6 +133,7 @@ fn is_same_to_sets(event: &Event) -> bool {
             && old.meta.has_owners_of(&pod.meta)
             && old.meta.is_deleting() == pod.meta.is_deleting()
             && facts::is_finished(&a) == facts::is_finished(&b)
+            && facts::rejection(&a) == facts::rejection(&b)
             && facts::is_ready(&a) == facts::is_ready(&b)
             && facts::ready_since(&a) == facts::ready_since(&b)
     };
@@ -162,9 +164,20 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     }
     status(view, set, &wanted, pods, &mut plan);
     if !set.meta.is_deleting() {
+        let before = plan.actions.len();
         scale(view, set, &wanted, pods, &mut plan);
+        if plan.actions.len() == before {
+            remove_rejected(view, set, pods, &mut plan);
+        }
     }
     plan
+}
+
+fn remove_rejected(view: &View, set: &Object, pods: &Replicas, plan: &mut Plan) {
+    // These pods are no replicas, so a refusal is no ReplicaFailure.
+    plan.on_refusal = None;
+    let surplus = pods.rejections.surplus(view.now).filter_map(|name| view.get(POD, &set.key.namespace, name));
+    plan.add_for_each(view, surplus, |plan, pod| plan.delete(pod));
 }
 
 fn scale(view: &View, set: &Arc<Object>, wanted: &SetSpec, pods: &Replicas, plan: &mut Plan) {
@@ -176,6 +189,9 @@ fn scale(view: &View, set: &Arc<Object>, wanted: &SetSpec, pods: &Replicas, plan
         Some(RefusalCondition { about: about(), condition, status, reason, prefix, replaces: false })
     };
     if active < wanted {
+        if let Some(end) = pods.rejections.backoff_end(view.now) {
+            return plan.wake(end);
+        }
         plan.on_refusal = on_refusal("FailedCreate");
         let pod = new_pod(set);
         for _ in 0..(wanted - active).min(PODS_PER_PLAN_MAX).min(view.writes_max) {
@@ -345,6 +361,31 @@ mod tests {
                 update Pod web-a {"metadata":{"ownerReferences":[{"apiVersion":"apps/v1","kind":"ReplicaSet","name":"web","uid":"rs-web","controller":true,"blockOwnerDeletion":true}]}}
             "#]],
         );
+    }
+
+    /// The plan for a set with failed pods of these ages, without its status.
+    fn after_failures(message: &str, ages: &[i64]) -> String {
+        let status = json!({"status": {"phase": "Failed", "message": message}});
+        let mut text = "rs web".to_owned();
+        for (number, age) in ages.iter().enumerate() {
+            text.push_str(&format!("\n pod web-{number} owner=rs:web created={age} {status}"));
+        }
+        let world = World::of(&text);
+        let plan = reconcile(&world.view(), &Key::new(REPLICA_SET, "default", "web"));
+        Vec::from_iter(show(&world, &plan).lines().filter(|line| !line.starts_with("status"))).join("; ")
+    }
+
+    #[test]
+    fn rejected_pods_are_replaced_ever_later_and_do_not_pile_up_x22() {
+        let after = |ages: &[i64]| after_failures("Pod was rejected: no", ages);
+        assert_eq!(after(&[0]), "wake in 1 s");
+        assert_eq!(after(&[1]), "create Pod web-");
+        assert_eq!(after(&[0, 2, 3]), "wake in 4 s");
+        assert_eq!(after(&[0, 0]), "delete pods/default/web-1; wake in 1 s");
+        assert_eq!(after(&[0, 64, 128, 192, 256, 320, 384, 448]), "delete pods/default/web-7; wake in 64 s");
+        assert_eq!(after(&[0, 900, 901]), "wake in 1 s", "an earlier trouble is forgotten");
+        assert_eq!(after(&[-3600]), "create Pod web-", "the clock was set back");
+        assert_eq!(after_failures("The node was low on resource: memory.", &[0, 0]), "create Pod web-");
     }
 
     #[test]

@@ -28,7 +28,7 @@ mod status;
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use pods::{Blocked, Pods, REPLACED_AFTER_SECONDS};
+use pods::{Blocked, Pods};
 use revision::Revisions;
 use set::{Member, Set, wake_when_available};
 use stead_api::{Key, LabelSelector, Object};
@@ -39,7 +39,7 @@ use crate::facts::backup::set_of;
 use crate::facts::names::{CLAIM, CONTROLLER_REVISION, POD, SET_BACKUP, STATEFUL_SET};
 use crate::facts::owner::OwnerId;
 use crate::facts::{self, matching, ordinal};
-use crate::index::{Adoptable, read_count};
+use crate::index::{Adoptable, StatefulSetPods, read_count};
 use crate::plan::{ANY, Controller, Plan, Settles, View, Watch, lookup};
 pub(crate) use revision::Fnv32;
 
@@ -246,8 +246,7 @@ fn keep_replicas(set: &Set, pods: &Pods, revisions: &Revisions, plan: &mut Plan)
 
 /// B-14: deletes a finished pod so that it can be replaced. The minimum age limits the rate if a node rejects each new pod at once.
 fn replace(set: &Set, member: &Member, plan: &mut Plan) {
-    let created = member.object.meta.creation_timestamp.unwrap_or_default();
-    if !member.is_terminating() && facts::after(created, REPLACED_AFTER_SECONDS) <= set.view.now {
+    if !member.is_terminating() && StatefulSetPods::replaceable_at(member.object, &member.pod) <= set.view.now {
         replica::delete(set, member, plan);
     }
 }

@@ -16,9 +16,6 @@ use crate::facts::names::POD;
 use crate::facts::owner::OwnerId;
 use crate::index::{NumberSet, Phase, PodState, StatefulSetPods, TemplateClaims, selects_single_pods};
 
-/// The minimum age of a finished pod before it is replaced, in seconds.
-pub const REPLACED_AFTER_SECONDS: i64 = 1;
-
 /// What a search does with replicas for which nothing can be done now: a claim is about to go or has another controller, the replica
 /// to copy has no pod, or a finished pod is too young to be replaced.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -201,12 +198,12 @@ impl<'a> Pods<'a> {
     }
 
     fn too_young(&self, set: &Set) -> impl Iterator<Item = (&Timestamp, &NumberSet)> + Clone {
-        self.pods.finished_and_created_after(facts::after(set.view.now, -REPLACED_AFTER_SECONDS))
+        self.pods.replaceable_after(set.view.now)
     }
 
     /// When the next finished pod is old enough to be replaced.
     pub fn next_replacement(&self, set: &Set) -> Option<Timestamp> {
-        self.too_young(set).next().map(|(created, _)| facts::after(*created, REPLACED_AFTER_SECONDS))
+        self.too_young(set).next().map(|(at, _)| *at)
     }
 
     /// The claims that do not have the owners that the retention policy requires.

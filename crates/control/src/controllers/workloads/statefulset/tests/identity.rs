@@ -136,6 +136,16 @@ fn what_ends_at_once_is_not_made_again_at_once_b14() {
 }
 
 #[test]
+fn a_rejected_pod_is_replaced_after_ten_seconds_x22() {
+    let status = r#"{"status":{"phase":"Failed","message":"Pod was rejected: no"}}"#;
+    for (age, is_replaced) in [(9, false), (10, true)] {
+        let plan = plan(&self::world(&format!("sts web\n pod web-0 owner=web created={age} {status}")));
+        assert_eq!(plan.actions.iter().any(|action| matches!(action, Action::Delete { .. })), is_replaced);
+        assert!(is_replaced || plan.wake_at.is_some());
+    }
+}
+
+#[test]
 fn revisions_are_named_labelled_and_numbered_as_kubernetes_does_cr01_cr02_cr03_cr04() {
     let world = world(
         r#"sts web annotation=kubernetes.io/change-cause:third {"spec":{"template":{"spec":{"containers":[{"name":"main","image":"third"}]}}}}"#,
