@@ -34,6 +34,27 @@ fn a_lost_machine() {
 }
 
 #[test]
+fn a_workload_names_the_rejection_of_its_pods() {
+    let below = |kind: &str, uid: &str| {
+        format!(
+            "metadata: {{ownerReferences: [{{apiVersion: apps/v1, kind: {kind}, name: x, uid: {uid}, controller: true}}]}}"
+        )
+    };
+    let rejected = "spec: {nodeName: x}\nstatus: {phase: Failed, reason: OutOfcpu, message: 'Pod was rejected: full'}";
+    let expected = |kind: &str| format!("{kind} has its pods rejected by node x (OutOfcpu): full. ");
+    for (storage, kind) in [(STATEFUL_SET, "StatefulSet"), (DAEMON_SET, "DaemonSet"), (REPLICA_SET, "ReplicaSet")] {
+        let pod = format!("{}\n{rejected}", below(kind, storage));
+        let set = "{spec: {replicas: 1}, status: {desiredNumberScheduled: 1}}";
+        assert_eq!(findings(&[(storage, set), (POD, &pod)]), expected(kind));
+    }
+    let pod = format!("{}\n{rejected}", below("ReplicaSet", REPLICA_SET));
+    for (made, expected) in [(0, expected("Deployment")), (1, String::new())] {
+        let set = format!("{}\nspec: {{replicas: 1}}\nstatus: {{replicas: {made}}}", below("Deployment", DEPLOYMENT));
+        assert_eq!(findings(&[(DEPLOYMENT, "{}"), (REPLICA_SET, &set), (POD, &pod)]), expected);
+    }
+}
+
+#[test]
 fn what_never_ends() {
     let user =
         (POD, "spec: {nodeName: x, containers: [], volumes: [{name: v, persistentVolumeClaim: {claimName: x}}]}");

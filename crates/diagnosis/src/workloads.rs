@@ -1,7 +1,8 @@
 //! Why a workload has no pods, or makes no progress. What is wrong with a pod is a finding of the pod.
 
-use stead_api::Object;
-use stead_control::facts::list;
+use stead_api::{KindName, Object};
+use stead_control::facts::{has_final_phase, list, rejection};
+use stead_control::names::{POD, REPLICA_SET};
 use stead_json::Value;
 
 use crate::{Advice, Cluster, PATIENCE_SECONDS, advice, condition, labels, message, text};
@@ -27,12 +28,43 @@ fn last_refusal(cluster: &Cluster, workload: &Object) -> Option<Advice> {
     refused(&cluster.warning(workload, &["FailedCreate"]).filter(|why| Some(why) == last.as_ref())?)
 }
 
+/// The newest pod of a workload that a node has rejected. Such pods come and go, so the finding is the workload's.
+fn rejected(cluster: &Cluster, workload: &Object) -> Option<Advice> {
+    let finished = owned(cluster, workload, POD).filter(|pod| has_final_phase(pod));
+    let pod = finished.filter(|pod| rejection(&pod.view()).is_some()).max_by_key(|pod| pod.meta.creation_timestamp)?;
+    let why = rejection(&pod.view())?.to_owned();
+    let value = pod.value();
+    let node = text(&value["spec"]["nodeName"]);
+    let reason = text(&value["status"]["reason"]);
+    let next = match reason {
+        "SysctlForbidden" => "remove the sysctl, or add it to the node's allowedUnsafeSysctls",
+        _ => "correct the template or the node",
+    };
+    advice!("has its pods rejected by node {node} ({reason}): {why}", "{next}")
+}
+
+fn owned<'a>(cluster: &Cluster<'a>, owner: &Object, kind: KindName) -> impl Iterator<Item = &'a Object> {
+    let all = cluster.snapshot.owned(&owner.meta.uid).map(|one| &**one);
+    all.filter(move |one| one.key.kind == kind && one.key.namespace == owner.key.namespace)
+}
+
+/// A ReplicaSet keeps some rejected pods. They explain nothing once it has replaced them.
+fn rejected_replicas(cluster: &Cluster, set: &Object) -> Option<Advice> {
+    let value = set.value();
+    let is_short = value["status"]["replicas"].as_u64().unwrap_or(0) < value["spec"]["replicas"].as_u64()?;
+    if is_short { rejected(cluster, set) } else { None }
+}
+
 pub fn replicas(cluster: &Cluster, workload: &Object, value: &Value) -> Option<Advice> {
     // A Deployment repeats the conditions of its ReplicaSets.
     if cluster.controller_of(workload).is_some() {
         return None;
     }
-    message(value, "ReplicaFailure", "True").and_then(refused).or_else(|| stuck(value))
+    let mut sets = owned(cluster, workload, REPLICA_SET).chain([workload]);
+    message(value, "ReplicaFailure", "True")
+        .and_then(refused)
+        .or_else(|| sets.find_map(|set| rejected_replicas(cluster, set)))
+        .or_else(|| stuck(value))
 }
 
 fn stuck(value: &Value) -> Option<Advice> {
@@ -41,6 +73,9 @@ fn stuck(value: &Value) -> Option<Advice> {
 }
 
 pub fn stateful_set(cluster: &Cluster, set: &Object, value: &Value) -> Option<Advice> {
+    if let Some(advice) = rejected(cluster, set) {
+        return Some(advice);
+    }
     let progress = list(&value["status"]["conditions"]).iter().find(|one| one["type"] == "Progressing")?;
     if let Some(why) = message(value, "RolledBack", "True") {
         return advice!("made no progress: {why}", "correct it before you apply it again");
@@ -70,7 +105,7 @@ pub fn daemon_set(cluster: &Cluster, set: &Object, value: &Value) -> Option<Advi
             "label a node, or add tolerations for the nodes' taints"
         );
     }
-    last_refusal(cluster, set).filter(|_| made < wanted)
+    last_refusal(cluster, set).filter(|_| made < wanted).or_else(|| rejected(cluster, set))
 }
 
 /// Whether the CronJob of a Job has succeeded since.
