@@ -363,12 +363,12 @@ impl Resolving<'_> {
         Ok(())
     }
 
-    /// The size of an emptyDir in memory: the least of its `sizeLimit`, the pod's memory limit and the node's memory.
+    /// The size of an emptyDir in memory: the least of its `sizeLimit`, the pod's memory limit and the node's allocatable memory.
     fn size_in_memory(&self, empty: &core::EmptyDirVolumeSource) -> Option<u64> {
-        let node = self.context.config.machine.memory_bytes;
+        let node = self.context.config.allocatable("memory").and_then(|size| u64::try_from(size.value()).ok());
         let pod = self.typed.spec.as_ref().and_then(|spec| cgroup::pod_resources(spec).memory_bytes);
         let own = empty.size_limit.as_ref().and_then(quantity).and_then(|size| u64::try_from(size.value()).ok());
-        [Some(node), pod, own].into_iter().flatten().filter(|size| *size > 0).min()
+        [node, pod, own].into_iter().flatten().filter(|size| *size > 0).min()
     }
 
     /// Refuses a claim for a generic ephemeral volume if it was not created for this pod.
