@@ -32,7 +32,7 @@ pub const LONG: Length = Length {
     seeds: "300",
     seeds_twice: "10",
     seeds_of_servers: "20000",
-    variables: &[("STEAD_KILLS", "200"), ("STEAD_LOSSES", "10"), ("STEAD_MODEL_STEPS", "300")],
+    variables: &[("STEAD_KILLS", "200"), ("STEAD_LOSSES", "10"), ("STEAD_MODEL_STEPS", "300"), ("STEAD_PODS", "200")],
     has_slow_clients: true,
 };
 

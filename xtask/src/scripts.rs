@@ -11,7 +11,12 @@ const RUFF: &str = "ruff==0.17.8";
 /// The dashboard's packages have to be installed.
 pub fn lint() -> Result<()> {
     run(Command::new("dashboard/node_modules/.bin/oxlint").arg("--deny-warnings"))?;
-    run(Command::new("shellcheck").args(["setup", "install.sh", "crates/bench/volumes.sh"]))?;
+    run(Command::new("shellcheck").args([
+        "setup",
+        "install.sh",
+        "crates/bench/volumes.sh",
+        "crates/stead/tests/system/kubelet/peer.sh",
+    ]))?;
     lint_workflows()?;
     let environment = build::target_dir()?.join(RUFF);
     if !environment.join("bin/ruff").is_file() {

@@ -4,7 +4,7 @@ use std::process::Command;
 
 /// The path of a package's program. `None` on a machine without micromamba, where the test is skipped.
 pub fn program(package: &str, name: &str) -> Option<String> {
-    let prefix = format!("{}/{package}", env!("CARGO_TARGET_TMPDIR"));
+    let prefix = format!("{}/{}", env!("CARGO_TARGET_TMPDIR"), package.replace('=', "-"));
     if Command::new("micromamba").arg("--version").output().is_err() {
         println!("skipped: {package} needs micromamba");
         return None;

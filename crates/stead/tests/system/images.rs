@@ -151,7 +151,7 @@ impl Layer {
         self.add(path, tar::EntryType::Directory, 0o755, &[], None);
     }
 
-    fn busybox(&mut self) {
+    pub fn busybox(&mut self) {
         let file = fs::read("/bin/busybox").or_else(|_| fs::read("/usr/bin/busybox"));
         self.file("bin/busybox", &file.expect("busybox-static is installed"), 0o755);
         let listed = Command::new("busybox").arg("--list").output().expect("busybox-static is installed");

@@ -39,6 +39,7 @@ mod ingress;
 mod isolation;
 mod jobs;
 mod kubectl;
+mod kubelet;
 mod lessons;
 mod lifecycle;
 mod losses;

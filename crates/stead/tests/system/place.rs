@@ -42,6 +42,11 @@ impl Place {
         place
     }
 
+    /// The file of the network namespace.
+    pub fn network(&self) -> String {
+        format!("/proc/{}/ns/net", self.holder.id())
+    }
+
     /// A shell in this network.
     pub fn sh(&self, script: &str) -> Outcome {
         self.scratch.feed(&format!("nsenter -t {} --net bash -s", self.holder.id()), script)
@@ -92,7 +97,7 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let all = "for d in */cluster.json; do d=$PWD/${d%/*}; stead delete --data-dir $d --kubeconfig $d.config; done";
+        let all = "for d in */cluster.json; do [ -e $d ] || continue; d=$PWD/${d%/*}; stead delete --data-dir $d --kubeconfig $d.config; done";
         let gone = self.sh(all);
         if std::thread::panicking() {
             eprintln!("{gone}");
