@@ -88,7 +88,7 @@ pub(crate) fn write_archive(data_dir: &Path, has_volumes: bool, file: &Path) -> 
 /// Names the volumes that a new backup lacks, and warns of a long pause.
 pub(crate) fn tell_gaps(manifest: &Manifest, paused: Duration) {
     for volume in
-        manifest.volumes.iter().filter(|volume| volume.left_out.is_some() || volume.path.is_some() && volume.files == 0)
+        manifest.volumes.iter().filter(|volume| volume.is_notable() || volume.path.is_some() && volume.files == 0)
     {
         complain!("stead: {volume}");
     }

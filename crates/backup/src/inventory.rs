@@ -1,27 +1,37 @@
 //! Finds the data that the objects of a cluster name: what a backup has to copy, and what it cannot.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use stead_api::{Key, Object};
 use stead_control::names::{CLAIM, DIRECTORY_PROVISIONER, NODE, POD, SNAPSHOT_CONTENT, VOLUME};
+use stead_host::copy::{Copied, Copies, Exclusions};
 use stead_host::{volumes_disk, workspace};
 use stead_json::Value;
 use stead_kinds::persistentvolume::directory::{self, EXCLUDE_FROM_BACKUP};
 use stead_store::Snapshot;
 
-use crate::manifest::{self, STATIC, Volume};
+use crate::manifest::{self, ELSEWHERE, Gap, STATIC, Volume};
 
-pub const ELSEWHERE: &str = "is on another machine";
+/// On a claim: the paths of its volume that backups leave out.
+pub const EXCLUDE_PATHS: &str = "stead.local/exclude-paths-from-backup";
 const MISSING_SHOWN_MAX: usize = 5;
 
 #[derive(Default)]
 pub struct Inventory {
     pub volumes: Vec<Volume>,
     /// The directories to copy, by their name in the archive.
-    pub sources: BTreeMap<String, PathBuf>,
+    pub sources: BTreeMap<String, Source>,
+    /// The directories that objects name and that do not exist.
+    missing: Vec<String>,
+}
+
+pub struct Source {
+    pub path: PathBuf,
+    pub excluded: Exclusions,
 }
 
 enum Data {
@@ -29,6 +39,7 @@ enum Data {
     Directory(String),
     Static(PathBuf),
     LeftOut(String),
+    Elsewhere(String),
     /// It has none yet, or is giving it up.
     Nothing,
 }
@@ -66,51 +77,113 @@ pub fn snapshot_of(objects: &[(String, Value)]) -> Result<Snapshot> {
     Ok(Snapshot::restored(objects.iter().map(Object::revision).max().unwrap_or(0), objects.into_iter()))
 }
 
+/// The paths that a claim excludes from backups.
+///
+/// # Errors
+/// A warning. The backup has the whole volume then: a typing error must not cost data.
+pub fn exclusions_of(claim: &Object) -> Result<Exclusions, String> {
+    let Some(text) = claim.meta.annotation(EXCLUDE_PATHS) else { return Ok(Exclusions::default()) };
+    let is_device = claim.value()["spec"]["volumeMode"] == "Block";
+    let parsed = if is_device { Err("a block volume has no paths".into()) } else { Exclusions::parse(text) };
+    parsed.map_err(|why| format!("no path is excluded, because {EXCLUDE_PATHS} is invalid: {why}"))
+}
+
 impl Inventory {
     /// # Errors
     /// If data is missing that an object says is on this machine.
     pub fn take(snapshot: &Snapshot, data_dir: &Path) -> Result<Inventory> {
-        let machine = Machine { snapshot, data_dir, nodes: workspace::node_names(data_dir) };
-        let (mut inventory, mut named, mut missing) = (Inventory::default(), BTreeSet::new(), Vec::new());
-        for object in [VOLUME, SNAPSHOT_CONTENT].into_iter().flat_map(|kind| snapshot.list(kind, "")) {
-            let mut volume =
-                Volume { name: directory::name(object), of: manifest::user_of(&object.value()), ..Volume::default() };
-            named.insert(volume.name.clone());
-            let (member, source) = match machine.data_of(object) {
-                Data::Nothing => continue,
-                Data::LeftOut(why) => {
-                    inventory.volumes.push(Volume { left_out: Some(why), ..volume });
-                    continue;
-                }
-                Data::Directory(member) => (member.clone(), data_dir.join(member)),
-                Data::Static(path) => (format!("{STATIC}/{}", volume.name), volume.path.insert(path).clone()),
-            };
-            missing.extend((!source.is_dir()).then(|| format!("{} ({})", source.display(), volume.of)));
-            inventory.add(volume, member, source);
-        }
+        let inventory = Inventory::of_what_is_there(snapshot, data_dir);
+        let missing = &inventory.missing;
         ensure!(
             missing.is_empty(),
             "{} volumes are missing: {}; mount their disk, delete their objects, or annotate their claims with {EXCLUDE_FROM_BACKUP}=true",
             missing.len(),
             missing[..missing.len().min(MISSING_SHOWN_MAX)].join(", ")
         );
-        // The policy Retain, and a repair, leave directories without an object.
-        for node in &machine.nodes {
-            volumes_disk::require(&workspace::volumes_directory(data_dir, node))?;
-            for name in workspace::volume_names(data_dir, node)?.into_iter().filter(|name| !named.contains(name)) {
-                let member = manifest::member(node, &name);
-                inventory.add(
-                    Volume { name, of: "no object".into(), ..Volume::default() },
-                    member.clone(),
-                    data_dir.join(member),
-                );
-            }
+        if let Some(volume) = inventory.volumes.iter().find(|volume| volume.gap() == Some(Gap::Unreadable)) {
+            bail!("{}", volume.left_out.as_deref().unwrap_or_default());
         }
         Ok(inventory)
     }
 
+    /// Lists missing data as left out.
+    pub fn of_what_is_there(snapshot: &Snapshot, data_dir: &Path) -> Inventory {
+        let machine = Machine { snapshot, data_dir, nodes: workspace::node_names(data_dir) };
+        let mut inventory = Inventory::default();
+        let mut named = BTreeSet::new();
+        for object in [VOLUME, SNAPSHOT_CONTENT].into_iter().flat_map(|kind| snapshot.list(kind, "")) {
+            named.insert(directory::name(object));
+            inventory.add_object(&machine, object);
+        }
+        // The policy Retain, and a repair, leave directories without an object.
+        let unnamed = |name: String| Volume { name, of: "no object".into(), ..Volume::default() };
+        for node in &machine.nodes {
+            let mounted = volumes_disk::require(&workspace::volumes_directory(data_dir, node));
+            let names = mounted.and_then(|()| workspace::volume_names(data_dir, node)).unwrap_or_else(|error| {
+                let all = Volume { of: format!("the volumes of node {node}"), ..unnamed(manifest::member(node, "*")) };
+                inventory.leave_out(all, Gap::Unreadable, &error.to_string());
+                Vec::new()
+            });
+            for name in names.into_iter().filter(|name| !named.contains(name)) {
+                let member = manifest::member(node, &name);
+                let source = Source { path: data_dir.join(&member), excluded: Exclusions::default() };
+                inventory.add(unnamed(name), member, source);
+            }
+        }
+        inventory
+    }
+
+    fn add_object(&mut self, machine: &Machine, object: &Object) {
+        let mut volume =
+            Volume { name: directory::name(object), of: manifest::user_of(&object.value()), ..Volume::default() };
+        let (member, path) = match machine.data_of(object) {
+            Data::Nothing => return,
+            Data::LeftOut(why) => return self.leave_out(volume, Gap::ByDesign, &why),
+            Data::Elsewhere(why) => return self.leave_out(volume, Gap::Elsewhere, &why),
+            Data::Directory(member) => (member.clone(), machine.data_dir.join(member)),
+            Data::Static(path) => (format!("{STATIC}/{}", volume.name), volume.path.insert(path).clone()),
+        };
+        if !path.is_dir() {
+            self.missing.push(format!("{} ({})", path.display(), volume.of));
+            let why = format!("{} is missing; is its disk mounted?", path.display());
+            return self.leave_out(volume, Gap::Unreadable, &why);
+        }
+        let excluded = machine.claim_of(object).map_or(Ok(Exclusions::default()), |claim| exclusions_of(claim));
+        volume.warning = excluded.clone().err();
+        self.add(volume, member, Source { path, excluded: excluded.unwrap_or_default() });
+    }
+
+    fn leave_out(&mut self, mut volume: Volume, gap: Gap, why: &str) {
+        volume.leave_out(gap, why);
+        self.volumes.push(volume);
+    }
+
+    /// Finishes the copies with `finish`, and returns the volumes as those have them. `places` has their targets by member.
+    pub fn complete(
+        mut self,
+        copies: Copies,
+        places: &BTreeMap<String, PathBuf>,
+        finish: fn(Copies) -> io::Result<BTreeMap<PathBuf, Copied>>,
+    ) -> Result<Vec<Volume>> {
+        for volume in &mut self.volumes {
+            let Some(place) = volume.member.as_ref().map(|member| &places[member]) else { continue };
+            match copies.failure(place) {
+                Some(why) => volume.leave_out(Gap::Unreadable, why),
+                // The claim may have changed its annotation since the copy began.
+                None => volume.excluded = copies.exclusions(place),
+            }
+        }
+        let copied = finish(copies)?;
+        for volume in &mut self.volumes {
+            let copied = volume.member.as_ref().map(|member| copied[&places[member]]).unwrap_or_default();
+            volume.files = copied.files;
+            volume.bytes = copied.bytes;
+        }
+        Ok(self.volumes)
+    }
+
     /// Several snapshots may have one directory.
-    fn add(&mut self, volume: Volume, member: String, source: PathBuf) {
+    fn add(&mut self, volume: Volume, member: String, source: Source) {
         if self.sources.insert(member.clone(), source).is_none() {
             self.volumes.push(Volume { member: Some(member), ..volume });
         }
@@ -155,7 +228,7 @@ impl<'a> Machine<'a> {
         if stead_node::is_being_reclaimed(object) {
             Data::Nothing
         } else if !self.nodes.contains(&node) {
-            Data::LeftOut(format!("it {ELSEWHERE}, node {node}"))
+            Data::Elsewhere(format!("it {ELSEWHERE}, node {node}"))
         } else if directory::is_made(object) || self.data_dir.join(&member).is_dir() {
             Data::Directory(member)
         } else {
@@ -169,7 +242,7 @@ impl<'a> Machine<'a> {
             self.data_dir.canonicalize().is_ok_and(|own| own.starts_with(real) || real.starts_with(own.join("nodes")))
         };
         let why = match &real {
-            _ if !self.is_here(volume, claim) => ELSEWHERE,
+            _ if !self.is_here(volume, claim) => return Data::Elsewhere(format!("{} {ELSEWHERE}", path.display())),
             _ if spec["volumeMode"] == "Block" => "is a device",
             Ok(real) if !real.is_dir() => "is not a directory",
             Ok(real) if ["/proc", "/sys", "/dev"].iter().any(|kernel| real.starts_with(kernel)) => {
@@ -177,7 +250,13 @@ impl<'a> Machine<'a> {
             }
             Ok(real) if has_data_dir(real) => "overlaps with the data directory",
             // The first pod creates it.
-            Err(_) if spec["hostPath"].is_object() && spec["hostPath"]["type"] != "Directory" => "does not exist",
+            Err(error)
+                if error.kind() == io::ErrorKind::NotFound
+                    && spec["hostPath"].is_object()
+                    && spec["hostPath"]["type"] != "Directory" =>
+            {
+                "does not exist"
+            }
             _ => return Data::Static(path.to_owned()),
         };
         Data::LeftOut(format!("{} {why}", path.display()))

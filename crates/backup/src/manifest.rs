@@ -4,11 +4,16 @@ use std::fmt;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use stead_host::copy::Exclusions;
 
 pub const FILE: &str = "backup.json";
 pub const FORMAT: u32 = 1;
 /// The directory of an archive for the `local` and `hostPath` volumes.
 pub const STATIC: &str = "static";
+/// Earlier releases have no [`Gap`], and know [`Gap::Elsewhere`] by these words in the reason.
+pub(crate) const ELSEWHERE: &str = "is on another machine";
+/// A reason keeps this many characters of its start and of its end. A path between them may have thousands.
+const REASON_END_CHARS: usize = 150;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -38,9 +43,31 @@ pub struct Volume {
     pub node: Option<String>,
     /// Why the archive does not have it.
     pub left_out: Option<String>,
+    /// The kind of that reason. Read it with [`Volume::gap()`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) gap: Option<Gap>,
+    /// The paths that the backup does not have, by the wish of the claim.
+    #[serde(default, skip_serializing_if = "Exclusions::is_empty")]
+    pub excluded: Exclusions,
+    /// Why that wish was not followed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
     /// Everything but directories.
     pub files: u64,
     pub bytes: u64,
+}
+
+/// Why a backup does not have a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Gap {
+    /// Its claim asks for that, or Stead does not copy its kind of storage.
+    ByDesign,
+    /// Another machine has to copy it.
+    Elsewhere,
+    /// Its machine has tried and failed. A kind of a later release counts as this.
+    #[serde(other)]
+    Unreadable,
 }
 
 impl Manifest {
@@ -54,6 +81,31 @@ impl Manifest {
 }
 
 impl Volume {
+    pub fn gap(&self) -> Option<Gap> {
+        let why = self.left_out.as_ref()?;
+        Some(self.gap.unwrap_or(if why.contains(ELSEWHERE) { Gap::Elsewhere } else { Gap::ByDesign }))
+    }
+
+    pub fn leave_out(&mut self, gap: Gap, why: &str) {
+        // Pods choose the names of files, and the reason goes to a terminal.
+        let mut why: Vec<char> = why.replace(char::is_control, " ").chars().collect();
+        if why.len() > 2 * REASON_END_CHARS {
+            why.splice(REASON_END_CHARS..why.len() - REASON_END_CHARS, ['…']);
+        }
+        *self = Volume {
+            name: self.name.clone(),
+            of: self.of.clone(),
+            gap: Some(gap),
+            left_out: Some(String::from_iter(why)),
+            ..Volume::default()
+        };
+    }
+
+    /// Whether people have to be told what the backup has of it.
+    pub fn is_notable(&self) -> bool {
+        self.left_out.is_some() || !self.excluded.is_empty() || self.warning.is_some()
+    }
+
     /// The node that its data was on, if the backup has that.
     pub fn home(&self) -> Option<&str> {
         node_of(self.member.as_ref()?).or(self.node.as_deref())
@@ -63,10 +115,14 @@ impl Volume {
 impl fmt::Display for Volume {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({})", self.name, self.of)?;
-        match &self.left_out {
-            Some(why) => write!(f, " is left out: {why}"),
-            None => write!(f, ": {} files, {} MiB", self.files, self.bytes.div_ceil(1 << 20)),
+        if let Some(why) = &self.left_out {
+            return write!(f, " is left out: {why}");
         }
+        write!(f, ": {} files, {} MiB", self.files, self.bytes.div_ceil(1 << 20))?;
+        if !self.excluded.is_empty() {
+            write!(f, ", without {}", self.excluded)?;
+        }
+        self.warning.iter().try_for_each(|warning| write!(f, "; {warning}"))
     }
 }
 
@@ -86,4 +142,20 @@ pub fn user_of(object: &stead_json::Value) -> String {
         Some(format!("{kind} {}/{}", reference["namespace"].as_str()?, reference["name"].as_str()?))
     };
     [("claim", "claimRef"), ("snapshot", "volumeSnapshotRef")].into_iter().find_map(named).unwrap_or("no claim".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_reasons_of_earlier_releases_are_known_by_their_words() {
+        let old = r#"{"name": "a", "of": "b", "files": 0, "bytes": 0, "leftOut": "it is on another machine, node c"}"#;
+        let mut volume: Volume = serde_json::from_str(old).unwrap();
+        assert_eq!(volume.gap(), Some(Gap::Elsewhere));
+        volume.leave_out(Gap::Unreadable, &format!("/is on another machine\n{} is too deep", "/d".repeat(300)));
+        let sent: Volume = serde_json::from_str(&serde_json::to_string(&volume).unwrap()).unwrap();
+        assert_eq!(sent.gap(), Some(Gap::Unreadable));
+        assert!(sent.left_out.is_some_and(|why| why.len() < 310 && why.ends_with("too deep") && !why.contains('\n')));
+    }
 }

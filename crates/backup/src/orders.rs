@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use serde::{Deserialize, Serialize};
+use stead_host::copy::Exclusions;
 use stead_io::channel::Channel;
 use stead_json::Value;
 use stead_repository::{Access, Backup, Retention};
@@ -29,6 +30,9 @@ pub enum Order {
     },
     Copy {
         objects: Vec<(String, Value)>,
+        /// Whether a volume that cannot be read is left out. A server of an earlier release would call that complete.
+        #[serde(default)]
+        may_leave_out: bool,
     },
     Pause,
     Resume {
@@ -44,6 +48,8 @@ pub enum Order {
         backup: Backup,
         node: String,
         snapshots: BTreeMap<String, String>,
+        #[serde(default)]
+        excluded: BTreeMap<String, Exclusions>,
     },
     /// Reads members into directories that have no place yet, and puts static volumes back.
     Fetch {
@@ -69,7 +75,7 @@ pub struct Made {
     pub manifest: Manifest,
     pub objects: usize,
     pub paused_milliseconds: u64,
-    /// The claims whose machines have not taken part, and those of these machines that are still nodes.
+    /// The claims that could not be read or whose machines have not taken part, and the nodes that were out of reach.
     pub missed: Vec<String>,
     pub absent: BTreeSet<String>,
 }

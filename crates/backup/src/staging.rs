@@ -81,7 +81,7 @@ impl Staging {
             for (member, source) in &inventory.sources {
                 if !places.contains_key(member) {
                     places.insert(member.clone(), self.place(member)?);
-                    copies.add(source, &places[member])?;
+                    copies.add_without(&source.path, &places[member], source.excluded.clone())?;
                 }
             }
             copies.catch_up()?;
@@ -93,12 +93,7 @@ impl Staging {
             let Some(wanted) = wanted else { continue };
             let _deleted = copies.split_off(|place| wanted.contains(place));
             let paused = pause.settle(&mut copies)?;
-            let copied = copies.finish()?;
-            for volume in &mut inventory.volumes {
-                let copied = volume.member.as_ref().map(|member| copied[&places[member]]).unwrap_or_default();
-                (volume.files, volume.bytes) = (copied.files, copied.bytes);
-            }
-            return Ok((snapshot, inventory.volumes, paused));
+            return Ok((snapshot, inventory.complete(copies, &places, Copies::finish)?, paused));
         }
         bail!("new volumes are made faster than they can be copied; try again later")
     }

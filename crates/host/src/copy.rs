@@ -8,6 +8,7 @@
 //! [`Copies::settle`] makes the last one while they are paused. So all copies show one moment, as after a power failure, and the pause is short.
 
 mod changes;
+mod exclusions;
 mod file;
 mod mirror;
 mod receive;
@@ -28,6 +29,7 @@ use std::time::{Duration, Instant};
 use jiff::{SignedDuration, Timestamp};
 
 use self::changes::{Changes, Watch};
+pub use self::exclusions::Exclusions;
 use self::mirror::{Mirror, Pass};
 pub use self::receive::receive;
 pub use self::send::Sender;
@@ -58,6 +60,10 @@ pub struct Copied {
 pub struct Copies {
     copies: Vec<Copy>,
     watch: Watch,
+    /// Why copies were given up, by their target. `None`: one failure ends all copies.
+    failures: Option<BTreeMap<PathBuf, String>>,
+    /// Those that failed in the last pass. Paused pods must not wait for their removal.
+    abandoned: Vec<Copy>,
 }
 
 struct Copy {
@@ -76,16 +82,35 @@ impl Drop for Copy {
 }
 
 impl Copies {
+    /// From now on a copy that fails is given up, and the others go on. The caller has to ask for each [`Copies::failure`].
+    pub fn tolerate_failures(&mut self) {
+        self.failures.get_or_insert_default();
+    }
+
+    /// Why the copy with this target was given up.
+    pub fn failure(&self, to: &Path) -> Option<&str> {
+        self.failures.as_ref()?.get(to).map(String::as_str)
+    }
+
     /// Adds a directory to copy. `to` must not exist.
     pub fn add(&mut self, from: &Path, to: &Path) -> io::Result<()> {
+        self.add_without(from, to, Exclusions::default())
+    }
+
+    /// The same for a backup, which may leave paths out.
+    pub fn add_without(&mut self, from: &Path, to: &Path, excluded: Exclusions) -> io::Result<()> {
+        if let Some(failures) = &mut self.failures {
+            failures.remove(to);
+        }
         let partial = partial(to);
         remove(&partial).and_then(|()| fs::create_dir(&partial)).map_err(|error| named(&error, &partial))?;
         self.watch.add(from);
         self.copies.push(Copy {
             from: from.into(),
             to: to.into(),
-            mirror: Mirror::default(),
-            target: Local::new(Some(from), &partial)?,
+            // The size of the source says nothing about that of a part of it.
+            target: Local::new(excluded.is_empty().then_some(from), &partial)?,
+            mirror: Mirror::without(excluded),
         });
         Ok(())
     }
@@ -96,7 +121,7 @@ impl Copies {
 
     /// Gives up the copies whose target is not wanted any more. Returns them, because dropping them takes a while.
     pub fn split_off(&mut self, is_wanted: impl Fn(&Path) -> bool) -> Copies {
-        Copies { copies: self.copies.extract_if(.., |copy| !is_wanted(&copy.to)).collect(), watch: Watch::default() }
+        Copies { copies: self.copies.extract_if(.., |copy| !is_wanted(&copy.to)).collect(), ..Copies::default() }
     }
 
     /// Copies while others write, and repeats that for as long as it shortens what is left.
@@ -106,7 +131,7 @@ impl Copies {
             let settled_before = Timestamp::now() - UNSETTLED;
             self.write_back()?;
             let begin = Instant::now();
-            self.pass(settled_before, &Writers::default())?;
+            self.pass(settled_before, &Writers::default(), drop)?;
             let took = begin.elapsed();
             if took <= SHORT_PASS || took > last / 4 * 3 {
                 break;
@@ -118,11 +143,17 @@ impl Copies {
 
     /// The last pass, during which the writers stand still.
     pub fn settle(&mut self, writers: &Writers) -> io::Result<()> {
-        self.pass(Timestamp::MIN, writers)?;
-        match self.copies.iter().find(|copy| !copy.mirror.is_of(&copy.from)) {
-            Some(copy) => Err(missing(&copy.from)),
-            None => Ok(()),
-        }
+        let mut abandoned = Vec::new();
+        self.pass(Timestamp::MIN, writers, |copy| abandoned.push(copy))?;
+        let is_whole = |copy: &mut Copy| if copy.mirror.is_of(&copy.from) { Ok(()) } else { Err(missing(&copy.from)) };
+        self.for_each(is_whole, |copy| abandoned.push(copy))?;
+        self.abandoned.append(&mut abandoned);
+        Ok(())
+    }
+
+    /// What the copy with this target leaves out.
+    pub fn exclusions(&self, to: &Path) -> Exclusions {
+        self.copies.iter().find(|copy| copy.to == to).map(|copy| copy.mirror.excluded.clone()).unwrap_or_default()
     }
 
     /// Those of the copy with this target, after the last pass.
@@ -147,15 +178,29 @@ impl Copies {
     }
 
     /// A write to a mapped page changes the file's time only if the page was clean. After this, all are.
-    fn write_back(&self) -> io::Result<()> {
-        sync_file_systems(self.copies.iter().map(|copy| copy.from.clone()).filter(|from| from.exists()))
+    fn write_back(&mut self) -> io::Result<()> {
+        let mut synced = BTreeSet::new();
+        self.for_each(|copy| if copy.from.exists() { sync_once(&copy.from, &mut synced) } else { Ok(()) }, drop)
     }
 
-    fn pass(&mut self, settled_before: Timestamp, writers: &Writers) -> io::Result<()> {
+    fn pass(&mut self, settled_before: Timestamp, writers: &Writers, give_up: impl FnMut(Copy)) -> io::Result<()> {
         let pass = Pass { changes: &self.watch.take(), writers, settled_before };
-        self.copies
-            .iter_mut()
-            .try_for_each(|copy| copy.mirror.update(&copy.from, (&mut copy.target, &partial(&copy.to)), &pass))
+        self.for_each(|copy| copy.mirror.update(&copy.from, (&mut copy.target, &partial(&copy.to)), &pass), give_up)
+    }
+
+    fn for_each(
+        &mut self,
+        mut work: impl FnMut(&mut Copy) -> io::Result<()>,
+        give_up: impl FnMut(Copy),
+    ) -> io::Result<()> {
+        let Some(failures) = &mut self.failures else { return self.copies.iter_mut().try_for_each(work) };
+        let fails = |copy: &mut Copy| {
+            let Err(error) = work(copy) else { return false };
+            failures.insert(copy.to.clone(), error.to_string());
+            true
+        };
+        self.copies.extract_if(.., fails).for_each(give_up);
+        Ok(())
     }
 }
 
@@ -181,11 +226,15 @@ pub fn move_up(inner: &Path) -> io::Result<()> {
 /// Waits until everything is on disk that was written to the file systems of these directories.
 pub fn sync_file_systems(directories: impl IntoIterator<Item = PathBuf>) -> io::Result<()> {
     let mut synced = BTreeSet::new();
-    for path in directories {
-        let directory = File::open(&path).map_err(|error| named(&error, &path))?;
-        if synced.insert(directory.metadata()?.dev()) {
-            rustix::fs::syncfs(&directory).map_err(|error| named(&error.into(), &path))?;
-        }
+    directories.into_iter().try_for_each(|path| sync_once(&path, &mut synced))
+}
+
+fn sync_once(path: &Path, synced: &mut BTreeSet<u64>) -> io::Result<()> {
+    let directory = File::open(path).map_err(|error| named(&error, path))?;
+    let device = directory.metadata()?.dev();
+    if !synced.contains(&device) {
+        rustix::fs::syncfs(&directory).map_err(|error| named(&error.into(), path))?;
+        synced.insert(device);
     }
     Ok(())
 }

@@ -126,7 +126,7 @@ fn visit(member: &Member, stamps: &Stamps, inner: &Path, left: &mut Vec<PathBuf>
     if stat.is_dir() {
         let mut names = fs::read_dir(&place)?.map(|entry| Ok(entry?.file_name())).collect::<Result<Vec<_>>>()?;
         names.sort();
-        left.extend(names.iter().rev().map(|name| inner.join(name)));
+        left.extend(names.iter().rev().map(|name| inner.join(name)).filter(|path| !stamps.excluded.covers(path)));
     }
     let attribute = |(name, value): (Vec<u8>, Vec<u8>)| {
         // The library does not export the type.

@@ -2,6 +2,7 @@
 
 pub(crate) mod chores;
 mod cluster;
+mod exclusions;
 pub(crate) mod machine;
 pub(crate) mod sets;
 

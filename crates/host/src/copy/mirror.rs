@@ -18,7 +18,7 @@ use rustix::io::Errno;
 use super::changes::{Changes, Handle};
 use super::file::Attributes;
 use super::target::{New, Target};
-use super::{Copied, Stamps, Writers, named};
+use super::{Copied, Exclusions, Stamps, Writers, named};
 
 /// Directories within directories.
 const DEPTH_MAX: usize = 256;
@@ -34,6 +34,7 @@ pub struct Pass<'a> {
 #[derive(Default)]
 pub struct Mirror {
     root: Entry,
+    pub excluded: Exclusions,
 }
 
 #[derive(Default)]
@@ -71,6 +72,10 @@ impl Inode {
 }
 
 impl Mirror {
+    pub fn without(excluded: Exclusions) -> Mirror {
+        Mirror { excluded, ..Mirror::default() }
+    }
+
     pub fn stamps(&self) -> Stamps {
         let (mut stamps, mut left) = (Stamps::default(), vec![(PathBuf::new(), &self.root)]);
         while let Some((path, entry)) = left.pop() {
@@ -115,7 +120,8 @@ impl Mirror {
         self.root.mark_due(if is_replaced { &nothing_known } else { pass.changes }, pass.writers);
         // No page of a tmpfs is ever written back, so a write through a mapping may change no time.
         let has_times = rustix::fs::fstatfs(&root)?.f_type != libc::TMPFS_MAGIC;
-        Walk { pass, from, to, has_times, target, links: HashMap::new() }.directory(&root, &stat, &mut self.root, to, 0)
+        let mut walk = Walk { pass, from, to, has_times, excluded: &self.excluded, target, links: HashMap::new() };
+        walk.directory(&root, &stat, &mut self.root, to, 0)
     }
 }
 
@@ -141,6 +147,7 @@ struct Walk<'a> {
     from: &'a Path,
     to: &'a Path,
     has_times: bool,
+    excluded: &'a Exclusions,
     target: &'a mut dyn Target,
     /// The copy of the first name of each file with several names.
     links: HashMap<Inode, PathBuf>,
@@ -176,6 +183,12 @@ impl Walk<'_> {
         }
         if !self.is_unchanged(entry, stat) {
             list(from, entry, self.target, to)?;
+            if !self.excluded.is_empty() {
+                let inner = to.strip_prefix(self.to).unwrap_or(to);
+                entry
+                    .children
+                    .retain(|child| !self.excluded.covers(&inner.join(OsStr::from_bytes(child.name.to_bytes()))));
+            }
             entry.source = Some(self.source(stat, Handle::of(from.as_fd(), c"")));
         }
         for child in entry.children.iter_mut().filter(|child| child.is_due) {

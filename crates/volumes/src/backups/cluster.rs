@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, bail};
 use stead_api::{Key, Object};
-use stead_backup::inventory::{ELSEWHERE, objects_for_machines};
-use stead_backup::manifest::{Manifest, Volume};
+use stead_backup::inventory::objects_for_machines;
+use stead_backup::manifest::{Gap, Manifest, Volume};
 use stead_backup::orders::{Made, Order};
 use stead_control::facts::state::is_node_ready;
 use stead_control::names::{NODE, SNAPSHOT_CONTENT, VOLUME};
@@ -53,7 +53,7 @@ pub fn back_up(
         let is_bound = snapshot
             .find(VOLUME, "", &volume.name)
             .is_some_and(|one| one.value()["status"]["phase"] == "Bound" && !is_simulated(&snapshot, one));
-        is_bound && volume.left_out.as_ref().is_some_and(|why| why.contains(ELSEWHERE))
+        volume.gap() == Some(Gap::Unreadable) || is_bound && volume.gap() == Some(Gap::Elsewhere)
     };
     let members: Vec<String> = volumes.iter().filter_map(|volume| volume.member.clone()).collect();
     (backup.volumes, backup.bytes) = (members.len() as u64, volumes.iter().map(|volume| volume.bytes).sum());
@@ -95,7 +95,8 @@ fn copy_volumes(
     for _ in 0..ATTEMPTS_MAX {
         let before = server.snapshot();
         let (objects, known) = (objects_for_machines(&before), directories(&before));
-        let copied = machines.call::<Result<(), String>>(|_| Order::Copy { objects: objects.clone() }, watcher)?;
+        let copied = machines
+            .call::<Result<(), String>>(|_| Order::Copy { objects: objects.clone(), may_leave_out: true }, watcher)?;
         if let Some(why) = copied.into_iter().find_map(Result::err) {
             // A volume that is missing may just have been deleted or moved.
             if directories(&server.snapshot()) == known {
@@ -132,7 +133,7 @@ fn merge(lists: Vec<Vec<Volume>>) -> Vec<Volume> {
     let (machines, mut by_name) = (lists.len(), BTreeMap::<String, Vec<Volume>>::new());
     lists.into_iter().flatten().for_each(|volume| by_name.entry(volume.name.clone()).or_default().push(volume));
     let best = |entries: Vec<Volume>| {
-        let is_elsewhere = |volume: &Volume| volume.left_out.as_ref().is_some_and(|why| why.contains(ELSEWHERE));
+        let is_elsewhere = |volume: &Volume| volume.gap() == Some(Gap::Elsewhere);
         let is_listed_by_all = entries.len() >= machines;
         let first = entries
             .into_iter()

@@ -1,19 +1,19 @@
 //! A machine's part in a backup or a restore. All that a session has staged is removed when it ends, however it does.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use anyhow::{Context, Result, bail};
 use stead_backup::inventory::{self, Inventory};
-use stead_backup::manifest::{self, Manifest, Volume};
+use stead_backup::manifest::{self, Gap, Manifest, Volume};
 use stead_backup::orders::Order;
 use stead_backup::restore::static_volumes::StaticVolumes;
 use stead_control::names::{NAMESPACE, REPOSITORY};
 use stead_host::CopyPause;
-use stead_host::copy::Copies;
+use stead_host::copy::{Copies, Exclusions, Stamps};
 use stead_host::workspace::{Workspace, volume_names};
 use stead_io::channel::Channel;
 use stead_json::Value;
@@ -31,6 +31,8 @@ struct Machine<'a> {
     /// The server's, as far as they say where data is.
     objects: Snapshot,
     inventory: Inventory,
+    /// Whether the server accepts a backup without the volumes that cannot be read.
+    may_leave_out: bool,
     copies: Copies,
     /// Of the copies, by member.
     places: BTreeMap<String, PathBuf>,
@@ -39,7 +41,8 @@ struct Machine<'a> {
 
 pub fn serve(server: &dyn Server, channel: &Channel) -> Result<()> {
     let (objects, inventory, copies, places) = Default::default();
-    let mut machine = Machine { server, channel, objects, inventory, copies, places, workspace: None };
+    let mut machine =
+        Machine { server, channel, objects, inventory, may_leave_out: false, copies, places, workspace: None };
     while let Ok(frame) = channel.frame() {
         match frame.message()? {
             Order::Repositories => channel.answer(Ok(machine.repositories())),
@@ -53,12 +56,15 @@ pub fn serve(server: &dyn Server, channel: &Channel) -> Result<()> {
                     channel.report(progress)
                 }))
             }
-            Order::Copy { objects } => channel.answer(machine.copy(&objects)),
+            Order::Copy { objects, may_leave_out } => {
+                machine.may_leave_out = may_leave_out;
+                channel.answer(machine.copy(&objects))
+            }
             Order::Pause => channel.answer(machine.pause()),
             Order::Resume { .. } => bail!("the pause was too long"),
             Order::Save { access, backup } => channel.answer(machine.save(&access, backup)),
-            Order::SaveSnapshots { access, backup, node, snapshots } => {
-                channel.answer(machine.save_snapshots(&access, backup, &node, snapshots))
+            Order::SaveSnapshots { access, backup, node, snapshots, excluded } => {
+                channel.answer(machine.save_snapshots(&access, backup, &node, snapshots, excluded))
             }
             Order::Fetch { access, backup, node, directories, statics } => {
                 channel.answer(machine.fetch(&access, backup, &node, directories, statics))
@@ -85,10 +91,20 @@ impl Machine<'_> {
         snapshot.list(REPOSITORY, "").filter_map(|repository| super::access_to(&snapshot, repository).ok()).collect()
     }
 
+    fn take_inventory(&self) -> Result<Inventory> {
+        if self.may_leave_out {
+            return Ok(Inventory::of_what_is_there(&self.objects, self.server.data_dir()));
+        }
+        Inventory::take(&self.objects, self.server.data_dir())
+    }
+
     /// The inner error says that a volume is missing.
     fn copy(&mut self, objects: &[(String, Value)]) -> Result<Result<(), String>> {
         self.objects = inventory::snapshot_of(objects)?;
-        let sources = match Inventory::take(&self.objects, self.server.data_dir()) {
+        if self.may_leave_out {
+            self.copies.tolerate_failures();
+        }
+        let sources = match self.take_inventory() {
             Ok(inventory) => inventory.sources,
             Err(error) => return Ok(Err(format!("{error:#}"))),
         };
@@ -100,7 +116,7 @@ impl Machine<'_> {
                     .or(self.server.hosts().keys().next().map(String::as_str))
                     .context("it has no node")?;
                 let place = self.workspace()?.beside_volumes(node)?.join(member.replace('/', "-"));
-                self.copies.add(&source, &place)?;
+                self.copies.add_without(&source.path, &place, source.excluded)?;
                 self.places.insert(member, place);
             }
         }
@@ -110,9 +126,7 @@ impl Machine<'_> {
     /// Answers whether the copies are those of all directories, and waits for the next order. Returns the answer to that.
     fn pause(&mut self) -> Result<u64> {
         let pause = CopyPause::begin(self.server.hosts().values().map(Arc::as_ref), &self.copies.sources())?;
-        let inventory = Inventory::take(&self.objects, self.server.data_dir())
-            .ok()
-            .filter(|now| now.sources.keys().eq(self.places.keys()));
+        let inventory = self.take_inventory().ok().filter(|now| now.sources.keys().eq(self.places.keys()));
         self.channel.answer(Ok(inventory.is_some()))?;
         let order = self
             .channel
@@ -141,37 +155,68 @@ impl Machine<'_> {
     fn save(&mut self, access: &Access, backup: Backup) -> Result<Vec<Volume>> {
         let mut members = Vec::new();
         for (number, (name, path)) in self.places.clone().into_iter().enumerate() {
+            if self.copies.failure(&path).is_some() {
+                continue;
+            }
             let stamps = self.workspace()?.directory().join(number.to_string());
             self.copies.stamps(&path).write(&stamps)?;
             members.push(Member { name: self.unique(&name), path, stamps: Some(stamps) });
         }
-        let (copied, mut volumes) =
-            (std::mem::take(&mut self.copies).finish_without_sync()?, std::mem::take(&mut self.inventory.volumes));
+        let copies = std::mem::take(&mut self.copies);
+        let mut volumes =
+            std::mem::take(&mut self.inventory).complete(copies, &self.places, Copies::finish_without_sync)?;
         for volume in &mut volumes {
-            let copied = volume.member.as_ref().map(|member| copied[&self.places[member]]).unwrap_or_default();
-            (volume.files, volume.bytes) = (copied.files, copied.bytes);
             volume.member = volume.member.as_ref().map(|member| self.unique(member));
             volume.node = volume.path.as_ref().and(self.server.hosts().keys().next().cloned());
         }
-        if !members.is_empty() {
-            self.run::<u64>(access, &Task::Save { backup, members })?;
+        while !members.is_empty() {
+            let task = Task::Save { backup: backup.clone(), members: members.clone() };
+            let Err(error) = self.run::<u64>(access, &task) else { break };
+            if !self.may_leave_out || !self.leave_out_unreadable(&mut members, &mut volumes)? {
+                return Err(error);
+            }
         }
         self.workspace = None;
         Ok(volumes)
     }
 
+    /// A copy that shares the blocks of its source shows a bad one only when it is read. Returns whether one has.
+    fn leave_out_unreadable(&self, members: &mut Vec<Member>, volumes: &mut [Volume]) -> Result<bool> {
+        let count = members.len();
+        for member in std::mem::take(members) {
+            // This fails when nobody waits for the backup any more.
+            self.channel.report([0, 0])?;
+            let volume = volumes.iter_mut().find(|volume| volume.member.as_ref() == Some(&member.name));
+            match volume.zip(read_through(&member.path).err()) {
+                Some((volume, error)) => volume.leave_out(Gap::Unreadable, &format!("{error:#}")),
+                None => members.push(member),
+            }
+        }
+        Ok(members.len() < count)
+    }
+
     fn save_snapshots(
-        &self,
+        &mut self,
         access: &Access,
         backup: Backup,
         node: &str,
         snapshots: BTreeMap<String, String>,
+        mut excluded: BTreeMap<String, Exclusions>,
     ) -> Result<u64> {
         let host = host(self.server, node)?;
-        let member = |(name, directory): (String, String)| {
-            Ok(Member { name, path: host.volume_path(&directory)?, stamps: Some(host.stamps_file(&directory)) })
-        };
-        self.run(access, &Task::Save { backup, members: snapshots.into_iter().map(member).collect::<Result<_>>()? })
+        let mut members = Vec::new();
+        for (name, directory) in snapshots {
+            let path = host.volume_path(&directory)?;
+            let mut file = host.stamps_file(&directory);
+            if let Some(excluded) = excluded.remove(&name) {
+                let mut stamps = Stamps::read(&file);
+                stamps.excluded = excluded;
+                file = self.workspace()?.directory().join(&directory);
+                stamps.write(&file)?;
+            }
+            members.push(Member { name, path, stamps: Some(file) });
+        }
+        self.run(access, &Task::Save { backup, members })
     }
 
     fn fetch(
@@ -207,4 +252,22 @@ impl Machine<'_> {
             volume_names(self.server.data_dir(), node)?.into_iter().filter(|name| !name.starts_with("snapcontent-"));
         Ok(volumes.filter_map(|name| Some((name.clone(), bytes(&name)?))).collect())
     }
+}
+
+/// Reads each file of a directory that nobody changes.
+fn read_through(root: &Path) -> Result<()> {
+    let mut left = vec![PathBuf::new()];
+    while let Some(directory) = left.pop() {
+        for entry in fs::read_dir(root.join(&directory))? {
+            let entry = entry?;
+            let inner = directory.join(entry.file_name());
+            if entry.file_type()?.is_dir() {
+                left.push(inner);
+            } else if entry.file_type()?.is_file() {
+                let read = fs::File::open(entry.path()).and_then(|mut file| io::copy(&mut file, &mut io::sink()));
+                read.with_context(|| format!("read {}", inner.display()))?;
+            }
+        }
+    }
+    Ok(())
 }

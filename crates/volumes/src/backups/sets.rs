@@ -79,11 +79,13 @@ fn save(subject: &Subject, series: &str) -> Result<(Access, Backup)> {
         snapshots.insert(member(volume["claim"].as_str().unwrap_or_default()), directory::name(&content));
     }
     by_node.keys().try_for_each(|node| machines.add(*server, node))?;
+    let excluded = super::exclusions::announce(subject)?;
     let order = |node: &str| Order::SaveSnapshots {
         access: access.clone(),
         backup: backup.clone(),
         node: node.into(),
         snapshots: by_node[node].clone(),
+        excluded: excluded.clone(),
     };
     backup.bytes = machines.call::<u64>(order, watcher)?.iter().sum();
     let (members, workspace): (Vec<String>, _) =

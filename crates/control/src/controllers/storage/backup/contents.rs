@@ -113,6 +113,11 @@ pub fn ordinals(status: &Value) -> BTreeSet<i64> {
 
 /// The message about the claims that a backup does not have.
 pub fn left_out(status: &Value) -> Option<String> {
-    let line = |one: &Value| Some(format!("claim {} is left out: {}", one["claim"].as_str()?, one["reason"].as_str()?));
+    let line = |one: &Value| {
+        // A claim may exclude only some paths.
+        let is_copied = facts::list(&status["volumes"]).iter().any(|volume| volume["claim"] == one["claim"]);
+        let fate = if is_copied { "is backed up" } else { "is left out" };
+        Some(format!("claim {} {fate}: {}", one["claim"].as_str()?, one["reason"].as_str()?))
+    };
     Some(status["leftOut"].as_array()?.iter().filter_map(line).collect::<Vec<_>>().join("; "))
 }
