@@ -21,13 +21,15 @@ use crate::manifest::{self, Manifest, STATIC, Volume};
 const MANIFEST_BYTES_MAX: u64 = 512 << 20;
 
 /// What a restore has to know of a backup besides its data.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Contents {
     pub manifest: Manifest,
-    /// Volumes, snapshot contents, namespaces, and the objects of the chosen namespace.
+    /// Volumes, snapshot contents and namespaces. With a chosen namespace also its objects, and all cluster-wide ones.
     pub objects: BTreeMap<Key, Value>,
     /// Of all objects; 0 until they are read.
     pub object_count: usize,
+    /// The old name of the chosen namespace, if its objects have got another.
+    pub renamed_from: Option<String>,
 }
 
 impl Contents {
@@ -35,7 +37,8 @@ impl Contents {
         for line in BufReader::new(text).lines().skip(1) {
             let (key, json) = exported::object_of(&line?).context("it is damaged")?;
             self.object_count += 1;
-            if [VOLUME, SNAPSHOT_CONTENT, NAMESPACE].contains(&key.kind) || namespace == Some(&key.namespace) {
+            let is_chosen = namespace.is_some_and(|chosen| ["", chosen].contains(&&*key.namespace));
+            if is_chosen || [VOLUME, SNAPSHOT_CONTENT, NAMESPACE].contains(&key.kind) {
                 self.objects.insert(key, serde_json::from_slice(&json.unwrap_or_default()).context("it is damaged")?);
             }
         }

@@ -3,11 +3,15 @@
 //! Guarantees: each volume is unpacked on the disk where it will stay. Nothing gets its place before the whole archive is verified and on
 //! disk. Nothing that exists is overwritten.
 
+mod accounts;
 mod api;
 mod claims;
+mod definitions;
 mod directories;
 pub(crate) mod objects;
+mod owners;
 mod part;
+mod renaming;
 mod selection;
 mod snapshots;
 pub mod static_volumes;
@@ -63,12 +67,7 @@ pub fn run(asked: &Restore) -> Result<()> {
     workspace::sweep(data_dir, &workspace::find(data_dir));
     ensure!(is_unused(data_dir, MOUNT_DEPTH), "{name} is not empty; name another directory with --data-dir");
     let (backup, completeness) = unpack(asked).inspect_err(|_| remove_empty_directories(data_dir))?;
-    backup
-        .manifest
-        .volumes
-        .iter()
-        .filter(|volume| volume.left_out.is_some())
-        .for_each(|volume| complain!("stead: {volume}"));
+    backup.manifest.volumes.iter().filter(|volume| volume.is_notable()).for_each(|volume| complain!("stead: {volume}"));
     if !backup.manifest.has_volumes && backup.objects.keys().any(|key| key.kind == stead_control::names::VOLUME) {
         complain!(
             "stead: the backup was made without --volumes: pods wait until the directories of their volumes are back"

@@ -18,7 +18,7 @@ use crate::archive::Contents;
 
 /// On a restored claim: the uid of the first claim that had its data.
 const ORIGIN: &str = "stead.local/origin";
-const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
+pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 
 /// Where a claim gets its data from.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -81,6 +81,15 @@ pub fn source(api: Api, backup: &Contents, key: &Key, claim: &Value) -> Result<S
             Some(_) => {}
         }
     }
+    let is_excluded = claim["metadata"]["annotations"][EXCLUDE_FROM_BACKUP] == "true";
+    if backup.renamed_from.is_some() {
+        ensure!(
+            is_excluded,
+            "its volume {} is not in the backup and stays the original's; create the claim yourself to go on without its data",
+            volume_key.name
+        );
+        return Ok(Source::Excluded);
+    }
     let is_retained = |volume: &Value| {
         annotations[PROVISIONED_BY].is_null() || volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain"
     };
@@ -92,7 +101,7 @@ pub fn source(api: Api, backup: &Contents, key: &Key, claim: &Value) -> Result<S
         None if is_copied || is_retained(volume) && annotations[PROVISIONED_BY] != DIRECTORY_PROVISIONER => {
             Ok(Source::OldVolume)
         }
-        _ if claim["metadata"]["annotations"][EXCLUDE_FROM_BACKUP] == "true" => Ok(Source::Excluded),
+        _ if is_excluded => Ok(Source::Excluded),
         _ => bail!(
             "its volume {} is gone and is not in the backup; create the claim yourself to go on without its data",
             volume_key.name
@@ -104,9 +113,16 @@ fn names(volume: &Value, claim: &Value) -> bool {
     ["namespace", "name"].iter().all(|field| volume["spec"]["claimRef"][*field] == claim["metadata"][*field])
 }
 
-/// Creates the claim, after its volume.
-pub fn create(api: Api, backup: &Contents, directories: &Directories, claim: &Value, source: Source) -> Result<()> {
-    let (mut new, key) = (fresh(CLAIM, claim), volume_key(claim));
+/// Creates `new` for a claim of the backup, after its volume.
+pub fn create(
+    api: Api,
+    backup: &Contents,
+    directories: &Directories,
+    claim: &Value,
+    mut new: Value,
+    source: Source,
+) -> Result<()> {
+    let key = volume_key(claim);
     new["metadata"]["annotations"][ORIGIN] = origin(claim).clone();
     let reference = json!({"kind": "PersistentVolumeClaim", "apiVersion": "v1",
         "namespace": claim["metadata"]["namespace"], "name": claim["metadata"]["name"]});

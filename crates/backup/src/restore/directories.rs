@@ -20,7 +20,8 @@ use stead_kinds::persistentvolume::moves::TRANSFERS;
 
 use super::api::Api;
 use super::stored::Stored;
-use crate::manifest::Volume;
+use crate::archive::name_of;
+use crate::manifest::{self, Volume};
 use crate::orders::{self, Order};
 use crate::repository::during;
 
@@ -57,19 +58,21 @@ impl<'a> Directories<'a> {
     }
 
     /// Where to unpack a directory: on its old node, or else on the first.
-    pub fn place(&mut self, node: &str, old_name: &str) -> Result<PathBuf> {
+    pub fn place(&mut self, member: &str) -> Result<PathBuf> {
         let node = self
             .nodes
             .iter()
-            .find(|own| *own == node)
+            .find(|own| Some(own.as_str()) == manifest::node_of(member))
             .or(self.nodes.first())
             .context("this machine has no node that is ready")?;
-        let name = new_name(old_name)?;
+        let name = new_name(member)?;
         let path = std::path::absolute(workspace::volumes_directory(self.api.data_dir, node).join(&name))?;
         stead_host::volumes_disk::require(path.parent().unwrap_or(&path))?;
         let unpacked = self.workspace.beside_volumes(node)?.join(&name);
-        self.unpacked
-            .insert(old_name.to_owned(), Directory { node: node.clone(), name, path, is_installed: false.into() });
+        self.unpacked.insert(
+            name_of(member).to_owned(),
+            Directory { node: node.clone(), name, path, is_installed: false.into() },
+        );
         Ok(unpacked)
     }
 
@@ -100,8 +103,9 @@ impl<'a> Directories<'a> {
                 volumes.into_iter().cloned().partition(|volume| volume.path.is_some());
             let (mut directories, session) = (BTreeMap::new(), orders::open(self.api.data_dir, node)?);
             for volume in provisioned {
-                let name = new_name(&volume.name)?;
-                directories.insert(volume.member.unwrap_or_default(), name.clone());
+                let member = volume.member.unwrap_or_default();
+                let name = new_name(&member)?;
+                directories.insert(member, name.clone());
                 self.unpacked.insert(
                     volume.name,
                     Directory { node: node.into(), path: nodes[node].join(&name), name, is_installed: false.into() },
@@ -186,8 +190,9 @@ impl Directory {
     }
 }
 
-fn new_name(old_name: &str) -> Result<String> {
-    Ok(format!("{}-{}", if old_name.starts_with("pvc-") { "pvc" } else { "snapcontent" }, workspace::new_uuid()?))
+fn new_name(member: &str) -> Result<String> {
+    let is_volume = member.starts_with(manifest::STATIC) || name_of(member).starts_with("pvc-");
+    Ok(format!("{}-{}", if is_volume { "pvc" } else { "snapcontent" }, workspace::new_uuid()?))
 }
 
 fn is_ready(node: &Value) -> bool {

@@ -6,20 +6,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use stead_api::{Key, LabelSelector};
 use stead_cli::complain;
 use stead_cli::flags::Restore;
-use stead_control::names::{CLAIM, CONFIG_MAP, NAMESPACE, SECRET, SERVICE_ACCOUNT};
-use stead_json::Value;
+use stead_control::names::{CLAIM, CONFIG_MAP, EVENT, NAMESPACE, SECRET, SERVICE_ACCOUNT};
+use stead_json::{Value, json};
 
 use super::api::Api;
 use super::claims::{self, Source};
 use super::directories::Directories;
-use super::selection::{self, Objects, fresh, is_copy};
-use super::snapshots;
+use super::owners::Owners;
+use super::selection::{self, Objects, Selection, fresh, is_copy};
 use super::static_volumes::StaticVolumes;
 use super::stored::Stored;
+use super::{accounts, definitions, renaming, snapshots};
 use crate::archive::{Archive, Contents, name_of};
 use crate::manifest;
 
@@ -31,28 +32,36 @@ const EXISTS: &str = "exists and stays as it is";
 /// # Errors
 /// When the backup has nothing of it, or lacks the contents of a claim; then nothing is changed. Later refusals are printed, and counted as an
 /// error at the end.
-pub fn restore(asked: &Restore, namespace: &str) -> Result<()> {
+pub fn restore(asked: &Restore, original: &str) -> Result<()> {
+    let namespace = asked.into_namespace.as_deref().unwrap_or(original);
     let (api, labels) = (Api { data_dir: &asked.cluster.data_dir }, asked.selector.as_deref().unwrap_or_default());
     let labels = LabelSelector::parse(labels).map_err(|error| anyhow!("--selector {labels}: {error}"))?;
     let mut directories = Directories::new(api, namespace)?;
+    if namespace != original {
+        let new = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
+        api.check(NAMESPACE, &new).context("--into-namespace")?;
+    }
+    let renamed = |backup: &Contents| renaming::renamed(backup, original, namespace);
     let select = |backup: &Contents| Part::select(api, backup, namespace, &labels);
     let needed = |backup: &Contents| select(backup)?.needed_directories(backup);
     let (backup, statics) = match crate::repository::url_in(&asked.file) {
         Some(url) => {
-            let stored = Stored::open(asked, url, &directories.scratch())?;
+            let mut stored = Stored::open(asked, url, &directories.scratch())?;
+            stored.contents = renamed(&stored.contents);
             directories.fetch(&stored, &needed(&stored.contents)?)?;
             (stored.contents, None)
         }
         None => {
-            let mut archive = Archive::open(&asked.file, Some(namespace), None)?;
-            let needed = (archive.contents.object_count > 0).then(|| needed(&archive.contents)).transpose()?;
+            let mut archive = Archive::open(&asked.file, Some(original), None)?;
+            let needed =
+                (archive.contents.object_count > 0).then(|| needed(&renamed(&archive.contents))).transpose()?;
             let mut statics = StaticVolumes::of(&archive.contents.manifest);
             archive.read_volumes(|member| match manifest::node_of(member) {
                 _ if needed.as_ref().is_some_and(|needed| !needed.contains(name_of(member))) => Ok(None),
-                Some(node) => directories.place(node, name_of(member)).map(Some),
-                None => statics.place(member),
+                None if namespace == original => statics.place(member),
+                _ => directories.place(member).map(Some),
             })?;
-            (archive.contents, Some(statics))
+            (renamed(&archive.contents), Some(statics))
         }
     };
     // Each restore deletes the volumes that another has not finished.
@@ -68,13 +77,15 @@ pub fn restore(asked: &Restore, namespace: &str) -> Result<()> {
 struct Part<'a> {
     api: Api<'a>,
     objects: Objects,
+    derived: Vec<Key>,
     sources: BTreeMap<Key, Result<Source>>,
 }
 
 impl<'a> Part<'a> {
     fn select(api: Api<'a>, backup: &Contents, namespace: &str, labels: &LabelSelector) -> Result<Part<'a>> {
-        let objects = selection::select(&backup.objects, namespace, labels);
-        ensure!(!objects.is_empty(), "the backup has nothing like that in namespace {namespace}");
+        let original = backup.renamed_from.as_deref().unwrap_or(namespace);
+        let Selection { chosen: objects, derived } = selection::select(&backup.objects, namespace, labels);
+        ensure!(!objects.is_empty(), "the backup has nothing like that in namespace {original}");
         let claims = objects.iter().filter(|(key, _)| key.kind == CLAIM);
         let sources: BTreeMap<Key, _> =
             claims.map(|(key, claim)| (key.clone(), claims::source(api, backup, key, claim))).collect();
@@ -88,7 +99,7 @@ impl<'a> Part<'a> {
             "the backup was made without --volumes: these claims would start empty: {}",
             lacking.join(", ")
         );
-        Ok(Part { api, objects, sources })
+        Ok(Part { api, objects, derived, sources })
     }
 
     fn needed_directories(&self, backup: &Contents) -> Result<BTreeSet<String>> {
@@ -112,8 +123,17 @@ impl<'a> Part<'a> {
         if let Some(object) = backup.objects.get(&Key::new(NAMESPACE, "", namespace)) {
             self.api.create(NAMESPACE, &fresh(NAMESPACE, object))?;
         }
-        let create = |key: &Key, object: &Value| self.create_one(backup, directories, key, object).map(Some);
-        let mut refused: usize = FIRST.iter().map(|first| self.for_each(|kind, _| kind == *first, create)).sum();
+        let mut refused = report(&definitions::needed(&backup.objects, &self.objects), |key, object| {
+            Ok(definitions::create(self.api, key, object)?.then(|| CREATED.into()))
+        });
+        let owners = Owners::new(self.api, backup);
+        let create = |key: &Key, object: &Value| self.create_one(backup, directories, &owners, key, object).map(Some);
+        let lacking: usize = FIRST.iter().map(|first| self.for_each(|kind, _| kind == *first, create)).sum();
+        // An operator would generate another password for the old data.
+        ensure!(
+            lacking == 0,
+            "{lacking} objects could not be created, so no workload was created; remove the cause and run this again"
+        );
         refused += self.for_each(is_copy, create);
         let is_claim = |kind: &str, _: &Value| kind == CLAIM;
         let mut failed = self.for_each(is_claim, |key, claim| self.check_claim(directories, key, claim).map(|()| None));
@@ -124,26 +144,40 @@ impl<'a> Part<'a> {
             failed == 0,
             "{failed} claims cannot get their data, so no workload was created; remove the cause and run this again"
         );
-        refused +=
-            self.for_each(|kind, object| !FIRST.contains(&kind) && kind != CLAIM && !is_copy(kind, object), create);
+        let depths = owners.depths();
+        let is_other = |kind: &str, object: &Value| !FIRST.contains(&kind) && kind != CLAIM && !is_copy(kind, object);
+        let mut others: Vec<_> = self.objects.iter().filter(|(key, object)| is_other(key.kind, object)).collect();
+        others.sort_by_key(|(key, _)| depths[key]);
+        refused += report(others, create);
+        refused += report(&self.objects, |key, object| {
+            Ok(owners.adopt(key, object)?.then(|| "lacks an owner that it had, which does not exist".into()))
+        });
+        self.name_the_rest(backup, namespace);
         ensure!(refused == 0, "{refused} objects could not be created");
         Ok(())
     }
 
-    /// Prints the outcome for each object, and returns the number of failures.
+    fn name_the_rest(&self, backup: &Contents, namespace: &str) {
+        let (events, derived): (Vec<&Key>, Vec<&Key>) = self.derived.iter().partition(|key| key.kind == EVENT);
+        for key in derived {
+            complain!("{}/{} is left to its controller", key.kind, key.name);
+        }
+        if !events.is_empty() {
+            complain!("{} events are left out", events.len());
+        }
+        let original = backup.renamed_from.as_deref().unwrap_or(namespace);
+        report(&definitions::related(&backup.objects, &self.objects, original), |key, object| {
+            let is_lacking = original != namespace || self.api.find(key, object)?.is_none();
+            Ok(is_lacking.then(|| "is left out: it acts on the whole cluster".into()))
+        });
+    }
+
     fn for_each(
         &self,
         is_due: impl Fn(&str, &Value) -> bool,
         work: impl Fn(&Key, &Value) -> Result<Option<String>>,
     ) -> usize {
-        let mut failures = 0;
-        for (key, object) in self.objects.iter().filter(|(key, object)| is_due(key.kind, object)) {
-            let outcome = work(key, object).inspect_err(|_| failures += 1);
-            if let Some(text) = outcome.unwrap_or_else(|why| Some(format!("refused: {why:#}"))) {
-                complain!("{}/{} {text}", key.kind, key.name);
-            }
-        }
-        failures
+        report(self.objects.iter().filter(|(key, object)| is_due(key.kind, object)), work)
     }
 
     fn source(&self, claim: &Key) -> Result<Source> {
@@ -161,23 +195,41 @@ impl<'a> Part<'a> {
         self.api.check(CLAIM, &fresh(CLAIM, claim))
     }
 
-    fn create_one(&self, backup: &Contents, directories: &Directories, key: &Key, object: &Value) -> Result<String> {
-        if let Some(why) = selection::reason_to_leave_out(key.kind, object) {
+    fn create_one(
+        &self,
+        backup: &Contents,
+        directories: &Directories,
+        owners: &Owners,
+        key: &Key,
+        object: &Value,
+    ) -> Result<String> {
+        let is_renamed = backup.renamed_from.is_some();
+        let harm = renaming::reason_to_leave_out(key.kind, object).filter(|_| is_renamed);
+        if let Some(why) = selection::reason_to_leave_out(key.kind, object).or(harm) {
             return Ok(format!("is left out: {why}"));
         }
+        let mut new = owners.fresh(key, object)?;
+        let notes = if is_renamed { renaming::set_apart(key.kind, &mut new) } else { Vec::new() };
         let text = if key.kind == CLAIM {
             let source = self.source(key)?;
             if source != Source::Itself {
-                claims::create(self.api, backup, directories, object, source)?;
+                claims::create(self.api, backup, directories, object, new, source)?;
             }
+            let volume = backup.manifest.find(&claims::volume_key(object).name);
+            let excluded = volume.map(|volume| volume.excluded.clone()).unwrap_or_default();
             match source {
                 Source::Itself => EXISTS,
                 Source::Excluded => "created empty: it is excluded from backups",
+                _ if !excluded.is_empty() => return Ok(format!("created; the backup is without {excluded}")),
                 Source::OldVolume => "created on its old volume",
                 _ => CREATED,
             }
         } else if !is_copy(key.kind, object) {
-            if self.api.create(key.kind, &fresh(key.kind, object))? { CREATED } else { EXISTS }
+            // A quota, or the node port that it has itself, would refuse an object that exists.
+            if self.api.find(key, object)?.is_none() && self.api.create(key.kind, &new)? {
+                return Ok([vec![CREATED], notes].concat().join(", "));
+            }
+            self.meet_existing(key, object)?
         } else if self.api.get(key)?.is_some() {
             EXISTS
         } else if snapshots::create(self.api, &backup.objects, directories, key, object)? {
@@ -187,4 +239,31 @@ impl<'a> Part<'a> {
         };
         Ok(text.into())
     }
+
+    fn meet_existing(&self, key: &Key, old: &Value) -> Result<&'static str> {
+        let is_default_account = key.kind == SERVICE_ACCOUNT && &*key.name == "default";
+        if is_default_account && self.api.change(key, old, |found| accounts::lost_settings(old, found))? {
+            return Ok("has its settings again");
+        }
+        let is_password = key.kind == SECRET && !selection::is_token(old);
+        if is_password && self.api.get(key)?.is_some_and(|found| found["data"] != old["data"]) {
+            return Ok("exists and stays as it is, with other data than in the backup");
+        }
+        Ok(EXISTS)
+    }
+}
+
+/// Prints the outcome for each object, and returns the number of failures.
+fn report<'a>(
+    objects: impl IntoIterator<Item = (&'a Key, &'a Value)>,
+    work: impl Fn(&Key, &Value) -> Result<Option<String>>,
+) -> usize {
+    let mut failures = 0;
+    for (key, object) in objects {
+        let outcome = work(key, object).inspect_err(|_| failures += 1);
+        if let Some(text) = outcome.unwrap_or_else(|why| Some(format!("refused: {why:#}"))) {
+            complain!("{}/{} {text}", key.kind, key.name);
+        }
+    }
+    failures
 }

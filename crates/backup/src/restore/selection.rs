@@ -1,13 +1,17 @@
 //! Which objects of a namespace a restore creates, and in which form.
 //!
-//! Objects that controllers derive from others are not created, because the controllers do that again. Neither are those that stand for
-//! something that was done once: it would be done again, to the restored data.
+//! Objects that Stead's controllers derive from others are not created, because they do that again. Neither are those
+//! that stand for something that was done once: it would be done again, to the restored data. What an operator owns
+//! does come back, because nobody knows whether the operator can make it again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use stead_api::{Key, LabelSelector, TextMap};
 use stead_control::facts::list;
-use stead_control::names::{CLAIM, ENDPOINTS, GROUP_SNAPSHOT, JOB, POD, SERVICE, SET_BACKUP, SET_RESTORE, SNAPSHOT};
+use stead_control::names::{
+    CLAIM, CONFIG_MAP, ENDPOINT_SLICE, ENDPOINTS, GROUP_SNAPSHOT, JOB, POD, REPLICA_SET, SECRET, SERVICE, SET_BACKUP,
+    SET_RESTORE, SNAPSHOT,
+};
 use stead_json::Value;
 use stead_kinds::defaulting::put;
 
@@ -28,19 +32,45 @@ const OLD: [&str; 9] = [
 
 pub type Objects = BTreeMap<Key, Value>;
 
-/// The objects that match, and the claims that those use.
-pub fn select(all: &Objects, namespace: &str, labels: &LabelSelector) -> Objects {
-    let own = || all.iter().filter(|(key, object)| *key.namespace == *namespace && !is_derived(all, key, object));
+pub struct Selection {
+    pub chosen: Objects,
+    /// Those that controllers and clients make again.
+    pub derived: Vec<Key>,
+}
+
+/// The objects that match, those that they own, and the claims that all these use.
+pub fn select(all: &Objects, namespace: &str, labels: &LabelSelector) -> Selection {
     let matches = |object: &Value| {
         let pairs = object["metadata"]["labels"].as_object().into_iter().flatten();
         labels.matches(&pairs.filter_map(|(name, value)| Some((name.clone(), value.as_str()?))).collect::<TextMap>())
     };
-    let matching: Vec<&Value> = own().map(|(_, object)| object).filter(|object| matches(object)).collect();
-    let is_used = |key: &Key| key.kind == CLAIM && matching.iter().any(|object| uses_claim(object, &key.name));
-    own()
-        .filter(|(key, object)| matches(object) || is_used(key))
-        .map(|(key, object)| (key.clone(), object.clone()))
-        .collect()
+    let own = all.iter().filter(|(key, _)| *key.namespace == *namespace);
+    let (mut found, mut others): (Vec<_>, Vec<_>) = own.partition(|(_, object)| matches(object));
+    let mut selection = Selection { chosen: Objects::new(), derived: Vec::new() };
+    while !found.is_empty() {
+        let uids: BTreeSet<&str> = found.iter().filter_map(|(_, object)| object["metadata"]["uid"].as_str()).collect();
+        let follows = |key: &Key, object: &Value| {
+            let mut owners = list(&object["metadata"]["ownerReferences"]).iter().filter_map(|one| one["uid"].as_str());
+            owners.any(|uid| uids.contains(uid))
+                || key.kind == CLAIM && found.iter().any(|(_, user)| uses_claim(user, &key.name))
+        };
+        let next = others.extract_if(.., |(key, object)| follows(key, object)).collect();
+        for (key, object) in std::mem::replace(&mut found, next) {
+            if is_derived(all, key, object) {
+                selection.derived.push(key.clone());
+            } else {
+                selection.chosen.insert(key.clone(), object.clone());
+            }
+        }
+    }
+    selection
+}
+
+/// Whether an object, or a reference to one, is of a kind that Stead itself looks after.
+pub fn is_built_in(object: &Value) -> bool {
+    let group = object["apiVersion"].as_str().and_then(|text| text.split_once('/')).map_or("", |(group, _)| group);
+    // The group of a custom resource has a dot.
+    !group.contains('.') || group == "stead.local" || group.ends_with("snapshot.storage.k8s.io")
 }
 
 fn controller(object: &Value) -> Option<&Value> {
@@ -52,7 +82,6 @@ fn is_derived(all: &Objects, key: &Key, object: &Value) -> bool {
     match key.kind {
         // A deleted claim has data for as long as a pod uses it. That of an ephemeral volume goes with its pod.
         CLAIM => owner.is_some_and(|owner| owner["kind"] == "Pod"),
-        _ if !object["metadata"]["deletionTimestamp"].is_null() => true,
         // Nobody can make a snapshot again. Those of a SetBackup come back with it.
         SNAPSHOT => {
             let group =
@@ -65,8 +94,10 @@ fn is_derived(all: &Objects, key: &Key, object: &Value) -> bool {
                     .get(&Key::new(SERVICE, &key.namespace, &key.name))
                     .is_some_and(|one| one["spec"]["selector"].is_object())
         }
-        // Tokens are of an account that is gone.
-        kind => owner.is_some() || DERIVED.contains(&kind) || object["type"] == "kubernetes.io/service-account-token",
+        CONFIG_MAP => &*key.name == "kube-root-ca.crt",
+        SECRET => false,
+        POD | JOB | REPLICA_SET | ENDPOINT_SLICE => owner.is_some(),
+        kind => DERIVED.contains(&kind) || is_built_in(object) && owner.is_some_and(is_built_in),
     }
 }
 
@@ -91,6 +122,7 @@ pub fn reason_to_leave_out(kind: &str, object: &Value) -> Option<&'static str> {
             && matches!(one["type"].as_str(), Some("Complete" | "Failed" | "SuccessCriteriaMet" | "FailureTarget"))
     };
     match (kind, status["phase"].as_str().unwrap_or_default()) {
+        _ if kind != CLAIM && object["metadata"]["deletionTimestamp"].is_string() => Some("it was being deleted"),
         (POD, "Succeeded" | "Failed") => Some("it had finished"),
         (JOB, _) if list(&status["conditions"]).iter().any(is_end) => Some("it had finished"),
         (JOB, _) if status["succeeded"].as_u64() > Some(0) => {
@@ -109,6 +141,10 @@ pub fn reason_to_leave_out(kind: &str, object: &Value) -> Option<&'static str> {
 /// Whether an object stands for data of a certain moment.
 pub fn is_copy(kind: &str, object: &Value) -> bool {
     kind == SNAPSHOT || kind == SET_BACKUP && object["spec"]["schedule"].is_null()
+}
+
+pub fn is_token(object: &Value) -> bool {
+    object["type"] == "kubernetes.io/service-account-token"
 }
 
 /// The object without what only the old one had.
@@ -135,6 +171,11 @@ pub fn fresh(kind: &str, old: &Value) -> Value {
             "namespaces" => drop(spec.remove("finalizers")),
             _ => {}
         }
+    }
+    // The old token is of an account that is gone. A controller fills in a new one.
+    if is_token(old) {
+        put(&mut object, "data", None);
+        put(&mut object["metadata"]["annotations"], "kubernetes.io/service-account.uid", None);
     }
     if kind == JOB && old["spec"]["manualSelector"] != true {
         put(&mut object["spec"], "selector", None);

@@ -45,6 +45,20 @@ pub struct Backup {
     /// Remove the backup with this id from the repository of --to
     #[arg(long, value_name = "ID", requires = "to", conflicts_with_all = ["list", "keep", "every"])]
     pub forget: Option<String>,
+    /// Copy files of a claim out of this archive or repository, into the new directory of --to
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, requires_all = ["claim", "to"])]
+    #[arg(conflicts_with_all = ["file", "verify", "volumes", "list", "forget", "every"])]
+    #[arg(conflicts_with_all = ["keep", "keep_daily", "keep_weekly", "keep_monthly"])]
+    pub extract: Option<PathBuf>,
+    /// Claim to extract from, also as NAMESPACE/NAME
+    #[arg(long, value_name = "NAME", requires = "extract")]
+    pub claim: Option<String>,
+    /// File or directory to extract, from the root of the volume; may be repeated (default: all)
+    #[arg(long, value_name = "PATH", requires = "extract")]
+    pub path: Vec<PathBuf>,
+    /// Name or id of the backup to extract from, of a cluster or a set (default: the cluster's newest complete one)
+    #[arg(long, value_name = "NAME", requires = "extract")]
+    pub backup: Option<String>,
     /// File with RESTIC_PASSWORD and the AWS_ variables (default: the environment, or the cluster's BackupRepository)
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub credentials: Option<PathBuf>,
@@ -75,6 +89,21 @@ pub struct Restore {
     /// Of the namespace only objects with these labels
     #[arg(long, short = 'l', value_name = "LABELS", requires = "namespace")]
     pub selector: Option<String>,
+    /// Restore it under this name, as a copy beside the original
+    #[arg(long, value_name = "NAME", requires = "namespace")]
+    pub into_namespace: Option<String>,
+    /// Of the namespace only the data of this claim, into a claim that exists and that no pod uses
+    #[arg(long, value_name = "NAME", requires = "namespace", conflicts_with = "selector")]
+    pub claim: Option<String>,
+    /// Claim that gets the data (default: the one of the same name)
+    #[arg(long, value_name = "NAME", requires = "claim", conflicts_with = "selector")]
+    pub into_claim: Option<String>,
+    /// Delete the files that this claim has now
+    #[arg(long, requires = "claim", conflicts_with = "selector")]
+    pub overwrite: bool,
+    /// Restore the volumes onto XFS: on this empty device, or in a file of this size
+    #[arg(long, value_name = "DISK", conflicts_with_all = ["namespace", "keep_volumes"])]
+    pub volume_disk: Option<String>,
     /// Name or id of the backup in the repository (default: the newest complete one)
     #[arg(long, value_name = "NAME")]
     pub backup: Option<String>,

@@ -1,0 +1,151 @@
+//! `--into-namespace`: makes a backup look as if its namespace had had another name.
+//!
+//! Guarantee: no object of a built-in kind gets anything that the original may still use: its volumes, ports,
+//! addresses, host names, or its place in a repository.
+
+use stead_api::Key;
+use stead_control::facts::list;
+use stead_control::names::{
+    CLAIM, CRON_JOB, DIRECTORY_PROVISIONER, INGRESS, NAMESPACE, SERVICE, SET_BACKUP, SNAPSHOT_CONTENT, VOLUME,
+};
+use stead_json::{Value, json};
+use stead_kinds::defaulting::put;
+
+use super::claims::PROVISIONED_BY;
+use crate::archive::Contents;
+
+/// Where workloads have the spec of their pods.
+const POD_SPECS: [&str; 3] = ["/spec", "/spec/template/spec", "/spec/jobTemplate/spec/template/spec"];
+/// The volumes of a pod that are the same in each namespace.
+const SHARED_VOLUMES: [&str; 7] = ["hostPath", "nfs", "iscsi", "fc", "rbd", "cephfs", "glusterfs"];
+
+pub fn renamed(backup: &Contents, from: &str, to: &str) -> Contents {
+    let mut copy = backup.clone();
+    if from == to {
+        return copy;
+    }
+    copy.renamed_from = Some(from.into());
+    copy.objects.remove(&Key::new(NAMESPACE, "", to));
+    let rename = |reference: &mut Value| {
+        if reference["namespace"] == from {
+            reference["namespace"] = json!(to);
+        }
+    };
+    for (mut key, mut object) in std::mem::take(&mut copy.objects) {
+        match key.kind {
+            NAMESPACE if *key.name == *from => {
+                key = Key::new(NAMESPACE, "", to);
+                object["metadata"]["name"] = json!(to);
+                object["metadata"]["labels"]["kubernetes.io/metadata.name"] = json!(to);
+            }
+            VOLUME => rename(&mut object["spec"]["claimRef"]),
+            SNAPSHOT_CONTENT => rename(&mut object["spec"]["volumeSnapshotRef"]),
+            "rolebindings.rbac.authorization.k8s.io" => items(&mut object, "subjects").for_each(rename),
+            _ => {}
+        }
+        if *key.namespace == *from {
+            key = Key::new(key.kind, to, &key.name);
+            rename(&mut object["metadata"]);
+        }
+        copy.objects.insert(key, object);
+    }
+    // The files of a static volume go into a provisioned one.
+    for entry in copy.manifest.volumes.iter_mut().filter(|entry| entry.member.is_some()) {
+        if entry.path.take().is_some()
+            && let Some(volume) = copy.objects.get_mut(&Key::new(VOLUME, "", &entry.name))
+        {
+            volume["metadata"]["annotations"] = json!({PROVISIONED_BY: DIRECTORY_PROVISIONER});
+            volume["spec"]["persistentVolumeReclaimPolicy"] = json!("Delete");
+            remove(&mut volume["spec"], &["local", "mountOptions"]);
+        }
+    }
+    copy
+}
+
+/// Why a copy must not have this object.
+pub fn reason_to_leave_out(kind: &str, object: &Value) -> Option<&'static str> {
+    let pods = || POD_SPECS.iter().filter_map(|path| object.pointer(path));
+    if kind == SET_BACKUP && object["spec"]["schedule"].is_string() {
+        Some("a copy runs no schedule of backups")
+    } else if kind == INGRESS || kind.ends_with(".gateway.networking.k8s.io") {
+        Some("it could take the original's requests")
+    } else if pods().any(|pod| pod["hostNetwork"] == true) {
+        Some("its pods could take the original's ports on their machines")
+    } else if pods().any(writes_outside) {
+        Some("its pods could write to the original's files, in a volume without a claim")
+    } else {
+        None
+    }
+}
+
+fn writes_outside(pod: &Value) -> bool {
+    let is_shared = |volume: &&Value| {
+        SHARED_VOLUMES.iter().any(|kind| volume[*kind].is_object() && volume[*kind]["readOnly"] != true)
+    };
+    let shared: Vec<&Value> = list(&pod["volumes"]).iter().filter(is_shared).map(|volume| &volume["name"]).collect();
+    let containers = list(&pod["containers"]).iter().chain(list(&pod["initContainers"]));
+    let mut mounts = containers.flat_map(|container| list(&container["volumeMounts"]));
+    mounts.any(|mount| mount["readOnly"] != true && shared.contains(&&mount["name"]))
+}
+
+/// Takes from a new object what is the original's. Returns what people have to know of that.
+pub fn set_apart(kind: &str, object: &mut Value) -> Vec<&'static str> {
+    let mut notes = Vec::new();
+    match kind {
+        CLAIM => {
+            remove(&mut object["spec"], &["volumeName", "selector"]);
+        }
+        CRON_JOB => {
+            object["spec"]["suspend"] = json!(true);
+            notes.push("suspended");
+        }
+        SERVICE => {
+            let pinned = ["metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs"];
+            let mut count = remove(&mut object["metadata"]["annotations"], &pinned);
+            count += remove(&mut object["spec"], &["loadBalancerIP", "externalIPs"]);
+            count += items(&mut object["spec"], "ports").map(|port| remove(port, &["nodePort"])).sum::<usize>();
+            notes.extend((count > 0).then_some("without the original's node ports and addresses"));
+        }
+        _ => {}
+    }
+    let mut host_ports = 0;
+    for path in POD_SPECS {
+        let Some(pod) = object.pointer_mut(path) else { continue };
+        for field in ["containers", "initContainers"] {
+            let ports = items(pod, field).flat_map(|container| items(container, "ports"));
+            host_ports += ports.map(|port| remove(port, &["hostPort", "hostIP"])).sum::<usize>();
+        }
+    }
+    notes.extend((host_ports > 0).then_some("without host ports"));
+    notes
+}
+
+fn items<'a>(value: &'a mut Value, field: &'static str) -> impl Iterator<Item = &'a mut Value> {
+    value.get_mut(field).and_then(Value::as_array_mut).into_iter().flatten()
+}
+
+/// Returns how many of the fields it had.
+fn remove(value: &mut Value, fields: &[&str]) -> usize {
+    let count = fields.iter().filter(|field| !value[**field].is_null()).count();
+    fields.iter().for_each(|field| put(value, field, None));
+    count
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pods_of_a_copy_may_read_their_machine_but_take_nothing_of_it() {
+        let job = |is_read_only: bool| {
+            let main = json!({"ports": [{"hostPort": 80}], "volumeMounts": [{"name": "a", "readOnly": is_read_only}]});
+            let pod = json!({"containers": [main], "volumes": [{"name": "a", "hostPath": {"path": "/srv"}}]});
+            json!({"spec": {"jobTemplate": {"spec": {"template": {"spec": pod}}}}})
+        };
+        assert!(reason_to_leave_out(CRON_JOB, &job(false)).is_some());
+        let mut reader = job(true);
+        assert_eq!(reason_to_leave_out(CRON_JOB, &reader), None);
+        assert_eq!(set_apart(CRON_JOB, &mut reader), ["suspended", "without host ports"]);
+        assert!(reader["spec"]["suspend"] == true && !reader.to_string().contains("hostPort"));
+    }
+}
