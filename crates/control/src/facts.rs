@@ -4,6 +4,7 @@
 //! may have been decoded before the object got its revision.
 
 pub mod backup;
+pub mod cluster;
 pub mod cost;
 pub mod daemonset;
 pub mod finalizers;

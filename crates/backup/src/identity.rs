@@ -1,0 +1,91 @@
+//! A cluster's identity: reads it, gives a restored cluster a new one, and lets that take over from its original.
+
+use std::path::Path;
+
+use anyhow::{Result, ensure};
+use jiff::Timestamp;
+use stead_cli::{client, tell};
+use stead_control::facts::cluster::{ANCESTORS, ID, NAME, SUSPENDED_SINCE};
+use stead_json::{Value, json};
+use stead_repository::Identity;
+
+const PATH: &str = "/api/v1/namespaces/kube-system";
+const ANCESTORS_MAX: usize = 16;
+const WORD_CHARACTERS_MAX: usize = 63;
+
+/// Reads the namespace kube-system. The name is empty before the first backup into a repository.
+pub fn of(namespace: &Value) -> Identity {
+    let annotation = |name: &str| namespace["metadata"]["annotations"][name].as_str();
+    let ancestors: Vec<String> = annotation(ANCESTORS).unwrap_or_default().split_terminator(',').map(word).collect();
+    Identity {
+        id: word(annotation(ID).or(namespace["metadata"]["uid"].as_str()).unwrap_or_default()),
+        name: word(annotation(NAME).unwrap_or_default()),
+        has_taken_over: !ancestors.is_empty() && annotation(SUSPENDED_SINCE).is_none(),
+        ancestors,
+    }
+}
+
+/// The text as it can stand in restic's tags and in a column.
+pub fn word(text: &str) -> String {
+    let plain = |letter: char| if letter.is_alphanumeric() || "._".contains(letter) { letter } else { '-' };
+    text.trim().chars().take(WORD_CHARACTERS_MAX).map(plain).collect()
+}
+
+pub(crate) fn of_running(data_dir: &Path) -> Result<Identity> {
+    Ok(of(&client::get(data_dir, PATH)?))
+}
+
+/// What sets a restored cluster apart from its original.
+pub(crate) struct Renewal {
+    id: String,
+    time: Timestamp,
+}
+
+impl Renewal {
+    pub fn new() -> Result<Renewal> {
+        let id = format!("{:016x}{:016x}", stead_io::random::number()?, stead_io::random::number()?);
+        Ok(Renewal { id, time: stead_io::clock::now() })
+    }
+
+    pub fn apply(&self, namespace: &mut Value) {
+        let Identity { id, mut ancestors, .. } = of(namespace);
+        ancestors.insert(0, id);
+        ancestors.truncate(ANCESTORS_MAX);
+        let annotations = &mut namespace["metadata"]["annotations"];
+        annotations[ID] = json!(self.id);
+        annotations[ANCESTORS] = json!(ancestors.join(","));
+        annotations[SUSPENDED_SINCE] = stead_control::facts::time(self.time);
+    }
+}
+
+/// `stead backup --take-over`.
+pub(crate) fn take_over(data_dir: &Path) -> Result<()> {
+    let identity = of_running(data_dir)?;
+    ensure!(!identity.ancestors.is_empty(), "this cluster was not restored, so none of its schedules is suspended");
+    let patch = json!({"metadata": {"annotations": {SUSPENDED_SINCE: null}}});
+    let (code, answer) = client::request(data_dir, "PATCH", PATH, "application/merge-patch+json", &patch.to_string())?;
+    ensure!(code == 200, "{}", answer["message"].as_str().unwrap_or("the server refused"));
+    tell!(
+        "cluster {} has taken over from {:.8}, and its schedules run; the original's backups stay until you --forget them",
+        identity.label(),
+        identity.ancestors[0]
+    );
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_restore_gives_a_new_id_and_keeps_the_name() {
+        let mut namespace = json!({"metadata": {"uid": "first", "annotations": {NAME: "shop, east"}}});
+        Renewal::new().unwrap().apply(&mut namespace);
+        let copy = of(&namespace);
+        Renewal::new().unwrap().apply(&mut namespace);
+        let second = of(&namespace);
+        assert_eq!(second.ancestors, [copy.id.as_str(), "first"]);
+        assert_eq!(second.name, "shop--east");
+        assert!(second.id != copy.id && !second.has_taken_over);
+    }
+}
