@@ -68,7 +68,7 @@ const RULES: &[(&str, &[Rule])] = &[
 const CHECKS: &[(&str, &[Check])] = &[
     ("pods", &[limits::pod, podsecurity::pod]),
     ("persistentvolumeclaims", &[limits::claim]),
-    ("setbackups.stead.local", &[backup::schedules]),
+    ("setbackups.stead.local", &[backup::schedules, backup::series]),
     ("backuprepositories.stead.local", &[backup::schedules]),
     ("setrestores.stead.local", &[backup::source_namespace]),
     ("namespaces", &[podsecurity::namespace]),

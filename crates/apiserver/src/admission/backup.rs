@@ -25,6 +25,25 @@ pub(super) fn schedules(
     if errors.is_empty() { Ok(()) } else { Err(pending.invalid(errors)) }
 }
 
+/// A backup that counts as a schedule's displaces the schedule's older ones from the repository.
+pub(super) fn series(
+    _: &mut Context,
+    request: &Request,
+    pending: &mut PendingWrite,
+    _: &mut AdmissionOutput,
+) -> Result<(), Status> {
+    const SCHEDULE: &str = "stead.local/schedule";
+    let schedule = pending.new["metadata"]["annotations"][SCHEDULE].as_str();
+    let is_new = schedule.is_some() && schedule != pending.old.as_ref().and_then(|old| old.meta.annotation(SCHEDULE));
+    let is_administrator = request.user.groups.iter().any(|group| group == "system:masters");
+    if is_new && pending.new["spec"]["repository"].is_string() && !is_administrator {
+        return Err(
+            pending.forbidden(&format!("it has a repository, so only its schedule may set the annotation {SCHEDULE}"))
+        );
+    }
+    Ok(())
+}
+
 /// Only somebody who could restore a backup in its own namespace may bring its data into another.
 pub(super) fn source_namespace(
     ctx: &mut Context,
