@@ -85,7 +85,7 @@ fn backup() -> Value {
         json!({"template": text(), "ordinal": ordinal, "claim": text(), "size": text(), "snapshot": text(), "content": text(), "spec": any, "source": any}),
     );
     let status = status(json!({
-        "phase": described("Pending, Preparing, Copying, Resuming, Uploading, Ready, Unavailable or Failed. Scheduled for a schedule.", text()),
+        "phase": described("Pending, Preparing, Copying, Resuming, Uploading, Ready, Unavailable or Failed. Scheduled or Suspended for a schedule.", text()),
         "size": described("The capacity of all volumes.", text()),
         "volumes": described("Each claim with its VolumeSnapshot.", list(volume)),
         "statefulSet": described("The StatefulSet as it was.", any),
@@ -146,7 +146,13 @@ fn with_schedule(mut fields: Value) -> Value {
 fn repository() -> Value {
     let check = json!({"schedule": described("The default is Sunday at 05:00 UTC.", text()),
         "parts": described("Each check reads the next of so many parts of the data. The default is 1.", count())});
+    let minimum = json!({"keep": count(), "keepDaily": count(), "keepWeekly": count(), "keepMonthly": count(),
+        "daysAfterChange": described("For so many days after a change of a schedule's times or rules, its earlier backups stay. The default is 7.",
+            json!({"type": "integer", "minimum": 0, "maximum": 3650}))});
     let spec = json!({
+        "access": described("With AppendOnly this cluster removes no backups. The default is ReadWrite.",
+            json!({"type": "string", "enum": ["ReadWrite", "AppendOnly", "ReadOnly"]})),
+        "minimumRetention": described("What stays of each SetBackup schedule, whatever its own rules say.", object(&[], minimum)),
         "url": described("s3://BUCKET/PATH, s3:https://HOST/BUCKET/PATH or local:/DIRECTORY.", immutable(text())),
         "secretRef": described("A Secret with RESTIC_PASSWORD and the AWS_ variables.", object(&["namespace", "name"], json!({"namespace": text(), "name": text()}))),
         "namespaces": described("Those whose SetBackups and SetRestores may use it. The default is all.", list(text())),
@@ -158,12 +164,17 @@ fn repository() -> Value {
         "id": described("Of the restic repository. No other is accepted in its place.", text()),
         "observedGeneration": {"type": "integer"}, "checks": {"type": "integer"}, "progress": text(),
         "lastOpenTime": text(), "lastScheduleTime": text(), "lastSuccessfulTime": text(), "lastCheckTime": text(),
-        "openError": text(), "backupError": text(), "checkError": text(),
+        "openError": text(), "backupError": text(), "pruneError": text(),
+        "checkError": described("The damage that the last complete check has found.", text()),
+        "damagedBackups": described("The ids of the backups that it concerns.", list(text())),
+        "checkFailure": described("Why the last check did not run to its end.", text()),
     }));
-    described(
-        "A restic repository for backups.",
-        object(&["spec"], json!({"spec": object(&["url", "secretRef"], spec), "status": status})),
-    )
+    let spec = with_rule(
+        object(&["url", "secretRef"], spec),
+        "!has(self.clusterBackups) || !has(self.access) || self.access != 'ReadOnly'",
+        "a read-only repository cannot have clusterBackups",
+    );
+    described("A restic repository for backups.", object(&["spec"], json!({"spec": spec, "status": status})))
 }
 
 fn volume_move() -> Value {

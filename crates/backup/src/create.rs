@@ -28,13 +28,18 @@ pub fn run(asked: &Backup) -> Result<()> {
     if let Some(listed) = &asked.list {
         return repository::list(asked, listed.as_deref().or(asked.to.as_ref().and_then(|to| to.to_str())));
     }
+    if asked.take_over {
+        return crate::identity::take_over(&asked.cluster.data_dir);
+    }
     let needs_url = asked.forget.is_some()
+        || asked.prune
         || asked.credentials.is_some()
         || asked.keep_daily.or(asked.keep_weekly).or(asked.keep_monthly).is_some();
     match (url, &asked.verify, &asked.to, &asked.file) {
         (Some(url), Some(_), ..) => repository::verify(asked, url),
         (Some(url), ..) => match &asked.forget {
             Some(id) => repository::forget(asked, url, id),
+            None if asked.prune => repository::prune(asked, url),
             None => schedule::repeat(asked, url, || repository::write(asked, url)),
         },
         _ if needs_url => bail!("these flags are for a repository: --to s3://BUCKET/PATH or --to local:/DIRECTORY"),

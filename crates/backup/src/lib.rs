@@ -5,6 +5,7 @@
 
 pub mod checkpoint;
 pub mod create;
+pub mod identity;
 pub mod inventory;
 pub mod manifest;
 pub mod orders;

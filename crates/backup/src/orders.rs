@@ -78,6 +78,9 @@ pub struct Made {
     /// The claims that could not be read or whose machines have not taken part, and the nodes that were out of reach.
     pub missed: Vec<String>,
     pub absent: BTreeSet<String>,
+    /// Why older backups or their data have not been removed.
+    #[serde(default)]
+    pub prune_error: Option<String>,
 }
 
 impl Made {

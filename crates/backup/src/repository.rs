@@ -1,4 +1,4 @@
-//! `stead backup` with a repository: writes, lists, verifies and forgets backups, and opens one for `stead restore`.
+//! `stead backup` with a repository: writes, lists, verifies, forgets and prunes backups, and opens one for `stead restore`.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -11,7 +11,8 @@ use stead_cli::flags::Backup as Flags;
 use stead_cli::table::Table;
 use stead_cli::{complain, tell};
 use stead_io::channel::Watcher;
-use stead_repository::{Access, Backup, Retention, Task, parse_settings};
+use stead_repository::retention::{self, Verdicts};
+use stead_repository::{Access, Backup, LOCK_WAIT, Mode, Report, Retention, Task, parse_settings};
 
 use crate::orders::{self, Made, Order};
 
@@ -70,14 +71,20 @@ pub fn open(data_dir: &Path, url: &str, credentials: Option<&Path>, may_create: 
     during("opening the repository", |watcher| access.open(may_create, watcher))
 }
 
+fn retention_of(asked: &Flags) -> Option<Retention> {
+    let [last, daily, weekly, monthly] =
+        [asked.keep, asked.keep_daily, asked.keep_weekly, asked.keep_monthly].map(|count| count.map_or(0, usize::from));
+    Some(Retention { last, daily, weekly, monthly }).filter(|rule| *rule != Retention::default())
+}
+
 pub fn write(asked: &Flags, url: &str) -> Result<()> {
     let session = orders::open(&asked.cluster.data_dir, "")?;
     // A directory that had a repository may be a disk that is not mounted.
     let is_new = !crate::schedules::has_succeeded(&asked.cluster.data_dir, url);
     let (access, _) = open(&asked.cluster.data_dir, url, asked.credentials.as_deref(), is_new)?;
-    let [last, daily, weekly, monthly] =
-        [asked.keep, asked.keep_daily, asked.keep_weekly, asked.keep_monthly].map(|count| count.map_or(0, usize::from));
-    let retention = Some(Retention { last, daily, weekly, monthly }).filter(|rule| *rule != Retention::default());
+    ensure!(access.mode != Mode::ReadOnly, "{url} is read-only for this cluster");
+    let retention = retention_of(asked);
+    during("waiting for a pruning to end", |watcher| access.run::<()>(&Task::AwaitPruning, watcher))?;
     let made: Made =
         during("writing the backup", |watcher| session.call(&Order::BackUpCluster { access, retention }, watcher))?;
     let Made { backup, objects, paused_milliseconds: paused, .. } = &made;
@@ -86,6 +93,9 @@ pub fn write(asked: &Flags, url: &str) -> Result<()> {
         "wrote {name} to {url}: {objects} objects, {volumes} volumes with {mebibytes} MiB, whose pods were paused for {paused} ms"
     );
     crate::create::tell_gaps(&made.manifest, Duration::from_millis(*paused));
+    if let Some(why) = &made.prune_error {
+        complain!("stead: the backup is written, but the pruning has failed: {why}");
+    }
     made.require_complete()
 }
 
@@ -98,32 +108,71 @@ pub fn list(asked: &Flags, url: Option<&str>) -> Result<()> {
         "the cluster has no BackupRepository with its Secret; name a repository: stead backup --list s3://BUCKET/PATH"
     );
     for access in all {
-        let mut table = Table::new(&["name", "id", "time", "of", "volumes", "size"]);
-        for backup in during("opening the repository", |watcher| access.open(false, watcher))?.1 {
-            let of = match (backup.set.as_str(), backup.is_incomplete) {
-                ("", false) => "cluster".into(),
-                ("", true) => "cluster, incomplete".into(),
-                (set, _) => format!("set {}/{set}", backup.namespace),
-            };
-            let cells = [
-                backup.name,
-                backup.id,
-                format!("{:.0}", backup.time),
-                of,
-                backup.volumes.to_string(),
-                format!("{}Mi", backup.bytes.div_ceil(1 << 20)),
-            ];
-            table.row(cells.map(|cell| cell.replace(char::is_control, " ")));
-        }
-        tell!("{}\n{}", access.url, table.to_string().trim_end());
+        let (_, backups) = during("opening the repository", |watcher| access.open(false, watcher))?;
+        tell!("{}\n{}", access.url, table(&backups, &retention::judge_all(&backups, None)));
     }
     Ok(())
 }
 
+fn table(backups: &[Backup], verdicts: &Verdicts) -> String {
+    let mut table = Table::new(&["name", "id", "time", "of", "volumes", "size", "cluster", "kept"]);
+    for backup in backups {
+        let subject =
+            if backup.set.is_empty() { "cluster".into() } else { format!("set {}/{}", backup.namespace, backup.set) };
+        let flaw = match backup.damage {
+            Some(_) => ", damaged",
+            None if backup.is_incomplete => ", incomplete",
+            None => "",
+        };
+        let kept = match verdicts.get(&backup.id) {
+            None => "no rule".into(),
+            Some(reasons) if reasons.is_empty() => "expired".into(),
+            Some(reasons) => reasons.iter().map(ToString::to_string).collect::<Vec<String>>().join(", "),
+        };
+        let cells = [
+            backup.name.clone(),
+            backup.id.clone(),
+            format!("{:.0}", backup.time),
+            subject + flaw,
+            backup.volumes.to_string(),
+            format!("{}Mi", backup.bytes.div_ceil(1 << 20)),
+            backup.cluster.label(),
+            kept,
+        ];
+        table.row(cells.map(|cell| cell.replace(char::is_control, " ")));
+    }
+    table.to_string().trim_end().into()
+}
+
 pub fn verify(asked: &Flags, url: &str) -> Result<()> {
     let (access, backups) = open(&asked.cluster.data_dir, url, asked.credentials.as_deref(), false)?;
-    during("reading the repository", |watcher| access.run::<()>(&Task::Check { part: 0, parts: 1 }, watcher))?;
+    let report: Report =
+        during("reading the repository", |watcher| access.run(&Task::Check { part: 0, parts: 1 }, watcher))?;
+    for finding in report.findings() {
+        complain!("stead: {finding}");
+    }
+    ensure!(
+        report.summary().is_none(),
+        "repository {url}: it is damaged: {} of {} backups cannot be restored whole; write a new backup, then --forget these",
+        report.damaged.len(),
+        backups.len()
+    );
     tell!("{url} is intact: {} backups", backups.len());
+    Ok(())
+}
+
+/// `--prune`: the retention of clusters that may only append.
+pub fn prune(asked: &Flags, url: &str) -> Result<()> {
+    let (access, backups) = open(&asked.cluster.data_dir, url, asked.credentials.as_deref(), false)?;
+    let verdicts = retention::judge_all(&backups, retention_of(asked));
+    if asked.dry_run {
+        tell!("{}", table(&backups, &verdicts));
+        return Ok(());
+    }
+    let forgotten = retention::expired(verdicts);
+    let count = forgotten.len();
+    during("pruning", |watcher| access.run::<()>(&Task::Prune { forgotten, patience: LOCK_WAIT }, watcher))?;
+    tell!("removed {count} of {} backups from {url}", backups.len());
     Ok(())
 }
 
@@ -133,7 +182,14 @@ pub fn forget(asked: &Flags, url: &str, id: &str) -> Result<()> {
         .iter()
         .find(|backup| backup.id == id)
         .with_context(|| format!("{url} has no backup with the id {id}; --list shows them"))?;
-    during("pruning", |watcher| access.run::<()>(&Task::Prune { forgotten: vec![id.into()] }, watcher))?;
+    let task = Task::Prune { forgotten: vec![id.into()], patience: LOCK_WAIT };
+    if let Err(error) = during("pruning", |watcher| access.run::<()>(&task, watcher)) {
+        // Another damaged backup stops only the deletion of data.
+        if !access.open(false, &mut |_| Ok(())).is_ok_and(|(_, listed)| listed.iter().all(|backup| backup.id != id)) {
+            return Err(error);
+        }
+        complain!("stead: {error:#}");
+    }
     complain!("{} is forgotten; a pruning after a day frees its data", backup.name);
     Ok(())
 }

@@ -47,7 +47,8 @@ const MOUNT_DEPTH: usize = 3;
 /// # Errors
 /// When the data directory is in use, or the archive is damaged. Nothing is left of it then.
 pub fn run(asked: &Restore) -> Result<()> {
-    let needs_url = asked.backup.is_some() || asked.credentials.is_some() || asked.machines_lost;
+    let needs_url =
+        asked.backup.is_some() || asked.of_cluster.is_some() || asked.credentials.is_some() || asked.machines_lost;
     ensure!(
         !needs_url || url_in(&asked.file).is_some(),
         "these flags are for a repository: s3://BUCKET/PATH or local:/DIRECTORY"

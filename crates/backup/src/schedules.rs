@@ -27,7 +27,7 @@ pub struct Schedule {
 
 pub fn all(snapshot: &Snapshot, data_dir: Option<&PathBuf>) -> Vec<Schedule> {
     let of_sets = snapshot.list(SET_BACKUP, "").filter_map(|backup| of_set(backup));
-    let of_repositories = snapshot.list(REPOSITORY, "").filter_map(|repository| of_repository(repository));
+    let of_repositories = snapshot.list(REPOSITORY, "").filter_map(|repository| of_repository(snapshot, repository));
     of_sets.chain(of_repositories).chain(data_dir.into_iter().flat_map(|data_dir| of_archives(data_dir))).collect()
 }
 
@@ -44,10 +44,10 @@ fn of_set(backup: &Object) -> Option<Schedule> {
     })
 }
 
-fn of_repository(repository: &Object) -> Option<Schedule> {
+fn of_repository(snapshot: &Snapshot, repository: &Object) -> Option<Schedule> {
     let value = repository.value();
     let (trouble, name) =
-        (stead_control::repository::trouble(&value["status"]), format!("backuprepository/{}", repository.key.name));
+        (stead_control::repository::trouble(snapshot, repository), format!("backuprepository/{}", repository.key.name));
     let last_success = value["status"]["lastSuccessfulTime"].as_str().and_then(|text| text.parse().ok());
     (trouble.is_some() || value["spec"]["clusterBackups"].is_object()).then(|| Schedule {
         namespace: String::new(),

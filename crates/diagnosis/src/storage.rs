@@ -70,13 +70,24 @@ pub fn snapshot(cluster: &Cluster, _: &Object, value: &Value) -> Option<Advice> 
     advice!("cannot be restored: {why}", "correct that, or take another snapshot")
 }
 
-pub fn repository(_: &Cluster, _: &Object, value: &Value) -> Option<Advice> {
-    let why = stead_control::repository::trouble(&value["status"])?;
+fn suspended() -> Option<Advice> {
+    advice!(
+        "runs no schedules, because this cluster is a restored copy",
+        "if it replaces the original, run `stead backup --take-over`"
+    )
+}
+
+pub fn repository(cluster: &Cluster, repository: &Object, value: &Value) -> Option<Advice> {
+    let why = stead_control::repository::trouble(cluster.snapshot, repository)?;
+    if value["status"]["openError"].is_null() && stead_control::repository::is_suspended(cluster.snapshot, repository) {
+        return suspended();
+    }
     advice!("does not work: {why}", "check its URL, its Secret and the room in it")
 }
 
 pub fn backup(cluster: &Cluster, backup: &Object, value: &Value) -> Option<Advice> {
     match (message(value, "Healthy", "False"), value["status"]["message"].as_str()) {
+        _ if value["status"]["phase"] == "Suspended" => suspended(),
         (Some(why), _) => advice!("has no current backup: {why}", "correct that before its next turn"),
         // Its schedule speaks for it.
         _ if cluster.controller_of(backup).is_some() => None,

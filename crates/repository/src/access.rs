@@ -16,6 +16,19 @@ pub struct Access {
     pub id: Option<String>,
     pub(crate) location: Location,
     pub(crate) key: Key,
+    #[serde(default)]
+    pub mode: Mode,
+}
+
+/// What a cluster may do in a repository.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Mode {
+    #[default]
+    ReadWrite,
+    /// It removes nothing but locks.
+    AppendOnly,
+    /// It writes nothing, not even locks.
+    ReadOnly,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -79,7 +92,13 @@ impl Access {
             }
             _ => bail!("{url} is no repository; write {FORMS}"),
         };
-        Ok(Access { url: url.into(), id: None, location, key: Key::Password(required("RESTIC_PASSWORD")?) })
+        Ok(Access {
+            url: url.into(),
+            id: None,
+            mode: Mode::default(),
+            location,
+            key: Key::Password(required("RESTIC_PASSWORD")?),
+        })
     }
 }
 

@@ -1,35 +1,56 @@
-//! The files of a repository under restic's names, for `rustic_core`.
+//! The files of a repository under restic's names, in a directory or a bucket.
 //!
 //! `rustic_backend` would bring a second HTTP client and a second library for cryptography.
 
 mod bucket;
 mod directory;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::OnceLock;
+use std::sync::{Mutex, PoisonError};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail};
 use bytes::Bytes;
-use rustic_core::{BytesList, ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend};
+use rustic_core::{BytesList, FileType, Id};
 
 use crate::access::Location;
+use crate::failure::Kind;
+use crate::parallel;
 
-const CONFIG: &str = "config";
+pub const CONFIG: &str = "config";
+pub const LOCKS: &str = "locks";
+/// Beyond this, each tree takes a request of its own.
+const CACHE_BYTES_MAX: usize = 64 << 20;
+const LISTINGS_MAX: usize = 100;
 
+/// [`Kind::of`] has to know the errors: a missing file must not look like an outage, nor the reverse.
 trait Files: Send + Sync {
     /// The last parts of the paths at or below this one, with the files' sizes.
     fn list(&self, path: &str) -> Result<Vec<(String, u64)>>;
+    /// Returns less than the range if the file ends before.
     fn read(&self, path: &str, range: Option<Range<u64>>) -> Result<Vec<u8>>;
     /// The file appears whole and on disk, or not at all.
     fn write(&self, path: &str, content: &BytesList) -> Result<()>;
+    /// A missing file is no error.
     fn remove(&self, path: &str) -> Result<()>;
     fn create(&self) -> Result<()>;
 }
 
 pub struct Backend {
     files: Box<dyn Files>,
-    /// The library may report only a consequence of it, or nothing.
-    pub first_error: OnceLock<String>,
+    tree_packs: Mutex<BTreeMap<Id, Bytes>>,
+}
+
+pub fn path_of(kind: FileType, id: &Id) -> String {
+    match kind {
+        FileType::Config => CONFIG.into(),
+        FileType::Pack => path_in(&format!("data/{}", &id.to_hex()[..2]), id),
+        _ => path_in(kind.dirname(), id),
+    }
+}
+
+pub fn path_in(directory: &str, id: &Id) -> String {
+    format!("{directory}/{}", id.to_hex().as_str())
 }
 
 impl Backend {
@@ -38,69 +59,82 @@ impl Backend {
             Location::Directory(path) => Box::new(directory::Directory(path.clone())),
             Location::Bucket(access) => Box::new(bucket::Bucket::new(access)?),
         };
-        Ok(Backend { files, first_error: OnceLock::new() })
+        Ok(Backend { files, tree_packs: Mutex::default() })
     }
 
-    /// After one failure all calls fail at once, so that a task neither goes on with a gap nor waits for each of its files.
-    fn attempt<T>(&self, verb: &str, path: &str, work: impl FnOnce(&str) -> Result<T>) -> RusticResult<T> {
-        let outcome = match self.first_error.get() {
-            Some(earlier) => Err(earlier),
-            None => work(path).map_err(|error| self.first_error.get_or_init(|| format!("{verb} {path}: {error:#}"))),
+    pub fn create(&self) -> Result<()> {
+        self.files.create().context("create it")
+    }
+
+    pub fn has_config(&self) -> Result<bool> {
+        Ok(self.files.list(CONFIG).context("list config")?.iter().any(|(name, _)| name == CONFIG))
+    }
+
+    /// The sizes of the files in a directory.
+    pub fn list(&self, directory: &str) -> Result<BTreeMap<Id, u64>> {
+        let all = self.files.list(&format!("{directory}/")).with_context(|| format!("list {directory}/"))?;
+        Ok(all.into_iter().filter_map(|(name, size)| Some((name.parse().ok()?, size))).collect())
+    }
+
+    pub fn read(&self, path: &str) -> Result<Bytes> {
+        Ok(self.files.read(path, None).with_context(|| format!("read {path}"))?.into())
+    }
+
+    /// All files of a directory that other tasks may be changing. They write a file's successor before they remove it,
+    /// so the listing is repeated until it shows nothing new.
+    pub fn read_all(&self, directory: &str) -> Result<BTreeMap<Id, Bytes>> {
+        let mut files = BTreeMap::new();
+        for _ in 0..LISTINGS_MAX {
+            let listed = self.list(directory)?;
+            let new: Vec<Id> = listed.keys().filter(|id| !files.contains_key(*id)).copied().collect();
+            if new.is_empty() {
+                files.retain(|id, _| listed.contains_key(id));
+                return Ok(files);
+            }
+            let read = parallel::map(&new, |id| match self.read(&path_in(directory, id)) {
+                Err(error) if Kind::of(&error) == Kind::NotFound => Ok(None),
+                content => Ok(Some((*id, content?))),
+            })?;
+            files.extend(read.into_iter().flatten());
+        }
+        bail!("the files in {directory}/ change faster than they can be read")
+    }
+
+    /// A pack of trees is read whole and kept, because its other trees are needed next.
+    pub fn read_in_pack(&self, pack: &Id, is_tree: bool, offset: u32, length: u32) -> Result<Bytes> {
+        let path = path_of(FileType::Pack, pack);
+        let end = u64::from(offset) + u64::from(length);
+        let whole = if is_tree { self.tree_pack(pack)? } else { None };
+        let part = match whole {
+            Some(whole) => whole.slice(whole.len().min(offset as usize)..whole.len().min(end as usize)),
+            None => self.files.read(&path, Some(offset.into()..end)).with_context(|| format!("read {path}"))?.into(),
         };
-        outcome.map_err(|why| RusticError::new(ErrorKind::Backend, why.as_str()))
-    }
-}
-
-fn path_of(kind: FileType, id: &Id) -> String {
-    let hex = id.to_hex();
-    match kind {
-        FileType::Config => CONFIG.into(),
-        FileType::Pack => format!("data/{}/{}", &hex[..2], hex.as_str()),
-        _ => format!("{}/{}", kind.dirname(), hex.as_str()),
-    }
-}
-
-impl ReadBackend for Backend {
-    fn location(&self) -> String {
-        "the repository".into()
+        if part.len() != length as usize {
+            return Err(Kind::Damaged.error(format!("{path} is shorter than its index says")));
+        }
+        Ok(part)
     }
 
-    fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {
-        let is_config = kind == FileType::Config;
-        let id_of = |name: &str| if is_config { (name == CONFIG).then(Id::default) } else { name.parse().ok() };
-        self.attempt("list", &if is_config { CONFIG.into() } else { format!("{}/", kind.dirname()) }, |path| {
-            let own = self.files.list(path)?.into_iter().filter_map(|(name, size)| Some((id_of(&name)?, size)));
-            own.map(|(id, size)| Ok((id, size.try_into().context("a file has more than 4 GiB")?))).collect()
-        })
+    fn tree_pack(&self, pack: &Id) -> Result<Option<Bytes>> {
+        let mut packs = self.tree_packs.lock().unwrap_or_else(PoisonError::into_inner);
+        if !packs.contains_key(pack) && packs.values().map(Bytes::len).sum::<usize>() < CACHE_BYTES_MAX {
+            packs.insert(*pack, self.read(&path_of(FileType::Pack, pack))?);
+        }
+        Ok(packs.get(pack).cloned())
     }
 
-    fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
-        self.attempt("read", &path_of(kind, id), |path| Ok(self.files.read(path, None)?.into()))
+    pub fn write(&self, path: &str, content: impl Into<BytesList>) -> Result<()> {
+        self.files.write(path, &content.into()).with_context(|| format!("write {path}"))
     }
 
-    fn read_partial(&self, kind: FileType, id: &Id, _: bool, offset: u32, length: u32) -> RusticResult<Bytes> {
-        self.attempt("read", &path_of(kind, id), |path| {
-            let part = self.files.read(path, Some(offset.into()..u64::from(offset) + u64::from(length)))?;
-            ensure!(part.len() == length as usize, "it is shorter than its index says");
-            Ok(part.into())
-        })
+    /// Writes a file under its digest.
+    pub fn add(&self, directory: &str, content: Vec<u8>) -> Result<Id> {
+        let id = crate::cipher::id_of(&content);
+        self.write(&path_in(directory, &id), content)?;
+        Ok(id)
     }
 
-    fn warmup_path(&self, kind: FileType, id: &Id) -> String {
-        path_of(kind, id)
-    }
-}
-
-impl WriteBackend for Backend {
-    fn create(&self) -> RusticResult<()> {
-        self.attempt("create", "it", |_| self.files.create())
-    }
-
-    fn write_bytes(&self, kind: FileType, id: &Id, _: bool, content: BytesList) -> RusticResult<()> {
-        self.attempt("write", &path_of(kind, id), |path| self.files.write(path, &content))
-    }
-
-    fn remove(&self, kind: FileType, id: &Id, _: bool) -> RusticResult<()> {
-        self.attempt("remove", &path_of(kind, id), |path| self.files.remove(path))
+    pub fn remove(&self, path: &str) -> Result<()> {
+        self.files.remove(path).with_context(|| format!("remove {path}"))
     }
 }

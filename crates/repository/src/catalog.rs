@@ -1,12 +1,20 @@
 //! The backups of a repository, as the tags of its snapshots describe them. Tags survive `restic copy`, which the ids of snapshots do not.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use rustic_core::FileType;
 use rustic_core::repofile::SnapshotFile;
 use serde::{Deserialize, Serialize};
+
+use crate::backend::path_of;
+use crate::failure::Kind;
+use crate::identity::Identity;
+use crate::library::Files;
+use crate::open::Opened;
+use crate::retention::Policy;
 
 /// The member with the objects of a backup.
 pub const RECORD: &str = "record";
@@ -28,6 +36,75 @@ pub struct Backup {
     pub is_incomplete: bool,
     /// Whether it has files of a volume, for each volume that existed. Too long for a tag, so `restic copy` drops it.
     pub has_files: BTreeMap<String, bool>,
+    #[serde(default)]
+    pub cluster: Identity,
+    /// The retention of its series when it was written.
+    #[serde(default)]
+    pub policy: Option<Policy>,
+    /// Why it cannot be restored. A listing sees only missing parts; a check sees all.
+    #[serde(default)]
+    pub damage: Option<String>,
+}
+
+/// The snapshots of a repository, also those of other programs.
+#[derive(Default)]
+pub(crate) struct Snapshots {
+    pub all: Vec<SnapshotFile>,
+    pub files: Files,
+    pub unreadable: Vec<String>,
+    /// The positions in `all`, by the id of the backup.
+    by_backup: BTreeMap<String, Vec<usize>>,
+}
+
+impl Snapshots {
+    pub fn read(opened: &Opened) -> Result<Snapshots> {
+        let mut snapshots = Snapshots::default();
+        for (id, bytes) in opened.backend.read_all(FileType::Snapshot.dirname())? {
+            let Some(snapshot) = opened.cipher.decode::<SnapshotFile>(&bytes) else {
+                snapshots.unreadable.push(path_of(FileType::Snapshot, &id));
+                continue;
+            };
+            snapshots.by_backup.entry(id_of(&snapshot).into()).or_default().push(snapshots.all.len());
+            snapshots.all.push(SnapshotFile { id: id.into(), ..snapshot });
+            snapshots.files.insert(id, bytes);
+        }
+        snapshots.by_backup.remove("");
+        Ok(snapshots)
+    }
+
+    fn of(&self, backup: &str) -> impl Iterator<Item = &SnapshotFile> {
+        self.by_backup.get(backup).into_iter().flatten().map(|position| &self.all[*position])
+    }
+
+    /// The snapshot with a member of a backup.
+    pub fn part(&self, backup: &str, member: &str) -> Result<&SnapshotFile> {
+        let part = self.of(backup).filter(|part| has_member(part, member)).min_by_key(|part| is_rewritten(part));
+        part.ok_or_else(|| Kind::Damaged.error(format!("it does not have {member} of backup {backup}")))
+    }
+
+    /// Without the record.
+    pub fn members_of(&self, backup: &str) -> BTreeSet<String> {
+        let paths = self.of(backup).flat_map(|part| part.paths.iter());
+        paths.map(|path| path.trim_start_matches('/').to_owned()).filter(|member| member != RECORD).collect()
+    }
+
+    /// The oldest comes first.
+    pub fn backups(&self) -> Vec<Backup> {
+        let mut all: Vec<Backup> =
+            self.by_backup.keys().filter_map(|id| self.part(id, RECORD).ok()).map(Backup::of).collect();
+        for backup in &mut all {
+            let missing = backup.volumes.saturating_sub(self.members_of(&backup.id).len() as u64);
+            backup.damage =
+                (missing > 0).then(|| format!("the snapshots of {missing} of its {} volumes are gone", backup.volumes));
+        }
+        all.sort_by_key(|backup| backup.time);
+        all
+    }
+}
+
+/// `restic repair snapshots` and `restic rewrite` tag their result, unless they replace the original.
+pub(crate) fn is_rewritten(snapshot: &SnapshotFile) -> bool {
+    snapshot.tags.contains("repaired") || snapshot.tags.contains("rewrite")
 }
 
 pub(crate) fn tag<'a>(snapshot: &'a SnapshotFile, name: &str) -> &'a str {
@@ -49,12 +126,16 @@ impl Backup {
         Ok(Backup { id, name: name.into(), series: series.into(), time, ..Backup::default() })
     }
 
-    /// The oldest comes first.
-    pub(crate) fn all(snapshots: &[SnapshotFile]) -> Vec<Backup> {
-        let records = snapshots.iter().filter(|snapshot| has_member(snapshot, RECORD) && !id_of(snapshot).is_empty());
-        let mut all: Vec<Backup> = records.map(Backup::of).collect();
-        all.sort_by_key(|backup| backup.time);
-        all
+    /// Whether it has all that it was meant to have.
+    pub fn is_whole(&self) -> bool {
+        !self.is_incomplete && self.damage.is_none()
+    }
+
+    /// `restic forget` applies its rules to each host by itself, so no backup displaces that of another set or cluster.
+    pub(crate) fn restic_host(&self) -> String {
+        let state = if self.is_incomplete { "incomplete" } else { "" };
+        let words = [&self.cluster.label(), &self.namespace, &self.set, state];
+        words.into_iter().filter(|word| !word.is_empty()).collect::<Vec<&str>>().join("/")
     }
 
     fn of(record: &SnapshotFile) -> Backup {
@@ -63,7 +144,16 @@ impl Backup {
         let [volumes, bytes] = ["volumes", "bytes"].map(|name| tag(record, name).parse().unwrap_or(0));
         let is_incomplete = tag(record, "incomplete") == "true";
         let has_files = serde_json::from_str(record.description.as_deref().unwrap_or_default()).unwrap_or_default();
+        let cluster = Identity {
+            id: tag(record, "cluster").into(),
+            name: tag(record, "cluster-name").into(),
+            ancestors: tag(record, "ancestors").split_terminator('+').map(str::to_owned).collect(),
+            has_taken_over: tag(record, "taken-over") == "true",
+        };
         Backup {
+            cluster,
+            policy: Policy::from_tag(tag(record, "policy")),
+            damage: None,
             has_files,
             id,
             name,
@@ -80,7 +170,6 @@ impl Backup {
     pub(crate) fn new_snapshot(&self) -> SnapshotFile {
         let mut snapshot = SnapshotFile {
             time: self.time.to_zoned(TimeZone::UTC),
-            hostname: rustix::system::uname().nodename().to_string_lossy().into_owned(),
             description: serde_json::to_string(&self.has_files).ok().filter(|_| !self.has_files.is_empty()),
             ..SnapshotFile::default()
         };
@@ -90,6 +179,11 @@ impl Backup {
             ("namespace", &self.namespace),
             ("set", &self.set),
             ("series", &self.series),
+            ("cluster", &self.cluster.id),
+            ("cluster-name", &self.cluster.name),
+            ("ancestors", &self.cluster.ancestors.join("+")),
+            ("taken-over", &if self.cluster.has_taken_over { "true".into() } else { String::new() }),
+            ("policy", &self.policy.as_ref().map(Policy::to_tag).unwrap_or_default()),
         ];
         let texts = texts.into_iter().filter(|(_, text)| !text.is_empty()).map(|(name, text)| format!("{name}={text}"));
         let numbers = [("volumes", self.volumes), ("bytes", self.bytes)].into_iter().filter(|(_, number)| *number > 0);

@@ -3,19 +3,38 @@
 //! A backup is several restic snapshots with one id in their tags: a part from each machine, and last the record, which has the objects.
 //! Without its record a backup does not exist, so one that fails harms no other.
 //!
+//! The library chunks, packs and plans prunings. Its results take effect only after `audit.rs` has checked them (`library.rs`).
+//!
 //! [`Access::run`] carries out a [`Task`] in a process of its own. The binary has to call [`worker::main`] for [`worker::COMMAND`].
 
 mod access;
+mod audit;
 mod backend;
 mod catalog;
+mod check;
+mod cipher;
+mod commit;
+mod failure;
+mod identity;
+mod index;
+mod library;
+mod lock;
 mod mode;
+mod open;
+mod parallel;
+mod prune;
 mod restore;
-mod retention;
+pub mod retention;
 mod save;
 mod tasks;
+#[cfg(test)]
+mod tests;
 pub mod worker;
 
-pub use access::{Access, parse_settings};
+pub use access::{Access, Mode, parse_settings};
 pub use catalog::{Backup, RECORD};
-pub use retention::Retention;
-pub use tasks::{Member, Task};
+pub use check::Report;
+pub use failure::Kind;
+pub use identity::{Identity, keep_one_cluster};
+pub use retention::{Policy, Retention};
+pub use tasks::{LOCK_WAIT, Member, Task};

@@ -12,7 +12,7 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use rustic_core::repofile::{BlobType, Node, NodeType};
-use rustic_core::{DataId, Id, IndexedFullStatus, LsOptions};
+use rustic_core::{DataId, IndexedFullStatus, LsOptions};
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, XattrFlags};
 use stead_host::room::{ENTRY_BYTES, Room};
 use stead_io::channel::Meter;
@@ -133,9 +133,13 @@ fn fetch_pieces(
     let (mut room, zeros) = (Room::of(disk)?, vec![0; HOLE_BYTES]);
     let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).as_ref()?.recv().ok();
     while let Some(Piece { file, blob, offset, repeats }) = next() {
-        let data = repository.cat_blob(BlobType::Data, &blob.to_hex())?;
-        let digest = ring::digest::digest(&ring::digest::SHA256, &data);
-        ensure!(Id::new(digest.as_ref().try_into()?) == *blob, "it is damaged: blob {blob} has other content");
+        let data =
+            repository.cat_blob(BlobType::Data, &blob.to_hex()).ok().filter(|data| crate::cipher::id_of(data) == *blob);
+        // A failure of the storage is reported in place of this.
+        let data = data.ok_or_else(|| {
+            crate::Kind::Damaged
+                .error(format!("it is damaged: blob {blob} is corrupt; `stead backup --verify` names the backups"))
+        })?;
         for (at, block) in
             (offset..).step_by(HOLE_BYTES).zip(data.chunks(HOLE_BYTES)).filter(|(_, block)| !zeros.starts_with(block))
         {

@@ -1,8 +1,13 @@
-//! Which backups of a series stay. Guarantees: the newest complete one always does, and only a complete backup displaces a complete one.
-//! The last backup with files of a volume stays while that volume is empty or left out, as it is if its disk is not mounted.
+//! Which backups of a series stay, and why.
+//!
+//! Guarantees: the newest whole backup always stays, and only a whole one displaces a whole one. Backups of another series
+//! or cluster get no verdict. The last backup with files of a volume stays while that volume is empty or left out, as it is
+//! if its disk is not mounted.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
+use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::Backup;
@@ -17,31 +22,219 @@ pub struct Retention {
 }
 
 impl Retention {
-    /// The ids of those that go. The backups have to be in the order of their times.
-    pub fn expired(self, backups: &[Backup], series: &str) -> Vec<String> {
-        let newest_first = || backups.iter().rev().filter(|backup| backup.series == series);
-        let complete = || newest_first().filter(|backup| !backup.is_incomplete);
-        let last = newest_first().take(self.last.max(1)).chain(complete().take(self.last.max(1)));
-        let mut kept: BTreeSet<&String> = last.map(|backup| &backup.id).collect();
-        for (count, period) in [(self.daily, "%F"), (self.weekly, "%G %V"), (self.monthly, "%Y %m")] {
-            let mut seen = BTreeSet::new();
-            let last_of_each = complete().filter(|backup| seen.insert(backup.time.strftime(period).to_string()));
-            kept.extend(last_of_each.take(count).map(|backup| &backup.id));
+    pub fn at_least(self, other: Retention) -> Retention {
+        Retention {
+            last: self.last.max(other.last),
+            daily: self.daily.max(other.daily),
+            weekly: self.weekly.max(other.weekly),
+            monthly: self.monthly.max(other.monthly),
         }
-        for (volume, _) in
-            newest_first().take(1).flat_map(|newest| &newest.has_files).filter(|(_, has_files)| !**has_files)
+    }
+}
+
+/// All that decides about a series. Each backup records it, so that retention can be explained and run without the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Policy {
+    pub retention: Retention,
+    /// A tenant could flush a series by a lower `keep` or a faster schedule. So after any change, the backups from before
+    /// stay for this many days.
+    pub days_after_change: u16,
+    /// A digest of what the tenant has set.
+    pub revision: String,
+    /// The time of the first backup after the last change of the revision.
+    pub since: Timestamp,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reason {
+    Last,
+    LastWhole,
+    Daily,
+    Weekly,
+    Monthly,
+    LastWithFiles { volume: String },
+    ScheduleChanged { until: Timestamp },
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Reason::Last => f.write_str("last"),
+            Reason::LastWhole => f.write_str("last complete"),
+            Reason::Daily => f.write_str("daily"),
+            Reason::Weekly => f.write_str("weekly"),
+            Reason::Monthly => f.write_str("monthly"),
+            Reason::LastWithFiles { volume } => write!(f, "last with files of {volume}"),
+            Reason::ScheduleChanged { until } => write!(f, "schedule changed, until {}", until.strftime("%F")),
+        }
+    }
+}
+
+/// The reasons of each backup, by its id. One without a reason has expired.
+pub type Verdicts = BTreeMap<String, Vec<Reason>>;
+
+pub fn expired(verdicts: Verdicts) -> Vec<String> {
+    verdicts.into_iter().filter(|(_, reasons)| reasons.is_empty()).map(|(id, _)| id).collect()
+}
+
+/// Judges every series, by `instead` or else by the policy of its newest backup.
+pub fn judge_all(backups: &[Backup], instead: Option<Retention>) -> Verdicts {
+    let mut verdicts = Verdicts::new();
+    let mut seen = BTreeSet::new();
+    for newest in backups.iter().rev().filter(|backup| !backup.series.is_empty() && !backup.cluster.id.is_empty()) {
+        let policy = match instead {
+            Some(retention) => Some(Policy { retention, ..newest.policy.clone().unwrap_or_default() }),
+            None => newest.policy.clone(),
+        };
+        if seen.insert((&newest.cluster.id, &newest.series))
+            && let Some(policy) = policy
         {
-            kept.extend(
-                newest_first().find(|backup| backup.has_files.get(volume) == Some(&true)).map(|backup| &backup.id),
-            );
+            verdicts.extend(policy.judge(backups, newest));
         }
-        newest_first().map(|backup| &backup.id).filter(|id| !kept.contains(id)).cloned().collect()
+    }
+    verdicts
+}
+
+/// The newest comes first.
+fn series_of<'a>(backups: &'a [Backup], member: &Backup) -> Vec<&'a Backup> {
+    backups.iter().rev().filter(|backup| backup.series == member.series && member.cluster.owns(backup)).collect()
+}
+
+impl Policy {
+    /// For a series that only the administrator can change.
+    pub fn plain(retention: Retention) -> Policy {
+        Policy { retention, ..Policy::default() }
+    }
+
+    /// For a new backup of a tenant's schedule, whose `settings` are in any form that shows a change.
+    pub fn of_schedule(
+        retention: Retention,
+        days_after_change: u16,
+        settings: &str,
+        earlier: &[Backup],
+        new: &Backup,
+    ) -> Policy {
+        let revision = crate::cipher::id_of(settings.as_bytes()).to_hex()[..24].to_owned();
+        let before = series_of(earlier, new).first().and_then(|backup| backup.policy.as_ref());
+        let since = before.filter(|policy| policy.revision == revision).map_or(new.time, |policy| policy.since);
+        Policy { retention, days_after_change, revision, since }
+    }
+
+    /// Judges the series that `new` belongs to, at its time. The backups have to be in the order of their times.
+    pub fn judge(&self, backups: &[Backup], new: &Backup) -> Verdicts {
+        let series = series_of(backups, new);
+        let mut verdicts: Verdicts = series.iter().map(|backup| (backup.id.clone(), Vec::new())).collect();
+        let mut keep = |backup: &Backup, reason: Reason| verdicts.entry(backup.id.clone()).or_default().push(reason);
+        let Retention { last, daily, weekly, monthly } = self.retention;
+        let mut whole_ones = 0;
+        for (position, backup) in series.iter().enumerate() {
+            // The clock may have been set back, so the new backup need not be the newest.
+            if position < last.max(1) || backup.id == new.id {
+                keep(backup, Reason::Last);
+            } else if backup.is_whole() && whole_ones < last.max(1) {
+                keep(backup, Reason::LastWhole);
+            }
+            whole_ones += usize::from(backup.is_whole());
+        }
+        for (count, period, reason) in
+            [(daily, "%F", Reason::Daily), (weekly, "%G %V", Reason::Weekly), (monthly, "%Y %m", Reason::Monthly)]
+        {
+            let mut periods = BTreeSet::new();
+            for backup in series.iter().filter(|backup| backup.is_whole()) {
+                if periods.len() < count && periods.insert(backup.time.strftime(period).to_string()) {
+                    keep(backup, reason.clone());
+                }
+            }
+        }
+        for (volume, _) in new.has_files.iter().filter(|(_, has_files)| !**has_files) {
+            if let Some(backup) =
+                series.iter().find(|backup| backup.damage.is_none() && backup.has_files.get(volume) == Some(&true))
+            {
+                keep(backup, Reason::LastWithFiles { volume: volume.clone() });
+            }
+        }
+        let hold = SignedDuration::from_hours(24 * i64::from(self.days_after_change));
+        let until = self.since.checked_add(hold).unwrap_or(Timestamp::MAX);
+        for backup in series.iter().filter(|backup| backup.time < self.since && new.time < until) {
+            keep(backup, Reason::ScheduleChanged { until });
+        }
+        verdicts
+    }
+
+    pub(crate) fn to_tag(&self) -> String {
+        let Retention { last, daily, weekly, monthly } = self.retention;
+        format!("{last}/{daily}/{weekly}/{monthly}/{}/{}/{}", self.days_after_change, self.revision, self.since)
+    }
+
+    pub(crate) fn from_tag(tag: &str) -> Option<Policy> {
+        let mut words = tag.split('/');
+        let mut count = || words.next()?.parse().ok();
+        let retention = Retention { last: count()?, daily: count()?, weekly: count()?, monthly: count()? };
+        Some(Policy {
+            retention,
+            days_after_change: words.next()?.parse().ok()?,
+            revision: words.next()?.into(),
+            since: words.next()?.parse().ok()?,
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Identity;
+
+    impl Retention {
+        fn expired(self, backups: &[Backup], series: &str) -> Vec<String> {
+            let new = Backup { series: series.into(), ..backups.last().unwrap().clone() };
+            expired(Policy::plain(self).judge(backups, &new)).into_iter().rev().collect()
+        }
+    }
+
+    fn on_day(day: i64, cluster: &Identity) -> Backup {
+        let time = Timestamp::from_second(day * 86_400).unwrap();
+        Backup {
+            id: format!("{day:02}"),
+            series: "nightly".into(),
+            cluster: cluster.clone(),
+            time,
+            ..Backup::default()
+        }
+    }
+
+    #[test]
+    fn a_restored_cluster_removes_nothing_of_its_original() {
+        let original = Identity { id: "original".into(), ..Identity::default() };
+        let twin = Identity { id: "twin".into(), ancestors: vec!["original".into()], ..Identity::default() };
+        let backups = [
+            on_day(1, &Identity::default()),
+            on_day(2, &original),
+            on_day(3, &twin),
+            on_day(4, &original),
+            on_day(5, &twin),
+        ];
+        assert_eq!(expired(Policy::default().judge(&backups, &backups[4])), ["03"]);
+        assert_eq!(expired(Policy::default().judge(&backups, &backups[3])), ["01", "02"]);
+        assert!(judge_all(&backups, None).is_empty());
+        assert_eq!(expired(judge_all(&backups, Some(Retention::default()))), ["01", "02", "03"]);
+    }
+
+    #[test]
+    fn a_changed_schedule_removes_earlier_backups_only_after_the_hold() {
+        let mut backups = Vec::new();
+        let mut counts = Vec::new();
+        for (day, last) in (1..).zip([3, 3, 3, 3, 1, 1, 1, 1]) {
+            let mut new = on_day(day, &Identity::default());
+            let policy =
+                Policy::of_schedule(Retention { last, ..Retention::default() }, 3, &last.to_string(), &backups, &new);
+            new.policy = Policy::from_tag(&policy.to_tag());
+            backups.push(new.clone());
+            let gone = expired(policy.judge(&backups, &new));
+            backups.retain(|backup| !gone.contains(&backup.id));
+            counts.push(backups.len());
+        }
+        assert_eq!(counts, [1, 2, 3, 3, 4, 4, 4, 1]);
+    }
 
     #[test]
     fn the_last_backup_of_each_period_stays() {

@@ -50,7 +50,6 @@ pub fn save(
     let saved =
         snapshot.summary.map_or((0, 0), |summary| (summary.total_files_processed, summary.total_bytes_processed));
     if saved != (files, bytes) || source.0.iter().any(|member| !member.path.is_dir()) {
-        repository.delete_snapshots(&[snapshot.id])?;
         bail!("only {} of {files} files could be read, with {} of {bytes} bytes", saved.0, saved.1);
     }
     Ok(bytes)

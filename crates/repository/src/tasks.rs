@@ -1,28 +1,26 @@
-//! What can be done with a repository.
+//! What can be done with a repository, and which lock each task takes.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
-use jiff::{SignedDuration, Timestamp};
-use rustic_core::repofile::{KeyId, Node, PackId, SnapshotFile};
-use rustic_core::{
-    CheckOptions, ConfigOptions, Credentials, KeyOptions, OpenStatus, Progress, ProgressBars, ProgressType,
-    PruneOptions, ReadSubsetOption, Repository, RepositoryBackends, RepositoryOptions, RusticError, RusticProgress,
-};
+use anyhow::{Context, Result};
+use rustic_core::repofile::Node;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use stead_io::channel::Meter;
 
-use crate::access::{Access, Key};
-use crate::backend::Backend;
-use crate::catalog::{self, Backup, RECORD};
-use crate::{restore, save};
+use crate::access::{Access, Key, Mode};
+use crate::audit::Audit;
+use crate::catalog::{Backup, Snapshots};
+use crate::failure::Kind;
+use crate::index::{Index, State};
+use crate::lock::{self, Lock, Sharing};
+use crate::open::Opened;
+use crate::{check, commit, prune, restore};
 
-/// Parts without a record belong to a backup that has failed, once they are this old.
-const ABANDONED_AFTER: SignedDuration = SignedDuration::from_hours(7 * 24);
-const FINDINGS_SHOWN_MAX: usize = 3;
+/// How long a task waits for a lock, unless it names its own time.
+pub const LOCK_WAIT: Duration = Duration::from_secs(6 * 3600);
 
 /// A directory of a backup.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -41,6 +39,8 @@ pub enum Task {
     Open {
         may_create: bool,
     },
+    /// Waits until no pruning is under way, so that a backup need not wait with its copies on the disk.
+    AwaitPruning,
     /// Writes a part, and gives its size.
     Save {
         backup: Backup,
@@ -56,11 +56,12 @@ pub enum Task {
         backup: String,
         members: Vec<Member>,
     },
-    /// Removes backups. Data that none uses is marked, and deleted by a later run a day after: a backup under way may still count on it.
+    /// Removes backups and unused data. It waits this long for the locks of others.
     Prune {
         forgotten: Vec<String>,
+        patience: Duration,
     },
-    /// Checks the structure, and reads back one of so many parts of the data.
+    /// Compares each backup with its record, and reads back one of so many parts of the data. Gives a [`crate::Report`].
     Check {
         part: u32,
         parts: u32,
@@ -68,184 +69,84 @@ pub enum Task {
 }
 
 pub(crate) fn perform(access: &Access, task: Task, meter: &Arc<Meter>) -> Result<Value> {
-    let backend = Arc::new(Backend::new(&access.location)?);
-    let opened = open(access, &backend, matches!(task, Task::Open { may_create: true }), meter);
-    let outcome = opened.and_then(|repository| perform_in(repository, access, task, meter));
-    match (backend.first_error.get(), outcome) {
-        (Some(cause), _) => Err(anyhow!("{cause}")),
-        (None, Err(error)) => Err(anyhow!(
-            "{}",
-            error.downcast_ref::<Box<RusticError>>().map_or(format!("{error:#}"), |own| describe(own))
-        )),
-        (None, done) => done,
-    }
-}
-
-/// The library's text takes a page, and asks for reports to its authors.
-fn describe(error: &RusticError) -> String {
-    if error.is_incorrect_password() {
-        return "the password is wrong".into();
-    }
-    let text = error.display_log();
-    text.trim_start_matches("Error: ").split(" (kind:").next().unwrap_or_default().replace('\n', " ")
-}
-
-fn open(
-    access: &Access,
-    backend: &Arc<Backend>,
-    may_create: bool,
-    meter: &Arc<Meter>,
-) -> Result<Repository<OpenStatus>> {
-    let (options, backends) =
-        (RepositoryOptions::default().no_cache(true), RepositoryBackends::new(backend.clone(), None));
-    let closed = Repository::new_with_progress(&options, &backends, Bytes(Arc::clone(meter)))?;
-    let credentials = match &access.key {
-        Key::Password(password) => Credentials::password(password),
-        Key::Master(key) => Credentials::Masterkey(key.clone()),
+    let may_create = matches!(task, Task::Open { may_create: true }) && access.mode != Mode::ReadOnly;
+    let opened = &Opened::new(access, may_create, meter)?;
+    let lock_to_write = || match access.mode {
+        Mode::ReadOnly => Err(Kind::Refused.error("it is read-only for this cluster")),
+        _ => Lock::take(opened, Sharing::Shared, LOCK_WAIT),
     };
-    if closed.config_id()?.is_none() {
-        ensure!(closed.list::<KeyId>()?.next().is_none(), "it has keys, but its file `config` is missing");
-        ensure!(
-            may_create && access.id.is_none(),
-            "there is no repository; a directory has to be mounted on each machine with volumes"
-        );
-        // Packs are built in memory, and would grow with the repository.
-        let mut config = ConfigOptions::default();
-        (config.set_datapack_size, config.set_datapack_growfactor) = ("16MiB".parse().ok(), Some(0));
-        return Ok(closed.init(&credentials, &KeyOptions::default(), &config)?);
-    }
-    let repository = closed.open(&credentials)?;
-    ensure!(
-        access.id.as_ref().is_none_or(|id| **id == *repository.config().id.to_hex()),
-        "another repository has taken its place"
-    );
-    Ok(repository)
-}
-
-fn perform_in(repository: Repository<OpenStatus>, access: &Access, task: Task, meter: &Meter) -> Result<Value> {
-    let snapshots = repository.get_all_snapshots()?;
+    // Backups can also be read from a full or read-only disk, and with credentials that may only read.
+    let lock_to_read = || match lock_to_write() {
+        Err(error) if Kind::of(&error) == Kind::Refused => {
+            lock::wait_until_free(opened, Sharing::Shared, LOCK_WAIT).map(|()| None)
+        }
+        lock => lock.map(Some),
+    };
     match task {
         Task::Open { .. } => {
-            let (id, key) = (Some(repository.config().id.to_hex().to_string()), Key::Master(repository.key()));
-            return Ok(json!([Access { id, key, ..access.clone() }, Backup::all(&snapshots)]));
+            let access = Access { id: Some(opened.id.clone()), key: Key::Master(opened.key.clone()), ..access.clone() };
+            let backups = Snapshots::read(opened)?.backups();
+            opened.require_presence()?;
+            return Ok(json!([access, backups]));
         }
+        Task::AwaitPruning => lock::wait_until_free(opened, Sharing::Shared, LOCK_WAIT)?,
         Task::Save { backup, members } => {
-            return Ok(save::save(&repository.to_indexed_ids()?, &snapshots, &backup, &members, meter)?.into());
+            return Ok(commit::save_part(opened, &lock_to_write()?, &backup, &members)?.into());
         }
         Task::Commit { backup, record, members } => {
-            let repository = repository.to_indexed()?;
-            let packs = repository.list()?.collect();
-            for member in members {
-                require_data(&repository, &packs, &find(&repository, &snapshots, &backup.id, &member)?)?;
-            }
-            save::save(
-                &repository,
-                &[],
-                &backup,
-                &[Member { name: RECORD.into(), path: record, stamps: None }],
-                meter,
-            )?;
+            commit::commit(opened, &lock_to_write()?, &backup, &record, &members, access.mode == Mode::ReadWrite)?;
         }
         Task::Restore { backup, members } => {
-            let (repository, mut bytes) = (repository.to_indexed()?, 0);
-            let roots = members
-                .iter()
-                .map(|member| find(&repository, &snapshots, &backup, &member.name))
-                .collect::<Result<Vec<_>>>()?;
-            for root in &roots {
-                bytes += restore::below(&repository, root)?.map(|entry| Ok(entry?.1.meta.size)).sum::<Result<u64>>()?;
-            }
-            meter.set([0, bytes]);
-            members
-                .iter()
-                .zip(&roots)
-                .try_for_each(|(member, root)| restore::restore(&repository, root, &member.path, meter))?;
+            let _lock = lock_to_read()?;
+            let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
+            read_members(opened, &backup, &names, |repository, roots| {
+                members
+                    .iter()
+                    .zip(roots)
+                    .try_for_each(|(member, root)| restore::restore(repository, root, &member.path, meter))
+            })?;
         }
-        Task::Prune { forgotten } => prune(&repository, &snapshots, &forgotten)?,
+        Task::Prune { .. } if access.mode != Mode::ReadWrite => {
+            return Err(Kind::Refused
+                .error(format!("its access is {:?} for this cluster, so nothing can be removed", access.mode)));
+        }
+        Task::Prune { forgotten, patience } => {
+            prune::prune(opened, &Lock::take(opened, Sharing::Exclusive, patience)?, &forgotten)?
+        }
         Task::Check { part, parts } => {
-            let results = repository.check(
-                CheckOptions::default()
-                    .read_data(true)
-                    .read_data_subset(ReadSubsetOption::IdSubSet((part, parts.max(1)))),
-            )?;
-            if results.is_ok().is_err() {
-                let findings = results.0.iter().rev().take(FINDINGS_SHOWN_MAX).map(|(_, finding)| finding.to_string());
-                let lines: Vec<String> =
-                    findings.map(|text| text.lines().next().unwrap_or_default().to_owned()).collect();
-                bail!("it is damaged: {}; `restic check --read-data` tells more", lines.join("; "));
-            }
+            let lock = lock_to_read()?;
+            let mut report = check::check(opened, part, parts, lock.is_some())?;
+            // Without a lock, a backup may have been removed meanwhile.
+            let listed = Snapshots::read(opened)?.backups();
+            report.damaged.retain(|damaged| listed.iter().any(|backup| backup.id == damaged.id));
+            return Ok(json!(report));
         }
     }
     Ok(Value::Null)
 }
 
-fn find(repository: &restore::Repository, snapshots: &[SnapshotFile], backup: &str, member: &str) -> Result<Node> {
-    let part = snapshots.iter().find(|one| catalog::id_of(one) == backup && catalog::has_member(one, member));
-    Ok(repository.node_from_snapshot_and_path(
-        part.with_context(|| format!("it does not have {member} of backup {backup}"))?,
-        member,
-    )?)
-}
-
-/// A new backup shares data with older ones, so it would inherit the loss of a pack.
-fn require_data(repository: &restore::Repository, packs: &BTreeSet<PackId>, root: &Node) -> Result<()> {
-    for entry in restore::below(repository, root)? {
-        for blob in entry?.1.content.iter().flatten() {
-            let pack =
-                repository.get_index_entry(blob).ok().context("it was pruned during the backup; try again")?.pack;
-            ensure!(
-                packs.contains(&pack),
-                "its pack {pack} is missing; after `restic repair index` the next backup stores that data again"
-            );
-        }
+/// Compares members of a backup with its record, and then hands their directories to `read`.
+fn read_members<T>(
+    opened: &Opened,
+    backup: &str,
+    members: &[&str],
+    read: impl FnOnce(&restore::Repository, &[Node]) -> Result<T>,
+) -> Result<T> {
+    let snapshots = Snapshots::read(opened)?;
+    let index = Index::read(opened)?;
+    let mut audit = Audit::new(opened, &index, State::Corrupt);
+    let unusable = || format!("backup {backup} cannot be restored");
+    let recorded = audit.record(&snapshots, backup).with_context(unusable)?;
+    let mut bytes = 0;
+    for member in members {
+        bytes += audit.member(&snapshots, backup, member, recorded.as_ref()).with_context(unusable)?.bytes;
     }
-    Ok(())
-}
-
-fn prune(repository: &Repository<OpenStatus>, snapshots: &[SnapshotFile], forgotten: &[String]) -> Result<()> {
-    let committed: BTreeSet<String> = Backup::all(snapshots).into_iter().map(|backup| backup.id).collect();
-    let goes = |one: &&SnapshotFile| match catalog::id_of(one) {
-        "" => false,
-        id => {
-            forgotten.iter().any(|other| other == id)
-                || !committed.contains(id) && one.time.timestamp() + ABANDONED_AFTER < Timestamp::now()
-        }
-    };
-    // Records go first, so that no backup is listed without its parts.
-    let (records, parts): (Vec<_>, Vec<_>) =
-        snapshots.iter().filter(goes).partition(|one| catalog::has_member(one, RECORD));
-    for group in [records, parts] {
-        repository.delete_snapshots(&group.iter().map(|one| one.id).collect::<Vec<_>>())?;
-    }
-    // The young packs of a backup under way are in the index before a snapshot uses them.
-    let options = PruneOptions::default().keep_pack(jiff::Span::new().hours(23));
-    Ok(repository.prune(&options, repository.prune_plan(&options)?)?)
-}
-
-/// Counts the bytes that the library reads.
-#[derive(Clone, Debug)]
-struct Bytes(Arc<Meter>);
-
-impl ProgressBars for Bytes {
-    fn progress(&self, kind: ProgressType, _: &str) -> Progress {
-        if matches!(kind, ProgressType::Bytes) { Progress::new(self.clone()) } else { Progress::hidden() }
-    }
-}
-
-impl RusticProgress for Bytes {
-    fn is_hidden(&self) -> bool {
-        false
-    }
-
-    fn set_length(&self, bytes: u64) {
-        self.0.set([0, bytes]);
-    }
-
-    fn inc(&self, bytes: u64) {
-        self.0.add(bytes);
-    }
-
-    fn set_title(&self, _: &str) {}
-
-    fn finish(&self) {}
+    opened.meter.set([0, bytes]);
+    let shown = index.for_library(&opened.cipher, State::Corrupt)?;
+    let (outcome, _) = opened.with_library(Default::default(), shown, |repository| {
+        let repository = repository.to_indexed()?;
+        let root = |member: &&str| Ok(repository.node_from_snapshot_and_path(snapshots.part(backup, member)?, member)?);
+        read(&repository, &members.iter().map(root).collect::<Result<Vec<Node>>>()?)
+    })?;
+    Ok(outcome)
 }

@@ -9,12 +9,14 @@ use anyhow::{Context, Result};
 use serde::de::DeserializeOwned;
 use stead_io::channel::{Channel, Watcher};
 
+use crate::failure::Failure;
 use crate::{Access, Backup, Task};
 
 /// The binary's first argument.
 pub const COMMAND: &str = "repository-task";
 
 impl Access {
+    /// [`crate::Kind::of`] tells the kind of an error.
     pub fn run<T: DeserializeOwned>(&self, task: &Task, watcher: Watcher) -> Result<T> {
         let (near, far) = UnixStream::pair()?;
         let channel = Channel::new(near)?;
@@ -24,7 +26,7 @@ impl Access {
             .stdin(OwnedFd::from(far))
             .stdout(Stdio::null())
             .spawn()?;
-        let outcome = channel.call(&(self, task), watcher);
+        let outcome = channel.call::<Result<T, Failure>>(&(self, task), watcher).and_then(|outcome| Ok(outcome?));
         let _ = worker.kill().and_then(|()| worker.wait());
         outcome.with_context(|| format!("repository {}", self.url))
     }
@@ -44,5 +46,5 @@ pub fn main() -> Result<()> {
     let (access, task) = channel.frame()?.message()?;
     // The parent may have died before the signal was set.
     channel.report([0, 0])?;
-    channel.answer(crate::tasks::perform(&access, task, channel.meter()))
+    channel.answer(Ok(crate::tasks::perform(&access, task, channel.meter()).map_err(|error| Failure::of(&error))))
 }

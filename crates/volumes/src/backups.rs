@@ -3,26 +3,26 @@
 pub(crate) mod chores;
 mod cluster;
 mod exclusions;
+mod expiry;
 pub(crate) mod machine;
 pub(crate) mod sets;
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context, Result};
 use k8s_openapi::api::core::v1::Secret;
 use serde::de::DeserializeOwned;
-use stead_api::{Object, Verb};
+use stead_api::Object;
+use stead_backup::identity;
 use stead_backup::orders::{Order, Session};
-use stead_control::controllers::storage::backup::schedule::KEPT_DEFAULT;
-use stead_control::facts::{matching, volume};
-use stead_control::names::{CLAIM, REPOSITORY, SECRET, SET_BACKUP};
-use stead_control::stored_backup::{SOURCE_PREFIX, backup_in};
+use stead_control::facts;
+use stead_control::names::{REPOSITORY, SECRET};
+use stead_control::stored_backup::SOURCE_PREFIX;
 use stead_host::Host;
 use stead_io::channel::{Channel, Progress, Watcher};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::{COPY_FROM_REPOSITORY, COPY_OF, is_made};
-use stead_repository::{Access, Backup, Member, Retention, Task};
+use stead_repository::{Access, Identity, Member, Mode, Task};
 use stead_store::Snapshot;
 
 use crate::{Server, api};
@@ -39,6 +39,11 @@ fn access_to(snapshot: &Snapshot, repository: &Object) -> Result<Access> {
         secret.data.iter().flatten().map(|(key, value)| (key.clone(), String::from_utf8_lossy(&value.0).into_owned()));
     let mut access = Access::new(value["spec"]["url"].as_str().unwrap_or_default(), &settings.collect())?;
     access.id = value["status"]["id"].as_str().map(str::to_owned);
+    access.mode = match value["spec"]["access"].as_str() {
+        Some("ReadOnly") => Mode::ReadOnly,
+        Some("AppendOnly") => Mode::AppendOnly,
+        _ => Mode::ReadWrite,
+    };
     Ok(access)
 }
 
@@ -76,35 +81,19 @@ pub fn fill_volume(server: &dyn Server, host: &Host, access: &Access, volume: &O
     Ok(host.fill_directory(to, restore)?)
 }
 
-fn retention_of(spec: &Value) -> Retention {
-    let [last, daily, weekly, monthly] =
-        ["keep", "keepDaily", "keepWeekly", "keepMonthly"].map(|field| spec[field].as_u64().unwrap_or(0) as usize);
-    let rule = Retention { last, daily, weekly, monthly };
-    if rule == Retention::default() { Retention { last: KEPT_DEFAULT as usize, ..rule } } else { rule }
-}
-
-/// Removes what the retention does not keep of a new backup's series, with the SetBackups. One that claims wait for stays.
-fn expire(server: &dyn Server, access: &Access, new: &Backup, retention: Retention, watcher: Watcher) -> Result<()> {
-    let (mut forgotten, snapshot) =
-        (retention.expired(&access.open(false, watcher)?.1, &new.series), server.snapshot());
-    let id_of = |object: &Object| backup_in(object)["status"]["id"].as_str().map(str::to_owned);
-    let waiting = snapshot.list(CLAIM, "").filter(|claim| !matching::is_bound(claim));
-    let needed: BTreeSet<String> =
-        waiting.filter_map(|claim| id_of(snapshot.get(&volume::restored_from(claim)?)?)).collect();
-    // The clock may have been set back, so the new backup need not be the newest.
-    forgotten.retain(|id| *id != new.id && !needed.contains(id));
-    for object in snapshot
-        .list(SET_BACKUP, &new.namespace)
-        .filter(|object| id_of(object).is_some_and(|id| forgotten.contains(&id)))
-    {
-        server.write(api::request(
-            Verb::Delete,
-            &object.key,
+/// A cluster without a name gets that of this machine, and keeps it when another server leads.
+fn identity(server: &dyn Server) -> Result<Identity> {
+    let key = facts::cluster::key();
+    let mut identity = identity::of(&server.snapshot().get(&key).context("namespace kube-system not found")?.value());
+    if identity.name.is_empty() {
+        identity.name = identity::word(&rustix::system::uname().nodename().to_string_lossy());
+        server.write(api::patch(
+            &key,
             "",
-            json!({"preconditions": {"uid": object.meta.uid}}),
+            json!({"metadata": {"annotations": {facts::cluster::NAME: identity.name}}}),
         ))?;
     }
-    if forgotten.is_empty() { Ok(()) } else { access.run(&Task::Prune { forgotten }, watcher) }
+    Ok(identity)
 }
 
 fn progress_status([done, all]: Progress) -> Value {

@@ -1,4 +1,4 @@
-//! Adapts the objects of a whole restore to the directories that it has brought back.
+//! Adapts the objects of a whole restore to the directories that it has brought back, and gives the cluster a new identity.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -8,8 +8,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use stead_api::Key;
+use stead_cli::complain;
 use stead_control::facts::backup::MANAGED_BY;
-use stead_control::names::{CSI_NODE, LEASE, NODE, NODE_LEASES, POD, SNAPSHOT_CONTENT, VOLUME, VOLUME_MOVE};
+use stead_control::facts::cluster;
+use stead_control::names::{
+    CSI_NODE, LEASE, NAMESPACE, NODE, NODE_LEASES, POD, REPOSITORY, SNAPSHOT_CONTENT, VOLUME, VOLUME_MOVE,
+};
 use stead_disk::exported;
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
@@ -17,6 +21,8 @@ use stead_kinds::machine::JOINED;
 use stead_kinds::persistentvolume::moves::SEALED;
 use stead_kinds::persistentvolume::replicas::{PeerState, RECORD, Replicas};
 use stead_kinds::persistentvolume::{COPY_FROM, directory};
+
+use crate::identity::Renewal;
 
 #[derive(Default)]
 pub struct Changes {
@@ -37,6 +43,9 @@ pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
             lost.extend(node["metadata"]["labels"].get(JOINED).map(|_| key.name.to_string()));
         }
     }
+    // A reset leaves the same cluster in its place.
+    let renewal = changes.restart_at.is_none().then(Renewal::new).transpose()?;
+    let mut has_repositories = false;
     let fresh = file.with_extension("new");
     let mut out = BufWriter::new(File::options().write(true).create_new(true).mode(0o600).open(&fresh)?);
     for (number, line) in lines()?.enumerate() {
@@ -47,8 +56,9 @@ pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
             line = head.to_string();
         }
         let object = (number > 0).then(|| exported::object_of(&line)).transpose()?;
+        has_repositories |= object.as_ref().is_some_and(|(key, _)| key.kind == REPOSITORY);
         let is_concerned = |kind: &str| {
-            [VOLUME, VOLUME_MOVE].contains(&kind)
+            [NAMESPACE, VOLUME, VOLUME_MOVE].contains(&kind)
                 || kind == POD && changes.restart_at.is_some()
                 || !lost.is_empty() && [SNAPSHOT_CONTENT, POD, NODE, CSI_NODE, LEASE].contains(&kind)
         };
@@ -56,11 +66,17 @@ pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
             writeln!(out, "{line}")?;
             continue;
         };
-        if let Some(value) = adapted(&key, serde_json::from_slice(&json)?, changes, &lost) {
+        if let Some(mut value) = adapted(&key, serde_json::from_slice(&json)?, changes, &lost) {
+            if let Some(renewal) = renewal.as_ref().filter(|_| key == cluster::key()) {
+                renewal.apply(&mut value);
+            }
             writeln!(out, "{}{value}}}", &line[..line.len() - json.len() - 1])?;
         }
     }
     out.into_inner()?.sync_all()?;
+    if has_repositories && renewal.is_some() {
+        complain!("stead: backups into repositories are {}", cluster::SUSPENSION);
+    }
     Ok(fs::rename(fresh, file)?)
 }
 

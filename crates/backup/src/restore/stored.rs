@@ -1,17 +1,19 @@
 //! A backup of a cluster in a repository, opened for a restore.
 
-use std::fs::File;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use stead_cli::complain;
 use stead_cli::flags::Restore;
+use stead_control::facts::cluster;
 use stead_disk::exported;
-use stead_repository::{Access, Member, RECORD, Task};
+use stead_repository::{Access, Backup, Identity, Kind, Member, RECORD, Task, keep_one_cluster};
 
 use crate::archive::{Contents, parse_manifest};
-use crate::manifest;
 use crate::repository::{self, during};
+use crate::{identity, manifest};
 
 pub struct Stored {
     pub access: Access,
@@ -25,23 +27,31 @@ impl Stored {
         let (access, mut backups) =
             repository::open(&asked.cluster.data_dir, url, asked.credentials.as_deref(), false)?;
         backups.retain(|backup| backup.set.is_empty());
-        let backup = match &asked.backup {
-            Some(name) => backups.iter().rfind(|backup| [&backup.name, &backup.id].contains(&name)),
-            None => backups.iter().rfind(|backup| !backup.is_incomplete),
-        };
+        backups.retain(|backup| asked.backup.iter().all(|name| [&backup.name, &backup.id].contains(&name)));
+        attribute(&access, &mut backups, record)?;
+        backups.retain(|backup| asked.of_cluster.iter().all(|name| backup.cluster.is_called(name)));
+        let running = asked.namespace.as_ref().and_then(|_| identity::of_running(&asked.cluster.data_dir).ok());
+        keep_one_cluster(&mut backups, running.as_ref())
+            .map_err(|error| anyhow!("{url}: {error}; choose one with --cluster"))?;
+        let backup = backups.iter().rfind(|backup| asked.backup.is_some() || backup.is_whole());
         let backup = backup.with_context(|| {
             format!(
                 "{url} has no such backup of a whole cluster; `stead backup --list {url}` shows what --backup can name"
             )
         })?;
-        complain!("restoring {} ({:.0})", backup.name, backup.time);
-        if let Some(newer) = backups.last().filter(|newest| asked.backup.is_none() && newest.is_incomplete) {
-            complain!("stead: {} is newer, but lacks the volumes of a machine; --backup chooses it", newer.name);
+        complain!("restoring {} ({:.0}) of cluster {}", backup.name, backup.time, backup.cluster.label());
+        if let Some(newer) = backups.last().filter(|newest| newest.id != backup.id) {
+            let flaw = newer.damage.as_deref().unwrap_or("lacks volumes");
+            complain!("stead: {} is newer, but {flaw}; --backup chooses it", newer.name);
         }
+        Stored::read_record(access, backup, asked.namespace.as_deref(), record)
+    }
+
+    fn read_record(access: Access, backup: &Backup, namespace: Option<&str>, record: &Path) -> Result<Stored> {
         let mut stored = Stored { access, id: backup.id.clone(), contents: Contents::default() };
         stored.read(vec![Member { name: RECORD.into(), path: record.into(), stamps: None }])?;
         stored.contents.manifest = parse_manifest(File::open(record.join(manifest::FILE))?)?;
-        stored.contents.read_objects(File::open(record.join(exported::FILE))?, asked.namespace.as_deref())?;
+        stored.contents.read_objects(File::open(record.join(exported::FILE))?, namespace)?;
         Ok(stored)
     }
 
@@ -50,4 +60,25 @@ impl Stored {
             self.access.run(&Task::Restore { backup: self.id.clone(), members }, watcher)
         })
     }
+}
+
+/// Backups of earlier releases name no cluster, but the objects of the newest one of each series do.
+fn attribute(access: &Access, backups: &mut [Backup], scratch: &Path) -> Result<()> {
+    let mut by_series = BTreeMap::<String, Identity>::new();
+    for backup in backups.iter_mut().rev().filter(|backup| backup.cluster.id.is_empty()) {
+        if !by_series.contains_key(&backup.series) {
+            let stored = Stored::read_record(access.clone(), backup, None, scratch);
+            if scratch.exists() {
+                fs::remove_dir_all(scratch)?;
+            }
+            let identity = match stored {
+                Ok(stored) => stored.contents.objects.get(&cluster::key()).map(identity::of),
+                Err(error) if Kind::of(&error) == Kind::Damaged => continue,
+                Err(error) => return Err(error),
+            };
+            by_series.insert(backup.series.clone(), identity.unwrap_or_default());
+        }
+        backup.cluster = by_series[&backup.series].clone();
+    }
+    Ok(())
 }

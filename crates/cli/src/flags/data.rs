@@ -11,7 +11,7 @@ use super::{Cluster, Output, interval};
 #[derive(Args, Clone, Debug, PartialEq)]
 pub struct Backup {
     /// File to write, compressed if its name ends with .gz; - is standard output
-    #[arg(value_name = "FILE", value_hint = ValueHint::FilePath, required_unless_present_any = ["to", "verify", "list"], conflicts_with = "to")]
+    #[arg(value_name = "FILE", value_hint = ValueHint::FilePath, required_unless_present_any = ["to", "verify", "list", "take_over"], conflicts_with = "to")]
     pub file: Option<PathBuf>,
     #[command(flatten)]
     pub cluster: Cluster,
@@ -45,6 +45,15 @@ pub struct Backup {
     /// Remove the backup with this id from the repository of --to
     #[arg(long, value_name = "ID", requires = "to", conflicts_with_all = ["list", "keep", "every"])]
     pub forget: Option<String>,
+    /// Write nothing: remove what has expired from the repository of --to, by the --keep flags or else by each schedule's rules
+    #[arg(long, requires = "to", conflicts_with_all = ["list", "forget", "every", "volumes"])]
+    pub prune: bool,
+    /// With --prune: show why each backup would stay, and remove nothing
+    #[arg(long, requires = "prune", conflicts_with_all = ["file", "verify", "list", "forget", "every", "volumes", "take_over"])]
+    pub dry_run: bool,
+    /// Write nothing: declare that this restored cluster replaces its original, and resume its schedules
+    #[arg(long, conflicts_with_all = ["file", "to", "verify", "list", "volumes", "credentials", "prune", "forget"])]
+    pub take_over: bool,
     /// Copy files of a claim out of this archive or repository, into the new directory of --to
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, requires_all = ["claim", "to"])]
     #[arg(conflicts_with_all = ["file", "verify", "volumes", "list", "forget", "every"])]
@@ -110,6 +119,9 @@ pub struct Restore {
     /// File with RESTIC_PASSWORD and the AWS_ variables (default: the environment, or the cluster's BackupRepository)
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub credentials: Option<PathBuf>,
+    /// Name or id of the cluster whose backup it is, if the repository has those of several
+    #[arg(long = "cluster", value_name = "NAME")]
+    pub of_cluster: Option<String>,
     /// Forget the cluster's other machines, and restore their volumes onto this one
     #[arg(long, conflicts_with = "namespace")]
     pub machines_lost: bool,

@@ -170,8 +170,10 @@ fn only_link_of(object: &Object) -> Option<Link> {
 
 fn unfinished(backup_or_restore: &Object) -> Option<Link> {
     let key = &backup_or_restore.key;
-    let is_settled =
-        matches!(&*crate::facts::backup::phase(backup_or_restore), "Ready" | "Unavailable" | "Failed" | "Scheduled");
+    let is_settled = matches!(
+        &*crate::facts::backup::phase(backup_or_restore),
+        "Ready" | "Unavailable" | "Failed" | "Scheduled" | "Suspended"
+    );
     (!is_settled).then(|| Link::UnfinishedIn(key.kind, Arc::clone(&key.namespace)))
 }
 

@@ -4,7 +4,7 @@ use std::io::Read;
 use std::ops::Range;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow};
 use rustic_core::BytesList;
 use rusty_s3::actions::ListObjectsV2;
 use rusty_s3::{Credentials, S3Action, UrlStyle};
@@ -12,6 +12,7 @@ use ureq::http::{Response, StatusCode};
 use ureq::{Agent, Body, SendBody};
 
 use crate::access::BucketAccess;
+use crate::failure::Kind;
 
 const SIGNATURE_LIFE: Duration = Duration::from_secs(3600);
 /// The pause doubles with each attempt, which makes 51 seconds in all.
@@ -52,17 +53,17 @@ impl Bucket {
         };
         let mut attempt = 0;
         loop {
-            let (why, may_pass) = match once() {
+            let (why, kind) = match once() {
                 Ok((status, body)) if status.is_success() => return Ok(body),
                 Ok((status, body)) => refusal(status, &String::from_utf8_lossy(&body)),
                 Err(error) => {
                     let why = stead_host::describe_error(&error);
-                    let may_pass = !why.contains("tls: ");
-                    (why, may_pass)
+                    let kind = if why.contains("tls: ") { Kind::Refused } else { Kind::Transient };
+                    (why, kind)
                 }
             };
-            if !may_pass || attempt + 1 == ATTEMPTS_MAX {
-                bail!(why);
+            if kind != Kind::Transient || attempt + 1 == ATTEMPTS_MAX {
+                return Err(kind.error(why));
             }
             std::thread::sleep(FIRST_PAUSE * (1 << attempt));
             attempt += 1;
@@ -70,13 +71,19 @@ impl Bucket {
     }
 }
 
-/// The text of an error response, and whether another attempt may succeed.
-fn refusal(status: StatusCode, body: &str) -> (String, bool) {
+/// The text of an error response, and its kind.
+fn refusal(status: StatusCode, body: &str) -> (String, Kind) {
     let element = |name: &str| Some(body.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
     let details: String =
         ["Code", "Message"].into_iter().filter_map(element).map(|text| format!(": {text:.300}")).collect();
-    let may_pass = matches!(status.as_u16(), 408 | 429 | 500 | 502..=504) || element("Code") == Some("RequestTimeout");
-    (format!("the server answers {status}{}", details.replace(char::is_control, " ")), may_pass)
+    let kind = match (status.as_u16(), element("Code")) {
+        (408 | 429 | 500 | 502..=504, _) | (_, Some("RequestTimeout")) => Kind::Transient,
+        (404, Some("NoSuchKey")) => Kind::NotFound,
+        // The range begins beyond the end of a pack.
+        (416, _) => Kind::Damaged,
+        _ => Kind::Refused,
+    };
+    (format!("the server answers {status}{}", details.replace(char::is_control, " ")), kind)
 }
 
 impl super::Files for Bucket {

@@ -44,8 +44,13 @@ impl super::Files for Directory {
     }
 
     fn write(&self, path: &str, content: &BytesList) -> Result<()> {
-        let (path, unfinished) = (self.0.join(path), self.0.join(UNFINISHED));
-        Room::of(&self.0)?.require(content.size() as u64, 1)?;
+        // Also fails if the directory is gone. A disk that is nearly full still takes the lock of a pruning.
+        let room = Room::of(&self.0)?;
+        if !path.starts_with(super::LOCKS) {
+            room.require(content.size() as u64, 1)?;
+        }
+        let path = self.0.join(path);
+        let unfinished = self.0.join(UNFINISHED);
         [&unfinished, path.parent().unwrap_or(&self.0)].iter().try_for_each(|directory| make_dirs(directory, 0o700))?;
         remove_abandoned(&unfinished);
         let fresh = unfinished.join(stead_host::workspace::new_uuid()?);
@@ -61,8 +66,9 @@ impl super::Files for Directory {
     fn remove(&self, path: &str) -> Result<()> {
         let path = self.0.join(path);
         match fs::remove_file(&path) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(error.into()),
-            _ => Ok(File::open(path.parent().unwrap_or(&self.0))?.sync_all()?),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            Err(error) => Err(error.into()),
+            Ok(()) => Ok(File::open(path.parent().unwrap_or(&self.0))?.sync_all()?),
         }
     }
 

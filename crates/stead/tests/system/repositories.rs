@@ -80,12 +80,13 @@ fn a_spread_set_goes_into_a_bucket_and_comes_back() {
         .ok();
     cluster.sh(&format!("on router curl -sf -X DELETE {FILES}/data/{}/{pack}", &pack[..2])).ok();
     cluster.sh("kubectl scale sts db --replicas 2").ok();
-    for command in ["backup --verify", "backup --keep 1 --to"] {
-        refuses(stead(command).fails(), &pack[..8]);
-    }
+    refuses(stead("backup --verify").fails(), &pack[..8]);
     let whole = "on server stead restore s3://backups/site --credentials bucket.env --machines-lost --data-dir new";
-    refuses(cluster.sh(whole).fails(), "NoSuchKey");
+    refuses(cluster.sh(whole).fails(), &pack[..8]);
     assert_eq!(cluster.sh("find new -type f; find data near -name '.stead-work*'").ok(), "");
+    // The next backup does not build on the lost pack, and writes its data again.
+    stead("backup --keep 1 --to").says("3 volumes");
+    stead("backup --verify").says("is intact: 1 backups");
 }
 
 #[test]
@@ -168,6 +169,61 @@ fn sets_are_backed_up_by_schedule_and_restored_in_another_cluster() {
     cluster.stead(&format!("backup --to {url} --forget {id}")).ok();
     assert!(!cluster.stead("backup --list").ok().contains("| last"));
     cluster.sh(&format!("RESTIC_PASSWORD=x restic --no-cache -r {url} check --read-data")).says("no errors were found");
+}
+
+#[test]
+fn a_restored_copy_leaves_the_backups_of_its_original_alone() {
+    let cluster = &sets::cluster("twin", 1);
+    let url = format!("local:{}/restic", cluster.dir.display());
+    let list = || cluster.stead("backup --list").ok();
+    let restore = |flags: &str| cluster.sh(&format!("RESTIC_PASSWORD=x stead restore {url} {flags}"));
+    cluster.kubectl("create secret generic key --from-literal RESTIC_PASSWORD=x").ok();
+    cluster.kubectl("annotate namespace kube-system stead.local/cluster-name=shop").ok();
+    cluster.kubectl("create rolebinding t --clusterrole edit --user tenant").ok();
+    sets::roll_out(cluster, &sets::manifest(cluster, "db", &[]));
+    let secret = json!({"namespace": "default", "name": "key"});
+    cluster.apply(&object(
+        "BackupRepository",
+        "disk",
+        json!({"url": url, "secretRef": secret, "minimumRetention": {"keepWeekly": 1}}),
+    ));
+    let spec = json!({"statefulSet": "db", "repository": "disk", "schedule": "@every 3s", "keep": 1});
+    cluster.apply(&object("SetBackup", "often", spec));
+    cluster.wait("setbackup/often", "condition=Healthy");
+    let forged = json!({"apiVersion": "stead.local/v1", "kind": "SetBackup", "spec": {"statefulSet": "db", "repository": "disk"},
+        "metadata": {"name": "mine", "annotations": {"stead.local/schedule": "often"}}});
+    refuses(cluster.feed("kubectl --as tenant create -f -", &forged.to_string()).fails(), "only its schedule may");
+    refuses(cluster.stead("backup --take-over").fails(), "was not restored");
+    cluster.stead(&format!("backup --keep 1 --to {url}")).ok();
+    let original = format!("shop/{:.8}", cluster.value("namespace kube-system", "{.metadata.uid}"));
+
+    cluster.stead("delete").ok();
+    restore("--data-dir data 2>&1").says("--take-over");
+    cluster.start("").ok();
+    shows(cluster, "setbackup often", "Suspended: .*--take-over");
+    shows(cluster, "backuprepository disk", "Ready: .*suspended");
+    let of_original = || list().matches(&original).count();
+    let before = of_original();
+    assert!(before >= 2 && list().contains("last, weekly"), "{}", list());
+    cluster.stead(&format!("backup --keep 1 --to {url}")).ok();
+    refuses(restore("--data-dir third").fails(), "choose one with --cluster");
+    restore(&format!("--data-dir third --cluster {original} 2>&1")).says(&format!("of cluster {original}"));
+
+    cluster.stead("backup --take-over").ok();
+    cluster.eventually(&format!(
+        "stead backup --list --data-dir data | grep -v {original} | grep -om1 'often-[0-9-]*' > first"
+    ));
+    cluster.eventually("stead backup --list --data-dir data > list && ! grep -f first list");
+    assert_eq!(of_original(), before);
+
+    cluster.kubectl(r#"patch backuprepository disk --type merge -p '{"spec": {"access": "AppendOnly"}}'"#).ok();
+    cluster.stead(&format!("backup --keep 1 --to {url}")).ok();
+    assert_eq!(list().matches("| cluster-").count(), 3);
+    cluster.kubectl(r#"patch backuprepository disk --type merge -p '{"spec": {"access": "ReadOnly"}}'"#).ok();
+    refuses(cluster.stead(&format!("backup --to {url}")).fails(), "read-only");
+    cluster.sh(&format!("RESTIC_PASSWORD=x stead backup --prune --to {url}")).ok();
+    assert_eq!(list().matches("| cluster-").count(), 2);
+    assert!(!restore("--data-dir fourth 2>&1").says("of cluster shop/").contains(&original));
 }
 
 /// The recipe of docs/servers.md.

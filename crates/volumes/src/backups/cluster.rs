@@ -17,7 +17,7 @@ use stead_io::channel::Watcher;
 use stead_json::json;
 use stead_kinds::machine::has_joined;
 use stead_kinds::persistentvolume::directory::{LAST_BACKUP, hindrance, is_made};
-use stead_repository::{Access, Backup, Retention, Task};
+use stead_repository::{Access, Backup, Policy, Retention, Task};
 use stead_store::Snapshot;
 
 use super::Machines;
@@ -33,6 +33,8 @@ pub fn back_up(
     retention: Option<Retention>,
     watcher: Watcher,
 ) -> Result<Made> {
+    let cluster = super::identity(server)?;
+    access.run::<()>(&Task::AwaitPruning, watcher)?;
     let (mut machines, mut absent) = (Machines::default(), BTreeSet::new());
     machines.add(server, server.hosts().keys().next().map_or("", String::as_str))?;
     for node in server
@@ -46,6 +48,8 @@ pub fn back_up(
     }
     let (snapshot, time, paused_milliseconds) = copy_volumes(server, &machines, watcher)?;
     let mut backup = Backup::new(&format!("cluster-{}", time.strftime("%Y%m%d-%H%M%S")), series, time)?;
+    backup.cluster = cluster;
+    backup.policy = retention.map(Policy::plain);
     let volumes = merge(machines.call(|_| Order::Save { access: access.clone(), backup: backup.clone() }, watcher)?);
     drop(machines);
 
@@ -77,8 +81,21 @@ pub fn back_up(
     {
         let _ = server.write(api::patch(&volume.key, "", note.clone()));
     }
-    retention.map_or(Ok(()), |retention| super::expire(server, access, &backup, retention, watcher))?;
-    Ok(Made { backup, manifest, objects, paused_milliseconds, missed, absent })
+    Ok(Made { backup, manifest, objects, paused_milliseconds, missed, absent, prune_error: None })
+}
+
+/// For `stead backup --to`, whose backups form one series.
+pub fn back_up_on_command(
+    server: &dyn Server,
+    access: &Access,
+    retention: Option<Retention>,
+    watcher: Watcher,
+) -> Result<Made> {
+    let series =
+        server.snapshot().get(&stead_control::facts::cluster::key()).map(|namespace| namespace.meta.uid.clone());
+    let mut made = back_up(server, access, &series.unwrap_or_default(), retention, watcher)?;
+    made.prune_error = super::expiry::expire(server, access, &made.backup, watcher);
+    Ok(made)
 }
 
 fn is_simulated(snapshot: &Snapshot, volume: &Object) -> bool {

@@ -11,7 +11,7 @@ use stead_backup::inventory::{self, Inventory};
 use stead_backup::manifest::{self, Gap, Manifest, Volume};
 use stead_backup::orders::Order;
 use stead_backup::restore::static_volumes::StaticVolumes;
-use stead_control::names::{NAMESPACE, REPOSITORY};
+use stead_control::names::REPOSITORY;
 use stead_host::CopyPause;
 use stead_host::copy::{Copies, Exclusions, Stamps};
 use stead_host::workspace::{Workspace, volume_names};
@@ -47,12 +47,7 @@ pub fn serve(server: &dyn Server, channel: &Channel) -> Result<()> {
         match frame.message()? {
             Order::Repositories => channel.answer(Ok(machine.repositories())),
             Order::BackUpCluster { access, retention } => {
-                let series = server
-                    .snapshot()
-                    .find(NAMESPACE, "", "kube-system")
-                    .map(|one| one.meta.uid.clone())
-                    .unwrap_or_default();
-                channel.answer(super::cluster::back_up(server, &access, &series, retention, &mut |progress| {
+                channel.answer(super::cluster::back_up_on_command(server, &access, retention, &mut |progress| {
                     channel.report(progress)
                 }))
             }

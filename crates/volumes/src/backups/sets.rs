@@ -14,10 +14,10 @@ use stead_host::workspace::Workspace;
 use stead_io::channel::Watcher;
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory;
-use stead_repository::{Access, Backup, Member, RECORD, Task};
+use stead_repository::{Access, Backup, Member, RECORD, Task, keep_one_cluster};
 
 use super::chores::text_of;
-use super::{Machines, access_to, expire, progress_status, retention_of};
+use super::{Machines, access_to, expiry, identity, progress_status};
 use crate::api::Subject;
 
 const FILE: &str = "setbackup.json";
@@ -46,14 +46,17 @@ pub fn upload(subject: &Subject) -> Result<()> {
         .iter()
         .find_map(|key| subject.server.snapshot().get(key).cloned())
         .filter(|one| is_its(one));
-    let outcome = save(subject, schedule.as_ref().map_or("", |schedule| &schedule.meta.uid));
+    let outcome = save(subject, schedule.as_deref());
     let id = outcome.as_ref().ok().map(|(_, backup)| &backup.id);
     subject.write_status(json!({"id": id, "repositoryError": text_of(&outcome), "progress": null}))?;
-    let (Ok((access, backup)), Some(schedule)) = (outcome, schedule) else { return Ok(()) };
-    expire(subject.server, &access, &backup, retention_of(&schedule.value()["spec"]), &mut |_| Ok(()))
+    if let Ok((access, backup)) = outcome {
+        expiry::expire(subject.server, &access, &backup, &mut |_| Ok(()));
+    }
+    Ok(())
 }
 
-fn save(subject: &Subject, series: &str) -> Result<(Access, Backup)> {
+fn save(subject: &Subject, schedule: Option<&Object>) -> Result<(Access, Backup)> {
+    let series = schedule.map_or("", |schedule| &schedule.meta.uid);
     let (Subject { server, object }, value, watcher) =
         (subject, subject.object.value(), &mut subject.watcher(progress_status));
     let (access, known) = open(subject, watcher)?;
@@ -61,11 +64,17 @@ fn save(subject: &Subject, series: &str) -> Result<(Access, Backup)> {
         Backup::new(&object.key.name, series, value["status"]["startTime"].as_str().unwrap_or_default().parse()?)?;
     (backup.namespace, backup.set) =
         (object.key.namespace.to_string(), value["spec"]["statefulSet"].as_str().unwrap_or_default().into());
+    backup.cluster = identity(*server)?;
+    let repository = repository::of(&server.snapshot(), object).map_err(anyhow::Error::msg)?.clone();
+    backup.policy = schedule.map(|schedule| expiry::policy_of_set(schedule, &repository, &known, &backup));
     // The server may have died between the record and the status.
-    if let Some(same) = known
-        .into_iter()
-        .find(|other| (&other.namespace, &other.name, other.time) == (&backup.namespace, &backup.name, backup.time))
-    {
+    let is_same = |other: &Backup| {
+        backup.cluster.owns(other)
+            && other.namespace == backup.namespace
+            && other.name == backup.name
+            && other.time == backup.time
+    };
+    if let Some(same) = known.into_iter().find(is_same) {
         return Ok((access, same));
     }
     let (mut by_node, mut machines) = (BTreeMap::<String, BTreeMap<String, String>>::new(), Machines::default());
@@ -107,14 +116,15 @@ pub fn read_record(subject: &Subject) -> Result<()> {
 fn record_of(subject: &Subject) -> Result<Value> {
     let (key, spec, watcher) =
         (&subject.object.key, &subject.object.value()["spec"], &mut subject.watcher(|_| json!({})));
-    let ((access, backups), namespace) =
+    let ((access, mut backups), namespace) =
         (open(subject, watcher)?, spec["fromNamespace"].as_str().unwrap_or(&key.namespace));
     let is_it = |one: &Backup| {
         !one.set.is_empty() && one.namespace == namespace && (spec["backup"] == *one.name || spec["backup"] == *one.id)
     };
+    backups.retain(is_it);
+    keep_one_cluster(&mut backups, Some(&identity(subject.server)?)).context("name the backup by its id")?;
     let backup = backups
-        .into_iter()
-        .rfind(is_it)
+        .pop()
         .with_context(|| format!("the repository has no backup {} of namespace {namespace}", spec["backup"]))?;
     let workspace = Workspace::create(subject.server.data_dir())?;
     let path = workspace.directory().join(RECORD);
@@ -122,6 +132,7 @@ fn record_of(subject: &Subject) -> Result<Value> {
     access.run::<()>(&Task::Restore { backup: backup.id.clone(), members }, watcher)?;
     let mut record: Value = serde_json::from_slice(&fs::read(path.join(FILE))?)?;
     record["status"]["id"] = json!(backup.id);
+    record["status"]["cluster"] = json!(backup.cluster.label());
     stored_backup::refer_to(&mut record["status"], "SetRestore", &key.name);
     Ok(record)
 }

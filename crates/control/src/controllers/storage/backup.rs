@@ -23,7 +23,7 @@ use stead_store::Event;
 use crate::controllers::workloads::statefulset::set::Set;
 use crate::facts::backup::{phase, schedule_of};
 use crate::facts::matching::NEEDS_SOURCE;
-use crate::facts::names::{CLAIM, GROUP_SNAPSHOT, POD, REPOSITORY, SET_BACKUP, SNAPSHOT, STATEFUL_SET};
+use crate::facts::names::{CLAIM, GROUP_SNAPSHOT, NAMESPACE, POD, REPOSITORY, SET_BACKUP, SNAPSHOT, STATEFUL_SET};
 use crate::facts::{self, finalizers};
 use crate::index::links::Link;
 use crate::plan::group::Group;
@@ -55,6 +55,10 @@ pub const CONTROLLER: Controller = Controller {
         },
         Watch { kind: GROUP_SNAPSHOT, keys: unfinished },
         Watch { kind: GROUP_SNAPSHOT, keys: of_deleted_group },
+        Watch {
+            kind: NAMESPACE,
+            keys: |view, event| facts::cluster::woken_by_take_over(view.snapshot, event, SET_BACKUP),
+        },
     ],
     group_watches: &[Watch { kind: REPOSITORY, keys: woken_by_repository }],
     reconcile,
@@ -65,9 +69,8 @@ fn unfinished(view: &View, event: &Event) -> Vec<Key> {
 }
 
 fn woken_by_repository(_: &View, event: &Event) -> Vec<Group> {
-    let state = |one: &Object| {
-        (one.meta.generation, ["id", "openError", "checkError"].map(|field| one.value()["status"][field].clone()))
-    };
+    let state =
+        |one: &Object| (one.meta.generation, ["id", "openError"].map(|field| one.value()["status"][field].clone()));
     let is_news = event.deleted || event.old.as_ref().is_none_or(|old| state(old) != state(&event.object));
     Vec::from_iter(is_news.then(|| Group::Linked(Link::To(event.key().clone()))))
 }

@@ -5,23 +5,28 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use stead_api::{Key, Object};
-use stead_json::Value;
 use stead_kinds::cronjob::schedule::Schedule;
 use stead_store::Snapshot;
 
-use crate::facts::names::REPOSITORY;
-use crate::facts::{self};
+use crate::facts::names::{NAMESPACE, REPOSITORY, SET_BACKUP};
+use crate::facts::{self, cluster};
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
 
 const CHECK_DEFAULT: &str = "0 5 * * 0";
 const OPEN_EVERY_SECONDS: i64 = 3600;
 const OPEN_AGAIN_SECONDS: i64 = 15;
+const CHECK_AGAIN_SECONDS: i64 = 600;
+/// New backups replace lost data, which can make older ones whole again.
+const CHECK_DAMAGED_SECONDS: i64 = 24 * 3600;
 pub(super) const ASK_EVERY_SECONDS: i64 = 2;
 
 pub const CONTROLLER: Controller = Controller {
     name: "backup-repository-controller",
     settles: Settles::Never,
-    watches: &[Watch { kind: REPOSITORY, keys: |_, event| vec![event.key().clone()] }],
+    watches: &[
+        Watch { kind: REPOSITORY, keys: |_, event| vec![event.key().clone()] },
+        Watch { kind: NAMESPACE, keys: |view, event| cluster::woken_by_take_over(view.snapshot, event, REPOSITORY) },
+    ],
     group_watches: &[],
     reconcile,
 };
@@ -34,7 +39,7 @@ pub enum Chore {
 }
 
 /// What is due next, and when. Times that were missed count once.
-pub fn next_chore(repository: &Object) -> (Timestamp, Chore) {
+pub fn next_chore(snapshot: &Snapshot, repository: &Object) -> (Timestamp, Chore) {
     let value = repository.value();
     let (spec, status) = (&value["spec"], &value["status"]);
     let last = |field: &str| {
@@ -49,24 +54,50 @@ pub fn next_chore(repository: &Object) -> (Timestamp, Chore) {
     } else if status["openError"].is_string() {
         return (facts::after(last("lastOpenTime"), OPEN_AGAIN_SECONDS), Chore::Open);
     }
+    let open = (facts::after(last("lastOpenTime"), OPEN_EVERY_SECONDS), Chore::Open);
+    if is_suspended(snapshot, repository) {
+        return open;
+    }
     let next = |schedule: Option<&str>, field: &str| Schedule::parse(schedule?).ok()?.next(last(field), &TimeZone::UTC);
     let backup = next(spec["clusterBackups"]["schedule"].as_str(), "lastScheduleTime").map(|at| (at, Chore::BackUp));
-    let check =
-        next(spec["check"]["schedule"].as_str().or(Some(CHECK_DEFAULT)), "lastCheckTime").map(|at| (at, Chore::Check));
-    backup
-        .into_iter()
-        .chain(check)
-        .fold((facts::after(last("lastOpenTime"), OPEN_EVERY_SECONDS), Chore::Open), Ord::min)
+    let usual_check = (spec["access"] != "ReadOnly" || spec["check"].is_object()).then_some(CHECK_DEFAULT);
+    let check = next(spec["check"]["schedule"].as_str().or(usual_check), "lastCheckTime");
+    let repeated_after = if status["checkFailure"].is_string() {
+        Some(CHECK_AGAIN_SECONDS)
+    } else if status["damagedBackups"].is_array() {
+        Some(CHECK_DAMAGED_SECONDS)
+    } else {
+        // The damaged backups have been forgotten, or an earlier release has taken an outage for damage.
+        status["checkError"].is_string().then_some(0)
+    };
+    let repeated = repeated_after.map(|seconds| facts::after(last("lastCheckTime"), seconds));
+    check.into_iter().chain(repeated).map(|at| (at, Chore::Check)).chain(backup).fold(open, Ord::min)
 }
 
-/// The first of the errors that have not been followed by a success.
-pub fn trouble(status: &Value) -> Option<String> {
-    let all = [
-        ("openError", ""),
-        ("checkError", "the last check has failed: "),
-        ("backupError", "the last backup has failed: "),
+pub fn is_suspended(snapshot: &Snapshot, repository: &Object) -> bool {
+    cluster::is_suspended(snapshot, repository) && repository.value()["spec"]["access"] != "ReadOnly"
+}
+
+/// The errors that have not been followed by a success.
+pub fn trouble(snapshot: &Snapshot, repository: &Object) -> Option<String> {
+    let value = repository.value();
+    let status = &value["status"];
+    if let Some(why) = status["openError"].as_str() {
+        return Some(why.into());
+    } else if is_suspended(snapshot, repository) {
+        return Some(format!("its schedules are {}", cluster::SUSPENSION));
+    }
+    let mut all = vec![
+        ("checkError", "the last check has failed"),
+        ("backupError", "the last backup has failed"),
+        ("checkFailure", "the last check was interrupted, and will be repeated"),
     ];
-    all.iter().find_map(|(field, prefix)| Some(format!("{prefix}{}", status[*field].as_str()?)))
+    if value["spec"]["access"].as_str().is_none_or(|access| access == "ReadWrite") {
+        all.push(("pruneError", "the last pruning has failed"));
+    }
+    let found: Vec<String> =
+        all.iter().filter_map(|(field, prefix)| Some(format!("{prefix}: {}", status[*field].as_str()?))).collect();
+    (!found.is_empty()).then(|| found.join("; "))
 }
 
 /// The repository that a SetBackup or a SetRestore names, or why it cannot use that now.
@@ -79,6 +110,9 @@ pub fn of<'a>(snapshot: &'a Snapshot, user: &Object) -> Result<&'a Arc<Object>, 
     if value["spec"]["namespaces"].as_array().is_some_and(|all| !all.iter().any(|one| *one == *user.key.namespace)) {
         return Err(format!("backuprepository {name} is not for this namespace"));
     }
+    if value["spec"]["access"] == "ReadOnly" && user.key.kind == SET_BACKUP && user.value()["status"]["id"].is_null() {
+        return Err(format!("backuprepository {name} is read-only"));
+    }
     let why = value["status"]["openError"]
         .as_str()
         .or(value["status"]["id"].is_null().then_some("it has not been opened yet"));
@@ -88,12 +122,12 @@ pub fn of<'a>(snapshot: &'a Snapshot, user: &Object) -> Result<&'a Arc<Object>, 
 fn reconcile(view: &View, key: &Key) -> Plan {
     let mut plan = Plan::none();
     let Some(repository) = view.at(key).filter(|one| !one.meta.is_deleting()) else { return plan };
-    let (value, (due, _)) = (repository.value(), next_chore(repository));
+    let (value, (due, _)) = (repository.value(), next_chore(view.snapshot, repository));
     if due <= view.now {
         plan.transfer(repository);
     }
     plan.wake(due.max(facts::after(view.now, ASK_EVERY_SECONDS)));
-    let (status, trouble) = (&value["status"], trouble(&value["status"]));
+    let (status, trouble) = (&value["status"], trouble(view.snapshot, repository));
     let phase = match (status["openError"].is_string(), status["id"].is_string()) {
         (true, _) => "Unavailable",
         (false, true) => "Ready",

@@ -11,9 +11,9 @@ use stead_kinds::cronjob::schedule::Schedule;
 use stead_kinds::defaulting::put;
 
 use super::{API_VERSION, on_refusal, show};
-use crate::facts;
 use crate::facts::backup::{SCHEDULE, phase};
 use crate::facts::names::SET_BACKUP;
+use crate::facts::{self, cluster};
 use crate::index::BackupState;
 use crate::plan::{Plan, View};
 
@@ -29,6 +29,15 @@ pub fn reconcile(view: &View, object: &Object) -> Plan {
     let spec = value["spec"].clone();
     let schedule = Schedule::parse(spec["schedule"].as_str().unwrap_or_default()).ok();
     let Some(schedule) = schedule.filter(|_| !object.meta.is_deleting()) else { return plan };
+    if super::stored::has_repository(&value) && cluster::is_suspended(view.snapshot, object) {
+        let message = format!("it is {}", cluster::SUSPENSION);
+        set_health(
+            &mut value,
+            json!({"type": HEALTHY, "status": "False", "reason": "Suspended", "message": message, "lastTransitionTime": facts::time(view.now)}),
+        );
+        show(view, object, value, "Suspended", Some(message), &mut plan);
+        return plan;
+    }
     let made = |state| view.index.backups.made_by(object, state);
     // The server applies the rules to a repository, and deletes the objects of what it has removed there.
     let keep =
@@ -72,12 +81,16 @@ pub fn reconcile(view: &View, object: &Object) -> Plan {
     let hanging = unfinished.and_then(|key| view.at(key)).filter(|backup| hangs(view, backup, &mut plan));
     let health = health(view, hanging.or(ended).map(|backup| &**backup));
     let trouble = health["message"].as_str().filter(|_| health["status"] == "False").map(str::to_owned);
-    let mut conditions = facts::list(&value["status"]["conditions"]).to_vec();
-    facts::set_condition(&mut conditions, health);
-    value["status"]["conditions"] = json!(conditions);
+    set_health(&mut value, health);
     let message = trouble.or(unfinished.map(|one| format!("backup {} is not finished", one.name)));
     show(view, object, value, "Scheduled", message, &mut plan);
     plan
+}
+
+fn set_health(schedule: &mut Value, health: Value) {
+    let mut conditions = facts::list(&schedule["status"]["conditions"]).to_vec();
+    facts::set_condition(&mut conditions, health);
+    schedule["status"]["conditions"] = json!(conditions);
 }
 
 fn hangs(view: &View, backup: &Object, plan: &mut Plan) -> bool {

@@ -66,8 +66,7 @@ pub(super) fn sync_backup(view: &View, backup: &Object, plan: &mut Plan) {
     let text = |field: &str| value["status"][field].as_str().map(str::to_owned);
     let (error, repository) = (text("repositoryError"), repository::of(view.snapshot, backup));
     let (phase, message) = if text("id").is_some() {
-        let damage = repository.map(|one| one.value()["status"]["checkError"].as_str().map(str::to_owned));
-        let trouble = error.or(damage.unwrap_or_else(Some));
+        let trouble = error.or(repository.err());
         snapshots::discard(view, backup, plan);
         refer_to(&mut value["status"], "SetBackup", &backup.key.name);
         (
