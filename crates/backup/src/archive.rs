@@ -48,6 +48,8 @@ impl Contents {
 
 pub struct Archive {
     pub contents: Contents,
+    /// Of a volume only these paths are unpacked, unless there are none.
+    pub only: Vec<PathBuf>,
     file: PathBuf,
     namespace: Option<String>,
     reader: Reader<'static>,
@@ -69,6 +71,7 @@ impl Archive {
                 if file == Path::new("-") { Reader::new(io::stdin().lock())? } else { Reader::new(File::open(file)?)? };
             let mut archive = Archive {
                 contents: Contents::default(),
+                only: Vec::new(),
                 file: file.to_owned(),
                 namespace: namespace.map(str::to_owned),
                 next: reader.next_entry()?,
@@ -167,8 +170,10 @@ impl Archive {
         while let Some(entry) = self.next.take_if(|entry| entry.path().starts_with(member)) {
             found.files += u64::from(!entry.is_directory());
             match &mut target {
-                Some(target) => target.add(Path::new(member), entry, &mut self.reader)?,
-                None => found.bytes += io::copy(&mut self.reader, &mut io::sink())?,
+                Some(target) if is_wanted(&entry, member, &self.only)? => {
+                    target.add(Path::new(member), entry, &mut self.reader)?
+                }
+                _ => found.bytes += io::copy(&mut self.reader, &mut io::sink())?,
             }
             self.next = self.reader.next_entry()?;
         }
@@ -215,6 +220,19 @@ impl Archive {
         }
         Manifest::new(!self.nodes.is_empty(), volumes)
     }
+}
+
+/// Whether an entry of a volume is one of these paths, is in one, or leads to one.
+fn is_wanted(entry: &Entry, member: &str, only: &[PathBuf]) -> Result<bool> {
+    let is_chosen = |inner: &Path| only.is_empty() || only.iter().any(|path| inner.starts_with(path));
+    let inner = entry.path().strip_prefix(member)?;
+    if !is_chosen(inner) {
+        return Ok(entry.is_directory() && only.iter().any(|path| path.starts_with(inner)));
+    }
+    if let Some(first) = entry.first_name().and_then(|first| first.strip_prefix(member).ok()) {
+        ensure!(is_chosen(first), "{inner:?} is a hard link to {first:?}, which has its data; add that with --path");
+    }
+    Ok(true)
 }
 
 /// The name of a volume, by that of its directory in the archive.

@@ -23,6 +23,9 @@ use crate::repository;
 /// # Errors
 /// When the cluster is down, a volume is missing, or the backup cannot be written.
 pub fn run(asked: &Backup) -> Result<()> {
+    if let Some(source) = &asked.extract {
+        return crate::restore::extract::run(asked, source);
+    }
     let url =
         [&asked.verify, &asked.to, &asked.file].into_iter().flatten().find_map(|argument| repository::url_in(argument));
     if let Some(listed) = &asked.list {

@@ -11,6 +11,7 @@ use stead_json::Value;
 use stead_repository::{Access, Backup, Retention};
 
 use crate::manifest::{Manifest, Volume};
+use crate::restore::refill::Refill;
 
 /// The first message.
 #[derive(Serialize, Deserialize)]
@@ -62,6 +63,12 @@ pub enum Order {
     Install {
         node: String,
         name: String,
+    },
+    CheckRefill(Refill),
+    /// Gives a volume the directory of its name that was fetched, or that a command has unpacked in this workspace.
+    Refill {
+        refill: Refill,
+        workspace: Option<String>,
     },
     /// Gives the bytes that each volume takes.
     Measure {

@@ -5,12 +5,15 @@
 
 mod accounts;
 mod api;
+mod claim_data;
 mod claims;
 mod definitions;
 mod directories;
+pub(crate) mod extract;
 pub(crate) mod objects;
 mod owners;
 mod part;
+pub mod refill;
 mod renaming;
 mod selection;
 mod snapshots;
@@ -21,14 +24,16 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use stead_cli::complain;
 use stead_cli::flags::{DATA_DIR, Restore};
 use stead_disk::exported;
 use stead_host::copy::sync_file_systems;
 use stead_host::workspace::{self, Workspace};
+use stead_host::xfs_disk::{self, Disk};
 use stead_io::files;
 use stead_json::Value;
+use stead_kinds::persistentvolume::directory;
 use stead_repository::{Member, RECORD};
 
 use self::objects::Changes;
@@ -56,7 +61,10 @@ pub fn run(asked: &Restore) -> Result<()> {
     if asked.keep_volumes {
         return replace_objects(asked);
     } else if let Some(namespace) = &asked.namespace {
-        return part::restore(asked, namespace);
+        return match &asked.claim {
+            Some(claim) => refill::run(asked, namespace, claim),
+            None => part::restore(asked, namespace),
+        };
     }
     let (data_dir, name) = (&asked.cluster.data_dir, asked.cluster.data_dir.display());
     if data_dir.join(SETTINGS).exists() {
@@ -64,10 +72,18 @@ pub fn run(asked: &Restore) -> Result<()> {
             "{name} has a cluster; name another directory with --data-dir, or replace only its objects with --keep-volumes"
         );
     }
+    let parse = |text: &String| text.parse::<Disk>().map_err(|why| anyhow!("--volume-disk {text}: {why}"));
+    let disk = asked.volume_disk.as_ref().map(parse).transpose()?;
     fs::create_dir_all(data_dir).with_context(|| format!("make {name}"))?;
-    workspace::sweep(data_dir, &workspace::find(data_dir));
+    // Another restore must not take the disk of this one for a leftover.
+    let turn = fs::File::open(data_dir)?;
+    ensure!(turn.try_lock().is_ok(), "another restore into {name} is under way");
+    remove_leftovers(data_dir)?;
     ensure!(is_unused(data_dir, MOUNT_DEPTH), "{name} is not empty; name another directory with --data-dir");
-    let (backup, completeness) = unpack(asked).inspect_err(|_| remove_empty_directories(data_dir))?;
+    let (backup, completeness) = unpack(asked, disk.as_ref()).inspect_err(|_| {
+        let _ = remove_leftovers(data_dir);
+        remove_empty_directories(data_dir);
+    })?;
     backup.manifest.volumes.iter().filter(|volume| volume.is_notable()).for_each(|volume| complain!("stead: {volume}"));
     if !backup.manifest.has_volumes && backup.objects.keys().any(|key| key.kind == stead_control::names::VOLUME) {
         complain!(
@@ -86,10 +102,19 @@ fn is_unused(directory: &Path, depth: usize) -> bool {
     fs::read_dir(directory).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(is_empty)))
 }
 
+/// Removes what a restore has made before it failed or was killed.
+fn remove_leftovers(data_dir: &Path) -> Result<()> {
+    let data_dir = &data_dir.canonicalize()?;
+    xfs_disk::mount(data_dir)?;
+    workspace::sweep(data_dir, &workspace::find(data_dir));
+    Ok(xfs_disk::remove_if_empty(data_dir)?)
+}
+
 fn remove_empty_directories(data_dir: &Path) {
     for node in workspace::node_names(data_dir) {
-        let _ =
-            workspace::volumes_directory(data_dir, &node).ancestors().take(MOUNT_DEPTH).try_for_each(fs::remove_dir);
+        for directory in workspace::volumes_directory(data_dir, &node).ancestors().take(MOUNT_DEPTH) {
+            let _ = fs::remove_dir(directory);
+        }
     }
 }
 
@@ -104,6 +129,8 @@ struct Unpacked<'a> {
 impl Unpacked<'_> {
     fn place(&mut self, node: &str, name: &str) -> Result<PathBuf> {
         ensure!(Path::new(name).file_name().is_some(), "it is damaged: {name:?} is no name of a volume");
+        ensure!(directory::is_name(node), "it is damaged: {node:?} is no name of a node");
+        xfs_disk::prepare(&self.data_dir.canonicalize()?, None, &[node.into()], false).context("--volume-disk")?;
         let (place, last) = (
             self.workspace.beside_volumes(node)?.join(name),
             std::path::absolute(self.data_dir.join(manifest::member(node, name)))?,
@@ -148,8 +175,9 @@ impl Unpacked<'_> {
 }
 
 /// Also returns whether the backup had all that it should have.
-fn unpack(asked: &Restore) -> Result<(Contents, Result<()>)> {
+fn unpack(asked: &Restore, disk: Option<&Disk>) -> Result<(Contents, Result<()>)> {
     let data_dir = &asked.cluster.data_dir;
+    xfs_disk::prepare(&data_dir.canonicalize()?, disk, &[], false).context("--volume-disk")?;
     let mut unpacked =
         Unpacked { data_dir, workspace: Workspace::create(data_dir)?, moves: Vec::new(), changes: Changes::default() };
     let record = unpacked.workspace.directory().join(RECORD);

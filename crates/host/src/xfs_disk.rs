@@ -237,6 +237,25 @@ pub fn remove(data_dir: &Path) -> io::Result<()> {
     [RECORD, IMAGE].iter().try_for_each(|name| record::remove_file(&data_dir.join(name)))
 }
 
+/// Gives the disk up, with the links into it, unless it has a volume. For a restore that has failed.
+pub fn remove_if_empty(data_dir: &Path) -> io::Result<()> {
+    if read(data_dir)?.is_none() {
+        return Ok(());
+    }
+    mount(data_dir)?;
+    let point = data_dir.join(MOUNT_POINT);
+    for node in record::names_in(&point)? {
+        if !record::names_in(&point.join(node))?.is_empty() {
+            return Ok(());
+        }
+    }
+    for node in crate::workspace::node_names(data_dir).iter().filter(|node| is_linked(data_dir, node)) {
+        fs::remove_file(volumes_directory(data_dir, node))?;
+    }
+    remove(data_dir)?;
+    if point.exists() { fs::remove_dir(point) } else { Ok(()) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

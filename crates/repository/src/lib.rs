@@ -14,6 +14,7 @@ mod catalog;
 mod check;
 mod cipher;
 mod commit;
+mod extract;
 mod failure;
 mod identity;
 mod index;

@@ -45,6 +45,11 @@ struct Piece {
 /// `to` must not exist. It is on disk afterwards.
 pub fn restore(repository: &Repository, root: &Node, to: &Path, meter: &Meter) -> Result<()> {
     ensure!(root.is_dir(), "it is no directory");
+    restore_any(repository, root, to, meter)
+}
+
+/// The same for a file of any kind.
+pub fn restore_any(repository: &Repository, root: &Node, to: &Path, meter: &Meter) -> Result<()> {
     let (parent, (pieces, queue)) = (to.parent().context("it has no place")?, sync_channel(READERS));
     let queue = Mutex::new(Some(queue));
     std::thread::scope(|scope| {
@@ -61,13 +66,13 @@ pub fn restore(repository: &Repository, root: &Node, to: &Path, meter: &Meter) -
             .try_for_each(|reader| reader.join().map_err(|_| anyhow!("a thread has panicked"))?)
             .and(created)
     })?;
-    for entry in below(repository, root)? {
+    for entry in below(repository, root)?.filter(|_| root.is_dir()) {
         let (inner, node) = entry?;
         set_attributes(&node, &to.join(&inner))
             .with_context(|| format!("set the attributes of {}", inner.display()))?;
     }
     set_attributes(root, to)?;
-    Ok(rustix::fs::syncfs(File::open(to)?)?)
+    Ok(rustix::fs::syncfs(File::open(parent)?)?)
 }
 
 struct Creator<'a> {

@@ -56,6 +56,12 @@ pub enum Task {
         backup: String,
         members: Vec<Member>,
     },
+    /// Restores only these paths of a member. None of them is in another.
+    Extract {
+        backup: String,
+        member: Member,
+        paths: Vec<PathBuf>,
+    },
     /// Removes backups and unused data. It waits this long for the locks of others.
     Prune {
         forgotten: Vec<String>,
@@ -104,6 +110,12 @@ pub(crate) fn perform(access: &Access, task: Task, meter: &Arc<Meter>) -> Result
                     .iter()
                     .zip(roots)
                     .try_for_each(|(member, root)| restore::restore(repository, root, &member.path, meter))
+            })?;
+        }
+        Task::Extract { backup, member, paths } => {
+            let _lock = lock_to_read()?;
+            read_members(opened, &backup, &[&member.name], |repository, roots| {
+                crate::extract::extract(repository, &roots[0], &paths, &member.path, meter)
             })?;
         }
         Task::Prune { .. } if access.mode != Mode::ReadWrite => {

@@ -23,6 +23,11 @@ impl Entry {
         Path::new(OsStr::from_bytes(&self.0.path))
     }
 
+    /// The earlier member that has the data, if this is a hard link.
+    pub fn first_name(&self) -> Option<&Path> {
+        self.0.kind.is_hard_link().then(|| Path::new(OsStr::from_bytes(&self.0.link)))
+    }
+
     pub fn is_directory(&self) -> bool {
         self.0.kind.is_dir()
     }

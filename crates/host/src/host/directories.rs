@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 use std::{fs, io};
 
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use stead_node::action::{CopiedDirectory, Observation, Reason};
 
 use super::Fault;
@@ -152,6 +153,24 @@ impl Host {
 
     pub fn has_containers_on(&self, volume: &str) -> io::Result<bool> {
         Ok(!self.users_of(&[self.paths.volumes().join(volume)])?.is_empty())
+    }
+
+    /// Lets a volume and a complete directory change places in one step, so a crash leaves the volume with one of them.
+    /// No container starts between `check` and that step.
+    pub fn exchange_volume(&self, name: &str, fresh: &Path, check: impl Fn() -> io::Result<()>) -> io::Result<()> {
+        let path = self.volume_path(name)?;
+        let _closed = self.gate.close()?;
+        if self.has_containers_on(name)? {
+            return Err(io::Error::other("a container still runs on it"));
+        }
+        check()?;
+        mount::loop_device::detach_below(&path)?;
+        // The search for devices takes a while, in which the node may have begun to mount the volume for a new pod.
+        check()?;
+        let flags = if path.exists() { RenameFlags::EXCHANGE } else { RenameFlags::NOREPLACE };
+        renameat_with(CWD, fresh, CWD, &path, flags)?;
+        mount::quota::lift(fresh);
+        fs::File::open(self.paths.volumes())?.sync_all()
     }
 
     pub fn can_enforce_sizes(&self) -> bool {

@@ -7,14 +7,13 @@ use stead_backup::inventory::exclusions_of;
 use stead_control::facts::list;
 use stead_control::names::CLAIM;
 use stead_host::copy::Exclusions;
-use stead_json::json;
+use stead_json::{Value, json};
 
 use crate::api::Subject;
 
-/// Names them in the status of the backup, and returns them by member.
-pub fn announce(backup: &Subject) -> Result<BTreeMap<String, Exclusions>> {
+/// Names them in the status of the backup and in this one for its record, and returns them by member.
+pub fn announce(backup: &Subject, status: &mut Value) -> Result<BTreeMap<String, Exclusions>> {
     let snapshot = backup.server.snapshot();
-    let status = &backup.object.value()["status"];
     let mut left_out = list(&status["leftOut"]).to_vec();
     let mut all = BTreeMap::new();
     for name in list(&status["volumes"]).iter().filter_map(|volume| volume["claim"].as_str()) {
@@ -30,7 +29,8 @@ pub fn announce(backup: &Subject) -> Result<BTreeMap<String, Exclusions>> {
         }
     }
     if left_out != list(&status["leftOut"]) {
-        backup.write_status(json!({"leftOut": (!left_out.is_empty()).then_some(left_out)}))?;
+        stead_kinds::defaulting::put_list(status, "leftOut", left_out);
+        backup.write_status(json!({"leftOut": status["leftOut"]}))?;
     }
     Ok(all)
 }

@@ -10,6 +10,7 @@ use anyhow::{Context, Result, bail};
 use stead_backup::inventory::{self, Inventory};
 use stead_backup::manifest::{self, Gap, Manifest, Volume};
 use stead_backup::orders::Order;
+use stead_backup::restore::refill::Refill;
 use stead_backup::restore::static_volumes::StaticVolumes;
 use stead_control::names::REPOSITORY;
 use stead_host::CopyPause;
@@ -65,6 +66,10 @@ pub fn serve(server: &dyn Server, channel: &Channel) -> Result<()> {
                 channel.answer(machine.fetch(&access, backup, &node, directories, statics))
             }
             Order::Install { node, name } => channel.answer(machine.install(&node, &name)),
+            Order::CheckRefill(refill) => {
+                channel.answer(host(server, &refill.node).and_then(|host| refill.check(host, &server.snapshot())))
+            }
+            Order::Refill { refill, workspace } => channel.answer(machine.refill(&refill, workspace.as_deref())),
             Order::Measure { node } => channel.answer(machine.measure(&node)),
         }?;
     }
@@ -236,6 +241,15 @@ impl Machine<'_> {
     fn install(&mut self, node: &str, name: &str) -> Result<()> {
         let to = host(self.server, node)?.volume_path(name)?;
         stead_io::files::rename(&self.workspace()?.beside_volumes(node)?.join(name), &to)
+    }
+
+    fn refill(&mut self, refill: &Refill, workspace: Option<&str>) -> Result<()> {
+        if let Some(name) = workspace {
+            self.workspace = Some(Workspace::join(self.server.data_dir(), name)?);
+        }
+        let host = host(self.server, &refill.node)?;
+        let fresh = self.workspace()?.beside_volumes(&refill.node)?.join(&refill.volume);
+        refill.perform(host, &fresh, || self.server.snapshot())
     }
 
     fn measure(&self, node: &str) -> Result<BTreeMap<String, u64>> {

@@ -88,7 +88,8 @@ fn save(subject: &Subject, schedule: Option<&Object>) -> Result<(Access, Backup)
         snapshots.insert(member(volume["claim"].as_str().unwrap_or_default()), directory::name(&content));
     }
     by_node.keys().try_for_each(|node| machines.add(*server, node))?;
-    let excluded = super::exclusions::announce(subject)?;
+    let mut value = value.clone();
+    let excluded = super::exclusions::announce(subject, &mut value["status"])?;
     let order = |node: &str| Order::SaveSnapshots {
         access: access.clone(),
         backup: backup.clone(),

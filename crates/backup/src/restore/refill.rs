@@ -1,0 +1,132 @@
+//! `stead restore --claim`: puts the data of a backup into a claim that exists.
+//!
+//! Guarantees: the data is read into a directory beside the volume, and the node lets the two change places in one
+//! step. So the claim has all of its old files or all of the backup's, whenever this ends. No pod has it at that step.
+
+use std::io;
+use std::path::Path;
+
+use anyhow::{Context, Result, bail, ensure};
+use serde::{Deserialize, Serialize};
+use stead_api::{Key, Object, Quantity};
+use stead_cli::complain;
+use stead_cli::flags::Restore;
+use stead_control::names::{CLAIM, POD, VOLUME};
+use stead_host::{Host, workspace};
+use stead_json::{Value, json};
+use stead_kinds::persistentvolume::directory::{self, COPY_OF, DIRECTORY_MADE};
+use stead_kinds::persistentvolume::replicas::is_replicated;
+use stead_kinds::persistentvolume::{ENFORCE_SIZE, SHARED_FROM};
+use stead_store::Snapshot;
+
+use super::api::Api;
+use super::claim_data::{ClaimData, Holder};
+use super::claims::volume_key;
+use crate::orders::{self, Order};
+use crate::repository::during;
+
+/// The volume that gets the data.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Refill {
+    pub node: String,
+    pub volume: String,
+    claim_uid: String,
+    may_overwrite: bool,
+}
+
+pub(super) fn run(asked: &Restore, namespace: &str, name: &str) -> Result<()> {
+    let api = Api { data_dir: &asked.cluster.data_dir };
+    let into_namespace = asked.into_namespace.as_deref().unwrap_or(namespace);
+    let target = Key::new(CLAIM, into_namespace, asked.into_claim.as_deref().unwrap_or(name));
+    let shown = format!("claim {into_namespace}/{}", target.name);
+    let workspace = crate::create::workspace_with_server(api.data_dir)?;
+    let claim = api.get(&target)?.with_context(|| format!("{shown} does not exist"))?;
+    ensure!(claim["status"]["phase"] == "Bound", "{shown} has no volume yet; it gets one with its first pod");
+    let key = volume_key(&claim);
+    let value = api.get(&key)?.with_context(|| format!("{shown} has lost its volume"))?;
+    let objects = crate::inventory::snapshot_of(&[(VOLUME.into(), value.clone())])?;
+    let volume = objects.get(&key).context("its volume is malformed")?;
+    require_plain_directory(volume).context(shown.clone())?;
+    let node = stead_node::node_of_directory(volume).context("its volume has no node")?;
+    let claim_uid = claim["metadata"]["uid"].as_str().unwrap_or_default().into();
+    let refill = Refill { node: node.clone(), volume: key.name.to_string(), claim_uid, may_overwrite: asked.overwrite };
+
+    let session = orders::open(api.data_dir, &node)?;
+    session.send(&Order::CheckRefill(refill.clone()))?;
+    let answer = session.frame().with_context(|| format!("node {node} is out of reach or has an earlier release"))?;
+    answer.outcome::<()>().context(shown.clone())?;
+
+    let record = workspace.directory().join(stead_repository::RECORD);
+    let data = ClaimData::find(asked, &Key::new(CLAIM, namespace, name), &record)?;
+    require_fit(&data, &value).context(shown.clone())?;
+    let unpacked_in = if let Holder::Repository(stored) = data.holder {
+        let directories = [(data.member, refill.volume.clone())].into();
+        let fetch = Order::Fetch { access: stored.access, backup: stored.id, node, directories, statics: Vec::new() };
+        during("reading the backup", |watcher| session.call::<()>(&fetch, watcher))?;
+        None
+    } else {
+        let is_here = workspace::node_names(api.data_dir).contains(&node);
+        ensure!(is_here, "{shown} is on node {node}; only a repository can give data to another machine");
+        data.read(&workspace.beside_volumes(&node)?.join(&refill.volume), &[])?;
+        Some(workspace.name().to_owned())
+    };
+    session.call::<()>(&Order::Refill { refill, workspace: unpacked_in }, &mut |_| Ok(())).context(shown.clone())?;
+    api.patch(&key, &json!({"metadata": {"annotations": {DIRECTORY_MADE: "true"}}}))?;
+    complain!("{shown} has the data of the backup");
+    Ok(())
+}
+
+fn require_plain_directory(volume: &Object) -> Result<()> {
+    ensure!(
+        stead_control::is_directory(volume) && !is_replicated(volume) && volume.meta.annotation(SHARED_FROM).is_none(),
+        "its volume is static, replicated, shared between nodes or a driver's; `stead backup --extract` gives the files"
+    );
+    if let Some(why) = directory::hindrance(volume) {
+        bail!("its volume {why}");
+    }
+    ensure!(
+        directory::is_made(volume) || volume.meta.annotation(COPY_OF).is_none(),
+        "its volume is still being filled"
+    );
+    Ok(())
+}
+
+fn require_fit(data: &ClaimData, volume: &Value) -> Result<()> {
+    ensure!(data.is_block == (volume["spec"]["volumeMode"] == "Block"), "it has another volumeMode than in the backup");
+    let bytes = |size: &Value| Quantity::from_value(size).map_or(0, |size| size.value());
+    let is_limited = data.is_block || volume["metadata"]["annotations"][ENFORCE_SIZE].is_string();
+    ensure!(
+        !is_limited || bytes(&data.size) <= bytes(&volume["spec"]["capacity"]["storage"]),
+        "it is smaller than the claim in the backup; enlarge it to {}",
+        data.size
+    );
+    Ok(())
+}
+
+impl Refill {
+    /// Fails unless the files of the volume may be replaced now. The objects are those that its node acts on.
+    pub fn check(&self, host: &Host, objects: &Snapshot) -> Result<()> {
+        let volume = objects.find(VOLUME, "", &self.volume).context("its volume is gone")?;
+        let claim = &volume.value()["spec"]["claimRef"];
+        let is_same =
+            claim["uid"] == *self.claim_uid && stead_node::node_of_directory(volume).as_ref() == Some(&self.node);
+        ensure!(is_same && !stead_node::is_being_reclaimed(volume), "its volume was moved or deleted meanwhile");
+        require_plain_directory(volume)?;
+        for pod in objects.list(POD, claim["namespace"].as_str().unwrap_or_default()) {
+            let has_ended = matches!(pod.value()["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
+            let named = stead_kinds::pod::references(&pod.view());
+            let uses_it = named.iter().any(|(kind, name)| *kind == CLAIM && claim["name"] == **name);
+            ensure!(has_ended || !uses_it, "pod {} uses it; scale its workload to 0 first", pod.key.name);
+        }
+        let path = host.volume_path(&self.volume)?;
+        let has_files = path.try_exists()? && path.read_dir()?.next().is_some();
+        ensure!(self.may_overwrite || !has_files, "it has files; --overwrite deletes them");
+        Ok(())
+    }
+
+    /// The node's part. Afterwards `fresh` has the old files.
+    pub fn perform(&self, host: &Host, fresh: &Path, objects: impl Fn() -> Snapshot) -> Result<()> {
+        let check = || self.check(host, &objects()).map_err(io::Error::other);
+        Ok(host.exchange_volume(&self.volume, fresh, check)?)
+    }
+}
