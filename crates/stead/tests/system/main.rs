@@ -67,6 +67,7 @@ mod registry_process;
 mod replacements;
 mod repositories;
 mod resize;
+mod restores;
 mod servers;
 mod set_identity;
 mod set_rollouts;
