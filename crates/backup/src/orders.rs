@@ -34,6 +34,8 @@ pub enum Order {
         /// Whether a volume that cannot be read is left out. A server of an earlier release would call that complete.
         #[serde(default)]
         may_leave_out: bool,
+        /// The id of the repository. What the machine has last saved there needs no copy.
+        repository: Option<String>,
     },
     Pause,
     Resume {

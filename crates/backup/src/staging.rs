@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use stead_disk::exported;
-use stead_host::copy::Copies;
+use stead_host::copy::{Copies, Stamps};
 use stead_host::room::Room;
 use stead_host::workspace::{self, Workspace};
 use stead_host::{CopyPause, Host};
@@ -81,7 +81,7 @@ impl Staging {
             for (member, source) in &inventory.sources {
                 if !places.contains_key(member) {
                     places.insert(member.clone(), self.place(member)?);
-                    copies.add_without(&source.path, &places[member], source.excluded.clone())?;
+                    copies.add_without(&source.path, &places[member], source.excluded.clone(), Stamps::default())?;
                 }
             }
             copies.catch_up()?;

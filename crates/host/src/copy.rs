@@ -30,10 +30,11 @@ use jiff::{SignedDuration, Timestamp};
 
 use self::changes::{Changes, Watch};
 pub use self::exclusions::Exclusions;
+pub use self::file::Attributes;
 use self::mirror::{Mirror, Pass};
 pub use self::receive::receive;
 pub use self::send::Sender;
-pub use self::stamps::Stamps;
+pub use self::stamps::{Original, Stamps, Uncopied};
 use self::target::Local;
 pub use self::writers::Writers;
 pub use crate::sys::begin_write_back;
@@ -94,11 +95,11 @@ impl Copies {
 
     /// Adds a directory to copy. `to` must not exist.
     pub fn add(&mut self, from: &Path, to: &Path) -> io::Result<()> {
-        self.add_without(from, to, Exclusions::default())
+        self.add_without(from, to, Exclusions::default(), Stamps::default())
     }
 
-    /// The same for a backup, which may leave paths out.
-    pub fn add_without(&mut self, from: &Path, to: &Path, excluded: Exclusions) -> io::Result<()> {
+    /// The same for a backup, which may leave paths out. Files that are as in `stored` are only noted in the [`Stamps`].
+    pub fn add_without(&mut self, from: &Path, to: &Path, excluded: Exclusions, stored: Stamps) -> io::Result<()> {
         if let Some(failures) = &mut self.failures {
             failures.remove(to);
         }
@@ -109,8 +110,8 @@ impl Copies {
             from: from.into(),
             to: to.into(),
             // The size of the source says nothing about that of a part of it.
-            target: Local::new(excluded.is_empty().then_some(from), &partial)?,
-            mirror: Mirror::without(excluded),
+            target: Local::new((excluded.is_empty() && stored.is_empty()).then_some(from), &partial)?,
+            mirror: Mirror::without(excluded, stored),
         });
         Ok(())
     }
@@ -158,7 +159,7 @@ impl Copies {
 
     /// Those of the copy with this target, after the last pass.
     pub fn stamps(&self, to: &Path) -> Stamps {
-        self.copies.iter().find(|copy| copy.to == to).map(|copy| copy.mirror.stamps()).unwrap_or_default()
+        self.copies.iter().find(|copy| copy.to == to).map(|copy| copy.mirror.stamps(&copy.from)).unwrap_or_default()
     }
 
     /// Gives the copies their names when all of them are on disk. Returns what each has, by its target.

@@ -3,8 +3,10 @@
 //! Guarantee (Complete): the library skips what it cannot read, so its counts are compared with those of the directories.
 
 use std::fs::{self, File};
+use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
 use base64::Engine;
@@ -16,7 +18,7 @@ use rustic_core::{
     RusticError, RusticResult,
 };
 use rustix::fs::FileType;
-use stead_host::copy::Stamps;
+use stead_host::copy::{Attributes, Stamps, Uncopied};
 use stead_io::channel::Meter;
 
 use crate::catalog::{self, Backup};
@@ -65,15 +67,26 @@ fn parent_of(earlier: &[SnapshotFile], backup: &Backup, member: &Member) -> Opti
 
 struct Source(Vec<Member>);
 
-struct Unopened(PathBuf);
+enum Unopened {
+    Copy(PathBuf),
+    /// The library opens it only if no earlier snapshot has its data after all.
+    Original {
+        stamps: Arc<Stamps>,
+        inner: PathBuf,
+    },
+}
 
 type Entry = ReadSourceEntry<Unopened>;
 
 impl ReadSourceOpen for Unopened {
-    type Reader = File;
+    type Reader = Box<dyn Read + Send>;
 
-    fn open(self) -> RusticResult<File> {
-        File::open(self.0).map_err(|error| RusticError::from(ErrorKind::InputOutput, error))
+    fn open(self) -> RusticResult<Self::Reader> {
+        let failed = |error| RusticError::from(ErrorKind::InputOutput, error);
+        Ok(match self {
+            Unopened::Copy(path) => Box::new(File::open(path).map_err(failed)?),
+            Unopened::Original { stamps, inner } => Box::new(stamps.original(&inner).map_err(failed)?),
+        })
     }
 }
 
@@ -96,22 +109,30 @@ impl Source {
     /// Depth first and by name, as restic's trees are sorted.
     fn walk(&self) -> impl Iterator<Item = Result<Entry>> + Send + use<> {
         self.0.clone().into_iter().flat_map(|member| {
-            let stamps = member.stamps.as_deref().map(Stamps::read).unwrap_or_default();
+            let stamps = member.stamps.as_deref().map_or(Ok(Stamps::default()), Stamps::read).map(Arc::new);
             let mut left = vec![PathBuf::new()];
             std::iter::from_fn(move || {
                 let inner = left.pop()?;
-                Some(
-                    visit(&member, &stamps, &inner, &mut left)
-                        .with_context(|| format!("read {}", member.path.join(inner).display())),
-                )
+                let entry = match &stamps {
+                    Ok(stamps) => visit(&member, stamps, &inner, &mut left),
+                    // They name files that the copy does not have.
+                    Err(error) => Err(anyhow::anyhow!("its stamps: {error}")),
+                };
+                Some(entry.with_context(|| format!("read {}", member.path.join(inner).display())))
             })
         })
     }
 }
 
-fn visit(member: &Member, stamps: &Stamps, inner: &Path, left: &mut Vec<PathBuf>) -> Result<Entry> {
+fn visit(member: &Member, stamps: &Arc<Stamps>, inner: &Path, left: &mut Vec<PathBuf>) -> Result<Entry> {
     let (place, path) =
         (member.path.join(inner), Path::new("/").join(&member.name).join(inner).components().collect::<PathBuf>());
+    if let Some(file) = stamps.uncopied(inner) {
+        let meta = meta_of_uncopied(file, stamps.of(inner).context("it has no stamp")?)?;
+        let node = Node::new_node(path.file_name().unwrap_or_default(), NodeType::File, meta);
+        let original = Unopened::Original { stamps: Arc::clone(stamps), inner: inner.into() };
+        return Ok(ReadSourceEntry { node, path, open: Some(original) });
+    }
     let stat = place.symlink_metadata()?;
     let kind = match FileType::from_raw_mode(stat.mode()) {
         FileType::Directory => NodeType::Dir,
@@ -124,15 +145,10 @@ fn visit(member: &Member, stamps: &Stamps, inner: &Path, left: &mut Vec<PathBuf>
     };
     if stat.is_dir() {
         let mut names = fs::read_dir(&place)?.map(|entry| Ok(entry?.file_name())).collect::<Result<Vec<_>>>()?;
+        names.extend(stamps.uncopied_in(inner));
         names.sort();
         left.extend(names.iter().rev().map(|name| inner.join(name)).filter(|path| !stamps.excluded.covers(path)));
     }
-    let attribute = |(name, value): (Vec<u8>, Vec<u8>)| {
-        // The library does not export the type.
-        serde_json::from_value(
-            serde_json::json!({"name": String::from_utf8_lossy(&name), "value": BASE64.encode(value)}),
-        )
-    };
     let (modified, has_links) = (Timestamp::try_from(stat.modified()?).ok(), !stat.is_dir() && stat.nlink() > 1);
     let meta = Metadata {
         mode: Some(crate::mode::to_go(stat.mode())),
@@ -146,12 +162,38 @@ fn visit(member: &Member, stamps: &Stamps, inner: &Path, left: &mut Vec<PathBuf>
         uid: Some(stat.uid()),
         gid: Some(stat.gid()),
         size: if stat.is_file() { stat.len() } else { 0 },
-        extended_attributes: stead_host::xattr::read(&place)?.into_iter().map(attribute).collect::<Result<_, _>>()?,
-        ..Metadata::default()
+        ..meta_with(&stead_host::xattr::read(&place)?)?
     };
     Ok(ReadSourceEntry {
         node: Node::new_node(path.file_name().unwrap_or_default(), kind, meta),
         path,
-        open: Some(Unopened(place)),
+        open: Some(Unopened::Copy(place)),
     })
+}
+
+/// The same as a copy of the file would get.
+fn meta_of_uncopied(file: &Uncopied, stamp: Timestamp) -> Result<Metadata> {
+    let Attributes { owner: (uid, gid), mode, ref extended, times: [_, (seconds, nanoseconds)] } = file.attributes;
+    let modified = Timestamp::new(seconds, nanoseconds.cast_signed()).ok();
+    Ok(Metadata {
+        mode: Some(crate::mode::to_go(FileType::RegularFile.as_raw_mode() | mode)),
+        mtime: modified,
+        atime: modified,
+        ctime: Some(stamp),
+        links: 1,
+        uid: Some(uid),
+        gid: Some(gid),
+        size: file.size,
+        ..meta_with(extended)?
+    })
+}
+
+fn meta_with(extended_attributes: &[(Vec<u8>, Vec<u8>)]) -> Result<Metadata> {
+    let mut meta = Metadata::default();
+    for (name, value) in extended_attributes {
+        // The library does not export the type.
+        let attribute = serde_json::json!({"name": String::from_utf8_lossy(name), "value": BASE64.encode(value)});
+        meta.extended_attributes.push(serde_json::from_value(attribute)?);
+    }
+    Ok(meta)
 }

@@ -82,13 +82,13 @@ pub fn punch(file: &File, hole: Range<u64>) -> io::Result<bool> {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Attributes {
-    owner: (u32, u32),
-    mode: u32,
-    extended: Vec<(Vec<u8>, Vec<u8>)>,
+    pub owner: (u32, u32),
+    pub mode: u32,
+    pub extended: Vec<(Vec<u8>, Vec<u8>)>,
     /// Of the last access and the last modification.
-    times: [(i64, u32); 2],
+    pub times: [(i64, u32); 2],
 }
 
 impl Attributes {

@@ -18,7 +18,7 @@ use rustix::io::Errno;
 use super::changes::{Changes, Handle};
 use super::file::Attributes;
 use super::target::{New, Target};
-use super::{Copied, Exclusions, Stamps, Writers, named};
+use super::{Copied, Exclusions, Stamps, Uncopied, Writers, named};
 
 /// Directories within directories.
 const DEPTH_MAX: usize = 256;
@@ -35,6 +35,8 @@ pub struct Pass<'a> {
 pub struct Mirror {
     root: Entry,
     pub excluded: Exclusions,
+    /// The files that need no copy while they stay as they are.
+    stored: Stamps,
 }
 
 #[derive(Default)]
@@ -42,6 +44,8 @@ struct Entry {
     name: CString,
     /// `None`: the copy has nothing of this name.
     source: Option<Source>,
+    /// What stands for the file, if the copy does without it.
+    uncopied: Option<Box<Uncopied>>,
     children: Vec<Entry>,
     /// Whether this pass has to look at it, or at something below it.
     is_due: bool,
@@ -72,18 +76,18 @@ impl Inode {
 }
 
 impl Mirror {
-    pub fn without(excluded: Exclusions) -> Mirror {
-        Mirror { excluded, ..Mirror::default() }
+    pub fn without(excluded: Exclusions, stored: Stamps) -> Mirror {
+        Mirror { root: Entry::default(), excluded, stored }
     }
 
-    pub fn stamps(&self) -> Stamps {
-        let (mut stamps, mut left) = (Stamps::default(), vec![(PathBuf::new(), &self.root)]);
+    pub fn stamps(&self, from: &Path) -> Stamps {
+        let (mut stamps, mut left) = (Stamps::new(from), vec![(PathBuf::new(), &self.root)]);
         while let Some((path, entry)) = left.pop() {
             left.extend(
                 entry.children.iter().map(|child| (path.join(OsStr::from_bytes(child.name.to_bytes())), child)),
             );
             if let Some(Source { kind: FileType::RegularFile, changed: Some(changed), inode, .. }) = entry.source {
-                stamps.add(&path, inode.number, changed);
+                stamps.add(&path, inode.number, changed, entry.uncopied.as_deref());
             }
         }
         stamps
@@ -120,7 +124,16 @@ impl Mirror {
         self.root.mark_due(if is_replaced { &nothing_known } else { pass.changes }, pass.writers);
         // No page of a tmpfs is ever written back, so a write through a mapping may change no time.
         let has_times = rustix::fs::fstatfs(&root)?.f_type != libc::TMPFS_MAGIC;
-        let mut walk = Walk { pass, from, to, has_times, excluded: &self.excluded, target, links: HashMap::new() };
+        let mut walk = Walk {
+            pass,
+            from,
+            to,
+            has_times,
+            excluded: &self.excluded,
+            stored: &self.stored,
+            target,
+            links: HashMap::new(),
+        };
         walk.directory(&root, &stat, &mut self.root, to, 0)
     }
 }
@@ -148,6 +161,7 @@ struct Walk<'a> {
     to: &'a Path,
     has_times: bool,
     excluded: &'a Exclusions,
+    stored: &'a Stamps,
     target: &'a mut dyn Target,
     /// The copy of the first name of each file with several names.
     links: HashMap<Inode, PathBuf>,
@@ -172,6 +186,13 @@ impl Walk<'_> {
         let now = (Inode::of(stat), stat.st_size.unsigned_abs(), Some((stat.st_ctime, stat.st_ctime_nsec)));
         entry.source.is_some_and(|source| (source.inode, source.size, source.changed) == now)
             && !self.pass.writers.has_mapped(stat.st_ino)
+    }
+
+    fn is_stored(&self, stat: &Stat, to: &Path) -> bool {
+        !self.stored.is_empty()
+            && FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile
+            && stat.st_nlink == 1
+            && to.strip_prefix(self.to).is_ok_and(|inner| self.stored.has(inner, stat))
     }
 
     fn directory(&mut self, from: &File, stat: &Stat, entry: &mut Entry, to: &Path, depth: usize) -> io::Result<()> {
@@ -221,11 +242,19 @@ impl Walk<'_> {
         }
         if let Some(first) = self.links.get(&inode).filter(|_| stat.st_nlink > 1) {
             self.target.link(first, to)?;
+            entry.uncopied = None;
             // Should the first name go, this one is compared.
             entry.source = Some(Source { changed: None, ..self.source(&stat, None) });
             return Ok(true);
         }
+        if entry.source.is_none() && self.is_stored(&stat, to) {
+            let Some(file) = open(parent, &entry.name, &stat)? else { return Ok(false) };
+            let attributes = Attributes::read(&reached(parent, &entry.name), &stat)?;
+            entry.uncopied = Some(Box::new(Uncopied { size: stat.st_size.unsigned_abs(), attributes }));
+            entry.source = Some(self.source(&stat, Handle::of(file.as_fd(), c"")));
+        }
         if !self.is_unchanged(entry, &stat) {
+            entry.uncopied = None;
             let Some(handle) = self.file(parent, &entry.name, &stat, to)? else { return Ok(false) };
             entry.source = Some(self.source(&stat, handle));
         }
@@ -286,6 +315,7 @@ fn list(from: &File, entry: &mut Entry, target: &mut dyn Target, to: &Path) -> i
 
 fn forget(entry: &mut Entry, target: &mut dyn Target, to: &Path) -> io::Result<()> {
     (entry.source, entry.children) = (None, Vec::new());
+    entry.uncopied = None;
     target.remove(to)
 }
 

@@ -24,6 +24,7 @@ fn parts_of_a_backup_come_back() {
         ("only the data", only_the_data),
         ("a lost namespace", lost_namespace),
         ("a volume disk", volume_disk),
+        ("unchanged files", unchanged_files),
         ("unreadable volumes", unreadable_volumes),
     ]);
 }
@@ -183,6 +184,25 @@ fn volume_disk(cluster: &Cluster) {
     cluster.sh("stead down --data-dir data && stead delete --yes --data-dir other").ok();
     cluster.start("").ok();
     assert_eq!(found.ok(), "xfs\n");
+}
+
+/// The second backup does not copy them. Neither does the third, although the repository has lost them by then.
+fn unchanged_files(cluster: &Cluster) {
+    cluster
+        .sh("cd ssd; echo same > odd; chown 7:8 odd; chmod 4750 odd; setfattr -n user.a -v b odd; touch -d @5.5 odd")
+        .ok();
+    cluster.eventually("[ $(($(date +%s) - $(stat -c %Z ssd/odd))) -gt 1 ]");
+    let describe = |directory: &str| {
+        cluster.sh(&format!("cd {directory}; stat -c '%n %A %u %g %y %h' . *; getfattr -d odd; cat odd")).ok()
+    };
+    cluster.stead(&format!("backup --to {REPOSITORY}")).ok();
+    for before in ["true", "rm -r out restic/snapshots/* restic/index/* restic/data/*/*"] {
+        cluster.sh(&format!("{before} && stead backup --data-dir data --to {REPOSITORY}")).ok();
+        cluster.sh("cat $(find data/nodes -path '*/stamps/*' -name static-ssd)").says(r#""odd":{"size":5"#);
+        cluster.stead(&format!("backup --extract {REPOSITORY} --claim shop/data-db-1 --to out")).ok();
+        assert_eq!(describe("out/data-db-1"), describe("ssd"));
+    }
+    cluster.sh("rm -r out").ok();
 }
 
 fn unreadable_volumes(cluster: &Cluster) {

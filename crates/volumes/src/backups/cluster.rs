@@ -46,7 +46,7 @@ pub fn back_up(
             absent.insert(node.key.name.to_string());
         }
     }
-    let (snapshot, time, paused_milliseconds) = copy_volumes(server, &machines, watcher)?;
+    let (snapshot, time, paused_milliseconds) = copy_volumes(server, access, &machines, watcher)?;
     let mut backup = Backup::new(&format!("cluster-{}", time.strftime("%Y%m%d-%H%M%S")), series, time)?;
     backup.cluster = cluster;
     backup.policy = retention.map(Policy::plain);
@@ -106,14 +106,17 @@ fn is_simulated(snapshot: &Snapshot, volume: &Object) -> bool {
 /// Returns the objects of the moment that the copies show, that moment, and the longest pause in milliseconds.
 fn copy_volumes(
     server: &dyn Server,
+    access: &Access,
     machines: &Machines,
     watcher: Watcher,
 ) -> Result<(Snapshot, jiff::Timestamp, u64)> {
     for _ in 0..ATTEMPTS_MAX {
         let before = server.snapshot();
         let (objects, known) = (objects_for_machines(&before), directories(&before));
-        let copied = machines
-            .call::<Result<(), String>>(|_| Order::Copy { objects: objects.clone(), may_leave_out: true }, watcher)?;
+        let copied = machines.call::<Result<(), String>>(
+            |_| Order::Copy { objects: objects.clone(), may_leave_out: true, repository: access.id.clone() },
+            watcher,
+        )?;
         if let Some(why) = copied.into_iter().find_map(Result::err) {
             // A volume that is missing may just have been deleted or moved.
             if directories(&server.snapshot()) == known {

@@ -52,9 +52,9 @@ pub fn serve(server: &dyn Server, channel: &Channel) -> Result<()> {
                     channel.report(progress)
                 }))
             }
-            Order::Copy { objects, may_leave_out } => {
+            Order::Copy { objects, may_leave_out, repository } => {
                 machine.may_leave_out = may_leave_out;
-                channel.answer(machine.copy(&objects))
+                channel.answer(machine.copy(&objects, repository.as_deref()))
             }
             Order::Pause => channel.answer(machine.pause()),
             Order::Resume { .. } => bail!("the pause was too long"),
@@ -91,6 +91,12 @@ impl Machine<'_> {
         snapshot.list(REPOSITORY, "").filter_map(|repository| super::access_to(&snapshot, repository).ok()).collect()
     }
 
+    /// The directory with the stamps of the last backup into a repository. They are only a guess at what that has.
+    fn last_stamps(&self, repository: Option<&str>) -> Option<PathBuf> {
+        let id = repository.filter(|id| id.bytes().all(|byte| byte.is_ascii_hexdigit()))?;
+        Some(self.server.hosts().values().next()?.stamps_file(&format!("repository-{id}")))
+    }
+
     fn take_inventory(&self) -> Result<Inventory> {
         if self.may_leave_out {
             return Ok(Inventory::of_what_is_there(&self.objects, self.server.data_dir()));
@@ -99,7 +105,7 @@ impl Machine<'_> {
     }
 
     /// The inner error says that a volume is missing.
-    fn copy(&mut self, objects: &[(String, Value)]) -> Result<Result<(), String>> {
+    fn copy(&mut self, objects: &[(String, Value)], repository: Option<&str>) -> Result<Result<(), String>> {
         self.objects = inventory::snapshot_of(objects)?;
         if self.may_leave_out {
             self.copies.tolerate_failures();
@@ -115,8 +121,9 @@ impl Machine<'_> {
                 let node = manifest::node_of(&member)
                     .or(self.server.hosts().keys().next().map(String::as_str))
                     .context("it has no node")?;
-                let place = self.workspace()?.beside_volumes(node)?.join(member.replace('/', "-"));
-                self.copies.add_without(&source.path, &place, source.excluded)?;
+                let place = self.workspace()?.beside_volumes(node)?.join(flat(&member));
+                let stored = self.last_stamps(repository).and_then(|all| Stamps::read(&all.join(flat(&member))).ok());
+                self.copies.add_without(&source.path, &place, source.excluded, stored.unwrap_or_default())?;
                 self.places.insert(member, place);
             }
         }
@@ -154,11 +161,15 @@ impl Machine<'_> {
 
     fn save(&mut self, access: &Access, backup: Backup) -> Result<Vec<Volume>> {
         let mut members = Vec::new();
-        for (number, (name, path)) in self.places.clone().into_iter().enumerate() {
+        let all_stamps = self.workspace()?.directory().join("stamps");
+        let last_stamps = self.last_stamps(access.id.as_deref());
+        // A wrong guess may fail this backup, but not the next one.
+        let _ = last_stamps.as_ref().map(fs::remove_dir_all);
+        for (name, path) in self.places.clone() {
             if self.copies.failure(&path).is_some() {
                 continue;
             }
-            let stamps = self.workspace()?.directory().join(number.to_string());
+            let stamps = all_stamps.join(flat(&name));
             self.copies.stamps(&path).write(&stamps)?;
             members.push(Member { name: self.unique(&name), path, stamps: Some(stamps) });
         }
@@ -176,6 +187,9 @@ impl Machine<'_> {
                 return Err(error);
             }
         }
+        if let Some(place) = last_stamps {
+            let _ = fs::create_dir_all(&place).and_then(|()| fs::rename(all_stamps, &place));
+        }
         self.workspace = None;
         Ok(volumes)
     }
@@ -188,7 +202,11 @@ impl Machine<'_> {
             self.channel.report([0, 0])?;
             let volume = volumes.iter_mut().find(|volume| volume.member.as_ref() == Some(&member.name));
             match volume.zip(read_through(&member.path).err()) {
-                Some((volume, error)) => volume.leave_out(Gap::Unreadable, &format!("{error:#}")),
+                Some((volume, error)) => {
+                    volume.leave_out(Gap::Unreadable, &format!("{error:#}"));
+                    // The next backup must not take its files for stored.
+                    member.stamps.map_or(Ok(()), fs::remove_file)?;
+                }
                 None => members.push(member),
             }
         }
@@ -207,13 +225,11 @@ impl Machine<'_> {
         let mut members = Vec::new();
         for (name, directory) in snapshots {
             let path = host.volume_path(&directory)?;
-            let mut file = host.stamps_file(&directory);
-            if let Some(excluded) = excluded.remove(&name) {
-                let mut stamps = Stamps::read(&file);
-                stamps.excluded = excluded;
-                file = self.workspace()?.directory().join(&directory);
-                stamps.write(&file)?;
-            }
+            // Without stamps, or with those of an earlier release, all files count as changed.
+            let mut stamps = Stamps::read(&host.stamps_file(&directory)).unwrap_or_default();
+            stamps.excluded = excluded.remove(&name).unwrap_or_default();
+            let file = self.workspace()?.directory().join(&directory);
+            stamps.write(&file)?;
             members.push(Member { name, path, stamps: Some(file) });
         }
         self.run(access, &Task::Save { backup, members })
@@ -261,6 +277,11 @@ impl Machine<'_> {
             volume_names(self.server.data_dir(), node)?.into_iter().filter(|name| !name.starts_with("snapcontent-"));
         Ok(volumes.filter_map(|name| Some((name.clone(), bytes(&name)?))).collect())
     }
+}
+
+/// The name of a file for a member.
+fn flat(member: &str) -> String {
+    member.replace('/', "-")
 }
 
 /// Reads each file of a directory that nobody changes.
