@@ -58,6 +58,10 @@ pub fn run(asked: &Restore) -> Result<()> {
         !needs_url || url_in(&asked.file).is_some(),
         "these flags are for a repository: s3://BUCKET/PATH or local:/DIRECTORY"
     );
+    // The parser does not ask for a flag that conflicts with one that is given.
+    let is_for_claim = asked.claim.is_some() || asked.into_claim.is_some() || asked.overwrite;
+    let is_for_part = is_for_claim || asked.selector.is_some() || asked.into_namespace.is_some();
+    ensure!(!is_for_part || asked.namespace.is_some(), "these flags are for a part of a backup, and need --namespace");
     if asked.keep_volumes {
         return replace_objects(asked);
     } else if let Some(namespace) = &asked.namespace {

@@ -94,8 +94,7 @@ fn is_derived(all: &Objects, key: &Key, object: &Value) -> bool {
                     .get(&Key::new(SERVICE, &key.namespace, &key.name))
                     .is_some_and(|one| one["spec"]["selector"].is_object())
         }
-        CONFIG_MAP => &*key.name == "kube-root-ca.crt",
-        SECRET => false,
+        SECRET | CONFIG_MAP => false,
         POD | JOB | REPLICA_SET | ENDPOINT_SLICE => owner.is_some(),
         kind => DERIVED.contains(&kind) || is_built_in(object) && owner.is_some_and(is_built_in),
     }

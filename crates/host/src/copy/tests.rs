@@ -109,7 +109,7 @@ fn passes_follow_any_sequence_of_changes() {
         copies.add(&from, &to).unwrap();
         for round in 0..10 {
             shell(&from, &format!("RANDOM={}; {CHANGES}", seed * 10 + round));
-            copies.pass(Timestamp::MAX, &Writers::default()).unwrap();
+            copies.pass(Timestamp::MAX, &Writers::default(), drop).unwrap();
             assert_eq!(shell(&from, DESCRIBE), shell(&partial(&to), DESCRIBE), "seed {seed}, round {round}");
         }
     }

@@ -110,6 +110,7 @@ fn back_up_a_shop(cluster: &Cluster) {
 }
 
 fn single_files(cluster: &Cluster) {
+    refuses(cluster, "backup all.tar --claim shop/data-db-0", "--extract");
     for source in ["all.tar", REPOSITORY, &format!("{REPOSITORY} --backup stored")] {
         let extract = format!("backup --extract {source} --claim shop/data-db-0 --to out");
         refuses(cluster, &format!("{extract} --path link/x"), "has no link/x");
@@ -136,6 +137,7 @@ fn copies(cluster: &Cluster) {
 }
 
 fn only_the_data(cluster: &Cluster) {
+    refuses(cluster, "restore all.tar --claim data-db-0 --keep-volumes", "--namespace");
     refuses(cluster, "restore all.tar -n shop --claim data-db-0 --overwrite", "pod db-0 uses it");
     cluster.sh("kubectl scale sts db --replicas 0 && kubectl wait pod/db-0 --for delete").ok();
     refuses(cluster, "restore all.tar -n shop --claim data-db-0", "--overwrite deletes them");
