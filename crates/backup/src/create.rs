@@ -27,7 +27,10 @@ pub fn run(asked: &Backup) -> Result<()> {
         return crate::restore::extract::run(asked, source);
     }
     // The parser does not ask for a flag that conflicts with one that is given.
-    ensure!(asked.claim.is_none() && asked.path.is_empty() && asked.backup.is_none(), "these flags need --extract");
+    ensure!(
+        asked.claim.is_none() && asked.path.is_empty() && asked.backup.is_none() && asked.of_cluster.is_none(),
+        "these flags need --extract"
+    );
     let url =
         [&asked.verify, &asked.to, &asked.file].into_iter().flatten().find_map(|argument| repository::url_in(argument));
     if let Some(listed) = &asked.list {

@@ -11,7 +11,7 @@ use stead_json::Value;
 use stead_repository::{Member, RECORD, Task};
 
 use super::claims::volume_key;
-use super::stored::Stored;
+use super::stored::{Stored, choose_cluster};
 use crate::archive::{Archive, Contents};
 use crate::repository::{self, during};
 
@@ -123,12 +123,15 @@ fn backup_of_set(asked: &Restore, url: &str, namespace: &str) -> Result<Option<S
     let (access, mut backups) = repository::open(&asked.cluster.data_dir, url, asked.credentials.as_deref(), false)?;
     backups.retain(|backup| backup.set.is_empty() || backup.namespace == namespace);
     backups.retain(|backup| [&backup.name, &backup.id].contains(&name));
+    if backups.iter().any(|backup| !backup.set.is_empty()) {
+        choose_cluster(asked, url, &mut backups)?;
+    }
     let Some(backup) = backups.iter().find(|backup| !backup.set.is_empty()) else { return Ok(None) };
     ensure!(
         backups.len() == 1,
         "{} backups have the name {name}; `stead backup --list {url}` shows their ids",
         backups.len()
     );
-    complain!("restoring {} ({:.0})", backup.name, backup.time);
+    complain!("restoring {} ({:.0}) of cluster {}", backup.name, backup.time, backup.cluster.label());
     Ok(Some(Stored { access, id: backup.id.clone(), contents: Contents::default() }))
 }

@@ -22,7 +22,7 @@ pub fn run(asked: &Backup, source: &Path) -> Result<()> {
     let (namespace, name) = claim.split_once('/').unwrap_or(("default", claim));
     ensure!(is_name(namespace) && is_name(name), "--claim {claim}: that is neither NAME nor NAMESPACE/NAME");
     ensure!(
-        url_in(source).is_some() || asked.backup.is_none() && asked.credentials.is_none(),
+        url_in(source).is_some() || asked.backup.is_none() && asked.of_cluster.is_none() && asked.credentials.is_none(),
         "these flags are for a repository: s3://BUCKET/PATH or local:/DIRECTORY"
     );
     let paths = outermost(&asked.path)?;
@@ -32,6 +32,7 @@ pub fn run(asked: &Backup, source: &Path) -> Result<()> {
         namespace: Some(namespace.into()),
         backup: asked.backup.clone(),
         credentials: asked.credentials.clone(),
+        of_cluster: asked.of_cluster.clone(),
         selector: None,
         into_namespace: None,
         claim: None,

@@ -29,10 +29,7 @@ impl Stored {
         backups.retain(|backup| backup.set.is_empty());
         backups.retain(|backup| asked.backup.iter().all(|name| [&backup.name, &backup.id].contains(&name)));
         attribute(&access, &mut backups, record)?;
-        backups.retain(|backup| asked.of_cluster.iter().all(|name| backup.cluster.is_called(name)));
-        let running = asked.namespace.as_ref().and_then(|_| identity::of_running(&asked.cluster.data_dir).ok());
-        keep_one_cluster(&mut backups, running.as_ref())
-            .map_err(|error| anyhow!("{url}: {error}; choose one with --cluster"))?;
+        choose_cluster(asked, url, &mut backups)?;
         let backup = backups.iter().rfind(|backup| asked.backup.is_some() || backup.is_whole());
         let backup = backup.with_context(|| {
             format!(
@@ -60,6 +57,13 @@ impl Stored {
             self.access.run(&Task::Restore { backup: self.id.clone(), members }, watcher)
         })
     }
+}
+
+/// Keeps the backups of one cluster, or fails if the user has to choose.
+pub fn choose_cluster(asked: &Restore, url: &str, backups: &mut Vec<Backup>) -> Result<()> {
+    backups.retain(|backup| asked.of_cluster.iter().all(|name| backup.cluster.is_called(name)));
+    let running = asked.namespace.as_ref().and_then(|_| identity::of_running(&asked.cluster.data_dir).ok());
+    keep_one_cluster(backups, running.as_ref()).map_err(|error| anyhow!("{url}: {error}; choose one with --cluster"))
 }
 
 /// Backups of earlier releases name no cluster, but the objects of the newest one of each series do.

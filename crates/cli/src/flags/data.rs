@@ -46,7 +46,7 @@ pub struct Backup {
     #[arg(long, value_name = "ID", requires = "to", conflicts_with_all = ["list", "keep", "every"])]
     pub forget: Option<String>,
     /// Write nothing: remove what has expired from the repository of --to, by the --keep flags or else by each schedule's rules
-    #[arg(long, requires = "to", conflicts_with_all = ["list", "forget", "every", "volumes"])]
+    #[arg(long, requires = "to", conflicts_with_all = ["list", "forget", "every", "volumes", "verify"])]
     pub prune: bool,
     /// With --prune: show why each backup would stay, and remove nothing
     #[arg(long, requires = "prune", conflicts_with_all = ["file", "verify", "list", "forget", "every", "volumes", "take_over"])]
@@ -56,7 +56,7 @@ pub struct Backup {
     pub take_over: bool,
     /// Copy files of a claim out of this archive or repository, into the new directory of --to
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, requires_all = ["claim", "to"])]
-    #[arg(conflicts_with_all = ["file", "verify", "volumes", "list", "forget", "every"])]
+    #[arg(conflicts_with_all = ["file", "verify", "volumes", "list", "forget", "every", "prune", "dry_run", "take_over"])]
     #[arg(conflicts_with_all = ["keep", "keep_daily", "keep_weekly", "keep_monthly"])]
     pub extract: Option<PathBuf>,
     /// Claim to extract from, also as NAMESPACE/NAME
@@ -68,6 +68,9 @@ pub struct Backup {
     /// Name or id of the backup to extract from, of a cluster or a set (default: the cluster's newest complete one)
     #[arg(long, value_name = "NAME", requires = "extract")]
     pub backup: Option<String>,
+    /// Name or id of the cluster whose backup to extract from, if the repository has those of several
+    #[arg(long = "cluster", value_name = "NAME", requires = "extract")]
+    pub of_cluster: Option<String>,
     /// File with RESTIC_PASSWORD and the AWS_ variables (default: the environment, or the cluster's BackupRepository)
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub credentials: Option<PathBuf>,
