@@ -57,10 +57,12 @@ pub fn save(
     Ok(bytes)
 }
 
-/// The last snapshot with this member. Files that have the stamp which they have there are not read again.
+/// The cluster's last snapshot with this member. Files that have the stamp which they have there are not read again.
 fn parent_of(earlier: &[SnapshotFile], backup: &Backup, member: &Member) -> Option<String> {
     let has_it = |one: &&SnapshotFile| {
-        catalog::has_member(one, &member.name) && catalog::tag(one, "namespace") == backup.namespace
+        catalog::has_member(one, &member.name)
+            && catalog::tag(one, "namespace") == backup.namespace
+            && ["", &backup.cluster.id].contains(&catalog::tag(one, "cluster"))
     };
     Some(earlier.iter().filter(has_it).max_by_key(|one| one.time.timestamp())?.id.to_hex().to_string())
 }
