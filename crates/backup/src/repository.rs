@@ -12,7 +12,7 @@ use stead_cli::table::Table;
 use stead_cli::{complain, tell};
 use stead_io::channel::Watcher;
 use stead_repository::retention::{self, Verdicts};
-use stead_repository::{Access, Backup, LOCK_WAIT, Mode, Report, Retention, Task, parse_settings};
+use stead_repository::{Access, Backup, LOCK_WAIT, Mode, Report, Retention, Spelling, Task, parse_settings, unquoted};
 
 use crate::orders::{self, Made, Order};
 
@@ -54,11 +54,15 @@ fn access(data_dir: &Path, url: &str, credentials: Option<&Path>) -> Result<Acce
     };
     for (variable, setting) in [("RESTIC_PASSWORD_FILE", "RESTIC_PASSWORD"), ("RESTIC_CACERT", "ca.crt")] {
         if let Some(file) = settings.get(variable) {
-            settings.insert(setting.into(), read_text(Path::new(file))?.trim_start_matches('\u{feff}').trim().into());
+            settings.insert(
+                setting.into(),
+                read_text(Path::new(unquoted(file)))?.trim_start_matches('\u{feff}').trim().into(),
+            );
         }
     }
     if credentials.is_some() || settings.contains_key("RESTIC_PASSWORD") {
-        return Access::new(url, &settings);
+        let is_in_line = credentials.is_some() && !settings.contains_key("RESTIC_PASSWORD_FILE");
+        return Access::new(url, &settings, if is_in_line { Spelling::EnvFile } else { Spelling::Literal });
     }
     let known = of_cluster(data_dir).unwrap_or_default().into_iter().find(|access| access.url == url);
     known.context(

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, bail, ensure};
 use rustic_core::repofile::MasterKey;
 use serde::{Deserialize, Serialize};
 
+const METADATA_SERVICE: &str = "http://169.254.169.254";
 const FORMS: &str = "s3://BUCKET/PATH, s3:https://HOST/BUCKET/PATH or local:/DIRECTORY";
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -18,6 +19,8 @@ pub struct Access {
     pub(crate) key: Key,
     #[serde(default)]
     pub mode: Mode,
+    #[serde(default)]
+    pub(crate) spelling: Spelling,
 }
 
 /// What a cluster may do in a repository.
@@ -44,7 +47,27 @@ pub enum Location {
     Bucket(Box<BucketAccess>),
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+/// Where a request names its bucket, in the words of restic's `s3.bucket-lookup`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Lookup {
+    /// In the path, until the server refuses that.
+    #[default]
+    Auto,
+    Path,
+    Dns,
+}
+
+/// How the password is written.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Spelling {
+    /// As in the environment, or in a file of its own.
+    #[default]
+    Literal,
+    /// As in a line of `NAME=VALUE`, or a Secret made of that: quotes and spaces around it do not count.
+    EnvFile,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub struct BucketAccess {
     pub endpoint: String,
     pub name: String,
@@ -56,6 +79,11 @@ pub struct BucketAccess {
     pub token: Option<String>,
     /// Trusted besides those of the machine, in PEM.
     pub authorities: Option<String>,
+    #[serde(default)]
+    pub lookup: Lookup,
+    /// The URL from which each machine gets the keys of its role, in place of those above.
+    #[serde(default)]
+    pub metadata_service: Option<String>,
 }
 
 impl Access {
@@ -65,41 +93,86 @@ impl Access {
     }
 
     /// The settings have the names of restic's environment variables.
-    pub fn new(url: &str, settings: &BTreeMap<String, String>) -> Result<Access> {
-        // A Secret that was made from a file has its line end.
-        let optional = |name: &str| {
-            Some(settings.get(name)?.trim_end_matches(['\r', '\n']).to_owned()).filter(|text| !text.is_empty())
-        };
-        let required = |name: &str| optional(name).with_context(|| format!("{name} is not set"));
+    pub fn new(url: &str, settings: &BTreeMap<String, String>, spelling: Spelling) -> Result<Access> {
         let location = match url.split_once(':') {
             Some(("local", path)) if path.starts_with('/') => Location::Directory(path.into()),
-            Some(("s3", rest)) => {
-                let region = optional("AWS_REGION").or(optional("AWS_DEFAULT_REGION")).unwrap_or("us-east-1".into());
-                let usual = optional("AWS_ENDPOINT_URL").unwrap_or(format!("https://s3.{region}.amazonaws.com"));
-                let (endpoint, path) = split_endpoint(rest, usual);
-                let (name, prefix) = path.split_once('/').unwrap_or((path, ""));
-                ensure!(!name.is_empty(), "{url} names no bucket; write {FORMS}");
-                Location::Bucket(Box::new(BucketAccess {
-                    endpoint,
-                    name: name.into(),
-                    prefix: prefix.split('/').filter(|part| !part.is_empty()).map(|part| format!("{part}/")).collect(),
-                    region,
-                    key_id: required("AWS_ACCESS_KEY_ID")?,
-                    secret: required("AWS_SECRET_ACCESS_KEY")?,
-                    token: optional("AWS_SESSION_TOKEN"),
-                    authorities: optional("ca.crt"),
-                }))
-            }
+            Some(("s3", rest)) => Location::Bucket(Box::new(BucketAccess::new(rest, settings)?)),
             _ => bail!("{url} is no repository; write {FORMS}"),
         };
+        // A Secret that was made from a file has its line end.
+        let password = settings.get("RESTIC_PASSWORD").map_or("", |text| text.trim_end_matches(['\r', '\n']));
+        ensure!(!spelling.readings(password)[0].is_empty(), "RESTIC_PASSWORD is not set");
         Ok(Access {
             url: url.into(),
             id: None,
             mode: Mode::default(),
             location,
-            key: Key::Password(required("RESTIC_PASSWORD")?),
+            key: Key::Password(password.into()),
+            spelling,
         })
     }
+}
+
+impl Spelling {
+    /// A new repository gets the first. Earlier releases have created repositories with either.
+    pub(crate) fn readings(self, password: &str) -> Vec<&str> {
+        let mut readings = match self {
+            Spelling::Literal => vec![password, unquoted(password)],
+            Spelling::EnvFile => vec![unquoted(password), password],
+        };
+        readings.dedup();
+        readings
+    }
+}
+
+impl BucketAccess {
+    fn new(place: &str, settings: &BTreeMap<String, String>) -> Result<BucketAccess> {
+        let optional = |name: &str| Some(unquoted(settings.get(name)?).to_owned()).filter(|text| !text.is_empty());
+        let region = optional("AWS_REGION").or(optional("AWS_DEFAULT_REGION")).unwrap_or("us-east-1".into());
+        let usual = optional("AWS_ENDPOINT_URL").unwrap_or(format!("https://s3.{region}.amazonaws.com"));
+        let (endpoint, path) = split_endpoint(place, usual);
+        let (name, prefix) = path.split_once('/').unwrap_or((path, ""));
+        ensure!(!name.is_empty(), "s3:{place} names no bucket; write {FORMS}");
+        let lookup = match optional("STEAD_BUCKET_LOOKUP").as_deref() {
+            None | Some("auto") => Lookup::Auto,
+            Some("path") => Lookup::Path,
+            Some("dns") => Lookup::Dns,
+            Some(other) => bail!("STEAD_BUCKET_LOOKUP is {other:?}; write auto, path or dns"),
+        };
+        let metadata_service = match optional("STEAD_BUCKET_CREDENTIALS").as_deref() {
+            None | Some("keys") => None,
+            Some("instance") => Some(optional("AWS_EC2_METADATA_SERVICE_ENDPOINT").unwrap_or(METADATA_SERVICE.into())),
+            Some(other) => bail!("STEAD_BUCKET_CREDENTIALS is {other:?}; write keys or instance"),
+        };
+        ensure!(
+            metadata_service.iter().all(|url| url.starts_with("http://")),
+            "AWS_EC2_METADATA_SERVICE_ENDPOINT has to begin with http://"
+        );
+        let key = |name: &str| match metadata_service {
+            Some(_) => Ok(String::new()),
+            None => optional(name).with_context(|| {
+                format!("{name} is not set; STEAD_BUCKET_CREDENTIALS=instance uses the machine's role")
+            }),
+        };
+        Ok(BucketAccess {
+            endpoint,
+            name: name.into(),
+            prefix: prefix.split('/').filter(|part| !part.is_empty()).map(|part| format!("{part}/")).collect(),
+            region,
+            key_id: key("AWS_ACCESS_KEY_ID")?,
+            secret: key("AWS_SECRET_ACCESS_KEY")?,
+            token: optional("AWS_SESSION_TOKEN"),
+            authorities: optional("ca.crt"),
+            lookup,
+            metadata_service,
+        })
+    }
+}
+
+/// A value without the spaces and the pair of quotes around it.
+pub fn unquoted(value: &str) -> &str {
+    let value = value.trim();
+    ['"', '\''].iter().find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote)).unwrap_or(value)
 }
 
 fn split_endpoint(rest: &str, usual: String) -> (String, &str) {
@@ -111,17 +184,15 @@ fn split_endpoint(rest: &str, usual: String) -> (String, &str) {
     (format!("{scheme}://{host}"), path)
 }
 
-/// Reads lines of `NAME=VALUE`, also as a shell would have them: with `export` and quotes.
+/// Reads lines of `NAME=VALUE`, also with `export`. The values are as `kubectl --from-env-file` puts them into a Secret.
 pub fn parse_settings(text: &str) -> Result<BTreeMap<String, String>> {
     let mut settings = BTreeMap::new();
-    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim)) {
+    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim_start)) {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
         let (name, value) = line.split_once('=').with_context(|| format!("line {number} is not NAME=VALUE"))?;
-        let unquoted = ['"', '\''].iter().find_map(|quote| value.trim().strip_prefix(*quote)?.strip_suffix(*quote));
-        settings
-            .insert(name.trim_start_matches("export ").trim().to_owned(), unquoted.unwrap_or(value.trim()).to_owned());
+        settings.insert(name.trim_start_matches("export ").trim().to_owned(), value.to_owned());
     }
     Ok(settings)
 }
@@ -134,8 +205,9 @@ mod tests {
     fn urls_and_settings_are_read_as_people_write_them() {
         let file = "\u{feff}# mine\r\nexport RESTIC_PASSWORD='a=b c'\r\n\r\nAWS_ACCESS_KEY_ID = id\nAWS_SECRET_ACCESS_KEY=\"s\"";
         let settings = parse_settings(file).unwrap();
-        assert_eq!(settings["RESTIC_PASSWORD"], "a=b c");
-        let place = |url| match Access::new(url, &settings).map(|access| access.location) {
+        assert_eq!(Spelling::EnvFile.readings(&settings["RESTIC_PASSWORD"]), ["a=b c", "'a=b c'"]);
+        assert_eq!(Spelling::Literal.readings("x "), ["x ", "x"]);
+        let place = |url| match Access::new(url, &settings, Spelling::EnvFile).map(|access| access.location) {
             Ok(Location::Bucket(bucket)) => format!("{} {} {}", bucket.endpoint, bucket.name, bucket.prefix),
             Ok(Location::Directory(path)) => path.display().to_string(),
             Err(error) => error.to_string(),

@@ -32,7 +32,7 @@ mod tasks;
 mod tests;
 pub mod worker;
 
-pub use access::{Access, Mode, parse_settings};
+pub use access::{Access, Mode, Spelling, parse_settings, unquoted};
 pub use catalog::{Backup, RECORD};
 pub use check::Report;
 pub use failure::Kind;

@@ -37,14 +37,16 @@ impl Opened {
             let has_data = !backend.list("snapshots")?.is_empty() || !backend.list("index")?.is_empty();
             ensure!(!has_data || backend.has_config()?, "it has data, but its file `config` is missing");
             match &access.key {
-                Key::Password(password) if may_create && access.id.is_none() => create(&backend, password)?,
+                Key::Password(password) if may_create && access.id.is_none() => {
+                    create(&backend, access.spelling.readings(password)[0])?
+                }
                 _ => bail!("there is no repository; a directory has to be mounted on each machine with volumes"),
             }
         }
         let config = backend.read(CONFIG)?;
         let key = match &access.key {
             Key::Master(key) => key.clone(),
-            Key::Password(password) => find_key(&backend, password, Some(&config))?,
+            Key::Password(password) => find_key(&backend, &access.spelling.readings(password), Some(&config))?,
         };
         let cipher = Cipher::new(&key)?;
         let id = cipher.decode::<ConfigFile>(&config).map(|config| config.id.to_hex().to_string());
@@ -73,11 +75,11 @@ impl Opened {
 }
 
 /// A repository that an earlier release has created twice has a stray key, which takes the password but opens nothing.
-fn find_key(backend: &Backend, password: &str, config: Option<&[u8]>) -> Result<MasterKey> {
+fn find_key(backend: &Backend, passwords: &[&str], config: Option<&[u8]>) -> Result<MasterKey> {
     let mut failure = Kind::Refused.error("the password is wrong");
     for file in backend.read_all(KEYS)?.values() {
         let Ok(file) = serde_json::from_slice::<KeyFile>(file) else { continue };
-        let Ok(found) = file.key_from_password(&password) else { continue };
+        let Some(found) = passwords.iter().find_map(|password| file.key_from_password(password).ok()) else { continue };
         let mut key = MasterKey::new();
         (key.encrypt, key.mac.k, key.mac.r) = found.to_keys();
         let cipher = Cipher::new(&key)?;
@@ -106,7 +108,7 @@ fn create(backend: &Arc<Backend>, password: &str) -> Result<()> {
             backend.remove(&path_in(KEYS, &own))?;
         } else if Instant::now() > until {
             // All that get here take the same key, so none can make another's data unreadable.
-            let abandoned = Credentials::Masterkey(find_key(backend, password, None)?);
+            let abandoned = Credentials::Masterkey(find_key(backend, &[password], None)?);
             let config = first_files(backend, &abandoned)?.take(FileType::Config)?;
             return if backend.has_config()? { Ok(()) } else { backend.write(CONFIG, config) };
         }

@@ -24,7 +24,11 @@ impl Fixture {
         let dir = std::env::temp_dir().join(format!("stead-repository-{}", stead_io::random::number().unwrap()));
         let url = format!("local:{}/repository", dir.display());
         std::fs::create_dir_all(dir.join("volume")).unwrap();
-        Fixture { access: Access::new(&url, &[("RESTIC_PASSWORD".into(), "x".into())].into()).unwrap(), dir }
+        Fixture {
+            access: Access::new(&url, &[("RESTIC_PASSWORD".into(), "x".into())].into(), crate::Spelling::Literal)
+                .unwrap(),
+            dir,
+        }
     }
 
     pub fn new() -> Fixture {

@@ -22,7 +22,7 @@ use stead_host::Host;
 use stead_io::channel::{Channel, Progress, Watcher};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::{COPY_FROM_REPOSITORY, COPY_OF, is_made};
-use stead_repository::{Access, Identity, Member, Mode, Task};
+use stead_repository::{Access, Identity, Member, Mode, Spelling, Task};
 use stead_store::Snapshot;
 
 use crate::{Server, api};
@@ -37,7 +37,8 @@ fn access_to(snapshot: &Snapshot, repository: &Object) -> Result<Access> {
         .view::<Secret>();
     let settings =
         secret.data.iter().flatten().map(|(key, value)| (key.clone(), String::from_utf8_lossy(&value.0).into_owned()));
-    let mut access = Access::new(value["spec"]["url"].as_str().unwrap_or_default(), &settings.collect())?;
+    let mut access =
+        Access::new(value["spec"]["url"].as_str().unwrap_or_default(), &settings.collect(), Spelling::EnvFile)?;
     access.id = value["status"]["id"].as_str().map(str::to_owned);
     access.mode = match value["spec"]["access"].as_str() {
         Some("ReadOnly") => Mode::ReadOnly,

@@ -1,138 +1,258 @@
 //! A repository in an S3 bucket. Each request can be repeated safely, because a file's name is the digest of its content.
+//!
+//! `object_store` signs the requests and gets credentials. Its own client is not used: that sends no `Content-MD5`, does
+//! not follow a bucket to its region, and needs fields in responses without which earlier releases have worked.
+
+mod credentials;
+mod route;
 
 use std::io::Read;
 use std::ops::Range;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use md5::{Digest, Md5};
+use object_store::aws::AwsAuthorizer;
+use object_store::client::{HttpRequest, HttpRequestBody};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use rustic_core::BytesList;
-use rusty_s3::actions::ListObjectsV2;
-use rusty_s3::{Credentials, S3Action, UrlStyle};
-use ureq::http::{Response, StatusCode};
-use ureq::{Agent, Body, SendBody};
+use ureq::http::{Method, Request, Response, StatusCode};
+use ureq::{Agent, SendBody};
 
+use self::credentials::Credentials;
+use self::route::Route;
 use crate::access::BucketAccess;
 use crate::failure::Kind;
 
-const SIGNATURE_LIFE: Duration = Duration::from_secs(3600);
 /// The pause doubles with each attempt, which makes 51 seconds in all.
 const ATTEMPTS_MAX: u32 = 10;
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 /// restic's packs have 128 MiB at most.
 const ANSWER_BYTES_MAX: u64 = 1 << 30;
+/// The characters that Signature Version 4 encodes.
+const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const IN_PATH: &AsciiSet = &IN_QUERY.remove(b'/');
 
 pub struct Bucket {
     agent: Agent,
-    bucket: rusty_s3::Bucket,
+    route: Mutex<Route>,
     credentials: Credentials,
     prefix: String,
 }
 
-impl Bucket {
-    pub fn new(access: &BucketAccess) -> Result<Bucket> {
-        let BucketAccess { endpoint, name, prefix, region, key_id, secret, token, authorities } = access.clone();
-        let no_url = || format!("{endpoint} is no URL that begins with https:// or http://");
-        let bucket = rusty_s3::Bucket::new(endpoint.parse().with_context(no_url)?, UrlStyle::Path, name, region)
-            .with_context(no_url)?;
-        let credentials = match token {
-            Some(token) => Credentials::new_with_token(key_id, secret, token),
-            None => Credentials::new(key_id, secret),
-        };
-        let agent = stead_host::agent_for(&endpoint.parse()?, authorities.unwrap_or_default().as_bytes())?;
-        Ok(Bucket { agent, bucket, credentials, prefix })
+#[derive(Default)]
+struct Call<'a> {
+    method: Method,
+    /// The encoded key or query.
+    target: String,
+    headers: Vec<(&'static str, String)>,
+    body: Option<&'a BytesList>,
+}
+
+/// An error response.
+struct Refusal {
+    status: StatusCode,
+    code: String,
+    message: String,
+    region: Option<String>,
+}
+
+impl Refusal {
+    fn of(response: &Response<Vec<u8>>) -> Refusal {
+        let body = String::from_utf8_lossy(response.body());
+        let element = |name: &str| Some(body.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
+        let text = |name: &str| format!("{:.300}", element(name).unwrap_or_default()).replace(char::is_control, " ");
+        let header = response.headers().get("x-amz-bucket-region").and_then(|value| value.to_str().ok());
+        Refusal {
+            status: response.status(),
+            code: text("Code"),
+            message: text("Message"),
+            region: header.or(element("Region")).map(str::to_owned),
+        }
     }
 
-    /// Returns the body of the response.
-    fn exchange(&self, send: impl Fn() -> Result<Response<Body>, ureq::Error>) -> Result<Vec<u8>> {
-        let once = || -> Result<(StatusCode, Vec<u8>), ureq::Error> {
-            let mut response = send()?;
-            let mut body =
-                Vec::with_capacity(response.body().content_length().unwrap_or(0).min(ANSWER_BYTES_MAX) as usize);
-            response.body_mut().with_config().limit(ANSWER_BYTES_MAX).reader().read_to_end(&mut body)?;
-            Ok((response.status(), body))
-        };
-        let mut attempt = 0;
-        loop {
-            let (why, kind) = match once() {
-                Ok((status, body)) if status.is_success() => return Ok(body),
-                Ok((status, body)) => refusal(status, &String::from_utf8_lossy(&body)),
-                Err(error) => {
-                    let why = stead_host::describe_error(&error);
-                    let kind = if why.contains("tls: ") { Kind::Refused } else { Kind::Transient };
-                    (why, kind)
-                }
-            };
-            if kind != Kind::Transient || attempt + 1 == ATTEMPTS_MAX {
-                return Err(kind.error(why));
+    fn error(&self) -> anyhow::Error {
+        let kind = match (self.status.as_u16(), self.code.as_str()) {
+            (408 | 429 | 500 | 502..=504, _) | (_, "RequestTimeout" | "BadDigest" | "IncompleteBody") => {
+                Kind::Transient
             }
-            std::thread::sleep(FIRST_PAUSE * (1 << attempt));
-            attempt += 1;
-        }
+            (404, "NoSuchKey") => Kind::NotFound,
+            // The range begins beyond the end of a pack.
+            (416, _) => Kind::Damaged,
+            _ => Kind::Refused,
+        };
+        let details: String = [&self.code, &self.message]
+            .iter()
+            .filter(|text| !text.is_empty())
+            .map(|text| format!(": {text}"))
+            .collect();
+        let is_about_region =
+            self.status.is_redirection() || self.code.starts_with("Authorization") || self.code == "InvalidRegion";
+        let advice = if is_about_region { "; check AWS_REGION and the URL's host" } else { "" };
+        kind.error(format!("the server answers {}{details}{advice}", self.status))
     }
 }
 
-/// The text of an error response, and its kind.
-fn refusal(status: StatusCode, body: &str) -> (String, Kind) {
-    let element = |name: &str| Some(body.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
-    let details: String =
-        ["Code", "Message"].into_iter().filter_map(element).map(|text| format!(": {text:.300}")).collect();
-    let kind = match (status.as_u16(), element("Code")) {
-        (408 | 429 | 500 | 502..=504, _) | (_, Some("RequestTimeout")) => Kind::Transient,
-        (404, Some("NoSuchKey")) => Kind::NotFound,
-        // The range begins beyond the end of a pack.
-        (416, _) => Kind::Damaged,
-        _ => Kind::Refused,
-    };
-    (format!("the server answers {status}{}", details.replace(char::is_control, " ")), kind)
+impl Bucket {
+    pub fn new(access: &BucketAccess) -> Result<Bucket> {
+        let route = Route::new(access)?;
+        let authorities = access.authorities.as_deref().unwrap_or_default();
+        let agent = stead_host::agent_for(&route.url("").parse()?, authorities.as_bytes())?;
+        Ok(Bucket {
+            agent,
+            route: Mutex::new(route),
+            credentials: Credentials::new(access)?,
+            prefix: access.prefix.clone(),
+        })
+    }
+
+    fn key(&self, path: &str) -> String {
+        utf8_percent_encode(&format!("{}{path}", self.prefix), IN_PATH).to_string()
+    }
+
+    /// Returns the body of the response.
+    fn exchange(&self, call: &Call) -> Result<Vec<u8>> {
+        let known_route = || self.route.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut attempt = 0;
+        loop {
+            attempt += 1;
+            let route = known_route().clone();
+            let error = match self.send(self.sign(&route, call)?, call.body) {
+                Ok(response) if response.status().is_success() => return Ok(response.into_body()),
+                Ok(response) => {
+                    let refusal = Refusal::of(&response);
+                    if let Some(better) = route.corrected_by(&refusal).filter(|_| attempt < ATTEMPTS_MAX) {
+                        *known_route() = better;
+                        continue;
+                    }
+                    refusal.error()
+                }
+                Err(error) => {
+                    let why = stead_host::describe_error(&error);
+                    let kind = if why.contains("tls: ") { Kind::Refused } else { Kind::Transient };
+                    kind.error(why)
+                }
+            };
+            if Kind::of(&error) != Kind::Transient || attempt == ATTEMPTS_MAX {
+                return Err(error);
+            }
+            std::thread::sleep(FIRST_PAUSE * (1 << (attempt - 1)));
+        }
+    }
+
+    fn sign(&self, route: &Route, call: &Call) -> Result<HttpRequest> {
+        let mut builder = Request::builder().method(&call.method).uri(route.url(&call.target));
+        for (name, value) in &call.headers {
+            builder = builder.header(*name, value);
+        }
+        let mut request = builder.body(HttpRequestBody::empty())?;
+        // The signed `Content-MD5` covers a body.
+        AwsAuthorizer::new(&*self.credentials.current()?, "s3", &route.region)
+            .with_sign_payload(call.body.is_none())
+            .try_authorize(&mut request, None)?;
+        if let Some(body) = call.body {
+            request.headers_mut().insert("content-length", body.size().into());
+            // A server that refuses closes the connection, and its reason would be lost while the body is still being sent.
+            request.headers_mut().insert("expect", "100-continue".parse()?);
+        }
+        Ok(request)
+    }
+
+    fn send(&self, request: HttpRequest, body: Option<&BytesList>) -> Result<Response<Vec<u8>>, ureq::Error> {
+        let body = body.map_or(SendBody::none(), |body| SendBody::from_owned_reader(body.clone().reader()));
+        let (head, mut body) = self.agent.run(request.map(|_| body))?.into_parts();
+        let mut bytes = Vec::with_capacity(body.content_length().unwrap_or(0).min(ANSWER_BYTES_MAX) as usize);
+        body.with_config().limit(ANSWER_BYTES_MAX).reader().read_to_end(&mut bytes)?;
+        Ok(Response::from_parts(head, bytes))
+    }
+}
+
+#[derive(Debug, PartialEq)]
+struct Page {
+    files: Vec<(String, u64)>,
+    next: Option<String>,
+}
+
+/// Ignores the XML namespace, because Google has its own. A listing that is cut short must never pass for a whole one.
+fn parse_page(text: &str) -> Option<Page> {
+    fn field<'a>(node: roxmltree::Node<'a, '_>, name: &str) -> Option<&'a str> {
+        node.children().find(|child| child.has_tag_name(name))?.text()
+    }
+    let document = roxmltree::Document::parse(text).ok()?;
+    let root = Some(document.root_element()).filter(|root| root.has_tag_name("ListBucketResult"))?;
+    let mut files = Vec::new();
+    for object in root.children().filter(|child| child.has_tag_name("Contents")) {
+        let name = field(object, "Key")?.rsplit('/').next()?;
+        if !name.is_empty() {
+            files.push((name.to_owned(), field(object, "Size")?.parse().ok()?));
+        }
+    }
+    let next = field(root, "NextContinuationToken").map(str::to_owned);
+    (next.is_some() || field(root, "IsTruncated") != Some("true")).then_some(Page { files, next })
 }
 
 impl super::Files for Bucket {
     fn list(&self, path: &str) -> Result<Vec<(String, u64)>> {
-        let (mut found, mut next) = (Vec::new(), None::<String>);
+        let first = format!("?list-type=2&prefix={}", utf8_percent_encode(&format!("{}{path}", self.prefix), IN_QUERY));
+        let mut target = first.clone();
+        let mut found = Vec::new();
         loop {
-            let mut action = self.bucket.list_objects_v2(Some(&self.credentials));
-            action.with_prefix(format!("{}{path}", self.prefix));
-            next.into_iter().for_each(|token| action.with_continuation_token(token));
-            let body = self.exchange(|| self.agent.get(action.sign(SIGNATURE_LIFE).as_str()).call())?;
-            let page = ListObjectsV2::parse_response(&String::from_utf8_lossy(&body))
-                .map_err(|error| anyhow!("the answer is not that of an S3 server: {error}"))?;
-            let last_part = |key: &str| key.replace("%2F", "/").rsplit('/').next().unwrap_or_default().to_owned();
-            found.extend(page.contents.iter().map(|object| (last_part(&object.key), object.size.unwrap_or(0))));
-            next = page.next_continuation_token.filter(|token| !token.is_empty());
-            if next.is_none() {
-                return Ok(found);
-            }
+            let body = self.exchange(&Call { target, ..Call::default() })?;
+            let page = parse_page(&String::from_utf8_lossy(&body))
+                .context("the answer is not that of an S3 server with ListObjectsV2")?;
+            found.extend(page.files);
+            let Some(token) = page.next else { return Ok(found) };
+            target = format!("{first}&continuation-token={}", utf8_percent_encode(&token, IN_QUERY));
         }
     }
 
     fn read(&self, path: &str, range: Option<Range<u64>>) -> Result<Vec<u8>> {
-        let url =
-            self.bucket.get_object(Some(&self.credentials), &format!("{}{path}", self.prefix)).sign(SIGNATURE_LIFE);
-        self.exchange(|| match &range {
-            Some(range) => {
-                self.agent.get(url.as_str()).header("Range", format!("bytes={}-{}", range.start, range.end - 1)).call()
-            }
-            None => self.agent.get(url.as_str()).call(),
-        })
+        let headers = Vec::from_iter(range.map(|range| ("range", format!("bytes={}-{}", range.start, range.end - 1))));
+        self.exchange(&Call { target: self.key(path), headers, ..Call::default() })
     }
 
     fn write(&self, path: &str, content: &BytesList) -> Result<()> {
-        let url =
-            self.bucket.put_object(Some(&self.credentials), &format!("{}{path}", self.prefix)).sign(SIGNATURE_LIFE);
-        // A server that refuses closes the connection, and its reason would be lost while the body is still being sent.
-        let request =
-            || self.agent.put(url.as_str()).header("Content-Length", content.size()).header("Expect", "100-continue");
-        self.exchange(|| request().send(SendBody::from_owned_reader(content.clone().reader()))).map(drop)
+        // Object Lock demands a checksum, and this is the one that all servers know.
+        let mut digest = Md5::new();
+        for piece in content.slice() {
+            digest.update(piece);
+        }
+        let headers = vec![("content-md5", BASE64.encode(digest.finalize()))];
+        self.exchange(&Call { method: Method::PUT, target: self.key(path), headers, body: Some(content) }).map(drop)
     }
 
     fn remove(&self, path: &str) -> Result<()> {
-        let url =
-            self.bucket.delete_object(Some(&self.credentials), &format!("{}{path}", self.prefix)).sign(SIGNATURE_LIFE);
-        self.exchange(|| self.agent.delete(url.as_str()).call()).map(drop)
+        match self.exchange(&Call { method: Method::DELETE, target: self.key(path), ..Call::default() }) {
+            // Google answers so, and Amazon with 204.
+            Err(error) if Kind::of(&error) == Kind::NotFound => Ok(()),
+            outcome => outcome.map(drop),
+        }
     }
 
     /// A bucket has no directories, and is its owner's to create.
     fn create(&self) -> Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_whole_listing_is_accepted() {
+        let page = |inner: &str| {
+            parse_page(&format!(
+                "<ListBucketResult xmlns='http://doc.s3.amazonaws.com/2006-03-01'>{inner}</ListBucketResult>"
+            ))
+        };
+        let files = "<Contents><Key>a/keys/</Key></Contents><Contents><Key>a/keys/b</Key><Size>7</Size></Contents>";
+        assert_eq!(page(files), Some(Page { files: vec![("b".into(), 7)], next: None }));
+        assert_eq!(page("<IsTruncated>true</IsTruncated>"), None);
+        assert_eq!(page("<NextContinuationToken>x</NextContinuationToken>").unwrap().next.unwrap(), "x");
+        assert_eq!(parse_page("<html>Sign in</html>"), None);
     }
 }
