@@ -1,4 +1,5 @@
-//! SeaweedFS as the S3 server of a [`Site`], on its router, behind a proxy that can misbehave. `bucket.env` has the credentials.
+//! MinIO as the S3 server of a [`Site`], on its router, behind a proxy that can misbehave. `bucket.env` has the credentials.
+//! It does not name the bucket's region, so each client has to find that out.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -11,14 +12,13 @@ use std::time::Duration;
 
 use crate::site::Site;
 
-const SETTINGS: &str = "RESTIC_PASSWORD=open sesame\nAWS_ENDPOINT_URL=http://192.168.1.254:9000\nAWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n";
-const IDENTITIES: &str = r#"{"identities": [{"name": "test", "credentials": [{"accessKey": "id", "secretKey": "secret"}], "actions": ["Admin"]}]}"#;
+const SETTINGS: &str = "RESTIC_PASSWORD=open sesame\nAWS_ENDPOINT_URL=http://192.168.1.254:9000\nAWS_ACCESS_KEY_ID=tester\nAWS_SECRET_ACCESS_KEY=secret-key\n";
 const FULL: &str = "<Error><Code>QuotaExceeded</Code><Message>The bucket is full</Message></Error>";
 /// The real restic, on the repository `s3://backups/site`.
-pub const RESTIC: &str = "RESTIC_PASSWORD='open sesame' AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret \
+pub const RESTIC: &str = "RESTIC_PASSWORD='open sesame' AWS_ACCESS_KEY_ID=tester AWS_SECRET_ACCESS_KEY=secret-key \
     on router restic --no-cache -r s3:http://127.0.0.1:8333/backups/site";
 /// The files of that repository, for `on router curl`.
-pub const FILES: &str = "http://127.0.0.1:8888/buckets/backups/site";
+pub const FILES: &str = "http://127.0.0.1:8333/backups/site";
 
 #[derive(Clone, Copy, Default, PartialEq)]
 pub enum Mood {
@@ -47,16 +47,27 @@ pub struct Bucket {
 impl Bucket {
     /// `None` on a machine without micromamba.
     pub fn start(site: &Site) -> Option<Bucket> {
-        let (cluster, weed) = (&site.cluster, crate::conda::program("seaweedfs", "weed")?);
+        Bucket::made_by(site, "$mc mb --region far-away-1 own/backups")
+    }
+
+    /// The server refuses uploads without a checksum.
+    pub fn start_with_object_lock(site: &Site) -> Option<Bucket> {
+        Bucket::made_by(
+            site,
+            "$mc mb --region far-away-1 --with-lock own/backups; $mc retention set --default compliance 1d own/backups",
+        )
+    }
+
+    fn made_by(site: &Site, commands: &str) -> Option<Bucket> {
+        let cluster = &site.cluster;
+        let minio = crate::conda::program("minio-server", "minio")?;
+        let client = crate::conda::program("minio-client", "mc")?;
         fs::write(cluster.dir.join("bucket.env"), SETTINGS).unwrap();
-        fs::write(cluster.dir.join("identities.json"), IDENTITIES).unwrap();
         let serve = format!(
-            "exec nsenter --net=net-router unshare --mount sh -c 'mount -t tmpfs none /tmp; exec \"$@\"' - \
-             /proc/self/fd/3 -logtostderr server -dir=/tmp -ip=127.0.0.1 -master.peers=none -master.telemetry=false \
-             -master.volumeSizeLimitMB=64 -volume.max=30 -s3 -s3.config=/proc/self/fd/4 \
-             3< {weed} 4< identities.json > weed.log 2>&1"
+            "mkdir objects; export HOME=$PWD MINIO_ROOT_USER=tester MINIO_ROOT_PASSWORD=secret-key MINIO_SITE_REGION=far-away-1 \
+             MINIO_UPDATE=off MINIO_BROWSER=off; exec nsenter --net=net-router unshare --mount sh -c \
+             'mount -t tmpfs none objects; exec {minio} server --address 127.0.0.1:8333 objects' > minio.log 2>&1"
         );
-        // Its sockets have fixed names in /tmp, so it gets one of its own.
         let server = Command::new("bash").args(["-c", &serve]).current_dir(&cluster.dir).spawn().unwrap();
         let (proxy, network) = (Arc::<Mutex<Proxy>>::default(), File::open(cluster.dir.join("net-router")).unwrap());
         let (shared, (sender, listening)) = (Arc::clone(&proxy), std::sync::mpsc::channel());
@@ -70,7 +81,10 @@ impl Bucket {
             }
         });
         let bucket = Bucket { server, listener: listening.recv().unwrap(), proxy };
-        cluster.eventually("on router curl -sf -m 5 -T bucket.env http://127.0.0.1:8888/buckets/backups/first && on router curl -s 127.0.0.1:8333");
+        cluster.eventually("on router curl -sf http://127.0.0.1:8333/minio/health/cluster");
+        let mc =
+            format!("on router env MC_REGION=far-away-1 MC_HOST_own=http://tester:secret-key@127.0.0.1:8333 {client}");
+        cluster.sh(&format!("set -e; mc='{mc}'; {commands}; $mc anonymous set public own/backups")).ok();
         Some(bucket)
     }
 

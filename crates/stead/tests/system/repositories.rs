@@ -29,7 +29,7 @@ fn shows(cluster: &Cluster, object: &str, text: &str) {
 #[test]
 fn a_spread_set_goes_into_a_bucket_and_comes_back() {
     let site = Site::up("bucket");
-    let (cluster, Some(bucket)) = (&site.cluster, Bucket::start(&site)) else { return };
+    let (cluster, Some(bucket)) = (&site.cluster, Bucket::start_with_object_lock(&site)) else { return };
     let stead = |words: &str| {
         cluster.sh(&format!("on server stead {words} s3://backups/site --credentials bucket.env --data-dir data"))
     };
@@ -167,7 +167,7 @@ fn sets_are_backed_up_by_schedule_and_restored_in_another_cluster() {
     assert_eq!(PODS.map(|pod| files(cluster, &format!("-n other {pod}"))), written);
     let id = "$(stead backup --list --data-dir data | awk '$2 == \"last\" {print $4}')";
     cluster.stead(&format!("backup --to {url} --forget {id}")).ok();
-    assert!(!cluster.stead("backup --list").ok().contains("| last"));
+    assert!(!cluster.stead("backup --list").ok().contains("\n| last"));
     cluster.sh(&format!("RESTIC_PASSWORD=x restic --no-cache -r {url} check --read-data")).says("no errors were found");
 }
 
