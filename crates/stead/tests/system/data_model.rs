@@ -11,7 +11,8 @@ mod oracle;
 mod transfers;
 
 use self::machine::Machine;
-use self::model::{Dice, Model};
+pub use self::model::Dice;
+use self::model::Model;
 
 const STEPS: u64 = 20;
 

@@ -66,6 +66,7 @@ mod registry;
 mod registry_process;
 mod replacements;
 mod repositories;
+mod repository_model;
 mod resize;
 mod restores;
 mod servers;

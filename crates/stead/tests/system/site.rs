@@ -24,10 +24,15 @@ pub struct Site {
 }
 
 impl Site {
+    pub fn without_cluster(name: &str) -> Site {
+        let site = Site { cluster: Cluster::new(name), join_command: String::new() };
+        site.cluster.sh(NETWORK).ok();
+        site
+    }
+
     /// All machines are nodes and have the image `box:1`.
     pub fn up(name: &str) -> Site {
-        let mut site = Site { cluster: Cluster::new(name), join_command: String::new() };
-        site.cluster.sh(NETWORK).ok();
+        let mut site = Site::without_cluster(name);
         site.start_server();
         site.join_command =
             site.cluster.sh("on server stead token create --print-join-command --data-dir data").ok().trim().into();
