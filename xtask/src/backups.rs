@@ -59,6 +59,7 @@ fn backup() -> Value {
         "repository": described("The BackupRepository that gets the data. Without one it stays beside the volumes.", immutable(text())),
         "whenNamespaceDeleted": described("Whether the data goes with the namespace. The default is Delete.", json!({"type": "string", "enum": ["Delete", "Retain"]})),
         "retainedFrom": described("Copies nothing, and takes the place of the retained backup with this id.", immutable(text())),
+        "drill": drill(),
     });
     let mut spec = object(&["statefulSet"], with_schedule(fields));
     for (rule, message) in [
@@ -96,6 +97,11 @@ fn backup() -> Value {
         "id": described("Of the backup in its repository.", text()),
         "progress": described("How much is uploaded.", text()),
         "repositoryError": described("Why the repository does not have it.", text()),
+        "configuration": described("The Secrets and ConfigMaps that the pods name, each with its copy or the reason why it has none.",
+            list(object(&[], json!({"resource": text(), "name": text(), "copy": text(), "type": text(), "reason": text()})))),
+        "drill": drill_status(),
+        "drillError": described("Why the last drill that has ended has failed.", text()),
+        "lastProvenRestoreTime": described("When a drill has last passed.", text()),
         "startTime": text(),
         "lastScheduleTime": text(),
     }));
@@ -103,6 +109,32 @@ fn backup() -> Value {
         "Snapshots of all volumes of a StatefulSet at one moment, taken between its hooks.",
         object(&["spec"], json!({"spec": spec, "status": status})),
     )
+}
+
+fn drill() -> Value {
+    let command =
+        json!({"type": "array", "minItems": 1, "maxItems": 32, "items": {"type": "string", "maxLength": 4096}});
+    let fields = json!({
+        "schedule": described("When the newest backup is tried. The default is after each backup.", text()),
+        "command": described("Has to succeed in each pod of the restored set.", command),
+        "container": described("Where the command runs. The default is the first container.", text()),
+        "timeoutSeconds": described("For the restore and the command together. The default is 1800.",
+            json!({"type": "integer", "minimum": 1, "maximum": 86400})),
+    });
+    let drill =
+        with_rule(object(&[], fields), "has(self.command) || !has(self.container)", "container needs a command");
+    described("Proves backups by restoring them into an isolated namespace.", drill)
+}
+
+fn drill_status() -> Value {
+    let fields = json!({
+        "phase": described("Restoring, Checking, Passed or Failed.", text()),
+        "backup": text(), "namespace": text(), "startTime": text(), "message": text(),
+        "request": described("The last value of the annotation stead.local/drill-request that has caused a drill.", text()),
+        "restoreSeconds": described("From the start until the set was ready.", json!({"type": "integer"})),
+        "seconds": described("From the start until the result.", json!({"type": "integer"})),
+    });
+    described("The drill that is under way, or else the last one.", object(&[], fields))
 }
 
 fn restore() -> Value {

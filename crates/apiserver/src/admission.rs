@@ -30,6 +30,7 @@ use crate::Context;
 use crate::custom::{self, definition};
 use crate::write::pending_write::{Part, PendingWrite};
 
+pub use backup::{DRILL_OF, DRILL_REQUEST, HOOKS_ONLY, MAY_COPY};
 pub use podsecurity::existing_pods::ExistingPods;
 pub use volume::default_storage_class;
 
@@ -53,6 +54,8 @@ const RULES: &[(&str, &[Rule])] = &[
         ],
     ),
     ("persistentvolumeclaims", &[volume::default_class, volume::resize, volume::follow_pod]),
+    ("setbackups.stead.local", &[backup::rights_to_copy]),
+    ("setrestores.stead.local", &[backup::rights_to_copy]),
     ("services", &[service::allocate]),
     ("ingresses.networking.k8s.io", &[ingress::default_class]),
     ("priorityclasses.scheduling.k8s.io", &[pod::one_default_priority]),
@@ -90,6 +93,8 @@ const PART_RULES: &[(&str, Part, Rule)] = &[
     ("setbackups.stead.local", Part::Status, hooks::saved_set),
     ("setbackups.stead.local", Part::Status, backup::stored_status),
     ("setrestores.stead.local", Part::Status, backup::stored_status),
+    ("setbackups.stead.local", Part::Status, backup::rights_to_copy),
+    ("setrestores.stead.local", Part::Status, backup::rights_to_copy),
     (certificates::REQUESTS, Part::Approval, certificates::approve),
     (certificates::REQUESTS, Part::Status, certificates::sign),
     (custom::DEFINITIONS, Part::Status, definition::accept_names),
@@ -98,6 +103,7 @@ const PART_RULES: &[(&str, Part, Rule)] = &[
 pub(crate) fn admit(ctx: &mut Context, request: &Request, pending: &mut PendingWrite) -> Result<(), Status> {
     node::restrict(ctx, request, pending)?;
     owners::permitted(ctx, request, pending)?;
+    backup::guard(ctx, request, pending)?;
     let rules = RULES.iter().find(|(storage, _)| *storage == pending.kind.storage).map(|(_, rules)| *rules);
     rules.unwrap_or_default().iter().try_for_each(|rule| rule(ctx, request, pending))
 }
@@ -121,6 +127,7 @@ pub(crate) fn check(
 /// Rules of status and other subresources.
 pub(crate) fn admit_part(ctx: &mut Context, request: &Request, pending: &mut PendingWrite) -> Result<(), Status> {
     node::restrict(ctx, request, pending)?;
+    backup::guard(ctx, request, pending)?;
     let written = (pending.kind.storage, pending.part);
     PART_RULES
         .iter()

@@ -1,12 +1,22 @@
 //! SetBackups, SetRestores and BackupRepositories: what their schemas cannot check.
 
 use stead_api::{AdmissionOutput, Errors, FieldPath, Request, Status};
+use stead_json::json;
 use stead_kinds::cronjob::schedule::Schedule;
 
 use crate::Context;
 use crate::auth::access;
 use crate::auth::attributes::Attributes;
-use crate::write::pending_write::PendingWrite;
+use crate::write::pending_write::{Part, PendingWrite};
+
+/// On a SetBackup or a SetRestore: which of `configmaps,secrets` its author may copy.
+pub const MAY_COPY: &str = "stead.local/may-copy";
+/// On a SetBackup: each new value causes one drill.
+pub const DRILL_REQUEST: &str = "stead.local/drill-request";
+/// On the namespace of a drill: its SetBackup, as `NAMESPACE/NAME`.
+pub const DRILL_OF: &str = "stead.local/drill-of";
+/// On a SetBackup that only runs a set's hooks for a backup of the cluster: when that has asked for them.
+pub const HOOKS_ONLY: &str = "stead.local/hooks-for-cluster-backup";
 
 pub(super) fn schedules(
     _: &mut Context,
@@ -15,9 +25,12 @@ pub(super) fn schedules(
     _: &mut AdmissionOutput,
 ) -> Result<(), Status> {
     let (spec, at, mut errors) = (&pending.new["spec"], FieldPath::new("spec"), Errors::default());
-    for (holder, at) in
-        [(&spec["check"], at.child("check")), (&spec["clusterBackups"], at.child("clusterBackups")), (spec, at)]
-    {
+    for (holder, at) in [
+        (&spec["check"], at.child("check")),
+        (&spec["clusterBackups"], at.child("clusterBackups")),
+        (&spec["drill"], at.child("drill")),
+        (spec, at),
+    ] {
         if let Some(Err(why)) = holder["schedule"].as_str().map(Schedule::parse) {
             errors.invalid(&at.child("schedule"), holder["schedule"].clone(), why);
         }
@@ -69,6 +82,89 @@ pub(super) fn source_namespace(
 pub(super) fn stored_status(_: &mut Context, request: &Request, pending: &mut PendingWrite) -> Result<(), Status> {
     if pending.new["spec"]["repository"].is_string() && !request.user.is_controller() {
         return Err(pending.forbidden("it has a repository, so only the cluster's controllers may write its status"));
+    }
+    Ok(())
+}
+
+/// Controllers act later and with all rights, so the object records those of its author, who may also ask for fewer.
+pub(super) fn rights_to_copy(ctx: &mut Context, request: &Request, pending: &mut PendingWrite) -> Result<(), Status> {
+    if request.user.is_controller() {
+        return Ok(());
+    }
+    let old = pending.old.as_ref().and_then(|old| old.meta.annotation(MAY_COPY));
+    let asked = pending.new["metadata"]["annotations"][MAY_COPY].as_str().or(old);
+    if asked == old && pending.new["spec"] == pending.old_value["spec"] {
+        if let Some(old) = old {
+            pending.new["metadata"]["annotations"][MAY_COPY] = json!(old);
+        }
+        return Ok(());
+    }
+    let target = &*pending.key.namespace;
+    let source = pending.new["spec"]["fromNamespace"].as_str().unwrap_or(target);
+    let is_restore = pending.kind.storage == "setrestores.stead.local";
+    let mut granted = Vec::new();
+    for resource in asked.unwrap_or("configmaps,secrets").split(',').map(str::trim).filter(|word| !word.is_empty()) {
+        if !matches!(resource, "configmaps" | "secrets") {
+            return Err(pending.forbidden(&format!("the annotation {MAY_COPY} can list only configmaps and secrets")));
+        }
+        let may = |verb, namespace| {
+            let wanted = Attributes { verb, resource, namespace, ..Attributes::default() };
+            access::allowed(ctx.store.snapshot(), &request.user, &wanted).is_ok()
+        };
+        if may("get", source) && (!is_restore || may("create", target)) {
+            granted.push(resource);
+        }
+    }
+    pending.new["metadata"]["annotations"][MAY_COPY] = json!(granted.join(","));
+    Ok(())
+}
+
+/// Protects what controllers rely on. It runs for subresources too, because those can change annotations.
+pub(super) fn guard(ctx: &Context, request: &Request, pending: &PendingWrite) -> Result<(), Status> {
+    let reserved = match pending.kind.storage {
+        "namespaces" => DRILL_OF,
+        "setbackups.stead.local" => HOOKS_ONLY,
+        _ => return Ok(()),
+    };
+    if request.user.is_controller() {
+        return Ok(());
+    }
+    let new = &pending.new;
+    let old = &pending.old_value;
+    let is_changed = |name: &str| new["metadata"]["annotations"][name] != old["metadata"]["annotations"][name];
+    if is_changed(reserved) {
+        return Err(pending.forbidden(&format!("only the cluster's controllers may change the annotation {reserved}")));
+    }
+    if reserved == DRILL_OF {
+        return Ok(());
+    }
+    for field in ["configuration", "drill", "drillError", "lastProvenRestoreTime"] {
+        if pending.part == Part::Status && new["status"][field] != old["status"][field] {
+            return Err(pending.forbidden(&format!("only the cluster's controllers may change status.{field}")));
+        }
+    }
+    let is_requested = is_changed(DRILL_REQUEST) && new["metadata"]["annotations"][DRILL_REQUEST].is_string();
+    if is_requested || new["spec"]["drill"].is_object() && new["spec"]["drill"] != old["spec"]["drill"] {
+        return rights_to_drill(ctx, request, pending);
+    }
+    Ok(())
+}
+
+/// A drill does nothing that its author could not do by hand in the set's namespace.
+fn rights_to_drill(ctx: &Context, request: &Request, pending: &PendingWrite) -> Result<(), Status> {
+    for (verb, group, name) in [
+        ("create", "stead.local", "setrestores"),
+        ("create", "apps", "statefulsets"),
+        ("create", "", "pods/exec"),
+        ("get", "", "secrets"),
+        ("get", "", "configmaps"),
+    ] {
+        let (resource, subresource) = name.split_once('/').unwrap_or((name, ""));
+        let namespace = &*pending.key.namespace;
+        let wanted = Attributes { verb, group, resource, subresource, namespace, ..Attributes::default() };
+        if access::allowed(ctx.store.snapshot(), &request.user, &wanted).is_err() {
+            return Err(pending.forbidden(&format!("a drill needs the permission to {verb} {name}")));
+        }
     }
     Ok(())
 }

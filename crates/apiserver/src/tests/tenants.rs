@@ -3,6 +3,7 @@
 use stead_json::{Value, json};
 
 use super::authorization::{become_user, bind, cluster};
+use crate::admission::{DRILL_OF, DRILL_REQUEST, HOOKS_ONLY, MAY_COPY};
 use crate::fixture::{Server, admin, pod, statefulset};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -87,4 +88,61 @@ fn default_roles_grant_what_those_of_kubernetes_do() {
         );
         assert_eq!(review["status"]["allowed"], is_allowed, "{role}: {wanted}");
     }
+}
+
+fn of_stead(kind: &str, name: &str, spec: Value) -> Value {
+    json!({"apiVersion": "stead.local/v1", "kind": kind, "metadata": {"name": name}, "spec": spec})
+}
+
+#[test]
+fn backups_and_restores_copy_only_what_their_author_may() {
+    let rights = |object: &Value| object["metadata"]["annotations"][MAY_COPY].clone();
+    let mut server = cluster();
+    let mut schedule =
+        server.make(BACKUPS, of_stead("SetBackup", "a", json!({"statefulSet": "db", "schedule": "@daily"})));
+    assert_eq!(rights(&schedule), "configmaps,secrets");
+    let binding = json!({"metadata": {"name": "own"}, "subjects": [{"kind": "User", "name": "parts"}],
+        "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "edit"}});
+    server.make("/apis/rbac.authorization.k8s.io/v1/namespaces/kube-public/rolebindings", binding);
+    act_with(&mut server, &["setbackups", "setbackups/status", "setrestores", "configmaps"]);
+
+    schedule["metadata"]["annotations"] = json!({"note": "x"});
+    schedule = server.done(&format!("PUT {BACKUPS}/a"), schedule);
+    assert_eq!(rights(&schedule), "configmaps,secrets");
+    schedule["spec"]["keep"] = json!(2);
+    schedule = server.done(&format!("PUT {BACKUPS}/a"), schedule);
+    assert_eq!(rights(&schedule), "configmaps");
+    for part in ["", "/status"] {
+        schedule["metadata"]["annotations"][MAY_COPY] = json!("configmaps,secrets");
+        schedule = server.done(&format!("PUT {BACKUPS}/a{part}"), schedule);
+        assert_eq!(rights(&schedule), "configmaps");
+    }
+    for (from, to, expected) in [
+        ("kube-public", "kube-public", "configmaps,secrets"),
+        ("default", "kube-public", "configmaps"),
+        ("kube-public", "default", "configmaps"),
+    ] {
+        let restore = of_stead("SetRestore", from, json!({"backup": "b", "repository": "r", "fromNamespace": from}));
+        let made = server.make(&format!("/apis/stead.local/v1/namespaces/{to}/setrestores"), restore);
+        assert_eq!(rights(&made), expected, "{from} to {to}");
+    }
+}
+
+#[test]
+fn a_drill_needs_its_rights_and_cannot_be_aimed_at_a_namespace() {
+    let mut server = cluster();
+    let drilled = |name| of_stead("SetBackup", name, json!({"statefulSet": "db", "drill": {"command": ["env"]}}));
+    act_as(&mut server, "edit");
+    let mut backup = server.make(BACKUPS, drilled("a"));
+    act_with(&mut server, &["setbackups", "setbackups/status", "setrestores", "statefulsets", "namespaces"]);
+    let mut is_refused = |request: &str, body: Value, expected: &str| {
+        let why = server.refused(request, body);
+        assert!(why.ends_with(expected), "{why}");
+    };
+    is_refused(&format!("POST {BACKUPS}"), drilled("b"), "create pods/exec");
+    is_refused(&format!("PUT {BACKUPS}/a"), annotated(&backup, DRILL_REQUEST), "create pods/exec");
+    is_refused(&format!("PUT {BACKUPS}/a"), annotated(&backup, HOOKS_ONLY), HOOKS_ONLY);
+    is_refused("POST /api/v1/namespaces", annotated(&json!({"metadata": {"name": "drill-x"}}), DRILL_OF), DRILL_OF);
+    backup["status"]["drill"] = json!({"phase": "Restoring", "namespace": "kube-system"});
+    is_refused(&format!("PUT {BACKUPS}/a/status"), backup, "status.drill");
 }
