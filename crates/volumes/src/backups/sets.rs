@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use anyhow::{Context, Result};
-use stead_api::Object;
+use stead_api::{Key, Object, Verb};
 use stead_backup::orders::Order;
 use stead_control::facts::backup::{phase, schedule_of};
 use stead_control::facts::list;
 use stead_control::names::SNAPSHOT_CONTENT;
-use stead_control::{repository, stored_backup};
+use stead_control::{configuration, repository, stored_backup};
 use stead_host::workspace::Workspace;
 use stead_io::channel::Watcher;
 use stead_json::{Value, json};
@@ -18,9 +18,11 @@ use stead_repository::{Access, Backup, Member, RECORD, Task, keep_one_cluster};
 
 use super::chores::text_of;
 use super::{Machines, access_to, expiry, identity, progress_status};
-use crate::api::Subject;
+use crate::api::{self, Subject};
 
 const FILE: &str = "setbackup.json";
+/// The data for each entry of `status.configuration`. It is apart, because a SetRestore shows all of the other file.
+const CONFIGURATION_FILE: &str = "configuration.json";
 
 pub fn member(claim: &str) -> String {
     format!("claims/{claim}")
@@ -102,6 +104,7 @@ fn save(subject: &Subject, schedule: Option<&Object>) -> Result<(Access, Backup)
         (by_node.into_values().flat_map(BTreeMap::into_keys).collect(), Workspace::create(server.data_dir())?);
     backup.volumes = members.len() as u64;
     fs::write(workspace.directory().join(FILE), json!({"spec": value["spec"], "status": value["status"]}).to_bytes())?;
+    stead_io::files::write_private(&workspace.directory().join(CONFIGURATION_FILE), &read_copies(subject)?.to_bytes())?;
     access.run::<()>(&Task::Commit { backup: backup.clone(), record: workspace.directory(), members }, watcher)?;
     Ok((access, backup))
 }
@@ -135,5 +138,41 @@ fn record_of(subject: &Subject) -> Result<Value> {
     record["status"]["id"] = json!(backup.id);
     record["status"]["cluster"] = json!(backup.cluster.label());
     stored_backup::refer_to(&mut record["status"], "SetRestore", &key.name);
+    if !list(&record["status"]["configuration"]).is_empty() {
+        let data: Value = serde_json::from_slice(&fs::read(path.join(CONFIGURATION_FILE))?)?;
+        write_copies(subject, &mut record["status"]["configuration"], &data);
+    }
     Ok(record)
+}
+
+fn read_copies(subject: &Subject) -> Result<Value> {
+    let snapshot = subject.server.snapshot();
+    let read = |entry: &Value| {
+        if entry["copy"].is_null() {
+            return Ok(Value::Null);
+        }
+        let copy = configuration::find_copy(&snapshot, &subject.object.key.namespace, entry);
+        let copy = copy.with_context(|| format!("the copy of {} was deleted", entry["name"]))?;
+        Ok(configuration::data_of(&copy.value()))
+    };
+    list(&subject.object.value()["status"]["configuration"]).iter().map(read).collect()
+}
+
+/// Gives a SetRestore the copies that its author may have.
+fn write_copies(subject: &Subject, entries: &mut Value, data: &Value) {
+    let restore = &subject.object;
+    for (entry, data) in entries.as_array_mut().into_iter().flatten().zip(list(data)) {
+        let kind = configuration::kind_of(entry);
+        if data.is_null() || !configuration::may_copy(restore, kind) {
+            continue;
+        }
+        let copy = configuration::new_copy(restore, entry, data);
+        entry["copy"] = copy["metadata"]["name"].clone();
+        let request = api::request(Verb::Create, &Key::new(kind, &restore.key.namespace, ""), "", copy);
+        if configuration::find_copy(&subject.server.snapshot(), &restore.key.namespace, entry).is_none()
+            && let Err(error) = subject.server.write_as_leader(request)
+        {
+            entry["reason"] = json!(format!("{error:#}"));
+        }
+    }
 }

@@ -6,6 +6,7 @@
 //! Guarantees: a set has one backup under way at a time. Nothing is copied unless the first hook has succeeded in every pod. The second hook
 //! runs whatever has failed, also if the backup is deleted meanwhile. A failed backup keeps no snapshots.
 
+pub mod configuration;
 mod contents;
 pub mod repository;
 pub mod restore;
@@ -128,7 +129,10 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     match (is_active, finalizers::has(backup, RESUME)) {
         (false, true) => plan.update(SET_BACKUP, finalizers::without(backup, RESUME)),
         (false, false) if backup.meta.is_deleting() => {}
-        (false, false) if phase == "Failed" => snapshots::discard(view, backup, &mut plan),
+        (false, false) if phase == "Failed" => {
+            snapshots::discard(view, backup, &mut plan);
+            configuration::discard(view, backup, &mut plan);
+        }
         (false, false) if stored::has_repository(&value) => stored::sync_backup(view, backup, &mut plan),
         (false, false) => {
             let trouble = snapshots::trouble(view, backup);
@@ -175,8 +179,13 @@ fn advance(
     let hooks = &set.options.hooks;
     let (same, next, outcome) = match phase {
         "Pending" => {
-            return contents::record(&set, backup, value)
-                .map_or_else(|why| ("Pending", Some(why)), |()| ("Preparing", None));
+            if let Err(why) = contents::record(&set, backup, value) {
+                return ("Pending", Some(why));
+            }
+            if facts::backup::made_for(backup).is_none() {
+                configuration::take(view, backup, &mut value["status"], plan);
+            }
+            return ("Preparing", None);
         }
         "Resuming" => {
             let failure = value["status"]["message"].as_str().map(str::to_owned);

@@ -111,7 +111,7 @@ pub fn ordinals(status: &Value) -> BTreeSet<i64> {
     of_volumes.chain(facts::list(&status["ordinals"])).filter_map(Value::as_i64).collect()
 }
 
-/// The message about the claims that a backup does not have.
+/// The message about what a backup does not have.
 pub fn left_out(status: &Value) -> Option<String> {
     let line = |one: &Value| {
         // A claim may exclude only some paths.
@@ -119,5 +119,7 @@ pub fn left_out(status: &Value) -> Option<String> {
         let fate = if is_copied { "is backed up" } else { "is left out" };
         Some(format!("claim {} {fate}: {}", one["claim"].as_str()?, one["reason"].as_str()?))
     };
-    Some(status["leftOut"].as_array()?.iter().filter_map(line).collect::<Vec<_>>().join("; "))
+    let claims = facts::list(&status["leftOut"]).iter().filter_map(line);
+    let lines: Vec<String> = claims.chain(super::configuration::left_out(status)).collect();
+    (!lines.is_empty()).then(|| lines.join("; "))
 }

@@ -10,11 +10,11 @@ use stead_kinds::defaulting::put;
 use stead_store::Event;
 
 use super::contents::mounted_claims;
-use super::{on_refusal, restore_into, show, stored};
+use super::{configuration, on_refusal, restore_into, show, stored};
 use crate::controllers::storage::volume::directory;
 use crate::controllers::storage::volume::search::promised;
 use crate::facts::backup::phase;
-use crate::facts::names::{CLAIM, SERVICE, SET_BACKUP, SET_RESTORE, STATEFUL_SET, VOLUME};
+use crate::facts::names::{CLAIM, CONFIG_MAP, SECRET, SERVICE, SET_BACKUP, SET_RESTORE, STATEFUL_SET, VOLUME};
 use crate::facts::{self, finalizers, matching};
 use crate::index::links::Link;
 use crate::plan::{Controller, Plan, Settles, View, Watch};
@@ -35,6 +35,8 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: CLAIM, keys: |view, event| stored::woken_by_claim(view, event, SET_RESTORE) },
         Watch { kind: VOLUME, keys: woken_by_volume },
         Watch { kind: SERVICE, keys: unfinished },
+        Watch { kind: SECRET, keys: unfinished },
+        Watch { kind: CONFIG_MAP, keys: unfinished },
     ],
     group_watches: &[],
     reconcile,
@@ -66,10 +68,11 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         plan.update(SET_RESTORE, finalizers::without(restore, CLEAN_UP));
         return plan;
     }
-    if restore.meta.is_deleting()
-        || matches!(&*phase, "Ready" | "Failed")
-        || stored::fetch_record(view, restore, &mut plan)
-    {
+    if matches!(&*phase, "Ready" | "Failed") {
+        configuration::discard(view, restore, &mut plan);
+        return plan;
+    }
+    if restore.meta.is_deleting() || stored::fetch_record(view, restore, &mut plan) {
         return plan;
     }
     let mut value = restore.value();
@@ -112,7 +115,17 @@ fn progress(view: &View, restore: &Object, set: &Value) -> (&'static str, Option
     }
     let (ready, wanted) =
         (set["status"]["readyReplicas"].as_i64().unwrap_or(0), set["spec"]["replicas"].as_i64().unwrap_or(1));
-    if ready >= wanted { ("Ready", None) } else { ("Restoring", Some(format!("{ready} of {wanted} pods are ready"))) }
+    let mut lines = Vec::from_iter((ready < wanted).then(|| format!("{ready} of {wanted} pods are ready")));
+    if let Ok(backup) = backup_of(view, restore) {
+        lines.extend(configure(view, restore, &backup["status"], &mut Plan::none()));
+    }
+    (if ready >= wanted { "Ready" } else { "Restoring" }, (!lines.is_empty()).then(|| lines.join("; ")))
+}
+
+/// Creates the missing Secrets and ConfigMaps, and returns what is left out.
+fn configure(view: &View, restore: &Object, saved: &Value, plan: &mut Plan) -> Vec<String> {
+    let source = &*restore.key.namespace;
+    configuration::restore(view, restore, source, saved, plan)
 }
 
 /// Deletes what a restore has created for a set that will not come. Claims that pods use stay.
@@ -164,6 +177,7 @@ fn create(view: &View, restore: &Object) -> Result<(Plan, Value), String> {
         metadata["annotations"][RESTORED_BY] = json!(restore.meta.uid);
         metadata
     };
+    configure(view, restore, saved, &mut plan);
     for claim in &claims {
         if is_missing(view, restore, claim)? {
             let mut value = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",

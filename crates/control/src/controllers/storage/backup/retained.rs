@@ -22,7 +22,7 @@ const RECORD_BYTES_MAX: usize = 240 << 10;
 
 /// What is kept of a SetBackup, as JSON.
 pub fn record(backup: &Value, status: &Value) -> String {
-    let fields = ["volumes", "ordinals", "leftOut", "size", "startTime", "statefulSet", "service"];
+    let fields = ["volumes", "ordinals", "leftOut", "size", "startTime", "statefulSet", "service", "configuration"];
     let kept: Value = fields.into_iter().filter_map(|field| Some((field, status.get(field)?.clone()))).collect();
     let spec = &backup["spec"];
     json!({"name": backup["metadata"]["name"], "statefulSet": spec["statefulSet"], "ordinal": spec["ordinal"], "status": kept}).to_string()
@@ -114,5 +114,10 @@ pub(super) fn adopt(view: &View, backup: &Object, value: &mut Value, plan: &mut 
         plan.create(SNAPSHOT, snapshots::new(backup, name, json!({"volumeSnapshotContentName": &*content.key.name})));
     }
     value["status"] = record["status"].clone();
+    for (index, entry) in facts::list(&record["status"]["configuration"]).iter().enumerate() {
+        if entry["copy"].is_string() && super::configuration::find_copy(view.snapshot, namespace, entry).is_none() {
+            value["status"]["configuration"][index]["reason"] = json!("its copy went with the namespace");
+        }
+    }
     Ok(())
 }

@@ -6,6 +6,7 @@
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use stead_api::Object;
+use stead_apiserver::admission::MAY_COPY;
 use stead_json::{Value, json};
 use stead_kinds::cronjob::schedule::Schedule;
 use stead_kinds::defaulting::put;
@@ -60,10 +61,11 @@ pub fn reconcile(view: &View, object: &Object) -> Plan {
                 .iter()
                 .for_each(|field| put(&mut once, field, None));
             let name = format!("{}-{}", key.name, view.now.strftime("%Y%m%d-%H%M%S"));
+            let annotations = json!({SCHEDULE: &*key.name, MAY_COPY: object.meta.annotation(MAY_COPY).unwrap_or("")});
             plan.create(
                 SET_BACKUP,
                 json!({"apiVersion": API_VERSION, "kind": "SetBackup", "spec": once,
-                "metadata": {"name": name, "namespace": &*key.namespace, "annotations": {SCHEDULE: &*key.name}}}),
+                "metadata": {"name": name, "namespace": &*key.namespace, "annotations": annotations}}),
             );
             value["status"]["lastScheduleTime"] = facts::time(view.now);
         }
