@@ -95,6 +95,7 @@ pub static ALL: &[Controller] = &[
     backup::repository::CONTROLLER,
     backup::CONTROLLER,
     backup::restore::CONTROLLER,
+    backup::drill::CONTROLLER,
     service_address::CONTROLLER,
     service_cidr::CONTROLLER,
     loadbalancer::CONTROLLER,

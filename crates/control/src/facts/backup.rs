@@ -1,8 +1,10 @@
 //! The state and the origin of SetBackups and their snapshots.
 
 use stead_api::{Key, Object};
+use stead_apiserver::admission::DRILL_OF;
+use stead_store::Snapshot;
 
-use crate::facts::names::{SET_BACKUP, STATEFUL_SET};
+use crate::facts::names::{NAMESPACE, SET_BACKUP, STATEFUL_SET};
 use crate::facts::ordinal::ordinal_in;
 use crate::facts::owner::OwnerId;
 
@@ -34,4 +36,20 @@ pub fn made_for(backup: &Object) -> Option<(OwnerId, i64)> {
 
 pub fn set_of(backup: &Object) -> Key {
     Key::new(STATEFUL_SET, &backup.key.namespace, backup.value()["spec"]["statefulSet"].as_str().unwrap_or_default())
+}
+
+/// The SetBackup whose drill has made a namespace. Only controllers can write that annotation.
+pub fn drill_of(namespace: &Object) -> Option<Key> {
+    let (home, name) = namespace.meta.annotation(DRILL_OF)?.split_once('/')?;
+    Some(Key::new(SET_BACKUP, home, name))
+}
+
+/// The namespace whose backups this one restores: itself, unless it is a drill's.
+pub fn home_of<'a>(snapshot: &'a Snapshot, namespace: &'a str) -> &'a str {
+    let owner = snapshot.find(NAMESPACE, "", namespace).and_then(|found| found.meta.annotation(DRILL_OF));
+    owner.and_then(|text| text.split_once('/')).map_or(namespace, |(home, _)| home)
+}
+
+pub fn is_in_drill(snapshot: &Snapshot, object: &Object) -> bool {
+    *home_of(snapshot, &object.key.namespace) != *object.key.namespace
 }

@@ -40,6 +40,8 @@ pub enum Link {
     /// ClusterRoles with an aggregation rule.
     AggregatedRole,
     TerminatingNamespace,
+    /// The namespaces of drills.
+    Drill,
     /// Claims that wait for any volume of this storage class.
     Unbound(String),
     /// Claims and volumes that name this VolumeAttributesClass.
@@ -128,6 +130,9 @@ fn links_of(object: &Object) -> Vec<Link> {
         SNAPSHOT | GROUP_SNAPSHOT => storage::of_snapshot(object),
         SNAPSHOT_CONTENT => storage::of_content(object),
         SET_BACKUP => unfinished(object).into_iter().chain(storage::of_backup(object)).collect(),
+        NAMESPACE => {
+            only_link_of(object).into_iter().chain(facts::backup::drill_of(object).map(|_| Link::Drill)).collect()
+        }
         VOLUME_MOVE => storage::of_move(object),
         SERVICE => of_service(object),
         GATEWAYS => of_gateway(object),

@@ -8,6 +8,7 @@
 
 pub mod configuration;
 mod contents;
+pub mod drill;
 pub mod repository;
 pub mod restore;
 pub mod retained;

@@ -107,7 +107,8 @@ pub fn of<'a>(snapshot: &'a Snapshot, user: &Object) -> Result<&'a Arc<Object>, 
         .find(REPOSITORY, "", name.as_str().unwrap_or_default())
         .ok_or_else(|| format!("backuprepository {name} not found"))?;
     let value = repository.value();
-    if value["spec"]["namespaces"].as_array().is_some_and(|all| !all.iter().any(|one| *one == *user.key.namespace)) {
+    let home = facts::backup::home_of(snapshot, &user.key.namespace);
+    if value["spec"]["namespaces"].as_array().is_some_and(|all| !all.iter().any(|one| *one == *home)) {
         return Err(format!("backuprepository {name} is not for this namespace"));
     }
     if value["spec"]["access"] == "ReadOnly" && user.key.kind == SET_BACKUP && user.value()["status"]["id"].is_null() {

@@ -7,13 +7,14 @@
 use stead_api::{Key, LabelSelector, Object};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
+use stead_kinds::persistentvolume::directory::EXCLUDE_FROM_BACKUP;
 use stead_store::Event;
 
 use super::contents::mounted_claims;
 use super::{configuration, on_refusal, restore_into, show, stored};
 use crate::controllers::storage::volume::directory;
 use crate::controllers::storage::volume::search::promised;
-use crate::facts::backup::phase;
+use crate::facts::backup::{home_of, is_in_drill, phase};
 use crate::facts::names::{CLAIM, CONFIG_MAP, SECRET, SERVICE, SET_BACKUP, SET_RESTORE, STATEFUL_SET, VOLUME};
 use crate::facts::{self, finalizers, matching};
 use crate::index::links::Link;
@@ -124,7 +125,8 @@ fn progress(view: &View, restore: &Object, set: &Value) -> (&'static str, Option
 
 /// Creates the missing Secrets and ConfigMaps, and returns what is left out.
 fn configure(view: &View, restore: &Object, saved: &Value, plan: &mut Plan) -> Vec<String> {
-    let source = &*restore.key.namespace;
+    let own = &*restore.key.namespace;
+    let source = if stored::has_repository(&restore.value()) { own } else { home_of(view.snapshot, own) };
     configuration::restore(view, restore, source, saved, plan)
 }
 
@@ -183,6 +185,9 @@ fn create(view: &View, restore: &Object) -> Result<(Plan, Value), String> {
             let mut value = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
                 "metadata": metadata(&claim.name, &claim.template), "spec": claim.template["spec"]});
             restore_into(&mut value, claim.volume);
+            if is_in_drill(view.snapshot, restore) {
+                value["metadata"]["annotations"][EXCLUDE_FROM_BACKUP] = json!("true");
+            }
             plan.create(CLAIM, value);
         }
     }
@@ -197,10 +202,19 @@ fn create(view: &View, restore: &Object) -> Result<(Plan, Value), String> {
 }
 
 fn backup_of(view: &View, restore: &Object) -> Result<Value, String> {
+    let mut backup = find_backup(view, restore)?;
+    if is_in_drill(view.snapshot, restore) {
+        super::drill::confinement::confine(&mut backup["status"])?;
+    }
+    Ok(backup)
+}
+
+fn find_backup(view: &View, restore: &Object) -> Result<Value, String> {
     if stored::has_repository(&restore.value()) {
         return Ok(stored::backup_in(restore));
     }
-    let (namespace, wanted) = (&*restore.key.namespace, &restore.value()["spec"]["backup"]);
+    let namespace = home_of(view.snapshot, &restore.key.namespace);
+    let wanted = &restore.value()["spec"]["backup"];
     let backup = view
         .get(SET_BACKUP, namespace, wanted.as_str().unwrap_or_default())
         .filter(|backup| !backup.meta.is_deleting())

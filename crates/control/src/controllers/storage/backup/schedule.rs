@@ -45,7 +45,9 @@ pub fn reconcile(view: &View, object: &Object) -> Plan {
         if super::stored::has_repository(&value) { u64::MAX } else { spec["keep"].as_u64().unwrap_or(KEPT_DEFAULT) };
     for (backups, kept) in [(made(BackupState::Ready), keep), (made(BackupState::Failed), FAILED_KEPT)] {
         let surplus = backups.len().saturating_sub(kept as usize);
-        plan.add_for_each(view, backups.take(surplus).filter_map(|key| view.at(key)), |plan, one| plan.delete(one));
+        let drill = &value["status"]["drill"];
+        let unused = backups.take(surplus).filter(|key| drill["phase"] != "Restoring" || drill["backup"] != *key.name);
+        plan.add_for_each(view, unused.filter_map(|key| view.at(key)), |plan, one| plan.delete(one));
     }
     let states = [BackupState::Unfinished, BackupState::Ready, BackupState::Unavailable, BackupState::Failed];
     let newest = states.into_iter().filter_map(|state| made(state).next_back()).max().and_then(|key| view.at(key));
@@ -57,7 +59,7 @@ pub fn reconcile(view: &View, object: &Object) -> Plan {
         Some(_) if unfinished.is_none() => {
             plan.on_refusal = on_refusal(key, HEALTHY);
             let mut once = spec.clone();
-            ["schedule", "keep", "keepDaily", "keepWeekly", "keepMonthly"]
+            ["schedule", "keep", "keepDaily", "keepWeekly", "keepMonthly", "drill"]
                 .iter()
                 .for_each(|field| put(&mut once, field, None));
             let name = format!("{}-{}", key.name, view.now.strftime("%Y%m%d-%H%M%S"));

@@ -109,6 +109,9 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
         volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"] =
             json!([{"matchExpressions": [{"key": JOINED, "operator": "DoesNotExist"}]}]);
     }
+    if crate::facts::backup::is_in_drill(view.snapshot, claim) {
+        volume["spec"]["persistentVolumeReclaimPolicy"] = json!("Delete");
+    }
     if is_limited {
         volume["metadata"]["annotations"][ENFORCE_SIZE] = json!("true");
     }

@@ -12,7 +12,7 @@ use stead_kinds::persistentvolume::directory::hindrance;
 
 use super::directory;
 use super::snapshot::{CONTENT_BOUND, bound_content};
-use crate::facts::backup::MANAGED_BY;
+use crate::facts::backup::{MANAGED_BY, home_of};
 use crate::facts::matching;
 use crate::facts::names::{CLAIM, SNAPSHOT};
 use crate::plan::View;
@@ -91,7 +91,7 @@ fn of_other_claim<'a>(view: &View<'a>, claim: &Object, name: &str, mode: Option<
 
 fn of_snapshot<'a>(view: &View<'a>, claim: &Object, name: &str) -> Result<Source<'a>, String> {
     let snapshot = view
-        .get(SNAPSHOT, &claim.key.namespace, name)
+        .get(SNAPSHOT, home_of(view.snapshot, &claim.key.namespace), name)
         .ok_or_else(|| format!("error getting snapshot {name} from api server: volumesnapshots.snapshot.storage.k8s.io \"{name}\" not found"))?;
     // The deletion of a snapshot waits for the claims that name it, unless its data is going already.
     let is_kept =

@@ -1,0 +1,303 @@
+//! Drills: restores a backup into a namespace of its own, runs a check there, and records the result in the SetBackup.
+//!
+//! Guarantees: all state is in `status.drill`, so a drill goes on after a restart. A namespace that a drill has made is
+//! deleted as soon as no drill runs in it, and no other namespace is ever used or deleted.
+
+pub(super) mod confinement;
+mod sandbox;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use stead_api::{Key, Object};
+use stead_apiserver::admission::DRILL_REQUEST;
+use stead_json::{Value, json};
+use stead_kinds::cronjob::schedule::Schedule;
+use stead_kinds::defaulting::{put, put_list};
+use stead_kinds::statefulset::options::Hook;
+use stead_store::Event;
+
+use super::{contents, on_refusal, refusal};
+use crate::controllers::storage::volume::directory;
+use crate::controllers::storage::volume::search::promised;
+use crate::facts::backup::{drill_of, phase, schedule_of, set_of};
+use crate::facts::names::{CLAIM, NAMESPACE, NETWORK_POLICY, POD, SET_BACKUP, SET_RESTORE, STATEFUL_SET};
+use crate::facts::{self, cluster, list};
+use crate::index::BackupState;
+use crate::index::links::Link;
+use crate::plan::hook::{self, Outcome};
+use crate::plan::{Controller, Note, Plan, Settles, View, Watch, lookup};
+
+const TIMEOUT_SECONDS_DEFAULT: i64 = 1800;
+/// Drills are rare, so they look for themselves, and the writes of pods and claims pay for no watch.
+const LOOK_EVERY_SECONDS: i64 = 1;
+/// The condition in which the plane reports a refused write. The next plan turns it into the drill's result.
+const PREPARED: &str = "DrillPrepared";
+
+pub const CONTROLLER: Controller = Controller {
+    name: "drill-controller",
+    settles: Settles::Never,
+    watches: &[Watch { kind: SET_BACKUP, keys: woken_by_backup }, Watch { kind: NAMESPACE, keys: woken_by_namespace }],
+    group_watches: &[],
+    reconcile,
+};
+
+fn woken_by_backup(view: &View, event: &Event) -> Vec<Key> {
+    let namespace = view.get(NAMESPACE, "", &sandbox::name(&event.object)).map(|found| found.key.clone());
+    schedule_of(&event.object).into_iter().chain([event.key().clone()]).chain(namespace).collect()
+}
+
+fn woken_by_namespace(_: &View, event: &Event) -> Vec<Key> {
+    drill_of(&event.object).map_or_else(Vec::new, |owner| vec![owner, event.key().clone()])
+}
+
+fn is_running(owner: &Object) -> bool {
+    let phase = &owner.value()["status"]["drill"]["phase"];
+    !owner.meta.is_deleting() && matches!(phase.as_str(), Some("Restoring" | "Checking"))
+}
+
+fn reconcile(view: &View, key: &Key) -> Plan {
+    let mut plan = Plan::none();
+    let Some(object) = view.at(key).filter(|object| !object.meta.is_deleting()) else { return plan };
+    if key.kind == NAMESPACE {
+        let is_used = |owner: &Arc<Object>| is_running(owner) && sandbox::name(owner) == *key.name;
+        if drill_of(object).is_some_and(|owner| !view.at(&owner).is_some_and(is_used)) {
+            plan.delete(object);
+        }
+        return plan;
+    }
+    let mut drill = Drill { view: *view, owner: object, value: object.value(), plan };
+    let outcome = if is_running(object) { drill.advance() } else { drill.begin() };
+    if let Err(why) = outcome {
+        drill.fail(&why);
+    }
+    if drill.value["status"] != object.value()["status"] {
+        drill.plan.update_status(SET_BACKUP, drill.value);
+    }
+    drill.plan
+}
+
+struct Drill<'a> {
+    view: View<'a>,
+    /// A schedule or a single backup.
+    owner: &'a Arc<Object>,
+    /// The owner with its next status.
+    value: Value,
+    plan: Plan,
+}
+
+impl<'a> Drill<'a> {
+    fn state(&self, field: &str) -> Option<&str> {
+        self.value["status"]["drill"][field].as_str()
+    }
+
+    fn set_state(&mut self, field: &str, new: Value) {
+        put(&mut self.value["status"]["drill"], field, Some(new).filter(|new| !new.is_null()));
+    }
+
+    fn started(&self) -> Option<Timestamp> {
+        self.state("startTime")?.parse().ok()
+    }
+
+    fn seconds(&self) -> i64 {
+        self.started().map_or(0, |at| self.view.now.duration_since(at).as_secs())
+    }
+
+    fn newest_backup(&self) -> Option<&'a Arc<Object>> {
+        if self.value["spec"]["schedule"].is_null() {
+            return Some(self.owner).filter(|backup| phase(backup) == "Ready");
+        }
+        self.view.at(self.view.index.backups.made_by(self.owner, BackupState::Ready).next_back()?)
+    }
+
+    fn is_due(&mut self) -> bool {
+        let spec = &self.value["spec"]["drill"];
+        if !spec.is_object() || phase(self.owner) == "Suspended" {
+            return false;
+        }
+        let Some(backup) = self.newest_backup() else { return false };
+        let Some(schedule) = spec["schedule"].as_str() else { return self.state("backup") != Some(&*backup.key.name) };
+        let last = self.started().or(self.owner.meta.creation_timestamp).unwrap_or(self.view.now);
+        let next = Schedule::parse(schedule).ok().and_then(|schedule| schedule.next(last, &TimeZone::UTC));
+        let Some(next) = next else { return false };
+        if next > self.view.now {
+            self.plan.wake(next);
+        }
+        next <= self.view.now
+    }
+
+    /// Starts a drill if one is due.
+    fn begin(&mut self) -> Result<(), String> {
+        let view = self.view;
+        let owner = self.owner;
+        let request = owner.meta.annotation(DRILL_REQUEST);
+        if (request.is_none() || request == self.state("request")) && !self.is_due() {
+            return Ok(());
+        }
+        // Two drills of a namespace would each get the rest of its quota.
+        let mut others = view.linked(&Link::Drill).filter_map(|namespace| drill_of(namespace));
+        if others.any(|other| other.namespace == owner.key.namespace) {
+            self.plan.wake(facts::after(view.now, LOOK_EVERY_SECONDS));
+            return Ok(());
+        }
+        self.value["status"]["drill"] = json!({"phase": "Restoring", "startTime": facts::time(view.now)});
+        self.set_state("request", json!(request));
+        let backup = self.newest_backup().ok_or("no backup is Ready")?;
+        self.set_state("backup", json!(&*backup.key.name));
+        let mut saved = backup.value()["status"].clone();
+        if contents::ordinals(&saved).is_empty() {
+            return Err("the set had no replicas".into());
+        }
+        let emptied = confinement::confine(&mut saved)?;
+        sandbox::check_classes(&view, &saved)?;
+        sandbox::check_room(&view, &owner.key.namespace, &saved)?;
+        self.prepare()?;
+        self.set_state("namespace", json!(sandbox::name(owner)));
+        if !emptied.is_empty() {
+            self.set_state(
+                "message",
+                json!(format!("not in the backup, and empty in the drill: volume {}", emptied.join(", "))),
+            );
+        }
+        // A webhook can end the plan after any write, and a namespace without a running drill is deleted.
+        let creations = std::mem::take(&mut self.plan.actions);
+        self.plan.update_status(SET_BACKUP, std::mem::replace(&mut self.value, owner.value()));
+        self.plan.actions.extend(creations);
+        Ok(())
+    }
+
+    fn prepare(&mut self) -> Result<(), String> {
+        self.namespace()?;
+        let backup = self.view.get(SET_BACKUP, &self.owner.key.namespace, self.state("backup").unwrap_or_default());
+        sandbox::create(&self.view, self.owner, &backup.ok_or("the backup was deleted")?.value(), &mut self.plan);
+        self.plan.on_refusal = on_refusal(&self.owner.key, PREPARED);
+        Ok(())
+    }
+
+    /// The name of the drill's namespace, unless that cannot be used.
+    fn namespace(&self) -> Result<String, String> {
+        let name = sandbox::name(self.owner);
+        let Some(found) = self.view.get(NAMESPACE, "", &name) else { return Ok(name) };
+        if drill_of(found).as_ref() != Some(&self.owner.key) {
+            Err(format!("namespace {name} belongs to somebody else"))
+        } else if found.meta.is_deleting() {
+            Err("its namespace was deleted".into())
+        } else if cluster::is_suspended(self.view.snapshot, found) {
+            Err("it was under way in the backup that this cluster is restored from".into())
+        } else if let Some(other) = self.view.list(NETWORK_POLICY, &name).find(|one| &*one.key.name != sandbox::POLICY)
+        {
+            Err(format!("networkpolicy {} was added to its namespace, which ends the isolation", other.key.name))
+        } else {
+            Ok(name)
+        }
+    }
+
+    fn advance(&mut self) -> Result<(), String> {
+        let view = self.view;
+        if let Some(refused) = list(&self.value["status"]["conditions"]).iter().find(|one| one["type"] == PREPARED) {
+            return Err(refused["message"].as_str().unwrap_or_default().into());
+        }
+        let namespace = self.namespace()?;
+        let restore = view.get(SET_RESTORE, &namespace, &set_of(self.owner).name);
+        let is_restored = restore.is_some_and(|restore| phase(restore) == "Ready");
+        let timeout = self.value["spec"]["drill"]["timeoutSeconds"].as_i64().unwrap_or(TIMEOUT_SECONDS_DEFAULT);
+        if self.seconds() >= timeout {
+            return Err(match restore.filter(|_| !is_restored) {
+                Some(restore) => format!("the set was not ready after {timeout} s: {}", hindrances(&view, restore)),
+                None => format!("the check had not ended after {timeout} s"),
+            });
+        }
+        self.plan.wake(facts::after(view.now, LOOK_EVERY_SECONDS));
+        let Some(restore) = restore else { return self.prepare() };
+        check_volumes(&view, &namespace)?;
+        if phase(restore) == "Failed" {
+            return Err(hindrances(&view, restore));
+        }
+        if !is_restored {
+            return Ok(());
+        }
+        if self.state("phase") == Some("Restoring") {
+            self.set_state("phase", json!("Checking"));
+            self.set_state("restoreSeconds", json!(self.seconds()));
+        }
+        if self.check(restore, timeout)? {
+            self.pass();
+        }
+        Ok(())
+    }
+
+    /// Runs the owner's command. Returns whether it has succeeded in all pods.
+    fn check(&mut self, restore: &Object, timeout: i64) -> Result<bool, String> {
+        let view = &self.view;
+        let spec = &self.value["spec"]["drill"];
+        let Some(words) = spec["command"].as_array() else { return Ok(true) };
+        let hook = Hook {
+            name: "check".into(),
+            command: words.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
+            container: spec["container"].as_str().map(str::to_owned),
+            timeout_seconds: u32::try_from(timeout).unwrap_or(u32::MAX),
+        };
+        let set = view.get(STATEFUL_SET, &restore.key.namespace, &restore.key.name).ok_or("the set was deleted")?;
+        let mut passed = 0;
+        for pod in lookup::controlled(view, POD, set) {
+            match hook::outcome(view, pod, &hook, &restore.meta.uid, &mut self.plan) {
+                Outcome::Succeeded => passed += 1,
+                Outcome::Failed { why, .. } => return Err(why),
+                Outcome::NotRequested => hook::request(view, pod, &hook, &restore.meta.uid, &mut self.plan),
+                Outcome::Running => {}
+            }
+        }
+        Ok(passed >= set.value()["spec"]["replicas"].as_i64().unwrap_or(1).max(1))
+    }
+
+    fn pass(&mut self) {
+        self.set_state("phase", json!("Passed"));
+        self.set_state("seconds", json!(self.seconds()));
+        self.value["status"]["lastProvenRestoreTime"] = facts::time(self.view.now);
+        put(&mut self.value["status"], "drillError", None);
+        let text = format!("Backup {} was proven in {} s", self.state("backup").unwrap_or_default(), self.seconds());
+        self.plan.note(Note::normal(&self.owner.key, "DrillPassed", text));
+    }
+
+    fn fail(&mut self, why: &str) {
+        self.set_state("phase", json!("Failed"));
+        self.set_state("seconds", json!(self.seconds()));
+        self.value["status"]["drillError"] = json!(why);
+        let mut conditions = list(&self.value["status"]["conditions"]).to_vec();
+        conditions.retain(|one| one["type"] != PREPARED);
+        put_list(&mut self.value["status"], "conditions", conditions);
+        self.plan.note(Note::warning(&self.owner.key, "DrillFailed", why));
+    }
+}
+
+/// A drill gives way at once if a node refuses a copy or runs short of room.
+fn check_volumes(view: &View, namespace: &str) -> Result<(), String> {
+    for claim in view.list(CLAIM, namespace) {
+        let Some(volume) = directory::volume_of(view, claim).or_else(|| promised(view, claim)) else { continue };
+        if let Some(why) = directory::error(volume) {
+            return Err(format!("claim {}: {why}", claim.key.name));
+        }
+        if let Some(node) = directory::node_of(view, volume).filter(|node| sandbox::has_disk_pressure(node)) {
+            return Err(format!("no room: node {} has disk pressure", node.key.name));
+        }
+    }
+    Ok(())
+}
+
+/// Why a set is not ready. Its owner cannot look, and the namespace will be gone.
+fn hindrances(view: &View, restore: &Object) -> String {
+    const WARNINGS_MAX: usize = 3;
+    let value = restore.value();
+    let own = refusal(&value).or(value["status"]["message"].as_str().map(str::to_owned));
+    let last_warning = |object: &Arc<Object>| {
+        let events = lookup::events_about(view, object).into_iter().map(|event| event.value());
+        let warnings = events.filter(|event| event["type"] == "Warning");
+        let last = warnings.max_by_key(|event| event["lastTimestamp"].to_string())?;
+        Some(format!("{}: {}", object.key.name, last["message"].as_str()?))
+    };
+    let objects = [POD, STATEFUL_SET, CLAIM].into_iter().flat_map(|kind| view.list(kind, &restore.key.namespace));
+    own.into_iter().chain(objects.filter_map(last_warning).take(WARNINGS_MAX)).collect::<Vec<_>>().join("; ")
+}

@@ -1,0 +1,153 @@
+//! The namespace of a drill, with the rules of the set's own: its labels, its LimitRanges and the rest of its quotas.
+
+use stead_api::{KindName, Object, Quantity};
+use stead_apiserver::admission::{DRILL_OF, MAY_COPY, default_storage_class};
+use stead_json::{Value, json};
+use stead_kinds::defaulting::put;
+
+use crate::controllers::storage::backup::{API_VERSION, configuration, stored};
+use crate::controllers::storage::volume::directory;
+use crate::facts::list;
+use crate::facts::names::{
+    LIMIT_RANGE, NAMESPACE, NETWORK_POLICY, NODE, QUOTA, SECRET, SERVICE_ACCOUNT, SET_RESTORE, STORAGE_CLASS,
+};
+use crate::facts::state::is_node_ready;
+use crate::plan::{Plan, View};
+
+pub const POLICY: &str = "drill";
+
+/// No user chooses any part of it.
+pub fn name(owner: &Object) -> String {
+    format!("drill-{}", owner.meta.uid)
+}
+
+/// Creates what is missing. The SetRestore comes last, so no pod exists before the rules do.
+pub fn create(view: &View, owner: &Object, backup: &Value, plan: &mut Plan) {
+    let home = &*owner.key.namespace;
+    let namespace = name(owner);
+    if view.get(NAMESPACE, "", &namespace).is_none() {
+        // Pod Security, admission policies and webhooks go by the labels.
+        let mut labels =
+            view.get(NAMESPACE, "", home).map_or(json!({}), |one| one.value()["metadata"]["labels"].clone());
+        put(&mut labels, "kubernetes.io/metadata.name", None);
+        let annotations = json!({DRILL_OF: format!("{home}/{}", owner.key.name)});
+        let metadata = json!({"name": namespace, "labels": labels, "annotations": annotations});
+        plan.create(NAMESPACE, json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}));
+    }
+    let mut add = |kind: KindName, name: &str, mut value: Value| {
+        value["metadata"]["name"] = json!(name);
+        value["metadata"]["namespace"] = json!(namespace);
+        if view.get(kind, &namespace, name).is_none() {
+            plan.create(kind, value);
+        }
+    };
+    let account = backup["status"]["statefulSet"]["spec"]["template"]["spec"]["serviceAccountName"].as_str();
+    let account = account.unwrap_or("default");
+    let original = view.get(SERVICE_ACCOUNT, home, account).map_or(Value::Null, |one| one.value());
+    let pull_secrets = list(&original["imagePullSecrets"]);
+    add(
+        SERVICE_ACCOUNT,
+        account,
+        json!({"apiVersion": "v1", "kind": "ServiceAccount", "imagePullSecrets": pull_secrets}),
+    );
+    for secret in pull_secrets.iter().filter_map(|one| view.get(SECRET, home, one["name"].as_str()?)) {
+        let mut copy = configuration::data_of(&secret.value());
+        copy["type"] = secret.value()["type"].clone();
+        add(SECRET, &secret.key.name, copy);
+    }
+    add(NETWORK_POLICY, POLICY, isolation());
+    for range in view.list(LIMIT_RANGE, home) {
+        add(
+            LIMIT_RANGE,
+            &range.key.name,
+            json!({"apiVersion": "v1", "kind": "LimitRange", "spec": range.value()["spec"]}),
+        );
+    }
+    for quota in view.list(QUOTA, home) {
+        let mut spec = quota.value()["spec"].clone();
+        spec["hard"] = rest_of(quota);
+        add(QUOTA, &quota.key.name, json!({"apiVersion": "v1", "kind": "ResourceQuota", "spec": spec}));
+    }
+    // As after the loss of the cluster, all comes from the repository.
+    let spec = if stored::has_repository(backup) {
+        json!({"backup": backup["status"]["id"], "repository": backup["spec"]["repository"], "fromNamespace": home})
+    } else {
+        json!({"backup": backup["metadata"]["name"]})
+    };
+    let restore = json!({"apiVersion": API_VERSION, "kind": "SetRestore", "spec": spec,
+        "metadata": {"annotations": {MAY_COPY: "configmaps,secrets"}}});
+    add(SET_RESTORE, backup["spec"]["statefulSet"].as_str().unwrap_or_default(), restore);
+}
+
+fn isolation() -> Value {
+    let own = json!([{"podSelector": {}}]);
+    let dns = json!({"ports": [{"protocol": "UDP", "port": 53}, {"protocol": "TCP", "port": 53}],
+        "to": [{"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "kube-system"}},
+            "podSelector": {"matchLabels": {"k8s-app": "kube-dns"}}}]});
+    json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy",
+        "spec": {"podSelector": {}, "policyTypes": ["Ingress", "Egress"],
+            "ingress": [{"from": own}], "egress": [{"to": own}, dns]}})
+}
+
+fn millis(amount: &Value) -> i64 {
+    Quantity::from_value(amount).map_or(0, |quantity| quantity.milli_value())
+}
+
+/// What a quota has left for pods and claims. The few other objects of a drill are not counted.
+fn rest_of(quota: &Object) -> Value {
+    let quota = quota.value();
+    let mut rest = json!({});
+    for (name, hard) in quota["spec"]["hard"].as_object().into_iter().flatten() {
+        let name = name.as_str();
+        let is_count =
+            name.starts_with("count/") || matches!(name, "secrets" | "configmaps" | "services" | "resourcequotas");
+        if !is_count || matches!(name, "count/pods" | "count/persistentvolumeclaims") {
+            let left = millis(hard).saturating_sub(millis(&quota["status"]["used"][name])).max(0);
+            rest[name] = json!(Quantity::from_milli(left).to_string());
+        }
+    }
+    rest
+}
+
+pub fn has_disk_pressure(node: &Object) -> bool {
+    list(&node.value()["status"]["conditions"])
+        .iter()
+        .any(|one| one["type"] == "DiskPressure" && one["status"] == "True")
+}
+
+/// Fails if the objects show that the set of a backup's status will not fit. Nodes measure their disks themselves.
+pub fn check_room(view: &View, home: &str, saved: &Value) -> Result<(), String> {
+    let needs = [
+        ("requests.storage", saved["size"].clone()),
+        ("persistentvolumeclaims", json!(list(&saved["volumes"]).len())),
+        ("pods", json!(list(&saved["ordinals"]).len())),
+    ];
+    let is_for_all = |quota: &Value| quota["spec"]["scopes"].is_null() && quota["spec"]["scopeSelector"].is_null();
+    for quota in view.list(QUOTA, home).filter(|quota| is_for_all(&quota.value())) {
+        let rest = rest_of(quota);
+        for (name, needed) in &needs {
+            if rest.get(*name).is_some_and(|left| millis(left) < millis(needed)) {
+                return Err(format!("no room: quota {} has less than {needed} of {name} left", quota.key.name));
+            }
+        }
+    }
+    if !view.list(NODE, "").any(|node| is_node_ready(&node.view()) && !has_disk_pressure(node)) {
+        return Err("no room: no node is ready and free of disk pressure".into());
+    }
+    Ok(())
+}
+
+/// Other provisioners do not restore across namespaces.
+pub fn check_classes(view: &View, saved: &Value) -> Result<(), String> {
+    let claims = list(&saved["statefulSet"]["spec"]["volumeClaimTemplates"]).iter().chain(list(&saved["volumes"]));
+    for spec in claims.filter_map(|claim| claim.get("spec")) {
+        let name =
+            spec["storageClassName"].as_str().map(str::to_owned).or_else(|| default_storage_class(view.snapshot));
+        if let Some(class) = name.and_then(|name| view.get(STORAGE_CLASS, "", &name))
+            && !directory::serves(view, class.value()["provisioner"].as_str().unwrap_or_default())
+        {
+            return Err(format!("storage class {} has a provisioner that drills do not support", class.key.name));
+        }
+    }
+    Ok(())
+}

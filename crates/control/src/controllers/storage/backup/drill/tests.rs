@@ -1,0 +1,112 @@
+//! When a drill begins, what it makes, and how it ends.
+
+use super::*;
+use crate::facts::names::QUOTA;
+use crate::fixture::{World, merge, show};
+use crate::plan::Action;
+
+fn key() -> Key {
+    Key::new(SET_BACKUP, "default", "b")
+}
+
+fn saved(pod: Value) -> Value {
+    json!({"phase": "Ready", "size": "1Gi", "ordinals": [0], "volumes": [{"claim": "own"}],
+        "statefulSet": {"spec": {"template": {"spec": pod}}}})
+}
+
+fn world(lines: &str) -> World {
+    let mut world = World::of(&format!("ns default label=level:restricted\n node a ready\n {lines}"));
+    let backup = json!({"metadata": {"name": "b", "namespace": "default", "uid": "u"}, "status": saved(json!({})),
+        "spec": {"statefulSet": "db", "drill": {}}});
+    world.put(SET_BACKUP, backup);
+    world
+}
+
+fn change(world: &mut World, key: &Key, patch: Value) {
+    let mut value = world.view().at(key).unwrap().value();
+    merge(&mut value, &patch);
+    world.put(key.kind, value);
+}
+
+/// Applies one plan, and returns the status.
+fn step(world: &mut World) -> Value {
+    for action in reconcile(&world.view(), &key()).actions {
+        let (Action::Create { kind, value, .. } | Action::UpdateStatus { kind, value }) = action else { panic!() };
+        world.put(kind, value);
+    }
+    world.view().at(&key()).unwrap().value()["status"].clone()
+}
+
+fn is_removed(world: &World) -> bool {
+    show(world, &reconcile(&world.view(), &Key::new(NAMESPACE, "", "drill-u"))).starts_with("delete")
+}
+
+#[test]
+fn a_drill_has_the_rules_of_its_home_and_runs_once() {
+    let mut world = world(r#"quota q {"spec": {"hard": {"cpu": "2"}}, "status": {"used": {"cpu": "500m"}}}"#);
+    assert_eq!(step(&mut world)["drill"]["phase"], "Restoring");
+    assert_eq!(world.view().get(NAMESPACE, "", "drill-u").unwrap().meta.label("level"), Some("restricted"));
+    assert_eq!(world.view().get(QUOTA, "drill-u", "q").unwrap().value()["spec"]["hard"]["cpu"], "1500m");
+    assert!(!is_removed(&world));
+    world.now = facts::after(world.now, 7);
+    change(&mut world, &Key::new(SET_RESTORE, "drill-u", "db"), json!({"status": {"phase": "Ready"}}));
+    let status = step(&mut world);
+    assert_eq!(status["drill"]["seconds"], 7);
+    assert_eq!(status["lastProvenRestoreTime"], facts::time(world.now));
+    assert!(is_removed(&world));
+    assert_eq!(show(&world, &reconcile(&world.view(), &key())), "");
+}
+
+#[test]
+fn a_drill_without_room_or_a_namespace_of_its_own_touches_nothing() {
+    for (lines, why) in [
+        (r#"quota q {"spec": {"hard": {"requests.storage": "1G"}}}"#, "no room: quota q"),
+        ("node a running", "no room: no node"),
+        ("ns drill-u", "namespace drill-u belongs to somebody else"),
+    ] {
+        let mut world = world(lines);
+        let status = step(&mut world);
+        assert!(status["drillError"].as_str().unwrap().starts_with(why), "{status}");
+        assert_eq!(world.store.snapshot().count(SET_RESTORE), 0);
+        assert!(!is_removed(&world));
+    }
+}
+
+#[test]
+fn the_namespace_goes_whatever_ends_the_drill() {
+    for (changed, patch) in [
+        (key(), json!({"status": {"drill": {"startTime": "1970-01-01T00:00:00Z"}}})),
+        (key(), json!({"status": {"conditions": [{"type": PREPARED, "message": "denied"}]}})),
+        (key(), json!({"metadata": {"deletionTimestamp": "1970-01-01T00:00:00Z"}})),
+        (key(), json!({"metadata": {"uid": "new"}, "status": null})),
+        (cluster::key(), json!({"metadata": {"annotations": {cluster::SUSPENDED_SINCE: "1971-01-01T00:00:00Z"}}})),
+    ] {
+        let mut world = world("ns kube-system");
+        step(&mut world);
+        change(&mut world, &changed, patch.clone());
+        assert!(step(&mut world)["lastProvenRestoreTime"].is_null());
+        assert!(is_removed(&world), "{patch}");
+    }
+}
+
+#[test]
+fn a_drill_waits_for_its_time_unless_it_is_requested() {
+    let mut world = world("");
+    change(&mut world, &key(), json!({"spec": {"drill": {"schedule": "@every 1h"}}}));
+    assert_eq!(show(&world, &reconcile(&world.view(), &key())), "wake in 3600 s\n");
+    change(&mut world, &key(), json!({"metadata": {"annotations": {DRILL_REQUEST: "1"}}}));
+    assert_eq!(step(&mut world)["drill"]["request"], "1");
+}
+
+#[test]
+fn a_confined_set_has_nothing_of_the_node_or_the_original() {
+    let claim = |name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}});
+    let volumes = json!([{"name": "a", "hostPath": {}}, {"name": "b", "nfs": {}}, claim("shared"), claim("own")]);
+    let mut status =
+        saved(json!({"hostNetwork": true, "volumes": volumes, "containers": [{"ports": [{"hostPort": 80}]}]}));
+    assert_eq!(confinement::confine(&mut status).unwrap(), ["a", "b", "shared"]);
+    assert!(!status.to_string().contains("host"), "{status}");
+    for security in [json!({"privileged": true}), json!({"capabilities": {"add": ["SYS_ADMIN"]}})] {
+        assert!(confinement::confine(&mut saved(json!({"initContainers": [{"securityContext": security}]}))).is_err());
+    }
+}
