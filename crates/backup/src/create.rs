@@ -31,6 +31,9 @@ pub fn run(asked: &Backup) -> Result<()> {
         asked.claim.is_none() && asked.path.is_empty() && asked.backup.is_none() && asked.of_cluster.is_none(),
         "these flags need --extract"
     );
+    if let Some(name) = &asked.drill {
+        return crate::drill::run(&asked.cluster.data_dir, name);
+    }
     let url =
         [&asked.verify, &asked.to, &asked.file].into_iter().flatten().find_map(|argument| repository::url_in(argument));
     if let Some(listed) = &asked.list {

@@ -15,4 +15,5 @@ pub mod staging;
 pub mod volume;
 
 mod archive;
+mod drill;
 mod repository;

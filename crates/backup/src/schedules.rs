@@ -23,6 +23,16 @@ pub struct Schedule {
     pub name: String,
     pub last_success: Option<Timestamp>,
     pub trouble: Option<String>,
+    /// Only if the schedule asks for drills, or has had one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drills: Option<Drills>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Drills {
+    pub last_success: Option<Timestamp>,
+    pub trouble: Option<String>,
 }
 
 pub fn all(snapshot: &Snapshot, data_dir: Option<&PathBuf>) -> Vec<Schedule> {
@@ -41,6 +51,10 @@ fn of_set(backup: &Object) -> Option<Schedule> {
         name: backup.key.name.to_string(),
         last_success: value["status"]["lastSuccessfulTime"].as_str().and_then(|text| text.parse().ok()),
         trouble: failing.map(|condition| condition["message"].as_str().unwrap_or_default().to_owned()),
+        drills: (value["spec"]["drill"].is_object() || value["status"]["drill"].is_object()).then(|| Drills {
+            last_success: value["status"]["lastProvenRestoreTime"].as_str().and_then(|text| text.parse().ok()),
+            trouble: value["status"]["drillError"].as_str().map(str::to_owned),
+        }),
     })
 }
 
@@ -54,6 +68,7 @@ fn of_repository(snapshot: &Snapshot, repository: &Object) -> Option<Schedule> {
         name,
         last_success,
         trouble,
+        drills: None,
     })
 }
 
@@ -70,7 +85,7 @@ pub fn record(data_dir: &Path, place: &str, trouble: Option<String>) -> Result<(
     let (mut all, name) = (of_archives(data_dir), place.to_owned());
     let before = all.extract_if(.., |one| one.name == name).next().and_then(|one| one.last_success);
     let last_success = if trouble.is_none() { Some(facts::whole_seconds(Timestamp::now())) } else { before };
-    all.insert(0, Schedule { namespace: String::new(), name, last_success, trouble });
+    all.insert(0, Schedule { namespace: String::new(), name, last_success, trouble, drills: None });
     all.truncate(DIRECTORIES_MAX);
     stead_io::files::write_private(&data_dir.join(FILE), &serde_json::to_vec(&all)?)
 }

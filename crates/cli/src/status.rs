@@ -188,6 +188,12 @@ fn backup_lines(own: &Value) -> Vec<String> {
         let name = if namespace.is_empty() { name.into() } else { format!("{namespace}/{name}") };
         lines.push(format!("backups   {name}: last success {}", one["lastSuccess"].as_str().unwrap_or("never")));
         lines.extend(one["trouble"].as_str().map(|why| format!("problem   {name}: {why}")));
+        if let Some(drills) = one.get("drills") {
+            let proven = drills["lastSuccess"].as_str().unwrap_or("never");
+            lines.push(format!("drills    {name}: last proven restore {proven}"));
+            lines
+                .extend(drills["trouble"].as_str().map(|why| format!("problem   {name}: the drill has failed: {why}")));
+        }
     }
     for one in own["retainedBackups"].as_array().into_iter().flatten() {
         let [namespace, name, set, id] =

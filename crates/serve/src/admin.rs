@@ -80,6 +80,7 @@ fn status(server: &Server) -> stead_json::Value {
         _ => format!("{} d {} h", seconds / 86400, seconds % 86400 / 3600),
     };
     json!({"server": server.admin.url, "uptime": uptime, "pid": std::process::id(), "memoryMegabytes": resident_megabytes(),
+        "runsDrills": true,
         "backups": schedules::all(&server.plane.head().store.snapshot, server.admin.data_dir.get()), "retainedBackups": schedules::retained(&server.plane.head().store.snapshot),
         "paused": pause::paused(server), "machines": *server.machines.ways.load_full(), "node": server.machines.link.get().map(|link| &link.name),
         "servers": server.servers.get().map(|servers| servers.status()), "etcd": server.own_etcd.get().map(|etcd| etcd.status.borrow().clone()), "addresses": crate::site::status(server),

@@ -11,7 +11,7 @@ use super::{Cluster, Output, interval};
 #[derive(Args, Clone, Debug, PartialEq)]
 pub struct Backup {
     /// File to write, compressed if its name ends with .gz; - is standard output
-    #[arg(value_name = "FILE", value_hint = ValueHint::FilePath, required_unless_present_any = ["to", "verify", "list", "take_over"], conflicts_with = "to")]
+    #[arg(value_name = "FILE", value_hint = ValueHint::FilePath, required_unless_present_any = ["to", "verify", "list", "take_over", "drill"], conflicts_with = "to")]
     pub file: Option<PathBuf>,
     #[command(flatten)]
     pub cluster: Cluster,
@@ -54,6 +54,11 @@ pub struct Backup {
     /// Write nothing: declare that this restored cluster replaces its original, and resume its schedules
     #[arg(long, conflicts_with_all = ["file", "to", "verify", "list", "volumes", "credentials", "prune", "forget"])]
     pub take_over: bool,
+    /// Prove this SetBackup, or the newest backup of this schedule, by a restore; also as NAMESPACE/NAME
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["file", "to", "verify", "list", "volumes", "credentials"])]
+    #[arg(conflicts_with_all = ["take_over", "extract", "prune", "forget", "every", "dry_run", "claim", "path"])]
+    #[arg(conflicts_with_all = ["backup", "keep", "keep_daily", "keep_weekly", "keep_monthly"])]
+    pub drill: Option<String>,
     /// Copy files of a claim out of this archive or repository, into the new directory of --to
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, requires_all = ["claim", "to"])]
     #[arg(conflicts_with_all = ["file", "verify", "volumes", "list", "forget", "every", "prune", "dry_run", "take_over"])]

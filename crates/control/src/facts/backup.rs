@@ -2,6 +2,7 @@
 
 use stead_api::{Key, Object};
 use stead_apiserver::admission::DRILL_OF;
+pub use stead_apiserver::admission::DRILL_REQUEST;
 use stead_store::Snapshot;
 
 use crate::facts::names::{NAMESPACE, SET_BACKUP, STATEFUL_SET};

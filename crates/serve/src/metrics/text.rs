@@ -133,22 +133,31 @@ fn controllers(out: &mut String, server: &Server) {
 
 fn backups(out: &mut String, server: &Server) {
     let schedules = schedules::all(&server.plane.head().store.snapshot, server.admin.data_dir.get());
-    let mut gauge = |name: &str, help: &str, value: fn(&Schedule) -> i64| {
+    let mut gauge = |name: &str, help: &str, value: fn(&Schedule) -> Option<i64>| {
         family(out, name, "gauge", help);
         for one in &schedules {
+            let Some(value) = value(one) else { continue };
             let escaped = super::escaped(&one.name);
-            let _ = writeln!(out, "{name}{{namespace=\"{}\",schedule=\"{escaped}\"}} {}", one.namespace, value(one));
+            let _ = writeln!(out, "{name}{{namespace=\"{}\",schedule=\"{escaped}\"}} {value}", one.namespace);
         }
     };
     gauge(
         "stead_backup_failing",
         "1 while the newest backup of a schedule has failed, hangs or cannot be restored.",
-        |one| one.trouble.is_some().into(),
+        |one| Some(one.trouble.is_some().into()),
     );
     gauge(
         "stead_backup_last_success_timestamp_seconds",
         "Time of the last complete backup of a schedule, or 0.",
-        |one| one.last_success.map_or(0, |at| at.as_second()),
+        |one| Some(one.last_success.map_or(0, |at| at.as_second())),
+    );
+    gauge("stead_backup_drill_failing", "1 if the last drill of a schedule has failed.", |one| {
+        Some(one.drills.as_ref()?.trouble.is_some().into())
+    });
+    gauge(
+        "stead_backup_last_proven_restore_timestamp_seconds",
+        "Time at which a drill of a schedule has last passed, or 0.",
+        |one| Some(one.drills.as_ref()?.last_success.map_or(0, |at| at.as_second())),
     );
 }
 

@@ -22,6 +22,7 @@ mod data_model;
 mod data_safety;
 mod day_two;
 mod diagnosis;
+mod drills;
 mod dual_stack;
 mod encryption;
 mod examples;

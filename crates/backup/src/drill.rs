@@ -1,0 +1,73 @@
+//! `stead backup --drill`: asks for one drill and waits for it. The server finishes it even if the command is killed.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail, ensure};
+use stead_cli::progress::during;
+use stead_cli::{client, complain, tell};
+use stead_control::facts::backup::DRILL_REQUEST;
+use stead_json::{Value, json};
+
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+const REMOVED_WITHIN: Duration = Duration::from_secs(120);
+
+pub fn run(data_dir: &Path, backup: &str) -> Result<()> {
+    let (namespace, name) = backup.split_once('/').unwrap_or(("default", backup));
+    ensure!(!namespace.is_empty() && !name.is_empty(), "name a SetBackup: --drill NAMESPACE/NAME");
+    ensure!(
+        client::get(data_dir, "/-/status")?["runsDrills"] == true,
+        "the server is of an earlier release; `stead down --keep-containers && stead up` replaces it while pods run on"
+    );
+    let path =
+        format!("/apis/stead.local/v1/namespaces/{}/setbackups/{}", client::encoded(namespace), client::encoded(name));
+    let patch = json!({"metadata": {"annotations": {DRILL_REQUEST: stead_host::workspace::new_uuid()?}}});
+    let (code, answer) = client::request(data_dir, "PATCH", &path, "application/merge-patch+json", &patch.to_string())?;
+    ensure!(code == 200, "{}", answer["message"].as_str().unwrap_or("the server refused"));
+    let status = during("running the drill", |_| await_result(data_dir, &path))?;
+    let drill = &status["drill"];
+    if let Some(message) = drill["message"].as_str() {
+        complain!("stead: {message}");
+    }
+    if let Some(namespace) = drill["namespace"].as_str() {
+        during("removing the drill's namespace", |_| await_removal(data_dir, namespace))?;
+    }
+    if let Some(why) = status["drillError"].as_str() {
+        bail!("the drill has failed: {why}");
+    }
+    let proven = drill["backup"].as_str().unwrap_or(name);
+    tell!("backup {proven} is proven: ready after {} s, done after {} s", drill["restoreSeconds"], drill["seconds"]);
+    Ok(())
+}
+
+/// If another command has replaced the request, both get the result of that later one.
+fn await_result(data_dir: &Path, path: &str) -> Result<Value> {
+    loop {
+        let backup = client::get(data_dir, path)?;
+        let request = &backup["metadata"]["annotations"][DRILL_REQUEST];
+        ensure!(request.is_string(), "the request for the drill was withdrawn");
+        let drill = &backup["status"]["drill"];
+        if drill["request"] == *request && matches!(drill["phase"].as_str(), Some("Passed" | "Failed")) {
+            return Ok(backup["status"].clone());
+        }
+        std::thread::sleep(LOOK_EVERY);
+    }
+}
+
+fn await_removal(data_dir: &Path, namespace: &str) -> Result<()> {
+    let uid = || {
+        let answer = client::request(data_dir, "GET", &format!("/api/v1/namespaces/{namespace}"), "", "");
+        answer.map(|(_, found)| found["metadata"]["uid"].clone())
+    };
+    let began = Instant::now();
+    // The next drill has a namespace of the same name.
+    let own = uid()?;
+    while own.is_string() && uid()? == own {
+        if began.elapsed() > REMOVED_WITHIN {
+            complain!("stead: namespace {namespace} is still being removed");
+            break;
+        }
+        std::thread::sleep(LOOK_EVERY);
+    }
+    Ok(())
+}
