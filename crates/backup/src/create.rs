@@ -108,6 +108,7 @@ pub(crate) fn tell_gaps(manifest: &Manifest, paused: Duration) {
     {
         complain!("stead: {volume}");
     }
+    manifest.hook_failures.iter().for_each(|line| complain!("stead: {line}"));
     stead_node::action::long_pause(paused).iter().for_each(|text| complain!("stead: {text}"));
 }
 

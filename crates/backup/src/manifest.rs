@@ -25,6 +25,9 @@ pub struct Manifest {
     /// In a repository: the nodes of the machine whose settings the backup has.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub own_nodes: Vec<String>,
+    /// A line for each set whose snapshot hooks have failed. Its volumes are in the backup nevertheless.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hook_failures: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -72,7 +75,7 @@ pub enum Gap {
 
 impl Manifest {
     pub fn new(has_volumes: bool, volumes: Vec<Volume>) -> Manifest {
-        Manifest { format: FORMAT, has_volumes, volumes, own_nodes: Vec::new() }
+        Manifest { format: FORMAT, has_volumes, volumes, own_nodes: Vec::new(), hook_failures: Vec::new() }
     }
 
     pub fn find(&self, name: &str) -> Option<&Volume> {

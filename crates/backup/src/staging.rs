@@ -37,11 +37,13 @@ pub struct Staging {
 }
 
 impl Staging {
-    pub fn prepare(self, has_volumes: bool) -> Result<Value> {
+    /// `end_hooks` is called when the volumes are copied, and returns the failures of the sets' hooks.
+    pub fn prepare(self, has_volumes: bool, end_hooks: impl FnOnce() -> Vec<String>) -> Result<Value> {
         let (snapshot, volumes, paused) =
             if has_volumes { self.copy_volumes()? } else { (self.snapshot(), Vec::new(), Duration::ZERO) };
         let to = self.workspace.directory();
-        let objects = write_record(&self.data_dir, &to, &snapshot, &Manifest::new(has_volumes, volumes.clone()))?;
+        let manifest = Manifest { hook_failures: end_hooks(), ..Manifest::new(has_volumes, volumes.clone()) };
+        let objects = write_record(&self.data_dir, &to, &snapshot, &manifest)?;
         (self.copy_settings)(&self.data_dir, &to)?;
         let members = volumes.iter().filter_map(|volume| volume.member.as_deref());
         let staged = members.map(|member| Ok(json!([member, self.place(member)?]))).collect::<Result<Vec<_>>>()?;

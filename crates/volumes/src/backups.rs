@@ -4,6 +4,7 @@ pub(crate) mod chores;
 mod cluster;
 mod exclusions;
 mod expiry;
+pub mod hooks;
 pub(crate) mod machine;
 pub(crate) mod sets;
 

@@ -2,7 +2,7 @@
 
 use stead_api::{Key, Object};
 use stead_apiserver::admission::DRILL_OF;
-pub use stead_apiserver::admission::DRILL_REQUEST;
+pub use stead_apiserver::admission::{DRILL_REQUEST, HOOKS_ONLY};
 use stead_store::Snapshot;
 
 use crate::facts::names::{NAMESPACE, SET_BACKUP, STATEFUL_SET};
@@ -54,3 +54,6 @@ pub fn home_of<'a>(snapshot: &'a Snapshot, namespace: &'a str) -> &'a str {
 pub fn is_in_drill(snapshot: &Snapshot, object: &Object) -> bool {
     *home_of(snapshot, &object.key.namespace) != *object.key.namespace
 }
+
+/// Replaces the time in [`HOOKS_ONLY`] when the volumes are copied.
+pub const RELEASED: &str = "released";

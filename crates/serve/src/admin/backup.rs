@@ -7,6 +7,7 @@ use stead_backup::staging::Staging;
 use stead_host::workspace::Workspace;
 use stead_io::task;
 use stead_json::{Value, json};
+use stead_volumes::backups::hooks::Hooks;
 
 use crate::Server;
 use crate::config::Config;
@@ -29,8 +30,12 @@ pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Result<V
     let objects = Box::new(move || plane.head().store.snapshot.clone());
     let staging = Staging { objects, copy_settings, hosts, data_dir, workspace, is_in_one_directory: name.is_none() };
     let has_volumes = query == Some("volumes=true");
-    let prepared =
-        task::spawn_blocking(move || staging.prepare(has_volumes)).await.map_err(|error| error.to_string())?;
+    let volumes = has_volumes.then(|| crate::volumes::of(server)).transpose().map_err(|status| status.message)?;
+    let prepare = move || {
+        let hooks = volumes.as_ref().map(|volumes| Hooks::begin(&**volumes));
+        staging.prepare(has_volumes, || hooks.map(Hooks::end).unwrap_or_default())
+    };
+    let prepared = task::spawn_blocking(prepare).await.map_err(|error| error.to_string())?;
     prepared.map_err(|error| format!("{error:#}"))
 }
 

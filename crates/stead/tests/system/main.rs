@@ -12,6 +12,7 @@ mod balancers;
 mod bucket;
 mod certificates;
 mod cluster;
+mod cluster_hooks;
 mod conda;
 mod conversion;
 mod counter;

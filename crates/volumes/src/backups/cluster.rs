@@ -21,6 +21,7 @@ use stead_repository::{Access, Backup, Policy, Retention, Task};
 use stead_store::Snapshot;
 
 use super::Machines;
+use super::hooks::Hooks;
 use crate::{Server, api};
 
 /// Each copies only what is new.
@@ -46,7 +47,9 @@ pub fn back_up(
             absent.insert(node.key.name.to_string());
         }
     }
-    let (snapshot, time, paused_milliseconds) = copy_volumes(server, access, &machines, watcher)?;
+    let mut hooks = None;
+    let (snapshot, time, paused_milliseconds) = copy_volumes(server, access, &machines, &mut hooks, watcher)?;
+    let hook_failures = hooks.map(Hooks::end).unwrap_or_default();
     let mut backup = Backup::new(&format!("cluster-{}", time.strftime("%Y%m%d-%H%M%S")), series, time)?;
     backup.cluster = cluster;
     backup.policy = retention.map(Policy::plain);
@@ -66,7 +69,7 @@ pub fn back_up(
     backup.is_incomplete = !missed.is_empty();
     let (workspace, manifest) = (
         Workspace::create(server.data_dir())?,
-        Manifest { own_nodes: node_names(server.data_dir()), ..Manifest::new(true, volumes) },
+        Manifest { own_nodes: node_names(server.data_dir()), hook_failures, ..Manifest::new(true, volumes) },
     );
     let objects = stead_backup::staging::write_record(server.data_dir(), &workspace.directory(), &snapshot, &manifest)?;
     server.copy_settings(&workspace.directory())?;
@@ -104,10 +107,11 @@ fn is_simulated(snapshot: &Snapshot, volume: &Object) -> bool {
 }
 
 /// Returns the objects of the moment that the copies show, that moment, and the longest pause in milliseconds.
-fn copy_volumes(
-    server: &dyn Server,
+fn copy_volumes<'a>(
+    server: &'a dyn Server,
     access: &Access,
     machines: &Machines,
+    hooks: &mut Option<Hooks<'a>>,
     watcher: Watcher,
 ) -> Result<(Snapshot, jiff::Timestamp, u64)> {
     for _ in 0..ATTEMPTS_MAX {
@@ -122,6 +126,10 @@ fn copy_volumes(
             if directories(&server.snapshot()) == known {
                 bail!(why);
             }
+            continue;
+        }
+        // Most data is copied before the hooks, and what they flush before the pause.
+        if hooks.is_none() && !hooks.insert(Hooks::begin(server)).is_empty() {
             continue;
         }
         let are_complete = machines.call::<bool>(|_| Order::Pause, &mut |_| Ok(()))?;

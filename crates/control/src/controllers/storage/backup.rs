@@ -9,6 +9,7 @@
 pub mod configuration;
 mod contents;
 pub mod drill;
+mod hooks_only;
 pub mod repository;
 pub mod restore;
 pub mod retained;
@@ -122,6 +123,9 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let (mut value, phase) = (backup.value(), phase(backup));
     if value["spec"]["schedule"].is_string() {
         return schedule::reconcile(view, backup);
+    }
+    if backup.meta.annotation(facts::backup::HOOKS_ONLY).is_some() {
+        return hooks_only::reconcile(view, backup);
     }
     if stored::protect(view, backup, &mut plan) {
         return plan;

@@ -82,7 +82,7 @@ pub fn record(set: &Set, backup: &Object, value: &mut Value) -> Result<(), Strin
 }
 
 /// A set, and a claim that sets share, is in one backup at a time.
-fn check_rivals(set: &Set, volumes: &[Value]) -> Result<(), String> {
+pub fn check_rivals(set: &Set, volumes: &[Value]) -> Result<(), String> {
     let unfinished = set.view.index.links.unfinished_in(SET_BACKUP, &set.object.key.namespace);
     for other in unfinished.filter_map(|key| set.view.at(key)).filter(|other| is_under_way(&phase(other))) {
         let (value, is_ours) =

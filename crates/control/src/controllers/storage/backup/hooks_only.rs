@@ -1,0 +1,103 @@
+//! A SetBackup that copies nothing, and keeps a set between its hooks while a backup of the cluster copies the volumes.
+//!
+//! The phases are Pending, Preparing, Copying, Resuming and Resumed. The message has the first failure.
+//!
+//! Guarantee: the second hook runs and the object goes also if the job that has made it is lost, which is so after a
+//! restart, under another leader and in a restored cluster.
+
+use jiff::Timestamp;
+use stead_api::Object;
+use stead_json::{Value, json};
+
+use super::{RESUME, contents, is_under_way, run_in_pods, show};
+use crate::controllers::workloads::statefulset::set::Set;
+use crate::facts::backup::{HOOKS_ONLY, RELEASED, phase, set_of};
+use crate::facts::names::{POD, SET_BACKUP};
+use crate::facts::{self, finalizers};
+use crate::plan::hook::{self, Outcome};
+use crate::plan::{Note, Plan, View};
+
+const HELD_SECONDS_MAX: i64 = 3600;
+/// After a start of the server, containers get so long to come back for their second hook.
+const RETURN_SECONDS: i64 = 300;
+const RETRY_SECONDS: i64 = 3;
+
+pub fn reconcile(view: &View, backup: &Object) -> Plan {
+    let mut plan = Plan::none();
+    let phase = phase(backup);
+    let asked = backup.meta.annotation(HOOKS_ONLY).unwrap_or_default();
+    let created = backup.meta.creation_timestamp.unwrap_or(view.now);
+    let is_inherited = asked.parse::<Timestamp>().unwrap_or(facts::after(created, 1)) < view.started;
+    let deadline = facts::after(created, HELD_SECONDS_MAX);
+    let is_abandoned = is_inherited || backup.meta.is_deleting() || deadline <= view.now;
+    if !is_abandoned {
+        plan.wake(deadline);
+    }
+    let is_wanted = !is_abandoned && asked != RELEASED;
+    let is_active = is_under_way(&phase) || phase == "Pending" && is_wanted;
+    match (is_active, finalizers::has(backup, RESUME)) {
+        (false, true) => plan.update(SET_BACKUP, finalizers::without(backup, RESUME)),
+        (false, false) if is_abandoned && !backup.meta.is_deleting() => plan.delete(backup),
+        (false, false) => {}
+        (true, false) if !backup.meta.is_deleting() => plan.update(SET_BACKUP, finalizers::with(backup, RESUME)),
+        (true, _) => {
+            let mut value = backup.value();
+            let mut message = value["status"]["message"].as_str().map(str::to_owned);
+            let outcome = match view.at(&set_of(backup)).map(|set| Set::of(*view, set)) {
+                None => Ok("Resumed"),
+                Some(_) if !is_wanted && phase != "Resuming" => Ok("Resuming"),
+                Some(set) if is_inherited && awaits_containers(&set, backup, &mut plan) => Ok("Resuming"),
+                Some(set) => advance(&set, backup, &mut value, &mut plan),
+            };
+            let next = outcome.unwrap_or_else(|why| {
+                plan.note(Note::warning(&set_of(backup), "BackupHookFailed", &why));
+                message.get_or_insert(why);
+                if phase == "Resuming" { "Resumed" } else { "Resuming" }
+            });
+            show(view, backup, value, next, message, &mut plan);
+        }
+    }
+    plan
+}
+
+/// Does the work of a phase, and returns the next.
+fn advance(set: &Set, backup: &Object, value: &mut Value, plan: &mut Plan) -> Result<&'static str, String> {
+    let hooks = &set.options.hooks;
+    Ok(match &*phase(backup) {
+        "Pending" if contents::check_rivals(set, &[]).is_err() => "Pending",
+        "Pending" => {
+            let pods = set.view.owned(&set.object.meta.uid).filter(|owned| owned.key.kind == POD);
+            let ordinals = pods.filter_map(|pod| facts::ordinal::ordinal_in(set.name(), &pod.key.name));
+            value["status"]["ordinals"] = json!(ordinals.collect::<Vec<_>>());
+            "Preparing"
+        }
+        "Preparing" if !run_in_pods(set, backup, hooks.before_snapshot.as_ref(), plan)? => "Preparing",
+        "Preparing" | "Copying" => "Copying",
+        _ if run_in_pods(set, backup, hooks.after_snapshot.as_ref(), plan)? => "Resumed",
+        _ => "Resuming",
+    })
+}
+
+/// Repeats a second hook that has failed, because the first may have left something on the volume.
+fn awaits_containers(set: &Set, backup: &Object, plan: &mut Plan) -> bool {
+    let view = &set.view;
+    let is_early = view.now < facts::after(view.started, RETURN_SECONDS);
+    let Some(after) = set.options.hooks.after_snapshot.as_ref().filter(|_| is_early) else { return false };
+    let mut waits = false;
+    for ordinal in contents::ordinals(&backup.value()["status"]) {
+        let pod = view.get(POD, set.namespace(), &set.pod_name(ordinal));
+        if let Some(pod) = pod.filter(|pod| facts::is_controlled_by(pod, &set.object.meta.uid)) {
+            match hook::outcome(view, pod, after, &backup.meta.uid, plan) {
+                Outcome::Succeeded => continue,
+                Outcome::Running => {}
+                Outcome::Failed { requested_at, .. } if view.now < facts::after(requested_at, RETRY_SECONDS) => {}
+                Outcome::Failed { .. } | Outcome::NotRequested => {
+                    hook::request(view, pod, after, &backup.meta.uid, plan)
+                }
+            }
+        }
+        plan.wake(facts::after(view.now, RETRY_SECONDS));
+        waits = true;
+    }
+    waits
+}
