@@ -54,7 +54,7 @@ const RULES: &[(&str, &[Rule])] = &[
         ],
     ),
     ("persistentvolumeclaims", &[volume::default_class, volume::resize, volume::follow_pod]),
-    ("setbackups.stead.local", &[backup::rights_to_copy]),
+    ("setbackups.stead.local", &[backup::rights_to_copy, backup::forget_drill_request]),
     ("setrestores.stead.local", &[backup::rights_to_copy]),
     ("services", &[service::allocate]),
     ("ingresses.networking.k8s.io", &[ingress::default_class]),

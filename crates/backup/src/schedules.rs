@@ -23,7 +23,7 @@ pub struct Schedule {
     pub name: String,
     pub last_success: Option<Timestamp>,
     pub trouble: Option<String>,
-    /// Only if the schedule asks for drills, or has had one.
+    /// Only if the schedule asks for drills, or somebody has requested one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drills: Option<Drills>,
 }
@@ -46,12 +46,14 @@ fn of_set(backup: &Object) -> Option<Schedule> {
     let failing = facts::list(&value["status"]["conditions"])
         .iter()
         .find(|one| one["type"] == "Healthy" && one["status"] == "False");
+    let has_drills =
+        value["spec"]["drill"].is_object() || backup.meta.annotation(facts::backup::DRILL_REQUEST).is_some();
     Some(Schedule {
         namespace: backup.key.namespace.to_string(),
         name: backup.key.name.to_string(),
         last_success: value["status"]["lastSuccessfulTime"].as_str().and_then(|text| text.parse().ok()),
         trouble: failing.map(|condition| condition["message"].as_str().unwrap_or_default().to_owned()),
-        drills: (value["spec"]["drill"].is_object() || value["status"]["drill"].is_object()).then(|| Drills {
+        drills: has_drills.then(|| Drills {
             last_success: value["status"]["lastProvenRestoreTime"].as_str().and_then(|text| text.parse().ok()),
             trouble: value["status"]["drillError"].as_str().map(str::to_owned),
         }),

@@ -119,6 +119,14 @@ pub(super) fn rights_to_copy(ctx: &mut Context, request: &Request, pending: &mut
     Ok(())
 }
 
+/// A restored or exported SetBackup brings the request along, but not the status that says it is answered.
+pub(super) fn forget_drill_request(_: &mut Context, _: &Request, pending: &mut PendingWrite) -> Result<(), Status> {
+    if pending.is_creation() && pending.new["metadata"].get("annotations").is_some() {
+        stead_kinds::defaulting::put(&mut pending.new["metadata"]["annotations"], DRILL_REQUEST, None);
+    }
+    Ok(())
+}
+
 /// Protects what controllers rely on. It runs for subresources too, because those can change annotations.
 pub(super) fn guard(ctx: &Context, request: &Request, pending: &PendingWrite) -> Result<(), Status> {
     let reserved = match pending.kind.storage {

@@ -133,7 +133,8 @@ fn a_drill_needs_its_rights_and_cannot_be_aimed_at_a_namespace() {
     let mut server = cluster();
     let drilled = |name| of_stead("SetBackup", name, json!({"statefulSet": "db", "drill": {"command": ["env"]}}));
     act_as(&mut server, "edit");
-    let mut backup = server.make(BACKUPS, drilled("a"));
+    let mut backup = server.make(BACKUPS, annotated(&drilled("a"), DRILL_REQUEST));
+    assert!(backup["metadata"]["annotations"][DRILL_REQUEST].is_null());
     act_with(&mut server, &["setbackups", "setbackups/status", "setrestores", "statefulsets", "namespaces"]);
     let mut is_refused = |request: &str, body: Value, expected: &str| {
         let why = server.refused(request, body);
