@@ -30,7 +30,8 @@ pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Result<V
     let objects = Box::new(move || plane.head().store.snapshot.clone());
     let staging = Staging { objects, copy_settings, hosts, data_dir, workspace, is_in_one_directory: name.is_none() };
     let has_volumes = query == Some("volumes=true");
-    let volumes = has_volumes.then(|| crate::volumes::of(server)).transpose().map_err(|status| status.message)?;
+    // An archive has only this machine's volumes, and a server that runs no nodes has no pods on them.
+    let volumes = crate::volumes::of(server).ok().filter(|_| has_volumes);
     let prepare = move || {
         let hooks = volumes.as_ref().map(|volumes| Hooks::begin(&**volumes));
         staging.prepare(has_volumes, || hooks.map(Hooks::end).unwrap_or_default())
