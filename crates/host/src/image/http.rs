@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use rustls::ClientConfig;
 use ureq::http::{Response, StatusCode, Uri};
-use ureq::unversioned::resolver::DefaultResolver;
-use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
+use ureq::unversioned::resolver::{DefaultResolver, ResolvedSocketAddrs, Resolver};
+use ureq::unversioned::transport::{ConnectProxyConnector, Connector, NextTimeout, TcpConnector};
 use ureq::{Agent, Body, Proxy, ProxyProtocol};
 
 use crate::image::ImageError;
@@ -235,11 +235,33 @@ impl Client {
             .user_agent(concat!("stead/", env!("CARGO_PKG_VERSION")))
             .build();
         let connector = ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default());
-        let agent =
-            Agent::with_parts(config, connector.chain(TlsConnector(Arc::clone(&self.tls))), DefaultResolver::default());
+        let agent = Agent::with_parts(config, connector.chain(TlsConnector(Arc::clone(&self.tls))), NameResolver);
         agents.insert(proxy.map(str::to_owned), agent.clone());
         Ok(agent)
     }
+}
+
+/// Names below `localhost` are this machine (RFC 6761). The module of the C library that says so is not in a static binary.
+#[derive(Debug)]
+struct NameResolver;
+
+impl Resolver for NameResolver {
+    fn resolve(
+        &self,
+        uri: &Uri,
+        config: &ureq::config::Config,
+        timeout: NextTimeout,
+    ) -> Result<ResolvedSocketAddrs, ureq::Error> {
+        let Some(host) = uri.host().filter(|host| host.ends_with(".localhost") && !is_in_hosts_file(host)) else {
+            return DefaultResolver::default().resolve(uri, config, timeout);
+        };
+        let local = uri.to_string().replacen(host, "localhost", 1).parse().map_err(|_| ureq::Error::HostNotFound)?;
+        DefaultResolver::default().resolve(&local, config, timeout)
+    }
+}
+
+fn is_in_hosts_file(host: &str) -> bool {
+    std::fs::read_to_string("/etc/hosts").is_ok_and(|text| text.split_whitespace().any(|word| word == host))
 }
 
 fn parse_proxy(url: &str) -> Result<Proxy, ureq::Error> {
