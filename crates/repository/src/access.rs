@@ -19,6 +19,9 @@ pub struct Access {
     pub(crate) key: Key,
     #[serde(default)]
     pub mode: Mode,
+    /// Whether a restore is refused unless its data seems to fit. Holes make that a guess, which must not stop a real one.
+    #[serde(default)]
+    pub checks_room_first: bool,
     #[serde(default)]
     pub(crate) spelling: Spelling,
 }
@@ -106,6 +109,7 @@ impl Access {
             url: url.into(),
             id: None,
             mode: Mode::default(),
+            checks_room_first: false,
             location,
             key: Key::Password(password.into()),
             spelling,

@@ -91,7 +91,7 @@ impl Lock {
     pub fn take(opened: &Opened, sharing: Sharing, patience: Duration) -> Result<Lock> {
         if sharing == Sharing::Exclusive {
             // An exclusive lock that cannot be removed would stop all backups for half an hour.
-            Lock::write(opened, Sharing::Shared)?.release()?;
+            Lock::try_out(opened)?;
         }
         let begun = Instant::now();
         loop {
@@ -107,6 +107,10 @@ impl Lock {
             drop(lock);
             pause_at_random(SETTLE_TIME * 5)?;
         }
+    }
+
+    pub fn try_out(opened: &Opened) -> Result<()> {
+        Lock::write(opened, Sharing::Shared)?.release()
     }
 
     fn write(opened: &Opened, sharing: Sharing) -> Result<Lock> {

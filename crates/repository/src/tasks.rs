@@ -1,6 +1,6 @@
 //! What can be done with a repository, and which lock each task takes.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 use rustic_core::repofile::Node;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use stead_host::room::Room;
 use stead_io::channel::Meter;
 
 use crate::access::{Access, Key, Mode};
@@ -41,6 +42,8 @@ pub enum Task {
     },
     /// Waits until no pruning is under way, so that a backup need not wait with its copies on the disk.
     AwaitPruning,
+    /// Fails if locks cannot be removed. Other tasks work all the same, but their locks pile up.
+    TryLock,
     /// Writes a part, and gives its size.
     Save {
         backup: Backup,
@@ -96,6 +99,7 @@ pub(crate) fn perform(access: &Access, task: Task, meter: &Arc<Meter>) -> Result
             return Ok(json!([access, backups]));
         }
         Task::AwaitPruning => lock::wait_until_free(opened, Sharing::Shared, LOCK_WAIT)?,
+        Task::TryLock => Lock::try_out(opened)?,
         Task::Save { backup, members } => {
             return Ok(commit::save_part(opened, &lock_to_write()?, &backup, &members)?.into());
         }
@@ -105,7 +109,8 @@ pub(crate) fn perform(access: &Access, task: Task, meter: &Arc<Meter>) -> Result
         Task::Restore { backup, members } => {
             let _lock = lock_to_read()?;
             let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
-            read_members(opened, &backup, &names, |repository, roots| {
+            let disk = members.first().and_then(|member| member.path.parent()).filter(|_| access.checks_room_first);
+            read_members(opened, &backup, &names, disk, |repository, roots| {
                 members
                     .iter()
                     .zip(roots)
@@ -114,7 +119,7 @@ pub(crate) fn perform(access: &Access, task: Task, meter: &Arc<Meter>) -> Result
         }
         Task::Extract { backup, member, paths } => {
             let _lock = lock_to_read()?;
-            read_members(opened, &backup, &[&member.name], |repository, roots| {
+            read_members(opened, &backup, &[&member.name], None, |repository, roots| {
                 crate::extract::extract(repository, &roots[0], &paths, &member.path, meter)
             })?;
         }
@@ -142,6 +147,7 @@ fn read_members<T>(
     opened: &Opened,
     backup: &str,
     members: &[&str],
+    needs_room_in: Option<&Path>,
     read: impl FnOnce(&restore::Repository, &[Node]) -> Result<T>,
 ) -> Result<T> {
     let snapshots = Snapshots::read(opened)?;
@@ -152,6 +158,11 @@ fn read_members<T>(
     let mut bytes = 0;
     for member in members {
         bytes += audit.member(&snapshots, backup, member, recorded.as_ref()).with_context(unusable)?.bytes;
+    }
+    if let Some(directory) = needs_room_in {
+        // Each blob counts once, so large holes and hard links take nothing.
+        let blobs = audit.needed.iter().filter_map(|blob| index.copies(*blob).next());
+        Room::of(directory)?.require(blobs.map(|(_, entry)| u64::from(entry.location.data_length())).sum(), 0)?;
     }
     opened.meter.set([0, bytes]);
     let shown = index.for_library(&opened.cipher, State::Corrupt)?;

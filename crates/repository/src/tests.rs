@@ -257,3 +257,16 @@ fn restricted_modes_remove_or_write_nothing() {
     assert!(fixture.run::<u64>(Task::Save { backup: Backup::default(), members: fixture.member("volume") }).is_err());
     assert_eq!(times(), before);
 }
+
+#[test]
+fn a_drill_writes_nothing_if_its_data_does_not_fit() {
+    let mut fixture = Fixture::new();
+    fixture.sh("head -c 2M /dev/urandom > volume/large");
+    let backup = fixture.back_up("db");
+    fixture.access.checks_room_first = true;
+    fixture.restore(&backup).unwrap();
+    fixture.sh("mkdir small; mount -t tmpfs -o size=1M none small");
+    let outcome = fixture.run::<()>(Task::Restore { backup, members: fixture.member("small/data") });
+    assert_eq!(fixture.sh("ls -A small; umount small"), "");
+    assert!(format!("{:#}", outcome.unwrap_err()).contains("no room for the copy: it needs 3 MiB"));
+}

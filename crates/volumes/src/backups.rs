@@ -57,10 +57,13 @@ fn source_of(volume: &Object) -> Option<(&str, &str)> {
 /// Needs the objects of a server.
 pub fn access_for_volume(snapshot: &Snapshot, volume: &Object) -> Result<Access> {
     let (name, _) = source_of(volume).context("the volume waits for no backup")?;
-    access_to(
-        snapshot,
-        snapshot.find(REPOSITORY, "", name).with_context(|| format!("backuprepository {name:?} not found"))?,
-    )
+    let repository =
+        snapshot.find(REPOSITORY, "", name).with_context(|| format!("backuprepository {name:?} not found"))?;
+    let mut access = access_to(snapshot, repository)?;
+    let value = volume.value();
+    let namespace = value["spec"]["claimRef"]["namespace"].as_str().unwrap_or_default();
+    access.checks_room_first = facts::backup::home_of(snapshot, namespace) != namespace;
+    Ok(access)
 }
 
 pub fn fill_volume(server: &dyn Server, host: &Host, access: &Access, volume: &Object, to: &Path) -> Result<()> {

@@ -63,7 +63,11 @@ pub fn add_damage(status: &Value, backups: &mut [Backup]) {
 
 /// Removes what the policy of a new backup does not keep of its series. Returns why that has failed.
 pub fn expire(server: &dyn Server, access: &Access, new: &Backup, watcher: Watcher) -> Option<String> {
-    let policy = new.policy.as_ref().filter(|_| access.mode == Mode::ReadWrite)?;
+    let can_unlock = access.run(&Task::TryLock, watcher);
+    if can_unlock.is_err() || access.mode != Mode::ReadWrite {
+        return show(server, access, &can_unlock);
+    }
+    let policy = new.policy.as_ref()?;
     let expired = match expired(server, access, policy, new, watcher) {
         Ok(expired) if expired.is_empty() => return None,
         Ok(expired) => expired,

@@ -92,7 +92,7 @@ pub fn trouble(snapshot: &Snapshot, repository: &Object) -> Option<String> {
         ("backupError", "the last backup has failed"),
         ("checkFailure", "the last check was interrupted, and will be repeated"),
     ];
-    if value["spec"]["access"].as_str().is_none_or(|access| access == "ReadWrite") {
+    if value["spec"]["access"] != "ReadOnly" {
         all.push(("pruneError", "the last pruning has failed"));
     }
     let found: Vec<String> =
