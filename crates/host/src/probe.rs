@@ -53,9 +53,11 @@ impl Host {
     }
 
     fn run_check(&self, container: &ContainerRef, command: &[String], timeout: Duration) -> ProbeResult {
+        let start = Instant::now();
         match self.run_command(container, command, timeout, false, BODY_BYTES_MAX) {
             Ok((0, _)) => ProbeResult::Success,
-            Ok((TIMED_OUT, output)) if output.is_empty() => {
+            // The command itself may exit with this code, as `timeout` does.
+            Ok((TIMED_OUT, _)) if start.elapsed() >= timeout => {
                 ProbeResult::Failure(format!("command timed out: {command:?} timed out after {}", seconds(timeout)))
             }
             // A command that could not be started says nothing about the container's health.
@@ -86,7 +88,8 @@ impl Host {
             }
             HookAction::Run(ProbeAction::Exec { command }) => {
                 // Nothing of a hook that locks a database may outlive it: the one that unlocks comes next.
-                let is_supervised = hook == Hook::Requested;
+                // The next agent runs an unfinished postStart hook again, which must not meet the first run.
+                let is_supervised = hook != Hook::PreStop;
                 match self
                     .run_command(container, command, timeout, is_supervised, BODY_BYTES_MAX)
                     .map_err(|e| e.to_string())?

@@ -414,12 +414,14 @@ impl PodState {
             let known = self.api_status(&name).filter(|s| s.container_id.as_deref() == Some(&container_id(&newest.id)));
             let resources =
                 known.and_then(|s| s.resources.as_ref()).map(|own| resize::Actuated::of(Some(own), self.pod_spec()));
+            // The status shows a container as waiting until its postStart hook has ended.
+            let is_past_hook = known.is_some_and(|s| s.state.as_ref().is_some_and(|state| state.running.is_some()));
             let known = known.map(|s| (s.image.clone(), s.started == Some(true), s.ready));
             let run = self.runs.entry(name).or_default();
             run.restarts = if is_sandbox_ready { newest.container.attempt } else { 0 };
             match &newest.state {
                 ContainerState::Running { .. } => {
-                    run.post_start = HookState::Done;
+                    run.post_start = if is_past_hook { HookState::Done } else { HookState::NotRun };
                     run.actuated = resources;
                     if let Some((image, started, ready)) = known {
                         run.started_image = Some(image);

@@ -566,3 +566,20 @@ fn a_pod_that_another_client_set_to_failed_stays_failed_while_it_terminates() {
     assert!(status_of(&world, "web").starts_with("Failed"), "{}", world.log);
     assert_eq!(world.machine.running().count(), 0);
 }
+
+#[test]
+fn a_restart_of_the_agent_repeats_only_an_unfinished_post_start_hook() {
+    let mut world = ready();
+    world.shows = Shows::All;
+    let mut spec = simple();
+    spec["containers"][0]["lifecycle"] = json!({"postStart": {"exec": {"command": ["hello"]}}});
+    world.held = vec!["hook".into()];
+    world.pod("p", "u1", spec);
+    world.run(1);
+    world.held.clear();
+    for _ in 0..2 {
+        world.boot();
+        world.run(5);
+        assert_eq!(world.log.matches("PostStart exec hello").count(), 2, "{}", world.log);
+    }
+}
