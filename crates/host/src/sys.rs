@@ -209,6 +209,13 @@ pub fn default_signals() {
     }
 }
 
+/// Makes a terminal the controlling one of this session, even if another session has it. Needs `CAP_SYS_ADMIN`.
+pub fn take_terminal(terminal: BorrowedFd<'_>) -> io::Result<()> {
+    // SAFETY: the descriptor is open during the call, and the argument is a number.
+    let result = unsafe { libc::ioctl(terminal.as_raw_fd(), libc::TIOCSCTTY, 1) };
+    if result == -1 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
 pub fn block_signals() {
     // SAFETY: the set is initialised before it is used.
     unsafe {

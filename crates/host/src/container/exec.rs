@@ -59,9 +59,9 @@ impl Exec {
         }
     }
 
-    /// A second descriptor of the terminal, to resize it while another thread waits for the command.
-    pub fn terminal(&self) -> io::Result<Option<OwnedFd>> {
-        self.terminal.as_ref().map(OwnedFd::try_clone).transpose()
+    /// Moves the terminal out. It hangs up when this descriptor and the streams are closed.
+    pub fn take_terminal(&mut self) -> Option<OwnedFd> {
+        self.terminal.take()
     }
 
     /// Moves the streams out, so that others can copy them.

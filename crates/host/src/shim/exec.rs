@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::shim::join::JoinExecutor;
 use crate::shim::protocol::{receive_terminal, send};
-use crate::shim::reaper::{self, Reaper};
+use crate::shim::reaper::Reaper;
 use crate::sys;
 
 /// The variable with the [`ExecSpec`] as JSON. An argument would show in the reaper's command line, where a probe such as
@@ -34,7 +34,7 @@ pub struct ExecSpec {
     /// The container's `config.json`.
     pub container_config: PathBuf,
     pub tty: bool,
-    /// The command runs under a reaper, and is killed with its descendants after this time.
+    /// The command is killed with its descendants after this time.
     pub timeout: Option<Duration>,
     /// The process that waits for the outcome. Its end counts as a timeout.
     pub supervisor: Option<i32>,
@@ -68,15 +68,14 @@ fn run(spec: &ExecSpec) -> io::Result<i32> {
     let supervisor =
         spec.supervisor.and_then(Pid::from_raw).map(|pid| pidfd_open(pid, PidfdFlags::empty())).transpose()?;
     let (pipe, reaper_pipe) = io::pipe()?;
-    let executor = JoinExecutor::of(&spec.container_config, spec.timeout.map(|_| reaper_pipe));
+    let executor = JoinExecutor::of(&spec.container_config, reaper_pipe);
     let started = executor.and_then(|executor| super::keeping_oom_score(|| start(spec, executor)));
     let _ = fs::remove_dir_all(&spec.scratch);
     let pid = started?;
     let pidfd = pidfd_open(pid, PidfdFlags::empty())?;
     release_streams()?;
-    let Some(timeout) = spec.timeout else { return reaper::wait_for(&pidfd) };
     let mut reaper = Reaper { pid, pidfd, pipe };
-    if let Some(code) = reaper.wait(timeout, supervisor.as_ref())? {
+    if let Some(code) = reaper.wait(spec.timeout, supervisor.as_ref())? {
         return Ok(code);
     }
     reaper.kill_descendants()?;

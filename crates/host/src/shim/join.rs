@@ -31,20 +31,19 @@ pub struct JoinExecutor {
     filter: Option<LinuxSeccomp>,
     user_namespace: Option<Arc<File>>,
     stream_owner: Uid,
-    /// Set if the command is to run under a reaper.
-    reaper_pipe: Option<Arc<PipeWriter>>,
+    reaper_pipe: Arc<PipeWriter>,
 }
 
 impl JoinExecutor {
     /// Reads the container's `config.json`.
-    pub fn of(config: &Path, reaper_pipe: Option<PipeWriter>) -> io::Result<JoinExecutor> {
+    pub fn of(config: &Path, reaper_pipe: PipeWriter) -> io::Result<JoinExecutor> {
         let config = Spec::load(config).map_err(io::Error::other)?;
         Ok(JoinExecutor {
             first_process: config.process().clone().ok_or_else(|| io::Error::other("the container has no process"))?,
             filter: config.linux().as_ref().and_then(|linux| linux.seccomp().clone()),
             user_namespace: stdio::user_namespace_of(&config).map(File::open).transpose()?.map(Arc::new),
             stream_owner: stdio::owner(&config)?,
-            reaper_pipe: reaper_pipe.map(Arc::new),
+            reaper_pipe: Arc::new(reaper_pipe),
         })
     }
 
@@ -52,9 +51,7 @@ impl JoinExecutor {
         for stream in [rustix::stdio::stdin(), rustix::stdio::stdout(), rustix::stdio::stderr()] {
             stdio::give(stream, self.stream_owner)?;
         }
-        if let Some(pipe) = &self.reaper_pipe {
-            reaper::start(pipe)?;
-        }
+        reaper::start(&self.reaper_pipe)?;
         self.become_user()?;
         // The filter may forbid dropping capabilities, but without no_new_privs loading it needs CAP_SYS_ADMIN.
         if self.first_process.no_new_privileges() == Some(true) {

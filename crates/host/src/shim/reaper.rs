@@ -1,4 +1,4 @@
-//! The reaper: the parent of a probe or a hook inside the container, which adopts all processes that the command leaves.
+//! The reaper: the parent of an exec, a probe or a hook inside the container, which adopts all that the command leaves.
 //!
 //! The kernel would otherwise hand them to the container's process 1. PostgreSQL takes any child that fails for a crashed
 //! backend, and ends all sessions. Only a subreaper in the same PID namespace can step in (`find_new_reaper` in the kernel).
@@ -35,6 +35,9 @@ pub fn start(pipe: &PipeWriter) -> io::Result<()> {
     let Fork::Parent(command) = sys::fork_single_threaded()? else {
         sys::default_signals();
         rustix::process::setsid()?;
+        if rustix::termios::isatty(rustix::stdio::stdin()) {
+            sys::take_terminal(rustix::stdio::stdin())?;
+        }
         return Ok(());
     };
     let code = confine(pipe).and_then(|()| reap(command));
@@ -91,10 +94,11 @@ pub struct Reaper {
 
 impl Reaper {
     /// The command's exit code. `None` if the time is up first, or the supervising process ends.
-    pub fn wait(&mut self, timeout: Duration, supervisor: Option<&OwnedFd>) -> io::Result<Option<i32>> {
+    pub fn wait(&mut self, timeout: Option<Duration>, supervisor: Option<&OwnedFd>) -> io::Result<Option<i32>> {
         let mut events = vec![PollFd::new(&self.pipe, PollFlags::IN)];
         events.extend(supervisor.map(|pidfd| PollFd::new(pidfd, PollFlags::IN)));
-        retry_on_intr(|| poll(&mut events, Timespec::try_from(timeout).ok().as_ref()))?;
+        let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
+        retry_on_intr(|| poll(&mut events, timeout.as_ref()))?;
         if events[0].revents().is_empty() {
             return Ok(None);
         }

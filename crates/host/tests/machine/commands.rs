@@ -29,6 +29,7 @@ pub const TESTS: &[Test] = &[
     ("environment_variables_are_read_from_files", environment_variables_are_read_from_files),
     ("any_user_can_open_its_standard_streams", any_user_can_open_its_standard_streams),
     ("children_of_probes_and_hooks_never_reach_process_1", children_of_probes_and_hooks_never_reach_process_1),
+    ("a_hangup_hands_nothing_to_process_1", a_hangup_hands_nothing_to_process_1),
     ("exec_can_use_a_terminal", exec_can_use_a_terminal),
     ("exec_works_after_a_restart_of_the_server", exec_works_after_a_restart_of_the_server),
     ("attach_connects_to_the_first_process", attach_connects_to_the_first_process),
@@ -362,7 +363,7 @@ fn probes_report_success_failure_and_timeouts() {
     world.start("uid-1", "main", IDLE);
     assert_eq!(probe(&world, shell("true"), PATIENCE), ProbeResult::Success);
     assert_eq!(probe(&world, shell("echo no; exit 1"), PATIENCE), ProbeResult::Failure("no\n".into()));
-    let late = probe(&world, shell("sleep 3600"), Duration::from_millis(500));
+    let late = probe(&world, shell("echo begun; sleep 3600"), Duration::from_millis(500));
     assert!(matches!(&late, ProbeResult::Failure(why) if why.contains("timed out")), "{late:?}");
     // The command that timed out was killed.
     let mut run = exec(&world, "ps | grep -c '[s]leep 3600'", false);
@@ -445,4 +446,20 @@ fn children_of_probes_and_hooks_never_reach_process_1() {
     assert_eq!(hook(Hook::PostStart, "sleep 3601 > /dev/null 2>&1 &", PATIENCE), Ok(None));
     assert_eq!(count("[s]leep 3601"), "1\n");
     assert_eq!(count("^ *1 "), "0\n");
+}
+
+fn a_hangup_hands_nothing_to_process_1() {
+    let world = World::new("hangup");
+    world.sandbox("uid-1");
+    world.start("uid-1", "main", "exec sleep 999");
+    let script = "(trap '' HUP; sleep 3601 &); sh -c 'echo begun > /dev/tty; exec sleep 3600'; true";
+    let command = vec!["sh".into(), "-c".into(), script.into()];
+    let request = ExecRequest { command, tty: true, stdin: true, ..ExecRequest::default() };
+    let mut run = world.host().exec(&key("uid-1", "main", 0), &request).unwrap();
+    read_until(&mut File::from(run.take_streams().stdout.unwrap()), "begun");
+    drop(run.take_terminal());
+    assert_eq!(run.wait().unwrap(), 129);
+    let list = read_all(exec(&world, "ps -o ppid,args", false).take_streams().stdout);
+    assert!(list.contains("sleep 3601"), "{list}");
+    assert!(!list.lines().any(|line| line.trim().starts_with("1 ")), "{list}");
 }

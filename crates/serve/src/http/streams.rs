@@ -173,13 +173,28 @@ impl Session {
         let (host, container) = (Arc::clone(&self.host), self.container.clone());
         let mut exec = blocking(move || host.exec(&container, &request)).await?;
         let streams = exec.take_streams();
-        if let (Some(resizes), Some(terminal)) = (client.resizes.take(), exec.terminal()?) {
-            task::spawn(follow_sizes(resizes, move |width, height| {
-                stead_host::resize_terminal(&terminal, width, height).is_ok()
+        let mut keeper = None;
+        if let Some(terminal) = exec.take_terminal() {
+            let resizes = client.resizes.take();
+            let mut gone = client.client_gone();
+            // Without its client the terminal is closed and so hangs up. A forgotten session would keep its locks.
+            keeper = Some(task::spawn(async move {
+                if let Some(resizes) = resizes {
+                    let resize = |width, height| stead_host::resize_terminal(&terminal, width, height).is_ok();
+                    follow_sizes(resizes, resize).await;
+                }
+                gone.wait().await;
             }));
         }
-        carry(client, streams).await;
+        let mut gone = client.client_gone();
+        tokio::select! {
+            () = carry(client, streams) => {}
+            () = gone.wait(), if self.streams.tty => {}
+        }
         let code = blocking(move || exec.wait()).await?;
+        if let Some(keeper) = keeper {
+            keeper.abort();
+        }
         Ok(if code == 0 { Outcome::Success } else { Outcome::Exited { code, command } })
     }
 
