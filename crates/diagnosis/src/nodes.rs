@@ -34,7 +34,10 @@ pub fn node(cluster: &Cluster, node: &Object, value: &Value) -> Option<Advice> {
 
 pub fn volume_disks(_: &Cluster, _: &Object, value: &Value) -> Option<Advice> {
     let why = message(value, "VolumeDiskPressure", "True")?;
-    advice!("is running out of space for volumes: {why}", "delete data or snapshots, or enlarge the disk or the claim")
+    advice!(
+        "is running out of space for volumes: {why}",
+        "delete data or snapshots, or enlarge the claim or the disk; on a device, then run xfs_growfs or resize2fs"
+    )
 }
 
 pub fn deletion(cluster: &Cluster, object: &Object, value: &Value) -> Option<Advice> {

@@ -22,9 +22,17 @@ impl Host {
         let mut disks = BTreeMap::from_iter(measure(&self.paths.volumes()));
         for claim in claims {
             let paths = self.volumes_of(&claim.pod).unwrap_or_default();
-            if let Some((pool, disk)) = paths.get(&claim.volume).and_then(|path| measure(path)) {
-                disks.entry(pool).or_insert(disk).claims.push(claim.clone());
+            let Some(path) = paths.get(&claim.volume) else { continue };
+            // A provisioned block volume is a sparse file, whose writes fail when its disk is full.
+            let directory = path.parent().filter(|_| path.is_file()).unwrap_or(path);
+            let Some((pool, mut disk)) = measure(directory) else { continue };
+            // The mount point of a `local` device tells the administrator nothing, and changes with the pod.
+            if path.starts_with(self.paths.pods_run())
+                && let Some(device) = device_of(path)
+            {
+                disk.path = device;
             }
+            disks.entry(pool).or_insert(disk).claims.push(claim.clone());
         }
         // DiskPressure tells of the node's own disk.
         if let Some((own, _)) = measure(&self.config.data_dir) {
@@ -34,7 +42,13 @@ impl Host {
     }
 }
 
-/// `None` for what cannot fill up: block volumes, and file systems that are read-only.
+fn device_of(path: &Path) -> Option<PathBuf> {
+    let number = path.metadata().ok()?.dev();
+    let link = format!("/sys/dev/block/{}:{}", rustix::fs::major(number), rustix::fs::minor(number));
+    Some(Path::new("/dev").join(std::fs::read_link(link).ok()?.file_name()?))
+}
+
+/// `None` for what cannot fill up: devices, and file systems that are read-only.
 fn measure(path: &Path) -> Option<(Pool, VolumeDisk)> {
     let device = path.metadata().ok().filter(|meta| meta.is_dir())?.dev();
     let disk = rustix::fs::statvfs(path).ok().filter(|disk| !disk.f_flag.contains(StatVfsMountFlags::RDONLY))?;

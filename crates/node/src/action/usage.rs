@@ -34,7 +34,7 @@ pub struct MountedClaim {
 /// A file system with volumes, or a volume with a quota.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct VolumeDisk {
-    /// A directory on it.
+    /// A directory on it, or the device of a `local` volume.
     pub path: std::path::PathBuf,
     pub room: super::FsStats,
     pub claims: Vec<MountedClaim>,
