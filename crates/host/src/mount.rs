@@ -18,6 +18,8 @@ use rustix::fs::{AtFlags, CWD, Mode, OFlags, ResolveFlags};
 use rustix::mount::{MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags};
 use stead_node::action::{FileContent, FsGroup, HostPathKind, Volume, VolumeSource};
 
+pub mod blank;
+mod device_use;
 pub mod fs_group;
 pub mod idmap;
 pub mod image_volume;

@@ -216,7 +216,8 @@ impl Host {
             let shared = if let VolumeSource::Local(source) = &volume.source { &source.path } else { &at };
             let _volume = self.locks.lock(&format!("volume {}", shared.display()));
             let is_in_use = places.contains_key(&volume.name) || volume.fs_group.is_some() && self.is_used(&at, uid);
-            mount::ensure_volume(volume, &at, &self.paths.pod_run(uid), is_in_use, now).map_err(fault)?;
+            let set_up = || mount::ensure_volume(volume, &at, &self.paths.pod_run(uid), is_in_use, now);
+            self.with_device(uid, volume, set_up).map_err(fault)?;
             if places.insert(volume.name.clone(), at.clone()) != Some(at) {
                 record::write(&sandbox.join("volumes.json"), &places).map_err(fault)?;
             }

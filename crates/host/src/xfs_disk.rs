@@ -1,10 +1,10 @@
 //! `--volume-disk`: an XFS for the volumes of a machine, on a device or in a file. Its reflinks keep the pause of a copy short.
 //!
-//! It is mounted at `volume-disk` in the data directory, and the `volumes` of each node is a link into it. Guarantees: only a device
+//! It is mounted at `volume-disk` in the data directory, and the `volumes` of each node is a link into it. Guarantees: only a blank device
 //! without any signature is formatted. Existing volumes are removed only after their copy is on disk and has taken their place.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Seek};
 use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -14,7 +14,7 @@ use rustix::mount::MountFlags;
 use serde::{Deserialize, Serialize};
 use stead_api::Quantity;
 
-use crate::mount::{self, loop_device};
+use crate::mount::{self, blank, loop_device};
 use crate::room::Room;
 use crate::workspace::{new_uuid, volumes_directory};
 use crate::{copy, program, record};
@@ -123,6 +123,7 @@ fn grown(known: Record, asked: &Disk) -> io::Result<Option<Record>> {
 
 fn make(data_dir: &Path, disk: &Disk, interrupted: Option<Record>) -> io::Result<()> {
     program::find("mkfs.xfs")?;
+    let is_resumed = interrupted.as_ref().is_some_and(|known| known.disk == *disk);
     let uuid = interrupted.map_or_else(new_uuid, |known| Ok(known.uuid))?;
     let place = if let Disk::Device(path) = disk { path.clone() } else { data_dir.join(IMAGE) };
     if matches!(disk, Disk::Device(_)) && !fs::metadata(&place).is_ok_and(|meta| meta.file_type().is_block_device()) {
@@ -134,10 +135,16 @@ fn make(data_dir: &Path, disk: &Disk, interrupted: Option<Record>) -> io::Result
         String::new()
     };
     if let Some(found) = signatures.lines().find(|line| !line.contains(&uuid)).and_then(|line| line.split(' ').next()) {
-        return Err(io::Error::other(format!(
-            "{0} is not empty: it has {found}; if nothing on it is needed, run `wipefs -a {0}`",
-            place.display()
-        )));
+        return Err(not_empty(&place, found));
+    }
+    if matches!(disk, Disk::Device(_)) {
+        let bytes = File::open(&place)?.seek(io::SeekFrom::End(0))?;
+        if bytes < BYTES_MIN {
+            return Err(io::Error::other(format!("{} has {}Mi, and XFS needs 300Mi", place.display(), bytes >> 20)));
+        }
+        if !is_resumed && !blank::is_blank(&place)? {
+            return Err(not_empty(&place, "data of an unknown kind"));
+        }
     }
     let known = Record { disk: disk.clone(), uuid, is_formatted: false };
     record::write_durably(&data_dir.join(RECORD), &known)?;
@@ -147,6 +154,12 @@ fn make(data_dir: &Path, disk: &Disk, interrupted: Option<Record>) -> io::Result
     // -K: a discard would give the file's blocks back.
     program::run(&format!("mkfs.xfs -q -f -K -s size=4096 -m reflink=1,uuid={}", known.uuid), &place)?;
     record::write_durably(&data_dir.join(RECORD), &Record { is_formatted: true, ..known })
+}
+
+fn not_empty(device: &Path, found: &str) -> io::Error {
+    let erase = blank::erase_command(device);
+    let device = device.display();
+    io::Error::other(format!("{device} is not empty: it has {found}; if nothing on it is needed, run `{erase}`"))
 }
 
 /// Takes the room of a file that a file system lives in, whose writes must not fail.
@@ -231,7 +244,9 @@ pub fn remove(data_dir: &Path) -> io::Result<()> {
     let is_mounted = mount::is_mount_point(&point)?;
     mount::unmount(&point)?;
     if is_mounted && matches!(known.disk, Disk::Device(_)) {
-        program::run("wipefs --all --force", device(data_dir, &known)?)?;
+        let device = device(data_dir, &known)?;
+        program::run("wipefs --all --force", &device)?;
+        blank::erase(&device)?;
     }
     loop_device::detach_below(&data_dir.join(IMAGE))?;
     [RECORD, IMAGE].iter().try_for_each(|name| record::remove_file(&data_dir.join(name)))

@@ -2,8 +2,8 @@
 //!
 //! Guarantees: plain data, no handles. Actions are idempotent: the machine answers a repeated one again but acts only once. So a restarted
 //! agent reads the state of the machine ([`World`]) and plans again. Every action gives exactly one observation; [`Observation::Failed`]
-//! contains the failed action. Only [`Observation::Exited`], [`Observation::PullProgress`], [`Observation::Warning`]
-//! and [`Observation::Csi`] come without an action.
+//! contains the failed action. Only [`Observation::Exited`], [`Observation::PullProgress`], [`Observation::Warning`],
+//! [`Observation::Formatted`] and [`Observation::Csi`] come without an action.
 //! Assumes: the agent has resolved names, commands, environment, mounts and users (`$(VAR)` to values, claims to directories, named ports
 //! to numbers). Only what needs the files of the image (user names, entrypoint) is left to the host.
 //! Upstream: comparable to the container runtime interface (CRI), plus the kubelet's volume plugins.
@@ -188,6 +188,11 @@ pub enum Observation {
     Warning {
         container: ContainerRef,
         reason: &'static str,
+        message: String,
+    },
+    /// A device has got a file system. Comes beside the answer to [`Action::EnsureVolumes`].
+    Formatted {
+        pod: PodUid,
         message: String,
     },
     ContainerRemoved {

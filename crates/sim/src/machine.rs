@@ -186,6 +186,7 @@ pub fn show_observation(observation: &Observation) -> String {
         Observation::Resized { .. } => "container resized".into(),
         Observation::ImageRemoved { .. }
         | Observation::PullProgress { .. }
+        | Observation::Formatted { .. }
         | Observation::DirectoryDeleted { .. }
         | Observation::DirectoryCopied { .. }
         | Observation::PodsOnDisk(_)

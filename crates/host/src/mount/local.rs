@@ -1,23 +1,21 @@
 //! `local` volumes: a directory of the node, or a device that gets mounted for each pod.
 //!
-//! Guarantees: a device is formatted only if it can be read, nobody uses it, and it has no signature of a file system,
+//! Guarantees: a device is formatted only if it is blank, nobody uses it, and it has no signature of a file system,
 //! partition table, RAID or anything else.
 //! Upstream: the kubelet's `local` plugin, and `SafeFormatAndMount` of mount-utils.
 
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::Path;
 
 use stead_node::action::{FsGroup, LocalVolume};
 
-use super::{fs_group, is_mount_point, unmount};
+use super::{blank, fs_group, is_mount_point, unmount};
 use crate::program;
 
 /// The exit code of fsck(8) for errors that it has left.
 const ERRORS_UNCORRECTED: i32 = 4;
-/// Signatures lie within this many bytes from the start. One that cannot be read must not count as absent.
-const SIGNATURE_BYTES: u64 = 1 << 20;
 
 pub fn is_device(volume: &LocalVolume) -> bool {
     fs::metadata(&volume.path).is_ok_and(|meta| meta.file_type().is_block_device())
@@ -46,22 +44,58 @@ pub fn ensure(volume: &LocalVolume, at: &Path, group: Option<FsGroup>) -> io::Re
     if volume.options.is_empty() { Ok(()) } else { mount("mount --options bind", volume, at) }
 }
 
-fn mount_device(volume: &LocalVolume, at: &Path, group: Option<FsGroup>) -> io::Result<()> {
+/// Returns the type of the file system if it has made one.
+pub fn format_if_blank(volume: &LocalVolume) -> io::Result<Option<&str>> {
+    let kind = fs_type(volume)?.unwrap_or("ext4");
+    if !is_unused(&volume.path)? || !signatures(&volume.path)?.is_empty() {
+        return Ok(None);
+    }
+    if !blank::is_blank(&volume.path)? {
+        let device = volume.path.display();
+        let repair = match kind {
+            "xfs" => "xfs_repair",
+            "btrfs" => "btrfs rescue super-recover",
+            _ => "e2fsck",
+        };
+        return Err(io::Error::other(format!(
+            "{device} has data but no file system that can be recognized; if it had one, repair it with \
+             `{repair} {device}`; if nothing on it is needed, run `mkfs.{kind} {device}`"
+        )));
+    }
+    format(&volume.path, kind, is_read_only(volume))?;
+    Ok(Some(kind))
+}
+
+fn fs_type(volume: &LocalVolume) -> io::Result<Option<&str>> {
     let kind = volume.fs_type.as_deref();
     if kind.is_some_and(|kind| !kind.bytes().all(|byte| byte.is_ascii_alphanumeric())) {
         return Err(io::Error::other(format!("invalid fsType {:?}", kind.unwrap_or_default())));
     }
-    // The kernel refuses an exclusive open while another pod, or anything else, has mounted the device.
-    let is_unused = match File::options().read(true).custom_flags(libc::O_EXCL).open(&volume.path) {
-        Ok(device) => io::copy(&mut device.take(SIGNATURE_BYTES), &mut io::sink()).map(|_| true)?,
-        Err(error) if error.kind() == io::ErrorKind::ResourceBusy => false,
-        Err(error) => return Err(error),
-    };
-    let signatures = program::run("wipefs --no-act --noheadings --output TYPE", &volume.path)?;
-    let is_read_only = volume.read_only || volume.options.iter().any(|option| option == "ro");
-    if is_unused && signatures.is_empty() {
-        format(&volume.path, kind.unwrap_or("ext4"), is_read_only)?;
-    } else if is_unused && !is_read_only {
+    Ok(kind)
+}
+
+/// The kernel refuses an exclusive open while another pod, or anything else, has mounted the device.
+fn is_unused(device: &Path) -> io::Result<bool> {
+    match File::options().read(true).custom_flags(libc::O_EXCL).open(device) {
+        Ok(_) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::ResourceBusy => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+fn signatures(device: &Path) -> io::Result<String> {
+    program::run("wipefs --no-act --noheadings --output TYPE", device)
+}
+
+fn is_read_only(volume: &LocalVolume) -> bool {
+    volume.read_only || volume.options.iter().any(|option| option == "ro")
+}
+
+fn mount_device(volume: &LocalVolume, at: &Path, group: Option<FsGroup>) -> io::Result<()> {
+    let kind = fs_type(volume)?;
+    let is_unused = is_unused(&volume.path)?;
+    let signatures = signatures(&volume.path)?;
+    if is_unused && !is_read_only(volume) {
         check(&volume.path)?;
     }
     mount(&format!("mount --types {}", kind.unwrap_or("auto")), volume, at).map_err(|error| {

@@ -88,7 +88,7 @@ impl World {
                 Observation::Exited(Container { container, state: ContainerState::Exited(exit), .. }) => {
                     return (container, exit);
                 }
-                Observation::PullProgress { .. } | Observation::Warning { .. } => {}
+                Observation::PullProgress { .. } | Observation::Warning { .. } | Observation::Formatted { .. } => {}
                 other => panic!("{other:?}"),
             }
         }

@@ -427,6 +427,14 @@ fn a_local_device_is_formatted_only_if_it_is_blank() {
     };
     assert!(world.failure(ensure_for("uid-1", false)).message.contains("holds swap"));
     assert!(sh(&format!("wipefs --all {device}")).contains("swap"));
+    sh(&format!("dd if=/dev/zero of={device} bs=1M count=1"));
+    let raw = || Action::EnsureVolumes {
+        pod: "raw".into(),
+        volumes: vec![volume("disk", VolumeSource::Block { device: device.clone().into() })],
+    };
+    world.perform(raw());
+    assert!(world.failure(ensure_for("uid-1", false)).message.contains("with volumeMode Block"));
+    world.perform(Action::RemovePod { pod: "raw".into() });
     assert!(world.failure(ensure_for("uid-1", true)).message.contains("cannot mount unformatted disk"));
     let append = |pod: &str| {
         world.sandbox(pod);
@@ -435,9 +443,16 @@ fn a_local_device_is_formatted_only_if_it_is_blank() {
         world.run_spec(ContainerSpec { mounts, ..container(pod, "main", "echo >> /disk/f; wc -l < /disk/f") }).1
     };
     assert_eq!([append("uid-1"), append("uid-2")], ["1\n", "2\n"]);
+    assert!(world.failure(raw()).message.contains("with volumeMode Filesystem"));
+    let claims = vec![MountedClaim { pod: "uid-1".into(), volume: "disk".into(), claim: "n/c".into() }];
+    let seen = world.perform(Action::LookAtVolumeDisks { claims });
+    assert!(matches!(&seen, Observation::VolumeDisks(disks) if disks[0].path.to_str() == Some(&device)), "{seen:?}");
     for pod in ["uid-1", "uid-2"] {
         world.perform(Action::RemovePod { pod: pod.into() });
     }
+    sh(&format!("dd if=/dev/zero of={device} bs=1K seek=1 count=1"));
+    assert!(world.failure(ensure_for("uid-3", false)).message.contains("repair it with `e2fsck"));
+    sh(&format!("e2fsck -y {device} || [ $? = 1 ]"));
     assert_eq!(append("uid-3"), "3\n");
 }
 

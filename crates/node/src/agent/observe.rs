@@ -36,6 +36,9 @@ impl NodeAgent {
             Observation::Warning { container, reason, message } => {
                 self.record_pod_event(&container.pod, &Event::warning(reason, message).of(&container.name), now);
             }
+            Observation::Formatted { pod, message } => {
+                self.record_pod_event(&pod, &Event::normal("Formatted", message), now);
+            }
             Observation::PodResized { pod } => self.with_pod(&pod, |state| {
                 state.in_flight.remove(&InFlight::ResizePod);
                 if let Some(asked) = state.size.asked.take() {
