@@ -137,15 +137,36 @@ impl NodeConfig {
     /// What pods may request.
     pub fn allocatable(&self, resource: &str) -> Option<Quantity> {
         let unreserved = self.unreserved(resource)?;
-        let held_back = match resource {
-            "memory" => {
-                let threshold = self.eviction_hard.amount(Resource::Memory, self.machine.memory_bytes);
-                threshold + self.machine.huge_pages.values().sum::<u64>()
-            }
-            "ephemeral-storage" => self.eviction_hard.amount(Resource::Bytes, self.machine.disk_bytes),
-            _ => return Some(unreserved),
-        };
+        let Some(held_back) = self.held_back(resource) else { return Some(unreserved) };
         Some(Quantity::from_bytes(unreserved.value().saturating_sub_unsigned(held_back).max(0)))
+    }
+
+    fn held_back(&self, resource: &str) -> Option<u64> {
+        match resource {
+            "memory" => Some(self.memory_threshold() + self.machine.huge_pages.values().sum::<u64>()),
+            "ephemeral-storage" => Some(self.eviction_hard.amount(Resource::Bytes, self.machine.disk_bytes)),
+            _ => None,
+        }
+    }
+
+    fn memory_threshold(&self) -> u64 {
+        self.eviction_hard.amount(Resource::Memory, self.machine.memory_bytes)
+    }
+
+    /// Refuses a threshold of memory at which the node would evict every pod, as the kubelet does.
+    pub fn check_memory_threshold(&self) -> Result<(), String> {
+        let reserved = self.reserved.get("memory").map_or(0, |amount| amount.value());
+        let reservation = reserved.saturating_add_unsigned(self.memory_threshold());
+        let capacity = self.machine.memory_bytes.cast_signed();
+        if reservation <= capacity {
+            return Ok(());
+        }
+        Err(format!(
+            "invalid Node Allocatable configuration. Resource \"memory\" has a reservation of {} but capacity of {}. \
+             Expected capacity >= reservation. Lower the eviction threshold memory.available or the reserves",
+            Quantity::from_bytes(reservation),
+            Quantity::from_bytes(capacity)
+        ))
     }
 
     /// What all pods together may use.

@@ -284,6 +284,10 @@ fn start_node(n: u32, place: &NodeParts, ends: Option<Containers>) -> Result<Nod
             "this machine has less {resource} than the {amount} that are reserved"
         );
     }
+    // A wrong setting must not keep `stead down` from stopping the pods.
+    if ends.is_none() {
+        config.check_memory_threshold().map_err(anyhow::Error::msg)?;
+    }
     // Also for the value `none`, which lifts the limit of an earlier start.
     let may_reserve = place.config.local.keys().any(|flag| flag.ends_with("-reserved") || flag == KUBELET_CONFIG);
     if let Some(memory) = config.unreserved("memory").filter(|_| may_reserve)

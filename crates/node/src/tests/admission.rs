@@ -81,3 +81,13 @@ fn huge_pages_are_taken_from_the_memory_and_handed_out_once() {
         assert!(status_of(&world, name).starts_with(status), "{name}: {}", status_of(&world, name));
     }
 }
+
+#[test]
+fn reserves_and_the_threshold_have_to_fit_into_the_memory() {
+    let mut config = ready().config;
+    config.machine.memory_bytes = 1 << 30;
+    config.eviction_hard = crate::EvictionHard::of_real_machine();
+    assert_eq!(config.check_memory_threshold(), Ok(()));
+    config.reserved.insert("memory".into(), "1000Mi".parse().unwrap());
+    assert!(config.check_memory_threshold().unwrap_err().contains("reservation of 1100Mi but capacity of 1Gi"));
+}
