@@ -12,6 +12,8 @@ use crate::{Advice, Cluster, PATIENCE_SECONDS, advice, text};
 const MEMORY_BYTES_MIN: i64 = 1 << 20;
 /// A container that was killed looks healthy until the next time.
 const KILL_REMEMBERED_SECONDS: i64 = 120;
+/// An Event that keeps repeating is written only every few minutes.
+const EVENT_GAP_SECONDS: i64 = 600;
 /// The exit codes of a program that handles SIGTERM, that gets SIGKILL, and that dies of SIGTERM.
 const AFTER_SIGNAL: [i64; 3] = [0, 137, 143];
 
@@ -29,7 +31,40 @@ pub fn first_fault(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Adv
     specs(value)
         .find_map(memory_unit)
         .or_else(|| statuses(value).find_map(of_status))
+        .or_else(|| statuses(value).find_map(|status| lasting_hook(cluster, pod, value, status)))
+        .or_else(|| unusable_probe(cluster, pod, value))
         .or_else(|| lasting_sidecar(cluster, pod, value))
+}
+
+/// A container that has started shows as waiting until its postStart hook ends.
+fn lasting_hook(cluster: &Cluster, pod: &Object, value: &Value, status: &Value) -> Option<Advice> {
+    let name = text(&status["name"]);
+    specs(value).find(|spec| spec["name"] == name)?["lifecycle"].get("postStart")?;
+    if !matches!(text(&status["state"]["waiting"]["reason"]), "ContainerCreating" | "PodInitializing") {
+        return None;
+    }
+    let last_end = text(&status["lastState"]["terminated"]["finishedAt"]);
+    cluster.event(pod, |event| {
+        event["reason"] == "Started"
+            && text(&event["involvedObject"]["fieldPath"]).ends_with(&format!("{{{name}}}"))
+            && text(&event["lastTimestamp"]) >= last_end
+            && cluster.seconds_since(&event["lastTimestamp"]) >= PATIENCE_SECONDS
+    })?;
+    advice!(
+        "still waits for the postStart hook of container {name}",
+        "let the hook end; what it starts in the background has to give up its output: `PROGRAM >/dev/null 2>&1 &`"
+    )
+}
+
+/// Such a probe has no result, so the pod may look healthy.
+fn unusable_probe(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
+    statuses(value).find(|status| status["state"]["running"].is_object())?;
+    let why = cluster.event(pod, |event| {
+        event["reason"] == "Unhealthy"
+            && text(&event["message"]).contains("failed to exec in container")
+            && cluster.seconds_since(&event["lastTimestamp"]) <= EVENT_GAP_SECONDS
+    })?;
+    advice!("has a probe that cannot run: {why}", "correct the probe's command, or use an image that has this program")
 }
 
 fn memory_unit(spec: &Value) -> Option<Advice> {
@@ -87,6 +122,14 @@ fn ended(cluster: &Cluster, pod: &Object, value: &Value, status: &Value) -> Opti
     let is_running = state["running"].is_object();
     if is_running && cluster.seconds_since(&end["finishedAt"]) > KILL_REMEMBERED_SECONDS {
         return None;
+    }
+    if matches!(text(&end["reason"]), "OOMKilled" | "StartError")
+        && let Some(why) = cluster.warning(pod, &["MemoryVolumeFull"])
+    {
+        return advice!(
+            "runs out of memory in container {name}: {why}",
+            "keep those files well below the memory limit with the sizeLimit of an emptyDir, or raise the limit"
+        );
     }
     if end["reason"] == "OOMKilled" {
         let limit = spec["resources"]["limits"]["memory"].as_str().unwrap_or("none");

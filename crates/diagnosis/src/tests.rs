@@ -79,3 +79,32 @@ fn a_node_that_runs_short() {
         "Node takes no pods, because it is short of memory. Node is running out of space for volumes: little. ";
     assert_eq!(findings(&[(NODE, short)]), expected);
 }
+
+#[test]
+fn faults_that_only_events_show() {
+    let check = |state: &str, event: &str, expected: &str| {
+        let pod = format!(
+            "spec: {{nodeName: x, containers: [{{name: c, lifecycle: {{postStart: {{}}}}}}]}}\n\
+             status: {{containerStatuses: [{{name: c, state: {{{state}}}}}]}}"
+        );
+        let event = format!(
+            "{{involvedObject: {{uid: pods, fieldPath: 'spec.containers{{c}}'}}, \
+             lastTimestamp: '1970-01-01T00:59:00Z', {event}}}"
+        );
+        assert_eq!(findings(&[READY, (POD, &pod), (EVENT, &event)]), expected);
+    };
+    let creating = "waiting: {reason: ContainerCreating}";
+    check(creating, "reason: Started", "Pod still waits for the postStart hook of container c. ");
+    check(creating, "reason: Pulling", "");
+    check("running: {}", "reason: Started", "");
+    check(
+        "running: {}",
+        "reason: Unhealthy, message: failed to exec in container",
+        "Pod has a probe that cannot run: failed to exec in container. ",
+    );
+    check(
+        "terminated: {reason: OOMKilled, exitCode: 137}",
+        "type: Warning, reason: MemoryVolumeFull, message: files",
+        "Pod runs out of memory in container c: files. ",
+    );
+}
