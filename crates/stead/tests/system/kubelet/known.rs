@@ -6,7 +6,7 @@ pub fn is_meant(fact: &str, stead: &str, kubernetes: &str) -> bool {
     match role {
         "pod" => is_meant_in_pod_status(fact, stead, kubernetes),
         "node" | "summary" => is_meant_on_node(fact, stead, kubernetes),
-        "probe" | "hook" if fact == "parent" => stead == "inside",
+        "exec" | "probe" | "hook" if fact == "parent" => stead == "inside",
         _ => is_meant_in_container(fact, stead, kubernetes) || is_of_this_peer(fact, stead),
     }
 }
@@ -72,7 +72,9 @@ fn is_meant_on_node(field: &str, stead: &str, kubernetes: &str) -> bool {
     match field {
         "status.capacity.pods" | "status.allocatable.pods" => stead == "250",
         "status.images" => stead == "absent",
-        _ if field.contains(".psi.") => stead == "absent",
+        _ if field.contains(".psi.") || field.ends_with(".io.time") => stead == "absent",
+        // Stead keeps a whole pod from swapping, and the kubelet only its containers.
+        "pods.swap.swapAvailableBytes" => kubernetes == "absent",
         // containerd 1.6 reports none.
         _ if field.starts_with("status.features.") || field.starts_with("status.runtimeHandlers.") => {
             kubernetes == "absent"
