@@ -69,6 +69,13 @@ fn a_kubelet_configuration_and_limits_reach_containers() {
     assert!(number("/node/fs/capacityBytes") > number("/node/runtime/imageFs/usedBytes"));
     assert!(number("/node/rlimit/maxpid") > number("/node/rlimit/curproc"));
 
+    // A terminal hangs up when its client is killed.
+    let session = "script -qec 'echo $$ >client; exec kubectl exec -it db -- sleep 777' /dev/null >/dev/null 2>&1 &";
+    cluster.sh(session).ok();
+    cluster.eventually("kubectl exec db -- ps | grep 'sleep 777'");
+    cluster.sh("kill -9 $(cat client)").ok();
+    cluster.eventually("kubectl exec db -- ps >list && ! grep 'sleep 777' list");
+
     // A start remembers the flags, and measures the storage of its pods at once.
     cluster.stead("down --keep-containers").ok();
     cluster.start("--max-pods none").ok();

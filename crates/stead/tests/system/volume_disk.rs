@@ -3,6 +3,18 @@
 use crate::cluster::Cluster;
 use crate::sets::{self, files, fill};
 
+const ON_DEVICE: &str = "---
+{apiVersion: v1, kind: PersistentVolume, metadata: {name: d}, spec: {storageClassName: d, accessModes: [ReadWriteOnce],
+ capacity: {storage: 1Mi}, local: {path: DEVICE},
+ nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/os, operator: Exists}]}]}}}}
+---
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: d},
+ spec: {storageClassName: d, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}
+---
+{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {volumes: [{name: d, persistentVolumeClaim: {claimName: d}}],
+ containers: [{name: c, image: 'box:1', volumeMounts: [{name: d, mountPath: /d}]}]}}
+";
+
 #[track_caller]
 fn refused(cluster: &Cluster, disk: &str, why: &str) {
     let said = cluster.start(&format!("--volume-disk {disk}")).fails();
@@ -54,8 +66,17 @@ fn only_an_empty_device_is_formatted() {
     refused(cluster, device, "is not empty: it has ext4");
     refused(cluster, "$PWD/disk", "is no block device");
     cluster.sh(&format!("wipefs -a {device}")).ok();
+    refused(cluster, device, "is not empty: it has data of an unknown kind");
+    cluster.sh(&format!("truncate -s 100M disk && losetup -c {device}")).ok();
+    refused(cluster, device, "has 100Mi, and XFS needs 300Mi");
+    cluster.sh(&format!("truncate -s 400M disk && losetup -c {device}")).ok();
+    cluster.sh(&format!("dd if=/dev/zero of={device} bs=1M count=64 conv=fsync")).ok();
     cluster.start(&format!("--volume-disk {device}")).ok();
     cluster.sh("df data/nodes/node-0/volumes").says(device);
+    crate::servers::load_image(cluster, "data");
+    cluster.feed("kubectl apply -f -", &ON_DEVICE.replace("DEVICE", device)).ok();
+    cluster.event("own volumes or data");
     cluster.stead("delete").ok();
     assert_eq!(cluster.sh(&format!("wipefs {device}")).ok(), "");
+    cluster.sh(&format!("cmp -n 64M /dev/zero {device}")).ok();
 }
