@@ -241,10 +241,9 @@ fn process(config: &Value, request: &ExecRequest) -> Value {
     if request.tty
         && let Some(env) = process["env"].as_array_mut()
     {
-        let has_term = env.iter().any(|e| e.as_str().is_some_and(|e| e.starts_with("TERM=")));
-        if !has_term {
-            env.push(json!("TERM=xterm"));
-        }
+        // As with containerd, this replaces the container's own value.
+        env.retain(|variable| !variable.as_str().is_some_and(|text| text.starts_with("TERM=")));
+        env.push(json!("TERM=xterm"));
     }
     process
 }
