@@ -187,6 +187,7 @@ pub fn show_observation(observation: &Observation) -> String {
         Observation::ImageRemoved { .. }
         | Observation::PullProgress { .. }
         | Observation::Formatted { .. }
+        | Observation::Warning { .. }
         | Observation::DirectoryDeleted { .. }
         | Observation::DirectoryCopied { .. }
         | Observation::PodsOnDisk(_)
