@@ -88,6 +88,11 @@ pub fn write(asked: &Flags, url: &str) -> Result<()> {
     let (access, _) = open(&asked.cluster.data_dir, url, asked.credentials.as_deref(), is_new)?;
     ensure!(access.mode != Mode::ReadOnly, "{url} is read-only for this cluster");
     let retention = retention_of(asked);
+    if retention.is_some() && access.mode == Mode::AppendOnly {
+        complain!(
+            "stead: this cluster may only append, so the --keep rules take effect at the next `stead backup --prune`"
+        );
+    }
     during("waiting for a pruning to end", |watcher| access.run::<()>(&Task::AwaitPruning, watcher))?;
     let made: Made =
         during("writing the backup", |watcher| session.call(&Order::BackUpCluster { access, retention }, watcher))?;
@@ -157,7 +162,7 @@ pub fn verify(asked: &Flags, url: &str) -> Result<()> {
     }
     ensure!(
         report.summary().is_none(),
-        "repository {url}: it is damaged: {} of {} backups cannot be restored whole; write a new backup, then --forget these",
+        "repository {url}: it is damaged: {} of {} backups cannot be restored whole; a new backup may mend them, so write one and verify again",
         report.damaged.len(),
         backups.len()
     );

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use rustic_core::Id;
+use rustic_core::repofile::BlobType;
 use serde::{Deserialize, Serialize};
 
 use crate::audit::Audit;
 use crate::backend::path_in;
 use crate::catalog::{Backup, Snapshots};
 use crate::failure::damage;
-use crate::index::{CORRUPT_PACKS, Index, Pack, State};
+use crate::index::{Blob, CORRUPT_PACKS, Index, Pack, State};
 use crate::open::Opened;
 use crate::parallel;
 
@@ -88,4 +89,14 @@ pub fn check(opened: &Opened, part: u32, parts: u32, may_write: bool) -> Result<
 /// Keeps all later backups, of any cluster, from building on this pack.
 pub fn note_corrupt(opened: &Opened, pack: &Id) -> Result<()> {
     opened.backend.write(&path_in(CORRUPT_PACKS, pack), format!("{:.0}\n", jiff::Timestamp::now()).into_bytes())
+}
+
+/// For data that a restore has found corrupt, so that the next backup need not wait for a check to store it again.
+pub fn note_packs_of(opened: &Opened, id: Id) -> Result<()> {
+    for (pack, _) in Index::read(opened)?.copies(Blob { kind: BlobType::Data, id }) {
+        if pack.state < State::Corrupt && !pack.is_intact(opened)? {
+            note_corrupt(opened, &pack.entry.id)?;
+        }
+    }
+    Ok(())
 }

@@ -22,11 +22,13 @@ pub enum Kind {
 pub struct Failure {
     pub kind: Kind,
     pub message: String,
+    #[serde(skip)]
+    pub corrupt_data: Option<rustic_core::Id>,
 }
 
 impl Kind {
     pub fn error(self, message: impl Into<String>) -> anyhow::Error {
-        Failure { kind: self, message: message.into() }.into()
+        Failure { kind: self, message: message.into(), corrupt_data: None }.into()
     }
 
     pub fn of(error: &anyhow::Error) -> Kind {
@@ -56,7 +58,8 @@ impl Failure {
             }
             None => format!("{error:#}"),
         };
-        Failure { kind: Kind::of(error), message }
+        let corrupt_data = error.downcast_ref::<Failure>().and_then(|failure| failure.corrupt_data);
+        Failure { kind: Kind::of(error), message, corrupt_data }
     }
 }
 

@@ -141,9 +141,10 @@ fn fetch_pieces(
         let data =
             repository.cat_blob(BlobType::Data, &blob.to_hex()).ok().filter(|data| crate::cipher::id_of(data) == *blob);
         // A failure of the storage is reported in place of this.
-        let data = data.ok_or_else(|| {
-            crate::Kind::Damaged
-                .error(format!("it is damaged: blob {blob} is corrupt; `stead backup --verify` names the backups"))
+        let data = data.ok_or_else(|| crate::failure::Failure {
+            kind: crate::Kind::Damaged,
+            message: format!("it is damaged: blob {blob} is corrupt; `stead backup --verify` names the backups"),
+            corrupt_data: Some(*blob),
         })?;
         for (at, block) in
             (offset..).step_by(HOLE_BYTES).zip(data.chunks(HOLE_BYTES)).filter(|(_, block)| !zeros.starts_with(block))

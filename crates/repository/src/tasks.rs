@@ -14,7 +14,7 @@ use stead_io::channel::Meter;
 use crate::access::{Access, Key, Mode};
 use crate::audit::Audit;
 use crate::catalog::{Backup, Snapshots};
-use crate::failure::Kind;
+use crate::failure::{Failure, Kind};
 use crate::index::{Index, State};
 use crate::lock::{self, Lock, Sharing};
 use crate::open::Opened;
@@ -80,6 +80,17 @@ pub enum Task {
 pub(crate) fn perform(access: &Access, task: Task, meter: &Arc<Meter>) -> Result<Value> {
     let may_create = matches!(task, Task::Open { may_create: true }) && access.mode != Mode::ReadOnly;
     let opened = &Opened::new(access, may_create, meter)?;
+    let outcome = perform_in(opened, access, task);
+    let corrupt_data = outcome.as_ref().err().and_then(|error| Failure::of(error).corrupt_data);
+    if let Some(id) = corrupt_data.filter(|_| access.mode != Mode::ReadOnly) {
+        // The first error is the one to report.
+        let _ = check::note_packs_of(opened, id);
+    }
+    outcome
+}
+
+fn perform_in(opened: &Opened, access: &Access, task: Task) -> Result<Value> {
+    let meter = &opened.meter;
     let lock_to_write = || match access.mode {
         Mode::ReadOnly => Err(Kind::Refused.error("it is read-only for this cluster")),
         _ => Lock::take(opened, Sharing::Shared, LOCK_WAIT),

@@ -270,3 +270,14 @@ fn a_drill_writes_nothing_if_its_data_does_not_fit() {
     assert_eq!(fixture.sh("ls -A small; umount small"), "");
     assert!(format!("{:#}", outcome.unwrap_err()).contains("no room for the copy: it needs 3 MiB"));
 }
+
+#[test]
+fn no_backup_builds_on_data_that_a_restore_has_found_corrupt() {
+    let fixture = Fixture::new();
+    fixture.sh("head -c 100k /dev/urandom > volume/large");
+    let first = fixture.back_up("db");
+    fixture.sh(&format!("echo rotten | dd of={} seek=9 conv=notrunc", fixture.largest_pack(BlobType::Data)));
+    assert_eq!(Kind::of(&fixture.restore(&first).unwrap_err()), Kind::Damaged);
+    fixture.restore(&fixture.back_up("db")).unwrap();
+    fixture.restore(&first).unwrap();
+}
