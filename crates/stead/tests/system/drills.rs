@@ -55,6 +55,10 @@ fn a_drill_proves_a_backup_in_isolation_and_leaves_nothing() {
     assert_eq!(sets::take_log(cluster, "db"), "", "no drill has written to the node's directory");
 
     cluster.kubectl("delete secret pw").ok();
+    apply("SetBackup", "bare", json!({"statefulSet": "db"}));
+    cluster.wait("setbackup/bare", "condition=Ready");
+    let said = cluster.stead("backup --drill bare").fails();
+    assert!(said.contains(r#"secret "pw" not found; the backup does not have it"#), "{said}");
     apply(
         "SetRestore",
         "copy",

@@ -24,7 +24,9 @@ use super::{contents, on_refusal, refusal};
 use crate::controllers::storage::volume::directory;
 use crate::controllers::storage::volume::search::promised;
 use crate::facts::backup::{drill_of, phase, schedule_of, set_of};
-use crate::facts::names::{CLAIM, NAMESPACE, NETWORK_POLICY, POD, SET_BACKUP, SET_RESTORE, STATEFUL_SET};
+use crate::facts::names::{
+    CLAIM, CONFIG_MAP, NAMESPACE, NETWORK_POLICY, POD, SECRET, SET_BACKUP, SET_RESTORE, STATEFUL_SET,
+};
 use crate::facts::{self, cluster, list};
 use crate::index::BackupState;
 use crate::index::links::Link;
@@ -213,11 +215,14 @@ impl<'a> Drill<'a> {
         self.plan.wake(facts::after(view.now, LOOK_EVERY_SECONDS));
         let Some(restore) = restore else { return self.prepare() };
         check_volumes(&view, &namespace)?;
+        if let Some(why) = restore.value()["status"]["repositoryError"].as_str() {
+            return Err(why.into());
+        }
         if phase(restore) == "Failed" {
             return Err(hindrances(&view, restore));
         }
         if !is_restored {
-            return Ok(());
+            return check_configuration(&view, &namespace);
         }
         if self.state("phase") == Some("Restoring") {
             self.set_state("phase", json!("Checking"));
@@ -282,6 +287,28 @@ fn check_volumes(view: &View, namespace: &str) -> Result<(), String> {
         }
         if let Some(node) = directory::node_of(view, volume).filter(|node| sandbox::has_disk_pressure(node)) {
             return Err(format!("no room: node {} has disk pressure", node.key.name));
+        }
+    }
+    Ok(())
+}
+
+/// Nobody will create a Secret or a ConfigMap that a pod waits for.
+fn check_configuration(view: &View, namespace: &str) -> Result<(), String> {
+    for pod in view.list(POD, namespace) {
+        let events = lookup::events_about(view, pod);
+        for (kind, name) in stead_kinds::pod::references(&pod.view()) {
+            // A reference may be optional, so the node's word counts.
+            let complaint = format!("{} {name:?} not found", kind.trim_end_matches('s'));
+            let is_awaited = events
+                .iter()
+                .any(|event| event.value()["message"].as_str().is_some_and(|text| text.contains(&complaint)));
+            if [SECRET, CONFIG_MAP].contains(&kind)
+                && name != "kube-root-ca.crt"
+                && is_awaited
+                && view.get(kind, namespace, &name).is_none()
+            {
+                return Err(format!("{}: {complaint}; the backup does not have it", pod.key.name));
+            }
         }
     }
     Ok(())
