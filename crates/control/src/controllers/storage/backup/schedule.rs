@@ -13,7 +13,7 @@ use stead_kinds::defaulting::put;
 
 use super::{API_VERSION, on_refusal, show};
 use crate::facts::backup::{SCHEDULE, phase};
-use crate::facts::names::SET_BACKUP;
+use crate::facts::names::{REPOSITORY, SET_BACKUP};
 use crate::facts::{self, cluster};
 use crate::index::BackupState;
 use crate::plan::{Plan, View};
@@ -24,6 +24,7 @@ const HEALTHY: &str = "Healthy";
 /// A backup hangs if it has not begun after the first time, or not ended after the second.
 const BEGINS_WITHIN_SECONDS: i64 = 60;
 const ENDS_WITHIN_SECONDS: i64 = 3600;
+const LOOK_AGAIN_SECONDS: i64 = 10;
 
 pub fn reconcile(view: &View, object: &Object) -> Plan {
     let (mut plan, mut value, key) = (Plan::none(), object.value(), &object.key);
@@ -83,12 +84,27 @@ pub fn reconcile(view: &View, object: &Object) -> Plan {
     }
     let ended = states[1..].iter().filter_map(|state| made(*state).next_back()).max().and_then(|key| view.at(key));
     let hanging = unfinished.and_then(|key| view.at(key)).filter(|backup| hangs(view, backup, &mut plan));
-    let health = health(view, hanging.or(ended).map(|backup| &**backup));
+    let mut health = health(view, hanging.or(ended).map(|backup| &**backup));
+    if let Some(why) = newest.is_none().then(|| missing_reference(view, object)).flatten() {
+        health["status"] = json!("False");
+        health["message"] = json!(why);
+        plan.wake(facts::after(view.now, LOOK_AGAIN_SECONDS));
+    }
     let trouble = health["message"].as_str().filter(|_| health["status"] == "False").map(str::to_owned);
     set_health(&mut value, health);
     let message = trouble.or(unfinished.map(|one| format!("backup {} is not finished", one.name)));
     show(view, object, value, "Scheduled", message, &mut plan);
     plan
+}
+
+/// A wrong name shows at once, and not only on the night of the first backup.
+fn missing_reference(view: &View, schedule: &Object) -> Option<String> {
+    let spec = &schedule.value()["spec"];
+    if view.at(&facts::backup::set_of(schedule)).is_none() {
+        return Some(format!("statefulset {} not found", spec["statefulSet"]));
+    }
+    let name = spec["repository"].as_str()?;
+    view.get(REPOSITORY, "", name).is_none().then(|| format!("backuprepository {name:?} not found"))
 }
 
 fn set_health(schedule: &mut Value, health: Value) {

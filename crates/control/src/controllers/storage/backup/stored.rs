@@ -73,6 +73,8 @@ pub(super) fn sync_backup(view: &View, backup: &Object, plan: &mut Plan) {
             if trouble.is_some() { "Unavailable" } else { "Ready" },
             trouble.or_else(|| contents::left_out(&value["status"])),
         )
+    } else if facts::cluster::is_suspended(view.snapshot, backup) {
+        ("Failed", Some("it was under way in the backup that this cluster is restored from".into()))
     } else if let Some(why) = error.or(repository.err()).or_else(|| snapshots::trouble(view, backup)) {
         plan.note(Note::warning(&backup.key, "BackupFailed", &why));
         ("Failed", Some(why))
