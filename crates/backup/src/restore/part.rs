@@ -85,7 +85,10 @@ impl<'a> Part<'a> {
     fn select(api: Api<'a>, backup: &Contents, namespace: &str, labels: &LabelSelector) -> Result<Part<'a>> {
         let original = backup.renamed_from.as_deref().unwrap_or(namespace);
         let Selection { chosen: objects, derived } = selection::select(&backup.objects, namespace, labels);
-        ensure!(!objects.is_empty(), "the backup has nothing like that in namespace {original}");
+        ensure!(
+            !objects.is_empty(),
+            "the backup has nothing like that in namespace {original}; an older backup may have it"
+        );
         let claims = objects.iter().filter(|(key, _)| key.kind == CLAIM);
         let sources: BTreeMap<Key, _> =
             claims.map(|(key, claim)| (key.clone(), claims::source(api, backup, key, claim))).collect();

@@ -94,7 +94,11 @@ fn is_derived(all: &Objects, key: &Key, object: &Value) -> bool {
                     .get(&Key::new(SERVICE, &key.namespace, &key.name))
                     .is_some_and(|one| one["spec"]["selector"].is_object())
         }
-        SECRET | CONFIG_MAP => false,
+        // The copies that a SetBackup keeps come back only with it.
+        SECRET | CONFIG_MAP => owner.filter(|owner| owner["apiVersion"] == "stead.local/v1").is_some_and(|owner| {
+            let backup = all.get(&Key::new(SET_BACKUP, &key.namespace, owner["name"].as_str().unwrap_or_default()));
+            owner["kind"] != "SetBackup" || backup.is_none_or(|one| reason_to_leave_out(SET_BACKUP, one).is_some())
+        }),
         POD | JOB | REPLICA_SET | ENDPOINT_SLICE => owner.is_some(),
         kind => DERIVED.contains(&kind) || is_built_in(object) && owner.is_some_and(is_built_in),
     }

@@ -1,10 +1,10 @@
 //! A backup of a cluster in a repository, opened for a restore.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::Path;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use stead_cli::complain;
 use stead_cli::flags::Restore;
 use stead_control::facts::cluster;
@@ -26,9 +26,14 @@ impl Stored {
     pub fn open(asked: &Restore, url: &str, record: &Path) -> Result<Stored> {
         let (access, mut backups) =
             repository::open(&asked.cluster.data_dir, url, asked.credentials.as_deref(), false)?;
+        let names: BTreeMap<String, String> =
+            backups.iter().map(|backup| (backup.cluster.id.clone(), backup.cluster.name.clone())).collect();
         backups.retain(|backup| backup.set.is_empty());
         backups.retain(|backup| asked.backup.iter().all(|name| [&backup.name, &backup.id].contains(&name)));
         attribute(&access, &mut backups, record)?;
+        for cluster in backups.iter_mut().map(|backup| &mut backup.cluster).filter(|cluster| cluster.name.is_empty()) {
+            cluster.name = names.get(&cluster.id).cloned().unwrap_or_default();
+        }
         choose_cluster(asked, url, &mut backups)?;
         let backup = backups.iter().rfind(|backup| asked.backup.is_some() || backup.is_whole());
         let backup = backup.with_context(|| {
@@ -61,7 +66,15 @@ impl Stored {
 
 /// Keeps the backups of one cluster, or fails if the user has to choose.
 pub fn choose_cluster(asked: &Restore, url: &str, backups: &mut Vec<Backup>) -> Result<()> {
-    backups.retain(|backup| asked.of_cluster.iter().all(|name| backup.cluster.is_called(name)));
+    if let Some(name) = asked.of_cluster.as_ref().filter(|_| !backups.is_empty()) {
+        let known: BTreeSet<String> = backups.iter().map(|backup| backup.cluster.label()).collect();
+        backups.retain(|backup| backup.cluster.is_called(name));
+        ensure!(
+            !backups.is_empty(),
+            "{url} has no such backup of cluster {name}, only of {}",
+            Vec::from_iter(known).join(", ")
+        );
+    }
     let running = asked.namespace.as_ref().and_then(|_| identity::of_running(&asked.cluster.data_dir).ok());
     keep_one_cluster(backups, running.as_ref()).map_err(|error| anyhow!("{url}: {error}; choose one with --cluster"))
 }
