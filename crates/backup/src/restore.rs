@@ -27,6 +27,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use stead_cli::complain;
 use stead_cli::flags::{DATA_DIR, Restore};
+use stead_cli::lifecycle::UNFINISHED_RESTORE;
 use stead_disk::exported;
 use stead_host::copy::sync_file_systems;
 use stead_host::workspace::{self, Workspace};
@@ -84,10 +85,13 @@ pub fn run(asked: &Restore) -> Result<()> {
     ensure!(turn.try_lock().is_ok(), "another restore into {name} is under way");
     remove_leftovers(data_dir)?;
     ensure!(is_unused(data_dir, MOUNT_DEPTH), "{name} is not empty; name another directory with --data-dir");
-    let (backup, completeness) = unpack(asked, disk.as_ref()).inspect_err(|_| {
+    fs::File::create(data_dir.join(UNFINISHED_RESTORE))?;
+    let outcome = unpack(asked, disk.as_ref()).inspect_err(|_| {
         let _ = remove_leftovers(data_dir);
         remove_empty_directories(data_dir);
-    })?;
+    });
+    let _ = fs::remove_file(data_dir.join(UNFINISHED_RESTORE));
+    let (backup, completeness) = outcome?;
     backup.manifest.volumes.iter().filter(|volume| volume.is_notable()).for_each(|volume| complain!("stead: {volume}"));
     if !backup.manifest.has_volumes && backup.objects.keys().any(|key| key.kind == stead_control::names::VOLUME) {
         complain!(
@@ -101,8 +105,11 @@ pub fn run(asked: &Restore) -> Result<()> {
 
 /// Whether a directory has nothing but empty directories, down to a depth.
 fn is_unused(directory: &Path, depth: usize) -> bool {
-    let is_empty =
-        |entry: fs::DirEntry| entry.file_name() == "lost+found" || depth > 0 && is_unused(&entry.path(), depth - 1);
+    let is_empty = |entry: fs::DirEntry| {
+        entry.file_name() == "lost+found"
+            || entry.file_name() == UNFINISHED_RESTORE
+            || depth > 0 && is_unused(&entry.path(), depth - 1)
+    };
     fs::read_dir(directory).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(is_empty)))
 }
 

@@ -95,6 +95,19 @@ pub fn has_cluster(data_dir: &Path) -> bool {
     data_dir.join("store").exists() || has_joined(data_dir) || description(data_dir)["etcd"].is_object()
 }
 
+/// A file in the data directory for as long as `stead restore` fills that.
+pub const UNFINISHED_RESTORE: &str = "restore.unfinished";
+
+/// A start would make an empty cluster where its owner expects the restored one.
+pub fn refuse_unfinished_restore(data_dir: &Path) -> Result<()> {
+    anyhow::ensure!(
+        !data_dir.join(UNFINISHED_RESTORE).exists() || data_dir.join("cluster.json").exists(),
+        "a restore into {} has not finished; wait for it, or run `stead restore` again. For an empty cluster, remove {UNFINISHED_RESTORE} there",
+        data_dir.display()
+    );
+    Ok(())
+}
+
 fn description(data_dir: &Path) -> stead_json::Value {
     serde_json::from_slice(&fs::read(data_dir.join("cluster.json")).unwrap_or_default()).unwrap_or_default()
 }
@@ -125,6 +138,7 @@ fn start(up: &Up) -> Result<()> {
 
 /// The same with the flags as words.
 pub fn start_with(data_dir: &Path, flags: &[String]) -> Result<()> {
+    refuse_unfinished_restore(data_dir)?;
     let name = format!("stead-up-{}", std::process::id());
     let listener =
         UnixListener::bind_addr(&SocketAddr::from_abstract_name(&name)?).context("listen for the server's news")?;

@@ -32,6 +32,9 @@ pub fn main(flags: &[String]) -> ExitCode {
 }
 
 fn perform(options: &Options, task: Task) -> Result<()> {
+    if matches!(task, Task::Run) {
+        stead_cli::lifecycle::refuse_unfinished_restore(&options.data_dir)?;
+    }
     match task {
         Task::Help => {
             tell!(

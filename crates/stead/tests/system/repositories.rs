@@ -190,6 +190,12 @@ fn a_restored_copy_leaves_the_backups_of_its_original_alone() {
     let spec = json!({"statefulSet": "db", "repository": "disk", "schedule": "@every 3s", "keep": 1});
     cluster.apply(&object("SetBackup", "often", spec));
     cluster.wait("setbackup/often", "condition=Healthy");
+    cluster.apply(&object(
+        "SetBackup",
+        "typo",
+        json!({"statefulSet": "db", "repository": "dsk", "schedule": "@every 99h"}),
+    ));
+    shows(cluster, "setbackup typo", "dsk. not found");
     let forged = json!({"apiVersion": "stead.local/v1", "kind": "SetBackup", "spec": {"statefulSet": "db", "repository": "disk"},
         "metadata": {"name": "mine", "annotations": {"stead.local/schedule": "often"}}});
     refuses(cluster.feed("kubectl --as tenant create -f -", &forged.to_string()).fails(), "only its schedule may");
@@ -198,6 +204,9 @@ fn a_restored_copy_leaves_the_backups_of_its_original_alone() {
     let original = format!("shop/{:.8}", cluster.value("namespace kube-system", "{.metadata.uid}"));
 
     cluster.stead("delete").ok();
+    cluster.sh("mkfifo stalled; stead restore stalled --data-dir data & until [ -e data/restore.unfinished ]; do sleep 0.1; done; kill -9 $!; wait").ok();
+    refuses(cluster.start("").fails(), "has not finished");
+    refuses(cluster.stead("server").fails(), "has not finished");
     restore("--data-dir data 2>&1").says("--take-over");
     cluster.start("").ok();
     shows(cluster, "setbackup often", "Suspended: .*--take-over");
