@@ -189,8 +189,12 @@ impl Unpacked<'_> {
 fn unpack(asked: &Restore, disk: Option<&Disk>) -> Result<(Contents, Result<()>)> {
     let data_dir = &asked.cluster.data_dir;
     xfs_disk::prepare(&data_dir.canonicalize()?, disk, &[], false).context("--volume-disk")?;
-    let mut unpacked =
-        Unpacked { data_dir, workspace: Workspace::create(data_dir)?, moves: Vec::new(), changes: Changes::default() };
+    let mut unpacked = Unpacked {
+        data_dir,
+        workspace: Workspace::create(data_dir)?,
+        moves: Vec::new(),
+        changes: Changes { is_new_machine: true, ..Changes::default() },
+    };
     let record = unpacked.workspace.directory().join(RECORD);
     let (statics, completeness, contents) = if let Some(url) = url_in(&asked.file) {
         let stored = Stored::open(asked, url, &record)?;

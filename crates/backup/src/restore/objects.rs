@@ -32,17 +32,20 @@ pub struct Changes {
     pub heir: Option<String>,
     /// For a reset: the store goes on from this revision, and no pod is ready.
     pub restart_at: Option<u64>,
+    /// Whether no container of the cluster has ever run in this data directory.
+    pub is_new_machine: bool,
 }
 
 pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
-    let (lines, mut lost) = (|| File::open(file).map(|file| BufReader::new(file).lines()), BTreeSet::new());
-    for line in lines()?.skip(1).take_while(|_| changes.heir.is_some()) {
+    let (lines, mut joined) = (|| File::open(file).map(|file| BufReader::new(file).lines()), BTreeSet::new());
+    for line in lines()?.skip(1).take_while(|_| changes.is_new_machine) {
         let (key, json) = exported::object_of(&line?)?;
         if key.kind == NODE && changes.heir.as_deref() != Some(&key.name) {
             let node: Value = serde_json::from_slice(&json.unwrap_or_default())?;
-            lost.extend(node["metadata"]["labels"].get(JOINED).map(|_| key.name.to_string()));
+            joined.extend(node["metadata"]["labels"].get(JOINED).map(|_| key.name.to_string()));
         }
     }
+    let lost = if changes.heir.is_some() { joined.clone() } else { BTreeSet::new() };
     // A reset leaves the same cluster in its place.
     let renewal = changes.restart_at.is_none().then(Renewal::new).transpose()?;
     let mut has_repositories = false;
@@ -59,7 +62,7 @@ pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
         has_repositories |= object.as_ref().is_some_and(|(key, _)| key.kind == REPOSITORY);
         let is_concerned = |kind: &str| {
             [NAMESPACE, VOLUME, VOLUME_MOVE].contains(&kind)
-                || kind == POD && changes.restart_at.is_some()
+                || kind == POD && (changes.restart_at.is_some() || changes.is_new_machine)
                 || !lost.is_empty() && [SNAPSHOT_CONTENT, POD, NODE, CSI_NODE, LEASE].contains(&kind)
         };
         let Some((key, Some(json))) = object.filter(|(key, _)| is_concerned(key.kind)) else {
@@ -70,6 +73,9 @@ pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
             if let Some(renewal) = renewal.as_ref().filter(|_| key == cluster::key()) {
                 renewal.apply(&mut value);
             }
+            if key.kind == POD && changes.is_new_machine {
+                withdraw_readiness(&mut value, &joined);
+            }
             writeln!(out, "{}{value}}}", &line[..line.len() - json.len() - 1])?;
         }
     }
@@ -78,6 +84,19 @@ pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
         complain!("stead: backups into repositories are {}", cluster::SUSPENSION);
     }
     Ok(fs::rename(fresh, file)?)
+}
+
+/// `stead up --wait` would take the readiness in the backup for the present. Pods on other machines may still run.
+fn withdraw_readiness(pod: &mut Value, joined: &BTreeSet<String>) {
+    let is_here = pod["spec"]["nodeName"].as_str().is_some_and(|node| !joined.contains(node));
+    if !is_here || pod["status"]["containerStatuses"][0]["containerID"].is_null() {
+        return;
+    }
+    for condition in pod["status"]["conditions"].as_array_mut().into_iter().flatten() {
+        if matches!(condition["type"].as_str(), Some("Ready" | "ContainersReady")) {
+            condition["status"] = json!("False");
+        }
+    }
 }
 
 /// `None` leaves the object out.

@@ -208,7 +208,8 @@ fn a_restored_copy_leaves_the_backups_of_its_original_alone() {
     refuses(cluster.start("").fails(), "has not finished");
     refuses(cluster.stead("server").fails(), "has not finished");
     restore("--data-dir data 2>&1").says("--take-over");
-    cluster.start("").ok();
+    refuses(cluster.start("--wait --wait-timeout 2s").fails(), "db");
+    crate::images::load(cluster, &crate::images::busybox("box:1"));
     shows(cluster, "setbackup often", "Suspended: .*--take-over");
     shows(cluster, "backuprepository disk", "Ready: .*suspended");
     let of_original = || list().matches(&original).count();
