@@ -161,7 +161,11 @@ pub fn verify(asked: &Flags, url: &str) -> Result<()> {
         complain!("stead: {finding}");
     }
     ensure!(
-        report.summary().is_none(),
+        report.unreadable.is_empty() || !report.damaged.is_empty(),
+        "repository {url}: it is damaged: put these files back, or remove them; all listed backups are whole"
+    );
+    ensure!(
+        report.damaged.is_empty(),
         "repository {url}: it is damaged: {} of {} backups cannot be restored whole; a new backup may mend them, so write one and verify again",
         report.damaged.len(),
         backups.len()

@@ -136,7 +136,7 @@ impl BucketAccess {
         let usual = optional("AWS_ENDPOINT_URL").unwrap_or(format!("https://s3.{region}.amazonaws.com"));
         let (endpoint, path) = split_endpoint(place, usual);
         let (name, prefix) = path.split_once('/').unwrap_or((path, ""));
-        ensure!(!name.is_empty(), "s3:{place} names no bucket; write {FORMS}");
+        ensure!(!name.is_empty() && !endpoint.ends_with("://"), "s3:{place} names no bucket; write {FORMS}");
         let lookup = match optional("STEAD_BUCKET_LOOKUP").as_deref() {
             None | Some("auto") => Lookup::Auto,
             Some("path") => Lookup::Path,

@@ -9,7 +9,7 @@ use rustic_core::repofile::{ConfigFile, KeyFile, MasterKey};
 use rustic_core::{ConfigOptions, Credentials, FileType, Id, KeyOptions, OpenStatus, Repository};
 use stead_io::channel::Meter;
 
-use crate::access::{Access, Key};
+use crate::access::{Access, Key, Location};
 use crate::backend::{Backend, CONFIG, path_in};
 use crate::cipher::Cipher;
 use crate::failure::Kind;
@@ -39,6 +39,9 @@ impl Opened {
             match &access.key {
                 Key::Password(password) if may_create && access.id.is_none() => {
                     create(&backend, access.spelling.readings(password)[0])?
+                }
+                _ if matches!(access.location, Location::Bucket(_)) => {
+                    bail!("there is no repository at this path of the bucket")
                 }
                 _ => bail!("there is no repository; a directory has to be mounted on each machine with volumes"),
             }
