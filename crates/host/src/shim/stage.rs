@@ -34,9 +34,13 @@ pub fn with<T>(
     // libcontainer records this path, and each exec reads the real `config.json` from it.
     let bundle = fs::canonicalize(bundle)?;
     let home = File::open("/proc/self/ns/mnt")?;
+    let root = File::open("/")?;
     sys::unshare(libc::CLONE_NEWNS)?;
     let created = build(&bundle, spec, cgroups).and_then(|()| create(&bundle));
     sys::setns(home.as_fd(), libc::CLONE_NEWNS)?;
+    // `setns` goes to the namespace's root, which is not Stead's if that runs in a chroot.
+    rustix::process::fchdir(&root)?;
+    std::os::unix::fs::chroot(".")?;
     created
 }
 
