@@ -22,6 +22,8 @@ const READERS: usize = 8;
 /// Blocks of this size that are all zeros become holes.
 const HOLE_BYTES: usize = 64 << 10;
 const DEPTH_MAX: usize = 300;
+/// Small files wait for the sync at the end, which merges their writes.
+const WRITE_BACK_BYTES_MIN: usize = 256 << 10;
 
 pub type Repository = rustic_core::Repository<IndexedFullStatus>;
 
@@ -152,7 +154,9 @@ fn fetch_pieces(
             room.take(repeats * block.len() as u64)?;
             (0..repeats).try_for_each(|repeat| file.write_all_at(block, at + repeat * data.len() as u64))?;
         }
-        stead_host::copy::begin_write_back(&file, offset, repeats * data.len() as u64);
+        if data.len() >= WRITE_BACK_BYTES_MIN {
+            stead_host::copy::begin_write_back(&file, offset, repeats * data.len() as u64);
+        }
         meter.add(repeats * data.len() as u64);
     }
     Ok(())
