@@ -20,6 +20,7 @@ workers() {
   done | sort -nk2 | tail -1
 }
 back_up() {
+  SERVER=$(stead status --data-dir a | grep -oP 'pid \K\d+')
   touch measuring; workers &
   timed "$1, stead" stead backup --data-dir a --to "local:$WORK/of-stead"
   rm measuring; wait $!
@@ -30,13 +31,19 @@ measure() {
   pgbench -c 4 -T 20 > /dev/null &
   sleep 2; stead backup --data-dir a --volumes - > /dev/null; wait $!
   stop; du -sh a/nodes/node-0/volumes/pvc-*; restic init -q
-  SERVER=$(stead status --data-dir a | grep -oP 'pid \K\d+')
   back_up "$1 first backup"
   start; pgbench -t 1000 > /dev/null; stop
   back_up "$1 next backup"
   timed "restore, stead" stead restore "local:$WORK/of-stead" --data-dir restored; rm -r restored
   timed "restore, restic" sh -c 'restic restore latest --target restored && sync -f restored'
   rm -r restored of-stead of-restic a/archives.json; start
+}
+small_files() {
+  local small; small=$(echo a/nodes/node-0/volumes/pvc-*)/small
+  mkdir "$small"; head -c 50M /dev/urandom | split -b 1K -a 4 - "$small/"; restic init -q
+  back_up "51,200 small files, first backup"
+  back_up "51,200 small files, next backup"
+  rm -r "$small" of-stead of-restic a/archives.json
 }
 clean_up() {
   set +e
@@ -72,7 +79,7 @@ spec:
       volumes: [$(for part in usr bin lib lib64 etc/passwd; do echo -n "{name: ${part#*/}, hostPath: {path: /$part}}, "; done)]
   volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 3Gi}}}}]
 END
-ready; pgbench -i -s "$SCALE"
+ready; small_files; pgbench -i -s "$SCALE"
 measure "$(findmnt -no FSTYPE -T .)"
 on a stead down --data-dir a > /dev/null; on a stead up --data-dir a --volume-disk 7Gi > /dev/null; ready
 measure volume-disk
