@@ -216,6 +216,8 @@ fn volume_move() -> Value {
         "phase": described("Pending, Copying, Waiting, Stopping, Finishing, Copied, Switching, and Moved, Failed or Skipped.", text()),
         "from": text(), "to": text(), "volumes": list(text()), "message": text(), "endTime": text(),
         "copiedBytes": {"type": "integer"}, "totalBytes": {"type": "integer"}, "hasStoppedPods": {"type": "boolean"},
+        "reached": described("How far the job has got: Nothing, FirstCopy, LastCopy or Installed.", text()),
+        "job": job(),
     });
     let fields = json!({"spec": immutable(object(&["namespace", "claim"], spec)), "status": object(&[], status)});
     described(
@@ -224,7 +226,18 @@ fn volume_move() -> Value {
     )
 }
 
+fn job() -> Value {
+    let bytes = json!({"type": "integer", "minimum": 0});
+    let kind = described("Unreachable, Busy, Transient, Damaged or Refused.", text());
+    let fields = json!({
+        "progress": described("The bytes that the job has transferred.", object(&[], json!({"done": bytes, "total": bytes}))),
+        "failure": described("Why its last attempt has failed.", object(&["kind", "message"], json!({"kind": kind, "message": text()}))),
+    });
+    described("The server's job that transfers the data.", object(&[], fields))
+}
+
 fn status(mut fields: Value) -> Value {
+    fields["job"] = job();
     fields["message"] = described("What it waits for, or why it failed.", text());
     fields["conditions"] = list(object(
         &[],

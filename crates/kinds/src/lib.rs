@@ -102,6 +102,7 @@ pub mod servicecidr;
 pub mod shipped;
 pub mod site;
 pub mod statefulset;
+pub mod stead;
 pub mod storageclass;
 pub mod validation;
 pub mod webhook;

@@ -75,7 +75,7 @@ fn change(subject: &Subject, latest: Phase, next: Phase, message: &str) -> Resul
     let attempt = || {
         let object = subject.current()?;
         ensure!(Move::of(&object).phase <= latest, "it has gone on meanwhile {message}");
-        let patch = json!({"metadata": {"resourceVersion": object.revision().to_string()}, "status": {"phase": next, "message": message}});
+        let patch = json!({"metadata": {"resourceVersion": object.revision().to_string()}, "status": {"phase": next, "message": message, "reached": if next == Phase::Copying { "Nothing" } else { "FirstCopy" }}});
         subject.server.write_as_leader(api::patch(&object.key, "status", patch))
     };
     (1..ATTEMPTS_MAX).fold(attempt(), |outcome, _| outcome.or_else(|_| attempt()))

@@ -4,6 +4,8 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use stead_api::{KindName, Object};
 
+use crate::stead::job::{FailureKind, JobStatus};
+
 pub const KIND: KindName = "volumemoves.stead.local";
 /// On a claim, or else on its volume: whether the volume follows its pod.
 pub const FOLLOW_POD: &str = "stead.local/follow-pod";
@@ -18,7 +20,7 @@ pub const FINALIZER: &str = "stead.local/volume-move";
 /// On a Node whose process can move volumes and send them to a repository. Simulated nodes and earlier releases do not have it.
 pub const TRANSFERS: &str = "stead.local/transfers-volumes";
 
-/// In the order in which they come. The comments say who ends each.
+/// In the order in which they come. Only the controller writes the phase. The comments say whose work ends each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Phase {
     /// The controller, when it has found the volumes and the target.
@@ -42,6 +44,19 @@ pub enum Phase {
     Skipped,
 }
 
+/// How far the server's job has got.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Milestone {
+    #[default]
+    Nothing,
+    /// The target's copy is close to the volume.
+    FirstCopy,
+    /// The last changes are on the target's disk.
+    LastCopy,
+    /// The target has given the copies their names.
+    Installed,
+}
+
 /// The status of a VolumeMove.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -55,6 +70,9 @@ pub struct Move {
     pub copied_bytes: u64,
     pub total_bytes: u64,
     pub has_stopped_pods: bool,
+    pub reached: Milestone,
+    #[serde(skip_serializing_if = "JobStatus::is_empty")]
+    pub job: JobStatus,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub end_time: Option<Timestamp>,
 }
@@ -66,6 +84,31 @@ impl Move {
 
     pub fn of_value(object: &stead_json::Value) -> Move {
         serde_json::from_slice(&object["status"].to_bytes()).unwrap_or_default()
+    }
+
+    /// Whether the job's failure ends the move. Once the volumes name the target, only a lost copy does.
+    pub fn has_job_failed(&self) -> bool {
+        self.job.failure.as_ref().is_some_and(|failure| match self.phase {
+            Phase::Switching => failure.kind == FailureKind::Damaged,
+            _ => !failure.kind.may_retry(),
+        })
+    }
+
+    /// Advances the phase by what the job has reported.
+    pub fn follow_job(&mut self) {
+        if self.phase == Phase::Pending || self.has_ended() {
+            return;
+        }
+        self.message = self.job.failure.as_ref().map(ToString::to_string).unwrap_or_default();
+        self.phase = match (self.phase, self.reached) {
+            _ if self.has_job_failed() => Phase::Failed,
+            (Phase::Copying, Milestone::FirstCopy) => Phase::Waiting,
+            // No pod is evicted while the job catches up after an interruption.
+            (Phase::Waiting, Milestone::Nothing) => Phase::Copying,
+            (Phase::Finishing, Milestone::LastCopy) => Phase::Copied,
+            (Phase::Switching, Milestone::Installed) => Phase::Moved,
+            (phase, _) => phase,
+        };
     }
 
     pub fn has_ended(&self) -> bool {

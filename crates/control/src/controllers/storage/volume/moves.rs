@@ -68,9 +68,10 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let claim = Key::new(CLAIM, namespace.unwrap_or_default(), claim.unwrap_or_default());
     let mut mover =
         Mover { view, object, claim, chosen: chosen.map(str::to_owned), state: before.clone(), plan: Plan::none() };
-    let outcome = match before.phase {
+    mover.state.follow_job();
+    let outcome = match mover.state.phase {
         _ if before.end_time.is_some() => return clean_up(view, object, &before),
-        _ if before.has_ended() => Ok(()),
+        _ if mover.state.has_ended() => Ok(()),
         Phase::Switching => mover.switching(),
         _ if object.meta.is_deleting() => Err((Phase::Failed, "it was cancelled".into())),
         Phase::Pending => mover.begin(),
