@@ -57,6 +57,8 @@ pub const NODE_LEASES: &str = "kube-node-lease";
 pub const INSTANCE: &str = "stead.local/instance";
 /// The annotation of [`NODE_LEASES`] with the id of a roll call in progress, and of each Lease with the last one that its node has answered.
 pub const ROLL_CALL: &str = "stead.local/roll-call";
+/// The annotation of [`NODE_LEASES`] with the id of the last roll call that has ended.
+pub const LAST_ROLL_CALL: &str = "stead.local/last-roll-call";
 /// The id begins with this if the objects are known to be older than they were, so that machines may be missing from them.
 pub const AFTER_RESTORE: &str = "restored-";
 
@@ -66,6 +68,12 @@ pub const SHARES_IMAGES: &str = "node-restriction.kubernetes.io/shares-images";
 
 pub fn roll_call(snapshot: &Snapshot) -> Option<&str> {
     snapshot.find("namespaces", "", NODE_LEASES)?.meta.annotation(ROLL_CALL)
+}
+
+/// Names the time since the latest roll call began. Within one epoch the objects never go back in time.
+pub fn epoch(snapshot: &Snapshot) -> &str {
+    let last = || snapshot.find("namespaces", "", NODE_LEASES)?.meta.annotation(LAST_ROLL_CALL);
+    roll_call(snapshot).or_else(last).unwrap_or_default()
 }
 
 /// Whether this hardware may be the node. It takes over from other hardware only when that is fenced and its fenced pods are deleted,

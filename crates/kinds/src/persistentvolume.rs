@@ -1,6 +1,7 @@
 //! PersistentVolume (V-04, V-11, V-24).
 
 pub mod directory;
+pub mod identity;
 pub mod moves;
 pub mod nfs;
 pub mod replicas;
@@ -93,8 +94,11 @@ impl Behavior for PersistentVolume {
         let spec = self.spec.as_ref().unwrap_or(&empty);
         // These volumes change their node, and with it their path.
         let annotations = old.and_then(|old| old.metadata.annotations.as_ref());
-        let may_move =
-            annotations.is_some_and(|all| all.contains_key(moves::SEALED) || all.contains_key(replicas::RECORD));
+        let marks = [moves::SEALED, replicas::RECORD, identity::ADOPT];
+        let is_marked = annotations.is_some_and(|all| marks.iter().any(|mark| all.contains_key(*mark)));
+        let old_copy = annotations.and_then(|all| all.get(identity::RECORD));
+        let new_copy = self.metadata.annotations.as_ref().and_then(|all| all.get(identity::RECORD));
+        let may_move = is_marked || old_copy.zip(new_copy).is_some_and(|(old, new)| old != new);
         let old = old.and_then(|old| old.spec.as_ref());
         if old == Some(spec) {
             return;

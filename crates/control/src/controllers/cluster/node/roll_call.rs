@@ -5,7 +5,7 @@
 
 use stead_api::{Key, Object};
 use stead_kinds::machine::{
-    AFTER_RESTORE, INSTANCE, REPLACE_AFTER_SECONDS, ROLL_CALL, has_joined, is_fenced, roll_call,
+    AFTER_RESTORE, INSTANCE, LAST_ROLL_CALL, REPLACE_AFTER_SECONDS, ROLL_CALL, has_joined, is_fenced, roll_call,
 };
 use stead_store::Event;
 
@@ -58,6 +58,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         if let Some(annotations) = value["metadata"]["annotations"].as_object_mut() {
             annotations.retain(|name, _| name.as_str() != ROLL_CALL);
         }
+        value["metadata"]["annotations"][LAST_ROLL_CALL] = id.into();
         plan.update(NAMESPACE, value);
     }
     plan

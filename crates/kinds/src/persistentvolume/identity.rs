@@ -1,0 +1,175 @@
+//! The identity that is stored beside each copy of a volume, and what nodes and the controller tell each other of it.
+//!
+//! A random token names the data. A copy is open, so that pods can write to it, or closed. A move closes the source
+//! and gives the same token to the target. A copy gets a new token when it is opened, and keeps the old one among its
+//! ancestors. So a closed copy has nothing that its descendants lack, and two copies that were both opened never
+//! supersede each other, whatever their generations are.
+
+use std::collections::BTreeMap;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use stead_api::Object;
+
+/// On a volume, by its node: the [`Record`].
+pub const RECORD: &str = "stead.local/identity";
+/// On a volume, by the controller: `EPOCH/TOKEN` of the newest data. Only a copy with that token is opened.
+pub const NEWEST: &str = "stead.local/newest-copy";
+/// On a volume, by the controller: why its pods wait, or where a diverged copy is.
+pub const NOTICE: &str = "stead.local/copy-notice";
+/// On a volume, by an administrator: the node whose copy is to be used, whatever other nodes have.
+pub const ADOPT: &str = "stead.local/adopt-copy";
+/// On the Lease of a node, by that node: the [`Report`] of copies that may have a rival elsewhere.
+pub const HELD: &str = "stead.local/volume-copies";
+/// On the Lease of a node, by the controller: the part of that report which the node is to delete.
+pub const SUPERSEDED: &str = "stead.local/superseded-copies";
+
+/// The directory beside the volumes of a node that has a file for each identity.
+pub const DIRECTORY: &str = ".identities";
+/// A copy that has missed more openings than this counts as diverged, and is kept.
+const ANCESTORS_MAX: usize = 32;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identity {
+    /// The uid of the PersistentVolume. It is empty until the node has seen that object.
+    pub uid: String,
+    /// `NAMESPACE/NAME`.
+    pub claim: String,
+    pub generation: u64,
+    /// It is empty if the origin of the data is unknown.
+    pub token: String,
+    /// The tokens of the data that this copy has grown from, the oldest first.
+    pub ancestors: Vec<String>,
+    pub state: State,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum State {
+    /// Pods may write to the copy.
+    #[default]
+    Open,
+    /// The copy is the source of a move, and has the final data of its token.
+    HandedOver { to: String },
+    /// The copy is the target of a move, and has the final data of its token.
+    Received,
+    /// The copy comes from a backup, so it may lack later writes under its token.
+    Restored,
+    /// The directory is missing.
+    Gone,
+}
+
+impl Identity {
+    /// The identity of data whose origin nobody has recorded.
+    pub fn unknown(state: State) -> Identity {
+        Identity { state, ..Identity::default() }
+    }
+
+    pub fn is_open(&self) -> bool {
+        self.state == State::Open
+    }
+
+    pub fn is_closed(&self) -> bool {
+        !matches!(self.state, State::Open | State::Gone)
+    }
+
+    /// Whether the copy has every write that was made under its token.
+    pub fn is_whole(&self) -> bool {
+        !matches!(self.state, State::Restored | State::Gone)
+    }
+
+    pub fn descends_from(&self, other: &Identity) -> bool {
+        !other.token.is_empty() && self.ancestors.contains(&other.token)
+    }
+
+    pub fn shares_token(&self, other: &Identity) -> bool {
+        !other.token.is_empty() && self.token == other.token
+    }
+
+    /// Whether this copy has every write that the other has.
+    pub fn covers(&self, other: &Identity) -> bool {
+        self.is_whole() && other.is_closed() && (self.descends_from(other) || self.shares_token(other))
+    }
+
+    /// Whether the older copy may be deleted. No two copies supersede each other, so the last one always stays.
+    pub fn supersedes(&self, older: &Identity) -> bool {
+        self.covers(older) && (self.descends_from(older) || !older.is_whole() || self.generation > older.generation)
+    }
+
+    /// The identity that the target of a move gets from this source.
+    pub fn successor(&self) -> Identity {
+        Identity { generation: self.generation.saturating_add(1), state: State::Received, ..self.clone() }
+    }
+
+    /// The identity under which pods go on writing.
+    pub fn opened(&self, token: String) -> Identity {
+        let step = match self.state {
+            State::Received => 0,
+            // The target of the failed move may have the next generation.
+            State::HandedOver { .. } => 2,
+            State::Open | State::Restored | State::Gone => 1,
+        };
+        let mut next =
+            Identity { token, generation: self.generation.saturating_add(step), state: State::Open, ..self.clone() };
+        if self.is_whole() {
+            next.ancestors.push(self.token.clone());
+        }
+        let excess = next.ancestors.len().saturating_sub(ANCESTORS_MAX);
+        next.ancestors.drain(..excess);
+        next
+    }
+}
+
+/// What the node of a volume has last found on its disk.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    pub node: String,
+    pub identity: Identity,
+}
+
+impl Record {
+    /// A record does not count on an object that was made from the manifest of another.
+    pub fn of(volume: &Object) -> Option<Record> {
+        parse::<Record>(volume, RECORD).filter(|record| record.identity.uid == volume.meta.uid)
+    }
+
+    pub fn text(&self) -> String {
+        serde_json::to_string(self).unwrap_or_default()
+    }
+}
+
+/// Copies on one node. The open copies of its own volumes are left out, because those have a [`Record`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Report {
+    /// The [`epoch`](crate::machine::epoch) in which the node has compared its disk with all its records.
+    pub epoch: Option<String>,
+    /// The keys are the names of the volumes.
+    pub copies: BTreeMap<String, Identity>,
+    /// Whether the node has more copies than an annotation can hold.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_truncated: bool,
+}
+
+impl Report {
+    pub fn of(lease: &Object, annotation: &str) -> Option<Report> {
+        parse(lease, annotation)
+    }
+
+    /// A report of another epoch may have been restored from a backup, and proves nothing.
+    pub fn in_epoch(lease: &Object, annotation: &str, epoch: &str) -> Option<Report> {
+        Report::of(lease, annotation).filter(|report| report.epoch.as_deref() == Some(epoch))
+    }
+
+    pub fn text(&self) -> String {
+        serde_json::to_string(self).unwrap_or_default()
+    }
+}
+
+/// The token that the controller has found to be the newest in this epoch.
+pub fn newest<'a>(volume: &'a Object, epoch: &str) -> Option<&'a str> {
+    volume.meta.annotation(NEWEST)?.strip_prefix(epoch)?.strip_prefix('/')
+}
+
+fn parse<T: DeserializeOwned>(object: &Object, annotation: &str) -> Option<T> {
+    serde_json::from_str(object.meta.annotation(annotation)?).ok()
+}
