@@ -91,6 +91,7 @@ pub static ALL: &[Controller] = &[
     volume::group_snapshot::CONTROLLER,
     volume::follow::CONTROLLER,
     volume::moves::CONTROLLER,
+    volume::identity::CONTROLLER,
     volume::replicated::CONTROLLER,
     backup::repository::CONTROLLER,
     backup::CONTROLLER,

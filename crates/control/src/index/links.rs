@@ -16,9 +16,9 @@ use stead_net::gateway::parent;
 use super::storage::{change, keys_after};
 use crate::facts;
 use crate::facts::names::{
-    AUTOSCALER, CLAIM, CLUSTER_ROLE, DEPLOYMENT, GROUP_SNAPSHOT, INGRESS, INGRESS_CLASS, IP_ADDRESS, NAMESPACE, POD,
-    REPLICA_SET, SECRET, SERVICE, SERVICE_ACCOUNT, SET_BACKUP, SET_RESTORE, SNAPSHOT, SNAPSHOT_CONTENT, STATEFUL_SET,
-    VOLUME, VOLUME_MOVE,
+    AUTOSCALER, CLAIM, CLUSTER_ROLE, DEPLOYMENT, GROUP_SNAPSHOT, INGRESS, INGRESS_CLASS, IP_ADDRESS, LEASE, NAMESPACE,
+    POD, REPLICA_SET, SECRET, SERVICE, SERVICE_ACCOUNT, SET_BACKUP, SET_RESTORE, SNAPSHOT, SNAPSHOT_CONTENT,
+    STATEFUL_SET, VOLUME, VOLUME_MOVE,
 };
 use crate::facts::service::is_balanced;
 
@@ -64,6 +64,12 @@ pub enum Link {
     DirectoryError,
     /// Volumes and snapshot contents that are still to be copied from the directory with this name.
     CopyOf(String),
+    /// The Leases of the nodes that report a copy of the volume with this name.
+    HoldsCopy(String),
+    /// The Leases of the nodes that report any copy, or are told to delete one.
+    HoldsCopies,
+    /// Volumes whose copy is closed, missing, diverged or being adopted.
+    CopyInDoubt,
     /// Volumes with replicas.
     Replicated,
     /// StatefulSets with a policy for lost volumes.
@@ -134,6 +140,7 @@ fn links_of(object: &Object) -> Vec<Link> {
             only_link_of(object).into_iter().chain(facts::backup::drill_of(object).map(|_| Link::Drill)).collect()
         }
         VOLUME_MOVE => storage::of_move(object),
+        LEASE => storage::of_lease(object),
         SERVICE => of_service(object),
         GATEWAYS => of_gateway(object),
         kind if ROUTES.contains(&kind) => of_route(object),

@@ -20,6 +20,7 @@ pub mod directory;
 pub mod ephemeral;
 pub mod follow;
 pub mod group_snapshot;
+pub mod identity;
 pub mod moves;
 mod nfs;
 mod parameters;

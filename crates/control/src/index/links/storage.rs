@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use stead_api::{Key, Object};
+use stead_kinds::machine::NODE_LEASES;
+use stead_kinds::persistentvolume::identity::{ADOPT, HELD, NOTICE, Record, Report, SUPERSEDED};
 use stead_kinds::persistentvolume::moves::Move;
 use stead_kinds::persistentvolume::{directory, replicas};
 
@@ -40,8 +42,25 @@ pub fn of_volume(volume: &Object) -> Vec<Link> {
     }
     links.extend(pending_copy(volume).into_iter().chain(replicas::is_replicated(volume).then_some(Link::Replicated)));
     links.extend(directory::error(volume).map(|_| Link::DirectoryError));
+    let is_marked = [ADOPT, NOTICE].iter().any(|name| volume.meta.annotation(name).is_some());
+    if is_marked || Record::of(volume).is_some_and(|record| !record.identity.is_open()) {
+        links.push(Link::CopyInDoubt);
+    }
     if volume.meta.is_deleting() && finalizers::has(volume, DIRECTORY_PROVISIONER) {
         links.push(Link::DirectoryToDelete);
+    }
+    links
+}
+
+pub fn of_lease(lease: &Object) -> Vec<Link> {
+    // Tenants can write the Leases of other namespaces.
+    if &*lease.key.namespace != NODE_LEASES {
+        return Vec::new();
+    }
+    let report = Report::of(lease, HELD).unwrap_or_default();
+    let mut links: Vec<Link> = report.copies.into_keys().map(Link::HoldsCopy).collect();
+    if !links.is_empty() || lease.meta.annotation(SUPERSEDED).is_some() {
+        links.push(Link::HoldsCopies);
     }
     links
 }

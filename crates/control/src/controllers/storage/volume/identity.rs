@@ -1,0 +1,335 @@
+//! Makes the objects of volumes follow the disks: finds the newest copy of each, and has superseded copies deleted.
+//!
+//! Guarantees (Intact):
+//! - Only reports of the current epoch count, so restored objects open and delete nothing.
+//! - A closed copy is opened only if its token was seen open in this epoch, or all nodes have reported nothing newer.
+//! - A volume is never taken from a node that has it open. Another node gets it only by knowing its token, or its uid
+//!   if no token was recorded.
+//! - Only the volume's own node can show that a copy is superseded. Copies that have diverged are kept and named.
+
+#[cfg(test)]
+mod tests;
+
+use stead_api::{Key, Object};
+use stead_json::{Value, json};
+use stead_kinds::defaulting::put;
+use stead_kinds::machine::{ROLL_CALL, epoch, has_joined};
+use stead_kinds::persistentvolume::identity::{
+    self, ADOPT, HELD, Identity, NEWEST, NOTICE, RECORD, Record, Report, SUPERSEDED, State,
+};
+use stead_kinds::persistentvolume::moves::{self, Move, SEALED};
+use stead_store::Event;
+
+use super::directory;
+use super::users::{self, ready_node};
+use crate::facts::names::{LEASE, NAMESPACE, NODE, NODE_LEASES, VOLUME, VOLUME_MOVE};
+use crate::facts::state::is_node_ready;
+use crate::index::links::Link;
+use crate::plan::lookup::claim_of_volume;
+use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
+
+pub const CONTROLLER: Controller = Controller {
+    name: "volume-identity-controller",
+    settles: Settles::Never,
+    watches: &[
+        Watch { kind: VOLUME, keys: woken_by_volume },
+        Watch { kind: VOLUME_MOVE, keys: |view, event| keys_of_move(view, &event.object) },
+        Watch { kind: LEASE, keys: woken_by_lease },
+        Watch { kind: NODE, keys: woken_by_node },
+        Watch { kind: NAMESPACE, keys: woken_by_namespace },
+    ],
+    group_watches: &[],
+    reconcile,
+};
+
+/// A volume, and the Leases of the nodes that report a copy of it.
+fn keys_of_volume(view: &View, name: &str) -> Vec<Key> {
+    let mut keys = vec![Key::new(VOLUME, "", name)];
+    keys.extend(view.index.links.with(&Link::HoldsCopy(name.to_owned())).cloned());
+    keys
+}
+
+fn keys_of_move(view: &View, object: &Object) -> Vec<Key> {
+    Move::of(object).volumes.iter().flat_map(|name| keys_of_volume(view, name)).collect()
+}
+
+/// Everything that can depend on the state of a node. It is empty in a cluster at rest.
+fn unsettled_keys(view: &View) -> Vec<Key> {
+    let mut keys: Vec<Key> = view.index.links.with(&Link::CopyInDoubt).cloned().collect();
+    for lease in view.linked(&Link::HoldsCopies) {
+        keys.push(lease.key.clone());
+        keys.extend(Report::of(lease, HELD).unwrap_or_default().copies.keys().map(|name| Key::new(VOLUME, "", name)));
+    }
+    for object in view.list(VOLUME_MOVE, "") {
+        keys.extend(keys_of_move(view, object));
+    }
+    keys
+}
+
+fn woken_by_volume(view: &View, event: &Event) -> Vec<Key> {
+    let is_marked = |volume: &Object| [RECORD, ADOPT].iter().any(|name| volume.meta.annotation(name).is_some());
+    if is_marked(&event.object) || event.old.as_deref().is_some_and(is_marked) {
+        keys_of_volume(view, &event.key().name)
+    } else {
+        Vec::new()
+    }
+}
+
+fn woken_by_lease(view: &View, event: &Event) -> Vec<Key> {
+    let lease = &event.object;
+    if &*lease.key.namespace != NODE_LEASES {
+        return Vec::new();
+    }
+    let has_changed =
+        |name| event.old.as_ref().and_then(|old| old.meta.annotation(name)) != lease.meta.annotation(name);
+    if event.deleted || has_changed(HELD) || has_changed(SUPERSEDED) {
+        unsettled_keys(view)
+    } else if lease.meta.annotation(HELD).is_none() {
+        // A renewal is all the answer that an earlier release gives.
+        view.index.links.with(&Link::CopyInDoubt).cloned().collect()
+    } else {
+        Vec::new()
+    }
+}
+
+fn woken_by_node(view: &View, event: &Event) -> Vec<Key> {
+    let node = &event.object;
+    let is_same = |old: &Object| moves::transfers(old) && is_node_ready(&old.view()) == is_node_ready(&node.view());
+    if moves::transfers(node) && (event.deleted || !event.old.as_deref().is_some_and(is_same)) {
+        unsettled_keys(view)
+    } else {
+        Vec::new()
+    }
+}
+
+fn woken_by_namespace(view: &View, event: &Event) -> Vec<Key> {
+    if &*event.key().name == NODE_LEASES { unsettled_keys(view) } else { Vec::new() }
+}
+
+fn reconcile(view: &View, key: &Key) -> Plan {
+    match view.at(key) {
+        Some(lease) if key.kind == LEASE => list_superseded(view, lease),
+        Some(volume) if moves::is_movable(volume) => carry_out(view, volume, decide(view, volume)),
+        _ => Plan::none(),
+    }
+}
+
+enum Decision<'a> {
+    Nothing,
+    /// Only a report from another node or an administrator can settle this.
+    Notice(String),
+    /// This token names the newest data.
+    Confirm(String),
+    /// The volume gets the copy on this node, which has no known identity if an administrator has chosen it.
+    Follow(&'a Object, Option<Identity>),
+}
+
+/// A copy on another node than that of the volume.
+struct Rival<'a> {
+    node: &'a Object,
+    identity: Identity,
+}
+
+fn report_of(view: &View, node: &str) -> Option<Report> {
+    Report::in_epoch(view.get(LEASE, NODE_LEASES, node)?, HELD, epoch(view.snapshot))
+}
+
+/// Whether the record shows the disk of the volume's node as it is in this epoch.
+fn is_current(view: &View, volume: &Object, record: &Record) -> bool {
+    directory::node_of(view, volume).is_some_and(|home| *home.key.name == record.node)
+        && report_of(view, &record.node).is_some()
+}
+
+fn is_moving(view: &View, volume: &Object) -> bool {
+    let is_running = |object: &Object| object.key.kind == VOLUME_MOVE && Move::of(object).end_time.is_none();
+    volume.meta.annotation(SEALED).is_some() || view.linked(&Link::To(volume.key.clone())).any(|one| is_running(one))
+}
+
+fn rivals<'a>(view: &View<'a>, volume: &Object) -> Vec<Rival<'a>> {
+    let home = directory::node_of(view, volume).map(|home| &home.key);
+    let mut all = Vec::new();
+    for lease in view.linked(&Link::HoldsCopy(volume.key.name.to_string())) {
+        if let Some(node) = view.get(NODE, "", &lease.key.name).filter(|node| Some(&node.key) != home)
+            && let Some(mut report) = report_of(view, &node.key.name)
+            && let Some(identity) = report.copies.remove(&*volume.key.name)
+        {
+            all.push(Rival { node, identity });
+        }
+    }
+    all
+}
+
+fn decide<'a>(view: &View<'a>, volume: &Object) -> Decision<'a> {
+    if let Some(chosen) = volume.meta.annotation(ADOPT) {
+        return adopt(view, volume, chosen);
+    }
+    let Some(record) = Record::of(volume) else { return Decision::Nothing };
+    let own = &record.identity;
+    let is_current = is_current(view, volume, &record);
+    if is_moving(view, volume) {
+        // With this confirmation either end of the move can open the volume while other machines are down.
+        return if is_current && own.is_open() { Decision::Confirm(own.token.clone()) } else { Decision::Nothing };
+    }
+    let rivals = rivals(view, volume);
+    if !is_current {
+        let will_answer = directory::node_of(view, volume).is_some_and(|home| is_node_ready(&home.view()));
+        return if will_answer { Decision::Nothing } else { follow_newest(&rivals, own, false) };
+    }
+    if own.is_closed() && identity::newest(volume, epoch(view.snapshot)) == Some(&own.token) {
+        return Decision::Nothing;
+    }
+    if !own.is_open()
+        && let follow @ Decision::Follow(..) = follow_newest(&rivals, own, true)
+    {
+        return follow;
+    }
+    let matters = |other: &Identity| !own.is_closed() || other.generation >= own.generation;
+    let mut diverged = rivals.iter().filter(|rival| rival.identity.uid == own.uid && !own.covers(&rival.identity));
+    if let Some(Rival { node, identity }) = diverged.find(|rival| matters(&rival.identity)) {
+        return Decision::Notice(format!(
+            "node {} has another copy (generation {}) than node {} (generation {}); `stead volume adopt` chooses one",
+            node.key.name, identity.generation, record.node, own.generation
+        ));
+    }
+    if !own.is_closed() {
+        return Decision::Nothing;
+    }
+    match awaited_node(view, own) {
+        None => Decision::Confirm(own.token.clone()),
+        Some(node) => Decision::Notice(format!(
+            "node {node} may have newer data, and has not reported; `stead volume adopt {} --node {}` goes on without it",
+            volume.key.name, record.node
+        )),
+    }
+}
+
+fn follow_newest<'a>(rivals: &[Rival<'a>], own: &Identity, is_own_reachable: bool) -> Decision<'a> {
+    let is_ahead = |other: &Identity| {
+        if own.token.is_empty() {
+            other.uid == own.uid && matches!(other.state, State::Open | State::Received)
+        } else if !other.shares_token(own) {
+            other.descends_from(own)
+        } else if own.is_whole() {
+            !is_own_reachable && other.generation > own.generation
+        } else {
+            other.generation >= own.generation
+        }
+    };
+    let ahead = rivals.iter().filter(|rival| rival.identity.is_whole() && is_ahead(&rival.identity));
+    match ahead.max_by_key(|rival| (rival.identity.generation, rival.identity.is_open())) {
+        Some(rival) => Decision::Follow(rival.node, Some(rival.identity.clone())),
+        None => Decision::Nothing,
+    }
+}
+
+/// A node that may have received the volume, and has not said what it holds.
+fn awaited_node(view: &View, own: &Identity) -> Option<String> {
+    // The target may have joined after the restored objects were saved.
+    if let State::HandedOver { to } = &own.state
+        && view.get(NODE, "", to).is_none()
+    {
+        return Some(to.clone());
+    }
+    let epoch_began = view.get(NAMESPACE, "", NODE_LEASES).map_or(0, |namespace| namespace.revision());
+    let is_earlier_release = |lease: &Object| {
+        lease.meta.annotation(HELD).is_none()
+            && (lease.revision() > epoch_began || lease.meta.annotation(ROLL_CALL) == Some(epoch(view.snapshot)))
+    };
+    for node in view.list(NODE, "").filter(|node| moves::transfers(node)) {
+        let name = &node.key.name;
+        let cannot_report = if has_joined(node) {
+            view.get(LEASE, NODE_LEASES, name).is_some_and(|lease| is_earlier_release(lease))
+        } else {
+            // The server was started without this node of its own.
+            !is_node_ready(&node.view())
+        };
+        if !cannot_report && report_of(view, name).is_none_or(|report| report.is_truncated) {
+            return Some(name.to_string());
+        }
+    }
+    None
+}
+
+fn adopt<'a>(view: &View<'a>, volume: &Object, chosen: &str) -> Decision<'a> {
+    let Some(node) = view.get(NODE, "", chosen) else {
+        return Decision::Notice(format!("node {chosen} of the annotation {ADOPT} does not exist"));
+    };
+    if is_moving(view, volume) {
+        return Decision::Nothing;
+    }
+    if directory::node_of(view, volume).is_none_or(|home| home.key != node.key) {
+        return Decision::Follow(node, None);
+    }
+    match Record::of(volume).filter(|record| is_current(view, volume, record)) {
+        Some(record) => Decision::Confirm(record.identity.token),
+        None => Decision::Nothing,
+    }
+}
+
+fn annotate(object: &mut Value, name: &str, text: Option<String>) {
+    put(&mut object["metadata"]["annotations"], name, text.map(|text| json!(text)));
+}
+
+fn carry_out(view: &View, volume: &Object, decision: Decision) -> Plan {
+    let mut plan = Plan::none();
+    let about = claim_of_volume(view, volume).map_or(&volume.key, |claim| &claim.key);
+    let mut value = volume.value();
+    annotate(&mut value, NOTICE, None);
+    match decision {
+        Decision::Nothing => {}
+        Decision::Notice(text) => {
+            if volume.meta.annotation(NOTICE) != Some(&text) {
+                plan.note(Note::warning(about, "VolumeCopyInDoubt", text.clone()));
+            }
+            annotate(&mut value, NOTICE, Some(text));
+        }
+        Decision::Confirm(token) => {
+            annotate(&mut value, NEWEST, Some(format!("{}/{token}", epoch(view.snapshot))));
+            annotate(&mut value, ADOPT, None);
+        }
+        Decision::Follow(node, identity) => {
+            let name = &*node.key.name;
+            // The pods go first, because nothing would retry a refused deletion once the volume has its new node.
+            for pod in users::pods_of(view, volume) {
+                let is_elsewhere = users::node_name(pod).is_some_and(|own| own != name);
+                if is_elsewhere && moves::is_replaced(pod) && !pod.meta.is_deleting() {
+                    plan.delete(pod);
+                }
+            }
+            let why = if identity.is_some() { "is the newest" } else { "was adopted" };
+            plan.note(Note::normal(about, "VolumeFound", format!("Using the copy on node {name}, which {why}")));
+            directory::relocate(&mut value, node);
+            annotate(&mut value, NEWEST, None);
+            annotate(&mut value, RECORD, identity.map(|identity| Record { node: name.to_owned(), identity }.text()));
+        }
+    }
+    if value != volume.value() {
+        plan.update(VOLUME, value);
+    }
+    plan
+}
+
+/// The node gets back its own identities, and so learns no token by which it could claim the volume.
+fn list_superseded(view: &View, lease: &Object) -> Plan {
+    let is_superseded = |name: &str, copy: &Identity| {
+        let Some(volume) = view.get(VOLUME, "", name) else { return false };
+        let Some(record) = Record::of(volume) else { return false };
+        record.node != *lease.key.name
+            && record.identity.is_open()
+            && record.identity.supersedes(copy)
+            && is_current(view, volume, &record)
+            && ready_node(view, &record.node).is_some()
+            && directory::error(volume).is_none()
+            && !is_moving(view, volume)
+    };
+    let mut report = report_of(view, &lease.key.name).unwrap_or_default();
+    report.copies.retain(|name, copy| is_superseded(name, copy));
+    let text = (!report.copies.is_empty()).then(|| report.text());
+    let mut plan = Plan::none();
+    if lease.meta.annotation(SUPERSEDED) != text.as_deref() {
+        let mut value = lease.value();
+        annotate(&mut value, SUPERSEDED, text);
+        plan.update(LEASE, value);
+    }
+    plan
+}

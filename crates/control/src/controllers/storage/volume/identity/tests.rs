@@ -1,0 +1,116 @@
+//! A volume whose object names node a, and what the nodes a and b report.
+
+use stead_kinds::machine::{JOINED, LAST_ROLL_CALL};
+use stead_kinds::persistentvolume::directory::volume_of_existing;
+
+use super::*;
+use crate::fixture::World;
+
+fn first(state: State) -> Identity {
+    Identity { uid: "v1".into(), generation: 1, token: "first".into(), state, ..Identity::default() }
+}
+
+fn handed_over() -> Identity {
+    first(State::HandedOver { to: "b".into() })
+}
+
+fn second() -> Identity {
+    handed_over().successor().opened("second".into())
+}
+
+fn report(world: &mut World, node: &str, epoch: &str, copy: Option<Identity>) {
+    let copies = copy.into_iter().map(|copy| ("v".to_owned(), copy)).collect();
+    let report = Report { epoch: Some(epoch.into()), copies, is_truncated: false };
+    let meta = json!({"name": node, "namespace": NODE_LEASES, "uid": node, "annotations": {HELD: report.text()}});
+    world.put(LEASE, json!({"metadata": meta}));
+}
+
+fn put_node(world: &mut World, name: &str, ready: &str) {
+    let mut meta = json!({"name": name, "uid": name, "labels": {JOINED: "true", "kubernetes.io/hostname": name}});
+    meta["annotations"][moves::TRANSFERS] = json!("true");
+    world.put(NODE, json!({"metadata": meta, "status": {"conditions": [{"type": "Ready", "status": ready}]}}));
+}
+
+fn cluster(on_a: Identity, on_b: Option<Identity>) -> World {
+    let mut world = World::of(&format!("ns {NODE_LEASES} annotation={LAST_ROLL_CALL}:today"));
+    put_node(&mut world, "a", "True");
+    put_node(&mut world, "b", "True");
+    let mut volume = volume_of_existing("/v".as_ref(), "a", json!({}));
+    volume["metadata"]["uid"] = json!("v1");
+    annotate(&mut volume, RECORD, Some(Record { node: "a".into(), identity: on_a }.text()));
+    annotate(&mut volume, NEWEST, Some("yesterday/first".into()));
+    world.put(VOLUME, volume);
+    report(&mut world, "a", "today", None);
+    report(&mut world, "b", "today", on_b);
+    world
+}
+
+fn decision(world: &World) -> String {
+    let view = world.view();
+    match decide(&view, view.get(VOLUME, "", "v").unwrap()) {
+        Decision::Nothing => "nothing".into(),
+        Decision::Notice(text) => text,
+        Decision::Confirm(token) => format!("open {token}"),
+        Decision::Follow(node, _) => format!("follow {}", node.key.name),
+    }
+}
+
+fn deletes_on_b(world: &World) -> bool {
+    !reconcile(&world.view(), &Key::new(LEASE, NODE_LEASES, "b")).actions.is_empty()
+}
+
+#[test]
+fn the_object_follows_the_newest_copy() {
+    let unrecorded = Identity { uid: "v1".into(), ..Identity::unknown(State::Restored) };
+    for on_a in [first(State::Restored), first(State::Gone), handed_over(), unrecorded] {
+        assert_eq!(decision(&cluster(on_a, Some(second()))), "follow b");
+    }
+    let mut world = cluster(first(State::Open), Some(second()));
+    report(&mut world, "a", "yesterday", None);
+    assert_eq!(decision(&world), "nothing");
+    put_node(&mut world, "a", "Unknown");
+    assert_eq!(decision(&world), "follow b");
+}
+
+#[test]
+fn a_closed_copy_waits_for_every_machine() {
+    for on_a in [first(State::Restored), first(State::Received), handed_over()] {
+        let mut world = cluster(on_a, None);
+        assert_eq!(decision(&world), "open first");
+        report(&mut world, "b", "yesterday", None);
+        assert!(decision(&world).starts_with("node b may have newer data"));
+    }
+    let unknown = cluster(first(State::HandedOver { to: "c".into() }), None);
+    assert!(decision(&unknown).starts_with("node c may have newer data"));
+}
+
+#[test]
+fn a_move_does_not_depend_on_other_machines() {
+    let mut world = cluster(first(State::Open), None);
+    report(&mut world, "b", "yesterday", None);
+    let status = json!({"phase": "Copying", "volumes": ["v"]});
+    world.put(VOLUME_MOVE, json!({"metadata": {"name": "m", "uid": "m"}, "status": status}));
+    assert_eq!(decision(&world), "open first");
+    report(&mut world, "a", "yesterday", None);
+    assert_eq!(decision(&world), "nothing");
+}
+
+#[test]
+fn no_report_takes_an_open_volume_or_one_whose_token_it_lacks() {
+    let guess = Identity { generation: 99, ancestors: vec!["guess".into()], ..second() };
+    let missing = Identity { state: State::Gone, ..second() };
+    for (on_a, on_b) in [(first(State::Open), second()), (first(State::Restored), guess), (missing, handed_over())] {
+        let world = cluster(on_a, Some(on_b));
+        assert!(decision(&world).starts_with("node b has another copy"));
+        assert!(!deletes_on_b(&world));
+    }
+}
+
+#[test]
+fn only_a_current_record_has_a_copy_deleted() {
+    let mut world = cluster(second(), Some(handed_over()));
+    assert!(deletes_on_b(&world));
+    report(&mut world, "a", "yesterday", None);
+    assert!(!deletes_on_b(&world));
+    assert!(!deletes_on_b(&cluster(second(), Some(first(State::Open)))));
+}
