@@ -27,6 +27,7 @@ pub mod copy_pause;
 mod directories;
 pub mod disk_usage;
 mod gate;
+pub mod identities;
 pub mod locks;
 mod memory;
 mod orphans;
@@ -195,7 +196,8 @@ impl Host {
                     .map(|()| Observation::NfsDirectoryChanged { volume: volume.clone(), change: *change })
                     .map_err(|message| Fault { reason: Reason::ProvisioningFailed, message })
             }
-            Action::DeleteDirectory { path } => self.delete_directory(path),
+            Action::DeleteDirectory { path, owner } => self.delete_directory(path, Some(owner)),
+            Action::Copies(task) => self.perform_copy_task(task),
             Action::CopyDirectory { from, to, is_unused } => self.copy_directory(from, to, *is_unused),
             Action::FindDirectory { path } => self.find_directory(path),
         };
@@ -208,7 +210,7 @@ impl Host {
 
     /// All sandboxes, containers and images, for an agent that starts.
     pub fn observe(&self) -> io::Result<World> {
-        let mut world = World { images: self.images.list(), ..World::default() };
+        let mut world = World { has_volumes: true, images: self.images.list(), ..World::default() };
         for entry in std::fs::read_dir(self.paths.sandboxes())? {
             if let Some(uid) = entry?.file_name().to_str()
                 && let Some(record) = self.sandbox_record(uid)?

@@ -7,6 +7,7 @@
 //! <data>/sandboxes/<uid>/containers/<name>/<attempt>/          container.json, config.json, running.json, exit.json,
 //!                                                              upper/, work/, rootfs/, termination-log
 //! <data>/volumes/, <data>/images/                              provisioned volumes; the image store
+//! <data>/volumes/.identities/<name>                            the identity of a volume
 //! <data>/kubelet/, <data>/csi.json, <run>/<node>/kubelet/      CSI drivers' files, their volumes, their mounts
 //! <run>/<node>/pods/<uid>/                                     tmpfs of the pod: ns/, shm/, volumes/, sub/
 //! <run>/lc/<id>/, <run>/s/<id>                                 libcontainer's state; the shims' sockets

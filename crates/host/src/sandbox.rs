@@ -204,6 +204,9 @@ impl Host {
         for volume in volumes {
             let fault = |e| fault(&volume.name, e);
             check_name(&volume.name).map_err(fault)?;
+            if let VolumeSource::Directory { path, .. } | VolumeSource::Disk { path, .. } = &volume.source {
+                self.require_open(path).map_err(fault)?;
+            }
             let at = match &volume.source {
                 VolumeSource::Csi(csi) => self.csi.publish(uid, csi, volume.fs_group).map_err(fault)?,
                 VolumeSource::HostPath { path, .. } if in_kubelet_root(path).is_some() => {

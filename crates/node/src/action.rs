@@ -105,8 +105,10 @@ pub enum Action {
     RunHook { container: ContainerRef, hook: Hook, action: HookAction, timeout: Duration },
 
     /// Delete the directory of a provisioned volume (reclaim policy Delete); refused outside the volumes directory.
-    /// Answers [`Observation::DirectoryDeleted`].
-    DeleteDirectory { path: PathBuf },
+    /// It is kept if its identity has another uid than `owner`. Answers [`Observation::DirectoryDeleted`].
+    DeleteDirectory { path: PathBuf, owner: String },
+    /// Inspect or delete copies of volumes. Answers [`Observation::Copies`].
+    Copies(Box<crate::volume_store::CopyTask>),
     /// Copy the directory of a provisioned volume to a new one. With `is_unused` the source may be missing, and counts as empty then.
     /// The containers that use the volume are paused for a moment, so that the copy shows it at one time. Answers
     /// [`Observation::DirectoryCopied`], also if the copy was made before.
@@ -161,6 +163,7 @@ pub enum Observation {
         image: String,
     },
     Disk(FsStats),
+    Copies(crate::volume_store::CopyOutcome),
     VolumeDisks(Vec<VolumeDisk>),
     Memory(MemoryStats),
     /// Comes whenever it changes, once the node has had a driver.
@@ -552,6 +555,8 @@ pub struct Exit {
 /// The state of the machine at the start of the agent, from which it plans again.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct World {
+    /// Whether the machine stores volumes with their identities. Most simulated ones do not.
+    pub has_volumes: bool,
     pub sandboxes: Vec<Sandbox>,
     /// All attempts: running ones, and ended ones that were not removed.
     pub containers: Vec<Container>,

@@ -29,6 +29,7 @@ use crate::pod::state::PodState;
 use crate::token::{TokenKey, Tokens, tokens_of};
 use crate::volume::csi_status::CsiStatus;
 use crate::volume::disks::VolumeDisks;
+use crate::volume::identities::Identities;
 use crate::volume::reclaim::ProvisionedVolumes;
 
 /// A look-up or pull of an image, and the containers that wait for it. There is one operation per image at a time.
@@ -71,6 +72,7 @@ pub(crate) struct StatusSync {
 /// | `node.rs` | Node object, Lease, fencing |
 /// | `eviction.rs` | disk and memory pressure, image garbage collection, eviction |
 /// | `volume/reclaim.rs`, `volume/first_mount.rs` | the directories of provisioned volumes |
+/// | `volume/identities.rs` | which copies of volumes the machine has |
 /// | `volume/disks.rs` | the free space on the disks of volumes |
 /// | `volume/csi_status.rs` | CSINode, volumes in use, expansions |
 /// | `shutdown.rs`, `retired.rs` | a node that shuts down, and one that the cluster was started without |
@@ -116,6 +118,7 @@ pub struct NodeAgent {
     /// The resource for whose sake pods are being measured, because one has to be evicted.
     pub(crate) eviction_signal: Option<Shortage>,
     pub(crate) reclaim: ProvisionedVolumes,
+    pub(crate) identities: Identities,
     pub(crate) csi: CsiStatus,
     /// Set when the node shuts down: when the last pod is killed.
     pub(crate) kill_all_at: Option<Timestamp>,
@@ -166,6 +169,7 @@ impl NodeAgent {
             next_request: seed << 20,
             heartbeat: Heartbeat::default(),
             reclaim: ProvisionedVolumes::default(),
+            identities: Identities::default(),
             csi: CsiStatus::default(),
             kill_all_at: None,
             down_since: None,
@@ -199,6 +203,7 @@ impl NodeAgent {
             if !self.is_adopted {
                 self.adopt(now);
             }
+            self.sync_identities(now, &snapshot);
             self.sync_node(now, &snapshot);
             self.dirty.extend(std::iter::from_fn(|| self.timers.take_due(now)));
             if self.dirty.len() > 1 {
@@ -246,6 +251,7 @@ impl NodeAgent {
             pods,
             self.heartbeat.wake_at(&self.config),
             self.reclaim.wake_at(),
+            self.identities.wake_at(),
             self.disk.wake_at(),
             self.volume_disks.poll.wake_at(),
             self.memory.poll.wake_at(),
@@ -323,6 +329,7 @@ impl NodeAgent {
                 }
                 self.dirty.extend(self.pods.keys().cloned());
                 self.reclaim.look_at_all();
+                self.identities.look_at_all();
                 self.heartbeat.is_node_unchanged = false;
                 self.csi.is_due = true;
             }
@@ -366,6 +373,7 @@ impl NodeAgent {
     /// Syncs the pods of the volume's claim, and reclaims the volume if it is being deleted.
     fn volume_changed(&mut self, snapshot: &Snapshot, key: &Key) {
         self.reclaim.look_at(key.clone());
+        self.identities.look_at(&key.name);
         let Some(object) = snapshot.get(key) else { return };
         let volume = object.view::<k8s_openapi::api::core::v1::PersistentVolume>();
         let Some(claim) = volume.spec.as_ref().and_then(|s| s.claim_ref.as_ref()) else { return };
@@ -444,6 +452,7 @@ impl NodeAgent {
         for image in world.images {
             self.image_ids.insert(image.id.clone(), image_id(&image));
         }
+        self.identities.is_enabled = world.has_volumes;
         self.is_world_known = true;
     }
 
@@ -461,7 +470,7 @@ impl NodeAgent {
 
     pub(crate) fn request(&mut self, pending: Pending, verb: Verb, resource: Resource, body: Value) {
         let (id, mut request) = self.new_request(verb, resource, body);
-        if matches!(pending, Pending::Reclaim(_)) {
+        if matches!(pending, Pending::Reclaim(_) | Pending::Identity) {
             request.user = provisioner_user();
         }
         self.pending.insert(id, pending);

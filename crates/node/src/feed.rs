@@ -16,7 +16,7 @@ use stead_kinds::configmap::coredns;
 use stead_kinds::machine::serves_ingresses;
 use stead_kinds::persistentvolume::directory::{DIRECTORY_ERROR, DIRECTORY_MADE, FOUND_BY};
 use stead_kinds::persistentvolume::replicas::{RECORD, Replicas};
-use stead_kinds::persistentvolume::{COPY_FROM, moves};
+use stead_kinds::persistentvolume::{COPY_FROM, identity, moves};
 use stead_kinds::statefulset::options::ADDRESS;
 use stead_kinds::{Registry, gateway};
 use stead_net::ingress::controller;
@@ -312,6 +312,24 @@ pub fn is_report_of_directory(object: &Object, node: &str, patch: &Value) -> boo
     let state = json!({"metadata": {"uid": meta.uid, "annotations": annotations}});
     let deleted = json!({"metadata": {"uid": meta.uid, "resourceVersion": meta.resource_version.to_string(), "finalizers": rest}});
     node_of_directory(object).as_deref() == Some(node) && (*patch == state || (meta.is_deleting() && *patch == deleted))
+}
+
+/// The patch that records the identity of a volume, unless the volume has changed.
+pub fn identity_patch(volume: &Object, record: &identity::Record) -> Value {
+    let annotations = json!({(identity::RECORD): record.text()});
+    json!({"metadata": {"resourceVersion": volume.revision().to_string(), "annotations": annotations}})
+}
+
+/// Whether a patch only records the identity of a volume of this node. The write itself checks the resourceVersion.
+pub fn is_report_of_identity(volume: &Object, node: &str, patch: &Value) -> bool {
+    let text = patch["metadata"]["annotations"][identity::RECORD].as_str().unwrap_or_default();
+    let Ok(record) = serde_json::from_str::<identity::Record>(text) else { return false };
+    let version = &patch["metadata"]["resourceVersion"];
+    let is_past =
+        version.as_str().and_then(|text| text.parse().ok()).is_some_and(|at| (1..=volume.revision()).contains(&at));
+    let mut allowed = identity_patch(volume, &record);
+    allowed["metadata"]["resourceVersion"] = version.clone();
+    is_past && record.node == node && node_of_directory(volume).as_deref() == Some(node) && *patch == allowed
 }
 
 /// The patch that replaces the record of a replicated volume, unless the volume has changed.

@@ -36,6 +36,8 @@ pub(crate) struct Heartbeat {
     /// Whether a roll call is in progress, and the last one that the node has answered.
     pub is_called: bool,
     pub answered: Option<String>,
+    /// The report of copies of volumes that each renewal carries.
+    pub copies: Option<String>,
     pub has_started: bool,
     pub is_reboot_recorded: bool,
 }

@@ -36,6 +36,7 @@ mod shutdown;
 mod tests;
 mod token;
 mod volume;
+pub mod volume_store;
 
 pub use agent::NodeAgent;
 pub use agent::messages::{Input, Output, RequestId};

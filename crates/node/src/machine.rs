@@ -12,6 +12,7 @@ use crate::action::{
     Action, Container, ContainerRef, ContainerState, CopiedDirectory, Exit, Failure, FsStats, Image, MemoryStats,
     Observation, PodDisk, PodUid, ProbeResult, Reason, Sandbox, SandboxState, VolumeDisk, World,
 };
+use crate::volume_store::{FakeVolumes, VolumeStore};
 
 const DISK_BYTES: u64 = 1 << 40;
 
@@ -27,6 +28,8 @@ pub struct FakeMachine {
     /// Images that no registry has.
     pub unknown_images: BTreeSet<String>,
     pub directories: BTreeSet<std::path::PathBuf>,
+    /// Without them every directory counts as present, and none has an identity.
+    pub volumes: Option<FakeVolumes>,
     /// The state of the disk.
     pub disk: FsStats,
     pub volume_disks: Vec<VolumeDisk>,
@@ -46,6 +49,7 @@ impl FakeMachine {
             images: None,
             unknown_images: BTreeSet::new(),
             directories: BTreeSet::new(),
+            volumes: None,
             pods_on_disk: BTreeMap::new(),
             volume_disks: Vec::new(),
             memory: MemoryStats { available: u64::MAX, ..MemoryStats::default() },
@@ -56,6 +60,7 @@ impl FakeMachine {
     /// What the machine has.
     pub fn observe(&self) -> World {
         World {
+            has_volumes: self.volumes.is_some(),
             sandboxes: self.sandboxes.values().cloned().collect(),
             containers: self.containers.values().cloned().collect(),
             images: Vec::new(),
@@ -64,7 +69,16 @@ impl FakeMachine {
 
     /// Performs one action.
     pub fn perform(&mut self, action: Action, now: Timestamp) -> Observation {
+        if let Some(volumes) = &mut self.volumes
+            && let Err(error) = volumes.apply(&action)
+        {
+            return failed(action, Reason::FailedMount, error.to_string(), now);
+        }
         match action {
+            Action::Copies(ref task) => match self.volumes.get_or_insert_default().perform(task) {
+                Ok(outcome) => Observation::Copies(outcome),
+                Err(error) => failed(action, Reason::FailedCleanup, error.to_string(), now),
+            },
             Action::FindImage { image } => {
                 let is_here = self.images.as_ref().is_none_or(|all| all.contains(&image));
                 Observation::Image { found: is_here.then(|| fake_image(&image)), image }
@@ -160,7 +174,7 @@ impl FakeMachine {
                 Observation::HookDone { container, hook, result: Ok(None), at: now }
             }
             Action::ChangeNfsDirectory { volume, change, .. } => Observation::NfsDirectoryChanged { volume, change },
-            Action::DeleteDirectory { path } => {
+            Action::DeleteDirectory { path, .. } => {
                 self.directories.remove(&path);
                 Observation::DirectoryDeleted { path }
             }

@@ -14,6 +14,7 @@ use stead_api::time::rfc3339;
 use stead_api::{Object, Quantity};
 use stead_json::{Text, Value, json};
 use stead_kinds::machine::{INSTANCE, ROLL_CALL, roll_call};
+use stead_kinds::persistentvolume::identity::HELD;
 use stead_kinds::persistentvolume::moves::TRANSFERS;
 use stead_store::Snapshot;
 
@@ -178,7 +179,8 @@ impl NodeAgent {
             ..Resource::default()
         };
         let spec = json!({"holderIdentity": name, "leaseDurationSeconds": LEASE_SECONDS, "renewTime": renew});
-        let notes = [(INSTANCE, &self.config.instance), (ROLL_CALL, &self.heartbeat.answered)];
+        let notes =
+            [(INSTANCE, &self.config.instance), (ROLL_CALL, &self.heartbeat.answered), (HELD, &self.heartbeat.copies)];
         let annotated = |mut body: Value| {
             for (name, value) in notes.iter().filter(|(_, value)| value.is_some()) {
                 body["metadata"]["annotations"][*name] = json!(value);

@@ -7,6 +7,7 @@ mod ephemeral;
 mod eviction;
 mod golden;
 mod heartbeat;
+mod identities;
 mod image_update;
 mod images;
 mod lifecycle;

@@ -13,6 +13,7 @@ pub mod csi_status;
 pub mod directory_owner;
 pub mod disks;
 pub mod first_mount;
+pub mod identities;
 mod nfs;
 mod presence;
 pub mod reclaim;
@@ -446,6 +447,7 @@ impl Resolving<'_> {
         if let Some(why) = hindrance(object).filter(|_| is_replicated(object)) {
             return problem(format!("persistentvolumeclaim \"{name}\" {why}"));
         }
+        identities::require_usable(object, &self.context.config.name)?;
         let is_block = spec.volume_mode.as_deref() == Some("Block");
         self.check_mode(in_pod, is_block)?;
         if is_provisioned(&volume) {

@@ -28,7 +28,7 @@ use stead_api::{Request, Status, Verb};
 use stead_apiserver::Head;
 use stead_control::names::{SNAPSHOT_CONTENT, VOLUME};
 use stead_json::{Value, json};
-use stead_node::feed::{is_report_of_directory, is_report_of_replica};
+use stead_node::feed::{is_report_of_directory, is_report_of_identity, is_report_of_replica};
 
 pub use self::remote::Remote;
 use crate::Server;
@@ -114,7 +114,7 @@ pub fn lend_rights(head: &Head, request: &mut Request) {
             .find(|kind| kind.split_once('.').unwrap_or((kind, "")) == (&resource.plural, &resource.group))?;
         let object = head.store.snapshot.find(kind, "", &resource.name)?;
         Some(
-            [is_report_of_directory, is_report_of_replica]
+            [is_report_of_directory, is_report_of_identity, is_report_of_replica]
                 .iter()
                 .any(|is_report| is_report(object, node, &request.body)),
         )

@@ -118,6 +118,7 @@ fn failure_of(action: Action, now: Timestamp, rng: &mut Rng) -> Observation {
         | Action::ResizeContainer { .. }
         | Action::ResizePod { .. }
         | Action::DeleteDirectory { .. }
+        | Action::Copies(_)
         | Action::MeasurePods { .. }
         | Action::EmptyPod { .. }
         | Action::LookAtMemory { .. }
@@ -154,7 +155,8 @@ pub fn show(action: &Action) -> String {
         Action::ChangeNfsDirectory { share, subdirectory, change, .. } => {
             format!("{change:?} {subdirectory} in {}:{}", share.server, share.path)
         }
-        Action::DeleteDirectory { path } => format!("delete {}", path.display()),
+        Action::DeleteDirectory { path, .. } => format!("delete {}", path.display()),
+        Action::Copies(task) => format!("{task:?}"),
         Action::FindDirectory { path } => format!("find {}", path.display()),
         Action::CopyDirectory { to, .. } => format!("copy to {}", to.display()),
     }

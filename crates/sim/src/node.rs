@@ -174,7 +174,7 @@ impl World {
             return Ok(());
         }
         self.say(&format!("node {node}: {}", show(&action)));
-        if let Action::DeleteDirectory { path } = &action {
+        if let Action::DeleteDirectory { path, .. } = &action {
             machines::kept_directory(&self.ledger, path)?;
         }
         let (now, faults) = (self.clock(), self.faults);

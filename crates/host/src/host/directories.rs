@@ -8,8 +8,9 @@ use std::{fs, io};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use stead_node::action::{CopiedDirectory, Observation, Reason};
+use stead_node::volume_store::{VolumeStore, name_of};
 
-use super::Fault;
+use super::{Fault, identities, warn};
 use crate::copy::{self, Copies};
 use crate::{CopyPause, Host, archive, mount, record};
 
@@ -24,7 +25,7 @@ impl Host {
         }
     }
 
-    fn neighbours(&self) -> Vec<Arc<Host>> {
+    pub(super) fn neighbours(&self) -> Vec<Arc<Host>> {
         self.neighbours.get().into_iter().flatten().filter_map(Weak::upgrade).collect()
     }
 
@@ -41,25 +42,21 @@ impl Host {
         crate::volumes_disk::require(&volumes).map_err(|error| Fault { reason, message: error.to_string() })
     }
 
-    pub(super) fn delete_directory(&self, path: &Path) -> Result<Observation, Fault> {
+    /// With an owner, the directory is kept if it has become that of another volume.
+    pub(super) fn delete_directory(&self, path: &Path, owner: Option<&str>) -> Result<Observation, Fault> {
         self.require_volume(path, Reason::FailedCleanup)?;
-        let delete = || {
-            let aside = copy::partial(path);
-            let _ = fs::remove_file(self.stamps_file(&path.file_name().unwrap_or_default().to_string_lossy()));
-            mount::quota::lift(path);
-            mount::loop_device::detach_below(path)?;
-            record::remove_all(&aside)?;
-            // No backup may find half of it under its name.
-            let change = self.gate.enter();
-            if fs::rename(path, &aside).is_err() {
-                // It is missing, or the disk is too full for a rename.
-                record::remove_all(path)?;
+        let name = name_of(path);
+        let deleted = self.change_volumes(|store| {
+            if let Some(uid) = owner
+                && !store.belongs_to(name, uid)?
+            {
+                warn(format_args!("{} is kept, because it belongs to another volume of that name", path.display()));
+                return Ok(());
             }
-            drop(change);
-            record::remove_all(&aside)?;
-            fs::File::open(self.paths.volumes())?.sync_all()
-        };
-        delete().map_err(|error| Fault {
+            store.set_aside(path)?;
+            identities::forget(&self.paths.volumes(), name)
+        });
+        deleted.map_err(|error| Fault {
             reason: Reason::FailedCleanup,
             message: format!("delete {}: {error}", path.display()),
         })?;
@@ -159,6 +156,8 @@ impl Host {
     /// No container starts between `check` and that step.
     pub fn exchange_volume(&self, name: &str, fresh: &Path, check: impl Fn() -> io::Result<()>) -> io::Result<()> {
         let path = self.volume_path(name)?;
+        // Deletions take the lock before they enter the gate, so the order has to be the same here.
+        let mut store = self.lock_volumes()?;
         let _closed = self.gate.close()?;
         if self.has_containers_on(name)? {
             return Err(io::Error::other("a container still runs on it"));
@@ -167,6 +166,7 @@ impl Host {
         mount::loop_device::detach_below(&path)?;
         // The search for devices takes a while, in which the node may have begun to mount the volume for a new pod.
         check()?;
+        store.begin_refill(name)?;
         let flags = if path.exists() { RenameFlags::EXCHANGE } else { RenameFlags::NOREPLACE };
         renameat_with(CWD, fresh, CWD, &path, flags)?;
         mount::quota::lift(fresh);
@@ -192,7 +192,7 @@ impl Host {
     /// # Errors
     /// When it cannot be deleted.
     pub fn delete_volume(&self, name: &str) -> io::Result<()> {
-        self.delete_directory(&self.paths.volumes().join(name))
+        self.delete_directory(&self.paths.volumes().join(name), None)
             .map(drop)
             .map_err(|fault| io::Error::other(fault.message))
     }

@@ -332,7 +332,7 @@ fn provisioned_directories_are_deleted_only_where_they_belong() {
     let world = World::new("delete");
     let inside = world.dir.join("volumes/pv-1");
     std::fs::create_dir_all(inside.join("x")).unwrap();
-    let delete = |path: std::path::PathBuf| Action::DeleteDirectory { path };
+    let delete = |path: std::path::PathBuf| Action::DeleteDirectory { path, owner: "v1".into() };
     assert_eq!(world.perform(delete(inside.clone())), Observation::DirectoryDeleted { path: inside.clone() });
     assert!(!inside.exists());
     assert_eq!(world.perform(delete(inside.clone())), Observation::DirectoryDeleted { path: inside.clone() });

@@ -52,6 +52,7 @@ pub(crate) enum Pending {
     /// New heartbeat times for the version of the Node object that was checked.
     SameStatus,
     Reclaim(Key),
+    Identity,
     Csi,
     Expansion(PodUid),
 }

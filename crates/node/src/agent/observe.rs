@@ -54,6 +54,7 @@ impl NodeAgent {
                 self.volume_disks.are_real |= room.directories.is_some();
                 self.directories_listed(now, room.directories);
             }
+            Observation::Copies(outcome) => self.copy_task_done(now, outcome),
             Observation::Memory(stats) => self.memory_seen(now, stats),
             Observation::VolumeDisks(disks) => self.volume_disks_seen(now, &disks),
             Observation::DirectoryFound { path } => self.directory_sought(now, &path, Ok(())),
@@ -350,7 +351,8 @@ impl NodeAgent {
                 self.record_pod_event(&pod, &Event::warning(failure.reason.as_str(), failure.message), now);
                 self.with_pod(&pod, mounted);
             }
-            Action::EnsureVolumes { pod, .. } => {
+            Action::EnsureVolumes { pod, volumes } => {
+                self.identities.mount_failed(&volumes);
                 self.report_expansion(now, &pod, Some(&failure));
                 let text = failure.message.clone();
                 self.with_pod(&pod, |state| {
@@ -395,7 +397,8 @@ impl NodeAgent {
             Action::ChangeNfsDirectory { volume, change, .. } => {
                 self.nfs_directory_changed(now, &volume, change, Err(failure))
             }
-            Action::DeleteDirectory { path } => self.directory_not_deleted(now, &path, failure),
+            Action::DeleteDirectory { path, .. } => self.directory_not_deleted(now, &path, failure),
+            Action::Copies(task) => self.copy_task_failed(now, *task, failure),
             Action::FindDirectory { path } => self.directory_sought(now, &path, Err(failure.message)),
             Action::CopyDirectory { to, .. } => self.directory_not_copied(now, &to, failure),
         }

@@ -271,6 +271,7 @@ impl NodeAgent {
                 self.heartbeat.status_at = self.heartbeat.status_at.filter(|_| result.is_ok());
                 self.heartbeat.replied(now, &Pending::SameStatus, result.err().as_ref());
             }
+            Some(Pending::Identity) => self.identities.replied(now, result.err().as_ref()),
             Some(Pending::Csi) => self.csi.replied(now, result.is_ok()),
             Some(Pending::Expansion(uid)) => {
                 // Growing the volume again is harmless, and repeats the report.
@@ -391,6 +392,7 @@ fn issued(state: &mut PodState, action: &Action, now: Timestamp) {
         | Action::LookAtMemory { .. }
         | Action::MeasurePods { .. }
         | Action::DeleteDirectory { .. }
+        | Action::Copies(_)
         | Action::ChangeNfsDirectory { .. }
         | Action::FindDirectory { .. }
         | Action::CopyDirectory { .. } => {}

@@ -25,7 +25,7 @@ fn a_provisioned_directory_is_deleted_if_the_reclaim_policy_is_delete() {
     }
 }
 
-fn provisioned(name: &str, change: impl FnOnce(&mut Value)) -> Value {
+pub fn provisioned(name: &str, change: impl FnOnce(&mut Value)) -> Value {
     let mut value = json!({"metadata": {"name": name, "uid": name, "finalizers": ["stead.local/directory"],
             "annotations": {"pv.kubernetes.io/provisioned-by": "stead.local/directory", "stead.local/directory-made": "true"}},
         "spec": {"persistentVolumeReclaimPolicy": "Delete", "claimRef": {"namespace": "default", "name": "data", "uid": "c1"},

@@ -302,6 +302,14 @@ impl World {
                 self.put("nodes", value);
                 json!({"metadata": {"resourceVersion": self.store.snapshot().revision().to_string()}})
             }
+            (Verb::Patch(_), "persistentvolumes", _) if self.machine.volumes.is_some() => {
+                let mut value = self.store.snapshot().find("persistentvolumes", "", &resource.name).unwrap().value();
+                for (name, text) in request.body["metadata"]["annotations"].as_object().into_iter().flatten() {
+                    value["metadata"]["annotations"][name.as_str()] = text.clone();
+                    self.put("persistentvolumes", value.clone());
+                }
+                value
+            }
             (Verb::Create, "events", _) => {
                 if self.shows == Shows::All {
                     let body = &request.body;
@@ -464,7 +472,8 @@ pub fn show(action: &Action) -> String {
         Action::ChangeNfsDirectory { share, subdirectory, change, .. } => {
             format!("{change:?} {subdirectory} in {}:{}", share.server, share.path)
         }
-        Action::DeleteDirectory { path } => format!("delete {}", path.display()),
+        Action::DeleteDirectory { path, .. } => format!("delete {}", path.display()),
+        Action::Copies(task) => format!("{task:?}"),
         Action::FindDirectory { path } => format!("find {}", path.display()),
         Action::CopyDirectory { from, to, .. } => format!("copy {from:?} to {}", to.display()),
     }

@@ -171,7 +171,9 @@ impl NodeAgent {
         let is_due = owner.is_deleted && !step.is_deleted;
         let deletion = match object.meta.annotation(MANAGED_BY) {
             Some(_) => self.nfs_deletion(object),
-            None => Some(Action::DeleteDirectory { path: directory(&self.config, &name) }),
+            None => {
+                Some(Action::DeleteDirectory { path: directory(&self.config, &name), owner: object.meta.uid.clone() })
+            }
         };
         match deletion.filter(|_| is_due) {
             Some(action) => self.outputs.push(Output::Act(action)),

@@ -31,7 +31,7 @@ fn is_on(cluster: &Cluster, node: &str, written: &str, stops: usize) {
     assert_eq!(files(cluster, "db-0"), written);
     assert_eq!(cluster.kubectl("exec db-0 -- cat /wal/lives").ok(), "start\nstop\n".repeat(stops) + "start\n");
     cluster.eventually(&format!(
-        "[ \"$(find */nodes/*/volumes -mindepth 1 -maxdepth 1 | cut -d/ -f3 | xargs)\" = '{node} {node}' ]"
+        "[ \"$(find */nodes/*/volumes -mindepth 1 -maxdepth 1 ! -name .identities | cut -d/ -f3 | xargs)\" = '{node} {node}' ]"
     ));
 }
 

@@ -169,7 +169,7 @@ fn a_replicated_database_loses_no_write() {
     lan.until("! kubectl get pv | grep pvc-");
     for guest in lan.guests.values() {
         assert_eq!(
-            guest.eventually("! { find data/nodes/*/volumes -type f; losetup -a; grep cs: /proc/drbd; } | grep ."),
+            guest.eventually("! { find data/nodes/*/volumes -name .identities -prune -o -type f -print; losetup -a; grep cs: /proc/drbd; } | grep ."),
             ""
         );
     }

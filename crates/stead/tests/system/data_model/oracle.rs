@@ -103,6 +103,7 @@ pub fn check(machine: &Machine, model: &mut Model) {
     eventually("Tidy", || {
         let mut left = &entries(&machine.path(VOLUMES)) - &known;
         left.extend(entries(&machine.path(OTHER_VOLUMES)));
+        left.retain(|path| !path.ends_with(".identities"));
         left.extend(entries(&machine.path(STORE)).into_iter().filter(|path| starts(path, ".")));
         left.extend(
             model.sets.keys().map(|set| machine.path(&format!("test/locked-{set}-0"))).filter(|lock| lock.exists()),

@@ -1,0 +1,230 @@
+//! The identities of volumes on disk: one JSON file for each, in a hidden directory beside the volumes.
+//!
+//! [`VolumeStore`] has the rules. They run under one lock for the node, so a deletion only renames its directory
+//! there, and the files are removed afterwards.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use stead_kinds::persistentvolume::directory::is_name;
+use stead_kinds::persistentvolume::identity::{DIRECTORY, Identity, State};
+use stead_node::action::{Observation, Reason};
+use stead_node::volume_store::{CopyTask, VolumeStore, name_of};
+
+use super::Fault;
+use super::locks::Locked;
+use crate::{Host, copy, mount, record, volumes_disk, workspace};
+
+pub(super) struct Store<'a> {
+    host: &'a Host,
+    volumes: PathBuf,
+    /// Directories that have lost their names, and are still to be removed.
+    aside: Vec<PathBuf>,
+    lock: Option<Locked<'a>>,
+}
+
+/// Removes the identity of a directory that is gone, or that a restore replaces.
+pub fn forget(volumes: &Path, name: &str) -> io::Result<()> {
+    let directory = volumes.join(DIRECTORY);
+    match fs::remove_file(directory.join(name)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        outcome => outcome?,
+    }
+    File::open(&directory)?.sync_all()?;
+    // This fails while other volumes have identities.
+    let _ = fs::remove_dir(directory);
+    Ok(())
+}
+
+impl Host {
+    fn read_volumes(&self) -> io::Result<Store<'_>> {
+        let volumes = self.paths.volumes();
+        volumes_disk::require(&volumes)?;
+        Ok(Store { host: self, volumes, aside: Vec::new(), lock: None })
+    }
+
+    pub(super) fn lock_volumes(&self) -> io::Result<Store<'_>> {
+        Ok(Store { lock: Some(self.locks.lock("identities of volumes")), ..self.read_volumes()? })
+    }
+
+    pub(super) fn change_volumes<T>(&self, change: impl FnOnce(&mut Store) -> io::Result<T>) -> io::Result<T> {
+        let mut store = self.lock_volumes()?;
+        let outcome = change(&mut store);
+        drop(store.lock.take());
+        for path in &store.aside {
+            let _removing = self.locks.lock(&format!("remove {}", path.display()));
+            record::remove_all(path)?;
+            File::open(&store.volumes)?.sync_all()?;
+        }
+        outcome
+    }
+
+    pub(super) fn perform_copy_task(&self, task: &CopyTask) -> Result<Observation, Fault> {
+        let perform = || {
+            // A session that still copies into the directory holds its lock.
+            let mut staged = None;
+            if let CopyTask::DiscardStaged { name } = task
+                && let Ok(directory) = File::open(self.volume_path(name)?)
+            {
+                staged.insert(directory).try_lock().map_err(io::Error::other)?;
+            }
+            self.change_volumes(|store| store.perform(task))
+        };
+        perform()
+            .map(Observation::Copies)
+            .map_err(|error| Fault { reason: Reason::FailedCleanup, message: error.to_string() })
+    }
+
+    /// Fails for a volume of this node that no pod may write to.
+    pub(crate) fn require_open(&self, path: &Path) -> io::Result<()> {
+        if path.parent() != Some(&self.paths.volumes()) {
+            return Ok(());
+        }
+        self.read_volumes()?.require_open(name_of(path))
+    }
+
+    /// See [`VolumeStore::identity`].
+    pub fn identity(&self, name: &str) -> io::Result<Option<Identity>> {
+        self.lock_volumes()?.identity(name)
+    }
+
+    /// See [`VolumeStore::hand_over`].
+    pub fn hand_over(&self, name: &str, to_node: &str) -> io::Result<Identity> {
+        if self.has_containers_on(name)? {
+            return Err(io::Error::other(format!("a container still runs on volume {name}")));
+        }
+        self.lock_volumes()?.hand_over(name, to_node)
+    }
+
+    /// See [`VolumeStore::require_replaceable`].
+    pub fn require_replaceable(&self, name: &str, by: Option<&Identity>) -> io::Result<()> {
+        self.lock_volumes()?.require_replaceable(name, by)
+    }
+
+    /// See [`VolumeStore::install_volume`]. `staged` may be the volume itself on another node of this process.
+    pub fn install_volume(&self, staged: &Path, name: &str, identity: Option<&Identity>) -> io::Result<()> {
+        let neighbours = self.neighbours();
+        let source =
+            neighbours.iter().find(|host| host.node() != self.node() && host.paths.volumes().join(name) == staged);
+        let Some(source) = source else {
+            return self.change_volumes(|store| store.install_volume(staged, name, identity));
+        };
+        // Two moves in opposite directions would otherwise each hold the lock that the other waits for.
+        let _one_at_a_time = neighbours[0].locks.lock("move between nodes");
+        let mut from = source.lock_volumes()?;
+        let found = from.identity(name)?;
+        if found.as_ref().is_some_and(|found| !identity.is_some_and(|new| new.covers(found))) {
+            let text = format!("volume {name} has been in use since it was handed over");
+            return Err(io::Error::new(ErrorKind::NotFound, text));
+        }
+        self.change_volumes(|store| store.install_volume(staged, name, identity))?;
+        match from.find(name)? {
+            Some(left) if left.state == State::Gone && found.is_some() => from.write(name, &left),
+            _ => Ok(()),
+        }
+    }
+
+    /// See [`VolumeStore::delete_superseded`].
+    pub fn delete_superseded(&self, name: &str, by: &Identity) -> io::Result<bool> {
+        self.change_volumes(|store| store.delete_superseded(name, by))
+    }
+}
+
+impl Store<'_> {
+    fn file_of(&self, name: &str) -> io::Result<PathBuf> {
+        if !is_name(name) {
+            return Err(io::Error::other(format!("{name:?} is no name of a volume")));
+        }
+        Ok(self.volumes.join(DIRECTORY).join(name))
+    }
+
+    /// Takes the name from a directory in one step, so that neither a backup nor a pod finds half of it.
+    pub(super) fn set_aside(&mut self, path: &Path) -> io::Result<()> {
+        let aside = copy::partial(path);
+        let _ = fs::remove_file(self.host.stamps_file(name_of(path)));
+        if !exists(path)? {
+            // An interrupted deletion or copy may have left this.
+            if exists(&aside)? {
+                self.aside.push(aside);
+            }
+            return Ok(());
+        }
+        mount::quota::lift(path);
+        mount::loop_device::detach_below(path)?;
+        if aside != path {
+            record::remove_all(&aside)?;
+        }
+        let change = self.host.gate.enter();
+        if fs::rename(path, &aside).is_err() {
+            // The disk is too full for a rename. What a crash leaves of the directory must not pass for a whole copy.
+            forget(&self.volumes, name_of(path))?;
+            record::remove_all(path)?;
+        }
+        drop(change);
+        self.aside.push(aside);
+        File::open(&self.volumes)?.sync_all()
+    }
+}
+
+/// A replicated volume is a link to a device that may hang, so links are not followed.
+fn exists(path: &Path) -> io::Result<bool> {
+    match path.symlink_metadata() {
+        Ok(_) => Ok(true),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+impl VolumeStore for Store<'_> {
+    fn names(&self) -> io::Result<Vec<String>> {
+        record::names_in(&self.volumes)
+    }
+
+    fn has_directory(&self, name: &str) -> io::Result<bool> {
+        exists(&self.volumes.join(name))
+    }
+
+    fn has_staged(&self, staged: &Path) -> io::Result<bool> {
+        exists(staged)
+    }
+
+    fn read(&self, name: &str) -> io::Result<Option<Identity>> {
+        match fs::read(self.file_of(name)?) {
+            // A copy with a damaged identity is never deleted, and is used once no other node has the volume.
+            Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes).unwrap_or(Identity::unknown(State::Restored)))),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn write(&mut self, name: &str, identity: &Identity) -> io::Result<()> {
+        let file = self.file_of(name)?;
+        let directory = self.volumes.join(DIRECTORY);
+        if !directory.is_dir() {
+            fs::create_dir(directory)?;
+            File::open(&self.volumes)?.sync_all()?;
+        }
+        record::write_durably(&file, identity)
+    }
+
+    fn rename(&mut self, staged: &Path, name: &str) -> io::Result<()> {
+        renameat_with(CWD, staged, CWD, self.volumes.join(name), RenameFlags::NOREPLACE)?;
+        File::open(&self.volumes)?.sync_all()?;
+        File::open(staged.parent().unwrap_or(&self.volumes))?.sync_all()
+    }
+
+    fn remove(&mut self, name: &str) -> io::Result<()> {
+        let path = self.host.volume_path(name)?;
+        // A pod with a hostPath or a `local` volume can use a directory without opening it.
+        if exists(&path)? && self.host.has_containers_on(name)? {
+            return Err(io::Error::other(format!("a container still runs on volume {name}")));
+        }
+        self.set_aside(&path)
+    }
+
+    fn new_token(&mut self) -> io::Result<String> {
+        Ok(workspace::new_uuid()?.replace('-', "").split_off(16))
+    }
+}

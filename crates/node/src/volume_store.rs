@@ -1,0 +1,280 @@
+//! The rules by which a machine opens, closes, replaces and deletes its copies of volumes.
+//!
+//! The real host and the fake machine supply a few steps, each atomic and durable, and share everything else.
+//!
+//! Guarantees (Intact): a rule deletes or replaces only a closed copy whose writes another copy has. A rule that was
+//! interrupted between any two steps can be repeated.
+
+mod fake;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{Error, ErrorKind, Result};
+use std::path::Path;
+
+use stead_kinds::persistentvolume::identity::{Identity, State};
+
+pub use self::fake::FakeVolumes;
+
+/// The uid of a VolumeMove follows this in the name of the directory into which it copies.
+pub const STAGING_PREFIX: &str = ".move-";
+
+/// What the objects say about a volume of this node.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Expected {
+    pub uid: String,
+    pub claim: String,
+    /// A volume that is released or deleted does not take over the data of another with the same name.
+    pub is_released: bool,
+    /// The failovers of a replicated volume are counted in its object.
+    pub least_generation: u64,
+    pub recorded: Option<Identity>,
+    pub opening: Opening,
+}
+
+/// Which closed copy may be opened.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub enum Opening {
+    #[default]
+    None,
+    Token(String),
+    /// The volume never moves, so its copy has no rival.
+    Any,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum CopyTask {
+    /// Read the identities of these volumes, or of all, and update those that the objects expect here.
+    Inspect { volumes: BTreeMap<String, Option<Expected>>, is_full: bool },
+    /// Delete a superseded copy if it still has this identity.
+    Discard { name: String, identity: Identity },
+    /// Delete the directory into which a move has copied.
+    DiscardStaged { name: String },
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum CopyOutcome {
+    Inspected(Inspection),
+    Discarded { name: String },
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Inspection {
+    pub copies: BTreeMap<String, Option<Identity>>,
+    /// Why identities could not be written.
+    pub errors: BTreeMap<String, String>,
+    /// A full inspection lists the directories of moves.
+    pub staged: Option<BTreeSet<String>>,
+}
+
+/// The volumes of one node. Whoever has the value is the only one who changes their identities.
+pub trait VolumeStore {
+    /// The names of all directories.
+    fn names(&self) -> Result<Vec<String>>;
+    fn has_directory(&self, name: &str) -> Result<bool>;
+    fn has_staged(&self, staged: &Path) -> Result<bool>;
+    fn read(&self, name: &str) -> Result<Option<Identity>>;
+    fn write(&mut self, name: &str, identity: &Identity) -> Result<()>;
+    fn rename(&mut self, staged: &Path, name: &str) -> Result<()>;
+    /// Deletes a directory, but not its identity.
+    fn remove(&mut self, name: &str) -> Result<()>;
+    fn new_token(&mut self) -> Result<String>;
+
+    /// The stored identity, corrected by whether the directory exists.
+    fn find(&self, name: &str) -> Result<Option<Identity>> {
+        let Some(mut identity) = self.read(name)? else { return Ok(None) };
+        if !self.has_directory(name)? {
+            identity.state = State::Gone;
+        } else if identity.state == State::Gone {
+            // Somebody has put a directory in the place of a volume that has left.
+            identity.state = State::Restored;
+            identity.token.clear();
+            identity.ancestors.clear();
+        }
+        Ok(Some(identity))
+    }
+
+    /// The identity of a copy that exists.
+    fn identity(&self, name: &str) -> Result<Option<Identity>> {
+        Ok(self.find(name)?.filter(|identity| identity.state != State::Gone))
+    }
+
+    /// Fails if nothing may write to the volume here, or create it.
+    fn require_open(&self, name: &str) -> Result<()> {
+        let why = match self.read(name)?.map(|identity| identity.state) {
+            None | Some(State::Open) => return Ok(()),
+            Some(State::HandedOver { to }) => format!("was handed over to node {to}, which may have newer data"),
+            Some(State::Gone) => "has moved to another node".to_owned(),
+            Some(State::Received | State::Restored) => "is not yet known to be the newest copy".to_owned(),
+        };
+        Err(Error::other(format!("volume {name} {why}")))
+    }
+
+    /// Whether the directory may be deleted for the object with this uid.
+    fn belongs_to(&self, name: &str, uid: &str) -> Result<bool> {
+        Ok(self.read(name)?.is_none_or(|identity| identity.uid.is_empty() || identity.uid == uid))
+    }
+
+    /// Closes the source of a move, and returns the identity for the target.
+    fn hand_over(&mut self, name: &str, to: &str) -> Result<Identity> {
+        if !self.has_directory(name)? {
+            return Err(Error::new(ErrorKind::NotFound, format!("volume {name} is missing")));
+        }
+        let mut identity = match self.find(name)? {
+            Some(identity) => identity,
+            None => Identity::unknown(State::Gone).opened(self.new_token()?),
+        };
+        if !identity.is_whole() {
+            return Err(Error::other(format!("volume {name} was restored, and another node may have newer data")));
+        }
+        identity.state = State::HandedOver { to: to.to_owned() };
+        self.write(name, &identity)?;
+        Ok(identity.successor())
+    }
+
+    /// Fails if this node has data under the name that the source of a move lacks.
+    fn require_replaceable(&self, name: &str, by: Option<&Identity>) -> Result<()> {
+        if !self.has_directory(name)? || by.zip(self.find(name)?).is_some_and(|(by, own)| by.covers(&own)) {
+            return Ok(());
+        }
+        let text = format!("{name} exists already, and may have data that the source lacks; see `stead volume list`");
+        Err(Error::new(ErrorKind::AlreadyExists, text))
+    }
+
+    /// Gives a staged copy its name, unless this node has or had that data. Earlier releases send no identity.
+    fn install_volume(&mut self, staged: &Path, name: &str, identity: Option<&Identity>) -> Result<()> {
+        if let Some(new) = identity
+            && let Some(own) = self.find(name)?
+            && own.is_whole()
+            && (own.shares_token(new) || own.descends_from(new))
+        {
+            return if new.supersedes(&own) { self.write(name, new) } else { Ok(()) };
+        }
+        if !self.has_staged(staged)? {
+            let was_installed = match (identity, self.read(name)?) {
+                (None, _) => self.has_directory(name)?,
+                (Some(new), Some(own)) => own.state == State::Gone && own.descends_from(new),
+                (Some(_), None) => false,
+            };
+            if was_installed {
+                return Ok(());
+            }
+            return Err(Error::new(ErrorKind::NotFound, format!("the copy of {name} is missing")));
+        }
+        self.require_replaceable(name, identity)?;
+        let identity = match identity {
+            Some(identity) => identity.clone(),
+            None => Identity::unknown(State::Gone).opened(self.new_token()?),
+        };
+        // In this order no crash leaves data under the identity of other data.
+        self.remove(name)?;
+        self.write(name, &identity)?;
+        self.rename(staged, name)
+    }
+
+    /// Deletes the copy if another supersedes it. Returns whether the directory is gone.
+    fn delete_superseded(&mut self, name: &str, by: &Identity) -> Result<bool> {
+        if let Some(own) = self.find(name)?
+            && by.supersedes(&own)
+        {
+            self.discard(name, &own)?;
+        }
+        Ok(!self.has_directory(name)?)
+    }
+
+    /// The identity stays, so that objects from before the move cannot make the node create the volume anew.
+    fn discard(&mut self, name: &str, identity: &Identity) -> Result<()> {
+        if !identity.is_closed() || self.find(name)?.as_ref() != Some(identity) {
+            return Ok(());
+        }
+        self.remove(name)?;
+        self.write(name, &Identity { state: State::Gone, ..identity.clone() })
+    }
+
+    /// Begins the next generation of a volume whose files are about to be replaced on purpose.
+    fn begin_refill(&mut self, name: &str) -> Result<()> {
+        let own = self.find(name)?.unwrap_or(Identity::unknown(State::Gone));
+        if own.is_closed() {
+            return self.require_open(name);
+        }
+        let next = own.opened(self.new_token()?);
+        self.write(name, &next)
+    }
+
+    /// Gives a volume of this node its first identity, keeps its owner up to date, and opens it when that is allowed.
+    fn update(&mut self, name: &str, expected: &Expected) -> Result<()> {
+        if !self.has_directory(name)? || expected.is_released && !self.belongs_to(name, &expected.uid)? {
+            return Ok(());
+        }
+        let found = self.find(name)?;
+        let mut next = match (&found, &expected.recorded) {
+            (Some(found), _) => found.clone(),
+            (None, Some(recorded)) if recorded.state == State::Restored => recorded.clone(),
+            // Nothing proves that this directory has the data of the recorded token.
+            (None, recorded) => {
+                let generation = recorded.as_ref().map_or(0, |recorded| recorded.generation);
+                Identity { generation, ..Identity::unknown(State::Gone) }.opened(self.new_token()?)
+            }
+        };
+        next.uid.clone_from(&expected.uid);
+        if !expected.claim.is_empty() {
+            next.claim.clone_from(&expected.claim);
+        }
+        next.generation = next.generation.max(expected.least_generation);
+        // Objects that lack the record of a hand-over may be from before its move sealed the volume.
+        let is_unrecorded = matches!(next.state, State::HandedOver { .. }) && expected.recorded.as_ref() != Some(&next);
+        let may_open = match &expected.opening {
+            Opening::None => false,
+            Opening::Token(token) => *token == next.token && !is_unrecorded,
+            Opening::Any => true,
+        };
+        if next.is_closed() && may_open {
+            next = next.opened(self.new_token()?);
+        }
+        if found.as_ref() == Some(&next) { Ok(()) } else { self.write(name, &next) }
+    }
+
+    fn inspect(&mut self, volumes: &BTreeMap<String, Option<Expected>>, is_full: bool) -> Result<Inspection> {
+        let mut inspection = Inspection::default();
+        for (name, expected) in volumes {
+            if let Some(expected) = expected
+                && let Err(error) = self.update(name, expected)
+            {
+                inspection.errors.insert(name.clone(), error.to_string());
+            }
+            inspection.copies.insert(name.clone(), self.find(name)?);
+        }
+        if is_full {
+            let staged = inspection.staged.insert(BTreeSet::new());
+            for name in self.names()? {
+                if name.starts_with(STAGING_PREFIX) {
+                    staged.insert(name);
+                } else if !name.starts_with('.') && !volumes.contains_key(&name) {
+                    let found = self.find(&name)?;
+                    inspection.copies.insert(name, found);
+                }
+            }
+        }
+        Ok(inspection)
+    }
+
+    fn perform(&mut self, task: &CopyTask) -> Result<CopyOutcome> {
+        match task {
+            CopyTask::Inspect { volumes, is_full } => self.inspect(volumes, *is_full).map(CopyOutcome::Inspected),
+            CopyTask::Discard { name, identity } => {
+                self.discard(name, identity)?;
+                Ok(CopyOutcome::Discarded { name: name.clone() })
+            }
+            CopyTask::DiscardStaged { name } => {
+                self.remove(name)?;
+                Ok(CopyOutcome::Discarded { name: name.clone() })
+            }
+        }
+    }
+}
+
+/// The name of the volume that has this directory.
+pub fn name_of(path: &Path) -> &str {
+    path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
+}

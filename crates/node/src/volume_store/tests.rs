@@ -1,0 +1,128 @@
+//! The rules of copies under late, repeated and interrupted orders.
+
+use super::*;
+
+const NAME: &str = "pvc-1";
+const STAGED: &str = ".move-1/pvc-1";
+
+fn open_and_write(store: &mut FakeVolumes, write: u64) {
+    store.update(NAME, &Expected { uid: "v1".into(), opening: Opening::Any, ..Expected::default() }).unwrap();
+    store.require_open(NAME).unwrap();
+    store.directories.get_mut(NAME).unwrap().push(write);
+}
+
+fn machines() -> [FakeVolumes; 3] {
+    let mut all = [0, 1, 2].map(FakeVolumes::new);
+    all[0].directories.insert(NAME.into(), Vec::new());
+    open_and_write(&mut all[0], 0);
+    all
+}
+
+fn stage(from: &mut FakeVolumes, to: &mut FakeVolumes) -> Identity {
+    let identity = from.hand_over(NAME, "other").unwrap();
+    to.directories.insert(STAGED.into(), from.directories[NAME].clone());
+    identity
+}
+
+fn install(store: &mut FakeVolumes, identity: &Identity) -> Result<()> {
+    store.install_volume(Path::new(STAGED), NAME, Some(identity))
+}
+
+#[test]
+fn a_remembered_clean_up_spares_a_volume_that_has_come_back() {
+    let [mut a, mut b, _] = machines();
+    let there = stage(&mut a, &mut b);
+    install(&mut b, &there).unwrap();
+    assert!(a.require_open(NAME).is_err() && b.require_open(NAME).is_err());
+    let back = stage(&mut b, &mut a);
+    install(&mut a, &back).unwrap();
+    assert!(b.delete_superseded(NAME, &back).unwrap());
+    assert!(!a.delete_superseded(NAME, &there).unwrap());
+    assert_eq!(a.identity(NAME).unwrap().unwrap().generation, 3);
+    assert!(b.require_open(NAME).is_err(), "it would be created empty");
+}
+
+#[test]
+fn an_interrupted_install_can_be_repeated() {
+    for steps in 0..4 {
+        let [mut a, mut b, _] = machines();
+        let there = stage(&mut a, &mut b);
+        install(&mut b, &there).unwrap();
+        open_and_write(&mut b, 1);
+        let back = stage(&mut b, &mut a);
+        a.steps_left = Some(steps);
+        assert_eq!(install(&mut a, &back).is_ok(), steps == 3);
+        a.steps_left = None;
+        install(&mut a, &back).unwrap();
+        assert_eq!(a.directories[NAME], [0, 1]);
+        assert_eq!(a.identity(NAME).unwrap(), Some(back));
+    }
+}
+
+#[test]
+fn a_backup_never_supersedes_the_copy_that_it_was_taken_from() {
+    let [mut a, mut b, _] = machines();
+    let recorded = Identity { state: State::Restored, ..a.identity(NAME).unwrap().unwrap() };
+    b.directories = a.directories.clone();
+    b.update(NAME, &Expected { recorded: Some(recorded), ..Expected::default() }).unwrap();
+    assert!(b.hand_over(NAME, "c").is_err() && b.begin_refill(NAME).is_err());
+    assert!(a.hand_over(NAME, "c").unwrap().supersedes(&b.identity(NAME).unwrap().unwrap()));
+    open_and_write(&mut b, 1);
+    assert!(!a.delete_superseded(NAME, &b.identity(NAME).unwrap().unwrap()).unwrap());
+}
+
+#[test]
+fn objects_from_before_the_seal_do_not_open_a_source() {
+    let [mut a, ..] = machines();
+    let recorded = a.identity(NAME).unwrap();
+    let opening = Opening::Token(a.hand_over(NAME, "b").unwrap().token);
+    let mut expected = Expected { uid: "v1".into(), recorded, opening, ..Expected::default() };
+    a.update(NAME, &expected).unwrap();
+    assert!(a.require_open(NAME).is_err());
+    expected.recorded = a.identity(NAME).unwrap();
+    a.update(NAME, &expected).unwrap();
+    a.require_open(NAME).unwrap();
+}
+
+/// Any copy may be opened here, so there are many forks, and any identity that a disk ever had may justify a deletion.
+#[test]
+fn no_order_of_orders_loses_a_write() {
+    let mut state = 1u64;
+    let mut below = |limit: usize| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (state >> 33) as usize % limit
+    };
+    for run in 0..2000 {
+        let mut all = machines();
+        let mut sent = Vec::new();
+        let mut seen = Vec::new();
+        let mut writes = 1;
+        for _ in 0..60 {
+            let store = &mut all[below(3)];
+            let own = store.identity(NAME).unwrap();
+            seen.extend(own.clone());
+            match below(4) {
+                0 if own.is_some() => {
+                    open_and_write(store, writes);
+                    writes += 1;
+                }
+                1 if own.is_some() => {
+                    sent.push((store.hand_over(NAME, "other").unwrap(), store.directories[NAME].clone()));
+                }
+                2 if !sent.is_empty() => {
+                    let (identity, contents) = &sent[below(sent.len())];
+                    store.directories.insert(STAGED.into(), contents.clone());
+                    store.steps_left = Some(below(8) as u32);
+                    let _ = install(store, identity);
+                    store.steps_left = None;
+                }
+                3 if !seen.is_empty() => {
+                    store.delete_superseded(NAME, &seen[below(seen.len())]).unwrap();
+                }
+                _ => {}
+            }
+            let kept: BTreeSet<&u64> = all.iter().filter_map(|store| store.directories.get(NAME)).flatten().collect();
+            assert_eq!(kept.len() as u64, writes, "run {run}: {all:#?}");
+        }
+    }
+}
