@@ -14,7 +14,7 @@ use stead_cli::{client, complain, confirm, lifecycle, profile, rights, tell, wai
 use stead_disk::exported;
 use stead_host::copy::sync_file_systems;
 use stead_host::workspace::{self, Workspace};
-use stead_host::{LogDirectory, volumes_disk, xfs_disk};
+use stead_host::{LogDirectory, forget_identity, volumes_disk, xfs_disk};
 use stead_io::files;
 
 use crate::archive::{Archive, name_of};
@@ -175,12 +175,18 @@ impl Unpacked {
             if directory.join("sandboxes").exists() {
                 fs::remove_dir_all(directory.join("sandboxes"))?;
             }
+            let volumes = workspace::volumes_directory(data_dir, &node);
             for name in workspace::volume_names(data_dir, &node)? {
                 let is_provisioned =
                     matches!(name.split_once('-'), Some(("pvc" | "snapcontent", id)) if workspace::is_uuid(id));
                 if self.manifest.find(&name).map_or(is_provisioned, |volume| volume.member.is_some()) {
                     discard(data_dir.join(manifest::member(&node, &name)), &self.workspace.beside_volumes(&node)?)?;
+                    forget_identity(&volumes, &name)?;
                 }
+            }
+            // A volume that has moved since the checkpoint has left its identity here.
+            for volume in self.manifest.volumes.iter().filter(|volume| volume.member.is_some()) {
+                forget_identity(&volumes, name_of(&volume.name))?;
             }
         }
         self.moves.iter().try_for_each(|(from, to)| fs::rename(from, to))?;

@@ -12,15 +12,17 @@ use stead_cli::complain;
 use stead_control::facts::backup::MANAGED_BY;
 use stead_control::facts::cluster;
 use stead_control::names::{
-    CSI_NODE, LEASE, NAMESPACE, NODE, NODE_LEASES, POD, REPOSITORY, SNAPSHOT_CONTENT, VOLUME, VOLUME_MOVE,
+    CSI_NODE, DIRECTORY_PROVISIONER, LEASE, NAMESPACE, NODE, NODE_LEASES, POD, REPOSITORY, SNAPSHOT_CONTENT, VOLUME,
+    VOLUME_MOVE,
 };
 use stead_disk::exported;
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
-use stead_kinds::machine::JOINED;
+use stead_kinds::machine::{JOINED, LAST_ROLL_CALL, ROLL_CALL};
+use stead_kinds::persistentvolume::identity::{self, Identity, Record, State};
 use stead_kinds::persistentvolume::moves::SEALED;
-use stead_kinds::persistentvolume::replicas::{PeerState, RECORD, Replicas};
-use stead_kinds::persistentvolume::{COPY_FROM, directory};
+use stead_kinds::persistentvolume::replicas::{PeerState, RECORD, REPLICATED, Replicas};
+use stead_kinds::persistentvolume::{COPY_FROM, SHARED_FROM, directory};
 
 use crate::identity::Renewal;
 
@@ -73,6 +75,12 @@ pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
             if let Some(renewal) = renewal.as_ref().filter(|_| key == cluster::key()) {
                 renewal.apply(&mut value);
             }
+            if key == Key::new(NAMESPACE, "", NODE_LEASES) {
+                begin_epoch(&mut value)?;
+            }
+            if key.kind == VOLUME && changes.places.contains_key(&*key.name) {
+                mark_restored(&mut value);
+            }
             if key.kind == POD && changes.is_new_machine {
                 withdraw_readiness(&mut value, &joined);
             }
@@ -84,6 +92,30 @@ pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
         complain!("stead: backups into repositories are {}", cluster::SUSPENSION);
     }
     Ok(fs::rename(fresh, file)?)
+}
+
+/// What the nodes had reported at the time of the backup must not count, also where the start begins no roll call.
+fn begin_epoch(namespace: &mut Value) -> Result<()> {
+    let annotations = &mut namespace["metadata"]["annotations"];
+    annotations[LAST_ROLL_CALL] = json!(stead_host::workspace::new_uuid()?);
+    put(annotations, ROLL_CALL, None);
+    Ok(())
+}
+
+/// The node gives this identity to the restored directory, which gets no pod while another node may have newer data.
+fn mark_restored(volume: &mut Value) {
+    let annotations = &volume["metadata"]["annotations"];
+    let is_movable = annotations["pv.kubernetes.io/provisioned-by"] == DIRECTORY_PROVISIONER
+        && annotations[REPLICATED].is_null()
+        && annotations[SHARED_FROM].is_null();
+    if !is_movable {
+        return;
+    }
+    let text = annotations[identity::RECORD].as_str().unwrap_or_default();
+    let saved = serde_json::from_str::<Record>(text).map(|record| record.identity).unwrap_or_default();
+    let uid = volume["metadata"]["uid"].as_str().unwrap_or_default().to_owned();
+    let record = Record { node: String::new(), identity: Identity { uid, state: State::Restored, ..saved } };
+    volume["metadata"]["annotations"][identity::RECORD] = json!(record.text());
 }
 
 /// `stead up --wait` would take the readiness in the backup for the present. Pods on other machines may still run.
@@ -149,7 +181,9 @@ fn adapt_volume(volume: &mut Value, place: Option<&PathBuf>, heir: Option<&str>,
         }
     }
     let Some(annotations) = volume["metadata"].get_mut("annotations") else { return };
-    put(annotations, SEALED, None);
+    for name in [SEALED, identity::ADOPT, identity::NOTICE] {
+        put(annotations, name, None);
+    }
     if is_lost(&annotations[COPY_FROM]) {
         annotations[COPY_FROM] = json!(heir);
     }

@@ -118,6 +118,11 @@ impl Refill {
             let uses_it = named.iter().any(|(kind, name)| *kind == CLAIM && claim["name"] == **name);
             ensure!(has_ended || !uses_it, "pod {} uses it; scale its workload to 0 first", pod.key.name);
         }
+        if let Some(identity) = host.identity(&self.volume)? {
+            let is_own = identity.uid.is_empty() || identity.uid == volume.meta.uid;
+            ensure!(is_own, "its directory has the data of another volume, of claim {}", identity.claim);
+            ensure!(identity.is_open(), "another node may have a newer copy; `stead volume adopt` chooses one");
+        }
         let path = host.volume_path(&self.volume)?;
         let has_files = path.try_exists()? && path.read_dir()?.next().is_some();
         ensure!(self.may_overwrite || !has_files, "it has files; --overwrite deletes them");
