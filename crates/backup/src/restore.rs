@@ -4,7 +4,7 @@
 //! disk. Nothing that exists is overwritten.
 
 mod accounts;
-mod api;
+pub(crate) mod api;
 mod claim_data;
 mod claims;
 mod definitions;

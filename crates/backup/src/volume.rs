@@ -1,5 +1,8 @@
 //! `stead volume list` and `stead volume move`.
 
+mod adopt;
+mod copies;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -19,7 +22,12 @@ const MOVES: &str = "/apis/stead.local/v1/volumemoves";
 
 pub fn run(command: &Volumes) -> Result<()> {
     match command {
-        Volumes::List { cluster, output } => list(&cluster.data_dir, output.is_some()),
+        Volumes::List { cluster, copies: true, .. } => {
+            tell!("{}", serde_json::to_string_pretty(&copies::of_cluster(&cluster.data_dir)?)?);
+            Ok(())
+        }
+        Volumes::List { cluster, output, .. } => list(&cluster.data_dir, output.is_some()),
+        Volumes::Adopt(asked) => adopt::run(asked),
         Volumes::Move { claim, to, namespace, cluster } => {
             let (namespace, claim) = claim.split_once('/').unwrap_or((namespace, claim));
             move_claim(&cluster.data_dir, namespace, claim, to)
@@ -30,10 +38,7 @@ pub fn run(command: &Volumes) -> Result<()> {
 fn list(data_dir: &Path, is_json: bool) -> Result<()> {
     let (mut all, mut used) = (volumes::of_claims(data_dir)?, BTreeMap::new());
     for node in all.iter().filter_map(|volume| volume.node.clone()).collect::<BTreeSet<_>>() {
-        let order = Order::Measure { node: node.clone() };
-        match during("measuring", |watcher| {
-            orders::open(data_dir, &node)?.call::<BTreeMap<String, u64>>(&order, watcher)
-        }) {
+        match measure(data_dir, &node) {
             Ok(sizes) => drop(used.insert(node, sizes)),
             Err(error) => complain!("stead: node {node}: {error:#}"),
         }
@@ -57,7 +62,15 @@ fn list(data_dir: &Path, is_json: bool) -> Result<()> {
         table.row(cells.map(|cell| cell.replace(char::is_control, " ")));
     }
     tell!("{}", if is_json { serde_json::to_string_pretty(&all)? } else { table.to_string().trim_end().into() });
+    if !is_json {
+        copies::show_others(&copies::of_cluster(data_dir)?);
+    }
     Ok(())
+}
+
+/// The bytes that each volume of a node takes.
+fn measure(data_dir: &Path, node: &str) -> Result<BTreeMap<String, u64>> {
+    during("measuring", |watcher| orders::open(data_dir, node)?.call(&Order::Measure { node: node.into() }, watcher))
 }
 
 /// The move goes on if this command is interrupted.

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 
 use crate::flags::Delete;
-use crate::{client, complain};
+use crate::{client, complain, holdings};
 
 /// What Stead keeps in a data directory, up to the first dot of each name.
 const OWN: [&str; 12] = [
@@ -32,25 +32,24 @@ const OWN_FILES: [&str; 7] = [
     "ingress.log.1",
     "machines-known-at",
 ];
-const SHOWN_MAX: usize = 20;
 
 /// # Errors
 /// If the user does not agree.
 pub fn deletion(asked: &Delete) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
-    let losses = if has_terminal() && !asked.yes && data_dir.join("cluster.json").exists() {
-        losses(data_dir)
-    } else {
-        Vec::new()
-    };
+    if !data_dir.join("cluster.json").exists() {
+        return Ok(());
+    }
+    let heading = format!("This deletes the cluster in {} and, for good:", data_dir.display());
+    if asked.yes || !has_terminal() {
+        holdings::warn_of(&heading, &holdings::losses(data_dir, |_| None));
+        return Ok(());
+    }
+    let losses = losses(data_dir);
     if losses.is_empty() {
         return Ok(());
     }
-    complain!("This deletes the cluster in {} and, for good:", data_dir.display());
-    losses.iter().take(SHOWN_MAX).for_each(|line| complain!("  {}", line.replace(char::is_control, " ")));
-    if losses.len() > SHOWN_MAX {
-        complain!("  and {} more", losses.len() - SHOWN_MAX);
-    }
+    holdings::warn_of(&heading, &losses);
     ensure!(agrees("Delete all of it?")?, "nothing was deleted; `stead down` stops the cluster and keeps its data");
     Ok(())
 }
@@ -90,17 +89,7 @@ fn losses(data_dir: &Path) -> Vec<String> {
             claim["name"].as_str()?
         ))
     };
-    let nodes = data_dir.join("nodes");
-    let directories = names_in(&nodes).into_iter().flat_map(|node| names_in(&nodes.join(node).join("volumes")));
-    let line = |name: String| {
-        describe(&name)
-            .unwrap_or_else(|| format!("the {} {name}", if name.starts_with("snap") { "snapshot" } else { "volume" }))
-    };
-    let replicas = names_in(&nodes).into_iter().flat_map(|node| names_in(&nodes.join(node).join("volumes/.replicas")));
-    others
-        .chain(replicas.map(|id| format!("the replica {id}")))
-        .chain(directories.filter(|name| !is_own(name)).map(line))
-        .collect()
+    others.chain(holdings::losses(data_dir, describe)).collect()
 }
 
 fn names_in(directory: &Path) -> Vec<String> {

@@ -12,6 +12,7 @@ pub mod drain;
 pub mod example;
 mod findings;
 pub mod flags;
+pub mod holdings;
 pub mod in_force;
 pub mod kubeconfig;
 pub mod kubectl;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use stead_cli::flags::{Cluster, Join, Migrate, Token, Up};
-use stead_cli::{client, complain, in_force, lifecycle, progress, tell};
+use stead_cli::{client, complain, holdings, in_force, lifecycle, progress, tell};
 use stead_json::json;
 use stead_serve::config::Config;
 use stead_serve::etcd::EtcdOptions;
@@ -123,6 +123,7 @@ pub fn leave(cluster: &Cluster) -> Result<()> {
     let config = Config::read(dir)?;
     if own_etcd::is_in(dir) && client::is_up(dir) && progress::during("leaving", |_| lifecycle::leave_servers(dir))? {
         tell!("this server has left; `stead up` brings it back with its volumes, and `stead delete` removes them");
+        name_what_stays(dir);
         return Ok(());
     }
     if let Some(server) = config.as_ref().filter(|config| config.etcd.is_some()) {
@@ -140,7 +141,12 @@ pub fn leave(cluster: &Cluster) -> Result<()> {
         "node {} has left; it keeps its volumes for another `stead join`, and `stead delete` removes them",
         joined.name
     );
+    name_what_stays(dir);
     Ok(())
+}
+
+fn name_what_stays(dir: &std::path::Path) {
+    holdings::warn_of("This data exists only on this machine:", &holdings::losses(dir, |_| None));
 }
 
 pub fn migrate(asked: &Migrate) -> Result<()> {

@@ -140,14 +140,19 @@ pub struct Restore {
 
 #[derive(Clone, Debug, PartialEq, Subcommand)]
 pub enum Volumes {
-    /// List the claims with their node, size, use and last backup
+    /// List the claims with their node, size, use and last backup, and all other data on the machines
     List {
         #[command(flatten)]
         cluster: Cluster,
         /// Print JSON, for scripts
         #[arg(long, short, value_name = "FORMAT")]
         output: Option<Output>,
+        /// With JSON, print each copy on each machine in place of the claims
+        #[arg(long, requires = "output")]
+        copies: bool,
     },
+    /// Give an orphaned directory to a new claim, or choose the copy that a claim uses
+    Adopt(Adopt),
     /// Copy a claim to another node while its pod runs, and restart the pod there
     Move {
         /// Name of the claim, also as NAMESPACE/NAME
@@ -161,4 +166,24 @@ pub enum Volumes {
         #[command(flatten)]
         cluster: Cluster,
     },
+}
+
+#[derive(Args, Clone, Debug, PartialEq)]
+pub struct Adopt {
+    /// Name of the directory, as in `stead volume list`
+    pub directory: String,
+    /// Node that has the copy, if several have one
+    #[arg(long, value_name = "NODE")]
+    pub node: Option<String>,
+    /// Claim to create for an orphan (default: the claim that it had)
+    #[arg(long, value_name = "NAMESPACE/NAME")]
+    pub claim: Option<String>,
+    /// Size of that claim (default: what the data takes, in whole GiB)
+    #[arg(long, value_name = "SIZE")]
+    pub size: Option<String>,
+    /// The orphan is a block volume
+    #[arg(long, requires = "size")]
+    pub block: bool,
+    #[command(flatten)]
+    pub cluster: Cluster,
 }

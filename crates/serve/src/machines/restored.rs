@@ -10,6 +10,7 @@ use stead_control::names::VOLUME;
 use stead_host::Host;
 use stead_json::json;
 use stead_kinds::machine::{AFTER_RESTORE, NODE_LEASES, ROLL_CALL, has_joined, roll_call};
+use stead_kinds::persistentvolume::identity::{Identity, State};
 use stead_kinds::persistentvolume::moves;
 
 use crate::Server;
@@ -66,6 +67,10 @@ pub fn volumes_without_object(server: &Server) -> Vec<(String, String)> {
         let mut names: BTreeSet<String> = names
             .filter(|name| name.starts_with("pvc-") && !name.contains('.') && snapshot.find(VOLUME, "", name).is_none())
             .collect();
+        // A joined machine does not see the object of a volume that has left it.
+        let has_left =
+            |name: &str| matches!(host.identity(name), Ok(Some(Identity { state: State::HandedOver { .. }, .. })));
+        names.retain(|name| !has_left(name));
         names.first()?;
         // A volume of another name may have adopted it, or it is on its way.
         for text in [VOLUME, moves::KIND]
@@ -77,7 +82,7 @@ pub fn volumes_without_object(server: &Server) -> Vec<(String, String)> {
         }
         let shown: Vec<&str> = names.iter().take(NAMES_SHOWN_MAX).map(String::as_str).collect();
         let text = format!(
-            "{} in {} without a PersistentVolume, as after a restore: {}; the data is kept, and a `local` volume with that path gives it to a claim",
+            "{} in {} without a PersistentVolume, as after a restore: {}; the data is kept, and `stead volume adopt` gives it to a claim",
             names.len(),
             place.display(),
             shown.join(", ")

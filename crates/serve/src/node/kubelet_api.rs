@@ -50,6 +50,12 @@ pub fn serve(server: &Arc<Server>, node: &str, path: &str, parts: &Parts) -> Res
         "/healthz" | "/healthz/ping" | "/healthz/log" | "/healthz/syncloop" => Ok(plain(StatusCode::OK, "ok")),
         "/pods" => Ok(json_response(machine.pods())),
         "/runningpods" => Ok(json_response(machine.running_pods().to_string().into())),
+        "/volumes" => {
+            let volumes = host.volumes_directory();
+            let all = stead_host::volumes_disk::require(&volumes).and_then(|()| stead_cli::holdings::of_node(&volumes));
+            let all = all.map_err(|error| Status::unavailable(error.to_string()))?;
+            Ok(json_response(serde_json::to_vec(&all).unwrap_or_default().into()))
+        }
         "/stats/summary" => {
             Ok(json_response(summary::of(&machine, parts.uri.query().unwrap_or_default()).to_string().into()))
         }

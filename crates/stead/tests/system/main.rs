@@ -88,6 +88,7 @@ mod tokens;
 mod traffic;
 mod users;
 mod volume_disk;
+mod volume_identity;
 mod volume_moves;
 mod volumes;
 mod webhooks;

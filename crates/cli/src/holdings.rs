@@ -1,0 +1,133 @@
+//! The data on the disks of this machine, read without a server: for `stead volume list`, `leave` and `delete`.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+use stead_json::Value;
+use stead_kinds::persistentvolume::identity::{self, Identity, State};
+
+use crate::complain;
+
+const REPLICAS: &str = ".replicas";
+const SHOWN_MAX: usize = 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Form {
+    Volume,
+    Snapshot,
+    Replica,
+    /// A copy that is being made or deleted.
+    Partial,
+}
+
+/// One directory with data.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Holding {
+    /// A replica has the name of its volume.
+    pub name: String,
+    pub form: Form,
+    pub identity: Option<Identity>,
+}
+
+/// Lists the volumes directory of a node.
+pub fn of_node(volumes: &Path) -> io::Result<Vec<Holding>> {
+    let identity_of = |name: &str| {
+        let bytes = fs::read(volumes.join(identity::DIRECTORY).join(name)).ok()?;
+        serde_json::from_slice::<Identity>(&bytes).ok().filter(|identity| identity.state != State::Gone)
+    };
+    let mut all = Vec::new();
+    for name in directories_in(volumes)? {
+        let form = if name.starts_with(".move-") || name.ends_with(".partial") {
+            Form::Partial
+        } else if name.starts_with('.') || name == "lost+found" {
+            continue;
+        } else if name.starts_with("snapcontent-") {
+            Form::Snapshot
+        } else {
+            Form::Volume
+        };
+        all.push(Holding { identity: identity_of(&name), name, form });
+    }
+    for id in directories_in(&volumes.join(REPLICAS))? {
+        let notes = fs::read(volumes.join(REPLICAS).join(&id).join("replica.json")).unwrap_or_default();
+        let notes: Value = serde_json::from_slice(&notes).unwrap_or_default();
+        let name = notes["volume"].as_str().unwrap_or(&id).to_owned();
+        all.push(Holding { identity: identity_of(&name), name, form: Form::Replica });
+    }
+    Ok(all)
+}
+
+/// Links are left out, because that of a replicated volume only leads to its replica.
+fn directories_in(directory: &Path) -> io::Result<Vec<String>> {
+    let entries = match fs::read_dir(directory) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?,
+    };
+    let mut names = Vec::new();
+    for entry in entries {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            names.push(entry.file_name().to_string_lossy().into_owned());
+        }
+    }
+    names.sort();
+    Ok(names)
+}
+
+/// A line for each piece of data that would go with this machine. A running server may know a better description.
+pub fn losses(data_dir: &Path, describe: impl Fn(&str) -> Option<String>) -> Vec<String> {
+    let nodes = data_dir.join("nodes");
+    let mut lines = Vec::new();
+    for node in fs::read_dir(nodes).into_iter().flatten().flatten() {
+        let volumes = node.path().join("volumes");
+        let all = of_node(&volumes);
+        // The link to a volume disk leads nowhere while that is not mounted.
+        if all.is_err() || volumes.is_symlink() && !volumes.exists() {
+            lines.push(format!("all volumes in {}, which cannot be listed now", volumes.display()));
+        }
+        for holding in all.unwrap_or_default() {
+            match holding.form {
+                Form::Partial => {}
+                Form::Volume => lines.push(describe(&holding.name).unwrap_or_else(|| holding.to_string())),
+                Form::Snapshot | Form::Replica => lines.push(holding.to_string()),
+            }
+        }
+    }
+    lines
+}
+
+/// Prints the first of these lines below a heading, or nothing if there are none.
+pub fn warn_of(heading: &str, lines: &[String]) {
+    if lines.is_empty() {
+        return;
+    }
+    complain!("{heading}");
+    for line in lines.iter().take(SHOWN_MAX) {
+        complain!("  {}", line.replace(char::is_control, " "));
+    }
+    if lines.len() > SHOWN_MAX {
+        complain!("  and {} more", lines.len() - SHOWN_MAX);
+    }
+}
+
+impl std::fmt::Display for Holding {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let form = match self.form {
+            Form::Volume => "the volume",
+            Form::Snapshot => "the snapshot",
+            Form::Replica => "a replica of",
+            Form::Partial => "the partial copy",
+        };
+        write!(f, "{form} {}", self.name)?;
+        let Some(identity) = &self.identity else { return Ok(()) };
+        if !identity.claim.is_empty() {
+            write!(f, " of claim {}", identity.claim)?;
+        }
+        if let State::HandedOver { to } = &identity.state {
+            write!(f, ", unless its move to node {to} has succeeded")?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,64 @@
+//! Objects follow the disks, and data without a claim is listed and can be adopted.
+
+use serde_json::json;
+
+use crate::cluster::Cluster;
+use crate::sets;
+
+fn with_database(name: &str) -> Cluster {
+    let cluster = sets::cluster(name, 2);
+    let mut set = sets::manifest(&cluster, "db", &[]);
+    set["spec"]["replicas"] = json!(1);
+    cluster.kubectl("cordon node-1").ok();
+    sets::roll_out(&cluster, &set);
+    cluster.sh("kubectl uncordon node-1 && kubectl exec db-0 -- sh -c 'echo monday > /data/day'").ok();
+    cluster
+}
+
+#[track_caller]
+fn runs_with(cluster: &Cluster, node: &str, day: &str) {
+    cluster
+        .eventually(&format!("kubectl get pod db-0 -o wide | grep 'Running .* {node} ' && kubectl exec db-0 -- true"));
+    cluster.kubectl("exec db-0 -- cat /data/day").says(day);
+}
+
+#[test]
+fn restored_objects_follow_a_move_and_restored_data_wins() {
+    let cluster = &with_database("follow");
+    cluster.stead("checkpoint monday").ok();
+    cluster.stead("volume move data-db-0 --to node-1").ok();
+    runs_with(cluster, "node-1", "monday");
+    cluster.kubectl("exec db-0 -- sh -c 'echo tuesday > /data/day'").ok();
+    cluster.stead("down").ok();
+    cluster.stead("restore data/checkpoints/monday.tar --keep-volumes").ok();
+    cluster.start("").ok();
+    runs_with(cluster, "node-1", "tuesday");
+    cluster.stead("reset monday").ok();
+    runs_with(cluster, "node-0", "monday");
+}
+
+#[test]
+fn data_without_a_claim_is_named_and_adopted() {
+    let cluster = &with_database("adopt");
+    let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+    let adopt = |flags: &str| cluster.stead(&format!("volume adopt {volume} {flags}"));
+    let retain = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}});
+    cluster.kubectl(&format!("patch pv {volume} -p '{retain}'")).ok();
+    assert!(adopt("--claim other").fails().contains("belongs to claim default/data-db-0"));
+    for (deleted, kind) in [("pvc", "retained"), ("pvc,pv", "orphan")] {
+        cluster.sh(&format!("kubectl scale sts db --replicas 0 && kubectl delete {deleted} --all")).ok();
+        cluster.stead("volume list").says(&format!("| {kind} | node-0 | default/data-db-0 | 1 | {volume} |"));
+        adopt("--claim nowhere/data").fails();
+        adopt("").says("claim default/data-db-0 uses");
+        cluster.kubectl("scale sts db --replicas 1").ok();
+        runs_with(cluster, "node-0", "monday");
+    }
+
+    cluster.sh(&format!("cd data/nodes/node-1/volumes && mkdir {volume} && echo friday > {volume}/day")).ok();
+    assert!(adopt("").fails().contains("choose one with --node"));
+    adopt("--node node-1").ok();
+    runs_with(cluster, "node-1", "friday");
+    cluster.stead("volume list").says("| diverged | node-0 |");
+    let deletion = cluster.stead("delete");
+    assert!(deletion.err.contains(&format!("the volume {volume} of claim default/data-db-0")), "{deletion}");
+}
