@@ -38,7 +38,7 @@ pub const PERSISTENTVOLUME: Kind = Kind {
     namespaced: false,
     subresources: &[Subresource::Status],
     columns: COLUMNS,
-    fields: Fields { is_written_in_bursts: true, ..Fields::NONE },
+    fields: Fields { is_written_in_bursts: true, computed_terms: Some(directory::host_terms), ..Fields::NONE },
     hooks: Hooks::of::<PersistentVolume>(),
     ..Kind::plain(
         "persistentvolumes",
@@ -89,6 +89,7 @@ impl Behavior for PersistentVolume {
     }
 
     fn validate(&self, old: Option<&Self>, errors: &mut Errors) {
+        replicas::validate(self, old, errors);
         let at = Path::root("spec");
         let empty = PersistentVolumeSpec::default();
         let spec = self.spec.as_ref().unwrap_or(&empty);

@@ -102,3 +102,14 @@ pub fn volume_of_existing(path: &Path, node: &str, mut spec: Value) -> Value {
         "metadata": {"name": path.file_name().and_then(|name| name.to_str()), "finalizers": [super::PROTECTION, PROVISIONER],
             "annotations": {"pv.kubernetes.io/provisioned-by": PROVISIONER}}})
 }
+
+/// Indexes a provisioned volume by the host that has its directory, so that a drain does not read all volumes.
+pub(super) fn host_terms(_: &Key, volume: &Value) -> Vec<String> {
+    let annotations = &volume["metadata"]["annotations"];
+    if annotations["pv.kubernetes.io/provisioned-by"] != "stead.local/directory" {
+        return Vec::new();
+    }
+    let term = &volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0];
+    let host = annotations[super::SHARED_FROM].as_str().or(term["matchExpressions"][0]["values"][0].as_str());
+    Vec::from_iter(host.map(str::to_owned))
+}

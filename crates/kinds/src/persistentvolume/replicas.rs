@@ -3,10 +3,15 @@
 //! DRBD 8.4 has no quorum, so this record decides. It changes only on the condition that it is still what its writer has read: by a
 //! node's [`Report`], or by [`Replicas::steer`] in the controller. `stead_node::replica` has the node's decisions.
 
+mod by_hand;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use stead_api::Object;
+
+pub(super) use self::by_hand::validate;
+pub use self::by_hand::{Promotion, ahead_of_record};
 
 /// On a volume that is to have replicas: after how many seconds a lost one is rebuilt elsewhere.
 pub const REPLICATED: &str = "stead.local/replicated";
@@ -94,19 +99,37 @@ pub fn has_drbd(node: &Object) -> bool {
     node.meta.annotation(DRBD) == Some(READY)
 }
 
+/// Why a volume's record cannot be read. Earlier releases have stored any text.
+pub fn damage(volume: &Object) -> Option<String> {
+    Replicas::read(volume.meta.annotation(RECORD)?).err()
+}
+
+/// When `drbdsetup` fails, `drbdadm` prints its whole command line, and tenants can read the troubles of their claims.
+pub fn without_secret(message: &str) -> String {
+    let hide = |word| if str::contains(word, "shared-secret=") { "--shared-secret=(hidden)" } else { word };
+    message.split(' ').map(hide).collect::<Vec<_>>().join(" ")
+}
+
 impl Replicas {
     pub fn of(volume: &Object) -> Option<Replicas> {
         Replicas::parse(volume.meta.annotation(RECORD)?)
     }
 
     pub fn parse(text: &str) -> Option<Replicas> {
+        Replicas::read(text).ok()
+    }
+
+    fn read(text: &str) -> Result<Replicas, String> {
+        let record: Replicas = serde_json::from_str(text).map_err(|error| error.to_string())?;
         // The id becomes part of paths and of DRBD's configuration.
-        let is_name = |id: &str| {
-            (1..=48).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-        };
-        serde_json::from_str(text)
-            .ok()
-            .filter(|replicas: &Replicas| is_name(&replicas.id) && replicas.number < VOLUMES_MAX)
+        let is_name = record.id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+        if !is_name || !(1..=48).contains(&record.id.len()) {
+            return Err("id must have 1 to 48 letters, digits and hyphens".into());
+        }
+        if record.number >= VOLUMES_MAX {
+            return Err(format!("number must be below {VOLUMES_MAX}"));
+        }
+        Ok(record)
     }
 
     pub fn text(&self) -> String {
@@ -210,6 +233,12 @@ impl Replicas {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_secret_is_taken_out_of_a_failed_command() {
+        let said = "Command 'drbdsetup-84 connect r --shared-secret=4f2a --protocol=C' terminated with exit code 10";
+        assert_eq!(without_secret(said), said.replace("4f2a", "(hidden)"));
+    }
 
     #[test]
     fn a_node_changes_only_what_its_role_allows() {
