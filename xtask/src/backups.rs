@@ -211,11 +211,14 @@ fn repository() -> Value {
 
 fn volume_move() -> Value {
     let spec = json!({"namespace": text(), "claim": text(),
-        "to": described("The node. The pods are deleted after the first copy. Without one the move follows a pod that is evicted or cannot be scheduled.", text())});
+        "to": described("The node. The pods are deleted after the first copy. Without one the move follows a pod that is evicted or cannot be scheduled.", text()),
+        "rebalance": described("In place of `to`: a node that spreads the pod's StatefulSet better. The pod is evicted.", json!({"type": "boolean"}))});
+    let pod = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
     let status = json!({
         "phase": described("Pending, Copying, Waiting, Stopping, Finishing, Copied, Switching, and Moved, Failed or Skipped.", text()),
         "from": text(), "to": text(), "volumes": list(text()), "message": text(), "endTime": text(),
         "copiedBytes": {"type": "integer"}, "totalBytes": {"type": "integer"}, "hasStoppedPods": {"type": "boolean"},
+        "reserved": described("The pods for which the scheduler keeps a place on the target.", list(pod)),
         "reached": described("How far the job has got: Nothing, FirstCopy, LastCopy or Installed.", text()),
         "job": job(),
     });

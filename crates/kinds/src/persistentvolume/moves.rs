@@ -2,7 +2,8 @@
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use stead_api::{KindName, Object};
+use stead_api::{Key, KindName, Object};
+use stead_json::{Value, json};
 
 use crate::stead::job::{FailureKind, JobStatus};
 
@@ -19,6 +20,56 @@ pub const EVICTING: &str = "stead.local/evicting";
 pub const FINALIZER: &str = "stead.local/volume-move";
 /// On a Node whose process can move volumes and send them to a repository. Simulated nodes and earlier releases do not have it.
 pub const TRANSFERS: &str = "stead.local/transfers-volumes";
+/// On a Node, with the value `true`: its volumes stay while it is cordoned, as for a reboot.
+pub const KEEP_VOLUMES: &str = "stead.local/keep-volumes";
+/// On a volume that has left a cordoned node: the name of that node. The volume may move once more to spread its set.
+pub const DISPLACED_FROM: &str = "stead.local/displaced-from";
+
+/// The spec of a VolumeMove.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MoveSpec {
+    pub namespace: String,
+    pub claim: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub to: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub rebalance: bool,
+}
+
+/// Why volumes move, which decides who chooses the target and who stops the pods.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose<'a> {
+    /// Their node is drained, or their pod cannot run there.
+    Follow,
+    /// A user has chosen this node. The pods are deleted.
+    To(&'a str),
+    /// Their pod is to get away from the others of its StatefulSet. It is evicted.
+    Rebalance,
+}
+
+impl MoveSpec {
+    pub fn of(object: &Object) -> MoveSpec {
+        serde_json::from_slice(&object.value()["spec"].to_bytes()).unwrap_or_default()
+    }
+
+    pub fn following(claim: &Key) -> MoveSpec {
+        MoveSpec { namespace: claim.namespace.to_string(), claim: claim.name.to_string(), ..MoveSpec::default() }
+    }
+
+    pub fn purpose(&self) -> Purpose<'_> {
+        match &self.to {
+            Some(node) => Purpose::To(node),
+            None if self.rebalance => Purpose::Rebalance,
+            None => Purpose::Follow,
+        }
+    }
+
+    /// A new VolumeMove with this spec.
+    pub fn object(&self, metadata: Value) -> Value {
+        json!({"apiVersion": "stead.local/v1", "kind": "VolumeMove", "metadata": metadata, "spec": self})
+    }
+}
 
 /// In the order in which they come. Only the controller writes the phase. The comments say whose work ends each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -40,7 +91,7 @@ pub enum Phase {
     Switching,
     Moved,
     Failed,
-    /// The pod fits on no other node, or shares a volume that stays.
+    /// The pod has a volume that stays, or no other node would spread its set better.
     Skipped,
 }
 
@@ -70,6 +121,9 @@ pub struct Move {
     pub copied_bytes: u64,
     pub total_bytes: u64,
     pub has_stopped_pods: bool,
+    /// The pods for which the scheduler keeps a place on the target, with only the fields that it reads.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub reserved: Vec<Value>,
     pub reached: Milestone,
     #[serde(skip_serializing_if = "JobStatus::is_empty")]
     pub job: JobStatus,
@@ -82,7 +136,7 @@ impl Move {
         Move::of_value(&object.value())
     }
 
-    pub fn of_value(object: &stead_json::Value) -> Move {
+    pub fn of_value(object: &Value) -> Move {
         serde_json::from_slice(&object["status"].to_bytes()).unwrap_or_default()
     }
 

@@ -38,6 +38,8 @@ pub struct Options {
     pub is_in_place: bool,
     pub reserved: Vec<RangeInclusive<i64>>,
     pub lost_volume: LostVolume,
+    /// Whether its replicas stay where a drain has put them.
+    pub skips_rebalance: bool,
     pub hooks: Hooks,
 }
 
@@ -80,6 +82,7 @@ impl Options {
         match name {
             "paused" => self.is_paused = switch()?,
             "progress-deadline-seconds" => self.progress_deadline_seconds = Some(seconds(text)?),
+            "auto-rebalance" => self.skips_rebalance = !switch()?,
             "auto-rollback" => self.rolls_back = switch()?,
             "rollback-passes-partition" => self.rollback_passes_partition = switch()?,
             "update-policy" => self.is_in_place = choice(text, &[("Recreate", false), ("InPlaceIfPossible", true)])?,
