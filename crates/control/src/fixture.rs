@@ -326,6 +326,7 @@ fn line(world: &World, action: &Action) -> String {
             };
             format!("delete {key}{grace}{how}")
         }
+        Action::Evict { pod, .. } => format!("evict {pod}"),
         Action::Bind { pod, node, .. } => format!("bind {pod} to {node}"),
     }
 }

@@ -213,6 +213,11 @@ pub enum Action {
         on_success: Option<Note>,
         on_failure: Option<Note>,
     },
+    /// Deletes a pod if its disruption budget allows that.
+    Evict {
+        pod: Key,
+        uid: String,
+    },
     Bind {
         pod: Key,
         uid: String,

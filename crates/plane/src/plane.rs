@@ -407,6 +407,7 @@ impl Plane {
             Action::UpdateSubresource { kind, subresource, value, .. } => {
                 (Verb::Update, kind, subresource, value, None)
             }
+            Action::Evict { pod, uid } => (Verb::Create, POD, "eviction", eviction(&pod, &uid), Some(pod)),
             Action::Bind { pod, uid, node, .. } => {
                 (Verb::Create, POD, "binding", binding(&pod, &uid, &node), Some(pod))
             }
@@ -513,7 +514,7 @@ fn take_notes(action: &mut Action) -> (Option<Note>, Option<Note>) {
         | Action::UpdateSubresource { on_success, on_failure, .. }
         | Action::Delete { on_success, on_failure, .. } => (on_success.take(), on_failure.take()),
         Action::Bind { on_success, .. } => (on_success.take(), None),
-        Action::UpdateStatus { .. } | Action::Make { .. } => (None, None),
+        Action::UpdateStatus { .. } | Action::Make { .. } | Action::Evict { .. } => (None, None),
     }
 }
 
@@ -525,6 +526,12 @@ fn binding(pod: &Key, uid: &str, node: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "Binding",
         "metadata": {"name": &*pod.name, "namespace": &*pod.namespace, "uid": uid},
         "target": {"apiVersion": "v1", "kind": "Node", "name": node}})
+}
+
+fn eviction(pod: &Key, uid: &str) -> Value {
+    json!({"apiVersion": "policy/v1", "kind": "Eviction",
+        "metadata": {"name": &*pod.name, "namespace": &*pod.namespace},
+        "deleteOptions": {"preconditions": {"uid": uid}}})
 }
 
 fn delete_options(uid: &str, propagation: Propagation, grace_seconds: Option<i64>) -> Value {

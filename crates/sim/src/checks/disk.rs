@@ -102,7 +102,7 @@ pub fn named(plans: &[(&'static str, Key, Plan)]) -> Verdict {
                     let has = |field: &str| value["metadata"][field].as_str().is_some_and(|text| !text.is_empty());
                     has("uid") && has("resourceVersion")
                 }
-                Action::Delete { uid, .. } | Action::Bind { uid, .. } => !uid.is_empty(),
+                Action::Delete { uid, .. } | Action::Evict { uid, .. } | Action::Bind { uid, .. } => !uid.is_empty(),
             };
             if !fine {
                 return violated(&NAMED, format!("{controller} for {key}: {action:?}"));
