@@ -31,6 +31,7 @@ pub mod quota_usage;
 pub mod read_count;
 mod replica_sources;
 mod replicas;
+pub mod reservations;
 mod revision_history;
 pub mod scheduling;
 mod selector_tree;

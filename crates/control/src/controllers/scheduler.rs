@@ -20,6 +20,7 @@ mod filter;
 mod preempt;
 mod score;
 mod search;
+pub(crate) mod trial;
 pub(crate) mod volumes;
 mod waiting_claim;
 mod wake;
@@ -35,9 +36,9 @@ use stead_json::json;
 use stead_kinds::pod::placement::{host_ports, required_affinity};
 
 use crate::facts::names::{
-    ATTACHMENT, CLAIM, CSI_DRIVER, CSI_NODE, NAMESPACE, NODE, POD, STORAGE_CAPACITY, STORAGE_CLASS, VOLUME,
+    ATTACHMENT, CLAIM, CSI_DRIVER, CSI_NODE, NAMESPACE, NODE, POD, STORAGE_CAPACITY, STORAGE_CLASS, VOLUME, VOLUME_MOVE,
 };
-use crate::facts::state::{SCHEDULER, assumed, nominated};
+use crate::facts::state::{SCHEDULER, assumed, nominated, placed};
 use crate::facts::{self, resources};
 use crate::index::nodes::PodUsage;
 use crate::index::pending_pods::Classes;
@@ -54,6 +55,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: NODE, keys: wake::by_node },
         Watch { kind: CLAIM, keys: wake::by_shared_claim },
         Watch { kind: VOLUME, keys: wake::by_volume },
+        Watch { kind: VOLUME_MOVE, keys: wake::by_move },
         Watch { kind: STORAGE_CLASS, keys: |_, _| wake::first_pods(Classes::WithClaims) },
         Watch { kind: CSI_DRIVER, keys: |_, _| wake::first_pods(Classes::WithClaims) },
         Watch { kind: CSI_NODE, keys: |_, _| wake::first_pods(Classes::WithClaims) },
@@ -118,11 +120,21 @@ fn incoming<'a>(
     spec: &PodSpec,
     claims: claims::Claims<'a>,
 ) -> IncomingPod<'a> {
-    let (pod, requests) = (object.view::<Pod>(), resources::Sums::of(&resources::requests(spec)));
-    let itself =
-        assumed(&pod).map(|_| (object.key.clone(), RemovedPod { object, usage: Arc::new(PodUsage::of(object, &pod)) }));
-    let (ports, removed) = (host_ports(&pod), BTreeMap::from_iter(itself));
-    IncomingPod { view: *view, object, pod, requests, ports, claims, removed }
+    let pod = object.view::<Pod>();
+    let mut removed = BTreeMap::new();
+    if placed(&pod).is_some() {
+        removed.insert(object.key.clone(), RemovedPod { object, usage: Arc::new(PodUsage::of(object, &pod)) });
+    }
+    IncomingPod {
+        view: *view,
+        object,
+        requests: resources::Sums::of(&resources::requests(spec)),
+        ports: host_ports(&pod),
+        reserved: context::reserved_for_others(view, object, &pod),
+        pod,
+        claims,
+        removed,
+    }
 }
 
 /// The best of the allowed, ready nodes on which a pod would fit without preemption, if some of its claims were new ones.
@@ -132,24 +144,7 @@ pub(crate) fn node_without<'a>(
     is_replaced: impl Fn(&str) -> bool,
     is_allowed: impl Fn(&Object) -> bool,
 ) -> Option<String> {
-    let (pod, scheduling) = (object.view::<Pod>(), &view.index.scheduling);
-    let mut names = crate::facts::state::claim_names(&object.key.name, &pod);
-    names.retain(|name| !is_replaced(name));
-    let (spec, claims) = pod.spec.as_ref().zip(claims::named(view, object, names).ok())?;
-    let is_scheduled = object.field("spec.nodeName").is_some_and(|node| !node.is_empty());
-    if spec.scheduling_gates.iter().flatten().next().is_some() || scheduling.term_counts.needs_recount(object) {
-        return None;
-    }
-    let mut incoming = incoming(view, object, spec, claims);
-    if is_scheduled {
-        incoming.removed.insert(object.key.clone(), RemovedPod { object, usage: Arc::new(PodUsage::of(object, &pod)) });
-    }
-    let constraints = affinity::TopologyConstraints::of(&incoming);
-    let ready =
-        scheduling.nodes.after("").filter(|(_, node)| node.is_ready).map(|node| CandidateNode::of(&incoming, node));
-    let feasible =
-        ready.filter(|node| is_allowed(node.object()) && filter::check(&incoming, node, &constraints).is_ok());
-    Some(score::best(&incoming, feasible.take(search::COMPARED_MAX).collect(), &constraints)?.info.name.to_string())
+    trial::Trial::of(view, object, is_replaced)?.best(is_allowed)
 }
 
 /// Binds the pod, preempts pods of lower priority, or records why the pod is unschedulable.

@@ -70,6 +70,10 @@ pub enum Link {
     HoldsCopies,
     /// Volumes whose copy is closed, missing, diverged or being adopted.
     CopyInDoubt,
+    /// Volumes that a drain has moved, and that may move again to spread their set.
+    Displaced,
+    /// The VolumeMoves that have not ended.
+    Moving,
     /// Volumes with replicas.
     Replicated,
     /// StatefulSets with a policy for lost volumes.

@@ -22,7 +22,7 @@ use crate::facts::resources::{self, Sums};
 use crate::facts::state::{self, assumed, nominated, placed};
 
 /// The resources of a node that one pod uses.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct PodUsage {
     requested: Sums,
     ports: Vec<PodHostPort>,

@@ -8,9 +8,10 @@ use stead_store::Snapshot;
 
 use super::nodes::Nodes;
 use super::pending_pods::PendingPods;
+use super::reservations::Reservations;
 use super::storage::Storage;
 use super::term_counts::TermCounts;
-use crate::facts::names::{CLAIM, NAMESPACE, NODE, POD, VOLUME};
+use crate::facts::names::{CLAIM, NAMESPACE, NODE, POD, VOLUME, VOLUME_MOVE};
 use crate::facts::volume::claim_of;
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -19,6 +20,7 @@ pub struct Scheduling {
     pub term_counts: TermCounts,
     pub pending_pods: PendingPods,
     pub storage: Storage,
+    pub reservations: Reservations,
 }
 
 impl Eq for Scheduling {}
@@ -49,6 +51,7 @@ impl Scheduling {
             NAMESPACE => self.term_counts.namespace(&key.name, new),
             CLAIM => self.storage.claim(before, after),
             VOLUME => self.storage.volume(before, after),
+            VOLUME_MOVE => self.reservations.follow(key, after),
             _ => {}
         }
         if self.pending_pods.has_failed_pods() {

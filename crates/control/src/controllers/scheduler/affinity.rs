@@ -26,11 +26,14 @@ struct RemainingPods<'a> {
     topology_key: &'a str,
     counts: &'a DomainCounts,
     removed: BTreeMap<&'a str, u32>,
+    /// The pods that will come with their volumes.
+    reserved: BTreeMap<&'a str, u32>,
 }
 
 impl RemainingPods<'_> {
     fn in_domain(&self, domain: &str) -> u32 {
         self.counts.in_domain(domain).saturating_sub(self.removed.get(domain).copied().unwrap_or(0))
+            + self.reserved.get(domain).copied().unwrap_or(0)
     }
 
     fn are_near(&self, candidate: &CandidateNode) -> bool {
@@ -50,6 +53,10 @@ pub struct TopologyConstraints<'a> {
     anti_affinity: Vec<RemainingPods<'a>>,
     /// The terms of required anti-affinity with which scheduled pods exclude this pod.
     existing_anti_affinity: Vec<RemainingPods<'a>>,
+    /// The topology keys and domains from which the pods of reservations exclude this pod.
+    reserved_domains: Vec<(&'a str, &'a str)>,
+    /// Preferred anti-affinity to the pod's own kind, with positive weights.
+    apart: Vec<(RemainingPods<'a>, i64)>,
     preferred: Vec<(RemainingPods<'a>, i64)>,
     spread: Vec<Spread<'a>>,
 }
@@ -90,6 +97,8 @@ impl<'a> TopologyConstraints<'a> {
             may_be_first: true,
             anti_affinity: Vec::new(),
             existing_anti_affinity: excluding.into_iter().map(|entry| with_anti_affinity(incoming, entry)).collect(),
+            reserved_domains: reserved_domains(incoming),
+            apart: Vec::new(),
             preferred: Vec::new(),
             spread: Vec::new(),
         };
@@ -100,9 +109,13 @@ impl<'a> TopologyConstraints<'a> {
             match role {
                 Role::Affinity => {
                     found.may_be_first &= is_member;
-                    found.affinity.push(matching_pods(incoming, entry));
+                    // A move may fail, so no pod relies on one that is still to come.
+                    found.affinity.push(RemainingPods { reserved: BTreeMap::new(), ..matching_pods(incoming, entry) });
                 }
                 Role::AntiAffinity => found.anti_affinity.push(matching_pods(incoming, entry)),
+                Role::Preferred(weight) if is_member && weight < 0 => {
+                    found.apart.push((matching_pods(incoming, entry), -weight));
+                }
                 Role::Preferred(weight) => found.preferred.push((matching_pods(incoming, entry), weight)),
                 Role::Spread(index) => {
                     let constraints = incoming.spec().topology_spread_constraints.as_deref().unwrap_or_default();
@@ -132,7 +145,9 @@ impl<'a> TopologyConstraints<'a> {
         if self.anti_affinity.iter().any(|pods| pods.are_near(candidate)) {
             return Err(NO_ANTI_AFFINITY);
         }
-        if self.existing_anti_affinity.iter().any(|pods| pods.are_near(candidate)) {
+        if self.existing_anti_affinity.iter().any(|pods| pods.are_near(candidate))
+            || self.reserved_domains.iter().any(|(key, domain)| candidate.label(key) == Some(domain))
+        {
             return Err(EXISTING_ANTI_AFFINITY);
         }
         Ok(())
@@ -150,10 +165,24 @@ impl<'a> TopologyConstraints<'a> {
 
     /// The score of a node for preferred affinity. Anti-affinity makes it negative.
     pub fn affinity_score(&self, candidate: &CandidateNode) -> i64 {
-        let weight = |(pods, weight): &(RemainingPods, i64)| {
-            candidate.label(pods.topology_key).map_or(0, |domain| i64::from(pods.in_domain(domain)) * weight)
-        };
-        self.preferred.iter().map(weight).sum()
+        weighted(&self.preferred, candidate) - weighted(&self.apart, candidate)
+    }
+
+    /// Whether the pod asks to be away from others of its kind, and may have been placed beside them all the same.
+    pub fn wants_spread(&self) -> bool {
+        !self.apart.is_empty() || self.spread.iter().any(|spread| spread.counts_itself > 0)
+    }
+
+    /// How many of those the pod would have around it on a node. A constraint weighs as much as the strongest term.
+    pub fn crowding(&self, candidate: &CandidateNode) -> i64 {
+        const SPREAD_WEIGHT: i64 = 100;
+        let mut sum = weighted(&self.apart, candidate);
+        for spread in self.spread.iter().filter(|spread| spread.counts_itself > 0) {
+            if let Some(domain) = candidate.label(spread.topology_key) {
+                sum += SPREAD_WEIGHT * spread.counts.in_domain(domain);
+            }
+        }
+        sum
     }
 
     /// The number of pods in the node's domains for spread constraints with ScheduleAnyway.
@@ -166,7 +195,37 @@ impl<'a> TopologyConstraints<'a> {
 
 fn matching_pods<'a>(incoming: &IncomingPod<'a>, entry: &'a TermCount) -> RemainingPods<'a> {
     let namespaces = &incoming.view.index.scheduling.term_counts.namespaces;
-    remaining(incoming, entry, &entry.matching, |object, _| entry.term.counts(namespaces, object))
+    let mut pods = remaining(incoming, entry, &entry.matching, |object, _| entry.term.counts(namespaces, object));
+    for place in incoming.reserved.iter().filter(|place| entry.term.matches(namespaces, &place.pod.0)) {
+        if let Some(domain) = domain_of(incoming, &entry.term, &place.node) {
+            *pods.reserved.entry(domain).or_insert(0) += 1;
+        }
+    }
+    pods
+}
+
+fn weighted(terms: &[(RemainingPods, i64)], candidate: &CandidateNode) -> i64 {
+    let weight = |(pods, weight): &(RemainingPods, i64)| {
+        candidate.label(pods.topology_key).map_or(0, |domain| i64::from(pods.in_domain(domain)) * weight)
+    };
+    terms.iter().map(weight).sum()
+}
+
+fn domain_of<'a>(incoming: &IncomingPod<'a>, term: &'a Term, node: &str) -> Option<&'a str> {
+    term.topology.domain(incoming.view.index.scheduling.nodes.get(node)?.properties.as_ref()?)
+}
+
+fn reserved_domains<'a>(incoming: &IncomingPod<'a>) -> Vec<(&'a str, &'a str)> {
+    let namespaces = &incoming.view.index.scheduling.term_counts.namespaces;
+    let mut domains = Vec::new();
+    for &place in &incoming.reserved {
+        for term in place.anti_affinity.iter().filter(|term| term.matches(namespaces, incoming.object)) {
+            if let Some(domain) = domain_of(incoming, term, &place.node) {
+                domains.push((term.topology_key(), domain));
+            }
+        }
+    }
+    domains
 }
 
 fn with_anti_affinity<'a>(incoming: &IncomingPod<'a>, entry: &'a TermCount) -> RemainingPods<'a> {
@@ -185,15 +244,12 @@ fn remaining<'a>(
     for removed_pod in incoming.removed.values() {
         let object = removed_pod.object;
         let pod = object.view::<Pod>();
-        let info = placed(&pod).and_then(|node| incoming.view.index.scheduling.nodes.get(node));
-        let domain = info
-            .and_then(|info| info.properties.as_ref())
-            .and_then(|properties| entry.term.topology.domain(properties));
+        let domain = placed(&pod).and_then(|node| domain_of(incoming, &entry.term, node));
         if let Some(domain) = domain.filter(|_| is_counted(object, &pod)) {
             *removed.entry(domain).or_insert(0) += 1;
         }
     }
-    RemainingPods { topology_key, counts, removed }
+    RemainingPods { topology_key, counts, removed, reserved: BTreeMap::new() }
 }
 
 impl<'a> Spread<'a> {
@@ -243,6 +299,8 @@ impl RemainingPods<'_> {
         let namespaces = &incoming.view.index.scheduling.term_counts.namespaces;
         let removed = incoming.removed.values().filter(|removed| removed.is_from(info));
         let removed = removed.filter(|removed| entry.term.counts(namespaces, removed.object)).count();
-        self.counts.on_node(&info.name).saturating_sub(removed as u32)
+        let reserved = incoming.reserved.iter().filter(|place| *place.node == *info.name);
+        let reserved = reserved.filter(|place| entry.term.matches(namespaces, &place.pod.0)).count();
+        self.counts.on_node(&info.name).saturating_sub(removed as u32) + reserved as u32
     }
 }

@@ -12,8 +12,9 @@ use super::claims::Claims;
 use crate::facts;
 use crate::facts::names::POD;
 use crate::facts::resources::Sums;
-use crate::facts::state::{assumed, placed};
+use crate::facts::state::{assumed, claim_names, placed};
 use crate::index::nodes::{NodeInfo, NodeProperties, NodeUsage, PodUsage};
+use crate::index::reservations::Reservation;
 use crate::plan::{View, lookup};
 
 /// The pod to schedule, with the values that all filters need.
@@ -27,6 +28,17 @@ pub(crate) struct IncomingPod<'a> {
     pub claims: Claims<'a>,
     /// The pods that a preemption would delete, and this pod itself if it is counted on a node already.
     pub removed: BTreeMap<Key, RemovedPod<'a>>,
+    /// The places that moves keep for other pods.
+    pub reserved: Vec<&'a Reservation>,
+}
+
+/// Like a nomination, a reservation does not hold against a pod of higher priority.
+pub(crate) fn reserved_for_others<'a>(view: &View<'a>, object: &Object, pod: &Pod) -> Vec<&'a Reservation> {
+    let is_own = |place: &Reservation| {
+        place.pod.0.key.namespace == object.key.namespace
+            && claim_names(&object.key.name, pod).iter().any(|name| place.claims.contains(name))
+    };
+    view.index.scheduling.reservations.all().filter(|place| place.priority >= priority(pod) && !is_own(place)).collect()
 }
 
 /// A pod that a preemption would delete, with the resources that this would free.
@@ -77,6 +89,9 @@ impl<'a> CandidateNode<'a> {
         }
         for (object, pod) in nominating_pods(incoming, info) {
             usage.to_mut().add(&PodUsage::of(object, &pod));
+        }
+        for place in incoming.reserved.iter().filter(|place| *place.node == *info.name) {
+            usage.to_mut().add(&place.usage);
         }
         CandidateNode { info, properties, usage }
     }

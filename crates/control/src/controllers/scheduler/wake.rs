@@ -151,6 +151,14 @@ pub fn by_volume(_: &View, event: &Event) -> Vec<Group> {
     }
 }
 
+/// Wakes unschedulable pods if a move reserves a place or gives it up.
+pub fn by_move(_: &View, event: &Event) -> Vec<Group> {
+    let reserves = |object: &Object| !object.value()["status"]["reserved"].is_null();
+    let before = event.old.as_ref().is_some_and(|old| reserves(old));
+    let after = !event.deleted && reserves(&event.object);
+    if before == after { Vec::new() } else { first_pods(Classes::Failed) }
+}
+
 /// Wakes pending pods if the labels of a namespace change, because namespace selectors may match other pods then.
 pub fn by_namespace(_: &View, event: &Event) -> Vec<Group> {
     let is_news = event.old.as_ref().is_some_and(|old| old.meta.labels != event.object.meta.labels);

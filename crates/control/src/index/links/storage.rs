@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use stead_api::{Key, Object};
 use stead_kinds::machine::NODE_LEASES;
 use stead_kinds::persistentvolume::identity::{ADOPT, HELD, NOTICE, Record, Report, SUPERSEDED};
-use stead_kinds::persistentvolume::moves::Move;
+use stead_kinds::persistentvolume::moves::{DISPLACED_FROM, Move};
 use stead_kinds::persistentvolume::{directory, replicas};
 
 use super::Link;
@@ -41,6 +41,7 @@ pub fn of_volume(volume: &Object) -> Vec<Link> {
         links.extend([Link::Driver(csi.driver.clone()), Link::Handle(csi.driver.clone(), csi.volume_handle.clone())]);
     }
     links.extend(pending_copy(volume).into_iter().chain(replicas::is_replicated(volume).then_some(Link::Replicated)));
+    links.extend(volume.meta.annotation(DISPLACED_FROM).map(|_| Link::Displaced));
     links.extend(directory::error(volume).map(|_| Link::DirectoryError));
     let is_marked = [ADOPT, NOTICE].iter().any(|name| volume.meta.annotation(name).is_some());
     if is_marked || Record::of(volume).is_some_and(|record| !record.identity.is_open()) {
@@ -96,7 +97,12 @@ pub fn of_backup(backup: &Object) -> Vec<Link> {
 }
 
 pub fn of_move(object: &Object) -> Vec<Link> {
-    Move::of(object).volumes.iter().map(|name| Link::To(Key::new(VOLUME, "", name))).collect()
+    let state = Move::of(object);
+    let mut links: Vec<Link> = state.volumes.iter().map(|name| Link::To(Key::new(VOLUME, "", name))).collect();
+    if !state.has_ended() {
+        links.push(Link::Moving);
+    }
+    links
 }
 
 fn pending_copy(object: &Object) -> Option<Link> {
