@@ -74,6 +74,7 @@ const CHECKS: &[(&str, &[Check])] = &[
     ("setbackups.stead.local", &[backup::schedules, backup::series]),
     ("backuprepositories.stead.local", &[backup::schedules]),
     ("setrestores.stead.local", &[backup::source_namespace]),
+    ("nodes", &[volume::cordon]),
     ("namespaces", &[podsecurity::namespace]),
     ("deployments.apps", &[podsecurity::template, dependencies::check]),
     ("replicasets.apps", &[podsecurity::template]),

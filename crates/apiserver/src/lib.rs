@@ -16,6 +16,7 @@ pub mod context;
 pub mod custom;
 pub mod delete_wait;
 pub mod discovery;
+pub mod drain;
 pub mod fairness;
 pub mod read;
 pub mod reply;

@@ -24,3 +24,4 @@ pub use facts::namespace_content::Content;
 pub use plan::effect::{CertificateOrder, Effect, MemberCopy, Sweep, Work};
 pub use plan::usage::{ContainerUsage, Measured, Usage};
 pub use plan::{Action, Controller, EventType, Note, Plan, Settles, View, Watch};
+pub use stead_apiserver::drain;

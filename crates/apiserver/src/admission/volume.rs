@@ -1,11 +1,11 @@
 //! Claims and volumes: default class, resizing (V-03, V-16).
 
 use k8s_openapi::api::storage::v1::StorageClass;
-use stead_api::{Quantity, Request, Status};
+use stead_api::{AdmissionOutput, Quantity, Request, Status};
 use stead_json::json;
 use stead_kinds::machine::FENCE;
 use stead_kinds::persistentvolume::directory::bound_to;
-use stead_kinds::persistentvolume::moves::FOLLOW_POD;
+use stead_kinds::persistentvolume::moves::{FOLLOW_POD, KEEP_VOLUMES};
 use stead_kinds::persistentvolume::replicas::is_replicated;
 use stead_kinds::persistentvolumeclaim::CLASS_ANNOTATION;
 use stead_store::Snapshot;
@@ -68,12 +68,33 @@ pub(super) fn resize(ctx: &mut Context, _: &Request, pending: &mut PendingWrite)
 }
 
 pub(super) fn follow_pod(_: &mut Context, _: &Request, pending: &mut PendingWrite) -> Result<(), Status> {
-    let [new, old] =
-        [&pending.new, &pending.old_value].map(|claim| claim["metadata"]["annotations"][FOLLOW_POD].as_str());
+    check_switch(pending, FOLLOW_POD)
+}
+
+fn check_switch(pending: &PendingWrite, annotation: &str) -> Result<(), Status> {
+    let new = pending.new["metadata"]["annotations"][annotation].as_str();
+    let old = pending.old_value["metadata"]["annotations"][annotation].as_str();
     if new == old || matches!(new, None | Some("true" | "false")) {
         return Ok(());
     }
-    Err(pending.forbidden(&format!("the annotation {FOLLOW_POD} must be \"true\" or \"false\"")))
+    Err(pending.forbidden(&format!("the annotation {annotation} must be \"true\" or \"false\"")))
+}
+
+/// Warns of the data on a node that is being cordoned. The drain of a node without pods makes no other write.
+pub(super) fn cordon(
+    ctx: &mut Context,
+    request: &Request,
+    pending: &mut PendingWrite,
+    admission_output: &mut AdmissionOutput,
+) -> Result<(), Status> {
+    let snapshot = ctx.store.snapshot();
+    if pending.new["spec"]["unschedulable"] == true
+        && pending.old_value["spec"]["unschedulable"] != true
+        && let Some(node) = request.resource().and_then(|resource| snapshot.find("nodes", "", &resource.name))
+    {
+        admission_output.warnings.extend(crate::drain::warning(snapshot, node, None, ctx.now));
+    }
+    check_switch(pending, KEEP_VOLUMES)
 }
 
 /// A pod with a replicated volume gets a fence when it gets its node: the other replica takes over only once the pod is known to have ended.

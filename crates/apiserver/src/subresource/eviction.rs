@@ -9,7 +9,6 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use stead_api::time::rfc3339;
 use stead_api::{AdmissionOutput, Cause, LabelSelector, Object, Request, Status};
 use stead_json::{Value, json};
-use stead_kinds::persistentvolume::moves::FINALIZER;
 use stead_kinds::{Kind, poddisruptionbudget};
 
 use crate::admission::attributes::Attributes;
@@ -50,17 +49,26 @@ pub(crate) fn evict(
     // pod's resourceVersion.
     options.check(kind, &object)?;
     options.resource_version = None;
-    let pod = object.view::<Pod>();
-    let object = match ignores_budget(&pod) || options.dry_run {
-        true => object,
-        false => {
-            let (object, is_followed) = volumes::wait_for_copies(ctx, request, object)?;
-            spend_budget(ctx, request, &object, &pod)?;
-            mark_disrupted(ctx, request, kind, object, is_followed)?
-        }
-    };
+    let object = if options.dry_run { object } else { prepare(ctx, request, kind, object)? };
+    admission_output.warnings.extend(volumes::warning(ctx, request, &object));
     delete::delete(ctx, kind, object, &options)?;
     Ok(success(201))
+}
+
+/// Asks the pod's volumes and its budget, and returns the pod as it is to be deleted.
+fn prepare(ctx: &mut Context, request: &Request, kind: &Kind, mut object: Arc<Object>) -> Result<Arc<Object>, Status> {
+    let pod = object.view::<Pod>();
+    let is_followed = volumes::wait_for_copies(ctx, request, &object)?;
+    if !ignores_budget(&pod) {
+        if let Err(refusal) = spend_budget(ctx, request, &object, &pod) {
+            if is_followed {
+                volumes::mark(ctx, request, &object)?;
+            }
+            return Err(refusal);
+        }
+        object = mark_disrupted(ctx, request, kind, object)?;
+    }
+    if is_followed { volumes::hold(ctx, request, object) } else { Ok(object) }
 }
 
 /// Pods that are pending, finished or being deleted are not protected.
@@ -152,13 +160,8 @@ fn mark_disrupted(
     request: &Request,
     kind: &Kind,
     object: Arc<Object>,
-    is_followed: bool,
 ) -> Result<Arc<Object>, Status> {
     let mut value = object.value();
-    if is_followed {
-        let others = object.meta.finalizers.iter().map(String::as_str).filter(|name| *name != FINALIZER);
-        value["metadata"]["finalizers"] = others.chain([FINALIZER]).map(Value::from).collect();
-    }
     let condition = json!({"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI",
         "message": "Eviction API: evicting", "lastProbeTime": null, "lastTransitionTime": rfc3339(ctx.now)});
     set_condition(&mut value["status"], condition);

@@ -1,88 +1,146 @@
-//! The eviction of a pod from a cordoned node waits until another machine has the first copy of its volumes.
+//! The eviction of a pod from a cordoned node waits until another machine has the first copy of its volumes, and until
+//! the volumes without a pod have left. `kubectl drain` prints each refusal, and asks again after five seconds.
 
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::Node;
 use stead_api::time::rfc3339;
 use stead_api::{Object, Request, Status};
 use stead_json::json;
-use stead_kinds::machine::has_joined;
 use stead_kinds::persistentvolume::directory::bound_to;
-use stead_kinds::persistentvolume::moves::{self, EVICTING, FOLLOW_POD, MOVE, Move, Phase};
+use stead_kinds::persistentvolume::moves::{self, EVICTING, FINALIZER, FOLLOW_POD, KEEP_VOLUMES, Move, Phase};
 use stead_kinds::persistentvolume::replicas::{PeerState, Replicas};
 use stead_store::Snapshot;
 
 use crate::Context;
+use crate::drain::{self, Bound};
 
 const MARK_EVERY: SignedDuration = SignedDuration::from_secs(60);
-/// The cluster may have changed since a move was skipped.
-const SKIPPED_FOR: SignedDuration = SignedDuration::from_secs(30);
 
-/// Returns the pod, and whether a move waits for it to stop. `kubectl drain` prints the refusal, and asks again after five seconds.
-pub fn wait_for_copies(
-    ctx: &mut Context,
-    request: &Request,
-    mut pod: Arc<Object>,
-) -> Result<(Arc<Object>, bool), Status> {
-    let copies = copies(ctx.store.snapshot(), &pod, ctx.now);
+enum Verdict {
+    Evict,
+    /// The pod stops, and its object stays until its volumes have left.
+    EvictAndHold,
+    Refuse(String),
+}
+
+fn cordoned_node<'a>(snapshot: &'a Snapshot, pod: &Object) -> Option<&'a Arc<Object>> {
+    snapshot.find("nodes", "", pod.field("spec.nodeName")?).filter(|node| drain::is_cordoned(node))
+}
+
+/// The namespace to which messages are limited, because a tenant may evict pods, too.
+fn visible_namespace<'a>(request: &Request, pod: &'a Object) -> Option<&'a str> {
+    let is_administrator = request.user.groups.iter().any(|group| group == "system:masters");
+    if is_administrator { None } else { Some(&pod.key.namespace) }
+}
+
+pub fn warning(ctx: &Context, request: &Request, pod: &Object) -> Option<String> {
+    let snapshot = ctx.store.snapshot();
+    drain::warning(snapshot, cordoned_node(snapshot, pod)?, visible_namespace(request, pod), ctx.now)
+}
+
+/// Returns whether the pod needs a [`hold`]. A refusal marks the pod, upon which a controller starts the moves.
+pub fn wait_for_copies(ctx: &mut Context, request: &Request, pod: &Arc<Object>) -> Result<bool, Status> {
+    match judge(ctx.store.snapshot(), pod, visible_namespace(request, pod), ctx.now) {
+        Verdict::Evict => Ok(false),
+        Verdict::EvictAndHold => Ok(true),
+        Verdict::Refuse(why) => {
+            mark(ctx, request, pod)?;
+            Err(Status::new(429, "TooManyRequests", format!("Cannot evict pod yet: {why}")))
+        }
+    }
+}
+
+/// Records that somebody still asks for the eviction.
+pub fn mark(ctx: &mut Context, request: &Request, pod: &Arc<Object>) -> Result<(), Status> {
     let marked = pod.meta.annotation(EVICTING).and_then(|text| text.parse().ok());
-    if copies != Ok(false) && marked.is_none_or(|marked| ctx.now.duration_since(marked).abs() >= MARK_EVERY) {
+    if marked.is_none_or(|marked| ctx.now.duration_since(marked).abs() >= MARK_EVERY) {
         let mut value = pod.value();
         value["metadata"]["annotations"][EVICTING] = json!(rfc3339(ctx.now));
-        pod = super::write(ctx, request, "pods", pod, value)?;
+        super::write(ctx, request, "pods", Arc::clone(pod), value)?;
     }
-    copies
-        .map(|is_followed| (pod, is_followed))
-        .map_err(|why| Status::new(429, "TooManyRequests", format!("Cannot evict pod yet: {why}")))
+    Ok(())
 }
 
-fn is_ready(node: &Object, is_cordoned: bool) -> bool {
-    let typed = node.view::<Node>();
-    let mut conditions = typed.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    moves::transfers(node)
-        && typed.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true)) == is_cordoned
-        && conditions.any(|one| one.type_ == "Ready" && one.status == "True")
+pub fn hold(ctx: &mut Context, request: &Request, pod: Arc<Object>) -> Result<Arc<Object>, Status> {
+    let mut value = pod.value();
+    let others = pod.meta.finalizers.iter().map(String::as_str).filter(|name| *name != FINALIZER);
+    value["metadata"]["finalizers"] = others.chain([FINALIZER]).map(stead_json::Value::from).collect();
+    super::write(ctx, request, "pods", pod, value)
 }
 
-fn copies(snapshot: &Snapshot, pod: &Object, now: Timestamp) -> Result<bool, String> {
-    let source = snapshot.find("nodes", "", pod.field("spec.nodeName").unwrap_or_default());
-    let Some(source) = source.filter(|node| is_ready(node, true) && moves::is_replaced(pod)) else { return Ok(false) };
-    let (mut bound, namespace) = (bound_to(&pod.value(), |key| snapshot.get(key)), &pod.key.namespace);
-    if let Some((claim, _)) =
-        bound.iter().find(|(_, volume)| Replicas::of(volume).is_some_and(|all| all.peer_state == PeerState::Syncing))
+fn judge(snapshot: &Snapshot, pod: &Object, visible: Option<&str>, now: Timestamp) -> Verdict {
+    let Some(node) = cordoned_node(snapshot, pod) else { return Verdict::Evict };
+    let is_live = !pod.meta.is_deleting() && !drain::has_finished(pod);
+    if is_live
+        && drain::is_up(node)
+        && let Some(why) = syncing_replica(snapshot, pod)
     {
-        let (claim, pod) = (&claim.key.name, &pod.key.name);
-        return Err(format!(
-            "the second replica of claim {claim} is syncing. To stop the pod anyway: kubectl -n {namespace} delete pod {pod}"
-        ));
+        return Verdict::Refuse(why);
     }
-    bound.retain(|(_, volume)| moves::is_movable(volume));
-    // Within one machine the move is a rename, which is made for the pod's successor.
-    let has_other_machine =
-        || snapshot.list("nodes", "").any(|node| (has_joined(node) || has_joined(source)) && is_ready(node, false));
-    let is_followed = bound.iter().all(|(claim, volume)| moves::follows(claim, volume));
-    let Some((claim, volume)) = bound.first().filter(|_| is_followed && has_other_machine()) else { return Ok(false) };
-    let state = volume
-        .meta
-        .annotation(MOVE)
-        .and_then(|name| snapshot.find(moves::KIND, "", name))
-        .map(|one| Move::of(one))
-        .unwrap_or_default();
-    let progress = match state.phase {
-        Phase::Skipped if state.end_time.is_some_and(|end| now.duration_since(end) < SKIPPED_FOR) => return Ok(false),
-        Phase::Pending | Phase::Moved | Phase::Skipped => "is about to be copied to another node".into(),
-        Phase::Copying => format!(
+    if !drain::waits_for_volumes(snapshot, node) {
+        return Verdict::Evict;
+    }
+    let own = if is_live { drain::leaving_with(snapshot, pod, now) } else { Vec::new() };
+    // Nothing can be copied from a node that is down, and its other pods have to get away.
+    if drain::is_up(node) {
+        if let Some(uncopied) = own.iter().find(|(_, volume)| !has_first_copy(snapshot, volume)) {
+            return Verdict::Refuse(refusal(snapshot, node, *uncopied));
+        }
+        if let Some(&(claim, volume)) = drain::unused_on(snapshot, node, now).first() {
+            if visible.is_some_and(|namespace| *namespace != *claim.key.namespace) {
+                return Verdict::Refuse(
+                    "volumes without a pod leave its node first; see kubectl get volumemoves".into(),
+                );
+            }
+            return Verdict::Refuse(format!("the unused {}", refusal(snapshot, node, (claim, volume))));
+        }
+    }
+    if own.is_empty() { Verdict::Evict } else { Verdict::EvictAndHold }
+}
+
+fn syncing_replica(snapshot: &Snapshot, pod: &Object) -> Option<String> {
+    if !moves::is_replaced(pod) || pod.field("status.phase") == Some("Pending") {
+        return None;
+    }
+    let is_syncing = |volume: &Object| Replicas::of(volume).is_some_and(|all| all.peer_state == PeerState::Syncing);
+    let bound = bound_to(&pod.value(), |key| snapshot.get(key));
+    let (claim, _) = bound.iter().find(|(_, volume)| is_syncing(volume))?;
+    Some(format!(
+        "the second replica of claim {} is syncing. To stop the pod anyway: kubectl -n {} delete pod {}",
+        claim.key.name, pod.key.namespace, pod.key.name
+    ))
+}
+
+fn last_state(snapshot: &Snapshot, volume: &Object) -> Move {
+    drain::last_move(snapshot, volume).map(|last| Move::of(last)).unwrap_or_default()
+}
+
+fn has_first_copy(snapshot: &Snapshot, volume: &Object) -> bool {
+    let state = last_state(snapshot, volume);
+    let target = snapshot.find("nodes", "", &state.to);
+    (Phase::Waiting..Phase::Moved).contains(&state.phase)
+        && target.is_some_and(|node| drain::is_up(node) && !drain::is_cordoned(node))
+}
+
+fn refusal(snapshot: &Snapshot, node: &Object, (claim, volume): Bound) -> String {
+    let state = last_state(snapshot, volume);
+    let progress = if state.phase != Phase::Skipped && !state.message.is_empty() {
+        format!("cannot move now: {}", state.message)
+    } else if state.phase == Phase::Pending || state.has_ended() {
+        "is about to be copied to another node".into()
+    } else {
+        format!(
             "is being copied to node {} ({} of {} MiB)",
             state.to,
             state.copied_bytes >> 20,
             state.total_bytes >> 20
-        ),
-        Phase::Failed => format!("could not be copied, and will be tried again: {}", state.message),
-        _ => return Ok(true),
+        )
     };
-    let claim = &claim.key.name;
-    Err(format!(
-        "claim {claim} {progress}. To leave it on this node: kubectl -n {namespace} annotate --overwrite pvc {claim} {FOLLOW_POD}=false"
-    ))
+    let name = &claim.key.name;
+    format!(
+        "claim {name} {progress}. To leave it on this node: kubectl -n {} annotate --overwrite pvc {name} \
+         {FOLLOW_POD}=false. To leave all, as for a reboot: kubectl annotate node {} {KEEP_VOLUMES}=true",
+        claim.key.namespace, node.key.name
+    )
 }
