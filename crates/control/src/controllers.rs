@@ -92,6 +92,7 @@ pub static ALL: &[Controller] = &[
     volume::follow::CONTROLLER,
     volume::moves::CONTROLLER,
     volume::identity::CONTROLLER,
+    volume::rebalance::CONTROLLER,
     volume::replicated::CONTROLLER,
     backup::repository::CONTROLLER,
     backup::CONTROLLER,

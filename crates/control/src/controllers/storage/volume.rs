@@ -26,6 +26,7 @@ mod nfs;
 mod parameters;
 mod persistent;
 pub mod provision;
+pub mod rebalance;
 pub mod replicated;
 pub mod search;
 pub mod snapshot;

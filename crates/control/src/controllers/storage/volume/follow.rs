@@ -1,24 +1,28 @@
-//! Has volumes follow their pod: creates a VolumeMove for a pod whose eviction waits, or that fits only on another node.
+//! Has volumes follow their pod: creates a VolumeMove for a pod whose eviction waits, or that fits only on another
+//! node, and for the unused volumes of a node that is drained. Its keys are pods and nodes.
+//!
+//! Guarantee: an evicted pod keeps its finalizer, and `kubectl drain` waits, until its volumes have left or an operator
+//! has said that they stay. Failed moves are retried meanwhile.
 
 use std::sync::Arc;
 
 use jiff::Timestamp;
 use stead_api::{Key, Object};
+use stead_apiserver::drain;
 use stead_json::json;
 use stead_kinds::defaulting::put;
-use stead_kinds::persistentvolume::moves::{self, EVICTING, FINALIZER, MOVE, Move, Phase};
+use stead_kinds::persistentvolume::moves::{self, EVICTING, FINALIZER, Move, MoveSpec, Phase};
 use stead_store::Event;
 
-use super::directory;
+use super::moves::load::{Load, is_on};
 use super::users::{self, Bound};
-use crate::controllers::storage::backup::API_VERSION;
 use crate::facts::names::{NODE, POD, VOLUME, VOLUME_MOVE};
 use crate::facts::{self, finalizers};
 use crate::index::pod_class::message;
-use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
+use crate::plan::{Controller, Note, Plan, Settles, View, Watch, lookup};
 
-const LOOK_EVERY_SECONDS: i64 = 5;
-/// After a move that has not worked. Also before the first one, unless the node is cordoned: it may soon have room again.
+const POLL_SECONDS: i64 = 5;
+/// How long a pod waits for a node that is not cordoned, which may soon have room again.
 const PATIENCE_SECONDS: i64 = 30;
 /// The drain was given up if it has not asked for this long.
 const EVICTION_EXPIRES_SECONDS: i64 = 300;
@@ -42,9 +46,15 @@ fn is_held_back(pod: &Object) -> bool {
 }
 
 fn woken_by_pod(_: &View, event: &Event) -> Vec<Key> {
-    Vec::from_iter(
-        (!event.deleted && (is_marked(&event.object) || is_held_back(&event.object))).then(|| event.key().clone()),
-    )
+    let pod = &event.object;
+    if event.deleted || !is_marked(pod) && !is_held_back(pod) {
+        return Vec::new();
+    }
+    let mut keys = vec![pod.key.clone()];
+    if let Some(node) = users::node_name(pod) {
+        keys.push(Key::new(NODE, "", node));
+    }
+    keys
 }
 
 fn woken_by_move(view: &View, event: &Event) -> Vec<Key> {
@@ -54,37 +64,83 @@ fn woken_by_move(view: &View, event: &Event) -> Vec<Key> {
 
 fn reconcile(view: &View, key: &Key) -> Plan {
     let mut plan = Plan::none();
-    let Some(pod) = view.at(key).filter(|pod| is_marked(pod) || users::is_unschedulable(pod)) else { return plan };
-    let mut bound = users::volumes_of(view, pod);
-    bound.retain(|(_, volume)| moves::is_movable(volume));
-    let source =
-        bound.first().and_then(|(_, volume)| directory::node_of(view, volume)).filter(|node| moves::transfers(node));
-    let known = bound.iter().filter_map(|(_, volume)| view.get(VOLUME_MOVE, "", volume.meta.annotation(MOVE)?));
-    let last = known.map(|object| Move::of(object)).max_by_key(|last| last.end_time.unwrap_or(Timestamp::MAX));
-    if source.is_some() || is_marked(pod) {
-        plan.wake(facts::after(view.now, LOOK_EVERY_SECONDS));
+    match view.at(key) {
+        Some(node) if key.kind == NODE => move_unused(view, node, &mut plan),
+        Some(pod) if is_marked(pod) && users::node_name(pod).is_some() => follow_evicted(view, pod, &mut plan),
+        Some(pod) if finalizers::has(pod, FINALIZER) => plan.update(POD, finalizers::without(pod, FINALIZER)),
+        Some(pod) if users::is_unschedulable(pod) => follow_unschedulable(view, pod, &mut plan),
+        _ => {}
     }
-    if finalizers::has(pod, FINALIZER) && last.as_ref().is_none_or(Move::has_ended) {
+    plan
+}
+
+/// A cordon alone moves nothing. Only an eviction shows that the node is drained.
+fn move_unused(view: &View, node: &Object, plan: &mut Plan) {
+    let pods = lookup::with_field(view, POD, "spec.nodeName", &node.key.name);
+    if !pods.iter().any(|pod| is_evicting(view, pod)) || !drain::waits_for_volumes(view.snapshot, node) {
+        return;
+    }
+    plan.wake(facts::after(view.now, POLL_SECONDS));
+    if let Some(next) = drain::unused_on(view.snapshot, node, view.now).into_iter().find(|one| is_due(view, &[*one])) {
+        request(view, &[next], plan);
+        plan.wake(view.now);
+    }
+}
+
+fn follow_evicted(view: &View, pod: &Object, plan: &mut Plan) {
+    plan.wake(facts::after(view.now, POLL_SECONDS));
+    let node = users::node_name(pod).and_then(|name| view.get(NODE, "", name));
+    let mut leaving = Vec::new();
+    if let Some(node) = node.filter(|node| drain::waits_for_volumes(view.snapshot, node)) {
+        leaving = drain::leaving_with(view.snapshot, pod, view.now);
+        leaving.retain(|(_, volume)| is_on(view, volume, node));
+    }
+    let last = last_move(view, &users::volumes_of(view, pod)).map(|last| Move::of(last));
+    let is_sealed = last.is_some_and(|last| last.phase >= Phase::Stopping && last.end_time.is_none());
+    if finalizers::has(pod, FINALIZER) && (!pod.meta.is_deleting() || leaving.is_empty() && !is_sealed) {
         plan.update(POD, finalizers::without(pod, FINALIZER));
     } else if pod.meta.annotation(EVICTING).is_some() && !is_evicting(view, pod) {
         let mut value = pod.value();
         put(&mut value["metadata"]["annotations"], EVICTING, None);
         plan.update(POD, value);
-    } else if let Some(source) =
-        source.and_then(|node| users::ready_node(view, &node.key.name)).filter(|_| !pod.meta.is_deleting())
-    {
-        let is_fresh = |last: &Move| {
-            last.end_time.is_none_or(|end| last.phase != Phase::Moved && view.now < facts::after(end, PATIENCE_SECONDS))
-        };
-        match last.filter(is_fresh) {
-            Some(last) if last.phase == Phase::Failed && last.has_stopped_pods => {
-                return_to(source, pod, &last, &mut plan)
-            }
-            None if is_due(view, pod, source, &bound) => request(view, &bound, &mut plan),
-            _ => {}
+    } else if is_due(view, &leaving) {
+        request(view, &leaving, plan);
+    }
+}
+
+fn follow_unschedulable<'a>(view: &View<'a>, pod: &'a Arc<Object>, plan: &mut Plan) {
+    let bound = users::volumes_of(view, pod);
+    let created = pod.meta.creation_timestamp.unwrap_or(view.now);
+    for (claim, _) in &bound {
+        let Ok(load) = Load::of_claim(view, &claim.key) else { continue };
+        if !moves::transfers(load.source) {
+            continue;
+        }
+        plan.wake(facts::after(view.now, POLL_SECONDS));
+        if let Some(failed) = failed_by_hand(view, &load) {
+            return return_to(load.source, pod, &failed, plan);
+        }
+        let has_waited = users::is_cordoned(load.source) || facts::after(created, PATIENCE_SECONDS) <= view.now;
+        if has_waited && is_held_back(pod) && is_due(view, &bound) && is_free_to_go(view, &load) {
+            return request(view, &load.bound, plan);
         }
     }
-    plan
+}
+
+fn is_free_to_go(view: &View, load: &Load) -> bool {
+    drain::is_up(load.source)
+        && load.scheduled().is_empty()
+        && load.is_awaited()
+        && load.bound.iter().all(|one| drain::can_leave(view.snapshot, *one, view.now))
+        && load.best_target(|_| true).is_some()
+}
+
+/// A move to a chosen node that has just failed after it had stopped the pods. No drain waits for such a move.
+fn failed_by_hand(view: &View, load: &Load) -> Option<Move> {
+    let last = last_move(view, &load.bound).filter(|last| MoveSpec::of(last).to.is_some())?;
+    let state = Move::of(last);
+    let is_recent = view.now < facts::after(state.end_time?, PATIENCE_SECONDS);
+    (is_recent && state.phase == Phase::Failed && state.has_stopped_pods).then_some(state)
 }
 
 fn is_evicting(view: &View, pod: &Object) -> bool {
@@ -94,29 +150,21 @@ fn is_evicting(view: &View, pod: &Object) -> bool {
         && asked.is_some_and(|asked| view.now < facts::after(asked, EVICTION_EXPIRES_SECONDS))
 }
 
-fn is_due<'a>(view: &View<'a>, pod: &'a Arc<Object>, source: &Object, bound: &[Bound]) -> bool {
-    let has_waited = users::is_cordoned(source)
-        || facts::after(pod.meta.creation_timestamp.unwrap_or(view.now), PATIENCE_SECONDS) <= view.now;
-    let is_idle = || {
-        bound.iter().flat_map(|(_, volume)| users::pods_of(view, volume)).all(|other| users::node_name(other).is_none())
-    };
-    let has_target = || super::moves::target_for(view, pod, |node| node.key != source.key).is_some();
-    bound.iter().all(|(claim, volume)| moves::follows(claim, volume))
-        && (is_evicting(view, pod) || is_held_back(pod) && has_waited && is_idle() && has_target())
+fn last_move<'a>(view: &View<'a>, bound: &[Bound]) -> Option<&'a Arc<Object>> {
+    let known = bound.iter().filter_map(|(_, volume)| drain::last_move(view.snapshot, volume));
+    known.max_by_key(|last| Move::of(last).end_time.unwrap_or(Timestamp::MAX))
+}
+
+/// Whether these volumes may get a new move. That one backs off from a target that has failed, so a pause is needed
+/// only after a move that never had one.
+fn is_due(view: &View, bound: &[Bound]) -> bool {
+    let Some(last) = last_move(view, bound).map(|last| Move::of(last)) else { return true };
+    last.end_time.is_some_and(|end| !last.to.is_empty() || facts::after(end, POLL_SECONDS) <= view.now)
 }
 
 fn request(view: &View, bound: &[Bound], plan: &mut Plan) {
-    let Some((claim, _)) = bound.first() else { return };
-    let name = format!("{:.50}-{}", claim.key.name.replace('.', "-"), view.snapshot.revision());
-    let spec = json!({"namespace": &*claim.key.namespace, "claim": &*claim.key.name});
-    plan.create(
-        VOLUME_MOVE,
-        json!({"apiVersion": API_VERSION, "kind": "VolumeMove", "metadata": {"name": name}, "spec": spec}),
-    );
-    for (_, volume) in bound {
-        let mut value = volume.value();
-        value["metadata"]["annotations"][MOVE] = json!(name);
-        plan.update(VOLUME, value);
+    if let Some((claim, _)) = bound.first() {
+        super::moves::request(view, &MoveSpec::following(&claim.key), bound, plan);
     }
 }
 

@@ -1,28 +1,39 @@
 //! VolumeMoves: takes the directories of a claim's pods to another node. [`Phase`] has the steps, and the server copies.
 //!
-//! Guarantees: a volume has one move at a time. All volumes of a move change their node in one write, and only while no pod has them and
-//! their last changes are on the target's disk. Until then the source is not touched, and it is deleted only after the end.
+//! Guarantees: a volume has one move at a time. All volumes of a move change their node in one write, and only while no
+//! pod has them, their last changes are on the target's disk, and the target is not cordoned. Until then the source is
+//! not touched, and it is deleted only after the end. A move keeps its target: to choose anew, it fails.
 
-use std::collections::BTreeMap;
+mod begin;
+pub(super) mod load;
+
 use std::sync::Arc;
 
 use stead_api::{Key, Object};
+use stead_apiserver::drain;
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
-use stead_kinds::persistentvolume::moves::{self, EVICTING, FINALIZER, MOVE, Move, Phase, SEALED};
-use stead_kinds::persistentvolume::replicas::Replicas;
+use stead_kinds::persistentvolume::moves::{DISPLACED_FROM, FINALIZER, MOVE, Move, MoveSpec, Phase, Purpose, SEALED};
 use stead_store::Event;
 
-use super::directory;
+use self::load::{Load, is_on};
 use super::users::{self, Bound, ready_node};
+use super::{directory, rebalance};
 use crate::facts::names::{CLAIM, NODE, POD, VOLUME, VOLUME_MOVE};
+use crate::facts::state::has_same_spec;
 use crate::facts::{self, finalizers};
 use crate::index::links::Link;
-use crate::plan::{Controller, Note, Plan, Settles, View, Watch};
+use crate::plan::group::Group;
+use crate::plan::lookup::claim_of_volume;
+use crate::plan::{Action, Controller, Note, Plan, Settles, View, Watch};
 
-const LOOK_EVERY_SECONDS: i64 = 2;
+const POLL_SECONDS: i64 = 2;
 const KEPT_SECONDS: i64 = 600;
-const VOLUMES_MAX: usize = 64;
+/// How long a move waits for a node that is not ready, or for a set that is not, while no pod waits for the move.
+const WAIT_SECONDS_MAX: i64 = 600;
+/// How long a reservation outlasts its move if no pod takes it.
+const RESERVED_SECONDS: i64 = 120;
+const UNWANTED: &str = "it is no longer wanted";
 
 pub const CONTROLLER: Controller = Controller {
     name: "volume-move-controller",
@@ -31,94 +42,108 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: VOLUME_MOVE, keys: |_, event| vec![event.key().clone()] },
         Watch { kind: POD, keys: woken_by_pod },
     ],
-    group_watches: &[],
+    group_watches: &[Watch { kind: NODE, keys: |view, event| woken_by_node(view, event, Link::Moving) }],
     reconcile,
 };
 
-/// The phase in which a move waits or ends, and why.
-type Halt = (Phase, String);
-
-fn require(holds: bool, phase: Phase, why: impl FnOnce() -> String) -> Result<(), Halt> {
-    if holds { Ok(()) } else { Err((phase, why())) }
+/// Why a move does not advance.
+enum Halt {
+    Wait(String),
+    Fail(String),
+    Skip(String),
 }
 
 fn woken_by_pod(view: &View, event: &Event) -> Vec<Key> {
-    let volumes = (view.snapshot.count(VOLUME_MOVE) > 0).then(|| users::volumes_of(view, &event.object));
-    volumes
-        .iter()
-        .flatten()
-        .filter_map(|(_, volume)| Some(Key::new(VOLUME_MOVE, "", volume.meta.annotation(MOVE)?)))
-        .collect()
+    if view.snapshot.count(VOLUME_MOVE) == 0 {
+        return Vec::new();
+    }
+    let volumes = users::volumes_of(view, &event.object);
+    volumes.iter().filter_map(|(_, volume)| Some(Key::new(VOLUME_MOVE, "", volume.meta.annotation(MOVE)?))).collect()
+}
+
+/// Wakes the objects with a link if a node comes, goes, is cordoned or changes its taints.
+pub(super) fn woken_by_node(view: &View, event: &Event, link: Link) -> Vec<Group> {
+    if view.index.links.with(&link).next().is_none() {
+        return Vec::new();
+    }
+    let is_same = !event.deleted && event.old.as_ref().is_some_and(|old| has_same_spec(old, &event.object));
+    if is_same { Vec::new() } else { vec![Group::Linked(link)] }
+}
+
+/// Creates a move and names it in its volumes, so that no second one is created.
+pub(super) fn request(view: &View, spec: &MoveSpec, bound: &[Bound], plan: &mut Plan) {
+    let name = format!("{:.50}-{}", spec.claim.replace('.', "-"), view.snapshot.revision());
+    plan.create(VOLUME_MOVE, spec.object(json!({"name": name})));
+    for (_, volume) in bound {
+        let mut value = volume.value();
+        value["metadata"]["annotations"][MOVE] = json!(name);
+        plan.update(VOLUME, value);
+    }
 }
 
 struct Mover<'a> {
     view: &'a View<'a>,
     object: &'a Object,
+    spec: MoveSpec,
     claim: Key,
-    /// The node that a user has chosen.
-    chosen: Option<String>,
     state: Move,
     plan: Plan,
 }
 
 fn reconcile(view: &View, key: &Key) -> Plan {
     let Some(object) = view.at(key) else { return Plan::none() };
-    let (mut value, before) = (object.value(), Move::of(object));
-    let [namespace, claim, chosen] = ["namespace", "claim", "to"].map(|field| value["spec"][field].as_str());
-    let claim = Key::new(CLAIM, namespace.unwrap_or_default(), claim.unwrap_or_default());
-    let mut mover =
-        Mover { view, object, claim, chosen: chosen.map(str::to_owned), state: before.clone(), plan: Plan::none() };
-    mover.state.follow_job();
-    let outcome = match mover.state.phase {
-        _ if before.end_time.is_some() => return clean_up(view, object, &before),
-        _ if mover.state.has_ended() => Ok(()),
-        Phase::Switching => mover.switching(),
-        _ if object.meta.is_deleting() => Err((Phase::Failed, "it was cancelled".into())),
-        Phase::Pending => mover.begin(),
-        _ => mover.advance(),
-    };
-    if let Err(halt) = outcome {
-        (mover.state.phase, mover.state.message) = halt;
-    }
-    if mover.state.has_ended() && mover.plan.actions.is_empty() {
-        mover.end();
+    let before = Move::of(object);
+    let spec = MoveSpec::of(object);
+    let claim = Key::new(CLAIM, &spec.namespace, &spec.claim);
+    let mut mover = Mover { view, object, spec, claim, state: before.clone(), plan: Plan::none() };
+    if before.end_time.is_some() {
+        mover.clean_up();
+    } else {
+        mover.step();
+        mover.plan.wake(facts::after(view.now, POLL_SECONDS));
     }
     if mover.state != before {
+        let mut value = object.value();
         value["status"] = stead_json::to_value(&mover.state).unwrap_or_default();
         mover.plan.update_status(VOLUME_MOVE, value);
-    } else if before.phase != Phase::Pending {
+    } else if before.phase != Phase::Pending && before.end_time.is_none() {
         mover.plan.transfer(object);
     }
-    mover.plan.wake(facts::after(view.now, LOOK_EVERY_SECONDS));
     mover.plan
 }
 
-/// The server removes the finalizer when it has deleted the needless copy.
-fn clean_up(view: &View, object: &Object, state: &Move) -> Plan {
-    let (mut plan, expiry) = (Plan::none(), facts::after(state.end_time.unwrap_or(view.now), KEPT_SECONDS));
-    match (finalizers::has(object, FINALIZER), view.get(NODE, "", state.node_to_clean())) {
-        (true, None) => plan.update(VOLUME_MOVE, finalizers::without(object, FINALIZER)),
-        (true, Some(_)) => {
-            ready_node(view, state.node_to_clean()).into_iter().for_each(|_| plan.transfer(object));
-            plan.wake(facts::after(view.now, LOOK_EVERY_SECONDS));
-        }
-        (false, _) if expiry > view.now => plan.wake(expiry),
-        (false, _) if !object.meta.is_deleting() => plan.delete(object),
-        (false, _) => {}
-    }
-    plan
-}
-
-/// The best node to which a pod's directories can move.
-pub fn target_for<'a>(view: &View<'a>, pod: &'a Arc<Object>, is_allowed: impl Fn(&Object) -> bool) -> Option<String> {
-    let replicated: Vec<Replicas> =
-        users::volumes_of(view, pod).iter().filter_map(|(_, volume)| Replicas::of(volume)).collect();
-    users::node_for(view, pod, |node| {
-        moves::transfers(node) && is_allowed(node) && replicated.iter().all(|all| all.is_member(&node.key.name))
-    })
-}
-
 impl<'a> Mover<'a> {
+    fn step(&mut self) {
+        self.state.follow_job();
+        let outcome = match self.state.phase {
+            _ if self.state.has_ended() => Ok(()),
+            // No pod has used the copy, so the move can still go back to the source.
+            Phase::Switching => self.node(&self.state.to).map(|_| ()),
+            _ if self.object.meta.is_deleting() => Err(Halt::Fail("it was cancelled".into())),
+            Phase::Pending => self.begin(),
+            _ => self.advance(),
+        };
+        match outcome {
+            Ok(()) => {}
+            Err(Halt::Wait(why)) => self.state.message = why,
+            Err(Halt::Fail(why)) => {
+                self.state.phase = Phase::Failed;
+                self.state.message = why;
+            }
+            Err(Halt::Skip(why)) => {
+                self.state.phase = Phase::Skipped;
+                self.state.message = why;
+            }
+        }
+        if self.state.has_ended() {
+            self.end();
+        }
+    }
+
+    fn node(&self, name: &str) -> Result<&'a Arc<Object>, Halt> {
+        self.view.get(NODE, "", name).ok_or_else(|| Halt::Fail(format!("node {name} was deleted")))
+    }
+
     fn volumes(&self) -> Vec<&'a Arc<Object>> {
         self.state.volumes.iter().filter_map(|name| self.view.get(VOLUME, "", name)).collect()
     }
@@ -138,169 +163,171 @@ impl<'a> Mover<'a> {
         self.change_volumes(|volume| volume["metadata"]["annotations"][annotation] = name.clone());
     }
 
-    fn pods_of(&self, volumes: &[&Arc<Object>]) -> Vec<&'a Arc<Object>> {
-        let pods = volumes.iter().flat_map(|volume| users::pods_of(self.view, volume));
-        pods.map(|pod| (&pod.key, pod)).collect::<BTreeMap<_, _>>().into_values().collect()
-    }
-
-    /// The source, and on it the claim's volume with all that share a pod with one of them.
-    fn group(&self) -> Result<(&'a Arc<Object>, Vec<Bound<'a>>), String> {
-        let (view, name) = (self.view, &self.claim.name);
-        let claim = view.at(&self.claim).ok_or_else(|| format!("persistentvolumeclaim \"{name}\" not found"))?;
-        let volume = directory::volume_of(view, claim).ok_or_else(|| format!("claim {name} is not bound"))?;
-        if !moves::is_movable(volume) {
-            return Err(format!("the volume of claim {name} is no directory of one node"));
+    fn load(&self) -> Result<Load<'a>, Halt> {
+        let volumes = self.volumes().into_iter().filter(|volume| !volume.meta.is_deleting());
+        let bound: Vec<_> = volumes.filter_map(|volume| Some((claim_of_volume(self.view, volume)?, volume))).collect();
+        if bound.len() != self.state.volumes.len() {
+            return Err(Halt::Fail("a volume or its claim was deleted".into()));
         }
-        let source =
-            directory::node_of(view, volume).ok_or_else(|| format!("the node of claim {name} does not exist"))?;
-        let is_beside = |other: &Object| {
-            moves::is_movable(other) && directory::node_of(view, other).is_some_and(|node| node.key == source.key)
-        };
-        let mut group = vec![(claim, volume)];
-        for next in 0..=VOLUMES_MAX {
-            let Some((_, volume)) = group.get(next) else { return Ok((source, group)) };
-            for other in users::pods_of(view, volume).iter().flat_map(|pod| users::volumes_of(view, pod)) {
-                if is_beside(other.1) && !group.iter().any(|known| known.1.key == other.1.key) {
-                    group.push(other);
-                }
-            }
-        }
-        Err(format!("its pods need more than {VOLUMES_MAX} volumes on one node"))
-    }
-
-    fn begin(&mut self) -> Result<(), Halt> {
-        let (view, refused) = (self.view, if self.chosen.is_some() { Phase::Failed } else { Phase::Skipped });
-        let (source, group) = self.group().map_err(|why| (refused, why))?;
-        for (claim, volume) in &group {
-            require(self.chosen.is_some() || moves::follows(claim, volume), refused, || {
-                format!("claim {} does not follow its pod", claim.key.name)
-            })?;
-            directory::error(volume).map_or(Ok(()), |why| Err((refused, why.to_owned())))?;
-        }
-        let volumes: Vec<_> = group.iter().map(|(_, volume)| *volume).collect();
-        let (pods, from) = (self.pods_of(&volumes), source.key.name.to_string());
-        let earlier: Vec<_> = volumes
-            .iter()
-            .flat_map(|volume| view.linked(&Link::To(volume.key.clone())))
-            .map(|other| (other, Move::of(other)))
-            .collect();
-        let has_failed = |node: &Object| {
-            earlier.iter().any(|(_, other)| other.phase == Phase::Failed && *other.to == *node.key.name)
-        };
-        let best = |is_choosy: bool| {
-            target_for(view, pods.first()?, |node| node.key != source.key && !(is_choosy && has_failed(node)))
-        };
-        let to = self
-            .chosen
-            .clone()
-            .or_else(|| best(true))
-            .or_else(|| best(false))
-            .ok_or((refused, "its pod fits on no other node".into()))?;
-        require(to != from, refused, || format!("it is on node {to} already"))?;
-        for name in [&from, &to] {
-            let node = ready_node(view, name)
-                .ok_or_else(|| (refused, format!("node {name} does not exist or is not ready")))?;
-            require(moves::transfers(node), refused, || {
-                format!("node {name} is simulated, or has an earlier release")
-            })?;
-        }
-        for pod in pods.iter().filter(|_| self.chosen.is_some()) {
-            let name = &pod.key.name;
-            require(users::node_name(pod).is_none() || moves::is_replaced(pod), refused, || {
-                format!("nothing would create pod {name} again; delete it first")
-            })?;
-            require(target_for(view, pod, |node| *node.key.name == to).is_some(), refused, || {
-                format!("pod {name} does not fit on node {to}")
-            })?;
-        }
-        for (object, other) in &earlier {
-            let is_over =
-                other.end_time.is_some() && !(finalizers::has(object, FINALIZER) && other.node_to_clean() == to);
-            require(is_over, Phase::Pending, || format!("move {} has not ended", object.key.name))?;
-        }
-        if !finalizers::has(self.object, FINALIZER) {
-            self.plan.update(VOLUME_MOVE, finalizers::with(self.object, FINALIZER));
-            return Ok(());
-        }
-        self.plan.note(Note::normal(&self.claim, "VolumeMoving", format!("Moving from node {from} to node {to}")));
-        self.state = Move {
-            phase: Phase::Copying,
-            from,
-            to,
-            volumes: volumes.iter().map(|volume| volume.key.name.to_string()).collect(),
-            ..Move::default()
-        };
-        self.mark_volumes(MOVE);
-        Ok(())
+        Ok(Load::new(self.view, self.node(&self.state.from)?, bound))
     }
 
     fn advance(&mut self) -> Result<(), Halt> {
-        let (view, volumes, phase) = (self.view, self.volumes(), self.state.phase);
-        let is_there = |volume: &&&Arc<Object>| !volume.meta.is_deleting();
-        require(volumes.iter().filter(is_there).count() == self.state.volumes.len(), Phase::Failed, || {
-            "a volume was deleted".into()
-        })?;
-        let ready =
-            |name: &str| ready_node(view, name).ok_or_else(|| (Phase::Failed, format!("node {name} is not ready")));
-        let target = ready(&self.state.from).and(ready(&self.state.to))?;
-        let mut pods = self.pods_of(&volumes);
-        pods.retain(|pod| users::node_name(pod).is_some());
-        let staying: Vec<_> = pods.iter().filter(|pod| !pod.meta.is_deleting()).collect();
-        let is_copied_from = || {
-            self.state.volumes.iter().any(|name| view.index.links.with(&Link::CopyOf(name.clone())).next().is_some())
-        };
-        if self.chosen.is_none() && phase <= Phase::Waiting {
-            let follows = |volume: &&Arc<Object>| {
-                crate::plan::lookup::claim_of_volume(view, volume).is_some_and(|claim| moves::follows(claim, volume))
-            };
-            let is_wanted = staying.is_empty() || staying.iter().any(|pod| pod.meta.annotation(EVICTING).is_some());
-            require(is_wanted && volumes.iter().all(follows), Phase::Failed, || "it is no longer wanted".into())?;
+        let load = self.load()?;
+        let target = self.node(&self.state.to)?;
+        let scheduled = load.scheduled();
+        self.state.has_stopped_pods |= scheduled.iter().any(|pod| pod.meta.is_deleting());
+        if drain::is_cordoned(target) {
+            return Err(Halt::Fail(format!("node {} was cordoned", self.state.to)));
         }
-        match phase {
-            Phase::Waiting if (staying.is_empty() || self.chosen.is_some()) && !is_copied_from() => {
-                staying.iter().for_each(|pod| self.plan.delete(pod));
-                self.mark_volumes(SEALED);
-                self.state.phase = Phase::Stopping;
-            }
-            Phase::Copying | Phase::Waiting => {}
-            _ if !staying.is_empty() || phase > Phase::Stopping && !pods.is_empty() => {
-                return Err((Phase::Failed, "a new pod with a nodeName has taken the volume".into()));
-            }
-            Phase::Stopping if pods.is_empty() => self.state.phase = Phase::Finishing,
-            Phase::Copied => {
-                self.change_volumes(|volume| directory::relocate(volume, target));
-                self.state.phase = Phase::Switching;
-            }
-            _ => {}
+        if self.state.phase <= Phase::Waiting {
+            return self.advance_before_seal(&load, target);
         }
-        self.state.has_stopped_pods |= pods.iter().any(|pod| pod.meta.is_deleting());
+        self.check_up(load.source, 0)?;
+        self.check_up(target, 0)?;
+        if !load.running().is_empty() || self.state.phase > Phase::Stopping && !scheduled.is_empty() {
+            return Err(Halt::Fail("a new pod with a nodeName has taken the volume".into()));
+        }
+        if self.state.phase == Phase::Stopping && scheduled.is_empty() {
+            self.state.phase = Phase::Finishing;
+        } else if self.state.phase == Phase::Copied {
+            self.change_volumes(|volume| directory::relocate(volume, target));
+            self.state.phase = Phase::Switching;
+        }
         Ok(())
     }
 
-    /// No pod has used the copy, and the source is still whole.
-    fn switching(&mut self) -> Result<(), Halt> {
-        require(self.view.get(NODE, "", &self.state.to).is_some(), Phase::Failed, || {
-            format!("node {} was deleted", self.state.to)
-        })
+    fn advance_before_seal(&mut self, load: &Load<'a>, target: &Object) -> Result<(), Halt> {
+        let running = load.running();
+        let is_wanted = match self.spec.purpose() {
+            Purpose::To(_) => true,
+            Purpose::Follow => load.claim_that_stays().is_none() && load.is_awaited(),
+            Purpose::Rebalance => load.claim_that_stays().is_none(),
+        };
+        if !is_wanted {
+            return Err(Halt::Fail(UNWANTED.into()));
+        }
+        // A pod that is down is better off with another target than with the partial copy on this one.
+        let is_pod_down = running.is_empty() && !load.to_place.is_empty();
+        self.check_up(target, if is_pod_down { 0 } else { WAIT_SECONDS_MAX })?;
+        self.check_up(load.source, WAIT_SECONDS_MAX)?;
+        self.check_fit(load, target)?;
+        if self.state.reserved.is_empty() {
+            self.state.reserved = load.outlines();
+        }
+        let is_copied_from = |name: &String| self.view.index.links.with(&Link::CopyOf(name.clone())).next().is_some();
+        if self.state.phase == Phase::Copying || self.state.volumes.iter().any(is_copied_from) {
+            return Ok(());
+        }
+        for pod in &running {
+            match self.spec.purpose() {
+                Purpose::Follow => return Ok(()),
+                Purpose::To(_) => self.plan.delete(pod),
+                Purpose::Rebalance => {
+                    self.check_spread(load, target)?;
+                    self.plan.actions.push(Action::Evict { pod: pod.key.clone(), uid: pod.meta.uid.clone() });
+                }
+            }
+            self.state.has_stopped_pods = true;
+        }
+        self.mark_volumes(SEALED);
+        self.state.phase = Phase::Stopping;
+        Ok(())
+    }
+
+    fn check_up(&self, node: &Object, timeout_seconds: i64) -> Result<(), Halt> {
+        if drain::is_up(node) {
+            return Ok(());
+        }
+        let why = format!("node {} is not ready", node.key.name);
+        let since = users::unready_since(node).unwrap_or(self.view.now);
+        let has_timed_out = timeout_seconds == 0 || facts::after(since, timeout_seconds) <= self.view.now;
+        Err(if has_timed_out { Halt::Fail(why) } else { Halt::Wait(why) })
+    }
+
+    fn check_fit(&self, load: &Load<'a>, target: &Object) -> Result<(), Halt> {
+        let Some(pod) = load.misfit_on(target) else { return Ok(()) };
+        if self.view.index.scheduling.term_counts.needs_recount(pod) {
+            return Err(Halt::Wait("the scheduler is counting pods".into()));
+        }
+        Err(Halt::Fail(format!("pod {} does not fit on node {}", pod.key.name, target.key.name)))
+    }
+
+    /// The set may have changed during the first copy.
+    fn check_spread(&self, load: &Load<'a>, target: &Object) -> Result<(), Halt> {
+        let replica = rebalance::Replica::of(self.view, load).map_err(Halt::Fail)?;
+        if let Some(why) = replica.obstacle(self.view).or_else(|| replica.other_move(self.view)) {
+            return Err(Halt::Wait(why));
+        }
+        match load.less_crowded_target(|node| node.key == target.key) {
+            Some(_) => Ok(()),
+            None => Err(Halt::Fail(UNWANTED.into())),
+        }
     }
 
     fn end(&mut self) {
-        let Move { phase, from, to, message, .. } = self.state.clone();
+        let Move { phase, from, to, message, has_stopped_pods, .. } = self.state.clone();
+        let has_moved = phase == Phase::Moved;
+        let source = self.view.get(NODE, "", &from);
         // A webhook may have let only some of the volumes change their node.
-        let is_at_source =
-            |volume: &&Arc<Object>| directory::node_of(self.view, volume).is_some_and(|node| *node.key.name == from);
-        let source = self
-            .view
-            .get(NODE, "", &from)
-            .filter(|_| phase != Phase::Moved && !self.volumes().iter().all(is_at_source));
+        let has_left = |source: &Object| !self.volumes().iter().all(|volume| is_on(self.view, volume, source));
+        let way_back = source.filter(|source| !has_moved && has_left(source));
+        let is_following = self.spec.purpose() == Purpose::Follow;
+        let has_pods = !self.state.reserved.is_empty();
+        let is_displaced = has_moved && is_following && has_pods && source.is_some_and(|node| drain::is_cordoned(node));
+        // One drain costs a pod at most one more restart, and a volume stays where a user has put it.
+        let is_settled = !is_following && (has_moved || has_stopped_pods);
         self.change_volumes(|volume| {
-            source.into_iter().for_each(|source| directory::relocate(volume, source));
-            put(&mut volume["metadata"]["annotations"], SEALED, None);
+            if let Some(source) = way_back {
+                directory::relocate(volume, source);
+            }
+            let annotations = &mut volume["metadata"]["annotations"];
+            put(annotations, SEALED, None);
+            if is_displaced {
+                annotations[DISPLACED_FROM] = json!(from);
+            } else if is_settled {
+                put(annotations, DISPLACED_FROM, None);
+            }
         });
-        self.plan.note(match phase {
-            Phase::Moved => Note::normal(&self.claim, "VolumeMoved", format!("Moved from node {from} to node {to}")),
-            _ => Note::warning(&self.claim, "VolumeMoveFailed", format!("The volume stays where it is: {message}")),
-        });
+        if has_moved {
+            self.plan.note(Note::normal(&self.claim, "VolumeMoved", format!("Moved from node {from} to node {to}")));
+        } else {
+            self.state.reserved.clear();
+            if phase == Phase::Failed || is_following {
+                let text = format!("The volume stays where it is: {message}");
+                self.plan.note(Note::warning(&self.claim, "VolumeMoveFailed", text));
+            }
+        }
         self.state.end_time = Some(facts::whole_seconds(self.view.now));
+    }
+
+    /// The server removes the finalizer when it has deleted the needless copy.
+    fn clean_up(&mut self) {
+        let now = self.view.now;
+        let end = self.state.end_time.unwrap_or(now);
+        if !self.state.reserved.is_empty() {
+            let expiry = facts::after(end, RESERVED_SECONDS);
+            let is_awaited = |load: Load| load.scheduled().is_empty();
+            if expiry <= now || !self.load().is_ok_and(is_awaited) {
+                return self.state.reserved.clear();
+            }
+            self.plan.wake(expiry);
+        }
+        let node = self.state.node_to_clean();
+        let expiry = facts::after(end, KEPT_SECONDS);
+        if !finalizers::has(self.object, FINALIZER) {
+            if now < expiry {
+                self.plan.wake(expiry);
+            } else if !self.object.meta.is_deleting() {
+                self.plan.delete(self.object);
+            }
+        } else if self.view.get(NODE, "", node).is_none() {
+            self.plan.update(VOLUME_MOVE, finalizers::without(self.object, FINALIZER));
+        } else {
+            if ready_node(self.view, node).is_some() {
+                self.plan.transfer(self.object);
+            }
+            self.plan.wake(facts::after(now, POLL_SECONDS));
+        }
     }
 }

@@ -5,12 +5,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::StorageClass;
 use stead_api::{Key, Object};
 use stead_json::json;
 use stead_kinds::persistentvolume::replicas::{
-    DETAILS, DRBD, RECORD, REPLICATED, Replicas, STATE, Surroundings, VOLUMES_MAX, has_drbd, is_replicated,
+    DETAILS, DRBD, RECORD, REPLICATED, Replicas, STATE, Surroundings, VOLUMES_MAX, damage, has_drbd, is_replicated,
+    without_secret,
 };
 use stead_store::Event;
 
@@ -104,11 +104,15 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let mut plan = Plan::none();
     let Some(volume) = view.at(key).filter(|volume| is_replicated(volume)) else { return plan };
     plan.wake(facts::after(view.now, LOOK_EVERY_SECONDS));
-    let (mut value, is_going) =
-        (volume.value(), volume.meta.is_deleting() && !finalizers::has(volume, VOLUME_PROTECTION));
-    let Some(mut record) =
-        Replicas::of(volume).or_else(|| first_record(view, volume)).or(is_going.then(Replicas::default))
-    else {
+    let mut value = volume.value();
+    let is_going = volume.meta.is_deleting() && !finalizers::has(volume, VOLUME_PROTECTION);
+    let Some(mut record) = Replicas::of(volume).or_else(|| first_record(view, volume)) else {
+        if is_going && finalizers::has(volume, FINALIZER) {
+            plan.update(VOLUME, finalizers::without(volume, FINALIZER));
+        } else if let Some(why) = damage(volume) {
+            let details = format!("Degraded: the annotation {RECORD} of volume {} is damaged: {why}", key.name);
+            tell_claim(view, volume, "Degraded", details, true, &mut plan);
+        }
         return plan;
     };
     if is_going && value["spec"]["persistentVolumeReclaimPolicy"] == "Delete" {
@@ -121,11 +125,11 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         let is_elsewhere = |node: &&Arc<Object>| {
             !directory::is_made(volume) || directory::node_of(view, volume).is_none_or(|own| own.key != node.key)
         };
-        view.get(NODE, "", &record.primary)
-            .filter(|_| record.is_formatted)
-            .filter(is_elsewhere)
-            .into_iter()
-            .for_each(|node| directory::relocate(&mut value, node));
+        if record.is_formatted
+            && let Some(node) = view.get(NODE, "", &record.primary).filter(is_elsewhere)
+        {
+            directory::relocate(&mut value, node);
+        }
         // Their node has lost its replica.
         let stranded = pods.iter().filter(|pod| {
             !pod.meta.is_deleting() && users::node_name(pod).is_some_and(|node| Some(node) == record.peer.as_deref())
@@ -153,16 +157,9 @@ fn is_gone(view: &View, name: &str) -> bool {
 }
 
 fn is_lost_for_long(view: &View, volume: &Object, name: &str) -> bool {
-    let Some(node) = view.get(NODE, "", name).map(|node| node.view::<Node>()) else { return true };
-    let silent = node
-        .status
-        .iter()
-        .flat_map(|status| status.conditions.iter().flatten())
-        .find(|one| one.type_ == "Ready" && one.status != "True");
+    let Some(node) = view.get(NODE, "", name) else { return true };
     let seconds = volume.meta.annotation(REPLICATED).and_then(|text| text.parse().ok()).unwrap_or(0);
-    silent
-        .and_then(|one| one.last_transition_time.as_ref())
-        .is_some_and(|since| facts::after(since.0, seconds) <= view.now)
+    users::unready_since(node).is_some_and(|since| facts::after(since, seconds) <= view.now)
 }
 
 fn surroundings<'a>(view: &View<'a>, volume: &Object, record: &Replicas, pods: &[&'a Arc<Object>]) -> Surroundings {
@@ -170,7 +167,7 @@ fn surroundings<'a>(view: &View<'a>, volume: &Object, record: &Replicas, pods: &
     let siblings =
         || pods.iter().flat_map(|pod| users::volumes_of(view, pod)).filter_map(|(_, other)| Replicas::of(other));
     let wants_peer = |pod: &&'a Arc<Object>| {
-        let fits = |name: &str| users::node_for(view, pod, |node| *node.key.name == *name).is_some();
+        let fits = |name: &str| users::fits(view, pod, name);
         // Volumes of one pod that have come apart meet on the node with the first name.
         users::is_unschedulable(pod)
             && fits(peer)
@@ -182,10 +179,8 @@ fn surroundings<'a>(view: &View<'a>, volume: &Object, record: &Replicas, pods: &
         };
         let all: Vec<Replicas> = records(view).collect();
         let rank = |node: &&Arc<Object>| {
-            let (name, fits) = (
-                &node.key.name,
-                pods.iter().all(|pod| users::node_for(view, pod, |other| other.key == node.key).is_some()),
-            );
+            let name = &node.key.name;
+            let fits = pods.iter().all(|pod| users::fits(view, pod, name));
             (
                 !siblings().any(|other| other.is_member(name)),
                 !fits,
@@ -208,7 +203,13 @@ fn show(view: &View, volume: &Object, record: &Replicas, plan: &mut Plan) {
     let (primary, peer) = (record.primary.as_str(), record.peer.as_deref().unwrap_or("no node"));
     let state = record.state([primary, peer].iter().all(|name| ready_node(view, name).is_some()));
     let troubles: String = record.troubles.iter().map(|(node, why)| format!("; node {node}: {why}")).collect();
+    // Nodes of earlier releases leave the secret in their reports.
+    let troubles = without_secret(&troubles);
     let details = format!("{state}: the primary is on {primary}, the second replica on {peer}{troubles}");
+    tell_claim(view, volume, state, details, !troubles.is_empty(), plan);
+}
+
+fn tell_claim(view: &View, volume: &Object, state: &str, details: String, has_trouble: bool, plan: &mut Plan) {
     let Some(claim) = claim_of_volume(view, volume).filter(|claim| claim.meta.annotation(DETAILS) != Some(&details))
     else {
         return;
@@ -217,8 +218,8 @@ fn show(view: &View, volume: &Object, record: &Replicas, plan: &mut Plan) {
     value["metadata"]["annotations"][STATE] = json!(state);
     value["metadata"]["annotations"][DETAILS] = json!(details);
     plan.update(CLAIM, value);
-    let is_bad = state == "Degraded" && claim.meta.annotation(STATE).is_some_and(|before| before != state)
-        || !troubles.is_empty();
+    let is_bad =
+        state == "Degraded" && claim.meta.annotation(STATE).is_some_and(|before| before != state) || has_trouble;
     plan.note(if is_bad {
         Note::warning(&claim.key, "VolumeDegraded", details)
     } else {

@@ -2,20 +2,21 @@
 
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use stead_api::Object;
+pub use stead_apiserver::drain::{Bound, is_cordoned};
+use stead_kinds::persistentvolume::SHARED_FROM;
 use stead_kinds::persistentvolume::directory::bound_to;
 
 use super::claim::is_shut_down;
-use crate::controllers::scheduler::node_without;
+use super::directory;
+use crate::controllers::scheduler::trial::Trial;
 use crate::facts::names::{CLAIM, NODE};
 use crate::facts::state::is_node_ready;
 use crate::facts::{self};
 use crate::plan::View;
 use crate::plan::lookup::claim_of_volume;
-
-/// A claim and its volume.
-pub type Bound<'a> = (&'a Arc<Object>, &'a Arc<Object>);
 
 pub fn volumes_of<'a>(view: &View<'a>, pod: &Object) -> Vec<Bound<'a>> {
     let mut all = bound_to(&pod.value(), |key| view.at(key));
@@ -51,19 +52,22 @@ pub fn ready_node<'a>(view: &View<'a>, name: &str) -> Option<&'a Arc<Object>> {
     view.get(NODE, "", name).filter(|node| is_node_ready(&node.view()))
 }
 
-pub fn is_cordoned(node: &Object) -> bool {
-    node.view::<Node>().spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true))
+/// Since when a node is not ready. `None` if it is, or has never said so.
+pub fn unready_since(node: &Object) -> Option<Timestamp> {
+    let node = node.view::<Node>();
+    let conditions = node.status.as_ref()?.conditions.as_ref()?;
+    let unready = conditions.iter().find(|one| one.type_ == "Ready" && one.status != "True")?;
+    Some(unready.last_transition_time.as_ref()?.0)
 }
 
-/// The best allowed node for a pod if its directories came along.
-pub fn node_for<'a>(view: &View<'a>, pod: &'a Arc<Object>, is_allowed: impl Fn(&Object) -> bool) -> Option<String> {
-    let comes_along = |name: &str| {
-        let volume =
-            view.get(CLAIM, &pod.key.namespace, name).and_then(|claim| super::directory::volume_of(view, claim));
-        volume.is_some_and(|volume| {
-            super::directory::is_directory(volume)
-                && volume.meta.annotation(stead_kinds::persistentvolume::SHARED_FROM).is_none()
-        })
-    };
-    node_without(view, pod, comes_along, is_allowed)
+/// Asks the scheduler about a pod as if its directories came along.
+pub fn trial<'a>(view: &View<'a>, pod: &'a Arc<Object>) -> Option<Trial<'a>> {
+    Trial::of(view, pod, |name| {
+        let volume = view.get(CLAIM, &pod.key.namespace, name).and_then(|claim| directory::volume_of(view, claim));
+        volume.is_some_and(|volume| directory::is_directory(volume) && volume.meta.annotation(SHARED_FROM).is_none())
+    })
+}
+
+pub fn fits<'a>(view: &View<'a>, pod: &'a Arc<Object>, node: &str) -> bool {
+    trial(view, pod).is_some_and(|trial| trial.fits(node))
 }
