@@ -20,6 +20,7 @@ mod assumed_pods;
 mod cost;
 mod heartbeats;
 mod monkey;
+mod moves;
 mod refusals;
 mod renewal;
 mod scaling;
@@ -111,7 +112,10 @@ impl World {
     fn settle(&mut self) {
         for _ in 0..100 {
             if self.plane.wake_at().is_none_or(|at| at > self.now) {
-                let left = self.plane.plans_left();
+                let mut left = self.plane.plans_left();
+                // These poll, and repeat their request for a transfer until the server has made it.
+                let polling = ["volume-move-controller", "volume-follow-controller", "volume-rebalance-controller"];
+                left.retain(|(name, _, plan)| !polling.contains(name) || plan.wake_at.is_none());
                 assert!(left.is_empty(), "Stable: {left:?}");
                 assert_eq!(*self.plane.index(), Index::of(self.snapshot()), "Summed");
                 return;

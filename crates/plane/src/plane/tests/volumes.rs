@@ -26,7 +26,7 @@ fn a_deleted_claim_takes_its_directory_once_no_pod_uses_it_v11_v13() {
 }
 
 impl World {
-    fn merge_patch(&mut self, path: &str, patch: Value) {
+    pub(super) fn merge_patch(&mut self, path: &str, patch: Value) {
         self.send(Verb::Patch(PatchType::Merge), path, patch).unwrap();
     }
 
