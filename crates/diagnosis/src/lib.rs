@@ -4,6 +4,7 @@
 //! other namespaces. The whole-system tests' `mistakes.yaml` has manifests with their expected findings.
 
 mod containers;
+mod drains;
 mod network;
 mod nodes;
 mod pods;
@@ -34,9 +35,10 @@ const OWNERS_MAX: usize = 3;
 type Rule = fn(&Cluster, &Object, &Value) -> Option<Advice>;
 
 /// Causes come before their effects.
-const RULES: [(KindName, &str, Rule); 23] = [
+const RULES: [(KindName, &str, Rule); 25] = [
     (NODE, "Node", nodes::node),
     (NODE, "Node", nodes::volume_disks),
+    (NODE, "Node", drains::data_left),
     (NAMESPACE, "Namespace", |_, _, _| None),
     (CONFIG_MAP, "ConfigMap", network::dns),
     (VOLUME, "PersistentVolume", storage::failed),
@@ -47,6 +49,7 @@ const RULES: [(KindName, &str, Rule); 23] = [
     (SET_RESTORE, "SetRestore", storage::failed),
     (STATEFUL_SET, "StatefulSet", workloads::stateful_set),
     (STATEFUL_SET, "StatefulSet", network::governing_service),
+    (STATEFUL_SET, "StatefulSet", drains::gathered),
     (DEPLOYMENT, "Deployment", workloads::replicas),
     (REPLICA_SET, "ReplicaSet", workloads::replicas),
     (REPLICATION_CONTROLLER, "ReplicationController", workloads::replicas),

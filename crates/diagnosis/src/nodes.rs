@@ -5,6 +5,7 @@ use std::sync::Arc;
 use stead_api::Object;
 use stead_control::names::{CLAIM, POD};
 use stead_json::Value;
+use stead_kinds::persistentvolume::moves;
 
 use crate::{Advice, Cluster, PATIENCE_SECONDS, advice, condition, joined, message, pods, text};
 
@@ -56,6 +57,12 @@ pub fn deletion(cluster: &Cluster, object: &Object, value: &Value) -> Option<Adv
             advice!("is being deleted, but pod {pod} still uses it", "copy what you need: the claim goes with that pod")
         }
         (_, Some(why)) => advice!("is being deleted: {why}", "look at the finalizers of those objects"),
+        _ if object.key.kind == POD && object.meta.finalizers.iter().any(|name| name == moves::FINALIZER) => {
+            advice!(
+                "was evicted, and waits until its volumes have left node {node}",
+                "see `kubectl get volumemoves`; to run it there again: kubectl uncordon {node}"
+            )
+        }
         _ if !object.meta.finalizers.is_empty() => {
             advice!(
                 "is being deleted, and waits for the finalizers {finalizers}",

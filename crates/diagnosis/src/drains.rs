@@ -1,0 +1,64 @@
+//! What drains leave behind: data on a cordoned machine, and replicas that share a node.
+
+use std::collections::BTreeMap;
+
+use stead_api::Object;
+use stead_control::drain;
+use stead_control::facts::list;
+use stead_control::names::NODE;
+use stead_json::Value;
+use stead_kinds::persistentvolume::directory::bound_to;
+use stead_kinds::persistentvolume::moves::{self, DISPLACED_FROM};
+
+use crate::{Advice, Cluster, advice, joined};
+
+/// A node's findings are shown to the tenants whose pods it has, so this one has a number and no names.
+pub fn data_left(cluster: &Cluster, node: &Object, _: &Value) -> Option<Advice> {
+    if !drain::is_cordoned(node) || !drain::has_other_machine(cluster.snapshot, node) {
+        return None;
+    }
+    let count = drain::left_on(cluster.snapshot, node, cluster.now).len();
+    if count == 0 {
+        return None;
+    }
+    advice!(
+        "is cordoned, and has the only copy of {count} volume(s) or snapshot(s)",
+        "do not wipe it: `stead volume list` names them, and a drain or `stead volume move` moves volumes"
+    )
+}
+
+/// A volume keeps the mark of a drain only while its pod is nearer to the others than it asks for.
+pub fn gathered(cluster: &Cluster, set: &Object, value: &Value) -> Option<Advice> {
+    if cluster.snapshot.count(NODE) < 2 || list(&value["spec"]["volumeClaimTemplates"]).is_empty() {
+        return None;
+    }
+    let mut by_node: BTreeMap<&str, Vec<&Object>> = BTreeMap::new();
+    for pod in cluster.pods_of(set) {
+        if let Some(node) = pod.field("spec.nodeName").filter(|node| !node.is_empty()) {
+            by_node.entry(node).or_default().push(pod);
+        }
+    }
+    let origin_if_a_node_is_free = |pod: &&Object| {
+        let bound = bound_to(&pod.value(), |key| cluster.snapshot.get(key));
+        let name = bound.iter().find_map(|(_, volume)| volume.meta.annotation(DISPLACED_FROM))?;
+        let is_free = |node: &Object| {
+            moves::transfers(node)
+                && drain::is_up(node)
+                && !drain::is_cordoned(node)
+                && !by_node.contains_key(&*node.key.name)
+        };
+        cluster.snapshot.list(NODE, "").any(|node| is_free(node)).then_some(name)
+    };
+    for (node, pods) in by_node.iter().filter(|(_, pods)| pods.len() > 1) {
+        if let Some(origin) = pods.iter().find_map(origin_if_a_node_is_free) {
+            let names = joined(pods.iter().map(|pod| pod.key.name.to_string()));
+            let name = &set.key.name;
+            let namespace = &set.key.namespace;
+            return advice!(
+                "wants its pods apart, but {names} share node {node} since {origin} was drained",
+                "if that lasts: stead volume rebalance {name} -n {namespace}"
+            );
+        }
+    }
+    None
+}
