@@ -5,6 +5,7 @@
 
 mod configuration;
 mod status;
+mod write_through;
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Seek};
@@ -14,7 +15,7 @@ use std::thread::JoinHandle;
 
 use rustix::mount::{MountFlags, UnmountFlags};
 use serde::{Deserialize, Serialize};
-use stead_kinds::persistentvolume::replicas::Replicas;
+use stead_kinds::persistentvolume::replicas::{Replicas, without_secret};
 use stead_node::replica::{Act, Device, Link};
 
 pub use self::configuration::Connection;
@@ -47,7 +48,9 @@ pub struct Replica<'a> {
     /// Work that waits while the device is frozen.
     background: Option<JoinHandle<io::Result<()>>>,
     /// Why the last of that has failed.
-    pub failure: Option<String>,
+    failure: Option<String>,
+    /// Whether this is a peer whose file system cannot write through.
+    lacks_write_through: bool,
     /// The size of the device that the file system is known to fill.
     filled_bytes: u64,
 }
@@ -75,18 +78,36 @@ impl<'a> Replica<'a> {
             term: record.term,
             has_formatted: false,
         };
-        Replica { host, notes, background: None, failure: None, filled_bytes: 0 }
+        Replica::of(host, notes)
+    }
+
+    fn of(host: &'a Host, notes: Notes) -> Replica<'a> {
+        Replica { host, notes, background: None, failure: None, lacks_write_through: false, filled_bytes: 0 }
     }
 
     /// Those that the node has files of.
     pub fn all(host: &'a Host) -> Vec<Replica<'a>> {
         let all = fs::read_dir(host.paths.volumes().join(DIRECTORY)).into_iter().flatten().flatten();
         let notes = all.filter_map(|entry| record::read(&entry.path().join(NOTES)).ok().flatten());
-        notes.map(|notes| Replica { host, notes, background: None, failure: None, filled_bytes: 0 }).collect()
+        notes.map(|notes| Replica::of(host, notes)).collect()
     }
 
     pub fn id(&self) -> &str {
         &self.notes.id
+    }
+
+    pub fn volume(&self) -> &str {
+        &self.notes.volume
+    }
+
+    /// What is wrong although the replica works.
+    pub fn trouble(&self, device: &Device) -> Option<&str> {
+        if self.lacks_write_through {
+            return Some(
+                "its file system has no `chattr +S`, so a power cut of both machines can lose the last writes",
+            );
+        }
+        self.failure.as_deref().filter(|_| device.is_mounted)
     }
 
     fn path(&self, inner: &str) -> PathBuf {
@@ -106,7 +127,11 @@ impl<'a> Replica<'a> {
     }
 
     fn drbdadm(&self, words: &str) -> io::Result<()> {
-        program::run(&format!("drbdadm {words}"), self.resource()).map(drop)
+        self.remove_host_names()?;
+        match program::run(&format!("drbdadm {words}"), self.resource()) {
+            Ok(_) => Ok(()),
+            Err(error) => Err(io::Error::new(error.kind(), without_secret(&error.to_string()))),
+        }
     }
 
     fn state(&self) -> Device {
@@ -127,6 +152,7 @@ impl<'a> Replica<'a> {
         Ok(Device {
             term: notes.map(|notes| notes.term),
             has_formatted: self.notes.has_formatted,
+            is_write_through: self.lacks_write_through || write_through::is_on(&self.path("data")),
             is_mounted: mount::is_mount_point(&self.path("mount"))? && self.place().is_symlink(),
             // It costs a read for each pod, and counts only then.
             has_containers: record.handover.is_some() && self.host.has_containers_on(&self.notes.volume)?,
@@ -150,6 +176,13 @@ impl<'a> Replica<'a> {
             Act::Start => self.start(bytes),
             Act::Stop => self.stop(),
             Act::Delete => self.delete(),
+            Act::WriteThrough | Act::WriteBack => {
+                let is_wanted = act == Act::WriteThrough;
+                write_through::set(&self.path("data"), is_wanted)?;
+                // A second replica without this is still better than none.
+                self.lacks_write_through = is_wanted && !write_through::is_on(&self.path("data"));
+                Ok(())
+            }
             Act::Connect => {
                 self.configure(Some(&connection()?))?;
                 // The option counts only if both sides have written, and then the record says whose writes were acknowledged.

@@ -3,10 +3,12 @@
 //! With the fencing policy `resource-and-stonith`, DRBD freezes a primary that loses its peer. Guarantees:
 //! - A primary writes alone only after the record says that its peer is outdated.
 //! - A peer takes over only if the record and its own disk both say that it is up to date.
+//! - A peer acknowledges only writes that have passed its disk's cache. DRBD 8.4 completes a flush without waiting for
+//!   the peer's (`QUEUE_AS_DRBD_BARRIER` in `drbd_req.c`), so `fdatasync` alone would not ensure that.
 //!
 //! The caller has to read the record before it looks at the device, and to do one step at a time. `stead_sim::replicas` checks all this.
 
-use stead_kinds::persistentvolume::replicas::{Handover, PeerState, Replicas, Report};
+use stead_kinds::persistentvolume::replicas::{self, Handover, PeerState, Replicas, Report};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Device {
@@ -16,6 +18,8 @@ pub struct Device {
     pub has_formatted: bool,
     /// `None` while the device is not set up.
     pub disk: Option<Disk>,
+    /// Whether each write to the replica is durable when it completes.
+    pub is_write_through: bool,
     pub link: Link,
     pub is_primary: bool,
     pub is_frozen: bool,
@@ -49,7 +53,7 @@ pub enum Link {
 pub enum Step {
     Rest,
     /// A person has to decide.
-    Refuse(&'static str),
+    Refuse(String),
     Report(Report),
     Act(Act),
     /// Reports the peer as outdated, and acts only if the server has recorded that.
@@ -65,6 +69,10 @@ pub enum Act {
     /// Kills the volume's containers, fails the writes that are frozen, and takes the device down.
     Stop,
     Delete,
+    /// Makes all later writes durable at once, and flushes the earlier ones.
+    WriteThrough,
+    /// Uses the disk's cache again. DRBD does wait for the flushes of a primary.
+    WriteBack,
     Connect,
     Disconnect,
     Promote,
@@ -75,13 +83,13 @@ pub enum Act {
     Unmount,
 }
 
-const REWOUND: &str = "this replica is newer than the volume's record, which must come from a backup";
-const NO_DATA: &str = "this replica is missing or damaged, and the other one is outdated";
+const NO_DATA: &str = "this replica is missing or damaged, and the other one is outdated; see `stead volume promote`";
 
 pub fn next(record: &Replicas, node: &str, device: &Device) -> Step {
-    let (is_primary, is_up) = (record.primary == node, device.disk.is_some());
+    let is_primary = record.primary == node;
+    let is_up = device.disk.is_some();
     match device.term {
-        Some(term) if term > record.term => Step::Refuse(REWOUND),
+        Some(term) if term > record.term => Step::Refuse(replicas::ahead_of_record(term)),
         _ if !record.is_member(node) => retired(record, device),
         _ if device.is_primary && (!is_primary || record.is_offered()) => Step::Act(Act::Stop),
         // It was retired meanwhile, and DRBD may no longer know its data as related.
@@ -124,7 +132,7 @@ fn primary(record: &Replicas, device: &Device) -> Step {
             if record.is_in_sync() {
                 Step::Report(Report::DataLost)
             } else {
-                Step::Refuse(NO_DATA)
+                Step::Refuse(NO_DATA.into())
             }
         }
         Device { term: None, .. } => Step::Act(Act::Create),
@@ -140,6 +148,7 @@ fn primary(record: &Replicas, device: &Device) -> Step {
         Device { is_mounted: false, .. } => off_then(device, Step::Act(Act::Mount)),
         _ if !record.is_mounted => Step::Report(Report::Mounted),
         Device { link: Link::Off, .. } if record.peer.is_some() => Step::Act(Act::Connect),
+        Device { is_write_through: true, .. } => Step::Act(Act::WriteBack),
         _ => Step::Rest,
     }
 }
@@ -150,6 +159,7 @@ fn peer(record: &Replicas, device: &Device) -> Step {
         None => Step::Act(Act::Create),
         Some(Disk::Failed) => Step::Act(Act::Stop),
         _ if record.is_offered() && record.is_in_sync() => off_then(device, Step::Report(Report::TakeOver)),
+        _ if !device.is_write_through => Step::Act(Act::WriteThrough),
         _ if device.link == Link::Off => Step::Act(Act::Connect),
         _ => Step::Rest,
     }

@@ -28,6 +28,8 @@ pub enum Sabotage {
     NoConditions,
     /// A silent machine counts as fenced while its pod still runs.
     NoFence,
+    /// A peer leaves writes in its disk's cache, as DRBD does by itself.
+    PeerCaches,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -92,7 +94,10 @@ impl World {
     }
 
     fn device(&self, machine: usize) -> Device {
-        Device { has_containers: self.nodes[machine].has_container, ..self.drbd.device(machine) }
+        let mut device = self.drbd.device(machine);
+        device.has_containers = self.nodes[machine].has_container;
+        device.is_write_through |= self.sabotage == Some(Sabotage::PeerCaches) && !device.is_primary;
+        device
     }
 
     fn is_ready(&self, machine: usize) -> bool {
@@ -109,7 +114,8 @@ impl World {
     }
 
     fn inject(&mut self) {
-        let (machine, fault) = (self.rng.below(MACHINES as u64) as usize, self.rng.below(14));
+        let machine = self.rng.below(MACHINES as u64) as usize;
+        let fault = self.rng.below(17);
         // Nothing can help if the only replica with all writes is destroyed.
         let has_spare = self.record().is_in_sync()
             && self.record().handover.is_none()
@@ -118,10 +124,7 @@ impl World {
         let is_idle = self.nodes.iter().all(|node| node.decided.is_none());
         let node = &mut self.nodes[machine];
         match fault {
-            0 | 1 => {
-                (node.decided, node.has_container) = (None, false);
-                self.drbd.power_off(machine, fault == 1 && has_spare && is_idle);
-            }
+            0 | 1 => self.power_off(machine, fault == 1 && has_spare && is_idle),
             2 => self.drbd.cut(machine),
             3 => node.is_cut_from_server = true,
             4 => {
@@ -130,8 +133,19 @@ impl World {
             }
             5 => node.decided = None,
             6 => node.is_cordoned = true,
+            // The whole site loses power, and one machine does not boot for now.
+            7 => {
+                (0..MACHINES).for_each(|each| self.power_off(each, false));
+                (0..MACHINES).filter(|other| *other != machine).for_each(|other| self.heal(other));
+            }
             _ => self.heal(machine),
         }
+    }
+
+    fn power_off(&mut self, machine: usize, loses_disk: bool) {
+        self.nodes[machine].decided = None;
+        self.nodes[machine].has_container = false;
+        self.drbd.power_off(machine, loses_disk);
     }
 
     fn step(&mut self, step: u64) -> Result<(), String> {
@@ -265,9 +279,12 @@ mod tests {
     #[test]
     fn each_sabotage_is_found() {
         use Sabotage::*;
-        for (sabotage, invariant) in
-            [(ResumeUnrecorded, "NoLostWrite"), (NoConditions, "NoLostWrite"), (NoFence, "OnePrimary")]
-        {
+        for (sabotage, invariant) in [
+            (ResumeUnrecorded, "NoLostWrite"),
+            (NoConditions, "NoLostWrite"),
+            (NoFence, "OnePrimary"),
+            (PeerCaches, "NoLostWrite"),
+        ] {
             assert!(
                 (0..5000).any(|seed| run(seed, Some(sabotage)).is_err_and(|why| why.contains(invariant))),
                 "{sabotage:?}"

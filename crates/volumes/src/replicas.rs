@@ -15,7 +15,7 @@ use stead_host::drbd::{self, Connection, Replica};
 use stead_json::json;
 use stead_kinds::machine::has_joined;
 use stead_kinds::persistentvolume::directory::is_made;
-use stead_kinds::persistentvolume::replicas::{DRBD, PeerState, READY, Replicas, Report};
+use stead_kinds::persistentvolume::replicas::{self, DRBD, PeerState, READY, Replicas, Report};
 use stead_node::replica::{self, Act, Step};
 
 use crate::{Server, api};
@@ -71,10 +71,16 @@ impl Keeper {
         }
         // Their volumes are gone, or were restored from a backup. The files stay.
         for replica in Replica::all(&host).iter().filter(|replica| !self.threads.contains_key(replica.id())) {
+            // A record that cannot be read allows no failover either, so the device may go on as it is.
+            if snapshot.find(VOLUME, "", replica.volume()).is_some_and(|volume| replicas::damage(volume).is_some()) {
+                continue;
+            }
             replica.stop().unwrap_or_else(|error| tracing::warn!("stop the replica {}: {error}", replica.id()));
         }
         let has_others = snapshot.list(NODE, "").any(|node| has_joined(node));
-        snapshot.find(NODE, "", &self.node).filter(|_| has_others).into_iter().for_each(|node| self.announce(node));
+        if has_others && let Some(node) = snapshot.find(NODE, "", &self.node) {
+            self.announce(node);
+        }
         if has_others || !self.threads.is_empty() { CHECK_EVERY } else { Duration::MAX }
     }
 
@@ -156,7 +162,10 @@ impl Tender {
                 })?;
             }
         }
-        replica.failure.clone().filter(|_| device.is_mounted).map_or(Ok(step), |why| Err(anyhow::Error::msg(why)))
+        match replica.trouble(&device) {
+            Some(why) if step == Step::Rest => bail!("{why}"),
+            _ => Ok(step),
+        }
     }
 
     fn connection(&self, record: &Replicas) -> Result<Connection> {

@@ -1,5 +1,6 @@
 //! A replica's resource in `drbd.conf(5)`. The kernel calls `drbdadm` before each sync, so that has to find it through `/etc/drbd.d`.
 //! The file itself is in `/run`: after a boot its loop devices would be those of other files.
+//! It names no host, because `drbdadm` would refuse the resource after a change of the host name.
 
 use std::fs;
 use std::io;
@@ -50,7 +51,9 @@ impl Replica<'_> {
     }
 
     pub(super) fn configure(&self, connection: Option<&Connection>) -> io::Result<()> {
-        let (file, minor, resource) = (self.file(), self.minor(), self.resource());
+        let file = self.file();
+        let minor = self.minor();
+        let resource = self.resource();
         if file.exists() && !self.is_configured() {
             return Err(io::Error::other(format!(
                 "{} belongs to another volume; see {}",
@@ -72,13 +75,11 @@ impl Replica<'_> {
         // `drbdadm` wants two hosts even for a device that it does not connect.
         let unconnected =
             Connection { own: Ipv4Addr::LOCALHOST, peer: Ipv4Addr::new(127, 0, 0, 2), secret: "unused".into() };
-        let (Connection { own, peer, secret }, port) =
-            (connection.unwrap_or(&unconnected), FIRST_PORT + self.notes.number);
-        let (data, meta) =
-            (loop_device::attach_direct(&self.path("data"))?, loop_device::attach_direct(&self.path("meta"))?);
-        let (data, meta, permission) = (data.display(), meta.display(), file.with_extension("outdated"));
-        let (permission, host) =
-            (permission.display(), rustix::system::uname().nodename().to_string_lossy().into_owned());
+        let Connection { own, peer, secret } = connection.unwrap_or(&unconnected);
+        let port = FIRST_PORT + self.notes.number;
+        let data = loop_device::attach_direct(&self.path("data"))?.display().to_string();
+        let meta = loop_device::attach_direct(&self.path("meta"))?.display().to_string();
+        let permission = file.with_extension("outdated").display().to_string();
         record::remove_file(&file.with_extension("outdated"))?;
         let text = format!(
             r#"resource {resource} {{
@@ -91,12 +92,46 @@ impl Replica<'_> {
         after-sb-0pri disconnect; after-sb-1pri disconnect; after-sb-2pri disconnect; on-congestion block;
     }}
     handlers {{ fence-peer "test -e {permission} && exit {PEER_OUTDATED}"; }}
-    on "{host}" {{ address {own}:{port}; }}
-    on "peer-of-{host}" {{ address {peer}:{port}; }}
+    _this_host {{ address {own}:{port}; }}
+    _remote_host {{ address {peer}:{port}; }}
 }}
 "#
         );
-        // The `drbdadm` of another volume may be reading it.
-        fs::write(file.with_extension("new"), text).and_then(|()| fs::rename(file.with_extension("new"), &file))
+        self.write_configuration(&text)
+    }
+
+    /// An earlier release may have written the file of a device that is still up.
+    pub(super) fn remove_host_names(&self) -> io::Result<()> {
+        match fs::read_to_string(self.file()).ok().and_then(|text| without_host_names(&text)) {
+            Some(text) if self.is_configured() => self.write_configuration(&text),
+            _ => Ok(()),
+        }
+    }
+
+    /// Replaces the file at once, because the `drbdadm` of another volume may be reading it.
+    fn write_configuration(&self, text: &str) -> io::Result<()> {
+        let new = self.file().with_extension("new");
+        fs::write(&new, text)?;
+        fs::rename(new, self.file())
+    }
+}
+
+fn without_host_names(text: &str) -> Option<String> {
+    let (host, _) = text.split_once(" on \"")?.1.split_once('"')?;
+    Some(
+        text.replace(&format!("on \"{host}\""), "_this_host")
+            .replace(&format!("on \"peer-of-{host}\""), "_remote_host"),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_of_an_earlier_release_loses_its_host_names() {
+        let text = without_host_names(r#"disk { on-io-error detach; } on "m1" { a; } on "peer-of-m1" { b; }"#).unwrap();
+        assert_eq!(text, "disk { on-io-error detach; } _this_host { a; } _remote_host { b; }");
+        assert_eq!(without_host_names(&text), None);
     }
 }

@@ -1,6 +1,8 @@
 //! DRBD 8.4 with protocol C and the fencing policy `resource-and-stonith`, after `drbd.conf(5)`, `drbd_state.c` and `drbd_nl.c`.
 //!
 //! - A connected primary completes a write when both disks have it. Each side notices a lost connection at a time of its own.
+//! - Each write stands for one with `fdatasync`. That flushes the primary's disk. The peer flushes its own at a later
+//!   time, and until then a power cut takes the write from it, while its metadata still says UpToDate.
 //! - A primary freezes when it loses a peer that was UpToDate. It goes on when they connect again, or after `resume-io`, which completes
 //!   the waiting writes although only one disk has them.
 //! - The target of a sync is Inconsistent until that ends, and cannot be promoted without force. A primary refuses to be the target.
@@ -19,6 +21,8 @@ struct Machine {
     device: Device,
     /// The writes on its disk.
     data: BTreeSet<u64>,
+    /// Those of them that are only in the disk's cache.
+    cached: BTreeSet<u64>,
     is_consistent: bool,
     /// Whom it connects to, with the secret of which term, and whether it gives its data up.
     connection: Option<(usize, u64, bool)>,
@@ -43,6 +47,9 @@ impl Machine {
     }
 
     fn complete(&mut self) {
+        if !self.waiting.is_empty() {
+            self.cached.clear();
+        }
         self.data.extend(&self.waiting);
         self.completed.append(&mut self.waiting);
     }
@@ -87,22 +94,23 @@ impl Drbd {
 
     pub fn power_off(&mut self, machine: usize, loses_disk: bool) {
         self.stop(machine, loses_disk);
-        self.0[machine].is_off = true;
+        let own = &mut self.0[machine];
+        own.data = &own.data - &std::mem::take(&mut own.cached);
+        own.is_off = true;
     }
 
     fn stop(&mut self, machine: usize, loses_disk: bool) {
         self.hang_up(machine);
-        let Machine { device: Device { term, has_formatted, .. }, data, is_consistent, is_cut, .. } =
-            std::mem::take(&mut self.0[machine]);
+        let own = &mut self.0[machine];
+        let before = std::mem::take(own);
+        own.is_cut = before.is_cut;
         if !loses_disk {
-            self.0[machine] = Machine {
-                device: Device { term, has_formatted, ..Device::default() },
-                data,
-                is_consistent,
-                ..Machine::default()
-            };
+            let Device { term, has_formatted, is_write_through, .. } = before.device;
+            own.device = Device { term, has_formatted, is_write_through, ..Device::default() };
+            own.data = before.data;
+            own.cached = before.cached;
+            own.is_consistent = before.is_consistent;
         }
-        self.0[machine].is_cut = is_cut;
     }
 
     pub fn write(&mut self, machine: usize, write: u64) {
@@ -110,6 +118,7 @@ impl Drbd {
         own.waiting.push(write);
         if !own.device.is_frozen {
             own.data.insert(write);
+            own.cached.insert(write);
             if matches!(own.device.link, Link::Off | Link::Waiting) {
                 own.complete();
             }
@@ -118,6 +127,7 @@ impl Drbd {
 
     /// What the kernel of one machine does by itself.
     pub fn tick(&mut self, machine: usize) {
+        self.0[machine].cached.clear();
         let Some((peer, term, discards)) = self.0[machine].connection else { return };
         let Ok([own, peer]) = self.0.get_disjoint_mut([machine, peer]) else { return };
         let is_awaited = peer.device.link == Link::Waiting
@@ -133,6 +143,9 @@ impl Drbd {
         own.device.is_frozen = false;
         own.complete();
         peer.is_consistent = link == Link::InSync;
+        if !peer.device.is_write_through {
+            peer.cached.extend(own.data.difference(&peer.data));
+        }
         peer.data = if peer.is_consistent { own.data.clone() } else { BTreeSet::new() };
         [own, peer].into_iter().for_each(|end| (end.device.link, end.is_established) = (link, true));
     }
@@ -146,6 +159,11 @@ impl Drbd {
             Act::Create | Act::NoteTerm => own.device.term = Some(record.term),
             Act::Start => own.device.disk = Some(Disk::Behind),
             Act::Stop | Act::Delete => self.stop(machine, act == Act::Delete),
+            Act::WriteThrough => {
+                own.device.is_write_through = true;
+                own.cached.clear();
+            }
+            Act::WriteBack => own.device.is_write_through = false,
             Act::Connect => {
                 (own.device.link, own.connection) =
                     (Link::Waiting, peer.map(|peer| (peer, record.term, record.primary != super::NAMES[machine])))

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use super::{Guest, QEMU};
 use crate::cluster::{Cluster, repository};
-use crate::images;
 use crate::processor::Processor;
+use crate::{images, install};
 
 const MACHINES: [&str; 3] = ["m1", "m2", "m3"];
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -78,6 +78,13 @@ impl Lan {
         print!("{count}");
     }
 
+    #[track_caller]
+    fn writes_through_only_on(&self, peer: &str, primary: &str) {
+        let attributes = "lsattr -l data/nodes/*/volumes/.replicas/*/data";
+        self.guests[peer].sh(attributes).says("Synchronous_Updates");
+        self.guests[primary].eventually(&format!("{attributes} | grep -v Synchronous_Updates"));
+    }
+
     fn connect(&self, name: &str, is_connected: bool) {
         self.cluster
             .sh(&format!("lan ip link set {name} {}", if is_connected { "master lan" } else { "nomaster" }))
@@ -125,17 +132,22 @@ fn a_replicated_database_loses_no_write() {
     cluster.kubectl(r#"patch pvc data-orders-0 -p '{"spec": {"resources": {"requests": {"storage": "300Mi"}}}}'"#).ok();
     lan.until("[ $(kubectl exec orders-0 -- df -m /data | awk 'END {print $2}') -gt 240 ]");
 
-    // The primary writes on without its peer.
+    lan.writes_through_only_on(second, first);
+
+    // The primary writes on without its peer, also under another host name.
+    lan.guests[first].sh("hostname renamed").ok();
     lan.connect(second, false);
     lan.reaches("Degraded");
     lan.has_all_writes_on(first);
     lan.connect(second, true);
     lan.reaches("InSync");
 
+    lan.guests[first].sh(&format!("hostname {first}")).ok();
     cluster.kubectl(&format!("drain {first}")).ok();
     lan.has_all_writes_on(second);
     cluster.kubectl(&format!("uncordon {first}")).ok();
     lan.reaches("InSync");
+    lan.writes_through_only_on(first, second);
 
     // The primary is cut off, stays frozen, and returns as the peer.
     lan.connect(second, false);
@@ -173,4 +185,15 @@ fn a_replicated_database_loses_no_write() {
             ""
         );
     }
+}
+
+/// Checks the kernel's part without Stead, and prints what it costs.
+#[test]
+#[ignore = "part of `cargo xtask test --long`"]
+fn a_peer_that_writes_through_has_each_commit_on_its_disk() {
+    let guest = Guest::boot("write-through");
+    let report = guest.sh(&format!("bash {}", install::sources("guest").join("write_through.sh").display())).ok();
+    print!("{report}");
+    assert!(report.contains("+S: the peer's disk has 5 of 5 commits"));
+    assert!(!report.contains("-S: the peer's disk has 5"), "the disk has no cache");
 }
