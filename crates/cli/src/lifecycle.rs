@@ -279,7 +279,9 @@ pub fn down(down: &Down) -> Result<()> {
     let begun = Instant::now();
     if !client::is_up(data_dir) {
         let was_running = match containers {
-            Containers::Stop { within_seconds } if has_remains(data_dir) => stop_remains(data_dir, within_seconds)?,
+            Containers::Stop { within_seconds } if has_remains(data_dir) || has_mounted_disk(data_dir) => {
+                stop_remains(data_dir, within_seconds)?
+            }
             _ => false,
         };
         match was_running {
@@ -296,6 +298,10 @@ pub fn down(down: &Down) -> Result<()> {
         Containers::Stop { .. } => "its data is kept",
     };
     crate::progress::during("stopping", |_| end_server(data_dir, containers))?;
+    // The disk is free only now that the server has exited.
+    if !down.keep_containers && has_mounted_disk(data_dir) {
+        stop_remains(data_dir, down.grace_period)?;
+    }
     tell!("stead is down ({} ms); {kept}; `stead up` brings it back", begun.elapsed().as_millis());
     Ok(())
 }
@@ -327,6 +333,12 @@ fn end_server(data_dir: &Path, containers: Containers) -> Result<()> {
 /// they are the original's; `stead server --stop` tells the two apart.
 fn has_remains(data_dir: &Path) -> bool {
     description(data_dir)["id"].as_str().is_some_and(|id| Path::new(RUN_DIR).join(id).exists())
+}
+
+/// Whether the file system of `--volume-disk` is mounted.
+fn has_mounted_disk(data_dir: &Path) -> bool {
+    let device = |path: &Path| path.metadata().ok().map(|meta| std::os::unix::fs::MetadataExt::dev(&meta));
+    device(&data_dir.join("volume-disk")).is_some_and(|own| Some(own) != device(data_dir))
 }
 
 /// Runs `stead server --stop` and returns whether it found anything to stop.

@@ -1,16 +1,16 @@
 //! `--volume-disk`: an XFS for the volumes of a machine, on a device or in a file. Its reflinks keep the pause of a copy short.
 //!
 //! It is mounted at `volume-disk` in the data directory, and the `volumes` of each node is a link into it. Guarantees: only a blank device
-//! without any signature is formatted. Existing volumes are removed only after their copy is on disk and has taken their place.
+//! without any signature is formatted. Existing volumes are removed only after the copies of all nodes are on disk.
 
 use std::fs::{self, File};
 use std::io::{self, Seek};
-use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use rustix::fs::{CWD, FallocateFlags, RenameFlags};
-use rustix::mount::MountFlags;
+use rustix::fs::{CWD, FallocateFlags, IFlags, RenameFlags};
+use rustix::mount::{MountFlags, UnmountFlags};
 use serde::{Deserialize, Serialize};
 use stead_api::Quantity;
 
@@ -25,6 +25,7 @@ const IMAGE: &str = "volume-disk.img";
 const RECORD: &str = "volume-disk.json";
 /// `mkfs.xfs` refuses less.
 const BYTES_MIN: u64 = 300 << 20;
+const BTRFS: rustix::fs::FsWord = 0x9123_683e;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -40,6 +41,9 @@ struct Record {
     /// Of the file system. The name of a device may change at a boot.
     uuid: String,
     is_formatted: bool,
+    /// The data directory that has last started with the device. A copy of the directory has the same record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    owner: Option<PathBuf>,
 }
 
 impl FromStr for Disk {
@@ -81,18 +85,56 @@ pub fn prepare(data_dir: &Path, asked: Option<&Disk>, nodes: &[String], has_cont
     if asked.is_none() && !known.as_ref().is_some_and(|known| known.is_formatted) {
         return Ok(());
     }
-    let unmoved = || nodes.iter().filter(|node| !is_linked(data_dir, node));
-    for volumes in unmoved().map(|node| volumes_directory(data_dir, node)) {
+    let is_in_use = crate::workspace::node_names(data_dir).iter().any(|node| is_linked(data_dir, node));
+    // An interrupted move may have taken only some nodes. A start without the flag does not depend on the others.
+    let is_optional = is_in_use && asked.is_none();
+    let mut unmoved = Vec::new();
+    for node in nodes.iter().filter(|node| !is_linked(data_dir, node)) {
+        let volumes = volumes_directory(data_dir, node);
         crate::volumes_disk::require(&volumes)?;
         if volumes.is_symlink() || mount::is_mount_point(&volumes)? {
             return Err(io::Error::other(format!("{} is on a disk of its own already", volumes.display())));
-        } else if has_containers && volumes.exists() {
+        } else if !has_containers || !volumes.exists() {
+            unmoved.push(node.as_str());
+        } else if !is_optional {
             return Err(io::Error::other("volumes cannot move while containers run; `stead down` stops them"));
         }
     }
+    set_up(data_dir, known, asked)?;
+    match unmoved.iter().try_for_each(|node| copy_volumes(data_dir, node)) {
+        Ok(()) => unmoved.iter().try_for_each(|node| switch_to_copy(data_dir, node))?,
+        Err(error) => {
+            // The cluster has to be able to start as before.
+            unmoved.iter().try_for_each(|node| discard_copy(data_dir, node))?;
+            if !is_in_use && record::names_in(&data_dir.join(MOUNT_POINT))?.is_empty() {
+                remove(data_dir)?;
+                fs::remove_dir(data_dir.join(MOUNT_POINT))?;
+            }
+            if !is_optional || error.kind() != io::ErrorKind::StorageFull {
+                return Err(error);
+            }
+            tracing::warn!("the volumes of {} stay outside of --volume-disk: {error}", unmoved.join(", "));
+        }
+    }
+    for node in nodes.iter().filter(|node| is_linked(data_dir, node)) {
+        record::remove_all(&copy::partial(&volumes_directory(data_dir, node)))?;
+    }
+    Ok(())
+}
+
+/// Makes or grows the disk, and mounts it.
+fn set_up(data_dir: &Path, known: Option<Record>, asked: Option<&Disk>) -> io::Result<()> {
     let grown = match (known, asked) {
         (Some(known), Some(asked)) if known.is_formatted => grown(known, asked)?,
-        (known, Some(asked)) => make(data_dir, asked, known).map(|()| None)?,
+        (known, Some(asked)) => {
+            make(data_dir, asked, known)?;
+            // A kernel without XFS must not keep the next start from working.
+            if let Err(error) = mount(data_dir) {
+                remove(data_dir)?;
+                return Err(error);
+            }
+            None
+        }
         (_, None) => None,
     };
     mount(data_dir)?;
@@ -102,13 +144,41 @@ pub fn prepare(data_dir: &Path, asked: Option<&Disk>, nodes: &[String], has_cont
         program::run("xfs_growfs -d", data_dir.join(MOUNT_POINT))?;
         record::write_durably(&data_dir.join(RECORD), &known)?;
     }
-    let is_first = unmoved().count() == nodes.len();
-    let moved = nodes.iter().try_for_each(|node| move_volumes(data_dir, node));
-    // The cluster has to be able to start as before.
-    if moved.is_err() && is_first && record::names_in(&data_dir.join(MOUNT_POINT))?.is_empty() {
-        remove(data_dir)?;
+    note_owner(data_dir);
+    Ok(())
+}
+
+/// A cluster has to start and stop on a full disk, too, so a failure is only logged.
+fn note_owner(data_dir: &Path) {
+    let owner = data_dir.canonicalize().ok();
+    if let Ok(Some(known @ Record { disk: Disk::Device(_), .. })) = read(data_dir)
+        && known.owner != owner
+        && let Err(error) = record::write_durably(&data_dir.join(RECORD), &Record { owner, ..known })
+    {
+        tracing::warn!("write {RECORD}: {error}");
     }
-    moved
+}
+
+/// Keeps the copy of a data directory from using or wiping the device of its original.
+fn require_own(data_dir: &Path, known: &Record, device: &Path) -> io::Result<()> {
+    let identity = |path: &Path| path.metadata().ok().map(|meta| (meta.dev(), meta.ino()));
+    if let Some(owner) = &known.owner {
+        // Its earlier mount may live on in the mount namespace of another program.
+        if identity(owner) == identity(data_dir) {
+            return Ok(());
+        }
+        if read(owner)?.is_some_and(|other| other.uuid == known.uuid) {
+            return Err(io::Error::other(format!(
+                "{} belongs to the cluster in {}; if this one replaces it, remove {RECORD} there",
+                device.display(),
+                owner.display()
+            )));
+        }
+    }
+    match File::options().read(true).custom_flags(libc::O_EXCL).open(device) {
+        Ok(_) => Ok(()),
+        Err(error) => Err(io::Error::other(format!("{} is in use: {error}", device.display()))),
+    }
 }
 
 fn grown(known: Record, asked: &Disk) -> io::Result<Option<Record>> {
@@ -146,7 +216,7 @@ fn make(data_dir: &Path, disk: &Disk, interrupted: Option<Record>) -> io::Result
             return Err(not_empty(&place, "data of an unknown kind"));
         }
     }
-    let known = Record { disk: disk.clone(), uuid, is_formatted: false };
+    let known = Record { disk: disk.clone(), uuid, is_formatted: false, owner: None };
     record::write_durably(&data_dir.join(RECORD), &known)?;
     if let Disk::Bytes(bytes) = disk {
         record::remove_file(&place).and_then(|()| allocate(&place, *bytes))?;
@@ -164,12 +234,20 @@ fn not_empty(device: &Path, found: &str) -> io::Error {
 
 /// Takes the room of a file that a file system lives in, whose writes must not fail.
 pub(crate) fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
-    let (parent, had) = (path.parent().unwrap_or(path), fs::metadata(path).map_or(0, |meta| meta.len()));
+    let parent = path.parent().unwrap_or(path);
+    let had = fs::metadata(path).map_or(0, |meta| meta.len());
     let roomy = Room::of(parent)?.require(bytes.saturating_sub(had), 1);
     roomy.map_err(|error| {
         io::Error::new(error.kind(), error.to_string().replace("the copy", &path.display().to_string()))
     })?;
     let file = File::options().write(true).create(true).truncate(false).mode(0o600).open(path)?;
+    // On btrfs the room would last only for the first write of each block. Only an empty file takes this attribute.
+    if had == 0 && rustix::fs::fstatfs(&file)?.f_type == BTRFS {
+        rustix::fs::ioctl_setflags(
+            &file,
+            rustix::fs::ioctl_getflags(&file)?.difference(IFlags::COMPRESSED) | IFlags::NOCOW,
+        )?;
+    }
     rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, bytes)?;
     file.sync_all().and_then(|()| File::open(parent)?.sync_all())
 }
@@ -183,7 +261,7 @@ fn device(data_dir: &Path, known: &Record) -> io::Result<PathBuf> {
     })
 }
 
-/// Mounts the disk if there is one. It stays mounted until the cluster is deleted.
+/// Mounts the disk if there is one.
 pub fn mount(data_dir: &Path) -> io::Result<()> {
     let point = data_dir.join(MOUNT_POINT);
     let Some(known) = read(data_dir)?.filter(|known| known.is_formatted) else { return Ok(()) };
@@ -192,15 +270,31 @@ pub fn mount(data_dir: &Path) -> io::Result<()> {
     }
     let device = device(data_dir, &known)?;
     if matches!(known.disk, Disk::Device(_)) {
-        // As by the cluster that this data directory is a copy of.
-        let exclusive = File::options().read(true).custom_flags(libc::O_EXCL).open(&device);
-        exclusive.map_err(|error| io::Error::other(format!("{} is in use: {error}", device.display())))?;
+        require_own(data_dir, &known, &device)?;
     }
     fs::create_dir_all(&point)?;
     // The file of a copied data directory has the UUID of the original. A kernel may be built without quotas.
     let with = |options: &std::ffi::CStr| rustix::mount::mount(&device, &point, "xfs", MountFlags::empty(), options);
     with(c"nouuid,prjquota").or_else(|_| with(c"nouuid"))?;
     mount::restrict_to_owner(&point)
+}
+
+/// Flushes and unmounts the disk, so that its file can be copied and its device taken out.
+///
+/// # Errors
+/// `ResourceBusy` if it is flushed, but stays mounted because a program uses it.
+pub fn unmount(data_dir: &Path) -> io::Result<()> {
+    let point = data_dir.join(MOUNT_POINT);
+    if read(data_dir)?.is_none() || !mount::is_mount_point(&point)? {
+        return Ok(());
+    }
+    note_owner(data_dir);
+    // Unmounting flushes nothing while another mount namespace has the file system.
+    let flushed = copy::sync_file_systems([point.clone()]);
+    let unmounted = rustix::mount::unmount(&point, UnmountFlags::NOFOLLOW);
+    flushed?;
+    unmounted?;
+    loop_device::detach_below(&data_dir.join(IMAGE))
 }
 
 fn link_of(node: &str) -> PathBuf {
@@ -211,30 +305,38 @@ fn is_linked(data_dir: &Path, node: &str) -> bool {
     fs::read_link(volumes_directory(data_dir, node)).is_ok_and(|target| target == link_of(node))
 }
 
-fn move_volumes(data_dir: &Path, node: &str) -> io::Result<()> {
-    let (volumes, place) = (volumes_directory(data_dir, node), data_dir.join(MOUNT_POINT).join(node));
-    let aside = copy::partial(&volumes);
-    if !is_linked(data_dir, node) {
-        fs::create_dir_all(&volumes)?;
-        // The link comes first, and marks what is on the disk as an unfinished copy.
-        if !aside.is_symlink() {
-            if place.exists() {
-                return Err(io::Error::other(format!(
-                    "{} has to be a link to {}",
-                    volumes.display(),
-                    link_of(node).display()
-                )));
-            }
-            std::os::unix::fs::symlink(link_of(node), &aside)?;
-            copy::sync_file_systems([volumes.clone()])?;
-        }
-        record::remove_all(&place).and_then(|()| fs::create_dir(&place))?;
-        copy::fill(&volumes, &place).inspect_err(|_| drop(record::remove_all(&place)))?;
-        copy::sync_file_systems([place, volumes.clone()])?;
-        rustix::fs::renameat_with(CWD, &aside, CWD, &volumes, RenameFlags::EXCHANGE)?;
-        copy::sync_file_systems([aside.clone()])?;
+/// A link beside the volumes comes first, and marks what is on the disk as a copy that is not in use.
+fn copy_volumes(data_dir: &Path, node: &str) -> io::Result<()> {
+    let volumes = volumes_directory(data_dir, node);
+    let place = data_dir.join(MOUNT_POINT).join(node);
+    fs::create_dir_all(&volumes)?;
+    discard_copy(data_dir, node)?;
+    if place.exists() {
+        return Err(io::Error::other(format!("{} has to be a link to {}", volumes.display(), link_of(node).display())));
     }
-    record::remove_all(&aside)
+    std::os::unix::fs::symlink(link_of(node), copy::partial(&volumes))?;
+    copy::sync_file_systems([volumes.clone()])?;
+    fs::create_dir(&place)?;
+    copy::fill(&volumes, &place)?;
+    copy::sync_file_systems([place, volumes])
+}
+
+fn discard_copy(data_dir: &Path, node: &str) -> io::Result<()> {
+    let mark = copy::partial(&volumes_directory(data_dir, node));
+    if !mark.is_symlink() {
+        return Ok(());
+    }
+    record::remove_all(&data_dir.join(MOUNT_POINT).join(node))?;
+    copy::sync_file_systems([data_dir.join(MOUNT_POINT)])?;
+    fs::remove_file(mark)
+}
+
+/// The link and the old volumes change places.
+fn switch_to_copy(data_dir: &Path, node: &str) -> io::Result<()> {
+    let volumes = volumes_directory(data_dir, node);
+    let aside = copy::partial(&volumes);
+    rustix::fs::renameat_with(CWD, &aside, CWD, &volumes, RenameFlags::EXCHANGE)?;
+    copy::sync_file_systems([aside])
 }
 
 /// Gives the disk up with all that is on it. A device is empty afterwards, if it is mounted here.

@@ -21,6 +21,17 @@ use crate::run::{PlaneParts, new_runtime, new_server, open_plane, take_lock};
 /// Removes everything of the cluster from the machine except for its files. Returns false if there was nothing.
 pub fn stop(dir: &Path, within: Option<Duration>) -> Result<bool> {
     let _lock = lock(dir)?;
+    let had_remains = stop_remains(dir, within)?;
+    match stead_host::xfs_disk::unmount(dir) {
+        Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
+            warn(format_args!("the disk of the volumes is flushed, but stays mounted because a program uses it"));
+        }
+        outcome => outcome.context("flush and unmount the disk of the volumes")?,
+    }
+    Ok(had_remains)
+}
+
+fn stop_remains(dir: &Path, within: Option<Duration>) -> Result<bool> {
     let Some(config) = Config::load(dir)?.filter(node::has_remains) else { return Ok(false) };
     // A machine that has joined stores no pods, nor does a server on etcd.
     if config.joined.is_none()

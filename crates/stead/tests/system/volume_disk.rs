@@ -30,16 +30,18 @@ fn existing_volumes_move_into_a_file_that_grows() {
     refused(cluster, "400Mi", "`stead down` stops them");
     cluster.stead("down").ok();
     refused(cluster, "900Ti", "no room for");
-    cluster.sh("head -c 260M /dev/zero > data/nodes/node-0/volumes/large").ok();
+    cluster.sh("head -c 260M /dev/zero > data/nodes/node-1/volumes/large").ok();
     refused(cluster, "300Mi", "no room for the copy");
-    cluster.sh("rm data/nodes/node-0/volumes/large && [ ! -e data/volume-disk.img ]").ok();
+    cluster
+        .sh("rm data/nodes/node-1/volumes/large && [ ! -e data/volume-disk.img -a ! -L data/nodes/node-0/volumes ]")
+        .ok();
 
     cluster.start("--volume-disk 400Mi").ok();
     assert_eq!(files(cluster, "db-0"), written);
     cluster.kubectl("exec db-0 -- grep /data /proc/mounts").says(" xfs ");
     cluster.stead("backup --volumes all.tar").ok();
-    // As after a boot.
-    cluster.sh("stead down --data-dir data && umount data/volume-disk").ok();
+    cluster.sh("echo unsynced > data/volume-disk/node-0/last && stead down --data-dir data").ok();
+    cluster.sh("! mountpoint data/volume-disk && grep -q unsynced data/volume-disk.img").ok();
     refused(cluster, "350Mi", "only grow");
     cluster.start("").ok();
     assert_eq!(files(cluster, "db-0"), written);
@@ -76,7 +78,20 @@ fn only_an_empty_device_is_formatted() {
     crate::servers::load_image(cluster, "data");
     cluster.feed("kubectl apply -f -", &ON_DEVICE.replace("DEVICE", device)).ok();
     cluster.event("own volumes or data");
+    cluster.sh("stead down --data-dir data && cp -a data copy && stead delete --yes --data-dir copy").ok();
+    cluster.sh(&format!("wipefs {device}")).says("xfs");
     cluster.stead("delete").ok();
     assert_eq!(cluster.sh(&format!("wipefs {device}")).ok(), "");
     cluster.sh(&format!("cmp -n 64M /dev/zero {device}")).ok();
+}
+
+#[test]
+fn the_file_on_btrfs_is_overwritten_in_place() {
+    let cluster = &Cluster::new("xfs-on-btrfs");
+    cluster.sh("truncate -s 700M disk && mkfs.btrfs -q disk && mkdir -p data && mount -o loop disk data").ok();
+    let started = cluster.start("--volume-disk 300Mi");
+    let attributes = cluster.sh("lsattr -l data/volume-disk.img");
+    cluster.sh("stead delete --yes --data-dir data; umount --lazy data").ok();
+    started.ok();
+    attributes.says("No_COW");
 }
