@@ -83,8 +83,14 @@ impl Configuration {
     /// The authenticator that a token claims to be for, and the id of its key.
     fn find(&self, token: &str) -> Option<(&Authenticator, jsonwebtoken::Header)> {
         let unverified = jsonwebtoken::dangerous::insecure_decode::<Value>(token).ok()?;
-        Some((self.jwt.iter().find(|one| unverified.claims["iss"] == *one.issuer.url)?, unverified.header))
+        let issuer = unverified.claims["iss"].as_str()?;
+        Some((self.jwt.iter().find(|one| names_of_issuer(&one.issuer.url).contains(&issuer))?, unverified.header))
     }
+}
+
+/// The values of the claim `iss` that stand for an issuer. Google alone may leave out the scheme, as in Kubernetes.
+fn names_of_issuer(url: &str) -> Vec<&str> {
+    if url == "https://accounts.google.com" { vec![url, "accounts.google.com"] } else { vec![url] }
 }
 
 impl Oidc {
@@ -119,7 +125,7 @@ impl Oidc {
         let (authenticator, header) = configuration.find(token)?;
         let mut validation = Validation::new(header.alg);
         validation.set_audience(&authenticator.issuer.audiences);
-        validation.set_issuer(&[&authenticator.issuer.url]);
+        validation.set_issuer(&names_of_issuer(&authenticator.issuer.url));
         validation.set_required_spec_claims(&["exp", "iss", "aud"]);
         // The second cancels the leeway for the expiry.
         (validation.leeway, validation.reject_tokens_expiring_in_less_than, validation.validate_nbf) =
@@ -191,4 +197,15 @@ async fn fetch(issuer: &configuration::Issuer, url: &str) -> Result<Value> {
     let outcome = in_time.map_err(|_| anyhow!("Get {url:?}: context deadline exceeded"))?;
     let body = outcome??;
     serde_json::from_slice(&body).with_context(|| format!("{url} is not JSON"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::names_of_issuer;
+
+    #[test]
+    fn only_google_may_leave_out_the_scheme() {
+        assert!(names_of_issuer("https://accounts.google.com").contains(&"accounts.google.com"));
+        assert_eq!(names_of_issuer("https://login.test"), ["https://login.test"]);
+    }
 }
