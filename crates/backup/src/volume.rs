@@ -28,6 +28,10 @@ pub fn run(command: &Volumes) -> Result<()> {
         }
         Volumes::List { cluster, output, .. } => list(&cluster.data_dir, output.is_some()),
         Volumes::Adopt(asked) => adopt::run(asked),
+        Volumes::Promote(asked) => stead_cli::promote::run(asked),
+        Volumes::Rebalance { set, namespace, cluster } => {
+            stead_cli::rebalance::run(&cluster.data_dir, namespace, set.as_deref())
+        }
         Volumes::Move { claim, to, namespace, cluster } => {
             let (namespace, claim) = claim.split_once('/').unwrap_or((namespace, claim));
             move_claim(&cluster.data_dir, namespace, claim, to)

@@ -15,7 +15,7 @@ mod testing;
 
 pub use cluster::Cluster;
 pub use daily::{Addons, Kubectl, Logs, Nodes, OnNode, Pause, Profiles, Service, Ssh};
-pub use data::{Adopt, Backup, Repair, Restore, Volumes};
+pub use data::{Adopt, Backup, Promote, Repair, Restore, Volumes};
 pub use machines::{Certificates, EtcdFlags, Join, Migrate, Token};
 pub use minikube::MinikubeFlags;
 pub use testing::{Checkpoint, Contents, Reset, Run, Wait, WaitFor};

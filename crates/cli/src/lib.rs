@@ -25,6 +25,8 @@ pub mod pages;
 pub mod pause;
 pub mod profile;
 pub mod progress;
+pub mod promote;
+pub mod rebalance;
 pub mod report;
 pub mod rights;
 pub mod service;

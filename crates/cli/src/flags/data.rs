@@ -153,6 +153,18 @@ pub enum Volumes {
     },
     /// Give an orphaned directory to a new claim, or choose the copy that a claim uses
     Adopt(Adopt),
+    /// Go on with one replica of a replicated claim, and give up the writes that only the other has
+    Promote(Promote),
+    /// Spread the replicas of StatefulSets over the nodes again, one at a time and within their disruption budgets
+    Rebalance {
+        /// Name of a StatefulSet; without one, all of the namespace
+        set: Option<String>,
+        /// Namespace of the StatefulSets
+        #[arg(long, short, value_name = "NAME", default_value = "default")]
+        namespace: String,
+        #[command(flatten)]
+        cluster: Cluster,
+    },
     /// Copy a claim to another node while its pod runs, and restart the pod there
     Move {
         /// Name of the claim, also as NAMESPACE/NAME
@@ -184,6 +196,26 @@ pub struct Adopt {
     /// The orphan is a block volume
     #[arg(long, requires = "size")]
     pub block: bool,
+    #[command(flatten)]
+    pub cluster: Cluster,
+}
+
+#[derive(Args, Clone, Debug, PartialEq)]
+pub struct Promote {
+    /// Name of the claim, also as NAMESPACE/NAME
+    pub claim: String,
+    /// Name of the node with the replica to keep
+    #[arg(long, value_name = "NODE")]
+    pub node: String,
+    /// Term in that replica's replica.json, if the objects were restored and its node does not report it
+    #[arg(long, value_name = "N")]
+    pub term: Option<u64>,
+    /// Do it; without this, only say what would happen
+    #[arg(long)]
+    pub yes: bool,
+    /// Namespace of the claim
+    #[arg(long, short, value_name = "NAME", default_value = "default")]
+    pub namespace: String,
     #[command(flatten)]
     pub cluster: Cluster,
 }

@@ -67,6 +67,7 @@ fn within_a_machine_a_move_is_a_rename() {
     cluster.kubectl("annotate pvc --all stead.local/follow-pod=yes").fails();
     cluster.kubectl("annotate pvc --all stead.local/follow-pod=true").ok();
     is_on(cluster, "node-0", &written, 2);
+    cluster.stead("volume rebalance").says("db-0 stays: no other node spreads its set better");
 }
 
 #[test]
@@ -85,7 +86,7 @@ fn a_move_between_machines_leaves_the_volume_whole_on_one() {
     assert!(full.err.contains("node far: no room for the copy"), "{full}");
     is_on(cluster, "near", &written, 0);
 
-    // After the pod has stopped: the target dies, the server dies, the link is cut.
+    // After the pod has stopped: the target dies, the server dies, the link is cut. The volumes leave all the same.
     cluster.kubectl("cordon node-0").ok();
     let faults: [(&dyn Fn(), &str); 3] = [
         (&|| site.signal("far", "KILL"), "on far stead up --data-dir far"),
@@ -99,29 +100,28 @@ fn a_move_between_machines_leaves_the_volume_whole_on_one() {
         (&|| drop(cluster.sh("on router ip link set far nomaster").ok()), "on router ip link set far master lan2"),
     ];
     for (stops, (strike, heal)) in (1..).zip(faults) {
-        cluster
-            .sh("touch log/hold; kubectl cordon near; kubectl wait node/far --for=condition=Ready --timeout=90s")
-            .ok();
+        let [from, to] = if stops % 2 == 1 { ["near", "far"] } else { ["far", "near"] };
+        cluster.sh(&format!("touch log/hold; kubectl uncordon {to}; kubectl cordon {from}")).ok();
         cluster.eventually("echo '{\"apiVersion\": \"policy/v1\", \"kind\": \"Eviction\"}' | kubectl create --raw /api/v1/namespaces/default/pods/db-0/eviction -f -");
         reaches("Stopping");
         strike();
+        cluster.stead("status").says("is cordoned, and has the only copy of 2");
         cluster.sh("rm log/hold").ok();
-        reaches("Failed");
+        cluster.eventually("! kubectl get volumemoves | grep -w Stopping");
         cluster.sh(heal).ok();
-        is_on(cluster, "near", &written, stops);
+        is_on(cluster, to, &written, stops);
         forget();
     }
 
-    cluster.eventually("! kubectl get node far -o jsonpath='{.spec.taints}' | grep key");
-    let drain = cluster.kubectl("drain near");
+    let drain = cluster.sh("kubectl uncordon near && kubectl drain far");
     assert!(
         drain.code == 0 && drain.err.contains("annotate --overwrite pvc data-db-0 stead.local/follow-pod=false"),
         "{drain}"
     );
-    cluster.kubectl("get volumemoves").says("near far Moved");
-    is_on(cluster, "far", &written, 4);
+    cluster.kubectl("get volumemoves").says("far near Moved");
+    is_on(cluster, "near", &written, 4);
     cluster.sh("kubectl uncordon node-0").ok();
-    cluster.stead("volume move default/wal-db-0 --to node-0").says("has moved from far to node-0");
+    cluster.stead("volume move default/wal-db-0 --to node-0").says("has moved from near to node-0");
     is_on(cluster, "node-0", &written, 5);
 }
 
@@ -133,4 +133,24 @@ fn a_replicated_claim_says_what_it_needs() {
     cluster.apply(&set.to_string());
     cluster.event("needs two machines with the kernel module drbd and the package drbd-utils");
     assert_eq!(cluster.value("pvc data-db-0", "{.status.phase}"), "Pending");
+}
+
+#[test]
+fn the_record_of_replicas_is_validated_and_changed_by_a_command() {
+    let cluster = &sets::cluster("promote", 2);
+    let record = json!({"id": "x", "number": 0, "version": 0, "term": 1, "primary": "lost", "peer": "node-1",
+        "peerState": "Outdated", "isFormatted": true, "isMounted": true, "retired": [], "troubles": {}});
+    // Only the first node of a machine keeps replicas, so nothing acts on this record.
+    let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume",
+        "metadata": {"name": "v", "annotations": {"stead.local/replicas": record.to_string()}},
+        "spec": {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}, "hostPath": {"path": "/none"}}});
+    let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "c"},
+        "spec": {"accessModes": ["ReadWriteOnce"], "storageClassName": "", "resources": {"requests": {"storage": "1Gi"}}}});
+    cluster.apply(&format!("{volume}{claim}"));
+    cluster.wait("pvc/c", "jsonpath={.status.phase}=Bound");
+    assert!(cluster.kubectl("annotate --overwrite pv v stead.local/replicas={}").fails().contains("missing field"));
+    assert!(cluster.kubectl("annotate pv v stead.local/replicas-").fails().contains("may not be removed"));
+    assert!(cluster.stead("volume promote c --node node-1").fails().contains("add --yes"));
+    cluster.stead("volume promote c --node node-1 --yes").says("goes on with the replica on node-1");
+    assert!(cluster.stead("volume promote c --node node-1 --yes").fails().contains("has the primary already"));
 }
