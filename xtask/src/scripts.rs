@@ -30,10 +30,10 @@ fn lint_workflows() -> Result<()> {
     let tools = build::target_dir()?.join("actionlint");
     let program = packages::which("actionlint").unwrap_or(tools.join("bin/actionlint"));
     if !program.is_file() {
-        if packages::which("micromamba").is_none() {
-            println!("workflows are not checked: neither actionlint nor micromamba is installed");
-            return Ok(());
-        }
+        anyhow::ensure!(
+            packages::which("micromamba").is_some(),
+            "checking the workflows needs actionlint or micromamba"
+        );
         run(Command::new("micromamba")
             .args(["create", "--yes", "--quiet", "--channel", "conda-forge", "actionlint", "--prefix"])
             .arg(&tools))?;

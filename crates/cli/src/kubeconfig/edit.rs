@@ -263,9 +263,7 @@ mod tests {
 
     #[test]
     fn what_is_made_in_a_home_belongs_to_its_owner() {
-        if !rustix::process::geteuid().is_root() {
-            return;
-        }
+        assert!(rustix::process::geteuid().is_root(), "this test needs root");
         let home = scratch("home");
         chown(&home, Some(4321), Some(4322)).unwrap();
         let file = home.join(".kube/config");

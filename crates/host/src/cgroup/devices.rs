@@ -245,7 +245,7 @@ mod tests {
     fn cgroup_v2_denies_every_device_without_a_rule() {
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
         let root = mounts.lines().find(|line| line.contains(" - cgroup2 ")).and_then(|line| line.split(' ').nth(4));
-        let Some(root) = root else { return eprintln!("this machine has no version 2 mounted") };
+        let root = root.expect("this test needs a mounted cgroup2, alone or beside version 1");
         let group = Path::new(root).join(format!("stead-device-rules-{}", std::process::id()));
         fs::create_dir(&group).unwrap();
         let program = load(&rules(&[device(240, 7)])).unwrap();

@@ -1,14 +1,14 @@
-//! The MySQL and ZooKeeper tutorials of kubernetes.io, applied unchanged. Their images are made of Debian's MariaDB and ZooKeeper, with
-//! small scripts in `tutorials/` that offer the commands which the manifests call.
-//!
-//! The manifests are expected beside the checkout, and the tests are skipped without them.
+//! The steps of the MySQL and ZooKeeper tutorials of kubernetes.io, on our own manifests with the same names and
+//! features, and on request on the originals. The images are made of Debian's MariaDB and ZooKeeper, with small scripts
+//! in `tutorials/` that offer the commands which the manifests call.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::path::Path;
 
 use serde_json::json;
 
-use crate::cluster::{Cluster, shared_manifests};
+use crate::cluster::{Cluster, outside_manifests, own_manifests};
 use crate::processor::Processor;
 use crate::registry_process::Registry;
 use crate::{debian, install};
@@ -18,10 +18,19 @@ const PATH: &str = "PATH=/usr/local/bin:/usr/sbin:/usr/bin";
 #[test]
 #[ignore = "part of `cargo xtask test --long`"]
 fn mysql_replicas_clone_their_predecessors() {
-    let Some(folder) = shared_manifests("kubernetes-website-mysql-clone") else { return };
+    mysql(&own_manifests("mysql"));
+}
+
+#[test]
+#[ignore = "needs STEAD_MANIFESTS"]
+fn outside_mysql_tutorial_runs_unchanged() {
+    mysql(&outside_manifests("kubernetes-website-mysql-clone"));
+}
+
+fn mysql(folder: &Path) {
     let _processor = Processor::take();
     let cluster = Cluster::new("mysql");
-    // Its four pods ask for more than two processors.
+    // The four pods of the original ask for more than two processors.
     cluster.start("--nodes 2").ok();
     let names = ["mysql:5.7", "gcr.io/google-samples/xtrabackup:1.0"];
     let packages = ["mariadb-server", "mariadb-backup", "ncat", "hostname"];
@@ -59,7 +68,16 @@ fn mysql_replicas_clone_their_predecessors() {
 
 #[test]
 fn zookeeper_keeps_its_quorum_and_its_data() {
-    let Some(folder) = shared_manifests("kubernetes-website-zookeeper") else { return };
+    zookeeper(&own_manifests("zookeeper"));
+}
+
+#[test]
+#[ignore = "needs STEAD_MANIFESTS"]
+fn outside_zookeeper_tutorial_runs_unchanged() {
+    zookeeper(&outside_manifests("kubernetes-website-zookeeper"));
+}
+
+fn zookeeper(folder: &Path) {
     let _processor = Processor::take();
     let cluster = Cluster::new("zookeeper");
     // The manifest pulls its image at each start.

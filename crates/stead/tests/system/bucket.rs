@@ -45,23 +45,22 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// `None` on a machine without micromamba.
-    pub fn start(site: &Site) -> Option<Bucket> {
+    pub fn start(site: &Site) -> Bucket {
         Bucket::made_by(site, "$mc mb --region far-away-1 own/backups")
     }
 
     /// The server refuses uploads without a checksum.
-    pub fn start_with_object_lock(site: &Site) -> Option<Bucket> {
+    pub fn start_with_object_lock(site: &Site) -> Bucket {
         Bucket::made_by(
             site,
             "$mc mb --region far-away-1 --with-lock own/backups; $mc retention set --default compliance 1d own/backups",
         )
     }
 
-    fn made_by(site: &Site, commands: &str) -> Option<Bucket> {
+    fn made_by(site: &Site, commands: &str) -> Bucket {
         let cluster = &site.cluster;
-        let minio = crate::conda::program("minio-server", "minio")?;
-        let client = crate::conda::program("minio-client", "mc")?;
+        let minio = crate::conda::program("minio-server", "minio");
+        let client = crate::conda::program("minio-client", "mc");
         fs::write(cluster.dir.join("bucket.env"), SETTINGS).unwrap();
         let serve = format!(
             "mkdir objects; export HOME=$PWD MINIO_ROOT_USER=tester MINIO_ROOT_PASSWORD=secret-key MINIO_SITE_REGION=far-away-1 \
@@ -85,7 +84,7 @@ impl Bucket {
         let mc =
             format!("on router env MC_REGION=far-away-1 MC_HOST_own=http://tester:secret-key@127.0.0.1:8333 {client}");
         cluster.sh(&format!("set -e; mc='{mc}'; {commands}; $mc anonymous set public own/backups")).ok();
-        Some(bucket)
+        bucket
     }
 
     pub fn set(&self, mood: Mood) {

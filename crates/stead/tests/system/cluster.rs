@@ -43,13 +43,15 @@ pub fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("crates/stead has two parents").to_owned()
 }
 
-/// A folder of manifests that others wrote, if it is beside the checkout.
-pub fn shared_manifests(name: &str) -> Option<PathBuf> {
-    let folder = repository().join("../shared/manifests").join(name);
-    if !folder.is_dir() {
-        println!("skipped: {} does not exist", folder.display());
-    }
-    folder.canonicalize().ok()
+pub fn own_manifests(name: &str) -> PathBuf {
+    repository().join("crates/stead/tests/manifests").join(name)
+}
+
+/// A folder of manifests that others wrote. Only ignored tests whose names begin with `outside_` may ask for one.
+pub fn outside_manifests(name: &str) -> PathBuf {
+    let all = std::env::var_os("STEAD_MANIFESTS").expect("STEAD_MANIFESTS names a directory; see docs/testing.md");
+    let folder = Path::new(&all).join(name);
+    folder.canonicalize().unwrap_or_else(|error| panic!("{}: {error}", folder.display()))
 }
 
 /// What a command did.

@@ -2,22 +2,14 @@
 
 use std::process::Command;
 
-/// The path of a package's program. `None` on a machine without micromamba, where the test is skipped.
-pub fn program(package: &str, name: &str) -> Option<String> {
+/// The path of a package's program.
+pub fn program(package: &str, name: &str) -> String {
     let prefix = format!("{}/{}", env!("CARGO_TARGET_TMPDIR"), package.replace('=', "-"));
-    if Command::new("micromamba").arg("--version").output().is_err() {
-        println!("skipped: {package} needs micromamba");
-        return None;
-    }
     let install = format!(
         "[ -x {prefix}/bin/{name} ] || micromamba create --yes --quiet --channel conda-forge --prefix {prefix} {package}"
     );
-    assert!(
-        Command::new("flock")
-            .args([concat!(env!("CARGO_TARGET_TMPDIR"), "/conda.lock"), "sh", "-c", &install])
-            .status()
-            .unwrap()
-            .success()
-    );
-    Some(format!("{prefix}/bin/{name}"))
+    let lock = concat!(env!("CARGO_TARGET_TMPDIR"), "/conda.lock");
+    let status = Command::new("flock").args([lock, "sh", "-c", &install]).status().unwrap();
+    assert!(status.success(), "this test needs micromamba on PATH, to install {package} from conda-forge");
+    format!("{prefix}/bin/{name}")
 }

@@ -66,7 +66,8 @@ fn the_examples_do_what_their_readmes_say() {
 #[test]
 fn one_database_outlives_its_machines() {
     let site = Site::up("survivor");
-    let (cluster, Some(_bucket)) = (&site.cluster, Bucket::start(&site)) else { return };
+    let cluster = &site.cluster;
+    let _bucket = Bucket::start(&site);
     let image = images::archive(&cluster.dir, &images::postgres("postgres:15"));
     let load = |dir: &str| drop(cluster.sh(&format!("stead image load {} --data-dir {dir}", image.display())).ok());
     ["data", "near", "far"].into_iter().for_each(load);

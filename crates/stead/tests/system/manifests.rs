@@ -1,14 +1,25 @@
-//! Manifests that others wrote, applied unchanged: the StatefulSet tutorial of kubernetes.io and the Stateful Service of the book
-//! "Kubernetes Patterns". Their images are made here, from Debian packages, and loaded under their names.
+//! The steps of the StatefulSet tutorial of kubernetes.io and of the Stateful Service in the book "Kubernetes Patterns".
 //!
-//! The manifests are not part of the repository: they are expected beside the checkout, and the stories are skipped without.
+//! They run on our own manifests, which have the same names and features, and on request on the originals. The images
+//! are made here, from Debian packages.
 
-use crate::cluster::{Cluster, shared_manifests};
+use std::path::Path;
+
+use crate::cluster::{Cluster, outside_manifests, own_manifests};
 use crate::images;
 
 #[test]
-fn the_tutorial_of_kubernetes_io_runs_unchanged() {
-    let Some(folder) = shared_manifests("kubernetes-website-web") else { return };
+fn web_servers_keep_their_pages_through_scaling_and_updates() {
+    web_servers(&own_manifests("web"));
+}
+
+#[test]
+#[ignore = "needs STEAD_MANIFESTS"]
+fn outside_web_tutorial_runs_unchanged() {
+    web_servers(&outside_manifests("kubernetes-website-web"));
+}
+
+fn web_servers(folder: &Path) {
     let cluster = Cluster::up("tutorial");
     images::load(&cluster, &images::nginx(&["registry.k8s.io/nginx-slim:0.7", "registry.k8s.io/nginx-slim:0.24"]));
     let apply = |file: &str| cluster.kubectl(&format!("apply -f {}", folder.join(file).display())).ok();
@@ -70,13 +81,22 @@ fn tutorial_scaling_and_updates(cluster: &Cluster) {
 }
 
 #[test]
-fn the_stateful_service_of_the_book_runs_unchanged() {
-    let Some(folder) = shared_manifests("k8spatterns-stateful-service") else { return };
+fn a_set_takes_static_volumes_and_is_found_by_name() {
+    generators(&own_manifests("generator"));
+}
+
+#[test]
+#[ignore = "needs STEAD_MANIFESTS"]
+fn outside_stateful_service_runs_unchanged() {
+    generators(&outside_manifests("k8spatterns-stateful-service"));
+}
+
+fn generators(folder: &Path) {
     let cluster = Cluster::up("book");
     images::load(&cluster, &images::random_generator("k8spatterns/random-generator:1.0"));
-    for file in ["pvs.yml", "service.yml", "statefulset.yml", "service-nodeport.yml"] {
-        cluster.kubectl(&format!("apply -f {}", folder.join(file).display())).ok();
-    }
+    // The host paths of the volumes go into the test's own directory.
+    let apply = "sed \"s|/tmp/example|$PWD/static|\" $file | kubectl apply -f -";
+    cluster.sh(&format!("for file in {}/*.y*ml; do {apply} || exit; done", folder.display())).ok();
     cluster.kubectl("rollout status statefulset/rg --timeout=90s").ok();
     // The claims took the volumes that were there rather than new ones (smallest fit, class by name).
     let volumes = cluster.value("pvc", "{.items[*].spec.volumeName}");
@@ -91,5 +111,4 @@ fn the_stateful_service_of_the_book_runs_unchanged() {
     cluster
         .kubectl("exec rg-1 -- /stead demo lookup _http._tcp.random-generator.default.svc.cluster.local. SRV")
         .says(full);
-    cluster.sh("rm -rf /tmp/example").ok();
 }

@@ -18,7 +18,7 @@ const OF_API_SERVER: &str =
 #[test]
 fn prometheus_gets_what_dashboards_ask_for() {
     // That of Debian cannot discover nodes.
-    let Some(program) = crate::conda::program("prometheus", "prometheus") else { return };
+    let program = crate::conda::program("prometheus", "prometheus");
     let cluster = &sets::cluster("prometheus", 2);
     let mut set = sets::manifest(cluster, "db", &[]);
     set["spec"]["template"]["spec"]["containers"][0]["resources"] = json!({"limits": {"cpu": "200m"}});

@@ -29,7 +29,8 @@ fn shows(cluster: &Cluster, object: &str, text: &str) {
 #[test]
 fn a_spread_set_goes_into_a_bucket_and_comes_back() {
     let site = Site::up("bucket");
-    let (cluster, Some(bucket)) = (&site.cluster, Bucket::start_with_object_lock(&site)) else { return };
+    let cluster = &site.cluster;
+    let bucket = Bucket::start_with_object_lock(&site);
     let stead = |words: &str| {
         cluster.sh(&format!("on server stead {words} s3://backups/site --credentials bucket.env --data-dir data"))
     };

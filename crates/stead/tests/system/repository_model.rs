@@ -204,7 +204,7 @@ fn every_listed_backup_can_be_restored() {
     let setting = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     let site = Site::without_cluster("repository-model");
     let cluster = &site.cluster;
-    let Some(bucket) = &Bucket::start(&site) else { return };
+    let bucket = &Bucket::start(&site);
     let dice = Dice(setting("STEAD_MODEL_SEED").unwrap_or(0));
     let mut run = Run { cluster, bucket, dice, written: BTreeMap::new(), recorded: BTreeMap::new() };
     cluster.sh("mkdir pool; for name in $(seq 0 15); do head -c 50000 /dev/urandom > pool/$name; done").ok();

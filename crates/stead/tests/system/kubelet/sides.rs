@@ -44,7 +44,7 @@ impl Side {
         let runtime = side.unpack_runtime();
         let mut path = format!("{runtime}/usr/bin:{runtime}/usr/sbin:");
         for (package, program) in [("kubernetes-server=1.34", "kube-apiserver"), ("kubernetes-node=1.34", "kubelet")] {
-            let program = conda::program(package, program).expect("Kubernetes is installed with micromamba");
+            let program = conda::program(package, program);
             path += &format!("{}:", Path::new(&program).parent().unwrap().display());
         }
         let log = File::create(side.dir().join("peer.log")).unwrap();
