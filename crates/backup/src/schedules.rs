@@ -63,7 +63,7 @@ fn of_set(backup: &Object) -> Option<Schedule> {
 fn of_repository(snapshot: &Snapshot, repository: &Object) -> Option<Schedule> {
     let value = repository.value();
     let (trouble, name) =
-        (stead_control::repository::trouble(snapshot, repository), format!("backuprepository/{}", repository.key.name));
+        (stead_control::repository::errors(snapshot, repository), format!("backuprepository/{}", repository.key.name));
     let last_success = value["status"]["lastSuccessfulTime"].as_str().and_then(|text| text.parse().ok());
     (trouble.is_some() || value["spec"]["clusterBackups"].is_object()).then(|| Schedule {
         namespace: String::new(),

@@ -78,7 +78,7 @@ fn suspended() -> Option<Advice> {
 }
 
 pub fn repository(cluster: &Cluster, repository: &Object, value: &Value) -> Option<Advice> {
-    let why = stead_control::repository::trouble(cluster.snapshot, repository)?;
+    let why = stead_control::repository::errors(cluster.snapshot, repository)?;
     if value["status"]["openError"].is_null() && stead_control::repository::is_suspended(cluster.snapshot, repository) {
         return suspended();
     }

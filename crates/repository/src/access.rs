@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, bail, ensure};
 use rustic_core::repofile::MasterKey;
 use serde::{Deserialize, Serialize};
+pub use stead_kinds::stead::repository::Mode;
 
 const METADATA_SERVICE: &str = "http://169.254.169.254";
 const FORMS: &str = "s3://BUCKET/PATH, s3:https://HOST/BUCKET/PATH or local:/DIRECTORY";
@@ -24,17 +25,6 @@ pub struct Access {
     pub checks_room_first: bool,
     #[serde(default)]
     pub(crate) spelling: Spelling,
-}
-
-/// What a cluster may do in a repository.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Mode {
-    #[default]
-    ReadWrite,
-    /// It removes nothing but locks.
-    AppendOnly,
-    /// It writes nothing, not even locks.
-    ReadOnly,
 }
 
 #[derive(Clone, Serialize, Deserialize)]

@@ -12,10 +12,6 @@ use crate::facts::owner::OwnerId;
 /// The node with the data of a content.
 pub const MANAGED_BY: &str = "snapshot.storage.kubernetes.io/managed-by";
 
-pub fn phase(object: &Object) -> String {
-    object.value()["status"]["phase"].as_str().unwrap_or("Pending").to_owned()
-}
-
 /// The label of the contents: the id of their backup.
 pub const RETAINED_ID: &str = "stead.local/retained-backup";
 

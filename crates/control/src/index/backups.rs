@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use stead_api::{Key, Object};
+use stead_kinds::stead::Phase;
 
 use super::storage::change;
 use crate::facts;
@@ -35,11 +36,12 @@ impl Backups {
     }
 
     fn change(&mut self, backup: &Object, is_added: bool) {
-        let (set, status) = (set_of(backup), &backup.value()["status"]);
-        let state = match status["phase"].as_str() {
-            Some("Ready") => BackupState::Ready,
-            Some("Unavailable") => BackupState::Unavailable,
-            Some("Failed") => BackupState::Failed,
+        let set = set_of(backup);
+        let status = &backup.value()["status"];
+        let state = match Phase::of(backup) {
+            Phase::Ready => BackupState::Ready,
+            Phase::Unavailable => BackupState::Unavailable,
+            Phase::Failed => BackupState::Failed,
             _ => BackupState::Unfinished,
         };
         for schedule in schedule_of(backup) {

@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::rbac::v1::ClusterRole;
 use stead_api::{Key, KindName, Object};
 use stead_kinds::gateway::{GATEWAYS, Gateway, ROUTES, Reference, Route, RuleSpec};
+use stead_kinds::stead::Phase;
 use stead_kinds::workload::dependency;
 use stead_net::gateway::parent;
 
@@ -187,8 +188,8 @@ fn only_link_of(object: &Object) -> Option<Link> {
 fn unfinished(backup_or_restore: &Object) -> Option<Link> {
     let key = &backup_or_restore.key;
     let is_settled = matches!(
-        &*crate::facts::backup::phase(backup_or_restore),
-        "Ready" | "Unavailable" | "Failed" | "Scheduled" | "Suspended"
+        Phase::of(backup_or_restore),
+        Phase::Ready | Phase::Unavailable | Phase::Failed | Phase::Scheduled | Phase::Suspended
     );
     (!is_settled).then(|| Link::UnfinishedIn(key.kind, Arc::clone(&key.namespace)))
 }

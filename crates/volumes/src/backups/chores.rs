@@ -6,7 +6,7 @@ use anyhow::Result;
 use stead_control::facts::backup::SCHEDULE;
 use stead_control::facts::{list, time};
 use stead_control::names::SET_BACKUP;
-use stead_control::repository::{Chore, next_chore};
+use stead_control::repository::{Due, Operation, next_due};
 use stead_io::clock::now;
 use stead_json::{Value, json};
 use stead_repository::{Access, Backup, Mode, Report, Task};
@@ -17,7 +17,7 @@ use crate::api::Subject;
 
 pub fn run(subject: &Subject) -> Result<()> {
     let before = subject.server.snapshot();
-    let (due, chore) = next_chore(&before, &subject.object);
+    let Due { at: due, operation: chore } = next_due(&before, &subject.object);
     if due > now() {
         return Ok(());
     }
@@ -39,9 +39,9 @@ pub fn run(subject: &Subject) -> Result<()> {
     update_set_backups(subject, &before, &access, status, backups);
     drop(before);
     match chore {
-        Chore::Open => Ok(()),
-        Chore::BackUp => back_up(subject, &access),
-        Chore::Check => check(subject, &access),
+        Operation::Open => Ok(()),
+        Operation::BackUp => back_up(subject, &access),
+        Operation::Check => check(subject, &access),
     }
 }
 

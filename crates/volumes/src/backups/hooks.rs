@@ -6,10 +6,11 @@
 use std::time::{Duration, Instant};
 
 use stead_api::{Key, Verb};
-use stead_control::facts::backup::{HOOKS_ONLY, RELEASED, phase};
+use stead_control::facts::backup::{HOOKS_ONLY, RELEASED};
 use stead_control::names::{SET_BACKUP, STATEFUL_SET};
 use stead_json::json;
 use stead_kinds::statefulset::options::Options;
+use stead_kinds::stead::Phase;
 
 use crate::{Server, api};
 
@@ -50,7 +51,7 @@ impl<'a> Hooks<'a> {
                 failure: created.err().map(|error| format!("its hooks were not run: {error:#}")),
             });
         }
-        hooks.wait(&["Copying", "Resuming", "Resumed"], "before-snapshot");
+        hooks.wait(&[Phase::Copying, Phase::Resuming, Phase::Resumed], "before-snapshot");
         hooks
     }
 
@@ -63,26 +64,26 @@ impl<'a> Hooks<'a> {
         let snapshot = self.server.snapshot();
         let release = json!({"metadata": {"annotations": {HOOKS_ONLY: RELEASED}}});
         for held in &mut self.sets {
-            if snapshot.get(&held.backup).is_none_or(|backup| phase(backup) != "Copying") {
+            if snapshot.get(&held.backup).is_none_or(|backup| Phase::of(backup) != Phase::Copying) {
                 held.failure.get_or_insert_with(|| "its pods were resumed before the copy was complete".into());
             }
             if let Err(error) = self.server.write(api::patch(&held.backup, "", release.clone())) {
                 held.failure.get_or_insert_with(|| format!("{error:#}"));
             }
         }
-        self.wait(&["Resumed"], "after-snapshot");
+        self.wait(&[Phase::Resumed], "after-snapshot");
         let line = |held: &Held| {
             Some(format!("statefulset {}/{}: {}", held.set.namespace, held.set.name, held.failure.as_ref()?))
         };
         self.sets.iter().filter_map(line).collect()
     }
 
-    fn wait(&mut self, phases: &[&str], hook: &str) {
+    fn wait(&mut self, phases: &[Phase], hook: &str) {
         let began = Instant::now();
         for held in self.sets.iter_mut().filter(|held| held.failure.is_none()) {
             held.failure = loop {
                 if let Some(backup) = self.server.snapshot().get(&held.backup)
-                    && phases.contains(&&*phase(backup))
+                    && phases.contains(&Phase::of(backup))
                 {
                     break backup.value()["status"]["message"].as_str().map(str::to_owned);
                 }

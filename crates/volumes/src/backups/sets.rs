@@ -6,7 +6,7 @@ use std::fs;
 use anyhow::{Context, Result};
 use stead_api::{Key, Object, Verb};
 use stead_backup::orders::Order;
-use stead_control::facts::backup::{phase, schedule_of};
+use stead_control::facts::backup::schedule_of;
 use stead_control::facts::list;
 use stead_control::names::SNAPSHOT_CONTENT;
 use stead_control::{configuration, repository, stored_backup};
@@ -14,6 +14,7 @@ use stead_host::workspace::Workspace;
 use stead_io::channel::Watcher;
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory;
+use stead_kinds::stead::Phase;
 use stead_repository::{Access, Backup, Member, RECORD, Task, keep_one_cluster};
 
 use super::chores::text_of;
@@ -35,7 +36,8 @@ fn open(subject: &Subject, watcher: Watcher) -> Result<(Access, Vec<Backup>)> {
 
 pub fn upload(subject: &Subject) -> Result<()> {
     let (object, value) = (&subject.object, subject.object.value());
-    if phase(object) != "Uploading" || ["id", "repositoryError"].iter().any(|field| value["status"][*field].is_string())
+    if Phase::of(object) != Phase::Uploading
+        || ["id", "repositoryError"].iter().any(|field| value["status"][*field].is_string())
     {
         return Ok(());
     }

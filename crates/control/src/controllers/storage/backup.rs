@@ -21,10 +21,11 @@ use stead_api::{Key, Object, Quantity};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::statefulset::options::Hook;
+use stead_kinds::stead::Phase;
 use stead_store::Event;
 
 use crate::controllers::workloads::statefulset::set::Set;
-use crate::facts::backup::{phase, schedule_of};
+use crate::facts::backup::schedule_of;
 use crate::facts::matching::NEEDS_SOURCE;
 use crate::facts::names::{CLAIM, GROUP_SNAPSHOT, NAMESPACE, POD, REPOSITORY, SET_BACKUP, SNAPSHOT, STATEFUL_SET};
 use crate::facts::{self, finalizers};
@@ -85,14 +86,14 @@ fn of_deleted_group(view: &View, event: &Event) -> Vec<Key> {
 }
 
 /// Whether the pods are between the two hooks.
-fn is_under_way(phase: &str) -> bool {
-    matches!(phase, "Preparing" | "Copying" | "Resuming")
+fn is_under_way(phase: Phase) -> bool {
+    matches!(phase, Phase::Preparing | Phase::Copying | Phase::Resuming)
 }
 
 /// Writes the status of a backup or a restore, if it has changed.
-fn show(view: &View, object: &Object, mut value: Value, phase: &str, message: Option<String>, plan: &mut Plan) {
+fn show(view: &View, object: &Object, mut value: Value, phase: Phase, message: Option<String>, plan: &mut Plan) {
     let mut conditions = facts::list(&value["status"]["conditions"]).to_vec();
-    let is_ready = if phase == "Ready" { "True" } else { "False" };
+    let is_ready = if phase == Phase::Ready { "True" } else { "False" };
     facts::set_condition(
         &mut conditions,
         json!({"type": "Ready", "status": is_ready, "reason": phase, "lastTransitionTime": facts::time(view.now)}),
@@ -120,7 +121,8 @@ fn on_refusal(key: &Key, condition: &'static str) -> Option<RefusalCondition> {
 fn reconcile(view: &View, key: &Key) -> Plan {
     let mut plan = Plan::none();
     let Some(backup) = view.at(key) else { return plan };
-    let (mut value, phase) = (backup.value(), phase(backup));
+    let mut value = backup.value();
+    let phase = Phase::of(backup);
     if value["spec"]["schedule"].is_string() {
         return schedule::reconcile(view, backup);
     }
@@ -130,18 +132,18 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     if stored::protect(view, backup, &mut plan) {
         return plan;
     }
-    let is_active = is_under_way(&phase) || phase == "Pending" && !backup.meta.is_deleting();
+    let is_active = is_under_way(phase) || phase == Phase::Pending && !backup.meta.is_deleting();
     match (is_active, finalizers::has(backup, RESUME)) {
         (false, true) => plan.update(SET_BACKUP, finalizers::without(backup, RESUME)),
         (false, false) if backup.meta.is_deleting() => {}
-        (false, false) if phase == "Failed" => {
+        (false, false) if phase == Phase::Failed => {
             snapshots::discard(view, backup, &mut plan);
             configuration::discard(view, backup, &mut plan);
         }
         (false, false) if stored::has_repository(&value) => stored::sync_backup(view, backup, &mut plan),
         (false, false) => {
             let trouble = snapshots::trouble(view, backup);
-            let next = if trouble.is_some() { "Unavailable" } else { "Ready" };
+            let next = if trouble.is_some() { Phase::Unavailable } else { Phase::Ready };
             let refusal = retained::mark(view, backup, &value["status"], &mut plan).err();
             let message = trouble.or(refusal).or_else(|| contents::left_out(&value["status"]));
             show(view, backup, value, next, message, &mut plan);
@@ -149,11 +151,11 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         (true, false) if !backup.meta.is_deleting() => plan.update(SET_BACKUP, finalizers::with(backup, RESUME)),
         (true, _) => {
             plan.on_refusal = on_refusal(key, "Ready");
-            let (next, message) = advance(view, backup, &phase, &mut value, &mut plan);
+            let (next, message) = advance(view, backup, phase, &mut value, &mut plan);
             match (next, &message) {
-                ("Ready", Some(left_out)) => plan.note(Note::warning(key, "BackupReady", left_out)),
-                ("Ready", None) => plan.note(Note::normal(key, "BackupReady", "All volumes are copied")),
-                ("Failed", Some(why)) => plan.note(Note::warning(key, "BackupFailed", why)),
+                (Phase::Ready, Some(left_out)) => plan.note(Note::warning(key, "BackupReady", left_out)),
+                (Phase::Ready, None) => plan.note(Note::normal(key, "BackupReady", "All volumes are copied")),
+                (Phase::Failed, Some(why)) => plan.note(Note::warning(key, "BackupFailed", why)),
                 _ => {}
             }
             show(view, backup, value, next, message, &mut plan);
@@ -163,52 +165,48 @@ fn reconcile(view: &View, key: &Key) -> Plan {
 }
 
 /// Does the work of a phase. Returns the phase after that, and its message.
-fn advance(
-    view: &View,
-    backup: &Object,
-    phase: &str,
-    value: &mut Value,
-    plan: &mut Plan,
-) -> (&'static str, Option<String>) {
+fn advance(view: &View, backup: &Object, phase: Phase, value: &mut Value, plan: &mut Plan) -> (Phase, Option<String>) {
     if value["spec"]["retainedFrom"].is_string() {
         return retained::adopt(view, backup, value, plan)
-            .map_or_else(|why| ("Pending", Some(why)), |()| ("Unavailable", None));
+            .map_or_else(|why| (Phase::Pending, Some(why)), |()| (Phase::Unavailable, None));
     }
     let name = value["spec"]["statefulSet"].as_str().unwrap_or_default();
     let Some(set) = view.get(STATEFUL_SET, &backup.key.namespace, name).map(|set| Set::of(*view, set)) else {
         return (
-            if phase == "Pending" { "Pending" } else { "Failed" },
+            if phase == Phase::Pending { Phase::Pending } else { Phase::Failed },
             Some(format!("statefulset \"{name}\" not found")),
         );
     };
     let hooks = &set.options.hooks;
     let (same, next, outcome) = match phase {
-        "Pending" => {
+        Phase::Pending => {
             if let Err(why) = contents::record(&set, backup, value) {
-                return ("Pending", Some(why));
+                return (Phase::Pending, Some(why));
             }
             if facts::backup::made_for(backup).is_none() {
                 configuration::take(view, backup, &mut value["status"], plan);
             }
-            return ("Preparing", None);
+            return (Phase::Preparing, None);
         }
-        "Resuming" => {
+        Phase::Resuming => {
             let failure = value["status"]["message"].as_str().map(str::to_owned);
             return match run_in_pods(&set, backup, hooks.after_snapshot.as_ref(), plan) {
-                Ok(false) => ("Resuming", failure),
-                Ok(true) if failure.is_none() && stored::has_repository(value) => ("Uploading", None),
+                Ok(false) => (Phase::Resuming, failure),
+                Ok(true) if failure.is_none() && stored::has_repository(value) => (Phase::Uploading, None),
                 outcome => failure
                     .or(outcome.err())
-                    .map_or(("Ready", contents::left_out(&value["status"])), |why| ("Failed", Some(why))),
+                    .map_or((Phase::Ready, contents::left_out(&value["status"])), |why| (Phase::Failed, Some(why))),
             };
         }
-        _ if backup.meta.is_deleting() => return ("Resuming", Some("the backup was deleted".into())),
+        _ if backup.meta.is_deleting() => return (Phase::Resuming, Some("the backup was deleted".into())),
         // The pods must not wait between their hooks until a quota allows the snapshots.
-        _ if refusal(value).is_some() => return ("Resuming", refusal(value)),
-        "Preparing" => ("Preparing", "Copying", run_in_pods(&set, backup, hooks.before_snapshot.as_ref(), plan)),
-        _ => ("Copying", "Resuming", snapshots::take(view, backup, &mut value["status"], plan)),
+        _ if refusal(value).is_some() => return (Phase::Resuming, refusal(value)),
+        Phase::Preparing => {
+            (Phase::Preparing, Phase::Copying, run_in_pods(&set, backup, hooks.before_snapshot.as_ref(), plan))
+        }
+        _ => (Phase::Copying, Phase::Resuming, snapshots::take(view, backup, &mut value["status"], plan)),
     };
-    outcome.map_or_else(|why| ("Resuming", Some(why)), |is_done| (if is_done { next } else { same }, None))
+    outcome.map_or_else(|why| (Phase::Resuming, Some(why)), |is_done| (if is_done { next } else { same }, None))
 }
 
 /// Why a write for this backup or restore was refused.
@@ -221,7 +219,8 @@ fn refusal(value: &Value) -> Option<String> {
 fn run_in_pods(set: &Set, backup: &Object, hook: Option<&Hook>, plan: &mut Plan) -> Result<bool, String> {
     let Some(hook) = hook else { return Ok(true) };
     let ordinals = contents::ordinals(&backup.value()["status"]);
-    let (mut is_over, mut failure) = (true, None);
+    let mut is_over = true;
+    let mut failure = None;
     // The volumes of a replica without a pod are at rest.
     let pods = ordinals.into_iter().filter_map(|ordinal| set.view.get(POD, set.namespace(), &set.pod_name(ordinal)));
     for pod in pods.filter(|pod| facts::is_controlled_by(pod, &set.object.meta.uid)) {

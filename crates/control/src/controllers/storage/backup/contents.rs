@@ -6,13 +6,14 @@ use stead_api::{Object, Quantity};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put_list;
 use stead_kinds::persistentvolume::directory::{EXCLUDE_FROM_BACKUP, is_excluded_from_backup};
+use stead_kinds::stead::Phase;
 
 use super::is_under_way;
 use crate::controllers::storage::volume::group_snapshot::MEMBERS_MAX;
 use crate::controllers::storage::volume::{directory, snapshot};
 use crate::controllers::workloads::statefulset::claims;
 use crate::controllers::workloads::statefulset::set::Set;
-use crate::facts::backup::{made_for, phase};
+use crate::facts::backup::made_for;
 use crate::facts::names::{CLAIM, SERVICE, SET_BACKUP};
 use crate::facts::{self, matching};
 
@@ -32,7 +33,8 @@ pub fn record(set: &Set, backup: &Object, value: &mut Value) -> Result<(), Strin
             .and_then(|claim| Some((claim, directory::volume_of(view, claim)?)))
             .ok_or_else(|| format!("claim {name} is not bound"))
     };
-    let (mut volumes, mut left_out) = (Vec::new(), Vec::new());
+    let mut volumes = Vec::new();
+    let mut left_out = Vec::new();
     for &ordinal in &ordinals {
         for (template, _) in set.claim_templates() {
             let claim = claims::name_of(set, template, ordinal);
@@ -84,9 +86,9 @@ pub fn record(set: &Set, backup: &Object, value: &mut Value) -> Result<(), Strin
 /// A set, and a claim that sets share, is in one backup at a time.
 pub fn check_rivals(set: &Set, volumes: &[Value]) -> Result<(), String> {
     let unfinished = set.view.index.links.unfinished_in(SET_BACKUP, &set.object.key.namespace);
-    for other in unfinished.filter_map(|key| set.view.at(key)).filter(|other| is_under_way(&phase(other))) {
-        let (value, is_ours) =
-            (other.value(), |theirs: &Value| volumes.iter().any(|own| own["claim"] == theirs["claim"]));
+    for other in unfinished.filter_map(|key| set.view.at(key)).filter(|other| is_under_way(Phase::of(other))) {
+        let value = other.value();
+        let is_ours = |theirs: &Value| volumes.iter().any(|own| own["claim"] == theirs["claim"]);
         if value["spec"]["statefulSet"] == set.name() || facts::list(&value["status"]["volumes"]).iter().any(is_ours) {
             return Err(format!("backup {} is under way", other.key.name));
         }

@@ -18,12 +18,14 @@ use stead_json::{Value, json};
 use stead_kinds::cronjob::schedule::Schedule;
 use stead_kinds::defaulting::{put, put_list};
 use stead_kinds::statefulset::options::Hook;
+use stead_kinds::stead::Phase;
+use stead_kinds::stead::set_backup::DrillPhase;
 use stead_store::Event;
 
 use super::{contents, on_refusal, refusal};
 use crate::controllers::storage::volume::directory;
 use crate::controllers::storage::volume::search::promised;
-use crate::facts::backup::{drill_of, phase, schedule_of, set_of};
+use crate::facts::backup::{drill_of, schedule_of, set_of};
 use crate::facts::names::{
     CLAIM, CONFIG_MAP, NAMESPACE, NETWORK_POLICY, POD, SECRET, SET_BACKUP, SET_RESTORE, STATEFUL_SET,
 };
@@ -57,8 +59,8 @@ fn woken_by_namespace(_: &View, event: &Event) -> Vec<Key> {
 }
 
 fn is_running(owner: &Object) -> bool {
-    let phase = &owner.value()["status"]["drill"]["phase"];
-    !owner.meta.is_deleting() && matches!(phase.as_str(), Some("Restoring" | "Checking"))
+    let phase = DrillPhase::of(&owner.value());
+    !owner.meta.is_deleting() && matches!(phase, Some(DrillPhase::Restoring | DrillPhase::Checking))
 }
 
 fn reconcile(view: &View, key: &Key) -> Plan {
@@ -110,14 +112,14 @@ impl<'a> Drill<'a> {
 
     fn newest_backup(&self) -> Option<&'a Arc<Object>> {
         if self.value["spec"]["schedule"].is_null() {
-            return Some(self.owner).filter(|backup| phase(backup) == "Ready");
+            return Some(self.owner).filter(|backup| Phase::of(backup) == Phase::Ready);
         }
         self.view.at(self.view.index.backups.made_by(self.owner, BackupState::Ready).next_back()?)
     }
 
     fn is_due(&mut self) -> bool {
         let spec = &self.value["spec"]["drill"];
-        if !spec.is_object() || phase(self.owner) == "Suspended" {
+        if !spec.is_object() || Phase::of(self.owner) == Phase::Suspended {
             return false;
         }
         let Some(backup) = self.newest_backup() else { return false };
@@ -145,7 +147,7 @@ impl<'a> Drill<'a> {
             self.plan.wake(facts::after(view.now, LOOK_EVERY_SECONDS));
             return Ok(());
         }
-        self.value["status"]["drill"] = json!({"phase": "Restoring", "startTime": facts::time(view.now)});
+        self.value["status"]["drill"] = json!({"phase": DrillPhase::Restoring, "startTime": facts::time(view.now)});
         self.set_state("request", json!(request));
         let backup = self.newest_backup().ok_or("no backup is Ready")?;
         self.set_state("backup", json!(&*backup.key.name));
@@ -204,7 +206,7 @@ impl<'a> Drill<'a> {
         }
         let namespace = self.namespace()?;
         let restore = view.get(SET_RESTORE, &namespace, &set_of(self.owner).name);
-        let is_restored = restore.is_some_and(|restore| phase(restore) == "Ready");
+        let is_restored = restore.is_some_and(|restore| Phase::of(restore) == Phase::Ready);
         let timeout = self.value["spec"]["drill"]["timeoutSeconds"].as_i64().unwrap_or(TIMEOUT_SECONDS_DEFAULT);
         if self.seconds() >= timeout {
             return Err(match restore.filter(|_| !is_restored) {
@@ -218,14 +220,14 @@ impl<'a> Drill<'a> {
         if let Some(why) = restore.value()["status"]["repositoryError"].as_str() {
             return Err(why.into());
         }
-        if phase(restore) == "Failed" {
+        if Phase::of(restore) == Phase::Failed {
             return Err(hindrances(&view, restore));
         }
         if !is_restored {
             return check_configuration(&view, &namespace);
         }
-        if self.state("phase") == Some("Restoring") {
-            self.set_state("phase", json!("Checking"));
+        if DrillPhase::of(&self.value) == Some(DrillPhase::Restoring) {
+            self.set_state("phase", json!(DrillPhase::Checking));
             self.set_state("restoreSeconds", json!(self.seconds()));
         }
         if self.check(restore, timeout)? {
@@ -259,7 +261,7 @@ impl<'a> Drill<'a> {
     }
 
     fn pass(&mut self) {
-        self.set_state("phase", json!("Passed"));
+        self.set_state("phase", json!(DrillPhase::Passed));
         self.set_state("seconds", json!(self.seconds()));
         self.value["status"]["lastProvenRestoreTime"] = facts::time(self.view.now);
         put(&mut self.value["status"], "drillError", None);
@@ -268,7 +270,7 @@ impl<'a> Drill<'a> {
     }
 
     fn fail(&mut self, why: &str) {
-        self.set_state("phase", json!("Failed"));
+        self.set_state("phase", json!(DrillPhase::Failed));
         self.set_state("seconds", json!(self.seconds()));
         self.value["status"]["drillError"] = json!(why);
         let mut conditions = list(&self.value["status"]["conditions"]).to_vec();

@@ -8,10 +8,11 @@
 use jiff::Timestamp;
 use stead_api::Object;
 use stead_json::{Value, json};
+use stead_kinds::stead::Phase;
 
 use super::{RESUME, contents, is_under_way, run_in_pods, show};
 use crate::controllers::workloads::statefulset::set::Set;
-use crate::facts::backup::{HOOKS_ONLY, RELEASED, phase, set_of};
+use crate::facts::backup::{HOOKS_ONLY, RELEASED, set_of};
 use crate::facts::names::{POD, SET_BACKUP};
 use crate::facts::{self, finalizers};
 use crate::plan::hook::{self, Outcome};
@@ -24,7 +25,7 @@ const RETRY_SECONDS: i64 = 3;
 
 pub fn reconcile(view: &View, backup: &Object) -> Plan {
     let mut plan = Plan::none();
-    let phase = phase(backup);
+    let phase = Phase::of(backup);
     let asked = backup.meta.annotation(HOOKS_ONLY).unwrap_or_default();
     let created = backup.meta.creation_timestamp.unwrap_or(view.now);
     let is_inherited = asked.parse::<Timestamp>().unwrap_or(facts::after(created, 1)) < view.started;
@@ -34,7 +35,7 @@ pub fn reconcile(view: &View, backup: &Object) -> Plan {
         plan.wake(deadline);
     }
     let is_wanted = !is_abandoned && asked != RELEASED;
-    let is_active = is_under_way(&phase) || phase == "Pending" && is_wanted;
+    let is_active = is_under_way(phase) || phase == Phase::Pending && is_wanted;
     match (is_active, finalizers::has(backup, RESUME)) {
         (false, true) => plan.update(SET_BACKUP, finalizers::without(backup, RESUME)),
         (false, false) if is_abandoned && !backup.meta.is_deleting() => plan.delete(backup),
@@ -44,15 +45,15 @@ pub fn reconcile(view: &View, backup: &Object) -> Plan {
             let mut value = backup.value();
             let mut message = value["status"]["message"].as_str().map(str::to_owned);
             let outcome = match view.at(&set_of(backup)).map(|set| Set::of(*view, set)) {
-                None => Ok("Resumed"),
-                Some(_) if !is_wanted && phase != "Resuming" => Ok("Resuming"),
-                Some(set) if is_inherited && awaits_containers(&set, backup, &mut plan) => Ok("Resuming"),
+                None => Ok(Phase::Resumed),
+                Some(_) if !is_wanted && phase != Phase::Resuming => Ok(Phase::Resuming),
+                Some(set) if is_inherited && awaits_containers(&set, backup, &mut plan) => Ok(Phase::Resuming),
                 Some(set) => advance(&set, backup, &mut value, &mut plan),
             };
             let next = outcome.unwrap_or_else(|why| {
                 plan.note(Note::warning(&set_of(backup), "BackupHookFailed", &why));
                 message.get_or_insert(why);
-                if phase == "Resuming" { "Resumed" } else { "Resuming" }
+                if phase == Phase::Resuming { Phase::Resumed } else { Phase::Resuming }
             });
             show(view, backup, value, next, message, &mut plan);
         }
@@ -61,20 +62,20 @@ pub fn reconcile(view: &View, backup: &Object) -> Plan {
 }
 
 /// Does the work of a phase, and returns the next.
-fn advance(set: &Set, backup: &Object, value: &mut Value, plan: &mut Plan) -> Result<&'static str, String> {
+fn advance(set: &Set, backup: &Object, value: &mut Value, plan: &mut Plan) -> Result<Phase, String> {
     let hooks = &set.options.hooks;
-    Ok(match &*phase(backup) {
-        "Pending" if contents::check_rivals(set, &[]).is_err() => "Pending",
-        "Pending" => {
+    Ok(match Phase::of(backup) {
+        Phase::Pending if contents::check_rivals(set, &[]).is_err() => Phase::Pending,
+        Phase::Pending => {
             let pods = set.view.owned(&set.object.meta.uid).filter(|owned| owned.key.kind == POD);
             let ordinals = pods.filter_map(|pod| facts::ordinal::ordinal_in(set.name(), &pod.key.name));
             value["status"]["ordinals"] = json!(ordinals.collect::<Vec<_>>());
-            "Preparing"
+            Phase::Preparing
         }
-        "Preparing" if !run_in_pods(set, backup, hooks.before_snapshot.as_ref(), plan)? => "Preparing",
-        "Preparing" | "Copying" => "Copying",
-        _ if run_in_pods(set, backup, hooks.after_snapshot.as_ref(), plan)? => "Resumed",
-        _ => "Resuming",
+        Phase::Preparing if !run_in_pods(set, backup, hooks.before_snapshot.as_ref(), plan)? => Phase::Preparing,
+        Phase::Preparing | Phase::Copying => Phase::Copying,
+        _ if run_in_pods(set, backup, hooks.after_snapshot.as_ref(), plan)? => Phase::Resumed,
+        _ => Phase::Resuming,
     })
 }
 

@@ -6,6 +6,9 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use stead_api::{Key, Object};
 use stead_kinds::cronjob::schedule::Schedule;
+use stead_kinds::stead::Phase;
+use stead_kinds::stead::repository::{BackupRepository, Mode};
+use stead_kinds::stead::set_backup::SetBackup;
 use stead_store::Snapshot;
 
 use crate::facts::names::{NAMESPACE, REPOSITORY, SET_BACKUP};
@@ -32,71 +35,76 @@ pub const CONTROLLER: Controller = Controller {
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Chore {
+pub enum Operation {
     Open,
     BackUp,
     Check,
 }
 
-/// What is due next, and when. Times that were missed count once.
-pub fn next_chore(snapshot: &Snapshot, repository: &Object) -> (Timestamp, Chore) {
-    let value = repository.value();
-    let (spec, status) = (&value["spec"], &value["status"]);
-    let last = |field: &str| {
-        status[field]
-            .as_str()
-            .and_then(|text| text.parse().ok())
-            .or(repository.meta.creation_timestamp)
-            .unwrap_or_default()
-    };
-    if status["observedGeneration"] != repository.meta.generation {
-        return (Timestamp::MIN, Chore::Open);
-    } else if status["openError"].is_string() {
-        return (facts::after(last("lastOpenTime"), OPEN_AGAIN_SECONDS), Chore::Open);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Due {
+    pub at: Timestamp,
+    pub operation: Operation,
+}
+
+/// The operation that is due next. Times that were missed count once.
+pub fn next_due(snapshot: &Snapshot, repository: &Object) -> Due {
+    let BackupRepository { spec, status } = BackupRepository::of(repository);
+    if status.observed_generation != Some(repository.meta.generation) {
+        return Due { at: Timestamp::MIN, operation: Operation::Open };
     }
-    let open = (facts::after(last("lastOpenTime"), OPEN_EVERY_SECONDS), Chore::Open);
-    if is_suspended(snapshot, repository) {
-        return open;
+    let created = repository.meta.creation_timestamp.unwrap_or_default();
+    let open_after = if status.open_error.is_some() { OPEN_AGAIN_SECONDS } else { OPEN_EVERY_SECONDS };
+    let last_open = status.last_open_time.unwrap_or(created);
+    let mut due = Due { at: facts::after(last_open, open_after), operation: Operation::Open };
+    if status.open_error.is_some() || is_suspended(snapshot, repository) {
+        return due;
     }
-    let next = |schedule: Option<&str>, field: &str| Schedule::parse(schedule?).ok()?.next(last(field), &TimeZone::UTC);
-    let backup = next(spec["clusterBackups"]["schedule"].as_str(), "lastScheduleTime").map(|at| (at, Chore::BackUp));
-    let usual_check = (spec["access"] != "ReadOnly" || spec["check"].is_object()).then_some(CHECK_DEFAULT);
-    let check = next(spec["check"]["schedule"].as_str().or(usual_check), "lastCheckTime");
-    let repeated_after = if status["checkFailure"].is_string() {
-        Some(CHECK_AGAIN_SECONDS)
-    } else if status["damagedBackups"].is_array() {
-        Some(CHECK_DAMAGED_SECONDS)
-    } else {
+    let next = |schedule: &str, last: Timestamp| Schedule::parse(schedule).ok()?.next(last, &TimeZone::UTC);
+    if let Some(backups) = &spec.cluster_backups
+        && let Some(at) = next(&backups.schedule, status.last_schedule_time.unwrap_or(created))
+    {
+        due = due.min(Due { at, operation: Operation::BackUp });
+    }
+    let last_check = status.last_check_time.unwrap_or(created);
+    let check_schedule = spec.check.as_ref().and_then(|check| check.schedule.as_deref());
+    if (spec.access != Mode::ReadOnly || spec.check.is_some())
+        && let Some(at) = next(check_schedule.unwrap_or(CHECK_DEFAULT), last_check)
+    {
+        due = due.min(Due { at, operation: Operation::Check });
+    }
+    let repeated_after = if status.check_failure.is_some() {
+        CHECK_AGAIN_SECONDS
+    } else if status.damaged_backups.is_some() {
+        CHECK_DAMAGED_SECONDS
+    } else if status.check_error.is_some() {
         // The damaged backups have been forgotten, or an earlier release has taken an outage for damage.
-        status["checkError"].is_string().then_some(0)
+        0
+    } else {
+        return due;
     };
-    let repeated = repeated_after.map(|seconds| facts::after(last("lastCheckTime"), seconds));
-    check.into_iter().chain(repeated).map(|at| (at, Chore::Check)).chain(backup).fold(open, Ord::min)
+    due.min(Due { at: facts::after(last_check, repeated_after), operation: Operation::Check })
 }
 
 pub fn is_suspended(snapshot: &Snapshot, repository: &Object) -> bool {
-    cluster::is_suspended(snapshot, repository) && repository.value()["spec"]["access"] != "ReadOnly"
+    cluster::is_suspended(snapshot, repository) && BackupRepository::of(repository).spec.access != Mode::ReadOnly
 }
 
 /// The errors that have not been followed by a success.
-pub fn trouble(snapshot: &Snapshot, repository: &Object) -> Option<String> {
-    let value = repository.value();
-    let status = &value["status"];
-    if let Some(why) = status["openError"].as_str() {
-        return Some(why.into());
+pub fn errors(snapshot: &Snapshot, repository: &Object) -> Option<String> {
+    let BackupRepository { spec, status } = BackupRepository::of(repository);
+    if status.open_error.is_some() {
+        return status.open_error;
     } else if is_suspended(snapshot, repository) {
         return Some(format!("its schedules are {}", cluster::SUSPENSION));
     }
-    let mut all = vec![
-        ("checkError", "the last check has failed"),
-        ("backupError", "the last backup has failed"),
-        ("checkFailure", "the last check was interrupted, and will be repeated"),
+    let all = [
+        (status.check_error, "the last check has failed"),
+        (status.backup_error, "the last backup has failed"),
+        (status.check_failure, "the last check was interrupted, and will be repeated"),
+        (status.prune_error.filter(|_| spec.access != Mode::ReadOnly), "the last pruning has failed"),
     ];
-    if value["spec"]["access"] != "ReadOnly" {
-        all.push(("pruneError", "the last pruning has failed"));
-    }
-    let found: Vec<String> =
-        all.iter().filter_map(|(field, prefix)| Some(format!("{prefix}: {}", status[*field].as_str()?))).collect();
+    let found: Vec<String> = all.into_iter().filter_map(|(why, prefix)| Some(format!("{prefix}: {}", why?))).collect();
     (!found.is_empty()).then(|| found.join("; "))
 }
 
@@ -106,38 +114,43 @@ pub fn of<'a>(snapshot: &'a Snapshot, user: &Object) -> Result<&'a Arc<Object>, 
     let repository = snapshot
         .find(REPOSITORY, "", name.as_str().unwrap_or_default())
         .ok_or_else(|| format!("backuprepository {name} not found"))?;
-    let value = repository.value();
+    let BackupRepository { spec, status } = BackupRepository::of(repository);
     let home = facts::backup::home_of(snapshot, &user.key.namespace);
-    if value["spec"]["namespaces"].as_array().is_some_and(|all| !all.iter().any(|one| *one == *home)) {
+    if spec.namespaces.is_some_and(|all| !all.iter().any(|one| one == home)) {
         return Err(format!("backuprepository {name} is not for this namespace"));
     }
-    if value["spec"]["access"] == "ReadOnly" && user.key.kind == SET_BACKUP && user.value()["status"]["id"].is_null() {
+    if spec.access == Mode::ReadOnly && user.key.kind == SET_BACKUP && SetBackup::of(user).status.id.is_none() {
         return Err(format!("backuprepository {name} is read-only"));
     }
-    let why = value["status"]["openError"]
-        .as_str()
-        .or(value["status"]["id"].is_null().then_some("it has not been opened yet"));
-    why.map_or(Ok(repository), |why| Err(format!("backuprepository {name}: {why}")))
+    if let Some(why) = status.open_error {
+        return Err(format!("backuprepository {name}: {why}"));
+    }
+    if status.id.is_none() {
+        return Err(format!("backuprepository {name}: it has not been opened yet"));
+    }
+    Ok(repository)
 }
 
 fn reconcile(view: &View, key: &Key) -> Plan {
     let mut plan = Plan::none();
     let Some(repository) = view.at(key).filter(|one| !one.meta.is_deleting()) else { return plan };
-    let (value, (due, _)) = (repository.value(), next_chore(view.snapshot, repository));
-    if due <= view.now {
+    let due = next_due(view.snapshot, repository);
+    if due.at <= view.now {
         plan.transfer(repository);
     }
-    plan.wake(due.max(facts::after(view.now, ASK_EVERY_SECONDS)));
-    let (status, trouble) = (&value["status"], trouble(view.snapshot, repository));
-    let phase = match (status["openError"].is_string(), status["id"].is_string()) {
-        (true, _) => "Unavailable",
-        (false, true) => "Ready",
-        (false, false) => "Pending",
+    plan.wake(due.at.max(facts::after(view.now, ASK_EVERY_SECONDS)));
+    let status = BackupRepository::of(repository).status;
+    let phase = match (&status.open_error, &status.id) {
+        (Some(_), _) => Phase::Unavailable,
+        (None, Some(_)) => Phase::Ready,
+        (None, None) => Phase::Pending,
     };
-    if let Some(why) = trouble.as_ref().filter(|why| status["message"] != ***why) {
+    let errors = errors(view.snapshot, repository);
+    if let Some(why) = &errors
+        && errors != status.message
+    {
         plan.note(Note::warning(key, "RepositoryFailed", why));
     }
-    let message = trouble.or(status["progress"].as_str().map(str::to_owned));
-    super::show(view, repository, value, phase, message, &mut plan);
+    super::show(view, repository, repository.value(), phase, errors.or(status.progress), &mut plan);
     plan
 }

@@ -8,13 +8,14 @@ use stead_api::{Key, LabelSelector, Object};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::persistentvolume::directory::EXCLUDE_FROM_BACKUP;
+use stead_kinds::stead::Phase;
 use stead_store::Event;
 
 use super::contents::mounted_claims;
 use super::{configuration, on_refusal, restore_into, show, stored};
 use crate::controllers::storage::volume::directory;
 use crate::controllers::storage::volume::search::promised;
-use crate::facts::backup::{home_of, is_in_drill, phase};
+use crate::facts::backup::{home_of, is_in_drill};
 use crate::facts::names::{CLAIM, CONFIG_MAP, SECRET, SERVICE, SET_BACKUP, SET_RESTORE, STATEFUL_SET, VOLUME};
 use crate::facts::{self, finalizers, matching};
 use crate::index::links::Link;
@@ -60,16 +61,17 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     }
     let set = view.get(STATEFUL_SET, &key.namespace, &key.name);
     let own_set = set.filter(|set| is_made_by(set, restore));
-    let (phase, is_guarded) = (phase(restore), finalizers::has(restore, CLEAN_UP));
-    let has_begun = own_set.is_some() || phase != "Pending";
-    if is_guarded && (phase != "Pending" || restore.meta.is_deleting()) {
+    let phase = Phase::of(restore);
+    let is_guarded = finalizers::has(restore, CLEAN_UP);
+    let has_begun = own_set.is_some() || phase != Phase::Pending;
+    if is_guarded && (phase != Phase::Pending || restore.meta.is_deleting()) {
         if !has_begun {
             clean_up(view, restore, &mut plan);
         }
         plan.update(SET_RESTORE, finalizers::without(restore, CLEAN_UP));
         return plan;
     }
-    if matches!(&*phase, "Ready" | "Failed") {
+    if matches!(phase, Phase::Ready | Phase::Failed) {
         configuration::discard(view, restore, &mut plan);
         return plan;
     }
@@ -79,7 +81,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     let mut value = restore.value();
     let (next, message) = match own_set {
         Some(set) => progress(view, restore, &set.value()),
-        None if has_begun => ("Failed", Some("the StatefulSet was deleted".into())),
+        None if has_begun => (Phase::Failed, Some("the StatefulSet was deleted".into())),
         None => match create(view, restore) {
             Ok(_) if !is_guarded => {
                 plan.update(SET_RESTORE, finalizers::with(restore, CLEAN_UP));
@@ -90,14 +92,14 @@ fn reconcile(view: &View, key: &Key) -> Plan {
             }
             Ok((_, claims)) => {
                 value["status"]["claims"] = claims;
-                ("Pending", None)
+                (Phase::Pending, None)
             }
             Err(why) => {
                 // Another set of this name may be using them.
                 if set.is_none() {
                     clean_up(view, restore, &mut plan);
                 }
-                ("Pending", Some(why))
+                (Phase::Pending, Some(why))
             }
         },
     };
@@ -106,21 +108,21 @@ fn reconcile(view: &View, key: &Key) -> Plan {
 }
 
 /// The phase and the message of a restore whose set exists.
-fn progress(view: &View, restore: &Object, set: &Value) -> (&'static str, Option<String>) {
+fn progress(view: &View, restore: &Object, set: &Value) -> (Phase, Option<String>) {
     for name in facts::list(&restore.value()["status"]["claims"]).iter().filter_map(Value::as_str) {
         let claim = view.get(CLAIM, &restore.key.namespace, name).filter(|claim| is_made_by(claim, restore));
-        let Some(claim) = claim else { return ("Failed", Some(format!("claim {name} was deleted"))) };
+        let Some(claim) = claim else { return (Phase::Failed, Some(format!("claim {name} was deleted"))) };
         if let Some(why) = promised(view, claim).and_then(|volume| directory::error(volume)) {
-            return ("Restoring", Some(format!("claim {name}: {why}")));
+            return (Phase::Restoring, Some(format!("claim {name}: {why}")));
         }
     }
-    let (ready, wanted) =
-        (set["status"]["readyReplicas"].as_i64().unwrap_or(0), set["spec"]["replicas"].as_i64().unwrap_or(1));
+    let ready = set["status"]["readyReplicas"].as_i64().unwrap_or(0);
+    let wanted = set["spec"]["replicas"].as_i64().unwrap_or(1);
     let mut lines = Vec::from_iter((ready < wanted).then(|| format!("{ready} of {wanted} pods are ready")));
     if let Ok(backup) = backup_of(view, restore) {
         lines.extend(configure(view, restore, &backup["status"], &mut Plan::none()));
     }
-    (if ready >= wanted { "Ready" } else { "Restoring" }, (!lines.is_empty()).then(|| lines.join("; ")))
+    (if ready >= wanted { Phase::Ready } else { Phase::Restoring }, (!lines.is_empty()).then(|| lines.join("; ")))
 }
 
 /// Creates the missing Secrets and ConfigMaps, and returns what is left out.
@@ -132,7 +134,8 @@ fn configure(view: &View, restore: &Object, saved: &Value, plan: &mut Plan) -> V
 
 /// Deletes what a restore has created for a set that will not come. Claims that pods use stay.
 fn clean_up(view: &View, restore: &Object, plan: &mut Plan) {
-    let (namespace, status) = (&restore.key.namespace, &restore.value()["status"]);
+    let namespace = &restore.key.namespace;
+    let status = &restore.value()["status"];
     let claims = facts::list(&status["claims"]).iter().filter_map(|name| view.get(CLAIM, namespace, name.as_str()?));
     let unused = claims.filter(|claim| view.index.scheduling.storage.users_of(&claim.key).next().is_none());
     let made = unused.chain(view.get(SERVICE, namespace, &restore.key.name));
@@ -145,14 +148,17 @@ fn is_made_by(object: &Object, restore: &Object) -> bool {
 
 /// Creates the claims and the Service, then the set, which starts its pods in its usual order. Also returns the names of the claims.
 fn create(view: &View, restore: &Object) -> Result<(Plan, Value), String> {
-    let (namespace, name, wanted) = (&*restore.key.namespace, &*restore.key.name, &restore.value()["spec"]["backup"]);
+    let namespace = &*restore.key.namespace;
+    let name = &*restore.key.name;
+    let wanted = &restore.value()["spec"]["backup"];
     if let Some(why) = (stead_kinds::statefulset::STATEFULSET.name_rule)(name).first() {
         return Err(format!("a StatefulSet cannot have this name: {why}"));
     }
     if view.get(STATEFUL_SET, namespace, name).is_some() {
         return Err(format!("statefulset \"{name}\" already exists"));
     }
-    let (mut plan, backup) = (Plan::none(), backup_of(view, restore)?);
+    let mut plan = Plan::none();
+    let backup = backup_of(view, restore)?;
     let saved = &backup["status"];
     let mut spec = saved["statefulSet"]["spec"].clone();
     if !spec["template"]["metadata"]["labels"].is_object() || !spec["selector"].is_object() {
@@ -219,8 +225,8 @@ fn find_backup(view: &View, restore: &Object) -> Result<Value, String> {
         .get(SET_BACKUP, namespace, wanted.as_str().unwrap_or_default())
         .filter(|backup| !backup.meta.is_deleting())
         .ok_or_else(|| format!("setbackup {wanted} not found"))?;
-    if phase(backup) != "Ready" {
-        return Err(format!("setbackup {wanted} is {}, not Ready", phase(backup)));
+    if Phase::of(backup) != Phase::Ready {
+        return Err(format!("setbackup {wanted} is {}, not Ready", Phase::of(backup)));
     }
     Ok(backup.value())
 }
@@ -254,9 +260,11 @@ fn named_claims<'a>(
     backup: &'a Value,
     spec: &mut Value,
 ) -> Result<Vec<Restored<'a>>, String> {
-    let (set, shared, mut claims) =
-        (&*restore.key.name, &restore.value()["spec"]["sharedClaims"], Vec::<Restored>::new());
-    let (original, is_renamed) = (&backup["status"]["statefulSet"]["spec"], backup["spec"]["statefulSet"] != set);
+    let set = &*restore.key.name;
+    let shared = &restore.value()["spec"]["sharedClaims"];
+    let mut claims = Vec::<Restored>::new();
+    let original = &backup["status"]["statefulSet"]["spec"];
+    let is_renamed = backup["spec"]["statefulSet"] != set;
     let is_mounted = |name: &Value| mounted_claims(original).any(|(_, source)| source["claimName"] == *name);
     if let Some(unknown) = facts::list(shared).iter().find(|name| !is_mounted(name)) {
         return Err(format!("sharedClaims has {unknown}, which the pods do not mount by name"));
@@ -292,7 +300,8 @@ fn name_in(set: &str, volume: &Value) -> String {
 
 /// Whether a claim has to be created. Fails if it would have other data than that of the backup.
 fn is_missing(view: &View, restore: &Object, claim: &Restored) -> Result<bool, String> {
-    let (name, key) = (&claim.name, Key::new(CLAIM, &restore.key.namespace, &claim.name));
+    let name = &claim.name;
+    let key = Key::new(CLAIM, &restore.key.namespace, &claim.name);
     let mut volumes = view.index.scheduling.storage.volumes_for(&key).filter_map(|key| view.at(key));
     let advice =
         if claim.volume["template"].is_null() { "; delete it, or name the original in sharedClaims" } else { "" };

@@ -36,7 +36,9 @@ pub(crate) fn outlives(view: &View, content: &Object, snapshot: &Object) -> bool
 
 /// Gives the contents of a complete backup its id and record, or takes them away, as its spec says.
 pub(super) fn mark(view: &View, backup: &Object, status: &Value, plan: &mut Plan) -> Result<(), String> {
-    let (value, mut status, mut contents) = (backup.value(), status.clone(), Vec::new());
+    let value = backup.value();
+    let mut status = status.clone();
+    let mut contents = Vec::new();
     let id = value["spec"]["retainedFrom"].as_str().unwrap_or(&backup.meta.uid);
     let id = Some(id).filter(|_| value["spec"]["whenNamespaceDeleted"] == "Retain");
     for volume in status["volumes"].as_array_mut().into_iter().flatten() {
@@ -81,7 +83,8 @@ pub(super) fn mark(view: &View, backup: &Object, status: &Value, plan: &mut Plan
 
 /// Gives a new backup the status of the retained one that it names, and snapshots of its contents.
 pub(super) fn adopt(view: &View, backup: &Object, value: &mut Value, plan: &mut Plan) -> Result<(), String> {
-    let (id, namespace) = (value["spec"]["retainedFrom"].as_str().unwrap_or_default(), &*backup.key.namespace);
+    let id = value["spec"]["retainedFrom"].as_str().unwrap_or_default();
+    let namespace = &*backup.key.namespace;
     let all = view.linked(&Link::Retained(id.to_owned()));
     let contents: Vec<_> = all
         .filter(|one| !one.meta.is_deleting() && one.value()["spec"]["volumeSnapshotRef"]["namespace"] == namespace)

@@ -10,9 +10,11 @@ use stead_apiserver::admission::MAY_COPY;
 use stead_json::{Value, json};
 use stead_kinds::cronjob::schedule::Schedule;
 use stead_kinds::defaulting::put;
+use stead_kinds::stead::Phase;
+use stead_kinds::stead::set_backup::DrillPhase;
 
 use super::{API_VERSION, on_refusal, show};
-use crate::facts::backup::{SCHEDULE, phase};
+use crate::facts::backup::SCHEDULE;
 use crate::facts::names::{REPOSITORY, SET_BACKUP};
 use crate::facts::{self, cluster};
 use crate::index::BackupState;
@@ -27,7 +29,9 @@ const ENDS_WITHIN_SECONDS: i64 = 3600;
 const LOOK_AGAIN_SECONDS: i64 = 10;
 
 pub fn reconcile(view: &View, object: &Object) -> Plan {
-    let (mut plan, mut value, key) = (Plan::none(), object.value(), &object.key);
+    let mut plan = Plan::none();
+    let mut value = object.value();
+    let key = &object.key;
     let spec = value["spec"].clone();
     let schedule = Schedule::parse(spec["schedule"].as_str().unwrap_or_default()).ok();
     let Some(schedule) = schedule.filter(|_| !object.meta.is_deleting()) else { return plan };
@@ -37,7 +41,7 @@ pub fn reconcile(view: &View, object: &Object) -> Plan {
             &mut value,
             json!({"type": HEALTHY, "status": "False", "reason": "Suspended", "message": message, "lastTransitionTime": facts::time(view.now)}),
         );
-        show(view, object, value, "Suspended", Some(message), &mut plan);
+        show(view, object, value, Phase::Suspended, Some(message), &mut plan);
         return plan;
     }
     let made = |state| view.index.backups.made_by(object, state);
@@ -47,7 +51,8 @@ pub fn reconcile(view: &View, object: &Object) -> Plan {
     for (backups, kept) in [(made(BackupState::Ready), keep), (made(BackupState::Failed), FAILED_KEPT)] {
         let surplus = backups.len().saturating_sub(kept as usize);
         let drill = &value["status"]["drill"];
-        let unused = backups.take(surplus).filter(|key| drill["phase"] != "Restoring" || drill["backup"] != *key.name);
+        let is_restoring = DrillPhase::of(&value) == Some(DrillPhase::Restoring);
+        let unused = backups.take(surplus).filter(|key| !is_restoring || drill["backup"] != *key.name);
         plan.add_for_each(view, unused.filter_map(|key| view.at(key)), |plan, one| plan.delete(one));
     }
     let states = [BackupState::Unfinished, BackupState::Ready, BackupState::Unavailable, BackupState::Failed];
@@ -93,7 +98,7 @@ pub fn reconcile(view: &View, object: &Object) -> Plan {
     let trouble = health["message"].as_str().filter(|_| health["status"] == "False").map(str::to_owned);
     set_health(&mut value, health);
     let message = trouble.or(unfinished.map(|one| format!("backup {} is not finished", one.name)));
-    show(view, object, value, "Scheduled", message, &mut plan);
+    show(view, object, value, Phase::Scheduled, message, &mut plan);
     plan
 }
 
@@ -114,7 +119,7 @@ fn set_health(schedule: &mut Value, health: Value) {
 }
 
 fn hangs(view: &View, backup: &Object, plan: &mut Plan) -> bool {
-    let seconds = if phase(backup) == "Pending" { BEGINS_WITHIN_SECONDS } else { ENDS_WITHIN_SECONDS };
+    let seconds = if Phase::of(backup) == Phase::Pending { BEGINS_WITHIN_SECONDS } else { ENDS_WITHIN_SECONDS };
     let deadline = facts::after(backup.meta.creation_timestamp.unwrap_or(view.now), seconds);
     if deadline > view.now {
         plan.wake(deadline);
@@ -124,16 +129,16 @@ fn hangs(view: &View, backup: &Object, plan: &mut Plan) -> bool {
 
 /// The condition of a schedule by a backup that hangs, or else by the last one that has ended.
 fn health(view: &View, backup: Option<&Object>) -> Value {
-    let (status, reason) = match backup.map(phase).as_deref() {
+    let (status, reason) = match backup.map(Phase::of) {
         None => ("Unknown", "NoBackupYet"),
-        Some("Ready") => ("True", "BackupReady"),
-        Some("Failed") => ("False", "BackupFailed"),
-        Some("Unavailable") => ("False", "BackupUnavailable"),
+        Some(Phase::Ready) => ("True", "BackupReady"),
+        Some(Phase::Failed) => ("False", "BackupFailed"),
+        Some(Phase::Unavailable) => ("False", "BackupUnavailable"),
         Some(_) => ("False", "BackupOverdue"),
     };
     let message = backup.map(|backup| {
         let why = backup.value()["status"]["message"].as_str().map(|why| format!(": {why}")).unwrap_or_default();
-        format!("backup {} is {}{why}", backup.key.name, phase(backup))
+        format!("backup {} is {}{why}", backup.key.name, Phase::of(backup))
     });
     json!({"type": HEALTHY, "status": status, "reason": reason, "message": message.unwrap_or_default(),
         "lastTransitionTime": facts::time(view.now)})

@@ -19,7 +19,8 @@ const REFUSAL_CHECK_SECONDS: i64 = 2;
 
 /// Creates the snapshots, and notes those that are ready in the status. Returns whether all are.
 pub fn take(view: &View, backup: &Object, status: &mut Value, plan: &mut Plan) -> Result<bool, String> {
-    let (namespace, uid) = (&*backup.key.namespace, &*backup.meta.uid);
+    let namespace = &*backup.key.namespace;
+    let uid = &*backup.meta.uid;
     let started = status["startTime"].as_str().and_then(|text| text.parse::<Timestamp>().ok());
     match facts::after(started.unwrap_or(view.now), SECONDS_MAX) {
         at if at > view.now => plan.wake(at),
@@ -68,7 +69,8 @@ fn take_group<'a>(
     claims: &[&Arc<Object>],
     plan: &mut Plan,
 ) -> Result<Option<Vec<&'a Arc<Object>>>, String> {
-    let (uid, name) = (&*backup.meta.uid, format!("backup-{}", backup.meta.uid));
+    let uid = &*backup.meta.uid;
+    let name = format!("backup-{}", backup.meta.uid);
     let Some(group) = view.get(GROUP_SNAPSHOT, &backup.key.namespace, &name) else {
         for claim in claims.iter().filter(|claim| claim.meta.label(LABEL) != Some(uid)) {
             let mut value = claim.value();
@@ -85,7 +87,8 @@ fn take_group<'a>(
     if group.meta.is_deleting() {
         return Err("its snapshots were deleted".into());
     }
-    let (is_ready, members) = (is_ready(group)?, lookup::controlled(view, SNAPSHOT, group));
+    let is_ready = is_ready(group)?;
+    let members = lookup::controlled(view, SNAPSHOT, group);
     if members.iter().filter(|member| snapshot::bound_content(view, member).is_some()).count() < claims.len() {
         if is_ready {
             return Err(format!("a claim has lost the label {LABEL} before its snapshot was taken"));

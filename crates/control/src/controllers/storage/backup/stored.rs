@@ -6,6 +6,8 @@
 use stead_api::{Key, Object, Quantity};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
+use stead_kinds::stead::Phase;
+use stead_kinds::stead::set_backup::{SetBackup, SetRestore};
 use stead_store::Event;
 
 use super::{contents, repository, show, snapshots};
@@ -63,27 +65,28 @@ pub(super) fn protect(view: &View, object: &Object, plan: &mut Plan) -> bool {
 /// Reconciles a backup whose pods are resumed.
 pub(super) fn sync_backup(view: &View, backup: &Object, plan: &mut Plan) {
     let mut value = backup.value();
-    let text = |field: &str| value["status"][field].as_str().map(str::to_owned);
-    let (error, repository) = (text("repositoryError"), repository::of(view.snapshot, backup));
-    let (phase, message) = if text("id").is_some() {
+    let status = SetBackup::of(backup).status;
+    let error = status.repository_error;
+    let repository = repository::of(view.snapshot, backup);
+    let (phase, message) = if status.id.is_some() {
         let trouble = error.or(repository.err());
         snapshots::discard(view, backup, plan);
         refer_to(&mut value["status"], "SetBackup", &backup.key.name);
         (
-            if trouble.is_some() { "Unavailable" } else { "Ready" },
+            if trouble.is_some() { Phase::Unavailable } else { Phase::Ready },
             trouble.or_else(|| contents::left_out(&value["status"])),
         )
     } else if facts::cluster::is_suspended(view.snapshot, backup) {
-        ("Failed", Some("it was under way in the backup that this cluster is restored from".into()))
+        (Phase::Failed, Some("it was under way in the backup that this cluster is restored from".into()))
     } else if let Some(why) = error.or(repository.err()).or_else(|| snapshots::trouble(view, backup)) {
         plan.note(Note::warning(&backup.key, "BackupFailed", &why));
-        ("Failed", Some(why))
+        (Phase::Failed, Some(why))
     } else {
         plan.transfer(backup);
         plan.wake(facts::after(view.now, repository::ASK_EVERY_SECONDS));
-        ("Uploading", text("progress"))
+        (Phase::Uploading, status.progress)
     };
-    if phase == "Ready" && value["status"]["phase"] == "Uploading" {
+    if phase == Phase::Ready && status.phase == Phase::Uploading {
         plan.note(Note::normal(&backup.key, "BackupReady", "All volumes are in the repository"));
     }
     show(view, backup, value, phase, message, plan);
@@ -92,23 +95,25 @@ pub(super) fn sync_backup(view: &View, backup: &Object, plan: &mut Plan) {
 /// Has the server read the record of a restore's backup. Returns false once the restore has that, or if it needs none.
 pub(super) fn fetch_record(view: &View, restore: &Object, plan: &mut Plan) -> bool {
     let value = restore.value();
-    if !has_repository(&value) || value["status"]["backup"].is_object() {
+    let SetRestore { spec, status } = SetRestore::of(restore);
+    if spec.repository.is_none() || status.backup.is_some() {
         return false;
     }
     let refusal = repository::of(view.snapshot, restore).err();
-    let error = value["status"]["repositoryError"].as_str().map(str::to_owned);
+    let error = status.repository_error;
     if refusal.is_none() {
         plan.transfer(restore);
     }
     // Each attempt derives the repository's key.
     plan.wake(facts::after(view.now, if error.is_some() { 30 } else { repository::ASK_EVERY_SECONDS }));
-    show(view, restore, value, "Pending", refusal.or(error), plan);
+    show(view, restore, value, Phase::Pending, refusal.or(error), plan);
     true
 }
 
 pub fn source_of<'a>(view: &View<'a>, claim: &Object) -> Result<Source<'a>, String> {
     let object = restored_from(claim).and_then(|key| view.at(&key)).ok_or("the data source does not exist")?;
-    let (backup, name) = (backup_in(object), claim.meta.annotation(RESTORED_CLAIM).unwrap_or(&claim.key.name));
+    let backup = backup_in(object);
+    let name = claim.meta.annotation(RESTORED_CLAIM).unwrap_or(&claim.key.name);
     let id = backup["status"]["id"].as_str().ok_or("the data source is in no repository")?;
     let repository = repository::of(view.snapshot, object)?;
     let volume = facts::list(&backup["status"]["volumes"]).iter().find(|volume| volume["claim"] == name);

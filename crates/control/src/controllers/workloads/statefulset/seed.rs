@@ -9,6 +9,7 @@ use std::sync::Arc;
 use stead_api::Object;
 use stead_json::{Value, json};
 use stead_kinds::statefulset::options::LostVolume;
+use stead_kinds::stead::Phase;
 
 use super::pods::Pods;
 use super::set::{Set, note};
@@ -113,10 +114,13 @@ fn copy_of(set: &Set, ordinal: i64, source: Option<i64>, plan: &mut Plan) -> Opt
         return None;
     };
     let (status, again) = (&seed.value()["status"], facts::after(seed.meta.creation_timestamp?, RETRY_SECONDS));
-    match status["phase"].as_str().filter(|_| !seed.meta.is_deleting())? {
-        "Ready" => return Some(facts::list(&status["volumes"]).to_vec()),
-        "Failed" | "Unavailable" if again <= set.view.now => plan.delete(seed),
-        "Failed" | "Unavailable" => {
+    if seed.meta.is_deleting() {
+        return None;
+    }
+    match Phase::of(seed) {
+        Phase::Ready => return Some(facts::list(&status["volumes"]).to_vec()),
+        Phase::Failed | Phase::Unavailable if again <= set.view.now => plan.delete(seed),
+        Phase::Failed | Phase::Unavailable => {
             plan.note(note(set, false, "FailedSeeding", status["message"].as_str().unwrap_or_default().into()));
             plan.wake(again);
         }
