@@ -65,7 +65,7 @@ impl Host {
         let sandbox = sandbox.ok_or_else(|| fault(Reason::NotFound, format!("pod {} has no sandbox", key.pod)))?;
         let lock = self.claim_name(key)?;
         let dir = self.paths.container(key);
-        let _change = self.gate.enter();
+        let _change = self.enter_gate(&key.pod);
         let result = fs::create_dir_all(&dir)
             .map_err(|e| fault(Reason::CreateContainerError, e))
             .and_then(|()| self.prepare(spec, &sandbox, &dir))

@@ -107,7 +107,7 @@ impl Host {
         let known =
             known.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "container not found or not running"))?;
         // While a volume is copied, containers stand still for a moment.
-        drop(self.gate.enter());
+        drop(self.enter_gate(&key.pod));
         if self.is_paused(key) {
             // The command would stand still, too.
             return Err(io::Error::other("cannot exec in a paused container; `stead unpause` lets it go on"));

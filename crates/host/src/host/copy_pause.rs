@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use stead_node::action::ContainerRef;
 
-use super::gate::Closed;
+use super::gate::{Change, Closed};
 use crate::copy::{Copies, Writers};
 use crate::mount::loop_device;
 use crate::shim::thaw::Guard;
@@ -20,7 +20,7 @@ use crate::{Host, record};
 /// Beside the volumes: the cgroups that are frozen for a copy. The gate lets a node have one pause at a time.
 const RECORD: &str = "pause.frozen";
 
-/// Containers that stand still until this is dropped. Others of their nodes can neither start nor stop meanwhile.
+/// The containers of some volumes, which neither start nor stop until this is dropped, and can be frozen meanwhile.
 pub struct CopyPause<'a> {
     nodes: Vec<NodePause<'a>>,
     begin: Instant,
@@ -36,17 +36,32 @@ struct NodePause<'a> {
 }
 
 impl<'a> CopyPause<'a> {
-    /// Pauses the pods that use these directories. The hosts have to be in the order of their names, or two pauses wait for each other.
+    /// Pauses the pods that use these directories.
     pub fn begin(hosts: impl IntoIterator<Item = &'a Host>, directories: &[PathBuf]) -> io::Result<CopyPause<'a>> {
+        let mut pause = CopyPause::close_gates(hosts, directories)?;
+        pause.freeze()?;
+        Ok(pause)
+    }
+
+    /// Does all that may take long, while the pods still run. The hosts have to be in the order of their names, or two
+    /// pauses wait for each other.
+    pub fn close_gates(
+        hosts: impl IntoIterator<Item = &'a Host>,
+        directories: &[PathBuf],
+    ) -> io::Result<CopyPause<'a>> {
         let nodes = hosts.into_iter().map(|host| NodePause::prepare(host, directories)).collect::<io::Result<_>>()?;
-        let pause = CopyPause { nodes, begin: Instant::now() };
-        for (host, container) in pause.users() {
+        Ok(CopyPause { nodes, begin: Instant::now() })
+    }
+
+    pub fn freeze(&mut self) -> io::Result<()> {
+        self.begin = Instant::now();
+        for (host, container) in self.users() {
             match host.cgroups.freeze(&host.container_group(container)) {
                 Err(error) if !host.has_ended(container) => return Err(error),
                 _ => {}
             }
         }
-        Ok(pause)
+        Ok(())
     }
 
     /// Makes the last pass and ends the pause. Returns how long pods have stood still.
@@ -71,7 +86,7 @@ impl<'a> CopyPause<'a> {
 
 impl<'a> NodePause<'a> {
     fn prepare(host: &'a Host, directories: &[PathBuf]) -> io::Result<NodePause<'a>> {
-        let _closed = host.gate.close()?;
+        let _closed = host.gate.close(directories)?;
         let users = host.users_of(directories)?;
         let groups = users.iter().filter(|user| !host.is_paused(user)).map(|user| host.container_group(user)).collect();
         let mut pause = NodePause { host, users, groups, guard: None, _closed };
@@ -101,6 +116,14 @@ impl Drop for NodePause<'_> {
 }
 
 impl Host {
+    /// Waits until no copy needs the containers of this pod as they are.
+    pub(crate) fn enter_gate(&self, pod: &str) -> Change<'_> {
+        match self.volumes_of(pod) {
+            Ok(places) => self.gate.enter_for(places.into_values().collect()),
+            Err(_) => self.gate.enter(),
+        }
+    }
+
     /// The running containers of pods that have mounted one of these directories or something in it.
     pub(crate) fn users_of(&self, directories: &[PathBuf]) -> io::Result<Vec<ContainerRef>> {
         let state = self.inner.state();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
@@ -16,6 +16,21 @@ use crate::{CopyPause, Host, archive, mount, record};
 
 /// The name of a directory in the archive that takes it to another machine.
 const SENT: &str = "volume";
+/// How long the copy of a volume waits for a container of that volume to start.
+const SLOW_START_TIMEOUT: Duration = Duration::from_secs(300);
+
+fn catch_up_and_pause<'a>(hosts: &[&'a Host], copies: &mut Copies) -> io::Result<CopyPause<'a>> {
+    copies.catch_up()?;
+    let deadline = Instant::now() + SLOW_START_TIMEOUT;
+    loop {
+        match CopyPause::begin(hosts.iter().copied(), &copies.sources()) {
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy && Instant::now() < deadline => {
+                copies.catch_up()?
+            }
+            outcome => return outcome,
+        }
+    }
+}
 
 impl Host {
     /// Tells the nodes of a process about each other, because they share volumes and copy each other's snapshots.
@@ -83,8 +98,7 @@ impl Host {
                 mount::make_persistent_directory(from)?;
             }
             copies.add(from, to)?;
-            copies.catch_up()?;
-            let paused = CopyPause::begin(hosts.iter().copied(), &copies.sources())?.settle(&mut copies)?;
+            let paused = catch_up_and_pause(&hosts, &mut copies)?.settle(&mut copies)?;
             let made = copies.finish()?.remove(to).unwrap_or_default();
             Ok(CopiedDirectory { files: made.files, bytes: made.bytes, took: begin.elapsed(), paused })
         };
@@ -158,7 +172,7 @@ impl Host {
         let path = self.volume_path(name)?;
         // Deletions take the lock before they enter the gate, so the order has to be the same here.
         let mut store = self.lock_volumes()?;
-        let _closed = self.gate.close()?;
+        let _closed = self.gate.close(std::slice::from_ref(&path))?;
         if self.has_containers_on(name)? {
             return Err(io::Error::other("a container still runs on it"));
         }

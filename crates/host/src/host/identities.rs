@@ -156,7 +156,7 @@ impl Store<'_> {
         if aside != path {
             record::remove_all(&aside)?;
         }
-        let change = self.host.gate.enter();
+        let change = self.host.gate.enter_for(vec![path.to_owned()]);
         if fs::rename(path, &aside).is_err() {
             // The disk is too full for a rename. What a crash leaves of the directory must not pass for a whole copy.
             forget(&self.volumes, name_of(path))?;

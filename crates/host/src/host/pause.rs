@@ -65,7 +65,7 @@ impl Host {
 
     /// Lets a container follow what it is about to be told.
     pub(crate) fn wake(&self, known: &TrackedContainer) {
-        let _change = self.gate.enter();
+        let _change = self.enter_gate(&known.record.key().pod);
         // Whatever fails here shows in what follows.
         let _ = self.cgroups.thaw(&self.container_group(&known.record.key()));
     }
