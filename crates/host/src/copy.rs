@@ -14,6 +14,7 @@ mod mirror;
 mod receive;
 mod send;
 mod stamps;
+mod survey;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -35,6 +36,7 @@ use self::mirror::{Mirror, Pass};
 pub use self::receive::receive;
 pub use self::send::Sender;
 pub use self::stamps::{Original, Stamps, Uncopied};
+pub use self::survey::survey;
 use self::target::Local;
 pub use self::writers::Writers;
 pub use crate::sys::begin_write_back;
@@ -215,7 +217,8 @@ pub fn fill(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Moves everything of a directory into its parent, which takes its attributes, too. For a parent that is a mount point.
 pub fn move_up(inner: &Path) -> io::Result<()> {
-    let (outer, stat) = (inner.parent().ok_or(io::ErrorKind::InvalidInput)?, rustix::fs::stat(inner)?);
+    let outer = inner.parent().ok_or(io::ErrorKind::InvalidInput)?;
+    let stat = rustix::fs::stat(inner)?;
     for entry in fs::read_dir(inner)?.collect::<io::Result<Vec<_>>>()? {
         fs::rename(entry.path(), outer.join(entry.file_name()))?;
     }

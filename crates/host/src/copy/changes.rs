@@ -90,7 +90,9 @@ impl Watch {
 
 /// Empties the queue. `None` if events are missing.
 fn read_events(group: &OwnedFd) -> Option<HashSet<Handle>> {
-    let (mut handles, mut is_complete, mut buffer) = (HashSet::new(), true, vec![0; 64 << 10]);
+    let mut handles = HashSet::new();
+    let mut is_complete = true;
+    let mut buffer = vec![0; 64 << 10];
     for _ in 0..READS_MAX {
         match rustix::io::read(group, &mut buffer[..]) {
             Ok(length) => is_complete &= parse(&buffer[..length], &mut handles).is_some(),

@@ -27,10 +27,12 @@ pub fn reflink(from: &File, to: &File) -> rustix::io::Result<()> {
 
 /// Copies a file's data and holes. Only what differs is written.
 pub fn contents(from: &File, to: &File, room: &mut Room) -> io::Result<()> {
-    let (size, old_size) = (from.metadata()?.len(), to.metadata()?.len());
+    let size = from.metadata()?.len();
+    let old_size = to.metadata()?.len();
     to.set_len(size)?;
     let buffer = |size: u64| vec![0; usize::try_from(size).map_or(CHUNK_BYTES, |size| size.min(CHUNK_BYTES))];
-    let (mut wanted, mut found) = (buffer(size), buffer(if old_size == 0 { 0 } else { size }));
+    let mut wanted = buffer(size);
+    let mut found = buffer(if old_size == 0 { 0 } else { size });
     let mut at = 0;
     while at < size {
         let data = next_data(from, at, size)?;

@@ -81,7 +81,8 @@ impl Mirror {
     }
 
     pub fn stamps(&self, from: &Path) -> Stamps {
-        let (mut stamps, mut left) = (Stamps::new(from), vec![(PathBuf::new(), &self.root)]);
+        let mut stamps = Stamps::new(from);
+        let mut left = vec![(PathBuf::new(), &self.root)];
         while let Some((path, entry)) = left.pop() {
             left.extend(
                 entry.children.iter().map(|child| (path.join(OsStr::from_bytes(child.name.to_bytes())), child)),
@@ -99,7 +100,8 @@ impl Mirror {
     }
 
     pub fn copied(&self) -> Copied {
-        let (mut copied, mut left) = (Copied::default(), vec![&self.root]);
+        let mut copied = Copied::default();
+        let mut left = vec![&self.root];
         while let Some(entry) = left.pop() {
             left.extend(&entry.children);
             if let Some(source) = entry.source.filter(|source| source.kind != FileType::Directory) {
@@ -228,7 +230,8 @@ impl Walk<'_> {
         let Some(stat) = unless_gone(rustix::fs::statat(parent, &entry.name, AtFlags::SYMLINK_NOFOLLOW))? else {
             return Ok(false);
         };
-        let (inode, kind) = (Inode::of(&stat), FileType::from_raw_mode(stat.st_mode));
+        let inode = Inode::of(&stat);
+        let kind = FileType::from_raw_mode(stat.st_mode);
         if entry.source.is_some_and(|source| (source.inode, source.kind) != (inode, kind)) {
             forget(entry, self.target, to)?;
         }

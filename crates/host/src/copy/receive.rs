@@ -48,8 +48,11 @@ pub enum Step {
 
 /// Returns when the pass is on disk.
 pub fn receive(to: &Path, mut input: impl BufRead) -> io::Result<()> {
-    let (root, mut target) = (File::open(to)?, Local::new(None, to)?);
-    let (mut line, mut block, mut open) = (Vec::new(), vec![0; BLOCK_BYTES as usize], None::<File>);
+    let root = File::open(to)?;
+    let mut target = Local::new(None, to)?;
+    let mut line = Vec::new();
+    let mut block = vec![0; BLOCK_BYTES as usize];
+    let mut open = None::<File>;
     let place = |path: &OsStr| Place::below(&root, Path::new(path));
     loop {
         line.clear();
@@ -103,8 +106,8 @@ struct Place {
 impl Place {
     fn below(root: &File, inner: &Path) -> io::Result<Place> {
         let (parent, name) = inner.parent().zip(inner.file_name()).ok_or_else(malformed)?;
-        let (flags, resolve) =
-            (OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS);
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
         let parent = rustix::fs::openat2(root, Path::new(".").join(parent), flags, Mode::empty(), resolve)?;
         Ok(Place { path: PathBuf::from(format!("/proc/self/fd/{}", parent.as_raw_fd())).join(name), _parent: parent })
     }

@@ -4,29 +4,39 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
-use std::io::{self, Write};
-use std::os::unix::fs::FileExt;
+use std::io::{self, BufRead, Read, Write};
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
-use twox_hash::XxHash3_128;
 
 use super::changes::Watch;
-use super::file::{Attributes, next_data};
+use super::file::Attributes;
 use super::mirror::{Mirror, Pass};
 use super::receive::{BLOCK_BYTES, Step};
+use super::survey::{Block, Finding, read_blocks, write_line};
 use super::target::{New, Target};
 use super::{UNSETTLED, Writers, sync_file_systems};
 
-/// The offsets and digests of a file's blocks with data, in order.
-type Blocks = Vec<(u64, [u8; 16])>;
+/// A line of a survey has at most one path.
+const FINDING_BYTES_MAX: u64 = 1 << 20;
+/// A survey of this size describes about 3 TiB.
+const SURVEY_BYTES_MAX: u64 = 4 << 30;
 
 pub struct Sender {
     from: PathBuf,
     mirror: Mirror,
     watch: Watch,
-    sent: BTreeMap<PathBuf, Blocks>,
+    /// The blocks that the other machine has of each file, in order.
+    sent: BTreeMap<PathBuf, Vec<Block>>,
+    /// What an interrupted copy has left there, until a pass has kept or removed it.
+    leftovers: BTreeMap<PathBuf, Leftover>,
     seed: u64,
+}
+
+#[derive(PartialEq)]
+enum Leftover {
+    Directory,
+    File,
 }
 
 impl Sender {
@@ -38,21 +48,56 @@ impl Sender {
             mirror: Mirror::default(),
             watch,
             sent: BTreeMap::new(),
+            leftovers: BTreeMap::new(),
             seed: RandomState::new().hash_one(from),
+        }
+    }
+
+    /// Reads the output of [`super::survey()`], before the first pass.
+    pub fn resume(&mut self, input: impl BufRead) -> io::Result<()> {
+        let mut input = input.take(SURVEY_BYTES_MAX);
+        let mut line = Vec::new();
+        let mut file = PathBuf::new();
+        loop {
+            line.clear();
+            input.by_ref().take(FINDING_BYTES_MAX).read_until(b'\n', &mut line)?;
+            match serde_json::from_slice(&line)? {
+                Finding::Directory(path) => {
+                    self.leftovers.insert(path.into(), Leftover::Directory);
+                }
+                Finding::File(path) => {
+                    file = path.into();
+                    self.leftovers.insert(file.clone(), Leftover::File);
+                }
+                Finding::Block(block) => {
+                    self.sent.entry(file.clone()).or_default().push(block);
+                }
+                Finding::End { seed } => {
+                    self.seed = seed;
+                    return Ok(());
+                }
+            }
         }
     }
 
     /// Writes what has changed since the last pass, for one call of [`super::receive`]. During the last pass nobody may have a file open.
     /// After an error the sender is of no use.
     pub fn pass(&mut self, out: &mut dyn Write, is_last: bool) -> io::Result<()> {
-        let (settled_before, mut writers) = (Timestamp::now() - UNSETTLED, Writers::default());
+        let settled_before = Timestamp::now() - UNSETTLED;
+        let mut writers = Writers::default();
         if !is_last {
             // A write to a mapped page changes the file's time only if the page was clean.
             sync_file_systems([self.from.clone()])?;
         }
         writers.add_file(&self.from.join(crate::mount::loop_device::FILE));
         let pass = Pass { changes: &self.watch.take(), writers: &writers, settled_before };
-        let mut remote = Remote { out, sent: &mut self.sent, seed: self.seed, block: vec![0; BLOCK_BYTES as usize] };
+        let mut remote = Remote {
+            out,
+            sent: &mut self.sent,
+            leftovers: &mut self.leftovers,
+            seed: self.seed,
+            block: vec![0; BLOCK_BYTES as usize],
+        };
         self.mirror.update(&self.from, (&mut remote, Path::new("")), &pass)?;
         if !self.mirror.is_of(&self.from) {
             return Err(super::missing(&self.from));
@@ -63,27 +108,42 @@ impl Sender {
 
 struct Remote<'a> {
     out: &'a mut dyn Write,
-    sent: &'a mut BTreeMap<PathBuf, Blocks>,
+    sent: &'a mut BTreeMap<PathBuf, Vec<Block>>,
+    leftovers: &'a mut BTreeMap<PathBuf, Leftover>,
     seed: u64,
     block: Vec<u8>,
 }
 
+/// The first key that is this path or below it.
+fn first_below<T>(map: &BTreeMap<PathBuf, T>, path: &Path) -> Option<PathBuf> {
+    let (first, _) = map.range(path.to_owned()..).next()?;
+    first.starts_with(path).then(|| first.clone())
+}
+
+fn remove_below<T>(map: &mut BTreeMap<PathBuf, T>, path: &Path) {
+    while let Some(first) = first_below(map, path) {
+        map.remove(&first);
+    }
+}
+
 impl Remote<'_> {
     fn send(&mut self, step: &Step) -> io::Result<()> {
-        self.out.write_all(&serde_json::to_vec(step)?).and_then(|()| self.out.write_all(b"\n"))
+        write_line(self.out, step)
     }
 
     /// Sends a step after which nothing is known of the files at or below a path.
     fn replace(&mut self, path: &Path, step: &Step) -> io::Result<()> {
-        let known = self.sent.range(path.to_owned()..).map(|(known, _)| known);
-        let below: Vec<PathBuf> = known.take_while(|known| known.starts_with(path)).cloned().collect();
-        below.iter().for_each(|known| drop(self.sent.remove(known)));
+        remove_below(self.sent, path);
+        remove_below(self.leftovers, path);
         self.send(step)
     }
 }
 
 impl Target for Remote<'_> {
     fn create(&mut self, path: &Path, new: New) -> io::Result<()> {
+        if matches!(new, New::Directory) && self.leftovers.remove(path) == Some(Leftover::Directory) {
+            return Ok(());
+        }
         self.replace(path, &Step::Create(path.into(), new))
     }
 
@@ -96,30 +156,34 @@ impl Target for Remote<'_> {
     }
 
     fn attributes(&mut self, path: &Path, attributes: Attributes) -> io::Result<()> {
+        // A directory gets its attributes after all its entries, so the source lacks what is still left over in it.
+        while let Some(stale) = first_below(self.leftovers, path) {
+            self.remove(&stale)?;
+        }
         self.send(&Step::Attributes(path.into(), attributes))
     }
 
     fn contents(&mut self, from: &File, path: &Path) -> io::Result<()> {
-        let (size, before) = (from.metadata()?.len(), self.sent.remove(path));
-        self.send(&Step::Open { path: path.into(), size, is_new: before.is_none() })?;
-        let (before, mut now, mut next) = (before.unwrap_or_default(), Blocks::new(), 0);
-        while let Some(data) = Some(next_data(from, next, size)?).filter(|data| !data.is_empty()) {
-            for offset in (data.start / BLOCK_BYTES * BLOCK_BYTES..data.end).step_by(BLOCK_BYTES as usize) {
-                let length = from.read_at(&mut self.block[..BLOCK_BYTES.min(size - offset) as usize], offset)?;
-                let block = (offset, XxHash3_128::oneshot_with_seed(self.seed, &self.block[..length]).to_le_bytes());
-                if before.binary_search(&block).is_err() {
-                    self.send(&Step::Write { offset, length })?;
-                    self.out.write_all(&self.block[..length])?;
-                }
-                now.push(block);
-            }
-            next = data.end.next_multiple_of(BLOCK_BYTES);
+        if self.leftovers.remove(path) == Some(Leftover::Directory) {
+            self.remove(path)?;
         }
-        for (offset, _) in before
-            .iter()
-            .filter(|(offset, _)| *offset < size && now.binary_search_by_key(offset, |block| block.0).is_err())
-        {
-            self.send(&Step::Hole { offset: *offset })?;
+        let size = from.metadata()?.len();
+        let before = self.sent.remove(path);
+        self.send(&Step::Open { path: path.into(), size, is_new: before.is_none() })?;
+        let before = before.unwrap_or_default();
+        let mut now = Vec::new();
+        read_blocks(from, size, self.seed, &mut self.block, |block, data| {
+            if before.binary_search(&block).is_err() {
+                write_line(self.out, &Step::Write { offset: block.offset, length: data.len() })?;
+                self.out.write_all(data)?;
+            }
+            now.push(block);
+            Ok(())
+        })?;
+        for Block { offset, .. } in before {
+            if offset < size && now.binary_search_by_key(&offset, |block| block.offset).is_err() {
+                self.send(&Step::Hole { offset })?;
+            }
         }
         now.shrink_to_fit();
         self.sent.insert(path.to_owned(), now);

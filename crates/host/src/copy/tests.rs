@@ -201,3 +201,34 @@ fn a_copy_does_without_stored_files_for_as_long_as_they_stay_the_same() {
     shell(&from, "echo new > d/same");
     assert!(opened.read(&mut [0; 4]).is_err() && open().is_err());
 }
+
+#[test]
+fn a_new_sender_goes_on_wherever_the_stream_was_cut() {
+    let files = "mkdir -p a/in b; echo 1 > a/in/x; echo 2 > b/y; echo 3 > c; ln c d; ln -s c e; echo 4 > f; \
+        setfattr -n trusted.note -v old f; head -c 2M /dev/urandom > large; ln large same; seq 99999 > tail";
+    let changes = "rm -r a b/y d e; echo file > a; echo apart > d; echo plain > e; rm c; mkdir c; \
+        setfattr -x trusted.note f; fallocate -p -l 128K tail; truncate -s 128K tail";
+    for percent in [0, 10, 50, 90, 100] {
+        let scratch = Scratch::new("copy-resume");
+        let from = scratch.path().join("from");
+        let to = scratch.path().join("to");
+        shell(scratch.path(), "mkdir from to");
+        shell(&from, files);
+        let mut first = Vec::new();
+        Sender::new(&from).pass(&mut first, true).unwrap();
+        first.truncate(first.len() * percent / 100);
+        assert_eq!(receive(&to, &first[..]).is_ok(), percent == 100);
+        shell(&from, changes);
+
+        let mut found = Vec::new();
+        survey(&to, &mut found).unwrap();
+        let mut sender = Sender::new(&from);
+        sender.resume(&found[..]).unwrap();
+        let mut second = Vec::new();
+        sender.pass(&mut second, true).unwrap();
+        receive(&to, &second[..]).unwrap();
+        assert_eq!(shell(&from, DESCRIBE), shell(&to, DESCRIBE), "{percent} %");
+        let missing = (2_usize << 20).saturating_sub(first.len());
+        assert!(second.len() < missing + (100 << 10), "{percent} %: {} bytes for {missing}", second.len());
+    }
+}
