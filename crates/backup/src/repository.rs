@@ -24,8 +24,8 @@ pub fn url_in(argument: &Path) -> Option<&str> {
 
 pub fn during<T>(what: &str, work: impl FnOnce(Watcher) -> Result<T>) -> Result<T> {
     stead_cli::progress::during(what, |shown| {
-        work(&mut |[done, all]| {
-            shown.set(done, all);
+        work(&mut |progress| {
+            shown.set(progress.done, progress.total);
             Ok(())
         })
     })

@@ -14,13 +14,13 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, bail, ensure};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+pub use stead_kinds::stead::job::Progress;
 
 const PULSE: Duration = Duration::from_millis(500);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// Enough for the objects of 50,000 volumes.
 const FRAME_BYTES_MAX: usize = 256 << 20;
 const FRAMES_QUEUED_MAX: usize = 4;
-const ENDED: &str = "the connection has ended";
 
 const MESSAGE: u8 = 0;
 const DATA: u8 = 1;
@@ -32,27 +32,38 @@ pub enum Frame {
     Data(Vec<u8>),
 }
 
-/// Bytes done, and bytes in all.
-pub type Progress = [u64; 2];
-
 /// Gets the progress of a call now and then. An error gives the call up.
 pub type Watcher<'a> = &'a mut dyn FnMut(Progress) -> Result<()>;
 
 #[derive(Debug, Default)]
-pub struct Meter([AtomicU64; 2]);
+pub struct Meter {
+    done: AtomicU64,
+    total: AtomicU64,
+}
 
 impl Meter {
     pub fn set(&self, progress: Progress) {
-        self.0.iter().zip(progress).for_each(|(own, bytes)| own.store(bytes, Ordering::Relaxed));
+        self.done.store(progress.done, Ordering::Relaxed);
+        self.total.store(progress.total, Ordering::Relaxed);
+    }
+
+    /// Begins to count work of so many bytes.
+    pub fn start(&self, total: u64) {
+        self.set(Progress { done: 0, total });
     }
 
     pub fn add(&self, bytes: u64) {
-        self.0[0].fetch_add(bytes, Ordering::Relaxed);
+        self.done.fetch_add(bytes, Ordering::Relaxed);
     }
 
     pub fn get(&self) -> Progress {
-        self.0.each_ref().map(|bytes| bytes.load(Ordering::Relaxed))
+        Progress { done: self.done.load(Ordering::Relaxed), total: self.total.load(Ordering::Relaxed) }
     }
+}
+
+/// Callers tell a lost peer from other errors by the kind of this one.
+fn ended() -> io::Error {
+    io::Error::new(io::ErrorKind::ConnectionAborted, "the connection has ended")
 }
 
 /// Dropping this closes the connection.
@@ -83,13 +94,14 @@ impl Channel {
         };
         let (sender, frames) = sync_channel(FRAMES_QUEUED_MAX);
         let channel = Channel { shared: Arc::new(shared), frames };
-        let (reader, pulse) = (Arc::clone(&channel.shared), Arc::clone(&channel.shared));
+        let reader = Arc::clone(&channel.shared);
+        let pulse = Arc::clone(&channel.shared);
         std::thread::Builder::new().name("channel".into()).spawn(move || {
             let _ = reader.read_frames(&sender);
             reader.close();
         })?;
         std::thread::Builder::new().name("channel-pulse".into()).spawn(move || {
-            while pulse.write(PROGRESS, pulse.own.get().map(u64::to_be_bytes).as_flattened()).is_ok() {
+            while pulse.write_progress().is_ok() {
                 std::thread::sleep(PULSE);
             }
         })?;
@@ -108,7 +120,12 @@ impl Channel {
     /// A [`Watcher`] that tells the peer, and fails once that is gone.
     pub fn report(&self, progress: Progress) -> Result<()> {
         self.meter().set(progress);
-        ensure!(!self.shared.is_closed.load(Ordering::Relaxed), ENDED);
+        self.require_peer()
+    }
+
+    /// Fails once the peer is gone.
+    pub fn require_peer(&self) -> Result<()> {
+        ensure!(!self.shared.is_closed.load(Ordering::Relaxed), ended());
         Ok(())
     }
 
@@ -128,13 +145,13 @@ impl Channel {
     /// `None` if nothing has come in this time.
     pub fn frame_within(&self, wait: Duration) -> Result<Option<Frame>> {
         match self.frames.recv_timeout(wait) {
-            Err(RecvTimeoutError::Disconnected) => bail!(ENDED),
+            Err(RecvTimeoutError::Disconnected) => bail!(ended()),
             frame => Ok(frame.ok()),
         }
     }
 
     pub fn frame(&self) -> Result<Frame> {
-        self.frames.recv().map_err(|_| anyhow!(ENDED))
+        self.frames.recv().map_err(|_| anyhow!(ended()))
     }
 
     /// Waits for the next frame, and tells the watcher of the peer's progress meanwhile.
@@ -178,20 +195,23 @@ impl Frame {
 }
 
 impl Shared {
+    fn write_progress(&self) -> io::Result<()> {
+        let Progress { done, total } = self.own.get();
+        self.write(PROGRESS, [done.to_be_bytes(), total.to_be_bytes()].as_flattened())
+    }
+
     fn write(&self, kind: u8, content: &[u8]) -> io::Result<()> {
         if content.len() > FRAME_BYTES_MAX {
             return Err(io::Error::other(format!("a message has more than {} MiB", FRAME_BYTES_MAX >> 20)));
         }
         let _turn = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let head = [&[kind][..], &(content.len() as u32).to_be_bytes()].concat();
-        [&head[..], content]
-            .iter()
-            .try_for_each(|part| (&self.socket).write_all(part))
-            .map_err(|_| io::Error::other(ENDED))
+        [&head[..], content].iter().try_for_each(|part| (&self.socket).write_all(part)).map_err(|_| ended())
     }
 
     fn read_frames(&self, frames: &SyncSender<Frame>) -> Result<()> {
-        let (mut socket, mut head) = (BufReader::new(&self.socket), [0; 5]);
+        let mut socket = BufReader::new(&self.socket);
+        let mut head = [0; 5];
         loop {
             socket.read_exact(&mut head)?;
             let [kind, length @ ..] = head;
@@ -200,7 +220,9 @@ impl Shared {
             let mut content = vec![0; length];
             socket.read_exact(&mut content)?;
             match (kind, content.as_chunks()) {
-                (PROGRESS, (&[done, all], [])) => self.theirs.set([done, all].map(u64::from_be_bytes)),
+                (PROGRESS, (&[done, total], [])) => {
+                    self.theirs.set(Progress { done: u64::from_be_bytes(done), total: u64::from_be_bytes(total) })
+                }
                 (MESSAGE, _) => frames.send(Frame::Message(content))?,
                 (DATA, _) => frames.send(Frame::Data(content))?,
                 _ => bail!("the frame is malformed"),
@@ -222,7 +244,7 @@ struct Data<'a> {
 impl Read for Data<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.rest.position() == self.rest.get_ref().len() as u64 && !buffer.is_empty() {
-            let Ok(Frame::Data(data)) = self.channel.frame() else { return Err(io::Error::other(ENDED)) };
+            let Ok(Frame::Data(data)) = self.channel.frame() else { return Err(ended()) };
             self.rest = io::Cursor::new(data);
         }
         self.rest.read(buffer)
@@ -236,14 +258,20 @@ mod tests {
     #[test]
     fn a_caller_sees_progress_and_then_the_error() {
         let (near, far) = UnixStream::pair().unwrap();
-        let (near, far) = (Channel::new(near).unwrap(), Channel::new(far).unwrap());
-        far.meter().set([3, 7]);
-        let mut watcher =
-            |progress| if progress == [3, 7] { far.answer(Err::<(), _>(anyhow!("full"))) } else { Ok(()) };
+        let near = Channel::new(near).unwrap();
+        let far = Channel::new(far).unwrap();
+        far.meter().set(Progress { done: 3, total: 7 });
+        let mut watcher = |progress| {
+            if progress == (Progress { done: 3, total: 7 }) {
+                far.answer(Err::<(), _>(anyhow!("full")))
+            } else {
+                Ok(())
+            }
+        };
         assert_eq!(near.call::<()>(&"copy", &mut watcher).unwrap_err().to_string(), "full");
         assert_eq!(far.frame().unwrap().message::<String>().unwrap(), "copy");
         drop(near);
-        assert!(far.frame().is_err() && far.report([0, 0]).is_err());
+        assert!(far.frame().is_err() && far.require_peer().is_err());
     }
 
     #[test]

@@ -55,7 +55,7 @@ pub fn check(opened: &Opened, part: u32, parts: u32, may_write: bool) -> Result<
         State::Missing => false,
     };
     let due: Vec<&Pack> = index.packs.iter().filter(is_due).collect();
-    opened.meter.set([0, due.iter().map(|pack| u64::from(pack.entry.pack_size())).sum()]);
+    opened.meter.start(due.iter().map(|pack| u64::from(pack.entry.pack_size())).sum());
     let changes = parallel::map(&due, |pack| {
         // The second reading rules out a fault on the way.
         let is_intact = pack.is_intact(opened)? || pack.is_intact(opened)?;

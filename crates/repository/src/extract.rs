@@ -15,7 +15,7 @@ pub fn extract(repository: &Repository, root: &Node, paths: &[PathBuf], to: &Pat
     for node in &nodes {
         bytes += below(repository, node)?.map(|entry| Ok(entry?.1.meta.size)).sum::<Result<u64>>()?;
     }
-    meter.set([0, bytes]);
+    meter.start(bytes);
     for (path, node) in paths.iter().zip(&nodes) {
         let place = to.join(path);
         std::fs::create_dir_all(place.parent().unwrap_or(to))?;

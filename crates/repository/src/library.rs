@@ -157,7 +157,7 @@ impl RusticProgress for ByteCounter {
     }
 
     fn set_length(&self, bytes: u64) {
-        self.0.set([0, bytes]);
+        self.0.start(bytes);
     }
 
     fn inc(&self, bytes: u64) {

@@ -44,7 +44,7 @@ pub fn save(
         let node = entry?.node;
         (files, bytes) = (files + u64::from(!node.is_dir()), bytes + node.meta.size);
     }
-    meter.set([0, bytes]);
+    meter.start(bytes);
     let options = BackupOptions::default()
         .no_scan(true)
         .parent_opts(ParentOptions::default().force(parents.is_empty()).parents(parents));

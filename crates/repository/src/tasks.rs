@@ -175,7 +175,7 @@ fn read_members<T>(
         let blobs = audit.needed.iter().filter_map(|blob| index.copies(*blob).next());
         Room::of(directory)?.require(blobs.map(|(_, entry)| u64::from(entry.location.data_length())).sum(), 0)?;
     }
-    opened.meter.set([0, bytes]);
+    opened.meter.start(bytes);
     let shown = index.for_library(&opened.cipher, State::Corrupt)?;
     let (outcome, _) = opened.with_library(Default::default(), shown, |repository| {
         let repository = repository.to_indexed()?;

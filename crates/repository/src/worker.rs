@@ -45,6 +45,6 @@ pub fn main() -> Result<()> {
     let channel = Channel::new(std::io::stdin().as_fd().try_clone_to_owned()?.into())?;
     let (access, task) = channel.frame()?.message()?;
     // The parent may have died before the signal was set.
-    channel.report([0, 0])?;
+    channel.require_peer()?;
     channel.answer(Ok(crate::tasks::perform(&access, task, channel.meter()).map_err(|error| Failure::of(&error))))
 }

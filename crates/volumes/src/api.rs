@@ -65,7 +65,7 @@ impl Subject<'_> {
         let mut last = Instant::now();
         move |progress| {
             ensure!(!self.current()?.meta.is_deleting(), "it was deleted");
-            if last.elapsed() >= PROGRESS_EVERY && progress != [0, 0] {
+            if last.elapsed() >= PROGRESS_EVERY && progress != Progress::default() {
                 last = Instant::now();
                 let _ = self.write_status(status(progress));
             }

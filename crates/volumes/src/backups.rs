@@ -101,7 +101,7 @@ fn identity(server: &dyn Server) -> Result<Identity> {
     Ok(identity)
 }
 
-fn progress_status([done, all]: Progress) -> Value {
+fn progress_status(Progress { done, total: all }: Progress) -> Value {
     json!({"progress": format!("{} of {} MiB", done >> 20, all >> 20)})
 }
 
@@ -120,8 +120,9 @@ impl Machines {
         self.0
             .iter()
             .try_for_each(|(node, channel)| channel.send(&order(node)).with_context(|| format!("node {node}")))?;
+        let each = || self.0.iter().map(|(_, channel)| channel.peer_progress());
         let mut sum =
-            |_| watcher([0, 1].map(|part| self.0.iter().map(|(_, channel)| channel.peer_progress()[part]).sum()));
+            |_| watcher(Progress { done: each().map(|one| one.done).sum(), total: each().map(|one| one.total).sum() });
         self.0
             .iter()
             .map(|(node, channel)| {

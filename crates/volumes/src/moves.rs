@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use stead_api::Verb;
 use stead_backup::orders::Session;
 use stead_control::facts::finalizers;
-use stead_io::channel::{Channel, Frame, Watcher};
+use stead_io::channel::{Channel, Frame, Progress, Watcher};
 use stead_json::json;
 use stead_kinds::persistentvolume::moves::{FINALIZER, Move, Phase};
 
@@ -88,7 +88,8 @@ fn copy(subject: &Subject, state: &Move) -> Result<()> {
     let source = session(subject, &state.from)?;
     let load: Option<Load> = call(&source, &Order::Measure, &state.from)?;
     let mut relay = load.map(|load| Relay::open(subject, state, &source, load)).transpose()?;
-    let mut show = subject.watcher(|[done, all]| json!({"copiedBytes": done.min(all), "totalBytes": all}));
+    let mut show =
+        subject.watcher(|Progress { done, total: all }| json!({"copiedBytes": done.min(all), "totalBytes": all}));
     let mut watcher =
         |progress| if phase(subject)? > Phase::Finishing { bail!("it has ended") } else { show(progress) };
     let mut pass = |is_last: bool| {
@@ -140,7 +141,11 @@ impl<'a> Relay<'a> {
         self.target.send(&Order::Receive { is_last }).with_context(at_target)?;
         self.source.send(&Order::Send { is_last }).with_context(at_source)?;
         loop {
-            let data = match self.source.watch(&mut |_| watcher([self.sent, self.total])).with_context(at_source)? {
+            let data = match self
+                .source
+                .watch(&mut |_| watcher(Progress { done: self.sent, total: self.total }))
+                .with_context(at_source)?
+            {
                 Frame::Data(data) => data,
                 end => break end.outcome::<()>().with_context(at_source)?,
             };
@@ -152,6 +157,9 @@ impl<'a> Relay<'a> {
             self.target.send_data(&data).with_context(at_target)?;
             self.sent += data.len() as u64;
         }
-        self.target.watch(&mut |_| watcher([self.sent, self.total])).and_then(Frame::outcome).with_context(at_target)
+        self.target
+            .watch(&mut |_| watcher(Progress { done: self.sent, total: self.total }))
+            .and_then(Frame::outcome)
+            .with_context(at_target)
     }
 }

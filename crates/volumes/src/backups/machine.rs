@@ -199,7 +199,7 @@ impl Machine<'_> {
         let count = members.len();
         for member in std::mem::take(members) {
             // This fails when nobody waits for the backup any more.
-            self.channel.report([0, 0])?;
+            self.channel.require_peer()?;
             let volume = volumes.iter_mut().find(|volume| volume.member.as_ref() == Some(&member.name));
             match volume.zip(read_through(&member.path).err()) {
                 Some((volume, error)) => {

@@ -92,7 +92,7 @@ impl Machine<'_> {
             if let Some(state) = state.filter(|state| phases.contains(&state.phase)) {
                 return Ok(state);
             }
-            self.channel.report([0, 0])?;
+            self.channel.require_peer()?;
             ensure!(begin.elapsed() < NEWS_WAIT, "it does not see the move in that phase");
             std::thread::sleep(LOOK_EVERY);
         }
@@ -177,7 +177,7 @@ impl Machine<'_> {
         let state = self.state_in(Phase::Finishing..=Phase::Finishing)?;
         for name in &state.volumes {
             while host(self.server, &state.from)?.has_containers_on(name)? {
-                self.channel.report([0, 0])?;
+                self.channel.require_peer()?;
                 std::thread::sleep(LOOK_EVERY * 10);
             }
         }
