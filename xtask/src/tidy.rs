@@ -25,6 +25,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("stead-replication", 5),
     ("stead-plane", 6),
     ("stead-diagnosis", 6),
+    ("stead-transfer", 6),
     ("stead-io", 7),
     ("stead-host", 7),
     ("stead-stream", 7),
@@ -58,6 +59,7 @@ const PURE: &[&str] = &[
     "replication",
     "sim",
     "diagnosis",
+    "transfer",
 ];
 const IMPURE_WORDS: &[&str] = &[
     "Timestamp::now",

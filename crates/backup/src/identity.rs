@@ -5,31 +5,12 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use jiff::Timestamp;
 use stead_cli::{client, tell};
-use stead_control::facts::cluster::{ANCESTORS, ID, NAME, SUSPENDED_SINCE};
+use stead_control::facts::cluster::{ANCESTORS, ID, SUSPENDED_SINCE};
 use stead_json::{Value, json};
-use stead_repository::Identity;
+use stead_transfer::repository::identity::{Identity, of};
 
 const PATH: &str = "/api/v1/namespaces/kube-system";
 const ANCESTORS_MAX: usize = 16;
-const WORD_CHARACTERS_MAX: usize = 63;
-
-/// Reads the namespace kube-system. The name is empty before the first backup into a repository.
-pub fn of(namespace: &Value) -> Identity {
-    let annotation = |name: &str| namespace["metadata"]["annotations"][name].as_str();
-    let ancestors: Vec<String> = annotation(ANCESTORS).unwrap_or_default().split_terminator(',').map(word).collect();
-    Identity {
-        id: word(annotation(ID).or(namespace["metadata"]["uid"].as_str()).unwrap_or_default()),
-        name: word(annotation(NAME).unwrap_or_default()),
-        has_taken_over: !ancestors.is_empty() && annotation(SUSPENDED_SINCE).is_none(),
-        ancestors,
-    }
-}
-
-/// The text as it can stand in restic's tags and in a column.
-pub fn word(text: &str) -> String {
-    let plain = |letter: char| if letter.is_alphanumeric() || "._".contains(letter) { letter } else { '-' };
-    text.trim().chars().take(WORD_CHARACTERS_MAX).map(plain).collect()
-}
 
 pub(crate) fn of_running(data_dir: &Path) -> Result<Identity> {
     Ok(of(&client::get(data_dir, PATH)?))
@@ -75,6 +56,8 @@ pub(crate) fn take_over(data_dir: &Path) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use stead_control::facts::cluster::NAME;
+
     use super::*;
 
     #[test]

@@ -16,8 +16,6 @@ use stead_store::Snapshot;
 
 use crate::manifest::{self, ELSEWHERE, Gap, STATIC, Volume};
 
-/// On a claim: the paths of its volume that backups leave out.
-pub const EXCLUDE_PATHS: &str = "stead.local/exclude-paths-from-backup";
 const MISSING_SHOWN_MAX: usize = 5;
 
 #[derive(Default)]
@@ -75,17 +73,6 @@ pub fn snapshot_of(objects: &[(String, Value)]) -> Result<Snapshot> {
     };
     let objects = objects.iter().map(decode).collect::<Option<Vec<_>>>().context("an object is malformed")?;
     Ok(Snapshot::restored(objects.iter().map(Object::revision).max().unwrap_or(0), objects.into_iter()))
-}
-
-/// The paths that a claim excludes from backups.
-///
-/// # Errors
-/// A warning. The backup has the whole volume then: a typing error must not cost data.
-pub fn exclusions_of(claim: &Object) -> Result<Exclusions, String> {
-    let Some(text) = claim.meta.annotation(EXCLUDE_PATHS) else { return Ok(Exclusions::default()) };
-    let is_device = claim.value()["spec"]["volumeMode"] == "Block";
-    let parsed = if is_device { Err("a block volume has no paths".into()) } else { Exclusions::parse(text) };
-    parsed.map_err(|why| format!("no path is excluded, because {EXCLUDE_PATHS} is invalid: {why}"))
 }
 
 impl Inventory {
@@ -148,7 +135,7 @@ impl Inventory {
             let why = format!("{} is missing; is its disk mounted?", path.display());
             return self.leave_out(volume, Gap::Unreadable, &why);
         }
-        let excluded = machine.claim_of(object).map_or(Ok(Exclusions::default()), |claim| exclusions_of(claim));
+        let excluded = machine.claim_of(object).map_or(Ok(Exclusions::default()), |claim| Exclusions::of_claim(claim));
         volume.warning = excluded.clone().err();
         self.add(volume, member, Source { path, excluded: excluded.unwrap_or_default() });
     }

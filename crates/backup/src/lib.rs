@@ -7,7 +7,6 @@ pub mod checkpoint;
 pub mod create;
 pub mod identity;
 pub mod inventory;
-pub mod manifest;
 pub mod orders;
 pub mod restore;
 pub mod schedules;
@@ -17,3 +16,5 @@ pub mod volume;
 mod archive;
 mod drill;
 mod repository;
+
+pub use stead_transfer::manifest;

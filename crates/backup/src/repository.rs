@@ -12,7 +12,9 @@ use stead_cli::table::Table;
 use stead_cli::{complain, tell};
 use stead_io::channel::Watcher;
 use stead_repository::retention::{self, Verdicts};
-use stead_repository::{Access, Backup, LOCK_WAIT, Mode, Report, Retention, Spelling, Task, parse_settings, unquoted};
+use stead_repository::{
+    Access, Backup, LOCK_WAIT, Mode, Report, Retention, Run, Spelling, Task, parse_settings, unquoted,
+};
 
 use crate::orders::{self, Made, Order};
 

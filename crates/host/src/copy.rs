@@ -8,7 +8,6 @@
 //! [`Copies::settle`] makes the last one while they are paused. So all copies show one moment, as after a power failure, and the pause is short.
 
 mod changes;
-mod exclusions;
 mod file;
 mod mirror;
 mod receive;
@@ -28,9 +27,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use jiff::{SignedDuration, Timestamp};
+pub use stead_kinds::persistentvolume::exclusions::Exclusions;
 
 use self::changes::{Changes, Watch};
-pub use self::exclusions::Exclusions;
 pub use self::file::Attributes;
 use self::mirror::{Mirror, Pass};
 pub use self::receive::receive;

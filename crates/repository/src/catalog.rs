@@ -3,48 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
-use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use rustic_core::FileType;
 use rustic_core::repofile::SnapshotFile;
-use serde::{Deserialize, Serialize};
 
 use crate::backend::path_of;
 use crate::failure::Kind;
-use crate::identity::Identity;
 use crate::library::Files;
 use crate::open::Opened;
 use crate::retention::Policy;
+use crate::{Backup, Identity};
 
 /// The member with the objects of a backup.
 pub const RECORD: &str = "record";
 const ID: &str = "stead-backup";
-
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Backup {
-    pub id: String,
-    pub name: String,
-    /// Both are empty for a whole cluster.
-    pub namespace: String,
-    pub set: String,
-    /// The uid of the schedule or the cluster whose retention applies. A new cluster must not age out the backups of a lost one.
-    pub series: String,
-    pub time: Timestamp,
-    pub volumes: u64,
-    pub bytes: u64,
-    /// Whether a machine could not be reached.
-    pub is_incomplete: bool,
-    /// Whether it has files of a volume, for each volume that existed. Too long for a tag, so `restic copy` drops it.
-    pub has_files: BTreeMap<String, bool>,
-    #[serde(default)]
-    pub cluster: Identity,
-    /// The retention of its series when it was written.
-    #[serde(default)]
-    pub policy: Option<Policy>,
-    /// Why it cannot be restored. A listing sees only missing parts; a check sees all.
-    #[serde(default)]
-    pub damage: Option<String>,
-}
 
 /// The snapshots of a repository, also those of other programs.
 #[derive(Default)]
@@ -91,7 +63,7 @@ impl Snapshots {
     /// The oldest comes first.
     pub fn backups(&self) -> Vec<Backup> {
         let mut all: Vec<Backup> =
-            self.by_backup.keys().filter_map(|id| self.part(id, RECORD).ok()).map(Backup::of).collect();
+            self.by_backup.keys().filter_map(|id| self.part(id, RECORD).ok()).map(backup_of).collect();
         for backup in &mut all {
             let missing = backup.volumes.saturating_sub(self.members_of(&backup.id).len() as u64);
             backup.damage =
@@ -120,75 +92,56 @@ pub(crate) fn has_member(snapshot: &SnapshotFile, member: &str) -> bool {
     snapshot.paths.contains(&format!("/{member}"))
 }
 
-impl Backup {
-    pub fn new(name: &str, series: &str, time: Timestamp) -> Result<Backup> {
-        let id = format!("{:016x}", stead_io::random::number()?);
-        Ok(Backup { id, name: name.into(), series: series.into(), time, ..Backup::default() })
+fn backup_of(record: &SnapshotFile) -> Backup {
+    let [id, name, namespace, set, series] =
+        [ID, "name", "namespace", "set", "series"].map(|name| tag(record, name).to_owned());
+    let [volumes, bytes] = ["volumes", "bytes"].map(|name| tag(record, name).parse().unwrap_or(0));
+    let is_incomplete = tag(record, "incomplete") == "true";
+    let has_files = serde_json::from_str(record.description.as_deref().unwrap_or_default()).unwrap_or_default();
+    let cluster = Identity {
+        id: tag(record, "cluster").into(),
+        name: tag(record, "cluster-name").into(),
+        ancestors: tag(record, "ancestors").split_terminator('+').map(str::to_owned).collect(),
+        has_taken_over: tag(record, "taken-over") == "true",
+    };
+    Backup {
+        cluster,
+        policy: Policy::from_tag(tag(record, "policy")),
+        damage: None,
+        has_files,
+        id,
+        name,
+        namespace,
+        set,
+        series,
+        time: record.time.timestamp(),
+        volumes,
+        bytes,
+        is_incomplete,
     }
+}
 
-    /// Whether it has all that it was meant to have.
-    pub fn is_whole(&self) -> bool {
-        !self.is_incomplete && self.damage.is_none()
-    }
-
-    /// `restic forget` applies its rules to each host by itself, so no backup displaces that of another set or cluster.
-    pub(crate) fn restic_host(&self) -> String {
-        let state = if self.is_incomplete { "incomplete" } else { "" };
-        let words = [&self.cluster.label(), &self.namespace, &self.set, state];
-        words.into_iter().filter(|word| !word.is_empty()).collect::<Vec<&str>>().join("/")
-    }
-
-    fn of(record: &SnapshotFile) -> Backup {
-        let [id, name, namespace, set, series] =
-            [ID, "name", "namespace", "set", "series"].map(|name| tag(record, name).to_owned());
-        let [volumes, bytes] = ["volumes", "bytes"].map(|name| tag(record, name).parse().unwrap_or(0));
-        let is_incomplete = tag(record, "incomplete") == "true";
-        let has_files = serde_json::from_str(record.description.as_deref().unwrap_or_default()).unwrap_or_default();
-        let cluster = Identity {
-            id: tag(record, "cluster").into(),
-            name: tag(record, "cluster-name").into(),
-            ancestors: tag(record, "ancestors").split_terminator('+').map(str::to_owned).collect(),
-            has_taken_over: tag(record, "taken-over") == "true",
-        };
-        Backup {
-            cluster,
-            policy: Policy::from_tag(tag(record, "policy")),
-            damage: None,
-            has_files,
-            id,
-            name,
-            namespace,
-            set,
-            series,
-            time: record.time.timestamp(),
-            volumes,
-            bytes,
-            is_incomplete,
-        }
-    }
-
-    pub(crate) fn new_snapshot(&self) -> SnapshotFile {
-        let mut snapshot = SnapshotFile {
-            time: self.time.to_zoned(TimeZone::UTC),
-            description: serde_json::to_string(&self.has_files).ok().filter(|_| !self.has_files.is_empty()),
-            ..SnapshotFile::default()
-        };
-        let texts = [
-            (ID, &self.id),
-            ("name", &self.name),
-            ("namespace", &self.namespace),
-            ("set", &self.set),
-            ("series", &self.series),
-            ("cluster", &self.cluster.id),
-            ("cluster-name", &self.cluster.name),
-            ("ancestors", &self.cluster.ancestors.join("+")),
-            ("taken-over", &if self.cluster.has_taken_over { "true".into() } else { String::new() }),
-            ("policy", &self.policy.as_ref().map(Policy::to_tag).unwrap_or_default()),
-        ];
-        let texts = texts.into_iter().filter(|(_, text)| !text.is_empty()).map(|(name, text)| format!("{name}={text}"));
-        let numbers = [("volumes", self.volumes), ("bytes", self.bytes)].into_iter().filter(|(_, number)| *number > 0);
-        let tags = texts.chain(numbers.map(|(name, number)| format!("{name}={number}")));
-        tags.chain(self.is_incomplete.then(|| "incomplete=true".into())).for_each(|tag| snapshot.tags.add(tag));
-        snapshot
-    }
+pub(crate) fn new_snapshot(backup: &Backup) -> SnapshotFile {
+    let mut snapshot = SnapshotFile {
+        time: backup.time.to_zoned(TimeZone::UTC),
+        description: serde_json::to_string(&backup.has_files).ok().filter(|_| !backup.has_files.is_empty()),
+        ..SnapshotFile::default()
+    };
+    let texts = [
+        (ID, &backup.id),
+        ("name", &backup.name),
+        ("namespace", &backup.namespace),
+        ("set", &backup.set),
+        ("series", &backup.series),
+        ("cluster", &backup.cluster.id),
+        ("cluster-name", &backup.cluster.name),
+        ("ancestors", &backup.cluster.ancestors.join("+")),
+        ("taken-over", &if backup.cluster.has_taken_over { "true".into() } else { String::new() }),
+        ("policy", &backup.policy.as_ref().map(Policy::to_tag).unwrap_or_default()),
+    ];
+    let texts = texts.into_iter().filter(|(_, text)| !text.is_empty()).map(|(name, text)| format!("{name}={text}"));
+    let numbers = [("volumes", backup.volumes), ("bytes", backup.bytes)].into_iter().filter(|(_, number)| *number > 0);
+    let tags = texts.chain(numbers.map(|(name, number)| format!("{name}={number}")));
+    tags.chain(backup.is_incomplete.then(|| "incomplete=true".into())).for_each(|tag| snapshot.tags.add(tag));
+    snapshot
 }

@@ -5,45 +5,14 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use rustic_core::Id;
 use rustic_core::repofile::BlobType;
-use serde::{Deserialize, Serialize};
 
 use crate::audit::Audit;
 use crate::backend::path_in;
-use crate::catalog::{Backup, Snapshots};
+use crate::catalog::Snapshots;
 use crate::failure::damage;
 use crate::index::{Blob, CORRUPT_PACKS, Index, Pack, State};
 use crate::open::Opened;
-use crate::parallel;
-
-const FINDINGS_SHOWN_MAX: usize = 3;
-
-/// The result of a check that has run to its end.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Report {
-    /// Each has its `damage`.
-    pub damaged: Vec<Backup>,
-    /// Index and snapshot files. A backup whose record is among them is not even listed.
-    pub unreadable: Vec<String>,
-}
-
-impl Report {
-    pub fn findings(&self) -> Vec<String> {
-        let of_backups = self.damaged.iter().rev().map(|backup| {
-            format!("backup {} ({}): {}", backup.name, backup.id, backup.damage.as_deref().unwrap_or_default())
-        });
-        of_backups.chain(self.unreadable.iter().map(|path| format!("{path} is unreadable"))).collect()
-    }
-
-    /// `None` if all is intact.
-    pub fn summary(&self) -> Option<String> {
-        let mut findings = self.findings();
-        let more = findings.split_off(findings.len().min(FINDINGS_SHOWN_MAX)).len();
-        if more > 0 {
-            findings.push(format!("and {more} more"));
-        }
-        (!findings.is_empty()).then(|| format!("it is damaged: {}", findings.join("; ")))
-    }
-}
+use crate::{Report, parallel};
 
 /// Reads one of so many parts of the packs, and those that were corrupt before.
 pub fn check(opened: &Opened, part: u32, parts: u32, may_write: bool) -> Result<Report> {

@@ -10,9 +10,10 @@ use anyhow::{Context, Result};
 use rustic_core::FileType;
 use rustic_core::repofile::SnapshotFile;
 
+use crate::Backup;
 use crate::audit::{Audit, MEMBERS_FILE};
 use crate::backend::path_of;
-use crate::catalog::{self, Backup, RECORD, Snapshots};
+use crate::catalog::{self, RECORD, Snapshots};
 use crate::failure::{Kind, damage};
 use crate::index::{Index, State};
 use crate::lock::Lock;

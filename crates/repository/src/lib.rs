@@ -5,9 +5,8 @@
 //!
 //! The library chunks, packs and plans prunings. Its results take effect only after `audit.rs` has checked them (`library.rs`).
 //!
-//! [`Access::run`] carries out a [`Task`] in a process of its own. The binary has to call [`worker::main`] for [`worker::COMMAND`].
+//! [`Run::run`] carries out a [`Task`] in a process of its own. The binary has to call [`worker::main`] for [`worker::COMMAND`].
 
-mod access;
 mod audit;
 mod backend;
 mod catalog;
@@ -16,7 +15,6 @@ mod cipher;
 mod commit;
 mod extract;
 mod failure;
-mod identity;
 mod index;
 mod library;
 mod lock;
@@ -25,17 +23,17 @@ mod open;
 mod parallel;
 mod prune;
 mod restore;
-pub mod retention;
 mod save;
 mod tasks;
 #[cfg(test)]
 mod tests;
 pub mod worker;
 
-pub use access::{Access, Mode, Spelling, parse_settings, unquoted};
-pub use catalog::{Backup, RECORD};
-pub use check::Report;
+pub use access::{Spelling, parse_settings, unquoted};
+pub use catalog::RECORD;
 pub use failure::Kind;
-pub use identity::{Identity, keep_one_cluster};
-pub use retention::{Policy, Retention};
+use stead_transfer::repository::access;
+pub use stead_transfer::repository::identity::keep_one_cluster;
+pub use stead_transfer::repository::{Access, Backup, Identity, Mode, Policy, Report, Retention, retention};
 pub use tasks::{LOCK_WAIT, Member, Task};
+pub use worker::Run;

@@ -48,7 +48,7 @@ impl Opened {
         }
         let config = backend.read(CONFIG)?;
         let key = match &access.key {
-            Key::Master(key) => key.clone(),
+            Key::Master(key) => serde_json::from_slice(&serde_json::to_vec(key)?)?,
             Key::Password(password) => find_key(&backend, &access.spelling.readings(password), Some(&config))?,
         };
         let cipher = Cipher::new(&key)?;

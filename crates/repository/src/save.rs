@@ -21,7 +21,8 @@ use rustix::fs::FileType;
 use stead_host::copy::{Attributes, Stamps, Uncopied};
 use stead_io::channel::Meter;
 
-use crate::catalog::{self, Backup};
+use crate::Backup;
+use crate::catalog;
 use crate::tasks::Member;
 
 /// Returns the sum of the files' sizes.
@@ -48,7 +49,7 @@ pub fn save(
     let options = BackupOptions::default()
         .no_scan(true)
         .parent_opts(ParentOptions::default().force(parents.is_empty()).parents(parents));
-    let snapshot = repository.archive(&options, &source, backup.new_snapshot(), &paths)?;
+    let snapshot = repository.archive(&options, &source, catalog::new_snapshot(backup), &paths)?;
     let saved =
         snapshot.summary.map_or((0, 0), |summary| (summary.total_files_processed, summary.total_bytes_processed));
     if saved != (files, bytes) || source.0.iter().any(|member| !member.path.is_dir()) {

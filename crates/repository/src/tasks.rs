@@ -11,9 +11,10 @@ use serde_json::{Value, json};
 use stead_host::room::Room;
 use stead_io::channel::Meter;
 
+use crate::Backup;
 use crate::access::{Access, Key, Mode};
 use crate::audit::Audit;
-use crate::catalog::{Backup, Snapshots};
+use crate::catalog::Snapshots;
 use crate::failure::{Failure, Kind};
 use crate::index::{Index, State};
 use crate::lock::{self, Lock, Sharing};
@@ -36,7 +37,7 @@ pub struct Member {
 
 #[derive(Serialize, Deserialize)]
 pub enum Task {
-    /// Gives an [`Access`] with the id and the key, and the backups. See [`Access::open`].
+    /// Gives an [`Access`] with the id and the key, and the backups. See [`crate::Run::open`].
     Open {
         may_create: bool,
     },
@@ -104,7 +105,11 @@ fn perform_in(opened: &Opened, access: &Access, task: Task) -> Result<Value> {
     };
     match task {
         Task::Open { .. } => {
-            let access = Access { id: Some(opened.id.clone()), key: Key::Master(opened.key.clone()), ..access.clone() };
+            let access = Access {
+                id: Some(opened.id.clone()),
+                key: Key::Master(serde_json::to_value(&opened.key)?),
+                ..access.clone()
+            };
             let backups = Snapshots::read(opened)?.backups();
             opened.require_presence()?;
             return Ok(json!([access, backups]));

@@ -72,7 +72,11 @@ impl Fixture {
     }
 
     fn save(&self, set: &str) -> Backup {
-        let backup = Backup { set: set.into(), volumes: 1, ..Backup::new("nightly", "", Timestamp::now()).unwrap() };
+        let backup = Backup {
+            set: set.into(),
+            volumes: 1,
+            ..Backup::new(stead_io::random::number().unwrap(), "nightly", "", Timestamp::now())
+        };
         self.run::<u64>(Task::Save { backup: backup.clone(), members: self.member("volume") }).unwrap();
         backup
     }

@@ -15,9 +15,19 @@ use crate::{Access, Backup, Task};
 /// The binary's first argument.
 pub const COMMAND: &str = "repository-task";
 
-impl Access {
+/// Carries out tasks in the repository that an [`Access`] leads to.
+pub trait Run {
     /// [`crate::Kind::of`] tells the kind of an error.
-    pub fn run<T: DeserializeOwned>(&self, task: &Task, watcher: Watcher) -> Result<T> {
+    fn run<T: DeserializeOwned>(&self, task: &Task, watcher: Watcher) -> Result<T>;
+
+    /// Returns the access for further tasks, and the backups from the oldest to the newest.
+    fn open(&self, may_create: bool, watcher: Watcher) -> Result<(Access, Vec<Backup>)> {
+        self.run(&Task::Open { may_create }, watcher)
+    }
+}
+
+impl Run for Access {
+    fn run<T: DeserializeOwned>(&self, task: &Task, watcher: Watcher) -> Result<T> {
         let (near, far) = UnixStream::pair()?;
         let channel = Channel::new(near)?;
         let mut worker = Command::new("/proc/self/exe")
@@ -29,11 +39,6 @@ impl Access {
         let outcome = channel.call::<Result<T, Failure>>(&(self, task), watcher).and_then(|outcome| Ok(outcome?));
         let _ = worker.kill().and_then(|()| worker.wait());
         outcome.with_context(|| format!("repository {}", self.url))
-    }
-
-    /// Returns the access for further tasks, and the backups from the oldest to the newest.
-    pub fn open(&self, may_create: bool, watcher: Watcher) -> Result<(Access, Vec<Backup>)> {
-        self.run(&Task::Open { may_create }, watcher)
     }
 }
 

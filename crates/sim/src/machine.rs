@@ -197,6 +197,7 @@ pub fn show_observation(observation: &Observation) -> String {
         | Observation::VolumeDisks(_)
         | Observation::PodEmptied { .. }
         | Observation::Csi(_)
+        | Observation::Copies(_)
         | Observation::NfsDirectoryChanged { .. }
         | Observation::DirectoryFound { .. }
         | Observation::Disk(_) => "image or directory".into(),

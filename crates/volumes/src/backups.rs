@@ -14,7 +14,6 @@ use anyhow::{Context, Result};
 use k8s_openapi::api::core::v1::Secret;
 use serde::de::DeserializeOwned;
 use stead_api::Object;
-use stead_backup::identity;
 use stead_backup::orders::{Order, Session};
 use stead_control::facts;
 use stead_control::names::{REPOSITORY, SECRET};
@@ -23,8 +22,9 @@ use stead_host::Host;
 use stead_io::channel::{Channel, Progress, Watcher};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::{COPY_FROM_REPOSITORY, COPY_OF, is_made};
-use stead_repository::{Access, Identity, Member, Mode, Spelling, Task};
+use stead_repository::{Access, Identity, Member, Mode, Run, Spelling, Task};
 use stead_store::Snapshot;
+use stead_transfer::repository::identity;
 
 use crate::{Server, api};
 

@@ -8,7 +8,7 @@ use stead_cli::complain;
 use stead_cli::flags::Restore;
 use stead_control::facts::list;
 use stead_json::Value;
-use stead_repository::{Member, RECORD, Task};
+use stead_repository::{Member, RECORD, Run, Task};
 
 use super::claims::volume_key;
 use super::stored::{Stored, choose_cluster};

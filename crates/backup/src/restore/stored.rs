@@ -9,7 +9,7 @@ use stead_cli::complain;
 use stead_cli::flags::Restore;
 use stead_control::facts::cluster;
 use stead_disk::exported;
-use stead_repository::{Access, Backup, Identity, Kind, Member, RECORD, Task, keep_one_cluster};
+use stead_repository::{Access, Backup, Identity, Kind, Member, RECORD, Run, Task, keep_one_cluster};
 
 use crate::archive::{Contents, parse_manifest};
 use crate::repository::{self, during};
@@ -89,7 +89,9 @@ fn attribute(access: &Access, backups: &mut [Backup], scratch: &Path) -> Result<
                 fs::remove_dir_all(scratch)?;
             }
             let identity = match stored {
-                Ok(stored) => stored.contents.objects.get(&cluster::key()).map(identity::of),
+                Ok(stored) => {
+                    stored.contents.objects.get(&cluster::key()).map(stead_transfer::repository::identity::of)
+                }
                 Err(error) if Kind::of(&error) == Kind::Damaged => continue,
                 Err(error) => return Err(error),
             };

@@ -9,7 +9,7 @@ use stead_control::names::SET_BACKUP;
 use stead_control::repository::{Due, Operation, next_due};
 use stead_io::clock::now;
 use stead_json::{Value, json};
-use stead_repository::{Access, Backup, Mode, Report, Task};
+use stead_repository::{Access, Backup, Mode, Report, Run, Task};
 use stead_store::Snapshot;
 
 use super::{access_to, cluster, expiry, progress_status};

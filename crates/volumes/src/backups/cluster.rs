@@ -17,7 +17,7 @@ use stead_io::channel::Watcher;
 use stead_json::json;
 use stead_kinds::machine::has_joined;
 use stead_kinds::persistentvolume::directory::{LAST_BACKUP, hindrance, is_made};
-use stead_repository::{Access, Backup, Policy, Retention, Task};
+use stead_repository::{Access, Backup, Policy, Retention, Run, Task};
 use stead_store::Snapshot;
 
 use super::Machines;
@@ -50,7 +50,8 @@ pub fn back_up(
     let mut hooks = None;
     let (snapshot, time, paused_milliseconds) = copy_volumes(server, access, &machines, &mut hooks, watcher)?;
     let hook_failures = hooks.map(Hooks::end).unwrap_or_default();
-    let mut backup = Backup::new(&format!("cluster-{}", time.strftime("%Y%m%d-%H%M%S")), series, time)?;
+    let mut backup =
+        Backup::new(stead_io::random::number()?, &format!("cluster-{}", time.strftime("%Y%m%d-%H%M%S")), series, time);
     backup.cluster = cluster;
     backup.policy = retention.map(Policy::plain);
     let volumes = merge(machines.call(|_| Order::Save { access: access.clone(), backup: backup.clone() }, watcher)?);

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use stead_backup::inventory::exclusions_of;
 use stead_control::facts::list;
 use stead_control::names::CLAIM;
 use stead_host::copy::Exclusions;
@@ -19,7 +18,7 @@ pub fn announce(backup: &Subject, status: &mut Value) -> Result<BTreeMap<String,
     for name in list(&status["volumes"]).iter().filter_map(|volume| volume["claim"].as_str()) {
         // An upload that was interrupted has named them before.
         left_out.retain(|entry| entry["claim"] != name);
-        match snapshot.find(CLAIM, &backup.object.key.namespace, name).map(|claim| exclusions_of(claim)) {
+        match snapshot.find(CLAIM, &backup.object.key.namespace, name).map(|claim| Exclusions::of_claim(claim)) {
             Some(Ok(excluded)) if !excluded.is_empty() => {
                 left_out.push(json!({"claim": name, "reason": format!("without {excluded}")}));
                 all.insert(super::sets::member(name), excluded);

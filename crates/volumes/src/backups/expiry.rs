@@ -12,7 +12,7 @@ use stead_control::names::{CLAIM, REPOSITORY, SET_BACKUP};
 use stead_control::stored_backup::backup_in;
 use stead_io::channel::Watcher;
 use stead_json::{Value, json};
-use stead_repository::{Access, Backup, Kind, Mode, Policy, Retention, Task, retention};
+use stead_repository::{Access, Backup, Kind, Mode, Policy, Retention, Run, Task, retention};
 use stead_store::Snapshot;
 
 use super::chores::text_of;

@@ -18,7 +18,7 @@ use stead_host::copy::{Copies, Exclusions, Stamps};
 use stead_host::workspace::{Workspace, volume_names};
 use stead_io::channel::Channel;
 use stead_json::Value;
-use stead_repository::{Access, Backup, Member, Task};
+use stead_repository::{Access, Backup, Member, Run, Task};
 use stead_store::Snapshot;
 
 use crate::{Server, host};

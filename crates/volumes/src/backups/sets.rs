@@ -15,7 +15,7 @@ use stead_io::channel::Watcher;
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory;
 use stead_kinds::stead::Phase;
-use stead_repository::{Access, Backup, Member, RECORD, Task, keep_one_cluster};
+use stead_repository::{Access, Backup, Member, RECORD, Run, Task, keep_one_cluster};
 
 use super::chores::text_of;
 use super::{Machines, access_to, expiry, identity, progress_status};
@@ -64,8 +64,12 @@ fn save(subject: &Subject, schedule: Option<&Object>) -> Result<(Access, Backup)
     let (Subject { server, object }, value, watcher) =
         (subject, subject.object.value(), &mut subject.watcher(progress_status));
     let (access, known) = open(subject, watcher)?;
-    let mut backup =
-        Backup::new(&object.key.name, series, value["status"]["startTime"].as_str().unwrap_or_default().parse()?)?;
+    let mut backup = Backup::new(
+        stead_io::random::number()?,
+        &object.key.name,
+        series,
+        value["status"]["startTime"].as_str().unwrap_or_default().parse()?,
+    );
     (backup.namespace, backup.set) =
         (object.key.namespace.to_string(), value["spec"]["statefulSet"].as_str().unwrap_or_default().into());
     backup.cluster = identity(*server)?;

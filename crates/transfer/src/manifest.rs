@@ -4,14 +4,14 @@ use std::fmt;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use stead_host::copy::Exclusions;
+use stead_kinds::persistentvolume::exclusions::Exclusions;
 
 pub const FILE: &str = "backup.json";
 pub const FORMAT: u32 = 1;
 /// The directory of an archive for the `local` and `hostPath` volumes.
 pub const STATIC: &str = "static";
 /// Earlier releases have no [`Gap`], and know [`Gap::Elsewhere`] by these words in the reason.
-pub(crate) const ELSEWHERE: &str = "is on another machine";
+pub const ELSEWHERE: &str = "is on another machine";
 /// A reason keeps this many characters of its start and of its end. A path between them may have thousands.
 const REASON_END_CHARS: usize = 150;
 
@@ -48,7 +48,7 @@ pub struct Volume {
     pub left_out: Option<String>,
     /// The kind of that reason. Read it with [`Volume::gap()`].
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) gap: Option<Gap>,
+    pub gap: Option<Gap>,
     /// The paths that the backup does not have, by the wish of the claim.
     #[serde(default, skip_serializing_if = "Exclusions::is_empty")]
     pub excluded: Exclusions,

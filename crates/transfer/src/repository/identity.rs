@@ -4,8 +4,12 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, bail};
 use serde::{Deserialize, Serialize};
+use stead_control::facts::cluster::{ANCESTORS, ID, NAME, SUSPENDED_SINCE};
+use stead_json::Value;
 
-use crate::Backup;
+use super::Backup;
+
+const WORD_CHARACTERS_MAX: usize = 63;
 
 /// A cluster, as its backups name it. Those of earlier releases have an empty one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +46,24 @@ impl Identity {
     pub fn owns(&self, backup: &Backup) -> bool {
         backup.cluster.id == self.id || backup.cluster.id.is_empty() && self.ancestors.is_empty()
     }
+}
+
+/// Reads the namespace kube-system. The name is empty before the first backup into a repository.
+pub fn of(namespace: &Value) -> Identity {
+    let annotation = |name: &str| namespace["metadata"]["annotations"][name].as_str();
+    let ancestors: Vec<String> = annotation(ANCESTORS).unwrap_or_default().split_terminator(',').map(word).collect();
+    Identity {
+        id: word(annotation(ID).or(namespace["metadata"]["uid"].as_str()).unwrap_or_default()),
+        name: word(annotation(NAME).unwrap_or_default()),
+        has_taken_over: !ancestors.is_empty() && annotation(SUSPENDED_SINCE).is_none(),
+        ancestors,
+    }
+}
+
+/// The text as it can stand in restic's tags and in a column.
+pub fn word(text: &str) -> String {
+    let plain = |letter: char| if letter.is_alphanumeric() || "._".contains(letter) { letter } else { '-' };
+    text.trim().chars().take(WORD_CHARACTERS_MAX).map(plain).collect()
 }
 
 /// Keeps the backups of one cluster: the running one, else its nearest ancestor, else the only one that no other has

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
-use rustic_core::repofile::MasterKey;
 use serde::{Deserialize, Serialize};
 pub use stead_kinds::stead::repository::Mode;
 
@@ -16,22 +15,22 @@ pub struct Access {
     pub url: String,
     /// Of the repository. Once it is known, another repository in the same place is refused.
     pub id: Option<String>,
-    pub(crate) location: Location,
-    pub(crate) key: Key,
+    pub location: Location,
+    pub key: Key,
     #[serde(default)]
     pub mode: Mode,
     /// Whether a restore is refused unless its data seems to fit. Holes make that a guess, which must not stop a real one.
     #[serde(default)]
     pub checks_room_first: bool,
     #[serde(default)]
-    pub(crate) spelling: Spelling,
+    pub spelling: Spelling,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) enum Key {
+pub enum Key {
     Password(String),
     /// Deriving it from the password is slow on purpose, so that is done once.
-    Master(MasterKey),
+    Master(serde_json::Value),
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -109,7 +108,7 @@ impl Access {
 
 impl Spelling {
     /// A new repository gets the first. Earlier releases have created repositories with either.
-    pub(crate) fn readings(self, password: &str) -> Vec<&str> {
+    pub fn readings(self, password: &str) -> Vec<&str> {
         let mut readings = match self {
             Spelling::Literal => vec![password, unquoted(password)],
             Spelling::EnvFile => vec![unquoted(password), password],

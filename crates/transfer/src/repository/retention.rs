@@ -10,7 +10,7 @@ use std::fmt;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::Backup;
+use super::Backup;
 
 /// As with `restic forget`: the last ones, and the last one of so many days, weeks and months that have a backup, in UTC.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -114,7 +114,8 @@ impl Policy {
         earlier: &[Backup],
         new: &Backup,
     ) -> Policy {
-        let revision = crate::cipher::id_of(settings.as_bytes()).to_hex()[..24].to_owned();
+        let digest = ring::digest::digest(&ring::digest::SHA256, settings.as_bytes());
+        let revision: String = digest.as_ref()[..12].iter().map(|byte| format!("{byte:02x}")).collect();
         let before = series_of(earlier, new).first().and_then(|backup| backup.policy.as_ref());
         let since = before.filter(|policy| policy.revision == revision).map_or(new.time, |policy| policy.since);
         Policy { retention, days_after_change, revision, since }
@@ -161,12 +162,12 @@ impl Policy {
         verdicts
     }
 
-    pub(crate) fn to_tag(&self) -> String {
+    pub fn to_tag(&self) -> String {
         let Retention { last, daily, weekly, monthly } = self.retention;
         format!("{last}/{daily}/{weekly}/{monthly}/{}/{}/{}", self.days_after_change, self.revision, self.since)
     }
 
-    pub(crate) fn from_tag(tag: &str) -> Option<Policy> {
+    pub fn from_tag(tag: &str) -> Option<Policy> {
         let mut words = tag.split('/');
         let mut count = || words.next()?.parse().ok();
         let retention = Retention { last: count()?, daily: count()?, weekly: count()?, monthly: count()? };
@@ -182,7 +183,7 @@ impl Policy {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Identity;
+    use crate::repository::Identity;
 
     impl Retention {
         fn expired(self, backups: &[Backup], series: &str) -> Vec<String> {

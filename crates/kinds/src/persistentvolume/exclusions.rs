@@ -5,7 +5,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use stead_api::Object;
 
+/// On a claim: the paths of its volume that backups leave out.
+pub const EXCLUDE_PATHS: &str = "stead.local/exclude-paths-from-backup";
 const PATHS_MAX: usize = 64;
 const PATH_BYTES_MAX: usize = 256;
 
@@ -14,6 +17,17 @@ const PATH_BYTES_MAX: usize = 256;
 pub struct Exclusions(Vec<String>);
 
 impl Exclusions {
+    /// The paths that a claim excludes from backups.
+    ///
+    /// # Errors
+    /// A warning. The backup has the whole volume then: a typing error must not cost data.
+    pub fn of_claim(claim: &Object) -> Result<Exclusions, String> {
+        let Some(text) = claim.meta.annotation(EXCLUDE_PATHS) else { return Ok(Exclusions::default()) };
+        let is_device = claim.value()["spec"]["volumeMode"] == "Block";
+        let parsed = if is_device { Err("a block volume has no paths".into()) } else { Exclusions::parse(text) };
+        parsed.map_err(|why| format!("no path is excluded, because {EXCLUDE_PATHS} is invalid: {why}"))
+    }
+
     /// Commas or line ends separate the paths.
     ///
     /// # Errors

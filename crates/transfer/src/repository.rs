@@ -1,0 +1,88 @@
+//! What jobs know of a repository: the way to it, its backups, and their retention. The crate `repository` does the I/O.
+
+pub mod access;
+pub mod identity;
+pub mod retention;
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+pub use self::access::{Access, Mode};
+pub use self::identity::Identity;
+pub use self::retention::{Policy, Retention};
+
+const FINDINGS_SHOWN_MAX: usize = 3;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Backup {
+    pub id: String,
+    pub name: String,
+    /// Both are empty for a whole cluster.
+    pub namespace: String,
+    pub set: String,
+    /// The uid of the schedule or the cluster whose retention applies. A new cluster must not age out the backups of a lost one.
+    pub series: String,
+    pub time: Timestamp,
+    pub volumes: u64,
+    pub bytes: u64,
+    /// Whether a machine could not be reached.
+    pub is_incomplete: bool,
+    /// Whether it has files of a volume, for each volume that existed. Too long for a tag, so `restic copy` drops it.
+    pub has_files: BTreeMap<String, bool>,
+    #[serde(default)]
+    pub cluster: Identity,
+    /// The retention of its series when it was written.
+    #[serde(default)]
+    pub policy: Option<Policy>,
+    /// Why it cannot be restored. A listing sees only missing parts; a check sees all.
+    #[serde(default)]
+    pub damage: Option<String>,
+}
+
+impl Backup {
+    pub fn new(random: u64, name: &str, series: &str, time: Timestamp) -> Backup {
+        Backup { id: format!("{random:016x}"), name: name.into(), series: series.into(), time, ..Backup::default() }
+    }
+
+    /// Whether it has all that it was meant to have.
+    pub fn is_whole(&self) -> bool {
+        !self.is_incomplete && self.damage.is_none()
+    }
+
+    /// `restic forget` applies its rules to each host by itself, so no backup displaces that of another set or cluster.
+    pub fn restic_host(&self) -> String {
+        let state = if self.is_incomplete { "incomplete" } else { "" };
+        let words = [&self.cluster.label(), &self.namespace, &self.set, state];
+        words.into_iter().filter(|word| !word.is_empty()).collect::<Vec<&str>>().join("/")
+    }
+}
+
+/// The result of a check that has run to its end.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Report {
+    /// Each has its `damage`.
+    pub damaged: Vec<Backup>,
+    /// Index and snapshot files. A backup whose record is among them is not even listed.
+    pub unreadable: Vec<String>,
+}
+
+impl Report {
+    pub fn findings(&self) -> Vec<String> {
+        let of_backups = self.damaged.iter().rev().map(|backup| {
+            format!("backup {} ({}): {}", backup.name, backup.id, backup.damage.as_deref().unwrap_or_default())
+        });
+        of_backups.chain(self.unreadable.iter().map(|path| format!("{path} is unreadable"))).collect()
+    }
+
+    /// `None` if all is intact.
+    pub fn summary(&self) -> Option<String> {
+        let mut findings = self.findings();
+        let more = findings.split_off(findings.len().min(FINDINGS_SHOWN_MAX)).len();
+        if more > 0 {
+            findings.push(format!("and {more} more"));
+        }
+        (!findings.is_empty()).then(|| format!("it is damaged: {}", findings.join("; ")))
+    }
+}
