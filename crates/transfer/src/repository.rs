@@ -60,7 +60,7 @@ impl Backup {
 }
 
 /// The result of a check that has run to its end.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Report {
     /// Each has its `damage`.
     pub damaged: Vec<Backup>,

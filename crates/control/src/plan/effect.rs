@@ -38,7 +38,7 @@ pub enum Work {
 }
 
 /// One volume of a group that is still to be copied.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct MemberCopy {
     pub node: String,
     /// The names of the two directories.

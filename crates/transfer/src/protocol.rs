@@ -1,0 +1,217 @@
+//! The orders that a job or a command gives to a machine, and their answers.
+//!
+//! A session begins with a [`Hello`] in each direction. Then each [`Order`] gets one `Result<Answer, Failure>`. When the
+//! session ends, the machine thaws its pods and removes what it has staged, except for the partial copy of a move.
+//!
+//! The JSON of these types is a promise to other releases. A change that they cannot read needs a new [`VERSION`].
+
+pub mod moves;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+pub use stead_control::MemberCopy;
+use stead_json::Value;
+use stead_kinds::persistentvolume::exclusions::Exclusions;
+
+use self::moves::{Identities, Load, MoveOrder};
+use crate::manifest::{Manifest, Volume};
+use crate::repository::{Access, Backup, Report, Retention};
+use crate::{Failure, FailureKind, Result};
+
+/// Version 1 had no [`Hello`], and routes of its own.
+pub const VERSION: u32 = 2;
+
+/// Each side names the newest version that it knows, and both speak the older one.
+#[derive(Serialize, Deserialize)]
+pub struct Hello {
+    pub version: u32,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub enum Order {
+    /// Copies what has changed since the last such order, while the pods run.
+    Copy(Selection),
+    /// Keeps the containers of the copied volumes from starting and stopping.
+    CloseGates,
+    /// Fails as transient if the machine has other volumes by now than it has copied.
+    Freeze,
+    /// Copies the last changes and thaws the pods. It fails unless they have been frozen ever since `Freeze`.
+    Settle,
+    /// Thaws the pods and opens the gates.
+    Release,
+
+    /// Keeps other sessions from writing these snapshots.
+    ReserveSnapshots(Vec<MemberCopy>),
+    /// Gives the settled copies their names, when they are on disk.
+    KeepSnapshots,
+    DiscardSnapshots(Vec<MemberCopy>),
+
+    /// Uploads the settled copies, and answers with the volumes.
+    Save {
+        access: Access,
+        backup: Backup,
+    },
+    /// Leaves the settled copies in the workspace of the archive.
+    Stage,
+    /// Uploads snapshots, and answers with their bytes.
+    SaveSnapshots(SaveSnapshots),
+
+    Move(MoveOrder),
+
+    /// Answers with the access to each BackupRepository.
+    Repositories,
+    /// Has a server run the job of a cluster backup.
+    BackUpCluster {
+        access: Access,
+        retention: Option<Retention>,
+    },
+    /// Reads members of a backup into directories that have no place yet, and puts static volumes back.
+    Fetch(Fetch),
+    /// Gives a fetched directory its place.
+    Install {
+        node: String,
+        name: String,
+    },
+    CheckRefill(Refill),
+    /// Gives a volume the directory of its name that was fetched, or that a command has unpacked in this workspace.
+    Refill {
+        refill: Refill,
+        workspace: Option<String>,
+    },
+    /// Answers with the bytes that each volume takes.
+    Measure {
+        node: String,
+    },
+}
+
+/// The volumes that a machine copies.
+#[derive(Clone, Serialize, Deserialize)]
+pub enum Selection {
+    Snapshots(Vec<MemberCopy>),
+    /// All that it holds. It gets the server's volumes, claims and nodes, each with its kind.
+    All {
+        objects: Vec<(String, Value)>,
+        destination: Destination,
+    },
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub enum Destination {
+    Repository {
+        /// What the machine has last saved there needs no copy.
+        id: Option<String>,
+        /// Whether a volume that cannot be read is left out. The first servers would call that backup complete.
+        may_leave_out: bool,
+    },
+    Archive {
+        workspace: String,
+        is_in_one_directory: bool,
+    },
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct SaveSnapshots {
+    pub access: Access,
+    pub backup: Backup,
+    pub node: String,
+    /// The directory of each member.
+    pub snapshots: BTreeMap<String, String>,
+    #[serde(default)]
+    pub excluded: BTreeMap<String, Exclusions>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Fetch {
+    pub access: Access,
+    pub backup: String,
+    pub node: String,
+    /// The directory of each member.
+    pub directories: BTreeMap<String, String>,
+    pub statics: Vec<Volume>,
+}
+
+/// The existing volume that gets the data of a backup.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Refill {
+    pub node: String,
+    pub volume: String,
+    pub claim_uid: String,
+    pub may_overwrite: bool,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub enum Answer {
+    Done,
+    /// A number of bytes, or of objects.
+    Count(u64),
+    Paused(Duration),
+    Volumes(Vec<Volume>),
+    /// The volumes of an archive, and the place of each member.
+    Staged {
+        volumes: Vec<Volume>,
+        places: BTreeMap<String, PathBuf>,
+    },
+    Load(Load),
+    Identities(Identities),
+    Sizes(BTreeMap<String, u64>),
+    Repositories(Vec<Access>),
+    BackedUp(Box<ClusterBackup>),
+    /// The access for further tasks, and the backups from the oldest to the newest.
+    Opened {
+        access: Box<Access>,
+        backups: Vec<Backup>,
+    },
+    Checked(Report),
+    SetRecord(SetRecord),
+}
+
+impl Answer {
+    pub fn count(self) -> Result<u64> {
+        let Answer::Count(count) = self else { return Err(unexpected()) };
+        Ok(count)
+    }
+}
+
+pub fn unexpected() -> Failure {
+    FailureKind::Refused.because("an answer is not understood; do all machines have the same release?")
+}
+
+/// What a repository keeps of a SetBackup besides its volumes.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct SetRecord {
+    /// Its spec and status.
+    pub backup: Value,
+    /// The data for each entry of `status.configuration`. It is apart, because a SetRestore shows all of the rest.
+    pub configuration: Value,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct ClusterBackup {
+    pub backup: Backup,
+    pub manifest: Manifest,
+    pub objects: usize,
+    pub paused_milliseconds: u64,
+    /// The claims that could not be read or whose machines have not taken part, and the nodes that were out of reach.
+    pub missed: Vec<String>,
+    pub absent: BTreeSet<String>,
+    /// Why older backups or their data have not been removed.
+    #[serde(default)]
+    pub prune_error: Option<String>,
+}
+
+impl ClusterBackup {
+    pub fn require_complete(&self) -> Result<()> {
+        if self.missed.is_empty() {
+            return Ok(());
+        }
+        let mut why = format!("backup {} is incomplete: it lacks {:.300}", self.backup.name, self.missed.join(", "));
+        for node in &self.absent {
+            why += &format!("; node {node} is out of reach or has an earlier release");
+        }
+        let kind = if self.absent.is_empty() { FailureKind::Damaged } else { FailureKind::Unreachable };
+        Err(kind.because(why))
+    }
+}

@@ -1,0 +1,82 @@
+//! The orders of a VolumeMove, and the phases in which a machine obeys them.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use stead_control::names::VOLUME_MOVE;
+use stead_kinds::persistentvolume::identity::Identity;
+use stead_kinds::persistentvolume::moves::{Move, Phase};
+use stead_store::Snapshot;
+
+/// The identity of each volume, by its name. A machine of version 1 knows none.
+pub type Identities = BTreeMap<String, Identity>;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct MoveOrder {
+    pub name: String,
+    pub uid: String,
+    pub step: Step,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Step {
+    /// The target keeps other sessions away from its copy.
+    Reserve,
+    /// The source answers with the [`Load`].
+    Measure,
+    /// The target prepares for the data, and answers with the bytes that it has from an earlier attempt.
+    Expect(Load),
+    /// The target streams a description of those, and the source reads it.
+    SendSurvey,
+    ReceiveSurvey,
+    /// The source streams what has changed, and the target writes it to its disk.
+    Send {
+        is_last: bool,
+    },
+    Receive {
+        is_last: bool,
+    },
+    /// The source waits for its containers to end, closes the volumes, and answers with the identities for the copies.
+    HandOver,
+    /// The target notes that its copies are complete.
+    Seal(Identities),
+    /// The target gives sealed copies their names.
+    Install,
+    /// The target answers with the identities of the volumes that it holds now.
+    Identify,
+    /// The source deletes the volumes that these supersede.
+    DeleteSource(Identities),
+    /// The target deletes the copies of a move that has failed.
+    DeleteCopy,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Load {
+    pub bytes: u64,
+    pub inodes: u64,
+    pub needs_quotas: bool,
+    /// Both nodes share a file system, so nothing has to be copied.
+    pub is_rename: bool,
+    /// Whether the source can go on from a partial copy.
+    pub can_resume: bool,
+    pub identities: Identities,
+}
+
+impl MoveOrder {
+    /// The move, if the machine's own objects show it in a phase for this step. So a late order does nothing.
+    pub fn admit(&self, objects: &Snapshot) -> Option<Move> {
+        let object = objects.find(VOLUME_MOVE, "", &self.name).filter(|object| object.meta.uid == self.uid)?;
+        let state = Move::of(object);
+        let is_due = match self.step {
+            Step::HandOver | Step::Send { is_last: true } | Step::Receive { is_last: true } | Step::Seal(_) => {
+                state.phase == Phase::Finishing
+            }
+            Step::Install => state.phase == Phase::Switching,
+            Step::Identify | Step::DeleteSource(_) => state.phase == Phase::Moved,
+            Step::DeleteCopy => state.phase > Phase::Moved,
+            _ => (Phase::Copying..=Phase::Finishing).contains(&state.phase),
+        };
+        is_due.then_some(state)
+    }
+}
