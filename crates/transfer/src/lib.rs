@@ -3,6 +3,8 @@
 //! A [`Job`] is a state machine without I/O. Time, objects and answers go in, and calls come out. The crate `volumes`
 //! carries the calls out on real machines, and the simulator on a model of disks. Start with `moment.rs`.
 
+pub mod context;
+pub mod job;
 pub mod limits;
 pub mod manifest;
 pub mod protocol;
