@@ -132,7 +132,12 @@ impl Context {
         Ok(session)
     }
 
-    /// Returns whether the condition holds before the timeout. It is tested at each step.
+    /// Tests the condition at each step.
+    pub async fn wait_until(&self, mut condition: impl FnMut() -> bool) {
+        poll_fn(|_| if condition() { Poll::Ready(()) } else { Poll::Pending }).await;
+    }
+
+    /// Returns whether the condition holds before the timeout.
     pub async fn wait_for(&self, timeout: Duration, mut condition: impl FnMut() -> bool) -> bool {
         let begin = self.now();
         poll_fn(|_| {

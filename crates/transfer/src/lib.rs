@@ -7,6 +7,7 @@ pub mod context;
 pub mod job;
 pub mod limits;
 pub mod manifest;
+pub mod moment;
 pub mod protocol;
 pub mod repository;
 
