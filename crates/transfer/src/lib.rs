@@ -5,11 +5,13 @@
 
 pub mod context;
 pub mod job;
+pub mod jobs;
 pub mod limits;
 pub mod manifest;
 pub mod moment;
 pub mod protocol;
 pub mod repository;
+pub mod subject;
 
 pub use job::Job;
 pub use stead_kinds::stead::job::{Failure, FailureKind, Progress};
