@@ -1,8 +1,12 @@
 //! The jobs that controllers ask for with `Work::Transfer`. Each reads from its object what is left to do, so it can
 //! be killed at any step and begin again, also on another server.
 
+pub mod cluster_backup;
+mod expiry;
 mod group_snapshot;
+mod hooks;
 mod moves;
+pub mod opening;
 
 use stead_api::{Key, KindName};
 use stead_control::names::{GROUP_CONTENT, VOLUME_MOVE};

@@ -1,0 +1,180 @@
+//! Backups of all objects with the volumes: into a repository those of all machines, for an archive the server's own.
+//!
+//! Guarantees: the volumes and the objects are those of one moment. If a machine is out of reach or is lost meanwhile,
+//! the others are backed up, and the backup is marked as incomplete.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use stead_api::Object;
+use stead_control::facts::state::is_node_ready;
+use stead_control::facts::{cluster, time};
+use stead_control::names::{NODE, VOLUME};
+use stead_json::json;
+use stead_kinds::machine::has_joined;
+use stead_kinds::persistentvolume::directory::LAST_BACKUP;
+use stead_store::Snapshot;
+
+use super::expiry::expire;
+use super::hooks::{Hooks, sets_with_hooks};
+use super::opening::cluster_identity;
+use crate::context::{Context, Session, order_all};
+use crate::job::{Record, Task};
+use crate::manifest::{Gap, Manifest, Volume};
+use crate::moment::{Copier, Moment, Scope};
+use crate::protocol::{Answer, ClusterBackup, Destination, Order, unexpected};
+use crate::repository::{Access, Backup, Policy, Retention};
+use crate::subject::patch;
+use crate::{FailureKind, Result};
+
+pub struct Archive {
+    pub moment: Moment,
+    pub manifest: Manifest,
+    /// Where each member is staged.
+    pub places: BTreeMap<String, PathBuf>,
+}
+
+/// Stages the volumes for `stead backup --volumes`. If one of them is missing, there is no backup.
+pub async fn stage_archive(context: &Context, destination: Destination) -> Result<Archive> {
+    let machines = [context.connect("").await?];
+    let (moment, hook_failures) = copy_between_hooks(context, &machines, destination).await?;
+    let Answer::Staged { volumes, places } = machines[0].order(Order::Stage).await? else { return Err(unexpected()) };
+    Ok(Archive { moment, manifest: Manifest { hook_failures, ..Manifest::new(true, volumes) }, places })
+}
+
+/// The job of `stead backup --to`, whose backups form one series.
+pub async fn on_command(context: &Context, access: &Access, retention: Option<Retention>) -> Result<ClusterBackup> {
+    let series = context.objects().get(&cluster::key()).map(|namespace| namespace.meta.uid.clone());
+    let mut made = back_up(context, access, &series.unwrap_or_default(), retention).await?;
+    made.prune_error = expire(context, access, &made.backup).await.err().map(|failure| failure.message);
+    Ok(made)
+}
+
+pub(super) async fn back_up(
+    context: &Context,
+    access: &Access,
+    series: &str,
+    retention: Option<Retention>,
+) -> Result<ClusterBackup> {
+    context.in_repository(access, Task::AwaitPruning).await?;
+    context.retry(&[FailureKind::Unreachable], async || attempt(context, access, series, retention).await).await
+}
+
+async fn attempt(
+    context: &Context,
+    access: &Access,
+    series: &str,
+    retention: Option<Retention>,
+) -> Result<ClusterBackup> {
+    let cluster = cluster_identity(context).await?;
+    let (machines, absent) = connect_all(context).await?;
+    let destination = Destination::Repository { id: access.id.clone(), may_leave_out: true };
+    let (moment, hook_failures) = copy_between_hooks(context, &machines, destination).await?;
+
+    let name = format!("cluster-{}", moment.time.strftime("%Y%m%d-%H%M%S"));
+    let mut backup = Backup::new(context.unique(), &name, series, moment.time);
+    backup.cluster = cluster;
+    backup.policy = retention.map(Policy::plain);
+    let volumes =
+        merge(order_all(&machines, |_| Order::Save { access: access.clone(), backup: backup.clone() }).await?)?;
+    drop(machines);
+
+    let mut members = Vec::new();
+    let mut missed = Vec::new();
+    for volume in &volumes {
+        members.extend(volume.member.clone());
+        backup.bytes += volume.bytes;
+        backup.has_files.insert(volume.name.clone(), volume.files > 0);
+        if is_missed(&moment.objects, volume) {
+            missed.push(volume.of.clone());
+        }
+    }
+    backup.volumes = members.len() as u64;
+    backup.is_incomplete = !missed.is_empty();
+    let manifest = Manifest { hook_failures, ..Manifest::new(true, volumes) };
+    let record = Record::Cluster { objects: moment.objects.clone(), manifest: manifest.clone() };
+    let commit = Task::Commit { backup: Box::new(backup.clone()), members, record };
+    let objects = context.in_repository(access, commit).await?.count()? as usize;
+
+    let note = json!({"metadata": {"annotations": {LAST_BACKUP: time(moment.time)}}});
+    for volume in manifest.volumes.iter().filter(|volume| volume.member.is_some()) {
+        if let Some(object) = moment.objects.find(VOLUME, "", &volume.name) {
+            context.write_and_forget(patch(&object.key, "", note.clone()));
+        }
+    }
+    let paused_milliseconds = moment.paused.as_millis() as u64;
+    Ok(ClusterBackup { backup, manifest, objects, paused_milliseconds, missed, absent, prune_error: None })
+}
+
+/// Returns the sessions, and the nodes that are out of reach.
+async fn connect_all(context: &Context) -> Result<(Vec<Session>, BTreeSet<String>)> {
+    let mut machines = vec![context.connect(context.own_machine()).await?];
+    let mut absent = BTreeSet::new();
+    for node in context.objects().list(NODE, "") {
+        if !has_joined(node) || context.origin.nodes.contains(&*node.key.name) {
+            continue;
+        }
+        if is_node_ready(&node.view())
+            && stead_kinds::persistentvolume::moves::transfers(node)
+            && let Ok(machine) = context.connect(&node.key.name).await
+        {
+            machines.push(machine);
+        } else {
+            absent.insert(node.key.name.to_string());
+        }
+    }
+    Ok((machines, absent))
+}
+
+/// Returns the moment of the copies, and a line for each set whose hooks have failed.
+async fn copy_between_hooks(
+    context: &Context,
+    machines: &[Session],
+    destination: Destination,
+) -> Result<(Moment, Vec<String>)> {
+    let copier = Copier { context, machines, scope: Scope::All(destination) };
+    // A hook may lock a database, so all slow work comes before it.
+    if !sets_with_hooks(&context.objects()).is_empty() {
+        copier.prepare().await?;
+    }
+    let hooks = Hooks::begin(context).await;
+    let moment = copier.take().await?;
+    Ok((moment, hooks.end().await))
+}
+
+fn is_missed(objects: &Snapshot, volume: &Volume) -> bool {
+    match (volume.gap(), objects.find(VOLUME, "", &volume.name)) {
+        (Some(Gap::Unreadable), _) => true,
+        (Some(Gap::Elsewhere), Some(object)) => {
+            object.value()["status"]["phase"] == "Bound" && !is_simulated(objects, object)
+        }
+        _ => false,
+    }
+}
+
+fn is_simulated(snapshot: &Snapshot, volume: &Object) -> bool {
+    let node = stead_node::node_of_directory(volume).and_then(|name| snapshot.find(NODE, "", &name));
+    node.is_some_and(|node| node.meta.label("type") == Some("fake"))
+}
+
+/// Each machine lists all volumes, and knows best of its own. One that it does not list has no data yet.
+fn merge(answers: Vec<Answer>) -> Result<Vec<Volume>> {
+    let machines = answers.len();
+    let mut by_name = BTreeMap::<String, Vec<Volume>>::new();
+    for answer in answers {
+        let Answer::Volumes(volumes) = answer else { return Err(unexpected()) };
+        for volume in volumes {
+            by_name.entry(volume.name.clone()).or_default().push(volume);
+        }
+    }
+    let is_elsewhere = |volume: &Volume| volume.gap() == Some(Gap::Elsewhere);
+    let mut merged = Vec::new();
+    for mut entries in by_name.into_values() {
+        entries.sort_by_key(|volume| (volume.member.is_none(), is_elsewhere(volume), Reverse(volume.files)));
+        if entries.len() >= machines || !is_elsewhere(&entries[0]) {
+            merged.push(entries.swap_remove(0));
+        }
+    }
+    Ok(merged)
+}

@@ -1,0 +1,133 @@
+//! Applies the retention of schedules. A pruning that fails shows in the BackupRepository's status, and fails no backup.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use stead_api::{Object, Verb};
+use stead_control::controllers::storage::backup::schedule::KEPT_DEFAULT;
+use stead_control::facts::{matching, volume};
+use stead_control::names::{CLAIM, REPOSITORY, SET_BACKUP};
+use stead_control::stored_backup::backup_in;
+use stead_json::json;
+use stead_kinds::stead::KeepRules;
+use stead_kinds::stead::repository::BackupRepository;
+use stead_kinds::stead::set_backup::SetBackup;
+
+use super::opening::open;
+use crate::context::Context;
+use crate::job::Task;
+use crate::repository::{Access, Backup, Mode, Policy, Retention, retention};
+use crate::subject::{message_of, request, status_patch};
+use crate::{FailureKind, Result};
+
+const DAYS_AFTER_CHANGE_DEFAULT: u16 = 7;
+
+fn as_written(rules: KeepRules) -> Retention {
+    Retention {
+        last: rules.keep.unwrap_or(0),
+        daily: rules.keep_daily.unwrap_or(0),
+        weekly: rules.keep_weekly.unwrap_or(0),
+        monthly: rules.keep_monthly.unwrap_or(0),
+    }
+}
+
+pub fn retention_of(schedule: KeepRules) -> Retention {
+    let rules = as_written(schedule);
+    if rules == Retention::default() { Retention { last: KEPT_DEFAULT as usize, ..rules } } else { rules }
+}
+
+/// The rules of a tenant's schedule, raised to the minimum of the repository's owner.
+pub fn policy_of_set(schedule: &Object, repository: &Object, earlier: &[Backup], new: &Backup) -> Policy {
+    let minimum = BackupRepository::of(repository).spec.minimum_retention;
+    let days = minimum.days_after_change.unwrap_or(DAYS_AFTER_CHANGE_DEFAULT);
+    let retention = retention_of(SetBackup::of(schedule).spec.rules).at_least(as_written(minimum.rules));
+    // Backups keep a digest of this text, so its form must not change.
+    let spec = &schedule.value()["spec"];
+    let settings = ["schedule", "keep", "keepDaily", "keepWeekly", "keepMonthly"].map(|field| spec[field].to_string());
+    Policy::of_schedule(retention, days, &settings.join(" "), earlier, new)
+}
+
+/// The BackupRepositories that stand for an opened repository.
+fn objects_of(context: &Context, access: &Access) -> Vec<Arc<Object>> {
+    let objects = context.objects();
+    objects.list(REPOSITORY, "").filter(|one| BackupRepository::of(one).status.id == access.id).cloned().collect()
+}
+
+/// Adds the findings of a BackupRepository's last check to a listing.
+pub fn add_damage(repository: &Object, backups: &mut [Backup]) {
+    let damaged = BTreeSet::from_iter(BackupRepository::of(repository).status.damaged_backups.unwrap_or_default());
+    for backup in backups.iter_mut().filter(|backup| damaged.contains(&backup.id)) {
+        backup.damage.get_or_insert_with(|| "the last check has found data of it missing or corrupt".into());
+    }
+}
+
+/// Removes what the policy of a new backup does not keep of its series.
+pub async fn expire(context: &Context, access: &Access, new: &Backup) -> Result<()> {
+    let can_unlock = context.in_repository(access, Task::TryLock).await;
+    if can_unlock.is_err() || access.mode != Mode::ReadWrite {
+        return show(context, access, can_unlock);
+    }
+    let Some(policy) = &new.policy else { return Ok(()) };
+    let expired = match open(context, access).await {
+        Ok(opened) => expired(context, access, opened.backups, policy, new),
+        failed => return show(context, access, failed),
+    };
+    if expired.is_empty() {
+        return Ok(());
+    }
+    let outcome = prune(context, access, &expired).await;
+    // A pruning can fail before or after it has removed the backups.
+    if let Ok(opened) = open(context, access).await {
+        let is_gone = |id: String| expired.contains(&id) && opened.backups.iter().all(|backup| backup.id != id);
+        for object in context.objects().list(SET_BACKUP, &new.namespace) {
+            if id_of(object).is_some_and(is_gone) {
+                delete(context, object);
+            }
+        }
+    }
+    outcome
+}
+
+/// If this fails, the SetBackup becomes Unavailable when its repository is next opened.
+pub fn delete(context: &Context, backup: &Object) {
+    context.write_and_forget(request(
+        Verb::Delete,
+        &backup.key,
+        "",
+        json!({"preconditions": {"uid": backup.meta.uid}}),
+    ));
+}
+
+fn id_of(object: &Object) -> Option<String> {
+    backup_in(object)["status"]["id"].as_str().map(str::to_owned)
+}
+
+/// The ids of the expired backups, without those that claims are being restored from.
+fn expired(context: &Context, access: &Access, mut backups: Vec<Backup>, policy: &Policy, new: &Backup) -> Vec<String> {
+    for repository in objects_of(context, access) {
+        add_damage(&repository, &mut backups);
+    }
+    let objects = context.objects();
+    let waiting = objects.list(CLAIM, "").filter(|claim| !matching::is_bound(claim));
+    let needed: BTreeSet<String> =
+        waiting.filter_map(|claim| id_of(objects.get(&volume::restored_from(claim)?)?)).collect();
+    let mut expired = retention::expired(policy.judge(&backups, new));
+    expired.retain(|id| !needed.contains(id));
+    expired
+}
+
+/// Removes these backups and unused data.
+pub async fn prune(context: &Context, access: &Access, forgotten: &[String]) -> Result<()> {
+    match context.in_repository(access, Task::Prune { forgotten: forgotten.to_vec() }).await {
+        // A long task of somebody else is not shown until backups pile up behind it.
+        Err(failure) if failure.kind == FailureKind::Busy && forgotten.len() <= 1 => Err(failure),
+        outcome => show(context, access, outcome),
+    }
+}
+
+fn show<T>(context: &Context, access: &Access, outcome: Result<T>) -> Result<()> {
+    for repository in objects_of(context, access) {
+        context.write_and_forget(status_patch(&repository, json!({"pruneError": message_of(&outcome)})));
+    }
+    outcome.map(drop)
+}

@@ -1,0 +1,110 @@
+//! Keeps all StatefulSets between their snapshot hooks while a backup of the cluster copies the volumes.
+//!
+//! Each set gets a SetBackup that only runs its hooks, so the controller resumes the pods whatever becomes of this job.
+//! No set can fail the backup, or delay it for longer than twice `HOOK_TIMEOUT`.
+
+use stead_api::{Key, Verb};
+use stead_control::facts::backup::{HOOKS_ONLY, RELEASED};
+use stead_control::names::{SET_BACKUP, STATEFUL_SET};
+use stead_json::json;
+use stead_kinds::statefulset::options::Options;
+use stead_kinds::stead::Phase;
+use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
+use stead_store::Snapshot;
+
+use crate::context::Context;
+use crate::limits::HOOK_TIMEOUT;
+use crate::subject::{patch, request};
+
+pub struct Hooks<'a> {
+    context: &'a Context,
+    sets: Vec<HeldSet>,
+}
+
+struct HeldSet {
+    set: Key,
+    backup: Key,
+    failure: Option<String>,
+}
+
+impl HeldSet {
+    /// The status of its SetBackup, if that is in one of these phases.
+    fn status_in(&self, context: &Context, phases: &[Phase]) -> Option<BackupStatus> {
+        let status = SetBackup::of(context.objects().get(&self.backup)?).status;
+        phases.contains(&status.phase).then_some(status)
+    }
+}
+
+pub fn sets_with_hooks(objects: &Snapshot) -> Vec<Key> {
+    let mut sets = Vec::new();
+    for set in objects.list(STATEFUL_SET, "") {
+        let hooks = Options::of(&set.view()).hooks;
+        if !set.meta.is_deleting() && (hooks.before_snapshot.is_some() || hooks.after_snapshot.is_some()) {
+            sets.push(set.key.clone());
+        }
+    }
+    sets
+}
+
+impl<'a> Hooks<'a> {
+    /// Returns when the first hook of each set has ended.
+    pub async fn begin(context: &'a Context) -> Hooks<'a> {
+        let now = context.now();
+        let mut hooks = Hooks { context, sets: Vec::new() };
+        for (number, set) in sets_with_hooks(&context.objects()).into_iter().enumerate() {
+            let name = format!("cluster-hooks-{}-{number}", now.as_microsecond());
+            let body = json!({"apiVersion": "stead.local/v1", "kind": "SetBackup",
+                "metadata": {"name": name, "annotations": {HOOKS_ONLY: now.to_string()}},
+                "spec": {"statefulSet": &*set.name}});
+            let creation = request(Verb::Create, &Key::new(SET_BACKUP, &set.namespace, ""), "", body);
+            hooks.sets.push(HeldSet { backup: Key::new(SET_BACKUP, &set.namespace, &name), set, failure: None });
+            if let Err(failure) = context.write(creation).await {
+                hooks.sets[number].failure = Some(format!("its hooks were not run: {failure}"));
+            }
+        }
+        hooks.wait(&[Phase::Copying, Phase::Resuming, Phase::Resumed], "before-snapshot").await;
+        hooks
+    }
+
+    /// Runs the second hooks. Returns a line for each set in which one of the two has failed.
+    pub async fn end(mut self) -> Vec<String> {
+        let release = json!({"metadata": {"annotations": {HOOKS_ONLY: RELEASED}}});
+        for held in &mut self.sets {
+            if held.status_in(self.context, &[Phase::Copying]).is_none() {
+                held.failure.get_or_insert_with(|| "its pods were resumed before the copy was complete".into());
+            }
+            if let Err(failure) = self.context.write(patch(&held.backup, "", release.clone())).await {
+                held.failure.get_or_insert(failure.message);
+            }
+        }
+        self.wait(&[Phase::Resumed], "after-snapshot").await;
+        let mut lines = Vec::new();
+        for HeldSet { set, failure, .. } in &self.sets {
+            if let Some(why) = failure {
+                lines.push(format!("statefulset {}/{}: {why}", set.namespace, set.name));
+            }
+        }
+        lines
+    }
+
+    async fn wait(&mut self, phases: &[Phase], hook: &str) {
+        let context = self.context;
+        let is_there = |held: &HeldSet| held.failure.is_some() || held.status_in(context, phases).is_some();
+        context.wait_for(HOOK_TIMEOUT, || self.sets.iter().all(is_there)).await;
+        for held in self.sets.iter_mut().filter(|held| held.failure.is_none()) {
+            held.failure = match held.status_in(context, phases) {
+                Some(status) => status.message,
+                None => Some(format!("{hook} had not ended after {} s", HOOK_TIMEOUT.as_secs())),
+            };
+        }
+    }
+}
+
+impl Drop for Hooks<'_> {
+    fn drop(&mut self) {
+        for held in &self.sets {
+            // If this fails, the controller gives the object up by itself.
+            self.context.write_and_forget(request(Verb::Delete, &held.backup, "", json!({})));
+        }
+    }
+}
