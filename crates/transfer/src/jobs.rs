@@ -7,9 +7,12 @@ mod group_snapshot;
 mod hooks;
 mod moves;
 pub mod opening;
+mod repository;
+pub mod set_backup;
+mod set_restore;
 
 use stead_api::{Key, KindName};
-use stead_control::names::{GROUP_CONTENT, VOLUME_MOVE};
+use stead_control::names::{GROUP_CONTENT, REPOSITORY, SET_BACKUP, SET_RESTORE, VOLUME_MOVE};
 
 use crate::job::Origin;
 use crate::limits::{GROUPS_MAX, MOVES_MAX, REPOSITORY_JOBS_MAX};
@@ -17,7 +20,7 @@ use crate::subject::Subject;
 use crate::{Job, refused};
 
 /// The kinds that have jobs. A change of such an object has to wake the jobs.
-pub const KINDS: &[KindName] = &[VOLUME_MOVE, GROUP_CONTENT];
+pub const KINDS: &[KindName] = &[VOLUME_MOVE, GROUP_CONTENT, REPOSITORY, SET_BACKUP, SET_RESTORE];
 
 /// Whether the job of an object may begin beside those of these.
 pub fn may_begin<'a>(key: &Key, running: impl Iterator<Item = &'a Key>) -> bool {
@@ -38,6 +41,9 @@ pub fn of(origin: Origin, key: Key) -> Job<()> {
         match key.kind {
             VOLUME_MOVE => moves::run(subject).await,
             GROUP_CONTENT => group_snapshot::run(subject).await,
+            REPOSITORY => repository::run(subject).await,
+            SET_BACKUP => set_backup::run(subject).await,
+            SET_RESTORE => set_restore::run(subject).await,
             kind => Err(refused(format!("{kind} have no job"))),
         }
     })

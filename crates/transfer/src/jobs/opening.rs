@@ -42,6 +42,13 @@ pub(super) async fn open(context: &Context, access: &Access) -> Result<Opened> {
     opened(context.in_repository(access, Task::Open { may_create: false }).await?)
 }
 
+/// Opens the repository that a SetBackup or a SetRestore names.
+pub(super) async fn open_for(context: &Context, user: &Object) -> Result<Opened> {
+    let objects = context.objects();
+    let repository = stead_control::repository::of(&objects, user).map_err(refused)?;
+    open(context, &access_to(&objects, repository)?).await
+}
+
 pub(super) fn opened(answer: Answer) -> Result<Opened> {
     let Answer::Opened { access, backups } = answer else { return Err(unexpected()) };
     Ok(Opened { access: *access, backups })

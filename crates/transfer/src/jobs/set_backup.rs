@@ -1,0 +1,162 @@
+//! The job of a SetBackup: has the nodes upload its snapshots, and commits the SetBackup itself as the record.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use stead_api::Object;
+use stead_control::facts::backup::schedule_of;
+use stead_control::facts::list;
+use stead_control::names::{CLAIM, SNAPSHOT_CONTENT};
+use stead_control::{configuration, repository};
+use stead_json::{Value, json};
+use stead_kinds::defaulting::put;
+use stead_kinds::persistentvolume::directory;
+use stead_kinds::persistentvolume::exclusions::Exclusions;
+use stead_kinds::stead::Phase;
+use stead_kinds::stead::set_backup::{BackupStatus, LeftOut, SetBackup};
+
+use super::expiry;
+use super::opening::{Opened, cluster_identity, open_for};
+use crate::context::order_all;
+use crate::job::{Record, Task};
+use crate::protocol::{Order, SaveSnapshots, SetRecord};
+use crate::repository::{Access, Backup};
+use crate::subject::{Subject, message_of};
+use crate::{FailureKind, Result, refused};
+
+/// The directory of a claim in a set's backup.
+pub fn member(claim: &str) -> String {
+    format!("claims/{claim}")
+}
+
+pub(super) async fn run(subject: &Subject<'_>) -> Result<()> {
+    let status = SetBackup::of(&subject.object).status;
+    if status.phase != Phase::Uploading || status.id.is_some() || status.repository_error.is_some() {
+        return Ok(());
+    }
+    let outcome = subject.watch(subject.context.retry(&[FailureKind::Unreachable], async || save(subject).await)).await;
+    let id = outcome.as_ref().ok().map(|(_, backup)| &backup.id);
+    let status = json!({"id": id, "repositoryError": message_of(&outcome), "progress": null});
+    subject.report(outcome.as_ref().err(), status).await?;
+    let (access, backup) = outcome?;
+    expiry::expire(subject.context, &access, &backup).await
+}
+
+/// A tenant can write the annotation, so the schedule has to be one that makes such backups.
+fn schedule(subject: &Subject) -> Option<Arc<Object>> {
+    let schedule = subject.context.objects().get(schedule_of(&subject.object).first()?).cloned()?;
+    let theirs = SetBackup::of(&schedule).spec;
+    let own = SetBackup::of(&subject.object).spec;
+    let is_alike =
+        theirs.stateful_set == own.stateful_set && theirs.repository == own.repository && theirs.ordinal == own.ordinal;
+    (theirs.schedule.is_some() && is_alike).then_some(schedule)
+}
+
+async fn save(subject: &Subject<'_>) -> Result<(Access, Backup)> {
+    let Subject { context, object } = subject;
+    let SetBackup { spec, status } = SetBackup::of(object);
+    let Opened { access, backups } = open_for(context, object).await?;
+    let started = status.start_time.ok_or_else(|| refused("it has no start time"))?;
+    let mut backup = Backup::new(context.unique(), &object.key.name, "", started);
+    backup.namespace = object.key.namespace.to_string();
+    backup.set = spec.stateful_set;
+    backup.cluster = cluster_identity(context).await?;
+    if let Some(schedule) = schedule(subject) {
+        let objects = context.objects();
+        let repository = repository::of(&objects, object).map_err(refused)?;
+        backup.series = schedule.meta.uid.clone();
+        backup.policy = Some(expiry::policy_of_set(&schedule, repository, &backups, &backup));
+    }
+    // The server may have died between the record and the status.
+    for other in backups {
+        let has_same_name = other.namespace == backup.namespace && other.name == backup.name;
+        if has_same_name && other.time == backup.time && backup.cluster.owns(&other) {
+            return Ok((access, other));
+        }
+    }
+    let excluded = announce_exclusions(subject).await?;
+    let mut value = subject.current()?.value();
+    for field in ["job", "progress"] {
+        put(&mut value["status"], field, None);
+    }
+    backup.bytes = upload(subject, &status, &access, &backup, excluded).await?;
+    let members: Vec<String> = status.volumes.iter().map(|volume| member(&volume.claim)).collect();
+    backup.volumes = members.len() as u64;
+    let record = Record::Set(SetRecord {
+        backup: json!({"spec": value["spec"], "status": value["status"]}),
+        configuration: read_configuration(subject)?,
+    });
+    context.in_repository(&access, Task::Commit { backup: Box::new(backup.clone()), members, record }).await?;
+    Ok((access, backup))
+}
+
+/// Returns the bytes of all snapshots.
+async fn upload(
+    subject: &Subject<'_>,
+    status: &BackupStatus,
+    access: &Access,
+    backup: &Backup,
+    excluded: BTreeMap<String, Exclusions>,
+) -> Result<u64> {
+    let mut by_node = BTreeMap::<String, BTreeMap<String, String>>::new();
+    for volume in &status.volumes {
+        let objects = subject.context.objects();
+        let content =
+            objects.find(SNAPSHOT_CONTENT, "", &volume.content).ok_or_else(|| refused("a snapshot is gone"))?;
+        let node = stead_node::node_of_directory(content).unwrap_or_default();
+        by_node.entry(node).or_default().insert(member(&volume.claim), directory::name(content));
+    }
+    let mut machines = Vec::new();
+    for node in by_node.keys() {
+        machines.push(subject.context.connect(node).await?);
+    }
+    let order = |node: &str| {
+        Order::SaveSnapshots(SaveSnapshots {
+            access: access.clone(),
+            backup: backup.clone(),
+            node: node.into(),
+            snapshots: by_node[node].clone(),
+            excluded: excluded.clone(),
+        })
+    };
+    order_all(&machines, order).await?.into_iter().map(|answer| answer.count()).sum()
+}
+
+/// Names the paths in the status that the claims keep out of a repository, and returns them by member.
+async fn announce_exclusions(subject: &Subject<'_>) -> Result<BTreeMap<String, Exclusions>> {
+    let objects = subject.context.objects();
+    let status = SetBackup::of(&*subject.current()?).status;
+    let mut left_out = status.left_out.clone();
+    let mut all = BTreeMap::new();
+    for claim in status.volumes.into_iter().map(|volume| volume.claim) {
+        // An upload that was interrupted has named them before.
+        left_out.retain(|entry| entry.claim != claim);
+        let Some(object) = objects.find(CLAIM, &subject.object.key.namespace, &claim) else { continue };
+        match Exclusions::of_claim(object) {
+            Ok(excluded) if excluded.is_empty() => {}
+            Ok(excluded) => {
+                let reason = format!("without {excluded}");
+                all.insert(member(&claim), excluded);
+                left_out.push(LeftOut { claim, reason });
+            }
+            Err(reason) => left_out.push(LeftOut { claim, reason }),
+        }
+    }
+    if left_out != status.left_out {
+        subject.write_status(json!({"leftOut": (!left_out.is_empty()).then_some(left_out)})).await?;
+    }
+    Ok(all)
+}
+
+fn read_configuration(subject: &Subject) -> Result<Value> {
+    let objects = subject.context.objects();
+    let read = |entry: &Value| {
+        if entry["copy"].is_null() {
+            return Ok(Value::Null);
+        }
+        let copy = configuration::find_copy(&objects, &subject.object.key.namespace, entry);
+        let copy = copy.ok_or_else(|| refused(format!("the copy of {} was deleted", entry["name"])))?;
+        Ok(configuration::data_of(&copy.value()))
+    };
+    list(&subject.object.value()["status"]["configuration"]).iter().map(read).collect()
+}
