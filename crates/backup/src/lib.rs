@@ -10,6 +10,7 @@ pub mod inventory;
 pub mod orders;
 pub mod restore;
 pub mod schedules;
+pub mod session;
 pub mod staging;
 pub mod volume;
 

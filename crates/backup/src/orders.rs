@@ -108,6 +108,9 @@ impl Made {
 
 /// A command's session with the machine of a node, through the server. Without a name it is with the server itself.
 pub fn open(data_dir: &Path, node: &str) -> Result<Channel> {
-    let channel = Channel::new(stead_cli::client::upgrade(data_dir, &format!("/-/volumes/{node}"))?)?;
+    let channel = Channel::new(
+        stead_cli::client::upgrade(data_dir, &format!("/-/volumes/{node}"))?
+            .ok_or(anyhow::anyhow!("the server is of an earlier release"))?,
+    )?;
     channel.send(&Session::Backup).map(|()| channel)
 }

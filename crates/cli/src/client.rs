@@ -130,7 +130,8 @@ fn read_head(stream: Box<dyn Connection>) -> Result<Answer> {
 }
 
 /// Opens a stream in both directions.
-pub fn upgrade(data_dir: &Path, path: &str) -> Result<UnixStream> {
+/// It is `None` if the server lacks the path.
+pub fn upgrade(data_dir: &Path, path: &str) -> Result<Option<UnixStream>> {
     crate::rights::check(data_dir)?;
     get(data_dir, "/-/status")?;
     let (mut stream, mut head, mut byte) = (connect(data_dir)?, String::new(), [0]);
@@ -143,10 +144,8 @@ pub fn upgrade(data_dir: &Path, path: &str) -> Result<UnixStream> {
         head.push(byte[0].into());
     }
     match head.split(' ').nth(1) {
-        Some("101") => Ok(stream),
-        Some("404" | "405") => {
-            bail!("the server is of an earlier release; `stead down --keep-containers && stead up` replaces it")
-        }
+        Some("101") => Ok(Some(stream)),
+        Some("404" | "405") => Ok(None),
         _ => {
             let refusal = serde_json::Deserializer::from_reader(stream)
                 .into_iter::<Value>()
