@@ -48,18 +48,6 @@ struct Machine<'a> {
     nodes: Vec<String>,
 }
 
-/// The objects that an inventory reads, each with its kind, for a machine that does not have them.
-pub fn objects_for_machines(snapshot: &Snapshot) -> Vec<(String, Value)> {
-    let statics = snapshot.list(VOLUME, "").filter(|volume| !stead_control::is_directory(volume));
-    let namespaces: BTreeSet<_> = statics
-        .filter_map(|volume| stead_control::facts::volume::claim_of(volume))
-        .map(|claim| claim.namespace.clone())
-        .collect();
-    let pods = namespaces.iter().flat_map(|namespace| snapshot.list(POD, namespace));
-    let others = [VOLUME, SNAPSHOT_CONTENT, CLAIM, NODE].into_iter().flat_map(|kind| snapshot.list(kind, ""));
-    others.chain(pods).map(|object| (object.key.kind.to_owned(), object.value())).collect()
-}
-
 pub fn snapshot_of(objects: &[(String, Value)]) -> Result<Snapshot> {
     let registry = stead_kinds::Registry::with([]);
     let decode = |(kind, value): &(String, Value)| {
@@ -179,7 +167,8 @@ impl Inventory {
 
 impl<'a> Machine<'a> {
     fn data_of(&self, object: &Object) -> Data {
-        let (claim, spec) = (self.claim_of(object), &object.value()["spec"]);
+        let claim = self.claim_of(object);
+        let spec = &object.value()["spec"];
         let is_directory = match object.key.kind {
             VOLUME => stead_control::is_directory(object),
             _ => object.meta.finalizers.iter().any(|one| one == DIRECTORY_PROVISIONER),
@@ -224,7 +213,8 @@ impl<'a> Machine<'a> {
     }
 
     fn of_static(&self, volume: &Object, claim: &Object, path: &Path) -> Data {
-        let (spec, real) = (&volume.value()["spec"], path.canonicalize());
+        let spec = &volume.value()["spec"];
+        let real = path.canonicalize();
         let has_data_dir = |real: &Path| {
             self.data_dir.canonicalize().is_ok_and(|own| own.starts_with(real) || real.starts_with(own.join("nodes")))
         };

@@ -7,7 +7,6 @@ pub mod checkpoint;
 pub mod create;
 pub mod identity;
 pub mod inventory;
-pub mod orders;
 pub mod restore;
 pub mod schedules;
 pub mod session;

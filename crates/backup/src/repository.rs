@@ -15,8 +15,9 @@ use stead_repository::retention::{self, Verdicts};
 use stead_repository::{
     Access, Backup, LOCK_WAIT, Mode, Report, Retention, Run, Spelling, Task, parse_settings, unquoted,
 };
+use stead_transfer::protocol::{Answer, ClusterBackup, Order, unexpected};
 
-use crate::orders::{self, Made, Order};
+use crate::session::Session;
 
 const CREDENTIALS_BYTES_MAX: u64 = 1 << 20;
 
@@ -34,7 +35,9 @@ pub fn during<T>(what: &str, work: impl FnOnce(Watcher) -> Result<T>) -> Result<
 }
 
 fn of_cluster(data_dir: &Path) -> Result<Vec<Access>> {
-    orders::open(data_dir, "")?.call(&Order::Repositories, &mut |_| Ok(()))
+    let answer = Session::of_command(data_dir, "")?.call(Order::Repositories, &mut |_| Ok(()))?;
+    let Answer::Repositories(all) = answer else { return Err(unexpected().into()) };
+    Ok(all)
 }
 
 fn read_text(file: &Path) -> Result<String> {
@@ -84,7 +87,7 @@ fn retention_of(asked: &Flags) -> Option<Retention> {
 }
 
 pub fn write(asked: &Flags, url: &str) -> Result<()> {
-    let session = orders::open(&asked.cluster.data_dir, "")?;
+    let mut session = Session::of_command(&asked.cluster.data_dir, "")?;
     // A directory that had a repository may be a disk that is not mounted.
     let is_new = !crate::schedules::has_succeeded(&asked.cluster.data_dir, url);
     let (access, _) = open(&asked.cluster.data_dir, url, asked.credentials.as_deref(), is_new)?;
@@ -96,10 +99,13 @@ pub fn write(asked: &Flags, url: &str) -> Result<()> {
         );
     }
     during("waiting for a pruning to end", |watcher| access.run::<()>(&Task::AwaitPruning, watcher))?;
-    let made: Made =
-        during("writing the backup", |watcher| session.call(&Order::BackUpCluster { access, retention }, watcher))?;
-    let Made { backup, objects, paused_milliseconds: paused, .. } = &made;
-    let (name, volumes, mebibytes) = (&backup.name, backup.volumes, backup.bytes.div_ceil(1 << 20));
+    let answer =
+        during("writing the backup", |watcher| session.call(Order::BackUpCluster { access, retention }, watcher))?;
+    let Answer::BackedUp(made) = answer else { return Err(unexpected().into()) };
+    let ClusterBackup { backup, objects, paused_milliseconds: paused, .. } = &*made;
+    let name = &backup.name;
+    let volumes = backup.volumes;
+    let mebibytes = backup.bytes.div_ceil(1 << 20);
     tell!(
         "wrote {name} to {url}: {objects} objects, {volumes} volumes with {mebibytes} MiB, whose pods were paused for {paused} ms"
     );
@@ -107,7 +113,7 @@ pub fn write(asked: &Flags, url: &str) -> Result<()> {
     if let Some(why) = &made.prune_error {
         complain!("stead: the backup is written, but the pruning has failed: {why}");
     }
-    made.require_complete()
+    Ok(made.require_complete()?)
 }
 
 pub fn list(asked: &Flags, url: Option<&str>) -> Result<()> {

@@ -14,9 +14,10 @@ use stead_cli::table::Table;
 use stead_cli::{client, complain, tell, volumes};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::moves::{Move, Phase};
+use stead_transfer::protocol::{Answer, Order, unexpected};
 
-use crate::orders::{self, Order};
 use crate::repository::during;
+use crate::session::Session;
 
 const MOVES: &str = "/apis/stead.local/v1/volumemoves";
 
@@ -74,7 +75,10 @@ fn list(data_dir: &Path, is_json: bool) -> Result<()> {
 
 /// The bytes that each volume of a node takes.
 fn measure(data_dir: &Path, node: &str) -> Result<BTreeMap<String, u64>> {
-    during("measuring", |watcher| orders::open(data_dir, node)?.call(&Order::Measure { node: node.into() }, watcher))
+    let order = Order::Measure { node: node.into() };
+    let answer = during("measuring", |watcher| Session::of_command(data_dir, node)?.call(order, watcher))?;
+    let Answer::Sizes(sizes) = answer else { return Err(unexpected().into()) };
+    Ok(sizes)
 }
 
 /// The move goes on if this command is interrupted.
@@ -99,7 +103,7 @@ fn move_claim(data_dir: &Path, namespace: &str, claim: &str, to: &str) -> Result
             for line in BufReader::new(watch.body).lines() {
                 let event: Value = serde_json::from_str(&line?)?;
                 let state = Move::of_value(&event["object"]);
-                watcher([state.copied_bytes, state.total_bytes])?;
+                watcher(stead_transfer::Progress { done: state.copied_bytes, total: state.total_bytes })?;
                 if state.end_time.is_some() {
                     return Ok(state);
                 } else if event["type"] == "DELETED" {

@@ -121,9 +121,9 @@ impl Copies {
         self.copies.iter().map(|copy| copy.from.clone()).collect()
     }
 
-    /// Gives up the copies whose target is not wanted any more. Returns them, because dropping them takes a while.
-    pub fn split_off(&mut self, is_wanted: impl Fn(&Path) -> bool) -> Copies {
-        Copies { copies: self.copies.extract_if(.., |copy| !is_wanted(&copy.to)).collect(), ..Copies::default() }
+    /// Gives up the copies whose target is not wanted any more.
+    pub fn retain(&mut self, is_wanted: impl Fn(&Path) -> bool) {
+        self.copies.retain(|copy| is_wanted(&copy.to));
     }
 
     /// Copies while others write, and repeats that for as long as it shortens what is left.

@@ -29,6 +29,7 @@ use stead_apiserver::Head;
 use stead_control::names::{SNAPSHOT_CONTENT, VOLUME};
 use stead_json::{Value, json};
 use stead_node::feed::{is_report_of_directory, is_report_of_identity, is_report_of_replica};
+use stead_volumes::Route;
 
 pub use self::remote::Remote;
 use crate::Server;
@@ -71,11 +72,9 @@ pub async fn serve(server: &Arc<Server>, request: &Request, parts: Parts) -> Res
             ["POST snapshots", name] => transfer::send(server, own, name, parts),
             ["GET image"] => Ok(json_response(images::is_here(server, param("image")).into())),
             ["POST image"] => images::send(server, param("image"), parts),
-            ["POST volumes"] => crate::volumes::serve_session(server, parts),
-            ["POST group"] => {
-                let server = Arc::clone(server);
-                pipe::accept(parts, move |pipe| crate::node::group_snapshots::take_part(&server, pipe))
-            }
+            ["POST transfers"] => crate::volumes::serve_session(server, Route::Transfers, parts),
+            ["POST volumes"] => crate::volumes::serve_session(server, Route::Version1, parts),
+            ["POST group"] => crate::volumes::serve_session(server, Route::Version1Group, parts),
             _ => Err(Status::no_such_path()),
         };
     }

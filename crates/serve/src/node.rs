@@ -10,7 +10,6 @@
 pub mod agent_thread;
 pub(crate) mod events;
 pub mod fake;
-pub mod group_snapshots;
 mod health_checks;
 pub(crate) mod host_ports;
 pub mod kubelet_api;

@@ -52,8 +52,7 @@ pub enum Waiting {
     Own(CallId, ReviewRequest),
     /// The content of a terminating namespace on extension API servers.
     Sweep(Box<Effect>),
-    /// The volumes of the group snapshot with this content.
-    CopyGroup(Key, Box<Effect>),
+    /// The job of this object.
     Transfer(Key),
     /// The resource usage of pods.
     Usage,

@@ -216,7 +216,6 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
     crate::outbound::aggregator::start(&server);
     drop(guard);
     if config.nodes > 0 {
-        crate::node::group_snapshots::enable();
         crate::proxies::start(&server, dir, config.node_ip(0), config.balancer_cidrs.first().copied());
     }
     crate::registry::start(&server, dir, runtime.handle());

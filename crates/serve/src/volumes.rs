@@ -19,9 +19,9 @@ use stead_json::{Value, json};
 use stead_kinds::machine::has_joined;
 use stead_kinds::persistentvolume::replicas::{Replicas, is_replicated};
 use stead_store::Snapshot;
-use stead_volumes::Server as _;
-use stead_volumes::backups::{access_for_volume, fill_volume};
 use stead_volumes::replicas::Keeper;
+use stead_volumes::repository::{access_for_volume, fill_volume};
+use stead_volumes::{Route, Server as _, Transfers};
 use tokio::runtime::Handle;
 
 use crate::Server;
@@ -43,6 +43,7 @@ pub struct Volumes {
     hosts: BTreeMap<String, Arc<Host>>,
     data_dir: PathBuf,
     runtime: Handle,
+    transfers: Arc<Transfers>,
 }
 
 /// Dropping this ends the threads of the replicas. On a single machine it never wakes.
@@ -59,20 +60,30 @@ impl Drop for ReplicaThread {
 }
 
 pub fn start(server: &Arc<Server>, config: &Config, data_dir: &Path, runtime: &Handle) -> Result<ReplicaThread> {
-    let (plane, hosts) = (server.plane.clone(), server.hosts.get().cloned().unwrap_or_default());
+    let plane = server.plane.clone();
+    let hosts = server.hosts.get().cloned().unwrap_or_default();
     let volumes = Arc::new(Volumes {
         server: Arc::downgrade(server),
         plane,
         hosts,
         data_dir: data_dir.into(),
         runtime: runtime.clone(),
+        transfers: Arc::default(),
     });
-    let (_, is_stopping) = (server.machines.volumes.set(Arc::clone(&volumes)), Arc::new(Mailbox::<bool>::default()));
+    let _ = server.machines.volumes.set(Arc::clone(&volumes));
+    let transfers = Arc::clone(&volumes.transfers);
+    server.plane.listen(Box::new(move |_, keys| {
+        if keys.iter().any(|key| stead_transfer::jobs::KINDS.contains(&key.kind)) {
+            transfers.jobs.wake();
+        }
+    }));
+    let is_stopping = Arc::new(Mailbox::<bool>::default());
     if config.nodes == 0 {
         return Ok(ReplicaThread { is_stopping, thread: None });
     }
-    let (teller, inbox, mut keeper) =
-        (Arc::clone(&is_stopping), Arc::clone(&is_stopping), Keeper::new(volumes, config.node_name(0)));
+    let teller = Arc::clone(&is_stopping);
+    let inbox = Arc::clone(&is_stopping);
+    let mut keeper = Keeper::new(volumes, config.node_name(0));
     server.plane.listen(Box::new(move |head, keys| {
         let matters = |key: &Key| {
             [NODE, VOLUME].contains(&key.kind)
@@ -90,39 +101,60 @@ pub fn of(server: &Server) -> Result<Arc<Volumes>, Status> {
     server.machines.volumes.get().cloned().ok_or_else(|| Status::unavailable("the node is starting"))
 }
 
-pub fn serve_session(server: &Server, parts: Parts) -> Result<Response<Out>, Status> {
-    let volumes = of(server)?;
-    pipe::accept(parts, move |socket| stead_volumes::serve_session(&*volumes, socket))
+pub fn serve_session(server: &Server, route: Route, parts: Parts) -> Result<Response<Out>, Status> {
+    let volumes: Arc<dyn stead_volumes::Server> = of(server)?;
+    pipe::accept(parts, move |socket| stead_volumes::serve_session(&volumes, route, socket))
+}
+
+/// The route and the node in the path with which a command asks for a session.
+pub fn session_in(path: &str) -> Option<(Route, &str)> {
+    let (route, node) = path.strip_prefix("/-/")?.split_once('/')?;
+    Some((Route::named(route)?, node))
 }
 
 /// Gives a command of this machine a session with the machine of a node.
-pub async fn serve_command(server: &Server, node: &str, parts: Parts) -> Result<Response<Out>, Status> {
+pub async fn serve_command(server: &Server, route: Route, node: &str, parts: Parts) -> Result<Response<Out>, Status> {
     if let Some(servers) = server.servers.get() {
         servers.catch_up().await?;
     }
-    let far = connect(server, node).await.map_err(|error| Status::unavailable(format!("{error:#}")))?;
-    let pass = |mut from: &UnixStream, mut to: &UnixStream| {
-        drop((std::io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both)))
-    };
+    if Remote::find(server, node).is_none() {
+        return serve_session(server, route, parts);
+    }
+    let far = connect(server, node, route).await.map_err(|error| Status::unavailable(format!("{error:#}")))?;
+    let far = far.ok_or_else(Status::no_such_path)?;
     pipe::accept(parts, move |near| {
-        std::thread::scope(|scope| drop((scope.spawn(|| pass(&near, &far)), pass(&far, &near))));
+        std::thread::scope(|scope| {
+            scope.spawn(|| pass_on(&near, &far));
+            pass_on(&far, &near);
+        });
         Ok(())
     })
 }
 
+/// Both ends notice an error by the end of their connection.
+fn pass_on(mut from: &UnixStream, mut to: &UnixStream) {
+    let _ = std::io::copy(&mut from, &mut to);
+    let _ = to.shutdown(Shutdown::Both);
+}
+
 /// A node that is no other machine is looked for on this one.
-async fn connect(server: &Server, node: &str) -> Result<UnixStream> {
+async fn connect(server: &Server, node: &str, route: Route) -> Result<Option<UnixStream>> {
     if let Some(remote) = Remote::find(server, node) {
-        return pipe::open(&server.outbound, &remote.peer, &remote.url(&format!("{PREFIX}volumes"))).await;
+        let url = remote.url(&format!("{PREFIX}{}", route.name()));
+        return pipe::open_if_served(&server.outbound, &remote.peer, &url).await;
     }
-    let ((near, far), volumes) = (UnixStream::pair()?, of(server)?);
-    std::thread::Builder::new().name("volumes".into()).spawn(move || stead_volumes::serve_session(&*volumes, far))?;
-    Ok(near)
+    let (near, far) = UnixStream::pair()?;
+    let volumes: Arc<dyn stead_volumes::Server> = of(server)?;
+    std::thread::Builder::new()
+        .name("volumes".into())
+        .spawn(move || stead_volumes::serve_session(&volumes, route, far))?;
+    Ok(Some(near))
 }
 
 /// A node gets a secret only while one of its own volumes needs it.
 pub fn secret_for(server: &Server, node: &str, volume: &str, what: &str) -> Result<Value, Status> {
-    let (volumes, head) = (of(server)?, server.plane.head());
+    let volumes = of(server)?;
+    let head = server.plane.head();
     let is_its = |volume: &&Arc<Object>| match what {
         REPOSITORY => stead_node::node_of_directory(volume).as_deref() == Some(node),
         _ => Replicas::of(volume).is_some_and(|replicas| replicas.is_member(node)),
@@ -207,8 +239,12 @@ impl stead_volumes::Server for Volumes {
         crate::admin::backup::copy_settings(&self.data_dir, to)
     }
 
-    fn connect(&self, node: &str) -> Result<UnixStream> {
-        self.runtime.block_on(connect(&*self.server()?, node))
+    fn connect(&self, node: &str, route: Route) -> Result<Option<UnixStream>> {
+        self.runtime.block_on(connect(&*self.server()?, node, route))
+    }
+
+    fn transfers(&self) -> &Transfers {
+        &self.transfers
     }
 
     fn address_of(&self, node: &str) -> Option<Ipv4Addr> {

@@ -4,24 +4,30 @@ use jiff::SignedDuration;
 use stead_control::group_snapshot::pending_copies;
 use stead_control::names::POD;
 use stead_control::{ContainerUsage, Effect, Measured, Usage, Work};
+use stead_json::json;
+use stead_transfer::subject::status_patch;
 
 use crate::manifests::TARGET_BYTES;
 use crate::server::LoopInput;
 use crate::world::{Message, World};
 
 impl World {
-    /// An attempt may fail, and its outcome may get lost.
+    /// An attempt may fail, and its outcome may get lost. `transfers.rs` runs the real job.
     pub fn perform_effect(&mut self, effect: &Effect) {
-        let Work::CopyGroup(content) = &effect.work else { return };
+        let Work::Transfer(key) = &effect.work else { return };
         let snapshot = &self.server.head.store.snapshot;
-        let is_pending = snapshot.get(content).is_some_and(|content| pending_copies(snapshot, content).is_some());
-        if !is_pending || self.faults && self.rng.percent(50) {
+        let Some(content) = snapshot.get(key).cloned() else { return };
+        if pending_copies(snapshot, &content).is_none() || self.faults && self.rng.percent(50) {
             return;
         }
         self.say(&format!("the server makes {}", effect.work));
-        let outcome =
-            if self.faults && self.rng.percent(20) { Err("the copy failed".into()) } else { Ok(self.clock()) };
-        let result = LoopInput::EffectResult(Box::new(effect.copied(outcome, self.clock())));
+        let now = stead_control::facts::time(self.clock());
+        let status = if self.faults && self.rng.percent(20) {
+            json!({"error": {"message": "the copy failed", "time": now}})
+        } else {
+            json!({"readyToUse": true, "creationTime": now, "error": null})
+        };
+        let result = LoopInput::EffectResult(Box::new(status_patch(&content, status)));
         self.send(self.now, Message::Done(self.server.life, result));
     }
 

@@ -18,7 +18,7 @@ use stead_kinds::persistentvolume::directory::is_made;
 use stead_kinds::persistentvolume::replicas::{self, DRBD, PeerState, READY, Replicas, Report};
 use stead_node::replica::{self, Act, Step};
 
-use crate::{Server, api};
+use crate::Server;
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// Before a step is repeated that has failed or has changed nothing.
@@ -91,7 +91,7 @@ impl Keeper {
         if node.meta.annotation(DRBD) != Some(text) {
             let (server, patch) = (
                 Arc::clone(&self.server),
-                api::patch(&node.key, "", json!({"metadata": {"annotations": {DRBD: text}}})),
+                stead_transfer::subject::patch(&node.key, "", json!({"metadata": {"annotations": {DRBD: text}}})),
             );
             // Neither the replicas nor the end of the process wait for a server that is out of reach.
             let _ = std::thread::Builder::new().spawn(move || server.write(patch));
@@ -136,7 +136,9 @@ impl Tender {
 
     /// Returns whether the server has recorded it. If not, the next step is decided anew.
     fn report(&self, volume: &Object, record: &Replicas, report: Report) -> bool {
-        let patch = |next: Replicas| api::patch(&volume.key, "", stead_node::feed::replicas_patch(volume, &next));
+        let patch = |next: Replicas| {
+            stead_transfer::subject::patch(&volume.key, "", stead_node::feed::replicas_patch(volume, &next))
+        };
         record.after(&self.node, report).is_some_and(|next| self.server.write(patch(next)).is_ok())
     }
 

@@ -3,7 +3,7 @@
 //! Guarantees: the object exists before its directory has its place, and says that it has data only when that place is on disk. Until a
 //! claim or a snapshot is bound to it, a label marks it as one that the next restore may delete.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -13,17 +13,17 @@ use stead_api::{Key, KindName};
 use stead_control::facts::list;
 use stead_control::names::{CLAIM, NODE, SET_BACKUP, SNAPSHOT, SNAPSHOT_CONTENT, VOLUME, VOLUMES_DIRECTORY};
 use stead_host::workspace::{self, Workspace};
-use stead_io::channel::Channel;
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::{DIRECTORY_MADE, RESTORED_FOR};
 use stead_kinds::persistentvolume::moves::TRANSFERS;
+use stead_transfer::protocol::{Fetch, Order};
 
 use super::api::Api;
 use super::stored::Stored;
 use crate::archive::name_of;
 use crate::manifest::{self, Volume};
-use crate::orders::{self, Order};
 use crate::repository::during;
+use crate::session::Session;
 
 pub struct Directories<'a> {
     api: Api<'a>,
@@ -34,7 +34,7 @@ pub struct Directories<'a> {
     /// By their name in the backup.
     unpacked: BTreeMap<String, Directory>,
     /// With the nodes that have fetched directories from a repository.
-    sessions: BTreeMap<String, Channel>,
+    sessions: BTreeMap<String, RefCell<Session>>,
 }
 
 pub struct Directory {
@@ -101,7 +101,8 @@ impl<'a> Directories<'a> {
         for (node, volumes) in shares {
             let (statics, provisioned): (Vec<Volume>, Vec<Volume>) =
                 volumes.into_iter().cloned().partition(|volume| volume.path.is_some());
-            let (mut directories, session) = (BTreeMap::new(), orders::open(self.api.data_dir, node)?);
+            let mut directories = BTreeMap::new();
+            let mut session = Session::of_command(self.api.data_dir, node)?;
             for volume in provisioned {
                 let member = volume.member.unwrap_or_default();
                 let name = new_name(&member)?;
@@ -111,20 +112,20 @@ impl<'a> Directories<'a> {
                     Directory { node: node.into(), path: nodes[node].join(&name), name, is_installed: false.into() },
                 );
             }
-            session.send(&Order::Fetch {
+            session.send(Order::Fetch(Fetch {
                 access: stored.access.clone(),
                 backup: stored.id.clone(),
                 node: node.into(),
                 directories,
                 statics,
-            })?;
-            self.sessions.insert(node.into(), session);
+            }))?;
+            self.sessions.insert(node.into(), session.into());
         }
-        let wait = |(node, session): (&String, &Channel)| {
-            during(&format!("reading volumes on {node}"), |watcher| session.watch(watcher)?.outcome())
-                .with_context(|| format!("node {node}"))
-        };
-        self.sessions.iter().try_for_each(wait)
+        for (node, session) in &mut self.sessions {
+            during(&format!("reading volumes on {node}"), |watcher| session.get_mut().receive(watcher))
+                .with_context(|| format!("node {node}"))?;
+        }
+        Ok(())
     }
 
     pub fn get(&self, old_name: &str) -> Option<&Directory> {
@@ -140,7 +141,9 @@ impl<'a> Directories<'a> {
         match self.sessions.get(node) {
             _ if is_installed.get() => {}
             Some(session) => {
-                session.call(&Order::Install { node: node.clone(), name: name.clone() }, &mut |_| Ok(()))?
+                session
+                    .borrow_mut()
+                    .call(Order::Install { node: node.clone(), name: name.clone() }, &mut |_| Ok(()))?;
             }
             None => {
                 fs::rename(self.workspace.beside_volumes(node)?.join(name), path)
@@ -158,7 +161,8 @@ impl<'a> Directories<'a> {
         for (kind, policy) in [(VOLUME, "persistentVolumeReclaimPolicy"), (SNAPSHOT_CONTENT, "deletionPolicy")] {
             for object in self.api.list(kind, &format!("{RESTORED_FOR}%3D{}", self.namespace))? {
                 if !self.is_awaited(&object)? {
-                    let (meta, mut patch) = (&object["metadata"], json!({"spec": {policy: "Delete"}}));
+                    let meta = &object["metadata"];
+                    let mut patch = json!({"spec": {policy: "Delete"}});
                     // It may be bound at this moment.
                     patch["metadata"] = json!({"resourceVersion": meta["resourceVersion"]});
                     let key = Key::new(kind, "", meta["name"].as_str().unwrap_or_default());
@@ -170,7 +174,8 @@ impl<'a> Directories<'a> {
     }
 
     fn is_awaited(&self, object: &Value) -> Result<bool> {
-        let (meta, spec) = (&object["metadata"], &object["spec"]);
+        let meta = &object["metadata"];
+        let spec = &object["spec"];
         let user = |kind: KindName, field: &str| -> Result<Value> {
             let Some(name) = spec[field]["name"].as_str() else { return Ok(Value::Null) };
             Ok(self.api.get(&Key::new(kind, self.namespace, name))?.unwrap_or_default())

@@ -7,7 +7,6 @@ use std::io;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
-use serde::{Deserialize, Serialize};
 use stead_api::{Key, Object, Quantity};
 use stead_cli::complain;
 use stead_cli::flags::Restore;
@@ -18,21 +17,13 @@ use stead_kinds::persistentvolume::directory::{self, COPY_OF, DIRECTORY_MADE};
 use stead_kinds::persistentvolume::replicas::is_replicated;
 use stead_kinds::persistentvolume::{ENFORCE_SIZE, SHARED_FROM};
 use stead_store::Snapshot;
+use stead_transfer::protocol::{Fetch, Order, Refill};
 
 use super::api::Api;
 use super::claim_data::{ClaimData, Holder};
 use super::claims::volume_key;
-use crate::orders::{self, Order};
 use crate::repository::during;
-
-/// The volume that gets the data.
-#[derive(Clone, Serialize, Deserialize)]
-pub struct Refill {
-    pub node: String,
-    pub volume: String,
-    claim_uid: String,
-    may_overwrite: bool,
-}
+use crate::session::Session;
 
 pub(super) fn run(asked: &Restore, namespace: &str, name: &str) -> Result<()> {
     let api = Api { data_dir: &asked.cluster.data_dir };
@@ -51,18 +42,19 @@ pub(super) fn run(asked: &Restore, namespace: &str, name: &str) -> Result<()> {
     let claim_uid = claim["metadata"]["uid"].as_str().unwrap_or_default().into();
     let refill = Refill { node: node.clone(), volume: key.name.to_string(), claim_uid, may_overwrite: asked.overwrite };
 
-    let session = orders::open(api.data_dir, &node)?;
-    session.send(&Order::CheckRefill(refill.clone()))?;
-    let answer = session.frame().with_context(|| format!("node {node} is out of reach or has an earlier release"))?;
-    answer.outcome::<()>().context(shown.clone())?;
+    let mut session = Session::of_command(api.data_dir, &node)?;
+    session.send(Order::CheckRefill(refill.clone()))?;
+    let answer =
+        session.channel()?.frame().with_context(|| format!("node {node} is out of reach or has an earlier release"))?;
+    session.answer_in(answer).context(shown.clone())?;
 
     let record = workspace.directory().join(stead_repository::RECORD);
     let data = ClaimData::find(asked, &Key::new(CLAIM, namespace, name), &record)?;
     require_fit(&data, &value).context(shown.clone())?;
     let unpacked_in = if let Holder::Repository(stored) = data.holder {
         let directories = [(data.member, refill.volume.clone())].into();
-        let fetch = Order::Fetch { access: stored.access, backup: stored.id, node, directories, statics: Vec::new() };
-        during("reading the backup", |watcher| session.call::<()>(&fetch, watcher))?;
+        let fetch = Fetch { access: stored.access, backup: stored.id, node, directories, statics: Vec::new() };
+        during("reading the backup", |watcher| session.call(Order::Fetch(fetch), watcher))?;
         None
     } else {
         let is_here = workspace::node_names(api.data_dir).contains(&node);
@@ -70,7 +62,7 @@ pub(super) fn run(asked: &Restore, namespace: &str, name: &str) -> Result<()> {
         data.read(&workspace.beside_volumes(&node)?.join(&refill.volume), &[])?;
         Some(workspace.name().to_owned())
     };
-    session.call::<()>(&Order::Refill { refill, workspace: unpacked_in }, &mut |_| Ok(())).context(shown.clone())?;
+    session.call(Order::Refill { refill, workspace: unpacked_in }, &mut |_| Ok(())).context(shown.clone())?;
     api.patch(&key, &json!({"metadata": {"annotations": {DIRECTORY_MADE: "true"}}}))?;
     complain!("{shown} has the data of the backup");
     Ok(())
@@ -103,35 +95,33 @@ fn require_fit(data: &ClaimData, volume: &Value) -> Result<()> {
     Ok(())
 }
 
-impl Refill {
-    /// Fails unless the files of the volume may be replaced now. The objects are those that its node acts on.
-    pub fn check(&self, host: &Host, objects: &Snapshot) -> Result<()> {
-        let volume = objects.find(VOLUME, "", &self.volume).context("its volume is gone")?;
-        let claim = &volume.value()["spec"]["claimRef"];
-        let is_same =
-            claim["uid"] == *self.claim_uid && stead_node::node_of_directory(volume).as_ref() == Some(&self.node);
-        ensure!(is_same && !stead_node::is_being_reclaimed(volume), "its volume was moved or deleted meanwhile");
-        require_plain_directory(volume)?;
-        for pod in objects.list(POD, claim["namespace"].as_str().unwrap_or_default()) {
-            let has_ended = matches!(pod.value()["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
-            let named = stead_kinds::pod::references(&pod.view());
-            let uses_it = named.iter().any(|(kind, name)| *kind == CLAIM && claim["name"] == **name);
-            ensure!(has_ended || !uses_it, "pod {} uses it; scale its workload to 0 first", pod.key.name);
-        }
-        if let Some(identity) = host.identity(&self.volume)? {
-            let is_own = identity.uid.is_empty() || identity.uid == volume.meta.uid;
-            ensure!(is_own, "its directory has the data of another volume, of claim {}", identity.claim);
-            ensure!(identity.is_open(), "another node may have a newer copy; `stead volume adopt` chooses one");
-        }
-        let path = host.volume_path(&self.volume)?;
-        let has_files = path.try_exists()? && path.read_dir()?.next().is_some();
-        ensure!(self.may_overwrite || !has_files, "it has files; --overwrite deletes them");
-        Ok(())
+/// Fails unless the files of the volume may be replaced now. The objects are those that its node acts on.
+pub fn check(refill: &Refill, host: &Host, objects: &Snapshot) -> Result<()> {
+    let volume = objects.find(VOLUME, "", &refill.volume).context("its volume is gone")?;
+    let claim = &volume.value()["spec"]["claimRef"];
+    let is_same =
+        claim["uid"] == *refill.claim_uid && stead_node::node_of_directory(volume).as_ref() == Some(&refill.node);
+    ensure!(is_same && !stead_node::is_being_reclaimed(volume), "its volume was moved or deleted meanwhile");
+    require_plain_directory(volume)?;
+    for pod in objects.list(POD, claim["namespace"].as_str().unwrap_or_default()) {
+        let has_ended = matches!(pod.value()["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
+        let named = stead_kinds::pod::references(&pod.view());
+        let uses_it = named.iter().any(|(kind, name)| *kind == CLAIM && claim["name"] == **name);
+        ensure!(has_ended || !uses_it, "pod {} uses it; scale its workload to 0 first", pod.key.name);
     }
+    if let Some(identity) = host.identity(&refill.volume)? {
+        let is_own = identity.uid.is_empty() || identity.uid == volume.meta.uid;
+        ensure!(is_own, "its directory has the data of another volume, of claim {}", identity.claim);
+        ensure!(identity.is_open(), "another node may have a newer copy; `stead volume adopt` chooses one");
+    }
+    let path = host.volume_path(&refill.volume)?;
+    let has_files = path.try_exists()? && path.read_dir()?.next().is_some();
+    ensure!(refill.may_overwrite || !has_files, "it has files; --overwrite deletes them");
+    Ok(())
+}
 
-    /// The node's part. Afterwards `fresh` has the old files.
-    pub fn perform(&self, host: &Host, fresh: &Path, objects: impl Fn() -> Snapshot) -> Result<()> {
-        let check = || self.check(host, &objects()).map_err(io::Error::other);
-        Ok(host.exchange_volume(&self.volume, fresh, check)?)
-    }
+/// The node's part. Afterwards `fresh` has the old files.
+pub fn perform(refill: &Refill, host: &Host, fresh: &Path, objects: impl Fn() -> Snapshot) -> Result<()> {
+    let check = || check(refill, host, &objects()).map_err(io::Error::other);
+    Ok(host.exchange_volume(&refill.volume, fresh, check)?)
 }

@@ -9,11 +9,10 @@ use std::fmt;
 
 use jiff::Timestamp;
 use stead_api::token::LegacyClaims;
-use stead_api::{Key, PatchType, Request, Target, User, Verb};
-use stead_json::{Value, json};
+use stead_api::{Key, Request, Target, User};
+use stead_json::json;
 
 use crate::facts::namespace_content::{Content, finished};
-use crate::facts::time;
 
 #[derive(Debug)]
 pub struct Effect {
@@ -31,9 +30,7 @@ pub enum Work {
     Token(LegacyClaims),
     /// Delete what extension API servers have in a terminating namespace, and report what is left. Needs network calls.
     Sweep(Sweep),
-    /// Copy the volumes of a group snapshot during one pause of their pods. The key is that of its content.
-    CopyGroup(Key),
-    /// Do the transfer of data that this VolumeMove, BackupRepository, SetBackup or SetRestore waits for, and write its status.
+    /// Run the job of this object (`stead_transfer::jobs`), which writes its own outcome.
     Transfer(Key),
 }
 
@@ -75,7 +72,7 @@ impl Effect {
         match self.work {
             Work::Certificate(_) => self.request.body["status"]["certificate"] = json!(result),
             Work::Token(_) => self.request.body["data"]["token"] = json!(result),
-            Work::Sweep(_) | Work::CopyGroup(_) | Work::Transfer(_) => {}
+            Work::Sweep(_) | Work::Transfer(_) => {}
         }
         self.request
     }
@@ -94,25 +91,6 @@ impl Effect {
         Some(self.request)
     }
 
-    /// The request after the copy of a group, with the moment that the copies show or with the error.
-    pub fn copied(&self, outcome: Result<Timestamp, String>, now: Timestamp) -> Request {
-        self.status_patch(&match outcome {
-            Ok(moment) => json!({"readyToUse": true, "creationTime": time(moment), "error": null}),
-            Err(message) => json!({"error": {"message": message, "time": time(now)}}),
-        })
-    }
-
-    /// A write that changes nothing. Its reply shows that this server still leads, and that all earlier writes are published.
-    pub fn barrier(&self) -> Request {
-        self.status_patch(&json!({}))
-    }
-
-    /// A copy takes long, so its outcome must not conflict with other changes of the object.
-    fn status_patch(&self, status: &Value) -> Request {
-        let body = json!({"metadata": {"uid": self.request.body["metadata"]["uid"]}, "status": status});
-        Request { verb: Verb::Patch(PatchType::Merge), body, ..self.request.clone() }
-    }
-
     /// The identity of the controller.
     pub fn user(&self) -> &User {
         &self.request.user
@@ -123,7 +101,6 @@ impl fmt::Display for Work {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Work::Sweep(sweep) => write!(f, "the end of namespace {}", sweep.namespace),
-            Work::CopyGroup(content) => write!(f, "the copies of {content}"),
             Work::Transfer(key) => write!(f, "the transfer of {key}"),
             Work::Token(claims) => write!(f, "a token of {}", claims.sub),
             Work::Certificate(order) => {

@@ -1,13 +1,13 @@
 //! The routes with which `stead backup` and `stead restore` reach the server.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use stead_backup::staging::Staging;
 use stead_host::workspace::Workspace;
 use stead_io::task;
 use stead_json::{Value, json};
-use stead_volumes::backups::hooks::Hooks;
+use stead_volumes::archive::{self, ArchiveRequest};
 
 use crate::Server;
 use crate::config::Config;
@@ -26,16 +26,10 @@ pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Result<V
     if let Some(servers) = server.servers.get() {
         servers.catch_up().await.map_err(|status| status.message)?;
     }
-    let (plane, hosts) = (server.plane.clone(), server.hosts.get().cloned().unwrap_or_default());
-    let objects = Box::new(move || plane.head().store.snapshot.clone());
-    let staging = Staging { objects, copy_settings, hosts, data_dir, workspace, is_in_one_directory: name.is_none() };
-    let has_volumes = query == Some("volumes=true");
-    // An archive has only this machine's volumes, and a server that runs no nodes has no pods on them.
-    let volumes = crate::volumes::of(server).ok().filter(|_| has_volumes);
-    let prepare = move || {
-        let hooks = volumes.as_ref().map(|volumes| Hooks::begin(&**volumes));
-        staging.prepare(has_volumes, || hooks.map(Hooks::end).unwrap_or_default())
-    };
+    let volumes: Arc<dyn stead_volumes::Server> = crate::volumes::of(server).map_err(|status| status.message)?;
+    let request =
+        ArchiveRequest { workspace, has_volumes: query == Some("volumes=true"), is_in_one_directory: name.is_none() };
+    let prepare = move || archive::prepare(&volumes, request);
     let prepared = task::spawn_blocking(prepare).await.map_err(|error| error.to_string())?;
     prepared.map_err(|error| format!("{error:#}"))
 }

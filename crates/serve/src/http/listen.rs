@@ -188,11 +188,11 @@ async fn connection(server: Arc<Server>, stream: Box<dyn Stream>, peer: Option<A
                 Origin::Network(from) => _ = request.extensions_mut().insert(from),
                 Origin::AdminSocket => {
                     let uri = request.uri().clone();
-                    if let Some(node) =
-                        uri.path().strip_prefix("/-/volumes/").filter(|_| server.machines.link.get().is_none())
+                    if let Some((route, node)) =
+                        crate::volumes::session_in(uri.path()).filter(|_| server.machines.link.get().is_none())
                     {
                         let opened =
-                            Box::pin(crate::volumes::serve_command(&server, node, request.into_parts().0)).await;
+                            Box::pin(crate::volumes::serve_command(&server, route, node, request.into_parts().0)).await;
                         return Ok(opened.unwrap_or_else(|why| {
                             crate::admin::refusal(hyper::StatusCode::SERVICE_UNAVAILABLE, &why.message)
                         }));

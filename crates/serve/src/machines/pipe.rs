@@ -3,7 +3,7 @@
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use http::header::{CONNECTION, UPGRADE};
 use http::request::Parts;
 use http::{Request, Response, StatusCode};
@@ -21,11 +21,19 @@ const PROTOCOL: &str = "stead";
 const STALL_MAX: Duration = Duration::from_secs(60);
 
 pub async fn open(outbound: &Outbound, peer: &Peer, url: &str) -> Result<UnixStream> {
+    open_if_served(outbound, peer, url).await?.with_context(|| format!("{url} answers {}", StatusCode::NOT_FOUND))
+}
+
+/// Gives `None` if the other machine lacks the path.
+pub async fn open_if_served(outbound: &Outbound, peer: &Peer, url: &str) -> Result<Option<UnixStream>> {
     let request =
         Request::post(url).header(CONNECTION, "Upgrade").header(UPGRADE, PROTOCOL).body(whole(bytes::Bytes::new()))?;
     let answer = outbound.send(peer, request, Some(STALL_MAX)).await?;
+    if answer.status() == StatusCode::NOT_FOUND {
+        return Ok(None);
+    }
     anyhow::ensure!(answer.status() == StatusCode::SWITCHING_PROTOCOLS, "{url} answers {}", answer.status());
-    Ok(bridge(hyper::upgrade::on(answer))?)
+    Ok(Some(bridge(hyper::upgrade::on(answer))?))
 }
 
 pub fn accept(

@@ -188,7 +188,6 @@ impl Driver<'_> {
     fn perform(&mut self, effect: Box<Effect>) {
         match &effect.work {
             Work::Sweep(_) => wait(self.shared, Waiting::Sweep(effect)),
-            Work::CopyGroup(content) => wait(self.shared, Waiting::CopyGroup(content.clone(), effect)),
             Work::Transfer(key) => wait(self.shared, Waiting::Transfer(key.clone())),
             Work::Certificate(_) | Work::Token(_) => {
                 if let Some(request) = effects::perform(&self.keys, *effect) {

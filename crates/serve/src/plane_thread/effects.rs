@@ -23,7 +23,7 @@ pub fn perform(keys: &Keys, effect: Effect) -> Option<Request> {
         Work::Token(claims) => {
             stead_json::to_value(claims).map_err(Into::into).and_then(|claims| keys.signer.sign(&claims))
         }
-        Work::Sweep(_) | Work::CopyGroup(_) | Work::Transfer(_) => Err(anyhow::anyhow!("it takes calls")),
+        Work::Sweep(_) | Work::Transfer(_) => Err(anyhow::anyhow!("it takes calls")),
     };
     match made {
         Ok(signed) => Some(effect.done(&BASE64.encode(signed))),

@@ -37,10 +37,9 @@ async fn go_on(server: Weak<Server>, waiting: Waiting) {
             let plane = server.plane.clone();
             let _ = task::spawn_blocking(move || plane.measured(measured)).await;
         }
-        Waiting::CopyGroup(content, effect) => crate::node::group_snapshots::begin(server, content, *effect),
         Waiting::Transfer(key) => {
             if let Ok(volumes) = crate::volumes::of(&server) {
-                stead_volumes::jobs::begin(volumes, key);
+                stead_volumes::runner::begin(volumes, key);
             }
         }
         Waiting::Sweep(effect) => aggregator::sweep(&server, *effect).await,

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use stead_control::names::VOLUME_MOVE;
-use stead_kinds::persistentvolume::identity::Identity;
+use stead_control::names::{VOLUME, VOLUME_MOVE};
+use stead_kinds::persistentvolume::identity::{Identity, State};
 use stead_kinds::persistentvolume::moves::{Move, Phase};
 use stead_store::Snapshot;
 
@@ -79,4 +79,22 @@ impl MoveOrder {
         };
         is_due.then_some(state)
     }
+}
+
+/// The identity that the source compares its own copy with, before it deletes that.
+///
+/// A target of version 1 reports none. Then the source's own record has to say that the copy went there.
+pub fn superseding(
+    objects: &Snapshot,
+    state: &Move,
+    name: &str,
+    own: Option<Identity>,
+    newer: &Identities,
+) -> Option<Identity> {
+    if let Some(reported) = newer.get(name) {
+        return Some(reported.clone());
+    }
+    let own = own.filter(|own| own.state == State::HandedOver { to: state.to.clone() })?;
+    let node = stead_node::node_of_directory(objects.find(VOLUME, "", name)?)?;
+    (node == state.to).then(|| own.successor())
 }

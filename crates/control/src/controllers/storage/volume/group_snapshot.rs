@@ -3,7 +3,7 @@
 //! 1. This controller fixes the volumes in a VolumeGroupSnapshotContent, and creates a VolumeSnapshot for each.
 //! 2. `snapshot.rs` gives those members their contents. Nodes do not copy these, but keep their sources.
 //! 3. This controller lists the members' contents in the status of the group's content.
-//! 4. It asks the server to copy all of them during one pause ([`Work::CopyGroup`]). The outcome sets `readyToUse` there. Members and group follow.
+//! 4. It asks the server to copy all of them during one pause ([`Plan::transfer`]). The outcome sets `readyToUse` there. Members and group follow.
 //!
 //! Guarantees: no member is ready before all are copied. A CSI driver takes the groups of its volumes itself (`csi_group_snapshot.rs`).
 //! Upstream: external-snapshotter, pkg/common-controller/groupsnapshot_controller_helper.go.
@@ -25,9 +25,9 @@ use crate::facts::names::{
 };
 use crate::facts::{self, finalizers, status};
 use crate::index::links::Link;
-use crate::plan::effect::{MemberCopy, Work};
+use crate::plan::effect::MemberCopy;
 use crate::plan::group::Group;
-use crate::plan::{Action, Controller, Note, Plan, Settles, View, Watch, lookup};
+use crate::plan::{Controller, Note, Plan, Settles, View, Watch, lookup};
 
 pub const CONTROLLER: Controller = Controller {
     name: "group-snapshot-controller",
@@ -96,8 +96,7 @@ pub fn pending_copies(snapshot: &Snapshot, content: &Object) -> Option<Vec<Membe
 
 fn request_copies(view: &View, content: &Object, plan: &mut Plan) {
     if pending_copies(view.snapshot, content).is_some() {
-        let work = Work::CopyGroup(content.key.clone());
-        plan.actions.push(Action::Make { kind: GROUP_CONTENT, subresource: "status", value: content.value(), work });
+        plan.transfer(content);
         // The outcome may get lost. Each attempt pauses pods, so attempts become rarer.
         plan.retry = true;
     }

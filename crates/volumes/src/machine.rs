@@ -1,0 +1,131 @@
+//! Carries out the orders of one session on this machine.
+
+mod backup;
+mod copies;
+mod moves;
+mod restore;
+mod snapshots;
+mod version1;
+
+use std::collections::BTreeMap;
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+
+use anyhow::Result;
+use stead_backup::restore::refill;
+use stead_backup::session::{Route, failure_of, greet};
+use stead_control::names::REPOSITORY;
+use stead_io::channel::{Channel, Frame, Progress};
+use stead_transfer::jobs::{cluster_backup, opening};
+use stead_transfer::protocol::{Answer, Order};
+
+use self::copies::Copier;
+use self::moves::Mover;
+use self::restore::Restorer;
+pub(crate) use self::snapshots::Reservations;
+use crate::{Server, host, runner};
+
+pub fn serve_session(server: &Arc<dyn Server>, route: Route, socket: UnixStream) -> Result<()> {
+    let channel = match route {
+        Route::Transfers => greet(socket)?,
+        Route::Version1 => return version1::serve(server, &Channel::new(socket)?),
+        Route::Version1Group => return version1::serve_group(&**server, socket),
+    };
+    let mut machine = Machine::new(server, &channel);
+    while let Ok(frame) = machine.next_order() {
+        let outcome = frame.message().and_then(|order| machine.perform(order));
+        channel.send(&outcome.map_err(|error| failure_of(&error)))?;
+    }
+    Ok(())
+}
+
+struct Machine<'a> {
+    server: &'a Arc<dyn Server>,
+    channel: &'a Channel,
+    copier: Copier<'a>,
+    mover: Mover<'a>,
+    restorer: Restorer<'a>,
+}
+
+impl<'a> Machine<'a> {
+    fn new(server: &'a Arc<dyn Server>, channel: &'a Channel) -> Machine<'a> {
+        Machine {
+            server,
+            channel,
+            copier: Copier::new(&**server),
+            mover: Mover::new(&**server, channel),
+            restorer: Restorer::new(&**server, channel),
+        }
+    }
+
+    /// Ends a pause if no order comes in time.
+    fn next_order(&mut self) -> Result<Frame> {
+        self.channel.meter().set(Progress::default());
+        loop {
+            let frame = match self.copier.pause_timeout() {
+                Some(timeout) => self.channel.frame_within(timeout)?,
+                None => Some(self.channel.frame()?),
+            };
+            match frame {
+                None => self.copier.release(),
+                // This is the rest of a stream whose reader has failed.
+                Some(Frame::Data(_)) => {}
+                Some(message) => return Ok(message),
+            }
+        }
+    }
+
+    fn perform(&mut self, order: Order) -> Result<Answer> {
+        let server = &**self.server;
+        match order {
+            Order::Copy(selection) => self.copier.copy(selection)?,
+            Order::CloseGates => self.copier.close_gates()?,
+            Order::Freeze => self.copier.freeze()?,
+            Order::Settle => return self.copier.settle().map(Answer::Paused),
+            Order::Release => self.copier.release(),
+            Order::ReserveSnapshots(members) => self.copier.reserve_snapshots(members)?,
+            Order::KeepSnapshots => self.copier.keep_snapshots()?,
+            Order::DiscardSnapshots(members) => self.copier.discard_snapshots(&members)?,
+            Order::Save { access, backup } => {
+                return self.copier.save(self.channel, &access, &backup).map(Answer::Volumes);
+            }
+            Order::Stage => return self.copier.stage(),
+            Order::SaveSnapshots(order) => return snapshots::upload(server, self.channel, order).map(Answer::Count),
+            Order::Move(order) => return self.mover.perform(&order),
+            Order::Repositories => {
+                let objects = server.snapshot();
+                let all = objects.list(REPOSITORY, "").filter_map(|one| opening::access_to(&objects, one).ok());
+                return Ok(Answer::Repositories(all.collect()));
+            }
+            Order::BackUpCluster { access, retention } => {
+                let made = runner::run_for_command(
+                    self.server,
+                    async move |context| cluster_backup::on_command(context, &access, retention).await,
+                    &mut |progress| self.channel.report(progress),
+                )?;
+                return Ok(Answer::BackedUp(Box::new(made)));
+            }
+            Order::Fetch(order) => self.restorer.fetch(order)?,
+            Order::Install { node, name } => self.restorer.install(&node, &name)?,
+            Order::CheckRefill(order) => refill::check(&order, host(server, &order.node)?, &server.snapshot())?,
+            Order::Refill { refill, workspace } => self.restorer.refill(&refill, workspace.as_deref())?,
+            Order::Measure { node } => return measure(server, &node).map(Answer::Sizes),
+        }
+        Ok(Answer::Done)
+    }
+}
+
+/// The bytes that each directory of a node takes.
+fn measure(server: &dyn Server, node: &str) -> Result<BTreeMap<String, u64>> {
+    let host = host(server, node)?;
+    let mut sizes = BTreeMap::new();
+    for name in stead_host::workspace::volume_names(server.data_dir(), node)? {
+        if !name.starts_with("snapcontent-")
+            && let Ok(path) = host.volume_path(&name).and_then(std::fs::canonicalize)
+            && let Ok(usage) = stead_host::usage_of_directory(&path)
+        {
+            sizes.insert(name, usage.bytes);
+        }
+    }
+    Ok(sizes)
+}

@@ -1,0 +1,200 @@
+//! Stages all volumes of this machine for a backup of the cluster, in a workspace that goes with its last user.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use anyhow::{Context, Result, ensure};
+use stead_backup::inventory::{self, Inventory};
+use stead_host::copy::{Copies, Stamps};
+use stead_host::workspace::Workspace;
+use stead_io::channel::Channel;
+use stead_json::Value;
+use stead_repository::{Access, Backup, Member, Task};
+use stead_store::Snapshot;
+use stead_transfer::FailureKind;
+use stead_transfer::manifest::{self, Gap, Volume};
+use stead_transfer::moment::volumes_changed;
+use stead_transfer::protocol::{Answer, Destination};
+
+use crate::{Server, repository};
+
+pub struct Staging<'a> {
+    server: &'a dyn Server,
+    destination: Destination,
+    /// The server's volumes, claims and nodes.
+    objects: Snapshot,
+    inventory: Inventory,
+    /// Where each member is copied to.
+    places: BTreeMap<String, PathBuf>,
+    workspace: Workspace,
+}
+
+impl<'a> Staging<'a> {
+    pub fn new(server: &'a dyn Server, destination: Destination) -> Result<Staging<'a>> {
+        let workspace = match &destination {
+            Destination::Repository { .. } => Workspace::create(server.data_dir())?,
+            Destination::Archive { workspace, .. } => Workspace::join(server.data_dir(), workspace)?,
+        };
+        Ok(Staging {
+            server,
+            destination,
+            objects: Snapshot::default(),
+            inventory: Inventory::default(),
+            places: BTreeMap::new(),
+            workspace,
+        })
+    }
+
+    fn may_leave_out(&self) -> bool {
+        matches!(self.destination, Destination::Repository { may_leave_out: true, .. })
+    }
+
+    /// The directory with the stamps of the last backup into the repository. They are only a guess at what that has.
+    fn last_stamps(&self) -> Option<PathBuf> {
+        let Destination::Repository { id: Some(id), .. } = &self.destination else { return None };
+        let host = self.server.hosts().values().next()?;
+        id.bytes().all(|byte| byte.is_ascii_hexdigit()).then(|| host.stamps_file(&format!("repository-{id}")))
+    }
+
+    fn take_inventory(&self) -> Result<Inventory> {
+        if self.may_leave_out() {
+            return Ok(Inventory::of_what_is_there(&self.objects, self.server.data_dir()));
+        }
+        let taken = Inventory::take(&self.objects, self.server.data_dir());
+        Ok(taken.map_err(|error| FailureKind::Damaged.because(format!("{error:#}")))?)
+    }
+
+    /// A volume is copied onto the disk of its node's volumes, where the two can share their blocks.
+    fn new_place(&self, member: &str) -> Result<PathBuf> {
+        let node = manifest::node_of(member).or(self.server.hosts().keys().next().map(String::as_str));
+        let root = match (node, &self.destination) {
+            (None, _) | (_, Destination::Archive { is_in_one_directory: true, .. }) => self.workspace.directory(),
+            (Some(node), _) => self.workspace.beside_volumes(node)?,
+        };
+        let place = root.join(member);
+        fs::create_dir_all(place.parent().unwrap_or(&root))?;
+        Ok(place)
+    }
+
+    /// Makes the copies those of the volumes that these objects name.
+    pub fn select(&mut self, objects: &[(String, Value)], copies: &mut Copies) -> Result<()> {
+        self.objects = inventory::snapshot_of(objects)?;
+        if self.may_leave_out() {
+            copies.tolerate_failures();
+        }
+        let sources = self.take_inventory()?.sources;
+        self.places.retain(|member, _| sources.contains_key(member));
+        copies.retain(|place| self.places.values().any(|known| known == place));
+        for (member, source) in sources {
+            if !self.places.contains_key(&member) {
+                let place = self.new_place(&member)?;
+                let stored = self.last_stamps().and_then(|all| Stamps::read(&all.join(flat(&member))).ok());
+                copies.add_without(&source.path, &place, source.excluded, stored.unwrap_or_default())?;
+                self.places.insert(member, place);
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes which volumes exist while the pods are frozen. Fails unless those are the ones that were copied.
+    pub fn fix_inventory(&mut self) -> Result<()> {
+        self.inventory = self.take_inventory().map_err(|_| volumes_changed())?;
+        ensure!(self.inventory.sources.keys().eq(self.places.keys()), volumes_changed());
+        Ok(())
+    }
+
+    pub fn copied_volumes(&self) -> impl Iterator<Item = &str> {
+        self.inventory.volumes.iter().filter(|volume| volume.member.is_some()).map(|volume| volume.name.as_str())
+    }
+
+    pub fn stage(self, copies: Copies) -> Result<Answer> {
+        let volumes = self.inventory.complete(copies, &self.places, Copies::finish)?;
+        Ok(Answer::Staged { volumes, places: self.places })
+    }
+
+    /// Several machines may have the path of one static volume.
+    fn unique(&self, member: &str) -> String {
+        match (member.split_once('/'), self.server.hosts().keys().next()) {
+            (Some((manifest::STATIC, name)), Some(node)) => format!("{}/{node}/{name}", manifest::STATIC),
+            _ => member.into(),
+        }
+    }
+
+    pub fn save(mut self, copies: Copies, channel: &Channel, access: &Access, backup: &Backup) -> Result<Vec<Volume>> {
+        let mut members = Vec::new();
+        let all_stamps = self.workspace.directory().join("stamps");
+        let last_stamps = self.last_stamps();
+        // A wrong guess may fail this backup, but not the next one.
+        let _ = last_stamps.as_ref().map(fs::remove_dir_all);
+        for (name, path) in self.places.clone() {
+            if copies.failure(&path).is_some() {
+                continue;
+            }
+            let stamps = all_stamps.join(flat(&name));
+            copies.stamps(&path).write(&stamps)?;
+            members.push(Member { name: self.unique(&name), path, stamps: Some(stamps) });
+        }
+        let mut volumes =
+            std::mem::take(&mut self.inventory).complete(copies, &self.places, Copies::finish_without_sync)?;
+        for volume in &mut volumes {
+            volume.member = volume.member.as_ref().map(|member| self.unique(member));
+            volume.node = volume.path.as_ref().and(self.server.hosts().keys().next().cloned());
+        }
+        while !members.is_empty() {
+            let task = Task::Save { backup: backup.clone(), members: members.clone() };
+            let Err(error) = repository::run::<u64>(access, &task, &mut |progress| channel.report(progress)) else {
+                break;
+            };
+            if !self.may_leave_out() || !leave_out_unreadable(channel, &mut members, &mut volumes)? {
+                return Err(error);
+            }
+        }
+        if let Some(place) = last_stamps {
+            let _ = fs::create_dir_all(&place).and_then(|()| fs::rename(all_stamps, &place));
+        }
+        Ok(volumes)
+    }
+}
+
+/// A copy that shares the blocks of its source shows a bad one only when it is read. Returns whether one has.
+fn leave_out_unreadable(channel: &Channel, members: &mut Vec<Member>, volumes: &mut [Volume]) -> Result<bool> {
+    let count = members.len();
+    for member in std::mem::take(members) {
+        // This fails when nobody waits for the backup any more.
+        channel.require_peer()?;
+        let volume = volumes.iter_mut().find(|volume| volume.member.as_ref() == Some(&member.name));
+        match volume.zip(read_through(&member.path).err()) {
+            Some((volume, error)) => {
+                volume.leave_out(Gap::Unreadable, &format!("{error:#}"));
+                // The next backup must not take its files for stored.
+                member.stamps.map_or(Ok(()), fs::remove_file)?;
+            }
+            None => members.push(member),
+        }
+    }
+    Ok(members.len() < count)
+}
+
+/// The name of a file for a member.
+fn flat(member: &str) -> String {
+    member.replace('/', "-")
+}
+
+/// Reads each file of a directory that nobody changes.
+fn read_through(root: &Path) -> Result<()> {
+    let mut left = vec![PathBuf::new()];
+    while let Some(directory) = left.pop() {
+        for entry in fs::read_dir(root.join(&directory))? {
+            let entry = entry?;
+            let inner = directory.join(entry.file_name());
+            if entry.file_type()?.is_dir() {
+                left.push(inner);
+            } else if entry.file_type()?.is_file() {
+                let read = fs::File::open(entry.path()).and_then(|mut file| io::copy(&mut file, &mut io::sink()));
+                read.with_context(|| format!("read {}", inner.display()))?;
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,60 @@
+//! A machine's part in `stead restore`. What it has fetched and not installed is removed when the session ends.
+
+use anyhow::Result;
+use stead_backup::restore::refill;
+use stead_backup::restore::static_volumes::StaticVolumes;
+use stead_host::workspace::Workspace;
+use stead_io::channel::Channel;
+use stead_repository::{Member, Task};
+use stead_transfer::manifest::Manifest;
+use stead_transfer::protocol::{Fetch, Refill};
+
+use crate::{Server, host, repository};
+
+pub struct Restorer<'a> {
+    server: &'a dyn Server,
+    channel: &'a Channel,
+    workspace: Option<Workspace>,
+}
+
+impl<'a> Restorer<'a> {
+    pub fn new(server: &'a dyn Server, channel: &'a Channel) -> Restorer<'a> {
+        Restorer { server, channel, workspace: None }
+    }
+
+    fn workspace(&mut self) -> Result<&Workspace> {
+        match &mut self.workspace {
+            Some(workspace) => Ok(workspace),
+            none => Ok(none.insert(Workspace::create(self.server.data_dir())?)),
+        }
+    }
+
+    pub fn fetch(&mut self, order: Fetch) -> Result<()> {
+        let mut members = Vec::new();
+        for (name, directory) in order.directories {
+            host(self.server, &order.node)?.volume_path(&directory)?;
+            let path = self.workspace()?.beside_volumes(&order.node)?.join(directory);
+            members.push(Member { name, path, stamps: None });
+        }
+        let statics = Manifest::new(true, order.statics);
+        let mut places = StaticVolumes::of(&statics);
+        members.extend(places.members()?);
+        let task = Task::Restore { backup: order.backup, members };
+        repository::run::<()>(&order.access, &task, &mut |progress| self.channel.report(progress))?;
+        places.finish()
+    }
+
+    pub fn install(&mut self, node: &str, name: &str) -> Result<()> {
+        let to = host(self.server, node)?.volume_path(name)?;
+        stead_io::files::rename(&self.workspace()?.beside_volumes(node)?.join(name), &to)
+    }
+
+    pub fn refill(&mut self, refill: &Refill, workspace: Option<&str>) -> Result<()> {
+        if let Some(name) = workspace {
+            self.workspace = Some(Workspace::join(self.server.data_dir(), name)?);
+        }
+        let host = host(self.server, &refill.node)?;
+        let fresh = self.workspace()?.beside_volumes(&refill.node)?.join(&refill.volume);
+        refill::perform(refill, host, &fresh, || self.server.snapshot())
+    }
+}

@@ -1,0 +1,134 @@
+//! Runs tasks in repositories for jobs, and fills new volumes from backups.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use serde::de::DeserializeOwned;
+use stead_api::Object;
+use stead_backup::staging::write_record;
+use stead_control::facts;
+use stead_control::names::REPOSITORY;
+use stead_control::stored_backup::SOURCE_PREFIX;
+use stead_host::Host;
+use stead_host::workspace::{Workspace, node_names};
+use stead_io::channel::Watcher;
+use stead_json::Value;
+use stead_kinds::persistentvolume::directory::{COPY_FROM_REPOSITORY, COPY_OF, is_made};
+use stead_repository::{Access, Kind, Member, RECORD, Run, Task};
+use stead_store::Snapshot;
+use stead_transfer::FailureKind;
+use stead_transfer::job::{self, Record};
+use stead_transfer::jobs::opening::access_to;
+use stead_transfer::jobs::set_backup::member;
+use stead_transfer::limits::PRUNE_LOCK_TIMEOUT;
+use stead_transfer::protocol::{Answer, SetRecord};
+
+use crate::Server;
+
+/// The files in the record of a set's backup.
+const SET_BACKUP_FILE: &str = "setbackup.json";
+const CONFIGURATION_FILE: &str = "configuration.json";
+
+/// Runs a task, and gives its error the kind that jobs act on.
+pub(crate) fn run<T: DeserializeOwned>(access: &Access, task: &Task, watcher: Watcher) -> Result<T> {
+    access.run(task, watcher).map_err(|error| {
+        let kind = match Kind::of(&error) {
+            Kind::Transient => FailureKind::Transient,
+            Kind::Locked => FailureKind::Busy,
+            Kind::Damaged => FailureKind::Damaged,
+            Kind::Refused | Kind::NotFound => FailureKind::Refused,
+        };
+        kind.because(format!("{error:#}")).into()
+    })
+}
+
+pub(crate) fn perform(server: &dyn Server, access: &Access, task: job::Task, watcher: Watcher) -> Result<Answer> {
+    let task = match task {
+        job::Task::Open { may_create } => {
+            let (access, backups) = run(access, &Task::Open { may_create }, watcher)?;
+            return Ok(Answer::Opened { access, backups });
+        }
+        job::Task::Commit { backup, members, record } => {
+            let workspace = Workspace::create(server.data_dir())?;
+            let objects = stage_record(server, &workspace.directory(), record)?;
+            run::<()>(access, &Task::Commit { backup: *backup, record: workspace.directory(), members }, watcher)?;
+            return Ok(Answer::Count(objects as u64));
+        }
+        job::Task::ReadSetRecord { backup } => return read_set_record(server, access, backup, watcher),
+        job::Task::Check { part, parts } => {
+            return run(access, &Task::Check { part, parts }, watcher).map(Answer::Checked);
+        }
+        job::Task::AwaitPruning => Task::AwaitPruning,
+        job::Task::TryLock => Task::TryLock,
+        job::Task::Prune { forgotten } => Task::Prune { forgotten, patience: PRUNE_LOCK_TIMEOUT },
+    };
+    run::<()>(access, &task, watcher)?;
+    Ok(Answer::Done)
+}
+
+/// Returns the number of objects.
+fn stage_record(server: &dyn Server, to: &Path, record: Record) -> Result<usize> {
+    match record {
+        Record::Cluster { objects, mut manifest } => {
+            manifest.own_nodes = node_names(server.data_dir());
+            server.copy_settings(to)?;
+            write_record(server.data_dir(), to, &objects, &manifest)
+        }
+        Record::Set(record) => {
+            fs::write(to.join(SET_BACKUP_FILE), record.backup.to_bytes())?;
+            stead_io::files::write_private(&to.join(CONFIGURATION_FILE), &record.configuration.to_bytes())?;
+            Ok(1)
+        }
+    }
+}
+
+fn read_set_record(server: &dyn Server, access: &Access, backup: String, watcher: Watcher) -> Result<Answer> {
+    let workspace = Workspace::create(server.data_dir())?;
+    let path = workspace.directory().join(RECORD);
+    let members = vec![Member { name: RECORD.into(), path: path.clone(), stamps: None }];
+    run::<()>(access, &Task::Restore { backup, members }, watcher)?;
+    let configuration = match fs::read(path.join(CONFIGURATION_FILE)) {
+        // The first backups had no configuration.
+        Err(error) if error.kind() == ErrorKind::NotFound => Value::Null,
+        read => serde_json::from_slice(&read?)?,
+    };
+    let backup = serde_json::from_slice(&fs::read(path.join(SET_BACKUP_FILE))?)?;
+    Ok(Answer::SetRecord(SetRecord { backup, configuration }))
+}
+
+/// The repository and the backup that a new volume is still to be filled from.
+fn source_of(volume: &Object) -> Option<(&str, &str)> {
+    volume.meta.annotation(COPY_FROM_REPOSITORY).filter(|_| !is_made(volume))?.split_once('/')
+}
+
+/// Needs the objects of a server.
+pub fn access_for_volume(snapshot: &Snapshot, volume: &Object) -> Result<Access> {
+    let (name, _) = source_of(volume).context("the volume waits for no backup")?;
+    let repository =
+        snapshot.find(REPOSITORY, "", name).with_context(|| format!("backuprepository {name:?} not found"))?;
+    let mut access = access_to(snapshot, repository)?;
+    let value = volume.value();
+    let namespace = value["spec"]["claimRef"]["namespace"].as_str().unwrap_or_default();
+    access.checks_room_first = facts::backup::home_of(snapshot, namespace) != namespace;
+    Ok(access)
+}
+
+pub fn fill_volume(server: &dyn Server, host: &Host, access: &Access, volume: &Object, to: &Path) -> Result<()> {
+    let claim = volume.meta.annotation(COPY_OF).and_then(|source| source.strip_prefix(SOURCE_PREFIX));
+    let ((_, backup), claim) = source_of(volume).zip(claim).context("the volume names no backup")?;
+    let mut require_wanted = |_| {
+        ensure!(
+            server.snapshot().get(&volume.key).is_some_and(|now| !now.meta.is_deleting()),
+            "the volume was deleted"
+        );
+        Ok(())
+    };
+    let restore = |place: &Path| {
+        let members = vec![Member { name: member(claim), path: place.into(), stamps: None }];
+        run(access, &Task::Restore { backup: backup.into(), members }, &mut require_wanted)
+            .map_err(std::io::Error::other)
+    };
+    Ok(host.fill_directory(to, restore)?)
+}
