@@ -9,6 +9,7 @@ pub mod copies;
 pub mod replicas;
 pub mod sabotage;
 pub mod servers;
+pub mod transfers;
 
 mod clock;
 mod effects;

@@ -2,37 +2,45 @@
 //!
 //! `stead-sim [--seeds N] [--seed FIRST] [--jobs N] [--trace]`, and `stead-sim meta [--seeds N] [--seed FIRST]`, which runs each seed twice
 //! and compares the results. `stead-sim servers` simulates several servers on etcd, and `stead-sim replicas` a replicated volume.
-//! `stead-sim copies` has restored objects and cloned machines. `stead-sim sabotage` shows that the checks find faults.
+//! `stead-sim copies` has restored objects and cloned machines, and `stead-sim transfers` moves and backups.
+//! `stead-sim sabotage` shows that the checks find faults.
 //! Seeds are distributed over threads; each run is single-threaded.
 
+use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use stead_sim::{Failure, Options, run, sabotage};
+use stead_sim::{Failure, Options, run, sabotage, transfers};
 
-const HELP: &str = "usage: stead-sim [meta | servers | replicas | copies] [--seeds N] [--seed FIRST] [--jobs N] [--trace]\n       stead-sim sabotage";
+const HELP: &str = "usage: stead-sim [meta | servers | replicas | copies | transfers] [--seeds N] [--seed FIRST] [--jobs N] [--trace]\n       stead-sim sabotage";
+
+/// A sabotage of transfers has to be found within so many seeds.
+const SABOTAGE_SEEDS_MAX: u64 = 400;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Simulation {
+    Cluster,
+    /// The cluster, twice for each seed.
+    Meta,
+    Servers,
+    Replicas,
+    Copies,
+    Transfers,
+}
 
 struct Arguments {
+    simulation: Simulation,
     seeds: u64,
     first: u64,
     jobs: u64,
     is_loud: bool,
-    is_meta: bool,
-    is_of_servers: bool,
-    is_of_replicas: bool,
-    is_of_copies: bool,
 }
 
+/// What a run has counted, by name.
+type Counts = BTreeMap<&'static str, u64>;
+
 fn arguments() -> Result<Arguments, String> {
-    let mut given = Arguments {
-        seeds: 0,
-        first: 0,
-        jobs: 2,
-        is_loud: false,
-        is_meta: false,
-        is_of_servers: false,
-        is_of_replicas: false,
-        is_of_copies: false,
-    };
+    let mut given = Arguments { simulation: Simulation::Cluster, seeds: 0, first: 0, jobs: 2, is_loud: false };
     let mut is_one = false;
     let mut words = std::env::args().skip(1);
     while let Some(word) = words.next() {
@@ -41,10 +49,11 @@ fn arguments() -> Result<Arguments, String> {
             text.parse::<u64>().map_err(|_| format!("{text} is no number\n{HELP}"))
         };
         match word.as_str() {
-            "meta" => given.is_meta = true,
-            "servers" => given.is_of_servers = true,
-            "replicas" => given.is_of_replicas = true,
-            "copies" => given.is_of_copies = true,
+            "meta" => given.simulation = Simulation::Meta,
+            "servers" => given.simulation = Simulation::Servers,
+            "replicas" => given.simulation = Simulation::Replicas,
+            "copies" => given.simulation = Simulation::Copies,
+            "transfers" => given.simulation = Simulation::Transfers,
             "--trace" => given.is_loud = true,
             "--seeds" => given.seeds = number()?,
             "--jobs" => given.jobs = number()?.max(1),
@@ -58,33 +67,58 @@ fn arguments() -> Result<Arguments, String> {
     Ok(given)
 }
 
-/// Runs a seed, twice with `meta`. Returns the two numbers that are added up.
-fn check(seed: u64, given: &Arguments) -> Result<[u64; 2], String> {
-    if given.is_of_servers {
-        return stead_sim::servers::run(seed, None).map(|outcome| [outcome.writes, outcome.terms]);
-    }
-    if given.is_of_copies {
-        return stead_sim::copies::run(seed, None);
-    }
-    if given.is_of_replicas {
-        return stead_sim::replicas::run(seed, None).map(|outcome| [outcome.writes, outcome.terms]);
-    }
+fn check(seed: u64, given: &Arguments) -> Result<Counts, String> {
+    Ok(match given.simulation {
+        Simulation::Cluster | Simulation::Meta => check_cluster(seed, given)?,
+        Simulation::Servers => {
+            let outcome = stead_sim::servers::run(seed, None)?;
+            [("writes", outcome.writes), ("terms", outcome.terms)].into()
+        }
+        Simulation::Replicas => {
+            let outcome = stead_sim::replicas::run(seed, None)?;
+            [("writes", outcome.writes), ("terms", outcome.terms)].into()
+        }
+        Simulation::Copies => {
+            let [starts, restores] = stead_sim::copies::run(seed, None)?;
+            [("starts", starts), ("restores", restores)].into()
+        }
+        Simulation::Transfers => {
+            let transfers::Outcome { moves, backups, restored_volumes, time_jumps } =
+                transfers::run(seed, None, given.is_loud)?;
+            [("moves", moves), ("backups", backups), ("restored volumes", restored_volumes), ("time jumps", time_jumps)]
+                .into()
+        }
+    })
+}
+
+fn check_cluster(seed: u64, given: &Arguments) -> Result<Counts, String> {
     let options = Options { is_loud: given.is_loud, ..Options::default() };
     let text = |failure: Failure| failure.to_string();
     let outcome = run(seed, &options).map_err(text)?;
-    if given.is_meta && run(seed, &options).map_err(text)? != outcome {
+    if given.simulation == Simulation::Meta && run(seed, &options).map_err(text)? != outcome {
         return Err(format!("seed {seed} went two ways"));
     }
     if given.seeds == 1 {
         println!("{outcome:?}");
     }
-    Ok([outcome.messages, outcome.crashes])
+    Ok([("messages", outcome.messages), ("crashes", outcome.crashes)].into())
 }
 
 fn find_sabotages() -> Result<(), &'static str> {
     // One of the faults is a panic. The text of any other is in the report.
     std::panic::set_hook(Box::new(|_| {}));
-    let (mut runs, mut missed) = (0, 0);
+    let mut runs = 0;
+    let mut missed = 0;
+    for (fault, rule) in transfers::SABOTAGES {
+        let breaks_rule = |seed: &u64| transfers::run(*seed, Some(fault), false).is_err_and(|why| why.contains(rule));
+        match (0..SABOTAGE_SEEDS_MAX).find(breaks_rule) {
+            Some(seed) => runs += seed + 1,
+            None => {
+                missed += 1;
+                eprintln!("{rule} has not noticed {fault:?}\n");
+            }
+        }
+    }
     for (fault, check) in sabotage::CASES {
         match sabotage::find(*fault, check) {
             Ok(taken) => runs += taken,
@@ -94,7 +128,7 @@ fn find_sabotages() -> Result<(), &'static str> {
             }
         }
     }
-    println!("{} faults, {runs} runs, {missed} missed", sabotage::CASES.len());
+    println!("{} faults, {runs} runs, {missed} missed", sabotage::CASES.len() + transfers::SABOTAGES.len());
     if missed > 0 { Err("not every fault was found") } else { Ok(()) }
 }
 
@@ -108,7 +142,9 @@ fn main() -> Result<(), &'static str> {
         "wrong arguments"
     })?;
     std::panic::set_hook(Box::new(|info| eprintln!("{info}")));
-    let (next, totals, failed) = (AtomicU64::new(0), [0, 0].map(AtomicU64::new), AtomicU64::new(0));
+    let next = AtomicU64::new(0);
+    let totals = Mutex::new(Counts::new());
+    let failed = AtomicU64::new(0);
     let worker = || {
         loop {
             let number = next.fetch_add(1, Ordering::Relaxed);
@@ -117,7 +153,9 @@ fn main() -> Result<(), &'static str> {
             }
             match check(given.first + number, &given) {
                 Ok(counts) => {
-                    totals.iter().zip(counts).for_each(|(total, count)| _ = total.fetch_add(count, Ordering::Relaxed))
+                    for (name, count) in counts {
+                        *totals.lock().expect("adding does not panic").entry(name).or_default() += count;
+                    }
                 }
                 Err(text) => {
                     failed.fetch_add(1, Ordering::Relaxed);
@@ -131,14 +169,9 @@ fn main() -> Result<(), &'static str> {
             scope.spawn(worker);
         }
     });
-    let ([first, second], failed) = (totals.map(AtomicU64::into_inner), failed.into_inner());
-    let [firsts, seconds] = if given.is_of_servers || given.is_of_replicas {
-        ["writes", "terms"]
-    } else if given.is_of_copies {
-        ["starts", "restores"]
-    } else {
-        ["messages", "crashes"]
-    };
-    println!("{} seeds, {first} {firsts}, {second} {seconds}, {failed} failed", given.seeds);
+    let failed = failed.into_inner();
+    let totals = totals.into_inner().unwrap_or_default();
+    let counts: String = totals.iter().map(|(name, count)| format!("{count} {name}, ")).collect();
+    println!("{} seeds, {counts}{failed} failed", given.seeds);
     if failed > 0 { Err("not every seed held") } else { Ok(()) }
 }

@@ -1,0 +1,103 @@
+//! A model of a repository whose bucket fails now and then, and of the sources from which nodes fill new volumes.
+
+use std::collections::BTreeMap;
+
+use stead_control::names::VOLUME;
+use stead_control::stored_backup::SOURCE_PREFIX;
+use stead_kinds::persistentvolume::directory::{COPY_FROM_REPOSITORY, COPY_OF};
+use stead_transfer::job::{Record, Task};
+use stead_transfer::jobs::set_backup::member;
+use stead_transfer::protocol::{Answer, SetRecord};
+use stead_transfer::repository::{Access, Backup, Report};
+use stead_transfer::{FailureKind, Result};
+
+use super::machine::Data;
+use super::{Checked, World};
+
+#[derive(Default)]
+pub struct Repository {
+    /// The members of each backup by its id, also of those without a record.
+    parts: BTreeMap<String, BTreeMap<String, Data>>,
+    pub committed: BTreeMap<String, Committed>,
+}
+
+pub struct Committed {
+    pub backup: Backup,
+    pub members: BTreeMap<String, Data>,
+    /// Only a check finds that.
+    pub is_corrupt: bool,
+    pub is_judged: bool,
+    record: Option<SetRecord>,
+}
+
+impl World {
+    fn reach_bucket(&mut self) -> Result<()> {
+        if self.has_faults && self.rng.percent(4) {
+            return Err(FailureKind::Transient.because("the bucket does not answer"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn upload(&mut self, backup: &Backup, member: &str, data: Data) -> Result<()> {
+        self.reach_bucket()?;
+        self.repository.parts.entry(backup.id.clone()).or_default().insert(member.into(), data);
+        Ok(())
+    }
+
+    pub(super) fn in_repository(&mut self, access: &Access, task: &Task) -> Result<Answer> {
+        self.reach_bucket()?;
+        let Repository { parts, committed } = &mut self.repository;
+        match task {
+            Task::Open { .. } => {
+                let mut backups: Vec<Backup> = committed.values().map(|one| one.backup.clone()).collect();
+                backups.sort_by_key(|backup| backup.time);
+                Ok(Answer::Opened { access: Box::new(Access { id: Some("1".into()), ..access.clone() }), backups })
+            }
+            Task::AwaitPruning | Task::TryLock => Ok(Answer::Done),
+            Task::Commit { backup, members: names, record } => {
+                let mut members = parts.remove(&backup.id).unwrap_or_default();
+                members.retain(|name, _| names.contains(name));
+                if members.len() < names.len() {
+                    return Err(FailureKind::Damaged.because("a member is missing"));
+                }
+                let record = if let Record::Set(record) = record { Some(record.clone()) } else { None };
+                let new =
+                    Committed { backup: (**backup).clone(), members, is_corrupt: false, is_judged: false, record };
+                committed.insert(backup.id.clone(), new);
+                self.outcome.backups += 1;
+                Ok(Answer::Count(1))
+            }
+            Task::ReadSetRecord { backup } => {
+                let record = committed.get(backup).and_then(|one| one.record.clone());
+                record.map(Answer::SetRecord).ok_or_else(|| FailureKind::Damaged.because("it has no such record"))
+            }
+            Task::Prune { forgotten } => {
+                committed.retain(|id, _| !forgotten.contains(id));
+                Ok(Answer::Done)
+            }
+            Task::Check { .. } => {
+                let damaged = committed.values().filter(|one| one.is_corrupt).map(|one| one.backup.clone()).collect();
+                Ok(Answer::Checked(Report { damaged, unreadable: Vec::new() }))
+            }
+        }
+    }
+
+    /// Fills a new volume from a backup or from a snapshot on any machine, if that can be read now.
+    pub(super) fn fetch_source(&mut self, index: usize, name: &str) -> Checked {
+        let objects = self.machines[index].objects.clone().unwrap_or_default();
+        let Some(volume) = objects.find(VOLUME, "", name) else { return Ok(()) };
+        let source = volume.meta.annotation(COPY_OF).unwrap_or_default();
+        let data = match volume.meta.annotation(COPY_FROM_REPOSITORY).and_then(|text| text.split_once('/')) {
+            Some((_, id)) => {
+                let backup = self.repository.committed.get(id).filter(|backup| !backup.is_corrupt);
+                backup.and_then(|backup| backup.members.get(&member(source.trim_start_matches(SOURCE_PREFIX))))
+            }
+            None => self.machines.iter().find_map(|machine| machine.directories().get(source)),
+        };
+        let Some(data) = data.cloned() else { return Ok(()) };
+        self.history.check_restored(volume, &data)?;
+        self.outcome.restored_volumes += 1;
+        self.machines[index].disk().directories.entry(name.into()).or_insert(data);
+        Ok(())
+    }
+}
