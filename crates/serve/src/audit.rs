@@ -89,7 +89,7 @@ impl Audit {
         let is_fine = |id: &&str| !id.is_empty() && id.len() <= ID_BYTES_MAX;
         given
             .filter(is_fine)
-            .map_or_else(|| crate::auth::token::fresh_id(&self.random).unwrap_or_default(), str::to_owned)
+            .map_or_else(|| stead_pki::token::fresh_id(&self.random).unwrap_or_default(), str::to_owned)
     }
 }
 

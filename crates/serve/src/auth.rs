@@ -1,17 +1,8 @@
 //! Authentication: client certificates, service account tokens, OIDC and anonymous requests. Also signs tokens.
 
-pub(crate) mod authority;
-pub mod ca;
 pub mod certificates;
-pub mod client_trust;
-pub mod front_proxy;
-pub mod key_files;
 pub mod oidc;
-pub(crate) mod own_kubeconfig;
-pub mod pki;
 pub(crate) mod rotation;
-pub mod token;
-pub(crate) mod validity;
 
 use std::sync::Arc;
 

@@ -17,16 +17,15 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use stead_apiserver::{Head, Issuer};
 use stead_io::task;
+use stead_pki::Pki;
+use stead_pki::front_proxy::FrontProxy;
 use tokio::sync::mpsc;
 
 use self::follow::News;
-pub use self::identity::authority_hash;
 pub use self::link::Link;
 pub use self::membership::{Invitation, join, leave, new_token, reconnect};
 pub(crate) use self::membership::{prepare_directory, sign_in};
 use crate::admin::{Containers, Down};
-use crate::auth::front_proxy::FrontProxy;
-use crate::auth::pki::Pki;
 use crate::config::{Config, Options, local, node_flags};
 use crate::http::listen;
 use crate::machines::REMOVED_GRACE;

@@ -24,11 +24,11 @@ use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 use stead_io::{clock, files};
 use stead_json::Value;
+use stead_pki::Pki;
+use stead_pki::validity::Validity;
 use tokio::sync::watch;
 
 use self::process::Process;
-use crate::auth::pki::Pki;
-use crate::auth::validity::Validity;
 use crate::etcd::administration::EtcdMember;
 use crate::etcd::{Client, EtcdOptions};
 

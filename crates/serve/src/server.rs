@@ -10,15 +10,15 @@ use stead_api::{Request, Resource, Status, User, Verb};
 use stead_host::Host;
 use stead_io::client::Outbound;
 use stead_json::{Value, json};
+use stead_pki::front_proxy::FrontProxy;
+use stead_pki::token::Signer;
 use stead_proxy::redirects::Redirects;
 use tokio::sync::oneshot;
 
 use crate::admin::Admin;
 use crate::audit::Audit;
 use crate::auth::certificates::Certificates;
-use crate::auth::front_proxy::FrontProxy;
 use crate::auth::oidc::Oidc;
-use crate::auth::token::Signer;
 use crate::fairness::Fairness;
 use crate::http::streams::Ends;
 use crate::metrics::Metrics;

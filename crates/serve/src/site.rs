@@ -12,11 +12,11 @@ use anyhow::{Result, ensure};
 use stead_host::network::floating::Addresses;
 use stead_json::json;
 use stead_kinds::site::{self, AddressRange, Site};
+use stead_pki::Pki;
 use tokio::sync::watch;
 
 use crate::Server;
 use crate::admin::Containers;
-use crate::auth::pki::Pki;
 use crate::config::Config;
 use crate::plane_thread::PlaneHandle;
 

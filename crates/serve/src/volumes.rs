@@ -18,6 +18,7 @@ use stead_host::Host;
 use stead_json::{Value, json};
 use stead_kinds::machine::has_joined;
 use stead_kinds::persistentvolume::replicas::{Replicas, is_replicated};
+use stead_pki::Pki;
 use stead_store::Snapshot;
 use stead_volumes::replicas::Keeper;
 use stead_volumes::repository::{access_for_volume, fill_volume};
@@ -25,7 +26,6 @@ use stead_volumes::{Route, Server as _, Transfers};
 use tokio::runtime::Handle;
 
 use crate::Server;
-use crate::auth::pki::Pki;
 use crate::config::Config;
 use crate::http::bodies::Out;
 use crate::machines::{PREFIX, Remote, pipe, remote};

@@ -37,8 +37,8 @@ pub fn token(Token::Create { cluster, print_join_command, server, ttl }: &Token)
         return Ok(());
     }
     let config = Config::read(dir)?.context("the cluster has no configuration")?;
-    let hash =
-        joined::authority_hash(&std::fs::read_to_string(dir.join("pki/ca.crt"))?).context("read the cluster's CA")?;
+    let hash = stead_pki::authority::hash(&std::fs::read_to_string(dir.join("pki/ca.crt"))?)
+        .context("read the cluster's CA")?;
     anyhow::ensure!(
         config.bind_address().is_unspecified(),
         "no machine can join while the API is on loopback; start with --bind-address 0.0.0.0"

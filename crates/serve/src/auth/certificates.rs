@@ -17,11 +17,11 @@ use rustls::ServerConfig;
 use stead_io::logging::warn;
 use stead_io::task;
 use stead_json::Value;
+use stead_pki::Pki;
+use stead_pki::key_files::KeyState;
+use stead_pki::own_kubeconfig;
+use stead_pki::validity::Validity;
 
-use crate::auth::key_files::KeyState;
-use crate::auth::own_kubeconfig;
-use crate::auth::pki::Pki;
-use crate::auth::validity::Validity;
 use crate::config::Config;
 use crate::{Server, node, run};
 
@@ -164,7 +164,7 @@ impl Certificates {
     pub(crate) fn adopt(&self, server: &Server, files: &Value) -> Result<()> {
         let turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
         if KeyState::of(files)?.epoch > self.pki.state().epoch {
-            super::key_files::write(&self.data_dir.join("pki"), files)?;
+            stead_pki::key_files::write(&self.data_dir.join("pki"), files)?;
             self.pki.reload(Timestamp::now())?;
             self.renew_serving(Timestamp::now())?;
             run::update_facts(server, &self.config, &self.pki);

@@ -11,8 +11,8 @@ use stead_api::Object;
 use stead_io::clock;
 use stead_json::{Value, json};
 use stead_kinds::machine::is_server;
+use stead_pki::key_files::{self, KeyState};
 
-use super::key_files::{self, KeyState};
 use crate::Server;
 
 /// On `kube-system`: changes when machines have to ask for the keys again.
@@ -41,7 +41,7 @@ pub async fn rotate(server: &Server, is_forced: bool) -> Result<Value> {
     let files = change(server, |files, state| {
         if state.retiring.is_empty() {
             let [old_key, old] = ["ca.key", "ca.crt"].map(|name| files[name].as_str().unwrap_or_default().to_owned());
-            let [key, certificate, bridge] = super::authority::successor(&old_key, &old, clock::now())?;
+            let [key, certificate, bridge] = stead_pki::authority::successor(&old_key, &old, clock::now())?;
             (files["ca.key"], files["ca.crt"]) = (json!(key), json!(certificate));
             state.bridges.insert(0, bridge);
             state.bridges.truncate(BRIDGES_MAX);
@@ -51,7 +51,7 @@ pub async fn rotate(server: &Server, is_forced: bool) -> Result<Value> {
         Ok(())
     })
     .await?;
-    let hash = files["ca.crt"].as_str().and_then(crate::joined::authority_hash);
+    let hash = files["ca.crt"].as_str().and_then(stead_pki::authority::hash);
     let is_late = |node: &&Arc<Object>| !is_server(node) && node.meta.annotation(SIGNED_BY) != hash.as_deref();
     let late = || -> Vec<String> {
         server

@@ -13,14 +13,13 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use stead_api::User;
 use stead_io::accept::{self, Stream};
 use stead_io::task;
+use stead_pki::client_trust::ClientTrust;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{Semaphore, watch};
 use tokio_rustls::TlsAcceptor;
 
 use crate::audit::Peer;
 use crate::auth::certificates::Certificates;
-use crate::auth::client_trust::ClientTrust;
-use crate::auth::pki;
 use crate::{Server, http};
 
 /// How long a client can take for its TLS handshake.
@@ -127,7 +126,7 @@ async fn accept_tls(
                 Err(_) => return,
             };
             let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-            let peer = chain.first().and_then(pki::user_of).map(Arc::new);
+            let peer = chain.first().and_then(stead_pki::user_of).map(Arc::new);
             let origin = if chain.first().is_some_and(|own| clients.borrow().is_revoked(own)) {
                 Origin::Revoked
             } else {

@@ -12,11 +12,11 @@ use stead_apiserver::Head;
 use stead_json::{Value, json};
 use stead_kinds::machine::{AUTHORITY, ENDPOINT, SERVER, TUNNEL};
 use stead_node::feed;
+use stead_pki::Pki;
 use stead_store::Store;
 use tokio::sync::mpsc;
 
 use super::Link;
-use crate::auth::pki::Pki;
 use crate::config::{Config, Joined};
 use crate::machines::PREFIX;
 use crate::plane_thread::PlaneHandle;

@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use stead_pki::validity::Validity;
+use stead_pki::client_trust::ClientTrust;
 use anyhow::{Context, Result, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -15,9 +17,7 @@ use stead_json::{Value, json};
 
 use super::Link;
 use super::port::Port;
-use crate::auth::client_trust::ClientTrust;
 use crate::auth::rotation::{KEY_EPOCH, SIGNED_BY};
-use crate::auth::validity::Validity;
 use crate::plane_thread::PlaneHandle;
 
 /// Certificate and key in one file, so that a crash cannot leave one without the other.
@@ -98,7 +98,7 @@ async fn renew(link: &Link, dir: &Path, kubelet: &Port) -> Result<()> {
         link.use_identity(&pem);
         tracing::info!("the node's certificate is renewed");
     }
-    let hash = authority_hash(&trust.authority).filter(|_| read(dir).is_ok_and(|pem| trust.is_current(&pem)));
+    let hash = stead_pki::authority::hash(&trust.authority).filter(|_| read(dir).is_ok_and(|pem| trust.is_current(&pem)));
     link.call(
         Verb::Patch(PatchType::Merge),
         &format!("/api/v1/nodes/{}", link.name),
@@ -106,11 +106,4 @@ async fn renew(link: &Link, dir: &Path, kubelet: &Port) -> Result<()> {
     )
     .await
     .map(drop)
-}
-
-/// The hash of the public key of the first certificate, as kubeadm writes it.
-pub fn authority_hash(pem: &str) -> Option<String> {
-    let (_, block) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).ok()?;
-    let digest = ring::digest::digest(&ring::digest::SHA256, block.parse_x509().ok()?.public_key().raw);
-    Some(digest.as_ref().iter().fold("sha256:".into(), |text, byte| format!("{text}{byte:02x}")))
 }

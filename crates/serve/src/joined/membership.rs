@@ -98,7 +98,7 @@ async fn discover(invitation: &Invitation) -> Result<String> {
         format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", BASE64.encode(one.contents))
     });
     let pinned = certificates.find(|pem| {
-        identity::authority_hash(pem).is_some_and(|hash| hash.eq_ignore_ascii_case(&invitation.authority_hash))
+        stead_pki::authority::hash(pem).is_some_and(|hash| hash.eq_ignore_ascii_case(&invitation.authority_hash))
     });
     pinned.context("its CA does not match --ca-hash: it is another cluster, or somebody is in between")
 }

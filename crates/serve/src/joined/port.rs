@@ -8,12 +8,12 @@ use http::request::Parts;
 use rustls::ServerConfig;
 use stead_api::{Status, Target, User};
 use stead_io::clock;
+use stead_pki::Pki;
+use stead_pki::client_trust::ClientTrust;
+use stead_pki::validity::Validity;
 use tokio::sync::watch;
 
 use crate::Server;
-use crate::auth::client_trust::ClientTrust;
-use crate::auth::pki::Pki;
-use crate::auth::validity::Validity;
 
 /// The name in the certificate of every machine. Each has a CA of its own.
 pub const NAME: &str = "stead-node";

@@ -21,9 +21,9 @@ use hyper::body::Incoming;
 use stead_api::{Request, Status, Target, User};
 use stead_apiserver::{Extension, Head, Reply};
 use stead_io::client::Failure;
+use stead_pki::front_proxy::name_user;
 
 use crate::Server;
-use crate::auth::front_proxy::name_user;
 use crate::http::bodies::Out;
 use crate::http::forward::{FORWARDED_URI, forward};
 pub use availability::start;

@@ -21,10 +21,9 @@ use stead_io::accept::Stream;
 use stead_io::client::*;
 use stead_io::task;
 use stead_io::tls_client::{ClientIdentity, Trust};
+use stead_pki::{Identity, Pki};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
-
-use crate::auth::pki::{Identity, Pki};
 
 /// An authority in a directory of its own.
 struct Authority {
@@ -71,8 +70,7 @@ async fn echo(tls: Option<Arc<ServerConfig>>) -> Echo {
             tokio::spawn(async move {
                 let Some(tls) = tls else { return serve(stream, String::new()).await };
                 let Ok(stream) = TlsAcceptor::from(tls).accept(stream).await else { return };
-                let shown =
-                    stream.get_ref().1.peer_certificates().and_then(|all| crate::auth::pki::user_of(all.first()?));
+                let shown = stream.get_ref().1.peer_certificates().and_then(|all| stead_pki::user_of(all.first()?));
                 serve(stream, shown.map(|user| user.name).unwrap_or_default()).await;
             });
         }

@@ -5,9 +5,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use stead_api::Request;
 use stead_control::{Effect, Work};
 use stead_io::logging::warn;
-
-use crate::auth::pki::Pki;
-use crate::auth::token::Signer;
+use stead_pki::Pki;
+use stead_pki::token::Signer;
 
 /// The keys of the cluster.
 #[derive(Clone)]

@@ -14,9 +14,8 @@ use stead_io::client::Peer;
 use stead_io::clock;
 use stead_io::tls_client::{ClientIdentity, Trust};
 use stead_json::{Value, json};
-
-use crate::auth::pki::Pki;
-use crate::auth::validity::Validity;
+use stead_pki::Pki;
+use stead_pki::validity::Validity;
 
 const USER: HeaderName = HeaderName::from_static("stead-forwarded-user");
 

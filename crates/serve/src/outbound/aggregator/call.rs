@@ -10,9 +10,9 @@ use stead_api::{Status, User};
 use stead_apiserver::{Extension, Head};
 use stead_io::client::{Failure, Peer};
 use stead_io::tls_client::Trust;
+use stead_pki::front_proxy::{FrontProxy, name_user};
 
 use crate::Server;
-use crate::auth::front_proxy::{FrontProxy, name_user};
 
 /// The peer and the URL of an extension.
 pub fn place(server: &Server, head: &Head, extension: &Extension, path: &str) -> Result<(Peer, http::Uri), Status> {

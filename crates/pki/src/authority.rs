@@ -15,7 +15,7 @@ use stead_io::files::write_private;
 use stead_io::logging::warn;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::auth::validity::Validity;
+use crate::validity::Validity;
 
 /// The validity of a CA certificate.
 const VALID_DAYS: i32 = 3650;
@@ -67,7 +67,7 @@ fn is_ours(pem: &str) -> bool {
 }
 
 fn unit(pem: &str) -> Option<String> {
-    super::client_trust::unit_of(&x509_parser::pem::parse_x509_pem(pem.as_bytes()).ok()?.1.contents)
+    crate::client_trust::unit_of(&x509_parser::pem::parse_x509_pem(pem.as_bytes()).ok()?.1.contents)
 }
 
 /// A new CA: its key, its certificate, and its certificate as signed by the old one. It has another name, by which clients find the chain.
@@ -102,6 +102,13 @@ fn parameters(unit: Option<&str>, now: Timestamp) -> Result<CertificateParams> {
     params.serial_number = Some(SerialNumber::from_slice(&serial));
     Validity::of_days(now, VALID_DAYS).enter(&mut params);
     Ok(params)
+}
+
+/// The hash of the public key of the first certificate, as kubeadm writes it.
+pub fn hash(pem: &str) -> Option<String> {
+    let (_, block) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).ok()?;
+    let digest = ring::digest::digest(&ring::digest::SHA256, block.parse_x509().ok()?.public_key().raw);
+    Some(digest.as_ref().iter().fold("sha256:".into(), |text, byte| format!("{text}{byte:02x}")))
 }
 
 #[cfg(test)]

@@ -4,6 +4,15 @@
 //! Guarantees: the CA's key and the token key are stored in `pki/` (mode 0600). The caller passes the
 //! current time, so nothing here depends on the clock.
 
+pub mod authority;
+mod ca;
+pub mod client_trust;
+pub mod front_proxy;
+pub mod key_files;
+pub mod own_kubeconfig;
+pub mod token;
+pub mod validity;
+
 use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -21,11 +30,10 @@ use stead_io::files::{make_dirs, write_private};
 use tokio::sync::watch;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::auth::authority;
-use crate::auth::ca::Authority;
-use crate::auth::client_trust::{ADMINISTRATOR, ClientTrust};
-use crate::auth::key_files::KeyState;
-use crate::auth::validity::Validity;
+use crate::ca::Authority;
+use crate::client_trust::{ADMINISTRATOR, ClientTrust};
+use crate::key_files::KeyState;
+use crate::validity::Validity;
 
 /// The validity of server and client certificates.
 const LEAF_VALID_DAYS: i32 = 365;
@@ -57,7 +65,7 @@ pub struct Identity {
 
 impl Signing {
     fn open(dir: &Path, now: Timestamp) -> Result<Signing> {
-        super::key_files::finish_writing(dir)?;
+        crate::key_files::finish_writing(dir)?;
         let (key, state) = (key_file(&dir.join("ca.key"))?, KeyState::read(dir)?);
         let path = dir.join("ca.crt");
         let ca_pem = authority::certificates(&path, &key, now)?;
@@ -194,7 +202,7 @@ impl Pki {
             .map_err(anyhow::Error::msg)?;
         let mut config = ServerConfig::builder_with_provider(stead_tls::provider())
             .with_safe_default_protocol_versions()?
-            .with_client_cert_verifier(super::client_trust::verifier(ca_pem)?)
+            .with_client_cert_verifier(crate::client_trust::verifier(ca_pem)?)
             .with_cert_resolver(own);
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         config.send_tls13_tickets = 0;

@@ -48,7 +48,7 @@ impl ClientTrust {
     pub fn is_revoked(&self, certificate: &CertificateDer) -> bool {
         let is_administrator =
             |user: User| user.name == ADMINISTRATOR && user.groups.iter().any(|group| group == "system:masters");
-        super::pki::user_of(certificate).is_some_and(is_administrator)
+        crate::user_of(certificate).is_some_and(is_administrator)
             && self.administrator != Some(unit_of(certificate).unwrap_or_default())
     }
 
@@ -63,7 +63,7 @@ impl ClientTrust {
 }
 
 /// The organizational unit of a certificate's subject.
-pub(super) fn unit_of(der: &[u8]) -> Option<String> {
+pub(crate) fn unit_of(der: &[u8]) -> Option<String> {
     let (_, parsed) = X509Certificate::from_der(der).ok()?;
     parsed.subject().iter_organizational_unit().next()?.as_str().ok().map(str::to_owned)
 }

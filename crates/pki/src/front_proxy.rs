@@ -14,8 +14,8 @@ use stead_api::User;
 use stead_apiserver::FRONT_PROXY;
 use stead_io::tls_client::ClientIdentity;
 
-use crate::auth::pki::Pki;
-use crate::auth::validity::Validity;
+use crate::Pki;
+use crate::validity::Validity;
 
 const USER: HeaderName = HeaderName::from_static("x-remote-user");
 const UID: HeaderName = HeaderName::from_static("x-remote-uid");

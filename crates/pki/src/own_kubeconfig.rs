@@ -12,9 +12,9 @@ use rustls::pki_types::pem::PemObject;
 use stead_io::files::write_private;
 use stead_json::{Value, json};
 
-use crate::auth::client_trust::ADMINISTRATOR;
-use crate::auth::pki::Pki;
-use crate::auth::validity::Validity;
+use crate::Pki;
+use crate::client_trust::ADMINISTRATOR;
+use crate::validity::Validity;
 
 /// Its name in the data directory.
 const FILE: &str = "kubeconfig";

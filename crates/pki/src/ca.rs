@@ -260,7 +260,7 @@ fn pem(der: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::pki::Pki;
+    use crate::Pki;
 
     const REQUEST: &str = include_str!("../../../kinds/src/certificatesigningrequest/certificate_request/node.csr");
 
