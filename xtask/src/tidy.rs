@@ -38,6 +38,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("stead-registry", 8),
     ("stead-repository", 8),
     ("stead-backup", 9),
+    ("stead-etcd", 9),
     ("stead-volumes", 10),
     ("stead-serve", 11),
     ("stead-fuzz", 12),

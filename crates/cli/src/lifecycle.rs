@@ -181,8 +181,8 @@ pub fn restart_around(data_dir: &Path, more: &[String], work: impl FnOnce() -> R
 /// Takes a running server with `--ha` out of a cluster that has other servers and a quorum. Returns whether it was one.
 pub fn leave_servers(data_dir: &Path) -> Result<bool> {
     let status = client::get(data_dir, "/-/status")?;
-    let members = status["etcd"]["members"].as_array().into_iter().flatten();
-    let has_others = members.into_iter().any(|one| one["own"] != true && one["state"] == "votes")
+    let etcd: stead_io::etcd_status::Status = stead_json::from_value(status["etcd"].clone()).unwrap_or_default();
+    let has_others = etcd.members.iter().any(|member| !member.is_own && member.votes())
         && status["servers"][1].is_object()
         && status["trouble"].is_null();
     let Some(node) = status["settings"]["--node-name"].as_str().filter(|_| has_others) else { return Ok(false) };

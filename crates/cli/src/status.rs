@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use stead_io::etcd_status::{self, MemberState};
 use stead_json::Value;
 
 use crate::flags::{Output, Status};
@@ -158,24 +159,23 @@ fn picture(data_dir: &Path) -> Result<String> {
 
 /// The members of etcd, the floating addresses, and what else the server has to say.
 fn site_lines(own: &Value) -> Vec<String> {
-    let (etcd, text) = (&own["etcd"], |value: &Value| value.as_str().unwrap_or_default().to_owned());
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let items = |list: &Value| list.as_array().cloned().unwrap_or_default().to_vec();
-    let members = items(&etcd["members"]);
-    let mut lines: Vec<String> = members
-        .iter()
-        .map(|one| format!("etcd      {} at {}: {}", text(&one["name"]), text(&one["address"]), text(&one["state"])))
-        .collect();
-    let count = |state: &str| members.iter().filter(|one| one["state"] == state).count();
-    if !members.is_empty() && count("votes") < count("does not answer") + 3 {
+    let etcd: etcd_status::Status = stead_json::from_value(own["etcd"].clone()).unwrap_or_default();
+    let mut lines = Vec::new();
+    for member in &etcd.members {
+        let address = member.address.map(|address| address.to_string()).unwrap_or_default();
+        lines.push(format!("etcd      {} at {address}: {}", member.name, member.state));
+    }
+    if !etcd.members.is_empty() && etcd.count(MemberState::Voter) < etcd.count(MemberState::Unreachable) + 3 {
         lines.push("etcd      cannot lose a server now; that takes three that answer".into());
     }
-    lines.extend(etcd["snapshot"].as_str().map(|path| format!("etcd      last snapshot: {path}")));
-    lines.extend(
-        ["trouble", "maintenance"]
-            .iter()
-            .filter_map(|field| etcd[*field].as_str())
-            .map(|why| format!("etcd      {why}")),
-    );
+    if let Some(path) = etcd.snapshot {
+        lines.push(format!("etcd      last snapshot: {}", path.display()));
+    }
+    for why in [etcd.trouble, etcd.maintenance].into_iter().flatten() {
+        lines.push(format!("etcd      {why}"));
+    }
     lines.extend(items(&own["addresses"]).iter().map(|line| format!("address   {}", text(line))));
     lines.extend(items(&own["notes"]).iter().map(|note| format!("{:9} {}", text(&note[0]), text(&note[1]))));
     lines

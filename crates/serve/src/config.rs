@@ -8,12 +8,12 @@ use std::sync::Arc;
 use anyhow::{Context, Result, bail};
 use stead_api::{Cidr, Ipv6Net};
 use stead_disk::encryption::Encryption;
+use stead_etcd::EtcdOptions;
 use stead_host::network::Ipv6Ranges;
 use stead_io::files::write_private;
 use stead_json::{Value, json};
 use stead_node::{EvictionHard, Threshold};
 
-use crate::etcd::EtcdOptions;
 use crate::node::neighbours;
 
 mod balancer;

@@ -8,7 +8,6 @@ pub mod audit;
 pub mod auth;
 pub mod config;
 pub mod dashboard;
-pub mod etcd;
 pub mod fairness;
 pub mod http;
 pub mod joined;
@@ -28,7 +27,6 @@ pub mod settings;
 pub mod site;
 pub mod stop;
 pub mod store;
-mod vital_thread;
 mod volumes;
 
 pub use config::Options;

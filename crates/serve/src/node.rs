@@ -21,7 +21,7 @@ pub(crate) mod port_conflicts;
 pub(crate) mod reserved_ports;
 pub mod services;
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -438,12 +438,4 @@ pub(crate) fn check_name(name: &str) -> Result<()> {
         faults.join("; ")
     );
     Ok(())
-}
-
-/// The machine's addresses on its default route, for the serving certificate.
-pub fn host_addresses() -> Vec<IpAddr> {
-    // Connecting a datagram socket sends nothing; it only asks the routing table.
-    let asked = std::net::UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))
-        .and_then(|socket| socket.connect((Ipv4Addr::new(192, 0, 2, 254), 9)).and_then(|()| socket.local_addr()));
-    asked.into_iter().map(|address| address.ip()).filter(|ip| !ip.is_loopback() && !ip.is_unspecified()).collect()
 }

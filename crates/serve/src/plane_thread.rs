@@ -293,7 +293,7 @@ pub(crate) fn not_leading() -> Status {
 pub fn start(start: Start) -> std::io::Result<(PlaneHandle, JoinHandle<()>)> {
     let (handle, mut inbox) = PlaneHandle::new(start.plane.head(), start.journal.length(), start.runs_pods);
     let shared = Arc::clone(&handle.shared);
-    let thread = crate::vital_thread::spawn("plane", move || drop(driver::run(start, true, &mut inbox, &shared)))?;
+    let thread = stead_io::vital_thread::spawn("plane", move || drop(driver::run(start, true, &mut inbox, &shared)))?;
     Ok((handle, thread))
 }
 

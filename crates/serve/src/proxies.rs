@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use stead_api::{Cidr, Object};
 use stead_apiserver::Head;
+use stead_io::addresses::is_local;
 use stead_io::client::Outbound;
 use stead_proxy::redirects::Redirects;
 use stead_proxy::{gateway, ingress};
 
 use crate::Server;
 use crate::node::events::warning;
-use crate::node::reserved_ports::is_local;
 
 /// Their sockets are at the address of the first node. Gateways need a range for their addresses.
 pub fn start(server: &Arc<Server>, directory: &std::path::Path, node: Ipv4Addr, range: Option<Cidr>) {

@@ -428,7 +428,9 @@ impl Running {
         );
         self.runtime.block_on(self.server.site.hand_over(containers));
         let (stopped, own_etcd) = (self.nodes.stop(containers), self.server.own_etcd.get());
-        own_etcd.into_iter().for_each(|own| self.runtime.block_on(own.prepare_stop(&self.server)));
+        if let Some(own) = own_etcd {
+            self.runtime.block_on(crate::own_etcd::keeper::prepare_stop(own, &self.server));
+        }
         match self.plane {
             PlaneThread::AmongServers(membership) => drop(membership),
             PlaneThread::Alone(plane, thread) => {
@@ -436,7 +438,9 @@ impl Running {
                 let _ = thread.join();
             }
         }
-        own_etcd.into_iter().for_each(|own| own.stop());
+        if let Some(own) = own_etcd {
+            own.stop();
+        }
         finish(self.runtime, down, stopped)
     }
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow};
 use stead_api::request::PatchType;
 use stead_api::{Request, Resource, Status, User, Verb};
+use stead_etcd::own::OwnEtcd;
 use stead_host::Host;
 use stead_io::client::Outbound;
 use stead_json::{Value, json};
@@ -24,7 +25,6 @@ use crate::http::streams::Ends;
 use crate::metrics::Metrics;
 use crate::node::metrics_api::Meter;
 use crate::outbound::aggregator::Extensions;
-use crate::own_etcd::OwnEtcd;
 use crate::plane_thread::PlaneHandle;
 
 /// The version whose API is served.

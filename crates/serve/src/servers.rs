@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use stead_api::Status;
+use stead_etcd::Client;
 use stead_io::client::Outbound;
 use stead_io::task;
 use stead_json::{Value, json};
@@ -34,7 +35,6 @@ use self::fresh::Barrier;
 use self::member::Member;
 use self::session::Session;
 use crate::config::Config;
-use crate::etcd::Client;
 use crate::plane_thread::PlaneHandle;
 use crate::run::PlaneParts;
 
@@ -110,7 +110,7 @@ pub(crate) fn start(config: &Config, parts: PlaneParts, runtime: &Handle) -> Res
     task::spawn_on(runtime, fresh::serve(Arc::clone(&servers.etcd), reads));
     let role =
         role::Role { servers: Arc::clone(&servers), config: config.clone(), parts, codec, runtime: runtime.clone() };
-    let thread = crate::vital_thread::spawn("plane", move || role.run(replica, inbox))?;
+    let thread = stead_io::vital_thread::spawn("plane", move || role.run(replica, inbox))?;
     let membership = Membership { servers: Arc::clone(&servers), thread: Some(thread) };
     let is_founded = servers.plane.reached(1);
     runtime.block_on(async { tokio::time::timeout(LEADER_WAIT, is_founded).await }).map_err(|_| {

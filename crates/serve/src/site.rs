@@ -120,7 +120,7 @@ pub(crate) fn status(server: &Server) -> Vec<String> {
     };
     let listening = server.admin.settings.get().and_then(|flags| flags.get("--listen-address")?.parse().ok());
     let lost = listening
-        .filter(|own| !crate::node::reserved_ports::is_local(*own))
+        .filter(|own| !stead_io::addresses::is_local(*own))
         .map(|own| format!("this machine no longer has {own}; go on with `stead up --listen-address NEW`"));
     server
         .site

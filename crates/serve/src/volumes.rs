@@ -93,7 +93,7 @@ pub fn start(server: &Arc<Server>, config: &Config, data_dir: &Path, runtime: &H
             teller.tell(|_| {});
         }
     }));
-    let thread = crate::vital_thread::spawn("replicas", move || while inbox.take(keeper.update()) != Some(true) {})?;
+    let thread = stead_io::vital_thread::spawn("replicas", move || while inbox.take(keeper.update()) != Some(true) {})?;
     Ok(ReplicaThread { is_stopping, thread: Some(thread) })
 }
 

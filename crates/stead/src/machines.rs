@@ -5,16 +5,16 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use stead_cli::flags::{Cluster, Join, Migrate, Token, Up};
 use stead_cli::{client, complain, holdings, in_force, lifecycle, progress, tell};
+use stead_etcd::EtcdOptions;
+use stead_etcd::options::parse_endpoints;
 use stead_json::json;
 use stead_serve::config::Config;
-use stead_serve::etcd::EtcdOptions;
-use stead_serve::etcd::options::parse_endpoints;
 use stead_serve::joined::{self, Invitation};
 use stead_serve::own_etcd;
 use stead_serve::servers::migrate;
 
 pub fn token(Token::Create { cluster, print_join_command, server, ttl }: &Token) -> Result<()> {
-    ensure!(!server || own_etcd::is_in(&cluster.data_dir), "servers can join only after `stead up --ha`");
+    ensure!(!server || stead_etcd::own::is_in(&cluster.data_dir), "servers can join only after `stead up --ha`");
     let groups = Vec::from_iter(
         ["system:bootstrappers:kubeadm:default-node-token"]
             .into_iter()
@@ -47,7 +47,7 @@ pub fn token(Token::Create { cluster, print_join_command, server, ttl }: &Token)
         .listen_address
         .filter(|address| !address.is_loopback())
         .map(Into::into)
-        .or_else(|| stead_serve::node::host_addresses().pop());
+        .or_else(|| stead_io::addresses::host_addresses().pop());
     if address.is_none() {
         complain!("stead: this machine has no default route; replace HOST with its address");
     }
@@ -121,7 +121,10 @@ pub fn reconnect(dir: &Path, server: &str) -> Result<()> {
 pub fn leave(cluster: &Cluster) -> Result<()> {
     let dir = &cluster.data_dir;
     let config = Config::read(dir)?;
-    if own_etcd::is_in(dir) && client::is_up(dir) && progress::during("leaving", |_| lifecycle::leave_servers(dir))? {
+    if stead_etcd::own::is_in(dir)
+        && client::is_up(dir)
+        && progress::during("leaving", |_| lifecycle::leave_servers(dir))?
+    {
         tell!("this server has left; `stead up` brings it back with its volumes, and `stead delete` removes them");
         name_what_stays(dir);
         return Ok(());

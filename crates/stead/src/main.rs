@@ -35,7 +35,7 @@ fn main() -> ExitCode {
         Some("shim") => exit(stead_host::shim::main(rest)),
         Some("demo") => stead_demo::run(rest),
         Some(stead_repository::worker::COMMAND) => report(stead_repository::worker::main()),
-        Some(stead_serve::own_etcd::process::COMMAND) => report(stead_serve::own_etcd::process::tethered(rest)),
+        Some(stead_etcd::own::process::COMMAND) => report(stead_etcd::own::process::tethered(rest)),
         Some("server") => server::main(rest),
         Some(private::KEEPER) => report(private::keep(rest)),
         _ => match stead_cli::args::parse(&args) {

@@ -8,12 +8,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use stead_cli::flags::DATA_DIR;
 use stead_cli::tell;
+use stead_etcd::options::parse_endpoints;
 use stead_io::logging;
 use stead_node::EvictionHard;
 use stead_serve::Options;
 use stead_serve::config::ipv6::parse_ranges;
 use stead_serve::config::{parse_balancer_cidr, parse_listen_address};
-use stead_serve::etcd::options::parse_endpoints;
 
 /// Runs the server, or does what its flags ask for instead.
 pub fn main(flags: &[String]) -> ExitCode {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use stead_cli::flags::{Token, Up};
 use stead_cli::{client, lifecycle, progress, tell};
+use stead_io::etcd_status::{MemberState, Status};
 use stead_serve::own_etcd::commands;
 
 const SERVERS_WANTED: usize = 3;
@@ -43,12 +44,11 @@ pub fn wait_for_vote(dir: &Path) -> Result<()> {
 fn members_once_voting(dir: &Path) -> Result<usize> {
     let begun = Instant::now();
     loop {
-        let etcd = client::get(dir, "/-/status")?["etcd"].take();
-        let members = etcd["members"].as_array().into_iter().flatten();
-        if members.clone().any(|one| one["own"] == true && one["state"] == "votes") {
-            return Ok(members.filter(|one| one["state"] != "learns").count());
+        let etcd: Status = stead_json::from_value(client::get(dir, "/-/status")?["etcd"].take()).unwrap_or_default();
+        if etcd.members.iter().any(|member| member.is_own && member.votes()) {
+            return Ok(etcd.members.len() - etcd.count(MemberState::Learner));
         }
-        let why = etcd["trouble"].as_str().unwrap_or("is TCP port 12380 open between the servers? See etcd/etcd.log");
+        let why = etcd.trouble.as_deref().unwrap_or("is TCP port 12380 open between the servers? See etcd/etcd.log");
         ensure!(
             begun.elapsed() < VOTE_WAIT,
             "this server runs and keeps trying, but its member of etcd does not vote yet: {why}"

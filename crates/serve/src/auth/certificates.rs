@@ -23,7 +23,7 @@ use stead_pki::own_kubeconfig;
 use stead_pki::validity::Validity;
 
 use crate::config::Config;
-use crate::{Server, node, run};
+use crate::{Server, run};
 
 /// How often certificates are checked, which takes microseconds.
 const PAUSE: Duration = Duration::from_secs(60);
@@ -83,7 +83,7 @@ impl Names {
 
     fn of_machine(config: &Config, met: &BTreeSet<IpAddr>) -> Names {
         let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        Names::of(config, host.trim(), node::host_addresses().into_iter().chain(met.iter().copied()))
+        Names::of(config, host.trim(), stead_io::addresses::host_addresses().into_iter().chain(met.iter().copied()))
     }
 }
 

@@ -4,8 +4,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use stead_pki::validity::Validity;
-use stead_pki::client_trust::ClientTrust;
 use anyhow::{Context, Result, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -14,6 +12,8 @@ use stead_api::Verb;
 use stead_api::request::PatchType;
 use stead_io::tls_client::Trust;
 use stead_json::{Value, json};
+use stead_pki::client_trust::ClientTrust;
+use stead_pki::validity::Validity;
 
 use super::Link;
 use super::port::Port;
@@ -98,7 +98,8 @@ async fn renew(link: &Link, dir: &Path, kubelet: &Port) -> Result<()> {
         link.use_identity(&pem);
         tracing::info!("the node's certificate is renewed");
     }
-    let hash = stead_pki::authority::hash(&trust.authority).filter(|_| read(dir).is_ok_and(|pem| trust.is_current(&pem)));
+    let hash =
+        stead_pki::authority::hash(&trust.authority).filter(|_| read(dir).is_ok_and(|pem| trust.is_current(&pem)));
     link.call(
         Verb::Patch(PatchType::Merge),
         &format!("/api/v1/nodes/{}", link.name),

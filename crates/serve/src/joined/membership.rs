@@ -79,7 +79,7 @@ pub fn join(dir: &Path, invitation: &Invitation) -> Result<()> {
 /// A machine that was a server must not keep the keys of the cluster.
 fn forget_keys(dir: &Path) -> Result<()> {
     if Config::read(dir)?.is_some_and(|kept| kept.etcd.is_some()) {
-        crate::own_etcd::forget(dir)?;
+        stead_etcd::own::forget(dir)?;
         std::fs::remove_dir_all(dir.join("pki"))?;
         std::fs::remove_file(dir.join("kubeconfig"))?;
     }

@@ -1,7 +1,7 @@
 //! The node of a server that is, or was, one of several. To the rest of the cluster it is a machine like those that have joined: it has a
 //! name and a part of the pod range of its own, an address in its Node, and a fence.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4, ToSocketAddrs};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail};
 use stead_api::request::PatchType;
 use stead_api::{Key, Request, Resource, Status, Verb};
+use stead_io::addresses::is_local;
+use stead_io::addresses::source_towards;
 use stead_io::task;
 use stead_json::{Value, json};
 use stead_kinds::machine::{ENDPOINT, JOINED, SERVER};
@@ -19,7 +21,6 @@ use crate::Server;
 use crate::admin::{Containers, Down};
 use crate::config::local::LocalFlags;
 use crate::config::{Config, OwnNode};
-use crate::node::reserved_ports::is_local;
 use crate::outbound::api_client;
 
 /// How long a start tries to register the node while the leader changes.
@@ -30,12 +31,14 @@ const RETRY: Duration = Duration::from_millis(100);
 /// Where other machines reach this server: at `--listen-address`, else at the address from which it reaches etcd or its default route.
 pub fn endpoint(config: &Config) -> SocketAddrV4 {
     let members = config.etcd.iter().flat_map(|etcd| &etcd.endpoints);
-    let members = members.filter_map(|url| crate::etcd::options::address(url).to_socket_addrs().ok()).flatten();
+    let members = members.filter_map(|url| stead_etcd::options::address(url).to_socket_addrs().ok()).flatten();
     let routed =
-        members.filter_map(source_towards).chain(crate::node::host_addresses()).find_map(|address| match address {
-            IpAddr::V4(four) if !four.is_loopback() => Some(four),
-            _ => None,
-        });
+        members.filter_map(source_towards).chain(stead_io::addresses::host_addresses()).find_map(
+            |address| match address {
+                IpAddr::V4(four) if !four.is_loopback() => Some(four),
+                _ => None,
+            },
+        );
     SocketAddrV4::new(
         config
             .listen_address
@@ -144,12 +147,6 @@ fn stop_when_deleted(server: &Server, node: Key) {
                 down.try_send(Down { containers, done: oneshot::channel().0, connections: Arc::clone(&connections) });
         }
     }));
-}
-
-/// This sends nothing; it only asks the routing table.
-pub(crate) fn source_towards(peer: SocketAddr) -> Option<IpAddr> {
-    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
-    socket.connect(peer).and_then(|()| socket.local_addr()).ok().map(|own| own.ip())
 }
 
 /// Tells the cluster the machine's new address when it has lost the old one.

@@ -60,7 +60,7 @@ pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>) -> s
     }));
     let (server, config, network) = (Arc::clone(server), config.clone(), Arc::clone(network));
     let mut wait = apply(&server, &config, &network);
-    let thread = crate::vital_thread::spawn("routes", move || {
+    let thread = stead_io::vital_thread::spawn("routes", move || {
         while inbox.take(wait) != Some(true) {
             wait = apply(&server, &config, &network);
         }

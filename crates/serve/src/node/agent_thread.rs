@@ -72,7 +72,7 @@ impl AgentThread {
             runtime: runtime.clone(),
             news: Arc::clone(&news),
         };
-        let thread = crate::vital_thread::spawn("node-agent", move || {
+        let thread = stead_io::vital_thread::spawn("node-agent", move || {
             shell.step(Input::Head { snapshot: head.store.snapshot.clone(), changed: None });
             drop(head);
             shell.run();

@@ -160,7 +160,7 @@ pub fn start(server: &Arc<Server>, config: &Config) -> Result<()> {
         alarms,
         alarm_of,
     };
-    let thread = crate::vital_thread::spawn("fake-nodes", move || {
+    let thread = stead_io::vital_thread::spawn("fake-nodes", move || {
         fakes.run();
         fakes.news.close();
     });

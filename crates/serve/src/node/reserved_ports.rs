@@ -1,7 +1,7 @@
 //! Finds the ports that tenants may not take on this machine, and creates Events for those who ask for one.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, ToSocketAddrs};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use crate::machines::remote::endpoint;
 use crate::plane_thread::PlaneHandle;
 
 const SSH_PORT: u16 = 22;
-const ETCD_PORTS: [u16; 4] = [2379, 2380, crate::own_etcd::CLIENT_PORT, crate::own_etcd::PEER_PORT];
+const ETCD_PORTS: [u16; 4] = [2379, 2380, stead_etcd::own::CLIENT_PORT, stead_etcd::own::PEER_PORT];
 
 pub struct ReservedPorts {
     /// What does not depend on the cluster's objects.
@@ -141,11 +141,6 @@ fn gateways_with(head: &Head, port: u16) -> BTreeSet<PortUser> {
             name: one.key.name.to_string(),
         })
         .collect()
-}
-
-/// Whether an address is on an interface of this machine. If the kernel cannot tell, it counts as one.
-pub fn is_local(address: IpAddr) -> bool {
-    !UdpSocket::bind((address, 0)).is_err_and(|error| error.kind() == std::io::ErrorKind::AddrNotAvailable)
 }
 
 /// The ports in the configuration of OpenSSH's server. An administrator who has moved it has made port 22 free, as for a Git server.

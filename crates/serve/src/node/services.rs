@@ -12,6 +12,7 @@ use anyhow::{Context, Result};
 use stead_api::{Cidr, IpFamily, PodRanges};
 use stead_host::dns_server::{DnsConfig, DnsServer, Listeners};
 use stead_host::network::{Network, NetworkError};
+use stead_io::addresses::is_local;
 use stead_io::logging::warn;
 use stead_kinds::site::Site;
 use stead_net::dns::ZoneConfig;
@@ -27,7 +28,7 @@ use crate::node::host_ports::{NeighbourWatch, Register};
 use crate::node::mailbox::Mailbox;
 use crate::node::neighbours;
 use crate::node::port_conflicts::Conflicts;
-use crate::node::reserved_ports::{ReservedPorts, is_local};
+use crate::node::reserved_ports::ReservedPorts;
 use crate::plane_thread::PlaneHandle;
 
 const DNS_PORT: u16 = 53;
@@ -160,7 +161,7 @@ pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>, runt
     let health_checks = HealthChecks::new(runtime.clone(), nodes);
     let reserved = ReservedPorts::new(config, Arc::clone(&server.reserved));
     let (inbox, config) = (Arc::clone(&news), config.clone());
-    let thread = crate::vital_thread::spawn("services", move || {
+    let thread = stead_io::vital_thread::spawn("services", move || {
         keep(tables, (conflicts, health_checks, reserved), &plane, (&network, &redirects, &config), &inbox);
         inbox.close();
     });

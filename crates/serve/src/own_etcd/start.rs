@@ -1,22 +1,18 @@
 //! Brings a server's own etcd up to a quorum before the server starts on it, and moves a single server's objects there.
 
-use std::net::Ipv4Addr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use stead_etcd::EtcdOptions;
+use stead_etcd::own::{OwnEtcd, is_in, retire};
 use tokio::runtime::Runtime;
 
-use super::process::founding_flags;
-use super::{OwnEtcd, Record, is_in, retire, waiting};
+use super::waiting;
 use crate::config::{Config, Options};
-use crate::etcd::EtcdOptions;
 
 /// After this time `stead up` returns, and the server waits in the background: the user has yet to start the others.
 const QUORUM_WAIT: Duration = Duration::from_secs(6);
-/// A single member needs only its disk.
-const ALONE_WAIT: Duration = Duration::from_secs(60);
-const RETRY: Duration = Duration::from_millis(100);
 
 /// `None` for a cluster that has no such etcd and asks for none. `is_waiting` is called if the quorum takes long.
 pub(crate) fn start(
@@ -47,12 +43,17 @@ pub(crate) fn start(
             options.node_name.clone().unwrap_or_else(crate::node::host_name)
         };
         crate::node::check_name(&name)?;
-        OwnEtcd::create(dir, &Record { name, ..Record::default() })?;
+        OwnEtcd::create_first(dir, name)?;
     }
     let etcd = Arc::new(OwnEtcd::open(dir, config.registries())?);
-    etcd.program().inspect_err(|_| drop(is_new.then(|| retire(dir))))?;
+    if let Err(error) = etcd.program() {
+        if is_new {
+            let _ = retire(dir);
+        }
+        return Err(error);
+    }
     etcd.certify(config.listen_address)?;
-    if etcd.record().peers.is_empty() {
+    if !etcd.has_peers() {
         ensure!(
             etcd.has_data() || is_single || kept.is_none(),
             "etcd's data is missing; `stead recover --snapshot FILE` restores it"
@@ -60,57 +61,18 @@ pub(crate) fn start(
         runtime.block_on(etcd.run_alone(&[]))?;
     } else if kept.is_some() {
         runtime.block_on(async {
-            let mut quorum = std::pin::pin!(etcd.reach_quorum(&config));
+            let mut quorum =
+                std::pin::pin!(etcd.reach_quorum(async |client| crate::servers::refuse_twin(client, &config).await));
             if let Ok(outcome) = tokio::time::timeout(QUORUM_WAIT, &mut quorum).await {
                 return outcome;
             }
             let socket = crate::run::bind_admin(dir)?;
             is_waiting(waiting::WHY);
-            tokio::select! { outcome = quorum => outcome, outcome = waiting::answer(&etcd, socket) => outcome }
+            tokio::select! { outcome = quorum => outcome, outcome = waiting::answer(&etcd, dir, socket) => outcome }
         })?;
     }
     if is_single || dir.join("store").exists() {
         crate::servers::migrate::move_to_etcd(dir, config, &etcd.options())?;
     }
     Ok(Some(etcd))
-}
-
-impl OwnEtcd {
-    pub(crate) fn name(&self) -> String {
-        self.record().name
-    }
-
-    pub(super) async fn run_alone(&self, flags: &[String]) -> Result<()> {
-        self.run(&[&founding_flags(&self.name())?, flags].concat())?;
-        let begun = Instant::now();
-        while self.survey(vec![Ipv4Addr::LOCALHOST]).await.is_empty() {
-            ensure!(begun.elapsed() < ALONE_WAIT, "etcd does not start; see {}", self.log().display());
-            tokio::time::sleep(RETRY).await;
-        }
-        Ok(())
-    }
-
-    /// Asks the others before the own member runs, and again while it waits: they may have gone on without it.
-    async fn reach_quorum(&self, config: &Config) -> Result<()> {
-        loop {
-            let survey = self.survey(self.addresses()).await;
-            if let Some(asked) = survey.keys().next() {
-                crate::servers::refuse_twin(&*self.client(*asked)?, config).await?;
-            }
-            let without = survey.iter().find(|(_, members)| members.iter().all(|member| member.name != self.name()));
-            if let Some((asked, _)) = without {
-                if self.has_data() {
-                    self.withdraw()?;
-                }
-                return self.change(|record| record.peers = vec![*asked]);
-            }
-            if self.has_data() {
-                self.run(&founding_flags(&self.name())?)?;
-            }
-            if !survey.is_empty() {
-                return Ok(());
-            }
-            tokio::time::sleep(RETRY).await;
-        }
-    }
 }

@@ -1,15 +1,16 @@
 //! Answers `stead status`, `stead reconnect` and `stead down` while a start waits for etcd's quorum.
 
 use std::convert::Infallible;
+use std::path::Path;
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use stead_etcd::OwnEtcd;
 use stead_json::{Value, json};
 
-use super::OwnEtcd;
 use crate::admin::{Containers, json_response, refusal};
 
 pub const WHY: &str =
@@ -17,7 +18,7 @@ pub const WHY: &str =
 const CONNECTION_MAX: Duration = Duration::from_secs(5);
 
 /// Ends the process on `stead down`.
-pub async fn answer(etcd: &OwnEtcd, socket: tokio::net::UnixListener) -> Result<()> {
+pub async fn answer(etcd: &OwnEtcd, data_dir: &Path, socket: tokio::net::UnixListener) -> Result<()> {
     let down = OnceLock::new();
     let respond = |uri: &http::Uri| match (uri.path(), uri.query()) {
         ("/-/status", _) => Ok(
@@ -26,7 +27,7 @@ pub async fn answer(etcd: &OwnEtcd, socket: tokio::net::UnixListener) -> Result<
         ("/-/reconnect", Some(server)) => etcd.add_peer(server).map(|()| Value::Null),
         ("/-/down", query) => {
             if Containers::of_query(query) != Some(Containers::Keep) {
-                tokio::task::block_in_place(|| crate::node::sweep(&etcd.data_dir))?;
+                tokio::task::block_in_place(|| crate::node::sweep(data_dir))?;
             }
             Ok(json!({"stopped": down.set(()).is_ok()}))
         }

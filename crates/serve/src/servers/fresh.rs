@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stead_api::{Revision, Status};
+use stead_etcd::Client;
 use stead_replication::{Error, committed};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::etcd::Client;
 use crate::plane_thread::PlaneHandle;
 
 /// Long enough for an election of etcd.

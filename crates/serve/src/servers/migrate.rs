@@ -8,6 +8,7 @@ use std::path::Path;
 use anyhow::{Context, Result, bail, ensure};
 use stead_disk::disk::{self, Disk, Restored};
 use stead_disk::exported;
+use stead_etcd::{Client, EtcdOptions};
 use stead_io::files;
 use stead_kinds::persistentvolume::SHARED_FROM;
 use stead_replication::etcd::{Condition, Op, Txn};
@@ -17,7 +18,6 @@ use super::PART_BYTES;
 use super::codec::StoreCodec;
 use super::settings::{self, patiently};
 use crate::config::{Config, OwnNode};
-use crate::etcd::{Client, EtcdOptions};
 use crate::run;
 
 /// The value of the leader's key once the cluster has left. It has no lease, so no server can ever lead again.
@@ -34,7 +34,7 @@ pub const OLD_STORE: &str = "store.before-etcd";
 pub fn to_etcd(dir: &Path, given: &EtcdOptions) -> Result<usize> {
     let (config, _lock) = open(dir)?;
     if config.etcd.is_none() {
-        crate::own_etcd::retire(dir)?;
+        stead_etcd::own::retire(dir)?;
     }
     move_to_etcd(dir, config, given)
 }
@@ -98,7 +98,7 @@ pub(crate) fn move_to_etcd(dir: &Path, mut config: Config, given: &EtcdOptions) 
 /// A server runs, or etcd cannot be read.
 pub fn from_etcd(dir: &Path) -> Result<usize> {
     let (config, _lock) = open(dir)?;
-    let _own = crate::own_etcd::is_in(dir).then(|| crate::own_etcd::commands::run_last(dir)).transpose()?;
+    let _own = stead_etcd::own::is_in(dir).then(|| crate::own_etcd::commands::run_last(dir)).transpose()?;
     let client =
         Client::new(config.etcd.as_ref().with_context(|| format!("the cluster in {} is not on etcd", dir.display()))?)?;
     ensure!(!dir.join("store").exists(), "`stead migrate --to-etcd` was interrupted: run it again first");

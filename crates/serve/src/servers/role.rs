@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use stead_apiserver::{Bootstrap, Head, Issuer};
+use stead_etcd::Client;
 use stead_io::{clock, task};
 use stead_kinds::Registry;
 use stead_plane::Plane;
@@ -22,7 +23,6 @@ use super::codec::StoreCodec;
 use super::journal::{EtcdJournal, advice};
 use super::session::Session;
 use crate::config::Config;
-use crate::etcd::Client;
 use crate::plane_thread::memory::Memory;
 use crate::plane_thread::{self, Inbox};
 use crate::run::{self, PlaneParts};

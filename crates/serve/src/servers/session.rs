@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use stead_etcd::Watch;
 use stead_replication::election::{self, Term};
 use stead_replication::etcd::LeaseId;
 use stead_replication::{Error, keys};
@@ -10,7 +11,6 @@ use tokio::time::{Instant, sleep};
 
 use super::Servers;
 use super::member::Member;
-use crate::etcd::Watch;
 
 /// The shortest lease that etcd grants with its default election timeout. It ends the term of a leader that is cut off from etcd.
 const LEASE_SECONDS: i64 = 2;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use stead_disk::encryption::Encryption;
+use stead_etcd::Client;
 use stead_json::{Value, json};
 use stead_pki::Pki;
 use stead_pki::front_proxy::FrontProxy;
@@ -21,7 +22,6 @@ use super::migrate::{HAS_MOVED, MOVED};
 use crate::Server;
 use crate::auth::certificates::Certificates;
 use crate::config::{Config, Options, OwnNode};
-use crate::etcd::Client;
 
 /// The layout of the keys and values in etcd.
 const FORMAT: u32 = 1;

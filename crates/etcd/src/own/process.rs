@@ -87,7 +87,7 @@ impl OwnEtcd {
         let log = fs::File::options().create(true).append(true).open(self.log())?;
         command.args(flags).stdout(log.try_clone()?).stderr(log.try_clone()?);
         let ((stop, is_stopping), wal) = (channel(), self.path("data/member/wal"));
-        let thread = crate::vital_thread::spawn("etcd", move || {
+        let thread = stead_io::vital_thread::spawn("etcd", move || {
             let (mut child, mut had_data, mut has_warned) = (command.spawn(), wal.exists(), false);
             while is_stopping.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
                 had_data |= wal.exists();
@@ -114,7 +114,7 @@ impl OwnEtcd {
         Ok(())
     }
 
-    pub(crate) fn stop(&self) {
+    pub fn stop(&self) {
         *self.process.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 

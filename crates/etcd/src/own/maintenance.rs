@@ -9,10 +9,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use stead_io::clock;
-use stead_json::json;
 
 use super::OwnEtcd;
-use crate::etcd::administration::MemberStatus;
+use crate::client::administration::MemberStatus;
 
 const LOOK_EVERY: Duration = Duration::from_secs(20);
 const SNAPSHOT_EVERY: Duration = Duration::from_secs(6 * 3600);
@@ -20,21 +19,21 @@ const SNAPSHOTS_KEPT: usize = 5;
 /// etcd reuses free pages, so only a file that is mostly empty is worth the pause.
 const FREE_BYTES_MIN: i64 = 128 << 20;
 
-pub(super) async fn run(etcd: Arc<OwnEtcd>) {
+pub async fn run(etcd: Arc<OwnEtcd>) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        let members = etcd.status.borrow()["members"].as_array().cloned().unwrap_or_default();
-        let Some(place) = members.iter().position(|member| member["own"] == true && member["state"] == "votes") else {
+        let members = etcd.status.borrow().members.clone();
+        let Some(place) = members.iter().position(|member| member.is_own && member.votes()) else {
             continue;
         };
         // A member answers nothing meanwhile, so each has its minutes.
-        let is_turn = members.iter().all(|member| member["state"] == "votes")
+        let is_turn = members.iter().all(|member| member.votes())
             && clock::now().as_second() as usize / 60 % members.len() == place;
         let defragmented = if is_turn { etcd.defragment().await.context("defragment") } else { Ok(()) };
         let outcome = etcd.take_snapshot().await.context("take a snapshot").and(defragmented);
         etcd.status.send_modify(|status| {
-            status["snapshot"] = json!(etcd.snapshots().last());
-            status["maintenance"] = json!(outcome.err().map(|error| format!("{error:#}")));
+            status.snapshot = etcd.snapshots().pop();
+            status.maintenance = outcome.err().map(|error| format!("{error:#}"));
         });
     }
 }

@@ -41,7 +41,7 @@ fn version_of(program: &Path) -> Option<String> {
 
 impl OwnEtcd {
     /// Returns the server program, and records its release.
-    pub(super) fn program(&self) -> Result<PathBuf> {
+    pub fn program(&self) -> Result<PathBuf> {
         let known = self.record().version;
         let fitting = |path: PathBuf| Some((version_of(&path).filter(|found| fits(found, known.as_deref()))?, path));
         let (version, path) =
@@ -66,7 +66,8 @@ impl OwnEtcd {
     /// A copy, because unused images are removed when the disk fills.
     fn take_from_image(&self, name: &str) -> Result<PathBuf> {
         let version = self.record().version.unwrap_or(VERSION_OF_NEW_CLUSTERS.into());
-        let (image, store) = (format!("{IMAGE}:v{version}"), crate::node::image_store(&self.data_dir)?);
+        let (image, store) =
+            (format!("{IMAGE}:v{version}"), stead_host::ImageStore::open(&self.data_dir.join("images"))?);
         let pull = || stead_host::pull_image(&store, &image, None, &self.registries, &|_, _| {});
         let found = store.find(&image)?.map_or_else(pull, Ok).with_context(|| format!("no fitting {name} is installed (Debian's packages: etcd-server, etcd-client), and its image cannot be pulled"))?;
         let mut places =

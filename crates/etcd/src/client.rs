@@ -6,7 +6,6 @@
 
 pub mod administration;
 mod messages;
-pub mod options;
 
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -28,7 +27,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use self::messages as wire;
-pub use self::options::EtcdOptions;
+use crate::options::{self, EtcdOptions};
 
 /// Short enough to renew a lease at another member before it expires. It doubles with each failure in a row, up to eight times.
 const LEASE_WAIT: Duration = Duration::from_millis(600);

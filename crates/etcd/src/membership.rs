@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use crate::etcd::administration::EtcdMember;
+use crate::EtcdMember;
 
 #[derive(Debug, PartialEq)]
 pub enum Step {
@@ -76,7 +76,7 @@ mod tests {
         let member = |word: &str| EtcdMember {
             id: (word.as_bytes()[0] - b'a').into(),
             name: if word.ends_with('?') { "" } else { &word[..1] }.into(),
-            peer_urls: vec![crate::own_etcd::peer_url(address(word))],
+            peer_urls: vec![crate::own::peer_url(address(word))],
             is_learner: word.len() > 1,
         };
         let members: Vec<_> = members.split(' ').map(member).collect();

@@ -79,7 +79,7 @@ impl EtcdOptions {
         urls.join(",")
     }
 
-    pub(super) fn credentials(&self) -> Result<(Trust, Option<Arc<ClientIdentity>>)> {
+    pub(crate) fn credentials(&self) -> Result<(Trust, Option<Arc<ClientIdentity>>)> {
         let read = |path: &Path| {
             let text = std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
             ensure!(text.contains("-----BEGIN "), "{} is not in PEM format", path.display());
@@ -95,11 +95,11 @@ impl EtcdOptions {
         Ok((Trust::bundle(authority.unwrap_or_default().as_bytes()), identity))
     }
 
-    pub(crate) fn to_json(&self) -> Value {
+    pub fn to_json(&self) -> Value {
         json!({"endpoints": self.endpoints_text(), "caFile": self.ca_file, "certFile": self.cert_file, "keyFile": self.key_file})
     }
 
-    pub(crate) fn of_json(value: &Value) -> Option<EtcdOptions> {
+    pub fn of_json(value: &Value) -> Option<EtcdOptions> {
         let path = |name: &str| value[name].as_str().map(PathBuf::from);
         let endpoints = parse_endpoints(value["endpoints"].as_str()?).ok()?;
         Some(EtcdOptions { endpoints, ca_file: path("caFile"), cert_file: path("certFile"), key_file: path("keyFile") })

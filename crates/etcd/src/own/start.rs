@@ -1,0 +1,135 @@
+//! How a member comes to run: as the first, as a further one, after a restart, or after the loss of its quorum.
+
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use serde::{Deserialize, Serialize};
+use stead_io::files;
+
+use super::process::founding_flags;
+use super::{AUTHORITY, OwnEtcd, Record, program, retire, set_aside};
+use crate::Client;
+
+/// A single member needs only its disk.
+const ALONE_WAIT: Duration = Duration::from_secs(60);
+const RETRY: Duration = Duration::from_millis(100);
+const KEY_FILES: [&str; 2] = ["ca.key", "ca.crt"];
+
+/// What a further server needs to reach etcd. It reads the rest there.
+#[derive(Serialize, Deserialize)]
+pub struct Welcome {
+    record: Record,
+    keys: Vec<String>,
+}
+
+impl Welcome {
+    /// Writes the member's files. The keys of an earlier membership are set aside.
+    pub fn install(self, data_dir: &Path, has_old_keys: bool) -> Result<()> {
+        retire(data_dir)?;
+        if has_old_keys {
+            set_aside(&data_dir.join("pki"))?;
+        }
+        let authority = data_dir.join(AUTHORITY);
+        files::make_dirs(&authority, 0o755)?;
+        for (file, text) in KEY_FILES.iter().zip(self.keys) {
+            files::write_private(&authority.join(file), text.as_bytes())?;
+        }
+        OwnEtcd::create(data_dir, &self.record)
+    }
+}
+
+impl OwnEtcd {
+    pub fn create_first(data_dir: &Path, name: String) -> Result<()> {
+        OwnEtcd::create(data_dir, &Record { name, ..Record::default() })
+    }
+
+    pub fn welcome(&self, name: &str, own_address: Ipv4Addr) -> Result<Welcome> {
+        let mut record = Record { name: name.into(), ..self.record() };
+        record.peers.insert(0, own_address);
+        let mut keys = Vec::new();
+        for file in KEY_FILES {
+            keys.push(fs::read_to_string(self.data_dir.join(AUTHORITY).join(file))?);
+        }
+        Ok(Welcome { record, keys })
+    }
+
+    pub async fn run_alone(&self, flags: &[String]) -> Result<()> {
+        self.run(&[&founding_flags(&self.name())?, flags].concat())?;
+        let begun = Instant::now();
+        while self.survey(vec![Ipv4Addr::LOCALHOST]).await.is_empty() {
+            ensure!(begun.elapsed() < ALONE_WAIT, "etcd does not start; see {}", self.log().display());
+            tokio::time::sleep(RETRY).await;
+        }
+        Ok(())
+    }
+
+    /// Asks the others before the own member runs, and again while it waits: they may have gone on without it.
+    /// `check` can refuse the cluster that was found.
+    pub async fn reach_quorum(&self, check: impl AsyncFn(&Client) -> Result<()>) -> Result<()> {
+        loop {
+            let survey = self.survey(self.addresses()).await;
+            if let Some(asked) = survey.keys().next() {
+                check(&*self.client(*asked)?).await?;
+            }
+            let without = survey.iter().find(|(_, members)| members.iter().all(|member| member.name != self.name()));
+            if let Some((asked, _)) = without {
+                if self.has_data() {
+                    self.withdraw()?;
+                }
+                return self.change(|record| record.peers = vec![*asked]);
+            }
+            if self.has_data() {
+                self.run(&founding_flags(&self.name())?)?;
+            }
+            if !survey.is_empty() {
+                return Ok(());
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    pub async fn peer_with_quorum(&self) -> Option<Ipv4Addr> {
+        self.survey(self.record().peers).await.into_keys().next()
+    }
+
+    /// Makes this member the only one, with its own data or that of a snapshot. It blocks while it restores.
+    pub async fn recover(&self, snapshot: Option<&Path>) -> Result<()> {
+        if let Some(snapshot) = snapshot {
+            let (restored, mut command) = (self.path("restored"), program::command(&self.restorer()?));
+            let _ = fs::remove_dir_all(&restored);
+            command
+                .args(["snapshot", "restore"])
+                .arg(std::path::absolute(snapshot)?)
+                .args(founding_flags(&self.name())?);
+            let done = command.args(["--name", &self.name(), "--data-dir"]).arg(&restored).output()?;
+            ensure!(
+                done.status.success(),
+                "restore {}: {}",
+                snapshot.display(),
+                String::from_utf8_lossy(&done.stderr).lines().last().unwrap_or_default()
+            );
+            set_aside(&self.path("data"))?;
+            files::rename(&restored, &self.path("data"))?;
+        }
+        ensure!(
+            self.has_data(),
+            "this server has no data of etcd: use another one, or --snapshot with a file from {}",
+            self.path("snapshots").display()
+        );
+        self.certify(None)?;
+        self.run_alone(&["--force-new-cluster".into()]).await?;
+        self.change(|record| record.peers.clear())
+    }
+
+    /// Looks for the cluster at this `HOST:PORT`, too.
+    pub fn add_peer(&self, server: &str) -> Result<()> {
+        let address = server
+            .to_socket_addrs()?
+            .find_map(|socket| if let IpAddr::V4(four) = socket.ip() { Some(four) } else { None });
+        let address = address.with_context(|| format!("{server} has no IPv4 address"))?;
+        self.change(|record| record.peers.insert(0, address))
+    }
+}

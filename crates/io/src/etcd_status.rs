@@ -1,0 +1,56 @@
+//! What a server tells the commands about its own etcd, as a part of `/-/status`.
+
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    /// It is empty without a quorum.
+    pub members: Vec<Member>,
+    /// Why the last change of members has failed.
+    pub trouble: Option<String>,
+    /// The file of the latest snapshot.
+    pub snapshot: Option<PathBuf>,
+    /// Why the last snapshot or defragmentation has failed.
+    pub maintenance: Option<String>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Member {
+    pub name: String,
+    pub address: Option<Ipv4Addr>,
+    pub state: MemberState,
+    #[serde(rename = "own")]
+    pub is_own: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MemberState {
+    #[serde(rename = "learns")]
+    Learner,
+    #[serde(rename = "votes")]
+    Voter,
+    #[serde(rename = "does not answer")]
+    Unreachable,
+}
+
+impl Status {
+    pub fn count(&self, state: MemberState) -> usize {
+        self.members.iter().filter(|member| member.state == state).count()
+    }
+}
+
+impl Member {
+    pub fn votes(&self) -> bool {
+        self.state == MemberState::Voter
+    }
+}
+
+impl std::fmt::Display for MemberState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.serialize(f)
+    }
+}
