@@ -10,8 +10,8 @@ use stead_backup::schedules;
 use stead_json::json;
 use tokio::sync::oneshot;
 
-use crate::Server;
 use crate::http::bodies::Out;
+use crate::{Role, Server};
 
 pub mod backup;
 mod down;
@@ -28,10 +28,17 @@ pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Option<R
         "/-/status" => Some(json_response(status(server))),
         "/-/reconnect" => {
             let address = query?;
-            server.machines.link.get().into_iter().for_each(|link| link.turn_to(address));
-            Some(outcome(server.own_etcd.get().map_or(Ok(()), |etcd| etcd.add_peer(address)).map(|()| json!(null))))
+            let done = match &server.role {
+                Role::Joined(link) => {
+                    link.turn_to(address);
+                    Ok(())
+                }
+                Role::OneOfSeveral { own_etcd: Some(etcd), .. } => etcd.add_peer(address),
+                Role::Single | Role::OneOfSeveral { own_etcd: None, .. } => Ok(()),
+            };
+            Some(outcome(done.map(|()| json!(null))))
         }
-        _ if server.machines.link.get().is_some() && !["/-/down", "/-/pause", "/-/unpause"].contains(&path) => {
+        _ if !server.role.is_server() && !["/-/down", "/-/pause", "/-/unpause"].contains(&path) => {
             let why = format!("this machine is a node of {}: run the command there", server.admin.url);
             Some(refusal(http::StatusCode::BAD_REQUEST, &why))
         }
@@ -82,8 +89,8 @@ fn status(server: &Server) -> stead_json::Value {
     json!({"server": server.admin.url, "uptime": uptime, "pid": std::process::id(), "memoryMegabytes": resident_megabytes(),
         "runsDrills": true,
         "backups": schedules::all(&server.plane.head().store.snapshot, server.admin.data_dir.get()), "retainedBackups": schedules::retained(&server.plane.head().store.snapshot),
-        "paused": pause::paused(server), "machines": *server.machines.ways.load_full(), "node": server.machines.link.get().map(|link| &link.name),
-        "servers": server.servers.get().map(|servers| servers.status()), "etcd": server.own_etcd.get().map(|etcd| etcd.status.borrow().clone()), "addresses": crate::site::status(server),
+        "paused": pause::paused(server), "machines": *server.machines.ways.load_full(), "node": server.role.link().map(|link| &link.name),
+        "servers": server.role.servers().map(|servers| servers.status()), "etcd": server.role.own_etcd().map(|etcd| etcd.status.borrow().clone()), "addresses": crate::site::status(server),
         "notes": notes(server),
         "uptimeSeconds": seconds, "settings": server.admin.settings.get(), "service": is_service(),
         "trouble": server.plane.outage().map(|why| why.to_string()).or_else(|| server.plane.shortage())})
@@ -94,7 +101,7 @@ fn notes(server: &Server) -> Vec<(&'static str, String)> {
     let volumes =
         crate::machines::restored::volumes_without_object(server).into_iter().map(|(_, text)| ("volumes", text));
     let compaction =
-        server.servers.get().and_then(|servers| servers.compaction_advice()).map(|text| ("etcd", text.into()));
+        server.role.servers().and_then(|servers| servers.compaction_advice()).map(|text| ("etcd", text.into()));
     let rotation = server.certificates.get().filter(|own| !own.pki.state().retiring.is_empty());
     let rotation = rotation.map(|_| ("keys", "the old CA still counts; run `stead certificates rotate` again".into()));
     let oidc = server.oidc.get().into_iter().flat_map(|oidc| oidc.troubles()).map(|text| ("oidc", text));

@@ -149,7 +149,7 @@ async fn answer<'a>(
     of_errors: &ErrorForm,
     followed: &mut Followed<'a>,
 ) -> Result<Response<Out>, Status> {
-    let peer = match server.machines.link.get() {
+    let peer = match server.role.link() {
         Some(_) => Some(crate::joined::port::caller(server, peer.as_deref(), &parts)?),
         None => peer,
     };
@@ -262,7 +262,7 @@ async fn among_servers(
     parts: &Parts,
     body: &mut Upload,
 ) -> Result<Option<Response<Out>>, Status> {
-    let Some(servers) = server.servers.get() else { return Ok(None) };
+    let Some(servers) = server.role.servers() else { return Ok(None) };
     if !servers::forward::is_for_leader(server, parts) {
         if servers::forward::must_be_fresh(server, parts) {
             servers.catch_up().await?;

@@ -32,7 +32,7 @@ use crate::machines::REMOVED_GRACE;
 use crate::node::Nodes;
 use crate::node::neighbours::Neighbours;
 use crate::plane_thread::PlaneHandle;
-use crate::{Server, run, settings};
+use crate::{Role, Server, run, settings};
 
 /// The flags of `stead up` that are about one machine.
 const FLAGS: [&str; 18] = [
@@ -92,6 +92,7 @@ pub(crate) fn start(options: &Options) -> Result<Running> {
     };
     let (plane, _) = PlaneHandle::new(empty, 0, true);
     let (server, down) = run::new_server(
+        Role::Joined(Arc::clone(&link)),
         &plane,
         &pki,
         Arc::new(FrontProxy::open(&dir.join("pki"))?),
@@ -99,7 +100,6 @@ pub(crate) fn start(options: &Options) -> Result<Running> {
         Instant::now(),
         None,
     );
-    let _ = server.machines.link.set(Arc::clone(&link));
     let _ = server
         .admin
         .settings

@@ -31,5 +31,5 @@ mod volumes;
 
 pub use config::Options;
 pub use run::run;
-pub use server::{KUBERNETES_VERSION, Server};
+pub use server::{KUBERNETES_VERSION, Role, Server};
 pub use stop::{forget, stop};

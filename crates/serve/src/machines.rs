@@ -45,8 +45,6 @@ pub(crate) const REMOVED_GRACE: Duration = Duration::from_secs(20);
 pub struct Machines {
     /// Set on a machine with a fence: one that has joined, or a server that is one of several.
     pub renewals: OnceLock<Arc<lease::Renewals>>,
-    /// Set on a machine that has joined.
-    pub link: OnceLock<Arc<crate::joined::Link>>,
     /// Set once the nodes have started.
     pub(crate) volumes: OnceLock<Arc<crate::volumes::Volumes>>,
     /// How the other machines are reached, for `stead status`.
@@ -61,7 +59,7 @@ pub async fn serve(server: &Arc<Server>, request: &Request, parts: Parts) -> Res
     let route = format!("{} {}", parts.method, &parts.uri.path()[PREFIX.len()..]);
     let route: Vec<&str> = route.split('/').collect();
     let param = |name: &str| request.options.param(name).unwrap_or_default();
-    if server.machines.link.get().is_some() || request.user.is_server() {
+    if !server.role.is_server() || request.user.is_server() {
         let own = server
             .hosts
             .get()

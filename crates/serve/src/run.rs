@@ -44,7 +44,7 @@ use crate::plane_thread::{self, PlaneHandle};
 use crate::preflight::preflight;
 use crate::servers::{self, Membership};
 use crate::store::journal::Journal;
-use crate::{Server, settings};
+use crate::{Role, Server, settings};
 
 /// How long the lock of a killed server may still exist: the kernel needs some time to end a large process.
 const DYING_WAIT: Duration = Duration::from_secs(2);
@@ -181,13 +181,14 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
             on_own_thread(|| open_plane(&config, &parts)).map(|(plane, thread)| PlaneThread::Alone(plane, thread))?
         }
     };
-    let (plane, servers) = match &thread {
-        PlaneThread::Alone(plane, _) => (plane, None),
-        PlaneThread::AmongServers(membership) => (membership.servers.plane(), Some(Arc::clone(&membership.servers))),
+    let (plane, role) = match &thread {
+        PlaneThread::Alone(plane, _) => (plane, Role::Single),
+        PlaneThread::AmongServers(Membership { servers, .. }) => {
+            (servers.plane(), Role::OneOfSeveral { servers: Arc::clone(servers), own_etcd })
+        }
     };
     let (url, pki) = (format!("https://127.0.0.1:{}", config.api_port), parts.keys.pki);
-    let (server, down) = new_server(plane, &pki, parts.front_proxy, &url, started, audit);
-    let _ = servers.map(|servers| server.servers.set(servers));
+    let (server, down) = new_server(role, plane, &pki, parts.front_proxy, &url, started, audit);
     let _ = server.admin.data_dir.set(dir.clone());
     crate::plane_thread::remote_effects::start(&server, runtime.handle());
     let config = runtime.block_on(crate::machines::own_node::register(&server, config, dir))?;
@@ -220,16 +221,15 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
     }
     crate::registry::start(&server, dir, runtime.handle());
     task::spawn_on(runtime.handle(), certificates::keep(Arc::clone(&certificates), Arc::downgrade(&server), follow));
-    if let Some(servers) = server.servers.get() {
+    if let Role::OneOfSeveral { servers, own_etcd } = &server.role {
         task::spawn_on(
             runtime.handle(),
             Arc::clone(servers).follow_keys(Arc::clone(&server), Arc::clone(&certificates)),
         );
         if let Some(own) = own_etcd {
-            let _ = server.own_etcd.set(Arc::clone(&own));
             task::spawn_on(
                 runtime.handle(),
-                crate::own_etcd::keeper::run(own, Arc::clone(&server), Arc::clone(servers)),
+                crate::own_etcd::keeper::run(Arc::clone(own), Arc::clone(&server), Arc::clone(servers)),
             );
         }
     }
@@ -337,7 +337,7 @@ pub(crate) fn facts(config: &Config, front_proxy: &FrontProxy) -> Bootstrap {
 
 /// Has the leader update the objects that name the CAs and the API's address.
 pub(crate) fn update_facts(server: &Server, config: &Config, pki: &Pki) {
-    match server.servers.get() {
+    match server.role.servers() {
         Some(servers) => servers.renewed(),
         None => server.plane.renewed(cluster(config, pki), facts(config, &server.front_proxy)),
     }
@@ -358,6 +358,7 @@ pub(crate) fn new_runtime() -> Result<tokio::runtime::Runtime> {
 
 /// The state that connections and agents share, and the channel for `stead down`.
 pub(crate) fn new_server(
+    role: Role,
     plane: &PlaneHandle,
     pki: &Pki,
     front_proxy: Arc<FrontProxy>,
@@ -367,6 +368,7 @@ pub(crate) fn new_server(
 ) -> (Arc<Server>, mpsc::Receiver<Down>) {
     let (down, is_down) = mpsc::channel(1);
     let server = Server {
+        role,
         plane: plane.clone(),
         signer: token::Signer::new(&pki.token_key, plane.head().issuer.clone())
             .unwrap_or_else(|error| panic!("the key was made by Pki::open: {error}")),
@@ -394,11 +396,9 @@ pub(crate) fn new_server(
         ingress_metrics: Arc::default(),
         reserved: Arc::default(),
         machines: crate::machines::Machines::default(),
-        servers: OnceLock::new(),
         site: Default::default(),
         certificates: OnceLock::new(),
         oidc: OnceLock::new(),
-        own_etcd: OnceLock::new(),
     };
     (Arc::new(server), is_down)
 }
@@ -417,7 +417,7 @@ impl Running {
                 down = told_to_stop(&mut self.down) => Ok(down?),
                 never = crate::plane_thread::follow_trims() => match never {},
                 // After `stead recover` on another server, a new start finds its way back.
-                why = failed => Err(if self.server.own_etcd.get().is_some() && why == Error::WentBack.to_string() { start_anew() } else { anyhow::anyhow!(why) }),
+                why = failed => Err(if self.server.role.own_etcd().is_some() && why == Error::WentBack.to_string() { start_anew() } else { anyhow::anyhow!(why) }),
             }
         })?;
         // Init systems restart the server with a signal, so containers keep running. Only `stead down` stops them.
@@ -427,7 +427,7 @@ impl Running {
             if containers == Containers::Keep { "without" } else { "with" }
         );
         self.runtime.block_on(self.server.site.hand_over(containers));
-        let (stopped, own_etcd) = (self.nodes.stop(containers), self.server.own_etcd.get());
+        let (stopped, own_etcd) = (self.nodes.stop(containers), self.server.role.own_etcd());
         if let Some(own) = own_etcd {
             self.runtime.block_on(crate::own_etcd::keeper::prepare_stop(own, &self.server));
         }

@@ -1,5 +1,7 @@
 //! The server: what every connection shares.
 
+mod role;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -7,7 +9,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow};
 use stead_api::request::PatchType;
 use stead_api::{Request, Resource, Status, User, Verb};
-use stead_etcd::own::OwnEtcd;
 use stead_host::Host;
 use stead_io::client::Outbound;
 use stead_json::{Value, json};
@@ -16,6 +17,7 @@ use stead_pki::token::Signer;
 use stead_proxy::redirects::Redirects;
 use tokio::sync::oneshot;
 
+pub use self::role::Role;
 use crate::admin::Admin;
 use crate::audit::Audit;
 use crate::auth::certificates::Certificates;
@@ -32,6 +34,7 @@ pub const KUBERNETES_VERSION: &str = "v1.36";
 
 /// What every connection shares.
 pub struct Server {
+    pub role: Role,
     pub plane: PlaneHandle,
     pub signer: Signer,
     pub anonymous: Arc<User>,
@@ -61,9 +64,6 @@ pub struct Server {
     /// These are set before a server answers, if it has them.
     pub certificates: OnceLock<Arc<Certificates>>,
     pub oidc: OnceLock<Arc<Oidc>>,
-    pub own_etcd: OnceLock<Arc<OwnEtcd>>,
-    /// Set on a server that is one of several.
-    pub servers: OnceLock<Arc<crate::servers::Servers>>,
 }
 
 /// How long a write of the server itself is repeated while the leader changes.
@@ -93,11 +93,11 @@ impl Server {
         let (patch, begun) = (json!({"metadata": {"annotations": annotations}}), Instant::now());
         loop {
             let mut outcome = self.write(Verb::Patch(PatchType::Merge), resource.clone(), patch.clone()).await;
-            if let (Ok(()), Some(servers)) = (&outcome, self.servers.get()) {
-                outcome = servers.catch_up().await;
+            if outcome.is_ok() {
+                outcome = self.role.catch_up().await;
             }
             match outcome {
-                Err(status) if status.code > 500 && self.servers.get().is_some() && begun.elapsed() < PATIENCE => {
+                Err(status) if status.code > 500 && self.role.servers().is_some() && begun.elapsed() < PATIENCE => {
                     tokio::time::sleep(RETRY).await
                 }
                 outcome => return outcome.map_err(|status| anyhow!(status.message)),

@@ -60,7 +60,8 @@ fn in_order(dir: &Path, config: &Config, containers: Containers) -> Result<()> {
     let parts = PlaneParts::open(dir, config)?;
     let (plane, thread) = open_plane(config, &parts)?;
     let runtime = new_runtime()?;
-    let (server, _down) = new_server(&plane, &parts.keys.pki, parts.front_proxy, "", Instant::now(), None);
+    let (server, _down) =
+        new_server(crate::Role::Single, &plane, &parts.keys.pki, parts.front_proxy, "", Instant::now(), None);
     crate::plane_thread::remote_effects::start(&server, runtime.handle());
     let stopped = Nodes::start(&server, config, dir, runtime.handle(), Some(containers))
         .and_then(|mut nodes| nodes.stop(containers));

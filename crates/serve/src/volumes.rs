@@ -114,9 +114,7 @@ pub fn session_in(path: &str) -> Option<(Route, &str)> {
 
 /// Gives a command of this machine a session with the machine of a node.
 pub async fn serve_command(server: &Server, route: Route, node: &str, parts: Parts) -> Result<Response<Out>, Status> {
-    if let Some(servers) = server.servers.get() {
-        servers.catch_up().await?;
-    }
+    server.role.catch_up().await?;
     if Remote::find(server, node).is_none() {
         return serve_session(server, route, parts);
     }
@@ -169,7 +167,7 @@ impl Volumes {
     }
 
     fn secret(&self, volume: &str, what: &str) -> Result<Value> {
-        if let Some(link) = self.server()?.machines.link.get() {
+        if let Some(link) = self.server()?.role.link() {
             return self.runtime.block_on(link.call(
                 Verb::Get,
                 &format!("{PREFIX}volume-secrets/{volume}/{what}"),
@@ -252,7 +250,7 @@ impl stead_volumes::Server for Volumes {
         if has_joined(&node) {
             Some(*remote::endpoint(&node)?.ip())
         } else {
-            self.server().ok()?.machines.link.get()?.server_address()
+            self.server().ok()?.role.link()?.server_address()
         }
     }
 

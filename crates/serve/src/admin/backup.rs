@@ -23,9 +23,7 @@ pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Result<V
         task::spawn_blocking(move || workspace.outlive_others());
         return Ok(json!({}));
     }
-    if let Some(servers) = server.servers.get() {
-        servers.catch_up().await.map_err(|status| status.message)?;
-    }
+    server.role.catch_up().await.map_err(|status| status.message)?;
     let volumes: Arc<dyn stead_volumes::Server> = crate::volumes::of(server).map_err(|status| status.message)?;
     let request =
         ArchiveRequest { workspace, has_volumes: query == Some("volumes=true"), is_in_one_directory: name.is_none() };

@@ -86,7 +86,7 @@ async fn change(server: &Server, edit: impl FnOnce(&mut Value, &mut KeyState) ->
     edit(&mut files, &mut state)?;
     state.epoch += 1;
     files[key_files::STATE] = json!(serde_json::to_string(&state)?);
-    match server.servers.get() {
+    match server.role.servers() {
         Some(servers) => servers.share_keys(&files).await?,
         None => tokio::task::block_in_place(|| certificates.adopt(server, &files))?,
     }

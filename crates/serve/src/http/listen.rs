@@ -188,7 +188,7 @@ async fn connection(server: Arc<Server>, stream: Box<dyn Stream>, peer: Option<A
                 Origin::AdminSocket => {
                     let uri = request.uri().clone();
                     if let Some((route, node)) =
-                        crate::volumes::session_in(uri.path()).filter(|_| server.machines.link.get().is_none())
+                        crate::volumes::session_in(uri.path()).filter(|_| server.role.is_server())
                     {
                         let opened =
                             Box::pin(crate::volumes::serve_command(&server, route, node, request.into_parts().0)).await;

@@ -53,7 +53,7 @@ impl Watch {
             is_behind: true,
             end: Box::pin(sleep(Duration::from_secs(seconds))),
             bookmarks: wants_bookmarks.then(|| interval_at(Instant::now() + BOOKMARK_EVERY, BOOKMARK_EVERY)),
-            cut_off: server.servers.get().map(|servers| Box::pin(servers.until_cut_off()) as _),
+            cut_off: server.role.servers().map(|servers| Box::pin(servers.until_cut_off()) as _),
             asking: None,
             is_over: false,
         }

@@ -46,7 +46,7 @@ pub fn serve(server: &Arc<Server>, node: &str, uid: &str, instance: &str) -> Res
         (server.plane.clone(), node.to_owned(), uid.to_owned(), server.plane.request_memory().watch()?);
     // The machine then asks another server.
     let is_cut_off = {
-        let servers = server.servers.get().cloned();
+        let servers = server.role.servers().cloned();
         move || servers.as_ref().is_some_and(|servers| servers.is_cut_off())
     };
     let (frames, body) = mpsc::channel(1);

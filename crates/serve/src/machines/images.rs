@@ -40,7 +40,7 @@ pub fn perform(server: &Arc<Server>, runtime: &Handle, own: &Host, action: Actio
 }
 
 fn fetch(server: &Arc<Server>, runtime: &Handle, own: &Host, image: &str, was_pulled: bool) -> Result<bool> {
-    let (link, query) = (server.machines.link.get(), format!("?image={}&pulled={was_pulled}", escaped(image)));
+    let (link, query) = (server.role.link(), format!("?image={}&pulled={was_pulled}", escaped(image)));
     let holder: Option<String> = match link {
         Some(_) if server.plane.outage().is_some() => None,
         Some(link) => stead_json::from_value(runtime.block_on(link.call(

@@ -72,7 +72,7 @@ pub async fn register(server: &Arc<Server>, config: Config, dir: &Path) -> Resul
     }
     let config = Config { own_node: Some(OwnNode { range, ..own }), ..config };
     config.save(dir)?;
-    if let Some(servers) = server.servers.get() {
+    if let Some(servers) = server.role.servers() {
         servers.set_pod_address(config.node_ip(0));
     }
     task::spawn(follow_address(Arc::clone(server), config.clone()));
@@ -82,7 +82,7 @@ pub async fn register(server: &Arc<Server>, config: Config, dir: &Path) -> Resul
 
 /// The inner error may go away.
 async fn introduce(server: &Server, config: &Config, own: &OwnNode) -> Result<Result<stead_api::Cidr, Status>> {
-    if let Some(servers) = server.servers.get()
+    if let Some(servers) = server.role.servers()
         && let Err(status) = servers.catch_up().await
     {
         return Ok(Err(status));
@@ -121,7 +121,7 @@ async fn introduce(server: &Server, config: &Config, own: &OwnNode) -> Result<Re
 
 /// Only the leader hands out parts of the pod range, one at a time.
 async fn create(server: &Server, name: &str, flags: &LocalFlags) -> Result<(), Status> {
-    if let Some(servers) = server.servers.get() {
+    if let Some(servers) = server.role.servers() {
         let (method, headers, body) = api_client::encode(Verb::Create, &Value::Null)?;
         if servers
             .call(&stead_node::node_user(name), (&method, &admission::join_path(flags), headers), body)
@@ -166,7 +166,9 @@ async fn follow_address(server: Arc<Server>, config: Config) {
             told.ip(),
             now.ip()
         ))));
-        server.servers.get().into_iter().for_each(|servers| servers.set_address(now));
+        if let Some(servers) = server.role.servers() {
+            servers.set_address(now);
+        }
         let is_member = server.plane.head().store.snapshot.find("nodes", "", &own.name).is_some();
         if is_member && matches!(introduce(&server, &config, own).await, Ok(Ok(_))) {
             told = now;

@@ -40,12 +40,11 @@ pub fn endpoint(node: &Object) -> Option<SocketAddrV4> {
 impl Remote {
     /// `None` unless the node is another machine and this one is a server.
     pub fn find(server: &Server, node: &str) -> Option<Remote> {
-        let is_here =
-            server.machines.link.get().is_some() || server.hosts.get().is_some_and(|hosts| hosts.contains_key(node));
+        let is_here = !server.role.is_server() || server.hosts.get().is_some_and(|hosts| hosts.contains_key(node));
         let head = server.plane.head();
         let node = head.store.snapshot.find("nodes", "", node).filter(|_| !is_here)?;
         let peer = match node.meta.annotation(SERVER) {
-            Some(_) => server.servers.get()?.peer(),
+            Some(_) => server.role.servers()?.peer(),
             None => Peer {
                 server_name: Some(crate::joined::port::NAME.into()),
                 identity: Some(server.front_proxy.identity()),

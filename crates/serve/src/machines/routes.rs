@@ -91,7 +91,7 @@ fn apply(server: &Server, config: &Config, network: &Network) -> Duration {
 
 fn peers(server: &Server, config: &Config, snapshot: &Snapshot) -> BTreeMap<String, Peer> {
     let mut peers = BTreeMap::new();
-    let server_address = server.machines.link.get().and_then(|link| link.server_address());
+    let server_address = server.role.link().and_then(|link| link.server_address());
     let asks_for_tunnel = |node: &Object| node.meta.annotation(TUNNEL) == Some("true");
     let has_tunnel = match &config.joined {
         Some(joined) => joined.wants_tunnel,

@@ -68,7 +68,7 @@ fn fetch(server: &Server, runtime: &Handle, own: &Host, to: &Path) -> Result<boo
         return crate::volumes::of(server)?.fill_from_repository(own, &object, to).map(|()| true);
     }
     let Some(order) = Order::of(server, &volume) else { return Ok(false) };
-    let (url, peer) = match (server.machines.link.get(), Remote::find(server, &order.from_node)) {
+    let (url, peer) = match (server.role.link(), Remote::find(server, &order.from_node)) {
         (Some(link), _) => (link.url(&format!("{PREFIX}sources/{volume}")), link.peer()),
         (None, Some(node)) => (node.url(&order.path()), node.peer),
         (None, None) => return Ok(false),

@@ -10,7 +10,7 @@ use stead_json::{Value, json};
 
 use crate::config::Config;
 use crate::joined::Invitation;
-use crate::{Server, run};
+use crate::{Role, Server, run};
 
 /// The group of the bootstrap tokens that get the keys of etcd, and so of the cluster.
 pub const SERVERS_GROUP: &str = "system:bootstrappers:stead:servers";
@@ -24,7 +24,7 @@ pub(crate) fn welcome(server: &Server, user: &User, name: &str) -> Result<Value,
             "this token is for nodes; `stead token create --server` makes one for servers",
         ));
     }
-    let Some((etcd, servers)) = server.own_etcd.get().zip(server.servers.get()) else {
+    let Role::OneOfSeveral { servers, own_etcd: Some(etcd) } = &server.role else {
         return Err(Status::bad_request("servers can join only after `stead up --ha` on the first one"));
     };
     crate::machines::admission::check_name_is_free(&server.plane.head().store.snapshot, name)?;

@@ -68,7 +68,7 @@ pub(crate) async fn guard_quorum(
     let nodes = request.resource().filter(|of| {
         of.plural == "nodes" && of.group.is_empty() && matches!(request.verb, Verb::Delete | Verb::DeleteCollection)
     });
-    let Some((etcd, target)) = server.own_etcd.get().zip(nodes) else { return Ok(None) };
+    let Some((etcd, target)) = server.role.own_etcd().zip(nodes) else { return Ok(None) };
     stead_apiserver::authorize_request(&server.plane.head().store.snapshot, request)?;
     let refuse = |why: &str| Status::forbidden("", "nodes", &target.name, why);
     if request.verb == Verb::DeleteCollection {

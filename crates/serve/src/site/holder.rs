@@ -19,9 +19,9 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::Server;
 use crate::admin::Containers;
 use crate::config::Config;
+use crate::{Role, Server};
 
 const REPORT_EVERY: Duration = Duration::from_millis(250);
 /// For machines that are no servers and hold nothing.
@@ -59,9 +59,7 @@ pub fn start(server: &Arc<Server>, config: &Config, runtime: &Handle) {
             tokio::select! { () = changed => {}, _ = stop.wait_for(Option::is_some) => {} }
         }
     });
-    if let Some(address) =
-        Site::of(&server.plane.head().store.snapshot).address.filter(|_| server.machines.link.get().is_none())
-    {
+    if let Some(address) = Site::of(&server.plane.head().store.snapshot).address.filter(|_| server.role.is_server()) {
         let mut holders = server.site.holders.subscribe();
         runtime.block_on(async {
             timeout(START_WAIT, holders.wait_for(|all| all.get(&address).is_some_and(|node| !node.is_empty())))
@@ -118,20 +116,14 @@ impl Holder {
 
     async fn report(&self, links: &str) -> Option<BTreeMap<Ipv4Addr, String>> {
         let (server, path) = (&self.server, format!("{}addresses?links={links}", crate::machines::PREFIX));
-        let answer = match (server.machines.link.get(), server.servers.get().filter(|_| server.plane.is_following())) {
-            (Some(link), _) => link.call(Verb::Create, &path, &Value::Null).await.ok()?,
-            (None, Some(servers)) => serde_json::from_slice(
-                &servers
-                    .call(
-                        &stead_node::node_user(&self.node),
-                        (&http::Method::POST, &path, Default::default()),
-                        Bytes::new(),
-                    )
-                    .await
-                    .ok()??,
-            )
-            .ok()?,
-            (None, None) => super::leases::report(server, &self.node, links).await.ok()?,
+        let answer = match &server.role {
+            Role::Joined(link) => link.call(Verb::Create, &path, &Value::Null).await.ok()?,
+            Role::OneOfSeveral { servers, .. } if server.plane.is_following() => {
+                let user = stead_node::node_user(&self.node);
+                let body = servers.call(&user, (&http::Method::POST, &path, Default::default()), Bytes::new()).await;
+                serde_json::from_slice(&body.ok()??).ok()?
+            }
+            Role::Single | Role::OneOfSeveral { .. } => super::leases::report(server, &self.node, links).await.ok()?,
         };
         answer
             .as_object()?
@@ -142,7 +134,7 @@ impl Holder {
 
     async fn hand_over(mut self, cluster: &str, containers: Containers) -> Result<()> {
         // Nobody can move an address back while a single server restarts, and its Services go on meanwhile.
-        let has_heirs = self.server.servers.get().is_some() || self.server.machines.link.get().is_some();
+        let has_heirs = !matches!(self.server.role, Role::Single);
         let has_to_move = has_heirs && !self.held.is_empty() && !self.server.machines.ways.load().is_empty();
         let _delay = if has_to_move {
             self.addresses

@@ -30,7 +30,8 @@ fn a_server_that_is_never_restarted_renews_all_that_ends() {
     let (plane, thread) = open_plane(&config, &parts).unwrap();
     let (pki, front_proxy) = (parts.keys.pki, parts.front_proxy);
     let url = "https://127.0.0.1:6443";
-    let (server, _down) = new_server(&plane, &pki, front_proxy, url, std::time::Instant::now(), None);
+    let (server, _down) =
+        new_server(crate::Role::Single, &plane, &pki, front_proxy, url, std::time::Instant::now(), None);
     let certificates = Certificates::open(&dir, &config, &pki, url).unwrap();
 
     let now = Timestamp::now();

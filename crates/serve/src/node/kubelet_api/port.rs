@@ -27,7 +27,7 @@ pub async fn serve(server: Arc<Server>, node: Arc<str>, peer: Option<Arc<User>>,
 }
 
 async fn authorize(server: &Server, node: &str, peer: Option<Arc<User>>, parts: &Parts) -> Result<(), Status> {
-    let link = server.machines.link.get();
+    let link = server.role.link();
     let user = match (crate::auth::bearer(&parts.headers), link) {
         (None, _) => peer.ok_or_else(Status::unauthorized)?,
         (Some(_), None) => crate::auth::users(server, None, &parts.headers)?.0,
