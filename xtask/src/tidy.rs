@@ -79,6 +79,51 @@ const IMPURE_WORDS: &[&str] = &[
 /// The modules of `control`. Each may import only those before it. Tests are free.
 const CONTROL_ORDER: [&str; 4] = ["facts", "index", "plan", "controllers"];
 
+/// The same for `serve`. `server` alone may name later modules, because it holds the state of each.
+const SERVE_ORDER: &[&str] = &[
+    "process",
+    "mailbox",
+    "bodies",
+    "audit",
+    "forward",
+    "dashboard",
+    "config",
+    "settings",
+    "preflight",
+    "down",
+    "store",
+    "metrics",
+    "plane_thread",
+    "plane_parts",
+    "upload",
+    "fairness",
+    "api_client",
+    "link",
+    "server",
+    "metrics_page",
+    "peers",
+    "registry",
+    "site",
+    "auth",
+    "volumes",
+    "node",
+    "proxies",
+    "outbound",
+    "remote_effects",
+    "servers",
+    "machines",
+    "own_etcd",
+    "admin",
+    "http",
+    "nodes",
+    "joined",
+    "stop",
+    "run",
+];
+/// What the root of `serve` exports again, and from which module.
+const SERVE_EXPORTS: [(&str, &str); 4] =
+    [("Options", "config"), ("Server", "server"), ("Role", "server"), ("KUBERNETES_VERSION", "server")];
+
 /// The longest a file may be, with its tests.
 const LINES_MAX: usize = 600;
 /// The only files with unsafe code.
@@ -184,6 +229,9 @@ fn file_faults(file: &Path) -> Result<Vec<String>> {
                 .map(|name| format!("{shown} imports crate::{name}; the order is {CONTROL_ORDER:?}")),
         );
     }
+    if let Some(path) = shown.strip_prefix("crates/serve/src/").filter(|_| !is_test) {
+        faults.extend(faults_of_serve(path, code).iter().map(|fault| format!("{shown} {fault}")));
+    }
     let is_pure = PURE.iter().any(|name| shown.starts_with(&format!("crates/{name}/src")));
     if is_pure && !is_test {
         for word in IMPURE_WORDS {
@@ -194,6 +242,34 @@ fn file_faults(file: &Path) -> Result<Vec<String>> {
         }
     }
     Ok(faults)
+}
+
+/// How a file of `serve` breaks [`SERVE_ORDER`].
+fn faults_of_serve(path: &str, code: &str) -> BTreeSet<String> {
+    let own = path.split(['/', '.']).next().unwrap_or_default();
+    let mut faults = BTreeSet::new();
+    if own == "lib" || own == "server" {
+        return faults;
+    }
+    let Some(place) = SERVE_ORDER.iter().position(|name| *name == own) else {
+        return BTreeSet::from(["has no place in SERVE_ORDER".to_owned()]);
+    };
+    let lines: Vec<&str> = code.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
+    let code = lines.join(" ").replace(&"super::".repeat(path.split('/').count()), "crate::");
+    for rest in code.split("crate::").skip(1) {
+        let paths = match rest.strip_prefix('{') {
+            Some(group) => group.split(';').next().unwrap_or_default().split(',').collect(),
+            None => vec![rest],
+        };
+        for path in paths {
+            let name = path.trim_start().split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default();
+            let module = SERVE_EXPORTS.iter().find(|(export, _)| *export == name).map_or(name, |(_, module)| module);
+            if !name.is_empty() && !SERVE_ORDER[..=place].contains(&module) {
+                faults.insert(format!("imports crate::{name}, which is not before it in SERVE_ORDER"));
+            }
+        }
+    }
+    faults
 }
 
 /// The names that a file of `control` takes from the crate's root, other than its own module and those before it. Re-exports and grouped
@@ -219,6 +295,14 @@ mod tests {
         let code = "use crate::facts;\nuse crate::index::a;\nuse crate::Plan;\nuse super::super::plan::View;\n// crate::controllers";
         assert_eq!(Vec::from_iter(upward_imports("index/links.rs", code)), ["Plan", "plan"]);
         assert!(upward_imports("controllers/scheduler.rs", code).is_empty());
+    }
+
+    #[test]
+    fn imports_against_the_order_of_serve_are_found() {
+        let code = "use crate::{Options, Server};\nuse super::super::node;\nlet a = crate::http::b();\n// crate::run";
+        assert_eq!(faults_of_serve("config/local.rs", code).len(), 3);
+        assert_eq!(faults_of_serve("http/listen.rs", code).len(), 0);
+        assert_eq!(faults_of_serve("new.rs", "").len(), 1);
     }
 
     #[test]

@@ -3,24 +3,21 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use http::header::CONTENT_TYPE;
-use http::{HeaderValue, Response};
+use http::Response;
 use stead_backup::schedules;
 use stead_json::json;
 use tokio::sync::oneshot;
 
-use crate::http::bodies::Out;
+use crate::bodies::{Out, json_response, refusal};
+use crate::down::{Containers, Down};
+use crate::process::is_service;
 use crate::{Role, Server};
 
 pub mod backup;
-mod down;
 mod findings;
 pub mod for_users;
 pub mod images;
 mod pause;
-
-pub use down::{Admin, Containers, Down};
 
 /// Serves an endpoint for the administrator. `None` for other paths.
 pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Option<Response<Out>> {
@@ -112,25 +109,8 @@ fn outcome(result: anyhow::Result<stead_json::Value>) -> Response<Out> {
     result.map_or_else(|why| refusal(http::StatusCode::CONFLICT, &format!("{why:#}")), json_response)
 }
 
-/// Whether an init system started the server instead of `stead up`.
-pub(crate) fn is_service() -> bool {
-    std::env::var_os("NOTIFY_SOCKET").is_some()
-}
-
 fn resident_megabytes() -> u64 {
     let text = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap_or_default();
     line.split_whitespace().next().and_then(|kb| kb.parse::<u64>().ok()).unwrap_or(0) / 1024
-}
-
-pub(crate) fn refusal(code: http::StatusCode, why: &str) -> Response<Out> {
-    let mut response = json_response(json!({"message": why}));
-    *response.status_mut() = code;
-    response
-}
-
-pub(crate) fn json_response(value: stead_json::Value) -> Response<Out> {
-    let mut response = Response::new(Out::pieces(vec![Bytes::from(value.to_string())]));
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    response
 }

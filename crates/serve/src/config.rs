@@ -9,18 +9,20 @@ use anyhow::{Context, Result, bail};
 use stead_api::{Cidr, Ipv6Net};
 use stead_disk::encryption::Encryption;
 use stead_etcd::EtcdOptions;
+use stead_etcd::own::{OwnEtcd, is_in};
 use stead_host::network::Ipv6Ranges;
 use stead_io::files::write_private;
 use stead_json::{Value, json};
+use stead_kinds::site::AddressRange;
 use stead_node::{EvictionHard, Threshold};
-
-use crate::node::neighbours;
 
 mod balancer;
 pub mod ipv6;
 mod joined;
 pub mod local;
+pub mod neighbours;
 pub mod node_flags;
+pub mod oidc;
 mod renumber;
 mod settle;
 mod several;
@@ -54,7 +56,7 @@ pub struct Options {
     pub encryption_config: Option<PathBuf>,
     pub etcd: EtcdOptions,
     pub is_ha: bool,
-    pub site: crate::site::SiteFlags,
+    pub site: SiteFlags,
     pub node_name: Option<String>,
     pub local: local::LocalFlags,
     /// Counts for this start only.
@@ -351,6 +353,41 @@ fn next_free(preferred: Cidr, taken: &[Cidr]) -> Cidr {
 /// The n-th node's name.
 pub fn node_name(n: u32) -> String {
     format!("node-{n}")
+}
+
+/// Whether containers or mounts of the cluster may exist. A reboot removes them together with this directory.
+pub fn has_remains(config: &Config) -> bool {
+    stead_host::run_dir(&config.id).exists()
+}
+
+pub(crate) fn check_name(name: &str) -> Result<()> {
+    let mut faults = stead_api::names::dns1123_subdomain(name);
+    faults.extend((name.len() > 63).then(|| "must be no more than 63 characters".into()));
+    anyhow::ensure!(
+        faults.is_empty(),
+        "{name:?} cannot be the name of a node; choose another with --node-name: {}",
+        faults.join("; ")
+    );
+    Ok(())
+}
+
+/// A backup has its objects, so it is restored as a single server.
+pub fn copy_settings(data_dir: &Path, to: &Path) -> Result<()> {
+    let config = Config::read(data_dir)?.context("the cluster's settings are missing")?;
+    Config { etcd: None, ..config }.save(to).context("copy the cluster's settings")
+}
+
+/// `Some(None)` stands for the value `none`.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct SiteFlags {
+    pub address: Option<Option<Ipv4Addr>>,
+    pub range: Option<Option<AddressRange>>,
+}
+
+pub(crate) fn open_own_etcd(dir: &Path) -> Result<OwnEtcd> {
+    let config = Config::read(dir)?.filter(|config| config.etcd.is_some() && is_in(dir));
+    let config = config.with_context(|| format!("{} is no server of a cluster with --ha", dir.display()))?;
+    OwnEtcd::open(dir, config.registries())
 }
 
 #[cfg(test)]

@@ -24,8 +24,8 @@ use stead_json::{Value, json};
 
 use self::page::Page;
 use self::sessions::Sessions;
-use crate::http::bodies::Out;
-use crate::http::forward::{Authorization, forward};
+use crate::bodies::Out;
+use crate::forward::{Authorization, forward};
 
 /// Browsers cannot set the headers of a WebSocket, so the page sends its token and asks for tables as subprotocols.
 const SESSION_PROTOCOL: &str = "stead.session.";

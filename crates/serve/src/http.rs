@@ -4,8 +4,6 @@
 //! execute it on the published head or submit it to the plane. Watches are response bodies driven by changes of the
 //! head, so a slow client delays nobody else.
 
-pub mod bodies;
-pub mod forward;
 pub mod gzip;
 pub mod health;
 pub mod listen;
@@ -13,8 +11,6 @@ pub(crate) mod messages;
 pub mod proxy;
 pub mod streams;
 pub mod watch;
-
-pub(crate) mod upload;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,15 +29,15 @@ use stead_apiserver::admission::{ExistingPods, quota};
 use stead_apiserver::{Head, LongList, Reply, WatchPlan, delete_wait, rollout_pause};
 use stead_io::{clock, task};
 use stead_json::Value;
-use upload::Upload;
 
 use crate::audit::RequestAudit;
+use crate::bodies::{NOT_CACHED, Out};
 use crate::fairness::Flow;
-use crate::http::bodies::{NOT_CACHED, Out};
 use crate::http::watch::Watch;
-use crate::machines::remote::PassedOn;
 use crate::metrics::InFlight;
+use crate::peers::remote::PassedOn;
 use crate::servers::peer::Caller;
+use crate::upload::Upload;
 use crate::{Server, servers};
 
 /// The header in which kubectl names its command.
@@ -150,7 +146,7 @@ async fn answer<'a>(
     followed: &mut Followed<'a>,
 ) -> Result<Response<Out>, Status> {
     let peer = match server.role.link() {
-        Some(_) => Some(crate::joined::port::caller(server, peer.as_deref(), &parts)?),
+        Some(_) => Some(crate::peers::caller(server, peer.as_deref(), &parts)?),
         None => peer,
     };
     let peer = match Caller::of(peer, &mut parts.headers)? {
@@ -171,11 +167,11 @@ async fn answer<'a>(
     if let Some(oidc) = server.oidc.get() {
         Box::pin(oidc.prepare(peer.is_some(), &parts)).await?;
     }
-    let is_of_machines = parts.uri.path().starts_with(crate::machines::PREFIX);
+    let is_of_machines = parts.uri.path().starts_with(crate::peers::PREFIX);
     let extension = crate::outbound::aggregator::route(server, parts.uri.path());
     let is_proxied = extension.is_none() && stead_apiserver::is_proxied(parts.uri.path());
     let is_of_usage = extension.is_none() && crate::node::metrics_api::is_asked(server, parts.uri.path());
-    let is_of_commands = parts.uri.path().starts_with(crate::admin::for_users::PREFIX);
+    let is_of_commands = parts.uri.path().starts_with(crate::peers::ADMIN_PREFIX);
     let is_of_others = extension.is_some() || is_of_commands || is_proxied || is_of_usage || is_of_machines;
     let mut request = understand(server, peer, &parts, is_of_others, followed)?;
     // A request takes no seat while its body is being sent. Otherwise a few slow clients could take all seats.
@@ -422,7 +418,7 @@ async fn respond(
         }
         Reply::Failure { status, warnings } => Ok(failure(&status, &warnings, of_errors)),
         Reply::Watch(plan) => watch(server, *plan),
-        Reply::Stream(plan) => match crate::machines::Remote::find(server, &plan.node) {
+        Reply::Stream(plan) => match crate::peers::Remote::find(server, &plan.node) {
             Some(node) => node.read(server, parts).await,
             None => crate::http::streams::read(server, *plan).await,
         },
@@ -497,7 +493,7 @@ fn warn(headers: &mut HeaderMap, warnings: &[String]) {
 fn watch(server: &Arc<Server>, plan: WatchPlan) -> Result<Response<Out>, Status> {
     let place = server.plane.request_memory().watch()?;
     let content_type = plan.content_type();
-    let mut response = Response::new(Out::Watch(Box::new((Watch::new(server, plan), place))));
+    let mut response = Response::new(Out::Watch(Box::new(Watch::new(server, plan)), place));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     Ok(response)
 }

@@ -3,9 +3,9 @@
 //! Guarantees: the mirror is in memory only. So after a restart nothing is started from objects that may be outdated:
 //! the process waits for the server, while its containers run on.
 
+pub mod as_server;
 mod follow;
 mod identity;
-mod link;
 mod membership;
 pub mod port;
 
@@ -22,17 +22,17 @@ use stead_pki::front_proxy::FrontProxy;
 use tokio::sync::mpsc;
 
 use self::follow::News;
-pub use self::link::Link;
 pub use self::membership::{Invitation, join, leave, new_token, reconnect};
 pub(crate) use self::membership::{prepare_directory, sign_in};
-use crate::admin::{Containers, Down};
+use crate::config::neighbours::Neighbours;
 use crate::config::{Config, Options, local, node_flags};
+use crate::down::{Containers, Down};
 use crate::http::listen;
+use crate::link::Link;
 use crate::machines::REMOVED_GRACE;
-use crate::node::Nodes;
-use crate::node::neighbours::Neighbours;
+use crate::nodes::Nodes;
 use crate::plane_thread::PlaneHandle;
-use crate::{Role, Server, run, settings};
+use crate::{Role, Server, settings};
 
 /// The flags of `stead up` that are about one machine.
 const FLAGS: [&str; 18] = [
@@ -74,24 +74,25 @@ pub(crate) fn start(options: &Options) -> Result<Running> {
     let dir = &options.data_dir;
     crate::preflight::preflight(options, true)?;
     stead_io::files::make_dirs(&dir.join("run"), 0o700)?;
-    let lock = run::take_lock(dir)?;
+    let lock = crate::process::take_lock(dir)?;
     if options.notify.is_some() {
-        run::leave_terminal(dir)?;
+        crate::process::leave_terminal(dir)?;
     }
     let config = settle(options)?;
     crate::node::prepare_volume_disk(options, &config)?;
-    let listener = crate::preflight::bind_api(config.bind_address(), config.api_port)?;
+    let listener = crate::process::bind_api(config.bind_address(), config.api_port)?;
     // For the kubelet's endpoints at the node's own address. Set after binding, so that a port in use is still refused.
     rustix::net::sockopt::set_socket_reuseport(&listener, true)?;
     let joined = config.joined.as_ref().context("this machine has not joined")?;
-    let (pki, link, runtime) = (Pki::open(&dir.join("pki"))?, Arc::new(Link::open(dir, joined)?), run::new_runtime()?);
+    let (pki, link, runtime) =
+        (Pki::open(&dir.join("pki"))?, Arc::new(Link::open(dir, joined)?), crate::process::new_runtime()?);
     let empty = Head {
         store: Default::default(),
         registry: stead_kinds::Registry::with([]).into(),
         issuer: Issuer::of_domain(&config.domain),
     };
     let (plane, _) = PlaneHandle::new(empty, 0, true);
-    let (server, down) = run::new_server(
+    let (server, down) = crate::server::new_server(
         Role::Joined(Arc::clone(&link)),
         &plane,
         &pki,
@@ -116,7 +117,7 @@ pub(crate) fn start(options: &Options) -> Result<Running> {
         runtime.handle(),
         listen::api(Arc::clone(&server), tokio::net::TcpListener::from_std(listener)?, port),
     );
-    task::spawn_on(runtime.handle(), listen::admin(Arc::clone(&server), run::bind_admin(dir)?));
+    task::spawn_on(runtime.handle(), listen::admin(Arc::clone(&server), crate::process::bind_admin(dir)?));
     task::spawn_on(
         runtime.handle(),
         identity::keep(Arc::clone(&link), dir.clone(), plane.clone(), Arc::clone(&kubelet_certificate)),
@@ -178,7 +179,7 @@ impl Running {
         let down = loop {
             let event = self.runtime.block_on(async {
                 tokio::select! {
-                    down = run::told_to_stop(&mut self.down) => Ok(down),
+                    down = crate::down::told_to_stop(&mut self.down) => Ok(down),
                     Some(news) = self.news.recv() => Err(news),
                 }
             });
@@ -190,7 +191,7 @@ impl Running {
         let containers = down.as_ref().map_or(Containers::Keep, |down| down.containers);
         self.runtime.block_on(self.server.site.hand_over(containers));
         let stopped = self.stop(containers);
-        run::finish(self.runtime, down, stopped)
+        crate::down::finish(self.runtime, down, stopped)
     }
 
     fn take(&mut self, news: News) -> Result<()> {
@@ -215,7 +216,7 @@ impl Running {
                 Ok(())
             }
             // Agent, rules and DNS all count on revisions that grow.
-            News::WentBack => Err(run::start_anew()),
+            News::WentBack => Err(crate::process::start_anew()),
             News::Removed => {
                 self.stop(Containers::Stop { within: Some(REMOVED_GRACE) })?;
                 bail!(

@@ -4,22 +4,34 @@
 //! HTTP server, and `http/streams.rs` connects clients with containers.
 
 pub mod admin;
+pub mod api_client;
 pub mod audit;
 pub mod auth;
+pub mod bodies;
 pub mod config;
 pub mod dashboard;
+pub mod down;
 pub mod fairness;
+pub mod forward;
 pub mod http;
 pub mod joined;
+pub mod link;
 pub mod machines;
+mod mailbox;
 pub mod metrics;
+pub mod metrics_page;
 pub mod node;
+pub mod nodes;
 pub mod outbound;
 pub mod own_etcd;
+pub mod peers;
+mod plane_parts;
 pub mod plane_thread;
 pub mod preflight;
+pub mod process;
 mod proxies;
 pub mod registry;
+mod remote_effects;
 pub mod run;
 mod server;
 pub mod servers;
@@ -27,6 +39,7 @@ pub mod settings;
 pub mod site;
 pub mod stop;
 pub mod store;
+mod upload;
 mod volumes;
 
 pub use config::Options;

@@ -8,12 +8,10 @@ mod feed;
 mod images;
 pub mod lease;
 pub mod own_node;
-pub mod pipe;
-pub(crate) mod remote;
 pub(crate) mod restored;
 pub mod routes;
 pub mod transfer;
-pub mod usage;
+pub mod welcome;
 mod wireguard;
 
 use std::collections::BTreeSet;
@@ -31,12 +29,10 @@ use stead_json::{Value, json};
 use stead_node::feed::{is_report_of_directory, is_report_of_identity, is_report_of_replica};
 use stead_volumes::Route;
 
-pub use self::remote::Remote;
 use crate::Server;
-use crate::admin::json_response;
-use crate::http::bodies::Out;
-
-pub const PREFIX: &str = "/stead/v1/";
+use crate::bodies::{Out, json_response};
+use crate::node::usage;
+use crate::peers::{PREFIX, pipe};
 
 /// The pods of a deleted Node have to end before the server deletes their objects, which it does after 40 s.
 pub(crate) const REMOVED_GRACE: Duration = Duration::from_secs(20);
@@ -77,7 +73,7 @@ pub async fn serve(server: &Arc<Server>, request: &Request, parts: Parts) -> Res
         };
     }
     if let ["POST servers", name] = route[..] {
-        return crate::own_etcd::commands::welcome(server, &request.user, name).map(json_response);
+        return crate::machines::welcome::welcome(server, &request.user, name).map(json_response);
     }
     let node = stead_apiserver::node_of(&request.user)
         .ok_or_else(|| Status::new(403, "Forbidden", "this path is for nodes"))?;
@@ -119,16 +115,4 @@ pub fn lend_rights(head: &Head, request: &mut Request) {
     if is_report() == Some(true) {
         request.user = stead_node::config::provisioner_user();
     }
-}
-
-fn host(server: &Server, node: &str) -> Result<Arc<stead_host::Host>, Status> {
-    server
-        .hosts
-        .get()
-        .and_then(|hosts| hosts.get(node).cloned())
-        .ok_or_else(|| Status::unavailable(format!("node {node} cannot be reached")))
-}
-
-fn escaped(text: &str) -> impl std::fmt::Display {
-    percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC)
 }

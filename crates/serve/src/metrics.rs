@@ -4,11 +4,9 @@
 //! size. If the table is full, requests are counted under empty labels.
 
 mod family;
-mod flows;
 mod histogram;
-mod process;
+pub mod process;
 pub mod table;
-pub mod text;
 
 pub use family::{escaped, family, histogram};
 pub use process::facts as process_facts;
@@ -28,10 +26,10 @@ pub type Labels<'a> = [&'a str; 6];
 #[derive(Default)]
 pub struct Metrics {
     /// Requests by their labels and the answer's code.
-    requests: Table<AtomicU64>,
-    durations: Table<Histogram>,
-    reading: AtomicI64,
-    writing: AtomicI64,
+    pub(crate) requests: Table<AtomicU64>,
+    pub(crate) durations: Table<Histogram>,
+    pub(crate) reading: AtomicI64,
+    pub(crate) writing: AtomicI64,
 }
 
 /// A request that is being answered.

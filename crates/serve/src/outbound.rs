@@ -3,7 +3,6 @@
 //! A call to a Service goes straight to a ready endpoint, so the API server needs no Service rules of its own.
 
 pub mod aggregator;
-pub mod api_client;
 pub mod webhooks;
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 
 pub(crate) mod effects;
 pub(crate) mod memory;
-pub(crate) mod remote_effects;
 
 mod commit;
 mod driver;

@@ -1,7 +1,6 @@
 //! Checks the machine before a start. Each error is one line that says what to do.
 
 use std::fs::File;
-use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
@@ -67,16 +66,6 @@ fn check_whole(dir: &Path) -> Result<()> {
             witness.display()
         ),
     }
-}
-
-pub fn bind_api(address: Ipv4Addr, port: u16) -> Result<TcpListener> {
-    TcpListener::bind((address, port)).map_err(|error| match error.kind() {
-        std::io::ErrorKind::AddrInUse => anyhow::anyhow!("port {port} is in use; choose another with --api-port N"),
-        std::io::ErrorKind::PermissionDenied => {
-            anyhow::anyhow!("port {port} needs root; choose one above 1023 with --api-port N")
-        }
-        _ => anyhow::anyhow!("port {port} cannot be listened on: {error}"),
-    })
 }
 
 #[cfg(test)]

@@ -4,51 +4,35 @@
 //! then report `ready`. No request is executed before the restored state is published. Stop: the node agents first; the
 //! rest ends with the process.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::Write;
-use std::net::Ipv4Addr;
-use std::os::fd::AsRawFd;
 use std::os::linux::net::SocketAddrExt;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::os::unix::net::{SocketAddr, UnixDatagram, UnixStream};
-use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use anyhow::{Context, Result, bail, ensure};
-use stead_api::User;
-use stead_apiserver::{Bootstrap, Cluster};
-use stead_disk::disk::{Disk, Restored};
-use stead_disk::encryption::Encryption;
-use stead_disk::{exported, restore};
+use anyhow::{Context, Result};
+use stead_disk::exported;
 use stead_io::files::make_dirs;
 use stead_io::logging::warn;
-use stead_io::{clock, task};
-use stead_pki::Pki;
-use stead_pki::front_proxy::FrontProxy;
-use stead_pki::token;
-use stead_plane::Plane;
+use stead_io::task;
 use stead_replication::Error;
 use tokio::sync::mpsc;
 
-use crate::admin::{Admin, Containers, Down};
 use crate::audit::Audit;
 use crate::auth::certificates::{self, Certificates, Follow};
 use crate::config::{Config, Options};
+use crate::down::{Containers, Down, finish, told_to_stop};
 use crate::http::listen;
-use crate::node::Nodes;
-use crate::plane_thread::effects::Keys;
-use crate::plane_thread::{self, PlaneHandle};
+use crate::nodes::Nodes;
+use crate::plane_parts::{PlaneParts, open_plane};
+use crate::plane_thread::PlaneHandle;
 use crate::preflight::preflight;
+use crate::process::{bind_admin, leave_terminal, new_runtime, start_anew, take_lock};
+use crate::server::new_server;
 use crate::servers::{self, Membership};
-use crate::store::journal::Journal;
 use crate::{Role, Server, settings};
-
-/// How long the lock of a killed server may still exist: the kernel needs some time to end a large process.
-const DYING_WAIT: Duration = Duration::from_secs(2);
-const LOCK_PAUSE: Duration = Duration::from_millis(10);
 
 /// Runs the server until it is told to stop. Errors before it is ready are reported to the process that started it.
 ///
@@ -84,11 +68,6 @@ fn avoid_oom_killer() {
 }
 
 type UntilStopped = Box<dyn FnOnce() -> Result<()>>;
-
-/// How long the response to `stead down` may take on a busy machine.
-const ANSWERS_LEAVE: Duration = Duration::from_secs(10);
-/// How long other connections can take to end.
-const CONNECTIONS_END: Duration = Duration::from_millis(200);
 
 /// The process that started the server and waits until it is ready.
 struct Starter(Option<UnixStream>);
@@ -190,7 +169,7 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
     let (url, pki) = (format!("https://127.0.0.1:{}", config.api_port), parts.keys.pki);
     let (server, down) = new_server(role, plane, &pki, parts.front_proxy, &url, started, audit);
     let _ = server.admin.data_dir.set(dir.clone());
-    crate::plane_thread::remote_effects::start(&server, runtime.handle());
+    crate::remote_effects::start(&server, runtime.handle());
     let config = runtime.block_on(crate::machines::own_node::register(&server, config, dir))?;
     runtime.block_on(crate::machines::restored::begin_roll_call(&server, dir, is_imported))?;
     let site = runtime.block_on(options.site.apply(&server, &config, &pki))?;
@@ -242,165 +221,12 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
     Ok(Running { plane: thread, runtime, server, nodes, down, _lock: lock })
 }
 
-/// What a control plane needs of the data directory besides the store.
-#[derive(Clone)]
-pub(crate) struct PlaneParts {
-    pub dir: PathBuf,
-    pub keys: Keys,
-    pub front_proxy: Arc<FrontProxy>,
-    pub encryption: Option<Arc<Encryption>>,
-}
-
-impl PlaneParts {
-    pub fn open(dir: &Path, config: &Config) -> Result<PlaneParts> {
-        let pki = Pki::open(&dir.join("pki"))?;
-        let signer = Arc::new(token::Signer::new(&pki.token_key, cluster(config, &pki).issuer())?);
-        Ok(PlaneParts {
-            dir: dir.into(),
-            keys: Keys { pki, signer },
-            front_proxy: Arc::new(FrontProxy::open(&dir.join("pki"))?),
-            encryption: config.encryption()?,
-        })
-    }
-}
-
 /// What the main thread allocates stays in pages that no other thread can fill. Those of a thread that has ended pass to the others.
 fn on_own_thread<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name("start".into()).spawn_scoped(scope, work)?;
         thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
-}
-
-/// Opens the store and creates the control plane with its initial objects.
-pub(crate) fn open_plane(config: &Config, parts: &PlaneParts) -> Result<(PlaneHandle, JoinHandle<()>)> {
-    let PlaneParts { dir, keys, front_proxy, encryption } = parts.clone();
-    stead_backup::checkpoint::check_no_reset(&dir)?;
-    let store = dir.join("store");
-    if !store.exists() && dir.join("store.redb").exists() {
-        bail!("{} was written by an older Stead: start it with that one, or `stead delete` it", dir.display());
-    }
-    exported::import(&dir, encryption.as_ref())?;
-    let (mut disk, Restored { revision, records }) = Disk::open(&store, encryption)?;
-    let cluster = cluster(config, &keys.pki);
-    let registry = Plane::kinds_of(revision, &records)?;
-    let snapshot = restore::snapshot(revision, records, &registry)?;
-    let mut restored =
-        Plane::of_snapshot(config.controllers()?.leak(), stead_io::random::number()?, cluster, registry, snapshot);
-    let first = restored.bootstrap(clock::now(), &facts(config, &front_proxy));
-    if let Err(error) = Journal::commit(&mut disk, &first) {
-        // On a full disk the server has to start, so that something can be deleted.
-        ensure!(disk.reopen().is_ok() && disk.make_room(&first, &error), error);
-        Journal::commit(&mut disk, &first)?;
-    }
-    Ok(plane_thread::start(plane_thread::Start {
-        plane: restored,
-        first,
-        journal: Box::new(disk),
-        keys,
-        runs_pods: config.nodes > 0,
-    })?)
-}
-
-/// The facts that the control plane's decisions depend on.
-pub(crate) fn cluster(config: &Config, pki: &Pki) -> Cluster {
-    Cluster {
-        service_cidr: config.service_cidr,
-        pod_cidr: config.pod_cidr,
-        service_cidr_v6: config.ipv6.map(|ranges| ranges.services),
-        balancer_cidrs: match config.nodes {
-            // Nothing would answer there.
-            0 => Vec::new(),
-            _ => config.balancer_cidrs.clone(),
-        },
-        node_ports: 30000..=32767,
-        has_service_accounts: config.controllers().is_ok_and(|all| {
-            all.iter().any(|one| one.name == stead_control::controllers::cluster::namespace::CONTROLLER.name)
-        }),
-        domain: config.domain.clone(),
-        ca_pem: pki.ca_pem().to_string(),
-    }
-}
-
-/// The facts in the initial objects.
-pub(crate) fn facts(config: &Config, front_proxy: &FrontProxy) -> Bootstrap {
-    Bootstrap {
-        api_address: api_address(config),
-        more_api_addresses: Vec::new(),
-        listen_addresses: Vec::from_iter(config.public_listen_address()),
-        api_port: config.api_port,
-        dns_ip: config.dns_ip,
-        front_proxy_ca: front_proxy.ca_pem().to_string(),
-        tells_usage: config.nodes > 0,
-    }
-}
-
-/// Has the leader update the objects that name the CAs and the API's address.
-pub(crate) fn update_facts(server: &Server, config: &Config, pki: &Pki) {
-    match server.role.servers() {
-        Some(servers) => servers.renewed(),
-        None => server.plane.renewed(cluster(config, pki), facts(config, &server.front_proxy)),
-    }
-}
-
-/// Replaces this process by a new one with the same flags. Containers run on.
-pub(crate) fn start_anew() -> anyhow::Error {
-    std::process::Command::new("/proc/self/exe").arg0("stead").args(std::env::args_os().skip(1)).exec().into()
-}
-
-pub(crate) fn new_runtime() -> Result<tokio::runtime::Runtime> {
-    Ok(tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .on_thread_park(stead_allocator::follow_trim)
-        .enable_all()
-        .build()?)
-}
-
-/// The state that connections and agents share, and the channel for `stead down`.
-pub(crate) fn new_server(
-    role: Role,
-    plane: &PlaneHandle,
-    pki: &Pki,
-    front_proxy: Arc<FrontProxy>,
-    url: &str,
-    started: Instant,
-    audit: Option<Arc<Audit>>,
-) -> (Arc<Server>, mpsc::Receiver<Down>) {
-    let (down, is_down) = mpsc::channel(1);
-    let server = Server {
-        role,
-        plane: plane.clone(),
-        signer: token::Signer::new(&pki.token_key, plane.head().issuer.clone())
-            .unwrap_or_else(|error| panic!("the key was made by Pki::open: {error}")),
-        anonymous: Arc::new(User::anonymous()),
-        administrator: Arc::new(administrator()),
-        admin: Admin {
-            started,
-            url: url.to_owned(),
-            data_dir: OnceLock::new(),
-            settings: OnceLock::new(),
-            down,
-            connections: Arc::default(),
-        },
-        hosts: OnceLock::new(),
-        activities: OnceLock::new(),
-        ends: crate::http::streams::Ends::default(),
-        audit,
-        outbound: stead_io::client::Outbound::default(),
-        front_proxy,
-        extensions: crate::outbound::aggregator::Extensions::default(),
-        metrics: crate::metrics::Metrics::default(),
-        fairness: crate::fairness::Fairness::follow(plane),
-        meter: crate::node::metrics_api::Meter::default(),
-        redirects: Arc::default(),
-        ingress_metrics: Arc::default(),
-        reserved: Arc::default(),
-        machines: crate::machines::Machines::default(),
-        site: Default::default(),
-        certificates: OnceLock::new(),
-        oidc: OnceLock::new(),
-    };
-    (Arc::new(server), is_down)
 }
 
 impl Running {
@@ -443,77 +269,4 @@ impl Running {
         }
         finish(self.runtime, down, stopped)
     }
-}
-
-/// Waits for `stead down`, or for a signal, which gives `None`.
-pub(crate) async fn told_to_stop(down: &mut mpsc::Receiver<Down>) -> std::io::Result<Option<Down>> {
-    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
-    let mut interrupt = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::interrupt())?;
-    Ok(tokio::select! {
-        down = down.recv() => down,
-        _ = terminate.recv() => None,
-        _ = interrupt.recv() => None,
-    })
-}
-
-/// Answers `stead down` and ends the connections.
-pub(crate) fn finish(runtime: tokio::runtime::Runtime, down: Option<Down>, stopped: Result<()>) -> Result<()> {
-    if let Some(down) = down {
-        let _ = down.done.send(stopped.as_ref().map_err(|error| format!("{error:#}")).copied());
-        let answers = async { tokio::time::timeout(ANSWERS_LEAVE, down.connections.write()).await.is_ok() };
-        runtime.block_on(answers);
-    }
-    runtime.shutdown_timeout(CONNECTIONS_END);
-    stopped
-}
-
-/// Takes the lock of the data directory. The kernel releases it however the process ends.
-pub(crate) fn take_lock(dir: &Path) -> Result<File> {
-    let path = dir.join("lock");
-    let lock = File::options().create(true).truncate(false).read(true).write(true).mode(0o600).open(&path)?;
-    // Earlier versions allowed every user to open the file, and so to take the lock.
-    let _ = lock.set_permissions(fs::Permissions::from_mode(0o600));
-    let until = Instant::now() + DYING_WAIT;
-    while lock.try_lock().is_err() {
-        if Instant::now() < until {
-            std::thread::sleep(LOCK_PAUSE);
-            continue;
-        }
-        bail!("a cluster runs in {} already: `stead status` tells about it, `stead down` stops it", dir.display());
-    }
-    Ok(lock)
-}
-
-/// Starts a new session, and redirects the output to the log.
-pub(crate) fn leave_terminal(dir: &Path) -> Result<()> {
-    let log = File::options().create(true).append(true).mode(0o600).open(dir.join("stead.log"))?;
-    let _ = log.set_permissions(fs::Permissions::from_mode(0o600));
-    rustix::stdio::dup2_stdout(&log)?;
-    rustix::stdio::dup2_stderr(&log)?;
-    let _ = rustix::process::setsid();
-    Ok(())
-}
-
-pub(crate) fn bind_admin(dir: &Path) -> Result<tokio::net::UnixListener> {
-    let path = dir.join("run/api.sock");
-    let _ = fs::remove_file(&path);
-    // By file descriptor: a socket's path is limited to 107 bytes, which a data directory may exceed.
-    let run = File::open(dir.join("run"))?;
-    let short = format!("/proc/self/fd/{}/api.sock", run.as_raw_fd());
-    let listener = tokio::net::UnixListener::bind(short).with_context(|| format!("listen on {}", path.display()))?;
-    fs::set_permissions(&path, fs::Permissions::from_mode(0o600))?;
-    Ok(listener)
-}
-
-fn administrator() -> User {
-    User {
-        name: "kubernetes-admin".into(),
-        groups: vec!["system:masters".into(), "system:authenticated".into()],
-        ..User::default()
-    }
-}
-
-/// The address of the API for pods: that of the first node, or loopback without nodes.
-fn api_address(config: &Config) -> Ipv4Addr {
-    if config.nodes == 0 { Ipv4Addr::LOCALHOST } else { config.node_ip(0) }
 }

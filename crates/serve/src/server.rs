@@ -12,21 +12,24 @@ use stead_api::{Request, Resource, Status, User, Verb};
 use stead_host::Host;
 use stead_io::client::Outbound;
 use stead_json::{Value, json};
+use stead_pki::Pki;
 use stead_pki::front_proxy::FrontProxy;
 use stead_pki::token::Signer;
 use stead_proxy::redirects::Redirects;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 pub use self::role::Role;
-use crate::admin::Admin;
 use crate::audit::Audit;
 use crate::auth::certificates::Certificates;
 use crate::auth::oidc::Oidc;
+use crate::config::Config;
+use crate::down::{Admin, Down};
 use crate::fairness::Fairness;
 use crate::http::streams::Ends;
 use crate::metrics::Metrics;
 use crate::node::metrics_api::Meter;
 use crate::outbound::aggregator::Extensions;
+use crate::plane_parts::{cluster, facts};
 use crate::plane_thread::PlaneHandle;
 
 /// The version whose API is served.
@@ -103,5 +106,68 @@ impl Server {
                 outcome => return outcome.map_err(|status| anyhow!(status.message)),
             }
         }
+    }
+}
+
+/// The state that connections and agents share, and the channel for `stead down`.
+pub(crate) fn new_server(
+    role: Role,
+    plane: &PlaneHandle,
+    pki: &Pki,
+    front_proxy: Arc<FrontProxy>,
+    url: &str,
+    started: Instant,
+    audit: Option<Arc<Audit>>,
+) -> (Arc<Server>, mpsc::Receiver<Down>) {
+    let (down, is_down) = mpsc::channel(1);
+    let server = Server {
+        role,
+        plane: plane.clone(),
+        signer: Signer::new(&pki.token_key, plane.head().issuer.clone())
+            .unwrap_or_else(|error| panic!("the key was made by Pki::open: {error}")),
+        anonymous: Arc::new(User::anonymous()),
+        administrator: Arc::new(administrator()),
+        admin: Admin {
+            started,
+            url: url.to_owned(),
+            data_dir: OnceLock::new(),
+            settings: OnceLock::new(),
+            down,
+            connections: Arc::default(),
+        },
+        hosts: OnceLock::new(),
+        activities: OnceLock::new(),
+        ends: crate::http::streams::Ends::default(),
+        audit,
+        outbound: stead_io::client::Outbound::default(),
+        front_proxy,
+        extensions: crate::outbound::aggregator::Extensions::default(),
+        metrics: crate::metrics::Metrics::default(),
+        fairness: crate::fairness::Fairness::follow(plane),
+        meter: crate::node::metrics_api::Meter::default(),
+        redirects: Arc::default(),
+        ingress_metrics: Arc::default(),
+        reserved: Arc::default(),
+        machines: crate::machines::Machines::default(),
+        site: Default::default(),
+        certificates: OnceLock::new(),
+        oidc: OnceLock::new(),
+    };
+    (Arc::new(server), is_down)
+}
+
+fn administrator() -> User {
+    User {
+        name: "kubernetes-admin".into(),
+        groups: vec!["system:masters".into(), "system:authenticated".into()],
+        ..User::default()
+    }
+}
+
+/// Has the leader update the objects that name the CAs and the API's address.
+pub(crate) fn update_facts(server: &Server, config: &Config, pki: &Pki) {
+    match server.role.servers() {
+        Some(servers) => servers.renewed(),
+        None => server.plane.renewed(cluster(config, pki), facts(config, &server.front_proxy)),
     }
 }

@@ -8,7 +8,7 @@ mod codec;
 pub mod forward;
 mod fresh;
 mod journal;
-mod member;
+pub(crate) mod member;
 pub mod migrate;
 pub mod peer;
 mod role;
@@ -35,8 +35,8 @@ use self::fresh::Barrier;
 use self::member::Member;
 use self::session::Session;
 use crate::config::Config;
+use crate::plane_parts::PlaneParts;
 use crate::plane_thread::PlaneHandle;
-use crate::run::PlaneParts;
 
 /// The size of the values in etcd. A request may have 1.5 MiB, but etcd rewrites the neighbours of a value with it, so that larger ones
 /// waste its space.

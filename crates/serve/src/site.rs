@@ -16,16 +16,9 @@ use stead_pki::Pki;
 use tokio::sync::watch;
 
 use crate::Server;
-use crate::admin::Containers;
-use crate::config::Config;
+use crate::config::{Config, SiteFlags};
+use crate::down::Containers;
 use crate::plane_thread::PlaneHandle;
-
-/// `Some(None)` stands for the value `none`.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct SiteFlags {
-    pub address: Option<Option<Ipv4Addr>>,
-    pub range: Option<Option<AddressRange>>,
-}
 
 #[derive(Default)]
 pub struct FloatingAddresses {
@@ -89,7 +82,7 @@ impl SiteFlags {
                     json!({site::ADDRESS: address, site::RANGE: range.map(|range| range.to_string())}),
                 )
                 .await?;
-            crate::run::update_facts(server, config, pki);
+            crate::server::update_facts(server, config, pki);
         }
         Ok(SiteFlags { address: address.map(Some), range: range.map(Some) })
     }

@@ -13,10 +13,13 @@ use anyhow::{Context, Result, bail};
 use stead_disk::disk;
 use stead_io::logging::warn;
 
-use crate::admin::Containers;
 use crate::config::{Config, DESCRIPTION};
-use crate::node::{self, Nodes};
-use crate::run::{PlaneParts, new_runtime, new_server, open_plane, take_lock};
+use crate::down::Containers;
+use crate::node;
+use crate::nodes::Nodes;
+use crate::plane_parts::{PlaneParts, open_plane};
+use crate::process::{new_runtime, take_lock};
+use crate::server::new_server;
 
 /// Removes everything of the cluster from the machine except for its files. Returns false if there was nothing.
 pub fn stop(dir: &Path, within: Option<Duration>) -> Result<bool> {
@@ -32,7 +35,7 @@ pub fn stop(dir: &Path, within: Option<Duration>) -> Result<bool> {
 }
 
 fn stop_remains(dir: &Path, within: Option<Duration>) -> Result<bool> {
-    let Some(config) = Config::load(dir)?.filter(node::has_remains) else { return Ok(false) };
+    let Some(config) = Config::load(dir)?.filter(crate::config::has_remains) else { return Ok(false) };
     // A machine that has joined stores no pods, nor does a server on etcd.
     if config.joined.is_none()
         && config.etcd.is_none()
@@ -62,7 +65,7 @@ fn in_order(dir: &Path, config: &Config, containers: Containers) -> Result<()> {
     let runtime = new_runtime()?;
     let (server, _down) =
         new_server(crate::Role::Single, &plane, &parts.keys.pki, parts.front_proxy, "", Instant::now(), None);
-    crate::plane_thread::remote_effects::start(&server, runtime.handle());
+    crate::remote_effects::start(&server, runtime.handle());
     let stopped = Nodes::start(&server, config, dir, runtime.handle(), Some(containers))
         .and_then(|mut nodes| nodes.stop(containers));
     plane.stop();

@@ -26,10 +26,10 @@ use stead_volumes::{Route, Server as _, Transfers};
 use tokio::runtime::Handle;
 
 use crate::Server;
+use crate::bodies::Out;
 use crate::config::Config;
-use crate::http::bodies::Out;
-use crate::machines::{PREFIX, Remote, pipe, remote};
-use crate::node::mailbox::Mailbox;
+use crate::mailbox::Mailbox;
+use crate::peers::{PREFIX, Remote, pipe, remote};
 use crate::plane_thread::{Answer, PlaneHandle};
 
 /// The secret of a volume that waits for a backup. That of a replicated one is named by its term.
@@ -234,7 +234,7 @@ impl stead_volumes::Server for Volumes {
     }
 
     fn copy_settings(&self, to: &Path) -> Result<()> {
-        crate::admin::backup::copy_settings(&self.data_dir, to)
+        crate::config::copy_settings(&self.data_dir, to)
     }
 
     fn connect(&self, node: &str, route: Route) -> Result<Option<UnixStream>> {

@@ -18,7 +18,7 @@ pub fn token(Token::Create { cluster, print_join_command, server, ttl }: &Token)
     let groups = Vec::from_iter(
         ["system:bootstrappers:kubeadm:default-node-token"]
             .into_iter()
-            .chain(server.then_some(own_etcd::commands::SERVERS_GROUP)),
+            .chain(server.then_some(stead_serve::machines::welcome::SERVERS_GROUP)),
     );
     let (dir, (id, secret)) = (&cluster.data_dir, joined::new_token()?);
     let data = json!({"token-id": id, "token-secret": secret, "expiration": stead_api::time::rfc3339(jiff::Timestamp::now().checked_add(*ttl)?),
@@ -69,7 +69,7 @@ fn host_and_port(text: &str) -> String {
 pub fn join(asked: &Join) -> Result<()> {
     let (dir, server, mut flags) =
         (std::path::absolute(&asked.cluster.data_dir)?, host_and_port(&asked.server), asked.flags.clone());
-    let name = flags.node_name.take().unwrap_or_else(stead_serve::node::host_name).trim().to_lowercase();
+    let name = flags.node_name.take().unwrap_or_else(stead_serve::process::host_name).trim().to_lowercase();
     // The Service `kubernetes` and the site's address need one port on all servers.
     let usual_port = server
         .rsplit(':')
@@ -96,7 +96,7 @@ pub fn join(asked: &Join) -> Result<()> {
         foreground: false,
     };
     if asked.as_server {
-        progress::during("joining", |_| own_etcd::commands::join(&dir, &invitation))?;
+        progress::during("joining", |_| stead_serve::joined::as_server::join(&dir, &invitation))?;
         lifecycle::up(&up)?;
         crate::servers::wait_for_vote(&dir)?;
     } else {

@@ -146,7 +146,7 @@ fn set(options: &mut Options, flag: &str, value: &str) -> Result<()> {
         }
         "--site-range" => {
             options.site.range = Some(
-                stead_serve::site::SiteFlags::parse_range(value)
+                stead_serve::config::SiteFlags::parse_range(value)
                     .with_context(|| wrong("range of up to 1024 addresses, such as 192.168.1.200-192.168.1.220"))?,
             )
         }

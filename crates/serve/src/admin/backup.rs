@@ -1,16 +1,13 @@
 //! The routes with which `stead backup` and `stead restore` reach the server.
 
-use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context, Result};
 use stead_host::workspace::Workspace;
 use stead_io::task;
 use stead_json::{Value, json};
 use stead_volumes::archive::{self, ArchiveRequest};
 
 use crate::Server;
-use crate::config::Config;
 
 /// `/-/workspaces/NAME` removes a command's workspace when that command has ended, and `/-/workspaces/NAME/backup` prepares a backup in it.
 /// `/-/backup` prepares one in a single directory, which the caller removes. With `volumes=true` it has the contents of the volumes.
@@ -30,10 +27,4 @@ pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Result<V
     let prepare = move || archive::prepare(&volumes, request);
     let prepared = task::spawn_blocking(prepare).await.map_err(|error| error.to_string())?;
     prepared.map_err(|error| format!("{error:#}"))
-}
-
-/// A backup has its objects, so it is restored as a single server.
-pub fn copy_settings(data_dir: &Path, to: &Path) -> Result<()> {
-    let config = Config::read(data_dir)?.context("the cluster's settings are missing")?;
-    Config { etcd: None, ..config }.save(to).context("copy the cluster's settings")
 }

@@ -6,12 +6,10 @@ use http::Response;
 use http::request::Parts;
 use stead_api::{Request, Status};
 
-use super::{findings, images, json_response};
+use super::{findings, images};
 use crate::Server;
-use crate::http::bodies::Out;
-use crate::http::upload::Upload;
-
-pub const PREFIX: &str = "/-/";
+use crate::bodies::{Out, json_response};
+use crate::upload::Upload;
 
 pub async fn serve(
     server: &Arc<Server>,
@@ -19,7 +17,7 @@ pub async fn serve(
     parts: Parts,
     mut body: Upload,
 ) -> Result<Response<Out>, Status> {
-    let route = (parts.method.as_str(), &parts.uri.path()[PREFIX.len()..]);
+    let route = (parts.method.as_str(), &parts.uri.path()[crate::peers::ADMIN_PREFIX.len()..]);
     if route == ("GET", "findings") {
         return findings::serve(server, request.clone()).await.map(json_response);
     }

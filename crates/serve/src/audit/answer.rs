@@ -6,7 +6,7 @@ use stead_apiserver::audit::Stage;
 use stead_json::json;
 
 use super::{AUDIT_ID, RequestAudit};
-use crate::http::bodies::Out;
+use crate::bodies::Out;
 
 impl RequestAudit {
     /// Logs the end of the request. For a streamed response, logs its start, and its end when the stream ends.
@@ -23,7 +23,7 @@ impl RequestAudit {
             self.event["responseStatus"] = json!({"metadata": {}, "code": code});
         }
         let body = match body {
-            Out::Watch(_) | Out::Stream(_) => {
+            Out::Watch(..) | Out::Stream(_) => {
                 self.write(Stage::ResponseStarted, None);
                 Out::Followed(Box::new(body), Box::new(self))
             }

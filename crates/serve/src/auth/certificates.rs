@@ -17,13 +17,12 @@ use rustls::ServerConfig;
 use stead_io::logging::warn;
 use stead_io::task;
 use stead_json::Value;
-use stead_pki::Pki;
 use stead_pki::key_files::KeyState;
-use stead_pki::own_kubeconfig;
 use stead_pki::validity::Validity;
+use stead_pki::{Pki, own_kubeconfig};
 
+use crate::Server;
 use crate::config::Config;
-use crate::{Server, run};
 
 /// How often certificates are checked, which takes microseconds.
 const PAUSE: Duration = Duration::from_secs(60);
@@ -167,7 +166,7 @@ impl Certificates {
             stead_pki::key_files::write(&self.data_dir.join("pki"), files)?;
             self.pki.reload(Timestamp::now())?;
             self.renew_serving(Timestamp::now())?;
-            run::update_facts(server, &self.config, &self.pki);
+            crate::server::update_facts(server, &self.config, &self.pki);
         }
         drop(turn);
         self.look(server, Timestamp::now()).map(drop)
@@ -179,7 +178,7 @@ impl Certificates {
         // If one renewal fails, the others still happen.
         let renewed = [self.pki.renew(now), server.front_proxy.renew(now)];
         if renewed.iter().any(|renewed| matches!(renewed, Ok(true))) {
-            run::update_facts(server, &self.config, &self.pki);
+            crate::server::update_facts(server, &self.config, &self.pki);
         }
         let serving = self.renew_serving(now);
         let is_new = own_kubeconfig::keep(&self.data_dir, &self.pki, &crate::site::api_url(server, &self.config), now)?;

@@ -5,8 +5,6 @@
 //! Upstream: k8s.io/apiserver/plugin/pkg/authenticator/token/oidc.
 
 mod claims;
-mod configuration;
-mod signatures;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -23,10 +21,9 @@ use stead_io::tls_client::{Trust, client_config};
 use stead_json::Value;
 use tokio::runtime::Handle;
 
-pub use self::configuration::FLAGS;
-use self::configuration::{Authenticator, Configuration};
 use crate::Server;
 use crate::config::Config;
+use crate::config::oidc::{Authenticator, Configuration, Issuer, signatures};
 
 const FETCH_PAUSE: Duration = Duration::from_secs(2);
 const FETCH_WAIT: Duration = Duration::from_secs(10);
@@ -47,10 +44,6 @@ struct Provider {
     keys: ArcSwap<Vec<Jwk>>,
     fetched_at: tokio::sync::Mutex<Option<Instant>>,
     error: ArcSwapOption<String>,
-}
-
-pub fn check(config: &Config) -> Result<()> {
-    Configuration::load(config).map(drop)
 }
 
 pub fn start(server: &Arc<Server>, config: &Config, runtime: &Handle) -> Result<()> {
@@ -170,7 +163,7 @@ impl Provider {
     }
 }
 
-async fn fetch_keys(issuer: &configuration::Issuer) -> Result<Vec<Jwk>> {
+async fn fetch_keys(issuer: &Issuer) -> Result<Vec<Jwk>> {
     let usual = || format!("{}/.well-known/openid-configuration", issuer.url.trim_end_matches('/'));
     let discovery = fetch(issuer, &issuer.discovery_url.clone().unwrap_or_else(usual)).await?;
     ensure!(
@@ -183,7 +176,7 @@ async fn fetch_keys(issuer: &configuration::Issuer) -> Result<Vec<Jwk>> {
     Ok(signing.filter_map(|key| serde_json::from_str(&key.to_string()).ok()).collect())
 }
 
-async fn fetch(issuer: &configuration::Issuer, url: &str) -> Result<Value> {
+async fn fetch(issuer: &Issuer, url: &str) -> Result<Value> {
     ensure!(url.starts_with("https://"), "{url:?} is no https URL");
     let tls = client_config(&Trust::bundle(issuer.certificate_authority.as_bytes()), None)
         .map_err(|why| anyhow!("unable to load root certificates: {why}"))?;

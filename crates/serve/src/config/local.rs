@@ -19,7 +19,7 @@ pub const PRIVATE_REGISTRY: &str = "--private-registry";
 
 pub fn flags() -> impl Iterator<Item = &'static str> {
     let own = [BIND_ADDRESS, TLS_SAN, CONTROLLERS, INSECURE_REGISTRY, REGISTRY_MIRROR, PRIVATE_REGISTRY];
-    own.into_iter().chain(super::node_flags::FLAGS).chain(crate::auth::oidc::FLAGS)
+    own.into_iter().chain(super::node_flags::FLAGS).chain(crate::config::oidc::FLAGS)
 }
 
 /// Values by flag.
@@ -75,8 +75,8 @@ impl Config {
         if given.contains_key(super::node_flags::KUBELET_CONFIG) {
             self.kubelet_config()?;
         }
-        if given.keys().any(|flag| crate::auth::oidc::FLAGS.contains(&flag.as_str())) {
-            crate::auth::oidc::check(self)?;
+        if given.keys().any(|flag| crate::config::oidc::FLAGS.contains(&flag.as_str())) {
+            crate::config::oidc::check(self)?;
         }
         // A file that was lost since stops pulls, and not the cluster.
         if given.keys().any(|flag| flag.contains("registry")) {

@@ -12,8 +12,8 @@ use stead_host::network::Use;
 use stead_io::logging::warn;
 
 use super::{Config, NODE_PREFIX, Options, OwnNode, free_ranges, next_free, offset};
-use crate::node::neighbours::{self, Neighbours};
-use crate::preflight::bind_api;
+use crate::config::neighbours::{self, Neighbours};
+use crate::process::bind_api;
 
 /// Determines and saves the configuration, opens the port, and registers the ranges for the machine's other clusters.
 ///
@@ -47,7 +47,7 @@ pub fn settle(options: &Options, nodes_wanted: bool) -> Result<(Config, TcpListe
         Some(kept) => {
             let services = options.service_cidr.unwrap_or(kept.service_cidr);
             let pods = options.pod_cidr.unwrap_or(kept.pod_cidr);
-            if (services, pods) != (kept.service_cidr, kept.pod_cidr) && crate::node::has_remains(&kept) {
+            if (services, pods) != (kept.service_cidr, kept.pod_cidr) && crate::config::has_remains(&kept) {
                 bail!(
                     "containers of this cluster still have addresses of {}: `stead down` stops them, and then it can have other ranges",
                     kept.pod_cidr
@@ -59,7 +59,7 @@ pub fn settle(options: &Options, nodes_wanted: bool) -> Result<(Config, TcpListe
     };
     let config =
         Config::under_flags(kept, options, &taken, &fresh_id)?.with_balancers(options, &uses, &taken, &fresh_id)?;
-    let has_containers = crate::node::has_remains(&config);
+    let has_containers = crate::config::has_remains(&config);
     let config = config.with_ipv6(options, has_containers)?;
     // If containers are running, the ranges are in use by this cluster.
     if nodes_wanted && !has_containers {

@@ -7,7 +7,7 @@ use http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use http::{HeaderValue, Response};
 use stead_io::random;
 
-use crate::http::bodies::Out;
+use crate::bodies::Out;
 
 const PACKED: &[u8] = include_bytes!("../../../../dashboard/page.json.gz");
 

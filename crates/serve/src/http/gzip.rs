@@ -10,7 +10,7 @@ use http::header::ACCEPT_ENCODING;
 use stead_io::task;
 use tokio::sync::mpsc::{Receiver, channel};
 
-use crate::http::bodies::PIECE_TIME_MAX;
+use crate::bodies::PIECE_TIME_MAX;
 
 /// Smaller responses are not compressed.
 const PLAIN_BYTES_MAX: u64 = 128 << 10;

@@ -8,7 +8,7 @@ use stead_api::{Request, Status, Target, Verb};
 use stead_json::json;
 
 use crate::Server;
-use crate::http::bodies::{NOT_CACHED, Out};
+use crate::bodies::{NOT_CACHED, Out};
 
 /// The health checks. The server only responds once its state is restored, so readiness needs no other checks than
 /// liveness.
@@ -69,7 +69,7 @@ pub fn serve_authorized(server: &Server, request: &Request) -> Result<Option<Res
         return Err(Status::method_not_allowed());
     }
     let answer = match path.as_str() {
-        "/metrics" => text("text/plain; version=0.0.4; charset=utf-8", crate::metrics::text::all(server)),
+        "/metrics" => text("text/plain; version=0.0.4; charset=utf-8", crate::metrics_page::all(server)),
         "/metrics/slis" => text("text/plain; version=0.0.4; charset=utf-8", indicators(server)),
         "/openid/v1/jwks" => cached("application/jwk-set+json", server.signer.key_set().to_string()),
         "/.well-known/openid-configuration" => cached("application/json", issuer(server.signer.issuer().name())),

@@ -183,7 +183,7 @@ async fn connection(server: Arc<Server>, stream: Box<dyn Stream>, peer: Option<A
                     ))
                     .await);
                 }
-                Origin::Revoked => return Ok(crate::admin::refusal(hyper::StatusCode::UNAUTHORIZED, "Unauthorized")),
+                Origin::Revoked => return Ok(crate::bodies::refusal(hyper::StatusCode::UNAUTHORIZED, "Unauthorized")),
                 Origin::Network(from) => _ = request.extensions_mut().insert(from),
                 Origin::AdminSocket => {
                     let uri = request.uri().clone();
@@ -193,7 +193,7 @@ async fn connection(server: Arc<Server>, stream: Box<dyn Stream>, peer: Option<A
                         let opened =
                             Box::pin(crate::volumes::serve_command(&server, route, node, request.into_parts().0)).await;
                         return Ok(opened.unwrap_or_else(|why| {
-                            crate::admin::refusal(hyper::StatusCode::SERVICE_UNAVAILABLE, &why.message)
+                            crate::bodies::refusal(hyper::StatusCode::SERVICE_UNAVAILABLE, &why.message)
                         }));
                     }
                     if let Some(response) = Box::pin(crate::admin::serve(&server, uri.path(), uri.query())).await {

@@ -17,7 +17,7 @@ use stead_io::task;
 use stead_stream::handshake::{self, Refusal};
 use stead_stream::{MessageForm, send_messages};
 
-use crate::http::bodies::Out;
+use crate::bodies::Out;
 
 /// The length prefix of a protobuf event.
 const LENGTH_BYTES: usize = 4;
@@ -36,10 +36,10 @@ pub fn switched(
         return Ok(response);
     }
     let (accepted, events) = match response.body() {
-        Out::Watch(_) if is_protobuf(&response) => {
+        Out::Watch(..) if is_protobuf(&response) => {
             (handshake::events(headers, MessageForm::Binary), Some(Events::Measured))
         }
-        Out::Watch(_) => (handshake::events(headers, MessageForm::Text), Some(Events::Lines)),
+        Out::Watch(..) => (handshake::events(headers, MessageForm::Text), Some(Events::Lines)),
         // The second is the log of a pod on another machine.
         Out::Stream(_) | Out::Passed(_) => (handshake::bytes(headers), None),
         _ => return Ok(response),

@@ -27,8 +27,8 @@ use stead_io::upgrade::upgrade_of;
 use tokio::sync::mpsc;
 
 use crate::Server;
-use crate::http::bodies::Out;
-use crate::http::forward::{FORWARDED_URI, forward};
+use crate::bodies::Out;
+use crate::forward::{FORWARDED_URI, forward};
 
 /// The maximum number of chunks in flight.
 const PIECES_MAX: usize = 4;
@@ -51,7 +51,7 @@ pub async fn serve(
     drop(head);
     let (scheme, authority) = match target {
         ProxiedServer::Agent { node } => {
-            if let Some(node) = crate::machines::Remote::find(server, &node) {
+            if let Some(node) = crate::peers::Remote::find(server, &node) {
                 return node.pass(server, parts).await;
             }
             let server = Arc::clone(server);

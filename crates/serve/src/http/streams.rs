@@ -27,7 +27,7 @@ use tokio::io::{AsyncWriteExt, copy, copy_bidirectional};
 use tokio::sync::mpsc;
 
 use crate::Server;
-use crate::http::bodies::Out;
+use crate::bodies::Out;
 use crate::http::messages::refused;
 
 mod ends;
@@ -62,7 +62,7 @@ pub async fn upgrade(
         }
         _ => return Err(Status::no_such_path()),
     };
-    if let Some(node) = crate::machines::Remote::find(server, &plan.node) {
+    if let Some(node) = crate::peers::Remote::find(server, &plan.node) {
         return node.pass(server, parts).await;
     }
     let (upgrade, headers) = (parts.extensions.remove::<OnUpgrade>(), &parts.headers);

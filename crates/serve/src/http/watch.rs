@@ -18,6 +18,7 @@ use tokio::sync::watch::Receiver;
 use tokio::time::{Instant, Interval, Sleep, interval_at, sleep};
 
 use crate::Server;
+use crate::bodies::Events;
 
 /// The maximum time between bookmarks.
 const BOOKMARK_EVERY: Duration = Duration::from_secs(60);
@@ -42,25 +43,9 @@ pub struct Watch {
 
 type Asking = Pin<Box<dyn Future<Output = (Arc<Head>, ReviewResponse)> + Send>>;
 
-impl Watch {
-    pub fn new(server: &Arc<Server>, plan: WatchPlan) -> Watch {
-        let seconds = plan.request.options.timeout_seconds.filter(|s| *s > 0).unwrap_or(WATCH_SECONDS);
-        let wants_bookmarks = plan.request.options.allow_bookmarks;
-        Watch {
-            changed: Box::pin(next(server.plane.changes(plan.kind.storage))),
-            server: Arc::clone(server),
-            plan,
-            is_behind: true,
-            end: Box::pin(sleep(Duration::from_secs(seconds))),
-            bookmarks: wants_bookmarks.then(|| interval_at(Instant::now() + BOOKMARK_EVERY, BOOKMARK_EVERY)),
-            cut_off: server.role.servers().map(|servers| Box::pin(servers.until_cut_off()) as _),
-            asking: None,
-            is_over: false,
-        }
-    }
-
+impl Events for Watch {
     /// The next chunk. `None` at the end of the watch: after its timeout, or if the history no longer reaches back.
-    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         while !self.is_over {
             match self.events(cx) {
                 Poll::Ready(Some(piece)) => return Poll::Ready(Some(piece)),
@@ -79,6 +64,24 @@ impl Watch {
             }
         }
         Poll::Ready(None)
+    }
+}
+
+impl Watch {
+    pub fn new(server: &Arc<Server>, plan: WatchPlan) -> Watch {
+        let seconds = plan.request.options.timeout_seconds.filter(|s| *s > 0).unwrap_or(WATCH_SECONDS);
+        let wants_bookmarks = plan.request.options.allow_bookmarks;
+        Watch {
+            changed: Box::pin(next(server.plane.changes(plan.kind.storage))),
+            server: Arc::clone(server),
+            plan,
+            is_behind: true,
+            end: Box::pin(sleep(Duration::from_secs(seconds))),
+            bookmarks: wants_bookmarks.then(|| interval_at(Instant::now() + BOOKMARK_EVERY, BOOKMARK_EVERY)),
+            cut_off: server.role.servers().map(|servers| Box::pin(servers.until_cut_off()) as _),
+            asking: None,
+            is_over: false,
+        }
     }
 
     /// The events that were not sent yet.

@@ -16,9 +16,9 @@ use stead_pki::Pki;
 use stead_store::Store;
 use tokio::sync::mpsc;
 
-use super::Link;
 use crate::config::{Config, Joined};
-use crate::machines::PREFIX;
+use crate::link::Link;
+use crate::peers::PREFIX;
 use crate::plane_thread::PlaneHandle;
 
 /// The server sends something every three seconds.
@@ -138,7 +138,7 @@ impl Follower {
         let keys = feed::apply(store, &before.registry, frame).context("a frame is malformed")?;
         if keys.iter().any(|key| key.kind == "nodes") {
             let servers = store.snapshot().list("nodes", "").filter(|node| node.meta.annotation(SERVER).is_some());
-            let servers = servers.filter_map(|node| Some(crate::machines::remote::endpoint(node)?.to_string()));
+            let servers = servers.filter_map(|node| Some(crate::peers::remote::endpoint(node)?.to_string()));
             if let Err(error) = self.link.learn(&self.dir, servers.collect()) {
                 tracing::warn!("{error:#}; the next start may not know all servers");
             }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
@@ -15,27 +15,17 @@ use stead_json::{Value, json};
 use stead_pki::client_trust::ClientTrust;
 use stead_pki::validity::Validity;
 
-use super::Link;
 use super::port::Port;
 use crate::auth::rotation::{KEY_EPOCH, SIGNED_BY};
+use crate::link::Link;
+use crate::link::identity_file::{read, save};
 use crate::plane_thread::PlaneHandle;
 
-/// Certificate and key in one file, so that a crash cannot leave one without the other.
-const FILE: &str = "node.pem";
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 const APPROVAL_WAIT: Duration = Duration::from_secs(120);
 const APPROVAL_PAUSE: Duration = Duration::from_millis(100);
 const RETRY: Duration = Duration::from_secs(5);
 const CHECK_EVERY: Duration = Duration::from_secs(600);
-
-pub fn read(dir: &Path) -> Result<String> {
-    std::fs::read_to_string(dir.join(FILE))
-        .with_context(|| format!("read {}; `stead join` makes it", dir.join(FILE).display()))
-}
-
-pub fn save(dir: &Path, pem: &str) -> Result<()> {
-    stead_io::files::write_private(&dir.join(FILE), pem.as_bytes())
-}
 
 /// A new key with its certificate.
 pub async fn request(link: &Link) -> Result<String> {
@@ -82,9 +72,8 @@ pub async fn keep(link: Arc<Link>, dir: PathBuf, plane: PlaneHandle, kubelet: Ar
 }
 
 async fn renew(link: &Link, dir: &Path, kubelet: &Port) -> Result<()> {
-    let trust: ClientTrust = stead_json::from_value(
-        link.call(Verb::Get, &format!("{}trust", crate::machines::PREFIX), &Value::Null).await?,
-    )?;
+    let trust: ClientTrust =
+        stead_json::from_value(link.call(Verb::Get, &format!("{}trust", crate::peers::PREFIX), &Value::Null).await?)?;
     kubelet.trust(&trust)?;
     super::membership::change(dir, |joined| joined.authority = trust.authorities())?;
     link.trust.store(Arc::new(Trust::bundle(trust.authorities().as_bytes())));

@@ -12,11 +12,12 @@ use stead_io::random;
 use stead_io::tls_client::Trust;
 use stead_json::Value;
 
-use super::{Link, identity};
+use super::identity;
 use crate::config::local::LocalFlags;
 use crate::config::{Config, Joined, Options};
-use crate::machines::PREFIX;
-use crate::{preflight, run};
+use crate::link::Link;
+use crate::peers::PREFIX;
+use crate::preflight;
 
 pub struct Invitation {
     pub server: String,
@@ -43,7 +44,7 @@ pub fn new_token() -> Result<(String, String)> {
 pub fn join(dir: &Path, invitation: &Invitation) -> Result<()> {
     let server = &invitation.server;
     let (_lock, kept) = prepare_directory(dir, invitation)?;
-    run::new_runtime()?.block_on(async {
+    crate::process::new_runtime()?.block_on(async {
         let (mut link, authority) = sign_in(invitation).await?;
         let pem = identity::request(&link)
             .await
@@ -66,7 +67,7 @@ pub fn join(dir: &Path, invitation: &Invitation) -> Result<()> {
             ..given
         };
         let saved = check_ranges(&config)
-            .and_then(|()| identity::save(dir, &pem))
+            .and_then(|()| crate::link::identity_file::save(dir, &pem))
             .and_then(|()| forget_keys(dir))
             .and_then(|()| config.save(dir));
         if saved.is_err() {
@@ -118,7 +119,7 @@ async fn delete_node(link: &Link, joined: &Joined) -> Result<()> {
 
 /// Deletes the Node of a machine whose pods have been stopped.
 pub fn leave(dir: &Path, joined: &Joined) -> Result<()> {
-    let deleted = run::new_runtime()?.block_on(delete_node(&Link::open(dir, joined)?, joined));
+    let deleted = crate::process::new_runtime()?.block_on(delete_node(&Link::open(dir, joined)?, joined));
     deleted.with_context(|| {
         format!("the pods are stopped, but the server was not told; run `kubectl delete node {}` there", joined.name)
     })
@@ -128,13 +129,13 @@ pub fn leave(dir: &Path, joined: &Joined) -> Result<()> {
 pub(crate) fn prepare_directory(dir: &Path, invitation: &Invitation) -> Result<(std::fs::File, Option<Config>)> {
     let name = &invitation.name;
     Config::under_flags(None, &Options { local: invitation.local.clone(), ..Options::default() }, &[], "")?;
-    crate::node::check_name(name)?;
+    crate::config::check_name(name)?;
     preflight::preflight(&Options { data_dir: dir.into(), ..Options::default() }, true)?;
-    let (lock, kept) = (run::take_lock(dir)?, Config::read(dir)?);
+    let (lock, kept) = (crate::process::take_lock(dir)?, Config::read(dir)?);
     // A server on etcd has no objects of its own, so it can become a plain node.
     let earlier_name =
         |kept: &Config| (kept.joined.is_some() || kept.etcd.is_some() && kept.nodes > 0).then(|| kept.node_name(0));
-    match kept.as_ref().map(|kept| (earlier_name(kept), crate::node::has_remains(kept))) {
+    match kept.as_ref().map(|kept| (earlier_name(kept), crate::config::has_remains(kept))) {
         Some((None, _)) => {
             bail!("{} has a cluster of its own: choose another --data-dir, or `stead delete` it", dir.display())
         }
@@ -148,7 +149,7 @@ pub(crate) fn prepare_directory(dir: &Path, invitation: &Invitation) -> Result<(
     }
     stead_io::files::make_dirs(&dir.join("run"), 0o700)?;
     stead_host::check_overlay(&dir.join("run"))?;
-    preflight::bind_api(std::net::Ipv4Addr::UNSPECIFIED, invitation.port)?;
+    crate::process::bind_api(std::net::Ipv4Addr::UNSPECIFIED, invitation.port)?;
     Ok((lock, kept))
 }
 
@@ -169,12 +170,12 @@ pub(super) fn change(dir: &Path, edit: impl FnOnce(&mut Joined)) -> Result<()> {
 /// `stead reconnect`: keeps another address of the server, once this machine's cluster has answered there.
 pub fn reconnect(dir: &Path, server: &str) -> Result<()> {
     let Some(joined) = Config::read(dir)?.and_then(|config| config.joined) else {
-        return crate::own_etcd::commands::open(dir)
+        return crate::config::open_own_etcd(dir)
             .context("this machine stores no address of a server")?
             .add_peer(server);
     };
     let link = Link::open(dir, &Joined { server: server.into(), ..joined })?;
-    run::new_runtime()?
+    crate::process::new_runtime()?
         .block_on(link.call(Verb::Get, "/version", &Value::Null))
         .with_context(|| format!("find this cluster at {server}"))?;
     change(dir, |joined| joined.server = server.into())

@@ -4,19 +4,14 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context, Result};
-use http::request::Parts;
 use rustls::ServerConfig;
-use stead_api::{Status, Target, User};
 use stead_io::clock;
 use stead_pki::Pki;
 use stead_pki::client_trust::ClientTrust;
 use stead_pki::validity::Validity;
 use tokio::sync::watch;
 
-use crate::Server;
-
-/// The name in the certificate of every machine. Each has a CA of its own.
-pub const NAME: &str = "stead-node";
+use crate::peers::NAME;
 
 pub struct Port {
     pki: Pki,
@@ -62,19 +57,4 @@ impl crate::http::listen::Serving for Port {
         }
         Arc::clone(&current.1)
     }
-}
-
-/// The user as whom a request is served from the mirror.
-pub fn caller(server: &Server, peer: Option<&User>, parts: &Parts) -> Result<Arc<User>, Status> {
-    // The aggregator has the same certificate. It always names a user, and an APIService could point it here.
-    peer.filter(|peer| peer.name == stead_apiserver::FRONT_PROXY && !parts.headers.contains_key("x-remote-user"))
-        .ok_or_else(Status::unauthorized)?;
-    let is_served = match stead_api::request::target(parts.uri.path()) {
-        Target::Resource(of) => matches!(
-            (&*of.plural, of.subresource.split('/').next()),
-            ("pods", Some("exec" | "attach" | "portforward" | "log")) | ("nodes", Some("proxy"))
-        ),
-        _ => parts.uri.path().starts_with(crate::machines::PREFIX),
-    };
-    is_served.then(|| Arc::clone(&server.administrator)).ok_or_else(Status::no_such_path)
 }

@@ -111,5 +111,9 @@ pub(crate) fn check_name_is_free(snapshot: &Snapshot, name: &str) -> Result<(), 
 
 /// A node has its taints from its first moment, and may not set them itself later.
 pub(crate) fn join_path(flags: &LocalFlags) -> String {
-    format!("{}join?taints={}", super::PREFIX, super::escaped(flags.get(node_flags::TAINTS).map_or("", String::as_str)))
+    format!(
+        "{}join?taints={}",
+        crate::peers::PREFIX,
+        crate::peers::escaped(flags.get(node_flags::TAINTS).map_or("", String::as_str))
+    )
 }

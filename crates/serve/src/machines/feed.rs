@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::admission::is_member;
 use crate::Server;
-use crate::http::bodies::Out;
+use crate::bodies::Out;
 
 /// After this time without a frame, an empty line shows that the connection works.
 const SILENCE_MAX: Duration = Duration::from_secs(3);

@@ -18,9 +18,9 @@ use stead_kinds::machine::{SHARES_IMAGES, is_server};
 use stead_node::action::{Action, Observation};
 use tokio::runtime::Handle;
 
-use super::{PREFIX, Remote, escaped, pipe};
 use crate::Server;
-use crate::http::bodies::Out;
+use crate::bodies::Out;
+use crate::peers::{PREFIX, Remote, escaped, pipe};
 
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
 

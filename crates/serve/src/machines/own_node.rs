@@ -1,7 +1,6 @@
 //! The node of a server that is, or was, one of several. To the rest of the cluster it is a machine like those that have joined: it has a
 //! name and a part of the pod range of its own, an address in its Node, and a fence.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddrV4, ToSocketAddrs};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,44 +9,22 @@ use anyhow::{Context, Result, anyhow, bail};
 use stead_api::request::PatchType;
 use stead_api::{Key, Request, Resource, Status, Verb};
 use stead_io::addresses::is_local;
-use stead_io::addresses::source_towards;
 use stead_io::task;
 use stead_json::{Value, json};
 use stead_kinds::machine::{ENDPOINT, JOINED, SERVER};
 use tokio::sync::oneshot;
 
 use super::admission;
-use crate::Server;
-use crate::admin::{Containers, Down};
 use crate::config::local::LocalFlags;
 use crate::config::{Config, OwnNode};
-use crate::outbound::api_client;
+use crate::down::{Containers, Down};
+use crate::servers::member::endpoint;
+use crate::{Server, api_client};
 
 /// How long a start tries to register the node while the leader changes.
 const PATIENCE: Duration = Duration::from_secs(30);
 const ADDRESS_CHECK_EVERY: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_millis(100);
-
-/// Where other machines reach this server: at `--listen-address`, else at the address from which it reaches etcd or its default route.
-pub fn endpoint(config: &Config) -> SocketAddrV4 {
-    let members = config.etcd.iter().flat_map(|etcd| &etcd.endpoints);
-    let members = members.filter_map(|url| stead_etcd::options::address(url).to_socket_addrs().ok()).flatten();
-    let routed =
-        members.filter_map(source_towards).chain(stead_io::addresses::host_addresses()).find_map(
-            |address| match address {
-                IpAddr::V4(four) if !four.is_loopback() => Some(four),
-                _ => None,
-            },
-        );
-    SocketAddrV4::new(
-        config
-            .listen_address
-            .filter(|address| !address.is_loopback() && is_local((*address).into()))
-            .or(routed)
-            .unwrap_or(Ipv4Addr::LOCALHOST),
-        config.api_port,
-    )
-}
 
 /// Registers the node if the cluster does not have it, and writes this machine's address into it. Returns the configuration with the
 /// node's part of the pod range, which is saved.
@@ -66,7 +43,7 @@ pub async fn register(server: &Arc<Server>, config: Config, dir: &Path) -> Resul
             Err(status) => bail!("register node {}: {}", own.name, status.message),
         }
     };
-    if range != own.range && crate::node::has_remains(&config) {
+    if range != own.range && crate::config::has_remains(&config) {
         // Their pods were deleted with the old Node.
         crate::node::sweep(dir)?;
     }

@@ -49,7 +49,7 @@ pub async fn begin_roll_call(server: &Server, dir: &Path, is_imported: bool) -> 
                 && known
                     .lock()
                     .unwrap_or_else(PoisonError::into_inner)
-                    .insert((node.meta.uid.clone(), super::remote::endpoint(node)))
+                    .insert((node.meta.uid.clone(), crate::peers::remote::endpoint(node)))
         }) {
             let (mark, revision) = (mark.clone(), node.revision().to_string());
             runtime.spawn_blocking(move || stead_io::files::write_private(&mark, revision.as_bytes()));

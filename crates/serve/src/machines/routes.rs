@@ -13,11 +13,11 @@ use stead_kinds::statefulset::options::ADDRESS;
 use stead_store::Snapshot;
 
 use super::admission::range_of;
-use super::remote::endpoint;
 use super::wireguard::{self, Stage};
 use crate::Server;
 use crate::config::Config;
-use crate::node::mailbox::Mailbox;
+use crate::mailbox::Mailbox;
+use crate::peers::remote::endpoint;
 
 /// The kernel drops routes when their link goes down, so they are set again.
 const REFRESH: Duration = Duration::from_secs(5);

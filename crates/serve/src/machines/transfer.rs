@@ -15,9 +15,9 @@ use stead_node::action::{Action, CopiedDirectory, Failure, Observation, Reason};
 use stead_node::node_of_directory;
 use tokio::runtime::Handle;
 
-use super::{PREFIX, Remote, host, pipe};
 use crate::Server;
-use crate::http::bodies::Out;
+use crate::bodies::Out;
+use crate::peers::{PREFIX, Remote, host, pipe};
 
 /// A volume that waits for a copy from another node.
 struct Order {

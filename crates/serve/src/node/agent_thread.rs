@@ -18,7 +18,7 @@ use stead_node::{Input, NodeAgent, Output, RequestId};
 use tokio::runtime::Handle;
 
 use crate::Server;
-use crate::node::mailbox::{Changed, Mailbox};
+use crate::mailbox::{Changed, Mailbox};
 
 /// The maximum time between two looks at the clock.
 const SLEEP_MAX: Duration = Duration::from_secs(3600);

@@ -21,8 +21,8 @@ use stead_store::Snapshot;
 
 use crate::Server;
 use crate::config::Config;
+use crate::mailbox::Mailbox;
 use crate::node::agent_thread::{PlaneClient, wait_for};
-use crate::node::mailbox::Mailbox;
 
 /// What a pretended node says it has: enough for the pods of any test.
 const CPUS: u32 = 64;

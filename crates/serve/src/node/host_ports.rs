@@ -17,7 +17,7 @@ use rustix::fs::inotify;
 use stead_json::{Value, json};
 use stead_net::proxy::HostPort;
 
-use crate::node::neighbours::own_network;
+use crate::config::neighbours::own_network;
 
 /// This cluster's ports, and access to those of others.
 #[derive(Clone)]

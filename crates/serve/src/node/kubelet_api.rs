@@ -21,7 +21,7 @@ use stead_host::usage::Usage;
 use stead_json::{Value, json};
 
 use crate::Server;
-use crate::http::bodies::Out;
+use crate::bodies::Out;
 pub use activity::Activity;
 pub use measure::{usage_of_node, usage_of_pods};
 

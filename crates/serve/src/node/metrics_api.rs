@@ -19,7 +19,7 @@ use stead_io::{clock, task};
 use stead_json::{Value, json};
 
 use crate::Server;
-use crate::http::bodies::Out;
+use crate::bodies::Out;
 use crate::node::kubelet_api::{PodUsage, usage_of_node, usage_of_pods};
 
 mod measurements;
@@ -46,8 +46,7 @@ fn look(server: &Server) -> Measurement {
 
 async fn look_aside(server: &Arc<Server>) -> Result<Arc<Measurement>, Status> {
     let own = Arc::clone(server);
-    let (looked, others) =
-        tokio::join!(task::spawn_blocking(move || look(&own)), crate::machines::usage::of_all(server));
+    let (looked, others) = tokio::join!(task::spawn_blocking(move || look(&own)), crate::node::usage::of_all(server));
     let mut look = looked.map_err(|error| Status::internal(error.to_string()))?;
     for (node, usage, pods) in others {
         look.nodes.push((node, usage));

@@ -19,7 +19,7 @@ use stead_store::Event;
 
 use super::events::warn_of;
 use crate::config::Config;
-use crate::machines::remote::endpoint;
+use crate::peers::remote::endpoint;
 use crate::plane_thread::PlaneHandle;
 
 const SSH_PORT: u16 = 22;

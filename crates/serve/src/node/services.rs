@@ -22,11 +22,10 @@ use stead_proxy::redirects::Redirects;
 use tokio::runtime::Handle;
 
 use crate::Server;
-use crate::config::Config;
+use crate::config::{Config, neighbours};
+use crate::mailbox::Mailbox;
 use crate::node::health_checks::HealthChecks;
 use crate::node::host_ports::{NeighbourWatch, Register};
-use crate::node::mailbox::Mailbox;
-use crate::node::neighbours;
 use crate::node::port_conflicts::Conflicts;
 use crate::node::reserved_ports::ReservedPorts;
 use crate::plane_thread::PlaneHandle;

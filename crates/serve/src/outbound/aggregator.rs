@@ -24,8 +24,8 @@ use stead_io::client::Failure;
 use stead_pki::front_proxy::name_user;
 
 use crate::Server;
-use crate::http::bodies::Out;
-use crate::http::forward::{FORWARDED_URI, forward};
+use crate::bodies::Out;
+use crate::forward::{FORWARDED_URI, forward};
 pub use availability::start;
 pub use map::Extensions;
 pub use sweep::sweep;

@@ -22,7 +22,7 @@ const DEPARTURE_WAIT: Duration = Duration::from_secs(20);
 fn server_nodes(server: &Server) -> BTreeMap<String, Ipv4Addr> {
     let head = server.plane.head();
     let nodes = head.store.snapshot.list("nodes", "").filter(|node| node.meta.annotation(SERVER).is_some());
-    nodes.filter_map(|node| Some((node.key.name.to_string(), *crate::machines::remote::endpoint(node)?.ip()))).collect()
+    nodes.filter_map(|node| Some((node.key.name.to_string(), *crate::peers::remote::endpoint(node)?.ip()))).collect()
 }
 
 pub(crate) async fn run(etcd: Arc<OwnEtcd>, server: Arc<Server>, servers: Arc<Servers>) {
@@ -46,7 +46,7 @@ async fn step(etcd: &Arc<OwnEtcd>, server: &Server, servers: &Servers) -> Result
     let progress = etcd.step(&quorum, &nodes, !server.plane.is_following()).await?;
     // This server's objects may be those of the quorum that was given up.
     if progress == Progress::Withdrawn && nodes.contains_key(&etcd.name()) {
-        return Err(crate::run::start_anew());
+        return Err(crate::process::start_anew());
     }
     Ok(progress)
 }

@@ -40,9 +40,9 @@ pub(crate) fn start(
         let name = if is_single {
             config.node_name(0)
         } else {
-            options.node_name.clone().unwrap_or_else(crate::node::host_name)
+            options.node_name.clone().unwrap_or_else(crate::process::host_name)
         };
-        crate::node::check_name(&name)?;
+        crate::config::check_name(&name)?;
         OwnEtcd::create_first(dir, name)?;
     }
     let etcd = Arc::new(OwnEtcd::open(dir, config.registries())?);
@@ -66,7 +66,7 @@ pub(crate) fn start(
             if let Ok(outcome) = tokio::time::timeout(QUORUM_WAIT, &mut quorum).await {
                 return outcome;
             }
-            let socket = crate::run::bind_admin(dir)?;
+            let socket = crate::process::bind_admin(dir)?;
             is_waiting(waiting::WHY);
             tokio::select! { outcome = quorum => outcome, outcome = waiting::answer(&etcd, dir, socket) => outcome }
         })?;

@@ -11,7 +11,8 @@ use hyper_util::rt::TokioIo;
 use stead_etcd::OwnEtcd;
 use stead_json::{Value, json};
 
-use crate::admin::{Containers, json_response, refusal};
+use crate::bodies::{json_response, refusal};
+use crate::down::Containers;
 
 pub const WHY: &str =
     "waiting for etcd's quorum: start the other servers, or run `stead recover` here if they are lost for good";
@@ -22,7 +23,7 @@ pub async fn answer(etcd: &OwnEtcd, data_dir: &Path, socket: tokio::net::UnixLis
     let down = OnceLock::new();
     let respond = |uri: &http::Uri| match (uri.path(), uri.query()) {
         ("/-/status", _) => Ok(
-            json!({"waiting": true, "trouble": WHY, "pid": std::process::id(), "service": crate::admin::is_service()}),
+            json!({"waiting": true, "trouble": WHY, "pid": std::process::id(), "service": crate::process::is_service()}),
         ),
         ("/-/reconnect", Some(server)) => etcd.add_peer(server).map(|()| Value::Null),
         ("/-/down", query) => {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use stead_api::Status;
 use stead_etcd::OwnEtcd;
 
-use crate::joined::Link;
+use crate::link::Link;
 use crate::servers::Servers;
 
 pub enum Role {

@@ -21,11 +21,10 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{Servers, peer};
-use crate::Server;
-use crate::http::bodies::Out;
-use crate::http::forward::{add_forwarded_for, strip};
-use crate::outbound::api_client;
+use crate::bodies::Out;
+use crate::forward::{add_forwarded_for, strip};
 use crate::plane_thread::{Forwarder, not_leading};
+use crate::{Server, api_client};
 
 /// How long a write waits for a leader.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
@@ -38,7 +37,7 @@ pub fn is_for_leader(server: &Server, parts: &Parts) -> bool {
     let path = parts.uri.path();
     ![Method::GET, Method::HEAD, Method::OPTIONS].contains(&parts.method)
         && stead_io::upgrade::upgrade_of(&parts.headers).is_none()
-        && !path.starts_with(crate::admin::for_users::PREFIX)
+        && !path.starts_with(crate::peers::ADMIN_PREFIX)
         && !stead_apiserver::is_proxied(path)
         && crate::outbound::aggregator::route(server, path).is_none()
 }
@@ -48,7 +47,7 @@ pub fn must_be_fresh(server: &Server, parts: &Parts) -> bool {
     let path = parts.uri.path();
     let asked = parts.uri.query().unwrap_or_default().split('&').find_map(|pair| pair.strip_prefix("resourceVersion="));
     let is_reached = |asked: u64| asked <= server.plane.head().store.snapshot.revision();
-    ["/api", "/openapi", crate::machines::PREFIX].iter().any(|prefix| path.starts_with(prefix))
+    ["/api", "/openapi", crate::peers::PREFIX].iter().any(|prefix| path.starts_with(prefix))
         && !asked.and_then(|asked| asked.parse().ok()).is_some_and(is_reached)
 }
 

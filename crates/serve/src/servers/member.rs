@@ -1,8 +1,9 @@
 //! How a server describes itself to the others, in its keys in etcd.
 
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4, ToSocketAddrs};
 
 use bytes::Bytes;
+use stead_io::addresses::{is_local, source_towards};
 use stead_json::{Value, json};
 
 use crate::config::Config;
@@ -25,11 +26,11 @@ pub struct Member {
 
 impl Member {
     pub fn of(config: &Config) -> Member {
-        let name = config.own_node.as_ref().map_or_else(crate::node::host_name, |node| node.name.clone());
+        let name = config.own_node.as_ref().map_or_else(crate::process::host_name, |node| node.name.clone());
         Member {
             id: config.id.clone(),
             name,
-            address: crate::machines::own_node::endpoint(config),
+            address: endpoint(config),
             pod_address: None,
             listen_address: config.public_listen_address(),
             instance: config.instance(),
@@ -56,4 +57,25 @@ impl Member {
             pod_address: value["podAddress"].as_str().and_then(|address| address.parse().ok()),
         })
     }
+}
+
+/// Where other machines reach this server: at `--listen-address`, else at the address from which it reaches etcd or its default route.
+pub fn endpoint(config: &Config) -> SocketAddrV4 {
+    let members = config.etcd.iter().flat_map(|etcd| &etcd.endpoints);
+    let members = members.filter_map(|url| stead_etcd::options::address(url).to_socket_addrs().ok()).flatten();
+    let routed =
+        members.filter_map(source_towards).chain(stead_io::addresses::host_addresses()).find_map(
+            |address| match address {
+                IpAddr::V4(four) if !four.is_loopback() => Some(four),
+                _ => None,
+            },
+        );
+    SocketAddrV4::new(
+        config
+            .listen_address
+            .filter(|address| !address.is_loopback() && is_local((*address).into()))
+            .or(routed)
+            .unwrap_or(Ipv4Addr::LOCALHOST),
+        config.api_port,
+    )
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::{Context, Result, bail, ensure};
 use stead_disk::disk::{self, Disk, Restored};
 use stead_disk::exported;
-use stead_etcd::{Client, EtcdOptions};
+use stead_etcd::{Client, EtcdOptions, OwnEtcd};
 use stead_io::files;
 use stead_kinds::persistentvolume::SHARED_FROM;
 use stead_replication::etcd::{Condition, Op, Txn};
@@ -18,7 +18,6 @@ use super::PART_BYTES;
 use super::codec::StoreCodec;
 use super::settings::{self, patiently};
 use crate::config::{Config, OwnNode};
-use crate::run;
 
 /// The value of the leader's key once the cluster has left. It has no lease, so no server can ever lead again.
 pub(super) const MOVED: &str = "moved";
@@ -61,7 +60,7 @@ pub(crate) fn move_to_etcd(dir: &Path, mut config: Config, given: &EtcdOptions) 
     {
         bail!("volume {} is of the class `shared`, which several servers do not have", shared.key.name);
     }
-    run::new_runtime()?.block_on(async {
+    crate::process::new_runtime()?.block_on(async {
         let everything = Op::Delete { from: keys::PREFIX.into(), to: keys::end_of(keys::PREFIX) };
         let leftovers = Txn {
             conditions: vec![Condition::Value(keys::LEADER.into(), MOVED.into())],
@@ -98,13 +97,13 @@ pub(crate) fn move_to_etcd(dir: &Path, mut config: Config, given: &EtcdOptions) 
 /// A server runs, or etcd cannot be read.
 pub fn from_etcd(dir: &Path) -> Result<usize> {
     let (config, _lock) = open(dir)?;
-    let _own = stead_etcd::own::is_in(dir).then(|| crate::own_etcd::commands::run_last(dir)).transpose()?;
+    let _own = stead_etcd::own::is_in(dir).then(|| run_last(dir)).transpose()?;
     let client =
         Client::new(config.etcd.as_ref().with_context(|| format!("the cluster in {} is not on etcd", dir.display()))?)?;
     ensure!(!dir.join("store").exists(), "`stead migrate --to-etcd` was interrupted: run it again first");
     let encryption = config.encryption()?;
     let codec = StoreCodec::new(encryption.clone());
-    let replica = run::new_runtime()?.block_on(async {
+    let replica = crate::process::new_runtime()?.block_on(async {
         settings::check(dir, settings::read(&client, &codec).await?.as_ref())?;
         let (members, _) = patiently(async || election::members(&*client).await).await?;
         let others = members.servers.iter().filter_map(|one| super::member::Member::decode(one));
@@ -136,8 +135,8 @@ pub fn from_etcd(dir: &Path) -> Result<usize> {
 
 fn open(dir: &Path) -> Result<(Config, fs::File)> {
     let config = Config::read(dir)?.with_context(|| format!("there is no cluster in {}", dir.display()))?;
-    let lock =
-        run::take_lock(dir).map_err(|_| anyhow::anyhow!("stop the server first: `stead down --keep-containers`"))?;
+    let lock = crate::process::take_lock(dir)
+        .map_err(|_| anyhow::anyhow!("stop the server first: `stead down --keep-containers`"))?;
     Ok((config, lock))
 }
 
@@ -146,4 +145,12 @@ fn remove(path: &Path) -> Result<()> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         removed => removed.with_context(|| format!("remove {}", path.display())),
     }
+}
+
+/// Runs the member of the last server for `stead migrate --from-etcd`, until the result is dropped.
+fn run_last(dir: &Path) -> Result<OwnEtcd> {
+    let etcd = crate::config::open_own_etcd(dir)?;
+    ensure!(!etcd.has_peers(), "take the other servers out first, with `stead leave` on each");
+    etcd.certify(None)?;
+    crate::process::new_runtime()?.block_on(etcd.run_alone(&[])).map(|()| etcd)
 }

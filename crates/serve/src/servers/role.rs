@@ -23,9 +23,9 @@ use super::codec::StoreCodec;
 use super::journal::{EtcdJournal, advice};
 use super::session::Session;
 use crate::config::Config;
+use crate::plane_parts::PlaneParts;
 use crate::plane_thread::memory::Memory;
 use crate::plane_thread::{self, Inbox};
-use crate::run::{self, PlaneParts};
 
 const RETRY: Duration = Duration::from_millis(100);
 /// How often a follower drops old events, and refuses requests that reached the queue while it was being deposed.
@@ -167,7 +167,7 @@ impl Role {
         let seed = stead_io::random::number().unwrap_or(term.unsigned_abs());
         let head = head_of(&replica, &self.config);
         drop(replica);
-        let mut plane = Plane::taking_over(seed, run::cluster(&self.config, &parts.keys.pki), head);
+        let mut plane = Plane::taking_over(seed, crate::plane_parts::cluster(&self.config, &parts.keys.pki), head);
         let first = plane.bootstrap(clock::now(), &facts(&self.config, parts, &servers.session.borrow()));
         inbox.refuse_all(&plane_thread::not_leading());
         servers.plane.set_outage(None);
@@ -192,8 +192,11 @@ async fn mind(servers: Arc<Servers>, config: Config, parts: PlaneParts, term: Te
         if seen.read_at >= term && seen.term != term || *is_stopping.borrow_and_update() {
             break;
         }
-        let (plane, cluster, facts) =
-            (servers.plane.clone(), run::cluster(&config, &parts.keys.pki), facts(&config, &parts, &seen));
+        let (plane, cluster, facts) = (
+            servers.plane.clone(),
+            crate::plane_parts::cluster(&config, &parts.keys.pki),
+            facts(&config, &parts, &seen),
+        );
         let _ = task::spawn_blocking(move || plane.renewed(cluster, facts)).await;
         tokio::select! {
             _ = session.changed() => {}
@@ -212,6 +215,6 @@ fn facts(config: &Config, parts: &PlaneParts, session: &Session) -> Bootstrap {
         api_address: addresses.next().unwrap_or(Ipv4Addr::LOCALHOST),
         more_api_addresses: addresses.collect(),
         listen_addresses: BTreeSet::from_iter(listening.chain(config.public_listen_address())).into_iter().collect(),
-        ..run::facts(config, &parts.front_proxy)
+        ..crate::plane_parts::facts(config, &parts.front_proxy)
     }
 }

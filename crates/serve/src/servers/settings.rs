@@ -83,8 +83,8 @@ pub async fn prepare(options: &Options) -> Result<()> {
     }
     let proposed = Config { etcd: Some(etcd), ..Config::propose(options)? };
     proposed.check_for_etcd()?;
-    let name = options.node_name.clone().unwrap_or_else(crate::node::host_name);
-    crate::node::check_name(&name)?;
+    let name = options.node_name.clone().unwrap_or_else(crate::process::host_name);
+    crate::config::check_name(&name)?;
     let shared = match shared {
         Some(shared) => shared,
         None => found(&client, &codec, dir, &proposed).await?,

@@ -19,8 +19,8 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::admin::Containers;
 use crate::config::Config;
+use crate::down::Containers;
 use crate::{Role, Server};
 
 const REPORT_EVERY: Duration = Duration::from_millis(250);
@@ -115,7 +115,7 @@ impl Holder {
     }
 
     async fn report(&self, links: &str) -> Option<BTreeMap<Ipv4Addr, String>> {
-        let (server, path) = (&self.server, format!("{}addresses?links={links}", crate::machines::PREFIX));
+        let (server, path) = (&self.server, format!("{}addresses?links={links}", crate::peers::PREFIX));
         let answer = match &server.role {
             Role::Joined(link) => link.call(Verb::Create, &path, &Value::Null).await.ok()?,
             Role::OneOfSeveral { servers, .. } if server.plane.is_following() => {

@@ -37,7 +37,7 @@ impl Repair {
     pub fn plan(data_dir: &Path) -> Result<Option<Repair>> {
         let config =
             Config::read(data_dir)?.with_context(|| format!("there is no cluster in {}", data_dir.display()))?;
-        let _lock = crate::run::take_lock(data_dir)?;
+        let _lock = crate::process::take_lock(data_dir)?;
         stead_host::xfs_disk::mount(data_dir)?;
         let encryption = config.encryption_config.as_deref().map(Encryption::load).transpose()?;
         let store = data_dir.join("store");

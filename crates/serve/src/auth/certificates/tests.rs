@@ -4,7 +4,8 @@ use jiff::SignedDuration;
 
 use super::*;
 use crate::config::{Config, Options};
-use crate::run::{PlaneParts, new_server, open_plane};
+use crate::plane_parts::{PlaneParts, open_plane};
+use crate::server::new_server;
 
 /// Waits until an object in the published head has a text in it.
 fn wait_for(server: &Server, namespace: &str, name: &str, text: &str) {

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use stead_api::User;
 use stead_json::{Value, json};
 
-use super::configuration::{Authenticator, ClaimRule, Expression, Mapping};
+use crate::config::oidc::{Authenticator, ClaimRule, Expression, Mapping};
 
 fn evaluate(Expression(program): &Expression, name: &'static str, input: &Value) -> Result<Value> {
     let (outcome, _) = program.evaluate(&[(name, stead_cel::Value::of(input, None))], stead_cel::CALL_COST_MAX);
@@ -99,7 +99,7 @@ impl Authenticator {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::oidc::configuration::Configuration;
+    use crate::config::oidc::Configuration;
 
     const FILE: &str = "apiVersion: apiserver.config.k8s.io/v1
 kind: AuthenticationConfiguration

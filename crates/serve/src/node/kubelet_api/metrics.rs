@@ -25,7 +25,7 @@ pub fn of_agent(server: &Server, host: &Host, node: &str) -> String {
     add(&mut out, "kubelet_running_containers", "gauge", help, states.into_iter().map(of_state).collect());
     let help = "[ALPHA] Number of pods that have a running pod sandbox";
     add(&mut out, "kubelet_running_pods", "gauge", help, alone(running as f64));
-    crate::metrics::text::build(&mut out);
+    crate::metrics_page::build(&mut out);
     for (name, kind, help, value) in process_facts() {
         add(&mut out, name, kind, help, alone(value));
     }

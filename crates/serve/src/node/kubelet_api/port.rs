@@ -9,8 +9,8 @@ use stead_apiserver::Attributes;
 use stead_json::{Value, json};
 
 use crate::Server;
-use crate::http::bodies::Out;
-use crate::joined::Link;
+use crate::bodies::Out;
+use crate::link::Link;
 
 pub async fn serve(server: Arc<Server>, node: Arc<str>, peer: Option<Arc<User>>, parts: Parts) -> Response<Out> {
     let is_head = parts.method == http::Method::HEAD;

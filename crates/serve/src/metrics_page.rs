@@ -1,22 +1,23 @@
 //! `/metrics`: everything that is counted, in Prometheus' text format.
 
+pub mod flows;
+
 use std::fmt::Write;
 use std::sync::atomic::Ordering;
 
 use stead_backup::schedules::{self, Schedule};
 use stead_plane::QueueMetrics;
 
-use super::family::{family, histogram};
-use super::process;
-use super::table::Series;
 use crate::Server;
+use crate::metrics::table::Series;
+use crate::metrics::{family, histogram, process};
 
 /// The whole document.
 pub fn all(server: &Server) -> String {
     let mut out = String::with_capacity(64 << 10);
     requests(&mut out, server);
     in_flight(&mut out, server);
-    super::flows::write(&mut out, server);
+    flows::write(&mut out, server);
     objects(&mut out, server);
     sizes(&mut out, server);
     controllers(&mut out, server);
@@ -82,7 +83,8 @@ fn objects(out: &mut String, server: &Server) {
     family(out, name, "gauge", "1 while an APIService is not available.");
     for service in snapshot.list(stead_apiserver::API_SERVICES, "") {
         let is_down = service.value()["status"]["conditions"][0]["status"] != "True";
-        let _ = writeln!(out, "{name}{{name=\"{}\"}} {}", super::escaped(&service.key.name), u8::from(is_down));
+        let _ =
+            writeln!(out, "{name}{{name=\"{}\"}} {}", crate::metrics::escaped(&service.key.name), u8::from(is_down));
     }
     family(out, "stead_store_revision", "counter", "Revision of the last durable write.");
     let _ = writeln!(out, "stead_store_revision {}", snapshot.revision());
@@ -137,7 +139,7 @@ fn backups(out: &mut String, server: &Server) {
         family(out, name, "gauge", help);
         for one in &schedules {
             let Some(value) = value(one) else { continue };
-            let escaped = super::escaped(&one.name);
+            let escaped = crate::metrics::escaped(&one.name);
             let _ = writeln!(out, "{name}{{namespace=\"{}\",schedule=\"{escaped}\"}} {value}", one.namespace);
         }
     };

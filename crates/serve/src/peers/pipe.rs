@@ -13,7 +13,7 @@ use stead_api::Status;
 use stead_io::client::{Outbound, Peer, whole};
 use stead_io::task;
 
-use crate::http::bodies::Out;
+use crate::bodies::Out;
 
 const BUFFER_BYTES: usize = 256 << 10;
 const PROTOCOL: &str = "stead";

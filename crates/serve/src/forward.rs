@@ -18,7 +18,7 @@ use stead_io::task;
 use stead_io::upgrade::upgrade_of;
 
 use crate::audit;
-use crate::http::bodies::Out;
+use crate::bodies::Out;
 
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 /// The path of the original request.

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use anyhow::Result;
 use tokio::sync::{RwLock, mpsc, oneshot};
 
 use crate::settings::Settings;
@@ -51,4 +52,32 @@ pub struct Admin {
     pub down: mpsc::Sender<Down>,
     /// See [`Down::connections`].
     pub connections: Arc<RwLock<()>>,
+}
+
+/// How long the response to `stead down` may take on a busy machine.
+const ANSWERS_LEAVE: Duration = Duration::from_secs(10);
+
+/// How long other connections can take to end.
+const CONNECTIONS_END: Duration = Duration::from_millis(200);
+
+/// Waits for `stead down`, or for a signal, which gives `None`.
+pub(crate) async fn told_to_stop(down: &mut mpsc::Receiver<Down>) -> std::io::Result<Option<Down>> {
+    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
+    let mut interrupt = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::interrupt())?;
+    Ok(tokio::select! {
+        down = down.recv() => down,
+        _ = terminate.recv() => None,
+        _ = interrupt.recv() => None,
+    })
+}
+
+/// Answers `stead down` and ends the connections.
+pub(crate) fn finish(runtime: tokio::runtime::Runtime, down: Option<Down>, stopped: Result<()>) -> Result<()> {
+    if let Some(down) = down {
+        let _ = down.done.send(stopped.as_ref().map_err(|error| format!("{error:#}")).copied());
+        let answers = async { tokio::time::timeout(ANSWERS_LEAVE, down.connections.write()).await.is_ok() };
+        runtime.block_on(answers);
+    }
+    runtime.shutdown_timeout(CONNECTIONS_END);
+    stopped
 }

@@ -1,5 +1,7 @@
 //! Reads and checks an AuthenticationConfiguration. The `--oidc-*` flags are translated to one.
 
+pub mod signatures;
+
 use std::fs;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -7,7 +9,7 @@ use jsonwebtoken::Algorithm;
 use serde::Deserialize;
 use stead_io::tls_client::Trust;
 
-use super::signatures::ALGORITHMS;
+use self::signatures::ALGORITHMS;
 use crate::config::Config;
 
 const FILE: &str = "--authentication-config";
@@ -139,7 +141,7 @@ impl Configuration {
         }
     }
 
-    pub(super) fn parse(text: &str) -> Result<Configuration> {
+    pub(crate) fn parse(text: &str) -> Result<Configuration> {
         let own: Configuration = stead_json::from_value(stead_io::files::parse_yaml(text.as_bytes())?)?;
         let is_known =
             matches!(own.api_version.strip_prefix("apiserver.config.k8s.io/"), Some("v1" | "v1beta1" | "v1alpha1"));
@@ -294,4 +296,8 @@ impl Authenticator {
         );
         Ok(())
     }
+}
+
+pub fn check(config: &Config) -> Result<()> {
+    Configuration::load(config).map(drop)
 }

@@ -11,7 +11,7 @@ use stead_io::tls_client::Trust;
 use stead_kinds::machine::{AUTHORITY, ENDPOINT, SERVER, has_joined};
 
 use crate::Server;
-use crate::http::bodies::Out;
+use crate::bodies::Out;
 
 /// The only headers that a node gets. A user's name in a header would count, since the server calls as the front proxy.
 const PASSED: [&str; 6] = [
@@ -46,7 +46,7 @@ impl Remote {
         let peer = match node.meta.annotation(SERVER) {
             Some(_) => server.role.servers()?.peer(),
             None => Peer {
-                server_name: Some(crate::joined::port::NAME.into()),
+                server_name: Some(crate::peers::NAME.into()),
                 identity: Some(server.front_proxy.identity()),
                 ..Peer::of_url(Trust::Bundle(node.meta.annotation(AUTHORITY)?.as_bytes().into()))
             },
@@ -71,8 +71,7 @@ impl Remote {
             .url(parts.uri.path_and_query().map_or("/", |path| path.as_str()))
             .parse()
             .map_err(|_| Status::no_such_path())?;
-        let answer =
-            crate::http::forward::forward(&server.outbound, self.peer, url, (parts, http_body_util::Empty::new()));
+        let answer = crate::forward::forward(&server.outbound, self.peer, url, (parts, http_body_util::Empty::new()));
         let answer = tokio::time::timeout(ANSWER_WAIT, answer)
             .await
             .map_err(|_| failed(format!("{}: i/o timeout", self.endpoint)))?;

@@ -6,16 +6,24 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Response};
 use http_body::{Body as HttpBody, Frame};
 use hyper::body::Incoming;
+use stead_json::json;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 pub use self::generated::PIECE_TIME_MAX;
 use self::generated::{Generated, Pieces, Stalled};
-use crate::http::watch::Watch;
 
 /// The Cache-Control header of most responses: another user may not be allowed to see them.
 pub const NOT_CACHED: &str = "no-cache, private";
+
+/// The events of a watch.
+pub trait Events: Send {
+    /// The next chunk, or `None` at the end.
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>>;
+}
 
 /// A response body: empty, complete, a watch, or a stream.
 pub enum Out {
@@ -25,7 +33,7 @@ pub enum Out {
     /// Pieces from a channel. The last one is `None`.
     Packed(mpsc::Receiver<Option<Bytes>>),
     /// A watch with its permit, which limits the number of watches.
-    Watch(Box<(Watch, OwnedSemaphorePermit)>),
+    Watch(Box<dyn Events>, OwnedSemaphorePermit),
     Stream(mpsc::Receiver<Bytes>),
     /// The body of a proxied response.
     Passed(Incoming),
@@ -52,7 +60,7 @@ impl HttpBody for Out {
                 Some(piece) => piece.map(|piece| Ok(Frame::data(piece))),
                 None => Some(Err(Stalled.into())),
             }),
-            Out::Watch(watch) => watch.0.poll_next(cx).map(|next| next.map(|piece| Ok(Frame::data(piece)))),
+            Out::Watch(watch, _) => watch.poll_next(cx).map(|next| next.map(|piece| Ok(Frame::data(piece)))),
             Out::Stream(receiver) => receiver.poll_recv(cx).map(|next| next.map(|piece| Ok(Frame::data(piece)))),
             Out::Followed(out, _) => Pin::new(&mut **out).poll_frame(cx),
             Out::Passed(body) => Pin::new(body).poll_frame(cx).map_err(Into::into),
@@ -64,7 +72,7 @@ impl HttpBody for Out {
             Out::Followed(out, _) => out.is_end_stream(),
             Out::Pieces(_, left) => *left == 0,
             Out::Passed(body) => body.is_end_stream(),
-            Out::Generated(_) | Out::Packed(_) | Out::Watch(_) | Out::Stream(_) => false,
+            Out::Generated(_) | Out::Packed(_) | Out::Watch(..) | Out::Stream(_) => false,
         }
     }
 
@@ -72,7 +80,7 @@ impl HttpBody for Out {
         match self {
             Out::Pieces(_, left) => http_body::SizeHint::with_exact(*left),
             Out::Passed(body) => body.size_hint(),
-            Out::Generated(_) | Out::Packed(_) | Out::Watch(_) | Out::Stream(_) | Out::Followed(..) => {
+            Out::Generated(_) | Out::Packed(_) | Out::Watch(..) | Out::Stream(_) | Out::Followed(..) => {
                 http_body::SizeHint::default()
             }
         }
@@ -94,4 +102,16 @@ impl Out {
         let total = pieces.iter().map(|p| p.len() as u64).sum();
         Out::Pieces(pieces.into_iter(), total)
     }
+}
+
+pub(crate) fn refusal(code: http::StatusCode, why: &str) -> Response<Out> {
+    let mut response = json_response(json!({"message": why}));
+    *response.status_mut() = code;
+    response
+}
+
+pub(crate) fn json_response(value: stead_json::Value) -> Response<Out> {
+    let mut response = Response::new(Out::pieces(vec![Bytes::from(value.to_string())]));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
 }

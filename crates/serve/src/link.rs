@@ -1,5 +1,7 @@
 //! The client with which a machine calls its API server.
 
+pub mod identity_file;
+
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,8 +21,8 @@ use stead_json::Value;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
+use crate::api_client::{self, ANSWER_BYTES_MAX, path_of};
 use crate::config::Joined;
-use crate::outbound::api_client::{self, ANSWER_BYTES_MAX, path_of};
 use crate::plane_thread::Forwarder;
 
 /// In the data directory: `HOST:PORT` of the cluster's other servers as last known, one in a line.
@@ -36,15 +38,15 @@ pub struct Link {
     /// The server that this machine has joined, and all that it can ask, the current one first.
     joined: ArcSwap<String>,
     servers: Mutex<Vec<String>>,
-    pub(super) trust: ArcSwap<Trust>,
-    pub(super) outbound: Outbound,
-    pub(super) token: Option<HeaderValue>,
-    pub(super) certificate: ArcSwapOption<ClientIdentity>,
-    pub(super) resolved: ArcSwapOption<Ipv4Addr>,
+    pub(crate) trust: ArcSwap<Trust>,
+    pub(crate) outbound: Outbound,
+    pub(crate) token: Option<HeaderValue>,
+    pub(crate) certificate: ArcSwapOption<ClientIdentity>,
+    pub(crate) resolved: ArcSwapOption<Ipv4Addr>,
 }
 
 impl Link {
-    pub(super) fn new(server: &str, name: &str, trust: Trust) -> Link {
+    pub(crate) fn new(server: &str, name: &str, trust: Trust) -> Link {
         Link {
             name: name.into(),
             joined: ArcSwap::from_pointee(server.into()),
@@ -57,16 +59,16 @@ impl Link {
         }
     }
 
-    pub(super) fn open(dir: &Path, joined: &Joined) -> Result<Link> {
+    pub(crate) fn open(dir: &Path, joined: &Joined) -> Result<Link> {
         let link = Link::new(&joined.server, &joined.name, Trust::Bundle(joined.authority.as_bytes().into()));
-        link.use_identity(&super::identity::read(dir)?);
+        link.use_identity(&identity_file::read(dir)?);
         link.servers()
             .extend(std::fs::read_to_string(dir.join(SERVERS)).unwrap_or_default().lines().map(str::to_owned));
         Ok(link)
     }
 
     /// `pem` has a certificate and its key.
-    pub(super) fn use_identity(&self, pem: &str) {
+    pub(crate) fn use_identity(&self, pem: &str) {
         self.certificate.store(Some(Arc::new(ClientIdentity { certificate: pem.into(), key: pem.into() })));
     }
 
@@ -75,19 +77,19 @@ impl Link {
     }
 
     /// `HOST:PORT` of the server that is asked at the moment.
-    pub(super) fn server(&self) -> String {
+    pub(crate) fn server(&self) -> String {
         self.servers()[0].clone()
     }
 
     /// Asks the next server from now on. Returns how many there are.
-    pub(super) fn switch(&self) -> usize {
+    pub(crate) fn switch(&self) -> usize {
         let mut servers = self.servers();
         servers.rotate_left(1);
         servers.len()
     }
 
     /// Takes the servers that the cluster has now, and keeps them for the next start.
-    pub(super) fn learn(&self, dir: &Path, mut others: Vec<String>) -> Result<()> {
+    pub(crate) fn learn(&self, dir: &Path, mut others: Vec<String>) -> Result<()> {
         let joined = self.joined.load().to_string();
         others.retain(|other| *other != joined);
         let mut servers = self.servers();
@@ -140,7 +142,7 @@ impl Link {
     }
 
     /// Sends the server what this process asks of its plane.
-    pub(super) fn forwarder(self: &Arc<Self>, runtime: &Handle) -> Forwarder {
+    pub(crate) fn forwarder(self: &Arc<Self>, runtime: &Handle) -> Forwarder {
         let (link, runtime) = (Arc::clone(self), runtime.clone());
         Box::new(move |request, answer| {
             let link = Arc::clone(&link);

@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use stead_apiserver::fairness::Refused;
 
-use super::family::{family, histogram};
 use crate::Server;
 use crate::fairness::Counts;
+use crate::metrics::{family, histogram};
 
 type Value = fn(&Counts) -> u64;
 
@@ -37,7 +37,7 @@ const FAMILIES: [(&str, &str, &str, Value); 3] = [
     ),
 ];
 
-pub(super) fn write(out: &mut String, server: &Server) {
+pub(crate) fn write(out: &mut String, server: &Server) {
     let all: Vec<(String, Arc<Counts>)> = server
         .fairness
         .counts()

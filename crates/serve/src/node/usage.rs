@@ -7,9 +7,9 @@ use stead_api::Status;
 use stead_host::usage::Usage;
 use stead_json::{Value, json};
 
-use super::{PREFIX, Remote, host};
 use crate::Server;
 use crate::node::kubelet_api::{PodUsage, usage_of_node, usage_of_pods};
+use crate::peers::{PREFIX, Remote, host};
 
 /// A machine that takes longer is left out.
 const WAIT: Duration = Duration::from_secs(2);

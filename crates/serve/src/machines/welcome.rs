@@ -1,0 +1,27 @@
+//! The server's end of `stead join --server`.
+
+use anyhow::Result;
+use stead_api::{Status, User};
+use stead_json::{Value, json};
+
+use crate::{Role, Server};
+
+/// The group of the bootstrap tokens that get the keys of etcd, and so of the cluster.
+pub const SERVERS_GROUP: &str = "system:bootstrappers:stead:servers";
+
+/// What a further server needs to reach etcd. It reads the rest there.
+pub(crate) fn welcome(server: &Server, user: &User, name: &str) -> Result<Value, Status> {
+    if !user.groups.iter().any(|group| group == SERVERS_GROUP) {
+        return Err(Status::new(
+            403,
+            "Forbidden",
+            "this token is for nodes; `stead token create --server` makes one for servers",
+        ));
+    }
+    let Role::OneOfSeveral { servers, own_etcd: Some(etcd) } = &server.role else {
+        return Err(Status::bad_request("servers can join only after `stead up --ha` on the first one"));
+    };
+    crate::machines::admission::check_name_is_free(&server.plane.head().store.snapshot, name)?;
+    let welcome = etcd.welcome(name, *servers.address().ip()).map_err(|error| Status::internal(error.to_string()))?;
+    Ok(json!(welcome))
+}
