@@ -85,9 +85,9 @@ impl Host {
         self.read_volumes()?.require_open(name_of(path))
     }
 
-    /// See [`VolumeStore::identity`].
+    /// See [`VolumeStore::identity`]. It takes no lock, because the checks of a refill call it under that lock.
     pub fn identity(&self, name: &str) -> io::Result<Option<Identity>> {
-        self.lock_volumes()?.identity(name)
+        self.read_volumes()?.identity(name)
     }
 
     /// See [`VolumeStore::hand_over`].
