@@ -10,7 +10,6 @@ use stead_etcd::options::parse_endpoints;
 use stead_json::json;
 use stead_serve::config::Config;
 use stead_serve::joined::{self, Invitation};
-use stead_serve::own_etcd;
 use stead_serve::servers::migrate;
 
 pub fn token(Token::Create { cluster, print_join_command, server, ttl }: &Token) -> Result<()> {
