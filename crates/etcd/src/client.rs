@@ -1,8 +1,9 @@
-//! A client for etcd's gRPC API, with the calls that Stead needs. The existing client crate would bring a second HTTP stack, and
-//! needs `protoc` for every build.
+//! A client for etcd's gRPC API, with the calls that Stead needs. The existing client crate would bring a second HTTP
+//! stack, and needs `protoc` for every build.
 //!
-//! All calls share one connection to one member. A call that fails or times out gives it up, which also ends the other calls and the watches, and the next call
-//! connects to the next member. etcd drops clients that ping it more often than every five seconds, so calls are the only sign of life.
+//! All calls share one connection to one member. A call that fails or times out gives it up, which also ends the other
+//! calls and the watches, and the next call connects to the next member. etcd drops clients that ping it more often
+//! than every five seconds, so calls are the only sign of life.
 
 pub mod administration;
 mod messages;
@@ -29,7 +30,8 @@ use tokio::task::JoinSet;
 use self::messages as wire;
 use crate::options::{self, EtcdOptions};
 
-/// Short enough to renew a lease at another member before it expires. It doubles with each failure in a row, up to eight times.
+/// Short enough to renew a lease at another member before it expires. It doubles with each failure in a row, up to
+/// eight times.
 const LEASE_WAIT: Duration = Duration::from_millis(600);
 /// Transactions can be large. If the member is gone, a renewal of the lease notices it sooner.
 const CALL_WAIT: Duration = Duration::from_secs(5);
@@ -135,8 +137,10 @@ impl Client {
         let member = self.member.load(Ordering::Relaxed);
         self.attempt.send_if_modified(|now| {
             let is_current = *now == attempt;
-            *now += usize::from(is_current);
-            self.member.fetch_add(usize::from(is_current), Ordering::Relaxed);
+            if is_current {
+                *now += 1;
+                self.member.fetch_add(1, Ordering::Relaxed);
+            }
             is_current
         });
         Err(Error::Unavailable(format!("etcd at {}: {why}", options::address(&self.endpoint(member)))))
@@ -198,9 +202,11 @@ impl Client {
     async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, Error> {
         // The files are read for each connection, because certificates are renewed.
         let connector = connector(&self.options.load()).map_err(|error| unavailable(format!("{error:#}")))?;
-        let (first, mut tries) = (self.member.load(Ordering::Relaxed), JoinSet::new());
+        let first = self.member.load(Ordering::Relaxed);
+        let mut tries = JoinSet::new();
         for nth in 0..self.options.load().endpoints.len() {
-            let (connector, endpoint) = (connector.clone(), self.endpoint(first + nth));
+            let connector = connector.clone();
+            let endpoint = self.endpoint(first + nth);
             tries.spawn(async move {
                 tokio::time::sleep(HEAD_START * nth as u32).await;
                 (nth, connector.connect(endpoint).await)
@@ -250,13 +256,14 @@ impl Watch {
                 response = self.answers.next() => response?,
                 () = given_up(&mut self.attempts, self.attempt) => return Err(unavailable("the member of a watch has failed")),
             };
-            match response {
-                _ if response.compact_revision > 0 => return Err(Error::Compacted),
-                _ if response.canceled => {
-                    return Err(Error::Refused(format!("etcd ends a watch: {}", response.cancel_reason)));
-                }
-                _ if response.events.is_empty() => {}
-                _ => return Ok(response.events.into_iter().filter_map(|event| event.kv).map(Into::into).collect()),
+            if response.compact_revision > 0 {
+                return Err(Error::Compacted);
+            }
+            if response.canceled {
+                return Err(Error::Refused(format!("etcd ends a watch: {}", response.cancel_reason)));
+            }
+            if !response.events.is_empty() {
+                return Ok(response.events.into_iter().filter_map(|event| event.kv).map(Into::into).collect());
             }
         }
     }
@@ -292,7 +299,8 @@ fn unavailable(why: impl std::fmt::Display) -> Error {
     Error::Unavailable(why.to_string())
 }
 
-/// The error in the headers or trailers of a response. etcd uses one code for several causes, so its own clients compare the text, too.
+/// The error in the headers or trailers of a response. etcd uses one code for several causes, so its own clients
+/// compare the text, too.
 fn status(headers: &HeaderMap) -> Option<Error> {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let code = text("grpc-status").filter(|code| *code != "0")?;

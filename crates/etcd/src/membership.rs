@@ -34,25 +34,28 @@ pub fn is_of(member: &EtcdMember, name: &str, address: Ipv4Addr) -> bool {
 pub fn next(now: &Situation) -> Step {
     let is_wanted = |member: &EtcdMember| now.servers.iter().any(|(name, address)| is_of(member, name, *address));
     let has_other_voter = |id: u64| now.members.iter().any(|other| other.id != id && !other.is_learner);
-    match now.members.iter().find(|member| is_of(member, now.name, now.address)) {
-        None if now.has_data => Step::Withdraw,
+    let own = now.members.iter().find(|member| is_of(member, now.name, now.address));
+    if own.is_none() && now.has_data {
+        return Step::Withdraw;
+    }
+    if let Some(own) = own {
         // A member that has forgotten its votes must not come back under its id.
-        Some(own) if (!is_wanted(own) || !now.has_data && !own.name.is_empty()) && has_other_voter(own.id) => {
-            Step::Remove(own.id)
+        let has_lost_data = !now.has_data && !own.name.is_empty();
+        if (has_lost_data || !is_wanted(own)) && has_other_voter(own.id) {
+            return Step::Remove(own.id);
         }
-        own => {
-            match (own, now.members.iter().find(|member| now.leads && !is_wanted(member) && has_other_voter(member.id)))
-            {
-                (_, Some(stale)) => Step::Remove(stale.id),
-                (None, _) if now.servers.contains_key(now.name) => Step::AddLearner,
-                (Some(own), _) if own.name.is_empty() => Step::Start,
-                (Some(own), _) if own.address() != Some(now.address) && !now.address.is_loopback() => {
-                    Step::Move(own.id)
-                }
-                (Some(own), _) if own.is_learner => Step::Promote(own.id),
-                _ => Step::Rest,
-            }
-        }
+    }
+    if now.leads
+        && let Some(stale) = now.members.iter().find(|member| !is_wanted(member) && has_other_voter(member.id))
+    {
+        return Step::Remove(stale.id);
+    }
+    match own {
+        None if now.servers.contains_key(now.name) => Step::AddLearner,
+        Some(own) if own.name.is_empty() => Step::Start,
+        Some(own) if own.address() != Some(now.address) && !now.address.is_loopback() => Step::Move(own.id),
+        Some(own) if own.is_learner => Step::Promote(own.id),
+        _ => Step::Rest,
     }
 }
 
@@ -70,7 +73,8 @@ pub fn refusal(staying: &[(&str, bool)]) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// The step of server b. Members are a name with `?` while unstarted and `+` while learning; their ids count from a.
+    /// The step of server b. Members are a name with `?` while unstarted and `+` while learning; their ids count from
+    /// a.
     fn step(members: &str, servers: &str, has_data: bool) -> Step {
         let address = |name: &str| Ipv4Addr::new(10, 0, 0, name.as_bytes()[0]);
         let member = |word: &str| EtcdMember {

@@ -1,4 +1,5 @@
-//! How a server reaches etcd: the flags `--etcd`, `--etcd-cafile`, `--etcd-certfile` and `--etcd-keyfile`, which `cluster.json` keeps.
+//! How a server reaches etcd: the flags `--etcd`, `--etcd-cafile`, `--etcd-certfile` and `--etcd-keyfile`, which
+//! `cluster.json` keeps.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,7 +28,8 @@ pub struct EtcdOptions {
 pub fn parse_endpoints(text: &str) -> Result<Vec<Uri>> {
     let parse = |word: &str| {
         let url: Uri = word.to_lowercase().parse().ok()?;
-        let (scheme, authority) = (url.scheme_str()?, url.authority()?);
+        let scheme = url.scheme_str()?;
+        let authority = url.authority()?;
         let is_plain = url.path() == "/" && url.query().is_none() && !authority.as_str().contains('@');
         let has_no_port = authority.as_str() == authority.host();
         let port = url
@@ -55,7 +57,8 @@ impl EtcdOptions {
     /// # Errors
     /// The result is incomplete, or has files that no endpoint would use.
     pub fn over(&self, kept: Option<&EtcdOptions>) -> Result<Option<EtcdOptions>> {
-        let (given, kept) = (self.clone(), kept.cloned().unwrap_or_default());
+        let given = self.clone();
+        let kept = kept.cloned().unwrap_or_default();
         let merged = EtcdOptions {
             endpoints: if given.endpoints.is_empty() { kept.endpoints } else { given.endpoints },
             ca_file: given.ca_file.or(kept.ca_file),

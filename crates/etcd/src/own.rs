@@ -1,7 +1,8 @@
 //! The etcd that Stead runs itself (`stead up --ha`): one member beside each server.
 //!
-//! A server needs no member of its own to work. It starts on the members of the others, and only then adds its own as a learner
-//! (`keeper.rs`). So a start that fails never changes the quorum, and joining, coming back and replacing lost data are the same steps.
+//! A server needs no member of its own to work. It starts on the members of the others, and only then adds its own as a
+//! learner (`keeper.rs`). So a start that fails never changes the quorum, and joining, coming back and replacing lost
+//! data are the same steps.
 
 mod keeper;
 pub mod maintenance;
@@ -34,7 +35,8 @@ use crate::{Client, EtcdMember, EtcdOptions};
 pub const CLIENT_PORT: u16 = 12379;
 pub const PEER_PORT: u16 = 12380;
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
-/// In the data directory: the member's, and the one that [`retire`] has set aside. They are Stead's only if they have a record.
+/// In the data directory: the member's, and the one that [`retire`] has set aside. They are Stead's only if they have a
+/// record.
 const DIRECTORIES: [&str; 2] = ["etcd", "etcd.old"];
 const RECORD: &str = "member.json";
 /// Certificate and key in one file, so that etcd never reads half of a renewal.
@@ -43,7 +45,7 @@ const AUTHORITY: &str = "pki/etcd";
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Record {
-    /// That of the server's node.
+    /// The name of the server's node.
     name: String,
     /// The other members, as last known.
     peers: Vec<Ipv4Addr>,
@@ -208,7 +210,8 @@ impl OwnEtcd {
         answers
     }
 
-    /// Issues a certificate if the last one is due or lacks an address. etcd also compares it with the source of a peer's connection.
+    /// Issues a certificate if the last one is due or lacks an address. etcd also compares it with the source of a
+    /// peer's connection.
     pub fn certify(&self, own: Option<Ipv4Addr>) -> Result<()> {
         let sources = self
             .addresses()
@@ -216,8 +219,8 @@ impl OwnEtcd {
             .filter_map(|peer| stead_io::addresses::source_towards((peer, PEER_PORT).into()));
         let addresses: BTreeSet<IpAddr> =
             sources.chain(own.map(Into::into)).chain(stead_io::addresses::host_addresses()).collect();
-        let (heading, known) =
-            (format!("for {addresses:?}\n"), fs::read_to_string(self.path(IDENTITY)).unwrap_or_default());
+        let heading = format!("for {addresses:?}\n");
+        let known = fs::read_to_string(self.path(IDENTITY)).unwrap_or_default();
         if known
             .strip_prefix(&heading)
             .and_then(|pem| Validity::of_pem(pem.as_bytes()))

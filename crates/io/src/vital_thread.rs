@@ -1,7 +1,7 @@
 //! Starts the threads that the server cannot work without.
 //!
-//! If one of them panics, the process exits. Otherwise it would look healthy while it refuses writes or starts no pods. Its containers keep
-//! running, the init system restarts it, and another server can take the lead.
+//! If one of them panics, the process exits. Otherwise it would look healthy while it refuses writes or starts no pods.
+//! Its containers keep running, the init system restarts it, and another server can take the lead.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread::{Builder, JoinHandle};

@@ -70,14 +70,23 @@ fn unit(pem: &str) -> Option<String> {
     crate::client_trust::unit_of(&x509_parser::pem::parse_x509_pem(pem.as_bytes()).ok()?.1.contents)
 }
 
-/// A new CA: its key, its certificate, and its certificate as signed by the old one. It has another name, by which clients find the chain.
-pub fn successor(old_key: &str, old: &str, now: Timestamp) -> Result<[String; 3]> {
+/// A new CA, all in PEM.
+pub struct Successor {
+    pub key: String,
+    pub certificate: String,
+    /// Its certificate as signed by the old CA.
+    pub bridge: String,
+}
+
+/// Makes the next CA. It has another name, by which clients find the chain.
+pub fn successor(old_key: &str, old: &str, now: Timestamp) -> Result<Successor> {
     anyhow::ensure!(is_ours(old), "you have provided the CA in pki/, so only you can replace it");
-    let (key, unit) = (KeyPair::generate()?, format!("{:016x}", stead_io::random::number()?));
+    let key = KeyPair::generate()?;
+    let unit = format!("{:016x}", stead_io::random::number()?);
     let mut bridge = parameters(Some(&unit), now)?;
     bridge.use_authority_key_identifier_extension = true;
     let bridge = bridge.signed_by(&key, &rcgen::Issuer::from_ca_cert_pem(old, KeyPair::from_pem(old_key)?)?)?;
-    Ok([key.serialize_pem(), certificate(&key, Some(&unit), now)?, bridge.pem()])
+    Ok(Successor { key: key.serialize_pem(), certificate: certificate(&key, Some(&unit), now)?, bridge: bridge.pem() })
 }
 
 fn certificate(key: &KeyPair, unit: Option<&str>, now: Timestamp) -> Result<String> {
@@ -91,7 +100,9 @@ fn certificate(key: &KeyPair, unit: Option<&str>, now: Timestamp) -> Result<Stri
 fn parameters(unit: Option<&str>, now: Timestamp) -> Result<CertificateParams> {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, NAME);
-    unit.into_iter().for_each(|unit| params.distinguished_name.push(DnType::OrganizationalUnitName, unit));
+    if let Some(unit) = unit {
+        params.distinguished_name.push(DnType::OrganizationalUnitName, unit);
+    }
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
     // Otherwise the serial number would follow from the key, and two certificates of one issuer must have different
@@ -119,7 +130,8 @@ mod tests {
     fn a_renewed_authority_is_known_beside_the_old_one() {
         let dir = std::env::temp_dir().join(format!("stead-authority-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
-        let (path, key) = (dir.join("ca.crt"), KeyPair::generate().unwrap());
+        let path = dir.join("ca.crt");
+        let key = KeyPair::generate().unwrap();
         let at = |text: &str| certificates(&path, &key, text.parse().unwrap()).unwrap();
         let first = at("2026-01-01T00:00:00Z");
         assert_eq!(at("2031-01-01T00:00:00Z"), first);
@@ -139,7 +151,8 @@ mod tests {
     fn an_authority_that_somebody_brought_stays_as_it_is() {
         let dir = std::env::temp_dir().join(format!("stead-foreign-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
-        let (path, key) = (dir.join("ca.crt"), KeyPair::generate().unwrap());
+        let path = dir.join("ca.crt");
+        let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "The company");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

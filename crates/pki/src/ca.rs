@@ -262,7 +262,7 @@ mod tests {
     use super::*;
     use crate::Pki;
 
-    const REQUEST: &str = include_str!("../../../kinds/src/certificatesigningrequest/certificate_request/node.csr");
+    const REQUEST: &str = include_str!("../../kinds/src/certificatesigningrequest/certificate_request/node.csr");
 
     fn order(request: &str) -> CertificateOrder {
         CertificateOrder {

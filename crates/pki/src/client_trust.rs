@@ -30,10 +30,8 @@ pub fn verifier(authorities: &str) -> Result<Arc<dyn ClientCertVerifier>> {
 
 fn is_signed_by(authorities: &str, chain: &[CertificateDer]) -> bool {
     let now = rustls::pki_types::UnixTime::now();
-    chain
-        .split_first()
-        .zip(verifier(authorities).ok())
-        .is_some_and(|((own, rest), verifier)| verifier.verify_client_cert(own, rest, now).is_ok())
+    let Some((own, rest)) = chain.split_first() else { return false };
+    verifier(authorities).is_ok_and(|verifier| verifier.verify_client_cert(own, rest, now).is_ok())
 }
 
 impl ClientTrust {

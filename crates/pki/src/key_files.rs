@@ -21,7 +21,8 @@ pub struct KeyState {
     pub epoch: u64,
     /// The organizational unit of the administrator's certificates that are not revoked.
     pub administrator: String,
-    /// The CA's certificate as signed by the one before, and so on. With these a client that has an earlier CA still trusts the server.
+    /// The CA's certificate as signed by the one before, and so on. With these a client that has an earlier CA still
+    /// trusts the server.
     pub bridges: Vec<String>,
     /// The earlier CAs, by which the cluster is found in kubeconfigs.
     pub former: String,
@@ -40,10 +41,13 @@ impl KeyState {
 }
 
 fn read_if_there(path: &Path) -> Result<Option<String>> {
-    path.exists().then(|| fs::read_to_string(path)).transpose().with_context(|| format!("read {}", path.display()))
+    if !path.exists() {
+        return Ok(None);
+    }
+    fs::read_to_string(path).map(Some).with_context(|| format!("read {}", path.display()))
 }
 
-/// Their texts by name.
+/// Returns the text of each file by its name.
 pub fn read(pki: &Path) -> Result<Value> {
     let names = REQUIRED.into_iter().chain(pki.join(STATE).exists().then_some(STATE));
     names

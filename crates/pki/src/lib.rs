@@ -66,7 +66,8 @@ pub struct Identity {
 impl Signing {
     fn open(dir: &Path, now: Timestamp) -> Result<Signing> {
         crate::key_files::finish_writing(dir)?;
-        let (key, state) = (key_file(&dir.join("ca.key"))?, KeyState::read(dir)?);
+        let key = key_file(&dir.join("ca.key"))?;
+        let state = KeyState::read(dir)?;
         let path = dir.join("ca.crt");
         let ca_pem = authority::certificates(&path, &key, now)?;
         let understand = || format!("understand {}", path.display());
@@ -159,7 +160,8 @@ impl Pki {
     pub fn client(&self, name: &str, groups: &[&str], now: Timestamp) -> Result<Identity> {
         let mut params = leaf_params(ExtendedKeyUsagePurpose::ClientAuth, now);
         params.distinguished_name.push(DnType::CommonName, name);
-        if let Some(mark) = Some(self.state().administrator).filter(|mark| name == ADMINISTRATOR && !mark.is_empty()) {
+        let mark = self.state().administrator;
+        if name == ADMINISTRATOR && !mark.is_empty() {
             params.distinguished_name.push(DnType::OrganizationalUnitName, mark);
         }
         for group in groups {
@@ -284,7 +286,8 @@ mod tests {
     #[test]
     fn nobody_is_cut_off_by_a_renewed_authority() {
         let dir = std::env::temp_dir().join(format!("stead-renewed-{}", std::process::id()));
-        let (made, later) = (at("2026-01-01T00:00:00Z"), at("2034-01-01T00:00:00Z"));
+        let made = at("2026-01-01T00:00:00Z");
+        let later = at("2034-01-01T00:00:00Z");
         let pki = Pki::open_at(&dir, made).unwrap();
         let clone = pki.clone();
         let old = pki.ca_pem();

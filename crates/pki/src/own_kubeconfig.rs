@@ -62,7 +62,8 @@ mod tests {
         let at = |text: &str| text.parse().unwrap();
         let pki = Pki::open_at(&dir.join("pki"), at("2026-01-01T00:00:00Z")).unwrap();
         let keep = |url: &str, now: &str| keep(&dir, &pki, url, at(now)).unwrap();
-        let (here, there) = ("https://127.0.0.1:6443", "https://127.0.0.1:7443");
+        let here = "https://127.0.0.1:6443";
+        let there = "https://127.0.0.1:7443";
         assert!(keep(here, "2026-01-01T00:00:00Z"));
         assert!(!keep(here, "2026-07-01T00:00:00Z"));
         assert!(keep(there, "2026-07-01T00:00:00Z"), "another port");

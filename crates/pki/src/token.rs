@@ -86,7 +86,8 @@ impl Signer {
     /// The public key as a JSON Web Key Set, for `/openid/v1/jwks`.
     pub fn key_set(&self) -> Value {
         let point = self.key.public_key().as_ref();
-        let (x, y) = (&point[1..33], &point[33..65]);
+        let x = &point[1..33];
+        let y = &point[33..65];
         json!({"keys": [{"kty": "EC", "crv": "P-256", "alg": "ES256", "use": "sig", "kid": self.key_id,
             "x": BASE64.encode(x), "y": BASE64.encode(y)}]})
     }

@@ -100,7 +100,8 @@ fn switched(answer: &mut Response<Incoming>, client_side: Option<OnUpgrade>) -> 
     if let Some(client_side) = client_side {
         task::spawn(async move {
             let (Ok(client), Ok(peer)) = tokio::join!(client_side, peer_side) else { return };
-            let (mut client, mut peer) = (TokioIo::new(client), TokioIo::new(peer));
+            let mut client = TokioIo::new(client);
+            let mut peer = TokioIo::new(peer);
             let _ = tokio::io::copy_bidirectional(&mut client, &mut peer).await;
         });
     }

@@ -84,8 +84,9 @@ pub(crate) fn start(options: &Options) -> Result<Running> {
     // For the kubelet's endpoints at the node's own address. Set after binding, so that a port in use is still refused.
     rustix::net::sockopt::set_socket_reuseport(&listener, true)?;
     let joined = config.joined.as_ref().context("this machine has not joined")?;
-    let (pki, link, runtime) =
-        (Pki::open(&dir.join("pki"))?, Arc::new(Link::open(dir, joined)?), crate::process::new_runtime()?);
+    let pki = Pki::open(&dir.join("pki"))?;
+    let link = Arc::new(Link::open(dir, joined)?);
+    let runtime = crate::process::new_runtime()?;
     let empty = Head {
         store: Default::default(),
         registry: stead_kinds::Registry::with([]).into(),
@@ -109,7 +110,8 @@ pub(crate) fn start(options: &Options) -> Result<Running> {
     plane.set_following(true);
     plane.forward_through(link.forwarder(runtime.handle()));
 
-    let (guard, (teller, news)) = (runtime.enter(), mpsc::channel(1));
+    let guard = runtime.enter();
+    let (teller, news) = mpsc::channel(1);
     listener.set_nonblocking(true)?;
     let kubelet_certificate = Arc::new(port::Port::open(&pki, &joined.authority)?);
     let port = Arc::new(port::Port::open(&pki, &joined.caller_authority)?);

@@ -2,6 +2,7 @@
 //!
 //! Start at `run` (run.rs). `plane_thread.rs` is the control plane's thread, `node/agent_thread.rs` the node agents', `http.rs` the
 //! HTTP server, and `http/streams.rs` connects clients with containers.
+//! `cargo xtask tidy` checks the order of the modules.
 
 pub mod admin;
 pub mod api_client;

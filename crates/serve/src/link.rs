@@ -143,7 +143,8 @@ impl Link {
 
     /// Sends the server what this process asks of its plane.
     pub(crate) fn forwarder(self: &Arc<Self>, runtime: &Handle) -> Forwarder {
-        let (link, runtime) = (Arc::clone(self), runtime.clone());
+        let link = Arc::clone(self);
+        let runtime = runtime.clone();
         Box::new(move |request, answer| {
             let link = Arc::clone(&link);
             task::spawn_on(&runtime, async move {

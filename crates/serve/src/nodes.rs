@@ -87,7 +87,8 @@ impl Nodes {
             // Without nodes, the control plane needs nothing of the machine, so errors are only logged.
             match open_network(config, ranges(config, &retired)) {
                 Ok(network) => {
-                    let (network, images) = (Arc::new(network), Arc::new(image_store(data_dir)?));
+                    let network = Arc::new(network);
+                    let images = Arc::new(image_store(data_dir)?);
                     let place = NodeParts { server, config, data_dir, network: &network, images: &images, runtime };
                     nodes.retire(&retired, &place, ends);
                     nodes.network = Some(network);
@@ -196,7 +197,8 @@ fn start_node(n: u32, place: &NodeParts, ends: Option<Containers>) -> Result<Nod
     };
     let settings = place.config.node_settings(file)?;
     let news = Arc::new(Mailbox::<News>::default());
-    let (unasked, streams) = (Arc::clone(&news), Arc::downgrade(place.server));
+    let unasked = Arc::clone(&news);
+    let streams = Arc::downgrade(place.server);
     let host = Host::open(place.host_config(&name), move |observation| {
         if let (Observation::Exited(container), Some(server)) = (&observation, streams.upgrade()) {
             server.ends.ended(&container.container);
@@ -234,8 +236,10 @@ fn start_node(n: u32, place: &NodeParts, ends: Option<Containers>) -> Result<Nod
     }
     news.tell(|news| news.inputs.push(Input::World(world)));
     let activity = Arc::<Activity>::default();
-    let (performer, counter) = (Arc::clone(&host), Arc::clone(&activity));
-    let (server, runtime) = (Arc::downgrade(place.server), place.runtime.clone());
+    let performer = Arc::clone(&host);
+    let counter = Arc::clone(&activity);
+    let server = Arc::downgrade(place.server);
+    let runtime = place.runtime.clone();
     let machine = Arc::new(move |action| {
         counter.count(action, |action| crate::machines::transfer::perform(&server, &runtime, &performer, action))
     });

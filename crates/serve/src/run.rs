@@ -166,7 +166,8 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
             (servers.plane(), Role::OneOfSeveral { servers: Arc::clone(servers), own_etcd })
         }
     };
-    let (url, pki) = (format!("https://127.0.0.1:{}", config.api_port), parts.keys.pki);
+    let url = format!("https://127.0.0.1:{}", config.api_port);
+    let pki = parts.keys.pki;
     let (server, down) = new_server(role, plane, &pki, parts.front_proxy, &url, started, audit);
     let _ = server.admin.data_dir.set(dir.clone());
     crate::remote_effects::start(&server, runtime.handle());
@@ -253,7 +254,8 @@ impl Running {
             if containers == Containers::Keep { "without" } else { "with" }
         );
         self.runtime.block_on(self.server.site.hand_over(containers));
-        let (stopped, own_etcd) = (self.nodes.stop(containers), self.server.role.own_etcd());
+        let stopped = self.nodes.stop(containers);
+        let own_etcd = self.server.role.own_etcd();
         if let Some(own) = own_etcd {
             self.runtime.block_on(crate::own_etcd::keeper::prepare_stop(own, &self.server));
         }

@@ -93,7 +93,8 @@ impl Server {
     pub(crate) async fn annotate_namespace(&self, name: &str, annotations: Value) -> Result<()> {
         let resource =
             Resource { version: "v1".into(), plural: "namespaces".into(), name: name.into(), ..Resource::default() };
-        let (patch, begun) = (json!({"metadata": {"annotations": annotations}}), Instant::now());
+        let patch = json!({"metadata": {"annotations": annotations}});
+        let begun = Instant::now();
         loop {
             let mut outcome = self.write(Verb::Patch(PatchType::Merge), resource.clone(), patch.clone()).await;
             if outcome.is_ok() {

@@ -73,7 +73,8 @@ impl SiteFlags {
     /// Stores the given flags for the whole cluster. Returns those that are in force.
     pub(crate) async fn apply(&self, server: &Server, config: &Config, pki: &Pki) -> Result<SiteFlags> {
         let known = Site::of(&server.plane.head().store.snapshot);
-        let (address, range) = (self.address.unwrap_or(known.address), self.range.unwrap_or(known.range));
+        let address = self.address.unwrap_or(known.address);
+        let range = self.range.unwrap_or(known.range);
         if (address, range) != (known.address, known.range) {
             self.check(&known, config).await?;
             server

@@ -73,7 +73,8 @@ impl EtcdMember {
 }
 
 impl Client {
-    /// Fails without a quorum. Before 3.5 etcd lists what the asked member has applied, so a linearizable read goes first.
+    /// Fails without a quorum. Before 3.5 etcd lists what the asked member has applied, so a linearizable read goes
+    /// first.
     pub async fn members(&self) -> Result<Vec<EtcdMember>> {
         self.txn(Txn::always(vec![Op::get(keys::HEAD)])).await?;
         Ok(self.call::<MemberList>("Cluster/MemberList", &(), CALL_WAIT).await?.members)
@@ -117,7 +118,8 @@ impl Client {
     pub async fn snapshot(&self, file: &mut tokio::fs::File) -> Result<()> {
         let attempt = *self.attempt.borrow();
         let mut parts = self.guarded(attempt, CALL_WAIT, self.open(attempt, "Maintenance/Snapshot", &())).await?;
-        let (mut digest, mut is_complete) = (ring::digest::Context::new(&ring::digest::SHA256), false);
+        let mut digest = ring::digest::Context::new(&ring::digest::SHA256);
+        let mut is_complete = false;
         loop {
             let part: SnapshotPart = self.guarded(attempt, CALL_WAIT, parts.next()).await?;
             tokio::io::AsyncWriteExt::write_all(file, &part.blob).await?;

@@ -11,7 +11,8 @@ const TARGET_MOD: i32 = 2;
 const TARGET_VALUE: i32 = 3;
 const FILTER_NO_DELETE: i32 = 1;
 
-/// Any request whose first field is all that matters: the TTL of a new lease, the ID of a lease, the revision of a compaction.
+/// Any request whose first field is all that matters: the TTL of a new lease, the ID of a lease, the revision of a
+/// compaction.
 #[derive(Message)]
 pub struct Number {
     #[prost(int64, tag = "1")]

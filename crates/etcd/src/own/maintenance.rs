@@ -13,7 +13,7 @@ use stead_io::clock;
 use super::OwnEtcd;
 use crate::client::administration::MemberStatus;
 
-const LOOK_EVERY: Duration = Duration::from_secs(20);
+const POLL_EVERY: Duration = Duration::from_secs(20);
 const SNAPSHOT_EVERY: Duration = Duration::from_secs(6 * 3600);
 const SNAPSHOTS_KEPT: usize = 5;
 /// etcd reuses free pages, so only a file that is mostly empty is worth the pause.
@@ -21,12 +21,12 @@ const FREE_BYTES_MIN: i64 = 128 << 20;
 
 pub async fn run(etcd: Arc<OwnEtcd>) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_EVERY).await;
         let members = etcd.status.borrow().members.clone();
         let Some(place) = members.iter().position(|member| member.is_own && member.votes()) else {
             continue;
         };
-        // A member answers nothing meanwhile, so each has its minutes.
+        // A member answers nothing while it defragments, so the members take turns by the minute.
         let is_turn = members.iter().all(|member| member.votes())
             && clock::now().as_second() as usize / 60 % members.len() == place;
         let defragmented = if is_turn { etcd.defragment().await.context("defragment") } else { Ok(()) };
@@ -39,7 +39,7 @@ pub async fn run(etcd: Arc<OwnEtcd>) {
 }
 
 impl OwnEtcd {
-    /// The oldest first.
+    /// Lists the snapshots, the oldest first.
     fn snapshots(&self) -> Vec<PathBuf> {
         let files = fs::read_dir(self.path("snapshots")).into_iter().flatten().flatten();
         let own = files.filter(|file| {
@@ -49,7 +49,8 @@ impl OwnEtcd {
     }
 
     async fn take_snapshot(&self) -> Result<()> {
-        let (known, partial) = (self.snapshots(), self.path("snapshot.partial"));
+        let known = self.snapshots();
+        let partial = self.path("snapshot.partial");
         if known
             .iter()
             .filter_map(|path| path.metadata().ok()?.modified().ok()?.elapsed().ok())
@@ -61,7 +62,10 @@ impl OwnEtcd {
         stead_host::room::Room::of(&self.data_dir)?.take(client.member_status().await?.file_bytes.unsigned_abs())?;
         let mut file =
             tokio::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial).await?;
-        client.snapshot(&mut file).await.inspect_err(|_| drop(fs::remove_file(&partial)))?;
+        if let Err(error) = client.snapshot(&mut file).await {
+            let _ = fs::remove_file(&partial);
+            return Err(error);
+        }
         stead_io::files::make_dirs(&self.path("snapshots"), 0o700)?;
         stead_io::files::rename(
             &partial,

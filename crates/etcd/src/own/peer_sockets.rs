@@ -1,8 +1,9 @@
 //! Lets the kernel end the member's connections to peers that are lost.
 //!
-//! etcd writes to a lost peer until the socket's buffer is full, and then blocks for up to ten seconds. If the peer is removed in that
-//! time, etcd waits for the write while it holds the lock of all peers (`RemovePeer` in `rafthttp`), and the cluster loses its leader. No
-//! flag of etcd shortens that wait, so the server sets `TCP_USER_TIMEOUT` on the sockets of its child.
+//! etcd writes to a lost peer until the socket's buffer is full, and then blocks for up to ten seconds. If the peer is
+//! removed in that time, etcd waits for the write while it holds the lock of all peers (`RemovePeer` in `rafthttp`),
+//! and the cluster loses its leader. No flag of etcd shortens that wait, so the server sets `TCP_USER_TIMEOUT` on the
+//! sockets of its child.
 
 use std::net::SocketAddr;
 use std::os::fd::RawFd;
@@ -15,10 +16,12 @@ use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open}
 
 use super::PEER_PORT;
 
-/// etcd's election timeout. It has passed before a silent member is removed, because the keeper waits longer for that member's answer.
+/// etcd's election timeout. It has passed before a silent member is removed, because the keeper waits longer for that
+/// member's answer.
 const UNACKNOWLEDGED_MILLISECONDS_MAX: u32 = 1000;
 
-/// Sets the timeout on the listener for peers, from which new connections inherit it, and on the connections that etcd has accepted.
+/// Sets the timeout on the listener for peers, from which new connections inherit it, and on the connections that etcd
+/// has accepted.
 pub(super) fn set_timeouts(etcd: &Child) -> io::Result<()> {
     let process = pidfd_open(Pid::from_child(etcd), PidfdFlags::empty())?;
     for number in fs::read_dir(format!("/proc/{}/fd", etcd.id()))?.flatten().filter_map(|entry| socket_number(&entry)) {

@@ -16,7 +16,7 @@ use super::{AUTHORITY, CLIENT_PORT, IDENTITY, OwnEtcd, peer_sockets, peer_url, p
 
 /// `stead tethered PARENT PROGRAM ARGUMENTS`
 pub const COMMAND: &str = "tethered";
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_EVERY: Duration = Duration::from_secs(1);
 const LOG_BYTES_MAX: u64 = 16 << 20;
 /// The largest that etcd recommends.
 const QUOTA_BYTES: u64 = 8 << 30;
@@ -40,7 +40,9 @@ pub(super) struct Process {
 impl Drop for Process {
     fn drop(&mut self) {
         let _ = self.stop.send(());
-        self.thread.take().map(JoinHandle::join);
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
     }
 }
 
@@ -86,10 +88,13 @@ impl OwnEtcd {
         }
         let log = fs::File::options().create(true).append(true).open(self.log())?;
         command.args(flags).stdout(log.try_clone()?).stderr(log.try_clone()?);
-        let ((stop, is_stopping), wal) = (channel(), self.path("data/member/wal"));
+        let (stop, is_stopping) = channel();
+        let wal = self.path("data/member/wal");
         let thread = stead_io::vital_thread::spawn("etcd", move || {
-            let (mut child, mut had_data, mut has_warned) = (command.spawn(), wal.exists(), false);
-            while is_stopping.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
+            let mut child = command.spawn();
+            let mut had_data = wal.exists();
+            let mut has_warned = false;
+            while is_stopping.recv_timeout(POLL_EVERY) == Err(RecvTimeoutError::Timeout) {
                 had_data |= wal.exists();
                 // A member that has lost its data would found an empty cluster.
                 if !child.as_mut().is_ok_and(|child| matches!(child.try_wait(), Ok(None))) && had_data == wal.exists() {

@@ -1,4 +1,5 @@
-//! Finds etcd's programs: the installed ones if their release fits, else those of the official image, which are linked statically.
+//! Finds etcd's programs: the installed ones if their release fits, else those of the official image, which are linked
+//! statically.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -27,10 +28,10 @@ fn fits(found: &str, known: Option<&str>) -> bool {
 /// The variables `ETCD_*` of the machine are meant for another etcd. Release 3.4 runs on arm64 only when it is told to.
 pub fn command(program: &Path) -> Command {
     let mut command = Command::new(program);
-    command
-        .env_clear()
-        .envs(cfg!(target_arch = "aarch64").then_some(("ETCD_UNSUPPORTED_ARCH", "arm64")))
-        .stdin(std::process::Stdio::null());
+    command.env_clear().stdin(std::process::Stdio::null());
+    if cfg!(target_arch = "aarch64") {
+        command.env("ETCD_UNSUPPORTED_ARCH", "arm64");
+    }
     command
 }
 
@@ -58,16 +59,15 @@ impl OwnEtcd {
         let server = self.program()?;
         let name =
             if self.record().version.as_deref().and_then(minor) == Some(MINOR_MIN) { "etcdctl" } else { "etcdutl" };
-        Some(server.with_file_name(name))
-            .filter(|beside| beside.exists())
-            .map_or_else(|| self.take_from_image(name), Ok)
+        let beside = server.with_file_name(name);
+        if beside.exists() { Ok(beside) } else { self.take_from_image(name) }
     }
 
-    /// A copy, because unused images are removed when the disk fills.
+    /// Copies the program, because unused images are removed when the disk fills.
     fn take_from_image(&self, name: &str) -> Result<PathBuf> {
         let version = self.record().version.unwrap_or(VERSION_OF_NEW_CLUSTERS.into());
-        let (image, store) =
-            (format!("{IMAGE}:v{version}"), stead_host::ImageStore::open(&self.data_dir.join("images"))?);
+        let image = format!("{IMAGE}:v{version}");
+        let store = stead_host::ImageStore::open(&self.data_dir.join("images"))?;
         let pull = || stead_host::pull_image(&store, &image, None, &self.registries, &|_, _| {});
         let found = store.find(&image)?.map_or_else(pull, Ok).with_context(|| format!("no fitting {name} is installed (Debian's packages: etcd-server, etcd-client), and its image cannot be pulled"))?;
         let mut places =
@@ -75,7 +75,8 @@ impl OwnEtcd {
         let source = places
             .find(|path| path.is_file() && !path.is_symlink())
             .with_context(|| format!("{image} has no {name}"))?;
-        let (fresh, path) = (self.path("program.new"), self.path(name));
+        let fresh = self.path("program.new");
+        let path = self.path(name);
         fs::copy(source, &fresh)
             .and_then(|_| fs::File::open(&fresh)?.sync_all())
             .with_context(|| format!("write {}", fresh.display()))?;

@@ -98,7 +98,8 @@ impl OwnEtcd {
     /// Makes this member the only one, with its own data or that of a snapshot. It blocks while it restores.
     pub async fn recover(&self, snapshot: Option<&Path>) -> Result<()> {
         if let Some(snapshot) = snapshot {
-            let (restored, mut command) = (self.path("restored"), program::command(&self.restorer()?));
+            let restored = self.path("restored");
+            let mut command = program::command(&self.restorer()?);
             let _ = fs::remove_dir_all(&restored);
             command
                 .args(["snapshot", "restore"])

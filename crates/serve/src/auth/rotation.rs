@@ -26,7 +26,8 @@ const BRIDGES_MAX: usize = 5;
 static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 pub async fn revoke(server: &Server) -> Result<Value> {
-    let (_turn, mark) = (ONE_AT_A_TIME.lock().await, format!("{:016x}", stead_io::random::number()?));
+    let _turn = ONE_AT_A_TIME.lock().await;
+    let mark = format!("{:016x}", stead_io::random::number()?);
     change(server, |_, state| {
         state.administrator = mark;
         Ok(())
@@ -41,9 +42,10 @@ pub async fn rotate(server: &Server, is_forced: bool) -> Result<Value> {
     let files = change(server, |files, state| {
         if state.retiring.is_empty() {
             let [old_key, old] = ["ca.key", "ca.crt"].map(|name| files[name].as_str().unwrap_or_default().to_owned());
-            let [key, certificate, bridge] = stead_pki::authority::successor(&old_key, &old, clock::now())?;
-            (files["ca.key"], files["ca.crt"]) = (json!(key), json!(certificate));
-            state.bridges.insert(0, bridge);
+            let next = stead_pki::authority::successor(&old_key, &old, clock::now())?;
+            files["ca.key"] = json!(next.key);
+            files["ca.crt"] = json!(next.certificate);
+            state.bridges.insert(0, next.bridge);
             state.bridges.truncate(BRIDGES_MAX);
             state.former += &old;
             state.retiring = old;

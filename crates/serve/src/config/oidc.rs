@@ -221,7 +221,8 @@ impl Configuration {
 
 impl Authenticator {
     fn check(&self) -> Result<()> {
-        let (issuer, Mappings { username, groups, uid, extra }) = (&self.issuer, &self.claim_mappings);
+        let issuer = &self.issuer;
+        let Mappings { username, groups, uid, extra } = &self.claim_mappings;
         for url in issuer.discovery_url.iter().chain([&issuer.url]) {
             ensure!(
                 url.starts_with("https://") && url.parse::<http::Uri>().is_ok(),

@@ -115,7 +115,8 @@ async fn create(server: &Server, name: &str, flags: &LocalFlags) -> Result<(), S
 
 /// A deleted Node takes its machine out of the cluster: its part of the pod range may go to another.
 fn stop_when_deleted(server: &Server, node: Key) {
-    let (down, connections) = (server.admin.down.clone(), Arc::clone(&server.admin.connections));
+    let down = server.admin.down.clone();
+    let connections = Arc::clone(&server.admin.connections);
     server.plane.listen(Box::new(move |head, keys| {
         if keys.contains(&node) && head.store.snapshot.get(&node).is_none() {
             tracing::warn!("the cluster no longer has this node, so this server stops; `stead up` brings it back");

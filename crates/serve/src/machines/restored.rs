@@ -21,7 +21,8 @@ const NAMES_SHOWN_MAX: usize = 5;
 
 /// Has to end before any node gets objects from this server. `is_imported`: they come from a backup.
 pub async fn begin_roll_call(server: &Server, dir: &Path, is_imported: bool) -> Result<()> {
-    let (snapshot, mark) = (server.plane.head().store.snapshot.clone(), dir.join(MARK));
+    let snapshot = server.plane.head().store.snapshot.clone();
+    let mark = dir.join(MARK);
     let lacks_machines = fs::read_to_string(&mark)
         .is_ok_and(|known| is_imported || known.parse().is_ok_and(|at: u64| at > snapshot.revision()));
     if lacks_machines || snapshot.list("nodes", "").any(|node| has_joined(node)) {
@@ -41,7 +42,8 @@ pub async fn begin_roll_call(server: &Server, dir: &Path, is_imported: bool) -> 
             fs::remove_file(&mark)?;
         }
     }
-    let (known, runtime) = (Mutex::new(BTreeSet::new()), tokio::runtime::Handle::current());
+    let known = Mutex::new(BTreeSet::new());
+    let runtime = tokio::runtime::Handle::current();
     server.plane.listen(Box::new(move |head, keys| {
         let nodes = keys.iter().filter(|key| key.kind == "nodes").filter_map(|key| head.store.snapshot.get(key));
         for node in nodes.filter(|node| {
@@ -51,7 +53,8 @@ pub async fn begin_roll_call(server: &Server, dir: &Path, is_imported: bool) -> 
                     .unwrap_or_else(PoisonError::into_inner)
                     .insert((node.meta.uid.clone(), crate::peers::remote::endpoint(node)))
         }) {
-            let (mark, revision) = (mark.clone(), node.revision().to_string());
+            let mark = mark.clone();
+            let revision = node.revision().to_string();
             runtime.spawn_blocking(move || stead_io::files::write_private(&mark, revision.as_bytes()));
         }
     }));

@@ -19,6 +19,7 @@ pub fn check_quorum_is_lost(dir: &Path) -> Result<()> {
 
 /// Makes the member of a stopped server the only one, with its own data or that of a snapshot. If it is interrupted, it can be run again.
 pub fn recover(dir: &Path, snapshot: Option<&Path>) -> Result<()> {
-    let (_lock, etcd) = (crate::process::take_lock(dir)?, open_own_etcd(dir)?);
+    let _lock = crate::process::take_lock(dir)?;
+    let etcd = open_own_etcd(dir)?;
     crate::process::new_runtime()?.block_on(etcd.recover(snapshot))
 }

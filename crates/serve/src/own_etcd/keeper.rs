@@ -74,7 +74,8 @@ pub(crate) async fn guard_quorum(
     if request.verb == Verb::DeleteCollection {
         return Err(refuse("servers are members of etcd, so delete nodes by their names"));
     }
-    let (turn, mut nodes) = (ONE_AT_A_TIME.lock().await, server_nodes(server));
+    let turn = ONE_AT_A_TIME.lock().await;
+    let mut nodes = server_nodes(server);
     if nodes.remove(target.name.as_str()).is_none() {
         return Ok(None);
     }

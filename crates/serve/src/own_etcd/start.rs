@@ -20,7 +20,8 @@ pub(crate) fn start(
     runtime: &Runtime,
     is_waiting: &mut dyn FnMut(&str),
 ) -> Result<Option<Arc<OwnEtcd>>> {
-    let (dir, kept) = (&options.data_dir, Config::read(&options.data_dir)?);
+    let dir = &options.data_dir;
+    let kept = Config::read(&options.data_dir)?;
     let is_single = kept.as_ref().is_some_and(|kept| kept.etcd.is_none());
     if is_single {
         retire(dir)?;

@@ -46,7 +46,8 @@ pub(crate) fn move_to_etcd(dir: &Path, mut config: Config, given: &EtcdOptions) 
     exported::import(dir, encryption.as_ref())?;
     ensure!(store.exists(), "the cluster in {} is on etcd already", dir.display());
     let etcd = given.over(config.etcd.as_ref())?.context("--to-etcd needs --etcd URL")?;
-    let (client, codec) = (Client::new(&etcd)?, StoreCodec::new(encryption.clone()));
+    let client = Client::new(&etcd)?;
+    let codec = StoreCodec::new(encryption.clone());
     let is_resumed = config.etcd.replace(etcd).is_some();
     config.check_for_etcd()?;
     if config.nodes > 0 {

@@ -47,7 +47,9 @@ struct Holder {
 
 /// On a server this returns when the site's address has a holder, since kubeconfigs name it.
 pub fn start(server: &Arc<Server>, config: &Config, runtime: &Handle) {
-    let (own, config, mut stop) = (Arc::clone(server), config.clone(), server.site.stop.subscribe());
+    let own = Arc::clone(server);
+    let config = config.clone();
+    let mut stop = server.site.stop.subscribe();
     task::spawn_on(runtime, async move {
         while stop.borrow().is_none() {
             let changed = super::until_changed(&own.plane);
@@ -115,7 +117,8 @@ impl Holder {
     }
 
     async fn report(&self, links: &str) -> Option<BTreeMap<Ipv4Addr, String>> {
-        let (server, path) = (&self.server, format!("{}addresses?links={links}", crate::peers::PREFIX));
+        let server = &self.server;
+        let path = format!("{}addresses?links={links}", crate::peers::PREFIX);
         let answer = match &server.role {
             Role::Joined(link) => link.call(Verb::Create, &path, &Value::Null).await.ok()?,
             Role::OneOfSeveral { servers, .. } if server.plane.is_following() => {

@@ -1,4 +1,5 @@
-//! Spreads a StatefulSet again after drains have gathered its replicas. Its keys are the volumes that drains have moved.
+//! Spreads a StatefulSet again after drains have gathered its replicas. Its keys are the volumes that drains have
+//! moved.
 //!
 //! Guarantees: one replica of a set moves at a time, only while all are ready, and only if its disruption budget
 //! allows the eviction. The leader stays. A volume loses its mark by this move, so nothing moves back and forth.
