@@ -32,7 +32,7 @@ use stead_volumes::Route;
 use crate::Server;
 use crate::bodies::{Out, json_response};
 use crate::node::usage;
-use crate::peers::{PREFIX, pipe};
+use crate::peers::PREFIX;
 
 /// The pods of a deleted Node have to end before the server deletes their objects, which it does after 40 s.
 pub(crate) const REMOVED_GRACE: Duration = Duration::from_secs(20);
