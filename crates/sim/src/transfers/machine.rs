@@ -33,6 +33,8 @@ pub struct Machine {
     /// The volume of each pod, by its uid.
     mounts: BTreeMap<String, String>,
     actions: Vec<RunningAction>,
+    /// They arrive in the next turn.
+    replies: Vec<Input>,
 }
 
 struct RunningAction {
@@ -55,6 +57,7 @@ impl Machine {
             unsynced: Vec::new(),
             mounts: BTreeMap::new(),
             actions: Vec::new(),
+            replies: Vec::new(),
         }
     }
 
@@ -97,6 +100,7 @@ impl Machine {
         self.node.agent = None;
         self.objects = None;
         self.actions.clear();
+        self.replies.clear();
         self.sessions.clear();
     }
 
@@ -135,12 +139,16 @@ impl World {
         }
         let snapshot = self.objects();
         let machine = &mut self.machines[index];
-        let Some(agent) = &machine.node.agent else { return Ok(()) };
+        let Some(agent) = &mut machine.node.agent else { return Ok(()) };
+        let has_replies = !machine.replies.is_empty();
+        for reply in machine.replies.drain(..) {
+            agent.take(self.now, reply);
+        }
         let is_behind = machine.objects.as_ref().is_none_or(|known| known.revision() != snapshot.revision());
         if is_behind && machine.cut_since.is_none() && machine.lags_until <= self.now {
             let changed = machine.objects.replace(snapshot.clone()).map(|known| changes(&known, &snapshot));
             self.tell(index, Input::Head { snapshot, changed });
-        } else if agent.wake_at().is_some_and(|at| at <= self.now) {
+        } else if has_replies || agent.wake_at().is_some_and(|at| at <= self.now) {
             self.tell(index, Input::Wake);
         }
         Ok(())
@@ -182,8 +190,6 @@ impl World {
                 }
             }
         }
-        for reply in replies {
-            self.tell(index, reply);
-        }
+        self.machines[index].replies.extend(replies);
     }
 }
