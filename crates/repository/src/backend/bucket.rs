@@ -131,9 +131,11 @@ impl Bucket {
                     refusal.error()
                 }
                 Err(error) => {
-                    let why = stead_host::describe_error(&error);
-                    let kind = if why.contains("tls: ") { Kind::Refused } else { Kind::Transient };
-                    kind.error(why)
+                    // rustls reports a refused certificate or handshake as invalid data.
+                    let is_of_tls =
+                        matches!(&error, ureq::Error::Io(cause) if cause.kind() == std::io::ErrorKind::InvalidData);
+                    let kind = if is_of_tls { Kind::Refused } else { Kind::Transient };
+                    kind.error(stead_host::describe_error(&error))
                 }
             };
             if Kind::of(&error) != Kind::Transient || attempt == ATTEMPTS_MAX {
