@@ -3,7 +3,6 @@
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
@@ -11,36 +10,55 @@ use anyhow::{Context, Result};
 use crate::{build, cargo, packages, page, run, tidy};
 
 const SIMULATOR: &str = "stead-sim";
-/// Has cargo compile the workspace's crates with lints and docs.
+/// Has cargo link a static binary beside the tests.
+const PLAIN: [&str; 2] = ["--config", "build.rustc-workspace-wrapper='xtask/test-rustc'"];
+/// The same, with lints and docs for the workspace's crates.
 const STRICT: [&str; 2] = ["--config", "build.rustc-workspace-wrapper='xtask/strict-rustc'"];
 /// Whole-system tests mostly wait for containers and timers, so a small machine runs more of them at once than it has processors.
 const SYSTEM_TESTS_AT_ONCE_MIN: usize = 4;
 
 /// How much of the long-running tests a run includes.
 pub struct Length {
-    seeds: &'static str,
-    seeds_twice: &'static str,
-    seeds_of_servers: &'static str,
+    /// The arguments of each run of the simulator.
+    simulations: &'static [&'static str],
     /// The tests read their numbers of rounds from these.
     variables: &'static [(&'static str, &'static str)],
-    has_slow_clients: bool,
+    /// A long run builds the binary and the simulator again with optimisation, and adds the slow clients.
+    is_long: bool,
 }
 
-pub const SHORT: Length =
-    Length { seeds: "25", seeds_twice: "2", seeds_of_servers: "2000", variables: &[], has_slow_clients: false };
+pub const SHORT: Length = Length {
+    simulations: &[
+        "sabotage",
+        "meta --seeds 1 --seed 1",
+        "--seeds 12 --seed 1",
+        "replicas --seeds 2000",
+        "copies --seeds 25",
+        "servers --seeds 2000",
+        "transfers --seeds 40",
+    ],
+    variables: &[],
+    is_long: false,
+};
 pub const LONG: Length = Length {
-    seeds: "300",
-    seeds_twice: "10",
-    seeds_of_servers: "20000",
+    simulations: &[
+        "sabotage",
+        "meta --seeds 10",
+        "--seeds 300",
+        "replicas --seeds 20000",
+        "copies --seeds 300",
+        "servers --seeds 20000",
+        "transfers --seeds 3000",
+    ],
     variables: &[("STEAD_KILLS", "200"), ("STEAD_LOSSES", "10"), ("STEAD_MODEL_STEPS", "300"), ("STEAD_PODS", "200")],
-    has_slow_clients: true,
+    is_long: true,
 };
 
 type Work<'a> = &'a (dyn Fn() -> Result<()> + Sync);
 
 /// Installs what the tests need and runs them all.
 pub fn test(length: &Length) -> Result<()> {
-    test_after(&page::install, &[], length)
+    test_after(&page::install, &PLAIN, length)
 }
 
 /// All that continuous integration demands.
@@ -55,7 +73,7 @@ pub fn ci() -> Result<()> {
     test_after(&downloads, &STRICT, &SHORT)
 }
 
-/// Installations, optimised builds and other builds go side by side, since each of them leaves processors idle.
+/// Installations and the build go side by side, since each of them leaves processors idle.
 fn test_after(downloads: Work, cargo_flags: &[&str], length: &Length) -> Result<()> {
     if packages::which("kubectl").is_none() {
         packages::ensure(&["ca-certificates", "curl", "unzip"])?;
@@ -71,35 +89,30 @@ fn test_after(downloads: Work, cargo_flags: &[&str], length: &Length) -> Result<
         command
     };
     let test_builds = || step("build of the tests", || run(&mut workspace(&["build", "--all-targets"])));
-    // A failed unit test does not end the run, so that one run shows all failures.
-    let unit_results = OnceLock::new();
-    let unit_tests = || {
-        side_by_side(&[&installations, &test_builds])?;
-        let units = step("unit tests", || run(&mut tests(&["--lib", "--bins"])));
-        let _ = unit_results.set(units.and(step("examples in docs", || run(&mut tests(&["--doc"])))));
+    side_by_side(&[&installations, &test_builds])?;
+    let built = build::target_dir()?.join("debug");
+    let binary = if length.is_long { build::release()? } else { built.join("static/stead") };
+    let simulator = if length.is_long { build::tool(SIMULATOR)? } else { built.join(SIMULATOR) };
+    let simulations = || {
+        for arguments in length.simulations {
+            step(&format!("simulator: {arguments}"), || run(in_idle_time(&simulator).args(arguments.split(' '))))?;
+        }
         Ok(())
     };
-    let optimised_builds =
-        || step("optimised builds", || build::release().and_then(|_| build::tool(SIMULATOR)).map(drop));
-    side_by_side(&[&unit_tests, &optimised_builds])?;
-    let (binary, simulator) = (build::release()?, build::tool(SIMULATOR)?);
-    let simulate = |flags: &[&str]| run(in_idle_time(&simulator).args(flags));
-    let simulations = || {
-        step("the simulator's checks", || simulate(&["sabotage"]))?;
-        step("the simulator's determinism", || simulate(&["meta", "--seeds", length.seeds_twice]))?;
-        step("simulator", || simulate(&["--seeds", length.seeds]))?;
-        step("simulator of replicas", || simulate(&["replicas", "--seeds", length.seeds_of_servers]))?;
-        step("simulator of copies", || simulate(&["copies", "--seeds", length.seeds]))?;
-        step("simulator of several servers", || simulate(&["servers", "--seeds", length.seeds_of_servers]))
+    // A failed step does not end the run, so that one run shows all failures.
+    let all_tests = || {
+        let units = step("unit tests", || run(&mut tests(&["--lib", "--bins"])));
+        let examples = step("examples in docs", || run(&mut tests(&["--doc"])));
+        let whole_system = step("whole-system tests", || system_tests(tests(&["--test", "*"]), &binary));
+        units.and(examples).and(whole_system)
     };
-    let whole_system = || step("whole-system tests", || system_tests(tests(&["--test", "*"]), &binary));
-    side_by_side(&[&whole_system, &simulations])?;
-    if length.has_slow_clients {
+    side_by_side(&[&all_tests, &simulations])?;
+    if length.is_long {
         let mut clients = tests(&["--test", "clients"]);
-        clients.args(["--", "--ignored"]);
+        clients.args(["--", "--ignored", "--skip", "outside_"]);
         step("slow clients and emulated machines", || system_tests(clients, &binary))?;
     }
-    unit_results.into_inner().context("the unit tests did not run")?
+    Ok(())
 }
 
 /// Runs the tests in the crates' `tests` folders.

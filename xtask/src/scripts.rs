@@ -14,6 +14,8 @@ pub fn lint() -> Result<()> {
     run(Command::new("shellcheck").args([
         "setup",
         "install.sh",
+        "xtask/strict-rustc",
+        "xtask/test-rustc",
         "crates/bench/volumes.sh",
         "crates/stead/tests/system/kubelet/peer.sh",
     ]))?;
