@@ -8,7 +8,7 @@ data:
     printf '%s\n' "server-id=$((100 + number))" log-bin=changes log-slave-updates > /etc/mysql/conf.d/own.cnf
     cd /var/lib/mysql
     [ "$number" != 0 ] && [ ! -e filled ] || exit 0
-    find . -mindepth 1 -delete
+    rm -rf ./*
     ncat --recv-only "mysql-$((number - 1)).mysql" 4444 | mbstream -x
     mariabackup --no-defaults --prepare --target-dir="$PWD"
     cut -f 3 xtrabackup_binlog_info > position
