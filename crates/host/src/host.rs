@@ -77,6 +77,7 @@ pub struct Host {
     pub(crate) gate: Gate,
     /// The nodes of this process in the order of their names, this one included.
     neighbours: OnceLock<Vec<Weak<Host>>>,
+    eviction_hard: OnceLock<stead_node::EvictionHard>,
     pub(crate) csi: Arc<Csi>,
     pub(crate) inner: Arc<Inner>,
     pub(crate) watcher: Watcher,
@@ -134,6 +135,7 @@ impl Host {
         let shared = inner.clone();
         let watcher = Watcher::start(move |key| shared.ended(&key, true)).map_err(at("watch containers"))?;
         let host = Host {
+            eviction_hard: OnceLock::new(),
             images: match &config.images {
                 Some(store) => store.clone(),
                 None => Arc::new(ImageStore::open(&config.data_dir.join("images"))?),
@@ -265,6 +267,17 @@ impl Host {
             &self.node_group(),
             &Resources { memory_bytes: memory_bytes.try_into().ok(), ..Resources::default() },
         )
+    }
+
+    /// Gives [`Host::require_room`] the node's thresholds. Only the first call counts.
+    pub fn set_eviction_hard(&self, thresholds: &stead_node::EvictionHard) {
+        self.eviction_hard.get_or_init(|| thresholds.clone());
+    }
+
+    /// Fails unless this much fits beside the volumes without bringing the node under DiskPressure.
+    pub fn require_room(&self, bytes: u64, inodes: u64) -> io::Result<()> {
+        let thresholds = self.eviction_hard.get().cloned().unwrap_or_default();
+        crate::room::require_without_pressure(&self.paths.volumes(), &self.config.data_dir, &thresholds, bytes, inodes)
     }
 
     pub fn data_directory(&self) -> &Path {

@@ -218,6 +218,7 @@ fn start_node(n: u32, place: &NodeParts, ends: Option<Containers>) -> Result<Nod
             "this machine has less {resource} than the {amount} that are reserved"
         );
     }
+    host.set_eviction_hard(&config.eviction_hard);
     // A wrong setting must not keep `stead down` from stopping the pods.
     if ends.is_none() {
         config.check_memory_threshold().map_err(anyhow::Error::msg)?;

@@ -12,9 +12,8 @@ use anyhow::{Context, Result, bail, ensure};
 use rustix::fs::{AtFlags, CWD, StatxFlags};
 use stead_control::names::VOLUME;
 use stead_host::copy::{self, Sender};
-use stead_host::room::Room;
 use stead_io::channel::Channel;
-use stead_kinds::persistentvolume::moves::Move;
+use stead_kinds::persistentvolume::moves::{self, Move, Phase};
 use stead_kinds::persistentvolume::{ENFORCE_SIZE, directory};
 use stead_node::volume_store::STAGING_PREFIX;
 use stead_transfer::FailureKind;
@@ -178,8 +177,20 @@ impl<'a> Mover<'a> {
                 fs::create_dir(path)?;
             }
         }
-        Room::of(staging)?.require(load.bytes.saturating_sub(bytes), load.inodes.saturating_sub(inodes))?;
+        let needed = load.bytes.saturating_sub(bytes).saturating_add(self.promised_to_others(state));
+        target.require_room(needed, load.inodes.saturating_sub(inodes))?;
         Ok(bytes)
+    }
+
+    /// The bytes that other moves are still to bring to the same node.
+    fn promised_to_others(&self, state: &Move) -> u64 {
+        let mut bytes = 0_u64;
+        for other in self.server.snapshot().list(moves::KIND, "").map(|object| Move::of(object)) {
+            if other.phase == Phase::Copying && other.to == state.to && other.volumes != state.volumes {
+                bytes = bytes.saturating_add(other.total_bytes.saturating_sub(other.copied_bytes));
+            }
+        }
+        bytes
     }
 
     /// The containers of a pod that was deleted by force may still run.
