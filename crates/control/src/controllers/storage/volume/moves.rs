@@ -29,8 +29,10 @@ use crate::plan::{Action, Controller, Note, Plan, Settles, View, Watch};
 
 const POLL_SECONDS: i64 = 2;
 const KEPT_SECONDS: i64 = 600;
-/// How long a move waits for a node that is not ready, or for a set that is not, while no pod waits for the move.
+/// How long a move waits for a node that is not ready, or for a set that is not.
 const WAIT_SECONDS_MAX: i64 = 600;
+/// How long pods stay down for a job that fails, if they could run elsewhere.
+const OUTAGE_SECONDS_MAX: i64 = 120;
 /// How long a reservation outlasts its move if no pod takes it.
 const RESERVED_SECONDS: i64 = 120;
 const UNWANTED: &str = "it is no longer wanted";
@@ -183,11 +185,11 @@ impl<'a> Mover<'a> {
         if self.state.phase <= Phase::Waiting {
             return self.advance_before_seal(&load, target);
         }
-        self.check_up(load.source, 0)?;
-        self.check_up(target, 0)?;
         if !load.running().is_empty() || self.state.phase > Phase::Stopping && !scheduled.is_empty() {
             return Err(Halt::Fail("a new pod with a nodeName has taken the volume".into()));
         }
+        self.check_outage(&load)?;
+        self.check_nodes(&load, target)?;
         if self.state.phase == Phase::Stopping && scheduled.is_empty() {
             self.state.phase = Phase::Finishing;
         } else if self.state.phase == Phase::Copied {
@@ -207,10 +209,7 @@ impl<'a> Mover<'a> {
         if !is_wanted {
             return Err(Halt::Fail(UNWANTED.into()));
         }
-        // A pod that is down is better off with another target than with the partial copy on this one.
-        let is_pod_down = running.is_empty() && !load.to_place.is_empty();
-        self.check_up(target, if is_pod_down { 0 } else { WAIT_SECONDS_MAX })?;
-        self.check_up(load.source, WAIT_SECONDS_MAX)?;
+        self.check_nodes(load, target)?;
         self.check_fit(load, target)?;
         if self.state.reserved.is_empty() {
             self.state.reserved = load.outlines();
@@ -235,13 +234,43 @@ impl<'a> Mover<'a> {
         Ok(())
     }
 
-    fn check_up(&self, node: &Object, timeout_seconds: i64) -> Result<(), Halt> {
+    /// Whether a drain keeps the pods from starting on the source again.
+    fn is_drained(&self, load: &Load) -> bool {
+        self.spec.purpose() == Purpose::Follow && drain::is_cordoned(load.source) && load.is_awaited()
+    }
+
+    /// The job retries without end, which pods that are down cannot wait for.
+    fn check_outage(&self, load: &Load) -> Result<(), Halt> {
+        let Some(failure) = &self.state.job.failure else { return Ok(()) };
+        let down_since = |pod: &&Arc<Object>| pod.meta.deletion_timestamp().or(pod.meta.creation_timestamp);
+        let since = load.to_place.iter().filter_map(down_since).min();
+        let is_long = since.is_some_and(|since| facts::after(since, OUTAGE_SECONDS_MAX) <= self.view.now);
+        let is_given_up = self.spec.purpose() == Purpose::Follow && !load.is_awaited();
+        if is_given_up || is_long && self.has_alternative(load) { Err(Halt::Fail(failure.to_string())) } else { Ok(()) }
+    }
+
+    /// Whether the pods could run anywhere if this move failed. If not, its partial copy is worth keeping.
+    fn has_alternative(&self, load: &Load) -> bool {
+        drain::is_up(load.source)
+            && (!self.is_drained(load) || load.best_target(|node| *node.key.name != self.state.to).is_some())
+    }
+
+    fn check_nodes(&self, load: &Load, target: &Object) -> Result<(), Halt> {
+        let is_pod_down = load.running().is_empty() && !load.to_place.is_empty();
+        if is_pod_down && !drain::is_up(target) && self.has_alternative(load) {
+            return Err(Halt::Fail(format!("node {} is not ready", self.state.to)));
+        }
+        self.check_up(target)?;
+        self.check_up(load.source)
+    }
+
+    fn check_up(&self, node: &Object) -> Result<(), Halt> {
         if drain::is_up(node) {
             return Ok(());
         }
         let why = format!("node {} is not ready", node.key.name);
         let since = users::unready_since(node).unwrap_or(self.view.now);
-        let has_timed_out = timeout_seconds == 0 || facts::after(since, timeout_seconds) <= self.view.now;
+        let has_timed_out = facts::after(since, WAIT_SECONDS_MAX) <= self.view.now;
         Err(if has_timed_out { Halt::Fail(why) } else { Halt::Wait(why) })
     }
 

@@ -94,3 +94,19 @@ fn a_move_waits_ten_minutes_for_its_target_while_the_pod_runs() {
     site.wait(100);
     assert_eq!(site.the_move().to, "c");
 }
+
+#[test]
+fn a_stopped_pod_waits_for_a_failing_job_only_without_an_alternative() {
+    let mut site = Site::new(&["a"], parallel(1), &["b"]);
+    site.begin_drain("a", "web-0");
+    site.play_jobs();
+    site.evict("web-0").unwrap();
+    site.world.play_nodes();
+    let status = json!({"status": {"job": {"failure": {"kind": "Unreachable", "message": "no route"}}}});
+    site.world.merge_patch(&format!("{MOVES}/{}/status", site.world.names(VOLUME_MOVE)), status);
+    site.wait(180);
+    assert_eq!(site.the_move().phase, Phase::Finishing);
+    site.join("c");
+    site.wait(5);
+    assert_eq!(site.the_move().to, "c");
+}
