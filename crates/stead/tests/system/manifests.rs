@@ -1,4 +1,4 @@
-//! The steps of the StatefulSet tutorial of kubernetes.io and of the Stateful Service in the book "Kubernetes Patterns".
+//! The steps of the StatefulSet tutorial of kubernetes.io and of the Stateful Service in "Kubernetes Patterns".
 //!
 //! They run on our own manifests, which have the same names and features, and on request on the originals. The images
 //! are made here, from Debian packages.
