@@ -193,7 +193,10 @@ async fn connection(server: Arc<Server>, stream: Box<dyn Stream>, peer: Option<A
                         let opened =
                             Box::pin(crate::volumes::serve_command(&server, route, node, request.into_parts().0)).await;
                         return Ok(opened.unwrap_or_else(|why| {
-                            crate::bodies::refusal(hyper::StatusCode::SERVICE_UNAVAILABLE, &why.message)
+                            // A 404 tells the command to use the route of an earlier release.
+                            let code =
+                                hyper::StatusCode::from_u16(why.code).unwrap_or(hyper::StatusCode::SERVICE_UNAVAILABLE);
+                            crate::bodies::refusal(code, &why.message)
                         }));
                     }
                     if let Some(response) = Box::pin(crate::admin::serve(&server, uri.path(), uri.query())).await {
