@@ -79,6 +79,7 @@ mod sets;
 mod shrinking;
 mod site;
 mod site_addresses;
+mod slow_starts;
 mod statefulset;
 mod stopping;
 mod tenants;

@@ -88,6 +88,10 @@ fn a_move_between_machines_leaves_the_volume_whole_on_one() {
 
     // After the pod has stopped: the target dies, the server dies, the link is cut. The volumes leave all the same.
     cluster.kubectl("cordon node-0").ok();
+    let traffic = || -> u64 {
+        let count = "on router ip -s -j link show far | jq '.[0].stats64 | .rx.bytes + .tx.bytes'";
+        cluster.sh(count).ok().trim().parse().unwrap()
+    };
     let faults: [(&dyn Fn(), &str); 3] = [
         (&|| site.signal("far", "KILL"), "on far stead up --data-dir far"),
         (
@@ -104,12 +108,14 @@ fn a_move_between_machines_leaves_the_volume_whole_on_one() {
         cluster.sh(&format!("touch log/hold; kubectl uncordon {to}; kubectl cordon {from}")).ok();
         cluster.eventually("echo '{\"apiVersion\": \"policy/v1\", \"kind\": \"Eviction\"}' | kubectl create --raw /api/v1/namespaces/default/pods/db-0/eviction -f -");
         reaches("Stopping");
+        let before = traffic();
         strike();
         cluster.stead("status").says("is cordoned, and has the only copy of 2");
         cluster.sh("rm log/hold").ok();
         cluster.eventually("! kubectl get volumemoves | grep -w Stopping");
         cluster.sh(heal).ok();
         is_on(cluster, to, &written, stops);
+        assert!(traffic() - before < 12 << 20, "the copy has begun anew");
         forget();
     }
 
