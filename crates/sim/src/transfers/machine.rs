@@ -166,6 +166,9 @@ impl World {
                 }
             }
         }
+        if matches!(action, Action::LookAtDisk) {
+            machine.node.machine.fake.disk.directories = Some(machine.directories().keys().cloned().collect());
+        }
         let effects = machine.node.machine.perform(action, self.now, false, &mut self.rng);
         for observation in effects.exits.into_iter().chain([effects.observation]) {
             self.tell(index, Input::Observed(observation));
