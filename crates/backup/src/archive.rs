@@ -181,7 +181,8 @@ impl Archive {
     }
 
     fn derive_manifest(&self) -> Manifest {
-        let (mut found, mut volumes) = (self.found.clone(), Vec::<Volume>::new());
+        let mut found = self.found.clone();
+        let mut volumes = Vec::<Volume>::new();
         let keys = self
             .contents
             .objects
@@ -191,7 +192,8 @@ impl Archive {
         let decode =
             |key: &Key| Object::of_value(key.clone(), &self.contents.objects[key], &registry.fields(key.kind)).ok();
         for object in keys.filter_map(decode).filter(|object| !stead_node::is_being_reclaimed(object)) {
-            let (name, of) = (directory::name(&object), manifest::user_of(&object.value()));
+            let name = directory::name(&object);
+            let of = manifest::user_of(&object.value());
             let is_directory = object.key.kind != VOLUME || stead_control::is_directory(&object);
             let node = stead_node::node_of_directory(&object).filter(|node| is_directory && self.nodes.contains(node));
             match node.map(|node| manifest::member(&node, &name)) {

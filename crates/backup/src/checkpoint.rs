@@ -76,8 +76,8 @@ pub fn run(asked: &Checkpoint) -> Result<()> {
 fn list(data_dir: &Path) -> Result<()> {
     let mut all = Vec::new();
     for entry in fs::read_dir(data_dir.join(DIRECTORY)).into_iter().flatten().flatten() {
-        let (name, facts) =
-            (entry.file_name().to_string_lossy().strip_suffix(".tar").map(str::to_owned), entry.metadata()?);
+        let name = entry.file_name().to_string_lossy().strip_suffix(".tar").map(str::to_owned);
+        let facts = entry.metadata()?;
         let time = jiff::Timestamp::try_from(facts.modified()?)?;
         all.extend(name.map(|name| (time, name, facts.len().div_ceil(1 << 20))));
     }
@@ -87,11 +87,14 @@ fn list(data_dir: &Path) -> Result<()> {
 }
 
 pub fn reset(asked: &Reset) -> Result<()> {
-    let (data_dir, name) = (&asked.cluster.data_dir, &asked.name);
+    let data_dir = &asked.cluster.data_dir;
+    let name = &asked.name;
     rights::check(data_dir)?;
     ensure!(file_of(data_dir, name).exists(), "there is no checkpoint {name}; `stead checkpoint` lists them");
     confirm::reset(asked)?;
-    let (begun, running, resumed) = (Instant::now(), Running::of(data_dir).ok(), unfinished(data_dir));
+    let begun = Instant::now();
+    let running = Running::of(data_dir).ok();
+    let resumed = unfinished(data_dir);
     let revision = resumed
         .as_ref()
         .map_or_else(|| check_one_machine(data_dir).map(|now| now + REVISIONS_SKIPPED), |(_, next)| Ok(*next))?;
@@ -149,7 +152,8 @@ impl Unpacked {
             Ok(Some(place))
         })?;
         archive.check_volumes()?;
-        let (then, now) = (profile::description(&record), profile::description(data_dir));
+        let then = profile::description(&record);
+        let now = profile::description(data_dir);
         let is_same = ["serviceCidr", "podCidr", "ipv6"].iter().all(|range| then[*range] == now[*range]);
         ensure!(
             is_same,

@@ -71,7 +71,8 @@ pub fn run(asked: &Restore) -> Result<()> {
             None => part::restore(asked, namespace),
         };
     }
-    let (data_dir, name) = (&asked.cluster.data_dir, asked.cluster.data_dir.display());
+    let data_dir = &asked.cluster.data_dir;
+    let name = asked.cluster.data_dir.display();
     if data_dir.join(SETTINGS).exists() {
         bail!(
             "{name} has a cluster; name another directory with --data-dir, or replace only its objects with --keep-volumes"
@@ -142,10 +143,8 @@ impl Unpacked<'_> {
         ensure!(Path::new(name).file_name().is_some(), "it is damaged: {name:?} is no name of a volume");
         ensure!(directory::is_name(node), "it is damaged: {node:?} is no name of a node");
         xfs_disk::prepare(&self.data_dir.canonicalize()?, None, &[node.into()], false).context("--volume-disk")?;
-        let (place, last) = (
-            self.workspace.beside_volumes(node)?.join(name),
-            std::path::absolute(self.data_dir.join(manifest::member(node, name)))?,
-        );
+        let place = self.workspace.beside_volumes(node)?.join(name);
+        let last = std::path::absolute(self.data_dir.join(manifest::member(node, name)))?;
         self.changes.places.insert(name.into(), last.clone());
         self.moves.push((place.clone(), last));
         Ok(place)
@@ -155,7 +154,9 @@ impl Unpacked<'_> {
     fn fetch(&mut self, stored: &Stored, are_machines_lost: bool) -> Result<StaticVolumes> {
         let Manifest { own_nodes, volumes, .. } = &stored.contents.manifest;
         let heir = own_nodes.iter().min().filter(|_| are_machines_lost);
-        let (mut members, mut statics, mut others) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let mut members = Vec::new();
+        let mut statics = Vec::new();
+        let mut others = BTreeSet::new();
         for (volume, (member, home)) in
             volumes.iter().filter_map(|volume| Some((volume, volume.member.as_ref().zip(volume.home())?)))
         {
@@ -224,7 +225,8 @@ fn unpack(asked: &Restore, disk: Option<&Disk>) -> Result<(Contents, Result<()>)
 
 /// `--keep-volumes`: makes a stopped server a single one with the objects of a backup. If it is interrupted, it can be run again.
 fn replace_objects(asked: &Restore) -> Result<()> {
-    let (data_dir, name) = (&asked.cluster.data_dir, asked.cluster.data_dir.display());
+    let data_dir = &asked.cluster.data_dir;
+    let name = asked.cluster.data_dir.display();
     let settings = fs::read(data_dir.join(SETTINGS))
         .with_context(|| format!("{name} has no cluster; restore without --keep-volumes"))?;
     let (mut settings, lock): (Value, _) = (serde_json::from_slice(&settings)?, fs::File::open(data_dir.join("lock"))?);
@@ -246,8 +248,8 @@ fn replace_objects(asked: &Restore) -> Result<()> {
     );
     objects::adapt(&record.join(exported::FILE), &Changes::default())?;
     files::rename(&record.join(exported::FILE), &data_dir.join(exported::FILE))?;
-    let (store, aside) =
-        (data_dir.join("store"), data_dir.join(format!("store.replaced-{}", jiff::Timestamp::now().as_second())));
+    let store = data_dir.join("store");
+    let aside = data_dir.join(format!("store.replaced-{}", jiff::Timestamp::now().as_second()));
     // Either file would tell the next start that a store is missing by accident.
     let _ = fs::remove_file(stead_disk::disk::witness_path(&store));
     let _ = fs::remove_file(data_dir.join("kubeconfig"));

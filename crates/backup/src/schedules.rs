@@ -62,8 +62,8 @@ fn of_set(backup: &Object) -> Option<Schedule> {
 
 fn of_repository(snapshot: &Snapshot, repository: &Object) -> Option<Schedule> {
     let value = repository.value();
-    let (trouble, name) =
-        (stead_control::repository::errors(snapshot, repository), format!("backuprepository/{}", repository.key.name));
+    let trouble = stead_control::repository::errors(snapshot, repository);
+    let name = format!("backuprepository/{}", repository.key.name);
     let last_success = value["status"]["lastSuccessfulTime"].as_str().and_then(|text| text.parse().ok());
     (trouble.is_some() || value["spec"]["clusterBackups"].is_object()).then(|| Schedule {
         namespace: String::new(),
@@ -84,7 +84,8 @@ fn of_archives(data_dir: &Path) -> Vec<Schedule> {
 
 /// Notes the outcome of `stead backup --to`.
 pub fn record(data_dir: &Path, place: &str, trouble: Option<String>) -> Result<()> {
-    let (mut all, name) = (of_archives(data_dir), place.to_owned());
+    let mut all = of_archives(data_dir);
+    let name = place.to_owned();
     let before = all.extract_if(.., |one| one.name == name).next().and_then(|one| one.last_success);
     let last_success = if trouble.is_none() { Some(facts::whole_seconds(Timestamp::now())) } else { before };
     all.insert(0, Schedule { namespace: String::new(), name, last_success, trouble, drills: None });
@@ -95,10 +96,8 @@ pub fn record(data_dir: &Path, place: &str, trouble: Option<String>) -> Result<(
 /// The SetBackups that have outlived their namespace.
 pub fn retained(snapshot: &Snapshot) -> Vec<Value> {
     let describe = |content: &Object| {
-        let (record, id) = (
-            content.meta.annotation(retained_backup::RECORD)?,
-            content.meta.label(stead_control::facts::backup::RETAINED_ID)?,
-        );
+        let record = content.meta.annotation(retained_backup::RECORD)?;
+        let id = content.meta.label(stead_control::facts::backup::RETAINED_ID)?;
         let reference = &content.value()["spec"]["volumeSnapshotRef"];
         let is_free = snapshot
             .find(SNAPSHOT, reference["namespace"].as_str()?, reference["name"].as_str()?)

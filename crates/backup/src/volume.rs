@@ -41,7 +41,8 @@ pub fn run(command: &Volumes) -> Result<()> {
 }
 
 fn list(data_dir: &Path, is_json: bool) -> Result<()> {
-    let (mut all, mut used) = (volumes::of_claims(data_dir)?, BTreeMap::new());
+    let mut all = volumes::of_claims(data_dir)?;
+    let mut used = BTreeMap::new();
     for node in all.iter().filter_map(|volume| volume.node.clone()).collect::<BTreeSet<_>>() {
         match measure(data_dir, &node) {
             Ok(sizes) => drop(used.insert(node, sizes)),
@@ -85,8 +86,8 @@ fn measure(data_dir: &Path, node: &str) -> Result<BTreeMap<String, u64>> {
 fn move_claim(data_dir: &Path, namespace: &str, claim: &str, to: &str) -> Result<()> {
     let object = json!({"apiVersion": "stead.local/v1", "kind": "VolumeMove", "metadata": {"generateName": "move-"},
         "spec": {"namespace": namespace, "claim": claim, "to": to}});
-    let (begin, (code, made)) =
-        (Instant::now(), client::request(data_dir, "POST", MOVES, "application/json", &object.to_string())?);
+    let begin = Instant::now();
+    let (code, made) = client::request(data_dir, "POST", MOVES, "application/json", &object.to_string())?;
     ensure!(code == 201, "{}", made["message"].as_str().unwrap_or("the server refused"));
     let name = made["metadata"]["name"].as_str().unwrap_or_default();
     let state = during(&format!("moving ({name})"), |watcher| {

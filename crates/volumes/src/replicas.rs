@@ -62,7 +62,9 @@ impl Keeper {
             if !self.threads.contains_key(&record.id) {
                 let tender =
                     Tender { server: Arc::clone(&self.server), node: self.node.clone(), volume, id: record.id.clone() };
-                let (host, is_stopping, id) = (Arc::clone(&host), Arc::clone(&self.is_stopping), record.id.clone());
+                let host = Arc::clone(&host);
+                let is_stopping = Arc::clone(&self.is_stopping);
+                let id = record.id.clone();
                 let thread = std::thread::Builder::new()
                     .name("replica".into())
                     .spawn(move || tender.run(&host, &record, &is_stopping));
@@ -89,10 +91,9 @@ impl Keeper {
         let check = || (Instant::now(), drbd::check_machine().map_or_else(|lack| lack.to_string(), |()| READY.into()));
         let (_, text) = self.checked.get_or_insert_with(check);
         if node.meta.annotation(DRBD) != Some(text) {
-            let (server, patch) = (
-                Arc::clone(&self.server),
-                stead_transfer::subject::patch(&node.key, "", json!({"metadata": {"annotations": {DRBD: text}}})),
-            );
+            let server = Arc::clone(&self.server);
+            let patch =
+                stead_transfer::subject::patch(&node.key, "", json!({"metadata": {"annotations": {DRBD: text}}}));
             // Neither the replicas nor the end of the process wait for a server that is out of reach.
             let _ = std::thread::Builder::new().spawn(move || server.write(patch));
         }
@@ -114,7 +115,8 @@ impl Tender {
     }
 
     fn run(&self, host: &Host, first: &Replicas, is_stopping: &AtomicBool) {
-        let (mut replica, mut last) = (Replica::new(host, &self.volume.name, first), Step::Rest);
+        let mut replica = Replica::new(host, &self.volume.name, first);
+        let mut last = Step::Rest;
         while let Some((volume, record)) = self.current().filter(|_| !is_stopping.load(Ordering::Relaxed)) {
             let outcome = self.step(&mut replica, &volume, &record);
             let trouble = outcome.as_ref().err().map(|error| format!("{:.500}", format!("{error:#}")));
@@ -143,8 +145,8 @@ impl Tender {
     }
 
     fn step(&self, replica: &mut Replica, volume: &Object, record: &Replicas) -> Result<Step> {
-        let (device, bytes) =
-            (replica.observe(record)?, stead_control::facts::matching::capacity(volume).value().unsigned_abs());
+        let device = replica.observe(record)?;
+        let bytes = stead_control::facts::matching::capacity(volume).value().unsigned_abs();
         let step = replica::next(record, &self.node, &device);
         match &step {
             Step::Rest => replica.grow(&device, bytes)?,

@@ -103,7 +103,8 @@ mod tests {
     fn only_archives_of_backups_are_counted() {
         let directory = std::env::temp_dir().join(format!("stead-schedule-{}", std::process::id()));
         fs::create_dir_all(&directory).unwrap();
-        let (first, second) = ("stead-20261223T075143Z.tar.gz", "stead-20261223T135143Z.tar.gz");
+        let first = "stead-20261223T075143Z.tar.gz";
+        let second = "stead-20261223T135143Z.tar.gz";
         for name in [second, first, "stead-mine.tar.gz", "other.tar.gz", "stead-20261223T135143Z.tar.gz.partial"] {
             fs::write(directory.join(name), "").unwrap();
         }

@@ -48,7 +48,8 @@ fn origin(claim: &Value) -> &Value {
 /// # Errors
 /// Why the claim cannot have the data of the backup.
 pub fn source(api: Api, backup: &Contents, key: &Key, claim: &Value) -> Result<Source> {
-    let (volume_key, manifest) = (volume_key(claim), &backup.manifest);
+    let volume_key = volume_key(claim);
+    let manifest = &backup.manifest;
     let entry = manifest.find(&volume_key.name);
     let is_copied = entry.is_some_and(|entry| entry.member.is_some());
     if let Some(found) = api.get(key)? {

@@ -39,7 +39,8 @@ pub struct Changes {
 }
 
 pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
-    let (lines, mut joined) = (|| File::open(file).map(|file| BufReader::new(file).lines()), BTreeSet::new());
+    let lines = || File::open(file).map(|file| BufReader::new(file).lines());
+    let mut joined = BTreeSet::new();
     for line in lines()?.skip(1).take_while(|_| changes.is_new_machine) {
         let (key, json) = exported::object_of(&line?)?;
         if key.kind == NODE && changes.heir.as_deref() != Some(&key.name) {

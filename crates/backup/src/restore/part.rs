@@ -34,7 +34,8 @@ const EXISTS: &str = "exists and stays as it is";
 /// error at the end.
 pub fn restore(asked: &Restore, original: &str) -> Result<()> {
     let namespace = asked.into_namespace.as_deref().unwrap_or(original);
-    let (api, labels) = (Api { data_dir: &asked.cluster.data_dir }, asked.selector.as_deref().unwrap_or_default());
+    let api = Api { data_dir: &asked.cluster.data_dir };
+    let labels = asked.selector.as_deref().unwrap_or_default();
     let labels = LabelSelector::parse(labels).map_err(|error| anyhow!("--selector {labels}: {error}"))?;
     let mut directories = Directories::new(api, namespace)?;
     if namespace != original {

@@ -46,7 +46,8 @@ pub fn create(api: Api, all: &Objects, directories: &Directories, key: &Key, obj
     if key.kind == SNAPSHOT {
         new["spec"]["source"] = json!({"volumeSnapshotContentName": contents[0]["metadata"]["name"]});
     } else {
-        let (id, mut status) = (new_uuid()?, object["status"].clone());
+        let id = new_uuid()?;
+        let mut status = object["status"].clone();
         for (index, content) in contents.iter_mut().enumerate() {
             status["volumes"][index]["content"] = content["metadata"]["name"].clone();
             content["metadata"]["labels"][stead_control::facts::backup::RETAINED_ID] = json!(id);
@@ -62,7 +63,8 @@ pub fn create(api: Api, all: &Objects, directories: &Directories, key: &Key, obj
 }
 
 fn new_content(old: &Value, directory: &Directory) -> Result<Value> {
-    let (mut spec, mut name) = (old["spec"].clone(), directory.name.clone());
+    let mut spec = old["spec"].clone();
+    let mut name = directory.name.clone();
     ["uid", "resourceVersion"].iter().for_each(|field| put(&mut spec["volumeSnapshotRef"], field, None));
     if directory.is_installed() {
         // Another snapshot has the same directory.

@@ -93,7 +93,8 @@ impl Host {
         let holder = hosts.iter().find(|host| from.starts_with(host.paths.volumes())).unwrap_or(&self);
         holder.require_volume(from, Reason::ProvisioningFailed)?;
         let copy = || -> io::Result<CopiedDirectory> {
-            let (begin, mut copies) = (Instant::now(), Copies::default());
+            let begin = Instant::now();
+            let mut copies = Copies::default();
             if is_unused {
                 mount::make_persistent_directory(from)?;
             }

@@ -97,6 +97,7 @@ pub fn send(server: &Server, node: &str, name: &str, parts: Parts) -> Result<Res
     let snapshot = &server.plane.head().store.snapshot;
     let imported = || snapshot.list(SNAPSHOT_CONTENT, "").find(|content| directory::name(content) == name);
     snapshot.find(SNAPSHOT_CONTENT, "", name).or_else(imported).ok_or_else(Status::no_such_path)?;
-    let (host, name) = (host(server, node)?, name.to_owned());
+    let host = host(server, node)?;
+    let name = name.to_owned();
     pipe::accept(parts, move |pipe| Ok(host.send_directory(&name, pipe)?))
 }

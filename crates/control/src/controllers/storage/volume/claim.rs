@@ -287,7 +287,8 @@ fn keep(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
 
 /// Whether a claim is Bound, has exactly the size that it asks for, and shows what its volume offers. Most claims are, and this needs no JSON.
 fn is_settled(claim: &Object, volume: &Object) -> bool {
-    let (typed_claim, typed_volume) = (claim.view::<PersistentVolumeClaim>(), volume.view::<PersistentVolume>());
+    let typed_claim = claim.view::<PersistentVolumeClaim>();
+    let typed_volume = volume.view::<PersistentVolume>();
     let (Some(spec), Some(status), Some(offered)) = (&typed_claim.spec, &typed_claim.status, &typed_volume.spec) else {
         return false;
     };

@@ -24,7 +24,8 @@ pub const GROUP: Names = Names {
 /// Creates a member for each snapshot that the driver has reported, and copies the report to the member's content. Returns whether all exist.
 pub fn create_members(view: &View, group: &Object, content: &Object, plan: &mut Plan) -> Result<bool, String> {
     let value = content.value();
-    let (reports, mut are_all_there) = (status::list(&value["status"]["volumeSnapshotInfoList"]), true);
+    let reports = status::list(&value["status"]["volumeSnapshotInfoList"]);
+    let mut are_all_there = true;
     for report in reports {
         let handle = report["volumeHandle"].as_str().unwrap_or_default();
         let name = format!("snapshot-{}", hashed(&[&group.meta.uid, handle]));

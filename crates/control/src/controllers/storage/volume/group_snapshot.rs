@@ -207,7 +207,8 @@ fn class_of(view: &View, group: &Value) -> Result<Value, String> {
 }
 
 fn request_content(view: &View, group: &Object, plan: &mut Plan) -> Result<(), String> {
-    let (value, key) = (group.value(), &group.key);
+    let value = group.value();
+    let key = &group.key;
     let class = class_of(view, &value)?;
     let driver = class["driver"].as_str().unwrap_or_default();
     if is_left_to_others(view, driver) {
@@ -248,7 +249,8 @@ fn request_content(view: &View, group: &Object, plan: &mut Plan) -> Result<(), S
 
 /// Takes the next step for a group that has its content, and shows its state.
 fn follow(view: &View, group: &Object, content: &Object, plan: &mut Plan) -> Result<(), String> {
-    let (mut value, state) = (group.value(), &content.value()["status"]);
+    let mut value = group.value();
+    let state = &content.value()["status"];
     let mut status = json!({"boundVolumeGroupSnapshotContentName": &*content.key.name, "readyToUse": false});
     let are_members_ready = || members(view, group).iter().all(|member| member.value()["status"]["readyToUse"] == true);
     if let Some(why) = state["error"]["message"].as_str().filter(|_| state["readyToUse"] != true) {
@@ -294,7 +296,8 @@ fn tell_members(view: &View, state: &Value, (name, text): (&str, &str), plan: &m
 /// Creates the members, and lists their contents once all exist.
 fn prepare(view: &View, group: &Object, content: &Object, plan: &mut Plan) -> Result<(), String> {
     let mut value = content.value();
-    let (volumes, mut listed) = (status::list(&value["spec"]["source"]["volumeHandles"]), Vec::new());
+    let volumes = status::list(&value["spec"]["source"]["volumeHandles"]);
+    let mut listed = Vec::new();
     for (index, handle) in volumes.iter().enumerate() {
         let name = format!("snapshot-{}-{index}", group.meta.uid);
         let volume = view

@@ -17,7 +17,8 @@ pub struct Parameters {
 impl Parameters {
     pub fn of(object: &Object, class: &StorageClass) -> Result<Parameters, String> {
         let is_on = |name: &str| switch(class, name).map(Option::unwrap_or_default);
-        let (is_shared, is_replicated) = (is_on("shared")?, is_on("replicated")?);
+        let is_shared = is_on("shared")?;
+        let is_replicated = is_on("replicated")?;
         let seconds = text(class, "rebuildAfterSeconds")
             .map(str::parse)
             .transpose()

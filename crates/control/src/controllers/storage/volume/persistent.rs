@@ -37,7 +37,8 @@ pub fn reconcile(view: &View, volume: &Arc<Object>) -> Plan {
         }
         return plan;
     };
-    let (namespace, name) = (reference.namespace.unwrap_or_default(), reference.name.unwrap_or_default());
+    let namespace = reference.namespace.unwrap_or_default();
+    let name = reference.name.unwrap_or_default();
     let uid = reference.uid.unwrap_or_default();
     if uid.is_empty() {
         // Reserved for a claim that does not exist yet.

@@ -58,9 +58,10 @@ pub fn is_better_elsewhere(view: &View, class: &StorageClass, node: &Object) -> 
 
 /// Why a claim cannot get a replicated volume on this node.
 pub fn check_new(view: &View, claim: &Object, node: &Object) -> Result<(), String> {
-    let (spec, lack) = (claim_spec(claim), |node: &Object| {
+    let spec = claim_spec(claim);
+    let lack = |node: &Object| {
         Some(format!("node {}: {}", node.key.name, node.meta.annotation(DRBD).filter(|_| !has_drbd(node))?))
-    });
+    };
     if spec.volume_mode.as_deref() == Some("Block")
         || spec.access_modes.iter().flatten().any(|mode| mode.ends_with("Many"))
     {
@@ -163,7 +164,8 @@ fn is_lost_for_long(view: &View, volume: &Object, name: &str) -> bool {
 }
 
 fn surroundings<'a>(view: &View<'a>, volume: &Object, record: &Replicas, pods: &[&'a Arc<Object>]) -> Surroundings {
-    let (primary, peer) = (record.primary.as_str(), record.peer.as_deref().unwrap_or_default());
+    let primary = record.primary.as_str();
+    let peer = record.peer.as_deref().unwrap_or_default();
     let siblings =
         || pods.iter().flat_map(|pod| users::volumes_of(view, pod)).filter_map(|(_, other)| Replicas::of(other));
     let wants_peer = |pod: &&'a Arc<Object>| {
@@ -200,7 +202,8 @@ fn surroundings<'a>(view: &View<'a>, volume: &Object, record: &Replicas, pods: &
 }
 
 fn show(view: &View, volume: &Object, record: &Replicas, plan: &mut Plan) {
-    let (primary, peer) = (record.primary.as_str(), record.peer.as_deref().unwrap_or("no node"));
+    let primary = record.primary.as_str();
+    let peer = record.peer.as_deref().unwrap_or("no node");
     let state = record.state([primary, peer].iter().all(|name| ready_node(view, name).is_some()));
     let troubles: String = record.troubles.iter().map(|(node, why)| format!("; node {node}: {why}")).collect();
     // Nodes of earlier releases leave the secret in their reports.

@@ -265,7 +265,8 @@ fn request_content(
         plan.update(SNAPSHOT, value);
         return Ok(());
     }
-    let (kind, key) = ("VolumeSnapshot", &snapshot.key);
+    let kind = "VolumeSnapshot";
+    let key = &snapshot.key;
     let mut content = json!({"apiVersion": API_VERSION, "kind": "VolumeSnapshotContent",
         "metadata": metadata,
         "spec": {"driver": class["driver"], "deletionPolicy": class["deletionPolicy"],
@@ -312,7 +313,8 @@ fn show(view: &View, snapshot: &Object, mut value: Value, content: &Object, plan
     if value["status"] == status {
         return;
     }
-    let (key, was_ready) = (&snapshot.key, value["status"]["readyToUse"] == true);
+    let key = &snapshot.key;
+    let was_ready = value["status"]["readyToUse"] == true;
     value["status"] = status;
     plan.update_status(SNAPSHOT, value);
     if is_ready && !was_ready {

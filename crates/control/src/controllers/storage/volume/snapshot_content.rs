@@ -63,7 +63,8 @@ fn siblings<'a>(view: &View<'a>, content: &Object) -> impl Iterator<Item = &'a A
 
 /// Gives an imported content what the original knows of the directory. Without an original, the node has to find the directory.
 fn import(view: &View, content: &Object, plan: &mut Plan) -> Result<(), String> {
-    let (handle, mut value) = (directory::name(content), finalizers::with(content, CONTENT_BOUND));
+    let handle = directory::name(content);
+    let mut value = finalizers::with(content, CONTENT_BOUND);
     if !directory::is_name(&handle) || view.get(VOLUME, "", &handle).is_some() {
         return Err(format!("{handle:?} is not the handle of a snapshot"));
     }
@@ -116,7 +117,8 @@ fn absence(view: &View, content: &Object) -> Option<String> {
 
 fn show(view: &View, content: &Object, trouble: Option<String>, plan: &mut Plan) {
     let mut value = content.value();
-    let (old, mut status) = (&value["status"], json!({}));
+    let old = &value["status"];
+    let mut status = json!({});
     if directory::is_made(content) {
         let taken_at = old["creationTime"].as_i64().or_else(|| content.meta.annotation(TAKEN_AT)?.parse().ok());
         status = json!({"snapshotHandle": directory::name(content), "readyToUse": true,

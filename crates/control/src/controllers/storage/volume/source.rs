@@ -71,7 +71,8 @@ fn of_other_claim<'a>(view: &View<'a>, claim: &Object, name: &str, mode: Option<
     if spec.volume_mode.as_deref().unwrap_or("Filesystem") != mode.unwrap_or("Filesystem") {
         return Err(format!("the data source, persistentvolumeclaim \"{name}\", has another volumeMode"));
     }
-    let (size, requested) = (matching::capacity(volume), matching::requested(claim));
+    let size = matching::capacity(volume);
+    let requested = matching::requested(claim);
     if requested < size {
         return Err(format!(
             "the claim requests {requested}, which is less than the {size} of its data source, persistentvolumeclaim \"{name}\""
