@@ -14,8 +14,8 @@ pub fn release() -> Result<PathBuf> {
 
 /// Builds the static binary and returns its path.
 ///
-/// The flag for static linking goes to the last crate alone, so that the others need no second build. The built-in image is the binary, which
-/// therefore must not need libraries.
+/// The flag for static linking goes to the last crate alone, so that the others need no second build. The built-in
+/// image is the binary, which therefore must not need libraries.
 pub fn with_profile(profile: &str) -> Result<PathBuf> {
     packages::ensure(packages::BUILD)?;
     println!("building stead (a few minutes the first time)");
@@ -24,8 +24,8 @@ pub fn with_profile(profile: &str) -> Result<PathBuf> {
     Ok(target_dir()?.join(profile).join("stead"))
 }
 
-/// Builds the simulator or the benchmark and returns its path. Selecting `stead` too gives their libraries the same features, so that most
-/// are compiled once.
+/// Builds the simulator or the benchmark and returns its path. Selecting `stead` too gives their libraries the same
+/// features, so that most are compiled once.
 pub fn tool(name: &str) -> Result<PathBuf> {
     run(&mut cargo(&["build", "--release", "--quiet", "--package", "stead", "--package", name, "--bin", name]))?;
     Ok(target_dir()?.join("release").join(name))
@@ -34,8 +34,8 @@ pub fn tool(name: &str) -> Result<PathBuf> {
 /// The compiler's flags for a static binary.
 pub fn static_linking() -> &'static [&'static str] {
     const STATIC: &str = "-Ctarget-feature=+crt-static";
-    // Less to read at every start and to hold while idle: relative relocations in a few bytes, functions that are alike once. It takes
-    // LLD, which is Rust's linker on this architecture only.
+    // Less to read at every start and to hold while idle: relative relocations in a few bytes, functions that are alike
+    // once. It takes LLD, which is Rust's linker on this architecture only.
     const COMPACT: &str = "-Clink-arg=-Wl,-z,pack-relative-relocs,--icf=all";
     if cfg!(target_arch = "x86_64") { &[STATIC, COMPACT] } else { &[STATIC] }
 }

@@ -14,7 +14,8 @@ const SIMULATOR: &str = "stead-sim";
 const PLAIN: [&str; 2] = ["--config", "build.rustc-workspace-wrapper='xtask/test-rustc'"];
 /// The same, with lints and docs for the workspace's crates.
 const STRICT: [&str; 2] = ["--config", "build.rustc-workspace-wrapper='xtask/strict-rustc'"];
-/// Whole-system tests mostly wait for containers and timers, so a small machine runs more of them at once than it has processors.
+/// Whole-system tests mostly wait for containers and timers, so a small machine runs more of them at once than it has
+/// processors.
 const SYSTEM_TESTS_AT_ONCE_MIN: usize = 4;
 
 /// How much of the long-running tests a run includes.
@@ -127,8 +128,9 @@ fn system_tests(mut tests: Command, binary: &Path) -> Result<()> {
 
 /// A program that gets only the processor time which the other tests leave while they wait.
 ///
-/// The kernel may share time equally among sessions whatever their processes' priority, and each server of a test has one. So the program
-/// gets a session with a priority of its own. Ctrl-C does not reach that, so it ends with its parent.
+/// The kernel may share time equally among sessions whatever their processes' priority, and each server of a test has
+/// one. So the program gets a session with a priority of its own. Ctrl-C does not reach that, so it ends with its
+/// parent.
 fn in_idle_time(program: &Path) -> Command {
     let script = r#"[ ! -w /proc/self/autogroup ] || echo 19 > /proc/self/autogroup; exec nice -n 19 "$0" "$@""#;
     let mut command = Command::new("setsid");

@@ -1,9 +1,10 @@
 //! `cargo xtask conformance`: Kubernetes' own conformance tests against a cluster.
 //!
-//! With `--suite FILE` the tests are those of a released `e2e.test`, of any version. Without it they are those of Kubernetes 1.20, the
-//! newest whose whole source Debian has: source, tools and images come from Debian's packages, everything is made below
-//! `target/conformance` and kept there, so that the next run begins at once. The first takes about ten minutes to build and as long to
-//! run. Disk: 6 GB; where less than 15 % is free, the node would take the images for what can be removed.
+//! With `--suite FILE` the tests are those of a released `e2e.test`, of any version. Without it they are those of
+//! Kubernetes 1.20, the newest whose whole source Debian has: source, tools and images come from Debian's packages,
+//! everything is made below `target/conformance` and kept there, so that the next run begins at once. The first takes
+//! about ten minutes to build and as long to run. Disk: 6 GB; where less than 15 % is free, the node would take the
+//! images for what can be removed.
 
 mod cluster;
 mod images;

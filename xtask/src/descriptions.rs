@@ -1,9 +1,10 @@
 //! `cargo xtask descriptions`: what `kubectl explain` says of each kind and field.
 //!
-//! The texts are those that the `k8s-openapi` crate (Apache-2.0) carries for its `schemars` feature. They are read from the
-//! crate's source, as cargo fetched it, so that the feature need not be built: each `JsonSchema` implementation names
-//! its definition and then holds one `"description"` per property. The output, `schema/descriptions.gz`, is gzipped lines:
-//! `name<TAB>text` for a definition, `<TAB>property<TAB>text` for its properties, the texts as JSON strings.
+//! The texts are those that the `k8s-openapi` crate (Apache-2.0) carries for its `schemars` feature. They are read from
+//! the crate's source, as cargo fetched it, so that the feature need not be built: each `JsonSchema` implementation
+//! names its definition and then holds one `"description"` per property. The output, `schema/descriptions.gz`, is
+//! gzipped lines: `name<TAB>text` for a definition, `<TAB>property<TAB>text` for its properties, the texts as JSON
+//! strings.
 
 use std::collections::BTreeMap;
 use std::fs::File;

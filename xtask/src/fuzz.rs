@@ -1,4 +1,5 @@
-//! `fuzz`: runs a target of `stead-fuzz` under libFuzzer. The stable compiler has the instrumentation, and safe code needs no sanitizer.
+//! `fuzz`: runs a target of `stead-fuzz` under libFuzzer. The stable compiler has the instrumentation, and safe code
+//! needs no sanitizer.
 
 use std::process::Command;
 

@@ -1,8 +1,9 @@
 //! `cargo xtask gateway STANDARD EXPERIMENTAL`: the kinds of the Gateway API that Stead serves without an installation.
 //!
-//! The arguments are the CustomResourceDefinitions of a release of the Gateway API (kubernetes-sigs/gateway-api, Apache-2.0), of its standard
-//! and of its experimental channel, as `kubectl create --dry-run=client -o json -f FILE` prints them. Kept are the kinds of [`SERVED`]; left out
-//! are the fields of [`UNSUPPORTED`], so that whoever sets one is told; added is session persistence, which is experimental.
+//! The arguments are the CustomResourceDefinitions of a release of the Gateway API (kubernetes-sigs/gateway-api,
+//! Apache-2.0), of its standard and of its experimental channel, as `kubectl create --dry-run=client -o json -f FILE`
+//! prints them. Kept are the kinds of [`SERVED`]; left out are the fields of [`UNSUPPORTED`], so that whoever sets one
+//! is told; added is session persistence, which is experimental.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! `cargo xtask group-snapshots`: the kinds of `groupsnapshot.storage.k8s.io`, which Stead serves without an installation.
+//! `cargo xtask group-snapshots`: the kinds of `groupsnapshot.storage.k8s.io`, which Stead serves without an
+//! installation.
 
 use anyhow::Result;
 use serde_json::{Value, json};

@@ -105,7 +105,8 @@ fn dispatch() -> Result<()> {
 fn cargo(args: &[&str]) -> Command {
     let mut command = Command::new(std::env::var("CARGO").unwrap_or_else(|_| "cargo".into()));
     command.args(args);
-    // They describe this program. Build scripts watch them, so a plain `cargo build` afterwards would compile half of the crates again.
+    // They describe this program. Build scripts watch them, so a plain `cargo build` afterwards would compile half of
+    // the crates again.
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     for name in names.filter(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
         command.env_remove(name);

@@ -1,7 +1,8 @@
 //! `cargo xtask package`: what a machine installs that has neither the repository nor a toolchain.
 //!
-//! An archive with the static binary, manual pages, completions, the systemd unit and all licences; the same as a Debian package and as a
-//! container image; and their checksums. The binary prints its own pages, completions and unit, so they fit it.
+//! An archive with the static binary, manual pages, completions, the systemd unit and all licences; the same as a
+//! Debian package and as a container image; and their checksums. The binary prints its own pages, completions and unit,
+//! so they fit it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -140,7 +141,8 @@ fn debian(tree: &Path, output: &Path) -> Result<PathBuf> {
     Ok(name.into())
 }
 
-/// A running cluster goes on with the new binary, and its containers never stop. A new one starts when its administrator says so.
+/// A running cluster goes on with the new binary, and its containers never stop. A new one starts when its
+/// administrator says so.
 const AFTER_INSTALL: &str = "\
 #!/bin/sh
 set -e

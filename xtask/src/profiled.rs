@@ -1,7 +1,8 @@
-//! `--profiled`: builds the binary twice, and has the compiler optimise the second for what the first did under the benchmark.
+//! `--profiled`: builds the binary twice, and has the compiler optimise the second for what the first did under the
+//! benchmark.
 //!
-//! A write passes through hundreds of small functions in six crates, and none of them stands out. With the counts, the compiler inlines
-//! across crates where it pays, and keeps error paths out of the processor's instruction cache.
+//! A write passes through hundreds of small functions in six crates, and none of them stands out. With the counts, the
+//! compiler inlines across crates where it pays, and keeps error paths out of the processor's instruction cache.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -41,7 +42,8 @@ pub fn build() -> Result<PathBuf> {
     let programs = compile(&counting, "--bins")?;
     println!("2 of 3: running the benchmark");
     train(&programs, &dir.join("cluster"))?;
-    // A sparse profile leaves out the functions that never ran. Otherwise DNS, Ingresses and image pulls would be optimised for size.
+    // A sparse profile leaves out the functions that never ran. Otherwise DNS, Ingresses and image pulls would be
+    // optimised for size.
     run(Command::new(profdata).args(["merge", "--sparse", "--output"]).arg(&merged).arg(&counts))?;
     println!("3 of 3: building the binary from the counts");
     Ok(compile(&[&format!("-Cprofile-use={}", merged.display())], "--bin=stead")?.join("stead"))
@@ -49,8 +51,8 @@ pub fn build() -> Result<PathBuf> {
 
 /// Returns the directory of the programs.
 ///
-/// Both builds select the same packages, because counts belong to symbols, whose names depend on the features of the libraries. Naming the
-/// target keeps the flags away from build scripts.
+/// Both builds select the same packages, because counts belong to symbols, whose names depend on the features of the
+/// libraries. Naming the target keeps the flags away from build scripts.
 fn compile(flags: &[&str], programs: &str) -> Result<PathBuf> {
     let target = rustc_print("host-tuple")?;
     let flags = serde_json::to_string(&[build::static_linking(), flags].concat())?;

@@ -1,16 +1,17 @@
 //! `cargo xtask protobuf SOURCES`: the facts of Kubernetes' protobuf encoding, one message a line.
 //!
-//! `SOURCES` is the folder `k8s.io` with `api`, `apimachinery`, `apiextensions-apiserver` and `kube-aggregator` of v1.36, as Debian's
-//! packages `golang-k8s-api-dev` and so on install it (Apache-2.0). Each
-//! `generated.proto` tells the fields' numbers and types; the tags of the Go structs beside it tell their JSON names and
-//! whether a zero value is left out. Only what the definitions in `schema/` name is kept, with the messages it is made of, and every
-//! property found there must be found here.
+//! `SOURCES` is the folder `k8s.io` with `api`, `apimachinery`, `apiextensions-apiserver` and `kube-aggregator` of
+//! v1.36, as Debian's packages `golang-k8s-api-dev` and so on install it (Apache-2.0). Each `generated.proto` tells the
+//! fields' numbers and types; the tags of the Go structs beside it tell their JSON names and whether a zero value is
+//! left out. Only what the definitions in `schema/` name is kept, with the messages it is made of, and every property
+//! found there must be found here.
 //!
-//! The output, `schema/protobuf.txt`, is sorted lines of `message<TAB>field…`; a field is `NUMBER:NAME:MARKS TYPE` without the
-//! blank:
+//! The output, `schema/protobuf.txt`, is sorted lines of `message<TAB>field…`; a field is `NUMBER:NAME:MARKS TYPE`
+//! without the blank:
 //! - NAME is empty for a message whose fields stand in the JSON of the one that holds it (an embedded struct);
 //! - marks: `?` a pointer (present or not), `!` written even when zero, `*` a list, `%` a map from strings;
-//! - types: `s` string, `y` bytes, `b` bool, `i` int32, `l` int64, `d` double; or a message: `.Name` of the same package, else in full.
+//! - types: `s` string, `y` bytes, `b` bool, `i` int32, `l` int64, `d` double; or a message: `.Name` of the same
+//!   package, else in full.
 //!
 //! A line `message<TAB>=FIELD` is a named list: the message's JSON is that field's value.
 
@@ -238,7 +239,8 @@ fn read_proto(text: &str) -> Result<Messages> {
     Ok(messages)
 }
 
-/// Takes names and marks from the tags of Go structs: `Name *string` and `json:"name,omitempty" protobuf:"bytes,1,opt"`.
+/// Takes names and marks from the tags of Go structs: `Name *string` and
+/// `json:"name,omitempty" protobuf:"bytes,1,opt"`.
 fn read_tags(source: &str, package: &str, messages: &mut Messages) {
     let mut current: Option<String> = None;
     for line in source.lines() {

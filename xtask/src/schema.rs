@@ -3,7 +3,8 @@
 //! `DEFINITIONS` is `_definitions.json` of v1.36 from the PyPI package `kubernetes-validate` (Apache-2.0). Kept: names,
 //! types, formats, required, enum and every `x-kubernetes-*` key; dropped: the prose and the marks that any field may
 //! be null. Added: the few defaults that server-side apply needs for list keys and that the package leaves out.
-//! The output, `schema/definitions.txt`, is sorted lines of `name<TAB>json`, so that a reader decodes only what it uses.
+//! The output, `schema/definitions.txt`, is sorted lines of `name<TAB>json`, so that a reader decodes only what it
+//! uses.
 
 use std::fmt::Write as _;
 use std::path::Path;

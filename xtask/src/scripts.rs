@@ -1,4 +1,5 @@
-//! Lints the repository's TypeScript, JavaScript, Python, shell scripts and workflows. `.oxlintrc.json` and `ruff.toml` have the rules.
+//! Lints the repository's TypeScript, JavaScript, Python, shell scripts and workflows. `.oxlintrc.json` and `ruff.toml`
+//! have the rules.
 
 use std::process::Command;
 

@@ -1,7 +1,8 @@
 //! Writes CustomResourceDefinitions that the server serves without an installation (`stead_kinds::shipped`).
 //!
-//! The output is `schema/NAME.txt`, a definition a line without its schemas, which the server reads at each start, and `schema/NAME.gz`, gzipped
-//! lines `plural<TAB>schema`, which it reads when somebody uses such an object. All versions of a kind have the same schema.
+//! The output is `schema/NAME.txt`, a definition a line without its schemas, which the server reads at each start, and
+//! `schema/NAME.gz`, gzipped lines `plural<TAB>schema`, which it reads when somebody uses such an object. All versions
+//! of a kind have the same schema.
 
 use std::fs::File;
 use std::io::Write as _;

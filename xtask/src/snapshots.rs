@@ -1,7 +1,7 @@
 //! `cargo xtask snapshots CRDS`: snapshots of volumes, which Stead serves without an installation.
 //!
-//! The argument has the CustomResourceDefinitions of a release of the snapshot controller (kubernetes-csi/external-snapshotter, Apache-2.0).
-//! Removed versions are left out.
+//! The argument has the CustomResourceDefinitions of a release of the snapshot controller
+//! (kubernetes-csi/external-snapshotter, Apache-2.0). Removed versions are left out.
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
-//! What the compiler does not check: the layers of the crates, module docs, file lengths, where `unsafe` may stand, and whether the rules
-//! that comments name are on the page of rules.
+//! What the compiler does not check: the layers of the crates, module docs, file lengths, where `unsafe` may stand, and
+//! whether the rules that comments name are on the page of rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -272,8 +272,8 @@ fn faults_of_serve(path: &str, code: &str) -> BTreeSet<String> {
     faults
 }
 
-/// The names that a file of `control` takes from the crate's root, other than its own module and those before it. Re-exports and grouped
-/// imports could hide a later module, so only the last module may use them.
+/// The names that a file of `control` takes from the crate's root, other than its own module and those before it.
+/// Re-exports and grouped imports could hide a later module, so only the last module may use them.
 fn upward_imports(path: &str, code: &str) -> BTreeSet<String> {
     let own = path.split(['/', '.']).next();
     let Some(place) = CONTROL_ORDER[..CONTROL_ORDER.len() - 1].iter().position(|name| Some(*name) == own) else {

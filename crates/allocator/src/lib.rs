@@ -1,6 +1,7 @@
 //! The allocator of every program that contains this crate: mimalloc.
 //!
-//! A write allocates and frees hundreds of small values on one thread. With the C library's allocator that took a third of the thread's time.
+//! A write allocates and frees hundreds of small values on one thread. With the C library's allocator that took a third
+//! of the thread's time.
 #![allow(unsafe_code)]
 
 use std::cell::Cell;
@@ -23,7 +24,8 @@ pub fn trim() {
     follow_trim();
 }
 
-/// Returns this thread's unused memory if any thread has called [`trim`] since the last time. No other thread can do that for it.
+/// Returns this thread's unused memory if any thread has called [`trim`] since the last time. No other thread can do
+/// that for it.
 pub fn follow_trim() {
     let trims = TRIMS.load(Relaxed);
     if TRIMS_FOLLOWED.replace(trims) != trims {

@@ -1,4 +1,5 @@
-//! `CachedBytes`: bytes that could be made again, kept to save the time, as long as all of the process's together stay within a limit.
+//! `CachedBytes`: bytes that could be made again, kept to save the time, as long as all of the process's together stay
+//! within a limit.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;

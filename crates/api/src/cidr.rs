@@ -64,8 +64,8 @@ impl Cidr {
         self.contains(addr).then_some(addr)
     }
 
-    /// The addresses that may be given to somebody: all but the first and the last, which many programs take for the network's and the
-    /// broadcast's.
+    /// The addresses that may be given to somebody: all but the first and the last, which many programs take for the
+    /// network's and the broadcast's.
     pub fn usable(self) -> impl Iterator<Item = Ipv4Addr> {
         (1..self.size() - 1).filter_map(move |index| self.nth(index))
     }

@@ -1,4 +1,5 @@
-//! Delta encoding: a text as its differences from a similar one. Objects and their old versions are kept in memory this way.
+//! Delta encoding: a text as its differences from a similar one. Objects and their old versions are kept in memory this
+//! way.
 //!
 //! Contract: `apply(base, difference(base, text)) == text`. Both take linear time. A difference alternates between new
 //! bytes and copies from the base. The position of a copy is stored relative to the end of the previous copy, which is
@@ -42,8 +43,8 @@ pub fn difference(base: &[u8], places: &Places, text: &[u8], most: usize) -> Opt
     (out.len() <= most).then_some(out)
 }
 
-/// Turns the difference of a similar text into that of `text` by replacing its new bytes, which needs no search. Returns false if its copies
-/// do not fit `text`; the difference is then that of neither.
+/// Turns the difference of a similar text into that of `text` by replacing its new bytes, which needs no search.
+/// Returns false if its copies do not fit `text`; the difference is then that of neither.
 pub fn refill(base: &[u8], mut difference: &mut [u8], mut text: &[u8]) -> bool {
     let number = |bytes: &mut &mut [u8]| {
         let mut rest = &**bytes;
@@ -128,7 +129,8 @@ fn word(bytes: &[u8], at: usize) -> Option<u64> {
     word.try_into().ok().map(u64::from_le_bytes)
 }
 
-/// After how many bytes two texts agree again, if they soon do. Most differences are uids, times and numbers of the same length.
+/// After how many bytes two texts agree again, if they soon do. Most differences are uids, times and numbers of the
+/// same length.
 fn replaced(a: &[u8], b: &[u8]) -> Option<usize> {
     let mut at = 0;
     while at <= REPLACED_MAX {

@@ -2,7 +2,8 @@
 
 use std::hash::{BuildHasher, Hash};
 
-/// Equal values have the same digest within one process. It is not for storage, nor for anything that needs resistance to collisions.
+/// Equal values have the same digest within one process. It is not for storage, nor for anything that needs resistance
+/// to collisions.
 pub fn digest(value: impl Hash) -> u64 {
     foldhash::quality::FixedState::default().hash_one(value)
 }

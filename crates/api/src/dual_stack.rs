@@ -60,7 +60,8 @@ impl From<Cidr> for IpNet {
     }
 }
 
-/// The two pod ranges of a dual-stack cluster. A pod or a node has the same offset in both, so only IPv4 addresses are allocated and recorded.
+/// The two pod ranges of a dual-stack cluster. A pod or a node has the same offset in both, so only IPv4 addresses are
+/// allocated and recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PodRanges {
     pub four: Cidr,

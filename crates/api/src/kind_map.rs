@@ -1,8 +1,9 @@
 //! `KindMap`: values by the name of a kind, in the order of the names.
 //!
-//! Each write looks up kinds dozens of times, and the processor mispredicts most steps of a search. So a table tells where a name is, and
-//! only names that share a slot of it are searched. Adding or removing a kind takes linear time. So does a copy, which each commit makes:
-//! with 500 kinds in use, a single write takes about 3 % longer than with a tree.
+//! Each write looks up kinds dozens of times, and the processor mispredicts most steps of a search. So a table tells
+//! where a name is, and only names that share a slot of it are searched. Adding or removing a kind takes linear time.
+//! So does a copy, which each commit makes: with 500 kinds in use, a single write takes about 3 % longer than with a
+//! tree.
 
 use crate::KindName;
 use crate::texts::compare;

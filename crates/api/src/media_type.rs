@@ -1,4 +1,5 @@
-//! `MediaType`: how a client wants to see what it asked for, as its Accept header says (`apiserver::negotiate` reads it).
+//! `MediaType`: how a client wants to see what it asked for, as its Accept header says (`apiserver::negotiate` reads
+//! it).
 
 /// The encoding of a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

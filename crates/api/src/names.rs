@@ -23,7 +23,8 @@ pub fn regex_message(message: &str, regex: &str, examples: &[&str]) -> String {
     format!("{message} (e.g. {}regex used for validation is '{regex}')", examples.join(" or "))
 }
 
-/// Matches `[edge]([inner]*[edge])?` over ASCII. It does not branch on each byte, because generated names are unpredictable.
+/// Matches `[edge]([inner]*[edge])?` over ASCII. It does not branch on each byte, because generated names are
+/// unpredictable.
 fn is_word(text: &str, edge: impl Fn(u8) -> bool, inner: impl Fn(u8) -> bool) -> bool {
     match text.as_bytes() {
         [] => false,

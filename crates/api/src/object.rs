@@ -1,8 +1,9 @@
 //! `Object`: one stored version of one API object.
 //!
-//! Guarantees: the JSON bytes are canonical (they carry `apiVersion`, `kind` and the version's own `resourceVersion`), are encoded
-//! once and are what every get, list and watch sends; the decoded metadata agrees with them. The typed view is decoded, and the
-//! protobuf form encoded, when somebody first asks; both are cached. An object never changes: a write makes a new one.
+//! Guarantees: the JSON bytes are canonical (they carry `apiVersion`, `kind` and the version's own `resourceVersion`),
+//! are encoded once and are what every get, list and watch sends; the decoded metadata agrees with them. The typed view
+//! is decoded, and the protobuf form encoded, when somebody first asks; both are cached. An object never changes: a
+//! write makes a new one.
 //!
 //! The protobuf form is kept because copying it is hundreds of times cheaper than encoding it, and it takes less than
 //! half of the JSON's memory. An object points to the decoder of its kind, so each decoder is compiled once and not in
@@ -154,8 +155,9 @@ fn revision_text<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Re
 /// Decodes an object's value into its kind's type; the error is a decoding message for a 400.
 pub type Decode = fn(&Value) -> Result<Arc<dyn Any + Send + Sync>, String>;
 
-/// What the store knows of a kind's objects: what is indexed, which fields selectors may name, how the typed view is made. The
-/// decoder is a pointer and no type parameter, so that each type's is compiled once, where its kind is declared.
+/// What the store knows of a kind's objects: what is indexed, which fields selectors may name, how the typed view is
+/// made. The decoder is a pointer and no type parameter, so that each type's is compiled once, where its kind is
+/// declared.
 #[derive(Clone, Copy, Debug)]
 pub struct Fields {
     /// Dotted paths that field selectors may name, beside `metadata.name` and `metadata.namespace`.
@@ -164,9 +166,11 @@ pub struct Fields {
     pub indexed: &'static [&'static str],
     /// Whether every label is indexed too.
     pub labels_indexed: bool,
-    /// Texts under which an object is indexed although no field has them. Such objects are parsed whole when the server starts.
+    /// Texts under which an object is indexed although no field has them. Such objects are parsed whole when the server
+    /// starts.
     pub computed_terms: Option<ComputeTerms>,
-    /// Whether an object is written several times in a row and then rarely read, so that its decoded forms are not kept for long.
+    /// Whether an object is written several times in a row and then rarely read, so that its decoded forms are not kept
+    /// for long.
     pub is_written_in_bursts: bool,
     pub decode: Decode,
 }
@@ -199,7 +203,8 @@ impl Fields {
         lock(&KNOWN).entry(identity).or_insert_with(|| Box::leak(Box::new(*self)))
     }
 
-    /// Whether an index finds the objects with this value of a field. Nearly all pods run, so a scan finds those as fast.
+    /// Whether an index finds the objects with this value of a field. Nearly all pods run, so a scan finds those as
+    /// fast.
     pub fn is_indexed(&self, path: &str, text: &str) -> bool {
         !text.is_empty() && self.indexed.contains(&path) && (path, text) != ("status.phase", "Running")
     }
@@ -217,7 +222,8 @@ pub struct Object {
     pub meta: Meta,
     /// Canonical JSON, resourceVersion included.
     pub json: StoredJson,
-    /// Values of the selectable fields, in the order of `Fields::selectable`; absent fields are empty. Then the computed terms.
+    /// Values of the selectable fields, in the order of `Fields::selectable`; absent fields are empty. Then the
+    /// computed terms.
     selected: Texts,
     fields: &'static Fields,
     decoded: Decoded,
@@ -289,7 +295,8 @@ impl Object {
         }
     }
 
-    /// Under what the object is found in the snapshot's indexes, each in the parts of its text: `spec.nodeName=n1`, `label:app=web`.
+    /// Under what the object is found in the snapshot's indexes, each in the parts of its text: `spec.nodeName=n1`,
+    /// `label:app=web`.
     pub fn terms(&self) -> impl Iterator<Item = [&str; 4]> {
         let indexed = self.fields.indexed.iter().flat_map(|path| self.texts_of(path).map(|text| ["", path, "=", text]));
         let labels = self.fields.labels_indexed.then_some(&self.meta.labels).into_iter().flat_map(TextMap::iter);
@@ -335,7 +342,8 @@ impl Object {
         self.decoded.value().unwrap_or_else(|| self.json.parse())
     }
 
-    /// The value that the next version is made from. Controllers compare both versions of a pod, so it is decoded once for them, too.
+    /// The value that the next version is made from. Controllers compare both versions of a pod, so it is decoded once
+    /// for them, too.
     pub fn value_to_change(&self) -> Value {
         if self.lacks_view() {
             self.decode(true);
@@ -393,8 +401,8 @@ impl Object {
     /// The typed view, decoded unless somebody has asked for it lately.
     ///
     /// # Panics
-    /// When `T` is not the type that the object's kind was declared with. Decoding cannot fail: every write decodes the object
-    /// before it is stored.
+    /// When `T` is not the type that the object's kind was declared with. Decoding cannot fail: every write decodes the
+    /// object before it is stored.
     pub fn view<T: Any + Send + Sync>(&self) -> Arc<T> {
         let typed = self.decoded.view().unwrap_or_else(|| self.decode(true));
         typed.downcast::<T>().unwrap_or_else(|_| panic!("{self:?} is of another type than its reader's"))
@@ -443,7 +451,8 @@ impl fmt::Debug for Object {
     }
 }
 
-/// The paths from which the selectable fields are read. An Event's source is told in one of two places, of which the newer one comes last.
+/// The paths from which the selectable fields are read. An Event's source is told in one of two places, of which the
+/// newer one comes last.
 fn read_paths(fields: &Fields) -> impl Iterator<Item = &'static str> {
     let paths = fields.selectable.iter().map(|path| if *path == "source" { "source.component" } else { path });
     paths.chain(fields.selectable.contains(&"source").then_some("reportingComponent"))

@@ -1,8 +1,8 @@
 //! Objects as protobuf: the form in which Kubernetes' typed clients send their bodies.
 //!
 //! A body is four magic bytes and an [`Envelope`] that names the type and holds the message. Which JSON name stands
-//! under which number is a table of facts (`table.rs`); [`decode`] makes the JSON that a JSON client would have sent, [`encode`]
-//! the message of an object's JSON. Fields that the table does not know are skipped.
+//! under which number is a table of facts (`table.rs`); [`decode`] makes the JSON that a JSON client would have sent,
+//! [`encode`] the message of an object's JSON. Fields that the table does not know are skipped.
 //!
 //! Guarantees: damaged bytes are errors, never panics; what decodes nests no deeper than the JSON parser allows.
 //! Rule's source: the `generated.proto` files of the API and `k8s.io/apimachinery/pkg/runtime/serializer/protobuf`.

@@ -364,7 +364,8 @@ impl TryFrom<&k8s_openapi::apimachinery::pkg::util::intstr::IntOrString> for Int
     }
 }
 
-/// Whether a text is one of the usual canonical quantities, such as `500m` or `10Gi`. That is much faster than parsing and printing it.
+/// Whether a text is one of the usual canonical quantities, such as `500m` or `10Gi`. That is much faster than parsing
+/// and printing it.
 pub fn is_plainly_canonical(text: &str) -> bool {
     let (number, suffix) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
     (1..=3).contains(&number.len()) && !number.starts_with('0') && matches!(suffix, "" | "m" | "Mi" | "Gi")

@@ -110,9 +110,11 @@ pub struct Options {
     pub send_initial_events: Option<bool>,
     /// Selects only objects that are being deleted. The server sets this; there is no such parameter.
     pub terminating_only: bool,
-    /// The server has divided the deletion of a collection into pages. One may end before its limit, so that it never reads for long.
+    /// The server has divided the deletion of a collection into pages. One may end before its limit, so that it never
+    /// reads for long.
     pub is_part: bool,
-    /// A create or update also writes the body's status, unless the cluster has admission webhooks or policies. Only controllers can ask for this.
+    /// A create or update also writes the body's status, unless the cluster has admission webhooks or policies. Only
+    /// controllers can ask for this.
     pub with_status: bool,
     pub dry_run: bool,
     pub field_manager: String,

@@ -1,7 +1,7 @@
 //! The JSON of stored objects in memory: whole, or as its difference from the JSON of a similar object.
 //!
-//! The pods of a set, their Events and the Leases of nodes are nearly equal texts, so a difference takes about a tenth of the memory.
-//! Restoring the text is a few copies from a sample that is in the processor's cache.
+//! The pods of a set, their Events and the Leases of nodes are nearly equal texts, so a difference takes about a tenth
+//! of the memory. Restoring the text is a few copies from a sample that is in the processor's cache.
 //!
 //! Differences exist only in memory. The disk has whole objects.
 

@@ -1,4 +1,5 @@
-//! Texts that live as long as an object's version, in one allocation however many they are: labels, annotations, selectable fields.
+//! Texts that live as long as an object's version, in one allocation however many they are: labels, annotations,
+//! selectable fields.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -8,7 +9,8 @@ use std::fmt;
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The order of `str`, for names in a search. Most differ so early that calling `memcmp` would take longer, and shared ones are not read.
+/// The order of `str`, for names in a search. Most differ so early that calling `memcmp` would take longer, and shared
+/// ones are not read.
 #[inline]
 pub fn compare(a: &str, b: &str) -> Ordering {
     if std::ptr::eq(a, b) {

@@ -9,7 +9,8 @@ use jiff::Timestamp;
 pub struct Timers<K> {
     by_time: BTreeSet<(Timestamp, K)>,
     by_key: BTreeMap<K, Timestamp>,
-    /// The first time of `by_time`. Every heartbeat of a node asks for it, and the tree has left the processor's cache by then.
+    /// The first time of `by_time`. Every heartbeat of a node asks for it, and the tree has left the processor's cache
+    /// by then.
     earliest: Option<Timestamp>,
 }
 

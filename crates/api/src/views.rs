@@ -1,7 +1,7 @@
 //! The decoded forms of objects, kept while they are used: the typed view, and the JSON value.
 //!
-//! Each takes several times the memory of the JSON and is needed while its object changes. Those of the whole process stay within a
-//! limit. Which of them are kept never changes an answer: one that was dropped is decoded again.
+//! Each takes several times the memory of the JSON and is needed while its object changes. Those of the whole process
+//! stay within a limit. Which of them are kept never changes an answer: one that was dropped is decoded again.
 //!
 //! Pods, claims, volumes and nodes have caches of their own that grow with the cluster, so that a large set evicts
 //! nothing else.
@@ -21,8 +21,9 @@ const CHECKS_PER_ENTRY: usize = 4;
 
 /// For most forms.
 pub(crate) static LASTING: Cache = Cache::of(64 << 20);
-/// For those of pods, claims, volumes and nodes that were just written. Each is written a few times within milliseconds, and then left alone. Freeing its forms
-/// soon is cheaper, because they are still in the processor's cache, and they displace nothing that is needed again.
+/// For those of pods, claims, volumes and nodes that were just written. Each is written a few times within
+/// milliseconds, and then left alone. Freeing its forms soon is cheaper, because they are still in the processor's
+/// cache, and they displace nothing that is needed again.
 pub(crate) static FLEETING: Cache = Cache::of(FLEETING_BYTES_MAX);
 const FLEETING_BYTES_MIN: usize = 1 << 20;
 const FLEETING_BYTES_MAX: usize = 6 << 20;
@@ -149,8 +150,8 @@ impl Cache {
     }
 }
 
-/// Adapts the caches of pods, claims, volumes and nodes to the size of the cluster. Forms lie between lasting values in the heap, so most of
-/// their memory cannot be returned to the kernel later.
+/// Adapts the caches of pods, claims, volumes and nodes to the size of the cluster. Forms lie between lasting values in
+/// the heap, so most of their memory cannot be returned to the kernel later.
 pub fn fit_views_to(pods_and_nodes: usize) {
     let bytes = (pods_and_nodes * FLEETING_BYTES_PER_OBJECT).clamp(FLEETING_BYTES_MIN, FLEETING_BYTES_MAX);
     FLEETING.bytes_max.store(bytes, Relaxed);

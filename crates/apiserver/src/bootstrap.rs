@@ -74,7 +74,8 @@ pub fn bootstrap(ctx: &mut Context, facts: &Bootstrap) {
     make_usage(&mut installer, facts, &now);
 }
 
-/// Updates the objects that contain the cluster's CAs or its servers' addresses while the server runs. Deleted ConfigMaps are not created again.
+/// Updates the objects that contain the cluster's CAs or its servers' addresses while the server runs. Deleted
+/// ConfigMaps are not created again.
 pub fn tell_authorities(ctx: &mut Context, facts: &Bootstrap) {
     let mut installer = Installer { user: Arc::new(User::controller(INSTALLER)), ctx };
     make_endpoints(&mut installer, facts);
@@ -187,10 +188,11 @@ fn make_classes(installer: &mut Installer) {
 /// Says on namespace `kube-system` that the cluster has had its IngressClass.
 const HAS_INGRESS_CLASS: &str = "stead.local/ingress-class";
 
-/// The class of the built-in Ingress controller. It is made once: whoever deletes it turns the controller off, also for later starts.
+/// The class of the built-in Ingress controller. It is made once: whoever deletes it turns the controller off, also for
+/// later starts.
 ///
-/// It has the labels and annotations with which Helm adopts an existing object, for the release name and namespace in the manual of
-/// ingress-nginx. Otherwise that chart could not be installed.
+/// It has the labels and annotations with which Helm adopts an existing object, for the release name and namespace in
+/// the manual of ingress-nginx. Otherwise that chart could not be installed.
 fn make_ingress_class(installer: &mut Installer) {
     let system = json!({"metadata": {"name": "kube-system"}});
     let Some(mut system) = installer.stored("", "namespaces", "", &system) else { return };

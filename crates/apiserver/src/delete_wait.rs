@@ -1,9 +1,9 @@
 //! Keeps `kubectl delete` from waiting for the replacement of the object that it has deleted.
 //!
-//! kubectl gets the object and compares its uid. Then it starts an informer on the name, and waits until that shows no object or a
-//! deletion. Older releases do not compare the uid again, and they look at the informer's cache only after a tenth of a second.
-//! So they wait forever if a replacement gets into that cache, by its list or by its watch, and a StatefulSet's pod is often replaced
-//! that fast. Therefore the informer is shown only an object that is being deleted.
+//! kubectl gets the object and compares its uid. Then it starts an informer on the name, and waits until that shows no
+//! object or a deletion. Older releases do not compare the uid again, and they look at the informer's cache only after
+//! a tenth of a second. So they wait forever if a replacement gets into that cache, by its list or by its watch, and a
+//! StatefulSet's pod is often replaced that fast. Therefore the informer is shown only an object that is being deleted.
 //!
 //! Upstream: `IsDeleted` in kubectl's pkg/cmd/wait/delete.go.
 

@@ -1,5 +1,5 @@
-//! A server in a few lines of text, for this crate's tests: request lines in, status and body out, through the same functions
-//! that the shell calls.
+//! A server in a few lines of text, for this crate's tests: request lines in, status and body out, through the same
+//! functions that the shell calls.
 
 use std::sync::Arc;
 
@@ -91,7 +91,8 @@ impl Server {
         self.now += SignedDuration::from_secs(seconds);
     }
 
-    /// `POST /api/v1/…?query`; a `PATCH` names its type: `PATCH:merge`. `GET:table` and `GET:metadata` ask for these forms.
+    /// `POST /api/v1/…?query`; a `PATCH` names its type: `PATCH:merge`. `GET:table` and `GET:metadata` ask for these
+    /// forms.
     pub(crate) fn request(&self, line: &str, body: &str) -> Result<Request, stead_api::Status> {
         let (method, url) = line.split_once(' ').expect("METHOD URL");
         let (method, form) = method.split_once(':').unwrap_or((method, ""));

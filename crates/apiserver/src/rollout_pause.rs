@@ -1,8 +1,9 @@
 //! Makes `kubectl rollout pause` and `resume` work on a StatefulSet.
 //!
-//! kubectl gets the object, refuses every kind but Deployment, and patches `spec.paused` at the path from which it got it. It names its
-//! command in a header of each request. So these two commands are shown a set as a Deployment, and their patch sets the set's annotation.
-//! Lists are left alone: kubectl would look for their items among the real Deployments.
+//! kubectl gets the object, refuses every kind but Deployment, and patches `spec.paused` at the path from which it got
+//! it. It names its command in a header of each request. So these two commands are shown a set as a Deployment, and
+//! their patch sets the set's annotation. Lists are left alone: kubectl would look for their items among the real
+//! Deployments.
 
 use stead_api::request::PatchType;
 use stead_api::{Request, Verb};

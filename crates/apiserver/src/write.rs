@@ -1,7 +1,8 @@
 //! Writes: which change a request means, and the objects it is made of.
 //!
-//! Every change to an object goes through `pending_write.rs`: create, update, patch and apply differ in how the new value comes about
-//! (this file), not in what happens to it. Deletion is `delete.rs`. `heartbeat.rs` is a shortcut for the heartbeats of nodes.
+//! Every change to an object goes through `pending_write.rs`: create, update, patch and apply differ in how the new
+//! value comes about (this file), not in what happens to it. Deletion is `delete.rs`. `heartbeat.rs` is a shortcut for
+//! the heartbeats of nodes.
 
 pub(crate) mod delete;
 pub(crate) mod error;

@@ -1,6 +1,7 @@
 //! Reads an archive of `stead backup` in one pass, and checks that it has the volumes that its objects name.
 //!
-//! An archive of an earlier release has no manifest, and its objects come after the volumes. Its manifest is made of what it has.
+//! An archive of an earlier release has no manifest, and its objects come after the volumes. Its manifest is made of
+//! what it has.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -86,8 +87,8 @@ impl Archive {
         open().with_context(|| format!("read {}", file.display()))
     }
 
-    /// Reads the rest, and verifies the digest. `place` names a new directory for each volume that is wanted, by its name in the archive.
-    /// All that was unpacked is on disk afterwards.
+    /// Reads the rest, and verifies the digest. `place` names a new directory for each volume that is wanted, by its
+    /// name in the archive. All that was unpacked is on disk afterwards.
     pub fn read_volumes(&mut self, mut place: impl FnMut(&str) -> Result<Option<PathBuf>>) -> Result<()> {
         let mut read = || -> Result<()> {
             let mut places = Vec::new();

@@ -1,7 +1,8 @@
 //! `stead checkpoint` and `stead reset`. A checkpoint is an archive with volumes, kept in the data directory.
 //!
-//! Guarantees: a reset gives nothing up before the whole checkpoint is unpacked, verified and on disk. After one that was interrupted no
-//! server starts until it is repeated. Volumes that the checkpoint has left out, and static ones, stay as they are.
+//! Guarantees: a reset gives nothing up before the whole checkpoint is unpacked, verified and on disk. After one that
+//! was interrupted no server starts until it is repeated. Volumes that the checkpoint has left out, and static ones,
+//! stay as they are.
 
 use std::fs;
 use std::path::{Path, PathBuf};

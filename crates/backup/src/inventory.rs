@@ -133,7 +133,8 @@ impl Inventory {
         self.volumes.push(volume);
     }
 
-    /// Finishes the copies with `finish`, and returns the volumes as those have them. `places` has their targets by member.
+    /// Finishes the copies with `finish`, and returns the volumes as those have them. `places` has their targets by
+    /// member.
     pub fn complete(
         mut self,
         copies: Copies,

@@ -1,4 +1,5 @@
-//! `stead backup` with a repository: writes, lists, verifies, forgets and prunes backups, and opens one for `stead restore`.
+//! `stead backup` with a repository: writes, lists, verifies, forgets and prunes backups, and opens one for
+//! `stead restore`.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -1,7 +1,7 @@
 //! `stead restore`: makes a data directory of an archive, or brings back a part of it (`restore/part.rs`).
 //!
-//! Guarantees: each volume is unpacked on the disk where it will stay. Nothing gets its place before the whole archive is verified and on
-//! disk. Nothing that exists is overwritten.
+//! Guarantees: each volume is unpacked on the disk where it will stay. Nothing gets its place before the whole archive
+//! is verified and on disk. Nothing that exists is overwritten.
 
 mod accounts;
 pub(crate) mod api;
@@ -223,7 +223,8 @@ fn unpack(asked: &Restore, disk: Option<&Disk>) -> Result<(Contents, Result<()>)
     Ok((contents, completeness))
 }
 
-/// `--keep-volumes`: makes a stopped server a single one with the objects of a backup. If it is interrupted, it can be run again.
+/// `--keep-volumes`: makes a stopped server a single one with the objects of a backup. If it is interrupted, it can be
+/// run again.
 fn replace_objects(asked: &Restore) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
     let name = asked.cluster.data_dir.display();

@@ -1,4 +1,5 @@
-//! How the cluster's backups are doing, for `stead status` and `/metrics`: SetBackups with a schedule, repositories, and `stead backup --to`.
+//! How the cluster's backups are doing, for `stead status` and `/metrics`: SetBackups with a schedule, repositories,
+//! and `stead backup --to`.
 
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,7 @@
 //! A lean client over TLS, so that the server is what is measured.
 //!
-//! HTTP/1.1 with a connection for each worker, or HTTP/2 with several workers on a connection, as client-go has. Sockets are read
-//! through large buffers, and the cipher suite is the one that Go's clients ask for first.
+//! HTTP/1.1 with a connection for each worker, or HTTP/2 with several workers on a connection, as client-go has.
+//! Sockets are read through large buffers, and the cipher suite is the one that Go's clients ask for first.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! How the rate of a workload depends on its size, on a machine whose speed varies.
 //!
-//! Each size runs on a new server, and the servers take turns (`curve/server.rs`). The smaller sizes repeat a step for as long as the
-//! largest one needs for it, so a slow minute counts against all sizes alike.
+//! Each size runs on a new server, and the servers take turns (`curve/server.rs`). The smaller sizes repeat a step for
+//! as long as the largest one needs for it, so a slow minute counts against all sizes alike.
 
 mod server;
 

@@ -1,4 +1,5 @@
-//! The cluster's DNS: Services and endpoints are made, and Debian's `dnsperf` asks for their names. Then it asks knot, which gets the same records.
+//! The cluster's DNS: Services and endpoints are made, and Debian's `dnsperf` asks for their names. Then it asks knot,
+//! which gets the same records.
 
 use std::time::Duration;
 

@@ -99,8 +99,8 @@ async fn watch(connection: &mut Connection, collection: &str, revision: &str) ->
     connection.open(Method::GET, &path, "", Default::default()).await
 }
 
-/// Reads events until all have come; every so many one is decoded and compared with what was written. A watch that the server ends goes on
-/// after the last decoded event, as clients do it.
+/// Reads events until all have come; every so many one is decoded and compared with what was written. A watch that the
+/// server ends goes on after the last decoded event, as clients do it.
 async fn follow(
     target: Target,
     mut _held: Connection,

@@ -1,6 +1,8 @@
-//! The built-in Ingress proxy beside nginx, in turn before the same server, under `wrk`. It runs on the cluster's machine.
+//! The built-in Ingress proxy beside nginx, in turn before the same server, under `wrk`. It runs on the cluster's
+//! machine.
 //!
-//! nginx does the same work as the Ingress: it finds the server by a cookie, keeps its connections to it, and sets the same headers.
+//! nginx does the same work as the Ingress: it finds the server by a cookie, keeps its connections to it, and sets the
+//! same headers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -196,7 +198,8 @@ async fn idle_bytes<S>(pids: &[u32], connect: impl AsyncFn() -> Result<(S, Strin
     Ok(kilobytes[1].saturating_sub(kilobytes[0]) * 1024 / IDLE_CONNECTIONS[1] as u64)
 }
 
-/// Requests per second, median and 99th percentile in milliseconds, and the proxy's processor time for a request in microseconds.
+/// Requests per second, median and 99th percentile in milliseconds, and the proxy's processor time for a request in
+/// microseconds.
 async fn wrk(url: &str, cookie: &str, seconds: u64, pids: &[u32]) -> Result<[f64; 4]> {
     let (before, host, length) = (ticks(pids)?, format!("Host: {HOST}"), format!("-d{seconds}"));
     let text = output(&["wrk", "-t1", "-c64", &length, "--latency", "-H", &host, "-H", cookie, url]).await?;

@@ -1,9 +1,11 @@
-//! `stead-bench`: measures any Kubernetes API server through its kubeconfig, so that two servers can be compared with one program.
+//! `stead-bench`: measures any Kubernetes API server through its kubeconfig, so that two servers can be compared with
+//! one program.
 //!
-//! Start at `main`; each suite is a file: `crud.rs` (create, get, patch, list), `contract.rs` (server-side apply, custom resources),
-//! `fanout.rs` (watch), `sets.rs` (StatefulSets with a fake kubelet of our own), `scale.rs` (large workloads on the cluster's nodes, and
-//! who waits meanwhile), `dns.rs` (the cluster's DNS beside knot), `ingress.rs` (its proxy beside nginx), `process.rs` (start-up, idle memory and CPU),
-//! `memory.rs` (memory beside the objects' JSON), `curve.rs` (rates at three sizes, on servers of its own).
+//! Start at `main`; each suite is a file: `crud.rs` (create, get, patch, list), `contract.rs` (server-side apply,
+//! custom resources), `fanout.rs` (watch), `sets.rs` (StatefulSets with a fake kubelet of our own), `scale.rs` (large
+//! workloads on the cluster's nodes, and who waits meanwhile), `dns.rs` (the cluster's DNS beside knot), `ingress.rs`
+//! (its proxy beside nginx), `process.rs` (start-up, idle memory and CPU), `memory.rs` (memory beside the objects'
+//! JSON), `curve.rs` (rates at three sizes, on servers of its own).
 
 // The scheduler's suite runs the control plane in this process, so it needs the server's allocator.
 extern crate stead_allocator;

@@ -1,4 +1,5 @@
-//! Large workloads on the cluster's own nodes, and what others wait for meanwhile: single writes and reads at a steady pace.
+//! Large workloads on the cluster's own nodes, and what others wait for meanwhile: single writes and reads at a steady
+//! pace.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -131,7 +132,8 @@ async fn small_sets(target: Target, is_over: Arc<AtomicBool>) -> Result<Vec<Dura
     Ok(took)
 }
 
-/// The pause is the same alone and under load: one set right after another is faster, because it finds the processor's caches filled.
+/// The pause is the same alone and under load: one set right after another is faster, because it finds the processor's
+/// caches filled.
 async fn small_set(target: &Target) -> Result<Duration> {
     let took = SMALL_SET.bring_up(target).await?;
     SMALL_SET.remove(target).await?;

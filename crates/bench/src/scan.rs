@@ -1,4 +1,5 @@
-//! Counting what arrives without decoding it: the client shares the machine with the server, and must not be what is measured.
+//! Counting what arrives without decoding it: the client shares the machine with the server, and must not be what is
+//! measured.
 
 use anyhow::Result;
 use memchr::memchr;
@@ -117,7 +118,8 @@ impl<'a> Words<'a> {
     }
 
     pub fn feed(&mut self, chunk: &[u8]) {
-        // What is kept of the past and what is added to it are each shorter than the word: only a word across the seam is found.
+        // What is kept of the past and what is added to it are each shorter than the word: only a word across the seam
+        // is found.
         let most = self.word.needle().len() - 1;
         self.rest.extend_from_slice(&chunk[..chunk.len().min(most)]);
         self.seen += self.word.find_iter(&self.rest).count() + self.word.find_iter(chunk).count();

@@ -1,8 +1,9 @@
-//! The scheduler alone: the control plane in this process, with nodes and pods as objects, no sockets, no disk and no other controller,
-//! except the volume controller for claims that wait for their pods.
+//! The scheduler alone: the control plane in this process, with nodes and pods as objects, no sockets, no disk and no
+//! other controller, except the volume controller for claims that wait for their pods.
 //!
-//! Pods are made by ordinary requests, and counted when they are bound: admission, storing, binding and the Events are in the time. That is
-//! the processor's: the plane is one thread that never waits, so others at work on the machine change nothing.
+//! Pods are made by ordinary requests, and counted when they are bound: admission, storing, binding and the Events are
+//! in the time. That is the processor's: the plane is one thread that never waits, so others at work on the machine
+//! change nothing.
 
 mod workloads;
 

@@ -5,7 +5,8 @@ use http::Method;
 
 use crate::client::Target;
 
-/// The number of slices so far that took at most so many seconds. Empty for other servers, and for users who may not read metrics.
+/// The number of slices so far that took at most so many seconds. Empty for other servers, and for users who may not
+/// read metrics.
 pub struct Slices(Vec<(f64, f64)>);
 
 impl Slices {

@@ -9,7 +9,8 @@ use anyhow::Result;
 
 use crate::client::{Connection, Target};
 
-/// Runs `total` calls by `workers` workers, each call with its number, and prints the line; answers the rate of the last tenth.
+/// Runs `total` calls by `workers` workers, each call with its number, and prints the line; answers the rate of the
+/// last tenth.
 pub async fn measure<F, W>(name: &str, target: &Target, workers: usize, total: usize, work: W) -> Result<f64>
 where
     W: Fn(Connection, usize) -> F + Clone + Send + 'static,

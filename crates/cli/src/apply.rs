@@ -1,6 +1,7 @@
 //! `--apply`: manifests from files and directories, as with `kubectl apply --server-side --recursive`.
 //!
-//! All files are read before the first object is sent. Namespaces and definitions go first, the rest in the order of the files' names.
+//! All files are read before the first object is sent. Namespaces and definitions go first, the rest in the order of
+//! the files' names.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,8 @@
 //! Parses the command line into a `Command`.
 //!
-//! As with kubectl, flags may stand before the command, after it and between its words; of two equal flags the last counts. clap expects a
-//! command's flags after the command, so `arrange` moves them there first. A mistake is reported in one line that names the word.
+//! As with kubectl, flags may stand before the command, after it and between its words; of two equal flags the last
+//! counts. clap expects a command's flags after the command, so `arrange` moves them there first. A mistake is reported
+//! in one line that names the word.
 
 mod config_file;
 

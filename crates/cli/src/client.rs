@@ -18,7 +18,8 @@ const SOCKET: &str = "api.sock";
 /// The largest answer read.
 const ANSWER_BYTES_MAX: u64 = 64 << 20;
 
-/// Whether a server answers. A connection alone proves nothing: the socket of a server that was just killed still accepts them.
+/// Whether a server answers. A connection alone proves nothing: the socket of a server that was just killed still
+/// accepts them.
 pub fn is_up(data_dir: &Path) -> bool {
     request(data_dir, "GET", "/-/status", "", "").is_ok()
 }

@@ -413,7 +413,8 @@ pub struct InstallService {
 
 #[derive(Clone, Debug, PartialEq, Subcommand)]
 pub enum Image {
-    /// Load images that docker or podman has, or archives: `docker save`, `podman save` or an OCI layout, also compressed
+    /// Load images that docker or podman has, or archives: `docker save`, `podman save` or an OCI layout, also
+    /// compressed
     Load {
         /// Names of images, archives or OCI layout directories; - reads standard input
         #[arg(value_name = "FILE", required = true, value_hint = ValueHint::AnyPath)]

@@ -1,4 +1,5 @@
-//! Compares the flags of `stead up` with the settings of a server that runs already, and prints how to apply the difference.
+//! Compares the flags of `stead up` with the settings of a server that runs already, and prints how to apply the
+//! difference.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,8 +1,8 @@
 //! Merges the cluster's context into users' kubeconfigs, renews its certificates there, and removes it.
 //!
-//! Guarantees: other clusters, users, contexts and settings stay as they are; a file that cannot be parsed is not changed. `place.rs` finds
-//! the files, `entries.rs` decides their content, `edit.rs` writes them as their owners, `merged.rs` records which have the context, and
-//! `own.rs` reads the cluster's own kubeconfig.
+//! Guarantees: other clusters, users, contexts and settings stay as they are; a file that cannot be parsed is not
+//! changed. `place.rs` finds the files, `entries.rs` decides their content, `edit.rs` writes them as their owners,
+//! `merged.rs` records which have the context, and `own.rs` reads the cluster's own kubeconfig.
 
 pub mod access;
 mod edit;
@@ -103,8 +103,8 @@ fn tell_apart(own: &mut OwnKubeconfig, file: &Path) {
     own.tell_apart(edit::look(file).as_ref().map(entries::places).unwrap_or_default());
 }
 
-/// Copies renewed certificates and a changed port from the data directory's kubeconfig to the files that have the context. What a user
-/// changed or removed there stays so.
+/// Copies renewed certificates and a changed port from the data directory's kubeconfig to the files that have the
+/// context. What a user changed or removed there stays so.
 ///
 /// # Errors
 /// The first file that could not be written; the others are done.

@@ -1,7 +1,7 @@
 //! The command line: `stead up`, `status`, `down` and the others that `flags.rs` declares.
 //!
-//! Start at `run`. A command prints what it did in a line or two, and on failure one line that says what to do. It talks to the
-//! server through a socket in the data directory, or through the API (`client.rs`).
+//! Start at `run`. A command prints what it did in a line or two, and on failure one line that says what to do. It
+//! talks to the server through a socket in the data directory, or through the API (`client.rs`).
 
 pub mod addons;
 mod apply;

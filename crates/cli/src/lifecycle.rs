@@ -155,8 +155,8 @@ pub fn restart(up: &Up) -> Result<()> {
     start(up)
 }
 
-/// Does some work while the server is down and its containers run, and starts it as before, with more flags. If the work or those flags fail,
-/// a server that ran is started without them.
+/// Does some work while the server is down and its containers run, and starts it as before, with more flags. If the
+/// work or those flags fail, a server that ran is started without them.
 pub fn restart_around(data_dir: &Path, more: &[String], work: impl FnOnce() -> Result<()>) -> Result<()> {
     let (running, none) =
         (client::is_up(data_dir).then(|| in_force::Running::of(data_dir)).transpose()?, in_force::Settings::new());
@@ -264,7 +264,8 @@ enum Containers {
     },
 }
 
-/// Stops the server, and the containers unless they are kept. If no server runs, it stops the containers that one left behind.
+/// Stops the server, and the containers unless they are kept. If no server runs, it stops the containers that one left
+/// behind.
 pub fn down(down: &Down) -> Result<()> {
     let data_dir = down.cluster.data_dir.as_path();
     let containers = match down.keep_containers {
@@ -329,8 +330,8 @@ fn end_server(data_dir: &Path, containers: Containers) -> Result<()> {
     wait_gone(data_dir)
 }
 
-/// Whether containers or mounts of a stopped cluster may be left since the last boot. For a copy of a data directory that never started
-/// they are the original's; `stead server --stop` tells the two apart.
+/// Whether containers or mounts of a stopped cluster may be left since the last boot. For a copy of a data directory
+/// that never started they are the original's; `stead server --stop` tells the two apart.
 fn has_remains(data_dir: &Path) -> bool {
     description(data_dir)["id"].as_str().is_some_and(|id| Path::new(RUN_DIR).join(id).exists())
 }

@@ -1,6 +1,7 @@
 //! `stead node`, `ip` and `ssh`: the cluster's nodes.
 //!
-//! A node is a part of this machine, with an address and a directory of its own. So a shell on a node is a shell of this machine.
+//! A node is a part of this machine, with an address and a directory of its own. So a shell on a node is a shell of
+//! this machine.
 
 use std::os::unix::process::CommandExt;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Prints without panicking. A closed pipe, as in `stead status | head -1`, is no error and stops no work; any other failure to write is
-//! reported once and makes the exit code 1.
+//! Prints without panicking. A closed pipe, as in `stead status | head -1`, is no error and stops no work; any other
+//! failure to write is reported once and makes the exit code 1.
 
 use std::fmt::Arguments;
 use std::io::{ErrorKind, Write};

@@ -1,6 +1,7 @@
 //! `stead pause` and `stead unpause`.
 //!
-//! As with minikube, the usual namespaces are those of Kubernetes itself. Of Stead nothing runs there, so it says how to pause more.
+//! As with minikube, the usual namespaces are those of Kubernetes itself. Of Stead nothing runs there, so it says how
+//! to pause more.
 
 use std::path::Path;
 

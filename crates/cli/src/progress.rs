@@ -1,4 +1,5 @@
-//! Shows on standard error that a command is at work, once it has taken a second: a bar on a terminal, otherwise a line now and then.
+//! Shows on standard error that a command is at work, once it has taken a second: a bar on a terminal, otherwise a line
+//! now and then.
 
 use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicU64, Ordering};

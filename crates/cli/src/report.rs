@@ -1,7 +1,7 @@
 //! `stead status -o json`: the same as `stead status`, for scripts.
 //!
-//! Guarantees: standard output is one JSON object, also when the cluster is down or absent (`state`); fields are only ever added. The exit
-//! code is that of `stead status`.
+//! Guarantees: standard output is one JSON object, also when the cluster is down or absent (`state`); fields are only
+//! ever added. The exit code is that of `stead status`.
 
 use std::path::Path;
 

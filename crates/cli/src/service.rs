@@ -1,9 +1,10 @@
 //! `stead install-service`: writes the systemd unit that starts the server at boot and after a crash.
 //!
-//! Guarantees: stopping or restarting the unit leaves containers running (`KillMode=process`; on SIGTERM the server exits and keeps them),
-//! so `systemctl restart stead` completes an upgrade. At shutdown the pods are stopped first, in order. After `stead down` the server exits
-//! with 0, so systemd does not restart it. After a failure systemd tries again without end. Proxy settings may hold a
-//! password, so they are in a file that only root reads: every user can ask systemd for the text of a unit.
+//! Guarantees: stopping or restarting the unit leaves containers running (`KillMode=process`; on SIGTERM the server
+//! exits and keeps them), so `systemctl restart stead` completes an upgrade. At shutdown the pods are stopped first, in
+//! order. After `stead down` the server exits with 0, so systemd does not restart it. After a failure systemd tries
+//! again without end. Proxy settings may hold a password, so they are in a file that only root reads: every user can
+//! ask systemd for the text of a unit.
 
 use std::fs;
 use std::path::Path;

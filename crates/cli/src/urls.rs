@@ -203,7 +203,8 @@ fn find(data_dir: &Path, namespace: &str, name: &str) -> Result<Option<Value>> {
     }
 }
 
-/// Whether a pod that the Service selects is running. What a Service without a selector leads to is its user's business.
+/// Whether a pod that the Service selects is running. What a Service without a selector leads to is its user's
+/// business.
 fn has_running_pod(data_dir: &Path, service: &Value) -> Result<bool> {
     let Some(selector) = service["spec"]["selector"].as_object() else { return Ok(true) };
     let pairs = selector.iter().map(|(key, value)| format!("{key}%3D{}", value.as_str().unwrap_or_default()));

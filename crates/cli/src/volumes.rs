@@ -88,7 +88,8 @@ impl Volume {
         })
     }
 
-    /// Takes the time of the newest complete SetBackup with this claim, if that is later than the last backup of the cluster.
+    /// Takes the time of the newest complete SetBackup with this claim, if that is later than the last backup of the
+    /// cluster.
     pub fn note_backups(&mut self, list: &Value) {
         let has_it = |status: &&Value| {
             status["volumes"].as_array().into_iter().flatten().any(|volume| volume["claim"] == *self.claim)

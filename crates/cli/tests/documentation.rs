@@ -1,4 +1,5 @@
-//! docs/cli.md against the parser: every command and flag is there with its help text and an example that works, and nothing else is.
+//! docs/cli.md against the parser: every command and flag is there with its help text and an example that works, and
+//! nothing else is.
 
 use std::collections::BTreeSet;
 

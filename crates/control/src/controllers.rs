@@ -2,11 +2,14 @@
 //!
 //! 1. Write a file in the folder of its subject, with a constant like the one below. Add that to [`ALL`].
 //! 2. Watch every kind that the plan reads. The simulator reports a plan that nothing has woken.
-//! 3. Plan from the state that you find, and write nothing if it is right. A [`Plan`](crate::Plan) is one unit and is never cut.
-//! 4. Hand work of any size to `add_for_each`. If finding that work takes a pass over many objects, keep it in [`index`](crate::index).
+//! 3. Plan from the state that you find, and write nothing if it is right. A [`Plan`](crate::Plan) is one unit and is
+//!    never cut.
+//! 4. Hand work of any size to `add_for_each`. If finding that work takes a pass over many objects, keep it in
+//!    [`index`](crate::index).
 //! 5. Test with `fixture::World`, which makes a cluster from a few lines of text.
 //!
-//! This controller deletes the ConfigMaps with the label `scratch` in namespaces that ask for it, and records each deletion:
+//! This controller deletes the ConfigMaps with the label `scratch` in namespaces that ask for it, and records each
+//! deletion:
 //!
 //! ```
 //! use stead_api::Key;

@@ -1,7 +1,7 @@
 //! Facts that one or two objects show by themselves: names, ownership, readiness and times.
 //!
-//! Spec and status are read through typed views, which are decoded once per version. Metadata is read from `Object::meta`, because a view
-//! may have been decoded before the object got its revision.
+//! Spec and status are read through typed views, which are decoded once per version. Metadata is read from
+//! `Object::meta`, because a view may have been decoded before the object got its revision.
 
 pub mod backup;
 pub mod cluster;

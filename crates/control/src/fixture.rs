@@ -1,7 +1,7 @@
 //! Builds clusters from short texts and prints plans, for tests of controllers.
 //!
-//! Each line is an object such as `pod web-0 owner=web ready {"spec": …}`: a kind, a name, words for common fields, and JSON that is merged
-//! in. Comments start with `#`.
+//! Each line is an object such as `pod web-0 owner=web ready {"spec": …}`: a kind, a name, words for common fields, and
+//! JSON that is merged in. Comments start with `#`.
 
 use std::fmt::Write as _;
 

@@ -1,10 +1,13 @@
-//! `Index`: counts and indexes over many objects, updated with each event, so that plans do not have to read all objects.
+//! `Index`: counts and indexes over many objects, updated with each event, so that plans do not have to read all
+//! objects.
 //!
-//! Guarantee (Summed): after every event it equals the result of [`Index::of`] for the whole snapshot. A plan that reads it is therefore
-//! still a function of the snapshot. The cost of an event does not depend on the number of objects.
+//! Guarantee (Summed): after every event it equals the result of [`Index::of`] for the whole snapshot. A plan that
+//! reads it is therefore still a function of the snapshot. The cost of an event does not depend on the number of
+//! objects.
 //!
-//! A new or changed Service, ResourceQuota or affinity term needs a pass over its pods, and a DaemonSet or spread constraint one over the
-//! nodes. [`Index::recount`] makes that in parts. Until it ends, the sums are incomplete, and the controllers that need them wait.
+//! A new or changed Service, ResourceQuota or affinity term needs a pass over its pods, and a DaemonSet or spread
+//! constraint one over the nodes. [`Index::recount`] makes that in parts. Until it ends, the sums are incomplete, and
+//! the controllers that need them wait.
 
 mod addresses;
 mod backups;
@@ -153,7 +156,8 @@ impl Index {
         !self.recounts.is_empty() || self.scheduling.term_counts.is_recounting() || self.daemonset_nodes.is_recounting()
     }
 
-    /// Continues the recounts for about this many objects, and returns how many it has decoded. All writes have to be applied before.
+    /// Continues the recounts for about this many objects, and returns how many it has decoded. All writes have to be
+    /// applied before.
     pub fn recount(&mut self, snapshot: &Snapshot, objects: usize) -> usize {
         let undecoded = objects.max(1).saturating_mul(READS_PER_DECODE);
         self.scheduling.recount(snapshot, undecoded);

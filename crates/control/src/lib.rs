@@ -1,9 +1,11 @@
 //! The controllers and the scheduler.
 //!
-//! A controller is a constant: its name, its watches, and a function from a [`View`] and a key to a [`Plan`]. It does not know why it is
-//! called, cannot fail and has no side effects. The crate `plane` applies plans through the same write path as the requests of users.
+//! A controller is a constant: its name, its watches, and a function from a [`View`] and a key to a [`Plan`]. It does
+//! not know why it is called, cannot fail and has no side effects. The crate `plane` applies plans through the same
+//! write path as the requests of users.
 //!
-//! Each module imports only those before it: [`facts`], [`index`], [`plan`], [`controllers`]. The last one has the recipe for a new controller.
+//! Each module imports only those before it: [`facts`], [`index`], [`plan`], [`controllers`]. The last one has the
+//! recipe for a new controller.
 
 pub mod controllers;
 pub mod facts;

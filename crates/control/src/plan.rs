@@ -127,9 +127,10 @@ pub struct Controller {
 
 /// The unit of a controller's work: actions for one key that belong together.
 ///
-/// The control plane never cuts a plan. It applies the actions in order, with no request, other plan or commit between them, so a crash keeps
-/// all or none. Two things end a plan early: a refused write causes an Event and a back-off, and a write that has to ask a webhook is
-/// planned again with the answer. Work that grows with the cluster goes through [`Plan::add_for_each`].
+/// The control plane never cuts a plan. It applies the actions in order, with no request, other plan or commit between
+/// them, so a crash keeps all or none. Two things end a plan early: a refused write causes an Event and a back-off, and
+/// a write that has to ask a webhook is planned again with the answer. Work that grows with the cluster goes through
+/// [`Plan::add_for_each`].
 #[must_use]
 #[derive(Debug, Default)]
 pub struct Plan {
@@ -151,16 +152,18 @@ pub struct Plan {
     pub with_status: bool,
     /// Other keys of the same controller to reconcile.
     pub wake_group: Option<Group>,
-    /// The cost of reading that the snapshot does not count, such as a pass over the scheduler's nodes. It counts towards the slice.
+    /// The cost of reading that the snapshot does not count, such as a pass over the scheduler's nodes. It counts
+    /// towards the slice.
     pub reading_cost: u64,
 }
 
-/// Keys of another controller. They are reconciled at once until they rest, and then the key that delegates. No other key and no commit
-/// comes between.
+/// Keys of another controller. They are reconciled at once until they rest, and then the key that delegates. No other
+/// key and no commit comes between.
 ///
-/// The scheduler delegates a pod's new directories to the volume controller. No other pod can take the node meanwhile, so the pod needs no
-/// nomination, and claim and volume get their status with their other changes: a pod with a claim takes 13 writes in place of 17. With
-/// webhooks or policies nothing is delegated. The simulator runs both ways, and a test of the plane compares their results.
+/// The scheduler delegates a pod's new directories to the volume controller. No other pod can take the node meanwhile,
+/// so the pod needs no nomination, and claim and volume get their status with their other changes: a pod with a claim
+/// takes 13 writes in place of 17. With webhooks or policies nothing is delegated. The simulator runs both ways, and a
+/// test of the plane compares their results.
 #[derive(Debug)]
 pub struct Delegation {
     pub controller: &'static str,
@@ -231,7 +234,8 @@ impl Plan {
         Plan::default()
     }
 
-    /// A plan that has used up its slice by reading. The next one goes on from this memory, before other keys of its controller and namespace.
+    /// A plan that has used up its slice by reading. The next one goes on from this memory, before other keys of its
+    /// controller and namespace.
     pub fn unfinished(memory: Memory, reading_cost: u64) -> Plan {
         Plan { remember: Some(memory), reading_cost, ..Plan::none() }
     }
@@ -245,7 +249,8 @@ impl Plan {
         self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
     }
 
-    /// Adds all actions of as many items as the slice has room for. If items are left, the key is reconciled again at once.
+    /// Adds all actions of as many items as the slice has room for. If items are left, the key is reconciled again at
+    /// once.
     pub fn add_for_each<T>(
         &mut self,
         view: &View,
@@ -333,8 +338,8 @@ impl EventType {
     }
 }
 
-/// An Event to record about an object. In a note about a failure `{error}` is replaced by the error message, in one about a success
-/// `{name}` by the name of the created object.
+/// An Event to record about an object. In a note about a failure `{error}` is replaced by the error message, in one
+/// about a success `{name}` by the name of the created object.
 #[derive(Clone, Debug)]
 pub struct Note {
     pub about: Key,

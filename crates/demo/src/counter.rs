@@ -1,4 +1,5 @@
-//! The counter demonstrates state that belongs to one pod: every request increments a number in a file on the pod's volume.
+//! The counter demonstrates state that belongs to one pod: every request increments a number in a file on the pod's
+//! volume.
 
 use std::path::Path;
 use std::sync::Mutex;

@@ -1,5 +1,5 @@
-//! The programs of the built-in image `stead.local/demo:1`: small stateful example services, a shell, and the ordinary programs that are
-//! typed in a container.
+//! The programs of the built-in image `stead.local/demo:1`: small stateful example services, a shell, and the ordinary
+//! programs that are typed in a container.
 //!
 //! Every example is an HTTP server on port 8080 that answers `/healthz`, includes its name (the pod's) in its
 //! responses, and exits immediately on SIGTERM.

@@ -1,7 +1,8 @@
-//! The sidecar of an etcd member. It finds the pods of its set through the Kubernetes API, writes etcd's configuration to
-//! DIR/etcd.yaml, and then keeps its pod's label `role`: `leader` or `follower`.
+//! The sidecar of an etcd member. It finds the pods of its set through the Kubernetes API, writes etcd's configuration
+//! to DIR/etcd.yaml, and then keeps its pod's label `role`: `leader` or `follower`.
 //!
-//! `$SELECTOR` selects the pods, `$PEERS` says how many there are. Port 8080 answers 503 until the configuration is written.
+//! `$SELECTOR` selects the pods, `$PEERS` says how many there are. Port 8080 answers 503 until the configuration is
+//! written.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,6 +1,8 @@
-//! A service that knows who is logged in: `GET /login?username=NAME`, `GET /logout`, `GET /post` for one's posts and `POST /post` for a new one.
+//! A service that knows who is logged in: `GET /login?username=NAME`, `GET /logout`, `GET /post` for one's posts and
+//! `POST /post` for a new one.
 //!
-//! A session is known to the pod where its user logged in, and to no other: it is a file there, named by the cookie's secret.
+//! A session is known to the pod where its user logged in, and to no other: it is a file there, named by the cookie's
+//! secret.
 
 use std::fs;
 use std::io::{ErrorKind, Result};

@@ -1,8 +1,8 @@
-//! `sh`: the shell of the built-in image, for lessons' commands and scripts. It has the command language of POSIX and the usual
-//! built-in commands; [`crate::utilities`] has the others.
+//! `sh`: the shell of the built-in image, for lessons' commands and scripts. It has the command language of POSIX and
+//! the usual built-in commands; [`crate::utilities`] has the others.
 //!
-//! A process with threads cannot fork itself, so a subshell is a copy of [`Shell`], and the parts of a pipeline are threads. What runs in
-//! the background of a shell ends with it, unless it is a command of its own.
+//! A process with threads cannot fork itself, so a subshell is a copy of [`Shell`], and the parts of a pipeline are
+//! threads. What runs in the background of a shell ends with it, unless it is a command of its own.
 
 mod arithmetic;
 mod builtins;

@@ -1,7 +1,8 @@
-//! Keeps users in etcd, whose address is in `$STORE`: `POST /user` with a JSON object that has a `username`, `GET /user` for all.
+//! Keeps users in etcd, whose address is in `$STORE`: `POST /user` with a JSON object that has a `username`,
+//! `GET /user` for all.
 //!
-//! Who was told that a user is kept can rely on it: most members of etcd have it on their disks then. While they choose a new
-//! leader, requests wait.
+//! Who was told that a user is kept can rely on it: most members of etcd have it on their disks then. While they choose
+//! a new leader, requests wait.
 
 use std::net::ToSocketAddrs;
 use std::thread::sleep;
@@ -84,7 +85,8 @@ impl Question {
     }
 }
 
-/// Puts a question to one member after the other until one answers. Asking twice does no harm: a user is the same the second time.
+/// Puts a question to one member after the other until one answers. Asking twice does no harm: a user is the same the
+/// second time.
 fn put(client: &Agent, store: &str, question: &Question) -> Result<Value> {
     let (path, words) = question.words();
     let start = Instant::now();

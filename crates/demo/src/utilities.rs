@@ -1,5 +1,5 @@
-//! The ordinary programs of the built-in image, beside those of its shell: `ls`, `cat`, `wget` and the like, with the flags that lessons
-//! use. Another flag is an error.
+//! The ordinary programs of the built-in image, beside those of its shell: `ls`, `cat`, `wget` and the like, with the
+//! flags that lessons use. Another flag is an error.
 //!
 //! Each writes to a buffer that it is given. A closed pipe ends it without a word.
 

@@ -1,7 +1,8 @@
 //! Why something does not work, and what to do next: the rules behind `stead status`, `stead why` and the dashboard.
 //!
-//! Guarantees: a healthy cluster has no finding, also while its workloads start, roll out or are scaled to zero. A finding shows nothing of
-//! other namespaces. The whole-system tests' `mistakes.yaml` has manifests with their expected findings.
+//! Guarantees: a healthy cluster has no finding, also while its workloads start, roll out or are scaled to zero. A
+//! finding shows nothing of other namespaces. The whole-system tests' `mistakes.yaml` has manifests with their expected
+//! findings.
 
 mod containers;
 mod drains;

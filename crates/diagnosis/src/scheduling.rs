@@ -7,7 +7,8 @@ use stead_json::Value;
 
 use crate::{Advice, Cluster, advice, condition, containers, labels, pods, storage, text};
 
-/// Words of the scheduler, their meaning, and the next step. A reason of the pod's own comes before one that keeps all pods off a node.
+/// Words of the scheduler, their meaning, and the next step. A reason of the pod's own comes before one that keeps all
+/// pods off a node.
 const REASONS: [(&str, &str, &str); 11] = [
     (
         "volume node affinity",

@@ -1,11 +1,13 @@
 //! The store on disk: commits a batch in one atomic, synced write, and reads all objects back in key order.
 //!
-//! All objects are in memory, so the disk is only read at a start. Batches are appended to a log. When that has grown longer than the
-//! objects, a background thread writes a base with all of them (`disk/base.rs`), and the older log is deleted.
+//! All objects are in memory, so the disk is only read at a start. Batches are appended to a log. When that has grown
+//! longer than the objects, a background thread writes a base with all of them (`disk/base.rs`), and the older log is
+//! deleted.
 //!
-//! Guarantees: after a crash or a power cut the store holds a prefix of the committed batches, each whole. Every value has a checksum, and
-//! every frame and file names its predecessor, so damaged or missing data stops the start with its name. A witness file beside the store
-//! detects a log that has lost its last batches (`disk/witness.rs`). Values are encrypted here (`encryption.rs`), not in memory.
+//! Guarantees: after a crash or a power cut the store holds a prefix of the committed batches, each whole. Every value
+//! has a checksum, and every frame and file names its predecessor, so damaged or missing data stops the start with its
+//! name. A witness file beside the store detects a log that has lost its last batches (`disk/witness.rs`). Values are
+//! encrypted here (`encryption.rs`), not in memory.
 //!
 //! Start at [`Disk`]; `format.rs` has the bytes, `replay.rs` what they say together.
 
@@ -41,7 +43,8 @@ use crate::encryption::{self, Encryption};
 
 /// A log is not replaced before it is this long, however little it tells.
 const LOG_BYTES_MIN: u64 = 16 << 20;
-/// How much longer than its base a log becomes: what is written for bases is at most half of what is written for batches.
+/// How much longer than its base a log becomes: what is written for bases is at most half of what is written for
+/// batches.
 const LOG_PER_BASE: u64 = 2;
 const BASE_NICENESS: i32 = 10;
 
@@ -158,7 +161,8 @@ impl Disk {
         self.reserve.refill();
     }
 
-    /// Moves space from the reserve to the log, for a batch of this length and some more. False if the reserve is used up.
+    /// Moves space from the reserve to the log, for a batch of this length and some more. False if the reserve is used
+    /// up.
     pub fn use_reserve(&mut self, bytes: u64) -> bool {
         let is_released = self.reserve.release(bytes + PORTION_BYTES).unwrap_or(false);
         // Whoever has filled the disk would take it. The file system needs some for itself.
@@ -189,7 +193,8 @@ impl Disk {
         self.rotate(revision)?;
         let (dir, encryption) = (self.dir.clone(), self.encryption.clone());
         let work = move || {
-            // Nobody waits for a base, and on a small machine it would delay commits. On Linux this changes only the calling thread.
+            // Nobody waits for a base, and on a small machine it would delay commits. On Linux this changes only the
+            // calling thread.
             let _ = rustix::process::nice(BASE_NICENESS);
             let objects = snapshot.all().map(|object| (&object.key, object.json.bytes()));
             let bytes = base::write(&dir, revision, objects, encryption.as_deref())?;

@@ -1,7 +1,9 @@
-//! Encryption at rest: reads the file of `--encryption-provider-config` (apiserver.config.k8s.io/v1), and encrypts and decrypts values.
+//! Encryption at rest: reads the file of `--encryption-provider-config` (apiserver.config.k8s.io/v1), and encrypts and
+//! decrypts values.
 //!
-//! The store in memory is plain; this stands between it and the disk. A value is written as the first provider of its resource
-//! says and read by any of them. It carries its provider and key by name, as upstream's does, so it is known what it needs.
+//! The store in memory is plain; this stands between it and the disk. A value is written as the first provider of its
+//! resource says and read by any of them. It carries its provider and key by name, as upstream's does, so it is known
+//! what it needs.
 
 mod cipher;
 
@@ -191,7 +193,8 @@ impl Provider {
     }
 }
 
-/// Why a resource name would leave plain text behind. Names of other groups pass, since their definitions may come later.
+/// Why a resource name would leave plain text behind. Names of other groups pass, since their definitions may come
+/// later.
 fn why_nothing_is_meant(pattern: &str) -> Option<&'static str> {
     let (plural, group) = pattern.split_once('.').unwrap_or((pattern, ""));
     Some(match (plural, group) {

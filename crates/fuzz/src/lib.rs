@@ -1,4 +1,5 @@
-//! Fuzz targets for the parsers that read other people's bytes. `cargo xtask fuzz` runs them; a finding becomes a test beside its parser.
+//! Fuzz targets for the parsers that read other people's bytes. `cargo xtask fuzz` runs them; a finding becomes a test
+//! beside its parser.
 
 mod documents;
 mod files;

@@ -1,4 +1,5 @@
-//! libFuzzer's entry to the target that `STEAD_FUZZ` names. It works in the current directory, which has `corpus` and `tmp`.
+//! libFuzzer's entry to the target that `STEAD_FUZZ` names. It works in the current directory, which has `corpus` and
+//! `tmp`.
 
 #![no_main]
 

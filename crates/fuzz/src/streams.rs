@@ -63,7 +63,8 @@ async fn forward(socket: DuplexStream, protocol: PortForwardProtocol) -> Vec<u8>
     received
 }
 
-/// Opens streams of these types, and sends a terminal size on each. The headers are in stored blocks of zlib, which mutations can change.
+/// Opens streams of these types, and sends a terminal size on each. The headers are in stored blocks of zlib, which
+/// mutations can change.
 fn spdy_frames(types: &[&str]) -> Vec<u8> {
     let number = |number: usize| u32::try_from(number).unwrap().to_be_bytes();
     let sized = |bytes: &[u8]| [&number(bytes.len()), bytes].concat();

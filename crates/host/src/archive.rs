@@ -1,8 +1,8 @@
-//! Archives of directories in the pax format, which every tar program reads: contents, holes, owners, modes, times, extended attributes and hard
-//! links.
+//! Archives of directories in the pax format, which every tar program reads: contents, holes, owners, modes, times,
+//! extended attributes and hard links.
 //!
-//! The last member, [`DIGEST`], has the SHA-256 of all bytes before its data, in hexadecimal. Its data and the end of the archive are the
-//! last 1536 bytes, so that `head -c -1536 FILE | sha256sum` prints the same.
+//! The last member, [`DIGEST`], has the SHA-256 of all bytes before its data, in hexadecimal. Its data and the end of
+//! the archive are the last 1536 bytes, so that `head -c -1536 FILE | sha256sum` prints the same.
 
 mod reader;
 

@@ -1,7 +1,8 @@
 //! The cgroups of pods and containers, on cgroup v1 and v2: one cgroup per pod, and below it one per container.
 //!
 //! Guarantees: `kill_all` returns once the cgroup is empty; it waits on pidfds. `remove` removes the cgroup from every
-//! hierarchy. Each version works without a mount of the other; a hybrid machine counts as v1, as libcontainer treats it.
+//! hierarchy. Each version works without a mount of the other; a hybrid machine counts as v1, as libcontainer treats
+//! it.
 
 pub mod counters;
 pub mod devices;
@@ -22,7 +23,8 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use stead_node::action::Resources;
 
 pub(crate) const ROOT: &str = "/sys/fs/cgroup";
-/// How long a process may take to exit after SIGKILL. One that takes longer hangs in the kernel, for instance on a dead disk.
+/// How long a process may take to exit after SIGKILL. One that takes longer hangs in the kernel, for instance on a dead
+/// disk.
 const KILL_WAIT: Duration = Duration::from_secs(10);
 
 /// The CPU shares of a container without a CPU request.
@@ -383,7 +385,8 @@ mod tests {
         assert_eq!(show(true), "memory.max=1048576 pids.max=9 cpu.weight=100 cpu.max=50000 100000");
     }
 
-    /// cgroup v2 as the kernel documents it (cgroup-v2.rst): a single hierarchy, controllers delegated from the root, no v1 files.
+    /// cgroup v2 as the kernel documents it (cgroup-v2.rst): a single hierarchy, controllers delegated from the root,
+    /// no v1 files.
     #[test]
     fn every_limit_is_written_on_a_machine_with_cgroup_v2_only() {
         let root = std::env::temp_dir().join(format!("stead-cgroup2-{}", std::process::id()));

@@ -216,8 +216,9 @@ impl Host {
         }
     }
 
-    /// Whether the container's first process neither handles, blocks nor ignores the signal: the kernel does not deliver such a
-    /// signal to the first process of a PID namespace. A process that has only just started may not have installed its handler yet.
+    /// Whether the container's first process neither handles, blocks nor ignores the signal: the kernel does not
+    /// deliver such a signal to the first process of a PID namespace. A process that has only just started may not have
+    /// installed its handler yet.
     fn is_shielded_from(&self, key: &ContainerRef, signal: i32) -> bool {
         let running: Option<RunningRecord> =
             record::read(&self.paths.container(key).join("running.json")).unwrap_or_default();

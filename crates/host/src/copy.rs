@@ -1,11 +1,12 @@
 //! Copies the directories of volumes while pods write to them, for clones, snapshots and backups.
 //!
-//! Guarantees: a copy has the contents, holes, owners, modes, times, extended attributes (with them ACLs) and hard links of its source. Files
-//! share their blocks with the source where the file system has reflinks. A copy appears under its name only when all of it is on disk. One
-//! that fails is removed, and none fills the disk (`room.rs`).
+//! Guarantees: a copy has the contents, holes, owners, modes, times, extended attributes (with them ACLs) and hard
+//! links of its source. Files share their blocks with the source where the file system has reflinks. A copy appears
+//! under its name only when all of it is on disk. One that fails is removed, and none fills the disk (`room.rs`).
 //!
-//! Copies are made in passes, each for what has changed since the one before. [`Copies::catch_up`] repeats them while pods write, and
-//! [`Copies::settle`] makes the last one while they are paused. So all copies show one moment, as after a power failure, and the pause is short.
+//! Copies are made in passes, each for what has changed since the one before. [`Copies::catch_up`] repeats them while
+//! pods write, and [`Copies::settle`] makes the last one while they are paused. So all copies show one moment, as after
+//! a power failure, and the pause is short.
 
 mod changes;
 mod file;
@@ -45,7 +46,8 @@ pub const PARTIAL: &str = "partial";
 const PASSES_MAX: usize = 10;
 /// After a pass that took no longer, another one would not shorten the pause.
 const SHORT_PASS: Duration = Duration::from_millis(5);
-/// A file that has changed this recently may change again without getting another time: clocks tick, and a write takes a while.
+/// A file that has changed this recently may change again without getting another time: clocks tick, and a write takes
+/// a while.
 const UNSETTLED: SignedDuration = SignedDuration::from_secs(1);
 
 /// What was copied.
@@ -84,7 +86,8 @@ impl Drop for Copy {
 }
 
 impl Copies {
-    /// From now on a copy that fails is given up, and the others go on. The caller has to ask for each [`Copies::failure`].
+    /// From now on a copy that fails is given up, and the others go on. The caller has to ask for each
+    /// [`Copies::failure`].
     pub fn tolerate_failures(&mut self) {
         self.failures.get_or_insert_default();
     }
@@ -99,7 +102,8 @@ impl Copies {
         self.add_without(from, to, Exclusions::default(), Stamps::default())
     }
 
-    /// The same for a backup, which may leave paths out. Files that are as in `stored` are only noted in the [`Stamps`].
+    /// The same for a backup, which may leave paths out. Files that are as in `stored` are only noted in the
+    /// [`Stamps`].
     pub fn add_without(&mut self, from: &Path, to: &Path, excluded: Exclusions, stored: Stamps) -> io::Result<()> {
         if let Some(failures) = &mut self.failures {
             failures.remove(to);
@@ -214,7 +218,8 @@ pub fn fill(from: &Path, to: &Path) -> io::Result<()> {
     if mirror.is_of(from) { Ok(()) } else { Err(named(&rustix::io::Errno::NOENT.into(), from)) }
 }
 
-/// Moves everything of a directory into its parent, which takes its attributes, too. For a parent that is a mount point.
+/// Moves everything of a directory into its parent, which takes its attributes, too. For a parent that is a mount
+/// point.
 pub fn move_up(inner: &Path) -> io::Result<()> {
     let outer = inner.parent().ok_or(io::ErrorKind::InvalidInput)?;
     let stat = rustix::fs::stat(inner)?;

@@ -1,10 +1,11 @@
 //! The node's side of CSI: drivers register (`csi/registration.rs`) and mount volumes for pods (`csi/volumes.rs`).
 //!
-//! Drivers know the kubelet's directory as `/var/lib/kubelet`. Each node has its own, `<data>/kubelet`, which is bound to
-//! `<run>/<node>/kubelet` as a shared mount. Host paths and the paths that drivers name are translated to the latter.
+//! Drivers know the kubelet's directory as `/var/lib/kubelet`. Each node has its own, `<data>/kubelet`, which is bound
+//! to `<run>/<node>/kubelet` as a shared mount. Host paths and the paths that drivers name are translated to the
+//! latter.
 //!
-//! Guarantees: what drivers mount never appears below the data directory, so that copying or deleting that cannot touch their volumes.
-//! A node that never had a driver has neither the mount nor a thread.
+//! Guarantees: what drivers mount never appears below the data directory, so that copying or deleting that cannot touch
+//! their volumes. A node that never had a driver has neither the mount nor a thread.
 
 mod messages;
 mod registration;

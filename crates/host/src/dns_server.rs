@@ -43,7 +43,8 @@ const CONNECTION_IDLE: Duration = Duration::from_secs(10);
 pub struct DnsConfig {
     pub zone: ZoneConfig,
     pub listeners: Listeners,
-    /// The `nameserver` lines of this file name the upstream servers; it is read again when it changes. The host's `/etc/resolv.conf`.
+    /// The `nameserver` lines of this file name the upstream servers; it is read again when it changes. The host's
+    /// `/etc/resolv.conf`.
     pub resolv_conf: PathBuf,
 }
 

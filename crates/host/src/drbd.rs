@@ -1,7 +1,8 @@
-//! A replica of a volume on this machine: two files behind loop devices, the DRBD device on them, and on the primary its ext4.
+//! A replica of a volume on this machine: two files behind loop devices, the DRBD device on them, and on the primary
+//! its ext4.
 //!
-//! The volume's place among the other volumes is a link into that file system. So copies and backups treat it like a directory, and it is
-//! missing, never empty, while it is not mounted. `stead_node::replica` decides what is done.
+//! The volume's place among the other volumes is a link into that file system. So copies and backups treat it like a
+//! directory, and it is missing, never empty, while it is not mounted. `stead_node::replica` decides what is done.
 
 mod configuration;
 mod status;
@@ -185,7 +186,8 @@ impl<'a> Replica<'a> {
             }
             Act::Connect => {
                 self.configure(Some(&connection()?))?;
-                // The option counts only if both sides have written, and then the record says whose writes were acknowledged.
+                // The option counts only if both sides have written, and then the record says whose writes were
+                // acknowledged.
                 self.drbdadm(if record.primary == self.host.config.node {
                     "connect"
                 } else {
@@ -250,7 +252,8 @@ impl<'a> Replica<'a> {
             .inspect_err(|_| drop(self.stop()))
     }
 
-    /// Without `--force`, DRBD would outdate the peer by itself, and the primary would write on before that is recorded.
+    /// Without `--force`, DRBD would outdate the peer by itself, and the primary would write on before that is
+    /// recorded.
     fn disconnect(&self) -> io::Result<()> {
         self.drbdadm("disconnect --force")
     }
@@ -284,7 +287,8 @@ impl<'a> Replica<'a> {
         loop_device::detach_below(&self.path(""))
     }
 
-    /// After an orderly stop the peer also has what no application has synced. That is given up if the peer is lost meanwhile.
+    /// After an orderly stop the peer also has what no application has synced. That is given up if the peer is lost
+    /// meanwhile.
     fn flush_to_peer(&self) {
         let (point, is_shared) =
             (self.path("mount"), || matches!(self.state(), Device { is_primary: true, link: Link::InSync, .. }));
@@ -347,7 +351,8 @@ impl<'a> Replica<'a> {
         }
     }
 
-    /// One step towards the volume's size: the files of both machines grow first, then the device, then the file system.
+    /// One step towards the volume's size: the files of both machines grow first, then the device, then the file
+    /// system.
     pub fn grow(&mut self, device: &Device, bytes: u64) -> io::Result<()> {
         if device.disk.is_some() {
             self.allocate(bytes)?;

@@ -1,6 +1,7 @@
 //! The time until which containers with a fence may run. The node's process moves it, and each shim enforces it.
 //!
-//! It is a file with seconds of CLOCK_BOOTTIME, which nobody can set and which goes on while the machine is suspended. A reboot removes it.
+//! It is a file with seconds of CLOCK_BOOTTIME, which nobody can set and which goes on while the machine is suspended.
+//! A reboot removes it.
 //!
 //! The shim enforces it because the agent may be what has died. The time moves only when the node sees its renewed
 //! Lease, and no clock is compared with the server's.

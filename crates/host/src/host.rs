@@ -424,7 +424,8 @@ impl Host {
         }
     }
 
-    /// The running attempt of a container, else the latest: what exec, attach and logs refer to when no attempt is given.
+    /// The running attempt of a container, else the latest: what exec, attach and logs refer to when no attempt is
+    /// given.
     pub fn current(&self, pod: &str, name: &str) -> Option<ContainerRef> {
         let state = self.inner.state();
         let mut attempts = state.values().filter(|k| k.record.pod == pod && k.record.name == name);

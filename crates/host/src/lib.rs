@@ -1,9 +1,9 @@
 //! Linux below the node agent: containers, images, mounts, cgroups and the pod network. Start at [`Host`].
 //!
-//! Guarantees: [`Host::perform`] carries out an action and reports the outcome, from any number of threads. Containers are children of
-//! their shims: no container stops when this process ends, however it ends, and the next [`Host::open`] adopts them all. Exits of
-//! containers are reported through the callback given to [`Host::open`]. Clusters on the same machine share nothing: every name contains
-//! the cluster's id.
+//! Guarantees: [`Host::perform`] carries out an action and reports the outcome, from any number of threads. Containers
+//! are children of their shims: no container stops when this process ends, however it ends, and the next [`Host::open`]
+//! adopts them all. Exits of containers are reported through the callback given to [`Host::open`]. Clusters on the same
+//! machine share nothing: every name contains the cluster's id.
 //!
 //! The binary that uses this crate must call [`shim::main`] for its argument `shim` before it starts a thread.
 

@@ -457,7 +457,8 @@ pub(crate) fn enter_empty_root() -> io::Result<()> {
     Ok(rustix::process::chdir("/")?)
 }
 
-/// An open directory, named by its descriptor: the name is short, needs no escaping, and stays valid when the directory is moved.
+/// An open directory, named by its descriptor: the name is short, needs no escaping, and stays valid when the directory
+/// is moved.
 pub struct DirFd(OwnedFd);
 
 impl DirFd {

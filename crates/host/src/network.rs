@@ -1,5 +1,5 @@
-//! The pod network of one machine: a network namespace and an address for each pod, routes, and the nftables rules of Services
-//! and NetworkPolicies.
+//! The pod network of one machine: a network namespace and an address for each pod, routes, and the nftables rules of
+//! Services and NetworkPolicies.
 //!
 //! Every pod has a network namespace, pinned at `<run_dir>/netns/<uid>`, and a veth pair whose other end is on the
 //! host. There is no bridge: a pod has a /32 address and sends everything to a link-local gateway, and the host has one
@@ -50,10 +50,11 @@ use rules::Rules;
 type Job = Box<dyn FnOnce(&mut State) + Send>;
 type Prepare = Box<dyn Fn(&str, Ipv4Addr) -> Result<(), NetworkError> + Send + Sync>;
 
-/// The network of one cluster on this machine. May be called from any thread: a separate thread executes the calls in order.
+/// The network of one cluster on this machine. May be called from any thread: a separate thread executes the calls in
+/// order.
 pub struct Network {
-    /// `None` once dropped. Closing the channel ends the thread. It needs no limit: a caller waits for its answer, so there is never more
-    /// than one job of each thread.
+    /// `None` once dropped. Closing the channel ends the thread. It needs no limit: a caller waits for its answer, so
+    /// there is never more than one job of each thread.
     jobs: Option<Mutex<Sender<Job>>>,
     thread: Option<JoinHandle<()>>,
     prepare: OnceLock<Prepare>,
@@ -105,7 +106,8 @@ impl Network {
         Ok(pod)
     }
 
-    /// Calls this with the uid and the address of each pod before anything of it runs; without success it does not start.
+    /// Calls this with the uid and the address of each pod before anything of it runs; without success it does not
+    /// start.
     pub fn before_start(&self, prepare: impl Fn(&str, Ipv4Addr) -> Result<(), NetworkError> + Send + Sync + 'static) {
         // Only one thread keeps the rules.
         let _ = self.prepare.set(Box::new(prepare));
@@ -124,7 +126,8 @@ impl Network {
         })
     }
 
-    /// All pods with an interface or a network namespace, by uid. The address is `None` if the interface is missing or incomplete.
+    /// All pods with an interface or a network namespace, by uid. The address is `None` if the interface is missing or
+    /// incomplete.
     pub fn observe(&self) -> Result<Vec<(String, Option<Ipv4Addr>)>, NetworkError> {
         self.call("observe network", |state| {
             let State { runtime, links, .. } = state;
@@ -152,8 +155,8 @@ impl Network {
         })
     }
 
-    /// Sets what NetworkPolicies allow. It takes effect with the next [`Network::apply`], in the same transaction: after a restart pods are
-    /// never open in between.
+    /// Sets what NetworkPolicies allow. It takes effect with the next [`Network::apply`], in the same transaction:
+    /// after a restart pods are never open in between.
     pub fn isolate(&self, family: IpFamily, policies: &PolicyRules) -> Result<(), NetworkError> {
         let policies = policies.clone();
         self.call("set the rules of policies", move |state| {
@@ -172,8 +175,8 @@ impl Network {
         })
     }
 
-    /// Sets the routes to other machines. Returns for each of them how it is reached, or why it is not. With `encrypt`, a machine is reached
-    /// through the interface of [`Network::ensure_wireguard`] or not at all.
+    /// Sets the routes to other machines. Returns for each of them how it is reached, or why it is not. With `encrypt`,
+    /// a machine is reached through the interface of [`Network::ensure_wireguard`] or not at all.
     pub fn route_peers(&self, peers: Vec<Peer>, encrypt: bool) -> Result<Vec<Result<Way, String>>, NetworkError> {
         self.call("route to other machines", move |state| {
             state.runtime.block_on(state.links.route_peers(&peers, encrypt))
@@ -230,7 +233,8 @@ impl Drop for Network {
     }
 }
 
-/// All IPv4 ranges in the machine's routes and addresses, except the default route, so that a new cluster can choose others.
+/// All IPv4 ranges in the machine's routes and addresses, except the default route, so that a new cluster can choose
+/// others.
 pub fn ranges_in_use() -> Result<Vec<Cidr>, NetworkError> {
     let mut ranges: Vec<Cidr> = uses()?.into_iter().map(|known| known.range).collect();
     ranges.dedup();

@@ -1,4 +1,5 @@
-//! The layout of the data directory and the run directory, and the records from which a restarted server finds everything.
+//! The layout of the data directory and the run directory, and the records from which a restarted server finds
+//! everything.
 //!
 //! ```text
 //! <data>/pods/<ns>_<name>_<uid>/<container>/<attempt>.log      logs in CRI format (rotated: .log.1 … .log.4)
@@ -12,8 +13,9 @@
 //! <run>/<node>/pods/<uid>/                                     tmpfs of the pod: ns/, shm/, volumes/, sub/
 //! <run>/lc/<id>/, <run>/s/<id>                                 libcontainer's state; the shims' sockets
 //! ```
-//! Guarantees: records are replaced atomically, by renaming a temporary file. Those that must survive a power failure are also
-//! synced. A record that is damaged nevertheless is deleted at the next start, which costs its container a restart.
+//! Guarantees: records are replaced atomically, by renaming a temporary file. Those that must survive a power failure
+//! are also synced. A record that is damaged nevertheless is deleted at the next start, which costs its container a
+//! restart.
 
 use std::fs;
 use std::io::{self, Write};
@@ -294,7 +296,8 @@ impl TrackedContainer {
     }
 }
 
-/// Deletes a directory, if it exists. Repeats that for a while, because an exiting shim may still be writing its last file.
+/// Deletes a directory, if it exists. Repeats that for a while, because an exiting shim may still be writing its last
+/// file.
 pub(crate) fn remove_all(path: &Path) -> io::Result<()> {
     let mut pauses = 0..REMOVE_PAUSES_MAX;
     loop {

@@ -29,7 +29,8 @@ use crate::{Host, mount, sys};
 const SHM: &str = "mode=1777,size=65536k";
 /// HOST_NAME_MAX of the kernel.
 const HOSTNAME_MAX: usize = 64;
-/// Handlers of RuntimeClasses that are accepted. All of them mean ordinary Linux containers, which are the only kind here.
+/// Handlers of RuntimeClasses that are accepted. All of them mean ordinary Linux containers, which are the only kind
+/// here.
 const OWN_HANDLERS: [&str; 4] = ["", "runc", "crun", "youki"];
 
 impl Host {
@@ -51,7 +52,8 @@ impl Host {
         made.map(present).map(Observation::Sandbox).map_err(fault)
     }
 
-    /// Removes an earlier or incomplete sandbox of the pod. Volumes are kept, because they may have been prepared before the sandbox.
+    /// Removes an earlier or incomplete sandbox of the pod. Volumes are kept, because they may have been prepared
+    /// before the sandbox.
     fn clear_sandbox(&self, uid: &str) -> io::Result<()> {
         self.kill_containers_of(uid)?;
         self.cgroups.kill_all(&self.hold_group(uid))?;
@@ -258,7 +260,8 @@ impl Host {
         let _pod = self.locks.lock(uid);
         if let Some(mut record) = self.sandbox_record(uid).map_err(fault)? {
             record.ready = false;
-            // A full disk must not prevent a pod from stopping. Without its namespaces the sandbox does not count as ready, either.
+            // A full disk must not prevent a pod from stopping. Without its namespaces the sandbox does not count as
+            // ready, either.
             let _ = record::write(&self.paths.sandbox(uid).join("sandbox.json"), &record);
         }
         self.remove_runtime_state(uid).map_err(fault)
@@ -306,8 +309,9 @@ pub(crate) fn node_file(file: &NodeFile, path: &str) -> io::Result<String> {
     }
 }
 
-/// Creates the pod's IPC and UTS namespaces on a separate thread, sets hostname and sysctls there, and pins the namespaces
-/// with bind mounts. `owner` is the uid of the pod's root if the pod has a user namespace; then the namespaces exist already.
+/// Creates the pod's IPC and UTS namespaces on a separate thread, sets hostname and sysctls there, and pins the
+/// namespaces with bind mounts. `owner` is the uid of the pod's root if the pod has a user namespace; then the
+/// namespaces exist already.
 fn pin_namespaces(
     spec: &SandboxSpec,
     pins: &Path,

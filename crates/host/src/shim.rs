@@ -2,9 +2,10 @@
 //! the exit status.
 //!
 //! The shim is this binary, executed again, and has a single thread.
-//! Guarantees: one shim per container name, because it inherits the lock on the name and holds it until it exits. The exit is on disk
-//! before the socket is closed. When the shim exits, nothing of the container is left: no processes, cgroup or libcontainer state.
-//! Assumes: descriptor 0 is the lock file, 1 the pipe on which the server waits for [`Started`], 2 a file for errors.
+//! Guarantees: one shim per container name, because it inherits the lock on the name and holds it until it exits. The
+//! exit is on disk before the socket is closed. When the shim exits, nothing of the container is left: no processes,
+//! cgroup or libcontainer state. Assumes: descriptor 0 is the lock file, 1 the pipe on which the server waits for
+//! [`Started`], 2 a file for errors.
 //! On its socket the shim answers one [`Request`] per line with one [`Answer`] per line. It closes all connections when
 //! the container exits, which notifies clients that only wait for that.
 //!

@@ -38,8 +38,8 @@ pub fn leave_session_keyring() {
     unsafe { libc::syscall(libc::SYS_keyctl, libc::KEYCTL_JOIN_SESSION_KEYRING, std::ptr::null::<libc::c_char>()) };
 }
 
-/// Whether no process has opened this file a second time. Only then does the kernel grant a write lease (`F_SETLEASE(2const)`).
-/// False if the file system cannot tell.
+/// Whether no process has opened this file a second time. Only then does the kernel grant a write lease
+/// (`F_SETLEASE(2const)`). False if the file system cannot tell.
 pub fn is_opened_once(file: BorrowedFd<'_>) -> bool {
     const F_SETSIG: libc::c_int = 10;
     // SAFETY: these commands take a number, and no pointer.
@@ -185,14 +185,16 @@ pub fn limit_project(file: BorrowedFd<'_>, project: u32, bytes: u64) -> io::Resu
     project_quota(file, 0x80_0008, project, &mut words)
 }
 
-/// Ignores SIGPIPE, so that a disconnected client does not end the shim, or restores the default, which child processes inherit.
+/// Ignores SIGPIPE, so that a disconnected client does not end the shim, or restores the default, which child processes
+/// inherit.
 pub fn ignore_sigpipe(ignore: bool) {
     // SAFETY: both dispositions are constants of libc; no handler is installed.
     unsafe { libc::signal(libc::SIGPIPE, if ignore { libc::SIG_IGN } else { libc::SIG_DFL }) };
 }
 
-/// Resets all signals to their default and unblocks them. Ignored signals are inherited across exec, and the server may have been
-/// started with some ignored, for instance by `nohup` or as a background job of a script. A shell could not even trap these.
+/// Resets all signals to their default and unblocks them. Ignored signals are inherited across exec, and the server may
+/// have been started with some ignored, for instance by `nohup` or as a background job of a script. A shell could not
+/// even trap these.
 pub fn default_signals() {
     // The kernel's `sigaction` for SIG_DFL is all zeros. The C library's function would skip the two signals that the
     // library reserves, which its `posix_spawn` leaves ignored.
@@ -236,7 +238,8 @@ pub fn pidfd_kill(pidfd: BorrowedFd<'_>, signal: libc::c_int) -> io::Result<()> 
 /// Reaps zombies for ever, as the first process of a PID namespace. Only SIGKILL from outside ends it, because the
 /// kernel does not deliver signals without a handler to this process.
 pub fn reap_for_ever() -> ! {
-    // SAFETY: the set is initialised before it is used. Blocking a signal affects only this process, which has one thread.
+    // SAFETY: the set is initialised before it is used. Blocking a signal affects only this process, which has one
+    // thread.
     let children = unsafe {
         let mut set: libc::sigset_t = std::mem::zeroed();
         libc::sigemptyset(&mut set);
@@ -302,7 +305,8 @@ pub fn load_device_program(code: &[u64]) -> io::Result<OwnedFd> {
         log_size: 0,
         log: 0,
     };
-    // SAFETY: the structure is complete and has the given size. The kernel reads the code and the license only during the call.
+    // SAFETY: the structure is complete and has the given size. The kernel reads the code and the license only during
+    // the call.
     let fd = unsafe { libc::syscall(libc::SYS_bpf, PROG_LOAD, &load, size_of::<Load>()) };
     let fd = check(RawFd::try_from(fd).map_err(io::Error::other)?)?;
     // SAFETY: created above, and nothing else owns it.
@@ -323,7 +327,8 @@ pub fn attach_device_program(group: BorrowedFd<'_>, program: BorrowedFd<'_>) -> 
 /// The shared objects of this process, by the paths under which the loader has found them. A static binary has none.
 pub fn loaded_libraries() -> Vec<PathBuf> {
     unsafe extern "C" fn collect(object: *mut libc::dl_phdr_info, _: usize, found: *mut libc::c_void) -> libc::c_int {
-        // SAFETY: the C library passes its description of a loaded object, whose name ends with a zero, and the vector below.
+        // SAFETY: the C library passes its description of a loaded object, whose name ends with a zero, and the vector
+        // below.
         let (name, found) = unsafe { (CStr::from_ptr((*object).dlpi_name), &mut *found.cast::<Vec<PathBuf>>()) };
         // The program itself and the kernel's vDSO have no path.
         found.extend(Some(PathBuf::from(OsStr::from_bytes(name.to_bytes()))).filter(|path| path.is_absolute()));
@@ -335,7 +340,8 @@ pub fn loaded_libraries() -> Vec<PathBuf> {
     found
 }
 
-/// Has the kernel begin to write a part of a file to the disk, so that the later sync has less to wait for. That sync reports any error.
+/// Has the kernel begin to write a part of a file to the disk, so that the later sync has less to wait for. That sync
+/// reports any error.
 pub fn begin_write_back(file: &std::fs::File, offset: u64, length: u64) {
     // SAFETY: takes no pointers.
     unsafe {

@@ -7,7 +7,8 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use stead_tls::provider;
 
-/// For probes. Like the kubelet they do not verify certificates, because those of pods are usually not signed by a known CA.
+/// For probes. Like the kubelet they do not verify certificates, because those of pods are usually not signed by a
+/// known CA.
 pub fn unverified() -> Arc<ClientConfig> {
     static CONFIG: OnceLock<Arc<ClientConfig>> = OnceLock::new();
     let make = || {

@@ -1,4 +1,5 @@
-//! Notices that the disk of a node's volumes is not mounted. New volumes would then be hidden when it is back, and deleted ones would stay.
+//! Notices that the disk of a node's volumes is not mounted. New volumes would then be hidden when it is back, and
+//! deleted ones would stay.
 
 use std::fs::{self, File};
 use std::io;

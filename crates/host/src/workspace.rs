@@ -1,7 +1,8 @@
-//! Temporary directories of a backup or a restore: one in the data directory, and one beside the volumes of each node, on their disk.
+//! Temporary directories of a backup or a restore: one in the data directory, and one beside the volumes of each node,
+//! on their disk.
 //!
-//! Guarantees: each process that uses a workspace holds a shared lock on it, and the last one removes it. What a crash has left is removed
-//! by [`sweep`]. Only names of the form `.stead-work-UUID` are ever removed.
+//! Guarantees: each process that uses a workspace holds a shared lock on it, and the last one removes it. What a crash
+//! has left is removed by [`sweep`]. Only names of the form `.stead-work-UUID` are ever removed.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;

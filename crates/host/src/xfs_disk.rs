@@ -1,7 +1,9 @@
-//! `--volume-disk`: an XFS for the volumes of a machine, on a device or in a file. Its reflinks keep the pause of a copy short.
+//! `--volume-disk`: an XFS for the volumes of a machine, on a device or in a file. Its reflinks keep the pause of a
+//! copy short.
 //!
-//! It is mounted at `volume-disk` in the data directory, and the `volumes` of each node is a link into it. Guarantees: only a blank device
-//! without any signature is formatted. Existing volumes are removed only after the copies of all nodes are on disk.
+//! It is mounted at `volume-disk` in the data directory, and the `volumes` of each node is a link into it. Guarantees:
+//! only a blank device without any signature is formatted. Existing volumes are removed only after the copies of all
+//! nodes are on disk.
 
 use std::fs::{self, File};
 use std::io::{self, Seek};

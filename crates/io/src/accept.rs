@@ -32,7 +32,8 @@ pub async fn next(listener: &TcpListener) -> (TcpStream, SocketAddr) {
     }
 }
 
-/// Serves each connection in a task of this thread. Connections beyond the number of places wait until others have ended.
+/// Serves each connection in a task of this thread. Connections beyond the number of places wait until others have
+/// ended.
 pub async fn local<F: Future<Output = ()> + 'static>(
     listener: &TcpListener,
     places: &Arc<Semaphore>,

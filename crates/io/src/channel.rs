@@ -1,7 +1,7 @@
 //! Messages and data between two threads, processes or machines, for work that takes hours.
 //!
-//! A frame is one byte for its kind, four for its length, and the content. Each side sends its progress twice a second, so the other
-//! notices a dead peer or a cut link whatever it is waiting for.
+//! A frame is one byte for its kind, four for its length, and the content. Each side sends its progress twice a second,
+//! so the other notices a dead peer or a cut link whatever it is waiting for.
 
 use std::io::{self, BufReader, Read, Write};
 use std::net::Shutdown;

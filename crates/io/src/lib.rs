@@ -1,4 +1,5 @@
-//! The small parts that all crates with I/O share: the clock, random numbers, the log, files, tasks, listeners and the HTTP client.
+//! The small parts that all crates with I/O share: the clock, random numbers, the log, files, tasks, listeners and the
+//! HTTP client.
 
 pub mod accept;
 pub mod addresses;

@@ -1,7 +1,7 @@
 //! Starts asynchronous tasks.
 //!
-//! The compiler makes four copies of tokio's task code for each type of future that is spawned. These functions box the future first, so
-//! all tasks with one result type share a copy. That costs an allocation for each task.
+//! The compiler makes four copies of tokio's task code for each type of future that is spawned. These functions box the
+//! future first, so all tasks with one result type share a copy. That costs an allocation for each task.
 
 use std::pin::Pin;
 

@@ -93,7 +93,8 @@ impl Value {
     }
 }
 
-// Strings, lists and structs have methods of their own: with `deserialize_any`, each of the API's thousand types would compile all cases.
+// Strings, lists and structs have methods of their own: with `deserialize_any`, each of the API's thousand types would
+// compile all cases.
 impl<'de> Deserializer<'de> for &'de Value {
     type Error = Error;
 

@@ -4,7 +4,8 @@ use serde::Serialize;
 
 use crate::{Map, Name, Text, Value};
 
-/// A value in JSON's own syntax. Any serializable expression can stand for a value, and any string expression for a name.
+/// A value in JSON's own syntax. Any serializable expression can stand for a value, and any string expression for a
+/// name.
 #[macro_export]
 macro_rules! json {
     (null) => { $crate::Value::Null };
@@ -63,7 +64,8 @@ pub const fn name(text: &'static str) -> Name {
     if text.len() <= Name::INLINE_CAP { Name::new_inline(text) } else { Name::new_static(text) }
 }
 
-/// An expression in `json!`. Rust prefers the inherent `to_json` where it applies, so values are shared instead of serialized.
+/// An expression in `json!`. Rust prefers the inherent `to_json` where it applies, so values are shared instead of
+/// serialized.
 pub struct Operand<'a, T: ?Sized>(pub &'a T);
 
 impl<T: Direct + ?Sized> Operand<'_, T> {

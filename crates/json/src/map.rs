@@ -1,4 +1,5 @@
-//! `Map`: the members of a JSON object in the order of their insertion, shared between copies until one of them changes.
+//! `Map`: the members of a JSON object in the order of their insertion, shared between copies until one of them
+//! changes.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -27,7 +28,8 @@ impl Map {
         Map(Members::of(&mut list))
     }
 
-    /// An equal map that is kept as its text until a member is read. For one that is printed more often than it is read or changed.
+    /// An equal map that is kept as its text until a member is read. For one that is printed more often than it is read
+    /// or changed.
     #[must_use]
     pub fn printed(self) -> Map {
         if self.is_empty() || self.text().is_some() {

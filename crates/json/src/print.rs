@@ -1,5 +1,5 @@
-//! Prints values as compact JSON, byte for byte as `serde_json` does. Every write prints its object, and nearly no string in it needs an
-//! escape, so strings are checked and copied whole.
+//! Prints values as compact JSON, byte for byte as `serde_json` does. Every write prints its object, and nearly no
+//! string in it needs an escape, so strings are checked and copied whole.
 
 use crate::Value;
 

@@ -10,7 +10,8 @@ use crate::{
     statefulset, storageclass, webhook,
 };
 
-/// All built-in kinds, except removed versions. As a constant, it would compile their decoders again in each crate that reads it.
+/// All built-in kinds, except removed versions. As a constant, it would compile their decoders again in each crate that
+/// reads it.
 pub static ALL: &[Kind] = &[
     namespace::NAMESPACE,
     node::NODE,

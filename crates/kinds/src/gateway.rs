@@ -1,7 +1,8 @@
 //! The objects of the Gateway API as their authors write them.
 //!
-//! Their kinds are custom resources, shipped or installed, whose schemas say what is valid. A value that does not fit here therefore comes from
-//! another release's schema, and counts as missing. The few fields that are here without being supported are told of in the status.
+//! Their kinds are custom resources, shipped or installed, whose schemas say what is valid. A value that does not fit
+//! here therefore comes from another release's schema, and counts as missing. The few fields that are here without
+//! being supported are told of in the status.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +26,8 @@ pub const GRANTS: KindName = "referencegrants.gateway.networking.k8s.io";
 /// Names this server in GatewayClasses and in the status of routes.
 pub const CONTROLLER: &str = "stead.local/gateway";
 
-/// The classes that each cluster gets. `example` is the one that the manual of the Gateway API uses, so that its manifests work as they are.
+/// The classes that each cluster gets. `example` is the one that the manual of the Gateway API uses, so that its
+/// manifests work as they are.
 pub fn classes() -> [Value; 2] {
     let class = |(name, description): (&str, &str)| {
         json!({"apiVersion": format!("{GROUP}/v1"), "kind": "GatewayClass", "metadata": {"name": name},
@@ -154,7 +156,8 @@ pub struct GroupKind {
     pub kind: String,
 }
 
-/// A reference to another object. Its namespace defaults to that of the referring object; other defaults depend on the field.
+/// A reference to another object. Its namespace defaults to that of the referring object; other defaults depend on the
+/// field.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub struct Reference {

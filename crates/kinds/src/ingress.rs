@@ -50,7 +50,8 @@ pub fn is_own_class(class: &Object) -> bool {
     view::<IngressClass>(class).spec.as_ref().and_then(|spec| spec.controller.as_deref()) == Some(CONTROLLER)
 }
 
-/// Whether the built-in controller serves an Ingress, because its IngressClass names this controller. `class` finds an IngressClass.
+/// Whether the built-in controller serves an Ingress, because its IngressClass names this controller. `class` finds an
+/// IngressClass.
 pub fn is_served<'a>(ingress: &Object, class: impl FnOnce(&str) -> Option<&'a Object>) -> bool {
     class_name(ingress).and_then(|name| class(&name)).is_some_and(is_own_class)
 }

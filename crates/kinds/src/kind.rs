@@ -129,8 +129,8 @@ pub struct Convert {
 /// of a client is lost; validation works on the decoded type.
 #[derive(Clone, Copy)]
 pub struct Hooks {
-    /// The status of a new object, or null. Kubernetes encodes an empty one with the counters that cannot be omitted, and clients read
-    /// `status.readyReplicas` without checking that there is a status.
+    /// The status of a new object, or null. Kubernetes encodes an empty one with the counters that cannot be omitted,
+    /// and clients read `status.readyReplicas` without checking that there is a status.
     pub initial_status: fn() -> Value,
     /// Sets defaults. Idempotent.
     pub default: fn(&mut Value),
@@ -286,7 +286,8 @@ impl Kind {
         if self.group.is_empty() { self.version.to_owned() } else { [self.group, self.version].join("/") }
     }
 
-    /// Decodes an object that is being written. Setting its managedFields aside for that time spares the decoder a copy without them.
+    /// Decodes an object that is being written. Setting its managedFields aside for that time spares the decoder a copy
+    /// without them.
     ///
     /// # Errors
     /// A value has the wrong type: the message for a 400.

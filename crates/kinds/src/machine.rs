@@ -1,6 +1,8 @@
-//! What marks the nodes of machines that have joined, and the pods that are replaced when such a machine is lost.
+//! What marks the nodes of machines that have joined, and the pods that are replaced when such a machine is lost
+//!
 //!
-//! Fencing rests on three times since a node sent the last renewal of its Lease that took effect. Each side counts on its own clock.
+//! Fencing rests on three times since a node sent the last renewal of its Lease that took effect. Each side counts on
+//! its own clock.
 
 use k8s_openapi::api::core::v1::Node;
 use stead_api::Object;
@@ -8,18 +10,21 @@ use stead_store::Snapshot;
 
 /// The label of nodes that are machines of their own: all but those in the process of a single server.
 pub const JOINED: &str = "stead.local/joined";
-/// Annotations of those nodes: `IP:PORT` of the machine, the CA of its certificate in PEM, and whether it asks for VXLAN.
+/// Annotations of those nodes: `IP:PORT` of the machine, the CA of its certificate in PEM, and whether it asks for
+/// VXLAN.
 pub const ENDPOINT: &str = "stead.local/endpoint";
 pub const AUTHORITY: &str = "stead.local/authority";
 pub const TUNNEL: &str = "stead.local/tunnel";
 
-/// The annotation of the namespace `kube-system` for the addon `wireguard`: `prepare` asks machines for their keys, `true` has them encrypt.
+/// The annotation of the namespace `kube-system` for the addon `wireguard`: `prepare` asks machines for their keys,
+/// `true` has them encrypt.
 pub const WIREGUARD: &str = "stead.local/wireguard";
 /// Annotations of nodes meanwhile: the public key of the machine in base64, or why it has none.
 pub const WIREGUARD_KEY: &str = "stead.local/wireguard-key";
 pub const WIREGUARD_ERROR: &str = "stead.local/wireguard-error";
 
-/// The annotation of the Node of a server that is one of several: the id of its data directory. Its endpoint is then its API.
+/// The annotation of the Node of a server that is one of several: the id of its data directory. Its endpoint is then
+/// its API.
 pub const SERVER: &str = "stead.local/server";
 /// The annotation of pods that may run only while their node holds its Lease.
 pub const FENCE: &str = "stead.local/fence";
@@ -37,7 +42,8 @@ pub fn has_joined(node: &Object) -> bool {
     node.meta.label(JOINED).is_some()
 }
 
-/// Whether the node runs in the process of a server. A machine that only claims so is called with the cluster's CA, and cannot answer.
+/// Whether the node runs in the process of a server. A machine that only claims so is called with the cluster's CA, and
+/// cannot answer.
 pub fn is_server(node: &Object) -> bool {
     !has_joined(node) || node.meta.annotation(SERVER).is_some()
 }
@@ -53,13 +59,16 @@ pub fn has_fence(pod: &Object) -> bool {
 
 /// The namespace of the nodes' Leases.
 pub const NODE_LEASES: &str = "kube-node-lease";
-/// The annotation of a node's Lease that names the hardware which holds it. A copy of the disk has the same keys on other hardware.
+/// The annotation of a node's Lease that names the hardware which holds it. A copy of the disk has the same keys on
+/// other hardware.
 pub const INSTANCE: &str = "stead.local/instance";
-/// The annotation of [`NODE_LEASES`] with the id of a roll call in progress, and of each Lease with the last one that its node has answered.
+/// The annotation of [`NODE_LEASES`] with the id of a roll call in progress, and of each Lease with the last one that
+/// its node has answered.
 pub const ROLL_CALL: &str = "stead.local/roll-call";
 /// The annotation of [`NODE_LEASES`] with the id of the last roll call that has ended.
 pub const LAST_ROLL_CALL: &str = "stead.local/last-roll-call";
-/// The id begins with this if the objects are known to be older than they were, so that machines may be missing from them.
+/// The id begins with this if the objects are known to be older than they were, so that machines may be missing from
+/// them.
 pub const AFTER_RESTORE: &str = "restored-";
 
 /// Labels that give a machine more than its own pods need. It gets them when it joins, and cannot set them itself.
@@ -76,8 +85,8 @@ pub fn epoch(snapshot: &Snapshot) -> &str {
     roll_call(snapshot).or_else(last).unwrap_or_default()
 }
 
-/// Whether this hardware may be the node. It takes over from other hardware only when that is fenced and its fenced pods are deleted,
-/// so the old holder sees the takeover before it sees another such pod.
+/// Whether this hardware may be the node. It takes over from other hardware only when that is fenced and its fenced
+/// pods are deleted, so the old holder sees the takeover before it sees another such pod.
 pub fn may_be(snapshot: &Snapshot, node: &str, instance: &str) -> bool {
     let lease = snapshot.find("leases.coordination.k8s.io", NODE_LEASES, node);
     lease.and_then(|lease| lease.meta.annotation(INSTANCE)).is_none_or(|holder| holder == instance)

@@ -24,8 +24,8 @@ use crate::pod_spec::{affinity, volumes};
 use crate::validation::{Path, list, name, one_of, quantity, semantically_equal, text};
 use crate::{Behavior, Column, Hooks, Kind, Subresource};
 
-/// Whether a volume's claimRef has the namespace, name and uid of a claim. A tenant can write any `volumeName` into a claim, so only this
-/// shows whose data the volume holds.
+/// Whether a volume's claimRef has the namespace, name and uid of a claim. A tenant can write any `volumeName` into a
+/// claim, so only this shows whose data the volume holds.
 pub fn is_reserved_for(volume: &Object, claim: &Object) -> bool {
     let typed = volume.view::<PersistentVolume>();
     typed.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()).is_some_and(|reference| {
@@ -126,7 +126,8 @@ impl Behavior for PersistentVolume {
     }
 }
 
-/// The name of a volume's class, or "" (V-04). The annotation of early releases of Kubernetes takes precedence over the field.
+/// The name of a volume's class, or "" (V-04). The annotation of early releases of Kubernetes takes precedence over the
+/// field.
 pub fn class_name(volume: &PersistentVolume) -> &str {
     let annotation = volume.metadata.annotations.as_ref().and_then(|all| all.get(CLASS_ANNOTATION));
     annotation.or(volume.spec.as_ref().and_then(|spec| spec.storage_class_name.as_ref())).map_or("", String::as_str)

@@ -39,8 +39,8 @@ const ACCESS_MODES: &[(&str, &str)] =
 
 /// The name of a claim's class (V-03). `None` asks for the default class, and "" for none.
 ///
-/// The annotation of early releases of Kubernetes takes precedence over the field, until the claim has a volume: earlier releases of
-/// Stead bound such claims in the default class, and wrote that into the field.
+/// The annotation of early releases of Kubernetes takes precedence over the field, until the claim has a volume:
+/// earlier releases of Stead bound such claims in the default class, and wrote that into the field.
 pub fn class_name(claim: &PersistentVolumeClaim) -> Option<&str> {
     let annotation = claim.metadata.annotations.as_ref().and_then(|all| all.get(CLASS_ANNOTATION));
     let field = claim.spec.as_ref().and_then(|spec| spec.storage_class_name.as_ref());

@@ -41,8 +41,8 @@ pub const PODDISRUPTIONBUDGET: Kind = Kind {
 /// Further labels of a selector are not indexed.
 const INDEXED_LABELS_MAX: usize = 8;
 
-/// The terms form a tree of the labels that selectors require, in the order of their names. A budget has a term for each branch on its
-/// way, such as `shop,app=db`, and one for its end: `shop,app=db,tier=1;`.
+/// The terms form a tree of the labels that selectors require, in the order of their names. A budget has a term for
+/// each branch on its way, such as `shop,app=db`, and one for its end: `shop,app=db,tier=1;`.
 fn selector_terms(key: &Key, budget: &Value) -> Vec<String> {
     let selector = LabelSelector::from_value(budget["spec"].get("selector")).unwrap_or(LabelSelector::Nothing);
     let labels = std::collections::BTreeMap::from_iter(selector.required_labels());

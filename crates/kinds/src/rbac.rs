@@ -21,7 +21,8 @@ const fn rbac(storage: &'static str, names: Names, definition: &'static str) -> 
     }
 }
 
-/// The index term of the bindings in a namespace for a user or a group of this name. ClusterRoleBindings have an empty namespace.
+/// The index term of the bindings in a namespace for a user or a group of this name. ClusterRoleBindings have an empty
+/// namespace.
 pub fn subject_term(namespace: &str, name: &str) -> String {
     [namespace, "/", name].concat()
 }

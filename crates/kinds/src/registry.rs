@@ -30,7 +30,8 @@ struct Definition {
     /// The `openAPIV3Schema` of each version.
     schemas: BTreeMap<&'static str, Arc<Value>>,
     compiled: BTreeMap<&'static str, Compiled>,
-    /// The revision of the last change of a schema. Objects stored until then may lack new defaults and contain fields that are now pruned.
+    /// The revision of the last change of a schema. Objects stored until then may lack new defaults and contain fields
+    /// that are now pruned.
     since: Revision,
 }
 
@@ -62,7 +63,8 @@ impl Registry {
         registry
     }
 
-    /// Replaces the kinds of a CustomResourceDefinition that was written at a revision. Without any, the shipped ones are served.
+    /// Replaces the kinds of a CustomResourceDefinition that was written at a revision. Without any, the shipped ones
+    /// are served.
     pub fn define(&mut self, name: &str, versions: Vec<(Kind, Arc<Value>)>, revision: Revision) {
         self.remove_custom(name);
         let before = self.definitions.remove(name).unwrap_or_default();
@@ -81,7 +83,8 @@ impl Registry {
         self.definitions.insert(storage, Arc::new(definition));
     }
 
-    /// Removes the kinds of a definition, whose name is their plural and their group. Built-in kinds of that name are served again.
+    /// Removes the kinds of a definition, whose name is their plural and their group. Built-in kinds of that name are
+    /// served again.
     fn remove_custom(&mut self, name: &str) {
         if self.stored.get(name).is_some_and(|kind| kind.schema == SchemaRef::Custom) {
             self.stored.remove(name);

@@ -1,4 +1,5 @@
-//! The addresses at which other machines reach the cluster. They are annotations of the namespace `kube-system`, which every machine sees.
+//! The addresses at which other machines reach the cluster. They are annotations of the namespace `kube-system`, which
+//! every machine sees.
 
 use std::net::Ipv4Addr;
 

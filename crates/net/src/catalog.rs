@@ -1,8 +1,9 @@
 //! An index of the cluster's Services and their EndpointSlices, updated from the history of the store.
 //!
-//! Contract: after [`Catalog::follow`] the catalog matches the head's snapshot, and the result names every Service and namespace that may
-//! have changed. The cost is proportional to the changes; only if the history does not reach back far enough is the whole snapshot read.
-//! A slice belongs to the Service in its label `kubernetes.io/service-name` (N-16).
+//! Contract: after [`Catalog::follow`] the catalog matches the head's snapshot, and the result names every Service and
+//! namespace that may have changed. The cost is proportional to the changes; only if the history does not reach back
+//! far enough is the whole snapshot read. A slice belongs to the Service in its label `kubernetes.io/service-name`
+//! (N-16).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -222,7 +223,8 @@ pub fn first_family(spec: &core::ServiceSpec) -> &str {
     spec.ip_families.iter().flatten().next().map_or(IpFamily::V4.name(), String::as_str)
 }
 
-/// The Service's cluster IPs, from `clusterIPs` or the older `clusterIP`. None for headless Services (N-02) and ExternalNames.
+/// The Service's cluster IPs, from `clusterIPs` or the older `clusterIP`. None for headless Services (N-02) and
+/// ExternalNames.
 pub fn cluster_ips(spec: &core::ServiceSpec) -> (Vec<Ipv4Addr>, Vec<Ipv6Addr>) {
     let one = spec.cluster_ip.iter();
     let all: Vec<&String> = match &spec.cluster_ips {

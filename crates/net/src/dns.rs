@@ -1,11 +1,12 @@
 //! The cluster's DNS server: answers queries for the cluster's domain and addresses from one snapshot.
 //!
-//! Start with [`Zone`]: [`Zone::follow`] updates it to a head, [`Zone::answer`] turns the bytes of a query into those of an answer.
+//! Start with [`Zone`]: [`Zone::follow`] updates it to a head, [`Zone::answer`] turns the bytes of a query into those
+//! of an answer.
 //!
-//! Guarantees: a name resolves as soon as the zone has followed the head that created it. Records are stored encoded, so a query costs one
-//! look-up and a copy; an update costs as much as has changed. Queries for other names are forwarded ([`Outcome::Forward`]). Negative
-//! answers have TTL 0, so that nobody waits for a name that exists by now (D-20); other answers have TTL 5 s (D-16). No input causes a
-//! panic.
+//! Guarantees: a name resolves as soon as the zone has followed the head that created it. Records are stored encoded,
+//! so a query costs one look-up and a copy; an update costs as much as has changed. Queries for other names are
+//! forwarded ([`Outcome::Forward`]). Negative answers have TTL 0, so that nobody waits for a name that exists by now
+//! (D-20); other answers have TTL 5 s (D-16). No input causes a panic.
 //! Source: the Kubernetes DNS specification 1.1.0, CoreDNS where that leaves it open; rows D-01 to D-20.
 
 mod alias;
@@ -31,9 +32,11 @@ const ALIASES_MAX: usize = 8;
 pub enum Outcome {
     /// The answer was written.
     Answered,
-    /// The name is not in the zone: ask these servers, or without any those of the machine, and return the answer unchanged.
+    /// The name is not in the zone: ask these servers, or without any those of the machine, and return the answer
+    /// unchanged.
     Forward(Vec<std::net::SocketAddr>),
-    /// The name is a CNAME to a name outside the zone: ask upstream for that, and complete the answer with the result (D-15).
+    /// The name is a CNAME to a name outside the zone: ask upstream for that, and complete the answer with the result
+    /// (D-15).
     Alias(Box<Alias>),
     /// Send no answer.
     Ignore,
@@ -123,7 +126,8 @@ impl Zone {
         Outcome::Answered
     }
 
-    /// Adds the SOA record of a negative answer: the zone that has no such record, and how long to cache that (D-19, D-20).
+    /// Adds the SOA record of a negative answer: the zone that has no such record, and how long to cache that (D-19,
+    /// D-20).
     fn deny(&self, reply: &mut Reply, query: &Query) {
         let apex = self.apex_of(query.name()).wire();
         let owner = match name::is_within(query.name(), apex) {

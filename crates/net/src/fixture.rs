@@ -55,8 +55,9 @@ impl Cluster {
         self.put("services", "default", name, json!({"spec": spec}));
     }
 
-    /// Writes the EndpointSlice of a Service. Ports look like `http:8080/TCP`, endpoints like `10.244.0.5 node=n1 hostname=web-0 unready
-    /// serving terminating nodes=n1 zones=a,b`, one per line; the last two are hints.
+    /// Writes the EndpointSlice of a Service. Ports look like `http:8080/TCP`, endpoints like
+    /// `10.244.0.5 node=n1 hostname=web-0 unready serving terminating nodes=n1 zones=a,b`, one per line; the last two
+    /// are hints.
     pub fn slice(&mut self, service: &str, ports: &str, endpoints: &str) {
         self.slice_named(&format!("{service}-1"), service, ports, endpoints);
     }

@@ -1,7 +1,8 @@
 //! Decides which machine holds each floating address of the site.
 //!
-//! Machines report to the leading server several times a second. Only a change of holder is stored, in the address's Lease. An address goes
-//! only to a machine that is reporting at that moment, and stays there while that machine can serve it, because a move ends its connections.
+//! Machines report to the leading server several times a second. Only a change of holder is stored, in the address's
+//! Lease. An address goes only to a machine that is reporting at that moment, and stays there while that machine can
+//! serve it, because a move ends its connections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -82,7 +83,8 @@ impl Reports {
         }
     }
 
-    /// Whether the machine that has just reported takes an address. Servers come first: they notice a new leader soonest.
+    /// Whether the machine that has just reported takes an address. Servers come first: they notice a new leader
+    /// soonest.
     pub fn gives(
         &self,
         snapshot: &Snapshot,

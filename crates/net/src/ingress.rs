@@ -1,11 +1,12 @@
 //! The built-in Ingress controller's decisions: which request goes to which pod.
 //!
-//! Contract: after [`Router::follow`] its [`Table`] says what the head's Ingresses, Services, EndpointSlices and Secrets say, as if it had
-//! been made from that head alone. A table never changes, so that many threads read it without a lock; a pod that comes or goes makes a new
-//! one that shares all but its own backend. The proxy that serves by it is the crate `proxy`.
+//! Contract: after [`Router::follow`] its [`Table`] says what the head's Ingresses, Services, EndpointSlices and
+//! Secrets say, as if it had been made from that head alone. A table never changes, so that many threads read it
+//! without a lock; a pod that comes or goes makes a new one that shares all but its own backend. The proxy that serves
+//! by it is the crate `proxy`.
 //!
-//! Only Ingresses of classes whose controller is `k8s.io/ingress-nginx` are in it. Hosts are chosen before paths: a request that no path of
-//! its host matches does not fall back to a wildcard host.
+//! Only Ingresses of classes whose controller is `k8s.io/ingress-nginx` are in it. Hosts are chosen before paths: a
+//! request that no path of its host matches does not fall back to a wildcard host.
 
 mod affinity;
 pub(crate) mod backend;

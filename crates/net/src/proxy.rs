@@ -1,7 +1,7 @@
 //! The service proxy, in the place of kube-proxy: the forwarding rules of a node as plain data.
 //!
-//! Contract: a [`Ruleset`] has the addresses and the endpoints of every Service port, with traffic policies already applied. The host turns
-//! it into kernel rules.
+//! Contract: a [`Ruleset`] has the addresses and the endpoints of every Service port, with traffic policies already
+//! applied. The host turns it into kernel rules.
 //! Source: behaviour rows N-01 to N-14.
 
 mod health_checks;

@@ -1,8 +1,9 @@
 //! The `resolv.conf` of pods, composed of the node's file, the cluster's DNS and the pod's `dnsConfig`.
 //!
-//! Contract: the agent writes a pod's file without knowing the node's. It uses the word `*` for the node's values, and [`fill`] inserts
-//! them. `nameserver * IP` inserts the node's servers, with IP in the place of those that only the node can reach. Later `search` lines
-//! replace earlier ones and options are merged by name, as in the resolver and the kubelet.
+//! Contract: the agent writes a pod's file without knowing the node's. It uses the word `*` for the node's values, and
+//! [`fill`] inserts them. `nameserver * IP` inserts the node's servers, with IP in the place of those that only the
+//! node can reach. Later `search` lines replace earlier ones and options are merged by name, as in the resolver and the
+//! kubelet.
 //! Upstream: network/dns of the kubelet, with its limits.
 
 use std::net::Ipv4Addr;

@@ -1,7 +1,8 @@
 //! Lets libcontainer build without CRIU, the tool that checkpoints containers.
 //!
-//! Stead never checkpoints a container, but libcontainer has no feature to leave that out, and the real `rust-criu` builds a protobuf
-//! compiler first. This crate has the names that libcontainer uses. Connecting to CRIU fails, so nothing else can be called.
+//! Stead never checkpoints a container, but libcontainer has no feature to leave that out, and the real `rust-criu`
+//! builds a protobuf compiler first. This crate has the names that libcontainer uses. Connecting to CRIU fails, so
+//! nothing else can be called.
 
 use std::os::fd::RawFd;
 

@@ -1,11 +1,14 @@
-//! The contract between the node agent and the machine: what to do ([`Action`]) and what was observed ([`Observation`]).
+//! The contract between the node agent and the machine: what to do ([`Action`]) and what was observed
+//! ([`Observation`]).
 //!
-//! Guarantees: plain data, no handles. Actions are idempotent: the machine answers a repeated one again but acts only once. So a restarted
-//! agent reads the state of the machine ([`World`]) and plans again. Every action gives exactly one observation; [`Observation::Failed`]
-//! contains the failed action. Only [`Observation::Exited`], [`Observation::PullProgress`], [`Observation::Warning`],
-//! [`Observation::Formatted`] and [`Observation::Csi`] come without an action.
-//! Assumes: the agent has resolved names, commands, environment, mounts and users (`$(VAR)` to values, claims to directories, named ports
-//! to numbers). Only what needs the files of the image (user names, entrypoint) is left to the host.
+//! Guarantees: plain data, no handles. Actions are idempotent: the machine answers a repeated one again but acts only
+//! once. So a restarted agent reads the state of the machine ([`World`]) and plans again. Every action gives exactly
+//! one observation; [`Observation::Failed`] contains the failed action. Only [`Observation::Exited`],
+//! [`Observation::PullProgress`], [`Observation::Warning`], [`Observation::Formatted`] and [`Observation::Csi`] come
+//! without an action.
+//! Assumes: the agent has resolved names, commands, environment, mounts and users (`$(VAR)` to values, claims to
+//! directories, named ports to numbers). Only what needs the files of the image (user names, entrypoint) is left to the
+//! host.
 //! Upstream: comparable to the container runtime interface (CRI), plus the kubelet's volume plugins.
 
 use std::collections::BTreeMap;
@@ -57,9 +60,11 @@ pub struct ContainerRef {
 /// Something that the machine has to do.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
-    /// Look up an image on the machine, without network access. Answers [`Observation::Image`], with `found: None` if it is missing.
+    /// Look up an image on the machine, without network access. Answers [`Observation::Image`], with `found: None` if
+    /// it is missing.
     FindImage { image: String },
-    /// Pull the image even if it is present. Answers [`Observation::Image`]; progress comes as [`Observation::PullProgress`].
+    /// Pull the image even if it is present. Answers [`Observation::Image`]; progress comes as
+    /// [`Observation::PullProgress`].
     PullImage { image: String, credentials: Option<Credentials> },
     /// Remove the image, by name or id, and layers that no other image uses. Answers [`Observation::ImageRemoved`].
     RemoveImage { image: String },
@@ -75,7 +80,8 @@ pub enum Action {
 
     /// Create the namespaces, network, cgroup and directories of a pod. Answers [`Observation::Sandbox`].
     EnsureSandbox(Box<SandboxSpec>),
-    /// Write and mount the pod's volumes. Repeated with new contents, it updates the files. Answers [`Observation::Volumes`].
+    /// Write and mount the pod's volumes. Repeated with new contents, it updates the files. Answers
+    /// [`Observation::Volumes`].
     EnsureVolumes { pod: PodUid, volumes: Vec<Volume> },
     /// Kill what still runs, and release the pod's IP, namespaces and volume mounts. Logs, records and emptyDirs stay.
     /// Answers [`Observation::SandboxStopped`].
@@ -86,11 +92,12 @@ pub enum Action {
     /// `StopSandbox`, then remove the pod's logs, records and emptyDirs. Answers [`Observation::PodRemoved`].
     RemovePod { pod: PodUid },
 
-    /// Create and start one attempt. Fails while another attempt of the same container is running. Answers [`Observation::Container`]. An
-    /// attempt never runs twice: if it was started before, the answer has its current state.
+    /// Create and start one attempt. Fails while another attempt of the same container is running. Answers
+    /// [`Observation::Container`]. An attempt never runs twice: if it was started before, the answer has its current
+    /// state.
     EnsureContainer(Box<ContainerSpec>),
-    /// Send the stop signal (with `None` the image's, or SIGTERM), then SIGKILL after `grace`. Answers [`Observation::Container`] when the
-    /// container has ended. A later call with a shorter `grace` shortens the wait.
+    /// Send the stop signal (with `None` the image's, or SIGTERM), then SIGKILL after `grace`. Answers
+    /// [`Observation::Container`] when the container has ended. A later call with a shorter `grace` shortens the wait.
     StopContainer { container: ContainerRef, signal: Option<String>, grace: Duration },
     /// Change the resources of a running attempt. Answers [`Observation::Resized`].
     ResizeContainer { container: ContainerRef, resources: Resources },
@@ -109,13 +116,14 @@ pub enum Action {
     DeleteDirectory { path: PathBuf, owner: String },
     /// Inspect or delete copies of volumes. Answers [`Observation::Copies`].
     Copies(Box<crate::volume_store::CopyTask>),
-    /// Copy the directory of a provisioned volume to a new one. With `is_unused` the source may be missing, and counts as empty then.
-    /// The containers that use the volume are paused for a moment, so that the copy shows it at one time. Answers
-    /// [`Observation::DirectoryCopied`], also if the copy was made before.
+    /// Copy the directory of a provisioned volume to a new one. With `is_unused` the source may be missing, and counts
+    /// as empty then. The containers that use the volume are paused for a moment, so that the copy shows it at one
+    /// time. Answers [`Observation::DirectoryCopied`], also if the copy was made before.
     CopyDirectory { from: PathBuf, to: PathBuf, is_unused: bool },
     /// Look for the directory of a volume or a snapshot. Answers [`Observation::DirectoryFound`], or fails.
     FindDirectory { path: PathBuf },
-    /// Create or remove the directory of a provisioned NFS volume. Answers [`Observation::NfsDirectoryChanged`], also if that was done before.
+    /// Create or remove the directory of a provisioned NFS volume. Answers [`Observation::NfsDirectoryChanged`], also
+    /// if that was done before.
     ChangeNfsDirectory { volume: String, share: NfsExport, subdirectory: String, change: NfsChange },
 }
 
@@ -184,8 +192,8 @@ pub enum Observation {
     },
     /// The answer to an action about a container.
     Container(Container),
-    /// A container ended, by itself or because it was stopped. Comes once per attempt and run of the agent, without an action. It may
-    /// overtake the answer that says `Running`, so the end of an attempt is final.
+    /// A container ended, by itself or because it was stopped. Comes once per attempt and run of the agent, without an
+    /// action. It may overtake the answer that says `Running`, so the end of an attempt is final.
     Exited(Container),
     /// Something for an Event of the pod. Comes without an action.
     Warning {
@@ -335,7 +343,8 @@ impl Reason {
     }
 }
 
-// --------------------------------------------------------------------------------------------------------------- sandbox
+// ---------------------------------------------------------------------------------------------------------------
+// sandbox
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct SandboxSpec {
@@ -390,7 +399,8 @@ pub enum SandboxState {
     NotReady,
 }
 
-// ------------------------------------------------------------------------------------------------------------ containers
+// ------------------------------------------------------------------------------------------------------------
+// containers
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct ContainerSpec {
@@ -546,11 +556,13 @@ pub struct Exit {
     pub finished_at: Timestamp,
     /// The termination message, at most 4096 bytes.
     pub message: String,
-    /// The end was not observed, because the machine rebooted or the shim was killed (`reason: ContainerStatusUnknown`, code 137).
+    /// The end was not observed, because the machine rebooted or the shim was killed (`reason: ContainerStatusUnknown`,
+    /// code 137).
     pub is_lost: bool,
 }
 
-// ----------------------------------------------------------------------------------------------------------------- world
+// -----------------------------------------------------------------------------------------------------------------
+// world
 
 /// The state of the machine at the start of the agent, from which it plans again.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -132,7 +132,8 @@ pub struct NodeAgent {
 }
 
 impl NodeAgent {
-    /// `seed` makes request ids differ between runs of the agent, so that late replies to an earlier run match no request.
+    /// `seed` makes request ids differ between runs of the agent, so that late replies to an earlier run match no
+    /// request.
     pub fn new(config: NodeConfig, seed: u64) -> NodeAgent {
         let machine = &config.machine;
         let stats =
@@ -185,8 +186,8 @@ impl NodeAgent {
         self.plan(now)
     }
 
-    /// Takes an input without planning, because a [`NodeAgent::step`] follows at once or nothing follows from it: the reply to a renewal
-    /// of the Lease or to an Event changes only [`NodeAgent::wake_at`].
+    /// Takes an input without planning, because a [`NodeAgent::step`] follows at once or nothing follows from it: the
+    /// reply to a renewal of the Lease or to an Event changes only [`NodeAgent::wake_at`].
     pub fn take(&mut self, now: Timestamp, input: Input) {
         match input {
             Input::Head { snapshot, changed } => self.head(now, snapshot, changed),
@@ -229,8 +230,8 @@ impl NodeAgent {
         std::mem::take(&mut self.outputs)
     }
 
-    /// Reports no pod's status until [`NodeAgent::resume_statuses`]. For a machine that performs actions at once: the states in between
-    /// would be outdated before they are sent.
+    /// Reports no pod's status until [`NodeAgent::resume_statuses`]. For a machine that performs actions at once: the
+    /// states in between would be outdated before they are sent.
     pub fn defer_statuses(&mut self) {
         self.unreported.get_or_insert_default();
     }
@@ -279,8 +280,9 @@ impl NodeAgent {
         self.is_adopted
     }
 
-    /// Replaces the snapshot for the next steps by a newer one without changes for this node. Otherwise each of many agents in one process
-    /// would keep an old snapshot in memory. Before the first head, it makes the caller responsible for naming every key of this node as changed.
+    /// Replaces the snapshot for the next steps by a newer one without changes for this node. Otherwise each of many
+    /// agents in one process would keep an old snapshot in memory. Before the first head, it makes the caller
+    /// responsible for naming every key of this node as changed.
     pub fn read_from(&mut self, snapshot: Snapshot) {
         self.snapshot = Some(snapshot);
     }
@@ -395,7 +397,8 @@ impl NodeAgent {
         state
     }
 
-    /// Forgets a pod that neither the machine nor the API server has any more. A later pod of the same name may start now.
+    /// Forgets a pod that neither the machine nor the API server has any more. A later pod of the same name may start
+    /// now.
     pub(crate) fn forget(&mut self, uid: &str) {
         let Some(state) = self.pods.remove(uid) else { return };
         state.counted.iter().for_each(|needs| self.usage.subtract(needs));

@@ -52,7 +52,8 @@ fn quota(milli: i64) -> i64 {
     (milli * CPU_PERIOD_US / 1000).max(CPU_QUOTA_US_MIN)
 }
 
-/// The cgroup values of the whole pod, including its overhead. A resource is limited if the pod itself or every container has a limit.
+/// The cgroup values of the whole pod, including its overhead. A resource is limited if the pod itself or every
+/// container has a limit.
 pub fn pod_resources(spec: &PodSpec) -> Resources {
     if qos::class(spec) == "BestEffort" {
         return Resources { cpu_shares: Some(CPU_SHARES_MIN), ..Resources::default() };
@@ -70,8 +71,8 @@ pub fn pod_resources(spec: &PodSpec) -> Resources {
     }
 }
 
-/// Whether the whole pod has a limit. An init container without one counts as limited if a sidecar that started before it has one, as
-/// upstream.
+/// Whether the whole pod has a limit. An init container without one counts as limited if a sidecar that started before
+/// it has one, as upstream.
 pub fn is_limited(spec: &PodSpec, name: &str) -> bool {
     let has_limit = |resources: &Option<core::ResourceRequirements>| {
         amount(resources.as_ref(), ResourceField::Limits, name).is_some_and(|limit| !limit.is_zero())
@@ -102,8 +103,8 @@ pub fn oom_score_adj(typed: &Pod, container: &core::Container, memory_bytes: u64
     }
 }
 
-/// The memory that protects a container from the kernel: what it requests, and for a sidecar at least what the smallest main container
-/// requests, because main containers depend on sidecars.
+/// The memory that protects a container from the kernel: what it requests, and for a sidecar at least what the smallest
+/// main container requests, because main containers depend on sidecars.
 fn protected_memory(spec: &PodSpec, container: &core::Container) -> i64 {
     let requested = |one: &core::Container| {
         amount(one.resources.as_ref(), ResourceField::Requests, "memory").map_or(0, |request| request.value())

@@ -43,8 +43,8 @@ pub struct NodeConfig {
     pub version: String,
     /// The identity of the agent towards the API server: [`node_user`].
     pub user: Arc<User>,
-    /// How long after the last Lease renewal the pods with a fence are stopped. `None` never stops them, which is right for a single
-    /// node that runs in one process with the API server.
+    /// How long after the last Lease renewal the pods with a fence are stopped. `None` never stops them, which is right
+    /// for a single node that runs in one process with the API server.
     pub fence_after: Option<SignedDuration>,
     /// The thresholds for pressure and eviction.
     pub eviction_hard: EvictionHard,
@@ -122,7 +122,8 @@ pub fn node_user(name: &str) -> Arc<User> {
 /// The name of [`provisioner_user`].
 pub const PROVISIONER: &str = "system:serviceaccount:kube-system:directory-provisioner";
 
-/// The identity with which an agent updates the volumes that it provisioned, because nodes may not write PersistentVolumes.
+/// The identity with which an agent updates the volumes that it provisioned, because nodes may not write
+/// PersistentVolumes.
 pub fn provisioner_user() -> Arc<User> {
     let groups = ["system:serviceaccounts", "system:serviceaccounts:kube-system", "system:authenticated"];
     Arc::new(User { name: PROVISIONER.into(), groups: groups.map(str::to_owned).to_vec(), ..User::default() })

@@ -1,4 +1,5 @@
-//! Turns a container of a pod into the [`ContainerSpec`] of its next attempt: command, environment, mounts, user and limits.
+//! Turns a container of a pod into the [`ContainerSpec`] of its next attempt: command, environment, mounts, user and
+//! limits.
 //!
 //! Upstream: `generateContainerConfig` of the kubelet (security context merge, cgroup values, OOM score, runAsNonRoot).
 

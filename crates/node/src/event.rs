@@ -1,7 +1,7 @@
 //! Records Events about pods and the node, and aggregates them like the kubelet's recorder.
 //!
-//! Guarantees: a repeated Event increases the `count` of the existing object. Each pod can cause a burst of 25 Events and then one per five
-//! minutes (Bounded). The recorder remembers a limited number of Events.
+//! Guarantees: a repeated Event increases the `count` of the existing object. Each pod can cause a burst of 25 Events
+//! and then one per five minutes (Bounded). The recorder remembers a limited number of Events.
 //! Upstream: client-go tools/record (EventCorrelator) and its defaults.
 
 use std::collections::{BTreeMap, VecDeque};

@@ -1,7 +1,9 @@
-//! Node-pressure eviction for the disk: the agent measures it, reports pressure, removes unused images and finally evicts pods.
+//! Node-pressure eviction for the disk: the agent measures it, reports pressure, removes unused images and finally
+//! evicts pods.
 //!
-//! `eviction/disk.rs` decides about pressure and images, `eviction/thresholds.rs` has the thresholds, `eviction/ranking.rs` selects the pod
-//! to evict, and `eviction/storage_limits.rs` finds pods that exceed limits of their own.
+//! `eviction/disk.rs` decides about pressure and images, `eviction/thresholds.rs` has the thresholds,
+//! `eviction/ranking.rs` selects the pod to evict, and `eviction/storage_limits.rs` finds pods that exceed limits of
+//! their own.
 //! `eviction/memory.rs` does the same for memory.
 
 pub mod disk;
@@ -68,8 +70,8 @@ impl NodeAgent {
         self.outputs.extend(judged.remove.into_iter().map(|image| Output::Act(Action::RemoveImage { image })));
     }
 
-    /// Under disk pressure, frees the storage of ended pods and removes dead containers. Returns whether there is any, because then the
-    /// next measurement has to show whether it was enough.
+    /// Under disk pressure, frees the storage of ended pods and removes dead containers. Returns whether there is any,
+    /// because then the next measurement has to show whether it was enough.
     fn free_ended(&mut self, now: Timestamp) -> bool {
         let is_short = self.disk.is_under_pressure();
         let mut has_dead = false;
@@ -86,8 +88,8 @@ impl NodeAgent {
         has_dead
     }
 
-    /// Evicts the pods that exceed their storage limits. If there are none and the node needs space, evicts one pod; the next measurement
-    /// shows whether that was enough.
+    /// Evicts the pods that exceed their storage limits. If there are none and the node needs space, evicts one pod;
+    /// the next measurement shows whether that was enough.
     pub(crate) fn evict_for_disk(&mut self, now: Timestamp, found: &BTreeMap<PodUid, PodDisk>) {
         let wanted = self.eviction_signal.take();
         let measured = || found.iter().filter_map(|(uid, disk)| Some((&**self.pods.get(uid)?, disk)));

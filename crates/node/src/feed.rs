@@ -1,10 +1,12 @@
 //! What a machine that has joined sees of the cluster, and how that gets there: one ordered stream of frames.
 //!
-//! One stream instead of a watch per kind, because the agent decides on snapshots: a pod arrives together with its Secrets and claims.
-//! A frame is a line of JSON: `{"revision": N, "whole": bool, "changes": [[kind, namespace, name, object or null]]}`.
+//! One stream instead of a watch per kind, because the agent decides on snapshots: a pod arrives together with its
+//! Secrets and claims. A frame is a line of JSON:
+//! `{"revision": N, "whole": bool, "changes": [[kind, namespace, name, object or null]]}`.
 //!
-//! Guarantees: of Secrets, ConfigMaps and claims a node gets those of its own pods, as the node authorizer allows, and the settings
-//! of DNS; with the label for it, also those that Ingresses and Gateways name. Of other pods it gets only what NetworkPolicies and routes need.
+//! Guarantees: of Secrets, ConfigMaps and claims a node gets those of its own pods, as the node authorizer allows, and
+//! the settings of DNS; with the label for it, also those that Ingresses and Gateways name. Of other pods it gets only
+//! what NetworkPolicies and routes need.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -269,8 +271,8 @@ fn of_claim(snapshot: &Snapshot, claim: &Object) -> Option<Vec<Key>> {
     Some(secrets.chain([key]).collect())
 }
 
-/// The node's side: applies a frame and returns the keys that may have changed. `None` if it is malformed. Kinds that only a newer
-/// server knows are skipped.
+/// The node's side: applies a frame and returns the keys that may have changed. `None` if it is malformed. Kinds that
+/// only a newer server knows are skipped.
 pub fn apply(store: &mut Store, registry: &Registry, frame: &Value) -> Option<Vec<Key>> {
     let (known, revision) = (store.snapshot().revision(), frame["revision"].as_u64()?);
     let decode = |key: &Key, value: &Value| Object::of_value(key.clone(), value, &registry.fields(key.kind)).ok();
@@ -298,7 +300,8 @@ pub fn apply(store: &mut Store, registry: &Registry, frame: &Value) -> Option<Ve
     Some(keys.into_iter().collect())
 }
 
-/// Whether a patch says no more about a directory of this node than its agent does: that it is made, missing or deleted.
+/// Whether a patch says no more about a directory of this node than its agent does: that it is made, missing or
+/// deleted.
 pub fn is_report_of_directory(object: &Object, node: &str, patch: &Value) -> bool {
     let meta = &object.meta;
     let rest: Vec<&String> = meta.finalizers.iter().filter(|one| *one != crate::DIRECTORY_FINALIZER).collect();

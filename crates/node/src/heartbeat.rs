@@ -1,4 +1,5 @@
-//! The state of the node's heartbeats: when its Lease is renewed and its status reported next, and which requests are in flight.
+//! The state of the node's heartbeats: when its Lease is renewed and its status reported next, and which requests are
+//! in flight.
 
 use jiff::{SignedDuration, Timestamp};
 use stead_api::{Revision, Status};

@@ -1,6 +1,7 @@
 //! Images on the node: which ones a container needs to start, with which pull secrets, and why it waits for them.
 //!
-//! Upstream: pkg/kubelet/images (imagePullPolicy, ErrImagePull and ImagePullBackOff) and pkg/credentialprovider for pull secrets.
+//! Upstream: pkg/kubelet/images (imagePullPolicy, ErrImagePull and ImagePullBackOff) and pkg/credentialprovider for
+//! pull secrets.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{self as core, Pod, Secret};
@@ -53,8 +54,8 @@ pub struct ImageConfig {
     pub volumes: Vec<String>,
 }
 
-/// Looks up or pulls the images that a container needs to start: first those that it mounts as volumes, then its own. If one of them has to
-/// wait, the plan gets the reason.
+/// Looks up or pulls the images that a container needs to start: first those that it mounts as volumes, then its own.
+/// If one of them has to wait, the plan gets the reason.
 pub(crate) fn require(
     pod: &PodState,
     container: &core::Container,
@@ -83,7 +84,8 @@ struct ImageLookup<'a> {
 }
 
 impl ImageLookup<'_> {
-    /// Whether the image was found. If not, the plan looks it up or pulls it. The pod's state keeps the result under the name `waiter`.
+    /// Whether the image was found. If not, the plan looks it up or pulls it. The pod's state keeps the result under
+    /// the name `waiter`.
     fn is_here(&self, waiter: String, image: &str, plan: &mut Plan) -> bool {
         let run = self.pod.runs.get(&waiter);
         let is_missing = match run.map(|run| &run.image) {

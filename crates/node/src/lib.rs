@@ -1,15 +1,15 @@
 //! The node agent, in the place of the kubelet: a pure state machine between the API server's snapshot and one machine.
 //!
-//! [`NodeAgent::step`] takes an input (a new head, a reply, an observation of the machine) and returns API requests and runtime
-//! actions. Start with `agent.rs`, then `pod.rs` (the next actions of a pod), `pod/status.rs` (its `status`) and `action.rs` (the
-//! contract with the machine).
+//! [`NodeAgent::step`] takes an input (a new head, a reply, an observation of the machine) and returns API requests and
+//! runtime actions. Start with `agent.rs`, then `pod.rs` (the next actions of a pod), `pod/status.rs` (its `status`)
+//! and `action.rs` (the contract with the machine).
 //!
-//! Guarantees: no clock, chance or I/O (Pure). There is no state file: after a restart the agent plans again from the machine's
-//! [`World`](action::World) and the snapshot, and it plans nothing before it has both. It confirms a pod's deletion, by uid, only when
-//! the pod's containers, sandbox and mounts are gone (AtMostOne).
+//! Guarantees: no clock, chance or I/O (Pure). There is no state file: after a restart the agent plans again from the
+//! machine's [`World`](action::World) and the snapshot, and it plans nothing before it has both. It confirms a pod's
+//! deletion, by uid, only when the pod's containers, sandbox and mounts are gone (AtMostOne).
 //!
-//! To add a runtime ability, add an `Action` variant, plan it, and handle its `Observation` in `agent/observe.rs`; the compiler lists
-//! the rest.
+//! To add a runtime ability, add an `Action` variant, plan it, and handle its `Observation` in `agent/observe.rs`; the
+//! compiler lists the rest.
 
 pub mod action;
 mod agent;

@@ -1,7 +1,8 @@
 //! A fake machine in memory: it performs actions at once and runs no processes.
 //!
-//! Guarantees: fulfils the contract of `action.rs` as the real host does. Actions are idempotent and give one observation each, a container
-//! never has two live attempts, and no attempt runs twice. Used by tests, the simulator and fake nodes (`--fake-nodes`).
+//! Guarantees: fulfils the contract of `action.rs` as the real host does. Actions are idempotent and give one
+//! observation each, a container never has two live attempts, and no attempt runs twice. Used by tests, the simulator
+//! and fake nodes (`--fake-nodes`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};

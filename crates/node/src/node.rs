@@ -1,8 +1,8 @@
 //! The Node object and its Lease, and what the node does when it cannot renew the Lease.
 //!
-//! Guarantees: the node registers whenever its object is missing, so a deleted node comes back. It renews its Lease every 10 s (F-01), and
-//! writes its status when it differs and every 5 minutes. With `fence_after` it stops the pods that have a fence once the Lease was not
-//! renewed for that long (AtMostOne under partitions).
+//! Guarantees: the node registers whenever its object is missing, so a deleted node comes back. It renews its Lease
+//! every 10 s (F-01), and writes its status when it differs and every 5 minutes. With `fence_after` it stops the pods
+//! that have a fence once the Lease was not renewed for that long (AtMostOne under partitions).
 //! Upstream: pkg/kubelet/nodestatus and component-helpers/apimachinery/lease.
 
 use std::collections::BTreeMap;
@@ -216,8 +216,9 @@ impl NodeAgent {
         }
     }
 
-    /// Stops the pods with a fence while the Lease is expired, because another node may run their replacements. A renewal counts when the
-    /// snapshot has it: then the snapshot also lacks the pods that the server has deleted before it.
+    /// Stops the pods with a fence while the Lease is expired, because another node may run their replacements. A
+    /// renewal counts when the snapshot has it: then the snapshot also lacks the pods that the server has deleted
+    /// before it.
     fn fence(&mut self, now: Timestamp, snapshot: &Snapshot) {
         let Some(after) = self.config.fence_after else { return };
         let lease = snapshot.find(LEASES, LEASE_NAMESPACE, &self.config.name);

@@ -1,9 +1,10 @@
 //! Plans the next actions for one pod: compares its spec with what is on the machine.
 //!
-//! Guarantees: level-triggered. The plan depends only on the pod's state, the snapshot and now, so it is the same after a restart of the
-//! agent. Init containers run one by one, and a sidecar blocks the following ones until it has started (SC-01, SC-02). Main containers
-//! start in order, and a postStart hook blocks the later ones. Nothing starts while an earlier pod of the same name is on this machine.
-//! A container that cannot start yet has the reason in `state.waiting`.
+//! Guarantees: level-triggered. The plan depends only on the pod's state, the snapshot and now, so it is the same after
+//! a restart of the agent. Init containers run one by one, and a sidecar blocks the following ones until it has started
+//! (SC-01, SC-02). Main containers start in order, and a postStart hook blocks the later ones. Nothing starts while an
+//! earlier pod of the same name is on this machine. A container that cannot start yet has the reason in
+//! `state.waiting`.
 //! Upstream: `computePodActions` of the kubelet. How pods end is in `pod/termination.rs`.
 
 mod backoff;
@@ -317,7 +318,8 @@ impl<'a> Running<'a> {
         is_begun && is_done || exit_of(self.pod, &container.name).is_some()
     }
 
-    /// Whether a sidecar no longer blocks the next container: its postStart hook is done and its startup probe has succeeded.
+    /// Whether a sidecar no longer blocks the next container: its postStart hook is done and its startup probe has
+    /// succeeded.
     fn has_started(&self, container: &core::Container) -> bool {
         let hook_done = post_start(container).is_none() || self.is_post_start_done(container);
         hook_done && self.pod.runs.get(&container.name).is_some_and(|run| run.probes.has_started(container))

@@ -1,9 +1,10 @@
 //! Startup, readiness and liveness probes as state machines over (now, result).
 //!
-//! Guarantees: the defaults of SC-06. The other probes start when the startup probe has succeeded. A verdict changes after a threshold of
-//! equal results in a row, and a failed startup or liveness probe stays failed until the container is restarted. At most one probe of each
-//! kind is in flight. Until a container is ready for the first time, its readiness is probed more often than its period says, as upstream
-//! allows, so that a StatefulSet does not wait 10 s for an application that started in 300 ms.
+//! Guarantees: the defaults of SC-06. The other probes start when the startup probe has succeeded. A verdict changes
+//! after a threshold of equal results in a row, and a failed startup or liveness probe stays failed until the container
+//! is restarted. At most one probe of each kind is in flight. Until a container is ready for the first time, its
+//! readiness is probed more often than its period says, as upstream allows, so that a StatefulSet does not wait 10 s
+//! for an application that started in 300 ms.
 //! Upstream: pkg/kubelet/prober/worker.go.
 
 use jiff::{SignedDuration, Timestamp};
@@ -12,7 +13,8 @@ use k8s_openapi::api::core::v1::{self as core, Probe};
 use crate::action::{ProbeKind, ProbeResult};
 use crate::event::Event;
 
-/// The first interval between readiness probes of a container that was never ready. It doubles up to the probe's period.
+/// The first interval between readiness probes of a container that was never ready. It doubles up to the probe's
+/// period.
 const EARLY_FIRST: SignedDuration = SignedDuration::from_millis(20);
 
 /// The state of one probe of one attempt.
@@ -60,7 +62,8 @@ fn period(probe: &Probe) -> SignedDuration {
 }
 
 impl Probes {
-    /// The probes of a container that an earlier run of the agent started. The results in its status hold until the next probe.
+    /// The probes of a container that an earlier run of the agent started. The results in its status hold until the
+    /// next probe.
     pub fn adopted(started: bool, ready: bool) -> Probes {
         let settled = |verdict: bool| ProbeState {
             verdict: verdict.then_some(true),

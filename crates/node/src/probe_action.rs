@@ -56,7 +56,8 @@ fn probe_action(pod: &PodState, container: &core::Container, probe: &Probe) -> P
     possible(number(grpc.port).map(|port| ProbeAction::Grpc { address: SocketAddr::new(pod.ip(), port), service }))
 }
 
-/// Expands `$(VAR)` in a probe's command with the values in the container's spec. Variables with `valueFrom` are empty here, as upstream.
+/// Expands `$(VAR)` in a probe's command with the values in the container's spec. Variables with `valueFrom` are empty
+/// here, as upstream.
 fn expanded(container: &core::Container, command: &[String]) -> Vec<String> {
     let variables = || container.env.iter().flatten().rev();
     let lookup = |name: &str| variables().find(|v| v.name == name).map(|v| v.value.clone().unwrap_or_default());

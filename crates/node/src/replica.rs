@@ -6,7 +6,8 @@
 //! - A peer acknowledges only writes that have passed its disk's cache. DRBD 8.4 completes a flush without waiting for
 //!   the peer's (`QUEUE_AS_DRBD_BARRIER` in `drbd_req.c`), so `fdatasync` alone would not ensure that.
 //!
-//! The caller has to read the record before it looks at the device, and to do one step at a time. `stead_sim::replicas` checks all this.
+//! The caller has to read the record before it looks at the device, and to do one step at a time. `stead_sim::replicas`
+//! checks all this.
 
 use stead_kinds::persistentvolume::replicas::{self, Handover, PeerState, Replicas, Report};
 

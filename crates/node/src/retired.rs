@@ -1,10 +1,10 @@
-//! Retired nodes: the cluster was started with fewer nodes than before, and the containers and volumes of this one are still on the
-//! machine.
+//! Retired nodes: the cluster was started with fewer nodes than before, and the containers and volumes of this one are
+//! still on the machine.
 //!
-//! The agent of a retired node keeps running so that nothing is left unmanaged. It terminates running pods with their grace periods, starts
-//! none, confirms deletions and deletes released volumes. A pod's replacement on another node never runs beside it (**AtMostOne**). The
-//! node is NotReady. Its condition and Events on the node, on its pods and on pods that wait for one of its volumes say how to bring it
-//! back.
+//! The agent of a retired node keeps running so that nothing is left unmanaged. It terminates running pods with their
+//! grace periods, starts none, confirms deletions and deletes released volumes. A pod's replacement on another node
+//! never runs beside it (**AtMostOne**). The node is NotReady. Its condition and Events on the node, on its pods and on
+//! pods that wait for one of its volumes say how to bring it back.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};

@@ -118,7 +118,8 @@ pub fn hosts(pod: &PodState, typed: &Pod, config: &NodeConfig) -> NodeFile {
     NodeFile::Text(text + &aliases)
 }
 
-/// The `resolv.conf` that follows from `dnsPolicy` and `dnsConfig`. `*` stands for the node's own values (`stead_net::resolver`).
+/// The `resolv.conf` that follows from `dnsPolicy` and `dnsConfig`. `*` stands for the node's own values
+/// (`stead_net::resolver`).
 fn resolv_conf(spec: &PodSpec, namespace: &str, config: &NodeConfig) -> NodeFile {
     let is_host_network = spec.host_network == Some(true);
     let mut dns = Resolv::default();

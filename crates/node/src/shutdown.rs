@@ -1,9 +1,11 @@
-//! Node shutdown: every pod is terminated like a deleted one, but its object stays, so that the next start brings it back.
+//! Node shutdown: every pod is terminated like a deleted one, but its object stays, so that the next start brings it
+//! back.
 //!
-//! Guarantees: preStop hooks, stop signals, grace periods and the order of containers are those of a deletion (`pod/termination.rs`). Once
-//! the shutdown was requested, nothing is started. A pod is killed at the shutdown's bound even if its own grace period is longer. The last
-//! statuses are sent before the agent ends.
-//! Upstream: nodeshutdown of the kubelet, which also marks the pods as Failed; here they keep their identity and their volumes.
+//! Guarantees: preStop hooks, stop signals, grace periods and the order of containers are those of a deletion
+//! (`pod/termination.rs`). Once the shutdown was requested, nothing is started. A pod is killed at the shutdown's bound
+//! even if its own grace period is longer. The last statuses are sent before the agent ends.
+//! Upstream: nodeshutdown of the kubelet, which also marks the pods as Failed; here they keep their identity and their
+//! volumes.
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -15,7 +17,8 @@ use crate::pod::termination;
 
 /// How long the agent waits for the machine and the API server after the last pod should have been killed.
 const PATIENCE: SignedDuration = SignedDuration::from_secs(60);
-/// How long the agent waits for the last status patches when every pod is down. If they fail, the next start finds the same state.
+/// How long the agent waits for the last status patches when every pod is down. If they fail, the next start finds the
+/// same state.
 const LAST_WORDS: SignedDuration = SignedDuration::from_secs(3);
 /// How long CSI drivers stay for a pod that was killed and cannot unmount its volumes.
 const UNMOUNT_WAIT: SignedDuration = SignedDuration::from_secs(20);

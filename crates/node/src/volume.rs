@@ -1,10 +1,11 @@
-//! Resolves a pod's volumes to what the machine has to mount, including the contents of ConfigMap, Secret and projected volumes.
+//! Resolves a pod's volumes to what the machine has to mount, including the contents of ConfigMap, Secret and projected
+//! volumes.
 //!
-//! Guarantees: a function of the snapshot, so a changed ConfigMap, Secret or label reaches the files of a running pod in the step that
-//! sees the change. A pod waits, with a FailedMount Event, while its claim is not bound or its ConfigMap is missing. Tokens are refreshed
-//! when a fifth of their lifetime is left, and after a day at the latest (ID-02). A volume of [`DIRECTORY_PROVISIONER`] is the directory of
-//! its name in this node's volumes directory, whatever path its object has, because the node's data may have been moved or copied (V-24,
-//! V-25, V-27).
+//! Guarantees: a function of the snapshot, so a changed ConfigMap, Secret or label reaches the files of a running pod
+//! in the step that sees the change. A pod waits, with a FailedMount Event, while its claim is not bound or its
+//! ConfigMap is missing. Tokens are refreshed when a fifth of their lifetime is left, and after a day at the latest
+//! (ID-02). A volume of [`DIRECTORY_PROVISIONER`] is the directory of its name in this node's volumes directory,
+//! whatever path its object has, because the node's data may have been moved or copied (V-24, V-25, V-27).
 //! Upstream: pkg/volume/{configmap,secret,projected,downwardapi,emptydir,hostpath,local,nfs}.
 
 mod copies;
@@ -115,7 +116,8 @@ pub(crate) fn fs_group(security: &core::PodSecurityContext, source: &VolumeSourc
     Some(FsGroup { gid: u32::try_from(security.fs_group?).ok()?, only_on_root_mismatch })
 }
 
-/// Whether `fsGroup` applies to this volume: not to paths shared with the node or with other machines, nor to read-only claims.
+/// Whether `fsGroup` applies to this volume: not to paths shared with the node or with other machines, nor to read-only
+/// claims.
 fn takes_fs_group(volume: &core::Volume, source: &VolumeSource) -> bool {
     let is_read_only = volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only == Some(true));
     !is_read_only
@@ -294,8 +296,8 @@ impl Resolving<'_> {
         known.ok_or(VolumeError::Pending)
     }
 
-    /// The owner of the token file: the user that all containers run as, if they share one. The file is private (mode 0600) if there is
-    /// such a user or an `fsGroup`.
+    /// The owner of the token file: the user that all containers run as, if they share one. The file is private
+    /// (mode 0600) if there is such a user or an `fsGroup`.
     fn token_owner(&self) -> (Option<u32>, bool) {
         let Some(spec) = &self.typed.spec else { return (None, false) };
         let security = spec.security_context.as_ref();
@@ -364,7 +366,8 @@ impl Resolving<'_> {
         Ok(())
     }
 
-    /// The size of an emptyDir in memory: the least of its `sizeLimit`, the pod's memory limit and the node's allocatable memory.
+    /// The size of an emptyDir in memory: the least of its `sizeLimit`, the pod's memory limit and the node's
+    /// allocatable memory.
     fn size_in_memory(&self, empty: &core::EmptyDirVolumeSource) -> Option<u64> {
         let node = self.context.config.allocatable("memory").and_then(|size| u64::try_from(size.value()).ok());
         let pod = self.typed.spec.as_ref().and_then(|spec| cgroup::pod_resources(spec).memory_bytes);
@@ -485,8 +488,8 @@ impl Resolving<'_> {
     }
 }
 
-/// The directory of a provisioned volume on this node. Volume names are valid directory names: they have no slash and begin with a letter
-/// or a digit.
+/// The directory of a provisioned volume on this node. Volume names are valid directory names: they have no slash and
+/// begin with a letter or a digit.
 pub fn directory(config: &NodeConfig, volume: &str) -> PathBuf {
     config.volumes_dir.join(volume)
 }

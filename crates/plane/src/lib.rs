@@ -1,7 +1,8 @@
 //! The control plane as a state machine without threads, clocks or I/O.
 //!
-//! [`Plane`] applies requests and runs controllers, one slice at a time. [`WriteLoop`] decides in which order requests are applied, when
-//! the writes are committed, and what happens if a commit fails. The server's thread and the simulator both drive it.
+//! [`Plane`] applies requests and runs controllers, one slice at a time. [`WriteLoop`] decides in which order requests
+//! are applied, when the writes are committed, and what happens if a commit fails. The server's thread and the
+//! simulator both drive it.
 
 mod pending_webhooks;
 mod plane;

@@ -1,8 +1,9 @@
-//! Controllers' writes that wait for webhooks: the calls leave with the batch, and the key is reconciled again when they are answered.
+//! Controllers' writes that wait for webhooks: the calls leave with the batch, and the key is reconciled again when
+//! they are answered.
 //!
-//! Guarantees: an answer is used once, for the write that caused the call. The repeated plan has the time, names and uids of the first one,
-//! so that it causes the same calls. Writes that it no longer contains are dropped. A key waits for a limited time. After a crash nothing
-//! waits, and every key is reconciled again.
+//! Guarantees: an answer is used once, for the write that caused the call. The repeated plan has the time, names and
+//! uids of the first one, so that it causes the same calls. Writes that it no longer contains are dropped. A key waits
+//! for a limited time. After a crash nothing waits, and every key is reconciled again.
 
 use std::collections::BTreeMap;
 

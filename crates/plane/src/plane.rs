@@ -1,14 +1,16 @@
 //! `Plane`: the control plane as a single-threaded state machine.
 //!
-//! `work(now, requests)` applies the requests in order and then runs controllers until no key is queued or the slice is used up; `wake_at`
-//! is now in that case. `take_batch` returns the writes of one or several slices as a `Batch`, which is committed atomically. Replies and the
-//! new head leave a batch only through `synced`, with which the caller confirms that the writes are on disk (Durable). `step` does both.
+//! `work(now, requests)` applies the requests in order and then runs controllers until no key is queued or the slice is
+//! used up; `wake_at` is now in that case. `take_batch` returns the writes of one or several slices as a `Batch`, which
+//! is committed atomically. Replies and the new head leave a batch only through `synced`, with which the caller
+//! confirms that the writes are on disk (Durable). `step` does both.
 //!
-//! - **One path**: plans are applied through `serve_write` like requests of users, under the controller's own name. If a write needs
-//!   webhooks, its key waits for them (`pending_webhooks.rs`).
-//! - **Level**: a plan depends on its `View` and its key, never on what woke it. After a restart every key is reconciled.
-//! - **AtMostOne** (B-39): a pod is stored under its name, so a second one can be created only when the first object is gone. Only the pod
-//!   garbage collector may delete a pod without the confirmation of its node, which `apply` asserts.
+//! - **One path**: plans are applied through `serve_write` like requests of users, under the controller's own name. If
+//!   a write needs webhooks, its key waits for them (`pending_webhooks.rs`).
+//! - **Level**: a plan depends on its `View` and its key, never on what woke it. After a restart every key is
+//!   reconciled.
+//! - **AtMostOne** (B-39): a pod is stored under its name, so a second one can be created only when the first object is
+//!   gone. Only the pod garbage collector may delete a pod without the confirmation of its node, which `apply` asserts.
 //! - **Bounded**: a slice has a budget of counted work (`plane/slice.rs`), which all keys share (`queue.rs`).
 
 use std::collections::BTreeSet;
@@ -92,7 +94,8 @@ pub struct Plane {
 }
 
 impl Plane {
-    /// Starts from the stored records. `seed` has to differ at every start of a cluster, because uids are generated from it.
+    /// Starts from the stored records. `seed` has to differ at every start of a cluster, because uids are generated
+    /// from it.
     ///
     /// # Errors
     /// The first corrupt record.
@@ -119,7 +122,8 @@ impl Plane {
         Ok(Plane::of_snapshot(controllers, seed, cluster, registry, snapshot))
     }
 
-    /// The kinds of a stored cluster. They are needed first, because CustomResourceDefinitions define the indexes of custom resources.
+    /// The kinds of a stored cluster. They are needed first, because CustomResourceDefinitions define the indexes of
+    /// custom resources.
     ///
     /// # Errors
     /// The first corrupt definition.
@@ -140,7 +144,8 @@ impl Plane {
         Plane::of_store(controllers, seed, cluster, registry, Store::restored(snapshot))
     }
 
-    /// Starts from the head of a server that has followed another one so far. Its batches have their events, for those who follow it.
+    /// Starts from the head of a server that has followed another one so far. Its batches have their events, for those
+    /// who follow it.
     pub fn taking_over(seed: u64, cluster: Cluster, head: Head) -> Plane {
         let plane = Plane::of_store(
             stead_control::controllers::ALL,
@@ -234,8 +239,9 @@ impl Plane {
         Head { store: self.store.head().clone(), registry: Arc::clone(&self.registry), issuer: self.cluster.issuer() }
     }
 
-    /// The plans of all controllers for all keys that would still write something. Empty once the cluster is stable (Stable). Keys that wait
-    /// for a retry or for webhooks are left out. For the simulator and for tests, because it reads everything.
+    /// The plans of all controllers for all keys that would still write something. Empty once the cluster is stable
+    /// (Stable). Keys that wait for a retry or for webhooks are left out. For the simulator and for tests, because it
+    /// reads everything.
     pub fn plans_left(&self) -> Vec<(&'static str, Key, Plan)> {
         let counted = self.startup.is_counting().then(|| Index::of(self.store.snapshot()));
         let view = View { index: counted.as_ref().unwrap_or(&self.index), ..self.view() };

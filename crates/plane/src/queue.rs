@@ -1,13 +1,15 @@
 //! The work queue: which keys to reconcile, when, and in which order.
 //!
 //! Guarantees:
-//! - A controller with thousands of keys does not delay the others. The keys of a controller in a namespace form a flow, and the flow with
-//!   the lowest cost so far is next. A new flow starts at the cost of the current one.
-//! - A key is queued once and has one timer. If it wakes again after its reconciliation, it waits until the other keys are done or the next
-//!   step begins, so that a controller handles many changed pods of a set together.
-//! - A key whose plans only write a summary, such as the status of a set, rests between reconciliations while it changes constantly.
+//! - A controller with thousands of keys does not delay the others. The keys of a controller in a namespace form a
+//!   flow, and the flow with the lowest cost so far is next. A new flow starts at the cost of the current one.
+//! - A key is queued once and has one timer. If it wakes again after its reconciliation, it waits until the other keys
+//!   are done or the next step begins, so that a controller handles many changed pods of a set together.
+//! - A key whose plans only write a summary, such as the status of a set, rests between reconciliations while it
+//!   changes constantly.
 //! - A failed key is retried after 5 ms, 10 ms, … 1000 s, as in Kubernetes, or as soon as a watched object changes.
-//! - A key whose plan is unfinished is the next of its flow. If it wakes meanwhile, it is reconciled once more after that plan.
+//! - A key whose plan is unfinished is the next of its flow. If it wakes meanwhile, it is reconciled once more after
+//!   that plan.
 //! - The order depends only on the woken keys and their counted costs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -1,7 +1,8 @@
 //! Records the notes of controllers as Events (core/v1).
 //!
-//! Guarantees: a repeated note with the same object, source, reason and message increases the count of its Event. A controller may record
-//! 25 notes of a type about an object at once, and then one every five minutes, as in Kubernetes. Events expire in `garbage/expiry.rs`.
+//! Guarantees: a repeated note with the same object, source, reason and message increases the count of its Event. A
+//! controller may record 25 notes of a type about an object at once, and then one every five minutes, as in Kubernetes.
+//! Events expire in `garbage/expiry.rs`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,11 +1,11 @@
 //! `WriteLoop`: takes requests, ticks and the outcomes of commits, and says what to commit, publish and reply.
 //!
-//! A tick applies requests for Leases, then those of users, then those of nodes, and then runs controllers for one slice. One or several
-//! slices form a batch. While a batch is being committed, the loop works on the next one.
+//! A tick applies requests for Leases, then those of users, then those of nodes, and then runs controllers for one
+//! slice. One or several slices form a batch. While a batch is being committed, the loop works on the next one.
 //!
-//! Guarantees (Durable): batches are committed one at a time and in order. A batch's head is published after its commit, and its replies
-//! and effects leave after that. `outage.rs` handles commits that fail. The loop counts slices and never measures them, so the simulator
-//! reaches every state that the server does.
+//! Guarantees (Durable): batches are committed one at a time and in order. A batch's head is published after its
+//! commit, and its replies and effects leave after that. `outage.rs` handles commits that fail. The loop counts slices
+//! and never measures them, so the simulator reaches every state that the server does.
 
 mod lines;
 mod messages;
@@ -20,13 +20,13 @@ pub use self::messages::{Attempt, Input, Output};
 use self::outage::Outage;
 use crate::{Batch, Plane, RequestId, WRITE_COST};
 
-/// How many slices a busy loop collects for one commit. After each commit, writes copy the parts of the snapshot that they change, so fewer
-/// commits make writes cheaper.
+/// How many slices a busy loop collects for one commit. After each commit, writes copy the parts of the snapshot that
+/// they change, so fewer commits make writes cheaper.
 const SLICES_PER_BATCH: u32 = 4;
 /// How many slices the loop works ahead of a slow commit.
 const SLICES_AHEAD_MAX: u32 = 8;
-/// How many slices in a row controllers skip while requests of nodes queue up. Otherwise they would create pods faster than nodes start
-/// them, and every other pod would wait behind those.
+/// How many slices in a row controllers skip while requests of nodes queue up. Otherwise they would create pods faster
+/// than nodes start them, and every other pod would wait behind those.
 const SKIPPED_MAX: u32 = 4;
 /// The number of requests that a slice takes from each line.
 const REQUESTS_MIN: u64 = 4;
@@ -66,7 +66,8 @@ impl<Client> Default for OpenBatch<Client> {
 }
 
 impl<Client> WriteLoop<Client> {
-    /// Starts while the plane's first batch is being committed. The driver reports the outcome like that of any [`Output::Commit`].
+    /// Starts while the plane's first batch is being committed. The driver reports the outcome like that of any
+    /// [`Output::Commit`].
     pub fn committing_first_batch(plane: Plane) -> Self {
         WriteLoop {
             plane,

@@ -1,8 +1,9 @@
-//! The built-in controller of the Gateway API: HTTP, TLS, TCP and UDP at the addresses of the cluster's Gateways, in front of the pods.
+//! The built-in controller of the Gateway API: HTTP, TLS, TCP and UDP at the addresses of the cluster's Gateways, in
+//! front of the pods.
 //!
-//! Routing is decided in `stead_net::gateway`; here are the sockets. Requests are forwarded by the proxy of Ingresses. A Gateway's
-//! address is on no interface: the cluster's rules lead each of its ports to a socket at the first node's own address. Sockets and threads exist
-//! only while there is a Gateway to serve.
+//! Routing is decided in `stead_net::gateway`; here are the sockets. Requests are forwarded by the proxy of Ingresses.
+//! A Gateway's address is on no interface: the cluster's rules lead each of its ports to a socket at the first node's
+//! own address. Sockets and threads exist only while there is a Gateway to serve.
 
 mod answer;
 mod cors;

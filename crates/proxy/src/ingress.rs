@@ -1,7 +1,8 @@
 //! The built-in Ingress controller's proxy: HTTP and HTTPS at the first node's own address, in front of the pods.
 //!
-//! Routing is decided in `stead_net::ingress`; here are the sockets. A thread follows the published heads and makes the table, others
-//! serve by it. They exist only while there is an Ingress to serve: a cluster without one has no thread, socket or memory for it.
+//! Routing is decided in `stead_net::ingress`; here are the sockets. A thread follows the published heads and makes the
+//! table, others serve by it. They exist only while there is an Ingress to serve: a cluster without one has no thread,
+//! socket or memory for it.
 
 mod access;
 mod access_log;
@@ -184,7 +185,8 @@ impl ProxyState {
         opened.is_ok()
     }
 
-    /// HTTP and HTTPS get their own numbers if `tries_public` and no program of the machine has them. The cluster's rules lead to the others.
+    /// HTTP and HTTPS get their own numbers if `tries_public` and no program of the machine has them. The cluster's
+    /// rules lead to the others.
     fn open(&mut self, address: Ipv4Addr, table: &Table, tries_public: bool) -> Result<()> {
         let web = [(Protocol::Tcp, HTTP), (Protocol::Tcp, HTTPS)];
         let wanted: BTreeSet<(Protocol, u16)> = table.streams().keys().copied().chain(web).collect();

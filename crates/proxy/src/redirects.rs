@@ -1,9 +1,9 @@
-//! Ports that lead to where Ingresses and Gateways are served: those of the node's own address, if a web server of the machine listens on all
-//! addresses and so has them, those of Gateways, whose addresses are on no interface, and those of the address for other machines. The
-//! cluster's rules come before the machine's sockets.
+//! Ports that lead to where Ingresses and Gateways are served: those of the node's own address, if a web server of the
+//! machine listens on all addresses and so has them, those of Gateways, whose addresses are on no interface, and those
+//! of the address for other machines. The cluster's rules come before the machine's sockets.
 //!
-//! At the address for other machines load balancers are reached, too. Ingresses have their ports first, then Gateways in the order of their
-//! addresses, and of several Services with the same port the first by its name has it.
+//! At the address for other machines load balancers are reached, too. Ingresses have their ports first, then Gateways
+//! in the order of their addresses, and of several Services with the same port the first by its name has it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -75,7 +75,8 @@ impl ExternalAddresses {
 }
 
 impl Redirects {
-    /// Lets other machines reach Ingresses and load balancers at these addresses. Returns whether they are others than before.
+    /// Lets other machines reach Ingresses and load balancers at these addresses. Returns whether they are others than
+    /// before.
     pub fn open_to_others(&self, addresses: impl IntoIterator<Item = Ipv4Addr>, balancers: &[Cidr]) -> bool {
         let outside = Arc::new(
             addresses.into_iter().map(|address| ExternalAddresses { address, balancers: balancers.to_vec() }).collect(),

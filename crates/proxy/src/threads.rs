@@ -1,4 +1,5 @@
-//! The threads of a proxy and its listening sockets. Every thread accepts connections from every socket, so an idle one takes the next.
+//! The threads of a proxy and its listening sockets. Every thread accepts connections from every socket, so an idle one
+//! takes the next.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -53,7 +53,8 @@ impl Body for Out {
     }
 }
 
-/// The first byte and the length that a header `Range: bytes=…` asks for. `None`: all of it. An error: the file has no such part.
+/// The first byte and the length that a header `Range: bytes=…` asks for. `None`: all of it. An error: the file has no
+/// such part.
 pub fn range(header: Option<&str>, size: u64) -> Result<Option<(u64, u64)>, ()> {
     // Several ranges at once may be answered with the whole.
     let Some((first, last)) = header.and_then(|text| text.strip_prefix("bytes=")?.split_once('-')) else {

@@ -152,8 +152,8 @@ impl Storage {
         }
     }
 
-    /// Removes uploads that nobody goes on with, and blobs that no manifest names. Clients send blobs before their manifest, so young
-    /// ones stay.
+    /// Removes uploads that nobody goes on with, and blobs that no manifest names. Clients send blobs before their
+    /// manifest, so young ones stay.
     pub fn sweep(&self) {
         let is_old = |path: &Path| {
             let changed = path.metadata().and_then(|about| about.modified()).ok();

@@ -1,5 +1,5 @@
-//! Blobs that come in one or several pieces. What has come stays when a connection breaks or the server restarts, and the client can go
-//! on from there.
+//! Blobs that come in one or several pieces. What has come stays when a connection breaks or the server restarts, and
+//! the client can go on from there.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -1,7 +1,7 @@
 //! A base: all objects at one revision, in parts. It lets the leader delete the log before it.
 //!
-//! A base counts only once the key [`keys::BASE`] names it, which is written last. The log since the previous base is kept, so that a
-//! server which lags a little can still follow event by event.
+//! A base counts only once the key [`keys::BASE`] names it, which is written last. The log since the previous base is
+//! kept, so that a server which lags a little can still follow event by event.
 
 use std::sync::Arc;
 
@@ -109,8 +109,8 @@ pub async fn upload(
     Ok(Base { weight: encoder.plain_bytes, ..base })
 }
 
-/// Replaces the base by one of a committed snapshot, and deletes the log before the old base. With `keeps_log` false it deletes all that
-/// the new base covers. Returns the base, and the revision at which etcd can be compacted.
+/// Replaces the base by one of a committed snapshot, and deletes the log before the old base. With `keeps_log` false it
+/// deletes all that the new base covers. Returns the base, and the revision at which etcd can be compacted.
 ///
 /// After an error, the next attempt of the term needs a later snapshot: transactions of this one may still arrive.
 pub async fn replace(
@@ -128,7 +128,8 @@ pub async fn replace(
     let while_base_is_of = |written_at| [election::holds(term), Condition::WrittenAt(keys::BASE.into(), written_at)];
     let own = keys::base_prefix(term, snapshot.revision());
     let unfinished = Op::Delete { from: keys::end_of(&old.prefix()), to: own.clone() };
-    // Writing the key again fences the earlier attempts: otherwise one could still commit a base whose parts are deleted here.
+    // Writing the key again fences the earlier attempts: otherwise one could still commit a base whose parts are
+    // deleted here.
     let conditions = while_base_is_of(guarded(etcd, &while_base_is_of(written_at), vec![old.put(), unfinished]).await?);
     let new = upload(etcd, codec, snapshot, (term, &conditions), part_bytes).await?;
     let older_bases = Op::Delete { from: keys::BASES.into(), to: own };

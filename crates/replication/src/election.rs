@@ -1,7 +1,8 @@
 //! Who leads: the server that has written the leader's key last. The etcd revision of that write is its term.
 //!
-//! The key is bound to the server's lease, so it disappears when the server does. A server may also replace the key of a leader that it
-//! knows to be dead. If it is wrong about that, the old leader's next transaction fails, and no write is lost.
+//! The key is bound to the server's lease, so it disappears when the server does. A server may also replace the key of
+//! a leader that it knows to be dead. If it is wrong about that, the old leader's next transaction fails, and no write
+//! is lost.
 
 use bytes::Bytes;
 
@@ -39,7 +40,8 @@ pub async fn register(etcd: &impl Etcd, id: &str, description: Bytes, lease: Lea
     etcd.txn(Txn::always(vec![put])).await.map(drop)
 }
 
-/// Begins a term, unless somebody else has since the term `replaced`. Each term serves one [`Writer`](crate::Writer) only.
+/// Begins a term, unless somebody else has since the term `replaced`. Each term serves one [`Writer`](crate::Writer)
+/// only.
 pub async fn campaign(
     etcd: &impl Etcd,
     replaced: Term,

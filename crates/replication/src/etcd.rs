@@ -6,8 +6,8 @@ use bytes::Bytes;
 pub type EtcdRevision = i64;
 pub type LeaseId = i64;
 
-/// An etcd cluster. Each transaction is atomic and linearizable. One that fails as `Unavailable` may still take effect, also later.
-/// One that fails as `NoSpace` may have taken effect: etcd applies the transaction that crosses its quota.
+/// An etcd cluster. Each transaction is atomic and linearizable. One that fails as `Unavailable` may still take effect,
+/// also later. One that fails as `NoSpace` may have taken effect: etcd applies the transaction that crosses its quota.
 pub trait Etcd {
     fn txn(&self, txn: Txn) -> impl Future<Output = Result<Outcome, Error>>;
 }

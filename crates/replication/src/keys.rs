@@ -15,7 +15,8 @@ pub const LEADER: &str = "/stead/members/leader";
 pub const SERVERS: &str = "/stead/members/servers/";
 /// The revision of the last committed batch, as decimal text.
 pub const HEAD: &str = "/stead/head";
-/// The prefix of the log. The next segment is the revision that an entry follows, and the last one the number of the part.
+/// The prefix of the log. The next segment is the revision that an entry follows, and the last one the number of the
+/// part.
 pub const LOG: &str = "/stead/log/";
 /// Names the current base.
 pub const BASE: &str = "/stead/base";

@@ -1,8 +1,8 @@
 //! The bytes of log entries and bases: blocks of records.
 //!
-//! A block is one byte (0: plain, 1: zlib), its length, and the records. A record is one byte (0: written, 1: deleted), the length of the
-//! key, the key, the length of the value and the value. Lengths are 32 bits, big-endian. The value is the object's JSON, unless the codec
-//! encrypts it.
+//! A block is one byte (0: plain, 1: zlib), its length, and the records. A record is one byte (0: written, 1: deleted),
+//! the length of the key, the key, the length of the value and the value. Lengths are 32 bits, big-endian. The value is
+//! the object's JSON, unless the codec encrypts it.
 
 use std::io::{Read, Write};
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! A server's copy of the store, which follows the log in etcd.
 //!
-//! Guarantees (Ordered): entries are applied whole and in order, with the leader's revisions. So the history is the leader's, too. Only a
-//! replica that has missed a deleted part of the log starts again from the base; its watchers then get `Expired` and list again.
+//! Guarantees (Ordered): entries are applied whole and in order, with the leader's revisions. So the history is the
+//! leader's, too. Only a replica that has missed a deleted part of the log starts again from the base; its watchers
+//! then get `Expired` and list again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +29,8 @@ pub async fn committed(etcd: &impl Etcd) -> Result<Revision, Error> {
 pub struct Replica {
     store: Store,
     registry: Arc<Registry>,
-    /// The parts of entries whose last part has not come yet, by the revision before the entry and the number of the part.
+    /// The parts of entries whose last part has not come yet, by the revision before the entry and the number of the
+    /// part.
     parts: BTreeMap<(Revision, u32), Bytes>,
     /// The keys that were written since `take_changed`.
     changed: BTreeSet<Key>,
@@ -67,14 +69,16 @@ impl Replica {
         std::mem::take(&mut self.changed).into_iter().collect()
     }
 
-    /// Applies everything that is committed. Returns the etcd revision after which a watch of [`keys::LOG`] has to continue.
+    /// Applies everything that is committed. Returns the etcd revision after which a watch of [`keys::LOG`] has to
+    /// continue.
     ///
     /// # Errors
     /// After `Corrupt` the replica must not be used any more.
     pub async fn catch_up(&mut self, etcd: &impl Etcd, codec: &impl Codec) -> Result<EtcdRevision, Error> {
         let next = keys::log_part(self.revision(), 0);
         let outcome = etcd.txn(Txn::always(vec![Op::get(keys::HEAD), Op::get(keys::BASE), Op::get(&next)])).await?;
-        // All pages are read at this revision: a new leader may overwrite the parts of an entry that was never committed.
+        // All pages are read at this revision: a new leader may overwrite the parts of an entry that was never
+        // committed.
         let (at, head, base) = (outcome.revision, keys::head_in(&outcome)?, Base::in_outcome(&outcome)?);
         if head < self.revision() {
             return Err(Error::WentBack);

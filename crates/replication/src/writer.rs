@@ -1,7 +1,8 @@
 //! The leader's side of the log: one entry for each batch.
 //!
-//! An entry is one transaction, which also moves the head. So etcd's limit of 128 operations never applies. An entry that is too large for
-//! one request is cut into parts, and only the transaction of the last part commits it. Each part begins with the number of parts.
+//! An entry is one transaction, which also moves the head. So etcd's limit of 128 operations never applies. An entry
+//! that is too large for one request is cut into parts, and only the transaction of the last part commits it. Each part
+//! begins with the number of parts.
 
 use std::sync::Arc;
 
@@ -17,7 +18,8 @@ use crate::{Error, keys};
 /// What an entry costs etcd and a starting server besides its bytes, about.
 pub(crate) const ENTRY_WEIGHT: usize = 2 << 10;
 
-/// The encoded events of a batch. A commit that is repeated has to use the same entry, because encryption gives other bytes each time.
+/// The encoded events of a batch. A commit that is repeated has to use the same entry, because encryption gives other
+/// bytes each time.
 pub struct Entry {
     parts: Vec<Bytes>,
     revision: Revision,
@@ -62,11 +64,12 @@ impl Writer {
         Writer { term, revision, log_weight }
     }
 
-    /// Commits an entry. For one without events it confirms that this server still leads, because a refusal such as `AlreadyExists` must
-    /// not come from an outdated store either.
+    /// Commits an entry. For one without events it confirms that this server still leads, because a refusal such as
+    /// `AlreadyExists` must not come from an outdated store either.
     ///
     /// # Errors
-    /// After `Deposed` the entry may or may not be in the log. After other errors the same entry has to be committed again.
+    /// After `Deposed` the entry may or may not be in the log. After other errors the same entry has to be committed
+    /// again.
     pub async fn commit(&mut self, etcd: &impl Etcd, entry: &Entry) -> Result<(), Error> {
         let head = Condition::Value(keys::HEAD.into(), self.revision.to_string().into());
         let guarded = |success| Txn {
@@ -83,14 +86,16 @@ impl Writer {
             }
             let outcome = match etcd.txn(guarded(puts)).await {
                 Ok(outcome) if outcome.succeeded => continue,
-                // A full etcd refuses every repetition, also of an entry that it has. Reads would then wait for a revision that is never published.
+                // A full etcd refuses every repetition, also of an entry that it has. Reads would then wait for a
+                // revision that is never published.
                 Err(Error::NoSpace) => match etcd.txn(guarded(Vec::new())).await? {
                     unchanged if unchanged.succeeded => return Err(Error::NoSpace),
                     outcome => outcome,
                 },
                 outcome => outcome?,
             };
-            // Nobody else moves the head in this term: an earlier attempt has arrived, although its answer was lost or an error.
+            // Nobody else moves the head in this term: an earlier attempt has arrived, although its answer was lost or
+            // an error.
             let leads = outcome.get(keys::LEADER).is_some_and(|leader| leader.written_at == self.term);
             if leads && keys::head_in(&outcome)? == entry.revision {
                 break;

@@ -1,4 +1,5 @@
-//! The backups of a repository, as the tags of its snapshots describe them. Tags survive `restic copy`, which the ids of snapshots do not.
+//! The backups of a repository, as the tags of its snapshots describe them. Tags survive `restic copy`, which the ids
+//! of snapshots do not.
 
 use std::collections::{BTreeMap, BTreeSet};
 

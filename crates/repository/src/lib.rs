@@ -1,11 +1,13 @@
 //! Backups in restic's format, in a directory or a bucket, through `rustic_core`.
 //!
-//! A backup is several restic snapshots with one id in their tags: a part from each machine, and last the record, which has the objects.
-//! Without its record a backup does not exist, so one that fails harms no other.
+//! A backup is several restic snapshots with one id in their tags: a part from each machine, and last the record, which
+//! has the objects. Without its record a backup does not exist, so one that fails harms no other.
 //!
-//! The library chunks, packs and plans prunings. Its results take effect only after `audit.rs` has checked them (`library.rs`).
+//! The library chunks, packs and plans prunings. Its results take effect only after `audit.rs` has checked them
+//! (`library.rs`).
 //!
-//! [`Run::run`] carries out a [`Task`] in a process of its own. The binary has to call [`worker::main`] for [`worker::COMMAND`].
+//! [`Run::run`] carries out a [`Task`] in a process of its own. The binary has to call [`worker::main`] for
+//! [`worker::COMMAND`].
 
 mod audit;
 mod backend;

@@ -1,7 +1,7 @@
 //! The repository as `rustic_core` sees it.
 //!
-//! Guarantees: the library only adds packs and index files. Its other writes and its removals are held back, so that the
-//! caller can check them first. It reads the index and the snapshots that the caller shows it.
+//! Guarantees: the library only adds packs and index files. Its other writes and its removals are held back, so that
+//! the caller can check them first. It reads the index and the snapshots that the caller shows it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};

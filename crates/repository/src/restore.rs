@@ -1,7 +1,8 @@
 //! Writes a directory of a backup to the disk.
 //!
-//! The library's own restore panics if a read or a write fails, and goes on if an owner cannot be set. Here each failure is an error, each
-//! piece is compared with its digest, and every file is new, so that no name leads through a link.
+//! The library's own restore panics if a read or a write fails, and goes on if an owner cannot be set. Here each
+//! failure is an error, each piece is compared with its digest, and every file is new, so that no name leads through a
+//! link.
 
 use std::collections::HashMap;
 use std::fs::{self, File, Permissions};

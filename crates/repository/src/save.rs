@@ -1,6 +1,7 @@
 //! Writes directories that nobody changes into one restic snapshot.
 //!
-//! Guarantee (Complete): the library skips what it cannot read, so its counts are compared with those of the directories.
+//! Guarantee (Complete): the library skips what it cannot read, so its counts are compared with those of the
+//! directories.
 
 use std::fs::{self, File};
 use std::io::Read;

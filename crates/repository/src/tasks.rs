@@ -71,7 +71,8 @@ pub enum Task {
         forgotten: Vec<String>,
         patience: Duration,
     },
-    /// Compares each backup with its record, and reads back one of so many parts of the data. Gives a [`crate::Report`].
+    /// Compares each backup with its record, and reads back one of so many parts of the data. Gives a
+    /// [`crate::Report`].
     Check {
         part: u32,
         parts: u32,

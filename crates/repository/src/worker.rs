@@ -1,4 +1,5 @@
-//! The process of one task. Its memory, its threads and its panics stay out of the server, and it can be stopped at any moment.
+//! The process of one task. Its memory, its threads and its panics stay out of the server, and it can be stopped at any
+//! moment.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;

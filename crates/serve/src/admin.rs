@@ -1,5 +1,5 @@
-//! The endpoints for the administrator of this machine: `/-/status`, `/-/pause`, `/-/unpause` and `/-/down`, on the socket in the data
-//! directory. `for_users.rs` has those that the API serves, too.
+//! The endpoints for the administrator of this machine: `/-/status`, `/-/pause`, `/-/unpause` and `/-/down`, on the
+//! socket in the data directory. `for_users.rs` has those that the API serves, too.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The cluster's configuration: the flags of this start over what `cluster.json` keeps of the last one, checked before anything is changed.
+//! The cluster's configuration: the flags of this start over what `cluster.json` keeps of the last one, checked before
+//! anything is changed.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -79,7 +80,8 @@ pub struct Config {
     pub ipv6: Option<Ipv6Ranges>,
     /// Those before, until the stored addresses are changed.
     pub ipv6_moved_from: Option<Ipv6Ranges>,
-    /// The range for load balancers, and after it those that the cluster had before: Services may still have addresses there.
+    /// The range for load balancers, and after it those that the cluster had before: Services may still have addresses
+    /// there.
     pub balancer_cidrs: Vec<Cidr>,
     /// The machine's address at which others reach Ingresses and load balancers.
     pub listen_address: Option<Ipv4Addr>,
@@ -108,7 +110,8 @@ const POD_CIDR: &str = "10.244.0.0/16";
 pub const NODE_PREFIX: u8 = 24;
 
 impl Config {
-    /// Applies the flags to the kept configuration. A new cluster takes ranges that no other cluster on this machine uses, unless flags name them.
+    /// Applies the flags to the kept configuration. A new cluster takes ranges that no other cluster on this machine
+    /// uses, unless flags name them.
     ///
     /// # Errors
     /// When a flag would change what a cluster cannot change.
@@ -226,13 +229,15 @@ impl Config {
         offset(self.node_cidr(n), 1)
     }
 
-    /// The configuration of a cluster that has started on this machine. None before the first start, also of a copied data directory.
+    /// The configuration of a cluster that has started on this machine. None before the first start, also of a copied
+    /// data directory.
     pub fn load(data_dir: &Path) -> Result<Option<Config>> {
         let is_copy = |config: &Config| neighbours::is_copy(neighbours::directory(), config, data_dir);
         Ok(Config::read(data_dir)?.filter(|config| !is_copy(config)))
     }
 
-    /// Reads the kept configuration; None before the first start. A file that cannot be read is an error: a new cluster would replace the old one.
+    /// Reads the kept configuration; None before the first start. A file that cannot be read is an error: a new cluster
+    /// would replace the old one.
     pub fn read(data_dir: &Path) -> Result<Option<Config>> {
         let path = data_dir.join(DESCRIPTION);
         let text = match fs::read_to_string(&path) {
@@ -300,7 +305,8 @@ pub fn parse_cidr(text: &str) -> Option<Cidr> {
         .filter(|range: &Cidr| (8..=NODE_PREFIX).contains(&range.prefix_len()) && range.to_string() == text)
 }
 
-/// Parses the kept threshold; an empty one means the default. Earlier versions wrote an amount of free disk space alone.
+/// Parses the kept threshold; an empty one means the default. Earlier versions wrote an amount of free disk space
+/// alone.
 fn kept_eviction_hard(text: &str) -> Option<EvictionHard> {
     match text {
         "" => Some(EvictionHard::default()),
@@ -327,8 +333,8 @@ fn offset(range: Cidr, by: u32) -> Ipv4Addr {
     Ipv4Addr::from(u32::from(range.first()).wrapping_add(by))
 }
 
-/// The ranges of Services and pods: those of the flags, else the preferred ones, else the next of the same size that are free. The two never
-/// overlap unless flags say so.
+/// The ranges of Services and pods: those of the flags, else the preferred ones, else the next of the same size that
+/// are free. The two never overlap unless flags say so.
 fn free_ranges(options: &Options, preferred: [Cidr; 2], taken: &[Cidr]) -> [Cidr; 2] {
     let free = |range, other: Option<Cidr>| next_free(range, &taken.iter().copied().chain(other).collect::<Vec<_>>());
     let services = options.service_cidr.unwrap_or_else(|| free(preferred[0], options.pod_cidr));
@@ -336,8 +342,8 @@ fn free_ranges(options: &Options, preferred: [Cidr; 2], taken: &[Cidr]) -> [Cidr
     [services, pods]
 }
 
-/// The first free range from the preferred one on. If a route covers them all, such as a company's 10.0.0.0/8, a range is good in which no
-/// smaller range is used.
+/// The first free range from the preferred one on. If a route covers them all, such as a company's 10.0.0.0/8, a range
+/// is good in which no smaller range is used.
 fn next_free(preferred: Cidr, taken: &[Cidr]) -> Cidr {
     let size = 1u32 << (32 - preferred.prefix_len());
     // Beyond 10.255.255.255 addresses are public, so the search turns round there.

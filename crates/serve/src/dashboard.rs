@@ -1,7 +1,8 @@
-//! `stead dashboard`: serves the page on loopback, and forwards its API requests with the credentials of the person who started it.
+//! `stead dashboard`: serves the page on loopback, and forwards its API requests with the credentials of the person who
+//! started it.
 //!
-//! Guarantees: nothing is forwarded without the token of a session. The token is no cookie, so neither another site nor another port of
-//! this machine can make the browser send it.
+//! Guarantees: nothing is forwarded without the token of a session. The token is no cookie, so neither another site nor
+//! another port of this machine can make the browser send it.
 
 mod page;
 mod sessions;

@@ -46,7 +46,8 @@ const KUBECTL_COMMAND: HeaderName = HeaderName::from_static("kubectl-command");
 const CACHE_FOREVER: &str = "public, immutable, max-age=31536000";
 /// How many objects of a collection the plane deletes in one go: users who come meanwhile wait for their end.
 const DELETED_AT_ONCE: u64 = 16;
-/// How long a request waits for the usage of a new ResourceQuota. After that, admission counts it or refuses the request.
+/// How long a request waits for the usage of a new ResourceQuota. After that, admission counts it or refuses the
+/// request.
 const QUOTA_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Serves one HTTP request of a connection whose client certificate named `peer`.
@@ -251,7 +252,8 @@ async fn answer<'a>(
     crate::http::messages::switched(&parts.headers, parts.extensions.remove::<OnUpgrade>(), response)
 }
 
-/// On a server that is one of several: forwards a write unless this server leads, and lets a read wait for the newest write.
+/// On a server that is one of several: forwards a write unless this server leads, and lets a read wait for the newest
+/// write.
 async fn among_servers(
     server: &Server,
     user: Option<&User>,

@@ -1,4 +1,5 @@
-//! The process on a machine that has joined: the node, Service rules and DNS of a server, around a mirror in place of the control plane.
+//! The process on a machine that has joined: the node, Service rules and DNS of a server, around a mirror in place of
+//! the control plane.
 //!
 //! Guarantees: the mirror is in memory only. So after a restart nothing is started from objects that may be outdated:
 //! the process waits for the server, while its containers run on.

@@ -1,7 +1,7 @@
 //! The server: the threads, sockets and files around the crates that decide.
 //!
-//! Start at `run` (run.rs). `plane_thread.rs` is the control plane's thread, `node/agent_thread.rs` the node agents', `http.rs` the
-//! HTTP server, and `http/streams.rs` connects clients with containers.
+//! Start at `run` (run.rs). `plane_thread.rs` is the control plane's thread, `node/agent_thread.rs` the node agents',
+//! `http.rs` the HTTP server, and `http/streams.rs` connects clients with containers.
 //! `cargo xtask tidy` checks the order of the modules.
 
 pub mod admin;

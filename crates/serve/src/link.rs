@@ -113,7 +113,8 @@ impl Link {
         format!("https://{}{path}", self.server())
     }
 
-    /// HTTP/1.1, where a call that times out takes its connection with it. The server's certificate has this name however it is reached.
+    /// HTTP/1.1, where a call that times out takes its connection with it. The server's certificate has this name
+    /// however it is reached.
     pub fn peer(&self) -> Peer {
         Peer {
             server_name: Some("kubernetes".into()),

@@ -1,7 +1,8 @@
-//! What the server and the machines that have joined it ask of each other, below [`PREFIX`]. `joined.rs` is the process on such a machine.
+//! What the server and the machines that have joined it ask of each other, below [`PREFIX`]. `joined.rs` is the process
+//! on such a machine.
 //!
-//! A node calls the server with its client certificate. The server calls a node with that of the front proxy, and trusts only the CA that
-//! the Node names. Paths and their answers are only ever added to, so that releases can differ.
+//! A node calls the server with its client certificate. The server calls a node with that of the front proxy, and
+//! trusts only the CA that the Node names. Paths and their answers are only ever added to, so that releases can differ.
 
 pub mod admission;
 mod feed;
@@ -97,7 +98,8 @@ pub async fn serve(server: &Arc<Server>, request: &Request, parts: Parts) -> Res
     }
 }
 
-/// Nodes may not write volumes. A node's report about one of its own directories or replicas is made in the provisioner's name.
+/// Nodes may not write volumes. A node's report about one of its own directories or replicas is made in the
+/// provisioner's name.
 pub fn lend_rights(head: &Head, request: &mut Request) {
     let is_report = || {
         let node = stead_apiserver::node_of(&request.user).filter(|_| request.verb == Verb::Patch(PatchType::Merge))?;

@@ -1,5 +1,5 @@
-//! What a thread is told while it is busy, merged into one value. However often it is told something, one value waits, so senders never
-//! wait and nothing piles up.
+//! What a thread is told while it is busy, merged into one value. However often it is told something, one value waits,
+//! so senders never wait and nothing piles up.
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The control plane's thread, and the handle with which other threads reach it. `driver.rs` runs the write loop of the crate `plane`.
+//! The control plane's thread, and the handle with which other threads reach it. `driver.rs` runs the write loop of the
+//! crate `plane`.
 
 pub(crate) mod effects;
 pub(crate) mod memory;
@@ -191,7 +192,8 @@ impl PlaneHandle {
         self.shared.head.load_full()
     }
 
-    /// As `ask`, but to the plane of whichever machine runs it. The request must have no options: only its target and its body are sent.
+    /// As `ask`, but to the plane of whichever machine runs it. The request must have no options: only its target and
+    /// its body are sent.
     pub fn ask_leader(&self, request: impl Into<Box<Request>>, answer: Answer) {
         match self.shared.forwarder.get().filter(|_| self.is_following()) {
             Some(forward) => forward(*request.into(), answer),

@@ -1,5 +1,5 @@
-//! The addon `registry`: an image registry at a port of this machine's loopback address, for `docker push localhost:5000/NAME`. Nodes pull
-//! from it like from any other.
+//! The addon `registry`: an image registry at a port of this machine's loopback address, for
+//! `docker push localhost:5000/NAME`. Nodes pull from it like from any other.
 //!
 //! An annotation of the namespace `kube-system` tells its port; without one there is no thread and no socket.
 //!

@@ -222,7 +222,8 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
     Ok(Running { plane: thread, runtime, server, nodes, down, _lock: lock })
 }
 
-/// What the main thread allocates stays in pages that no other thread can fill. Those of a thread that has ended pass to the others.
+/// What the main thread allocates stays in pages that no other thread can fill. Those of a thread that has ended pass
+/// to the others.
 fn on_own_thread<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name("start".into()).spawn_scoped(scope, work)?;

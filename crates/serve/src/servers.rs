@@ -1,8 +1,10 @@
-//! Several servers on one etcd (`stead up --etcd`). `stead_replication` has the protocol; this module has its threads and connections.
+//! Several servers on one etcd (`stead up --etcd`). `stead_replication` has the protocol; this module has its threads
+//! and connections.
 //!
-//! Every server has all objects in memory and answers reads and watches itself. The leader runs the control plane, and the others forward
-//! writes to it (`forward.rs`). `role.rs` switches between the two roles, `session.rs` keeps the lease and knows who leads,
-//! `watchdog.rs` notices a lost leader, `fresh.rs` lets reads wait for the newest write, and `settings.rs` shares the cluster's ranges and keys.
+//! Every server has all objects in memory and answers reads and watches itself. The leader runs the control plane, and
+//! the others forward writes to it (`forward.rs`). `role.rs` switches between the two roles, `session.rs` keeps the
+//! lease and knows who leads, `watchdog.rs` notices a lost leader, `fresh.rs` lets reads wait for the newest write, and
+//! `settings.rs` shares the cluster's ranges and keys.
 
 mod codec;
 pub mod forward;
@@ -38,8 +40,8 @@ use crate::config::Config;
 use crate::plane_parts::PlaneParts;
 use crate::plane_thread::PlaneHandle;
 
-/// The size of the values in etcd. A request may have 1.5 MiB, but etcd rewrites the neighbours of a value with it, so that larger ones
-/// waste its space.
+/// The size of the values in etcd. A request may have 1.5 MiB, but etcd rewrites the neighbours of a value with it, so
+/// that larger ones waste its space.
 const PART_BYTES: usize = 128 << 10;
 /// How long a start waits for a first leader. A lease of etcd can outlast an election of its own by several seconds.
 const LEADER_WAIT: Duration = Duration::from_secs(30);
@@ -63,8 +65,8 @@ pub struct Servers {
     fault: watch::Sender<Option<String>>,
 }
 
-/// A server that takes part in its cluster. Dropping this ends the plane's thread after its current batch. That thread then gives up the
-/// lease, so that another server leads at once, also if this one has failed to start.
+/// A server that takes part in its cluster. Dropping this ends the plane's thread after its current batch. That thread
+/// then gives up the lease, so that another server leads at once, also if this one has failed to start.
 pub(crate) struct Membership {
     pub servers: Arc<Servers>,
     thread: Option<std::thread::JoinHandle<()>>,
@@ -205,8 +207,9 @@ impl Servers {
         fault.ok().and_then(|fault| fault.clone()).unwrap_or_default()
     }
 
-    /// A leader that has answered before and now refuses connections or is silent is lost, so nobody has to wait for its lease to expire.
-    /// One that was never reached may be behind a firewall, and two such servers would depose each other for ever.
+    /// A leader that has answered before and now refuses connections or is silent is lost, so nobody has to wait for
+    /// its lease to expire. One that was never reached may be behind a firewall, and two such servers would depose each
+    /// other for ever.
     fn note_loss(&self, term: i64) {
         if self.reached_term.load(Ordering::Relaxed) == term {
             self.dead_term.send_replace(term);

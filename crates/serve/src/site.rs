@@ -1,6 +1,7 @@
 //! The floating addresses of a site: `--site-address` and `--site-range`.
 //!
-//! `stead_net::floating` decides who holds each. `leases.rs` is the leader's side of that, and `holder.rs` the side of each machine.
+//! `stead_net::floating` decides who holds each. `leases.rs` is the leader's side of that, and `holder.rs` the side of
+//! each machine.
 
 pub(crate) mod holder;
 pub(crate) mod leases;
@@ -42,7 +43,8 @@ impl SiteFlags {
         if text == "none" { Some(None) } else { AddressRange::parse(text).map(Some) }
     }
 
-    /// Refuses addresses that this machine could not announce, unless the cluster has them already: a link may be down at boot.
+    /// Refuses addresses that this machine could not announce, unless the cluster has them already: a link may be down
+    /// at boot.
     async fn check(&self, known: &Site, config: &Config) -> Result<()> {
         let address = self
             .address

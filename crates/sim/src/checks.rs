@@ -1,8 +1,8 @@
 //! The invariants of ARCHITECTURE.md as functions, which return `Ok` or a violation.
 //!
-//! They look only at durable states and at the machines, never at the internal state of the code under test, so that it cannot hide its
-//! faults. `disk.rs` checks commits, `machines.rs` running containers, and `desired.rs` the final state. The others check single events
-//! against the state before them (`Ledger`).
+//! They look only at durable states and at the machines, never at the internal state of the code under test, so that it
+//! cannot hide its faults. `disk.rs` checks commits, `machines.rs` running containers, and `desired.rs` the final
+//! state. The others check single events against the state before them (`Ledger`).
 
 pub mod desired;
 pub mod disk;

@@ -1,7 +1,7 @@
 //! The clock of the simulated machines, which may be changed during a run, as by a suspend or an administrator.
 //!
-//! It may jump forward at any time. It is set back only while everything is down, because the time of a running process never goes back
-//! (`io/clock.rs`). Messages are delivered by true time.
+//! It may jump forward at any time. It is set back only while everything is down, because the time of a running process
+//! never goes back (`io/clock.rs`). Messages are delivered by true time.
 
 use jiff::{SignedDuration, Timestamp};
 

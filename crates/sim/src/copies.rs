@@ -1,7 +1,9 @@
-//! AtMostOne when copies come to life: the objects go back to a snapshot, or a copy of a machine's disk boots beside it.
+//! AtMostOne when copies come to life: the objects go back to a snapshot, or a copy of a machine's disk boots beside
+//! it.
 //!
-//! Both break what the other checks rely on, such as revisions that grow. So this is a world of its own, in steps of a second, with the
-//! real control plane and the real agents. Links are cut, agents die, and a user moves the fenced pods around.
+//! Both break what the other checks rely on, such as revisions that grow. So this is a world of its own, in steps of a
+//! second, with the real control plane and the real agents. Links are cut, agents die, and a user moves the fenced pods
+//! around.
 
 use std::collections::BTreeMap;
 
@@ -141,7 +143,8 @@ impl World {
         }
     }
 
-    /// A server knows that it was restored only if it has heard of other machines since, as it has of a copy that took over.
+    /// A server knows that it was restored only if it has heard of other machines since, as it has of a copy that took
+    /// over.
     fn restore(&mut self) {
         let Some(saved) = self.saved.clone() else { return };
         self.restores += 1;

@@ -1,5 +1,5 @@
-//! Injects faults: crashes of the server, of agents and of machines, network partitions, slow connections and a full disk. Repairs them at
-//! the end.
+//! Injects faults: crashes of the server, of agents and of machines, network partitions, slow connections and a full
+//! disk. Repairs them at the end.
 
 use jiff::SignedDuration;
 

@@ -1,4 +1,5 @@
-//! The shims of a machine that has joined: they kill containers with a fence when its Lease has run out, by a clock that is a fifth too slow.
+//! The shims of a machine that has joined: they kill containers with a fence when its Lease has run out, by a clock
+//! that is a fifth too slow.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,9 @@
-//! A whole run: a phase with users and faults, a calm phase, and the checks of the final state; and the loop that delivers messages.
+//! A whole run: a phase with users and faults, a calm phase, and the checks of the final state; and the loop that
+//! delivers messages.
 //!
-//! The loop takes the earliest message, delivers it, queues the messages that follow from it, and checks the invariants. The time is that
-//! of the message. Heads keep their order per node (a watch is Ordered); requests and observations may overtake each other.
+//! The loop takes the earliest message, delivers it, queues the messages that follow from it, and checks the
+//! invariants. The time is that of the message. Heads keep their order per node (a watch is Ordered); requests and
+//! observations may overtake each other.
 
 use std::collections::BTreeMap;
 
@@ -81,7 +83,8 @@ impl World {
         self.run_for(SignedDuration::from_secs(seconds as i64))
     }
 
-    /// Among other faults a server seldom lives long enough to give a machine up. This one is silent for about that long.
+    /// Among other faults a server seldom lives long enough to give a machine up. This one is silent for about that
+    /// long.
     fn lose_machine(&mut self) -> Verdict {
         if self.nodes[0].fence_after.is_none() {
             return Ok(());

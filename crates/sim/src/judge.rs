@@ -112,7 +112,8 @@ struct Budget {
     broken: BTreeSet<String>,
 }
 
-/// Budget: checks the eviction of a pod. Other deletions in the same commit were not known when the eviction was granted.
+/// Budget: checks the eviction of a pod. Other deletions in the same commit were not known when the eviction was
+/// granted.
 fn evicted(event: &Event, budgets: &mut [Budget]) -> Verdict {
     let pod = &event.object;
     if pod.key.kind != POD || budgets.is_empty() {

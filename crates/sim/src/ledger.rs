@@ -27,7 +27,8 @@ pub struct Ledger {
     pub forced: BTreeSet<String>,
     /// Uids of objects that a user asked to delete or to evict.
     pub touched: BTreeSet<String>,
-    /// Uids of objects that a user deleted although they or an owner were being deleted already, possibly with another propagation policy.
+    /// Uids of objects that a user deleted although they or an owner were being deleted already, possibly with another
+    /// propagation policy.
     pub reconsidered: BTreeSet<String>,
     /// Uids of the pods that the newest commit removed.
     pub just_removed: Vec<String>,

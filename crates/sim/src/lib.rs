@@ -1,8 +1,9 @@
-//! The simulator: runs a whole cluster as one queue of messages, injects faults, and checks the invariants after every step.
+//! The simulator: runs a whole cluster as one queue of messages, injects faults, and checks the invariants after every
+//! step.
 //!
-//! The control plane and the node agents are the real ones; disk, network, machines and users are simulated in `world.rs`. A run is
-//! deterministic: the same seed gives the same messages, byte for byte. Start with `history.rs` (the loop), then see `checks.rs` (the
-//! invariants), `monkey.rs` (the users) and `faults.rs` (the faults).
+//! The control plane and the node agents are the real ones; disk, network, machines and users are simulated in
+//! `world.rs`. A run is deterministic: the same seed gives the same messages, byte for byte. Start with `history.rs`
+//! (the loop), then see `checks.rs` (the invariants), `monkey.rs` (the users) and `faults.rs` (the faults).
 
 pub mod checks;
 pub mod copies;

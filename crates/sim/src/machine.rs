@@ -1,7 +1,8 @@
-//! A machine with faults: the fake machine of the node crate, but actions take time and may fail, and containers may end.
+//! A machine with faults: the fake machine of the node crate, but actions take time and may fail, and containers may
+//! end.
 //!
-//! Contract: that of `stead_node::action`, with one observation per action and one `Exited` per end. Containers named `init` or `task` run
-//! to completion.
+//! Contract: that of `stead_node::action`, with one observation per action and one `Exited` per end. Containers named
+//! `init` or `task` run to completion.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

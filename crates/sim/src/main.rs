@@ -1,8 +1,9 @@
 //! `stead-sim`: runs the simulator with many seeds.
 //!
-//! `stead-sim [--seeds N] [--seed FIRST] [--jobs N] [--trace]`, and `stead-sim meta [--seeds N] [--seed FIRST]`, which runs each seed twice
-//! and compares the results. `stead-sim servers` simulates several servers on etcd, and `stead-sim replicas` a replicated volume.
-//! `stead-sim copies` has restored objects and cloned machines, and `stead-sim transfers` moves and backups.
+//! `stead-sim [--seeds N] [--seed FIRST] [--jobs N] [--trace]`, and `stead-sim meta [--seeds N] [--seed FIRST]`, which
+//! runs each seed twice and compares the results. `stead-sim servers` simulates several servers on etcd, and
+//! `stead-sim replicas` a replicated volume. `stead-sim copies` has restored objects and cloned machines, and
+//! `stead-sim transfers` moves and backups.
 //! `stead-sim sabotage` shows that the checks find faults.
 //! Seeds are distributed over threads; each run is single-threaded.
 

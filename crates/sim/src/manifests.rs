@@ -4,8 +4,8 @@ use stead_json::{Value, json};
 
 use crate::rng::Rng;
 
-/// The names of StatefulSets, with the number of claims per pod. The number is fixed for each name, because a pod that an earlier
-/// StatefulSet has left must not need claims that the new one does not create.
+/// The names of StatefulSets, with the number of claims per pod. The number is fixed for each name, because a pod that
+/// an earlier StatefulSet has left must not need claims that the new one does not create.
 const CLAIMS: &[(&str, usize)] = &[("a", 1), ("b", 0), ("c", 2), ("d", 0)];
 pub const SETS: &[&str] = &["a", "b", "c", "d"];
 pub const DEPLOYMENTS: &[&str] = &["e", "f"];

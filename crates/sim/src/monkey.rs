@@ -1,8 +1,9 @@
 //! Random users: they create, change, scale, roll out, evict and delete objects, with and without force.
 //!
-//! They act on the published state, which may be stale, and delete by uid, so that it is known exactly which pods were forced. The weights
-//! of their actions differ between runs, and some users are in a hurry. `workloads.rs` has their actions on workloads, `cluster.rs` those
-//! on nodes, namespaces and the rest, and `wrong.rs` the faults that tests build in.
+//! They act on the published state, which may be stale, and delete by uid, so that it is known exactly which pods were
+//! forced. The weights of their actions differ between runs, and some users are in a hurry. `workloads.rs` has their
+//! actions on workloads, `cluster.rs` those on nodes, namespaces and the rest, and `wrong.rs` the faults that tests
+//! build in.
 
 mod cluster;
 mod operations;

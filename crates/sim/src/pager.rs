@@ -1,4 +1,5 @@
-//! A client that reads a list page by page during changes, and compares the result with the state at the beginning of the list.
+//! A client that reads a list page by page during changes, and compares the result with the state at the beginning of
+//! the list.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The components of a simulated cluster that others access: the server, its disk, the nodes, and the senders of requests.
+//! The components of a simulated cluster that others access: the server, its disk, the nodes, and the senders of
+//! requests.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};

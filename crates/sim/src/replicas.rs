@@ -1,7 +1,7 @@
 //! One replicated volume on three machines: the real decisions of nodes and controller, against a model of DRBD 8.4.
 //!
-//! Machines lose power, links are cut, processes restart, disks are replaced, and nodes drain. A node decides on a record that may be
-//! old, acts later, and its reports arrive late or without an answer. The invariants:
+//! Machines lose power, links are cut, processes restart, disks are replaced, and nodes drain. A node decides on a
+//! record that may be old, acts later, and its reports arrive late or without an answer. The invariants:
 //! - **NoLostWrite**: a pod starts only on data with every acknowledged write.
 //! - **OnePrimary**: at most one machine is a primary that a pod writes to.
 

@@ -1,7 +1,8 @@
 //! The server: a control plane, a disk, and the published state.
 //!
-//! It drives the same write loop as the real server. Slices get random budgets and take time, and commits overlap with them and may fail.
-//! A crash loses the control plane and all waiting requests. The batch in flight is written completely or not at all.
+//! It drives the same write loop as the real server. Slices get random budgets and take time, and commits overlap with
+//! them and may fail. A crash loses the control plane and all waiting requests. The batch in flight is written
+//! completely or not at all.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -264,7 +265,8 @@ impl World {
         self.plane().is_some_and(|plane| plane.wake_at().is_none_or(|at| after(self.clock(), span) < at))
     }
 
-    /// Summed and Level between two slices. Both read everything, so only some runs check them, and not after every slice.
+    /// Summed and Level between two slices. Both read everything, so only some runs check them, and not after every
+    /// slice.
     fn check_plane(&mut self) -> Verdict {
         let is_due = self.checks_plane && self.rng.percent(10);
         let Some(plane) = self.plane().filter(|plane| is_due && !plane.is_starting() && !plane.index().is_recounting())

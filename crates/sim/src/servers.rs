@@ -1,11 +1,12 @@
 //! Several servers on a simulated etcd: the real protocol of `stead_replication` and the real store, under faults.
 //!
-//! Requests and answers are lost or arrive late, links fail in one direction, servers crash, pause and have clocks of different speed,
-//! and etcd loses its quorum, fills up, compacts and expires leases. The control plane is replaced by writes of a few pods, so that a
-//! seed takes milliseconds; to the control plane a new term is a restart, which `history.rs` covers.
+//! Requests and answers are lost or arrive late, links fail in one direction, servers crash, pause and have clocks of
+//! different speed, and etcd loses its quorum, fills up, compacts and expires leases. The control plane is replaced by
+//! writes of a few pods, so that a seed takes milliseconds; to the control plane a new term is a restart, which
+//! `history.rs` covers.
 //!
-//! Start at `run`. `server.rs` is what each server does, `link.rs` its connection to etcd (`etcd.rs`), `ledger.rs` has the checks, and
-//! `tasks.rs` runs it all in simulated time.
+//! Start at `run`. `server.rs` is what each server does, `link.rs` its connection to etcd (`etcd.rs`), `ledger.rs` has
+//! the checks, and `tasks.rs` runs it all in simulated time.
 
 mod etcd;
 mod ledger;

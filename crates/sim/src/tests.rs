@@ -1,4 +1,5 @@
-//! Tests that the checks find faults in single events. `sabotage.rs` does so for whole runs, which take too long without optimisation.
+//! Tests that the checks find faults in single events. `sabotage.rs` does so for whole runs, which take too long
+//! without optimisation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

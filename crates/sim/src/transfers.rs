@@ -1,4 +1,5 @@
-//! The five rules for volume data: the real control plane, node agents and jobs on a model of disks and of a repository.
+//! The five rules for volume data: the real control plane, node agents and jobs on a model of disks and of a
+//! repository.
 //!
 //! The data of a volume is the list of its writes, which are numbered across the cluster. Pods write between any two
 //! orders. Users drain nodes, move volumes, back sets up and restore them. Meanwhile containers start slowly, machines

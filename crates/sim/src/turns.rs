@@ -19,7 +19,8 @@ impl World {
         let (bookmarks, resumes) = (self.rng.percent(30), self.rng.percent(30));
         let (breaks, place) = (self.rng.percent(10), self.rng.below(SEEN_MAX as u64) as usize);
         let watcher = &mut self.watchers[index];
-        // A restarted server has no history from before its start and has to refuse the watch. Then the client lists again.
+        // A restarted server has no history from before its start and has to refuse the watch. Then the client lists
+        // again.
         if watcher.plan.is_none() || watcher.at < restored {
             if watcher.plan.is_some() && !watcher.is_told(&head, now) {
                 let detail = format!("a watch from {} goes on in a server that begins at {restored}", watcher.at);

@@ -165,7 +165,8 @@ impl Watcher {
         let mut plan = self.watch_from(head, now, first.revision)?;
         let mut other = Watcher { objects: BTreeMap::new(), seen: VecDeque::new(), plan: None, ..self.copy() };
         let mut frames = Vec::new();
-        // A cursor delivers events in pieces. If the history no longer reaches back far enough, it has to fail before the first piece.
+        // A cursor delivers events in pieces. If the history no longer reaches back far enough, it has to fail before
+        // the first piece.
         loop {
             match watch_next(&mut plan, head, now) {
                 Ok(piece) if piece.is_empty() => break,

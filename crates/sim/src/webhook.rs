@@ -1,6 +1,7 @@
 //! An admission webhook for new pods and claims, which some runs have.
 //!
-//! It annotates new objects and, while faults are injected, sometimes refuses, fails or is slow. Answers for a crashed server are lost.
+//! It annotates new objects and, while faults are injected, sometimes refuses, fails or is slow. Answers for a crashed
+//! server are lost.
 
 use base64::Engine;
 use stead_api::webhook::{HttpResponse, ReviewRequest, ReviewResponse};

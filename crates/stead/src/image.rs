@@ -1,5 +1,5 @@
-//! `stead image`: changes the image store that all nodes of a machine share. Its owner can do so while the cluster is down; other users ask
-//! the server.
+//! `stead image`: changes the image store that all nodes of a machine share. Its owner can do so while the cluster is
+//! down; other users ask the server.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;

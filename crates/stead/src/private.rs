@@ -1,7 +1,7 @@
 //! `stead run`: a cluster for the life of one command.
 //!
-//! A keeper process, in a session of its own, starts the cluster and deletes it when its input ends. So the cluster also goes if this
-//! process is killed, at any moment.
+//! A keeper process, in a session of its own, starts the cluster and deletes it when its input ends. So the cluster
+//! also goes if this process is killed, at any moment.
 
 use std::io::{self, BufRead, BufReader};
 use std::os::unix::fs::DirBuilderExt;

@@ -1,4 +1,5 @@
-//! What the commands do for a cluster with `--ha`: they invite further servers, wait for them, and recover from their loss.
+//! What the commands do for a cluster with `--ha`: they invite further servers, wait for them, and recover from their
+//! loss.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

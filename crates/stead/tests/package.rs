@@ -60,7 +60,8 @@ fn the_script_installs_only_what_is_intact(cluster: &Cluster) {
     assert!(install("other").fails().contains("the checksum of") && !cluster.dir.join("other").exists());
 }
 
-/// A cluster in a privileged container keeps its data when that is stopped or killed. One without nodes needs no privileges.
+/// A cluster in a privileged container keeps its data when that is stopped or killed. One without nodes needs no
+/// privileges.
 fn the_image_runs_as_a_pod(cluster: &Cluster) {
     cluster.start("").ok();
     cluster.stead("image load packages/*-image-*.tar").says("stead:latest");

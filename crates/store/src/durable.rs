@@ -41,7 +41,8 @@ pub fn key_of_bytes(bytes: &[u8]) -> Result<Key, Corrupt> {
     key_after(None, bytes)
 }
 
-/// The same for one of many keys in their order. It shares its kind and namespace with the previous key, if they are equal.
+/// The same for one of many keys in their order. It shares its kind and namespace with the previous key, if they are
+/// equal.
 pub fn key_after(previous: Option<&Key>, bytes: &[u8]) -> Result<Key, Corrupt> {
     let wrong = || Corrupt::Key(String::from_utf8_lossy(bytes).into_owned());
     let text = std::str::from_utf8(bytes).map_err(|_| wrong())?;

@@ -30,14 +30,16 @@ const MOMENTS: SignedDuration = SignedDuration::from_secs(10);
 pub const BYTES_MAX: usize = 1 << 30;
 /// The memory limit for events that are older than `KEPT_FOR`.
 pub const AGED_BYTES_MAX: usize = 32 << 20;
-/// They are also dropped while their kind has more events than this. Otherwise renewals of Leases would fill that memory in an idle cluster.
+/// They are also dropped while their kind has more events than this. Otherwise renewals of Leases would fill that
+/// memory in an idle cluster.
 pub const AGED_PER_KIND_MAX: usize = 4096;
 /// The memory of the recent events that one step of `shrink` compresses.
 const SHRUNK_AT_ONCE_BYTES: usize = 256 << 10;
 /// This many events of each kind are not compressed, as long as they do not exceed the memory limit for all kinds.
 pub const RECENT_MAX: usize = 512;
 const RECENT_BYTES_MAX: usize = 16 << 20;
-/// This part of them is compressed at once when they exceed it, because finding the kind takes as long as compressing an event.
+/// This part of them is compressed at once when they exceed it, because finding the kind takes as long as compressing
+/// an event.
 const PACKED_AT_ONCE_PART: usize = 32;
 /// How many events are dropped at once at most. New ones arrive more slowly.
 const FORGOTTEN_AT_ONCE_MAX: usize = 256;
@@ -87,7 +89,8 @@ impl Event {
         self.object.revision()
     }
 
-    /// Whether this is more than a change of the status or the metadata: the object is new, has another spec, is being deleted or is gone.
+    /// Whether this is more than a change of the status or the metadata: the object is new, has another spec, is being
+    /// deleted or is gone.
     pub fn changes_spec(&self) -> bool {
         let new = &self.object.meta;
         self.deleted
@@ -227,7 +230,8 @@ pub struct History {
     moments: Vector<(Timestamp, Revision)>,
     /// Events up to this revision are older than `KEPT_FOR`.
     aged: Revision,
-    /// Up to this revision there is nothing left to drop. If the flag is false, that holds only until the history exceeds `AGED_BYTES_MAX`.
+    /// Up to this revision there is nothing left to drop. If the flag is false, that holds only until the history
+    /// exceeds `AGED_BYTES_MAX`.
     forgotten: (Revision, bool),
     /// The memory of the events of all kinds, the compressed ones without their samples.
     recent_bytes: usize,
@@ -309,7 +313,8 @@ impl History {
     }
 
     pub(crate) fn push(&mut self, event: Arc<Event>) {
-        // Large objects are compressed earlier. The write after a large one does that, which is mostly in another slice.
+        // Large objects are compressed earlier. The write after a large one does that, which is mostly in another
+        // slice.
         while self.recent_bytes > RECENT_BYTES_MAX.min(self.bytes_max / 4) {
             let Some(kind) = self.heaviest(|log| log.recent_bytes, |log| log.recent.len() > 1) else { break };
             self.change(kind, |log| (0..log.recent.len().div_ceil(PACKED_AT_ONCE_PART)).for_each(|_| log.pack()));

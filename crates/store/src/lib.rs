@@ -81,7 +81,8 @@ impl Store {
         self.head.history.keep_bytes(bytes);
     }
 
-    /// Frees some of the memory that only makes a burst of writes faster. Returns whether more may be left. Readers see no difference.
+    /// Frees some of the memory that only makes a burst of writes faster. Returns whether more may be left. Readers see
+    /// no difference.
     pub fn shrink(&mut self) -> bool {
         let has_more = self.head.history.shrink();
         if !has_more {
@@ -152,8 +153,8 @@ impl Store {
         last
     }
 
-    /// Takes over a change from another store, of which this one has a part. `known` is the revision before this batch of changes: an older
-    /// object only comes into view, and that is no event.
+    /// Takes over a change from another store, of which this one has a part. `known` is the revision before this batch
+    /// of changes: an older object only comes into view, and that is no event.
     pub fn mirror(&mut self, known: Revision, object: Object, is_deleted: bool) {
         let (object, snapshot) = (Arc::new(object), &mut self.head.snapshot);
         let old = if is_deleted {

@@ -1,9 +1,9 @@
 //! Compresses old versions of objects: each is stored as its differences from a sample, which is another version of the
 //! same kind.
 //!
-//! Most versions are packed when they are written (`stead_api::StoredJson`), and are kept as they are. This module compares the others,
-//! such as large ConfigMaps, with their own earlier versions. A version that resembles no sample becomes a sample itself. Each version
-//! can be read without the ones before it.
+//! Most versions are packed when they are written (`stead_api::StoredJson`), and are kept as they are. This module
+//! compares the others, such as large ConfigMaps, with their own earlier versions. A version that resembles no sample
+//! becomes a sample itself. Each version can be read without the ones before it.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -131,8 +131,8 @@ impl Packer {
         self.held.of_kind.load(Relaxed)
     }
 
-    /// Compresses a version. Also returns the memory that this adds to the history, without samples. `is_gone`: the version has left the
-    /// snapshot, with which it has shared its JSON so far.
+    /// Compresses a version. Also returns the memory that this adds to the history, without samples. `is_gone`: the
+    /// version has left the snapshot, with which it has shared its JSON so far.
     pub fn pack(&mut self, object: &Object, is_gone: bool) -> (Version, usize) {
         let version = |content| Version { revision: object.revision(), content };
         if let Some(bytes) = object.json.packed_bytes() {

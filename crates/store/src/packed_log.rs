@@ -1,7 +1,7 @@
 //! The compressed events of one kind, by time and by key.
 //!
-//! Only lists at an older revision search by key, so writers keep no index. The events form runs of equal length, and the first reader
-//! that needs a run sorts it for all others. A search merges the runs since its revision.
+//! Only lists at an older revision search by key, so writers keep no index. The events form runs of equal length, and
+//! the first reader that needs a run sorts it for all others. A search merges the runs since its revision.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -43,7 +43,8 @@ impl Packed {
 struct Chunk([Option<Packed>; CHUNK_LENGTH]);
 
 impl Drop for Chunk {
-    /// What the events point to was last used minutes ago. In a loop of plain reads, the processor waits for all of it at once.
+    /// What the events point to was last used minutes ago. In a loop of plain reads, the processor waits for all of it
+    /// at once.
     fn drop(&mut self) {
         for event in self.0.iter().flatten() {
             std::hint::black_box(event.key.kind);

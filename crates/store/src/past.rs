@@ -1,6 +1,7 @@
 //! Lists the objects of a kind at an older revision, in key order, so that all pages of a list show the same revision.
 //!
-//! Unchanged objects come from the current snapshot, and changed ones are found by key in the history (`packed_log.rs`).
+//! Unchanged objects come from the current snapshot, and changed ones are found by key in the history
+//! (`packed_log.rs`).
 
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;

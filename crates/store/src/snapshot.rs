@@ -13,7 +13,8 @@ use crate::read_count::ReadCount;
 
 /// Keys by the uid of an owner.
 type Owned = OrdMap<Arc<str>, OrdSet<Key>>;
-/// Keys by the digest of a term. Numbers are compared and copied without following a pointer. Readers check the term itself.
+/// Keys by the digest of a term. Numbers are compared and copied without following a pointer. Readers check the term
+/// itself.
 type Terms = OrdMap<u64, OrdSet<Key>>;
 
 /// The objects of one kind. With a tree for each kind, a million Events do not slow down the search for a namespace.
@@ -122,7 +123,8 @@ impl Snapshot {
         self.owned.get(uid).map(|keys| keys.range::<_, Key>((start, Bound::Unbounded))).into_iter().flatten()
     }
 
-    /// The objects of a kind with an index term: `indexed("pods", "spec.nodeName=n1")`, `indexed("pods", "label:app=web")`.
+    /// The objects of a kind with an index term: `indexed("pods", "spec.nodeName=n1")`,
+    /// `indexed("pods", "label:app=web")`.
     pub fn indexed<'a>(&'a self, kind: KindName, term: &str) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
         let (prefix, rest) = term.strip_prefix(LABEL_TERM).map_or(("", term), |rest| (LABEL_TERM, rest));
         let (name, text) = rest.split_once('=').unwrap_or_default();
@@ -146,8 +148,8 @@ impl Snapshot {
         found
     }
 
-    /// As `list_after`, but without most of the objects that do not match a selector. If the kind has a label index, only those with the
-    /// selector's rarest label are read.
+    /// As `list_after`, but without most of the objects that do not match a selector. If the kind has a label index,
+    /// only those with the selector's rarest label are read.
     pub fn candidates<'a>(
         &'a self,
         (kind, namespace): (KindName, &str),
@@ -218,7 +220,8 @@ fn reindex(owned: &mut Owned, terms: &mut Terms, old: Option<&Object>, new: Opti
     }
 }
 
-/// Values that differ only in their last two bytes, as the ordinals of a set do, are neighbours. So their writes copy the same part of the tree.
+/// Values that differ only in their last two bytes, as the ordinals of a set do, are neighbours. So their writes copy
+/// the same part of the tree.
 fn term_digest([prefix, name, _, text]: [&str; 4]) -> u64 {
     let (start, end) = text.as_bytes().split_at(text.len().saturating_sub(2));
     stead_api::digest((prefix.len(), name, start)) ^ end.iter().fold(0, |number, byte| number << 8 | u64::from(*byte))

@@ -17,13 +17,15 @@ use tokio::sync::watch;
 
 /// How many unread bytes an input may have before the connection stops reading from the socket.
 pub(crate) const INPUT_BYTES: usize = 128 * 1024;
-/// The largest payload of an output frame. Small enough to interleave the outputs, and as much as kubectl reads at once.
+/// The largest payload of an output frame. Small enough to interleave the outputs, and as much as kubectl reads at
+/// once.
 pub(crate) const OUTPUT_FRAME_BYTES: usize = 32 * 1024;
 
 /// Data from the client: stdin, or that of a forwarded connection.
 pub struct Input {
     pipe: DuplexStream,
-    /// The unused direction of stdin's SPDY stream. It is kept open, because kubectl stops sending when the server closes it.
+    /// The unused direction of stdin's SPDY stream. It is kept open, because kubectl stops sending when the server
+    /// closes it.
     _opposite: Option<Output>,
 }
 
@@ -178,7 +180,8 @@ impl Resizes {
 }
 
 impl TerminalSize {
-    /// Parses `{"Width":80,"Height":24}` like Go: field names are case-insensitive, missing fields are 0, unknown ones ignored.
+    /// Parses `{"Width":80,"Height":24}` like Go: field names are case-insensitive, missing fields are 0, unknown ones
+    /// ignored.
     pub(crate) fn parse(text: &[u8]) -> Option<TerminalSize> {
         let value: stead_json::Value = serde_json::from_slice(text).ok()?;
         let field = |wanted: &str| match value.as_object()?.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted)) {

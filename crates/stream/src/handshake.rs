@@ -1,8 +1,8 @@
 //! Negotiates the upgrade of a request: selects the protocol and the response headers, or refuses.
 //!
-//! Contract: the result depends only on the request's headers. The first protocol in the *client's* order that the server
-//! supports is selected. A refusal has the status code and message of Kubernetes; the caller determines the format of the body.
-//! Rules: RFC 6455 section 4.2, behaviour rows K-07 and K-09.
+//! Contract: the result depends only on the request's headers. The first protocol in the *client's* order that the
+//! server supports is selected. A refusal has the status code and message of Kubernetes; the caller determines the
+//! format of the body. Rules: RFC 6455 section 4.2, behaviour rows K-07 and K-09.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -124,8 +124,9 @@ pub fn remote_command(request: &HeaderMap) -> Result<Upgrade<RemoteCommandProtoc
 
 /// How long an exec or attach session waits before it sends anything to this client.
 ///
-/// Before Kubernetes 1.34, client-go reads from a WebSocket while it still sets up its channels. It discards what arrives
-/// too early, including output and exit codes, and does not signal when it is ready (kubernetes/kubernetes#131189).
+/// Before Kubernetes 1.34, client-go reads from a WebSocket while it still sets up its channels. It discards what
+/// arrives too early, including output and exit codes, and does not signal when it is ready
+/// (kubernetes/kubernetes#131189).
 fn first_write_delay(request: &HeaderMap, protocol: RemoteCommandProtocol) -> Duration {
     let agent = request.get(USER_AGENT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let kubectl_minor = agent.strip_prefix("kubectl/v1.").and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());

@@ -5,7 +5,8 @@
 //! same interface for all of them.
 //!
 //! Start at [`handshake`], which negotiates the protocol. Then [`RemoteCommand`] serves exec and attach,
-//! [`PortForward`] port-forward, and [`send_messages`] responses that are streamed over WebSocket, such as logs. [`Descriptor`] is the process's side of a remote command.
+//! [`PortForward`] port-forward, and [`send_messages`] responses that are streamed over WebSocket, such as logs.
+//! [`Descriptor`] is the process's side of a remote command.
 //!
 //! Contract: buffers are limited, and back-pressure reaches the client. Invalid data from the client causes an error,
 //! never a panic. A connection without traffic for [`Options::idle_timeout`] is closed.

@@ -1,9 +1,10 @@
 //! The buffer for all data to the client.
 //!
 //! Every output of a connection appends complete frames, and a single loop writes them to the socket.
-//! Contract: frames are sent in the order in which they were appended. Producers wait while more than [`OUTBOX_BYTES`] are
-//! buffered, so a client that does not read stops them and the buffer does not grow. Control frames may exceed that limit
-//! by [`CONTROL_BYTES`]; a client that causes more is disconnected. The lock is held only while copying, never during I/O.
+//! Contract: frames are sent in the order in which they were appended. Producers wait while more than [`OUTBOX_BYTES`]
+//! are buffered, so a client that does not read stops them and the buffer does not grow. Control frames may exceed that
+//! limit by [`CONTROL_BYTES`]; a client that causes more is disconnected. The lock is held only while copying, never
+//! during I/O.
 
 use bytes::BytesMut;
 use std::future::poll_fn;

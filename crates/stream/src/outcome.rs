@@ -49,7 +49,8 @@ impl Outcome {
         }
     }
 
-    /// The contents of the error channel: the `Status` as JSON, or its message for old protocol versions, unless it is a success.
+    /// The contents of the error channel: the `Status` as JSON, or its message for old protocol versions, unless it is
+    /// a success.
     pub(crate) fn bytes(&self, status_json: bool) -> Vec<u8> {
         let status = self.status();
         if status_json {

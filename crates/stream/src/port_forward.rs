@@ -92,7 +92,8 @@ impl PortForward {
         self.session.as_ref().map(Session::client_gone)
     }
 
-    /// The next connection. `None` if the client is gone, or if all connections for the ports of the request have ended.
+    /// The next connection. `None` if the client is gone, or if all connections for the ports of the request have
+    /// ended.
     pub async fn next(&mut self) -> Option<ForwardedConnection> {
         match &mut self.streams {
             Streams::Spdy { receiver, waiting, pair_timeout } => next_pair(receiver, waiting, *pair_timeout).await,
@@ -115,7 +116,8 @@ impl PortForward {
     }
 }
 
-/// Channel 2n carries the data of the n-th port, channel 2n+1 its errors. The first message on each contains the port, low byte first.
+/// Channel 2n carries the data of the n-th port, channel 2n+1 its errors. The first message on each contains the port,
+/// low byte first.
 fn over_channels<T>(socket: T, base64: bool, ports: &[u16], options: &Options) -> PortForward
 where
     T: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -223,7 +225,8 @@ fn kind_of(headers: &spdy::Headers) -> Option<&'static str> {
     }
 }
 
-/// The id that two streams of a pair share. Old clients without request ids open the error stream first, then the data stream.
+/// The id that two streams of a pair share. Old clients without request ids open the error stream first, then the data
+/// stream.
 fn request_of(stream: &SpdyStream) -> String {
     match stream.headers.get("requestid").filter(|id| !id.is_empty()) {
         Some(id) => id.clone(),

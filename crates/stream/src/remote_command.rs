@@ -1,8 +1,8 @@
 //! Exec and attach sessions: stdin, stdout, stderr, terminal size and result, for all protocols.
 //!
-//! Contract: everything written to the outputs before [`RemoteCommand::finish`] reaches the client before the result. Take
-//! the streams out, copy the data, then call `finish`. Dropping a `RemoteCommand` closes the connection without a result.
-//! Rule: behaviour row K-07.
+//! Contract: everything written to the outputs before [`RemoteCommand::finish`] reaches the client before the result.
+//! Take the streams out, copy the data, then call `finish`. Dropping a `RemoteCommand` closes the connection without a
+//! result. Rule: behaviour row K-07.
 
 use crate::channel::{Framing, Input, Output, Resizes, TerminalSize};
 use crate::handshake::RemoteCommandProtocol;

@@ -26,7 +26,8 @@ pub struct Options {
     pub idle_timeout: Duration,
     /// How long a client may take to open the streams of its request.
     pub stream_creation_timeout: Duration,
-    /// How long the first data for the client stays in the buffer. The handshake sets it for clients that discard early data.
+    /// How long the first data for the client stays in the buffer. The handshake sets it for clients that discard early
+    /// data.
     pub first_write_delay: Duration,
 }
 

@@ -39,7 +39,8 @@ pub fn identity(chain: &[u8], key: &[u8]) -> Result<Arc<SingleCertAndKey>, Strin
     Ok(Arc::new(certified(chain, key)?.into()))
 }
 
-/// Whether [`certified`] succeeds. Verdicts are remembered, because controllers ask often and a key can take a millisecond.
+/// Whether [`certified`] succeeds. Verdicts are remembered, because controllers ask often and a key can take a
+/// millisecond.
 pub fn check_identity(chain: &[u8], key: &[u8]) -> Result<(), String> {
     type Digests = [Vec<u8>; 2];
     static VERDICTS: Mutex<BTreeMap<Digests, Result<(), String>>> = Mutex::new(BTreeMap::new());

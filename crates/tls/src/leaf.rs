@@ -1,7 +1,8 @@
 //! Shows webpki a peer's own certificate in a form that it reads.
 //!
-//! webpki refuses two kinds that OpenSSL's usual commands make: version 1, and a peer's certificate with `CA:TRUE`. It gets a copy of
-//! version 3 without that mark, and makes all its checks on the copy. The issuer's signature is verified over the original bytes.
+//! webpki refuses two kinds that OpenSSL's usual commands make: version 1, and a peer's certificate with `CA:TRUE`. It
+//! gets a copy of version 3 without that mark, and makes all its checks on the copy. The issuer's signature is verified
+//! over the original bytes.
 
 use rustls::CertificateError;
 use rustls::pki_types::{AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm};

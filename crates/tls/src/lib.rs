@@ -1,4 +1,5 @@
-//! The parts that make rustls accept the certificates and keys that Go and OpenSSL accept. Every TLS configuration is built from them.
+//! The parts that make rustls accept the certificates and keys that Go and OpenSSL accept. Every TLS configuration is
+//! built from them.
 
 mod curves;
 mod identity;

@@ -1,4 +1,5 @@
-//! A choice of versions, ciphers and curves, written as for OpenSSL (`openssl-ciphers(1)`). It can only narrow what rustls has.
+//! A choice of versions, ciphers and curves, written as for OpenSSL (`openssl-ciphers(1)`). It can only narrow what
+//! rustls has.
 
 use std::sync::Arc;
 

@@ -136,7 +136,8 @@ fn covers(pattern: &str, name: &str) -> bool {
     }
 }
 
-/// The verifier for a handshake. Without authorities it accepts any certificate whose key the peer has. Clients need not show one.
+/// The verifier for a handshake. Without authorities it accepts any certificate whose key the peer has. Clients need
+/// not show one.
 #[derive(Debug)]
 pub struct Verifier(pub Option<Authorities>);
 

@@ -1,7 +1,7 @@
 //! The orders that a job or a command gives to a machine, and their answers.
 //!
-//! A session begins with a [`Hello`] in each direction. Then each [`Order`] gets one `Result<Answer, Failure>`. When the
-//! session ends, the machine thaws its pods and removes what it has staged, except for the partial copy of a move.
+//! A session begins with a [`Hello`] in each direction. Then each [`Order`] gets one `Result<Answer, Failure>`. When
+//! the session ends, the machine thaws its pods and removes what it has staged, except for the partial copy of a move.
 //!
 //! The JSON of these types is a promise to other releases. A change that they cannot read needs a new [`VERSION`].
 

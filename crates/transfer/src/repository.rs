@@ -1,4 +1,5 @@
-//! What jobs know of a repository: the way to it, its backups, and their retention. The crate `repository` does the I/O.
+//! What jobs know of a repository: the way to it, its backups, and their retention. The crate `repository` does the
+//! I/O.
 
 pub mod access;
 pub mod identity;
@@ -22,7 +23,8 @@ pub struct Backup {
     /// Both are empty for a whole cluster.
     pub namespace: String,
     pub set: String,
-    /// The uid of the schedule or the cluster whose retention applies. A new cluster must not age out the backups of a lost one.
+    /// The uid of the schedule or the cluster whose retention applies. A new cluster must not age out the backups of a
+    /// lost one.
     pub series: String,
     pub time: Timestamp,
     pub volumes: u64,

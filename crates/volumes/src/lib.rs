@@ -1,7 +1,7 @@
 //! Takes the data of volumes to other machines and to repositories: moves, backups, and the replicas of DRBD.
 //!
-//! The crate `transfer` decides. `runner.rs` runs its jobs on a server, and `machine.rs` carries out their orders on each
-//! machine. A machine keeps its replicas by itself (`replicas.rs`), because they need that at once.
+//! The crate `transfer` decides. `runner.rs` runs its jobs on a server, and `machine.rs` carries out their orders on
+//! each machine. A machine keeps its replicas by itself (`replicas.rs`), because they need that at once.
 
 pub mod archive;
 mod machine;

@@ -18,7 +18,8 @@ type Node = Map;
 pub struct FieldSet(pub(super) Node);
 
 impl FieldSet {
-    /// Reads a `fieldsV1`; drops whatever is not a trie of objects. One that is kept as text comes from the store, and is not checked.
+    /// Reads a `fieldsV1`; drops whatever is not a trie of objects. One that is kept as text comes from the store, and
+    /// is not checked.
     pub fn from_value(value: Value) -> FieldSet {
         match value {
             Value::Object(mut node) => {
@@ -31,7 +32,8 @@ impl FieldSet {
         }
     }
 
-    /// The `fieldsV1` with sorted keys. It is kept as text: field sets are a third of an object, and most writes only print them.
+    /// The `fieldsV1` with sorted keys. It is kept as text: field sets are a third of an object, and most writes only
+    /// print them.
     pub fn into_value(mut self) -> Value {
         if self.0.text().is_none() {
             sort(&mut self.0);

@@ -132,7 +132,8 @@ fn cap(entries: &mut Vec<Entry>) {
     }
 }
 
-/// The list after an update of fields that the last entry's manager owns alone already: only that entry's time changes. None for other updates.
+/// The list after an update of fields that the last entry's manager owns alone already: only that entry's time changes.
+/// None for other updates.
 pub fn renewed(list: &Value, write: &Write, changed: &FieldSet) -> Option<Value> {
     let (last, others) = list.as_array()?.split_last()?;
     let time = crate::time::rfc3339(write.now);

@@ -11,7 +11,8 @@ use equivalent::{Comparable, Equivalent};
 use super::KindName;
 use crate::texts::compare;
 
-/// Where an object is stored. Orders by kind, then namespace, then name: a list is a range. A pointer, since every index holds it.
+/// Where an object is stored. Orders by kind, then namespace, then name: a list is a range. A pointer, since every
+/// index holds it.
 #[derive(Clone, Eq)]
 pub struct Key(Arc<KeyParts>);
 
@@ -24,7 +25,8 @@ pub struct KeyParts {
     start: Start,
 }
 
-/// The first bytes of a name, big-endian. In a large tree, following the pointer to each name would miss the processor's cache.
+/// The first bytes of a name, big-endian. In a large tree, following the pointer to each name would miss the
+/// processor's cache.
 type Start = [u64; 4];
 
 impl Key {

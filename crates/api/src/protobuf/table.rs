@@ -154,8 +154,8 @@ impl Message {
         self.layout().place(name).filter(|place| place.way.is_empty()).map(|place| place.field().number)
     }
 
-    /// Whether Kubernetes leaves a member out of the JSON when it is `false`, `0`, `""`, `[]` or `{}`: its Go field is tagged
-    /// `omitempty` and is no pointer. Structs are never left out.
+    /// Whether Kubernetes leaves a member out of the JSON when it is `false`, `0`, `""`, `[]` or `{}`: its Go field is
+    /// tagged `omitempty` and is no pointer. Structs are never left out.
     pub fn omits_zero(&'static self, name: &str) -> bool {
         self.layout().place(name).is_some_and(|place| {
             let field = place.field();
@@ -173,7 +173,8 @@ impl Message {
         })
     }
 
-    /// Whether Kubernetes prints a member that is not set as `null`: a time by value, which `omitempty` does not leave out.
+    /// Whether Kubernetes prints a member that is not set as `null`: a time by value, which `omitempty` does not leave
+    /// out.
     pub fn keeps_null(&'static self, name: &str) -> bool {
         /// The only one that is tagged `omitzero`, too.
         const LEFT_OUT: &str = "creationTimestamp";

@@ -96,7 +96,8 @@ impl Schema {
 }
 
 impl KindSchema {
-    /// The same for a changed copy of a stored object. In a built-in kind, skips the maps and strings that it shares with the original.
+    /// The same for a changed copy of a stored object. In a built-in kind, skips the maps and strings that it shares
+    /// with the original.
     pub fn decode_changes(&self, value: &mut Value, original: &Value) -> Result<Vec<String>, DecodeError> {
         let KindSchema::Builtin(definition) = self else { return self.decode(value) };
         let mut decoder = Decoder { duplicates: &[], problems: Vec::new() };

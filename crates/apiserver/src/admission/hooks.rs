@@ -1,6 +1,7 @@
 //! Hooks run commands in pods.
 //!
-//! Guarantee: whoever chooses such a command could also have put it into the pod or its template, and passes the same admission.
+//! Guarantee: whoever chooses such a command could also have put it into the pod or its template, and passes the same
+//! admission.
 
 use stead_api::{Request, Status};
 use stead_kinds::pod::hook::PREFIX;
@@ -10,7 +11,8 @@ use crate::auth::access;
 use crate::auth::attributes::Attributes;
 use crate::write::pending_write::PendingWrite;
 
-/// Only controllers request a hook. The permission for `exec` would not do, because policies and webhooks can forbid `exec` besides.
+/// Only controllers request a hook. The permission for `exec` would not do, because policies and webhooks can forbid
+/// `exec` besides.
 pub(crate) fn requested_by_controller(
     ctx: &mut Context,
     request: &Request,

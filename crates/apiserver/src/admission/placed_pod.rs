@@ -21,7 +21,8 @@ pub(crate) fn topology_labels(ctx: &mut Context, _: &Request, pending: &mut Pend
     Ok(())
 }
 
-/// Refuses a resize that the node could never allocate. A set's controller learns that from the node, and then replaces the pod.
+/// Refuses a resize that the node could never allocate. A set's controller learns that from the node, and then replaces
+/// the pod.
 pub(super) fn resize_fits(
     ctx: &mut Context,
     request: &Request,

@@ -28,7 +28,8 @@ const COUNTED_MAX: usize = 1000;
 /// The same for a write of a controller, which has to fit into a slice. Controllers retry within milliseconds.
 const COUNTED_FOR_CONTROLLERS_MAX: usize = 64;
 
-/// Whether a request may raise the usage of a quota that is not counted yet. The shell holds such a request back for a moment.
+/// Whether a request may raise the usage of a quota that is not counted yet. The shell holds such a request back for a
+/// moment.
 pub fn awaits_count(head: &Head, request: &Request) -> bool {
     let is_write = matches!(request.verb, Verb::Create | Verb::Update | Verb::Patch(_));
     let may_raise = |of: &&Resource| is_write && matches!(&*of.subresource, "" | "resize") && !of.namespace.is_empty();
@@ -171,8 +172,8 @@ pub fn status(spec: &Value, used: &ResourceList) -> Value {
     }
 }
 
-/// The usage of all objects of a namespace, for the resources that a quota limits. For a write that comes before the quota has a status.
-/// `None` if they are too many.
+/// The usage of all objects of a namespace, for the resources that a quota limits. For a write that comes before the
+/// quota has a status. `None` if they are too many.
 fn count(
     snapshot: &Snapshot,
     registry: &stead_kinds::Registry,

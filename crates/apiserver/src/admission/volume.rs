@@ -97,7 +97,8 @@ pub(super) fn cordon(
     check_switch(pending, KEEP_VOLUMES)
 }
 
-/// A pod with a replicated volume gets a fence when it gets its node: the other replica takes over only once the pod is known to have ended.
+/// A pod with a replicated volume gets a fence when it gets its node: the other replica takes over only once the pod is
+/// known to have ended.
 pub(crate) fn fence(ctx: &mut Context, _: &Request, pending: &mut PendingWrite) -> Result<(), Status> {
     let is_placed = pending.new["spec"]["nodeName"].is_string() && pending.old_value["spec"]["nodeName"].is_null();
     if is_placed

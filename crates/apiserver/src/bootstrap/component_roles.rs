@@ -1,5 +1,5 @@
-//! The roles of Kubernetes' own components. Stead runs none of them, but manifests of a second scheduler, a provisioner or a DNS server
-//! bind these roles.
+//! The roles of Kubernetes' own components. Stead runs none of them, but manifests of a second scheduler, a provisioner
+//! or a DNS server bind these roles.
 
 use stead_json::{Value, json};
 

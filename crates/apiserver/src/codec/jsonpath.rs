@@ -1,4 +1,5 @@
-//! The JSONPath of a custom resource's column: `.spec.replicas`, `.status.conditions[?(@.type=="Ready")].status`, `.a[0]`, `.a['b.c']`.
+//! The JSONPath of a custom resource's column: `.spec.replicas`, `.status.conditions[?(@.type=="Ready")].status`,
+//! `.a[0]`, `.a['b.c']`.
 
 use stead_json::Value;
 

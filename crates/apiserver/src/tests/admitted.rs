@@ -244,8 +244,8 @@ fn q06_q09_evictions_spend_the_budget() {
     assert_eq!(server.ask(&format!("GET {PODS}/d"), Value::Null).0, 404);
 }
 
-/// Found by the simulator: the budget was spent and the pod marked before the precondition failed, so the next pod of that name counted
-/// as disrupted for two minutes.
+/// Found by the simulator: the budget was spent and the pod marked before the precondition failed, so the next pod of
+/// that name counted as disrupted for two minutes.
 #[test]
 fn an_eviction_of_another_pod_of_that_name_spends_nothing() {
     let mut server = Server::new();

@@ -5,7 +5,8 @@ use stead_kinds::{ALL, Kind, Verbs, removed_versions};
 
 use crate::fixture::{CERTIFICATE_REQUEST, Server, pod};
 
-/// The least that makes an object of a kind, without apiVersion, kind and metadata; None for kinds without instances of their own.
+/// The least that makes an object of a kind, without apiVersion, kind and metadata; None for kinds without instances of
+/// their own.
 fn minimal(kind: &Kind) -> Option<Value> {
     let template = || json!({"metadata": {"labels": {"app": "a"}}, "spec": pod("x")["spec"]});
     let selector = || json!({"matchLabels": {"app": "a"}});

@@ -1,4 +1,5 @@
-//! How fast the functions are, without disk and network: `cargo test --release -p stead-apiserver -- --ignored --nocapture speed`.
+//! How fast the functions are, without disk and network:
+//! `cargo test --release -p stead-apiserver -- --ignored --nocapture speed`.
 
 use std::time::Instant;
 

@@ -204,7 +204,8 @@ pub(crate) fn collection(
     let stored = before.as_ref().unwrap_or(&selection);
     let page = page::page(&ctx.head(), kind, stored, &request.options)?;
     let snapshot = ctx.store.snapshot();
-    // A later page is of an older revision: what is gone by now is left out, and so is another object that has its name.
+    // A later page is of an older revision: what is gone by now is left out, and so is another object that has its
+    // name.
     let today = |then: &Arc<Object>| snapshot.get(&then.key).filter(|now| now.meta.uid == then.meta.uid).cloned();
     let objects: Vec<Arc<Object>> = page.objects.iter(kind).filter_map(today).collect();
     let shown = conversion::shown(ctx.place(), request, kind, objects.clone())?;

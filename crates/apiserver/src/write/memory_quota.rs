@@ -62,7 +62,8 @@ pub fn bytes_to_present(reply: &Reply, options: &Options) -> u64 {
     objects.map(|length| if is_whole { length } else { length.min(ROW_BYTES) } as u64).sum::<u64>() * times
 }
 
-/// The length of a value's JSON without escapes, about. It is the same for a field set whether or not that is kept as text.
+/// The length of a value's JSON without escapes, about. It is the same for a field set whether or not that is kept as
+/// text.
 fn length(value: &Value) -> usize {
     const SCALAR: usize = 4;
     // Each element ends with a comma or with the closing bracket.

@@ -2,7 +2,8 @@
 //! preparation → admission → mutating policies and webhooks → generation → validation → checks of the valid object,
 //! including validating policies → managedFields → validating webhooks → quota → store.
 //!
-//! The managedFields of a new object are set before admission, as upstream: its creator does not own what admission adds.
+//! The managedFields of a new object are set before admission, as upstream: its creator does not own what admission
+//! adds.
 //!
 //! A dry run skips the last phase. A write without changes stores nothing. Rows S-15, S-17, S-18, ST-12.
 

@@ -10,7 +10,8 @@ use super::pending_write::PendingWrite;
 
 const TIME: &str = "lastPhaseTransitionTime";
 
-/// Keeps a time that the client has changed. Runs after managedFields are updated, because no manager owns the server's time.
+/// Keeps a time that the client has changed. Runs after managedFields are updated, because no manager owns the server's
+/// time.
 pub(super) fn set_transition_time(write: &mut PendingWrite, now: Timestamp) {
     if write.key.kind != "persistentvolumes" {
         return;

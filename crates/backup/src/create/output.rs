@@ -1,4 +1,5 @@
-//! The file of an archive. It gets its name when all of it is on disk, and only its owner can read it: it has the cluster's keys and Secrets.
+//! The file of an archive. It gets its name when all of it is on disk, and only its owner can read it: it has the
+//! cluster's keys and Secrets.
 
 use std::fs::{self, File};
 use std::io::Write;

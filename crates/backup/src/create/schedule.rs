@@ -1,6 +1,7 @@
 //! `stead backup --to DIR`: archives that are named after their time, again and again, of which the newest are kept.
 //!
-//! Guarantee: the last archive with files of a volume stays for as long as newer archives have that volume empty or leave it out.
+//! Guarantee: the last archive with files of a volume stays for as long as newer archives have that volume empty or
+//! leave it out.
 
 use std::collections::BTreeSet;
 use std::fs;

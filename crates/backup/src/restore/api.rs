@@ -11,7 +11,8 @@ use stead_json::Value;
 pub const MANAGER: &str = "stead-restore";
 const CONFLICTS_MAX: usize = 20;
 
-/// Without an object to go by, kinds are read, patched and deleted in version v1, which all that have to do with volumes have.
+/// Without an object to go by, kinds are read, patched and deleted in version v1, which all that have to do with
+/// volumes have.
 #[derive(Clone, Copy)]
 pub struct Api<'a> {
     pub data_dir: &'a Path,

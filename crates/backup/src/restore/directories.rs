@@ -1,7 +1,7 @@
 //! The unpacked directories of a partial restore, and how each becomes that of a new volume or snapshot.
 //!
-//! Guarantees: the object exists before its directory has its place, and says that it has data only when that place is on disk. Until a
-//! claim or a snapshot is bound to it, a label marks it as one that the next restore may delete.
+//! Guarantees: the object exists before its directory has its place, and says that it has data only when that place is
+//! on disk. Until a claim or a snapshot is bound to it, a label marks it as one that the next restore may delete.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,7 +81,8 @@ impl<'a> Directories<'a> {
         self.workspace.directory().join(stead_repository::RECORD)
     }
 
-    /// Has each volume's old node read it from the repository. The volumes of a node that is gone go to one of the others, together.
+    /// Has each volume's old node read it from the repository. The volumes of a node that is gone go to one of the
+    /// others, together.
     pub fn fetch(&mut self, stored: &Stored, needed: &BTreeSet<String>) -> Result<()> {
         let usable = |node: Value| {
             let notes = Some(&node["metadata"]["annotations"])

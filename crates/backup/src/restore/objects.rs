@@ -1,4 +1,5 @@
-//! Adapts the objects of a whole restore to the directories that it has brought back, and gives the cluster a new identity.
+//! Adapts the objects of a whole restore to the directories that it has brought back, and gives the cluster a new
+//! identity.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};

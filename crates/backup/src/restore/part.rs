@@ -1,7 +1,7 @@
 //! `stead restore -n NAMESPACE`: brings back a part of a backup into a running cluster.
 //!
-//! Guarantees: what exists stays as it is. No workload is created unless every claim has its data, on disk. A restore that was interrupted
-//! is completed by running it again.
+//! Guarantees: what exists stays as it is. No workload is created unless every claim has its data, on disk. A restore
+//! that was interrupted is completed by running it again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -30,8 +30,8 @@ const CREATED: &str = "created";
 const EXISTS: &str = "exists and stays as it is";
 
 /// # Errors
-/// When the backup has nothing of it, or lacks the contents of a claim; then nothing is changed. Later refusals are printed, and counted as an
-/// error at the end.
+/// When the backup has nothing of it, or lacks the contents of a claim; then nothing is changed. Later refusals are
+/// printed, and counted as an error at the end.
 pub fn restore(asked: &Restore, original: &str) -> Result<()> {
     let namespace = asked.into_namespace.as_deref().unwrap_or(original);
     let api = Api { data_dir: &asked.cluster.data_dir };

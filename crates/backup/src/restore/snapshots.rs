@@ -1,4 +1,5 @@
-//! Brings back a VolumeSnapshot or a SetBackup with the directories that it had. Nothing is ever taken anew under an old name.
+//! Brings back a VolumeSnapshot or a SetBackup with the directories that it had. Nothing is ever taken anew under an
+//! old name.
 
 use anyhow::Result;
 use stead_api::Key;
@@ -16,7 +17,8 @@ use super::api::Api;
 use super::directories::{Directories, Directory};
 use super::selection::{Objects, fresh};
 
-/// The VolumeSnapshotContents of a snapshot or a backup, with the names of their directories. `None` if one was not complete.
+/// The VolumeSnapshotContents of a snapshot or a backup, with the names of their directories. `None` if one was not
+/// complete.
 pub fn contents<'a>(all: &'a Objects, key: &Key, object: &Value) -> Option<Vec<(&'a Value, &'a str)>> {
     let content_of = |snapshot: &Value| {
         let content =

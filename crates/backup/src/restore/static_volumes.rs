@@ -1,4 +1,5 @@
-//! Puts the contents of `local` and `hostPath` volumes back at their paths. A path that has files keeps them: they are newer than the backup.
+//! Puts the contents of `local` and `hostPath` volumes back at their paths. A path that has files keeps them: they are
+//! newer than the backup.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -67,7 +68,8 @@ impl StaticVolumes {
         Ok(Some(place))
     }
 
-    /// Places all static volumes of the manifest, for a restore from a repository. Outer ones come first, and cover those within them.
+    /// Places all static volumes of the manifest, for a restore from a repository. Outer ones come first, and cover
+    /// those within them.
     pub fn members(&mut self) -> Result<Vec<Member>> {
         let all: BTreeSet<_> =
             self.manifest.volumes.iter().filter_map(|volume| volume.path.clone().zip(volume.member.clone())).collect();

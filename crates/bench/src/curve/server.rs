@@ -1,4 +1,5 @@
-//! Servers that the benchmark starts, and that take turns on the machine. Outside its turns a server is suspended, and its time does not count.
+//! Servers that the benchmark starts, and that take turns on the machine. Outside its turns a server is suspended, and
+//! its time does not count.
 
 use std::fs::File;
 use std::net::TcpListener;

@@ -1,6 +1,7 @@
 //! What is measured: the workloads that Kubernetes describes for its own scheduler, with their sizes and thresholds.
 //!
-//! Upstream: test/integration/scheduler_perf, those of its workloads that have a threshold and concern what this scheduler does.
+//! Upstream: test/integration/scheduler_perf, those of its workloads that have a threshold and concern what this
+//! scheduler does.
 
 use stead_control::names::VOLUMES_DIRECTORY;
 use stead_json::{Value, json};

@@ -18,7 +18,8 @@ pub struct Backup {
     /// With the contents of all volumes, at the same moment as the objects
     #[arg(long)]
     pub volumes: bool,
-    /// Directory for an archive that is named after the time; or a repository for all machines: s3://BUCKET/PATH, local:/DIRECTORY
+    /// Directory for an archive that is named after the time; or a repository for all machines: s3://BUCKET/PATH,
+    /// local:/DIRECTORY
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub to: Option<PathBuf>,
     /// Keep this many of the backups there and remove older ones
@@ -45,7 +46,8 @@ pub struct Backup {
     /// Remove the backup with this id from the repository of --to
     #[arg(long, value_name = "ID", requires = "to", conflicts_with_all = ["list", "keep", "every"])]
     pub forget: Option<String>,
-    /// Write nothing: remove what has expired from the repository of --to, by the --keep flags or else by each schedule's rules
+    /// Write nothing: remove what has expired from the repository of --to, by the --keep flags or else by each
+    /// schedule's rules
     #[arg(long, requires = "to", conflicts_with_all = ["list", "forget", "every", "volumes", "verify"])]
     pub prune: bool,
     /// With --prune: show why each backup would stay, and remove nothing
@@ -95,7 +97,8 @@ pub struct Repair {
 
 #[derive(Args, Clone, Debug, PartialEq)]
 pub struct Restore {
-    /// Archive, also compressed with gzip or zstd; - is standard input; or a repository: s3://BUCKET/PATH, local:/DIRECTORY
+    /// Archive, also compressed with gzip or zstd; - is standard input; or a repository: s3://BUCKET/PATH,
+    /// local:/DIRECTORY
     #[arg(value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub file: PathBuf,
     #[command(flatten)]

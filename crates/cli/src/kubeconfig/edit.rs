@@ -1,7 +1,8 @@
 //! Changes a kubeconfig as the user who owns it.
 //!
-//! Guarantees: the file is replaced atomically and keeps its owner, mode and symbolic links; a new file, and one that everybody could read,
-//! gets mode 0600. Nothing is written if the content stays the same. The lock file of `kubectl config` keeps both from writing at once.
+//! Guarantees: the file is replaced atomically and keeps its owner, mode and symbolic links; a new file, and one that
+//! everybody could read, gets mode 0600. Nothing is written if the content stays the same. The lock file of
+//! `kubectl config` keeps both from writing at once.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};

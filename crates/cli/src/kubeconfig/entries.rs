@@ -8,7 +8,8 @@ use stead_json::{Value, json};
 
 use super::own::{self, OwnKubeconfig};
 
-/// The name of the context, cluster and user. A second cluster in the same file gets its data directory's name as a suffix.
+/// The name of the context, cluster and user. A second cluster in the same file gets its data directory's name as a
+/// suffix.
 const NAME: &str = "stead";
 const LISTS: [(&str, &str); 3] = [("clusters", "cluster"), ("users", "user"), ("contexts", "context")];
 /// The administrator's CommonName as certificates encode it: a UTF-8 string of 16 bytes.
@@ -32,8 +33,8 @@ pub fn merge(config: &mut Value, own: &OwnKubeconfig) -> String {
     name
 }
 
-/// Updates the certificate authority, the port of a loopback address and the administrator's certificate. Returns false if the file has no
-/// entry of the cluster.
+/// Updates the certificate authority, the port of a loopback address and the administrator's certificate. Returns false
+/// if the file has no entry of the cluster.
 pub fn refresh(config: &mut Value, own: &OwnKubeconfig) -> bool {
     let ours = names(config, own);
     if ours.is_empty() {
@@ -107,7 +108,8 @@ fn names(config: &Value, own: &OwnKubeconfig) -> Vec<String> {
     ours.filter_map(|one| one["name"].as_str().map(str::to_owned)).collect()
 }
 
-/// The certificates of a cluster's authority, which identify it. A renewed authority has one more, so one in common is enough.
+/// The certificates of a cluster's authority, which identify it. A renewed authority has one more, so one in common is
+/// enough.
 fn authorities(cluster: &Value) -> Vec<String> {
     let data = cluster["cluster"]["certificate-authority-data"].as_str().unwrap_or_default();
     let text = BASE64.decode(data).ok().and_then(|bytes| String::from_utf8(bytes).ok());
@@ -136,8 +138,8 @@ fn entries_mut<'a>(config: &'a mut Value, list: &str) -> impl Iterator<Item = &'
     config.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten()
 }
 
-/// `stead`, or with a suffix if that names another cluster that still exists. A cluster with a name is called so, unless the file has
-/// something else of that name.
+/// `stead`, or with a suffix if that names another cluster that still exists. A cluster with a name is called so,
+/// unless the file has something else of that name.
 fn context_name(config: &Value, own: &OwnKubeconfig) -> String {
     if let Some(known) = names(config, own).into_iter().next() {
         return known;

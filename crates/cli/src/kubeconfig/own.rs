@@ -1,7 +1,7 @@
 //! The cluster's own kubeconfig, which is in its data directory.
 //!
-//! A copied data directory has the same keys and certificates as its original. To tell them apart, each entry names the data directory in
-//! its `extensions`, which kubectl preserves.
+//! A copied data directory has the same keys and certificates as its original. To tell them apart, each entry names the
+//! data directory in its `extensions`, which kubectl preserves.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -42,7 +42,8 @@ impl OwnKubeconfig {
         &self.config["clusters"][0]
     }
 
-    /// Finds which data directories in a kubeconfig are other clusters'. Root calls it before the change, for the file's owner may not look there.
+    /// Finds which data directories in a kubeconfig are other clusters'. Root calls it before the change, for the
+    /// file's owner may not look there.
     pub fn tell_apart(&mut self, places: Vec<String>) {
         let identity = |dir: &Path| fs::metadata(dir).map(|dir| (dir.dev(), dir.ino())).ok();
         let own = identity(&self.data_dir);

@@ -1,7 +1,7 @@
 //! Reads and writes a user's files as that user.
 //!
-//! New files then belong to the user, it works in NFS homes that reject root, and a malicious symbolic link reaches only what the user may
-//! change anyway.
+//! New files then belong to the user, it works in NFS homes that reject root, and a malicious symbolic link reaches
+//! only what the user may change anyway.
 
 use std::fs::{self, File, Metadata};
 use std::io::Read;
@@ -46,8 +46,8 @@ pub fn caller() -> Option<Owner> {
     of_sudo().or_else(of_doas).or_else(of_pkexec).filter(|owner| owner.uid != 0)
 }
 
-/// The user to become for a path: the owner of the first directory on it that is not root's. In a directory of root where everybody may
-/// create files it is the caller of sudo. None: stay root.
+/// The user to become for a path: the owner of the first directory on it that is not root's. In a directory of root
+/// where everybody may create files it is the caller of sudo. None: stay root.
 fn of_path(path: &Path) -> Option<Owner> {
     if !geteuid().is_root() {
         return None;
@@ -86,8 +86,8 @@ pub fn as_owner<T: Send>(path: &Path, work: impl FnOnce() -> Result<T> + Send) -
     })
 }
 
-/// Gives a kubeconfig in a user's home to that user if it belongs to root and has this cluster, and its directory, too. Earlier versions
-/// created them as root.
+/// Gives a kubeconfig in a user's home to that user if it belongs to root and has this cluster, and its directory, too.
+/// Earlier versions created them as root.
 ///
 /// # Errors
 /// When the owner cannot be changed.

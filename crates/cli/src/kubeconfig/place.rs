@@ -13,7 +13,8 @@ use super::owner::{self, Owner};
 /// kubectl's default below a home.
 const IN_HOME: &str = ".kube/config";
 
-/// The file of `--kubeconfig`; else that of $KUBECONFIG; else ~/.kube/config, under sudo, doas or pkexec also the caller's.
+/// The file of `--kubeconfig`; else that of $KUBECONFIG; else ~/.kube/config, under sudo, doas or pkexec also the
+/// caller's.
 ///
 /// # Errors
 /// When a path is empty or this process has no working directory.
@@ -54,7 +55,8 @@ pub struct Account {
     pub home: PathBuf,
 }
 
-/// Finds a user by name or ID. Users of a directory service such as LDAP are not in /etc/passwd, so `getent` is asked for them.
+/// Finds a user by name or ID. Users of a directory service such as LDAP are not in /etc/passwd, so `getent` is asked
+/// for them.
 pub fn account(key: &str) -> Option<Account> {
     let in_file = fs::read_to_string("/etc/passwd").ok().and_then(|text| find(&text, key));
     in_file.or_else(|| {

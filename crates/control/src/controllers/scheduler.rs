@@ -1,15 +1,18 @@
 //! The scheduler: binds pods to nodes, or records why they are unschedulable.
 //!
-//! Each key is a pod. The scheduler filters the nodes, scores the feasible ones, and binds the pod to the best one. If a claim of the pod
-//! waits for its first consumer, the pod is nominated to the node and counts there, and the claim gets the node (V-06).
-//! The volume controller then binds the claim, and the scheduler the pod. If all that happens in one go, the first step is skipped.
+//! Each key is a pod. The scheduler filters the nodes, scores the feasible ones, and binds the pod to the best one. If
+//! a claim of the pod waits for its first consumer, the pod is nominated to the node and counts there, and the claim
+//! gets the node (V-06).
+//! The volume controller then binds the claim, and the scheduler the pod. If all that happens in one go, the first step
+//! is skipped.
 //!
-//! Guarantees: a pod is bound once, because the API server refuses to bind it again. Two pods never get the same resources, because each
-//! decision is a function of the newest snapshot. The search (`search.rs`) starts at a node that depends on the pod, and ends when it has enough
-//! to compare. Other pods are read only through the indexes in `index/`, so the cost does not depend on their number.
+//! Guarantees: a pod is bound once, because the API server refuses to bind it again. Two pods never get the same
+//! resources, because each decision is a function of the newest snapshot. The search (`search.rs`) starts at a node
+//! that depends on the pod, and ends when it has enough to compare. Other pods are read only through the indexes in
+//! `index/`, so the cost does not depend on their number.
 //!
-//! `preempt.rs` evicts pods of lower priority. `wake.rs` decides which pending pods are tried again after a change: one for all pods with
-//! equal requirements.
+//! `preempt.rs` evicts pods of lower priority. `wake.rs` decides which pending pods are tried again after a change: one
+//! for all pods with equal requirements.
 //! Upstream: pkg/scheduler with its default filter and score plugins. The messages are the same.
 
 mod affinity;
@@ -137,7 +140,8 @@ fn incoming<'a>(
     }
 }
 
-/// The best of the allowed, ready nodes on which a pod would fit without preemption, if some of its claims were new ones.
+/// The best of the allowed, ready nodes on which a pod would fit without preemption, if some of its claims were new
+/// ones.
 pub(crate) fn node_without<'a>(
     view: &View<'a>,
     object: &'a Arc<Object>,
@@ -165,7 +169,8 @@ fn place(incoming: &IncomingPod, named: Option<BTreeSet<&str>>) -> Plan {
     };
     let message = summary(view, &search.reasons) + &preemption;
     record_unschedulable(view, incoming.object, ("Unschedulable", &message), nomination, &mut plan);
-    // Room on a node wakes only pods that have failed before, and there may be some on a node that the search had passed.
+    // Room on a node wakes only pods that have failed before, and there may be some on a node that the search had
+    // passed.
     if search.began != view.snapshot.revision() && pod_class::message(&incoming.pod).is_empty() {
         plan.wake(view.now);
     }
@@ -222,7 +227,8 @@ fn bind(incoming: &IncomingPod, candidate: &CandidateNode) -> Plan {
         node: node.to_owned(),
         on_success: Some(Note::normal(pod, "Scheduled", message)),
     });
-    // The reason puts a refused pod into a class of its own (`index/pod_class.rs`), so that the others do not wait for it.
+    // The reason puts a refused pod into a class of its own (`index/pod_class.rs`), so that the others do not wait for
+    // it.
     plan.on_refusal = Some(RefusalCondition {
         about: pod.clone(),
         condition: "PodScheduled",
@@ -261,7 +267,8 @@ enum Nomination<'n> {
     Set(&'n str),
 }
 
-/// Sets condition PodScheduled to False and the nominated node, and records an Event. Does nothing if both are unchanged.
+/// Sets condition PodScheduled to False and the nominated node, and records an Event. Does nothing if both are
+/// unchanged.
 fn record_unschedulable(
     view: &View,
     object: &Object,

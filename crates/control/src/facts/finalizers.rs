@@ -1,4 +1,5 @@
-//! The finalizers of objects: a controller adds its own to an object, and removes it when it has cleaned up after the object's deletion.
+//! The finalizers of objects: a controller adds its own to an object, and removes it when it has cleaned up after the
+//! object's deletion.
 
 use stead_api::Object;
 use stead_json::{Value, json};

@@ -2,8 +2,8 @@
 
 use stead_api::{Key, fnv1a};
 
-/// A text after its digest, so that a search compares numbers instead of following a pointer to each text. The order is arbitrary, but
-/// the same in every run.
+/// A text after its digest, so that a search compares numbers instead of following a pointer to each text. The order is
+/// arbitrary, but the same in every run.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Hashed<T> {
     digest: u64,

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use stead_api::Object;
 
-/// A controller as its dependents name it. A tenant can write any uid into an ownerReference, so it counts only in its own namespace.
+/// A controller as its dependents name it. A tenant can write any uid into an ownerReference, so it counts only in its
+/// own namespace.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OwnerId {
     pub uid: String,

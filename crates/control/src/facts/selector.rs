@@ -12,7 +12,8 @@ use crate::facts::names::{
     DAEMON_SET, DEPLOYMENT, DISRUPTION_BUDGET, JOB, REPLICA_SET, REPLICATION_CONTROLLER, SERVICE, STATEFUL_SET,
 };
 
-/// An object without a selector selects nothing. An empty selector selects everything, except in a Job or a Service.
+/// An object without a selector selects nothing. An empty selector selects everything, except in a Job or a
+/// Service.
 pub fn selector_of(object: &Object) -> LabelSelector {
     find(object).unwrap_or(LabelSelector::Nothing)
 }

@@ -88,8 +88,8 @@ pub fn holder(pod: &Pod) -> Option<&str> {
     (!is_finished(pod)).then_some(node)
 }
 
-/// The node that the scheduler has chosen for a pod whose volumes are being provisioned there. Other pods must not take its place meanwhile:
-/// the volumes would tie it to a node on which it no longer fits.
+/// The node that the scheduler has chosen for a pod whose volumes are being provisioned there. Other pods must not take
+/// its place meanwhile: the volumes would tie it to a node on which it no longer fits.
 pub fn assumed(pod: &Pod) -> Option<&str> {
     let is_unschedulable = || {
         pod_condition(pod, "PodScheduled").is_some_and(|condition| condition.reason.as_deref() == Some("Unschedulable"))

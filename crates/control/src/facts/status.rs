@@ -34,8 +34,8 @@ pub fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// The time after the last occurrence of `"name":"` in stored JSON, which is not parsed for it. Quotes within strings are escaped there, so
-/// only a field, a label or an annotation of that name can match.
+/// The time after the last occurrence of `"name":"` in stored JSON, which is not parsed for it. Quotes within strings
+/// are escaped there, so only a field, a label or an annotation of that name can match.
 pub fn last_time_in(json: &[u8], start: &[u8]) -> Option<Timestamp> {
     let rest = &json[memchr::memmem::find_iter(json, start).last()? + start.len()..];
     std::str::from_utf8(&rest[..memchr::memchr(b'"', rest)?]).ok()?.parse().ok()

@@ -1,7 +1,7 @@
 //! Compares pod templates.
 //!
-//! Earlier releases stored `hostNetwork: false` and other zero values, which Kubernetes omits. Templates that differ only in them are
-//! equal, so no pods are replaced because of them.
+//! Earlier releases stored `hostNetwork: false` and other zero values, which Kubernetes omits. Templates that differ
+//! only in them are equal, so no pods are replaced because of them.
 
 use stead_api::{digest, schema};
 use stead_json::{Map, Value};
@@ -25,7 +25,8 @@ pub fn stored(template: &Value) -> Value {
     template
 }
 
-/// A number that equal templates share. It leaves out the order of fields, zero values, and what a revision adds to its template.
+/// A number that equal templates share. It leaves out the order of fields, zero values, and what a revision adds to its
+/// template.
 pub fn fingerprint(value: &Value) -> u64 {
     match value {
         _ if is_zero(value) => 0,

@@ -1,4 +1,5 @@
-//! The SetBackups of each schedule by their state, and the complete ones of each replica by their age. Those that are being deleted are left out.
+//! The SetBackups of each schedule by their state, and the complete ones of each replica by their age. Those that are
+//! being deleted are left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! The number of all and of healthy pods of each PodDisruptionBudget, and the number of replicas that their workloads want.
+//! The number of all and of healthy pods of each PodDisruptionBudget, and the number of replicas that their workloads
+//! want.
 
 use std::collections::{BTreeMap, BTreeSet};
 

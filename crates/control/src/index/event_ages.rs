@@ -37,7 +37,8 @@ impl EventAges {
     }
 }
 
-/// Every pod has five Events, so they are not decoded. A label that is mistaken for a field could only keep its Event longer.
+/// Every pod has five Events, so they are not decoded. A label that is mistaken for a field could only keep its Event
+/// longer.
 fn last_occurrence(event: &Object) -> Timestamp {
     let json = event.json.bytes();
     let time_after = |start: &[u8]| crate::facts::status::last_time_in(&json, start);

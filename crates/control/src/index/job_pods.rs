@@ -278,7 +278,8 @@ impl JobPods {
         self.terminating
     }
 
-    /// The finished or deleted pods that still have the tracking finalizer, with or without those that are still running.
+    /// The finished or deleted pods that still have the tracking finalizer, with or without those that are still
+    /// running.
     pub fn to_count(&self, with_running: bool) -> impl Iterator<Item = &Arc<str>> {
         self.to_count.iter().take_while(move |pod| with_running || !pod.is_running).map(|pod| &pod.name)
     }

@@ -1,4 +1,5 @@
-//! The pods or ReplicaSets of one controller, grouped by their labels. There may be a group for each, if each has a label of its own.
+//! The pods or ReplicaSets of one controller, grouped by their labels. There may be a group for each, if each has a
+//! label of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

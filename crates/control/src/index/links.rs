@@ -25,8 +25,9 @@ use crate::facts::service::is_balanced;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Link {
-    /// The routes of a Gateway or a Service, the Gateways of a Secret, the Ingresses of an IngressClass, the Secrets of a ServiceAccount,
-    /// the autoscalers of a workload, the SetBackups of a VolumeSnapshot or a BackupRepository, and the VolumeMoves of a volume.
+    /// The routes of a Gateway or a Service, the Gateways of a Secret, the Ingresses of an IngressClass, the Secrets of
+    /// a ServiceAccount, the autoscalers of a workload, the SetBackups of a VolumeSnapshot or a BackupRepository, and
+    /// the VolumeMoves of a volume.
     To(Key),
     /// Objects with an owner of this group and kind, if that may be a custom resource.
     OwnerKind(String, String),

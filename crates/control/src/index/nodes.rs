@@ -1,4 +1,5 @@
-//! The nodes as the scheduler sees them: the resources that their pods use, and the properties of the node, decoded once per version.
+//! The nodes as the scheduler sees them: the resources that their pods use, and the properties of the node, decoded
+//! once per version.
 //!
 //! The nodes are in a list sorted by name, so that a search can start anywhere.
 
@@ -191,9 +192,9 @@ impl Nodes {
         self.all[start..].iter().filter_map(|(_, info)| with_properties(info))
     }
 
-    /// The list for a search that ends early, without the nodes that it has passed. The uid of the pod or claim decides where it begins. In a
-    /// large cluster it leaps through the list, because nodes with similar names are often alike: full, tainted, or in one zone.
-    /// `expected`: how many nodes the search is likely to read.
+    /// The list for a search that ends early, without the nodes that it has passed. The uid of the pod or claim decides
+    /// where it begins. In a large cluster it leaps through the list, because nodes with similar names are often alike:
+    /// full, tainted, or in one zone. `expected`: how many nodes the search is likely to read.
     pub fn scattered<'n>(
         &'n self,
         uid: &str,
@@ -289,7 +290,8 @@ impl Nodes {
     }
 }
 
-/// A step that reaches each of so many nodes once. Near the golden section, it spreads the first steps most evenly over the list.
+/// A step that reaches each of so many nodes once. Near the golden section, it spreads the first steps most evenly over
+/// the list.
 fn leap_through(count: usize) -> usize {
     const IN_ORDER_MAX: usize = 64;
     if count <= IN_ORDER_MAX {
@@ -302,7 +304,8 @@ fn greatest_common_divisor(a: usize, b: usize) -> usize {
     if b == 0 { a } else { greatest_common_divisor(b, a % b) }
 }
 
-/// Reads what filters read. In a short loop the processor waits for the memory of many nodes at once, and not for each in turn.
+/// Reads what filters read. In a short loop the processor waits for the memory of many nodes at once, and not for each
+/// in turn.
 fn prefetch(info: &NodeInfo) {
     let properties = info.properties.as_ref().map(|it| (it.allocatable.cpu, it.taints.len(), it.is_ready));
     std::hint::black_box((

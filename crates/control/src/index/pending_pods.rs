@@ -1,7 +1,8 @@
 //! The pending pods, grouped into classes with equal scheduling requirements (`pod_class.rs`).
 //!
-//! If one pod of a class fits on no node, no other does. Therefore the scheduler checks the nodes only for the first pod of each class when
-//! something changes, and copies its message to the others. The next pod has its turn when the first one leaves the class.
+//! If one pod of a class fits on no node, no other does. Therefore the scheduler checks the nodes only for the first
+//! pod of each class when something changes, and copies its message to the others. The next pod has its turn when the
+//! first one leaves the class.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

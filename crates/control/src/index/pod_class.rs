@@ -1,7 +1,8 @@
 //! The class of a pending pod: everything that decides where it fits, as text.
 //!
-//! The pods of a StatefulSet differ in two labels and in their claims. Each is tried once by itself. If it fails for reasons that have
-//! nothing to do with its identity, it joins the class of the pods that have the same other labels and equivalent claims.
+//! The pods of a StatefulSet differ in two labels and in their claims. Each is tried once by itself. If it fails for
+//! reasons that have nothing to do with its identity, it joins the class of the pods that have the same other labels
+//! and equivalent claims.
 //!
 //! Only the first pod of a class is tried again when something changes. The next has its turn when the first leaves.
 
@@ -25,7 +26,8 @@ pub const EXISTING_ANTI_AFFINITY: &str = "node(s) didn't satisfy existing pods a
 pub const TOO_MANY_VOLUMES: &str = "node(s) exceed max volume count";
 pub const CLAIM_IN_USE: &str =
     "node has pod using PersistentVolumeClaim with the same name and ReadWriteOncePod access mode";
-/// The parts of a message that can be true of one pod of a set and not of the next. The last one begins every remark on a named claim.
+/// The parts of a message that can be true of one pod of a set and not of the next. The last one begins every remark on
+/// a named claim.
 const INDIVIDUAL_REASONS: [&str; 4] =
     [EXISTING_ANTI_AFFINITY, TOO_MANY_VOLUMES, CLAIM_IN_USE, "persistentvolumeclaim \""];
 
@@ -48,7 +50,8 @@ pub fn of(object: &Object, pod: &Pod, snapshot: &Snapshot, storage: &Storage) ->
     text(&("like", shared(labels), Vec::from_iter(claims.into_iter().map(describe)))) + &requirements
 }
 
-/// What decides on which nodes a claim can be used. `None` if several pods use it, or no other claim is equivalent to it.
+/// What decides on which nodes a claim can be used. `None` if several pods use it, or no other claim is equivalent to
+/// it.
 fn describe_claim(key: &Key, snapshot: &Snapshot, storage: &Storage) -> Option<String> {
     let claim = snapshot.get(key).filter(|claim| !claim.meta.is_deleting() && storage.count_users(key) < 2)?;
     if matching::is_bound(claim) {

@@ -1,4 +1,5 @@
-//! How far a recount has come. It reads objects in the order of their keys, and its sums follow the writes of those that it has passed.
+//! How far a recount has come. It reads objects in the order of their keys, and its sums follow the writes of those
+//! that it has passed.
 
 use stead_api::Key;
 

@@ -1,5 +1,5 @@
-//! What the pods, claims and Services of a namespace use of each ResourceQuota. Objects of other kinds only count, which
-//! `NamespaceContents` does.
+//! What the pods, claims and Services of a namespace use of each ResourceQuota. Objects of other kinds only count,
+//! which `NamespaceContents` does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +34,8 @@ pub struct QuotaUsage {
     /// The quota's spec with null for each limit, so that a new limit needs no recount.
     spec: Value,
     progress: Progress,
-    /// How many objects have each share. Unlike a sum, that cannot overflow, and its notation does not depend on the order of the writes.
+    /// How many objects have each share. Unlike a sum, that cannot overflow, and its notation does not depend on the
+    /// order of the writes.
     shares: BTreeMap<Share, u32>,
 }
 

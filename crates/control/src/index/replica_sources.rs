@@ -1,5 +1,5 @@
-//! The replicas of StatefulSets whose new claims do not need the pod of their predecessor: those whose copy has begun, and those that have
-//! given up a volume.
+//! The replicas of StatefulSets whose new claims do not need the pod of their predecessor: those whose copy has begun,
+//! and those that have given up a volume.
 
 use std::collections::BTreeMap;
 

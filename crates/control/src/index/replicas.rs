@@ -1,4 +1,5 @@
-//! The pods of each ReplicaSet, ReplicationController and DaemonSet: their number by state, and the order in which a scale-down deletes them.
+//! The pods of each ReplicaSet, ReplicationController and DaemonSet: their number by state, and the order in which a
+//! scale-down deletes them.
 
 mod ranking;
 mod rejections;
@@ -74,7 +75,8 @@ impl Counts {
     }
 }
 
-/// The first criteria for deletion: pods without a node, in an early phase, not ready or with a low deletion cost come first.
+/// The first criteria for deletion: pods without a node, in an early phase, not ready or with a low deletion cost come
+/// first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     is_scheduled: bool,
@@ -249,7 +251,8 @@ impl Replicas {
         count(&self.counts) - self.by_labels.unselected(selector).map(|group| count(&group.counts)).sum::<usize>()
     }
 
-    /// The number of pods that became ready after a time, and when the first of them did. `Timestamp::MAX` stands for an unknown time.
+    /// The number of pods that became ready after a time, and when the first of them did. `Timestamp::MAX` stands for
+    /// an unknown time.
     pub fn ready_after(&self, time: Timestamp) -> (usize, Option<Timestamp>) {
         let late = self.ready_since.range((Bound::Excluded(time), Bound::Unbounded));
         late.fold((0, None), |(count, first), (since, more)| (count + more, first.or(Some(*since))))

@@ -1,4 +1,5 @@
-//! The revisions of each workload: the ControllerRevisions of a StatefulSet or DaemonSet, and the ReplicaSets of a Deployment.
+//! The revisions of each workload: the ControllerRevisions of a StatefulSet or DaemonSet, and the ReplicaSets of a
+//! Deployment.
 
 use std::collections::{BTreeMap, BTreeSet};
 

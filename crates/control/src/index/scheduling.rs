@@ -26,12 +26,14 @@ pub struct Scheduling {
 impl Eq for Scheduling {}
 
 impl Scheduling {
-    /// Continues to count the pods that match new affinity terms, for about this many pods. All writes have to be applied before.
+    /// Continues to count the pods that match new affinity terms, for about this many pods. All writes have to be
+    /// applied before.
     pub fn recount(&mut self, snapshot: &Snapshot, pods: usize) {
         self.term_counts.recount(snapshot, &self.nodes, pods);
     }
 
-    /// Applies the creation (no old version), update or deletion (no new version) of an object. The snapshot may be ahead of it.
+    /// Applies the creation (no old version), update or deletion (no new version) of an object. The snapshot may be
+    /// ahead of it.
     pub fn apply(&mut self, old: Option<&Arc<Object>>, new: Option<&Arc<Object>>, snapshot: &Snapshot) {
         let Some(key) = new.or(old).map(|object| &object.key) else { return };
         let (before, after) = (old.map(Arc::as_ref), new.map(Arc::as_ref));

@@ -1,7 +1,7 @@
 //! Finds the selectors that can match a set of labels.
 //!
-//! The selectors of a namespace often share labels, such as `app.kubernetes.io/component`. So each is filed under all the labels that it
-//! requires, in a tree with one label on each level.
+//! The selectors of a namespace often share labels, such as `app.kubernetes.io/component`. So each is filed under all
+//! the labels that it requires, in a tree with one label on each level.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! The EndpointSlices of each Service and the pods whose endpoints in them are outdated, so that the cost of a change of one pod does not
-//! depend on the number of pods of the Service.
+//! The EndpointSlices of each Service and the pods whose endpoints in them are outdated, so that the cost of a change
+//! of one pod does not depend on the number of pods of the Service.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};

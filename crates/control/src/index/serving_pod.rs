@@ -1,4 +1,5 @@
-//! What endpoints need to know of a pod. It is kept for every pod with an address, so that no plan has to decode pods for a Service.
+//! What endpoints need to know of a pod. It is kept for every pod with an address, so that no plan has to decode pods
+//! for a Service.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;

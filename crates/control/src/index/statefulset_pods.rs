@@ -137,7 +137,8 @@ fn cannot_run(pod: &Pod) -> bool {
     reasons.any(|reason| !matches!(reason, "ContainerCreating" | "PodInitializing"))
 }
 
-/// Whether a pod that is not ready has been: its condition has changed since the first status. Times are in whole seconds.
+/// Whether a pod that is not ready has been: its condition has changed since the first status. Times are in whole
+/// seconds.
 fn was_ready(pod: &Pod) -> bool {
     let since = state::pod_condition(pod, "Ready").and_then(|ready| ready.last_transition_time.as_ref());
     let Some((since, status)) = since.zip(pod.status.as_ref()) else { return state::phase(pod) == "Running" };

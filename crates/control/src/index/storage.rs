@@ -1,4 +1,5 @@
-//! Indexes of PersistentVolumeClaims and PersistentVolumes: the pods that use a claim, the volumes reserved for it, and available volumes.
+//! Indexes of PersistentVolumeClaims and PersistentVolumes: the pods that use a claim, the volumes reserved for it, and
+//! available volumes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -74,7 +75,8 @@ impl Storage {
         self.attachments.get(volume_or_node).into_iter().flatten()
     }
 
-    /// The users of a claim and then the attachments of its volume, which is the order of their keys, starting after a key.
+    /// The users of a claim and then the attachments of its volume, which is the order of their keys, starting after a
+    /// key.
     pub fn users_and_attachments(
         &self,
         claim: Option<&Key>,

@@ -1,7 +1,8 @@
 //! Counts scheduled pods by topology domain for each affinity term and topology spread constraint.
 //!
-//! Pods with equal terms share one count, which exists as long as one of them does. Terms are indexed by namespace and label, so that a
-//! change of a pod costs only the terms that can match it. The pods that match a new term are found by their labels, and read in parts.
+//! Pods with equal terms share one count, which exists as long as one of them does. Terms are indexed by namespace and
+//! label, so that a change of a pod costs only the terms that can match it. The pods that match a new term are found by
+//! their labels, and read in parts.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Checks that the cost of a change of one pod does not depend on the size of its set, by the number of objects that controllers read.
+//! Checks that the cost of a change of one pod does not depend on the size of its set, by the number of objects that
+//! controllers read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! `Topology`: how an affinity term or a spread constraint divides the nodes into domains, and how many domains there are.
+//! `Topology`: how an affinity term or a spread constraint divides the nodes into domains, and how many domains there
+//! are.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -83,8 +84,8 @@ fn honours_affinity(constraint: &TopologySpreadConstraint) -> bool {
     constraint.node_affinity_policy.as_deref() != Some("Ignore")
 }
 
-/// The names or hostnames of the only nodes that can count for a constraint, if the pod lists them. Such pods get no sums for their
-/// nodes, because each pod of a DaemonSet would need its own.
+/// The names or hostnames of the only nodes that can count for a constraint, if the pod lists them. Such pods get no
+/// sums for their nodes, because each pod of a DaemonSet would need its own.
 pub fn listed_hosts<'s>(constraint: &TopologySpreadConstraint, spec: &'s PodSpec) -> Option<Vec<&'s String>> {
     let spec = Some(spec).filter(|_| honours_affinity(constraint))?;
     if let Some(host) = spec.node_selector.as_ref().and_then(|labels| labels.get(HOSTNAME)) {

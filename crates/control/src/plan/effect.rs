@@ -1,9 +1,10 @@
-//! Effects: work that needs keys or connections, which the control plane asks the server for as data. Examples are signatures, and requests
-//! to extension API servers.
+//! Effects: work that needs keys or connections, which the control plane asks the server for as data. Examples are
+//! signatures, and requests to extension API servers.
 //!
-//! An effect leaves the control plane with its batch. The server does the work and sends the request in the effect, completed with the
-//! result. This is an ordinary request under the controller's name, which fails with a conflict if the object has changed meanwhile (One
-//! path). Effects are not stored: a controller that finds an object without the result asks for it again (Level).
+//! An effect leaves the control plane with its batch. The server does the work and sends the request in the effect,
+//! completed with the result. This is an ordinary request under the controller's name, which fails with a conflict if
+//! the object has changed meanwhile (One path). Effects are not stored: a controller that finds an object without the
+//! result asks for it again (Level).
 
 use std::fmt;
 
@@ -77,7 +78,8 @@ impl Effect {
         self.request
     }
 
-    /// The request after a sweep: removes the namespace's finalizer or reports what is left. `None` if nothing has changed.
+    /// The request after a sweep: removes the namespace's finalizer or reports what is left. `None` if nothing has
+    /// changed.
     pub fn swept(mut self, left: Content) -> Option<Request> {
         let Work::Sweep(sweep) = self.work else { return None };
         let left = sweep.found.with(left);

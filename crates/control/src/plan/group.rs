@@ -1,4 +1,5 @@
-//! `Group`: a set of keys that one change concerns and that may be large. It can be read in parts while the cluster changes.
+//! `Group`: a set of keys that one change concerns and that may be large. It can be read in parts while the cluster
+//! changes.
 
 use std::sync::Arc;
 

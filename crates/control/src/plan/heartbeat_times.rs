@@ -1,6 +1,7 @@
 //! When this server wrote each node's last renewal and last status.
 //!
-//! Usually that is the time of the object's revision, so heartbeats need no record. Only another write that follows one is noted.
+//! Usually that is the time of the object's revision, so heartbeats need no record. Only another write that follows one
+//! is noted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

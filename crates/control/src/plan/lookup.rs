@@ -57,7 +57,8 @@ pub fn controlled<'a>(view: &View<'a>, kind: KindName, owner: &Object) -> Vec<&'
     owned.filter(|o| o.key.namespace == owner.key.namespace && is_controlled_by(o, uid)).collect()
 }
 
-/// The pods, ControllerRevisions or ReplicaSets of a namespace that match a selector, have no controller, are not being deleted and can be adopted.
+/// The pods, ControllerRevisions or ReplicaSets of a namespace that match a selector, have no controller, are not being
+/// deleted and can be adopted.
 pub fn orphans<'a>(
     view: &View<'a>,
     (kind, namespace): (KindName, &Arc<str>),
@@ -70,7 +71,8 @@ pub fn orphans<'a>(
         .filter(move |orphan| adoptable.includes(orphan) && selector.matches(&orphan.meta.labels))
 }
 
-/// Whether an object of a kind in a namespace passes a test of this cost. The answer is for the snapshot in which the pass began.
+/// Whether an object of a kind in a namespace passes a test of this cost. The answer is for the snapshot in which the
+/// pass began.
 ///
 /// # Errors
 /// The plan that goes on in the next slice.
@@ -96,8 +98,8 @@ pub fn any_in_parts(
     Ok(false)
 }
 
-/// Deletes the objects of a kind in a namespace, where no new ones can be created. An empty namespace means all. Objects that wait for
-/// their end are passed only once.
+/// Deletes the objects of a kind in a namespace, where no new ones can be created. An empty namespace means all.
+/// Objects that wait for their end are passed only once.
 pub fn delete_all(view: &View, (kind, namespace): (KindName, &str), plan: &mut Plan) {
     const READS_PER_WRITE: usize = 16;
     let passed = match view.memory {

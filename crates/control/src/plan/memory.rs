@@ -1,7 +1,8 @@
-//! What controllers remember of a key between two reconciliations and no object contains. The control plane keeps it as plain data.
+//! What controllers remember of a key between two reconciliations and no object contains. The control plane keeps it as
+//! plain data.
 //!
-//! It is lost with the process and with the object. Decisions have to be safe without it: a controller that finds none starts from a safe
-//! assumption, as the controllers of Kubernetes do after their start (Level).
+//! It is lost with the process and with the object. Decisions have to be safe without it: a controller that finds none
+//! starts from a safe assumption, as the controllers of Kubernetes do after their start (Level).
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +30,8 @@ pub enum Memory {
     /// A pass over the objects of this snapshot has reached this key.
     ReadUpTo(Box<(Snapshot, Key)>),
     RouteCounts(RouteCounts),
-    /// The sums of a PodDisruptionBudget in this snapshot. The controllers whose size was read have moved into `replicas`.
+    /// The sums of a PodDisruptionBudget in this snapshot. The controllers whose size was read have moved into
+    /// `replicas`.
     Sizes(Box<(Snapshot, BudgetSums)>),
     Ranking(Box<Ranking>),
 }

@@ -1,7 +1,7 @@
 //! The measured resource usage of pods, an input of the control plane that is not stored.
 //!
-//! A plan requests a measurement with `Plan::measure`. The server measures once for all requests and passes the result to
-//! `Plane::measured`. Without requests nothing is measured.
+//! A plan requests a measurement with `Plan::measure`. The server measures once for all requests and passes the result
+//! to `Plane::measured`. Without requests nothing is measured.
 
 use std::collections::BTreeMap;
 

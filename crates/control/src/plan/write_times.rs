@@ -1,5 +1,5 @@
-//! When this server wrote its recent revisions. With that, a controller can look at a heartbeat when it is late, instead of each time
-//! that it is renewed.
+//! When this server wrote its recent revisions. With that, a controller can look at a heartbeat when it is late,
+//! instead of each time that it is renewed.
 
 use std::collections::VecDeque;
 

@@ -115,7 +115,8 @@ fn note(place: usize) {
     tell();
 }
 
-/// Notes a signal that the shell sends to itself, so that the next command comes after its trap. Returns whether it is caught.
+/// Notes a signal that the shell sends to itself, so that the next command comes after its trap. Returns whether it is
+/// caught.
 pub fn note_own(number: i32) -> bool {
     let place =
         usize::try_from(number).ok().filter(|place| *place <= HIGHEST && IS_CAUGHT[*place].load(Ordering::Relaxed));

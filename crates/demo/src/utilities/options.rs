@@ -9,8 +9,8 @@ pub struct Options {
 }
 
 impl Options {
-    /// `known`: the letters; those with a value are followed by a colon. A `+` before them ends the flags at the first operand, for
-    /// programs that start others. `long`: other names of the letters.
+    /// `known`: the letters; those with a value are followed by a colon. A `+` before them ends the flags at the first
+    /// operand, for programs that start others. `long`: other names of the letters.
     ///
     /// # Errors
     /// A flag is not known, or its value is missing.

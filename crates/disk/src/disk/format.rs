@@ -1,8 +1,8 @@
 //! The bytes of the store's files: a header, then frames, each of some records.
 //!
-//! A log's frame is a batch, whole or not there. A base's frames together are all objects at one revision. Both end with a frame
-//! without records where they were closed in order. Sums are taken over a number that each file draws for itself, so that nothing
-//! a user stores can pass for a frame.
+//! A log's frame is a batch, whole or not there. A base's frames together are all objects at one revision. Both end
+//! with a frame without records where they were closed in order. Sums are taken over a number that each file draws for
+//! itself, so that nothing a user stores can pass for a frame.
 //!
 //! | part | bytes, little endian |
 //! |---|---|
@@ -208,9 +208,11 @@ impl<'a> Unchecked<'a> {
     }
 }
 
-/// For a file with a damaged header: a salt that gives the same sums as the lost one, if the bytes start with an intact frame.
+/// For a file with a damaged header: a salt that gives the same sums as the lost one, if the bytes start with an intact
+/// frame.
 ///
-/// Every sum starts with the salt, so only the CRC's state after it matters. Running the CRC backwards over a frame's header finds that.
+/// Every sum starts with the salt, so only the CRC's state after it matters. Running the CRC backwards over a frame's
+/// header finds that.
 pub fn recover_salt(bytes: &[u8]) -> Option<u64> {
     const POLYNOMIAL: u32 = 0xedb8_8320;
     let (head, rest) = bytes.split_first_chunk::<FRAME_BYTES>().filter(|(head, _)| head[..4] == MARK)?;

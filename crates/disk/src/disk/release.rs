@@ -1,4 +1,5 @@
-//! Frees the blocks of deleted files a few at a time. Freeing a gigabyte at once delays the syncs of the log by tenths of a second.
+//! Frees the blocks of deleted files a few at a time. Freeing a gigabyte at once delays the syncs of the log by tenths
+//! of a second.
 //!
 //! Guarantee: a file that has another name or another reader, such as a running backup, stays whole.
 

@@ -1,7 +1,7 @@
 //! Reads every intact record of a damaged store, and lists what is missing. It never changes the damaged files.
 //!
-//! Each record has a checksum that covers its position. So a record is taken only as it was written, in the order in which it was written,
-//! even if its neighbours or the header of its frame or file are damaged.
+//! Each record has a checksum that covers its position. So a record is taken only as it was written, in the order in
+//! which it was written, even if its neighbours or the header of its frame or file are damaged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -74,7 +74,8 @@ struct Scan {
     values: BTreeMap<Vec<u8>, Bytes>,
     /// The keys whose newest record is damaged.
     damaged: BTreeSet<Vec<u8>>,
-    /// How many damaged records a later one has replaced. Their keys may be what is damaged, so they count as losses, too.
+    /// How many damaged records a later one has replaced. Their keys may be what is damaged, so they count as losses,
+    /// too.
     replaced: usize,
     losses: Vec<String>,
     /// What the next frame should have as [`Frame::after`].
@@ -136,7 +137,8 @@ impl Scan {
         }
     }
 
-    /// Takes the intact records of a frame. Returns of how many records the key is known, and whether all bytes were intact.
+    /// Takes the intact records of a frame. Returns of how many records the key is known, and whether all bytes were
+    /// intact.
     fn records(&mut self, salt: u64, frame: &Frame, mut bytes: &[u8]) -> (u32, bool) {
         let (mut next, mut known, mut is_intact) = (0, 0, !bytes.is_empty());
         while !bytes.is_empty() {

@@ -1,9 +1,10 @@
 //! The ciphers of values on disk, in upstream's form: what follows a value's prefix.
 //!
-//! - aesgcm: a nonce of 12 bytes, then what is encrypted and its tag; bound to the value's own key, so that it opens nowhere else.
+//! - aesgcm: a nonce of 12 bytes, then what is encrypted and its tag; bound to the value's own key, so that it opens
+//!   nowhere else.
 //! - secretbox: a nonce of 24 bytes, then the tag and what is encrypted (XSalsa20, Poly1305).
-//! - aescbc: 16 bytes to begin with, then what is encrypted, filled up to whole blocks. Nothing in it shows that it was changed:
-//!   it is for those who bring its keys from elsewhere.
+//! - aescbc: 16 bytes to begin with, then what is encrypted, filled up to whole blocks. Nothing in it shows that it was
+//!   changed: it is for those who bring its keys from elsewhere.
 
 use aes::cipher::block_padding::Pkcs7;
 use aes::cipher::{BlockCipher, BlockDecryptMut, BlockEncryptMut, KeyInit, KeyIvInit};

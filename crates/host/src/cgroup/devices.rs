@@ -3,7 +3,8 @@
 //! Guarantees: the rules are in force before the container's command starts, and apply to every process that joins the
 //! container later. They also apply to device nodes that the container creates itself, so containers may keep
 //! CAP_MKNOD, as with other runtimes.
-//! Upstream: the default device lists of container runtimes; cgroup-v1/devices.rst and `struct bpf_cgroup_dev_ctx` in the kernel.
+//! Upstream: the default device lists of container runtimes; cgroup-v1/devices.rst and `struct bpf_cgroup_dev_ctx` in
+//! the kernel.
 
 use std::fs::{self, File};
 use std::io;
@@ -203,7 +204,8 @@ fn instruction(operation: u8, target: u8, source: u8, offset: usize, number: u32
         | u64::from(number) << 32
 }
 
-/// A BPF program that returns 1 if access is allowed, else 0. The last matching rule decides, so the rules are tested in reverse order.
+/// A BPF program that returns 1 if access is allowed, else 0. The last matching rule decides, so the rules are tested
+/// in reverse order.
 fn program(rules: &[Rule]) -> Vec<u64> {
     let mut code = vec![
         instruction(READ_WORD, KIND, CONTEXT, 0, 0),

@@ -48,7 +48,8 @@ impl Cgroups {
         }
     }
 
-    /// Lets the processes of a cgroup and of those below it go on. Frozen ones follow no signal, and on v1 they do not even die.
+    /// Lets the processes of a cgroup and of those below it go on. Frozen ones follow no signal, and on v1 they do not
+    /// even die.
     pub fn thaw(&self, group: &str) -> io::Result<()> {
         match self.freezer(group) {
             Some((dir, files)) => thaw(&dir, &files),

@@ -1,6 +1,7 @@
 //! CPU and memory usage of pods, containers and the machine.
 //!
-//! CPU time counts from the start. The working set is the memory in use without inactive file pages, as the kubelet reports it.
+//! CPU time counts from the start. The working set is the memory in use without inactive file pages, as the kubelet
+//! reports it.
 
 use std::fs;
 use std::io;

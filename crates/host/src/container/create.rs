@@ -1,4 +1,5 @@
-//! Prepares a container: mounts its root file system, collects its mounts and devices, and writes `config.json` and its record.
+//! Prepares a container: mounts its root file system, collects its mounts and devices, and writes `config.json` and its
+//! record.
 
 use std::collections::BTreeMap;
 use std::fs;

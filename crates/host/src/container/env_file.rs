@@ -11,7 +11,8 @@ use stead_node::action::{ContainerSpec, FileValue};
 
 use crate::container::user::read_in;
 
-/// The container spec with all placeholders replaced; `None` if it has none. `volumes` returns the path of a volume on the node.
+/// The container spec with all placeholders replaced; `None` if it has none. `volumes` returns the path of a volume on
+/// the node.
 ///
 /// # Errors
 /// The message of a CreateContainerConfigError.

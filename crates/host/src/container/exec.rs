@@ -1,7 +1,8 @@
 //! Runs commands in running containers and attaches to containers: for exec, attach, probes and lifecycle hooks.
 //!
 //! Guarantees: the caller gets plain blocking descriptors, which an async runtime may wrap; dropping them closes the
-//! streams. A command is not killed when its caller goes away: it continues until it notices that its streams are closed.
+//! streams. A command is not killed when its caller goes away: it continues until it notices that its streams are
+//! closed.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -31,7 +32,8 @@ pub struct ExecRequest {
     pub is_supervised: bool,
 }
 
-/// The caller's ends of the standard streams. With a terminal, `stdin` and `stdout` are both the terminal, and there is no `stderr`.
+/// The caller's ends of the standard streams. With a terminal, `stdin` and `stdout` are both the terminal, and there is
+/// no `stderr`.
 #[derive(Debug)]
 pub struct Streams {
     pub stdin: Option<OwnedFd>,
@@ -165,7 +167,8 @@ impl Host {
         Ok(Attach { streams, control })
     }
 
-    /// Runs a command to completion and returns its exit code and what it wrote to both streams, at most `bytes_max` bytes.
+    /// Runs a command to completion and returns its exit code and what it wrote to both streams, at most `bytes_max`
+    /// bytes.
     pub(crate) fn run_command(
         &self,
         key: &ContainerRef,

@@ -48,7 +48,8 @@ impl Inner {
         }
     }
 
-    /// For a shim that died without an exit record: kills whatever is left of the container and records the exit as lost.
+    /// For a shim that died without an exit record: kills whatever is left of the container and records the exit as
+    /// lost.
     fn record_lost(&self, record: &ContainerRecord, dir: &Path) -> ExitRecord {
         let _ = self.cgroups.kill_all(&record.shim.cgroup).and_then(|()| self.cgroups.remove(&record.shim.cgroup));
         let _ = fs::remove_dir_all(record.shim.libcontainer_root.join(&record.id));

@@ -36,7 +36,8 @@ impl ContainerView<'_> {
         self.mounts.push(Mounted { target, source: Some(source) });
     }
 
-    /// Returns the directory on the node that holds `place`, and the path of `place` below it. `place` must not contain symlinks.
+    /// Returns the directory on the node that holds `place`, and the path of `place` below it. `place` must not contain
+    /// symlinks.
     pub fn find<'a>(&'a self, place: &'a Path) -> Option<(&'a Path, &'a Path)> {
         let mut covering: Vec<&Mounted> = self.mounts.iter().filter(|mount| place.starts_with(&mount.target)).collect();
         // The sort is stable: of two mounts on the same path the later one covers the earlier one.

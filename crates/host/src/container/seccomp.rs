@@ -106,7 +106,8 @@ pub fn default_profile(capabilities: &[String]) -> Value {
     refused.retain(|call| !NARROW.iter().any(|(capability, allowed)| allowed == call && has(capability)));
     let mut rules = vec![json!({"names": refused, "action": "SCMP_ACT_ERRNO", "errnoRet": libc::EPERM})];
     if !has("CAP_SYS_ADMIN") {
-        // A filter cannot see the flags of clone3, which are behind a pointer. ENOSYS makes the libc fall back to clone.
+        // A filter cannot see the flags of clone3, which are behind a pointer. ENOSYS makes the libc fall back to
+        // clone.
         rules.push(json!({"names": ["clone3"], "action": "SCMP_ACT_ERRNO", "errnoRet": libc::ENOSYS}));
         rules.extend(bits(CLONE_NAMESPACES).map(|bit| refuse_if("clone", bit, bit)));
     }

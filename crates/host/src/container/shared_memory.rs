@@ -1,8 +1,9 @@
 //! Lets a container start again after files in `/dev/shm` have filled its pod's memory limit.
 //!
 //! Files in memory outlive the container and count against the pod's limit, so every restart runs out of memory.
-//! Guarantees: files are removed only after a restart has failed that way, and only from `/dev/shm`. Those that a process
-//! has open or mapped stay, and so do those from before the container's first start, such as an init container's.
+//! Guarantees: files are removed only after a restart has failed that way, and only from `/dev/shm`. Those that a
+//! process has open or mapped stay, and so do those from before the container's first start, such as an init
+//! container's.
 
 use std::fs;
 use std::io;

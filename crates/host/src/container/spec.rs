@@ -1,4 +1,5 @@
-//! Generates a container's OCI `config.json` from the pod's container spec, the image's configuration and the limits of this machine.
+//! Generates a container's OCI `config.json` from the pod's container spec, the image's configuration and the limits of
+//! this machine.
 //!
 //! Guarantees: values that the kernel would refuse here are clamped (oomScoreAdj, capabilities outside the
 //! bounding set), so a pod that runs on another machine also runs on this one.
@@ -370,7 +371,8 @@ fn resources(spec: &ContainerSpec, context: &Context) -> Value {
     all
 }
 
-/// All group ids of the first process, including its primary group. With an empty list it would keep the server's groups.
+/// All group ids of the first process, including its primary group. With an empty list it would keep the server's
+/// groups.
 pub fn groups(spec: &ContainerSpec, user: &User) -> Vec<u32> {
     let of_image = if spec.security.strict_groups { &[][..] } else { &user.groups };
     let mut groups: Vec<u32> = of_image.iter().chain(&spec.security.supplementary_groups).copied().collect();

@@ -1,4 +1,5 @@
-//! Determines the user of a container. Names are looked up in the image's own /etc/passwd and /etc/group, never in the node's.
+//! Determines the user of a container. Names are looked up in the image's own /etc/passwd and /etc/group, never in the
+//! node's.
 //!
 //! Upstream: `User` in the OCI image specification (`user`, `uid`, `user:group`, …). An unknown uid is accepted, an
 //! unknown name is an error.

@@ -1,8 +1,9 @@
 //! Learns from the kernel which files have changed, so that a pass need not look at the others (`fanotify(7)`).
 //!
-//! Events name a file by its handle, whichever of its names was used. A change of a directory's entries names the directory. Writes through
-//! mappings and asynchronous writes cause no event before the file is closed; `writers.rs` finds the files that are still open.
-//! Where the kernel cannot tell, or has dropped events, every file counts as changed.
+//! Events name a file by its handle, whichever of its names was used. A change of a directory's entries names the
+//! directory. Writes through mappings and asynchronous writes cause no event before the file is closed; `writers.rs`
+//! finds the files that are still open. Where the kernel cannot tell, or has dropped events, every file counts as
+//! changed.
 
 use std::collections::HashSet;
 use std::ffi::CStr;

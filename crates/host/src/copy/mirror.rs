@@ -1,7 +1,8 @@
 //! What a copy has so far, as a tree in memory, and one pass that brings it up to date.
 //!
 //! A file is copied again unless its inode, size and change time are those that a pass saw when they had settled.
-//! Pods control the names in the source. Each directory is opened by its parent, so that no symbolic link leads out of it.
+//! Pods control the names in the source. Each directory is opened by its parent, so that no symbolic link leads out of
+//! it.
 
 use std::collections::HashMap;
 use std::ffi::{CStr, CString, OsStr};
@@ -310,7 +311,8 @@ fn list(from: &File, entry: &mut Entry, target: &mut dyn Target, to: &Path) -> i
         child.is_due |= child.source.is_none_or(|source| source.inode.number != found.ino());
         entry.children.push(child);
     }
-    // A name that is removed and made again meanwhile may be listed twice. The sort is stable, so the known entry stays.
+    // A name that is removed and made again meanwhile may be listed twice. The sort is stable, so the known entry
+    // stays.
     entry.children.sort_by(|one, other| one.name.cmp(&other.name));
     entry.children.dedup_by(|later, first| later.name == first.name);
     known.keys().try_for_each(|name| target.remove(&to.join(OsStr::from_bytes(name.to_bytes()))))

@@ -1,5 +1,5 @@
-//! The source of a copy on another machine. It remembers a digest of each block that it has sent, so a later pass sends only the blocks
-//! that differ, and the other machine reads nothing.
+//! The source of a copy on another machine. It remembers a digest of each block that it has sent, so a later pass sends
+//! only the blocks that differ, and the other machine reads nothing.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -80,8 +80,8 @@ impl Sender {
         }
     }
 
-    /// Writes what has changed since the last pass, for one call of [`super::receive`]. During the last pass nobody may have a file open.
-    /// After an error the sender is of no use.
+    /// Writes what has changed since the last pass, for one call of [`super::receive`]. During the last pass nobody may
+    /// have a file open. After an error the sender is of no use.
     pub fn pass(&mut self, out: &mut dyn Write, is_last: bool) -> io::Result<()> {
         let settled_before = Timestamp::now() - UNSETTLED;
         let mut writers = Writers::default();

@@ -1,4 +1,5 @@
-//! Tells a backup which files of a copy are the same as in an earlier copy. Their own inodes and change times are new each time.
+//! Tells a backup which files of a copy are the same as in an earlier copy. Their own inodes and change times are new
+//! each time.
 //!
 //! A copy for a repository need not have such a file at all. Nothing stands in its place, so nothing can be mistaken
 //! for its data. Should the repository lack that, [`Original`] reads the source, and fails if it has changed since.

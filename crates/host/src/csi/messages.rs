@@ -1,4 +1,5 @@
-//! The messages of CSI's node service (specification 1.x) and of the kubelet's plugin registration, as far as a node uses them.
+//! The messages of CSI's node service (specification 1.x) and of the kubelet's plugin registration, as far as a node
+//! uses them.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Registers the drivers whose sockets appear in `plugins_registry`, forgets those whose sockets go, and asks them for the health of volumes.
+//! Registers the drivers whose sockets appear in `plugins_registry`, forgets those whose sockets go, and asks them for
+//! the health of volumes.
 //!
 //! Upstream: pkg/kubelet/pluginmanager.
 

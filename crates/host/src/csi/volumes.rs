@@ -1,7 +1,8 @@
 //! Has drivers stage, publish, grow, unpublish and unstage volumes.
 //!
-//! Guarantees: a volume is recorded on disk before its driver is called, and until the driver has undone everything, so a crash leaves no
-//! mount that nobody knows of. It is unstaged when its last pod on the node is gone. Nothing here deletes a directory that is not empty.
+//! Guarantees: a volume is recorded on disk before its driver is called, and until the driver has undone everything, so
+//! a crash leaves no mount that nobody knows of. It is unstaged when its last pod on the node is gone. Nothing here
+//! deletes a directory that is not empty.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};

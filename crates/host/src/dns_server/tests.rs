@@ -61,7 +61,8 @@ impl Machine {
         self.netns.run(|| ask(transport, name)).unwrap()
     }
 
-    /// An upstream server at 127.0.0.53 that answers every query with 192.0.2.7. Over UDP it truncates answers for names with "long".
+    /// An upstream server at 127.0.0.53 that answers every query with 192.0.2.7. Over UDP it truncates answers for
+    /// names with "long".
     fn fake_upstream(&self) {
         let udp = self.netns.run(|| UdpSocket::bind("127.0.0.53:53")).unwrap().unwrap();
         let tcp = self.netns.run(|| TcpListener::bind("127.0.0.53:53")).unwrap().unwrap();

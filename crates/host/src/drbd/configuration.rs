@@ -1,5 +1,5 @@
-//! A replica's resource in `drbd.conf(5)`. The kernel calls `drbdadm` before each sync, so that has to find it through `/etc/drbd.d`.
-//! The file itself is in `/run`: after a boot its loop devices would be those of other files.
+//! A replica's resource in `drbd.conf(5)`. The kernel calls `drbdadm` before each sync, so that has to find it through
+//! `/etc/drbd.d`. The file itself is in `/run`: after a boot its loop devices would be those of other files.
 //! It names no host, because `drbdadm` would refuse the resource after a change of the host name.
 
 use std::fs;
@@ -43,7 +43,8 @@ impl Replica<'_> {
         record::remove_file(&self.file())
     }
 
-    /// Has the handler agree meanwhile. If a crash leaves the permission, `configure` removes it before the next connection.
+    /// Has the handler agree meanwhile. If a crash leaves the permission, `configure` removes it before the next
+    /// connection.
     pub(super) fn with_peer_outdated(&self, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let permission = self.file().with_extension("outdated");
         fs::write(&permission, "")?;

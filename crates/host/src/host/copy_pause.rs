@@ -1,7 +1,7 @@
 //! Pauses the pods of some volumes for the last pass of a copy.
 //!
-//! Guarantees (Isolated): the pods go on however the pause ends. If this process dies, a guard process thaws them at once. If both die, the
-//! next start finds them in a record.
+//! Guarantees (Isolated): the pods go on however the pause ends. If this process dies, a guard process thaws them at
+//! once. If both die, the next start finds them in a record.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,6 +1,7 @@
 //! Measures the disk usage of pods, and frees the disk space of evicted ones.
 //!
-//! Only what is deleted with the pod counts: writable layers, logs and emptyDir volumes on disk. What cannot be read counts as empty.
+//! Only what is deleted with the pod counts: writable layers, logs and emptyDir volumes on disk. What cannot be read
+//! counts as empty.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -68,7 +69,8 @@ impl Host {
         usage
     }
 
-    /// Deletes the writable layers and emptyDir volumes of a stopped pod, which has no running containers and no mounts.
+    /// Deletes the writable layers and emptyDir volumes of a stopped pod, which has no running containers and no
+    /// mounts.
     pub(crate) fn empty_pod(&self, uid: &str) -> Result<Observation, Fault> {
         let fault = |e: io::Error| Fault { reason: Reason::FailedCleanup, message: format!("empty pod {uid}: {e}") };
         check_name(uid).map_err(fault)?;
@@ -108,7 +110,8 @@ pub fn usage_of_directory(path: &Path) -> std::io::Result<DiskUsage> {
     Ok(usage_below(path, fs::metadata(path)?.dev()))
 }
 
-/// Measures a directory. Other file systems are skipped: logs may be on another disk, and mounts do not belong to the pod.
+/// Measures a directory. Other file systems are skipped: logs may be on another disk, and mounts do not belong to the
+/// pod.
 fn usage_below(path: &Path, device: u64) -> DiskUsage {
     let Some(top) = fs::symlink_metadata(path).ok().filter(|top| top.dev() == device) else {
         return DiskUsage::default();

@@ -31,7 +31,8 @@ impl Host {
     }
 }
 
-/// Unmounts the root file systems of a pod's containers wherever no shim uses them any more, so that their directories can be removed.
+/// Unmounts the root file systems of a pod's containers wherever no shim uses them any more, so that their directories
+/// can be removed.
 pub(super) fn unmount_roots(pod: &str) -> io::Result<()> {
     let containers = Path::new("sandboxes").join(pod).join("containers");
     let until = Instant::now() + SHIM_EXIT_WAIT;

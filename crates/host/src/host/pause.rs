@@ -11,7 +11,8 @@ use crate::Host;
 use crate::record::TrackedContainer;
 
 impl Host {
-    /// The running containers that are paused, or those that are not, and the namespaces of their pods, in these namespaces or in all.
+    /// The running containers that are paused, or those that are not, and the namespaces of their pods, in these
+    /// namespaces or in all.
     fn running(&self, is_paused: bool, namespaces: Option<&[String]>) -> io::Result<Vec<(ContainerRef, String)>> {
         let state = self.inner.state();
         let running: Vec<ContainerRef> =

@@ -2,8 +2,9 @@
 //!
 //! The data directory may have been moved, copied or restored in the meantime, even while containers were running, and
 //! a power failure may have damaged the most recent files.
-//! Guarantees: afterwards every record refers only to paths of this cluster and this directory, so a copy neither adopts nor ends
-//! the containers of its original. A damaged record costs its container a restart, but never prevents the node from starting.
+//! Guarantees: afterwards every record refers only to paths of this cluster and this directory, so a copy neither
+//! adopts nor ends the containers of its original. A damaged record costs its container a restart, but never prevents
+//! the node from starting.
 //!
 //! Volumes are found by name. A provisioned volume that is missing is an error, and never becomes a new directory.
 

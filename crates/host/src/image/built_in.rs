@@ -21,7 +21,8 @@ pub const PROGRAMS: [&str; 58] = [
 /// Fills the image's only layer.
 pub fn fill(layer: &Path) -> io::Result<()> {
     let target = layer.join("stead");
-    // A hard link takes no space. It is impossible across file systems or for a deleted binary, which is copied instead.
+    // A hard link takes no space. It is impossible across file systems or for a deleted binary, which is copied
+    // instead.
     let link = rustix::fs::linkat(
         rustix::fs::CWD,
         "/proc/self/exe",
@@ -47,8 +48,8 @@ pub fn fill(layer: &Path) -> io::Result<()> {
     fs::write(layer.join("etc/group"), "root:x:0:\n")
 }
 
-/// The libraries of this process, under the names that its binary asks for. The releases' binary is static and has none; `cargo install`
-/// links dynamically.
+/// The libraries of this process, under the names that its binary asks for. The releases' binary is static and has
+/// none; `cargo install` links dynamically.
 fn copy_libraries(layer: &Path) -> io::Result<()> {
     let libraries = crate::sys::loaded_libraries();
     let is_named =

@@ -145,7 +145,8 @@ impl Client {
         }
     }
 
-    /// Sends a request, repeating it if necessary, and returns the response whatever its status. Error messages are for users.
+    /// Sends a request, repeating it if necessary, and returns the response whatever its status. Error messages are for
+    /// users.
     pub fn send(
         &self,
         method: Method,
@@ -241,7 +242,8 @@ impl Client {
     }
 }
 
-/// Names below `localhost` are this machine (RFC 6761). The module of the C library that says so is not in a static binary.
+/// Names below `localhost` are this machine (RFC 6761). The module of the C library that says so is not in a static
+/// binary.
 #[derive(Debug)]
 struct NameResolver;
 
@@ -277,7 +279,8 @@ fn is_retryable(status: StatusCode) -> bool {
     matches!(status.as_u16(), 408 | 429 | 500 | 502 | 503 | 504)
 }
 
-/// Whether an established connection failed or timed out. If the server cannot be reached at all, the pod's own back-off applies.
+/// Whether an established connection failed or timed out. If the server cannot be reached at all, the pod's own
+/// back-off applies.
 fn is_transient(error: &ureq::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, TimedOut, UnexpectedEof};
     match error {

@@ -1,4 +1,5 @@
-//! `stead image load FILE`: loads images from docker-archives and OCI layouts, which may be directories or tar files, also compressed.
+//! `stead image load FILE`: loads images from docker-archives and OCI layouts, which may be directories or tar files,
+//! also compressed.
 //!
 //! Guarantees: digests are verified if the format contains them. If loading fails, nothing of the archive is left. An
 //! image found by its name afterwards is exactly the one in the file.

@@ -182,7 +182,8 @@ fn is_opaque(dir: &OwnedFd) -> bool {
     rustix::fs::fgetxattr(dir, "trusted.overlay.opaque", &mut value[..]).is_ok() && value == *b"y"
 }
 
-/// Moves the contents of a directory to another path of the layer, whose directories are created like those of the lower layers.
+/// Moves the contents of a directory to another path of the layer, whose directories are created like those of the
+/// lower layers.
 fn move_directory(layer: &OwnedFd, from: &Path, to: &Path, below: &[OwnedFd]) -> io::Result<()> {
     let mut done = PathBuf::new();
     for part in to.components() {

@@ -272,7 +272,8 @@ pub struct Blob<'a> {
 }
 
 impl Blob<'_> {
-    /// Requests the rest of the blob. If the registry ignores the range and sends all of it, skips what was read before.
+    /// Requests the rest of the blob. If the registry ignores the range and sends all of it, skips what was read
+    /// before.
     fn open(&self) -> Result<Box<dyn Read + Send>, ImageError> {
         let range = (self.at > 0).then(|| ("range", format!("bytes={}-", self.at)));
         let headers: Vec<_> = [("accept", "*/*".to_owned())].into_iter().chain(range).collect();

@@ -1,7 +1,9 @@
-//! Takes a loaded image to the store of another machine: its record as a line of JSON, a line back with the missing layers, and an archive of those.
+//! Takes a loaded image to the store of another machine: its record as a line of JSON, a line back with the missing
+//! layers, and an archive of those.
 //!
-//! Guarantees: a pulled image is never sent, so its registry decides who gets it. Unpacked layers cannot be checked against their digests,
-//! so what a machine without the cluster's keys sends gets ids of its own, and cannot become part of any other image.
+//! Guarantees: a pulled image is never sent, so its registry decides who gets it. Unpacked layers cannot be checked
+//! against their digests, so what a machine without the cluster's keys sends gets ids of its own, and cannot become
+//! part of any other image.
 
 use std::collections::BTreeSet;
 use std::fs;

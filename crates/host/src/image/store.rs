@@ -266,7 +266,8 @@ impl ImageStore {
         Ok(layer)
     }
 
-    /// Adds a layer to the store under its digest. `below` contains the lower layers of the image, lowest first, which must be present.
+    /// Adds a layer to the store under its digest. `below` contains the lower layers of the image, lowest first, which
+    /// must be present.
     pub fn add_layer(&self, mut layer: NewLayer, below: &[String]) -> Result<(), ImageError> {
         let what = format!("unpack layer {}", layer.diff_id);
         let below: Vec<PathBuf> = below.iter().map(|diff_id| self.layer_dir(diff_id)).collect();

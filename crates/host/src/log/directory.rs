@@ -1,7 +1,7 @@
 //! Where the logs of containers are stored, so that both `kubectl logs` and log collectors on the machine find them.
 //!
-//! A collector (Fluent Bit, Promtail) runs in a pod that sees only the node's /var/log. So the files are stored there, under
-//! the same names as with the kubelet, and the data directory contains a symlink to each pod's directory:
+//! A collector (Fluent Bit, Promtail) runs in a pod that sees only the node's /var/log. So the files are stored there,
+//! under the same names as with the kubelet, and the data directory contains a symlink to each pod's directory:
 //!
 //! ```text
 //! /var/log/pods/<ns>_<pod>_<uid>/<container>/<attempt>.log       the files
@@ -10,11 +10,11 @@
 //! <data>/pods/<ns>_<pod>_<uid>                                   link to the pod's directory
 //! ```
 //!
-//! If /var/log is missing, read-only or a small file system of its own, the files are in the data directory, and the links
-//! in /var/log point there.
+//! If /var/log is missing, read-only or a small file system of its own, the files are in the data directory, and the
+//! links in /var/log point there.
 //!
-//! Guarantees: only files that this cluster's links point to are ever deleted, so several clusters can share /var/log. Other
-//! users cannot read the logs.
+//! Guarantees: only files that this cluster's links point to are ever deleted, so several clusters can share /var/log.
+//! Other users cannot read the logs.
 //! Upstream: `legacyLogSymlink` and `setupDataDirs` of the kubelet.
 
 use std::fs::{self, DirBuilder};

@@ -210,7 +210,8 @@ impl Reader {
             if self.files.len() == 1 {
                 return Ok(false);
             }
-            // The file may have grown between reaching its end and its rotation. Read it once more, now that it no longer changes.
+            // The file may have grown between reaching its end and its rotation. Read it once more, now that it no
+            // longer changes.
             return Ok(true);
         }
         self.files.pop_front();

@@ -45,7 +45,8 @@ impl Walk {
         }
     }
 
-    /// Changes a directory after its contents, so that after an interruption the root still shows that the work is incomplete.
+    /// Changes a directory after its contents, so that after an interruption the root still shows that the work is
+    /// incomplete.
     fn change_tree(&mut self, path: &Path) -> io::Result<()> {
         let meta = fs::symlink_metadata(path)?;
         if meta.is_dir() {

@@ -1,4 +1,5 @@
-//! Idmapped mounts for pods with `hostUsers: false`: files that belong to root on disk belong to the pod's root in its containers.
+//! Idmapped mounts for pods with `hostUsers: false`: files that belong to root on disk belong to the pod's root in its
+//! containers.
 //!
 //! Guarantees: the owners on disk are the same with and without a user namespace.
 //! Upstream: idmapped mounts, see mount_setattr(2). Container runtimes also map layers and volumes, and give the

@@ -1,7 +1,7 @@
 //! Provisioned block volumes: a sparse file in the volume's directory, behind a loop device.
 //!
-//! Guarantees: a file has at most one device, so all pods share one cache. Only the kernel records which one. It stays attached until the
-//! volume is deleted or the cluster goes down. A file never shrinks.
+//! Guarantees: a file has at most one device, so all pods share one cache. Only the kernel records which one. It stays
+//! attached until the volume is deleted or the cluster goes down. A file never shrinks.
 
 use std::fs::{self, File};
 use std::io;
@@ -43,7 +43,8 @@ pub fn ensure(directory: &Path, bytes: u64) -> io::Result<()> {
     }
 }
 
-/// The device of a file with a file system in it. Where it can, it goes around the page cache, which would hold all data twice.
+/// The device of a file with a file system in it. Where it can, it goes around the page cache, which would hold all
+/// data twice.
 pub fn attach_direct(path: &Path) -> io::Result<PathBuf> {
     if attached(path)?.is_empty() {
         attach(&open(path)?)?;

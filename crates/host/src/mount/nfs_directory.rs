@@ -1,7 +1,8 @@
 //! Creates, archives and deletes the directories of provisioned NFS volumes.
 //!
-//! Guarantees: a separate process does the work in a mount namespace of its own, so a server that hangs blocks nobody and no mount is left
-//! behind. The share is that process's root, so no symlink in the share leads to files of the machine.
+//! Guarantees: a separate process does the work in a mount namespace of its own, so a server that hangs blocks nobody
+//! and no mount is left behind. The share is that process's root, so no symlink in the share leads to files of the
+//! machine.
 
 use std::fs;
 use std::io::{self, Write};

@@ -1,7 +1,8 @@
 //! Enforces the size of a provisioned volume: with a quota group on btrfs, and with a project quota on XFS and ext4.
 //!
-//! A limit applies to a subvolume or a project. A directory becomes one before its first mount, whether it is new, a copy or restored from
-//! a backup: its contents are copied into an empty one, because not every kind of file can be moved into a project.
+//! A limit applies to a subvolume or a project. A directory becomes one before its first mount, whether it is new, a
+//! copy or restored from a backup: its contents are copied into an empty one, because not every kind of file can be
+//! moved into a project.
 //! Guarantee: the two change places in one step, so a crash leaves one of them whole.
 
 use std::fs::{self, File};
@@ -97,7 +98,8 @@ fn own_project(directory: &Path) -> Option<u32> {
     of(directory).filter(|project| *project >= FIRST_PROJECT && Some(*project) != of(&directory.join("..")))
 }
 
-/// An id without files and limits. The search begins at a hash of the name, so that clusters on one file system do not race for an id.
+/// An id without files and limits. The search begins at a hash of the name, so that clusters on one file system do not
+/// race for an id.
 fn free_project(file_system: &File, directory: &Path) -> io::Result<u32> {
     let hash = stead_api::fnv1a(directory.as_os_str().as_bytes()) as u32;
     for project in FIRST_PROJECT + hash % FIRST_PROJECT..u32::MAX {

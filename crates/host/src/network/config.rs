@@ -37,13 +37,14 @@ impl NetworkConfig {
         self.ipv6.map(|ranges| PodRanges { four: self.pod_range, six: ranges.pods })
     }
 
-    /// The common prefix of the host's interfaces to this cluster's pods and its DNS server. No other interfaces have it.
+    /// The common prefix of the host's interfaces to this cluster's pods and its DNS server. No other interfaces have
+    /// it.
     pub fn link_prefix(&self) -> String {
         format!("s{}", &self.cluster_id[..ID_LEN])
     }
 
-    /// The address of the machine's own programs where they are clients of several nodes: the first of the first node's range, which no pod
-    /// has.
+    /// The address of the machine's own programs where they are clients of several nodes: the first of the first node's
+    /// range, which no pod has.
     pub fn clients_ip(&self) -> Ipv4Addr {
         self.nodes[0].range.first()
     }

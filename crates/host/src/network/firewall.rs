@@ -39,14 +39,16 @@ const RELOAD_TIME: Duration = Duration::from_millis(100);
 const RETRY: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(300);
 
-/// Keeps the cluster's rules in the firewall. Dropping it ends that, but the rules stay for the containers that keep running.
+/// Keeps the cluster's rules in the firewall. Dropping it ends that, but the rules stay for the containers that keep
+/// running.
 pub struct Firewall {
     /// Closed on drop, which wakes the thread.
     stop: Option<OwnedFd>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// The file that describes, one sentence a line, what the cluster changed in the firewall. It does not exist if that was nothing.
+/// The file that describes, one sentence a line, what the cluster changed in the firewall. It does not exist if that
+/// was nothing.
 pub fn notes(run_dir: &Path) -> PathBuf {
     run_dir.join("firewall")
 }
@@ -154,7 +156,8 @@ fn check(own: &ClusterRules, notes: &Path) -> bool {
     is_open
 }
 
-/// A hint for machines with rules in legacy iptables. nftables does not show these rules; only the existence of tables is visible.
+/// A hint for machines with rules in legacy iptables. nftables does not show these rules; only the existence of tables
+/// is visible.
 fn legacy(own: &ClusterRules) -> Option<String> {
     let tables = fs::read_to_string("/proc/thread-self/net/ip_tables_names").ok()?;
     let links = &own.link_prefix;

@@ -106,7 +106,8 @@ impl Addresses {
         claimed
     }
 
-    /// Drops the first packet of each connection to the held addresses for as long as the result lives. Clients send it again after a second.
+    /// Drops the first packet of each connection to the held addresses for as long as the result lives. Clients send it
+    /// again after a second.
     pub async fn delay_new_connections(&self, cluster: &str) -> nlink::Result<impl Send + use<>> {
         let (nft, table) = (Connection::<Nftables>::new()?, format!("stead-{cluster}-handover"));
         let chain = Chain::new(table.as_str(), "delay")?

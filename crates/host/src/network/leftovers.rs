@@ -1,4 +1,5 @@
-//! Removes what a cluster has left on the machine after its data directory was deleted while it was running, or after it was killed.
+//! Removes what a cluster has left on the machine after its data directory was deleted while it was running, or after
+//! it was killed.
 //!
 //! Contract: removes only what carries the cluster's id, and the catch-all route of its pod range, which is recognised
 //! by the nodes' addresses. Its containers are killed: their files are gone, and nobody else could stop them.
@@ -68,7 +69,8 @@ fn end_containers(cluster_id: &str, data_dir: &Path) -> io::Result<()> {
     let cgroups = Cgroups::detect()?;
     cgroups.kill_all(&group)?;
     cgroups.remove(&group)?;
-    // Mounts of the containers prevent the removal of their directories. A disk that a user has mounted for the data stays mounted.
+    // Mounts of the containers prevent the removal of their directories. A disk that a user has mounted for the data
+    // stays mounted.
     let mut mounts = mount::mounts_below(&data_dir.join("nodes"))?;
     mounts.retain(|place| place.components().any(|part| part.as_os_str() == "sandboxes"));
     mounts.extend(mount::mounts_below(&run)?);

@@ -1,7 +1,9 @@
-//! Manages interfaces, addresses, routes and network namespaces: the cluster's own interface, and one veth pair per pod.
+//! Manages interfaces, addresses, routes and network namespaces: the cluster's own interface, and one veth pair per
+//! pod.
 //!
-//! Contract: the alias of a pod's interface on the host contains the pod's uid and address, and is set last. An interface
-//! without an alias is incomplete and is created again. Interface names depend only on the cluster's id and the pod's uid.
+//! Contract: the alias of a pod's interface on the host contains the pod's uid and address, and is set last. An
+//! interface without an alias is incomplete and is created again. Interface names depend only on the cluster's id and
+//! the pod's uid.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -30,9 +32,11 @@ pub mod ipv6;
 pub mod peers;
 pub mod wireguard;
 
-/// The gateway of all pods. No interface has this address: both sides have static entries with each other's MAC address.
+/// The gateway of all pods. No interface has this address: both sides have static entries with each other's MAC
+/// address.
 const GATEWAY: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
-/// The MAC address of the host's end of every veth pair. Each pair is a separate segment, so it can be the same for all.
+/// The MAC address of the host's end of every veth pair. Each pair is a separate segment, so it can be the same for
+/// all.
 pub const HOST_MAC: [u8; 6] = [0x0a, 0x58, 0xa9, 0xfe, 0x01, 0x01];
 /// The name of the interface inside a pod.
 const POD_INTERFACE: &str = "eth0";
@@ -50,7 +54,8 @@ pub const UNREACHABLE_METRIC: u32 = 4_278_198_272;
 pub struct Links {
     route: Connection<Route>,
     netns_dir: PathBuf,
-    /// The interface with the nodes' addresses. A bridge without ports, because some kernels have no `dummy` interfaces.
+    /// The interface with the nodes' addresses. A bridge without ports, because some kernels have no `dummy`
+    /// interfaces.
     own: String,
     pod_prefix: String,
     dns: dns::DnsLink,
@@ -133,8 +138,8 @@ impl Links {
         routed.map_err(|e| fail("route", self.pod_range, e))
     }
 
-    /// Programs of a machine with several nodes are clients of all of them, and none of them alone. They get an address of their own when they
-    /// ask a node; otherwise each node would seem to ask itself.
+    /// Programs of a machine with several nodes are clients of all of them, and none of them alone. They get an address
+    /// of their own when they ask a node; otherwise each node would seem to ask itself.
     async fn tell_clients_from_nodes(&self, config: &NetworkConfig, index: u32) -> Result<(), NetworkError> {
         let clients = (config.nodes.len() > 1).then(|| config.clients_ip());
         if let Some(ip) = clients {
@@ -395,7 +400,8 @@ fn remove_pod(name: &str, netns: &Path) -> Result<(), NetworkError> {
     remove_netns(netns)
 }
 
-/// Configures a pod's network from the inside: loopback, its address, and the default route. Returns the index of its interface.
+/// Configures a pod's network from the inside: loopback, its address, and the default route. Returns the index of its
+/// interface.
 async fn connect_inside(inside: &Connection<Route>, ip: Ipv4Addr) -> nlink::Result<u32> {
     inside.set_link_up("lo").await?;
     let link = inside.get_link_by_name(POD_INTERFACE).await?;
@@ -423,7 +429,8 @@ async fn wait_carrying(inside: &Connection<Route>, index: u32) -> nlink::Result<
     Ok(())
 }
 
-/// The route that rejects packets to pod addresses that are not in use. Without it they would leave the machine by the default route.
+/// The route that rejects packets to pod addresses that are not in use. Without it they would leave the machine by the
+/// default route.
 pub fn catch_all(pods: Cidr) -> Ipv4Route {
     Ipv4Route::from_addr(pods.first(), pods.prefix_len()).route_type(RouteType::Unreachable).metric(UNREACHABLE_METRIC)
 }

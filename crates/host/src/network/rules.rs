@@ -1,11 +1,12 @@
-//! Programs Services and NetworkPolicies into the kernel: one nftables table per cluster and address family, and one transaction per [`Ruleset`].
+//! Programs Services and NetworkPolicies into the kernel: one nftables table per cluster and address family, and one
+//! transaction per [`Ruleset`].
 //!
 //! Contract: the table `stead-<cluster id>` forwards according to the last applied ruleset, and never to a part of one.
 //! Only Service ports that differ from the last ruleset are sent. Sets with clients (session affinity) are kept as long
 //! as their endpoint exists. After a restart the old table stays in force until the first ruleset replaces it.
-//! If the kernel rejects a transaction, nothing changes, and the next one replaces the whole table. The same happens after
-//! another program has removed the table or loaded an older version of it, as `nft flush ruleset` and a saved ruleset do.
-//! Source: behaviour rows N-01 to N-13, N-22.
+//! If the kernel rejects a transaction, nothing changes, and the next one replaces the whole table. The same happens
+//! after another program has removed the table or loaded an older version of it, as `nft flush ruleset` and a saved
+//! ruleset do. Source: behaviour rows N-01 to N-13, N-22.
 
 mod base;
 mod family;
@@ -150,7 +151,8 @@ impl Rules {
     }
 }
 
-/// Determines the steps from `known` to `wanted`. References to a chain or set are removed before it and added after it.
+/// Determines the steps from `known` to `wanted`. References to a chain or set are removed before it and added after
+/// it.
 fn change(base: &Base, known: Applied, wanted: Ruleset, steps: &mut Vec<Step>) -> Applied {
     let Applied { ruleset, mut claims, isolation } = known;
     let changed = |id: &PortId, port: &Arc<ServicePort>, other: &Ruleset| {

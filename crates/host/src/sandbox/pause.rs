@@ -1,6 +1,7 @@
 //! The first process of a pod's shared PID namespace: it reaps zombies and exits with the pod.
 //!
-//! Guarantees: it has access to no files at all, because containers can see it, and with CAP_SYS_PTRACE also look into it.
+//! Guarantees: it has access to no files at all, because containers can see it, and with CAP_SYS_PTRACE also look into
+//! it.
 //! Upstream: the pause container, whose image contains only its own program.
 
 use std::fs::File;

@@ -17,7 +17,8 @@ impl Host {
     pub fn dial(&self, pod: &str, port: u16) -> io::Result<TcpStream> {
         let sandbox = self.sandbox_record(pod)?.ok_or_else(|| io::Error::other("the pod has no sandbox"))?;
         let Some(netns) = sandbox.netns else { return connect(port) };
-        // A socket stays in the network namespace in which it was created, so only the thread that creates it has to enter.
+        // A socket stays in the network namespace in which it was created, so only the thread that creates it has to
+        // enter.
         let thread = std::thread::Builder::new().name("dial".into()).spawn(move || {
             sys::setns(File::open(netns)?.as_fd(), libc::CLONE_NEWNET)?;
             connect(port)

@@ -1,8 +1,9 @@
 //! User namespaces of pods with `hostUsers: false`: allocates their id ranges and creates their namespaces.
 //!
-//! Guarantees: the id ranges of pods on one machine do not overlap, not even across clusters. A pod keeps its range as long
-//! as its sandbox, including restarts of the server. The claim is stored on the pod's tmpfs and disappears with it, so none
-//! is left behind. Nothing on disk depends on the ids: volumes and images are mounted with mapped owners (`mount/idmap.rs`).
+//! Guarantees: the id ranges of pods on one machine do not overlap, not even across clusters. A pod keeps its range as
+//! long as its sandbox, including restarts of the server. The claim is stored on the pod's tmpfs and disappears with
+//! it, so none is left behind. Nothing on disk depends on the ids: volumes and images are mounted with mapped owners
+//! (`mount/idmap.rs`).
 //! Upstream: pkg/kubelet/userns (ranges of 65,536 ids, starting at 65,536).
 
 use std::collections::BTreeSet;
@@ -132,7 +133,8 @@ fn read_claim(pod_run: &Path) -> Option<u32> {
     fs::read_to_string(pod_run.join(CLAIM)).ok()?.parse().ok()
 }
 
-/// The first range that overlaps neither with another pod's nor with one in `/etc/subuid` or `/etc/subgid` (`name:first:count`).
+/// The first range that overlaps neither with another pod's nor with one in `/etc/subuid` or `/etc/subgid`
+/// (`name:first:count`).
 fn choose(taken: &BTreeSet<u32>, given: &str) -> Option<u32> {
     let others: Vec<(u64, u64)> = given
         .lines()

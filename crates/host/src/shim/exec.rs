@@ -1,7 +1,9 @@
 //! The parent process of an exec: joins the container, waits for the command and exits with its exit code.
 //!
-//! Assumes: its standard streams are those of the command. With a terminal, descriptor 0 is a socket over which it sends the terminal.
-//! Upstream: exit code 126 if the command cannot be executed and 127 if it does not exist, as with shells and container runtimes.
+//! Assumes: its standard streams are those of the command. With a terminal, descriptor 0 is a socket over which it
+//! sends the terminal.
+//! Upstream: exit code 126 if the command cannot be executed and 127 if it does not exist, as with shells and container
+//! runtimes.
 
 use std::fs;
 use std::io::{self, Write};
@@ -19,8 +21,8 @@ use crate::shim::protocol::{receive_terminal, send};
 use crate::shim::reaper::Reaper;
 use crate::sys;
 
-/// The variable with the [`ExecSpec`] as JSON. An argument would show in the reaper's command line, where a probe such as
-/// `pgrep -f postgres` could find the container's name.
+/// The variable with the [`ExecSpec`] as JSON. An argument would show in the reaper's command line, where a probe such
+/// as `pgrep -f postgres` could find the container's name.
 pub const SPEC_VARIABLE: &str = "STEAD_EXEC";
 /// The file in the scratch directory with the OCI process.
 pub const PROCESS_FILE: &str = "process.json";
@@ -113,7 +115,8 @@ fn start(spec: &ExecSpec, executor: JoinExecutor) -> io::Result<Pid> {
     Pid::from_raw(pid.as_raw()).ok_or_else(|| io::Error::other("no pid"))
 }
 
-/// Closes the command's streams in this process. Otherwise their readers would not see the end until this process exits.
+/// Closes the command's streams in this process. Otherwise their readers would not see the end until this process
+/// exits.
 fn release_streams() -> io::Result<()> {
     let null = std::fs::File::options().read(true).write(true).open(Path::new("/dev/null"))?;
     rustix::stdio::dup2_stdin(&null)?;

@@ -1,5 +1,5 @@
-//! Makes a command that joins a container like the container's first process: its user, user namespace, capabilities and
-//! seccomp filter. libcontainer applies only some of these to such commands.
+//! Makes a command that joins a container like the container's first process: its user, user namespace, capabilities
+//! and seccomp filter. libcontainer applies only some of these to such commands.
 //!
 //! Guarantees: no command runs without its container's seccomp filter, or with a user or capability that the container
 //! does not have.

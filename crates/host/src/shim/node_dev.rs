@@ -1,7 +1,8 @@
-//! Shows a container the node's `/dev`, which storage drivers ask for to see the disks that are attached while they run.
+//! Shows a container the node's `/dev`, which storage drivers ask for to see the disks that are attached while they
+//! run.
 //!
-//! libcontainer fills whatever is mounted at `/dev` with its own links and devices, and must not do that to the node's. So the node's
-//! directory waits at [`STAGED`], and an OCI hook moves it into place afterwards.
+//! libcontainer fills whatever is mounted at `/dev` with its own links and devices, and must not do that to the node's.
+//! So the node's directory waits at [`STAGED`], and an OCI hook moves it into place afterwards.
 
 use std::io;
 use std::path::Path;

@@ -1,7 +1,8 @@
 //! Finds and executes the program of a container or of an exec.
 //!
 //! Guarantees: a program is accepted if its user may execute it, be it as owner, through a group or as root.
-//! Upstream: Go's `exec.LookPath`, whose error messages are known from other runtimes; `exec NAME: …` in a container's own output.
+//! Upstream: Go's `exec.LookPath`, whose error messages are known from other runtimes; `exec NAME: …` in a container's
+//! own output.
 
 use std::io;
 use std::io::Write;

@@ -1,7 +1,8 @@
 //! The reaper: the parent of an exec, a probe or a hook inside the container, which adopts all that the command leaves.
 //!
-//! The kernel would otherwise hand them to the container's process 1. PostgreSQL takes any child that fails for a crashed
-//! backend, and ends all sessions. Only a subreaper in the same PID namespace can step in (`find_new_reaper` in the kernel).
+//! The kernel would otherwise hand them to the container's process 1. PostgreSQL takes any child that fails for a
+//! crashed backend, and ends all sessions. Only a subreaper in the same PID namespace can step in (`find_new_reaper` in
+//! the kernel).
 //!
 //! Guarantees: the reaper lives as long as any descendant of the command. The container can see it, so it has no
 //! capabilities, no descriptor but its pipe, and next to no system calls.
@@ -27,7 +28,8 @@ const KILL_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Turns this process into the reaper, and returns in a child that is to become the command.
 ///
-/// The reaper exits with the command's exit code. If it has to outlive the command, it first writes the code to the pipe.
+/// The reaper exits with the command's exit code. If it has to outlive the command, it first writes the code to the
+/// pipe.
 pub fn start(pipe: &PipeWriter) -> io::Result<()> {
     set_child_subreaper(Some(getpid()))?;
     // A hook may signal all processes of its container.

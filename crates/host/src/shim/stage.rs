@@ -1,10 +1,12 @@
 //! The stage: a mount namespace with only what one container needs, in which its shim runs libcontainer.
 //!
-//! libcontainer and libcgroups parse the mount table many times, and the machine's table grows with every pod. The stage
-//! also does what libcontainer leaves out: propagation for each mount, mapped owners, and read-only cgroups on v1.
+//! libcontainer and libcgroups parse the mount table many times, and the machine's table grows with every pod. The
+//! stage also does what libcontainer leaves out: propagation for each mount, mapped owners, and read-only cgroups on
+//! v1.
 //!
-//! Guarantees: nothing that is mounted or unmounted here reaches the machine, except below a `Bidirectional` volume. The
-//! root of a pod's user namespace can reach all staged paths, so no directory of the machine has to be open to others.
+//! Guarantees: nothing that is mounted or unmounted here reaches the machine, except below a `Bidirectional` volume.
+//! The root of a pod's user namespace can reach all staged paths, so no directory of the machine has to be open to
+//! others.
 
 use std::fs::{self, File};
 use std::io;
@@ -131,8 +133,8 @@ fn has_option(mount: &Value, option: &str) -> bool {
     mount["options"].as_array().is_some_and(|options| options.iter().any(|one| one == option))
 }
 
-/// libcontainer would mount the hierarchies of v1 writable, so that a container could raise its own limits. As with runc,
-/// the container gets a bind mount of its own cgroup in each.
+/// libcontainer would mount the hierarchies of v1 writable, so that a container could raise its own limits. As with
+/// runc, the container gets a bind mount of its own cgroup in each.
 fn replace_cgroup_mount(config: &mut Value, cgroups: &Cgroups, group: &str) -> io::Result<()> {
     let mut mounts = config["mounts"].as_array_mut().into_iter().flatten();
     let Some(wanted) = mounts.find(|mount| mount["type"] == "cgroup") else { return Ok(()) };

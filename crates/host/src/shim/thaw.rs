@@ -1,4 +1,5 @@
-//! The guard of a pause: a process that thaws some cgroups when its standard input ends, as it does when the server dies.
+//! The guard of a pause: a process that thaws some cgroups when its standard input ends, as it does when the server
+//! dies.
 
 use std::io::{self, Read, Write};
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! Tests loading images from archives, and pulling them from Debian's docker-registry on loopback, with and without authentication.
+//! Tests loading images from archives, and pulling them from Debian's docker-registry on loopback, with and without
+//! authentication.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -113,7 +114,8 @@ fn images_are_loaded_from_every_format_with_their_names() {
     let mut both = find(&world, IMAGE).unwrap().names;
     both.sort();
     assert_eq!(both, ["docker.io/k8spatterns/random-generator:1.0", IMAGE]);
-    // The same image as an OCI layout: a directory, a tar file and a compressed tar file, with and without compressed layers.
+    // The same image as an OCI layout: a directory, a tar file and a compressed tar file, with and without compressed
+    // layers.
     let layout = world.dir.join("layout");
     oci_layout(&layout, "registry.k8s.io/nginx-slim:0.7", true);
     load(&layout);

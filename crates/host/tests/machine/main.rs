@@ -1,6 +1,8 @@
-//! Tests the host with the kernel of this machine, as root. All tests run in parallel, each with its own data directory and cluster id.
+//! Tests the host with the kernel of this machine, as root. All tests run in parallel, each with its own data directory
+//! and cluster id.
 //!
-//! There is no test harness, because this program is also the shim that it starts, and the server that a test kills (`agent`).
+//! There is no test harness, because this program is also the shim that it starts, and the server that a test kills
+//! (`agent`).
 
 mod commands;
 mod fixture;
@@ -18,7 +20,8 @@ type Test = (&'static str, fn());
 /// Set in the process that was started with ignored signals.
 const IGNORING: &str = "STEAD_TESTS_IGNORE_SIGNALS";
 
-/// Executes this program again with ignored signals, like a background job of a script. Containers must not inherit that.
+/// Executes this program again with ignored signals, like a background job of a script. Containers must not inherit
+/// that.
 fn with_signals_ignored(args: &[String]) -> std::io::Error {
     let itself = match std::env::current_exe() {
         Ok(itself) => itself,

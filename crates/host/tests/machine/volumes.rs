@@ -62,7 +62,8 @@ fn ensure(world: &World, volumes: Vec<Volume>) {
     assert_eq!(answer, Observation::Volumes { pod: "uid-1".into() });
 }
 
-/// Databases close their directory to others. fsGroup is applied only for the first of the pods that use a volume at the same time.
+/// Databases close their directory to others. fsGroup is applied only for the first of the pods that use a volume at
+/// the same time.
 fn fs_group_is_applied_once_for_all_pods_that_use_a_volume() {
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
     let mut world = World::new("group");
@@ -342,8 +343,8 @@ fn provisioned_directories_are_deleted_only_where_they_belong() {
     }
 }
 
-/// Copies a volume while backups pause its container, too, and while that is killed and started again. It writes a number into one file
-/// after the other, so that no file may be ahead of the one before.
+/// Copies a volume while backups pause its container, too, and while that is killed and started again. It writes a
+/// number into one file after the other, so that no file may be ahead of the one before.
 fn copies_show_a_volume_at_one_moment() {
     const COPIES: usize = 20;
     let world = World::new("moment");
@@ -389,7 +390,8 @@ fn copies_show_a_volume_at_one_moment() {
     }
 }
 
-/// A second cluster that starts with a copy of the files of a running one: their records describe containers of the other cluster.
+/// A second cluster that starts with a copy of the files of a running one: their records describe containers of the
+/// other cluster.
 fn a_copied_cluster_does_not_affect_the_original() {
     let world = World::new("original");
     world.sandbox("uid-1");

@@ -1,7 +1,7 @@
 //! The part of CoreDNS's configuration that the cluster's DNS follows: hosts, rewrites of names, and forwarding.
 //!
-//! As on k3s and AKS, keys `*.server` of the ConfigMap `coredns-custom` have server blocks, and keys `*.override` directives for all other
-//! names. A key with anything else is left out as a whole.
+//! As on k3s and AKS, keys `*.server` of the ConfigMap `coredns-custom` have server blocks, and keys `*.override`
+//! directives for all other names. A key with anything else is left out as a whole.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

@@ -1,7 +1,7 @@
 //! `Options`: the options of the built-in ingress controller, decoded from the annotations of an Ingress.
 //!
-//! Contract: an unknown annotation or an invalid value causes a warning and has no effect. If it would restrict access, all requests are
-//! refused. The names and defaults are those of ingress-nginx.
+//! Contract: an unknown annotation or an invalid value causes a warning and has no effect. If it would restrict access,
+//! all requests are refused. The names and defaults are those of ingress-nginx.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -13,7 +13,8 @@ use super::upstream::{Balancing, Buffering, ErrorPages, Mirror, Replacement, Ret
 
 /// The prefix of the annotations.
 pub const PREFIX: &str = "nginx.ingress.kubernetes.io/";
-/// The annotation for the only pod of the backend that gets requests. `*` stands for the first label of the request's host.
+/// The annotation for the only pod of the backend that gets requests. `*` stands for the first label of the request's
+/// host.
 pub const POD: &str = "stead.local/ingress-pod";
 
 #[derive(Clone, Debug, PartialEq)]

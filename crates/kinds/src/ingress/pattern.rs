@@ -4,7 +4,8 @@ use regex::{Regex, RegexBuilder};
 
 /// The maximum size of a compiled expression.
 const COMPILED_BYTES_MAX: usize = 1 << 20;
-/// Together these bound the time of an expression with lookarounds or backreferences: its steps, its length and its input.
+/// Together these bound the time of an expression with lookarounds or backreferences: its steps, its length and its
+/// input.
 const BACKTRACKS_MAX: usize = 10_000;
 const BACKTRACKING_TEXT_MAX: usize = 512;
 const BACKTRACKING_INPUT_MAX: usize = 2048;

@@ -1,4 +1,5 @@
-//! The directives of nginx that snippets may use: headers, access, `return` and `rewrite`, with `set`, `if` and `location`.
+//! The directives of nginx that snippets may use: headers, access, `return` and `rewrite`, with `set`, `if` and
+//! `location`.
 
 mod syntax;
 

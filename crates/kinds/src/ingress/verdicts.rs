@@ -1,4 +1,5 @@
-//! The annotations and settings of ingress-nginx that set no option: those that Stead does not need, and those that it refuses.
+//! The annotations and settings of ingress-nginx that set no option: those that Stead does not need, and those that it
+//! refuses.
 
 use super::read::Problem;
 

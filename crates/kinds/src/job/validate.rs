@@ -342,7 +342,8 @@ fn validate_update(at: Path, old: &Job, new: &JobSpec, before: &JobSpec, errors:
         }
     };
     same("selector", json!(new.selector), json!(before.selector));
-    // While a Job is suspended, queueing controllers may change where its pods run, and once none is left, their resources.
+    // While a Job is suspended, queueing controllers may change where its pods run, and once none is left, their
+    // resources.
     let may_be_placed = before.suspend == Some(true)
         && (old.status.as_ref().is_none_or(|status| status.start_time.is_none()) || has_condition(old, "Suspended"));
     let (mut template, mut before_template) = (json!(new.template), json!(before.template));

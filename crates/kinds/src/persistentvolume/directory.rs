@@ -21,7 +21,8 @@ pub const FOUND_BY: &str = "stead.local/directory-found-by";
 pub const COPY_OF: &str = "stead.local/copy-of";
 /// On a claim, with the value `true`: backups do not copy its volume.
 pub const EXCLUDE_FROM_BACKUP: &str = "stead.local/exclude-from-backup";
-/// A label with the namespace that `stead restore` has made the object for. Binding removes it, so it marks what a failed restore has left.
+/// A label with the namespace that `stead restore` has made the object for. Binding removes it, so it marks what a
+/// failed restore has left.
 pub const RESTORED_FOR: &str = "stead.local/restored-for";
 
 /// `REPOSITORY/BACKUP`, if [`COPY_OF`] names a claim of that backup.

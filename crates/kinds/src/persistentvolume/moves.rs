@@ -16,9 +16,11 @@ pub const MOVE: &str = "stead.local/move";
 pub const SEALED: &str = "stead.local/sealed";
 /// On a pod whose eviction waits for a move: when it was last asked for.
 pub const EVICTING: &str = "stead.local/evicting";
-/// Keeps an evicted pod, and with it `kubectl drain`, until its volumes have left. Keeps a move until the needless copy is deleted.
+/// Keeps an evicted pod, and with it `kubectl drain`, until its volumes have left. Keeps a move until the needless copy
+/// is deleted.
 pub const FINALIZER: &str = "stead.local/volume-move";
-/// On a Node whose process can move volumes and send them to a repository. Simulated nodes and earlier releases do not have it.
+/// On a Node whose process can move volumes and send them to a repository. Simulated nodes and earlier releases do not
+/// have it.
 pub const TRANSFERS: &str = "stead.local/transfers-volumes";
 /// On a Node, with the value `true`: its volumes stay while it is cordoned, as for a reboot.
 pub const KEEP_VOLUMES: &str = "stead.local/keep-volumes";

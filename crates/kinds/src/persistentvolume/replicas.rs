@@ -1,7 +1,8 @@
 //! The record of a replicated volume: which machine may write, and whether the other has every acknowledged write.
 //!
-//! DRBD 8.4 has no quorum, so this record decides. It changes only on the condition that it is still what its writer has read: by a
-//! node's [`Report`], or by [`Replicas::steer`] in the controller. `stead_node::replica` has the node's decisions.
+//! DRBD 8.4 has no quorum, so this record decides. It changes only on the condition that it is still what its writer
+//! has read: by a node's [`Report`], or by [`Replicas::steer`] in the controller. `stead_node::replica` has the node's
+//! decisions.
 
 mod by_hand;
 
@@ -34,7 +35,8 @@ pub struct Replicas {
     pub number: u16,
     /// Grows with every report, so that one which changes nothing else still ends those that are under way.
     pub version: u64,
-    /// Grows when the primary or the peer changes. Machines of different terms have different secrets, and cannot connect.
+    /// Grows when the primary or the peer changes. Machines of different terms have different secrets, and cannot
+    /// connect.
     pub term: u64,
     pub primary: String,
     pub peer: Option<String>,

@@ -1,7 +1,8 @@
-//! How a controller has a command run in a pod: it sets an annotation, and the node answers with a condition of the same name.
+//! How a controller has a command run in a pod: it sets an annotation, and the node answers with a condition of the
+//! same name.
 //!
-//! Guarantees: the command runs at least once if its container runs; it may run again after a crash. Only controllers can
-//! set the annotation on a pod that exists.
+//! Guarantees: the command runs at least once if its container runs; it may run again after a crash. Only controllers
+//! can set the annotation on a pod that exists.
 //!
 //! Because request and answer are in the pod, switchovers and backups survive a restart, work on any machine and run in
 //! the simulator.

@@ -14,8 +14,8 @@ use crate::validation::{Path, list};
 
 const RESIZABLE: [&str; 2] = ["cpu", "memory"];
 
-/// Takes resources and resize policies from the body, and everything else from the old pod. Other containers than the pod's are
-/// kept for validation to refuse.
+/// Takes resources and resize policies from the body, and everything else from the old pod. Other containers than the
+/// pod's are kept for validation to refuse.
 pub fn merged(old: &Value, body: &Value) -> Value {
     let mut new = old.clone();
     let take = |into: &mut Value, from: &Value, part: &'static str| {

@@ -1,8 +1,8 @@
 //! The total resource requests and limits of a pod.
 //!
-//! Sidecars add to the sum. An ordinary init container counts together with the sidecars that started before it, and the
-//! largest such sum is the least that the pod gets. Pod-level resources take precedence, and overhead is added; to limits only where
-//! there is one.
+//! Sidecars add to the sum. An ordinary init container counts together with the sidecars that started before it, and
+//! the largest such sum is the least that the pod gets. Pod-level resources take precedence, and overhead is added; to
+//! limits only where there is one.
 //!
 //! Upstream: `PodRequests` and `PodLimits` of component-helpers/resource.
 
@@ -196,9 +196,9 @@ fn with_pod_level<S: ResourceSpec>(
     total
 }
 
-/// The resources that a pod occupies on its node. They differ from the requests in its spec while it is resized: each container
-/// occupies the most of what it requests, what the node has allocated and what is applied. A request that the node can never allocate
-/// occupies nothing.
+/// The resources that a pod occupies on its node. They differ from the requests in its spec while it is resized: each
+/// container occupies the most of what it requests, what the node has allocated and what is applied. A request that the
+/// node can never allocate occupies nothing.
 pub fn occupied_by(pod: &Pod) -> ResourceList {
     let Some(spec) = &pod.spec else { return ResourceList::new() };
     if !is_resizing(pod) {

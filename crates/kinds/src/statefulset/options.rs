@@ -17,7 +17,8 @@ const PREFIX: &str = "stead.local/";
 pub const PAUSED: &str = "stead.local/paused";
 pub const RESERVE_ORDINALS: &str = "stead.local/reserve-ordinals";
 const REMOVE_POD: &str = "stead.local/remove-pod";
-/// Set by the controller: `GENERATION/REVISION`, the generation that an automatic rollback made and the revision that it withdrew.
+/// Set by the controller: `GENERATION/REVISION`, the generation that an automatic rollback made and the revision that
+/// it withdrew.
 pub const ROLLED_BACK: &str = "stead.local/rolled-back";
 /// In the pod template: each ordinal keeps its address.
 pub const STABLE_ADDRESS: &str = "stead.local/stable-address";
@@ -200,7 +201,8 @@ pub fn replica_ranges(mut start: i64, mut replicas: i64, reserved: &[RangeInclus
     ranges
 }
 
-/// Turns the request to remove a pod into one replica less and a reserved ordinal, in the same write. Repeating it changes nothing.
+/// Turns the request to remove a pod into one replica less and a reserved ordinal, in the same write. Repeating it
+/// changes nothing.
 pub(super) fn remove_pod(set: &mut Value) -> Option<()> {
     let annotations = &set["metadata"]["annotations"];
     let ordinal: i64 = annotations[REMOVE_POD]

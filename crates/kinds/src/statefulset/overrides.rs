@@ -1,4 +1,5 @@
-//! What differs between the pods of a StatefulSet, by ordinal. It is an annotation of the pod template, and so part of each revision.
+//! What differs between the pods of a StatefulSet, by ordinal. It is an annotation of the pod template, and so
+//! part of each revision.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

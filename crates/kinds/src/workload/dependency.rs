@@ -1,4 +1,5 @@
-//! The annotation by which a workload waits for others of its namespace: `statefulset/db, job/migrate, deployment/api=Available`.
+//! The annotation by which a workload waits for others of its namespace:
+//! `statefulset/db, job/migrate, deployment/api=Available`.
 
 use std::fmt;
 

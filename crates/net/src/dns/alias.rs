@@ -1,7 +1,8 @@
 //! Answers for ExternalName Services: the CNAME and the records that the upstream server has for its target.
 //!
-//! Contract: [`Alias::question`] is the query for upstream. [`Alias::finish`] adds upstream's records to the CNAME, even if their names are
-//! compressed. If upstream does not answer, the answer is the CNAME alone, which clients may still be able to follow.
+//! Contract: [`Alias::question`] is the query for upstream. [`Alias::finish`] adds upstream's records to the CNAME,
+//! even if their names are compressed. If upstream does not answer, the answer is the CNAME alone, which clients may
+//! still be able to follow.
 //! Source: row D-15; RFC 1034 section 3.6.2.
 
 use super::name::{NAME_BYTES_MAX, Name};

@@ -1,7 +1,8 @@
-//! Names outside the cluster's domain that it answers itself: those of the ConfigMap `coredns-custom`, and the machine's.
+//! Names outside the cluster's domain that it answers itself: those of the ConfigMap `coredns-custom`, and the
+//! machine's.
 //!
-//! The server block with the longest matching zone counts. As in CoreDNS its rewrites come first, then its hosts, then its forwarding.
-//! No block makes a name of the cluster fail.
+//! The server block with the longest matching zone counts. As in CoreDNS its rewrites come first, then its hosts, then
+//! its forwarding. No block makes a name of the cluster fail.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

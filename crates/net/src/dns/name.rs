@@ -1,7 +1,7 @@
 //! Domain names in wire format and lower case.
 //!
-//! Contract: a [`Name`] is a sequence of labels (a length byte and 1 to 63 bytes) with a final zero byte, at most 255 bytes long. Letters
-//! are lower case, so equal names have equal bytes (D-02).
+//! Contract: a [`Name`] is a sequence of labels (a length byte and 1 to 63 bytes) with a final zero byte, at most 255
+//! bytes long. Letters are lower case, so equal names have equal bytes (D-02).
 
 use std::fmt;
 use std::net::IpAddr;

@@ -1,7 +1,7 @@
 //! The DNS names of one Service.
 //!
-//! Contract: a function of the Service and its EndpointSlices. Only endpoints that count as ready have names, for whatever reason they do
-//! (D-05, D-12, D-13).
+//! Contract: a function of the Service and its EndpointSlices. Only endpoints that count as ready have names, for
+//! whatever reason they do (D-05, D-12, D-13).
 //! Source: the Kubernetes DNS specification 1.1.0 and CoreDNS where that leaves it open; rows D-02 to D-11, D-15, D-18.
 
 use std::collections::{BTreeMap, BTreeSet};

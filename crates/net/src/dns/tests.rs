@@ -49,7 +49,8 @@ fn ask_by(zone: &Zone, text: &str, transport: Transport, udp_bytes: Option<u16>)
     (outcome, out)
 }
 
-/// The answer as text: the response code, then one record per line, with `?` for authority and `+` for additional records.
+/// The answer as text: the response code, then one record per line, with `?` for authority and `+` for additional
+/// records.
 fn print(bytes: &[u8]) -> String {
     let message = Message::from_vec(bytes).unwrap();
     assert_eq!(message.metadata.id, 4711);

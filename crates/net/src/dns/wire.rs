@@ -1,8 +1,9 @@
 //! DNS messages: parses queries, encodes records, and composes answers from encoded records.
 //!
-//! Contract: no input causes a panic. Messages other than a query with one question are refused with the proper response code. An answer
-//! repeats the question with its letter case and uses name compression that points to it. It never exceeds the size limit, and has TC set
-//! if answers were omitted. It has an OPT record if the query has one (EDNS).
+//! Contract: no input causes a panic. Messages other than a query with one question are refused with the proper
+//! response code. An answer repeats the question with its letter case and uses name compression that points to it. It
+//! never exceeds the size limit, and has TC set if answers were omitted. It has an OPT record if the query has one
+//! (EDNS).
 //! Source: RFC 1035, 2181, 6891; rows D-16, D-20.
 
 use super::name::NAME_BYTES_MAX;

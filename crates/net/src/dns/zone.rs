@@ -1,8 +1,9 @@
 //! The zone: every DNS name of the cluster with its encoded records.
 //!
-//! Contract: following heads one by one gives the same zone as reading the last one whole. A name exists if it has records or if a name
-//! below it exists; then it may have no records of its own (D-19). `<namespace>.svc` and `<namespace>.pod` exist, too. Unused addresses in
-//! the cluster's ranges do not exist; look-ups of other addresses are forwarded.
+//! Contract: following heads one by one gives the same zone as reading the last one whole. A name exists if it has
+//! records or if a name below it exists; then it may have no records of its own (D-19). `<namespace>.svc` and
+//! `<namespace>.pod` exist, too. Unused addresses in the cluster's ranges do not exist; look-ups of other addresses are
+//! forwarded.
 //! Source: rows D-01, D-04, D-09, D-17, D-19.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,7 @@
 //! Keeps the [`Table`] up to date with the heads that are published.
 //!
-//! Guarantee: a pod that comes or goes changes its backend alone. All else makes the table anew, from routes that are decoded once.
+//! Guarantee: a pod that comes or goes changes its backend alone. All else makes the table anew, from routes that are
+//! decoded once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

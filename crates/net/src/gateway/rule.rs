@@ -1,7 +1,7 @@
 //! The rules of a route in the form that requests are served by, and what is wrong with them.
 //!
-//! A rule with something that is not supported keeps its requests and answers them with status 500, so that they do not fall to a more open
-//! rule. The same goes for the share of a missing Service. The route's status says so.
+//! A rule with something that is not supported keeps its requests and answers them with status 500, so that they do not
+//! fall to a more open rule. The same goes for the share of a missing Service. The route's status says so.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

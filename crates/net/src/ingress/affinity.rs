@@ -1,11 +1,11 @@
 //! Cookie affinity: which pod a client comes back to.
 //!
-//! The cookie is a [`Ticket`]: a key, and the backend that it is for. It is only ever compared with the endpoints of that backend, so a made
-//! up one reaches nothing that a new client would not reach. In mode `persistent` the key is a pod's identity; in mode `balanced` it ranks the
-//! pods, so that some clients move when pods are added.
+//! The cookie is a [`Ticket`]: a key, and the backend that it is for. It is only ever compared with the endpoints of
+//! that backend, so a made up one reaches nothing that a new client would not reach. In mode `persistent` the key is a
+//! pod's identity; in mode `balanced` it ranks the pods, so that some clients move when pods are added.
 //!
-//! A StatefulSet's pod that is away comes back under its name, and so do its clients: meanwhile another pod serves them, and their cookie
-//! stays.
+//! A StatefulSet's pod that is away comes back under its name, and so do its clients: meanwhile another pod serves
+//! them, and their cookie stays.
 
 use std::fmt::{self, Write as _};
 
@@ -46,7 +46,8 @@ impl fmt::Display for Ticket {
 }
 
 impl Backend {
-    /// Where a client with this cookie goes, or a new one. `chance` is any number, `failed` has the identities that did not answer.
+    /// Where a client with this cookie goes, or a new one. `chance` is any number, `failed` has the identities that did
+    /// not answer.
     pub fn sticky(
         &self,
         affinity: &Affinity,
@@ -111,7 +112,8 @@ pub fn set_cookie(
     cookie
 }
 
-/// Whether a browser knows `SameSite=None`. Chrome 51 to 66, Safari of macOS 10.14 and all of iOS 12 take it for Strict or drop the cookie.
+/// Whether a browser knows `SameSite=None`. Chrome 51 to 66, Safari of macOS 10.14 and all of iOS 12 take it for Strict
+/// or drop the cookie.
 pub fn same_site_is_understood(user_agent: &str) -> bool {
     let version = |name: &str| {
         let rest = user_agent.split_once(name)?.1;

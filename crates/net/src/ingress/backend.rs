@@ -1,6 +1,7 @@
 //! The pods behind one port of a Service, and which of them a request without a cookie gets.
 //!
-//! A pod is known by its namespace and name. A StatefulSet's pod that is replaced is therefore the same as before, at whatever address.
+//! A pod is known by its namespace and name. A StatefulSet's pod that is replaced is therefore the same as before, at
+//! whatever address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

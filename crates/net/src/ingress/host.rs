@@ -15,7 +15,8 @@ pub(super) struct HostSettings<'a> {
     has_tls: bool,
     verified_by: Option<&'a Arc<Settings>>,
     closed_by: Option<&'a Settings>,
-    /// The host's Ingresses in the namespace of its oldest one. Only they may lead the requests of the others elsewhere.
+    /// The host's Ingresses in the namespace of its oldest one. Only they may lead the requests of the others
+    /// elsewhere.
     pub owners: Vec<&'a Arc<Settings>>,
 }
 

@@ -1,5 +1,6 @@
-//! The path of a request as rules see it: decoded, without `.`, `..` and double slashes, so that nobody gets past a rule by writing a path
-//! in another way. A path is passed on as it came only if that cannot lead elsewhere: applications need `%2F` and `//` in names.
+//! The path of a request as rules see it: decoded, without `.`, `..` and double slashes, so that nobody gets past a
+//! rule by writing a path in another way. A path is passed on as it came only if that cannot lead elsewhere:
+//! applications need `%2F` and `//` in names.
 
 use std::borrow::Cow;
 

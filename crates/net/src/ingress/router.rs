@@ -1,6 +1,7 @@
 //! Keeps the [`Table`] up to date with the heads that are published.
 //!
-//! Guarantee: the cost follows what changed. A changed pod makes its backend anew, a changed Ingress its rules and the list of hosts.
+//! Guarantee: the cost follows what changed. A changed pod makes its backend anew, a changed Ingress its rules and the
+//! list of hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -315,7 +316,8 @@ impl Builder<'_> {
         }
     }
 
-    /// For what no rule of any Ingress matches: of those with a default backend the oldest without rules, else the oldest.
+    /// For what no rule of any Ingress matches: of those with a default backend the oldest without rules, else the
+    /// oldest.
     fn default(&mut self, rules: &[&Rules]) -> Option<Arc<Route>> {
         let mut having = rules.iter().filter(|rules| rules.default.is_some());
         let alone = having.clone().find(|rules| !rules.has_rules);

@@ -30,8 +30,8 @@ pub struct Pod {
 pub type NamedPort = (String, Protocol, u16);
 
 impl Pod {
-    /// `None` for pods without an address, those that are over, and those in the node's network, which count as the node. `starting` is the
-    /// address of a pod whose status does not tell it yet.
+    /// `None` for pods without an address, those that are over, and those in the node's network, which count as the
+    /// node. `starting` is the address of a pod whose status does not tell it yet.
     pub fn read(family: IpFamily, object: &Object, starting: Option<IpAddr>) -> Option<Pod> {
         let pod = object.view::<core::Pod>();
         let (spec, status) = (pod.spec.as_ref()?, pod.status.as_ref());

@@ -1,7 +1,8 @@
 //! Keeps the [`PolicyRules`] up to date with the head.
 //!
-//! Guarantees: without policies a change costs nothing. Otherwise a changed pod costs one look at each policy of its namespace, and at each
-//! group that it can belong to; a changed policy or namespace, that for each pod of its namespace. Only a group that is new looks at all pods.
+//! Guarantees: without policies a change costs nothing. Otherwise a changed pod costs one look at each policy of its
+//! namespace, and at each group that it can belong to; a changed policy or namespace, that for each pod of its
+//! namespace. Only a group that is new looks at all pods.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -19,7 +20,8 @@ const POLICIES: KindName = "networkpolicies.networking.k8s.io";
 const NAMESPACES: KindName = "namespaces";
 const PODS: KindName = "pods";
 
-/// The DNS server is part of this machine. Policies name it as the pods that it stands for, as manifests for other clusters do.
+/// The DNS server is part of this machine. Policies name it as the pods that it stands for, as manifests for other
+/// clusters do.
 const DNS_NAMESPACE: &str = "kube-system";
 const DNS_LABEL: (&str, &str) = ("k8s-app", "kube-dns");
 const DNS_PORTS: [(&str, Protocol, u16); 2] = [("dns", Protocol::Udp, 53), ("dns-tcp", Protocol::Tcp, 53)];
@@ -86,7 +88,8 @@ impl Policies {
         }
     }
 
-    /// Makes the rules of a pod that is about to start: it must not run before they hold. Returns whether any has changed.
+    /// Makes the rules of a pod that is about to start: it must not run before they hold. Returns whether any has
+    /// changed.
     pub fn expect(&mut self, head: &Head, uid: &str, ip: IpAddr) -> bool {
         if self.policies.is_empty() {
             return false;

@@ -9,8 +9,8 @@ use imbl::{OrdMap, OrdSet};
 
 use crate::proxy::Protocol;
 
-/// The rules of all pods of this machine that a policy selects. A copy shares what it has with the original, and what differs between the two is
-/// found without a look at the rest.
+/// The rules of all pods of this machine that a policy selects. A copy shares what it has with the original, and what
+/// differs between the two is found without a look at the rest.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PolicyRules {
     /// The clients that may connect to each pod, by its address. Pods that are not here are open.

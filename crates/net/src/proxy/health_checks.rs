@@ -1,4 +1,5 @@
-//! What load balancers may ask of the nodes: how many endpoints of a Service with `externalTrafficPolicy: Local` each has (N-10).
+//! What load balancers may ask of the nodes: how many endpoints of a Service with `externalTrafficPolicy: Local` each
+//! has (N-10).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,8 +11,8 @@ use crate::catalog::{self, Entry};
 pub struct HealthCheck {
     /// `spec.healthCheckNodePort`
     pub port: u16,
-    /// The number of ready endpoints on each node of this machine that has any. Those that only serve while terminating do not count, so
-    /// that load balancers turn away before the node stops.
+    /// The number of ready endpoints on each node of this machine that has any. Those that only serve while terminating
+    /// do not count, so that load balancers turn away before the node stops.
     pub endpoints: BTreeMap<String, usize>,
 }
 

@@ -1,8 +1,9 @@
 //! Port mappings (`hostPort`): ports of the host that lead to a pod.
 //!
-//! Contract: after [`PortMappings::follow`] they match the head's pods on the nodes of this machine. The cost is proportional to the
-//! changes. A host port works like a node port whose only endpoint is the pod, with a Local policy so that the pod sees the client's
-//! address. It exists from the moment at which the pod has an IP until the pod ends, ready or not. Pods with `hostNetwork` need none.
+//! Contract: after [`PortMappings::follow`] they match the head's pods on the nodes of this machine. The cost is
+//! proportional to the changes. A host port works like a node port whose only endpoint is the pod, with a Local policy
+//! so that the pod sees the client's address. It exists from the moment at which the pod has an IP until the pod ends,
+//! ready or not. Pods with `hostNetwork` need none.
 //! Upstream: the kubelet's port mappings and the CNI plugin `portmap`, for main containers and sidecars only.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,7 +89,8 @@ impl PortMappings {
         ports
     }
 
-    /// The mappings as ports of a Service without a namespace. Pods on different nodes of this machine may share a port.
+    /// The mappings as ports of a Service without a namespace. Pods on different nodes of this machine may share a
+    /// port.
     pub fn ports(&self) -> BTreeMap<PortId, ServicePort> {
         let mut ports: BTreeMap<PortId, ServicePort> = BTreeMap::new();
         for mapping in self.pods.values().flatten() {

@@ -1,5 +1,5 @@
-//! The ports and addresses that the cluster and its administrators need. Forwarding rules come before a machine's own sockets, so a
-//! tenant's rule for one of them would lock everybody out.
+//! The ports and addresses that the cluster and its administrators need. Forwarding rules come before a machine's own
+//! sockets, so a tenant's rule for one of them would lock everybody out.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

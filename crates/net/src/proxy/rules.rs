@@ -1,9 +1,10 @@
 //! Computes the [`Ruleset`] from Services, EndpointSlices and host ports, and updates it with every head.
 //!
-//! Guarantees: the cost of an update is proportional to the changes. Services without a cluster IP of the family (headless, ExternalName) have no
-//! rules (N-02, N-07), nor has the DNS Service, whose address the machine itself serves. Endpoints are selected as upstream: the ready
-//! ones, or if there are none, those that still serve while terminating (N-13). This is decided separately for the cluster and for each
-//! node, as is which endpoints a node prefers by their topology hints (N-12).
+//! Guarantees: the cost of an update is proportional to the changes. Services without a cluster IP of the family
+//! (headless, ExternalName) have no rules (N-02, N-07), nor has the DNS Service, whose address the machine itself
+//! serves. Endpoints are selected as upstream: the ready ones, or if there are none, those that still serve while
+//! terminating (N-13). This is decided separately for the cluster and for each node, as is which endpoints a node
+//! prefers by their topology hints (N-12).
 //! Source: behaviour rows N-01 to N-13.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -238,7 +239,8 @@ fn candidates<'a>(
     found
 }
 
-/// The ready endpoints, or if there are none, those that still serve while terminating (N-13). Sorted, without duplicates.
+/// The ready endpoints, or if there are none, those that still serve while terminating (N-13). Sorted, without
+/// duplicates.
 fn usable<'a>(candidates: impl Iterator<Item = &'a Candidate<'a>> + Clone) -> Vec<Endpoint> {
     let ready: BTreeSet<Endpoint> = candidates.clone().filter(|c| c.ready).map(|c| c.endpoint).collect();
     if !ready.is_empty() {
@@ -248,8 +250,8 @@ fn usable<'a>(candidates: impl Iterator<Item = &'a Candidate<'a>> + Clone) -> Ve
     last.into_iter().collect()
 }
 
-/// The ready endpoints that hints give to this node, or else to its zone. `None` if there are none, or if any ready endpoint is without such a
-/// hint: then the node uses all (N-12).
+/// The ready endpoints that hints give to this node, or else to its zone. `None` if there are none, or if any ready
+/// endpoint is without such a hint: then the node uses all (N-12).
 fn preferred(candidates: &[Candidate], node: &str, zone: Option<&str>) -> Option<Vec<Endpoint>> {
     let choose = |names: &dyn Fn(&discovery::EndpointHints) -> Vec<String>, wanted: &str| {
         let mut chosen = BTreeSet::new();
@@ -268,7 +270,8 @@ fn preferred(candidates: &[Candidate], node: &str, zone: Option<&str>) -> Option
     choose(&nodes, node).or_else(|| choose(&zones, zone?))
 }
 
-/// `spec.externalIPs`, and the load balancer IPs with mode VIP, which packets still have as destination when they arrive (N-06).
+/// `spec.externalIPs`, and the load balancer IPs with mode VIP, which packets still have as destination when they
+/// arrive (N-06).
 fn external_ips(family: IpFamily, service: &core::Service, spec: &core::ServiceSpec, kind: &str) -> Vec<IpAddr> {
     let given = spec.external_ips.iter().flatten().filter_map(|ip| family.address(ip));
     let ips: BTreeSet<IpAddr> = given.chain(balancer_ips(family, service, kind)).collect();
@@ -286,7 +289,8 @@ fn balancer_ips<'a>(
     balanced.filter_map(move |i| family.address(i.ip.as_deref()?))
 }
 
-/// Who may use the load balancer IPs; `None` without `loadBalancerSourceRanges`. Ranges of the other family admit nobody here.
+/// Who may use the load balancer IPs; `None` without `loadBalancerSourceRanges`. Ranges of the other family admit
+/// nobody here.
 fn guard(family: IpFamily, service: &core::Service, spec: &core::ServiceSpec, kind: &str) -> Option<Guard> {
     let ranges = spec.load_balancer_source_ranges.as_ref().filter(|ranges| !ranges.is_empty())?;
     let ips: Vec<IpAddr> = balancer_ips(family, service, kind).collect();

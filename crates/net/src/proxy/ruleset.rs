@@ -53,7 +53,8 @@ pub struct ServicePort {
     pub endpoints: Vec<Endpoint>,
     /// The usable endpoints on each node of this machine, selected per node (N-13). Empty unless a policy is Local.
     pub local: BTreeMap<String, Vec<Endpoint>>,
-    /// The endpoints that nodes of this machine prefer to the others, by their topology hints (N-12). Nodes without a preference are not here.
+    /// The endpoints that nodes of this machine prefer to the others, by their topology hints (N-12). Nodes without a
+    /// preference are not here.
     pub near: BTreeMap<String, Vec<Endpoint>>,
 }
 

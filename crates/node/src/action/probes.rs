@@ -45,8 +45,8 @@ pub enum ProbeResult {
     Warning(String),
     /// Has the text that follows "Readiness probe failed: " in the `Unhealthy` Event.
     Failure(String),
-    /// The probe could not be run, which counts as no result. Has the text that follows "Readiness probe errored and resulted in " in the
-    /// Event.
+    /// The probe could not be run, which counts as no result. Has the text that follows "Readiness probe errored and
+    /// resulted in " in the Event.
     Errored(String),
     /// The container was gone, which counts as no result and causes no Event.
     Unknown(String),

@@ -25,7 +25,8 @@ pub enum VolumeSource {
     /// The directory of a provisioned volume. Created with mode 0777 if it is missing, and not removed with the pod.
     /// With a limit, the file system has to refuse more bytes.
     Directory { path: PathBuf, limit: Option<u64> },
-    /// A provisioned block volume: the same directory, with a file of at least this size that containers get as a device.
+    /// A provisioned block volume: the same directory, with a file of at least this size that containers get as a
+    /// device.
     Disk { path: PathBuf, bytes: u64 },
     /// A `local` volume with a file system.
     Local(LocalVolume),
@@ -35,8 +36,8 @@ pub enum VolumeSource {
     Csi(Box<super::CsiVolume>),
     /// A block device of the node, for `volumeDevices`.
     Block { device: PathBuf },
-    /// The files of a configMap, secret, downwardAPI or projected volume, on a tmpfs. They are replaced atomically through a `..data`
-    /// symlink.
+    /// The files of a configMap, secret, downwardAPI or projected volume, on a tmpfs. They are replaced atomically
+    /// through a `..data` symlink.
     Files { files: BTreeMap<String, FileContent> },
 }
 
@@ -96,7 +97,8 @@ pub struct FileContent {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct FsGroup {
     pub gid: u32,
-    /// `fsGroupChangePolicy: OnRootMismatch`: change nothing if the volume's root directory already has the right group and mode.
+    /// `fsGroupChangePolicy: OnRootMismatch`: change nothing if the volume's root directory already has the right group
+    /// and mode.
     pub only_on_root_mismatch: bool,
 }
 
@@ -105,8 +107,8 @@ pub struct Mount {
     /// A volume of the pod's last `EnsureVolumes`, or the id of an image that is on the machine.
     pub volume: String,
     pub container_path: PathBuf,
-    /// A path in the volume, with variables expanded. Created as a directory if it is missing. It cannot leave the volume, not even through
-    /// symlinks.
+    /// A path in the volume, with variables expanded. Created as a directory if it is missing. It cannot leave the
+    /// volume, not even through symlinks.
     pub sub_path: Option<String>,
     pub read_only: bool,
     /// `recursiveReadOnly`: submounts of the volume are read-only too.

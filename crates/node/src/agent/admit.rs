@@ -1,7 +1,8 @@
-//! Pod admission: whether the node takes a pod that is bound to it. The scheduler checks the same, but a pod may set `nodeName` itself.
+//! Pod admission: whether the node takes a pod that is bound to it. The scheduler checks the same, but a pod may set
+//! `nodeName` itself.
 //!
-//! A pod is checked once, before anything of it is created, so a pod that has started is never rejected. A rejected pod ends as Failed,
-//! and its controller may create another.
+//! A pod is checked once, before anything of it is created, so a pod that has started is never rejected. A rejected pod
+//! ends as Failed, and its controller may create another.
 //! Upstream: `canAdmitPod` of the kubelet, its predicates and its list of safe sysctls.
 
 use std::collections::BTreeMap;

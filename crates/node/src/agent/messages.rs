@@ -24,8 +24,8 @@ pub enum Input {
     Observed(Observation),
     /// The reply to a request: the body, or why it failed.
     Reply(RequestId, Result<Bytes, Status>),
-    /// Shuts the node down: terminates every pod in order and starts nothing any more. `within` is an upper bound for every pod's
-    /// grace period; `None` sets no bound.
+    /// Shuts the node down: terminates every pod in order and starts nothing any more. `within` is an upper bound for
+    /// every pod's grace period; `None` sets no bound.
     ShutDown {
         within: Option<SignedDuration>,
     },

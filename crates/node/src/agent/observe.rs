@@ -1,7 +1,7 @@
 //! Applies the machine's observations to the pods' states and records the Events that follow from them.
 //!
-//! Guarantees: an observation concerns one attempt of a container, so a late one about an earlier attempt does not touch the newest. A
-//! failed action is retried, never dropped, unless its pod or container is gone.
+//! Guarantees: an observation concerns one attempt of a container, so a late one about an earlier attempt does not
+//! touch the newest. A failed action is retried, never dropped, unless its pod or container is gone.
 
 use std::sync::Arc;
 

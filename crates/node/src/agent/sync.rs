@@ -1,7 +1,7 @@
 //! Syncs one pod: plans it, hands out the actions, patches its status and confirms its deletion.
 //!
-//! Guarantees: a pod has at most one status patch in flight, and only when its status changed. Its deletion is confirmed after the last
-//! status, with grace period 0 and the pod's uid as precondition.
+//! Guarantees: a pod has at most one status patch in flight, and only when its status changed. Its deletion is
+//! confirmed after the last status, with grace period 0 and the pod's uid as precondition.
 
 use std::collections::BTreeSet;
 
@@ -399,8 +399,9 @@ fn issued(state: &mut PodState, action: &Action, now: Timestamp) {
     }
 }
 
-/// Whether a status patch would be outdated at once: between sandbox and containers of a pod that is Pending already, between the last
-/// container and the sandbox of one that is being deleted, and between a container and its replacement (`pod/image_update.rs`).
+/// Whether a status patch would be outdated at once: between sandbox and containers of a pod that is Pending already,
+/// between the last container and the sandbox of one that is being deleted, and between a container and its replacement
+/// (`pod/image_update.rs`).
 fn is_transient(state: &PodState, typed: &Pod, now: Timestamp) -> bool {
     let status = typed.status.as_ref();
     let is_pending = status.is_some_and(|s| s.start_time.is_some() && s.phase.as_deref() == Some("Pending"));

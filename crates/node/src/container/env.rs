@@ -1,7 +1,8 @@
 //! The environment of a container, and `$(VAR)` in its values, command and arguments.
 //!
-//! Guarantees: `envFrom` comes before `env`, and a value may refer to variables before it. Both override the Service variables (N-17). A
-//! missing required reference prevents the start with the kubelet's message (CreateContainerConfigError).
+//! Guarantees: `envFrom` comes before `env`, and a value may refer to variables before it. Both override the Service
+//! variables (N-17). A missing required reference prevents the start with the kubelet's message
+//! (CreateContainerConfigError).
 //! Upstream: `makeEnvironmentVariables` of the kubelet, its envvars package, and third_party expansion.
 
 use std::collections::BTreeMap;
@@ -221,7 +222,8 @@ fn quoted(text: &str) -> String {
     out
 }
 
-/// The value of a `resourceFieldRef` such as `limits.cpu`, divided and rounded up. Without a limit it is the node's allocatable amount.
+/// The value of a `resourceFieldRef` such as `limits.cpu`, divided and rounded up. Without a limit it is the node's
+/// allocatable amount.
 ///
 /// # Errors
 /// When the container or the resource does not exist.

@@ -1,7 +1,8 @@
-//! Variables whose values are in a file of a volume (`fileKeyRef`). The machine reads them when it starts the container.
+//! Variables whose values are in a file of a volume (`fileKeyRef`). The machine reads them when it starts the
+//! container.
 //!
-//! Guarantees: until then the agent uses a placeholder that no string of a pod can contain, so that everything that refers to the variable
-//! contains the placeholder too.
+//! Guarantees: until then the agent uses a placeholder that no string of a pod can contain, so that everything that
+//! refers to the variable contains the placeholder too.
 //! Upstream: `makeEnvironmentVariables` of the kubelet.
 
 use std::borrow::Cow;

@@ -1,10 +1,12 @@
 //! Decides whether the node is under disk pressure, and which images to remove.
 //!
-//! Under disk pressure the node takes no new pods and removes what nobody uses. Only when the disk is nearly full is a pod evicted
-//! (`eviction/thresholds.rs`).
-//! Guarantees: pressure begins with the first measurement that shows it, and ends only after none did for a while, so that the condition
-//! does not flap. Only unused images of a minimum age are removed, least recently used first, and only if the disk is full enough.
-//! Upstream: pkg/kubelet/eviction (10 s, `evictionPressureTransitionPeriod`) and pkg/kubelet/images/image_gc_manager.go.
+//! Under disk pressure the node takes no new pods and removes what nobody uses. Only when the disk is nearly full is a
+//! pod evicted (`eviction/thresholds.rs`).
+//! Guarantees: pressure begins with the first measurement that shows it, and ends only after none did for a while, so
+//! that the condition does not flap. Only unused images of a minimum age are removed, least recently used first, and
+//! only if the disk is full enough.
+//! Upstream: pkg/kubelet/eviction (10 s, `evictionPressureTransitionPeriod`) and
+//! pkg/kubelet/images/image_gc_manager.go.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -22,8 +24,8 @@ const INTERVAL: SignedDuration = SignedDuration::from_secs(60);
 const INTERVAL_CLOSE: SignedDuration = SignedDuration::from_secs(10);
 /// There is plenty of space when this multiple of the pressure threshold is available.
 const PLENTY: u64 = 2;
-/// If less than the first is available, images are removed until the second is. Each is a percentage (`imageGCHighThresholdPercent`,
-/// `imageGCLowThresholdPercent`), but at most this many bytes of a large disk.
+/// If less than the first is available, images are removed until the second is. Each is a percentage
+/// (`imageGCHighThresholdPercent`, `imageGCLowThresholdPercent`), but at most this many bytes of a large disk.
 const GC_START: (u64, u64) = (15, 20 << 30);
 const GC_STOP: (u64, u64) = (20, 25 << 30);
 /// How often images are collected because of these thresholds.

@@ -1,6 +1,7 @@
 //! Finds pods that exceed their own storage limits: `emptyDir.sizeLimit` and limits on ephemeral-storage.
 //!
-//! They are evicted with or without disk pressure. The kernel enforces the limit of an emptyDir in memory, so it is not checked here.
+//! They are evicted with or without disk pressure. The kernel enforces the limit of an emptyDir in memory, so it is not
+//! checked here.
 //! Upstream: `localStorageEviction` of pkg/kubelet/eviction.
 
 use k8s_openapi::api::core::v1::PodSpec;

@@ -1,8 +1,8 @@
 //! Which pods may use an image that is already on the node.
 //!
-//! An image that was pulled with credentials must not become available to everybody on the node. Pods with the same pull secret or the same
-//! credentials may use it; other pods have to pull it themselves, so that the registry checks their access. Images that no pod has pulled
-//! (`stead image load`) are available to all.
+//! An image that was pulled with credentials must not become available to everybody on the node. Pods with the same
+//! pull secret or the same credentials may use it; other pods have to pull it themselves, so that the registry checks
+//! their access. Images that no pod has pulled (`stead image load`) are available to all.
 //! Upstream: pkg/kubelet/images/pullmanager with the policy NeverVerifyPreloadedImages.
 
 use std::collections::BTreeMap;
@@ -58,8 +58,8 @@ impl PullRecord {
         }
     }
 
-    /// Whether a pod with these credentials may use the image without asking the registry. `repository` is the one in the pod's image name,
-    /// `None` if the pod refers to the image by its id.
+    /// Whether a pod with these credentials may use the image without asking the registry. `repository` is the one in
+    /// the pod's image name, `None` if the pod refers to the image by its id.
     pub fn allows(&self, repository: Option<&str>, credentials: Option<&Credentials>) -> bool {
         let secrets = || credentials.into_iter().flat_map(|c| &c.logins).filter_map(|login| login.secret.as_ref());
         let is_open = |access: &Access| match access {

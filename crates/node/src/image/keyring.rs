@@ -1,6 +1,7 @@
 //! Finds the logins in a pod's pull secrets that match an image, the most specific first.
 //!
-//! The key of an entry is a host, optionally with `*`, a port and a path: `*.example.com`, `registry.example.com:5000/team`.
+//! The key of an entry is a host, optionally with `*`, a port and a path: `*.example.com`,
+//! `registry.example.com:5000/team`.
 //! Upstream: pkg/credentialprovider; `identitytoken` as the docker command writes it.
 
 use k8s_openapi::api::core::v1::Secret;
@@ -128,8 +129,8 @@ fn entries(secret: &Secret) -> Map {
     }
 }
 
-/// Normalises a key: `https://index.docker.io/v1/` becomes `docker.io`. The scheme and the API version do not matter, and Docker Hub has
-/// several names.
+/// Normalises a key: `https://index.docker.io/v1/` becomes `docker.io`. The scheme and the API version do not matter,
+/// and Docker Hub has several names.
 fn normalised(key: &str) -> String {
     let bare = key.trim_start_matches("https://").trim_start_matches("http://");
     let (host, path) = bare.split_once('/').unwrap_or((bare, ""));
@@ -142,7 +143,8 @@ fn normalised(key: &str) -> String {
     if path.is_empty() { host.to_owned() } else { format!("{host}/{path}") }
 }
 
-/// Whether a key such as `*.example.com:5000/team` matches `a.example.com:5000/team/app`. A `*` stands for any part of one label.
+/// Whether a key such as `*.example.com:5000/team` matches `a.example.com:5000/team/app`. A `*` stands for any part of
+/// one label.
 fn matches(key: &str, repository: &str) -> bool {
     let (key_host, key_path) = key.split_once('/').unwrap_or((key, ""));
     let (host, path) = repository.split_once('/').unwrap_or((repository, ""));

@@ -1,7 +1,7 @@
 //! Image volumes: the images that a container mounts have to be on the node before it starts.
 //!
-//! The pod's state tracks them like the images of containers, under names that no container can have. Once found, an image belongs to its
-//! volume for as long as the pod lives. Images that no container mounts are not pulled.
+//! The pod's state tracks them like the images of containers, under names that no container can have. Once found, an
+//! image belongs to its volume for as long as the pod lives. Images that no container mounts are not pulled.
 //! Upstream: `getImageVolumes` in pkg/kubelet/kuberuntime.
 
 use k8s_openapi::api::core::v1::{self as core, Pod};

@@ -1,8 +1,9 @@
 //! Updates of a running container's image.
 //!
-//! Guarantees: the new image is pulled while the old container still runs, which keeps the interruption short. If the pull fails, the old
-//! container is stopped all the same, and `state.waiting` has the reason. The interruption does not show in the status: a ready pod stays
-//! ready until the old container has ended and the new one has started or failed to. The back-off of the old image does not delay the new.
+//! Guarantees: the new image is pulled while the old container still runs, which keeps the interruption short. If the
+//! pull fails, the old container is stopped all the same, and `state.waiting` has the reason. The interruption does not
+//! show in the status: a ready pod stays ready until the old container has ended and the new one has started or failed
+//! to. The back-off of the old image does not delay the new.
 //! Upstream: `SyncPod` of the kubelet, which writes no status between the end of the one and the start of the other.
 
 use jiff::Timestamp;
@@ -35,7 +36,8 @@ pub fn is_between(pod: &PodState, typed: &Pod, now: Timestamp) -> bool {
 }
 
 impl PodState {
-    /// Compares the images of a new spec with the current ones, and forgets look-ups, failures and back-offs that concern an old image.
+    /// Compares the images of a new spec with the current ones, and forgets look-ups, failures and back-offs that
+    /// concern an old image.
     pub fn reset_changed_images(&mut self, typed: &Pod) {
         let spec = typed.spec.iter();
         let all = spec.flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));

@@ -1,7 +1,8 @@
 //! In-place pod resize: which resources are allocated to running containers, and which requests for others are pending.
 //!
-//! `PodState::spec` has the allocated resources. A resize that the node cannot allocate yet stays in `PodState::pending_resize`. Nothing
-//! of this needs to survive a restart of the agent: the allocated resources are in the pod's status, the desired ones in its spec.
+//! `PodState::spec` has the allocated resources. A resize that the node cannot allocate yet stays in
+//! `PodState::pending_resize`. Nothing of this needs to survive a restart of the agent: the allocated resources are in
+//! the pod's status, the desired ones in its spec.
 //! Upstream: `handlePodResourcesResize` and `doPodResizeAction` of the kubelet.
 
 use std::cmp::Reverse;
@@ -51,8 +52,8 @@ fn of(container: &Container) -> ResourceRequirements {
     container.resources.clone().unwrap_or_default()
 }
 
-/// The allocation of a pod that the agent sees for the first time: the resources in its status for containers that were started, those in
-/// its spec for the others.
+/// The allocation of a pod that the agent sees for the first time: the resources in its status for containers that were
+/// started, those in its spec for the others.
 pub fn initially_allocated(pod: &Pod) -> AllocatedResources {
     let status = pod.status.as_ref();
     let lists = status.map(|s| [&s.container_statuses, &s.init_container_statuses]);

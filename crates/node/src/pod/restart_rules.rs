@@ -1,8 +1,10 @@
 //! `restartPolicyRules`: which exit codes restart a container, and which restart all containers of the pod.
 //!
-//! Guarantees: RestartAllContainers first kills every running container, then starts the pod from the beginning, init containers
-//! included, with the same sandbox and volumes. Which attempts date from before that restart follows from their times alone.
-//! Upstream: `FindMatchingContainerRestartRule`, `ShouldAllContainersRestart` and `getContainersToReset` of the kubelet.
+//! Guarantees: RestartAllContainers first kills every running container, then starts the pod from the beginning, init
+//! containers included, with the same sandbox and volumes. Which attempts date from before that restart follows from
+//! their times alone.
+//! Upstream: `FindMatchingContainerRestartRule`, `ShouldAllContainersRestart` and `getContainersToReset` of the
+//! kubelet.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{self as core, ContainerRestartRule, PodSpec};

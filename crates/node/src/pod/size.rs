@@ -1,6 +1,7 @@
 //! The size of a pod's own cgroup during a resize.
 //!
-//! Guarantee: its limits rise before any container gets more, and fall after all containers have less. Cgroup v1 refuses any other order.
+//! Guarantee: its limits rise before any container gets more, and fall after all containers have less. Cgroup v1
+//! refuses any other order.
 
 use k8s_openapi::api::core::v1::{PodSpec, ResourceRequirements};
 use stead_kinds::pod::resource_list::{self, ResourceField, ResourceSpec};

@@ -1,8 +1,8 @@
 //! What the agent knows about one pod: its newest object, what the machine has of it, and which actions are in flight.
 //!
-//! Guarantees: only `agent/sync.rs` (actions handed out) and `agent/observe.rs` (observations) change it; planning never does. It need not
-//! survive a restart: [`PodState::adopt`] rebuilds it from the machine's [`World`](crate::action::World) and the pod's status, so there is
-//! no state file.
+//! Guarantees: only `agent/sync.rs` (actions handed out) and `agent/observe.rs` (observations) change it; planning
+//! never does. It need not survive a restart: [`PodState::adopt`] rebuilds it from the machine's
+//! [`World`](crate::action::World) and the pod's status, so there is no state file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -206,7 +206,8 @@ pub struct Needs {
     pub ports: BTreeSet<PodHostPort>,
 }
 
-/// What the agent remembers of the volumes that it has asked for. Their files would take more memory than the rest of the pod.
+/// What the agent remembers of the volumes that it has asked for. Their files would take more memory than the rest of
+/// the pod.
 #[derive(Clone, Debug, PartialEq)]
 pub struct VolumesDigest {
     hash: u64,
@@ -404,8 +405,8 @@ impl PodState {
         self.ending_since.get_or_insert(now);
     }
 
-    /// Adopts containers that an earlier run of the agent started. Their attempts are their restart counts, and the probe results in
-    /// the status of the same container hold until a probe says otherwise.
+    /// Adopts containers that an earlier run of the agent started. Their attempts are their restart counts, and the
+    /// probe results in the status of the same container hold until a probe says otherwise.
     pub fn adopt(&mut self) {
         let is_sandbox_ready = self.is_sandbox_ready();
         let names: Vec<String> = self.containers.keys().cloned().collect();
@@ -476,7 +477,8 @@ impl PodState {
         self.containers.get(name)?.values().next_back().map(Box::as_ref)
     }
 
-    /// The newest attempt, unless it ended before the current sandbox was created or dates from before a restart of all containers.
+    /// The newest attempt, unless it ended before the current sandbox was created or dates from before a restart of all
+    /// containers.
     pub fn current(&self, name: &str) -> Option<&Container> {
         let newest = self.newest(name).filter(|newest| !restart_rules::is_before_restart(self, newest))?;
         match (&newest.state, &self.sandbox) {

@@ -1,7 +1,8 @@
 //! Computes a pod's `status` from its spec and what is on the machine, as the kubelet writes it.
 //!
-//! Guarantees: a function of the pod's state and now. `lastTransitionTime` changes only with a condition's status, and conditions of other
-//! writers are kept. Without a readiness probe the pod becomes ready in the same step in which its containers start (SC-04).
+//! Guarantees: a function of the pod's state and now. `lastTransitionTime` changes only with a condition's status, and
+//! conditions of other writers are kept. Without a readiness probe the pod becomes ready in the same step in which its
+//! containers start (SC-04).
 //! Upstream: pkg/kubelet/status/generate.go, `generateAPIPodStatus`, `getPhase`, and the QoS rules.
 
 use std::collections::BTreeMap;
@@ -82,7 +83,8 @@ fn phase(pod: &PodState, typed: &Pod, main: &[ContainerStatus], outcome: Option<
     let is_deleting = typed.metadata.deletion_timestamp.is_some();
     let stored = typed.status.as_ref().and_then(|status| status.phase.as_deref());
     match outcome {
-        // A pod that the API server has as ended stays so while its containers are being stopped, whoever set the phase.
+        // A pod that the API server has as ended stays so while its containers are being stopped, whoever set the
+        // phase.
         Some(outcome) if stored == Some(outcome.phase) => outcome.phase,
         Some(outcome) if pod.is_at_rest() => outcome.phase,
         Some(_) => "Running",

@@ -1,8 +1,8 @@
 //! Termination of containers and pods.
 //!
-//! Guarantees: main containers stop first, then sidecars in reverse order (SC-03). Each gets its preStop hook, then the stop signal, then
-//! SIGKILL at the end of the grace period. The sandbox and the mounts are removed only when no container runs or is being started. A
-//! shorter grace period that is set later applies to a termination in progress.
+//! Guarantees: main containers stop first, then sidecars in reverse order (SC-03). Each gets its preStop hook, then the
+//! stop signal, then SIGKILL at the end of the grace period. The sandbox and the mounts are removed only when no
+//! container runs or is being started. A shorter grace period that is set later applies to a termination in progress.
 //! Upstream: `killPodWithSyncResult` and `killContainer` of the kubelet.
 
 use std::time::Duration;
@@ -67,7 +67,8 @@ pub fn must_free_storage(pod: &PodState) -> bool {
     (is_evicted || is_spare) && has_remains(pod) && !pod.is_emptied && !pod.in_flight.contains(&InFlight::EmptyPod)
 }
 
-/// Readiness probes go on during termination, so that a server can report that it drains connections. Startup and liveness probes stop.
+/// Readiness probes go on during termination, so that a server can report that it drains connections. Startup and
+/// liveness probes stop.
 fn probe_readiness(pod: &PodState, now: Timestamp, plan: &mut Plan) {
     let Some(spec) = pod.spec().and_then(|p| p.spec.as_ref()).filter(|_| pod.object.is_some()) else { return };
     for container in spec.containers.iter().chain(spec.init_containers.iter().flatten()) {
@@ -143,7 +144,8 @@ fn grace(pod: &PodState) -> SignedDuration {
     SignedDuration::from_secs(deletion.or_else(spec).unwrap_or(GRACE_DEFAULT_SECONDS).min(most).max(1))
 }
 
-/// When all containers of the pod are killed: the grace period after its termination began, but not later than `deletionTimestamp`.
+/// When all containers of the pod are killed: the grace period after its termination began, but not later than
+/// `deletionTimestamp`.
 fn kill_at(pod: &PodState, now: Timestamp) -> Timestamp {
     let counted = pod.ending_since.unwrap_or(now) + grace(pod);
     let counted = pod.shutdown_at.map_or(counted, |at| counted.min(at));

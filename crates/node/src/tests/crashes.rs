@@ -1,4 +1,5 @@
-//! Random runs with crashes of the agent at any moment. The invariants hold after each message, and the desired state is reached at the end.
+//! Random runs with crashes of the agent at any moment. The invariants hold after each message, and the desired state
+//! is reached at the end.
 
 use std::collections::BTreeMap;
 

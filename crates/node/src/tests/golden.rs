@@ -1,4 +1,5 @@
-//! Comparisons with the output of the kubelet: a complete status, a container with all settings, files and error messages.
+//! Comparisons with the output of the kubelet: a complete status, a container with all settings, files and error
+//! messages.
 
 use expect_test::{Expect, expect};
 use stead_json::{Value, json};

@@ -134,7 +134,8 @@ impl World {
         self.deliver_at(0)
     }
 
-    /// Delivers the message at an index of the queue. Actions may overtake each other, as on a real machine; inputs stay in order.
+    /// Delivers the message at an index of the queue. Actions may overtake each other, as on a real machine; inputs
+    /// stay in order.
     pub fn deliver_at(&mut self, index: usize) -> bool {
         let index = match self.queue.get(index) {
             Some(Message::Input(_)) => self.queue.iter().position(|m| matches!(m, Message::Input(_))).unwrap_or(index),

@@ -1,8 +1,9 @@
 //! Copies the directory of a provisioned volume, for claims with a data source and for snapshots.
 //!
-//! Guarantees: the annotation [`DIRECTORY_MADE`] of the new volume becomes `true` only when its directory is complete, and no pod gets the
-//! volume before. The source is not deleted while it is copied. A failure is reported in [`DIRECTORY_ERROR`]. A volume is then tried again,
-//! but not a snapshot: it would show a later moment than the one that was asked for.
+//! Guarantees: the annotation [`DIRECTORY_MADE`] of the new volume becomes `true` only when its directory is complete,
+//! and no pod gets the volume before. The source is not deleted while it is copied. A failure is reported in
+//! [`DIRECTORY_ERROR`]. A volume is then tried again, but not a snapshot: it would show a later moment than the one
+//! that was asked for.
 
 use std::path::Path;
 

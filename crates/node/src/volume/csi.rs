@@ -1,4 +1,5 @@
-//! Resolves CSI volumes: collects what the driver has to be told from the PersistentVolume, the CSIDriver, the VolumeAttachment and Secrets.
+//! Resolves CSI volumes: collects what the driver has to be told from the PersistentVolume, the CSIDriver, the
+//! VolumeAttachment and Secrets.
 //!
 //! Guarantee: a volume that needs an attachment is not mounted before it has one.
 //! Upstream: pkg/volume/csi.

@@ -1,8 +1,9 @@
-//! The first mount of a provisioned volume, which creates its directory. Later mounts require that the directory exists.
+//! The first mount of a provisioned volume, which creates its directory. Later mounts require that the directory
+//! exists.
 //!
-//! Guarantees: once the directory was created, an annotation of the volume's object says so ([`DIRECTORY_MADE`]). From then on a missing
-//! directory is an error and the pod waits. With a new, empty directory a database would start from scratch while its data is on a disk
-//! that is not mounted, or was left out of a copy.
+//! Guarantees: once the directory was created, an annotation of the volume's object says so ([`DIRECTORY_MADE`]). From
+//! then on a missing directory is an error and the pod waits. With a new, empty directory a database would start from
+//! scratch while its data is on a disk that is not mounted, or was left out of a copy.
 
 use std::path::Path;
 
@@ -93,8 +94,8 @@ fn key_of(path: &Path) -> Key {
     Key::new("persistentvolumes", "", &name)
 }
 
-/// Whether a pod has used a volume without the annotation: a container of such a pod has run, or the claim was scheduled for a pod that is
-/// gone. A pod that is not younger than the volume is the one that it was provisioned for.
+/// Whether a pod has used a volume without the annotation: a container of such a pod has run, or the claim was
+/// scheduled for a pod that is gone. A pod that is not younger than the volume is the one that it was provisioned for.
 fn was_used(volume: &PersistentVolume, snapshot: &Snapshot) -> bool {
     let Some(holder) = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()) else { return false };
     let (namespace, name) =

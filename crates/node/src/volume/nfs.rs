@@ -1,6 +1,7 @@
 //! NFS volumes: where their server is, and the directories of provisioned ones, which one node creates and deletes.
 //!
-//! Guarantee: the annotation [`DIRECTORY_MADE`] becomes `true` only when the directory exists, and no claim is bound before.
+//! Guarantee: the annotation [`DIRECTORY_MADE`] becomes `true` only when the directory exists, and no claim is bound
+//! before.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
@@ -14,8 +15,8 @@ use crate::agent::NodeAgent;
 use crate::agent::messages::Output;
 use crate::volume::{directory, mount_options};
 
-/// The cluster IP of a server that is named as a Service, `NAME.NAMESPACE.svc[.DOMAIN]`: the machine does not ask the cluster's DNS.
-/// Other names are returned as they are.
+/// The cluster IP of a server that is named as a Service, `NAME.NAMESPACE.svc[.DOMAIN]`: the machine does not ask the
+/// cluster's DNS. Other names are returned as they are.
 pub(super) fn address_of(snapshot: &Snapshot, domain: &str, server: &str) -> String {
     let of_service = || {
         let name = server.trim_end_matches('.');

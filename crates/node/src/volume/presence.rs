@@ -1,6 +1,8 @@
-//! Reports the directories of volumes and snapshots that are missing, as when their disk is not mounted, and those that are back.
+//! Reports the directories of volumes and snapshots that are missing, as when their disk is not mounted, and those that
+//! are back.
 //!
-//! Each look at the disk lists the directories. A list may be older than an object, so the machine is asked again before anything is reported.
+//! Each look at the disk lists the directories. A list may be older than an object, so the machine is asked again
+//! before anything is reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -25,7 +27,8 @@ pub(crate) struct Presence {
     node: Option<String>,
     /// The objects that wait for the machine's answer, by their directory.
     sought: BTreeMap<String, BTreeSet<Key>>,
-    /// The objects that are compared with the next list even if it is the same: a report may have been lost, or a disk may come back.
+    /// The objects that are compared with the next list even if it is the same: a report may have been lost, or a disk
+    /// may come back.
     doubtful: BTreeSet<Key>,
 }
 

@@ -1,8 +1,8 @@
 //! Reclaims provisioned volumes: deletes their directories and then removes the finalizer from their objects.
 //!
-//! Guarantees: a directory is deleted only if the volume's object is being deleted, has no other protection and reclaim policy Delete, and
-//! the directory is on this node (Kept). The finalizer is removed only after the machine has confirmed the deletion. With policy Retain
-//! the finalizer is removed and the directory stays.
+//! Guarantees: a directory is deleted only if the volume's object is being deleted, has no other protection and reclaim
+//! policy Delete, and the directory is on this node (Kept). The finalizer is removed only after the machine has
+//! confirmed the deletion. With policy Retain the finalizer is removed and the directory stays.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -24,7 +24,8 @@ use crate::volume::directory_owner::{DirectoryOwner, SNAPSHOTS, VOLUMES, resourc
 use crate::volume::presence::Presence;
 use crate::volume::{DIRECTORY_FINALIZER, directory};
 
-/// The finalizers of volumes in use, and of contents whose snapshot exists. The directory is kept until they are removed.
+/// The finalizers of volumes in use, and of contents whose snapshot exists. The directory is kept until they are
+/// removed.
 const PROTECTIONS: [&str; 2] =
     ["kubernetes.io/pv-protection", "snapshot.storage.kubernetes.io/volumesnapshotcontent-bound-protection"];
 

@@ -45,7 +45,8 @@ impl Batch {
         !self.writes.is_empty()
     }
 
-    /// Every write in order, also those that a later one has replaced. Empty unless the plane was made by `Plane::taking_over`.
+    /// Every write in order, also those that a later one has replaced. Empty unless the plane was made by
+    /// `Plane::taking_over`.
     pub fn events(&self) -> &[Arc<Event>] {
         &self.events
     }
@@ -69,7 +70,8 @@ impl Batch {
 /// The outputs of a step after its commit.
 pub struct Released {
     pub replies: Vec<(RequestId, Reply)>,
-    /// Effects to perform in any order. If one is lost in a crash, its controller requests it again after the restart (Level).
+    /// Effects to perform in any order. If one is lost in a crash, its controller requests it again after the restart
+    /// (Level).
     pub effects: Vec<Effect>,
     /// Webhook calls for writes of controllers, to be answered with `Plane::answer`.
     pub calls: Vec<(CallId, ReviewRequest)>,

@@ -1,7 +1,7 @@
 //! Wakes the keys of groups: the first part at once, and then one part of one group in each slice.
 //!
-//! Guarantees: a key that stays in a group wakes after each change that concerns the group. Any number of changes during a pass over a
-//! group cause one more pass (Bounded).
+//! Guarantees: a key that stays in a group wakes after each change that concerns the group. Any number of changes
+//! during a pass over a group cause one more pass (Bounded).
 
 use std::collections::{BTreeMap, VecDeque};
 

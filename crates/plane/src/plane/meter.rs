@@ -19,7 +19,8 @@ impl Meter {
         self.last.as_ref()
     }
 
-    /// Requests a measurement for a key. Keys that wait at the same time share it. A key that asks again causes a new one.
+    /// Requests a measurement for a key. Keys that wait at the same time share it. A key that asks again causes a new
+    /// one.
     pub fn ask(&mut self, item: &Item) {
         self.asks |= self.waiting.is_empty() || self.waiting.contains(item);
         self.waiting.insert(item.clone());

@@ -15,7 +15,8 @@ impl Plane {
         self.store.keep_history_bytes(bytes);
     }
 
-    /// See [`stead_store::Store::shrink`]. The memory is free once the head of the next batch has replaced the published one.
+    /// See [`stead_store::Store::shrink`]. The memory is free once the head of the next batch has replaced the
+    /// published one.
     pub fn shrink(&mut self) -> bool {
         self.store.shrink()
     }

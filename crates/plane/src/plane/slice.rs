@@ -1,11 +1,12 @@
 //! A slice: the amount of work that controllers do before the next requests have their turn.
 //!
-//! Guarantees (Bounded): a slice ends when its budget is used up. Costs are counted in objects read and written and never in time, so the
-//! same requests always have the same result. A plan gets a limit on its actions, and is then applied whole. A plan that
-//! has to read more than fits into the slice stops without actions, and continues in the next one from its memory.
+//! Guarantees (Bounded): a slice ends when its budget is used up. Costs are counted in objects read and written and
+//! never in time, so the same requests always have the same result. A plan gets a limit on its actions, and is then
+//! applied whole. A plan that has to read more than fits into the slice stops without actions, and continues in the
+//! next one from its memory.
 //!
-//! A slice overruns by its last plan. The longest are those that concern all pods of one node or all volumes of one group snapshot, and
-//! the write of an Endpoints object with 1,000 addresses.
+//! A slice overruns by its last plan. The longest are those that concern all pods of one node or all volumes of one
+//! group snapshot, and the write of an Endpoints object with 1,000 addresses.
 //!
 //! One write is never divided. The status of a CronJob lists all its active Jobs, and that of an Indexed Job each gap
 //! in its completed indexes. Admission compares a write with every webhook and policy, and with every quota and
@@ -27,8 +28,8 @@ use crate::queue::Item;
 const KEY_COST: u64 = 25;
 /// The default budget of a slice.
 pub const SLICE_COST: u64 = 512 * WRITE_COST;
-/// The share of the controllers that a new pod waits for, compared to others. So pods get their volumes and nodes before more are created.
-/// Old Events are deleted with the same share, or that could not keep up with new pods.
+/// The share of the controllers that a new pod waits for, compared to others. So pods get their volumes and nodes
+/// before more are created. Old Events are deleted with the same share, or that could not keep up with new pods.
 const POD_START_SHARE: u64 = 6;
 /// The most reconciliations of one key in a slice.
 pub const RECONCILES_PER_KEY_MAX: u32 = 256;

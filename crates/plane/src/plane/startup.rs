@@ -1,7 +1,8 @@
-//! The start of the controllers after a restore: two passes over all objects, in slices, so that requests are served meanwhile.
+//! The start of the controllers after a restore: two passes over all objects, in slices, so that requests are served
+//! meanwhile.
 //!
-//! The first pass builds the sums that plans read, and no controller runs before it ends. The second one wakes every key. A small cluster
-//! finishes both in its first slice.
+//! The first pass builds the sums that plans read, and no controller runs before it ends. The second one wakes every
+//! key. A small cluster finishes both in its first slice.
 
 use std::sync::Arc;
 

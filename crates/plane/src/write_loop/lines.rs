@@ -1,8 +1,8 @@
 //! The order in which waiting requests are applied.
 //!
-//! Guarantees: Leases come first, so that no node seems dead because of a high load. Users come before nodes, whose requests mostly report
-//! the past. Users take turns, and so do nodes, so that thousands of requests of one do not delay the single request of another. Within a
-//! line, the requests of one user keep their order.
+//! Guarantees: Leases come first, so that no node seems dead because of a high load. Users come before nodes, whose
+//! requests mostly report the past. Users take turns, and so do nodes, so that thousands of requests of one do not
+//! delay the single request of another. Within a line, the requests of one user keep their order.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};

@@ -1,4 +1,5 @@
-//! The inputs and outputs of the write loop. Large parts are boxed, because the server's channel allocates all its slots at the start.
+//! The inputs and outputs of the write loop. Large parts are boxed, because the server's channel allocates all its
+//! slots at the start.
 
 use stead_api::webhook::{ReviewRequest, ReviewResponse};
 use stead_api::{Key, Request};

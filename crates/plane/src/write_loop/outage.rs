@@ -1,8 +1,9 @@
 //! Retries a batch for as long as the disk or etcd refuses it.
 //!
-//! Guarantees (Durable): nothing of the batch is visible meanwhile. Its clients get a timeout after a few seconds, later writes are refused
-//! with advice, and reads go on. Only a stop and the end of a leader's term give the batch up, and then it was never acknowledged. On a full
-//! disk, a deletion gets reserved space for itself and for the batches before it.
+//! Guarantees (Durable): nothing of the batch is visible meanwhile. Its clients get a timeout after a few seconds,
+//! later writes are refused with advice, and reads go on. Only a stop and the end of a leader's term give the batch up,
+//! and then it was never acknowledged. On a full disk, a deletion gets reserved space for itself and for the batches
+//! before it.
 
 use jiff::Timestamp;
 use stead_api::{Request, Status, StoredJson, Verb};

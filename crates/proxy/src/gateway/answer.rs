@@ -132,7 +132,8 @@ fn find<'a>(listener: &'a Served, host: &str, asked: &ClientRequest) -> Option<F
     listener.hosts.find(host, &MatchedRequest { method, path: asked.path(), query, header: &header })
 }
 
-/// The target of a request: that of the client's cookie, else one at random, each as often as its weight says. None: nowhere.
+/// The target of a request: that of the client's cookie, else one at random, each as often as its weight says. None:
+/// nowhere.
 fn choose(worker: &Worker, table: &Table, goal: &Goal, asked: &ClientRequest) -> Option<usize> {
     let targets = &goal.rule.targets;
     let known = targets.first().map(|target| &target.options.affinity).filter(|affinity| affinity.is_on);

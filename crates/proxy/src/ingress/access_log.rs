@@ -1,4 +1,5 @@
-//! The access log. Workers collect lines and one thread writes them, so that a slow or full disk loses lines and holds up no request.
+//! The access log. Workers collect lines and one thread writes them, so that a slow or full disk loses lines and holds
+//! up no request.
 
 use std::cell::RefCell;
 use std::fs::File;

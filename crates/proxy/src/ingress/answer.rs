@@ -1,4 +1,5 @@
-//! Answers a request to the Ingress proxy, in the order of nginx's phases: routing, access, the pod, error pages, the response's filters.
+//! Answers a request to the Ingress proxy, in the order of nginx's phases: routing, access, the pod, error pages, the
+//! response's filters.
 
 use std::rc::Rc;
 

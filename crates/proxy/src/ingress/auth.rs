@@ -36,7 +36,8 @@ const ANSWER: Duration = Duration::from_secs(60);
 
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
-/// Removes what only the authentication server may tell the pod, and what makes frameworks serve another path than that server has seen.
+/// Removes what only the authentication server may tell the pod, and what makes frameworks serve another path than that
+/// server has seen.
 pub fn remove_imitations(options: &ExternalAuth, headers: &mut HeaderMap) {
     remove_if(headers, |name| {
         matches!(name, "x-original-url" | "x-original-uri" | "x-original-method" | "x-rewrite-url")

@@ -117,7 +117,8 @@ pub enum Upload {
 /// A piece of a copied body; None is its end.
 type Piece = Option<Bytes>;
 
-/// Pieces of a copy that wait for its pod. One that needs more is cut off, so that the request itself never waits for it.
+/// Pieces of a copy that wait for its pod. One that needs more is cut off, so that the request itself never waits for
+/// it.
 const PIECES_MAX: usize = 64;
 
 /// The receivers of copies of a body while it is forwarded.

@@ -1,8 +1,9 @@
-//! Client certificates of Ingresses (`auth-tls-secret`): which hosts request one, and whether it is valid for an Ingress.
+//! Client certificates of Ingresses (`auth-tls-secret`): which hosts request one, and whether it is valid for an
+//! Ingress.
 //!
-//! Browsers prompt their users when a server requests a certificate, so only hosts of Ingresses with the annotation do. The handshake
-//! accepts any certificate. Each request is then verified against the authorities of its route, because one connection may carry
-//! requests for several. Status codes and headers are those of ingress-nginx.
+//! Browsers prompt their users when a server requests a certificate, so only hosts of Ingresses with the annotation do.
+//! The handshake accepts any certificate. Each request is then verified against the authorities of its route, because
+//! one connection may carry requests for several. Status codes and headers are those of ingress-nginx.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -119,8 +120,8 @@ impl ClientChain {
     }
 }
 
-/// Verifies the client's certificate as the Ingress requires, and sets the headers about it for the pod. Returns the response for a client that
-/// is refused.
+/// Verifies the client's certificate as the Ingress requires, and sets the headers about it for the pod. Returns the
+/// response for a client that is refused.
 pub fn refuse(worker: &Worker, settings: &Settings, asked: &mut ClientRequest) -> Option<Response<Answer>> {
     let options = &settings.options.client_certificate;
     let authorities = worker.shared.client_authorities.load();

@@ -1,7 +1,8 @@
 //! Serves a client's connection, in HTTP/1 or HTTP/2.
 //!
-//! An HTTP/1 connection that has been idle for a second gives up its parser and buffers, some twenty kilobytes, and gets new ones with its
-//! next request. One timer for each connection does that and ends it after its timeout, so a request costs no timer of its own.
+//! An HTTP/1 connection that has been idle for a second gives up its parser and buffers, some twenty kilobytes, and
+//! gets new ones with its next request. One timer for each connection does that and ends it after its timeout, so a
+//! request costs no timer of its own.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -86,7 +87,8 @@ fn without_body(mut response: Response<Answer>) -> Response<Answer> {
     response.map(|_| Answer::Whole(None))
 }
 
-/// Returns the connection once it is idle, with what has come of the next request. `deadline` is when that has to be complete.
+/// Returns the connection once it is idle, with what has come of the next request. `deadline` is when that has to be
+/// complete.
 async fn serve_http1<S: Stream, F: Future<Output = Result<Response<Answer>, Infallible>>>(
     wire: Box<Wire<S>>,
     limits: &Connections,
@@ -148,7 +150,8 @@ struct Activity {
     /// The requests whose responses have not ended, and how often that number has changed.
     open: Cell<u32>,
     changes: Cell<u32>,
-    /// Whether the last request had a body. The rest of it may still be coming, and a new parser would take that for a request.
+    /// Whether the last request had a body. The rest of it may still be coming, and a new parser would take that for a
+    /// request.
     had_body: Cell<bool>,
 }
 
@@ -213,7 +216,8 @@ mod tests {
 
     use super::*;
 
-    /// Runs a client against a connection whose answers are their paths, repeated `?N` times. Its clock moves only while both wait.
+    /// Runs a client against a connection whose answers are their paths, repeated `?N` times. Its clock moves only
+    /// while both wait.
     fn with_connection(client: impl AsyncFnOnce(DuplexStream)) {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()

@@ -39,8 +39,8 @@ impl ProblemReporter {
         self.of_address = found;
     }
 
-    /// Reports missing or unusable objects that Ingresses refer to. `bad` has the Secrets that hold no certificate, `closed` the Ingresses whose
-    /// authorities of clients cannot be read, each with the reason.
+    /// Reports missing or unusable objects that Ingresses refer to. `bad` has the Secrets that hold no certificate,
+    /// `closed` the Ingresses whose authorities of clients cannot be read, each with the reason.
     pub fn report_objects(&mut self, table: &Table, bad: &BTreeMap<Key, String>, closed: &BTreeMap<Key, String>) {
         let mut found = BTreeSet::new();
         for (_, route) in table.routes() {

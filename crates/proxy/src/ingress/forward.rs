@@ -1,7 +1,7 @@
 //! Forwards a request to a pod, and returns its response.
 //!
-//! If a pod fails, the next one is tried. A request that a pod may have read is repeated only if its method is idempotent and its body is
-//! still there.
+//! If a pod fails, the next one is tried. A request that a pod may have read is repeated only if its method is
+//! idempotent and its body is still there.
 
 use std::net::SocketAddr;
 use std::rc::Rc;

@@ -1,4 +1,5 @@
-//! Sets the headers that describe the client to the pod, as ingress-nginx does, and removes the client's imitations of them.
+//! Sets the headers that describe the client to the pod, as ingress-nginx does, and removes the client's imitations of
+//! them.
 
 use http::header::{
     CONNECTION, COOKIE, EXPECT, HOST, HeaderName, HeaderValue, TE, TRAILER, TRANSFER_ENCODING, UPGRADE,

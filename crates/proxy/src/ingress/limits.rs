@@ -1,6 +1,7 @@
 //! Limits for each client of an Ingress: requests per second and minute, and requests at once.
 //!
-//! They hold for all workers together, so that they are behind a lock, which only requests of an Ingress with limits take.
+//! They hold for all workers together, so that they are behind a lock, which only requests of an Ingress with limits
+//! take.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

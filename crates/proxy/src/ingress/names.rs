@@ -1,6 +1,7 @@
 //! Resolves the names of servers that are not pods of a backend, such as those of ExternalName Services.
 //!
-//! Tenants choose these names, and the proxy runs in the machine's network. So no name leads to an address that is private to the machine.
+//! Tenants choose these names, and the proxy runs in the machine's network. So no name leads to an address that is
+//! private to the machine.
 
 use std::cell::RefCell;
 use std::collections::HashMap;

@@ -1,8 +1,8 @@
-//! Passwords as `htpasswd`, `openssl passwd` and `mkpasswd` store them: `$apr1$` and `$1$` (MD5), `$2y$` (bcrypt), `$5$` and `$6$` (SHA-2),
-//! `{SHA}`, `{SSHA}` and `{PLAIN}`.
+//! Passwords as `htpasswd`, `openssl passwd` and `mkpasswd` store them: `$apr1$` and `$1$` (MD5), `$2y$` (bcrypt),
+//! `$5$` and `$6$` (SHA-2), `{SHA}`, `{SSHA}` and `{PLAIN}`.
 //!
-//! Some are slow on purpose. They are calculated beside the worker's own thread, which carries other clients' requests, and once for each
-//! password: a browser sends it with every request.
+//! Some are slow on purpose. They are calculated beside the worker's own thread, which carries other clients' requests,
+//! and once for each password: a browser sends it with every request.
 
 use std::cell::RefCell;
 use std::collections::HashSet;

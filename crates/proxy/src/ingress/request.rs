@@ -67,8 +67,8 @@ impl ClientRequest {
         })
     }
 
-    /// Replaces the client's path by the one that has matched, if an application could take it for a path outside the rule.
-    /// None: the result is too long.
+    /// Replaces the client's path by the one that has matched, if an application could take it for a path outside the
+    /// rule. None: the result is too long.
     pub fn settle_path(&mut self, rule: &Matcher) -> Option<()> {
         let written = self.parts.uri.path();
         if let Some(matched) = self.path.as_ref().filter(|_| path::has_dot_segments(written) || !rule.matches(written))

@@ -1,5 +1,5 @@
-//! Runs snippets for a request. As in nginx, `set`, `if`, `rewrite` and `return` run in their order, and the other directives of a block hold
-//! wherever they stand in it.
+//! Runs snippets for a request. As in nginx, `set`, `if`, `rewrite` and `return` run in their order, and the other
+//! directives of a block hold wherever they stand in it.
 
 use std::net::IpAddr;
 

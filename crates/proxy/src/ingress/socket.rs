@@ -1,4 +1,5 @@
-//! A TCP stream that sends short messages with `send`, which costs the kernel less than `writev`. Long ones are not copied.
+//! A TCP stream that sends short messages with `send`, which costs the kernel less than `writev`. Long ones are not
+//! copied.
 
 use std::io::{IoSlice, Result};
 use std::pin::Pin;

@@ -1,7 +1,7 @@
 //! Percent-encodes the bytes of request targets that nginx takes and hyper refuses, as in `?query=up{job="db"}`.
 //!
-//! The scanner sees a connection's bytes before hyper. In HTTP/1 it stops after each head and is told how hyper frames the body, so that it
-//! never takes a body for a request. In doubt it passes everything on unchanged.
+//! The scanner sees a connection's bytes before hyper. In HTTP/1 it stops after each head and is told how hyper frames
+//! the body, so that it never takes a body for a request. In doubt it passes everything on unchanged.
 
 mod http2;
 

@@ -154,7 +154,8 @@ impl Stage {
     }
 }
 
-/// hyper moves the future of each request into its connection: one of several kilobytes took a measurable part of a request's time.
+/// hyper moves the future of each request into its connection: one of several kilobytes took a measurable part of a
+/// request's time.
 #[test]
 fn a_request_carries_little_room() {
     const BYTES_MAX: usize = 4500;

@@ -15,7 +15,8 @@ use tokio::time::{Instant, timeout};
 
 use super::targets::{Scanner, Step};
 
-/// TCP does not tell a client that has stopped sending from one that has left. One that does it this soon after its request still listens.
+/// TCP does not tell a client that has stopped sending from one that has left. One that does it this soon after its
+/// request still listens.
 const HALF_CLOSE: Duration = Duration::from_millis(500);
 pub const LINGER: Duration = Duration::from_secs(5);
 
@@ -54,7 +55,8 @@ impl<S: Stream> Wire<S> {
         }
     }
 
-    /// Discards the rest of a refused upload. Closing with unread data would reset the connection before the client has read the refusal.
+    /// Discards the rest of a refused upload. Closing with unread data would reset the connection before the client has
+    /// read the refusal.
     pub async fn linger(mut self) {
         self.follow_parser();
         if self.scanner.is_in_body() {

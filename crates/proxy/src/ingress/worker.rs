@@ -57,7 +57,8 @@ impl Shared {
     }
 }
 
-/// The table as one thread holds it. Threads that count references to one thing hinder each other, so that each has a count of its own.
+/// The table as one thread holds it. Threads that count references to one thing hinder each other, so that each has a
+/// count of its own.
 pub type OwnTable = Rc<Arc<Table>>;
 
 /// One thread's own.

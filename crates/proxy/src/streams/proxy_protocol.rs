@@ -1,4 +1,5 @@
-//! HAProxy's PROXY protocol, by which a balancer tells the address of its client. Both versions are read, and version 1 is sent.
+//! HAProxy's PROXY protocol, by which a balancer tells the address of its client. Both versions are read, and version 1
+//! is sent.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

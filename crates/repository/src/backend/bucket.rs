@@ -1,7 +1,8 @@
-//! A repository in an S3 bucket. Each request can be repeated safely, because a file's name is the digest of its content.
+//! A repository in an S3 bucket. Each request can be repeated safely, because a file's name is the digest of its
+//! content.
 //!
-//! `object_store` signs the requests and gets credentials. Its own client is not used: that sends no `Content-MD5`, does
-//! not follow a bucket to its region, and needs fields in responses without which earlier releases have worked.
+//! `object_store` signs the requests and gets credentials. Its own client is not used: that sends no `Content-MD5`,
+//! does not follow a bucket to its region, and needs fields in responses without which earlier releases have worked.
 
 mod credentials;
 mod route;
@@ -157,7 +158,8 @@ impl Bucket {
             .try_authorize(&mut request, None)?;
         if let Some(body) = call.body {
             request.headers_mut().insert("content-length", body.size().into());
-            // A server that refuses closes the connection, and its reason would be lost while the body is still being sent.
+            // A server that refuses closes the connection, and its reason would be lost while the body is still being
+            // sent.
             request.headers_mut().insert("expect", "100-continue".parse()?);
         }
         Ok(request)

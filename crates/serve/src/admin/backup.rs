@@ -9,8 +9,9 @@ use stead_volumes::archive::{self, ArchiveRequest};
 
 use crate::Server;
 
-/// `/-/workspaces/NAME` removes a command's workspace when that command has ended, and `/-/workspaces/NAME/backup` prepares a backup in it.
-/// `/-/backup` prepares one in a single directory, which the caller removes. With `volumes=true` it has the contents of the volumes.
+/// `/-/workspaces/NAME` removes a command's workspace when that command has ended, and `/-/workspaces/NAME/backup`
+/// prepares a backup in it. `/-/backup` prepares one in a single directory, which the caller removes. With
+/// `volumes=true` it has the contents of the volumes.
 pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Result<Value, String> {
     let data_dir = server.admin.data_dir.get().cloned().ok_or("the server is still starting")?;
     let name = path.strip_prefix("/-/workspaces/").map(|rest| rest.trim_end_matches("/backup"));

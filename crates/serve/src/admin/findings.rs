@@ -1,6 +1,7 @@
 //! `/-/findings?namespace=…`, and with `kind` and `name` those of one object and what it needs.
 //!
-//! A user gets the findings of the kinds that they may list, in the namespaces where they may also list pods and Events, which findings quote.
+//! A user gets the findings of the kinds that they may list, in the namespaces where they may also list pods and
+//! Events, which findings quote.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -1,4 +1,5 @@
-//! What commands ask through the API, so that they need no root. RBAC decides by method and path, as for other non-resource URLs.
+//! What commands ask through the API, so that they need no root. RBAC decides by method and path, as for other
+//! non-resource URLs.
 
 use std::sync::Arc;
 

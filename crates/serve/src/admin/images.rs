@@ -1,4 +1,5 @@
-//! The work of `stead image` on the image store. The command does it itself if it may open the store, and asks the server otherwise.
+//! The work of `stead image` on the image store. The command does it itself if it may open the store, and asks the
+//! server otherwise.
 
 use std::collections::BTreeSet;
 use std::io::Write;

@@ -23,7 +23,8 @@ pub fn paused(server: &Server) -> BTreeMap<String, usize> {
     all
 }
 
-/// Pauses the containers of the namespaces that the query names, `namespace=A&namespace=B`, or of all, or lets them go on.
+/// Pauses the containers of the namespaces that the query names, `namespace=A&namespace=B`, or of all, or lets them go
+/// on.
 ///
 /// # Errors
 /// Why a container does not stand still. Others may.

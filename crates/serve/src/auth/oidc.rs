@@ -1,7 +1,7 @@
 //! Users of OpenID Connect providers, by Kubernetes' AuthenticationConfiguration or its `--oidc-*` flags.
 //!
-//! Guarantees: only configured providers are ever called, and each at most once in `FETCH_PAUSE`, whatever tokens arrive. A provider that
-//! is down keeps no server from starting, and its known keys stay valid.
+//! Guarantees: only configured providers are ever called, and each at most once in `FETCH_PAUSE`, whatever tokens
+//! arrive. A provider that is down keeps no server from starting, and its known keys stay valid.
 //! Upstream: k8s.io/apiserver/plugin/pkg/authenticator/token/oidc.
 
 mod claims;

@@ -1,7 +1,8 @@
 //! `stead certificates revoke` and `stead certificates rotate`.
 //!
-//! A rotation has two steps. First the servers sign with a new CA and admit the clients of both, while each machine trades its certificate
-//! (`joined/identity.rs`). Then the old CA admits nobody. Guarantee: if it is interrupted, the same command goes on with it.
+//! A rotation has two steps. First the servers sign with a new CA and admit the clients of both, while each machine
+//! trades its certificate (`joined/identity.rs`). Then the old CA admits nobody. Guarantee: if it is interrupted, the
+//! same command goes on with it.
 
 use std::sync::Arc;
 use std::time::Duration;

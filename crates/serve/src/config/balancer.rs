@@ -1,4 +1,5 @@
-//! The range of a cluster's load balancers, chosen at each start: a Service whose address is no longer in it gets another one.
+//! The range of a cluster's load balancers, chosen at each start: a Service whose address is no longer in it gets
+//! another one.
 
 use anyhow::{Result, bail};
 use stead_api::Cidr;
@@ -11,9 +12,9 @@ const BALANCER_CIDR: &str = "10.64.0.0/24";
 const EARLIER_MAX: usize = 16;
 
 impl Config {
-    /// Settles the range: that of the flag, else the one that the cluster has, else the first that nobody on this machine uses.
-    /// `uses` has the machine's ranges with their interfaces, `taken` has those of clusters that are down, too. A cluster with the fresh id
-    /// is new, or a copy whose original has the range.
+    /// Settles the range: that of the flag, else the one that the cluster has, else the first that nobody on this
+    /// machine uses. `uses` has the machine's ranges with their interfaces, `taken` has those of clusters that are
+    /// down, too. A cluster with the fresh id is new, or a copy whose original has the range.
     pub(super) fn with_balancers(
         mut self,
         options: &Options,

@@ -1,7 +1,7 @@
 //! The IPv6 ranges of a dual-stack cluster: the second range of `--service-cidr` and of `--pod-cidr`.
 //!
-//! Contract: a cluster has both or neither. While it is down it can get them, or move to others, but it cannot lose them: Services may
-//! have no other address.
+//! Contract: a cluster has both or neither. While it is down it can get them, or move to others, but it cannot lose
+//! them: Services may have no other address.
 
 use anyhow::{Result, bail, ensure};
 use stead_api::{Cidr, Ipv6Net, PodRanges};
@@ -84,7 +84,8 @@ impl Config {
         Ok(Config { ipv6, ipv6_moved_from: self.ipv6, ..self })
     }
 
-    /// Checks that no other interface has a route into the ranges. A larger range is no conflict, because the more specific route wins.
+    /// Checks that no other interface has a route into the ranges. A larger range is no conflict, because the more
+    /// specific route wins.
     pub(super) fn check_ipv6_place(&self) -> Result<()> {
         let Some(Ipv6Ranges { services, pods }) = self.ipv6 else { return Ok(()) };
         for (used, link) in stead_host::network::ipv6_routes()?.iter().filter(|(_, link)| !link.contains(&self.id)) {

@@ -13,7 +13,8 @@ pub struct Joined {
     pub uid: String,
     pub range: Cidr,
     pub wants_tunnel: bool,
-    /// PEM of the cluster's CA, and of the one that has signed the certificate with which the server calls this machine.
+    /// PEM of the cluster's CA, and of the one that has signed the certificate with which the server calls this
+    /// machine.
     pub authority: String,
     pub caller_authority: String,
 }

@@ -19,8 +19,8 @@ const CHECKS: [Check; 3] = [
     Check { name: "etcd", is_well: |server| server.plane.outage().is_none() },
 ];
 
-/// The steps of kube-apiserver's start, which scripts wait for by name. Here the store is read, the definitions are loaded and the system
-/// objects exist before the first request is served.
+/// The steps of kube-apiserver's start, which scripts wait for by name. Here the store is read, the definitions are
+/// loaded and the system objects exist before the first request is served.
 const STARTUP: &[&str] = &[
     "informer-sync",
     "autoregister-completion",

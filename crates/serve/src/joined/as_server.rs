@@ -10,7 +10,8 @@ use stead_json::Value;
 
 use super::Invitation;
 
-/// Prepares a data directory so that its next start is that of a server. One that was a node of this name keeps its volumes and images.
+/// Prepares a data directory so that its next start is that of a server. One that was a node of this name keeps its
+/// volumes and images.
 pub fn join(dir: &Path, invitation: &Invitation) -> Result<()> {
     let (_lock, kept) = super::prepare_directory(dir, invitation)?;
     refuse_foreign_files(dir)?;

@@ -1,4 +1,5 @@
-//! The client certificate of a machine: requested as the kubelet does it, first with a bootstrap token and then with the certificate itself.
+//! The client certificate of a machine: requested as the kubelet does it, first with a bootstrap token and then with
+//! the certificate itself.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,6 +1,7 @@
 //! `stead join` and `stead leave`, up to the start and after the end of the process.
 //!
-//! Guarantees: the token is sent only to a server that has the CA with the given hash. A join that fails leaves no Node behind.
+//! Guarantees: the token is sent only to a server that has the CA with the given hash. A join that fails leaves no Node
+//! behind.
 
 use std::path::Path;
 

@@ -1,6 +1,7 @@
 //! Lets machines join and leave: each gets a Node with a part of the pod range.
 //!
-//! The server's own nodes count up from the first part. Machines count down from below the last sixteenth, which has the stable addresses.
+//! The server's own nodes count up from the first part. Machines count down from below the last sixteenth, which has
+//! the stable addresses.
 
 use std::sync::Arc;
 

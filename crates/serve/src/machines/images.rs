@@ -1,7 +1,8 @@
-//! Brings an image that was loaded on one machine to another whose pod names it. It passes through a server, which decides who may have it.
+//! Brings an image that was loaded on one machine to another whose pod names it. It passes through a server, which
+//! decides who may have it.
 //!
-//! A server's image counts before the registry, as on that machine itself. That of another machine counts only where no registry helps,
-//! so that one machine cannot replace a public image for all.
+//! A server's image counts before the registry, as on that machine itself. That of another machine counts only where no
+//! registry helps, so that one machine cannot replace a public image for all.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! Moves this machine's fence (`stead_host::fence`) whenever the published head shows a renewal of its node's Lease.
 //!
-//! The head and not the reply counts: a head with the renewal also shows every pod that the server has deleted before it.
+//! The head and not the reply counts: a head with the renewal also shows every pod that the server has deleted before
+//! it.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,5 +1,5 @@
-//! The node of a server that is, or was, one of several. To the rest of the cluster it is a machine like those that have joined: it has a
-//! name and a part of the pod range of its own, an address in its Node, and a fence.
+//! The node of a server that is, or was, one of several. To the rest of the cluster it is a machine like those that
+//! have joined: it has a name and a part of the pod range of its own, an address in its Node, and a fence.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,8 +26,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const ADDRESS_CHECK_EVERY: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Registers the node if the cluster does not have it, and writes this machine's address into it. Returns the configuration with the
-/// node's part of the pod range, which is saved.
+/// Registers the node if the cluster does not have it, and writes this machine's address into it. Returns the
+/// configuration with the node's part of the pod range, which is saved.
 ///
 /// # Errors
 /// Another machine has this name, or no leader answers.

@@ -1,4 +1,5 @@
-//! What a start does because its objects may be older than the machines: it begins a roll call, and names volumes that have no object.
+//! What a start does because its objects may be older than the machines: it begins a roll call, and names volumes that
+//! have no object.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,4 +1,5 @@
-//! Fills a new volume from a snapshot on another machine. The archive passes through the server, which decides who may have it.
+//! Fills a new volume from a snapshot on another machine. The archive passes through the server, which decides who may
+//! have it.
 
 use std::path::Path;
 use std::sync::Weak;

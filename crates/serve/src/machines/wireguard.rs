@@ -1,4 +1,5 @@
-//! This machine's part in the addon `wireguard`: it makes a key when the cluster asks for one, and tells the others in its Nodes.
+//! This machine's part in the addon `wireguard`: it makes a key when the cluster asks for one, and tells the others in
+//! its Nodes.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -36,7 +37,8 @@ pub fn key_of(node: &Object) -> Option<PublicKey> {
     STANDARD.decode(node.meta.annotation(WIREGUARD_KEY)?).ok()?.try_into().ok()
 }
 
-/// Creates or removes the interface, and writes its key or the error into this machine's Nodes. Returns whether these say so already.
+/// Creates or removes the interface, and writes its key or the error into this machine's Nodes. Returns whether these
+/// say so already.
 pub fn reconcile(server: &Server, config: &Config, network: &Network, snapshot: &Snapshot) -> bool {
     let outcome = match Stage::of(snapshot) {
         Stage::Off => network.remove_wireguard().map(|()| None),

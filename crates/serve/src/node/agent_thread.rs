@@ -28,8 +28,9 @@ const SLEEP_MAX: Duration = Duration::from_secs(3600);
 pub struct News {
     head: Option<Arc<Head>>,
     changed: Changed,
-    /// As many as the agent can have requests and actions under way, which is a few for each of its pods: each input answers one, or
-    /// tells that a container has ended, once for each run of it. So this needs no limit of its own, and none may be dropped.
+    /// As many as the agent can have requests and actions under way, which is a few for each of its pods: each input
+    /// answers one, or tells that a container has ended, once for each run of it. So this needs no limit of its own,
+    /// and none may be dropped.
     pub inputs: Vec<Input>,
     is_stopping: bool,
 }
@@ -204,7 +205,8 @@ impl PlaneClient {
     }
 }
 
-/// The body of a reply, or its error. Of an object, agents read only the resourceVersion, and of Leases and Events nothing.
+/// The body of a reply, or its error. Of an object, agents read only the resourceVersion, and of Leases and Events
+/// nothing.
 fn flat(server: &Server, reply: Reply) -> Result<Bytes, Status> {
     let reply = match reply {
         Reply::Sign(plan) => crate::auth::sign(server, *plan)?,

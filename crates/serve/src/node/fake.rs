@@ -29,7 +29,8 @@ const CPUS: u32 = 64;
 const MEMORY_BYTES: u64 = 256 << 30;
 const DISK_BYTES: u64 = 1 << 40;
 const PODS_MAX: u32 = 10_000;
-/// While so many requests of pretended nodes have no answer, they are told of no changes: they would ask for more than the plane can do.
+/// While so many requests of pretended nodes have no answer, they are told of no changes: they would ask for more than
+/// the plane can do.
 const REQUESTS_MAX: usize = 1024;
 /// Of how many changed objects they are told before it is seen what they ask for.
 const CHANGES_AT_ONCE: usize = 4;
@@ -110,8 +111,8 @@ struct Fakes {
     index: HashMap<String, usize>,
     /// Which node has a pod, a volume or a snapshot. The digest of the name spares comparing keys.
     owner: BTreeMap<(u64, Key), usize>,
-    /// The ConfigMaps, Secrets and claims that pods refer to, with the pods' nodes and the number of such pods there: a pod may wait for one
-    /// of them.
+    /// The ConfigMaps, Secrets and claims that pods refer to, with the pods' nodes and the number of such pods there: a
+    /// pod may wait for one of them.
     readers: BTreeMap<(Key, usize), u32>,
     client: PlaneClient,
     /// How many renewals of Leases and how many other requests have no reply yet.
@@ -286,7 +287,8 @@ impl Fakes {
         self.set_alarm(node);
     }
 
-    /// The node of the first alarm, if it is to be woken now. Thousands are due at the same time, and would delay all pods if they did not take turns.
+    /// The node of the first alarm, if it is to be woken now. Thousands are due at the same time, and would delay all
+    /// pods if they did not take turns.
     fn next_due(&self, now: Timestamp) -> Option<usize> {
         let (at, node) = *self.alarms.first().filter(|_| self.renewals < RENEWALS_MAX)?;
         let late = Duration::try_from(now.duration_since(at)).ok()?;

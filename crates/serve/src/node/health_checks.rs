@@ -1,5 +1,5 @@
-//! Tells load balancers whether a node has pods of a Service: each `healthCheckNodePort` answers on every address of the machine, and for
-//! the node whose address was asked (N-10).
+//! Tells load balancers whether a node has pods of a Service: each `healthCheckNodePort` answers on every address of
+//! the machine, and for the node whose address was asked (N-10).
 //!
 //! The answers follow what the rules of Services are made from. A port is open as long as its Service asks for it.
 //! Upstream: pkg/proxy/healthcheck/service_health.go
@@ -131,7 +131,8 @@ struct Answers {
 }
 
 impl Answers {
-    /// The answer at this address of the machine. An address that belongs to no node stands for all of them, as it does for node ports.
+    /// The answer at this address of the machine. An address that belongs to no node stands for all of them, as it does
+    /// for node ports.
     fn at(&self, address: Option<IpAddr>) -> Response<Full<Bytes>> {
         let check = self.check.load();
         let count = match address.and_then(|address| self.nodes.get(&address)) {

@@ -1,4 +1,5 @@
-//! The kubelet's read-only endpoints of a node, on its own port and for `nodes/NAME/proxy`: pods, resource usage, metrics and health.
+//! The kubelet's read-only endpoints of a node, on its own port and for `nodes/NAME/proxy`: pods, resource usage,
+//! metrics and health.
 
 mod activity;
 mod background;

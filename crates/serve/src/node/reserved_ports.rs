@@ -143,7 +143,8 @@ fn gateways_with(head: &Head, port: u16) -> BTreeSet<PortUser> {
         .collect()
 }
 
-/// The ports in the configuration of OpenSSH's server. An administrator who has moved it has made port 22 free, as for a Git server.
+/// The ports in the configuration of OpenSSH's server. An administrator who has moved it has made port 22 free, as for
+/// a Git server.
 fn ssh_ports(directory: &Path) -> BTreeSet<u16> {
     let included =
         std::fs::read_dir(directory.join("sshd_config.d")).into_iter().flatten().flatten().map(|entry| entry.path());

@@ -1,4 +1,5 @@
-//! Implements Services and NetworkPolicies on this machine: updates the kernel's rules after every change, and runs the DNS server.
+//! Implements Services and NetworkPolicies on this machine: updates the kernel's rules after every change, and runs the
+//! DNS server.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

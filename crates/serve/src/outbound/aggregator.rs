@@ -1,8 +1,8 @@
 //! Forwards requests below `/apis/GROUP/VERSION` to the Service of the APIService (API aggregation).
 //!
-//! Without such an APIService, a request costs one lookup in an empty map. `availability.rs` checks the availability of each
-//! extension and reads its discovery documents. It writes the condition `Available`, which decides whether requests are
-//! forwarded.
+//! Without such an APIService, a request costs one lookup in an empty map. `availability.rs` checks the availability of
+//! each extension and reads its discovery documents. It writes the condition `Available`, which decides whether
+//! requests are forwarded.
 //! Upstream: kube-aggregator, pkg/apiserver.
 
 mod availability;

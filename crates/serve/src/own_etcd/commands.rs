@@ -17,7 +17,8 @@ pub fn check_quorum_is_lost(dir: &Path) -> Result<()> {
     }
 }
 
-/// Makes the member of a stopped server the only one, with its own data or that of a snapshot. If it is interrupted, it can be run again.
+/// Makes the member of a stopped server the only one, with its own data or that of a snapshot. If it is interrupted, it
+/// can be run again.
 pub fn recover(dir: &Path, snapshot: Option<&Path>) -> Result<()> {
     let _lock = crate::process::take_lock(dir)?;
     let etcd = open_own_etcd(dir)?;

@@ -59,7 +59,8 @@ pub(crate) async fn prepare_stop(etcd: &OwnEtcd, server: &Server) {
     etcd.give_up_lead().await;
 }
 
-/// Refuses the deletion of Nodes without whose members etcd would have no quorum. The result has to live until they are deleted.
+/// Refuses the deletion of Nodes without whose members etcd would have no quorum. The result has to live until they are
+/// deleted.
 pub(crate) async fn guard_quorum(
     server: &Server,
     request: &Request,

@@ -1,7 +1,7 @@
 //! The server's memory limit, and how much memory is left for objects, which are all kept in memory.
 //!
-//! The limit is that of the process's cgroup and its parents, but at most half of the machine's memory if the rest is for
-//! pods. The actual memory usage of the process is measured, so everything counts.
+//! The limit is that of the process's cgroup and its parents, but at most half of the machine's memory if the rest is
+//! for pods. The actual memory usage of the process is measured, so everything counts.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;

@@ -1,4 +1,5 @@
-//! Sets the budget of slices. The plane counts its work in units, and this module measures how many fit into a slice on this machine.
+//! Sets the budget of slices. The plane counts its work in units, and this module measures how many fit into a slice on
+//! this machine.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! Returns memory to the kernel when a burst of writes is over: first shrinks the store and drops the decoded forms that nobody uses, in
-//! small steps. Other threads follow, each for its own memory. That frees more of the plane's, so a second trim comes a little later.
+//! Returns memory to the kernel when a burst of writes is over: first shrinks the store and drops the decoded forms
+//! that nobody uses, in small steps. Other threads follow, each for its own memory. That frees more of the plane's, so
+//! a second trim comes a little later.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -66,7 +67,8 @@ impl Trimmer {
     }
 }
 
-/// Lets the thread that polls it follow each trim. Also wakes the runtime's workers, which follow before they sleep again.
+/// Lets the thread that polls it follow each trim. Also wakes the runtime's workers, which follow before they sleep
+/// again.
 pub async fn follow_trims() -> Infallible {
     loop {
         TRIMMED.notified().await;

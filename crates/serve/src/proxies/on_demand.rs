@@ -1,4 +1,5 @@
-//! A thread that follows the published heads for as long as there is something to serve. A cluster without it has no thread for it.
+//! A thread that follows the published heads for as long as there is something to serve. A cluster without it has no
+//! thread for it.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, sync_channel};
 use std::sync::{Arc, Mutex, Weak};

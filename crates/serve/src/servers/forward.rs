@@ -1,7 +1,7 @@
 //! Sends writes to the leader, which authenticates, admits and audits them as if they had come to it.
 //!
-//! Guarantees: a write is sent again only if it is certain that no leader has executed it. If the leader is lost after it was sent, the
-//! client gets a timeout, as from any server that dies.
+//! Guarantees: a write is sent again only if it is certain that no leader has executed it. If the leader is lost after
+//! it was sent, the client gets a timeout, as from any server that dies.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -42,7 +42,8 @@ pub fn is_for_leader(server: &Server, parts: &Parts) -> bool {
         && crate::outbound::aggregator::route(server, path).is_none()
 }
 
-/// Whether a read has to show all writes that were acknowledged before it. As in Kubernetes, `resourceVersion=0` accepts any state.
+/// Whether a read has to show all writes that were acknowledged before it. As in Kubernetes, `resourceVersion=0`
+/// accepts any state.
 pub fn must_be_fresh(server: &Server, parts: &Parts) -> bool {
     let path = parts.uri.path();
     let asked = parts.uri.query().unwrap_or_default().split('&').find_map(|pair| pair.strip_prefix("resourceVersion="));
@@ -51,7 +52,8 @@ pub fn must_be_fresh(server: &Server, parts: &Parts) -> bool {
         && !asked.and_then(|asked| asked.parse().ok()).is_some_and(is_reached)
 }
 
-/// The answer to a forwarded write that has reached a server which does not lead. The sender looks for the leader again.
+/// The answer to a forwarded write that has reached a server which does not lead. The sender looks for the leader
+/// again.
 pub fn misdirected() -> Status {
     Status::new(StatusCode::MISDIRECTED_REQUEST.as_u16(), "ServiceUnavailable", not_leading().message)
 }

@@ -1,6 +1,7 @@
 //! Lets a read wait until this server shows every write that was acknowledged before it arrived (Fresh).
 //!
-//! The leader waits, too: it may have been deposed without knowing it. One call to etcd serves all reads that arrived before it began.
+//! The leader waits, too: it may have been deposed without knowing it. One call to etcd serves all reads that arrived
+//! before it began.
 
 use std::sync::Arc;
 use std::time::Duration;

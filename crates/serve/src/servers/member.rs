@@ -59,7 +59,8 @@ impl Member {
     }
 }
 
-/// Where other machines reach this server: at `--listen-address`, else at the address from which it reaches etcd or its default route.
+/// Where other machines reach this server: at `--listen-address`, else at the address from which it reaches etcd or its
+/// default route.
 pub fn endpoint(config: &Config) -> SocketAddrV4 {
     let members = config.etcd.iter().flat_map(|etcd| &etcd.endpoints);
     let members = members.filter_map(|url| stead_etcd::options::address(url).to_socket_addrs().ok()).flatten();

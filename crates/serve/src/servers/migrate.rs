@@ -1,6 +1,8 @@
-//! `stead migrate`: moves a cluster between the store in its data directory and etcd, with its revisions, while its servers are down.
+//! `stead migrate`: moves a cluster between the store in its data directory and etcd, with its revisions, while its
+//! servers are down.
 //!
-//! Guarantees: at no moment can servers run on both stores. A migration that was interrupted is completed by running it again.
+//! Guarantees: at no moment can servers run on both stores. A migration that was interrupted is completed by running it
+//! again.
 
 use std::fs;
 use std::path::Path;
@@ -125,7 +127,8 @@ pub fn from_etcd(dir: &Path) -> Result<usize> {
     })?;
     remove(&dir.join(exported::FILE))?;
     let objects = exported::write(dir, &replica.head().snapshot)?;
-    // It is the sign that a store has existed, and a new one is refused while it is there. A start would write it again.
+    // It is the sign that a store has existed, and a new one is refused while it is there. A start would write it
+    // again.
     let kubeconfig = fs::read(dir.join("kubeconfig")).ok();
     remove(&dir.join("kubeconfig"))?;
     Config { etcd: None, ..config }.save(dir)?;

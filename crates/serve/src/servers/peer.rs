@@ -1,8 +1,8 @@
-//! How servers recognize each other: by a client certificate of the cluster's CA with a name of its own and the group `system:masters`,
-//! which no CertificateSigningRequest can get.
+//! How servers recognize each other: by a client certificate of the cluster's CA with a name of its own and the group
+//! `system:masters`, which no CertificateSigningRequest can get.
 //!
-//! A forwarded request names the user of its client certificate in a header. Without that header a request is for the server's node, and
-//! the caller has already authorized, admitted and audited it.
+//! A forwarded request names the user of its client certificate in a header. Without that header a request is for the
+//! server's node, and the caller has already authorized, admitted and audited it.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

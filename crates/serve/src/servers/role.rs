@@ -1,7 +1,7 @@
 //! The plane's thread of a server on etcd: it follows the log, and runs the control plane for as long as it leads.
 //!
-//! Guarantees: both roles continue from the published head, which has committed batches only. So watches go on across a change of role,
-//! and what a deposed leader had decided but not committed is dropped with its plane.
+//! Guarantees: both roles continue from the published head, which has committed batches only. So watches go on across a
+//! change of role, and what a deposed leader had decided but not committed is dropped with its plane.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

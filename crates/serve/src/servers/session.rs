@@ -12,7 +12,8 @@ use tokio::time::{Instant, sleep};
 use super::Servers;
 use super::member::Member;
 
-/// The shortest lease that etcd grants with its default election timeout. It ends the term of a leader that is cut off from etcd.
+/// The shortest lease that etcd grants with its default election timeout. It ends the term of a leader that is cut off
+/// from etcd.
 const LEASE_SECONDS: i64 = 2;
 const RENEW_EVERY: Duration = Duration::from_millis(400);
 const RETRY: Duration = Duration::from_millis(50);

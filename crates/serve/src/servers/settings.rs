@@ -1,5 +1,6 @@
-//! What all servers of a cluster share besides its objects: the address ranges, the domain and the keys. The first server writes them to
-//! etcd, and each further one copies them into its data directory. They are encrypted if Secrets are.
+//! What all servers of a cluster share besides its objects: the address ranges, the domain and the keys. The first
+//! server writes them to etcd, and each further one copies them into its data directory. They are encrypted if Secrets
+//! are.
 
 use std::fs;
 use std::path::Path;
@@ -49,7 +50,8 @@ pub(super) async fn patiently<T>(mut call: impl AsyncFnMut() -> Result<T, Error>
     }
 }
 
-/// Makes the data directory that of a server of the cluster in etcd, which is founded if there is none. Does nothing without etcd.
+/// Makes the data directory that of a server of the cluster in etcd, which is founded if there is none. Does nothing
+/// without etcd.
 ///
 /// # Errors
 /// etcd cannot be reached, or its cluster is not the one that the data directory or the flags describe.

@@ -1,6 +1,7 @@
 //! Notices that the leader's machine is lost, sooner than its lease can expire.
 //!
-//! A new leader of etcd extends every lease. If the lost machine led etcd too, waiting for the lease would hold up writes for five seconds.
+//! A new leader of etcd extends every lease. If the lost machine led etcd too, waiting for the lease would hold up
+//! writes for five seconds.
 //!
 //! A wrong guess costs a change of leader and loses nothing.
 
@@ -50,8 +51,8 @@ async fn watch(servers: &Servers, term: Term, leader: Option<Uri>) {
         if answers(servers, &outbound, &leader, SILENCE_MAX).await {
             servers.reached_term.store(term, Ordering::Relaxed);
         } else {
-            // It may be this server that is cut off. So the silence has to go on after etcd has answered, and on a new connection:
-            // the old one waits ever longer before it sends again.
+            // It may be this server that is cut off. So the silence has to go on after etcd has answered, and on a new
+            // connection: the old one waits ever longer before it sends again.
             outbound = Outbound::default();
             if timeout(ELECTION_MAX, until_etcd_answers(servers)).await.is_err() {
                 // By now the lease tells more than a server whose network is just coming back.

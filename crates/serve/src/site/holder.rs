@@ -1,7 +1,7 @@
 //! Reports to the leader, and holds the addresses that it gives this machine.
 //!
-//! Without a leader the machine keeps what it has, so that an outage of the control plane stops no traffic. It then gives an address up
-//! when another machine announces it.
+//! Without a leader the machine keeps what it has, so that an outage of the control plane stops no traffic. It then
+//! gives an address up when another machine announces it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -31,7 +31,8 @@ const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
 const LIFETIME_SECONDS: u32 = 4;
 /// For an address that nobody has taken when the process ends and its containers run on.
 const RESTART_SECONDS: u32 = 60;
-/// Requests in progress end meanwhile. With the move it is less than the second after which a client repeats its first packet.
+/// Requests in progress end meanwhile. With the move it is less than the second after which a client repeats its first
+/// packet.
 const DRAIN: Duration = Duration::from_millis(400);
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
 const START_WAIT: Duration = Duration::from_secs(3);

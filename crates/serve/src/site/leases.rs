@@ -1,4 +1,5 @@
-//! The leader takes the reports of machines, and writes each change of holder into the address's Lease before it answers.
+//! The leader takes the reports of machines, and writes each change of holder into the address's Lease before it
+//! answers.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

@@ -20,7 +20,8 @@ pub trait Journal: Send {
     /// Describes an error of `commit` for users, with what helps. `None` if no later attempt can succeed.
     fn refusal(&self, error: &anyhow::Error) -> Option<String>;
 
-    /// After `reopen`: uses reserved space for a batch that has failed with this error. Returns whether another attempt may succeed.
+    /// After `reopen`: uses reserved space for a batch that has failed with this error. Returns whether another attempt
+    /// may succeed.
     fn make_room(&mut self, _batch: &Batch, _error: &anyhow::Error) -> bool {
         false
     }

@@ -1,7 +1,7 @@
 //! `stead repair`: replaces a damaged store with one that has its intact objects, and keeps the old files beside it.
 //!
-//! Guarantees: a lost object never costs the data of a volume. Controllers cannot tell a lost claim or owner from a deleted one, so the new
-//! store retains all volumes and snapshots (`repair/data.rs`).
+//! Guarantees: a lost object never costs the data of a volume. Controllers cannot tell a lost claim or owner from a
+//! deleted one, so the new store retains all volumes and snapshots (`repair/data.rs`).
 
 mod data;
 
@@ -16,7 +16,8 @@ use stead_io::files::{make_dirs, rename};
 
 use crate::config::Config;
 
-/// Clients may have seen revisions that the files no longer have. The new store starts above them, so that those clients list again.
+/// Clients may have seen revisions that the files no longer have. The new store starts above them, so that those
+/// clients list again.
 const REVISIONS_SKIPPED: Revision = 1_000_000_000;
 
 /// A repair that has changed nothing yet. No server can start while it exists.

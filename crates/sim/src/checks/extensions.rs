@@ -1,4 +1,5 @@
-//! Checks what StatefulSets do beyond Kubernetes: leaders, overrides, addresses, dependencies and pauses.
+//! Checks what StatefulSets do beyond Kubernetes: leaders, overrides, addresses, dependencies
+//! and pauses.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use stead_api::{LabelSelector, Object};

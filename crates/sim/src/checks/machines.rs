@@ -33,7 +33,8 @@ pub fn at_most_one<'a>(machines: impl Iterator<Item = &'a FakeMachine>, ledger: 
     Ok(())
 }
 
-/// AtMostOne: a pod's object is removed only when none of its containers runs, because its name can be used again from then on.
+/// AtMostOne: a pod's object is removed only when none of its containers runs, because its name can be used again from
+/// then on.
 pub fn gone_when_removed<'a>(mut machines: impl Iterator<Item = &'a FakeMachine>, ledger: &Ledger) -> Verdict {
     let alive = |uid: &str, machine: &FakeMachine| machine.running().any(|c| c.container.pod == uid);
     for uid in &ledger.just_removed {

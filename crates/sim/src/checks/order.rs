@@ -63,8 +63,8 @@ pub fn of_removal(ledger: &Ledger, event: &Event) -> Verdict {
 
 const WEBHOOKS: KindName = "validatingwebhookconfigurations.admissionregistration.k8s.io";
 
-/// Order, after a commit: a StatefulSet with Parallel pod management has created every pod that does not wait for something else than
-/// another pod.
+/// Order, after a commit: a StatefulSet with Parallel pod management has created every pod that does not wait for
+/// something else than another pod.
 pub fn of_parallel(ledger: &Ledger) -> Verdict {
     // An admission webhook may delay or refuse a pod, and is asked about one after the other.
     if ledger.list(WEBHOOKS).next().is_some() {

@@ -16,7 +16,8 @@ use crate::ledger::Ledger;
 
 pub const REVISION: &str = "controller-revision-hash";
 
-/// Rollout: checks the deletion, or the update in place, of a pod whose ordinal is in its StatefulSet's range. Only a rolling update may be the reason.
+/// Rollout: checks the deletion, or the update in place, of a pod whose ordinal is in its StatefulSet's range. Only a
+/// rolling update may be the reason.
 pub fn of_removal(ledger: &Ledger, event: &Event, now: Timestamp) -> Verdict {
     let Some(pod) = &event.old else { return Ok(()) };
     let is_in_place = pod.meta.label(REVISION) != event.object.meta.label(REVISION);
@@ -96,8 +97,8 @@ fn max_unavailable(rolling: &RollingUpdateStatefulSetStrategy, replicas: i32) ->
     most.max(1)
 }
 
-/// Whether a pod is missing, terminating, or not available at the newest revision. Outdated pods that are not available do not count,
-/// because replacing them can only help.
+/// Whether a pod is missing, terminating, or not available at the newest revision. Outdated pods that are not available
+/// do not count, because replacing them can only help.
 fn is_down(ledger: &Ledger, set: &StatefulSet, like: &Object, ordinal: i32, now: Timestamp) -> bool {
     let name = format!("{}-{}", set.metadata.name.as_deref().unwrap_or_default(), ordinal);
     let Some(pod) = ledger.find(POD, &like.key.namespace, &name) else { return true };

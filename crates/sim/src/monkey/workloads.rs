@@ -68,7 +68,8 @@ impl World {
         self.patch(PatchType::Merge, &path, body);
     }
 
-    /// Sets a new image, like `kubectl set image`, sometimes for several StatefulSets at once and while their pods are being deleted.
+    /// Sets a new image, like `kubectl set image`, sometimes for several StatefulSets at once and while their pods are
+    /// being deleted.
     pub fn set_image(&mut self) {
         let many = if self.rng.percent(30) { 3 } else { 1 };
         for _ in 0..many {

@@ -1,5 +1,5 @@
-//! Faults that tests build in: actions that no controller may take. They are not recorded as requests of a user, so that a controller seems
-//! to be responsible.
+//! Faults that tests build in: actions that no controller may take. They are not recorded as requests of a user, so
+//! that a controller seems to be responsible.
 
 use stead_api::Verb;
 use stead_api::request::PatchType;

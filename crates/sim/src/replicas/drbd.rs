@@ -1,13 +1,17 @@
-//! DRBD 8.4 with protocol C and the fencing policy `resource-and-stonith`, after `drbd.conf(5)`, `drbd_state.c` and `drbd_nl.c`.
+//! DRBD 8.4 with protocol C and the fencing policy `resource-and-stonith`, after `drbd.conf(5)`, `drbd_state.c` and
+//! `drbd_nl.c`.
 //!
-//! - A connected primary completes a write when both disks have it. Each side notices a lost connection at a time of its own.
+//! - A connected primary completes a write when both disks have it. Each side notices a lost connection at a time of
+//!   its own.
 //! - Each write stands for one with `fdatasync`. That flushes the primary's disk. The peer flushes its own at a later
 //!   time, and until then a power cut takes the write from it, while its metadata still says UpToDate.
-//! - A primary freezes when it loses a peer that was UpToDate. It goes on when they connect again, or after `resume-io`, which completes
-//!   the waiting writes although only one disk has them.
-//! - The target of a sync is Inconsistent until that ends, and cannot be promoted without force. A primary refuses to be the target.
+//! - A primary freezes when it loses a peer that was UpToDate. It goes on when they connect again, or after
+//!   `resume-io`, which completes the waiting writes although only one disk has them.
+//! - The target of a sync is Inconsistent until that ends, and cannot be promoted without force. A primary refuses to
+//!   be the target.
 //!
-//! Disks fail only while their machine is off. In place of generation ids, the side that is not told to discard its data is the source.
+//! Disks fail only while their machine is off. In place of generation ids, the side that is not told to discard its
+//! data is the source.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! A model of etcd as its clients see it: keys with their versions, transactions, leases, compaction and the space quota.
+//! A model of etcd as its clients see it: keys with their versions, transactions, leases, compaction and the space
+//! quota.
 
 use std::collections::BTreeMap;
 

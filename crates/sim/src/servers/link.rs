@@ -56,7 +56,8 @@ impl Link {
         }
     }
 
-    /// Makes a call. One that times out may never arrive, have arrived, or arrive much later, also after a crash of the caller.
+    /// Makes a call. One that times out may never arrive, have arrived, or arrive much later, also after a crash of the
+    /// caller.
     pub async fn call<T>(
         &self,
         call: impl FnOnce(&mut Members, Millis) -> Result<T, Error> + 'static,

@@ -1,4 +1,5 @@
-//! A CSI driver on gRPC's own library mounts volumes on two nodes. The test writes what the driver's sidecars would write.
+//! A CSI driver on gRPC's own library mounts volumes on two nodes. The test writes what the driver's sidecars would
+//! write.
 
 use serde_json::{Value, json};
 

@@ -37,7 +37,8 @@ pub fn load(cluster: &Cluster, name: &str, packages: &[&str], settings: Value) {
     fs::remove_dir_all(directory).expect("the scratch directory is writable");
 }
 
-/// An archive of an image as `docker save` writes it, in a directory. The files in `programs` become those of `/usr/local/bin`.
+/// An archive of an image as `docker save` writes it, in a directory. The files in `programs` become those of
+/// `/usr/local/bin`.
 pub fn archive(
     directory: &Path,
     names: &[&str],
@@ -116,7 +117,8 @@ fn closure(packages: &[&str]) -> Vec<String> {
     installed
 }
 
-/// Which of these packages are installed for this machine's own architecture, by the names that tell them from another architecture's.
+/// Which of these packages are installed for this machine's own architecture, by the names that tell them from another
+/// architecture's.
 fn installed(names: &[String]) -> Vec<String> {
     let own = said(Command::new("dpkg").arg("--print-architecture"));
     let format = "-f=${binary:Package} ${Architecture} ${db:Status-Status}\n";

@@ -1,7 +1,9 @@
-//! A virtual machine with Debian's kernel, for what the kernel of a test machine may lack: NFS, project quotas, DRBD and WireGuard.
+//! A virtual machine with Debian's kernel, for what the kernel of a test machine may lack: NFS, project quotas, DRBD
+//! and WireGuard.
 //!
-//! QEMU emulates it in software. It sees this machine's files through an overlay, so it changes none of them, and it reaches no network.
-//! kubectl would take seconds to start there, so it runs on this machine and reaches the API through a forwarded port.
+//! QEMU emulates it in software. It sees this machine's files through an overlay, so it changes none of them, and it
+//! reaches no network. kubectl would take seconds to start there, so it runs on this machine and reaches the API
+//! through a forwarded port.
 //! It also shows that Stead runs on an older kernel and with cgroup v2 alone.
 
 mod drbd;
@@ -53,7 +55,8 @@ impl Guest {
         Guest::start(place, qemu, Some(processor), options)
     }
 
-    /// Boots systemd, with Stead's unit installed but not enabled. `modprobe nvme` connects the empty disk `/dev/nvme0n1`.
+    /// Boots systemd, with Stead's unit installed but not enabled. `modprobe nvme` connects the empty disk
+    /// `/dev/nvme0n1`.
     pub fn boot_systemd(name: &str) -> Guest {
         let processor = Processor::take();
         let place = Cluster::new(name);
@@ -84,7 +87,8 @@ impl Guest {
         let kernel = kernel();
         let image = images::archive(&place.dir, &images::busybox("box:1"));
         let root = "local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap";
-        // With two emulated processors the kernel has locked up. If it ever does with one, it panics, which ends the test.
+        // With two emulated processors the kernel has locked up. If it ever does with one, it panics, which ends the
+        // test.
         let words = format!(
             "console=ttyS0 panic=-1 softlockup_panic=1 watchdog_thresh=60 mitigations=off quiet {options} KERNEL={} AGENT={}",
             kernel.display(),
@@ -118,7 +122,8 @@ impl Guest {
         fs::write(self.host.kubeconfig(), config).expect("the scratch directory is writable");
     }
 
-    /// Joins a second machine, `near`. The server is 192.168.1.1 on the link `lan`, and `near COMMAND` runs a command over there.
+    /// Joins a second machine, `near`. The server is 192.168.1.1 on the link `lan`, and `near COMMAND` runs a command
+    /// over there.
     pub fn join(&self) {
         self.sh(r#"set -e
             touch net uts; unshare --net=net --uts=uts sh -c 'hostname near; ip link set lo up'

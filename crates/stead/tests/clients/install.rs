@@ -1,6 +1,7 @@
 //! Clients from the package registries, in the versions that lock files beside the tests name.
 //!
-//! They are installed once below the target directory, under a name that holds what is locked: other versions, another place.
+//! They are installed once below the target directory, under a name that holds what is locked: other versions, another
+//! place.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Clients that others wrote, unmodified and from the package registries, against the real binary. Needs root and the network.
+//! Clients that others wrote, unmodified and from the package registries, against the real binary. Needs root and the
+//! network.
 //!
 //! Each module is one client on a cluster of its own; `guest` runs Stead on another kernel.
 //! A client that notices a difference from Kubernetes has found a bug of Stead.

@@ -1,6 +1,8 @@
-//! Patroni with Kubernetes as its store: three PostgreSQL pods elect a leader, fail over, switch over, and lose nothing.
+//! Patroni with Kubernetes as its store: three PostgreSQL pods elect a leader, fail over, switch over, and lose
+//! nothing.
 //!
-//! Patroni is Debian's, with a client of the API of its own: leases by resourceVersion on an Endpoints object, labels patched on pods.
+//! Patroni is Debian's, with a client of the API of its own: leases by resourceVersion on an Endpoints object, labels
+//! patched on pods.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -109,7 +111,8 @@ fn patroni_keeps_a_leader_and_what_was_written() {
     nothing_is_lost(&cluster);
 }
 
-/// How many members follow, how many of them have all that was accepted, and the term. A copy being taken would count as a follower, too.
+/// How many members follow, how many of them have all that was accepted, and the term. A copy being taken would count
+/// as a follower, too.
 const FOLLOWERS: &str = "select count(*), count(*) filter (where sync_state = 'sync'), (select timeline_id from pg_control_checkpoint()) \
     from pg_stat_replication where state = 'streaming' and application_name in ('pg-0', 'pg-1', 'pg-2')";
 
@@ -190,8 +193,8 @@ fn a_leader_without_place_is_replaced(cluster: &Cluster) {
     assert_ne!(replicates(cluster, 2), old, "the old leader comes back as a follower");
 }
 
-/// The leader's server is killed: Patroni gives the lease away at once, and a new term begins. Under whom is Patroni's choice: the old
-/// leader may be back before a follower has found out.
+/// The leader's server is killed: Patroni gives the lease away at once, and a new term begins. Under whom is Patroni's
+/// choice: the old leader may be back before a follower has found out.
 fn a_dead_server_is_replaced(cluster: &Cluster) {
     let old = replicates(cluster, 2);
     cluster.kubectl(&format!("exec {old} -- sh -c 'kill -9 $(head -1 /data/pg/postmaster.pid)'")).ok();

@@ -1,7 +1,9 @@
-//! PostgreSQL on a claim that belongs to a group of the pod's: it wants its directory to itself, and `fsGroup` opens it.
+//! PostgreSQL on a claim that belongs to a group of the pod's: it wants its directory to itself, and `fsGroup` opens
+//! it.
 //!
-//! As on every Kubernetes: with `fsGroupChangePolicy: Always` each new pod finds the directory open to the group, which PostgreSQL refuses
-//! unless somebody closes it first, as the entrypoints of its images do. What runs is left alone, whatever happens around it.
+//! As on every Kubernetes: with `fsGroupChangePolicy: Always` each new pod finds the directory open to the group, which
+//! PostgreSQL refuses unless somebody closes it first, as the entrypoints of its images do. What runs is left alone,
+//! whatever happens around it.
 
 use serde_json::json;
 

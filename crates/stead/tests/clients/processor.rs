@@ -1,7 +1,7 @@
 //! Turns for tests that keep a processor busy for minutes: emulators, compilers, Erlang and Java machines.
 //!
-//! More tests run at once than a small machine has processors, because most of them wait. If several of these came together, each would get a
-//! part of a processor and miss its deadlines.
+//! More tests run at once than a small machine has processors, because most of them wait. If several of these came
+//! together, each would get a part of a processor and miss its deadlines.
 
 use std::num::NonZero;
 use std::sync::{Condvar, Mutex};

@@ -1,4 +1,5 @@
-//! RabbitMQ finds its peers through the API, keeps its name and data over restarts, and a quorum queue over the loss of a member.
+//! RabbitMQ finds its peers through the API, keeps its name and data over restarts, and a quorum queue over the loss of
+//! a member.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,8 @@ use crate::processor::Processor;
 use crate::{debian, install};
 
 const MEMBERS: [&str; 3] = ["rabbitmq-0", "rabbitmq-1", "rabbitmq-2"];
-/// A member is an Erlang machine, which takes about 6 s of processor time to start. Then the members join one after the other.
+/// A member is an Erlang machine, which takes about 6 s of processor time to start. Then the members join one after the
+/// other.
 const SECONDS_MAX: u64 = 170;
 
 #[test]

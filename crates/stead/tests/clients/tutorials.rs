@@ -126,7 +126,8 @@ fn zookeeper(folder: &Path) {
     cluster.eventually("kubectl exec zk-1 -- zkCli.sh get /hello | grep -x world");
 }
 
-/// Starts an HTTP proxy that connects every client to this port of the loopback, whichever host it asks for. Returns the proxy's port.
+/// Starts an HTTP proxy that connects every client to this port of the loopback, whichever host it asks for. Returns
+/// the proxy's port.
 fn proxy_to(port: u16) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let own = listener.local_addr().unwrap().port();

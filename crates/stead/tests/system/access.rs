@@ -133,7 +133,8 @@ fn what_is_about_to_end_is_renewed_wherever_it_was_merged() {
     let flags = cluster.flags().replace(&cluster.kubeconfig().display().to_string(), "elsewhere");
     cluster.sh(&format!("stead up {flags} --no-node")).ok();
 
-    // A client with only the old certificates is accepted and trusts the server; objects with the CA have both certificates.
+    // A client with only the old certificates is accepted and trusts the server; objects with the CA have both
+    // certificates.
     cluster.kubectl("--kubeconfig copied get namespaces").says("kube-system");
     let pem = cluster.value("configmap/kube-root-ca.crt", r"{.data.ca\.crt}");
     assert_eq!(pem.matches("BEGIN CERTIFICATE").count(), 2, "{pem}");

@@ -1,5 +1,5 @@
-//! MinIO as the S3 server of a [`Site`], on its router, behind a proxy that can misbehave. `bucket.env` has the credentials.
-//! It does not name the bucket's region, so each client has to find that out.
+//! MinIO as the S3 server of a [`Site`], on its router, behind a proxy that can misbehave. `bucket.env` has the
+//! credentials. It does not name the bucket's region, so each client has to find that out.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

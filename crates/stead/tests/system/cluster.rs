@@ -1,7 +1,7 @@
 //! A cluster of the test's own: data, port, address ranges and kubeconfig that no other cluster has.
 //!
-//! Guarantees: whatever happens in the test, the cluster and all it made are gone afterwards; after a failure it first tells
-//! what the cluster looked like.
+//! Guarantees: whatever happens in the test, the cluster and all it made are gone afterwards; after a failure it first
+//! tells what the cluster looked like.
 
 use std::fs::{self, File};
 use std::os::unix::process::ExitStatusExt;
@@ -228,7 +228,8 @@ impl Cluster {
         self.kubectl(&format!("wait {object} --for='{condition}' --timeout=90s")).ok();
     }
 
-    /// Repeats a shell command until it succeeds. Long waits ask less often, because kubectl takes 0.1 s of processor time to start.
+    /// Repeats a shell command until it succeeds. Long waits ask less often, because kubectl takes 0.1 s of processor
+    /// time to start.
     #[track_caller]
     pub fn eventually(&self, command: &str) {
         let pause = "sleep 0.$((SECONDS < 3 ? 1 : 7))";

@@ -1,4 +1,5 @@
-//! Crash-only: killed at any moment, Stead loses no acknowledged write and stops no container (Durable, Isolated, F-12).
+//! Crash-only: killed at any moment, Stead loses no acknowledged write and stops no container (Durable, Isolated,
+//! F-12).
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;

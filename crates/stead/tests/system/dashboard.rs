@@ -1,4 +1,5 @@
-//! The dashboard in headless Chromium, and the same picture on the terminal. The browser's stories are in `dashboard/tests`.
+//! The dashboard in headless Chromium, and the same picture on the terminal. The browser's stories are in
+//! `dashboard/tests`.
 
 use serde_json::json;
 

@@ -1,7 +1,9 @@
-//! Draws operations on volumes and faults from a seed, runs them on the real binary, and compares the disks with a model after each.
+//! Draws operations on volumes and faults from a seed, runs them on the real binary, and compares the disks with a
+//! model after each.
 //!
-//! The oracle is the five rules for volume data of ARCHITECTURE.md; a failure names the one that is broken. `STEAD_MODEL_SEED` and
-//! `STEAD_MODEL_STEPS` choose another run. The seed fixes what is drawn, but not the instant at which a fault strikes.
+//! The oracle is the five rules for volume data of ARCHITECTURE.md; a failure names the one that is broken.
+//! `STEAD_MODEL_SEED` and `STEAD_MODEL_STEPS` choose another run. The seed fixes what is drawn, but not the instant at
+//! which a fault strikes.
 
 mod faults;
 mod machine;

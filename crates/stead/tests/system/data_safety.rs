@@ -35,7 +35,8 @@ fn enter(cluster: &Cluster, namespace: &str) {
         .ok();
 }
 
-/// `cargo install --git` does not read the repository's settings, so it links libseccomp dynamically, like the C library.
+/// `cargo install --git` does not read the repository's settings, so it links libseccomp dynamically, like the C
+/// library.
 #[test]
 fn the_example_runs_with_a_dynamically_linked_binary_and_keeps_its_counts_through_a_backup() {
     let cluster = Cluster::new("dynamic");

@@ -1,4 +1,5 @@
-//! IPv4 and IPv6 together: addresses of pods and Services, DNS, traffic, NetworkPolicy, and a cluster that gets its IPv6 ranges later.
+//! IPv4 and IPv6 together: addresses of pods and Services, DNS, traffic, NetworkPolicy, and a cluster that gets its
+//! IPv6 ranges later.
 
 use crate::place::Place;
 

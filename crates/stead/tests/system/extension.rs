@@ -1,5 +1,5 @@
-//! A small extension API server, as an operator would write one: TLS, a certificate of its own authority, callers believed only
-//! when the front proxy vouches for them.
+//! A small extension API server, as an operator would write one: TLS, a certificate of its own authority, callers
+//! believed only when the front proxy vouches for them.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -38,7 +38,8 @@ struct State {
 }
 
 impl ExtensionServer {
-    /// `front_proxy_ca`: the authority whose certificates vouch for callers. `name`: the Service's name in its namespace.
+    /// `front_proxy_ca`: the authority whose certificates vouch for callers. `name`: the Service's name in its
+    /// namespace.
     pub fn start(name: &str, front_proxy_ca: &str) -> ExtensionServer {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let (tls, ca_pem) = crate::tls::acceptor(&[name], Some(front_proxy_ca));

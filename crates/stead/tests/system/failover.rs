@@ -1,4 +1,5 @@
-//! The leader of three servers is killed again and again, while clients write, read and watch at all of them. Or its machine is lost.
+//! The leader of three servers is killed again and again, while clients write, read and watch at all of them. Or its
+//! machine is lost.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};

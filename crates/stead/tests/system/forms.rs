@@ -1,8 +1,10 @@
-//! Answers in other forms than JSON: protobuf as `protoc` reads and writes it, OpenAPI as kubectl wants it, YAML and gzip.
+//! Answers in other forms than JSON: protobuf as `protoc` reads and writes it, OpenAPI as kubectl wants it, YAML and
+//! gzip.
 
 use crate::cluster::Cluster;
 
-/// Some of the published messages. What an envelope holds as bytes stands here as the message that it is: on the wire they are one.
+/// Some of the published messages. What an envelope holds as bytes stands here as the message that it is: on the wire
+/// they are one.
 const MESSAGES: &str = r#"
 syntax = "proto2";
 package k;

@@ -1,4 +1,5 @@
-//! Gateways: nothing has to be installed, curl from this machine reaches the pods, and a chart's own definitions take no harm.
+//! Gateways: nothing has to be installed, curl from this machine reaches the pods, and a chart's own definitions take
+//! no harm.
 
 use crate::cluster::Cluster;
 

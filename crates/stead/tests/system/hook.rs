@@ -1,4 +1,5 @@
-//! A webhook server, as an operator would write one: TLS with a certificate of its own authority, reviews in, answers out.
+//! A webhook server, as an operator would write one: TLS with a certificate of its own authority, reviews in, answers
+//! out.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

@@ -1,4 +1,5 @@
-//! `hostPort`: a port of the machine that is one pod's, over TCP and UDP, on every address or on one; and two clusters that ask for one.
+//! `hostPort`: a port of the machine that is one pod's, over TCP and UDP, on every address or on one; and two clusters
+//! that ask for one.
 
 use crate::cluster::Cluster;
 use crate::images;

@@ -63,7 +63,8 @@ fn requests_reach_pods_by_host_name() {
     ]);
 }
 
-/// `curl` to a host name at the address that the Ingress tells, asked again while the proxy learns of the newest change.
+/// `curl` to a host name at the address that the Ingress tells, asked again while the proxy learns of the newest
+/// change.
 fn curl(cluster: &Cluster, words: &str) -> String {
     let address = cluster.value("ingress shop", "{.status.loadBalancer.ingress[0].ip}");
     let at = format!("--resolve shop.example.com:80:{address} --resolve shop.example.com:443:{address}");

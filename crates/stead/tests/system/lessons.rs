@@ -1,4 +1,5 @@
-//! What lessons have their readers do beside manifests: a shell in a pod, a registry to push to, a pause, and a look from another machine.
+//! What lessons have their readers do beside manifests: a shell in a pod, a registry to push to, a pause, and a look
+//! from another machine.
 
 use serde_json::Value;
 

@@ -1,4 +1,5 @@
-//! A real Prometheus with the usual jobs. The series and labels are those that kubernetes-mixin's dashboards and alerts select.
+//! A real Prometheus with the usual jobs. The series and labels are those that kubernetes-mixin's dashboards and alerts
+//! select.
 
 use serde_json::json;
 

@@ -1,5 +1,6 @@
-//! Clusters beside each other and beside what else the machine has: a copied directory, a moved one, ranges that somebody took, and what
-//! a killed cluster leaves. In a network namespace of the test's own, for the machine's network is not the test's to change.
+//! Clusters beside each other and beside what else the machine has: a copied directory, a moved one, ranges that
+//! somebody took, and what a killed cluster leaves. In a network namespace of the test's own, for the machine's network
+//! is not the test's to change.
 
 use crate::place::Place;
 
@@ -103,7 +104,8 @@ fn a_killed_cluster_whose_data_is_gone_leaves_nothing() {
     let pid = "stead status --data-dir $PWD/one | sed -n 's/.*pid \\([0-9]*\\),.*/\\1/p'";
     // Mounts of the containers keep some of the directories.
     place.sh(&format!("p=$({pid}); kill -9 $p; while [ -e /proc/$p ]; do :; done; rm -rf one 2>/dev/null; ! [ -e one/cluster.json ]")).ok();
-    // Which range a start would choose depends on the clusters of other tests. One that is named is refused while it is in use.
+    // Which range a start would choose depends on the clusters of other tests. One that is named is refused while it is
+    // in use.
     place.up("two", 6443, &format!("--pod-cidr {pods}")).says("stead is up");
     let left = place.sh("ip -o link; nft list tables").ok();
     assert!(!left.contains(&id), "{left}");

@@ -1,4 +1,5 @@
-//! `stead up --ha`: Stead's own etcd grows, guards its quorum, recovers, and goes back to a snapshot without running a pod twice.
+//! `stead up --ha`: Stead's own etcd grows, guards its quorum, recovers, and goes back to a snapshot without running a
+//! pod twice.
 
 use serde_json::json;
 

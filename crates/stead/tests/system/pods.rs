@@ -1,4 +1,5 @@
-//! What a pod may be made of: init containers, sidecars, probes, volumes, environment, limits, identity. And Services to it.
+//! What a pod may be made of: init containers, sidecars, probes, volumes, environment, limits, identity. And Services
+//! to it.
 
 use crate::cluster::Cluster;
 use crate::images;

@@ -1,4 +1,5 @@
-//! Proxy subresources: pods, Services and nodes seen through the API, with `kubectl get --raw` and `kubectl proxy` (N-20, K-24).
+//! Proxy subresources: pods, Services and nodes seen through the API, with `kubectl get --raw` and `kubectl proxy`
+//! (N-20, K-24).
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};

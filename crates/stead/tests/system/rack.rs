@@ -1,7 +1,8 @@
 //! Machines as network namespaces on one link with no way out, each with a member of etcd and a server.
 //!
-//! `on MACHINE COMMAND` runs a command on one, and `via MACHINE ARGUMENTS` is kubectl there. Plain `kubectl` asks the server that
-//! [`Rack::ask`] has named. A machine's data directory and its node have the machine's name. etcd asks for client certificates.
+//! `on MACHINE COMMAND` runs a command on one, and `via MACHINE ARGUMENTS` is kubectl there. Plain `kubectl` asks the
+//! server that [`Rack::ask`] has named. A machine's data directory and its node have the machine's name. etcd asks for
+//! client certificates.
 
 use std::process::Child;
 use std::sync::Mutex;
@@ -153,7 +154,8 @@ impl Rack {
         SERVERS.into_iter().find(leads).unwrap_or_else(|| self.leader(seen_by))
     }
 
-    /// Cuts a machine off after its member has become the leader of etcd. Returns the time until another server acknowledges a write.
+    /// Cuts a machine off after its member has become the leader of etcd. Returns the time until another server
+    /// acknowledges a write.
     pub fn lose(&self, machine: &str, other: &str) -> Duration {
         let member = self.etcdctl(&format!("member list | grep ', {machine},' | cut -d, -f1"));
         self.cluster.eventually(&self.etcdctl(&format!("move-leader $({member})")));
@@ -167,7 +169,8 @@ impl Rack {
         begun.elapsed()
     }
 
-    /// Cuts a machine off, with its member of etcd, or connects it again. Its own link stays up, as when a switch fails.
+    /// Cuts a machine off, with its member of etcd, or connects it again. Its own link stays up, as when a switch
+    /// fails.
     pub fn connect(&self, machine: &str, is_connected: bool) {
         let port = if is_connected { "master lan" } else { "nomaster" };
         self.cluster.sh(&format!("on switch ip link set to-{machine} {port}")).ok();

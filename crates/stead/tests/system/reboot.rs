@@ -1,8 +1,8 @@
-//! The machine loses power: processes, namespaces, interfaces, rules, mounts, control groups and /run are gone, the data directory
-//! is what is left. `stead up` brings everything back.
+//! The machine loses power: processes, namespaces, interfaces, rules, mounts, control groups and /run are gone, the
+//! data directory is what is left. `stead up` brings everything back.
 //!
-//! Each boot is a mount namespace of its own with its own boot id: when its last process is killed, its mounts go as they do with
-//! the machine. What the kernel keeps elsewhere is removed by hand, by the cluster's name.
+//! Each boot is a mount namespace of its own with its own boot id: when its last process is killed, its mounts go as
+//! they do with the machine. What the kernel keeps elsewhere is removed by hand, by the cluster's name.
 
 use crate::cluster::{Cluster, repository};
 use crate::stopping::{id, traces};
@@ -120,14 +120,16 @@ fn a_reboot_brings_everything_back() {
     }
 }
 
-/// The ClusterIP from a pod and the node's port from the machine. Both count on one of the three, which is not told: hence healthz.
+/// The ClusterIP from a pod and the node's port from the machine. Both count on one of the three, which is not told:
+/// hence healthz.
 fn visit_services(cluster: &Cluster) {
     cluster.kubectl("exec alone -c main -- /stead demo get http://front/healthz").ok();
     let port = cluster.value("service front", "{.spec.ports[0].nodePort}");
     cluster.sh(&format!("curl -s --fail --max-time 5 http://127.0.0.1:{port}/healthz")).ok();
 }
 
-/// Containers of machines (LXC, for one) keep the kernel's boot id when they start again: what is gone is seen all the same.
+/// Containers of machines (LXC, for one) keep the kernel's boot id when they start again: what is gone is seen all the
+/// same.
 #[test]
 fn all_is_gone_although_the_boot_id_is_the_same() {
     let cluster = Cluster::new("same-boot");
@@ -143,7 +145,8 @@ fn all_is_gone_although_the_boot_id_is_the_same() {
     assert_eq!(visit(&cluster, "alone", "localhost:8080"), "alone has counted 2\n");
 }
 
-/// What `stead install-service --print` gives is a unit that systemd takes, and the server does what the unit relies on.
+/// What `stead install-service --print` gives is a unit that systemd takes, and the server does what the unit relies
+/// on.
 #[test]
 fn systemd_can_keep_it() {
     let cluster = Cluster::new("unit");

@@ -20,7 +20,8 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// `guarded`: only for the user `anna` with the password `secret`. `tls`: with a certificate of the authority in `ca.crt`.
+    /// `guarded`: only for the user `anna` with the password `secret`. `tls`: with a certificate of the authority in
+    /// `ca.crt`.
     pub fn start(cluster: &Cluster, guarded: bool, tls: bool) -> Registry {
         let certificate = if tls { certify(cluster, "IP:127.0.0.1") } else { String::new() };
         Registry::start_with(cluster, guarded, &certificate, if tls { "--cacert ca.crt" } else { "" })

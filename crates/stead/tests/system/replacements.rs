@@ -1,4 +1,5 @@
-//! What people expect of the parts that Stead replaces: registries and builds, CoreDNS's ConfigMap, and the classes of k3s and minikube.
+//! What people expect of the parts that Stead replaces: registries and builds, CoreDNS's ConfigMap, and the classes of
+//! k3s and minikube.
 
 use crate::images;
 use crate::place::Place;

@@ -1,6 +1,6 @@
 //! Random tasks of two clusters, a restored twin and the real restic, several at once, on one repository behind a
-//! flaky proxy. After each step every listed backup restores to the recorded bytes, each cluster has exactly the backups
-//! that its retention keeps, and `restic check` finds nothing.
+//! flaky proxy. After each step every listed backup restores to the recorded bytes, each cluster has exactly the
+//! backups that its retention keeps, and `restic check` finds nothing.
 
 mod forgery;
 

@@ -1,4 +1,5 @@
-//! Several servers on a real etcd: they share a cluster, lose machines and their quorum, and move between the two stores.
+//! Several servers on a real etcd: they share a cluster, lose machines and their quorum, and move between the two
+//! stores.
 
 use serde_json::json;
 

@@ -13,7 +13,8 @@ pub fn cluster(name: &str, nodes: u32) -> Cluster {
     cluster
 }
 
-/// Three pods with a volume each. They note in the test's file `log/NAME` when they stop. `options` are annotations without their prefix.
+/// Three pods with a volume each. They note in the test's file `log/NAME` when they stop. `options` are annotations
+/// without their prefix.
 pub fn manifest(cluster: &Cluster, name: &str, options: &[(&str, &str)]) -> Value {
     let annotations: Value = options.iter().map(|(name, value)| (format!("stead.local/{name}"), *value)).collect();
     let script = format!(

@@ -34,7 +34,8 @@ fn what_a_node_that_is_left_out_ran_is_ended_before_anything_takes_its_place() {
     cluster.kubectl(&format!("events --for pod/{pod}")).says(back);
     cluster.stead("status").says(back);
 
-    // An administrator says that the node is gone for good: the pod's successor waits for the volume, and says where that is.
+    // An administrator says that the node is gone for good: the pod's successor waits for the volume, and says where
+    // that is.
     cluster.kubectl("taint node node-1 node.kubernetes.io/out-of-service=nodeshutdown:NoExecute").ok();
     cluster.wait(&format!("pod/{pod}"), "condition=PodScheduled=false");
     cluster.wait(&format!("pod/{pod}"), "jsonpath={.status.phase}=Pending");

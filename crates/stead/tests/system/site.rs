@@ -1,4 +1,5 @@
-//! Three machines as network namespaces with no way out: `server` and `near` share a link, and `far` is behind a router.
+//! Three machines as network namespaces with no way out: `server` and `near` share a link, and `far` is behind a
+//! router.
 //!
 //! `on MACHINE COMMAND` runs a command on one. Each machine that joins has its name as its data directory.
 

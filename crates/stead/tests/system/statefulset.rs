@@ -39,7 +39,8 @@ fn the_api_of_stateful_sets() {
 
 #[test]
 fn kubectl_delete_ends_when_the_pod_is_replaced() {
-    // On these nodes a pod is replaced while kubectl starts to wait for its end. If that wait saw the replacement, one in ten would hang.
+    // On these nodes a pod is replaced while kubectl starts to wait for its end. If that wait saw the replacement, one
+    // in ten would hang.
     let cluster = Cluster::new("delete-wait");
     cluster.start("--nodes 0 --fake-nodes 2").says("stead is up: ");
     cluster.apply(SET);

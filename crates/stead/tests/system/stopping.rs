@@ -1,5 +1,5 @@
-//! `stead down` as the kubelet shuts a node down, also when the server was killed before: hooks, signals, grace, order; and
-//! nothing of the cluster is left on the machine but its data.
+//! `stead down` as the kubelet shuts a node down, also when the server was killed before: hooks, signals, grace, order;
+//! and nothing of the cluster is left on the machine but its data.
 
 use crate::cluster::Cluster;
 use crate::images;

@@ -7,7 +7,8 @@ use crate::rack::{Rack, address};
 const AS: &str = "kubectl --as tenant";
 const NGINX: &str = "nginx.ingress.kubernetes.io";
 
-/// CGI programs: `env` shows the request, `auth` lets in the cookie `ok`, and `shop` sets two cookies and shows those that come back.
+/// CGI programs: `env` shows the request, `auth` lets in the cookie `ok`, and `shop` sets two cookies and shows those
+/// that come back.
 const WEB: &str = r#"
 apiVersion: v1
 kind: ConfigMap

@@ -1,4 +1,5 @@
-//! Tokens of all kinds, as clients use them: bound, of Secrets, for others, of machines that join; and who reads the issuer's documents.
+//! Tokens of all kinds, as clients use them: bound, of Secrets, for others, of machines that join; and who reads the
+//! issuer's documents.
 
 use crate::cluster::Cluster;
 

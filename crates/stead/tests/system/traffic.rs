@@ -1,4 +1,5 @@
-//! Traffic that needs the cluster's rules or its API: TCP, TLS and UDP, authentication servers, and users with OpenSSL's certificates.
+//! Traffic that needs the cluster's rules or its API: TCP, TLS and UDP, authentication servers, and users with
+//! OpenSSL's certificates.
 
 use std::process::Stdio;
 

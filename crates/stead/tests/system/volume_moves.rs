@@ -6,7 +6,8 @@ use crate::cluster::Cluster;
 use crate::sets::{self, files, fill};
 use crate::site::Site;
 
-/// One pod with two claims on this node. It writes a last line when it stops, and waits with that while `log/hold` exists.
+/// One pod with two claims on this node. It writes a last line when it stops, and waits with that while `log/hold`
+/// exists.
 fn start_on(cluster: &Cluster, node: &str) {
     let mut set = sets::manifest(cluster, "db", &[]);
     let (spec, script) = (

@@ -159,7 +159,8 @@ fn v26_a_block_volume_has_its_size_grows_and_is_cloned() {
     eventually("kubectl exec raw -- head -c 4 /mnt/data | grep kept");
 }
 
-/// Two pods on two nodes count in turns, each into its own volume: at no moment do their counts differ by more than one.
+/// Two pods on two nodes count in turns, each into its own volume: at no moment do their counts differ by more than
+/// one.
 const TURNS: &str = r#"
 apiVersion: apps/v1
 kind: StatefulSet

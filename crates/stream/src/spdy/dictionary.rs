@@ -1,6 +1,7 @@
 //! The initial zlib dictionary of both sides (SPDY/3 draft, section 2.6.10.1).
 //!
-//! Contract: 1423 bytes with Adler-32 e3c6a7c2. 83 names and values preceded by their length, then values without length.
+//! Contract: 1423 bytes with Adler-32 e3c6a7c2. 83 names and values preceded by their length, then values without
+//! length.
 
 use std::sync::LazyLock;
 

@@ -8,7 +8,8 @@ use super::SpdyError;
 use super::headers::{Headers, Inflater};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// The longest control frame that is accepted. The longest one that clients need opens a stream with three short headers.
+/// The longest control frame that is accepted. The longest one that clients need opens a stream with three short
+/// headers.
 pub(crate) const CONTROL_FRAME_BYTES_MAX: usize = 32 * 1024;
 
 const VERSION: u16 = 3;

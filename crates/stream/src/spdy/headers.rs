@@ -1,8 +1,8 @@
 //! Header blocks: names and values, compressed with a state that lasts for the whole connection.
 //!
-//! Contract: one [`Inflater`] reads all header blocks of the client in order, and one [`Deflater`] creates those of the server. After
-//! an invalid block neither can be used again, because the state is lost. A block is never larger than [`HEADER_BLOCK_BYTES_MAX`].
-//! Rule: SPDY/3 draft, section 2.6.10.
+//! Contract: one [`Inflater`] reads all header blocks of the client in order, and one [`Deflater`] creates those of the
+//! server. After an invalid block neither can be used again, because the state is lost. A block is never larger than
+//! [`HEADER_BLOCK_BYTES_MAX`]. Rule: SPDY/3 draft, section 2.6.10.
 
 use super::SpdyError;
 use super::dictionary::DICTIONARY;

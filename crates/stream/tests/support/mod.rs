@@ -1,4 +1,5 @@
-//! Shared by the tests with the real kubectl: an API server over plain HTTP with one pod, whose exec runs a local process.
+//! Shared by the tests with the real kubectl: an API server over plain HTTP with one pod, whose exec runs a local
+//! process.
 
 pub mod kubectl;
 pub mod process;

@@ -12,7 +12,8 @@ use stead_stream::Options;
 
 static PANICS: AtomicUsize = AtomicUsize::new(0);
 
-/// The number of panics in all tasks so far. The runtime catches them, so otherwise a session that panics would just seem to end.
+/// The number of panics in all tasks so far. The runtime catches them, so otherwise a session that panics would just
+/// seem to end.
 fn panics() -> usize {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {

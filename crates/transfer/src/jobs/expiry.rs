@@ -1,4 +1,5 @@
-//! Applies the retention of schedules. A pruning that fails shows in the BackupRepository's status, and fails no backup.
+//! Applies the retention of schedules. A pruning that fails shows in the BackupRepository's status, and fails no
+//! backup.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The job of a VolumeGroupSnapshotContent. A group can span machines, so no node agent can pause all of its pods.
 //!
-//! Guarantees: all copies of a group come from one pause. An attempt that was interrupted begins again with all of them.
-//! A failure is final, because a much later attempt would not show the moment that was asked for.
+//! Guarantees: all copies of a group come from one pause. An attempt that was interrupted begins again with all of
+//! them. A failure is final, because a much later attempt would not show the moment that was asked for.
 
 use std::collections::BTreeMap;
 

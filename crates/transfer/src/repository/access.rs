@@ -19,7 +19,8 @@ pub struct Access {
     pub key: Key,
     #[serde(default)]
     pub mode: Mode,
-    /// Whether a restore is refused unless its data seems to fit. Holes make that a guess, which must not stop a real one.
+    /// Whether a restore is refused unless its data seems to fit. Holes make that a guess, which must not stop a real
+    /// one.
     #[serde(default)]
     pub checks_room_first: bool,
     #[serde(default)]
@@ -177,7 +178,8 @@ fn split_endpoint(rest: &str, usual: String) -> (String, &str) {
     (format!("{scheme}://{host}"), path)
 }
 
-/// Reads lines of `NAME=VALUE`, also with `export`. The values are as `kubectl --from-env-file` puts them into a Secret.
+/// Reads lines of `NAME=VALUE`, also with `export`. The values are as `kubectl --from-env-file` puts them into a
+/// Secret.
 pub fn parse_settings(text: &str) -> Result<BTreeMap<String, String>> {
     let mut settings = BTreeMap::new();
     for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim_start)) {

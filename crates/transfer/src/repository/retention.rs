@@ -1,8 +1,8 @@
 //! Which backups of a series stay, and why.
 //!
-//! Guarantees: the newest whole backup always stays, and only a whole one displaces a whole one. Backups of another series
-//! or cluster get no verdict. The last backup with files of a volume stays while that volume is empty or left out, as it is
-//! if its disk is not mounted.
+//! Guarantees: the newest whole backup always stays, and only a whole one displaces a whole one. Backups of another
+//! series or cluster get no verdict. The last backup with files of a volume stays while that volume is empty or left
+//! out, as it is if its disk is not mounted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Backup;
 
-/// As with `restic forget`: the last ones, and the last one of so many days, weeks and months that have a backup, in UTC.
+/// As with `restic forget`: the last ones, and the last one of so many days, weeks and months that have a backup, in
+/// UTC.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retention {
     pub last: usize,
@@ -32,12 +33,13 @@ impl Retention {
     }
 }
 
-/// All that decides about a series. Each backup records it, so that retention can be explained and run without the cluster.
+/// All that decides about a series. Each backup records it, so that retention can be explained and run without the
+/// cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
     pub retention: Retention,
-    /// A tenant could flush a series by a lower `keep` or a faster schedule. So after any change, the backups from before
-    /// stay for this many days.
+    /// A tenant could flush a series by a lower `keep` or a faster schedule. So after any change, the backups from
+    /// before stay for this many days.
     pub days_after_change: u16,
     /// A digest of what the tenant has set.
     pub revision: String,

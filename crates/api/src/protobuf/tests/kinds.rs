@@ -1,7 +1,7 @@
 //! Objects of every kind, made by the published schema and not by the table: the two must agree on every field.
 //!
-//! The only difference that a round trip may make is a zero: what Go leaves out of its JSON when it is zero is lost, and what it
-//! always writes comes.
+//! The only difference that a round trip may make is a zero: what Go leaves out of its JSON when it is zero is lost,
+//! and what it always writes comes.
 
 use proptest::prelude::*;
 use stead_json::{Map, Value, json};

@@ -1,6 +1,7 @@
 //! Warns about the pods of a namespace that violate its new level.
 //!
-//! The warnings decide nothing and take thousands of pods to make. So the shell adds them to the reply, outside the plane.
+//! The warnings decide nothing and take thousands of pods to make. So the shell adds them to the reply, outside the
+//! plane.
 //! Upstream: pod-security-admission, EvaluatePodsInNamespace.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -13,7 +13,8 @@ const SINGLE: &str = "SingleStack";
 const PREFER: &str = "PreferDualStack";
 const REQUIRE: &str = "RequireDualStack";
 
-/// Settles both fields. `configured` are the cluster's families, the default one first; `old` is the spec before an update.
+/// Settles both fields. `configured` are the cluster's families, the default one first; `old` is the spec before an
+/// update.
 pub(super) fn settle(configured: &[&str], spec: &mut Value, old: Option<&Value>, errors: &mut Errors) {
     // Such a Service gets or loses no address because the cluster has got or lost a family.
     let is_same = |spec: &Value, old: &Value, field: &str| words(spec, field) == words(old, field);

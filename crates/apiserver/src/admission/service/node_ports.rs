@@ -1,7 +1,7 @@
 //! Gives Services their node ports, and the port at which load balancers ask for a node's health (N-05, N-10).
 //!
-//! A number belongs to one Service, whatever the protocol; only ports of the same Service can share it. The ports in use are read from the
-//! snapshot, so they cannot leak.
+//! A number belongs to one Service, whatever the protocol; only ports of the same Service can share it. The ports in
+//! use are read from the snapshot, so they cannot leak.
 //! Upstream: pkg/registry/core/service/storage/alloc.go and portallocator.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,8 +16,8 @@ use super::{ports, text};
 use crate::Context;
 use crate::write::pending_write::PendingWrite;
 
-/// The size of the first part of the range, from which ports are given out last, so that users can choose from it: a 32nd of the range
-/// within these bounds.
+/// The size of the first part of the range, from which ports are given out last, so that users can choose from it: a
+/// 32nd of the range within these bounds.
 const CHOSEN_PORTS: RangeInclusive<i64> = 16..=128;
 
 /// The ports that no Service has.

@@ -1,7 +1,7 @@
 //! Group snapshots in version 1 of the protocol.
 //!
-//! Each message is a line of JSON. The server sends a machine its members. After it has copied, frozen and finished, the
-//! machine sends `true` or its error, and waits for a `true`. At the end the server sends the members to discard.
+//! Each message is a line of JSON. The server sends a machine its members. After it has copied, frozen and finished,
+//! the machine sends `true` or its error, and waits for a `true`. At the end the server sends the members to discard.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;

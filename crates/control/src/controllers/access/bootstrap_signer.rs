@@ -1,4 +1,5 @@
-//! Deletes expired bootstrap tokens, and signs the ConfigMap `cluster-info` with each valid one, so that joining machines can trust it.
+//! Deletes expired bootstrap tokens, and signs the ConfigMap `cluster-info` with each valid one, so that joining
+//! machines can trust it.
 //!
 //! Upstream: pkg/controller/bootstrap (token cleaner, signer).
 

@@ -1,7 +1,9 @@
-//! Maintains the default FlowSchemas and PriorityLevelConfigurations, and sets the condition `Dangling` of every FlowSchema.
+//! Maintains the default FlowSchemas and PriorityLevelConfigurations, and sets the condition `Dangling` of every
+//! FlowSchema.
 //!
-//! A missing default object is created, soon after a start and whenever one is deleted. The server manages its spec while its annotation
-//! says so, and that of mandatory objects always. Upstream does this once a minute; here it follows each change.
+//! A missing default object is created, soon after a start and whenever one is deleted. The server manages its spec
+//! while its annotation says so, and that of mandatory objects always. Upstream does this once a minute; here it
+//! follows each change.
 //! Upstream: apiserver pkg/util/flowcontrol, pkg/registry/flowcontrol/ensurer.
 
 use jiff::SignedDuration;
@@ -86,7 +88,8 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     plan
 }
 
-/// Corrects the spec of a default object if the server manages it, and sets the annotation. Returns whether anything has changed.
+/// Corrects the spec of a default object if the server manages it, and sets the annotation. Returns whether anything
+/// has changed.
 fn put_right(value: &mut Value, object: &Object, mut spec: Value) -> bool {
     let name = &*object.key.name;
     let is_ours = defaults::is_mandatory(name)

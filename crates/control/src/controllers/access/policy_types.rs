@@ -1,5 +1,5 @@
-//! Type checks the expressions of ValidatingAdmissionPolicies against the kinds that they match, once per generation, and writes the
-//! warnings to their status.
+//! Type checks the expressions of ValidatingAdmissionPolicies against the kinds that they match, once per generation,
+//! and writes the warnings to their status.
 //!
 //! Upstream: pkg/controller/validatingadmissionpolicystatus.
 

@@ -1,7 +1,7 @@
 //! The ResourceQuota controller: writes the usage of a namespace to the status of its quotas.
 //!
-//! Admission adds the usage of new objects. This controller corrects it from sums when an object is deleted, finishes or shrinks, or when the quota
-//! changes.
+//! Admission adds the usage of new objects. This controller corrects it from sums when an object is deleted, finishes
+//! or shrinks, or when the quota changes.
 //! Upstream: pkg/controller/resourcequota.
 
 use jiff::{SignedDuration, Timestamp};

@@ -1,7 +1,7 @@
 //! Marks tokens in Secrets as invalid if they were not used for a year, and deletes them after another year.
 //!
-//! It handles only tokens that the server created for a ServiceAccount, which refers to them, and that no pod mounts. Uses before the
-//! tracking began are unknown, so nothing is changed until uses were tracked for a year.
+//! It handles only tokens that the server created for a ServiceAccount, which refers to them, and that no pod mounts.
+//! Uses before the tracking began are unknown, so nothing is changed until uses were tracked for a year.
 //!
 //! Upstream: pkg/controller/serviceaccount/legacy_serviceaccount_token_cleaner.go.
 

@@ -1,8 +1,10 @@
-//! The APIServices of groups that the server itself serves. Those of custom resources are created and deleted with their
-//! CustomResourceDefinitions. All of them are Available.
+//! The APIServices of groups that the server itself serves. Those of custom resources are created and deleted with
+//! their CustomResourceDefinitions. All of them are Available.
 //!
-//! The server sets the condition of APIServices for extension API servers, because only a call shows whether they answer.
-//! Upstream: kube-aggregator pkg/controllers/autoregister and status/local, pkg/controlplane/controller/crdregistration.
+//! The server sets the condition of APIServices for extension API servers, because only a call shows whether they
+//! answer.
+//! Upstream: kube-aggregator pkg/controllers/autoregister and status/local,
+//! pkg/controlplane/controller/crdregistration.
 
 use stead_api::Key;
 use stead_apiserver::API_SERVICES;

@@ -1,8 +1,8 @@
 //! Deletes the objects of a deleted CustomResourceDefinition.
 //!
-//! Deletion adds the finalizer `customresourcecleanup.apiextensions.k8s.io`, which is removed here when no object of the kind is left. The
-//! API server sets names and conditions of definitions when they are written. If a definition's names were taken by another one, it is
-//! written again here when they are free.
+//! Deletion adds the finalizer `customresourcecleanup.apiextensions.k8s.io`, which is removed here when no object of
+//! the kind is left. The API server sets names and conditions of definitions when they are written. If a definition's
+//! names were taken by another one, it is written again here when they are free.
 //! Upstream: apiextensions-apiserver, pkg/controller/finalizer, pkg/controller/status.
 
 use stead_api::{Key, intern};

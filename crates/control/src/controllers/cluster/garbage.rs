@@ -1,8 +1,9 @@
 //! The garbage collector: deletes dependents with their owners, or orphans them.
 //!
-//! Guarantees: a dependent is deleted only if each of its owners is gone or in foreground deletion. An owner in foreground deletion stays
-//! until no dependent blocks it. Orphaning only removes the reference. An owner is identified by its *uid*; another object of the same name
-//! is no owner. Owners of kinds that are not served are assumed to exist. Rows B-27, B-28, K-17. Upstream: pkg/controller/garbagecollector.
+//! Guarantees: a dependent is deleted only if each of its owners is gone or in foreground deletion. An owner in
+//! foreground deletion stays until no dependent blocks it. Orphaning only removes the reference. An owner is identified
+//! by its *uid*; another object of the same name is no owner. Owners of kinds that are not served are assumed to exist.
+//! Rows B-27, B-28, K-17. Upstream: pkg/controller/garbagecollector.
 
 pub mod expiry;
 pub mod pods;
@@ -135,7 +136,8 @@ fn wait_for_dependents(view: &View, owner: &Arc<Object>) -> Plan {
     plan
 }
 
-/// Deletes an object if all its owners are gone or being deleted. If one still exists, removes the references to the others.
+/// Deletes an object if all its owners are gone or being deleted. If one still exists, removes the references to the
+/// others.
 fn judge(view: &View, object: &Arc<Object>) -> Plan {
     let mut plan = Plan::none();
     let references = &*object.meta.owner_references;
@@ -315,8 +317,8 @@ mod tests {
         );
     }
 
-    /// From the conformance tests of Kubernetes: of three objects that own each other in a cycle one is deleted in the foreground, and all
-    /// are deleted.
+    /// From the conformance tests of Kubernetes: of three objects that own each other in a cycle one is deleted in the
+    /// foreground, and all are deleted.
     #[test]
     fn a_cycle_of_owners_is_deleted() {
         let others = "rs a deleting finalizer=foregroundDeletion owner=rs:c\n rs b deleting finalizer=foregroundDeletion owner=rs:a";

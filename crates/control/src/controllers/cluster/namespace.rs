@@ -1,8 +1,8 @@
 //! The namespace controller: default objects in active namespaces, and the deletion of terminating ones.
 //!
-//! An active namespace has the ServiceAccount `default` (ID-04) and the ConfigMap `kube-root-ca.crt`. The content of a terminating one is
-//! deleted kind by kind. Its conditions report what is left, and its finalizer is removed when it is empty. Content in extension API
-//! servers is deleted and counted through an effect.
+//! An active namespace has the ServiceAccount `default` (ID-04) and the ConfigMap `kube-root-ca.crt`. The content of a
+//! terminating one is deleted kind by kind. Its conditions report what is left, and its finalizer is removed when it is
+//! empty. Content in extension API servers is deleted and counted through an effect.
 //! Upstream: pkg/controller/namespace, serviceaccount, certificates/rootcacertpublisher.
 
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! The node lifecycle controller: conditions and taints of nodes that stop responding.
 //!
-//! What counts is when this server saw the Lease change, not the times in it, because clocks may be set back. After 50 s without a renewal
-//! (60 s for a new node) the node's conditions become Unknown, its pods become not ready, and it is tainted (F-01). Pods that do not
-//! tolerate the taint are evicted (F-02). This is a graceful deletion: their objects stay until the node has confirmed it (F-03), so no
-//! second pod with the same identity can start (**AtMostOne**).
+//! What counts is when this server saw the Lease change, not the times in it, because clocks may be set back. After 50
+//! s without a renewal (60 s for a new node) the node's conditions become Unknown, its pods become not ready, and it is
+//! tainted (F-01). Pods that do not tolerate the taint are evicted (F-02). This is a graceful deletion: their objects
+//! stay until the node has confirmed it (F-03), so no second pod with the same identity can start (**AtMostOne**).
 //! Upstream: pkg/controller/nodelifecycle and tainteviction. Eviction rates (F-09) are not limited.
 
 pub mod eviction;
@@ -124,7 +124,8 @@ fn silence(view: &View, object: &Arc<Object>, node: &Node, plan: &mut Plan) -> b
     true
 }
 
-/// Sets the taints that follow from conditions and `spec.unschedulable`, and keeps all others. Returns whether any has changed.
+/// Sets the taints that follow from conditions and `spec.unschedulable`, and keeps all others. Returns whether any has
+/// changed.
 fn taint(view: &View, object: &Arc<Object>, node: &Node, plan: &mut Plan) -> bool {
     let condition = |kind: &str| {
         let conditions = node.status.as_ref().and_then(|s| s.conditions.as_ref());

@@ -1,7 +1,7 @@
 //! The Endpoints controller, for clients that do not use EndpointSlices (N-16).
 //!
-//! Endpoints are deprecated upstream but still written and tested there. They list ready and other addresses, grouped by ports, at most
-//! 1000.
+//! Endpoints are deprecated upstream but still written and tested there. They list ready and other addresses, grouped
+//! by ports, at most 1000.
 //! Upstream: pkg/controller/endpoint.
 
 use std::collections::BTreeMap;
@@ -23,7 +23,8 @@ use crate::plan::memory::{Address, AddressPass, Addresses, Memory};
 use crate::plan::{Controller, Plan, Settles, View, Watch};
 
 const ADDRESSES_MAX: usize = 1000;
-/// Objects with more addresses than this are written at most once a second, because each change of a pod rewrites the whole object.
+/// Objects with more addresses than this are written at most once a second, because each change of a pod rewrites the
+/// whole object.
 const ADDRESSES_AT_ONCE_MAX: usize = 50;
 /// A plan may cost this much however little is left of its slice. The pods of a large Service take several slices.
 const BUDGET_MIN: u64 = 16 * DECODE_COST;
@@ -128,8 +129,8 @@ fn write(view: &View, service: &Object, spec: &ServiceSpec, subsets: Vec<Value>)
     plan
 }
 
-/// Reads the next pods until none is left or their cost, which it returns, has reached the budget. A pod that changes after it was read
-/// wakes the key for another pass.
+/// Reads the next pods until none is left or their cost, which it returns, has reached the budget. A pod that changes
+/// after it was read wakes the key for another pass.
 fn read_part(view: &View, service: &Object, spec: &ServiceSpec, pass: &mut AddressPass, budget: u64) -> u64 {
     let room = ADDRESSES_MAX - pass.parts.iter().map(|part| part.len()).sum::<usize>();
     let mut pods = view.index.service_endpoints.pods_of(&service.key, &pass.last);

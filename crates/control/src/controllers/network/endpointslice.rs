@@ -1,10 +1,11 @@
 //! The EndpointSlice controller.
 //!
-//! Rows D-11 (hostnames), D-12 and D-13 (conditions), D-14 (which pods are endpoints), D-18 (no ports), N-12 (hints), N-16 (100 per slice).
-//! It ignores Services without a selector, such as `kubernetes`, and ExternalName Services.
+//! Rows D-11 (hostnames), D-12 and D-13 (conditions), D-14 (which pods are endpoints), D-18 (no ports), N-12 (hints),
+//! N-16 (100 per slice). It ignores Services without a selector, such as `kubernetes`, and ExternalName Services.
 //!
-//! Guarantees: an endpoint stays in its slice as long as it exists, so a change of one pod writes one slice. The names of slices are a
-//! function of the Service and a number. A Service with a selector always has a slice per address family, even if it is empty.
+//! Guarantees: an endpoint stays in its slice as long as it exists, so a change of one pod writes one slice. The names
+//! of slices are a function of the Service and a number. A Service with a selector always has a slice per address
+//! family, even if it is empty.
 //! Upstream: pkg/controller/endpointslice and staging endpointslice/reconciler.go.
 
 pub mod mirror;

@@ -1,8 +1,9 @@
 //! Writes the status of GatewayClasses, Gateways and their routes, and gives each Gateway an address.
 //!
-//! Statuses are decided in `stead_net::gateway`, by which the proxy serves, too. An address is of the range that Services of type
-//! LoadBalancer have theirs from, and stays until the Gateway is deleted. Only Gateways of classes whose controller is this server are looked at;
-//! in the status of a route, the entries of other controllers stay as they are.
+//! Statuses are decided in `stead_net::gateway`, by which the proxy serves, too. An address is of the range that
+//! Services of type LoadBalancer have theirs from, and stays until the Gateway is deleted. Only Gateways of classes
+//! whose controller is this server are looked at; in the status of a route, the entries of other controllers stay as
+//! they are.
 //! Source: the specification of the Gateway API, version 1.6.
 //!
 //! When one of a Gateway's routes changes, all of them are counted again, in parts.
@@ -92,7 +93,8 @@ fn of_namespace(view: &View, event: &Event) -> Vec<Group> {
     if !is_same && has_routes() { EVERYTHING.into() } else { Vec::new() }
 }
 
-/// An installed definition of GatewayClasses takes all of them with it when it goes. The built-in kind needs its own again.
+/// An installed definition of GatewayClasses takes all of them with it when it goes. The built-in kind needs its own
+/// again.
 fn of_definition(_: &View, event: &Event) -> Vec<Key> {
     let is_it = event.deleted && *event.key().name == *CLASSES;
     is_it.then(|| event.key().clone()).into_iter().collect()

@@ -1,8 +1,9 @@
-//! Writes the address of the built-in ingress controller to the status of its Ingresses, and warns about fields without effect.
+//! Writes the address of the built-in ingress controller to the status of its Ingresses, and warns about fields without
+//! effect.
 //!
-//! The proxy itself is in `serve/ingress`. It listens on the address of the API server, which is the endpoint of Service `kubernetes`.
-//! Without a node that is a loopback address, which is not written. An address from another controller is kept. The own address is removed
-//! when the Ingress changes to another class.
+//! The proxy itself is in `serve/ingress`. It listens on the address of the API server, which is the endpoint of
+//! Service `kubernetes`. Without a node that is a loopback address, which is not written. An address from another
+//! controller is kept. The own address is removed when the Ingress changes to another class.
 
 use stead_api::Key;
 use stead_json::{Value, json};

@@ -1,7 +1,7 @@
 //! The addresses of Gateways and of Services of type LoadBalancer: those that other machines reach, if there are any.
 //!
-//! In this order: one of the site's range; without such a range the site's common addresses, if the object's ports are free there; one of the
-//! cluster's own range, which only its machines reach.
+//! In this order: one of the site's range; without such a range the site's common addresses, if the object's ports are
+//! free there; one of the cluster's own range, which only its machines reach.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -71,7 +71,8 @@ fn ports(object: &Object) -> Ports {
     all.map(|one| (one.protocol.clone().unwrap_or("TCP".into()), one.port)).collect()
 }
 
-/// What Services must agree on to share an address. With the policy Local the address follows the pods, so they need the same ones.
+/// What Services must agree on to share an address. With the policy Local the address follows the pods, so they need
+/// the same ones.
 fn sharing_terms(object: &Object) -> Option<(&str, Option<(&str, Value)>)> {
     let key =
         SHARING_KEYS.iter().find_map(|name| object.meta.annotation(name)).filter(|_| object.key.kind == SERVICE)?;

@@ -2,8 +2,8 @@
 //!
 //! Guarantees: a Service keeps its address until it is deleted, changes its type, or the site's addresses change.
 //! It gets `spec.loadBalancerIP` if that is in the range
-//! and free. Addresses that others wrote to the status, and Services with a `loadBalancerClass`, are left alone. A Service with an address has the
-//! finalizer of cloud providers, too, since programs wait for it.
+//! and free. Addresses that others wrote to the status, and Services with a `loadBalancerClass`, are left alone. A
+//! Service with an address has the finalizer of cloud providers, too, since programs wait for it.
 //! Upstream: cloud-provider controllers/service, which asks a cloud for the address.
 
 use std::net::Ipv4Addr;

@@ -1,6 +1,7 @@
 //! Maintains an IPAddress object for each cluster IP, so that clients see which addresses are in use.
 //!
-//! The objects follow the Services, whose addresses are assigned in `apiserver/admission/service.rs`. Objects of other writers are kept.
+//! The objects follow the Services, whose addresses are assigned in `apiserver/admission/service.rs`. Objects of other
+//! writers are kept.
 //! Upstream: pkg/registry/core/service/ipallocator and pkg/controlplane/controller/defaultservicecidr.
 
 use std::net::IpAddr;

@@ -1,7 +1,8 @@
 //! Pod affinity, pod anti-affinity and topology spread constraints.
 //!
-//! `TopologyConstraints` is built once per pod to schedule. It refers to the counts (`index/term_counts.rs`) of the pod's own terms, and of
-//! the anti-affinity terms of scheduled pods that match the pod. It reads no pods except those that a preemption would delete.
+//! `TopologyConstraints` is built once per pod to schedule. It refers to the counts (`index/term_counts.rs`) of the
+//! pod's own terms, and of the anti-affinity terms of scheduled pods that match the pod. It reads no pods except those
+//! that a preemption would delete.
 //! Upstream: plugins interpodaffinity and podtopologyspread.
 
 use std::collections::{BTreeMap, BTreeSet};

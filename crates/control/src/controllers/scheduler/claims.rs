@@ -30,7 +30,8 @@ pub struct Claims<'a> {
     pub rivals: Vec<Key>,
 }
 
-/// Whether a claim is bound but its status does not say so yet. A node that got the pod now would warn that it cannot mount the volume.
+/// Whether a claim is bound but its status does not say so yet. A node that got the pod now would warn that it cannot
+/// mount the volume.
 pub fn awaits_status(claim: &Object) -> bool {
     let typed = claim.view::<PersistentVolumeClaim>();
     matching::is_bound(claim) && typed.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Pending")

@@ -84,7 +84,8 @@ fn taint(name: &str) -> Taint {
     Taint { key: format!("node.kubernetes.io/{name}"), effect: "NoSchedule".into(), ..Taint::default() }
 }
 
-/// The first taint that the pod does not tolerate. A node that is not ready counts as tainted even before it gets the taint.
+/// The first taint that the pod does not tolerate. A node that is not ready counts as tainted even before it gets the
+/// taint.
 fn untolerated<'a>(candidate: &CandidateNode<'a>, tolerations: &[Toleration]) -> Option<Reason<'a>> {
     let keeps_away = |t: &&Taint| t.effect != "PreferNoSchedule" && !tolerates(tolerations, t);
     let given = candidate.properties.taints.iter().find(keeps_away);
@@ -93,7 +94,8 @@ fn untolerated<'a>(candidate: &CandidateNode<'a>, tolerations: &[Toleration]) ->
     given.or_else(|| is_out().then_some(Reason::Taint { key: "node.kubernetes.io/not-ready", value: "" }))
 }
 
-/// Checks resources and the number of pods. If the request exceeds the node's allocatable resources, deleting pods does not help.
+/// Checks resources and the number of pods. If the request exceeds the node's allocatable resources, deleting pods does
+/// not help.
 fn check_resources<'a>(incoming: &IncomingPod, candidate: &CandidateNode) -> Result<(), Rejection<'a>> {
     let (has, usage) = (&candidate.properties.allocatable, &candidate.usage);
     let mut rejection = Rejection { reasons: Vec::new(), is_resolvable: true };

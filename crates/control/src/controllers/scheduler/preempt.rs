@@ -1,11 +1,12 @@
 //! Preemption: evicts pods of lower priority to make a node feasible for a pod.
 //!
-//! On each candidate node it assumes that all pods of lower priority are deleted, and then keeps as many as possible, the most important
-//! ones first. The others are the victims. The search selects the node with the fewest victims that a disruption budget protects, then by the lowest
-//! highest priority of a victim, the lowest sum of priorities, the fewest victims, and the latest start of the most important victim.
+//! On each candidate node it assumes that all pods of lower priority are deleted, and then keeps as many as possible,
+//! the most important ones first. The others are the victims. The search selects the node with the fewest victims that
+//! a disruption budget protects, then by the lowest highest priority of a victim, the lowest sum of priorities, the
+//! fewest victims, and the latest start of the most important victim.
 //!
-//! Guarantees: only pods of lower priority are victims. Pods that are being deleted already are preferred and do not count as victims, so
-//! planning again while the victims terminate selects no further ones.
+//! Guarantees: only pods of lower priority are victims. Pods that are being deleted already are preferred and do not
+//! count as victims, so planning again while the victims terminate selects no further ones.
 //! Upstream: pkg/scheduler/framework/preemption and plugin defaultpreemption.
 
 use std::cmp::Reverse;

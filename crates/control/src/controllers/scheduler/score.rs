@@ -1,8 +1,9 @@
 //! Scores the feasible nodes.
 //!
-//! The score is a sum of values from 0 to 100 with the weights of Kubernetes: free resources (1), spreading of pods with the same controller
-//! (2), preferred node affinity (2), preferred pod affinity (2), ScheduleAnyway spread constraints (2), PreferNoSchedule taints (3). Of equal
-//! nodes the first one wins. Their order starts at a node that depends on the pod.
+//! The score is a sum of values from 0 to 100 with the weights of Kubernetes: free resources (1), spreading of pods
+//! with the same controller (2), preferred node affinity (2), preferred pod affinity (2), ScheduleAnyway spread
+//! constraints (2), PreferNoSchedule taints (3). Of equal nodes the first one wins. Their order starts at a node that
+//! depends on the pod.
 
 use stead_kinds::pod::placement::{node_term_matches, tolerates};
 

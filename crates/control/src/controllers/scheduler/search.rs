@@ -1,7 +1,7 @@
 //! The search for a pod's node: a pass that filters the nodes and, if none is feasible, a pass that looks for victims.
 //!
-//! Guarantees: a search stops when its slice is used up, and goes on in the next one (Bounded). The cluster changes meanwhile, so a node
-//! from an earlier slice is checked again before it is selected, and so are its victims.
+//! Guarantees: a search stops when its slice is used up, and goes on in the next one (Bounded). The cluster changes
+//! meanwhile, so a node from an earlier slice is checked again before it is selected, and so are its victims.
 //!
 //! The other pods of the namespace wait meanwhile. A search begins again if a node is added or removed.
 
@@ -72,7 +72,8 @@ impl<'s, 'a> Searcher<'s, 'a> {
         outcome.unwrap_or_else(|| self.find_victims())
     }
 
-    /// Prefers the node that was selected for the pod's claims, or else the nominated node, or else a host to which the pod is tied.
+    /// Prefers the node that was selected for the pod's claims, or else the nominated node, or else a host to which the
+    /// pod is tied.
     fn without_search(&self) -> Option<CandidateNode<'a>> {
         let incoming = self.incoming;
         let kept =

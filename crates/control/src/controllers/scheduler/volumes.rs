@@ -60,8 +60,9 @@ fn assignments<'i, 'a>(
     })
 }
 
-/// Whether the volume controller can provision the pod's volumes before any other pod is scheduled: this is the first attempt, they are
-/// empty directories, and no webhook or policy can delay a write. If it fails after all, the next plan nominates the node.
+/// Whether the volume controller can provision the pod's volumes before any other pod is scheduled: this is the first
+/// attempt, they are empty directories, and no webhook or policy can delay a write. If it fails after all, the next
+/// plan nominates the node.
 pub fn can_bind_at_once(incoming: &IncomingPod, candidate: &CandidateNode) -> bool {
     let (view, claims) = (&incoming.view, &incoming.claims);
     claims.selected_node.is_none()
@@ -80,8 +81,8 @@ pub fn delegation(incoming: &IncomingPod, candidate: &CandidateNode) -> Delegati
     Delegation { controller: volume::CONTROLLER.name, keys: keys.collect(), node: Arc::clone(&candidate.info.name) }
 }
 
-/// Prepares the binding of unbound claims on a node: reserves an available volume for each claim, or annotates the claim with the selected
-/// node so that a volume is provisioned there. Claims that are prepared already are left alone.
+/// Prepares the binding of unbound claims on a node: reserves an available volume for each claim, or annotates the
+/// claim with the selected node so that a volume is provisioned there. Claims that are prepared already are left alone.
 pub fn promise(incoming: &IncomingPod, candidate: &CandidateNode, plan: &mut Plan) {
     let node = &*candidate.info.name;
     debug_assert!(incoming.view.get(NODE, "", node).is_some(), "candidates are nodes");

@@ -1,6 +1,8 @@
-//! An unbound claim that waits for its first consumer: which volume it would get on a node, or whether one can be provisioned there.
+//! An unbound claim that waits for its first consumer: which volume it would get on a node, or whether one can be
+//! provisioned there.
 //!
-//! Whatever does not depend on the node is looked up once for each pod. Rows V-06, V-07. Upstream: plugin volumebinding.
+//! Whatever does not depend on the node is looked up once for each pod. Rows V-06, V-07. Upstream: plugin
+//! volumebinding.
 
 use std::sync::Arc;
 

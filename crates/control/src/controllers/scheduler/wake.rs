@@ -1,7 +1,7 @@
 //! Decides which pending pods are tried again when something changes.
 //!
-//! Of pods with equal requirements only the first one is tried (`index/pending_pods.rs`). The next one has its turn when the first one is
-//! scheduled, and the others get its message when that changes.
+//! Of pods with equal requirements only the first one is tried (`index/pending_pods.rs`). The next one has its turn
+//! when the first one is scheduled, and the others get its message when that changes.
 
 use std::sync::Arc;
 

@@ -1,10 +1,12 @@
 //! SetBackups: snapshots of the volumes of a StatefulSet, taken between its hooks.
 //!
-//! The phases are Pending, Preparing (`before-snapshot` runs), Copying, Resuming (`after-snapshot` runs), with a repository Uploading
-//! (`stored.rs`), and Ready or Failed. A complete backup is Unavailable while one of its snapshots cannot be restored.
+//! The phases are Pending, Preparing (`before-snapshot` runs), Copying, Resuming (`after-snapshot` runs), with a
+//! repository Uploading (`stored.rs`), and Ready or Failed. A complete backup is Unavailable while one of its snapshots
+//! cannot be restored.
 //!
-//! Guarantees: a set has one backup under way at a time. Nothing is copied unless the first hook has succeeded in every pod. The second hook
-//! runs whatever has failed, also if the backup is deleted meanwhile. A failed backup keeps no snapshots.
+//! Guarantees: a set has one backup under way at a time. Nothing is copied unless the first hook has succeeded in every
+//! pod. The second hook runs whatever has failed, also if the backup is deleted meanwhile. A failed backup keeps no
+//! snapshots.
 
 pub mod configuration;
 mod contents;

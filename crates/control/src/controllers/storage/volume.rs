@@ -4,11 +4,12 @@
 //!
 //! Guarantees:
 //! - A volume serves one claim, and a claim one volume: both sides name the other with its uid (V-08).
-//! - **Kept**: a volume is deleted only if its claim is gone and its reclaim policy is Delete; a claim is never deleted.
+//! - **Kept**: a volume is deleted only if its claim is gone and its reclaim policy is Delete; a claim is never
+//!   deleted.
 //! - A deleted claim stays while a pod uses it, and a deleted volume while a claim is bound to it (V-13).
 //!
-//! A provisioned volume is a directory on one node (`stead.local/directory`). The node creates it at the first mount, and removes the
-//! volume's finalizer of that name when it has deleted the directory.
+//! A provisioned volume is a directory on one node (`stead.local/directory`). The node creates it at the first mount,
+//! and removes the volume's finalizer of that name when it has deleted the directory.
 //! Upstream: pkg/controller/volume/{persistentvolume,pvcprotection,pvprotection}; rows V-03 … V-16.
 
 pub mod attach;
@@ -98,7 +99,8 @@ fn woken_by_class(_: &View, event: &Event) -> Vec<Group> {
     [&*event.key().name, ""].map(|class| Group::Linked(Link::Unbound(class.to_owned()))).into()
 }
 
-/// Wakes the claims of a pod: a new pod may be their first consumer, and a deleted one may have been the last that protected them.
+/// Wakes the claims of a pod: a new pod may be their first consumer, and a deleted one may have been the last that
+/// protected them.
 fn woken_by_pod(view: &View, event: &Event) -> Vec<Key> {
     let is_shut_down_now = |old: &Arc<Object>| claim::is_shut_down(&event.object) && !claim::is_shut_down(old);
     if !event.deleted && event.old.as_ref().is_some_and(|old| !is_shut_down_now(old)) {
@@ -113,7 +115,8 @@ fn woken_by_pod(view: &View, event: &Event) -> Vec<Key> {
         .collect()
 }
 
-/// Wakes claims that wait for a node's volumes directory, and the volumes of a deleted node, which can no longer delete their directories.
+/// Wakes claims that wait for a node's volumes directory, and the volumes of a deleted node, which can no longer delete
+/// their directories.
 fn woken_by_node(view: &View, event: &Event) -> Vec<Group> {
     let directory = |node: &Arc<Object>| node.meta.annotation(VOLUMES_DIRECTORY).map(str::to_owned);
     if event.deleted {

@@ -1,7 +1,7 @@
 //! The CronJob controller: creates Jobs on a schedule.
 //!
-//! Guarantees: at most one Job per scheduled time, because the Job's name is derived from it. Of several missed times only the last one is
-//! made up for, and only within `startingDeadlineSeconds`.
+//! Guarantees: at most one Job per scheduled time, because the Job's name is derived from it. Of several missed times
+//! only the last one is made up for, and only within `startingDeadlineSeconds`.
 //! Upstream: pkg/controller/cronjob.
 
 use std::collections::BTreeSet;
@@ -172,7 +172,8 @@ fn start(
     }
     let job = new_job(object, due);
     let name = job["metadata"]["name"].as_str().unwrap_or_default().to_owned();
-    // A plan can end between the Job and the status. That Job is no earlier run, so no concurrency policy applies to it.
+    // A plan can end between the Job and the status. That Job is no earlier run, so no concurrency policy applies to
+    // it.
     if view.get(JOB, &object.key.namespace, &name).is_some() {
         value["status"]["lastScheduleTime"] = facts::time(due);
         return;

@@ -1,8 +1,9 @@
 //! The DaemonSet controller: runs a pod on each matching node.
 //!
-//! Guarantees: every node that the pod's node selector, affinity and tolerations match has one pod of the DaemonSet; other nodes lose
-//! theirs. A rolling update leaves at most maxUnavailable nodes without an available pod, or adds at most maxSurge pods beside old ones.
-//! The scheduler binds the pods, which a node affinity ties to their nodes. `revision.rs` has the ControllerRevisions.
+//! Guarantees: every node that the pod's node selector, affinity and tolerations match has one pod of the DaemonSet;
+//! other nodes lose theirs. A rolling update leaves at most maxUnavailable nodes without an available pod, or adds at
+//! most maxSurge pods beside old ones. The scheduler binds the pods, which a node affinity ties to their nodes.
+//! `revision.rs` has the ControllerRevisions.
 //! Upstream: pkg/controller/daemon.
 
 mod nodes;

@@ -1,6 +1,7 @@
 //! Holds back the start of a workload until those that it depends on are up.
 //!
-//! Only the start waits. A workload that runs replaces its pods whatever becomes of its dependencies, so that one failure does not spread.
+//! Only the start waits. A workload that runs replaces its pods whatever becomes of its dependencies, so that one
+//! failure does not spread.
 
 use stead_api::{Key, KindName, Object};
 use stead_kinds::workload::dependency::{self, Dependency};

@@ -1,7 +1,7 @@
 //! The Deployment controller: rolls out pod templates with ReplicaSets.
 //!
-//! It adopts ReplicaSets, finds the one with the current template, and decides the size of each by the strategy (`rollout.rs`). Then it
-//! writes each changed ReplicaSet once, deletes old ones, and updates the status (`status.rs`).
+//! It adopts ReplicaSets, finds the one with the current template, and decides the size of each by the strategy
+//! (`rollout.rs`). Then it writes each changed ReplicaSet once, deletes old ones, and updates the status (`status.rs`).
 //!
 //! A rollback reuses the ReplicaSet that has the earlier template and gives it a new revision number.
 //! Upstream: pkg/controller/deployment.
@@ -125,7 +125,8 @@ fn adopt(desired: &Desired, selector: &LabelSelector, plan: &mut Plan) -> bool {
 /// Finds the Deployment's ReplicaSets. The new one is the oldest that has the Deployment's template.
 fn find<'a>(desired: &Desired<'a>) -> Sets<'a> {
     let (history, template) = (desired.history(), &desired.value["spec"]["template"]);
-    // The two highest numbers decide that of the new one. While it is paused, a Deployment without a new one scales the latest.
+    // The two highest numbers decide that of the new one. While it is paused, a Deployment without a new one scales the
+    // latest.
     let latest = history.newest_first().take(2).chain(history.last_created());
     let keys = BTreeSet::from_iter(history.active().chain(history.resembling(template)).chain(latest));
     let mut all = Vec::from_iter(keys.into_iter().filter_map(|key| desired.view.at(key)).map(Set::of));
@@ -144,7 +145,8 @@ fn is_same_template(of_set: &Value, of_deployment: &Value) -> bool {
     template::is_same(&template, of_deployment)
 }
 
-/// Gives the new ReplicaSet the highest revision number, and copies it to the Deployment. Returns whether the plan has to be applied first.
+/// Gives the new ReplicaSet the highest revision number, and copies it to the Deployment. Returns whether the plan has
+/// to be applied first.
 fn number_new(desired: &Desired, sets: &Sets, plan: &mut Plan) -> bool {
     let Some(new) = &sets.new else { return false };
     let newest = sets.old.iter().map(Set::revision).max().unwrap_or(0) + 1;

@@ -60,7 +60,8 @@ fn resized(view: &View, event: &Event) -> Vec<Key> {
 
 fn reconcile(view: &View, key: &Key) -> Plan {
     let mut plan = Plan::none();
-    // A plan of several slices is made for the snapshot of the first. If an eviction has changed the budget since, the write conflicts.
+    // A plan of several slices is made for the snapshot of the first. If an eviction has changed the budget since, the
+    // write conflicts.
     let (view, sums) = match view.memory {
         Some(Memory::Sizes(pass)) => (&View { snapshot: &pass.0, ..*view }, Some(&pass.1)),
         _ => (view, view.index.budget_pods.of(key)),

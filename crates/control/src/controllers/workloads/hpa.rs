@@ -1,9 +1,9 @@
 //! The HorizontalPodAutoscaler controller: scales a target by the resource usage of its pods.
 //!
-//! Each autoscaler is evaluated every 15 seconds and when its spec changes. Usage is requested only when it is needed (`usage.rs`), so
-//! nothing is measured in a cluster without autoscalers. Recent recommendations and changes are only in memory. After a restart the current
-//! size counts as a recommendation, so that a forgotten load does not cause a scale-down. Metrics from other API servers (Pods, Object,
-//! External) are not supported, and the condition says so.
+//! Each autoscaler is evaluated every 15 seconds and when its spec changes. Usage is requested only when it is needed
+//! (`usage.rs`), so nothing is measured in a cluster without autoscalers. Recent recommendations and changes are only
+//! in memory. After a restart the current size counts as a recommendation, so that a forgotten load does not cause a
+//! scale-down. Metrics from other API servers (Pods, Object, External) are not supported, and the condition says so.
 //! Upstream: pkg/controller/podautoscaler.
 
 mod behavior;

@@ -1,8 +1,9 @@
 //! The Job controller: runs pods to completion.
 //!
-//! Guarantees: every finished pod is counted exactly once. It keeps the tracking finalizer until its uid is in `uncountedTerminatedPods`,
-//! and moves from there to the counters only when the finalizer is gone. A finished Job has no running pods. `tally.rs` counts the pods,
-//! `policy.rs` evaluates failures, and `pods.rs` creates and deletes pods. This file decides about the Job.
+//! Guarantees: every finished pod is counted exactly once. It keeps the tracking finalizer until its uid is in
+//! `uncountedTerminatedPods`, and moves from there to the counters only when the finalizer is gone. A finished Job has
+//! no running pods. `tally.rs` counts the pods, `policy.rs` evaluates failures, and `pods.rs` creates and deletes pods.
+//! This file decides about the Job.
 //! Upstream: pkg/controller/job.
 
 mod adoption;

@@ -1,8 +1,8 @@
 //! The ReplicaSet controller. It also serves ReplicationControllers, which work the same way.
 //!
-//! Guarantees: keeps the requested number of active pods, created in slow-start batches. A scale-down deletes pods in the order of
-//! Kubernetes: unassigned, pending and unready ones, then by lower deletion cost, more related pods on the node, and younger age.
-//! A terminating pod does not count and is replaced at once, even on a dead node (F-04).
+//! Guarantees: keeps the requested number of active pods, created in slow-start batches. A scale-down deletes pods in
+//! the order of Kubernetes: unassigned, pending and unready ones, then by lower deletion cost, more related pods on the
+//! node, and younger age. A terminating pod does not count and is replaced at once, even on a dead node (F-04).
 //! Unlike upstream, it backs off when nodes reject its pods, and keeps only a few of those.
 //! Upstream: pkg/controller/replicaset.
 
@@ -233,7 +233,8 @@ fn to_remove<'a>(view: &View<'a>, set: &Object, pods: &Replicas, most: usize, pl
     if most == 0 {
         return Vec::new();
     }
-    // The pods of all ReplicaSets of a Deployment count as related, so an old pod is deleted on a node that has a new one.
+    // The pods of all ReplicaSets of a Deployment count as related, so an old pod is deleted on a node that has a new
+    // one.
     let above = OwnerId::controlling(set).map(|owner| view.index.revisions.of(REPLICA_SET, &owner).active());
     let siblings = above.into_iter().flatten().filter(|key| **key != set.key).filter_map(|key| view.at(key));
     let related: Vec<&Replicas> =

@@ -1,14 +1,17 @@
 //! The StatefulSet controller: runs pods with a stable identity and their own claims.
 //!
-//! Phases in this order: adopt and release pods, find the revisions, write the status, create missing replicas, delete surplus pods, roll out
-//! the new revision, delete old revisions. A phase can end the plan. Its writes then wake the set again.
+//! Phases in this order: adopt and release pods, find the revisions, write the status, create missing replicas, delete
+//! surplus pods, roll out the new revision, delete old revisions. A phase can end the plan. Its writes then wake the
+//! set again.
 //!
 //! Guarantees:
-//! - **Order** (B-10, B-11, B-13): with OrderedReady one pod is created or deleted at a time. Ordinal n is created only when all lower
-//!   ones are available and not terminating. Pods are deleted from the highest ordinal. Scaling comes before updates.
-//! - **AtMostOne** (B-39): a pod is created only if its ordinal has no pod object, not even a terminating or finished one.
-//! - **Kept** (B-29): this controller never deletes claims. A retention policy only sets their owners. For those of a lost
-//!   node see `lost_volume.rs`.
+//! - **Order** (B-10, B-11, B-13): with OrderedReady one pod is created or deleted at a time. Ordinal n is created only
+//!   when all lower ones are available and not terminating. Pods are deleted from the highest ordinal. Scaling comes
+//!   before updates.
+//! - **AtMostOne** (B-39): a pod is created only if its ordinal has no pod object, not even a terminating or finished
+//!   one.
+//! - **Kept** (B-29): this controller never deletes claims. A retention policy only sets their owners. For those of a
+//!   lost node see `lost_volume.rs`.
 //!
 //! Upstream: pkg/controller/statefulset; rows S-*, ST-*, B-*, CR-* of docs/behaviour.md.
 
@@ -61,8 +64,8 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// Wakes the old and the new owner of a pod. Without one, wakes the set whose pod name it has, because the set may adopt the pod or wait for
-/// the name.
+/// Wakes the old and the new owner of a pod. Without one, wakes the set whose pod name it has, because the set may
+/// adopt the pod or wait for the name.
 fn sets_of_pod(view: &View, event: &Event) -> Vec<Key> {
     let mut keys = owners(event);
     if event.object.meta.controller().is_none()
@@ -82,7 +85,8 @@ fn sets_of_revision(view: &View, event: &Event) -> Vec<Key> {
     lookup::selecting(view, STATEFUL_SET, &event.object)
 }
 
-/// Wakes the set of a deleted claim, because a pod may wait for the new one (B-08, B-34, B-35). Its status also tells whether claims are ready.
+/// Wakes the set of a deleted claim, because a pod may wait for the new one (B-08, B-34, B-35). Its status also tells
+/// whether claims are ready.
 fn sets_of_claim(view: &View, event: &Event) -> Vec<Key> {
     let is_news =
         event.deleted || event.old.as_deref().is_some_and(matching::is_ready) != matching::is_ready(&event.object);
@@ -150,8 +154,8 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     plan
 }
 
-/// B-24, B-25, B-28: adopts orphans whose labels and name match, and releases pods that no longer match. Returns whether there were any. The
-/// next plan then continues.
+/// B-24, B-25, B-28: adopts orphans whose labels and name match, and releases pods that no longer match. Returns
+/// whether there were any. The next plan then continues.
 fn adopt_and_release(set: &Set, plan: &mut Plan) -> bool {
     let before = plan.actions.len();
     let uid = &set.object.meta.uid;
@@ -184,7 +188,8 @@ fn strangers<'a>(set: &Set<'a>) -> impl Iterator<Item = &'a Arc<Object>> {
     found.filter(move |pod| !fits(pod))
 }
 
-/// Visits the ordinals that `next` finds, until `visit` returns `false` or the slice is full. Returns whether it has visited all.
+/// Visits the ordinals that `next` finds, until `visit` returns `false` or the slice is full. Returns whether it has
+/// visited all.
 fn visit_each(
     set: &Set,
     plan: &mut Plan,
@@ -244,14 +249,16 @@ fn keep_replicas(set: &Set, pods: &Pods, revisions: &Revisions, plan: &mut Plan)
     has_visited_all && made == 0
 }
 
-/// B-14: deletes a finished pod so that it can be replaced. The minimum age limits the rate if a node rejects each new pod at once.
+/// B-14: deletes a finished pod so that it can be replaced. The minimum age limits the rate if a node rejects each new
+/// pod at once.
 fn replace(set: &Set, member: &Member, plan: &mut Plan) {
     if !member.is_terminating() && StatefulSetPods::replaceable_at(member.object, &member.pod) <= set.view.now {
         replica::delete(set, member, plan);
     }
 }
 
-/// B-11: deletes pods outside the range of ordinals from the highest one (B-26). Returns whether the next phase may run.
+/// B-11: deletes pods outside the range of ordinals from the highest one (B-26). Returns whether the next phase may
+/// run.
 fn remove_condemned(set: &Set, pods: &Pods, plan: &mut Plan) -> bool {
     let next = |from, blocked| pods.next_condemned_with_misowned_claims(set, from, blocked);
     let are_owners_set = visit_each(set, plan, next, |plan, ordinal| {

@@ -1,7 +1,7 @@
 //! Chooses the pods that a scale-down deletes.
 //!
-//! Among pods of equal rank, those on the nodes with the most related pods come first, which takes a pass over the nodes. If they are many,
-//! the pass is made in parts, and its result serves the next plans.
+//! Among pods of equal rank, those on the nodes with the most related pods come first, which takes a pass over the
+//! nodes. If they are many, the pass is made in parts, and its result serves the next plans.
 //!
 //! So beyond 512 nodes, the order of up to 500 deletions may be ten seconds old.
 
@@ -75,8 +75,8 @@ impl Ranking {
 }
 
 impl Replicas {
-    /// The names of up to `most` pods to delete first. `related` are this set and its siblings. If a ranking is returned, the next call
-    /// needs it, and may find more pods.
+    /// The names of up to `most` pods to delete first. `related` are this set and its siblings. If a ranking is
+    /// returned, the next call needs it, and may find more pods.
     pub fn to_delete(
         &self,
         most: usize,

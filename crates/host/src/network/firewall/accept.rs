@@ -1,7 +1,8 @@
 //! The rules that accept a cluster's traffic in the chains of others.
 //!
-//! Contract: in chains that iptables shows, rules use only the matches of iptables, even where nftables has its own: iptables
-//! refuses to work with a table that contains anything else. The comment of each rule starts with the cluster's name.
+//! Contract: in chains that iptables shows, rules use only the matches of iptables, even where nftables has its own:
+//! iptables refuses to work with a table that contains anything else. The comment of each rule starts with the
+//! cluster's name.
 //! Upstream: the KUBE-FORWARD chain of kube-proxy, and the rules that network plugins add to FORWARD.
 //! Numbers: `linux/netfilter/nf_tables.h`, `xt_conntrack.h`, `xt_tcpudp.h`, `xt_comment.h`.
 
@@ -77,7 +78,8 @@ pub struct ClusterRules {
 }
 
 impl ClusterRules {
-    /// The rules for a hook, in order. Packets that are routed to pods from outside are accepted only for published ports.
+    /// The rules for a hook, in order. Packets that are routed to pods from outside are accepted only for published
+    /// ports.
     pub fn rules(&self, hook: Hook) -> Vec<AcceptRule> {
         use Side::{From, To};
         let pods = |side| Test::Link(side, Link::Pods(self.link_prefix.clone()));

@@ -1,8 +1,9 @@
 //! Finds the place in another program's chain where it drops traffic that none of its rules is about. The cluster's
 //! rules have to be there.
 //!
-//! Contract: rules for specific packets are respected. Only the part that applies to all remaining packets is changed for this
-//! cluster's traffic: the chain's policy, or the first unconditional rule that drops or rejects, possibly in a chain that it jumps to.
+//! Contract: rules for specific packets are respected. Only the part that applies to all remaining packets is changed
+//! for this cluster's traffic: the chain's policy, or the first unconditional rule that drops or rejects, possibly in a
+//! chain that it jumps to.
 
 use std::collections::BTreeMap;
 

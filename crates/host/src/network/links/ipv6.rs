@@ -1,7 +1,7 @@
 //! The IPv6 addresses and routes of a dual-stack cluster, on the same interfaces as those of IPv4.
 //!
-//! Both ends of a pod's link know each other's MAC address, and each address is unique by construction. So there is neither neighbour
-//! discovery nor duplicate address detection, and an address works as soon as it is set.
+//! Both ends of a pod's link know each other's MAC address, and each address is unique by construction. So there is
+//! neither neighbour discovery nor duplicate address detection, and an address works as soon as it is set.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -71,7 +71,8 @@ pub(super) fn enable(interface: &str) -> Result<(), NetworkError> {
         .try_for_each(|key| set_sysctl(&format!("net/ipv6/conf/{interface}/{key}"), "0"))
 }
 
-/// With forwarding, an interface ignores router advertisements unless `accept_ra` is 2. The machine would lose its own default route.
+/// With forwarding, an interface ignores router advertisements unless `accept_ra` is 2. The machine would lose its own
+/// default route.
 fn enable_forwarding() -> Result<(), NetworkError> {
     let is_on = |path: &std::path::Path| std::fs::read_to_string(path).is_ok_and(|value| value.trim() == "1");
     for entry in std::fs::read_dir(SETTINGS).map_err(|e| fail("find the kernel's IPv6 in", SETTINGS, e))?.flatten() {

@@ -1,8 +1,8 @@
-//! Routes to the pods of other machines: directly where the machine is on one of our links, otherwise through VXLAN, and
-//! through WireGuard alone where the cluster encrypts.
+//! Routes to the pods of other machines: directly where the machine is on one of our links, otherwise through VXLAN,
+//! and through WireGuard alone where the cluster encrypts.
 //!
-//! Nothing is learnt or flooded: the MAC address of a machine's end of the tunnel follows from its first node's address. The routes have our
-//! node's address as their source, so the kernel removes them with it.
+//! Nothing is learnt or flooded: the MAC address of a machine's end of the tunnel follows from its first node's
+//! address. The routes have our node's address as their source, so the kernel removes them with it.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

@@ -1,6 +1,7 @@
 //! The WireGuard interface that encrypts the traffic to pods of other machines.
 //!
-//! The private key exists only in the kernel: it outlives a restart of this process, and a machine that boots makes a new one.
+//! The private key exists only in the kernel: it outlives a restart of this process, and a machine that boots makes a
+//! new one.
 //! Guarantee: a peer that is as wanted is not written, so its traffic is not disturbed.
 
 use std::collections::BTreeSet;

@@ -140,7 +140,8 @@ impl Base {
                 .expr(Expr::Lookup(by_address.dreg(Register::Verdict))),
         );
         if self.pod_range.addr().is_ipv6() {
-            // IPv6 cannot route from loopback to a pod. Without this, clients of `localhost` would hang instead of trying IPv4.
+            // IPv6 cannot route from loopback to a pod. Without this, clients of `localhost` would hang instead of
+            // trying IPv4.
             rules.push(self.rule(SERVICES).match_daddr_v6(Ipv6Addr::LOCALHOST, 128).accept());
         }
         // The nodes' addresses may lie in the Service range that a user has configured. That range has no node ports.
@@ -204,7 +205,8 @@ impl Base {
     fn guard_rules(&self) -> Vec<Rule> {
         let input = self.rule("filter-input");
         let invalid = match self.pod_range {
-            // With route_localnet, replies to 127.0.0.1:nodePort are accepted. Nothing else may reach loopback from outside.
+            // With route_localnet, replies to 127.0.0.1:nodePort are accepted. Nothing else may reach loopback from
+            // outside.
             IpNet::V4(_) => with(input.match_iif_not("lo").match_daddr_v4([127, 0, 0, 0].into(), 8), not_translated()),
             // Policies do not know the link-local addresses of pods.
             IpNet::V6(pods) => {
@@ -291,7 +293,8 @@ pub fn with(rule: Rule, expressions: Vec<Expr>) -> Rule {
     expressions.into_iter().fold(rule, Rule::expr)
 }
 
-/// Loads destination address, protocol and destination port into the registers, in the format of the address sets' keys.
+/// Loads destination address, protocol and destination port into the registers, in the format of the address sets'
+/// keys.
 pub fn address_and_port(layout: &Layout) -> Vec<Expr> {
     vec![
         load(Register::R0, PayloadBase::Network, layout.source_offset + layout.address_bytes, layout.address_bytes),

@@ -49,8 +49,8 @@ pub async fn forget(stale: Vec<ConntrackFilter>) -> Result<(), nlink::Error> {
     Ok(())
 }
 
-/// UDP endpoints that were removed from a Service, or from those of a node. The two lists lose an endpoint at different times: a node uses one
-/// that is about to end as long as it has no other (N-13).
+/// UDP endpoints that were removed from a Service, or from those of a node. The two lists lose an endpoint at different
+/// times: a node uses one that is about to end as long as it has no other (N-13).
 fn abandoned_flows(known: &Ruleset, wanted: &Ruleset) -> BTreeSet<Endpoint> {
     let mut gone = BTreeSet::new();
     let mut lose = |old: &[Endpoint], new: Option<&Vec<Endpoint>>| {

@@ -1,8 +1,8 @@
 //! Programs what NetworkPolicies allow.
 //!
-//! Contract: the first packet of a connection from or to a pod that is selected finds its chain by the pod's address, so it costs the same
-//! however many policies there are. Later packets and replies pass before that. Pods with the same rules share a chain; a chain never
-//! changes, it is replaced. What the node itself sends is not looked at.
+//! Contract: the first packet of a connection from or to a pod that is selected finds its chain by the pod's address,
+//! so it costs the same however many policies there are. Later packets and replies pass before that. Pods with the same
+//! rules share a chain; a chain never changes, it is replaced. What the node itself sends is not looked at.
 //! Packets that no rule allows are refused and not dropped, so that clients need not wait.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,8 +60,8 @@ pub fn create(base: &Base, steps: &mut Vec<Step>) {
 }
 
 impl Isolation {
-    /// Determines the steps to `wanted`. References to a chain or set are removed before it and added after it. Only what differs is looked at:
-    /// the cost follows the change and not the number of pods and policies.
+    /// Determines the steps to `wanted`. References to a chain or set are removed before it and added after it. Only
+    /// what differs is looked at: the cost follows the change and not the number of pods and policies.
     pub fn change(self, base: &Base, wanted: PolicyRules, steps: &mut Vec<Step>) -> Isolation {
         let Isolation { rules: known, mut chains, mut sets, mut last } = self;
         let mut number = || {
@@ -303,7 +303,8 @@ mod tests {
             println!("{what}: {:?}", begin.elapsed());
             work(&steps)
         };
-        // An element for each pod that is selected and for each that is named as a peer; a chain and a set for each policy.
+        // An element for each pod that is selected and for each that is named as a peer; a chain and a set for each
+        // policy.
         assert_eq!(change("all rules", &cluster), (2 * PODS as usize, 2 * POLICIES as usize));
         // It leaves the chain and the set of one program and joins those of another.
         put_pod(&mut cluster, 4_711, 3);

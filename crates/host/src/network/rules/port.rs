@@ -110,8 +110,8 @@ impl PortRules<'_> {
         Some(LocalPools { by_node, any })
     }
 
-    /// The chain that leads each node to the endpoints that it prefers, and all others to `all` (N-12). A node is known by the address of the
-    /// client, or by its own that the client asked.
+    /// The chain that leads each node to the endpoints that it prefers, and all others to `all` (N-12). A node is known
+    /// by the address of the client, or by its own that the client asked.
     fn nearest_entry(&mut self, all: String) -> String {
         let (base, port) = (self.base, self.port);
         if port.near.is_empty() {
@@ -131,7 +131,8 @@ impl PortRules<'_> {
         self.chain(chain, from)
     }
 
-    /// The chain for the cluster IP (N-11). Programs of the machine come from the first node's address, but may use what any of its nodes has.
+    /// The chain for the cluster IP (N-11). Programs of the machine come from the first node's address, but may use
+    /// what any of its nodes has.
     fn internal_entry(&mut self, all: &str, locals: &Option<LocalPools>) -> String {
         let Some(locals) = locals.as_ref().filter(|_| self.port.internal_local) else {
             return all.to_owned();
@@ -147,9 +148,9 @@ impl PortRules<'_> {
         self.chain(chain, rules)
     }
 
-    /// The chain for node ports and external addresses (N-09). With policy Local, clients in the cluster and on the machine still get all
-    /// endpoints, except from a node that is another one than theirs. Programs of a machine with several nodes are clients from outside to each,
-    /// unless they choose the address of a node.
+    /// The chain for node ports and external addresses (N-09). With policy Local, clients in the cluster and on the
+    /// machine still get all endpoints, except from a node that is another one than theirs. Programs of a machine with
+    /// several nodes are clients from outside to each, unless they choose the address of a node.
     fn external_entry(&mut self, all: &str, locals: &Option<LocalPools>) -> String {
         let base = self.base;
         let chain = format!("external-{}", self.name);
@@ -221,7 +222,8 @@ impl PortRules<'_> {
         self.base.rule(chain).match_l4proto(self.port.protocol.number())
     }
 
-    /// Selects the endpoint that has this client in its set, else one at random. Either way the client's timeout starts again (N-08).
+    /// Selects the endpoint that has this client in its set, else one at random. Either way the client's timeout starts
+    /// again (N-08).
     fn sticky(&mut self, chain: &str, endpoints: &[Endpoint], seconds: u32) -> Vec<Rule> {
         let (mut known, mut chosen) = (Vec::new(), Vec::new());
         for (endpoint, left) in endpoints.iter().zip(left(endpoints)) {
@@ -252,7 +254,8 @@ fn left(endpoints: &[Endpoint]) -> impl Iterator<Item = u32> {
     (1..=endpoints.len() as u32).rev()
 }
 
-/// Applies the rule to one of `left` packets, at random. Together with [`left`] this gives every endpoint the same share.
+/// Applies the rule to one of `left` packets, at random. Together with [`left`] this gives every endpoint the same
+/// share.
 fn one_in(left: u32, rule: Rule) -> Rule {
     if left == 1 {
         return rule;

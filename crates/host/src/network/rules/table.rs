@@ -31,7 +31,8 @@ pub enum SharedSet {
     /// Addresses of Services without endpoints.
     RefusedAddresses,
     RefusedNodePorts,
-    /// The endpoints, each as a pair of equal addresses: matches packets of a pod that was selected as its own endpoint.
+    /// The endpoints, each as a pair of equal addresses: matches packets of a pod that was selected as its own
+    /// endpoint.
     Hairpin,
 }
 

@@ -1,5 +1,5 @@
-//! SCTP through Services and NetworkPolicies. An association begins with an INIT chunk; it is sent and received as a plain packet, since not
-//! every kernel has SCTP sockets.
+//! SCTP through Services and NetworkPolicies. An association begins with an INIT chunk; it is sent and received as a
+//! plain packet, since not every kernel has SCTP sockets.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddrV4;

@@ -9,7 +9,8 @@ use stead_store::Record;
 use super::*;
 use crate::plane::Plane;
 
-/// Schedules pods with a claim each on six nodes, with nobody to provision volumes. Returns the nodes that the claims are given.
+/// Schedules pods with a claim each on six nodes, with nobody to provision volumes. Returns the nodes that the claims
+/// are given.
 fn selected_nodes(pods: usize, mut spec: Value) -> Vec<String> {
     let mut lines = vec!["ns default".to_owned(), CLASS.to_owned()];
     lines.extend((0..6).map(|n| format!(r#"node n{n} {{"status":{{"allocatable":{{"cpu":"1","pods":"9"}}}}}}"#)));

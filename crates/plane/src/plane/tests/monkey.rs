@@ -1,7 +1,8 @@
-//! Random requests, node changes and restarts: checks the order of pods, that claims exist first, and that the cluster becomes stable.
+//! Random requests, node changes and restarts: checks the order of pods, that claims exist first, and that the cluster
+//! becomes stable.
 //!
-//! Each seed is one history. `STEAD_MONKEY_SEEDS`, set when the tests are built, requests more of them. The full simulator adds networks and
-//! agents.
+//! Each seed is one history. `STEAD_MONKEY_SEEDS`, set when the tests are built, requests more of them. The full
+//! simulator adds networks and agents.
 
 use std::collections::BTreeMap;
 

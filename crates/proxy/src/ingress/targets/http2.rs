@@ -1,6 +1,7 @@
 //! Finds `:path` in a HEADERS frame (RFC 9113, 6.2; RFC 7541, 6).
 //!
-//! Only a value that stays out of the compression table can be replaced. curl and the other users of nghttp2 send paths that way.
+//! Only a value that stays out of the compression table can be replaced. curl and the other users of nghttp2 send paths
+//! that way.
 
 use std::ops::Range;
 

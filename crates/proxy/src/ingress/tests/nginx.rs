@@ -1,5 +1,6 @@
-//! The differential test: nginx, set up as ingress-nginx sets it up, and Stead get the same requests and responses, and the pod and the
-//! client must see the same. [`comparable`] leaves out the differences that `docs/ingress.md` lists. `STEAD_CASES` asks for more cases.
+//! The differential test: nginx, set up as ingress-nginx sets it up, and Stead get the same requests and responses, and
+//! the pod and the client must see the same. [`comparable`] leaves out the differences that `docs/ingress.md` lists.
+//! `STEAD_CASES` asks for more cases.
 
 use super::scripted::{Message, Process, Scripted, curl, exchange};
 use super::*;
@@ -233,7 +234,8 @@ impl Draw {
             let body = self.body();
             std::fs::write(body_file, &body).unwrap();
             words.extend(["--data-binary".into(), format!("@{body_file}")]);
-            // Unbuffered, nginx tells the length of a body that it happens to have whole. curl never ends an empty chunked one.
+            // Unbuffered, nginx tells the length of a body that it happens to have whole. curl never ends an empty
+            // chunked one.
             if version != "--http1.0" && host != "streamed" && !body.is_empty() {
                 words.extend(self.some(&["-HTransfer-Encoding: chunked", "-HExpect: 100-continue"]));
             }

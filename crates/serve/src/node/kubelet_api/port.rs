@@ -1,4 +1,5 @@
-//! Who may read a node's own port. As with a kubelet, the API server decides, by the subresource of `nodes` that a path belongs to.
+//! Who may read a node's own port. As with a kubelet, the API server decides, by the subresource of `nodes` that a path
+//! belongs to.
 
 use std::sync::Arc;
 

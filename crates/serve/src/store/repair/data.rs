@@ -1,4 +1,5 @@
-//! Changes the objects of a repaired store so that no controller takes a loss for a deletion, and manifests find their volumes again.
+//! Changes the objects of a repaired store so that no controller takes a loss for a deletion, and manifests find their
+//! volumes again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

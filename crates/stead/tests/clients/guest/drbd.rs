@@ -1,7 +1,8 @@
 //! The PostgreSQL of the example `survivor` on the class `replicated`, with the real DRBD.
 //!
-//! DRBD has its sockets in the kernel's first network namespace, so each replica needs a machine. Three are emulated on a bridge, in a
-//! network namespace that also has the server and the client. The client's ticks show each acknowledged write that is lost.
+//! DRBD has its sockets in the kernel's first network namespace, so each replica needs a machine. Three are emulated on
+//! a bridge, in a network namespace that also has the server and the client. The client's ticks show each acknowledged
+//! write that is lost.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -43,8 +43,8 @@ impl Run {
             .unwrap()
     }
 
-    /// Runs a command under a fault, and once more after it if it has failed. `meanwhile` is told whether it has succeeded, while a
-    /// lasting fault still lasts.
+    /// Runs a command under a fault, and once more after it if it has failed. `meanwhile` is told whether it has
+    /// succeeded, while a lasting fault still lasts.
     pub fn attempt(&mut self, fault: Fault, command: &str, meanwhile: impl FnOnce(&Run, bool)) {
         println!("{} {}: {fault:?}: {command}", self.machine.file_system, self.step);
         self.prepare(fault);

@@ -1,6 +1,7 @@
 //! A cluster with two disks, one for its data directory and one for its volumes.
 //!
-//! The disks are files on an XFS. A reflink copy of such a file has exactly what has reached the disk, which is how a power cut is made.
+//! The disks are files on an XFS. A reflink copy of such a file has exactly what has reached the disk, which is how a
+//! power cut is made.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! What users do. Each operation returns `None` if the model has nothing to do it with, and otherwise brings the model up to date.
+//! What users do. Each operation returns `None` if the model has nothing to do it with, and otherwise brings the model
+//! up to date.
 
 use std::fs;
 use std::path::PathBuf;
@@ -115,7 +116,8 @@ impl Run {
         self.model.claims.insert(claim.into(), oracle::read(&directory));
     }
 
-    /// Creates a snapshot or a SetBackup, and returns whether that has worked. Only a fault may fail it, and then it says why.
+    /// Creates a snapshot or a SetBackup, and returns whether that has worked. Only a fault may fail it, and then it
+    /// says why.
     pub fn take(&mut self, fault: Fault, plural: &str, object: Value) -> bool {
         let name = object["metadata"]["name"].as_str().unwrap().to_owned();
         let (apply, delete) = (self.manifest(&[object]), format!("{DELETE} {plural} {name}"));

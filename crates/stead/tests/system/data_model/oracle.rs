@@ -37,7 +37,8 @@ pub fn has(rule: &str, directory: &Path, expected: Data) -> Data {
     found
 }
 
-/// The copies of one application's volumes show one moment. `has_dirty_pages`: no power cut has taken what was not synced.
+/// The copies of one application's volumes show one moment. `has_dirty_pages`: no power cut has taken what was not
+/// synced.
 #[track_caller]
 pub fn one_moment(directories: &[PathBuf], has_dirty_pages: bool) {
     let files = &["dirty", "mapped", "direct", "plain"][usize::from(!has_dirty_pages)..];

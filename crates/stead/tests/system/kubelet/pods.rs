@@ -160,7 +160,8 @@ impl Drawn {
         volumes
     }
 
-    /// A claim of a `local` volume: a directory (`local`), or a device with a file system (`disk`) or without (`block`).
+    /// A claim of a `local` volume: a directory (`local`), or a device with a file system (`disk`) or without
+    /// (`block`).
     fn claim(&mut self, kind: &str) -> Value {
         let name = format!("{}-{kind}", self.name);
         let path = if kind == "local" { format!("@DIR@/local/{}", self.name) } else { format!("@DEVICE-{name}@") };

@@ -1,5 +1,5 @@
-//! Approves the client certificates of nodes if the requester has the permission: `nodeclient` for a joining node, `selfnodeclient` for a
-//! node that renews its own certificate.
+//! Approves the client certificates of nodes if the requester has the permission: `nodeclient` for a joining node,
+//! `selfnodeclient` for a node that renews its own certificate.
 
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use stead_api::{Key, User};

@@ -1,7 +1,7 @@
 //! Deletes Events an hour after their last occurrence. Its keys are namespaces.
 //!
-//! Events must not take the memory that users' objects need: each pod leaves five. Beyond a limit the oldest go early, in the namespaces
-//! that have more than their share.
+//! Events must not take the memory that users' objects need: each pod leaves five. Beyond a limit the oldest go early,
+//! in the namespaces that have more than their share.
 
 use stead_api::Key;
 use stead_store::{Event, Room};

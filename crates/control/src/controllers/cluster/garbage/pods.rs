@@ -1,8 +1,9 @@
-//! The pod garbage collector: deletes pods of nodes that are gone (F-08) or out of service (F-06), and surplus finished pods.
+//! The pod garbage collector: deletes pods of nodes that are gone (F-08) or out of service (F-06), and surplus finished
+//! pods.
 //!
-//! **AtMostOne**: this is the only controller that removes a pod without confirmation by its node. It does so only if a user has declared
-//! that the node will not come back: the Node object was deleted at least 40 seconds ago, or has the out-of-service taint and is not ready.
-//! A node that merely does not respond keeps its pods (F-03).
+//! **AtMostOne**: this is the only controller that removes a pod without confirmation by its node. It does so only if a
+//! user has declared that the node will not come back: the Node object was deleted at least 40 seconds ago, or has the
+//! out-of-service taint and is not ready. A node that merely does not respond keeps its pods (F-03).
 //! Upstream: pkg/controller/podgc.
 
 use std::sync::Arc;
@@ -86,7 +87,8 @@ fn reconcile(view: &View, key: &Key) -> Plan {
     plan
 }
 
-/// Handles a pod whose node is gone. The condition DisruptionTarget announces the deletion, and its time is that of the node's absence.
+/// Handles a pod whose node is gone. The condition DisruptionTarget announces the deletion, and its time is that of the
+/// node's absence.
 fn of_gone_node(view: &View, object: &Arc<Object>, pod: &Pod, plan: &mut Plan) {
     let condition = facts::pod_condition(pod, "DisruptionTarget")
         .filter(|c| c.status == "True" && c.message.as_deref() == Some(GONE_MESSAGE));

@@ -1,7 +1,8 @@
-//! Deletes the fenced pods of a machine that has been silent for so long that they cannot be running (X-10, `stead_kinds::machine`).
+//! Deletes the fenced pods of a machine that has been silent for so long that they cannot be running (X-10,
+//! `stead_kinds::machine`).
 //!
-//! Guarantees (AtMostOne): the time is counted in steps, each of which this life of the server has waited for. So a jump of the clock or a
-//! pause of the server shortens it by one step at most, and a restart begins it anew.
+//! Guarantees (AtMostOne): the time is counted in steps, each of which this life of the server has waited for. So a
+//! jump of the clock or a pause of the server shortens it by one step at most, and a restart begins it anew.
 
 use stead_api::Key;
 use stead_json::json;

@@ -1,7 +1,9 @@
-//! Finds the ready nodes whose Leases are late, so that all others need neither a timer nor a reconciliation for their renewals.
+//! Finds the ready nodes whose Leases are late, so that all others need neither a timer nor a reconciliation for their
+//! renewals.
 //!
-//! Guarantee: the node controller wakes for a ready node at most `FOUND_AFTER_SECONDS` after the last renewal of its Lease, plus the time
-//! that one pass over the Leases takes. That is before the grace period ends, for which the node then gets a timer.
+//! Guarantee: the node controller wakes for a ready node at most `FOUND_AFTER_SECONDS` after the last renewal of its
+//! Lease, plus the time that one pass over the Leases takes. That is before the grace period ends, for which the node
+//! then gets a timer.
 
 use jiff::Timestamp;
 use stead_api::{Key, Object};

@@ -1,7 +1,8 @@
 //! Ends the roll call that each start of a server begins. No fenced pod starts meanwhile.
 //!
-//! Guarantees (AtMostOne): a server cannot know whether its objects were restored from a snapshot, in which case a pod's later self may
-//! still run on another machine. So the call lasts until each node has reported that it runs no pod which these objects lack, or is fenced.
+//! Guarantees (AtMostOne): a server cannot know whether its objects were restored from a snapshot, in which case a
+//! pod's later self may still run on another machine. So the call lasts until each node has reported that it runs no
+//! pod which these objects lack, or is fenced.
 
 use stead_api::{Key, Object};
 use stead_kinds::machine::{

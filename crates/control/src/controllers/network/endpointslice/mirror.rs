@@ -1,7 +1,9 @@
-//! The EndpointSlice mirroring controller: copies Endpoints that users write to EndpointSlices, so that clients need to read only slices.
+//! The EndpointSlice mirroring controller: copies Endpoints that users write to EndpointSlices, so that clients need to
+//! read only slices.
 //!
-//! It handles Services without a selector. It ignores Endpoints with the label `endpointslice.kubernetes.io/skip-mirror: "true"` and those
-//! that are used for leader election. A slice's name is a function of the Endpoints, the subset and a number.
+//! It handles Services without a selector. It ignores Endpoints with the label
+//! `endpointslice.kubernetes.io/skip-mirror: "true"` and those that are used for leader election. A slice's name is a
+//! function of the Endpoints, the subset and a number.
 //! Upstream: pkg/controller/endpointslicemirroring.
 
 use std::net::IpAddr;

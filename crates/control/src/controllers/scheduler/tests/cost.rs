@@ -42,7 +42,8 @@ fn one_pod_is_placed_among_thousands_as_among_a_few() {
     }
 }
 
-/// Checks that the scheduler reads no pods besides the indexes: the plan is the same if the store contains no other pod.
+/// Checks that the scheduler reads no pods besides the indexes: the plan is the same if the store contains no other
+/// pod.
 #[test]
 fn other_pods_are_known_by_what_is_kept_of_them() {
     for constraints in ["", APART, NEAR, SPREAD] {

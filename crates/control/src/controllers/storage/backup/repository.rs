@@ -1,4 +1,5 @@
-//! BackupRepositories: says when the server has to open one, back the cluster up into it, or check it, and sums up the outcomes.
+//! BackupRepositories: says when the server has to open one, back the cluster up into it, or check it, and sums up the
+//! outcomes.
 
 use std::sync::Arc;
 

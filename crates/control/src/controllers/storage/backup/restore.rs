@@ -2,7 +2,8 @@
 //!
 //! Guarantees: nothing that exists is changed, and no claim of the original is written to unless the spec says so.
 //! A set under a new name gets labels of its own, so that the Services of the original
-//! do not send clients to it. The set and its claims outlive the SetRestore. A restore that ends before its set exists deletes its claims.
+//! do not send clients to it. The set and its claims outlive the SetRestore. A restore that ends before its set exists
+//! deletes its claims.
 
 use stead_api::{Key, LabelSelector, Object};
 use stead_json::{Value, json};
@@ -146,7 +147,8 @@ fn is_made_by(object: &Object, restore: &Object) -> bool {
     object.meta.annotation(RESTORED_BY) == Some(&restore.meta.uid)
 }
 
-/// Creates the claims and the Service, then the set, which starts its pods in its usual order. Also returns the names of the claims.
+/// Creates the claims and the Service, then the set, which starts its pods in its usual order. Also returns the names
+/// of the claims.
 fn create(view: &View, restore: &Object) -> Result<(Plan, Value), String> {
     let namespace = &*restore.key.namespace;
     let name = &*restore.key.name;
@@ -253,7 +255,8 @@ fn claims_of_templates<'a>(set: &str, spec: &Value, saved: &'a Value) -> Result<
     facts::list(&saved["volumes"]).iter().filter(|volume| volume["template"].is_string()).map(restored).collect()
 }
 
-/// The copies of the claims that the pods mount by name. Under a new name the set gets `CLAIM-SET` in the place of each.
+/// The copies of the claims that the pods mount by name. Under a new name the set gets `CLAIM-SET` in the place of
+/// each.
 fn named_claims<'a>(
     view: &View,
     restore: &Object,

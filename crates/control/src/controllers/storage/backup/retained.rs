@@ -1,5 +1,5 @@
-//! SetBackups that outlive their namespace. Their VolumeSnapshotContents, which belong to no namespace, keep all that a new SetBackup needs
-//! to take their place. `stead restore` brings backups back in the same way.
+//! SetBackups that outlive their namespace. Their VolumeSnapshotContents, which belong to no namespace, keep all that a
+//! new SetBackup needs to take their place. `stead restore` brings backups back in the same way.
 //!
 //! Guarantee: a backup comes back only in a namespace of the same name, and only for somebody who names its id.
 

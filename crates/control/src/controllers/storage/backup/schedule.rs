@@ -1,7 +1,7 @@
 //! A SetBackup with a schedule creates others, and deletes the oldest of them.
 //!
-//! Guarantees: only a complete backup displaces a complete one. Backups outlive their schedule. Times that were missed cause one backup.
-//! The condition Healthy says whether the newest backup has worked.
+//! Guarantees: only a complete backup displaces a complete one. Backups outlive their schedule. Times that were missed
+//! cause one backup. The condition Healthy says whether the newest backup has worked.
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;

@@ -1,4 +1,5 @@
-//! The snapshots of a backup, which it owns: one VolumeGroupSnapshot for its directories, and a VolumeSnapshot of each claim of a CSI driver.
+//! The snapshots of a backup, which it owns: one VolumeGroupSnapshot for its directories, and a VolumeSnapshot of each
+//! claim of a CSI driver.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
 //! SetBackups and SetRestores with a repository.
 //!
-//! A backup takes snapshots as any other, has their nodes upload them, and deletes them. A claim gets the data by naming the backup, or a
-//! restore that has read its record, as its data source. So a tenant reaches only what an object of its own namespace vouches for (Apart).
+//! A backup takes snapshots as any other, has their nodes upload them, and deletes them. A claim gets the data by
+//! naming the backup, or a restore that has read its record, as its data source. So a tenant reaches only what an
+//! object of its own namespace vouches for (Apart).
 
 use stead_api::{Key, Object, Quantity};
 use stead_json::{Value, json};

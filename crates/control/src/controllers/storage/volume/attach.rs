@@ -1,7 +1,9 @@
-//! The attach/detach controller: a CSI volume has a VolumeAttachment for each node whose pods use it. The driver's attacher does the rest.
+//! The attach/detach controller: a CSI volume has a VolumeAttachment for each node whose pods use it. The driver's
+//! attacher does the rest.
 //!
-//! Guarantees: a volume for a single node is attached to the next one only when the last attachment is gone. It is not detached while its
-//! node reports it in use, unless the node is deleted, out of service, or not ready for six minutes and has no pod that uses it.
+//! Guarantees: a volume for a single node is attached to the next one only when the last attachment is gone. It is not
+//! detached while its node reports it in use, unless the node is deleted, out of service, or not ready for six minutes
+//! and has no pod that uses it.
 //!
 //! Its keys are nodes and volumes. A volume for many nodes has a key for each of them, with the name `VOLUME/NODE`.
 //! Upstream: pkg/controller/volume/attachdetach.

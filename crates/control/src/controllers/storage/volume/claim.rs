@@ -49,8 +49,8 @@ fn is_in_use(view: &View, claim: &Object) -> bool {
     view.index.scheduling.storage.users_of(&claim.key).filter_map(|key| view.snapshot.get(key)).any(keeps)
 }
 
-/// Whether the pod has terminated: its node has confirmed it, or somebody deleted the pod by force. Its object may still have finalizers,
-/// such as that of a foreground deletion, which waits for the claim if the pod owns it.
+/// Whether the pod has terminated: its node has confirmed it, or somebody deleted the pod by force. Its object may
+/// still have finalizers, such as that of a foreground deletion, which waits for the claim if the pod owns it.
 pub fn is_shut_down(pod: &Object) -> bool {
     pod.meta.is_deleting() && pod.meta.deletion_grace_period_seconds() == Some(0)
 }
@@ -205,7 +205,8 @@ fn first_bound_status(volume: &Value) -> Value {
     status
 }
 
-/// V-08: makes both objects refer to each other. Unless the scheduler waits for this, their statuses follow when each is reconciled again.
+/// V-08: makes both objects refer to each other. Unless the scheduler waits for this, their statuses follow when each
+/// is reconciled again.
 fn bind_to(view: &View, claim: &Arc<Object>, volume: &Arc<Object>, plan: &mut Plan) {
     if !directory::is_complete(volume) {
         return pending(claim, plan);
@@ -285,7 +286,8 @@ fn keep(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
     }
 }
 
-/// Whether a claim is Bound, has exactly the size that it asks for, and shows what its volume offers. Most claims are, and this needs no JSON.
+/// Whether a claim is Bound, has exactly the size that it asks for, and shows what its volume offers. Most claims are,
+/// and this needs no JSON.
 fn is_settled(claim: &Object, volume: &Object) -> bool {
     let typed_claim = claim.view::<PersistentVolumeClaim>();
     let typed_volume = volume.view::<PersistentVolume>();
@@ -298,7 +300,8 @@ fn is_settled(claim: &Object, volume: &Object) -> bool {
         && matching::is_reserved_for(volume, claim)
 }
 
-/// V-16: expands a volume. For a directory only the recorded size changes. Returns whether the volume has to be written.
+/// V-16: expands a volume. For a directory only the recorded size changes. Returns whether the volume has to be
+/// written.
 fn expand(view: &View, claim: &Object, volume: &Arc<Object>, plan: &mut Plan) -> bool {
     if matching::capacity(volume) >= matching::requested(claim) {
         return false;

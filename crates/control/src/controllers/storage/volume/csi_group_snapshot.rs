@@ -1,4 +1,5 @@
-//! Group snapshots of CSI volumes. The driver's snapshotter takes the group first, and this controller then creates a member for each volume.
+//! Group snapshots of CSI volumes. The driver's snapshotter takes the group first, and this controller then creates a
+//! member for each volume.
 //!
 //! Upstream: external-snapshotter, pkg/common-controller/groupsnapshot_controller_helper.go.
 
@@ -21,7 +22,8 @@ pub const GROUP: Names = Names {
     secret_parameters: "csi.storage.k8s.io/group-snapshotter-secret",
 };
 
-/// Creates a member for each snapshot that the driver has reported, and copies the report to the member's content. Returns whether all exist.
+/// Creates a member for each snapshot that the driver has reported, and copies the report to the member's content.
+/// Returns whether all exist.
 pub fn create_members(view: &View, group: &Object, content: &Object, plan: &mut Plan) -> Result<bool, String> {
     let value = content.value();
     let reports = status::list(&value["status"]["volumeSnapshotInfoList"]);

@@ -32,7 +32,8 @@ pub const SINGLE: Names = Names {
 /// Keeps a claim until its snapshots are ready.
 const CLAIM_AS_SOURCE: &str = "snapshot.storage.kubernetes.io/pvc-as-source-protection";
 
-/// Whether the snapshots of a driver are left to another controller. Whoever installs the definitions brings the controller, too.
+/// Whether the snapshots of a driver are left to another controller. Whoever installs the definitions brings the
+/// controller, too.
 pub fn is_left_to_others(view: &View, driver: &str) -> bool {
     !serves(view, driver) && view.get(CUSTOM_RESOURCE, "", SNAPSHOT).is_some()
 }

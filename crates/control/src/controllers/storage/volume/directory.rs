@@ -21,8 +21,8 @@ pub use stead_kinds::persistentvolume::directory::{
 /// On volumes of all provisioners: which one has made it.
 pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 
-/// Whether this provisioner, or driver of snapshots, is the built-in one. It also answers to the names that tutorials use: that of minikube's
-/// provisioner, and that of the CSI project's example driver unless that driver is installed.
+/// Whether this provisioner, or driver of snapshots, is the built-in one. It also answers to the names that tutorials
+/// use: that of minikube's provisioner, and that of the CSI project's example driver unless that driver is installed.
 pub fn serves(view: &View, provisioner: &str) -> bool {
     const EXAMPLE: &str = "hostpath.csi.k8s.io";
     match provisioner {
@@ -37,7 +37,8 @@ pub fn is_directory(volume: &Object) -> bool {
     volume.meta.annotation(PROVISIONED_BY) == Some(DIRECTORY_PROVISIONER)
 }
 
-/// Whether the contents of a volume are complete: it is no copy, in no NFS share and not replicated, or its node has made it.
+/// Whether the contents of a volume are complete: it is no copy, in no NFS share and not replicated, or its node has
+/// made it.
 pub fn is_complete(volume: &Object) -> bool {
     let is_made_first =
         volume.meta.annotation(COPY_OF).is_some() || super::nfs::is_provisioned(volume) || is_replicated(volume);

@@ -1,6 +1,7 @@
 //! Creates the claims of generic ephemeral volumes, which live as long as their pods.
 //!
-//! The pod owns the claim `<pod>-<volume>`. If a claim of that name has another owner, it is not used and the pod waits.
+//! The pod owns the claim `<pod>-<volume>`. If a claim of that name has another owner, it is not used and the pod
+//! waits.
 //! Upstream: pkg/controller/volume/ephemeral.
 
 use std::sync::Arc;

@@ -3,9 +3,11 @@
 //! 1. This controller fixes the volumes in a VolumeGroupSnapshotContent, and creates a VolumeSnapshot for each.
 //! 2. `snapshot.rs` gives those members their contents. Nodes do not copy these, but keep their sources.
 //! 3. This controller lists the members' contents in the status of the group's content.
-//! 4. It asks the server to copy all of them during one pause ([`Plan::transfer`]). The outcome sets `readyToUse` there. Members and group follow.
+//! 4. It asks the server to copy all of them during one pause ([`Plan::transfer`]). The outcome sets `readyToUse`
+//!    there. Members and group follow.
 //!
-//! Guarantees: no member is ready before all are copied. A CSI driver takes the groups of its volumes itself (`csi_group_snapshot.rs`).
+//! Guarantees: no member is ready before all are copied. A CSI driver takes the groups of its volumes itself
+//! (`csi_group_snapshot.rs`).
 //! Upstream: external-snapshotter, pkg/common-controller/groupsnapshot_controller_helper.go.
 
 use std::sync::Arc;
@@ -71,7 +73,8 @@ const IS_DEFAULT: &str = "groupsnapshot.storage.kubernetes.io/is-default-class";
 /// On the content of a member: the name of the group's content, or the group's handle at its CSI driver.
 pub(super) const GROUP_HANDLE: &str = "groupsnapshot.storage.k8s.io/volumeGroupSnapshotHandle";
 
-/// What to copy for the content of a group. `None` if it is complete, failed, not prepared, being deleted or another driver's.
+/// What to copy for the content of a group. `None` if it is complete, failed, not prepared, being deleted or another
+/// driver's.
 pub fn pending_copies(snapshot: &Snapshot, content: &Object) -> Option<Vec<MemberCopy>> {
     let status = &content.value()["status"];
     let copy = |member: &Value| {
@@ -191,7 +194,8 @@ fn adopt(view: &View, group: &Object, content: &Object, plan: &mut Plan) -> Resu
     follow(view, group, content, plan)
 }
 
-/// The class that a group names, or the default class. Without either, the built-in driver deletes the data with the group.
+/// The class that a group names, or the default class. Without either, the built-in driver deletes the data with the
+/// group.
 fn class_of(view: &View, group: &Value) -> Result<Value, String> {
     if let Some(name) = group["spec"]["volumeGroupSnapshotClassName"].as_str() {
         let missing = || format!("volumegroupsnapshotclass.groupsnapshot.storage.k8s.io \"{name}\" not found");

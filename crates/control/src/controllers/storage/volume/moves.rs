@@ -1,4 +1,5 @@
-//! VolumeMoves: takes the directories of a claim's pods to another node. [`Phase`] has the steps, and the server copies.
+//! VolumeMoves: takes the directories of a claim's pods to another node. [`Phase`] has the steps, and the server
+//! copies.
 //!
 //! Guarantees: a volume has one move at a time. All volumes of a move change their node in one write, and only while no
 //! pod has them, their last changes are on the target's disk, and the target is not cordoned. Until then the source is

@@ -1,8 +1,10 @@
-//! Provisions volumes for classes of `nfs.csi.k8s.io`: a directory in an NFS share for each claim, which any node can mount.
+//! Provisions volumes for classes of `nfs.csi.k8s.io`: a directory in an NFS share for each claim, which any node can
+//! mount.
 //!
-//! One node creates the directory before the claim is bound, and deletes it with the volume. Another node takes over if that one fails.
-//! Guarantee: a deletion that has begun moves only when its node is gone. Otherwise a node that was cut off could later delete a
-//! directory that a new claim of the same name has got meanwhile.
+//! One node creates the directory before the claim is bound, and deletes it with the volume. Another node takes over if
+//! that one fails.
+//! Guarantee: a deletion that has begun moves only when its node is gone. Otherwise a node that was cut off could later
+//! delete a directory that a new claim of the same name has got meanwhile.
 //!
 //! The cluster exports nothing itself: the clients of an exported directory can guess the handles of other files in
 //! that file system, where the cluster's keys are.

@@ -56,7 +56,8 @@ pub fn reconcile(view: &View, volume: &Arc<Object>) -> Plan {
     plan
 }
 
-/// V-07: reserves an available volume for a claim that has been waiting. Of claims with the same requirements, only the first is compared.
+/// V-07: reserves an available volume for a claim that has been waiting. Of claims with the same requirements, only the
+/// first is compared.
 fn offer(view: &View, volume: &Arc<Object>, class: &str, plan: &mut Plan) {
     if binds_for_first_consumer(view, class) || !directory::is_complete(volume) {
         return;

@@ -1,9 +1,9 @@
 //! Provisions a volume for a claim: a directory on one node (V-05, V-06, V-09).
 //!
-//! The volume is named `pvc-<claim uid>`, so a claim can never get two. Its path is in the directory from the node's annotation. The path
-//! is only for people to read: the node finds the directory by the volume's name, because the data may be moved. The node affinity keeps
-//! pods on that node. The node creates the directory once and records that in another annotation. The finalizer keeps the object until the
-//! node has deleted the directory.
+//! The volume is named `pvc-<claim uid>`, so a claim can never get two. Its path is in the directory from the node's
+//! annotation. The path is only for people to read: the node finds the directory by the volume's name, because the data
+//! may be moved. The node affinity keeps pods on that node. The node creates the directory once and records that in
+//! another annotation. The finalizer keeps the object until the node has deleted the directory.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -73,7 +73,8 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
         if selected.is_none() {
             return fail(plan, "no node is ready".into());
         }
-        // The node was deleted before the volume was created, or the data source is on another one: the scheduler has to select again.
+        // The node was deleted before the volume was created, or the data source is on another one: the scheduler has
+        // to select again.
         let mut value = claim.value();
         if let Some(annotations) = value["metadata"]["annotations"].as_object_mut() {
             annotations.remove(SELECTED_NODE);
@@ -176,8 +177,8 @@ pub fn creation(claim: &Object, volume: Value, success: Note) -> Action {
     Action::Create { kind: VOLUME, value: volume, on_success: Some(success), on_failure }
 }
 
-/// A class that is created for the first claim that needs it, so that manifests can bring a class of that name. `local-path` is that of k3s,
-/// and `csi-hostpath-sc` that of minikube.
+/// A class that is created for the first claim that needs it, so that manifests can bring a class of that name.
+/// `local-path` is that of k3s, and `csi-hostpath-sc` that of minikube.
 pub fn built_in_class(name: &str) -> Value {
     let mode = if matches!(name, "shared" | "csi-hostpath-sc") { "Immediate" } else { "WaitForFirstConsumer" };
     let parameters = if matches!(name, "shared" | "replicated") { json!({name: "true"}) } else { json!({}) };

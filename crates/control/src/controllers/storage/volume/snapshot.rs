@@ -1,7 +1,7 @@
 //! Snapshots of provisioned volumes: VolumeSnapshots and their VolumeSnapshotContents (V-21, V-22).
 //!
-//! The node copies the directory of the volume to one that has the name of the content, in the same way as for clones (`source.rs`).
-//! A CSI driver takes the snapshots of its volumes itself (`csi_snapshot.rs`).
+//! The node copies the directory of the volume to one that has the name of the content, in the same way as for clones
+//! (`source.rs`). A CSI driver takes the snapshots of its volumes itself (`csi_snapshot.rs`).
 //! Upstream: external-snapshotter, pkg/common-controller and pkg/sidecar-controller.
 //!
 //! A snapshot that names no class reads all snapshot classes in one plan.
@@ -176,7 +176,8 @@ pub(super) fn content_of<'a>(view: &View<'a>, snapshot: &Object, value: &Value) 
     view.get(SNAPSHOT_CONTENT, "", &named.unwrap_or_else(|| format!("snapcontent-{}", snapshot.meta.uid)))
 }
 
-/// The class of a snapshot: the one that it names, or the default class. A member of a group has the driver and policy of the group.
+/// The class of a snapshot: the one that it names, or the default class. A member of a group has the driver and policy
+/// of the group.
 fn class_of(view: &View, snapshot: &Object, value: &Value) -> Result<Value, String> {
     if let Some(content) = group_of(view, snapshot).and_then(|group| view.at(&content_key(&group.meta.uid))) {
         return Ok(content.value()["spec"].clone());

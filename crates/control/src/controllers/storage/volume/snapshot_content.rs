@@ -1,7 +1,7 @@
 //! The VolumeSnapshotContents of directories: their status, their import by a handle, and their deletion (V-21, V-22).
 //!
-//! Guarantees: `readyToUse` is true only while the directory exists and its node is within reach. Several contents can name one directory;
-//! it stays until the last of them is deleted, whose policy then decides.
+//! Guarantees: `readyToUse` is true only while the directory exists and its node is within reach. Several contents can
+//! name one directory; it stays until the last of them is deleted, whose policy then decides.
 
 use std::sync::Arc;
 
@@ -61,7 +61,8 @@ fn siblings<'a>(view: &View<'a>, content: &Object) -> impl Iterator<Item = &'a A
     view.linked(&Link::SnapshotDirectory(directory::name(content))).filter(|other| other.key != content.key)
 }
 
-/// Gives an imported content what the original knows of the directory. Without an original, the node has to find the directory.
+/// Gives an imported content what the original knows of the directory. Without an original, the node has to find the
+/// directory.
 fn import(view: &View, content: &Object, plan: &mut Plan) -> Result<(), String> {
     let handle = directory::name(content);
     let mut value = finalizers::with(content, CONTENT_BOUND);
@@ -104,7 +105,8 @@ fn is_silent(node: &Object) -> bool {
     has_joined(node) && !is_node_ready(&node.view())
 }
 
-/// Why the directory cannot be reached. A server reads the directories of its own nodes, `node-N`, even if they are deleted.
+/// Why the directory cannot be reached. A server reads the directories of its own nodes, `node-N`, even if they are
+/// deleted.
 fn absence(view: &View, content: &Object) -> Option<String> {
     let name = content.meta.label(MANAGED_BY)?;
     let Some(node) = view.get(NODE, "", name) else {

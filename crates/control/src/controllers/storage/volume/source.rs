@@ -1,8 +1,8 @@
-//! The data source of a claim: another claim or a snapshot of its namespace, whose contents the new volume starts with (V-19,
-//! V-20).
+//! The data source of a claim: another claim or a snapshot of its namespace, whose contents the new volume starts with
+//! (V-19, V-20).
 //!
-//! A clone is made on the node of its source, so the pods of the claim are scheduled there. A snapshot can be restored on any node, also if its
-//! own is gone.
+//! A clone is made on the node of its source, so the pods of the claim are scheduled there. A snapshot can be restored
+//! on any node, also if its own is gone.
 //! Upstream: external-provisioner, getPVCSource.
 
 use std::sync::Arc;

@@ -247,8 +247,8 @@ fn protection_ends_with_the_last_user_v13() {
     );
 }
 
-/// Found by the simulator: a pod that owns its claim (`whenScaled: Delete`) and is deleted in the foreground is removed only after the
-/// claim.
+/// Found by the simulator: a pod that owns its claim (`whenScaled: Delete`) and is deleted in the foreground is removed
+/// only after the claim.
 #[test]
 fn a_terminated_pod_does_not_protect_its_claim_v13() {
     let pod = |words: &str, grace: u8| {

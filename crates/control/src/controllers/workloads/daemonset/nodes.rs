@@ -114,7 +114,8 @@ impl<'a> Nodes<'a> {
             .min()
     }
 
-    /// The positions in a state of the pods of the current or of an old template that have neither failed nor are being deleted.
+    /// The positions in a state of the pods of the current or of an old template that have neither failed nor are being
+    /// deleted.
     pub fn alive(&self, state: &NodeState, is_current: bool) -> impl Iterator<Item = usize> {
         let alive = state.pods.iter().enumerate().filter(|(_, pod)| !pod.is_deleting && !pod.has_failed);
         alive.filter(move |(_, pod)| (pod.revision == self.hash) == is_current).map(|(position, _)| position)
@@ -141,7 +142,8 @@ impl<'a> Nodes<'a> {
         Some(NodePods { node, should_run: fit.should_run, may_stay: fit.may_stay, pods: pods.collect() })
     }
 
-    /// The nodes on which a pod has to be deleted or created, apart from a rollout. Deletions come first, as they may free a quota.
+    /// The nodes on which a pod has to be deleted or created, apart from a rollout. Deletions come first, as they may
+    /// free a quota.
     pub fn to_change(&self) -> impl Iterator<Item = NodePods<'a>> {
         let due = self.index.by_state().rev().flat_map(|(state, group)| {
             let has_surplus = |is_current| self.alive(state, is_current).count() > usize::from(state.fit.may_stay);

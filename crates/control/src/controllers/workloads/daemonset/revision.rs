@@ -15,7 +15,8 @@ use crate::facts::{self, template};
 use crate::index::revision_number;
 use crate::plan::{Plan, View};
 
-/// The hash of the current template. Creates its revision or makes an earlier one the newest. `None` if the plan has to be applied first.
+/// The hash of the current template. Creates its revision or makes an earlier one the newest. `None` if the plan has to
+/// be applied first.
 pub fn ensure(view: &View, set: &Arc<Object>, plan: &mut Plan) -> Option<String> {
     let value = set.value();
     let template = &value["spec"]["template"];

@@ -1,7 +1,8 @@
 //! Decides the size of each ReplicaSet of a Deployment.
 //!
-//! Guarantees: the ReplicaSets request at most replicas + maxSurge pods together, and scaling down leaves at least replicas - maxUnavailable
-//! pods available. Unavailable old pods are deleted first. A change of the Deployment's size during a rollout is distributed in proportion.
+//! Guarantees: the ReplicaSets request at most replicas + maxSurge pods together, and scaling down leaves at least
+//! replicas - maxUnavailable pods available. Unavailable old pods are deleted first. A change of the Deployment's size
+//! during a rollout is distributed in proportion.
 //! Upstream: rolling.go, recreate.go, sync.go (`scale`).
 
 use super::sets::{DESIRED, Desired, MAX, Set, Sets, runs_old_pods};
@@ -47,7 +48,8 @@ fn scale(desired: &Desired, sets: &mut Sets) {
     }
 }
 
-/// Distributes the difference to the active ReplicaSets in proportion to their sizes. The largest one gets the rest from rounding.
+/// Distributes the difference to the active ReplicaSets in proportion to their sizes. The largest one gets the rest
+/// from rounding.
 fn share(desired: &Desired, sets: &mut Sets) {
     let (surge, _) = desired.limits();
     let wanted = desired.replicas();

@@ -99,7 +99,8 @@ impl<'a> Set<'a> {
     }
 }
 
-/// The ReplicaSet with the current template, if it exists, and those of the others that bear on a decision, oldest first.
+/// The ReplicaSet with the current template, if it exists, and those of the others that bear on a decision, oldest
+/// first.
 pub(crate) struct Sets<'a> {
     pub new: Option<Set<'a>>,
     pub old: Vec<Set<'a>>,

@@ -71,7 +71,8 @@ pub fn settle(
     Size { wanted, able, limited: (limited, reason, message) }
 }
 
-/// The lowest recent recommendation in the scale-up window and the highest one in the scale-down window, including this one.
+/// The lowest recent recommendation in the scale-up window and the highest one in the scale-down window, including this
+/// one.
 fn recent(recommended: i32, windows: behavior::Windows, memory: &mut Scaling, now: Timestamp) -> (i32, i32) {
     let longest = facts::after(now, -i64::from(windows.up.max(windows.down)));
     memory.recommendations.retain(|(at, _)| *at > longest);

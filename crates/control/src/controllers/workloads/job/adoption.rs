@@ -1,4 +1,5 @@
-//! Adoption and release of a Job's pods: matching pods without a controller are adopted, and owned pods that no longer match are released.
+//! Adoption and release of a Job's pods: matching pods without a controller are adopted, and owned pods that no longer
+//! match are released.
 //!
 //! Upstream: the controller reference manager of the Job controller, which also sets the tracking finalizer.
 

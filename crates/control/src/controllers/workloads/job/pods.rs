@@ -72,8 +72,8 @@ fn left(tally: &Tally, all: i32) -> usize {
     usize::try_from(all).unwrap_or(0).saturating_sub(done)
 }
 
-/// Selects surplus pods: first those of indexes that are completed or have several pods, then others, starting with those that have
-/// progressed least.
+/// Selects surplus pods: first those of indexes that are completed or have several pods, then others, starting with
+/// those that have progressed least.
 fn surplus(tally: &Tally, too_many: usize) -> BTreeSet<Arc<str>> {
     let pods = tally.pods;
     let mut chosen: BTreeSet<Arc<str>> = BTreeSet::new();

@@ -35,7 +35,8 @@ pub struct Tally<'a> {
     pub succeeded: i32,
     pub failed: i32,
     pub has_new_failure: bool,
-    /// Whether finished pods are left for the next plan. Until they are counted, nobody knows how many pods are missing.
+    /// Whether finished pods are left for the next plan. Until they are counted, nobody knows how many pods are
+    /// missing.
     pub is_partial: bool,
     pub completed: NumberSet,
     pub failed_indexes: NumberSet,
@@ -164,7 +165,8 @@ pub fn waits_for_end(spec: &JobSpec) -> bool {
     spec.pod_replacement_policy.as_deref() == Some("Failed")
 }
 
-/// Whether a pod counts as failed. Deleted pods do, unless `podReplacementPolicy` is Failed: then they have to finish first.
+/// Whether a pod counts as failed. Deleted pods do, unless `podReplacementPolicy` is Failed: then they have to finish
+/// first.
 fn has_failed(pod: &Pod, is_going: bool, spec: &JobSpec) -> bool {
     match facts::phase(pod) {
         "Failed" => true,

@@ -1,7 +1,8 @@
 //! Gives each ordinal of a StatefulSet an address of its own, on whichever node its pod runs.
 //!
-//! The addresses come from the last sixteenth of the pod range. An IPAddress object holds each of them for a pod's name, as long as the set
-//! exists and asks for stable addresses. An annotation tells the pod's node, which trusts it only if the IPAddress agrees.
+//! The addresses come from the last sixteenth of the pod range. An IPAddress object holds each of them for a pod's
+//! name, as long as the set exists and asks for stable addresses. An annotation tells the pod's node, which trusts it
+//! only if the IPAddress agrees.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;

@@ -25,8 +25,8 @@ pub fn find<'a>(set: &Set<'a>, template: &str, ordinal: i64) -> Option<&'a Arc<O
     set.view.get(CLAIM, set.namespace(), &name_of(set, template, ordinal))
 }
 
-/// Creates the missing claims of an ordinal (B-06, B-07, B-35). Existing claims are used unchanged (B-08). Returns `false` while they wait for
-/// the data to start with.
+/// Creates the missing claims of an ordinal (B-06, B-07, B-35). Existing claims are used unchanged (B-08). Returns
+/// `false` while they wait for the data to start with.
 pub fn create_missing(set: &Set, ordinal: i64, plan: &mut Plan) -> bool {
     let Some(seeds) = super::seed::volumes(set, ordinal, plan) else { return false };
     let pod = set.pod_name(ordinal);
@@ -90,7 +90,8 @@ pub fn copies_predecessor(template: &Value) -> bool {
     template["metadata"]["annotations"][DATA_SOURCE] == PREDECESSOR
 }
 
-/// The first claim that is smaller than its override says, or than its template if that was changed, with that size.
+/// The first claim that is smaller than its override says, or than its template if that was changed, with
+/// that size.
 fn first_too_small(set: &Set, (name, template): (&str, &Value), claims: &TemplateClaims) -> Option<(i64, Value)> {
     let smaller = |size: &Value| claims.smaller(Quantity::from_value(size).map_or(0, |size| size.value()));
     let mut overridden = NumberSet::default();
@@ -183,7 +184,8 @@ pub fn suits_policy(set: &Set, owners: &ClaimOwners, is_condemned: bool) -> bool
     !have_conflict(set, owners) && has_set(true) == wants_set && !has_set(false) && owners.has_pod == wants_pod
 }
 
-/// B-30 … B-33: the set owns the claims of replicas if `whenDeleted` is Delete. A condemned pod owns its claims if `whenScaled` is Delete.
+/// B-30 … B-33: the set owns the claims of replicas if `whenDeleted` is Delete. A condemned pod owns its claims if
+/// `whenScaled` is Delete.
 pub fn retain(set: &Set, claim: &Object, pod: Option<&Object>, is_condemned: bool, plan: &mut Plan) {
     let wants_set = deletes_with_set(set) && !(deletes_with_scale(set) && is_condemned);
     let wants_pod = deletes_with_scale(set) && is_condemned && pod.is_some();

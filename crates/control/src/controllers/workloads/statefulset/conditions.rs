@@ -73,7 +73,8 @@ fn condition(set: &Set, name: &str, status: &str, reason: &str, message: Option<
     new
 }
 
-/// Progress is a change in the number of pods or of updated pods. Readiness is none: a pod that keeps crashing is ready again and again.
+/// Progress is a change in the number of pods or of updated pods. Readiness is none: a pod that keeps crashing is ready
+/// again and again.
 fn progressing(set: &Set, pods: &Pods, revisions: &Revisions, plan: &mut Plan) -> Value {
     let Some(seconds) = set.options.progress_deadline_seconds else {
         return condition(set, "Progressing", "True", "RollingOut", None);

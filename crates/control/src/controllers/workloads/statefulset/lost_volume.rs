@@ -1,9 +1,12 @@
-//! Gives up the volumes of a replica whose node is gone for good, if its set has a policy for that. `seed.rs` fills the new ones.
+//! Gives up the volumes of a replica whose node is gone for good, if its set has a policy for that. `seed.rs`
+//! fills the new ones.
 //!
-//! Guarantees: a volume is lost only if a user has deleted its node or marked it out of service, or if the node has fenced the pod. A node
-//! that has taken the name of a deleted one and does not have the volume changes nothing about that.
+//! Guarantees: a volume is lost only if a user has deleted its node or marked it out of service, or if the node has
+//! fenced the pod. A node that has taken the name of a deleted one and does not have the volume changes nothing about
+//! that.
 //! All claims of the replica go, and only when their replacement is within reach and the pod fits on a node.
-//! Their PersistentVolumes stay, with reclaim policy Retain (Kept). If they are back before the pod has a node, it gets them again.
+//! Their PersistentVolumes stay, with reclaim policy Retain (Kept). If they are back before the pod has a node, it gets
+//! them again.
 
 use std::sync::Arc;
 
@@ -152,7 +155,8 @@ fn has_fenced(node: &Object) -> bool {
     is_fenced(node) && !is_node_ready(&node.view())
 }
 
-/// Whether the volume's node is a new machine under the old name. A directory that its own node misses may be on a disk that is not mounted.
+/// Whether the volume's node is a new machine under the old name. A directory that its own node misses may be on a disk
+/// that is not mounted.
 fn is_replaced(view: &View, volume: &Object) -> bool {
     directory::error(volume).is_some()
         && directory::node_of(view, volume).is_some_and(|node| is_unknown_to(volume, node))
@@ -270,7 +274,8 @@ fn give_up(set: &Set, (pod, ordinal): (&Arc<Object>, i64), bound: &[Bound], plan
     }
 }
 
-/// Deletes the replacements, which no pod has used. The set then creates claims that name the old volumes, and those are bound here.
+/// Deletes the replacements, which no pod has used. The set then creates claims that name the old volumes, and those
+/// are bound here.
 fn take_back(set: &Set, ordinal: i64, returned: &[(&str, &Arc<Object>)], plan: &mut Plan) {
     let is_returned = |volume: &Object| returned.iter().any(|(_, own)| own.key == volume.key);
     abandoned(set, ordinal)

@@ -1,5 +1,5 @@
-//! The pods of a StatefulSet: sums over all pods, and searches for pods that may need a change. The cost does not depend on the number of
-//! pods that need none.
+//! The pods of a StatefulSet: sums over all pods, and searches for pods that may need a change. The cost does not
+//! depend on the number of pods that need none.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -16,8 +16,8 @@ use crate::facts::names::POD;
 use crate::facts::owner::OwnerId;
 use crate::index::{NumberSet, Phase, PodState, StatefulSetPods, TemplateClaims, selects_single_pods};
 
-/// What a search does with replicas for which nothing can be done now: a claim is about to go or has another controller, the replica
-/// to copy has no pod, or a finished pod is too young to be replaced.
+/// What a search does with replicas for which nothing can be done now: a claim is about to go or has another
+/// controller, the replica to copy has no pod, or a finished pod is too young to be replaced.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Blocked {
     Find,
@@ -125,8 +125,8 @@ impl<'a> Pods<'a> {
         self.states.iter().map(|(state, _)| &*state.revision)
     }
 
-    /// The next replica that may need a change: it is missing or finished, lacks a claim or a part of its identity or, with OrderedReady, is
-    /// not healthy.
+    /// The next replica that may need a change: it is missing or finished, lacks a claim or a part of its identity or,
+    /// with OrderedReady, is not healthy.
     pub fn next_in_need(&self, set: &Set, mut from: i64, blocked: Blocked) -> Option<i64> {
         loop {
             from = self.next_ordinal_in_need(set, set.wanted.next(from)?, blocked);
@@ -161,7 +161,8 @@ impl<'a> Pods<'a> {
         of_states.chain(waiting).fold(missing, i64::min)
     }
 
-    /// The next ordinal that has no pod, no claim that is about to go, and does not wait for the pod of its predecessor.
+    /// The next ordinal that has no pod, no claim that is about to go, and does not wait for the pod of its
+    /// predecessor.
     fn next_creatable(&self, set: &Set, mut from: i64) -> i64 {
         let mut taken = vec![self.pods.all()];
         for (_, claims) in &self.claims {
@@ -222,7 +223,8 @@ impl<'a> Pods<'a> {
         replicas.or_else(|| unhealthy().filter_map(|ordinals| ordinals.next(0)).min())
     }
 
-    /// The highest condemned pod up to an ordinal, that is, a pod outside the range of replicas. With Parallel, terminating ones do not count.
+    /// The highest condemned pod up to an ordinal, that is, a pod outside the range of replicas. With Parallel,
+    /// terminating ones do not count.
     pub fn last_condemned(&self, set: &Set, from: i64) -> Option<i64> {
         let states = self.states.iter().filter(|(state, _)| set.is_ordered() || !state.is_terminating);
         states.filter_map(|(_, ordinals)| ordinals.previous_without(&set.wanted, from)).max()

@@ -1,7 +1,7 @@
 //! The ControllerRevisions of a StatefulSet: finds the current and the newest one, creates them, and deletes old ones.
 //!
-//! Rows CR-01 … CR-05, B-22 (an earlier template gets a new number), B-23 (an equivalent template creates no revision), B-28 (orphans are
-//! adopted), ST-06, ST-08.
+//! Rows CR-01 … CR-05, B-22 (an earlier template gets a new number), B-23 (an equivalent template creates no revision),
+//! B-28 (orphans are adopted), ST-06, ST-08.
 //! Upstream: pkg/controller/history and stateful_set_control.go, `getStatefulSetRevisions`, `truncateHistory`.
 
 use std::collections::BTreeSet;
@@ -56,8 +56,8 @@ impl Revisions {
     }
 }
 
-/// Whether a new pod gets the current revision (B-15): with RollingUpdate if it is below the partition or, without a partition, among the
-/// first `currentReplicas`. Never with OnDelete.
+/// Whether a new pod gets the current revision (B-15): with RollingUpdate if it is below the partition or, without a
+/// partition, among the first `currentReplicas`. Never with OnDelete.
 fn needs_current(set: &Set, ordinal: i64) -> bool {
     if set.is_on_delete() {
         return false;
@@ -66,7 +66,8 @@ fn needs_current(set: &Set, ordinal: i64) -> bool {
     ordinal < set.start() + set.partition().or(current.map(i64::from)).unwrap_or(0)
 }
 
-/// Whether the number of pods at the current revision tells which ones they are: the rollout goes down from the highest, and skips none.
+/// Whether the number of pods at the current revision tells which ones they are: the rollout goes down from the
+/// highest, and skips none.
 pub fn counts_current(set: &Set) -> bool {
     set.partition().is_none()
         && set.options.leader.is_none()
@@ -77,7 +78,8 @@ pub fn counts_current(set: &Set) -> bool {
 /// Finds or creates the revisions of a set. `None` if the plan has to be applied first.
 pub fn revisions(set: &Set, plan: &mut Plan) -> Option<Revisions> {
     if set.object.meta.is_deleting() {
-        // Only the status is written from now on (B-27). Revisions that the garbage collector has orphaned must not be adopted again.
+        // Only the status is written from now on (B-27). Revisions that the garbage collector has orphaned must not be
+        // adopted again.
         return Some(recorded(set));
     }
     if adopt(set, plan) {

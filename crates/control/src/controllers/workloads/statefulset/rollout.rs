@@ -1,10 +1,13 @@
-//! Rolling updates of a StatefulSet: updates outdated pods in place, or deletes them so that they are created at the new revision.
+//! Rolling updates of a StatefulSet: updates outdated pods in place, or deletes them so that they are created at the
+//! new revision.
 //!
-//! Guarantees: starts at the highest ordinal (B-16), and leaves the pods below the partition (S-08, B-21). At most `maxUnavailable` pods,
-//! rounded down but at least one (S-09, X-02), are unavailable because of the rollout. A leader goes alone, and last unless the set says first.
+//! Guarantees: starts at the highest ordinal (B-16), and leaves the pods below the partition (S-08, B-21). At most
+//! `maxUnavailable` pods, rounded down but at least one (S-09, X-02), are unavailable because of the rollout. A leader
+//! goes alone, and last unless the set says first.
 //!
-//! Unavailable pods of the new revision and terminating pods use up the budget. Unavailable pods of an old revision do not, because replacing
-//! them can only help. With OrderedReady the rollout waits for every pod that is not ready (B-17), unless that is stuck.
+//! Unavailable pods of the new revision and terminating pods use up the budget. Unavailable pods of an old revision do
+//! not, because replacing them can only help. With OrderedReady the rollout waits for every pod that is not
+//! ready (B-17), unless that is stuck.
 
 use stead_api::IntOrPercent;
 
@@ -44,7 +47,8 @@ pub fn replace(set: &Set, pods: &Pods, revisions: &Revisions, plan: &mut Plan) {
     }
 }
 
-/// X-01, B-18: deletes outdated pods that are stuck. They serve nobody, and the rollout would wait for them for ever. Returns whether there were any.
+/// X-01, B-18: deletes outdated pods that are stuck. They serve nobody, and the rollout would wait for them for ever.
+/// Returns whether there were any.
 pub fn replace_stuck(set: &Set, pods: &Pods, revisions: &Revisions, plan: &mut Plan) -> bool {
     let mut stuck = pods.outdated(set, revisions, super::PODS_PER_PLAN_MAX, &set.wanted, |state| state.is_stuck);
     if stuck.is_empty() {
@@ -52,7 +56,8 @@ pub fn replace_stuck(set: &Set, pods: &Pods, revisions: &Revisions, plan: &mut P
     }
     let mut most = set.view.writes_max;
     if set.is_ordered() {
-        // One at a time, and only while the set waits for one of them: a pod above another that is not ready would not be created again.
+        // One at a time, and only while the set waits for one of them: a pod above another that is not ready would not
+        // be created again.
         let is_stuck = |state: &PodState| state.is_stuck && !state.is_terminating && state.revision != revisions.update;
         let Some(first) = pods
             .next_in_need(set, 0, Blocked::Skip)
@@ -81,7 +86,8 @@ pub fn replace_stuck(set: &Set, pods: &Pods, revisions: &Revisions, plan: &mut P
     !members.is_empty()
 }
 
-/// Whether a pod may stop as far as its role goes. A leader is asked to hand over until that succeeds or it no longer leads.
+/// Whether a pod may stop as far as its role goes. A leader is asked to hand over until that succeeds or it no longer
+/// leads.
 pub fn has_handed_over(set: &Set, member: &Member, plan: &mut Plan) -> bool {
     let has_successor = set.replica_ordinals().any(|other| other != member.ordinal);
     let Some(switchover) = set.options.hooks.switchover.as_ref().filter(|_| has_successor) else { return true };

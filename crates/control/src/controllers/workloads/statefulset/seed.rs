@@ -1,7 +1,8 @@
-//! The data that the new claims of a replica start with: that of its predecessor, or after the loss of its node that of a peer or of a
-//! backup.
+//! The data that the new claims of a replica start with: that of its predecessor, or after the loss of its node
+//! that of a peer or of a backup.
 //!
-//! A copy of another replica is a SetBackup of that replica, so the set's hooks run and all its volumes show one moment.
+//! A copy of another replica is a SetBackup of that replica, so the set's hooks run and all its volumes show one
+//! moment.
 //! Guarantee: a replica that has lost its volumes never gets empty ones while its set has a policy for that.
 
 use std::sync::Arc;

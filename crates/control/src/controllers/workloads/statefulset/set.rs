@@ -97,7 +97,8 @@ impl<'a> Set<'a> {
         self.options.leader.as_ref().is_some_and(|leader| leader.matches(labels))
     }
 
-    /// Whether a pod has to have a volume of every claim template. One that is older than a template gets its volume when it is replaced.
+    /// Whether a pod has to have a volume of every claim template. One that is older than a template gets its volume
+    /// when it is replaced.
     pub fn needs_all_volumes(&self) -> bool {
         self.object.meta.annotation(CLAIMS_FOLLOW).is_none()
     }

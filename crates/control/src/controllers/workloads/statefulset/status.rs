@@ -1,6 +1,7 @@
 //! The status of a StatefulSet: a function of the set, its pods and its revisions (Level).
 //!
-//! Rows ST-01 … ST-09. Unlike Kubernetes (ST-07), `currentRevision` also advances with OnDelete once every pod has the newest revision.
+//! Rows ST-01 … ST-09. Unlike Kubernetes (ST-07), `currentRevision` also advances with OnDelete once every pod has the
+//! newest revision.
 
 use stead_json::json;
 

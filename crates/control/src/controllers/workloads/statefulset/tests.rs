@@ -10,8 +10,8 @@ use crate::plan::Action;
 mod identity;
 mod order;
 
-/// Adds the revisions of each set as the controller would have created them: NEW with its template, OLD with another image. Pods without a
-/// revision get NEW. `rev:OLD` in a label stands for the older one.
+/// Adds the revisions of each set as the controller would have created them: NEW with its template, OLD with another
+/// image. Pods without a revision get NEW. `rev:OLD` in a label stands for the older one.
 fn world(text: &str) -> World {
     let mut world = World::of(text);
     let set = world.store.snapshot().find(STATEFUL_SET, "default", "web").expect("a set").clone();

@@ -8,7 +8,8 @@ use super::*;
 
 const BACKUPS: &str = "/apis/stead.local/v1/namespaces/big/setbackups";
 
-/// A schedule that has made this many complete backups of `web`. Their start times are in the opposite order of their names.
+/// A schedule that has made this many complete backups of `web`. Their start times are in the opposite order of their
+/// names.
 fn with_backups(count: usize) -> World {
     let mut world = World::with([]);
     let spec = json!({"statefulSet": "web", "schedule": "@yearly", "keep": count});

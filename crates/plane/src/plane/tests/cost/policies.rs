@@ -1,4 +1,5 @@
-//! Many disruption budgets, role bindings, classes, admission policies or CustomResourceDefinitions, of which a request concerns few.
+//! Many disruption budgets, role bindings, classes, admission policies or CustomResourceDefinitions, of which a request
+//! concerns few.
 
 use stead_api::User;
 

@@ -66,7 +66,8 @@ fn on_delete_replaces_nothing_and_what_comes_back_is_new_b20_b15() {
     assert_eq!(value["metadata"]["labels"][crate::facts::names::REVISION_LABEL], "web-NEW");
 }
 
-/// Unlike in Kubernetes (ST-07), the current revision also advances with OnDelete once every pod has the newest revision.
+/// Unlike in Kubernetes (ST-07), the current revision also advances with OnDelete once every pod has the newest
+/// revision.
 #[test]
 fn the_current_revision_advances_under_on_delete_st07() {
     check_status(
