@@ -126,6 +126,8 @@ const SERVE_EXPORTS: [(&str, &str); 4] =
 
 /// The longest a file may be, with its tests.
 const LINES_MAX: usize = 600;
+/// The width in `rustfmt.toml`. rustfmt does not apply it to comments.
+const COLUMNS_MAX: usize = 120;
 /// The only files with unsafe code.
 const UNSAFE_FILES: [&str; 2] = ["crates/host/src/sys.rs", "crates/allocator/src/lib.rs"];
 /// The page of the rules that comments and tests name by number.
@@ -203,6 +205,12 @@ fn sources(dir: &Path) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
+/// The numbers of the lines.
+fn wide_comments(text: &str) -> Vec<usize> {
+    let is_wide = |line: &str| line.trim_start().starts_with("//") && line.chars().count() > COLUMNS_MAX;
+    (1..).zip(text.lines()).filter(|(_, line)| is_wide(line)).map(|(number, _)| number).collect()
+}
+
 fn file_faults(file: &Path) -> Result<Vec<String>> {
     let text = std::fs::read_to_string(file)?;
     let shown = file.display().to_string();
@@ -214,6 +222,9 @@ fn file_faults(file: &Path) -> Result<Vec<String>> {
     let is_test = shown.contains("/tests") || shown.contains("/benches") || shown.ends_with("fixture.rs");
     if lines > LINES_MAX {
         faults.push(format!("{shown} has {lines} lines, more than {LINES_MAX}: one idea a file"));
+    }
+    for number in wide_comments(&text) {
+        faults.push(format!("{shown}:{number} has a comment of more than {COLUMNS_MAX} columns"));
     }
     let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     if !UNSAFE_FILES.contains(&shown.as_str())
@@ -303,6 +314,12 @@ mod tests {
         assert_eq!(faults_of_serve("config/local.rs", code).len(), 3);
         assert_eq!(faults_of_serve("http/listen.rs", code).len(), 0);
         assert_eq!(faults_of_serve("new.rs", "").len(), 1);
+    }
+
+    #[test]
+    fn comments_past_the_line_width_are_found() {
+        let text = format!("// {}\n    /// {}\nlet text = \"{}\";", "é".repeat(117), "a".repeat(113), "a".repeat(200));
+        assert_eq!(wide_comments(&text), [2]);
     }
 
     #[test]

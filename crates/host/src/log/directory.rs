@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! /var/log/pods/<ns>_<pod>_<uid>/<container>/<attempt>.log       the files
-//! /var/log/pods/<ns>_<pod>_<uid>/.owner                          link back to the data directory, which identifies the cluster
+//! /var/log/pods/<ns>_<pod>_<uid>/.owner                          link back to the data directory of its cluster
 //! /var/log/containers/<pod>_<ns>_<container>-<id>.log            link to each file
 //! <data>/pods/<ns>_<pod>_<uid>                                   link to the pod's directory
 //! ```
