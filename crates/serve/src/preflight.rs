@@ -87,14 +87,4 @@ mod tests {
         preflight(&options, false).unwrap();
         std::fs::remove_dir_all(&dir).unwrap();
     }
-
-    #[test]
-    fn a_port_in_use_says_what_to_do() {
-        let held = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
-        let port = held.local_addr().unwrap().port();
-        assert_eq!(
-            bind_api(Ipv4Addr::UNSPECIFIED, port).unwrap_err().to_string(),
-            format!("port {port} is in use; choose another with --api-port N")
-        );
-    }
 }

@@ -85,3 +85,18 @@ pub(crate) fn is_service() -> bool {
 pub fn host_name() -> String {
     std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_lowercase()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_in_use_says_what_to_do() {
+        let held = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
+        let port = held.local_addr().unwrap().port();
+        assert_eq!(
+            bind_api(Ipv4Addr::UNSPECIFIED, port).unwrap_err().to_string(),
+            format!("port {port} is in use; choose another with --api-port N")
+        );
+    }
+}
