@@ -42,6 +42,13 @@ pub fn run(asked: &Backup) -> Result<()> {
     if asked.take_over {
         return crate::identity::take_over(&asked.cluster.data_dir);
     }
+    if let Some(path) = asked.to.as_ref().or(asked.file.as_ref()).filter(|path| url.is_none() && !path.exists()) {
+        let path = path.to_string_lossy();
+        ensure!(
+            !repository::resembles_url(&path),
+            "{path} is no repository; write s3://BUCKET/PATH or local:/DIRECTORY, or ./{path} for an archive"
+        );
+    }
     let needs_url = asked.forget.is_some()
         || asked.prune
         || asked.credentials.is_some()

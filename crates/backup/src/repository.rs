@@ -26,6 +26,13 @@ pub fn url_in(argument: &Path) -> Option<&str> {
     argument.to_str().filter(|text| Access::is_url(text))
 }
 
+/// Whether a path was probably meant as a repository. An archive there would have neither volumes nor encryption.
+pub fn resembles_url(path: &str) -> bool {
+    const OF_RESTIC: [&str; 9] = ["local", "s3", "sftp", "rest", "rclone", "b2", "gs", "azure", "swift"];
+    let Some((scheme, rest)) = path.split_once(':') else { return false };
+    !scheme.contains('/') && (rest.starts_with('/') || OF_RESTIC.contains(&&*scheme.to_lowercase()))
+}
+
 pub fn during<T>(what: &str, work: impl FnOnce(Watcher) -> Result<T>) -> Result<T> {
     stead_cli::progress::during(what, |shown| {
         work(&mut |progress| {
@@ -214,4 +221,19 @@ pub fn forget(asked: &Flags, url: &str, id: &str) -> Result<()> {
     }
     complain!("{} is forgotten; a pruning after a day frees its data", backup.name);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mistyped_repository_is_not_taken_for_a_directory() {
+        for path in ["local:backups", "locl:/backups", "S3://bucket", "https://host/bucket", "sftp:host:/backups"] {
+            assert!(resembles_url(path), "{path}");
+        }
+        for path in ["backups", "./local:backups", "/mnt/a:/b", "backup-10:30.tar"] {
+            assert!(!resembles_url(path), "{path}");
+        }
+    }
 }
