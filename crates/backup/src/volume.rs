@@ -90,6 +90,7 @@ fn move_claim(data_dir: &Path, namespace: &str, claim: &str, to: &str) -> Result
     let (code, made) = client::request(data_dir, "POST", MOVES, "application/json", &object.to_string())?;
     ensure!(code == 201, "{}", made["message"].as_str().unwrap_or("the server refused"));
     let name = made["metadata"]["name"].as_str().unwrap_or_default();
+    complain!("the move goes on if this command ends; `kubectl delete volumemove {name}` cancels it");
     let state = during(&format!("moving ({name})"), |watcher| {
         // A watch ends after some time.
         loop {

@@ -7,7 +7,7 @@ use anyhow::Result;
 use serde::Serialize;
 use stead_json::Value;
 use stead_kinds::persistentvolume::SHARED_FROM;
-use stead_kinds::persistentvolume::directory::LAST_BACKUP;
+use stead_kinds::persistentvolume::directory::{DIRECTORY_ERROR, LAST_BACKUP};
 use stead_kinds::persistentvolume::identity::NOTICE;
 use stead_kinds::persistentvolume::moves::{FOLLOW_POD, Move};
 use stead_kinds::persistentvolume::replicas::DETAILS;
@@ -67,6 +67,7 @@ impl Volume {
         let notable = moving
             .map(|one| format!("moves to {}: {} of {} MiB", one.to, one.copied_bytes >> 20, one.total_bytes >> 20))
             .or(text(&of_volume[NOTICE]))
+            .or(text(&of_volume[DIRECTORY_ERROR]))
             .or(text(&of_claim[DETAILS]));
         let plain = match of_claim[FOLLOW_POD].as_str().or(of_volume[FOLLOW_POD].as_str()) {
             _ if node.is_none() => "-",

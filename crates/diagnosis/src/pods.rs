@@ -4,6 +4,7 @@ use stead_api::Object;
 use stead_control::facts::list;
 use stead_control::names::{CLAIM, JOB, NODE};
 use stead_json::Value;
+use stead_kinds::persistentvolume::directory::bound_to;
 
 use crate::{Advice, Cluster, PATIENCE_SECONDS, advice, condition, containers, message, scheduling, text, workloads};
 
@@ -17,6 +18,10 @@ pub fn pod(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
         _ => {}
     }
     match cluster.snapshot.find(NODE, "", node) {
+        None if status["startTime"].is_string() => advice!(
+            "is on node {node}, which was deleted",
+            "its volumes are still on that machine; `stead join` there brings them back"
+        ),
         None => advice!("is bound to node {node}, which does not exist", "correct or remove nodeName"),
         Some(found) if condition(&found.value(), "Ready", "True").is_none() => {
             advice!("is on node {node}, which is not ready", "run `stead why node/{node}`")
@@ -57,6 +62,11 @@ fn waiting(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
     if !containers::statuses(value).any(|one| is_running(&one)) {
         if let Some(why) = cluster.warning(pod, &["FailedCreatePodSandBox"]) {
             return advice!("cannot be set up: {why}", "run `stead doctor` on its node");
+        }
+        for (claim, volume) in bound_to(value, |key| cluster.snapshot.get(key)) {
+            if let Some(advice) = crate::storage::missing_data(claim, volume) {
+                return Some(advice);
+            }
         }
         return match cluster.warning(pod, &["FailedMount", "FailedAttachVolume"])? {
             why if why.contains("not found") => {

@@ -4,6 +4,8 @@ use stead_api::Object;
 use stead_control::facts::volume::class_name;
 use stead_control::names::{STORAGE_CLASS, VOLUME};
 use stead_json::Value;
+use stead_kinds::persistentvolume::identity::{Record, State};
+use stead_kinds::persistentvolume::is_reserved_for;
 use stead_kinds::persistentvolume::replicas::{DETAILS, STATE};
 
 use crate::{Advice, Cluster, advice, message, text};
@@ -16,7 +18,20 @@ pub fn claim(cluster: &Cluster, claim: &Object, value: &Value) -> Option<Advice>
     {
         return advice!("cannot grow: {why}", "free disk space, or ask for a smaller size");
     }
-    unbound(cluster, claim, value)
+    let volume = cluster.snapshot.find(VOLUME, "", text(&value["spec"]["volumeName"]));
+    let own = volume.filter(|volume| is_reserved_for(volume, claim));
+    own.and_then(|volume| missing_data(claim, volume)).or_else(|| unbound(cluster, claim, value))
+}
+
+/// Whoever creates the directory by hand gets an empty database, so this advice comes before that for a failed mount.
+pub fn missing_data(claim: &Object, volume: &Object) -> Option<Advice> {
+    let node = Record::of(volume).filter(|record| record.identity.state == State::Gone)?.node;
+    let namespace = &claim.key.namespace;
+    let name = &claim.key.name;
+    advice!(
+        "lacks the data of claim {name}, which is not on node {node}",
+        "mount its disk or start the machine that it has moved to; if that is lost, scale its workload to 0 and run `stead restore BACKUP -n {namespace} --claim {name}`"
+    )
 }
 
 pub fn unbound(cluster: &Cluster, claim: &Object, value: &Value) -> Option<Advice> {

@@ -51,7 +51,10 @@ pub fn run(asked: &Adopt) -> Result<()> {
 fn find(asked: &Adopt) -> Result<Data> {
     let name = &asked.directory;
     let mut all = copies::of_cluster(&asked.cluster.data_dir)?;
-    all.retain(|data| data.directory == *name && asked.node.as_ref().is_none_or(|node| *node == data.node));
+    let is_whole_name = name.is_empty() || all.iter().any(|data| data.directory == *name);
+    all.retain(|data| if is_whole_name { data.directory == *name } else { data.directory.starts_with(name) });
+    ensure!(all.iter().all(|data| data.directory == all[0].directory), "several directories begin with {name}");
+    all.retain(|data| asked.node.as_ref().is_none_or(|node| *node == data.node));
     let nodes: Vec<&str> = all.iter().map(|data| data.node.as_str()).collect();
     ensure!(nodes.len() <= 1, "the nodes {} have {name}; choose one with --node", nodes.join(", "));
     let data = all.pop().filter(|data| data.is_confirmed);

@@ -35,13 +35,26 @@ fn restored_objects_follow_a_move_and_restored_data_wins() {
     runs_with(cluster, "node-1", "tuesday");
     cluster.stead("reset monday").ok();
     runs_with(cluster, "node-0", "monday");
+
+    // The node that the volume has moved to since the backup loses its disk.
+    cluster.stead("volume move data-db-0 --to node-1").ok();
+    runs_with(cluster, "node-1", "monday");
+    cluster.stead("down").ok();
+    cluster.sh("rm -r data/nodes/node-1/volumes/pvc-* data/nodes/node-1/volumes/.identities").ok();
+    cluster.stead("restore data/checkpoints/monday.tar --keep-volumes").ok();
+    cluster.start("").ok();
+    cluster.eventually("stead status --data-dir data | grep 'stead restore BACKUP -n default --claim data-db-0'");
+    cluster.sh("kubectl scale sts db --replicas 0 && kubectl wait pod/db-0 --for delete").ok();
+    cluster.stead("restore data/checkpoints/monday.tar -n default --claim data-db-0").ok();
+    cluster.kubectl("scale sts db --replicas 1").ok();
+    runs_with(cluster, "node-0", "monday");
 }
 
 #[test]
 fn data_without_a_claim_is_named_and_adopted() {
     let cluster = &with_database("adopt");
     let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");
-    let adopt = |flags: &str| cluster.stead(&format!("volume adopt {volume} {flags}"));
+    let adopt = |flags: &str| cluster.stead(&format!("volume adopt {volume:.8} {flags}"));
     let retain = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}});
     cluster.kubectl(&format!("patch pv {volume} -p '{retain}'")).ok();
     assert!(adopt("--claim other").fails().contains("belongs to claim default/data-db-0"));
