@@ -63,7 +63,7 @@ fn find(asked: &Adopt) -> Result<Data> {
         Kind::Snapshot => bail!("{name} is a snapshot; a claim with a dataSource gets its data"),
         Kind::Replica => bail!("{name} is a replica, and no directory with files"),
         Kind::Partial => bail!("{name} is an unfinished copy"),
-        Kind::Claim | Kind::Retained | Kind::Orphan | Kind::Stale | Kind::Diverged => Ok(data),
+        Kind::Claim | Kind::Retained | Kind::Orphan | Kind::Stale | Kind::Diverged | Kind::Newer => Ok(data),
     }
 }
 

@@ -31,6 +31,8 @@ pub enum Kind {
     Stale,
     /// The volume is on another node, and this copy may have writes that are not there.
     Diverged,
+    /// Restored objects name another node, and this copy has grown from the one that they know.
+    Newer,
     Partial,
 }
 
@@ -148,6 +150,7 @@ fn kind_of_unexpected(objects: &Snapshot, holding: &Holding) -> Kind {
         (_, None) => Kind::Orphan,
         (_, Some(volume)) => match Record::of(volume).zip(holding.identity.as_ref()) {
             Some((record, own)) if record.identity.covers(own) => Kind::Stale,
+            Some((record, own)) if own.descends_from(&record.identity) => Kind::Newer,
             _ => Kind::Diverged,
         },
     }
