@@ -48,7 +48,7 @@ fn within_a_machine_a_move_is_a_rename() {
     assert_eq!(inode(), before);
     cluster.stead("volume list").says("| default/data-db-0 | node-1 | 1Gi | 2Mi | - | follows its pod |");
     for (words, why) in [
-        ("data-db-0 --to node-0", "does not fit on node node-0"),
+        ("data-db-0 --to node-0", "does not fit on node node-0: node(s) were unschedulable"),
         ("data-db-0 --to node-1", "is on node node-1 already"),
         ("data-db-0 --to moon", "node moon does not exist"),
         ("none --to node-0", "\"none\" not found"),

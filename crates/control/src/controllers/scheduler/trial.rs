@@ -38,6 +38,12 @@ impl<'a> Trial<'a> {
         self.candidate(node).is_some_and(|node| self.is_feasible(&node))
     }
 
+    /// The filters' reasons against a node, if they have any.
+    pub fn objections(&self, node: &str) -> Option<String> {
+        let rejection = filter::check(&self.incoming, &self.candidate(node)?, &self.constraints).err()?;
+        Some(rejection.reasons.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
+    }
+
     pub fn best(&self, is_allowed: impl Fn(&Object) -> bool) -> Option<String> {
         self.best_of(self.feasible(|node| is_allowed(node.object())))
     }

@@ -37,6 +37,7 @@ const OUTAGE_SECONDS_MAX: i64 = 120;
 /// How long a reservation outlasts its move if no pod takes it.
 const RESERVED_SECONDS: i64 = 120;
 const UNWANTED: &str = "it is no longer wanted";
+const UNCONFIRMED: &str = "the volume was restored, and is not yet known to be the newest copy";
 
 pub const CONTROLLER: Controller = Controller {
     name: "volume-move-controller",
@@ -183,6 +184,9 @@ impl<'a> Mover<'a> {
         if drain::is_cordoned(target) {
             return Err(Halt::Fail(format!("node {} was cordoned", self.state.to)));
         }
+        if self.state.phase <= Phase::Finishing && load.is_unconfirmed() {
+            return Err(Halt::Fail(UNCONFIRMED.into()));
+        }
         if self.state.phase <= Phase::Waiting {
             return self.advance_before_seal(&load, target);
         }
@@ -280,7 +284,9 @@ impl<'a> Mover<'a> {
         if self.view.index.scheduling.term_counts.needs_recount(pod) {
             return Err(Halt::Wait("the scheduler is counting pods".into()));
         }
-        Err(Halt::Fail(format!("pod {} does not fit on node {}", pod.key.name, target.key.name)))
+        let objections = users::trial(self.view, pod).and_then(|trial| trial.objections(&target.key.name));
+        let why = objections.as_deref().unwrap_or("one of its volumes cannot get there");
+        Err(Halt::Fail(format!("pod {} does not fit on node {}: {why}", pod.key.name, target.key.name)))
     }
 
     /// The set may have changed during the first copy.

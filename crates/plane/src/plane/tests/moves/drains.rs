@@ -143,3 +143,18 @@ fn the_drain_of_a_node_that_is_down_waits_for_its_return() {
     site.run(40);
     assert_eq!(site.node_of("web-0"), "b");
 }
+
+#[test]
+fn a_restored_move_gives_its_volume_free_until_the_copy_is_confirmed() {
+    use stead_kinds::persistentvolume::identity::{Identity, RECORD, Record, State};
+    let mut site = Site::new(&["a"], parallel(1), &["b"]);
+    site.begin_drain("a", "web-0");
+    let name = site.the_move().volumes.remove(0);
+    let uid = site.world.snapshot().find("persistentvolumes", "", &name).unwrap().meta.uid.clone();
+    let record = Record { node: "a".into(), identity: Identity { uid, ..Identity::unknown(State::Restored) } };
+    let patch = json!({"metadata": {"annotations": {RECORD: record.text()}}});
+    site.world.merge_patch(&format!("/api/v1/persistentvolumes/{name}"), patch);
+    site.wait(10);
+    let waiting = site.the_move();
+    assert!(waiting.volumes.is_empty() && waiting.message.contains("was restored"), "{waiting:?}");
+}

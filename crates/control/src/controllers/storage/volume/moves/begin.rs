@@ -7,7 +7,7 @@ use stead_apiserver::drain;
 use stead_kinds::persistentvolume::moves::{self, FINALIZER, MOVE, Move, Phase, Purpose};
 
 use super::load::Load;
-use super::{Halt, Mover, UNWANTED};
+use super::{Halt, Mover, UNCONFIRMED, UNWANTED};
 use crate::controllers::storage::volume::{directory, rebalance, users};
 use crate::facts::names::VOLUME_MOVE;
 use crate::facts::{self, finalizers};
@@ -77,6 +77,9 @@ impl<'a> Mover<'a> {
             // The data may be there all the same, as on a disk that is not mounted, so a drain must not pass it by.
             let is_awaited = self.spec.purpose() == Purpose::Follow && load.is_awaited();
             return Err(if is_awaited { Halt::Wait(why.to_owned()) } else { self.impossible(why.to_owned()) });
+        }
+        if load.is_unconfirmed() {
+            return Err(Halt::Wait(UNCONFIRMED.into()));
         }
         if !moves::transfers(load.source) {
             return Err(self.impossible(format!("node {from} is simulated, or has an earlier release")));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use stead_api::{Key, Object};
 use stead_apiserver::drain;
 use stead_json::Value;
+use stead_kinds::persistentvolume::identity::{Record, State};
 use stead_kinds::persistentvolume::moves::{self, EVICTING, FINALIZER};
 use stead_kinds::persistentvolume::replicas::Replicas;
 
@@ -129,6 +130,14 @@ impl<'a> Load<'a> {
         self.to_place.iter().copied().find(|pod| {
             !users::fits(&self.view, pod, &node.key.name) || !self.others_of(pod).into_iter().all(can_get_there)
         })
+    }
+
+    /// A restored copy cannot be handed over, and no pod gets it while a move has its volume.
+    pub fn is_unconfirmed(&self) -> bool {
+        self.bound
+            .iter()
+            .filter_map(|(_, volume)| Record::of(volume))
+            .any(|record| record.identity.state == State::Restored)
     }
 
     fn can_go_to(&self, node: &Object) -> bool {
