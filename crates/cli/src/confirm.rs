@@ -33,19 +33,21 @@ const OWN_FILES: [&str; 7] = [
     "machines-known-at",
 ];
 
+/// `with_volumes` calls a function while the volumes are mounted.
+///
 /// # Errors
 /// If the user does not agree.
-pub fn deletion(asked: &Delete) -> Result<()> {
+pub fn deletion(asked: &Delete, with_volumes: impl FnOnce(&dyn Fn() -> Vec<String>) -> Vec<String>) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
     if !data_dir.join("cluster.json").exists() {
         return Ok(());
     }
     let heading = format!("This deletes the cluster in {} and, for good:", data_dir.display());
     if asked.yes || !has_terminal() {
-        holdings::warn_of(&heading, &holdings::losses(data_dir, |_| None));
+        holdings::warn_of(&heading, &with_volumes(&|| holdings::losses(data_dir, |_| None)));
         return Ok(());
     }
-    let losses = losses(data_dir);
+    let losses = with_volumes(&|| losses(data_dir));
     if losses.is_empty() {
         return Ok(());
     }

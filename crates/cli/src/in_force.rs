@@ -122,8 +122,15 @@ fn tell(asked: &Settings, running: &Running, data_dir: &Path) -> Option<String> 
             .map(|(name, value)| format!(" {name} {}", quoted(value)))
             .collect();
         let is_moved = later.iter().any(|(name, _)| RANGES.contains(&name.as_str()));
-        let cost = if is_moved { "all pods, which get new addresses" } else { running.lost_with(asked) };
-        let how = match (running.is_service, is_moved) {
+        let gets_disk = asked.contains_key("--volume-disk") && !data_dir.join("volume-disk.json").exists();
+        let cost = if is_moved {
+            "all pods, which get new addresses"
+        } else if gets_disk {
+            "all pods, while their volumes are copied"
+        } else {
+            running.lost_with(asked)
+        };
+        let how = match (running.is_service, is_moved || gets_disk) {
             (false, false) => format!("stead down --keep-containers{place} && stead up{place}{flags}"),
             (false, true) => format!("stead down{place} && stead up{place}{flags}"),
             (true, false) => {
@@ -179,6 +186,8 @@ mod tests {
              from a start on, and this one stops no pod: stead down --keep-containers && stead up \
              --eviction-hard 'nodefs.available<1Gi' --nodes 3 --audit-log-path /a"
         );
+        let disk = super::tell(&settings("--volume-disk=1Gi"), &running, Path::new("/new")).unwrap();
+        assert!(disk.contains("stops all pods") && !disk.contains("--keep-containers"), "{disk}");
         let fewer = tell("--nodes=0").unwrap();
         assert!(
             fewer.contains("this one stops only pods of the nodes that go: stead down --keep-containers &&"),

@@ -61,10 +61,6 @@ pub fn run(command: Command) -> Result<()> {
         Command::Status(asked) => status::run(&asked),
         Command::Why(asked) => findings::why(&asked),
         Command::Down(down) => lifecycle::down(&down),
-        Command::Delete(delete) => {
-            confirm::deletion(&delete)?;
-            lifecycle::delete(&delete.cluster.data_dir, delete.kubeconfig.as_deref())
-        }
         Command::Service(asked) => urls::run(&asked),
         Command::Tunnel { cluster } => urls::tunnel(&cluster),
         Command::Ip(asked) => nodes::print_address(&asked),
@@ -104,6 +100,7 @@ pub fn run(command: Command) -> Result<()> {
         | Command::Restore(_)
         | Command::Repair(_)
         | Command::Volume(_)
+        | Command::Delete(_)
         | Command::Version => {
             anyhow::bail!("this command is not the client's")
         }
@@ -115,7 +112,7 @@ fn needs_files(command: &Command, data_dir: &Path) -> bool {
     match command {
         Command::Up(_) | Command::Try(_) => rights::is_foreign(data_dir) && !client::is_up(data_dir),
         Command::Node(asked) => !matches!(asked, Nodes::List { .. }),
-        _ => matches!(command, Command::Down(_) | Command::Delete(_) | Command::Logs(_) | Command::UpdateContext(_)),
+        _ => matches!(command, Command::Down(_) | Command::Logs(_) | Command::UpdateContext(_)),
     }
 }
 
@@ -126,7 +123,6 @@ fn asks_server_of(command: &Command) -> Option<&Path> {
         Command::Status(status) => &status.cluster,
         Command::Why(asked) => &asked.cluster,
         Command::Down(down) => &down.cluster,
-        Command::Delete(delete) => &delete.cluster,
         Command::Service(asked) => &asked.cluster,
         Command::Ip(asked) => &asked.cluster,
         Command::Ssh(ssh) => &ssh.cluster,

@@ -263,6 +263,17 @@ fn device(data_dir: &Path, known: &Record) -> io::Result<PathBuf> {
     })
 }
 
+/// Lets a command look at the volumes of a cluster that is down. If the disk cannot be mounted, it finds none.
+pub fn while_mounted<T>(data_dir: &Path, look: impl FnOnce() -> T) -> T {
+    let was_mounted = mount::is_mount_point(&data_dir.join(MOUNT_POINT)).unwrap_or(false);
+    if was_mounted || data_dir.canonicalize().and_then(|data_dir| mount(&data_dir)).is_err() {
+        return look();
+    }
+    let seen = look();
+    let _ = unmount(data_dir);
+    seen
+}
+
 /// Mounts the disk if there is one.
 pub fn mount(data_dir: &Path) -> io::Result<()> {
     let point = data_dir.join(MOUNT_POINT);

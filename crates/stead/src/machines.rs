@@ -148,7 +148,15 @@ pub fn leave(cluster: &Cluster) -> Result<()> {
 }
 
 fn name_what_stays(dir: &std::path::Path) {
-    holdings::warn_of("This data exists only on this machine:", &holdings::losses(dir, |_| None));
+    let losses = stead_host::xfs_disk::while_mounted(dir, || holdings::losses(dir, |_| None));
+    holdings::warn_of("This data exists only on this machine:", &losses);
+}
+
+pub fn delete(asked: &stead_cli::flags::Delete) -> Result<()> {
+    let dir = &asked.cluster.data_dir;
+    stead_cli::rights::check(dir)?;
+    stead_cli::confirm::deletion(asked, |list| stead_host::xfs_disk::while_mounted(dir, list))?;
+    lifecycle::delete(dir, asked.kubeconfig.as_deref())
 }
 
 pub fn migrate(asked: &Migrate) -> Result<()> {

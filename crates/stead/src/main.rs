@@ -55,6 +55,7 @@ fn perform(command: Command) -> Result<()> {
                 stead_cli::run(command.clone()).and_then(|()| servers::invite(up))
             }
         }
+        Command::Delete(asked) => machines::delete(&asked),
         Command::Doctor { cluster } => doctor::run(&cluster.data_dir),
         Command::Checkpoint(asked) => stead_backup::checkpoint::run(&asked),
         Command::Reset(asked) => stead_backup::checkpoint::reset(&asked),

@@ -48,7 +48,8 @@ fn existing_volumes_move_into_a_file_that_grows() {
     cluster.stead("down --keep-containers").ok();
     cluster.start("--volume-disk 600Mi").ok();
     cluster.sh("[ $(df -m --output=size data/volume-disk | tail -1) -gt 500 ] && [ $(du -m data/volume-disk.img | cut -f1) -ge 600 ]").ok();
-    cluster.stead("delete").ok();
+    cluster.stead("down").ok();
+    cluster.stead("delete 2>&1").says("of claim default/data-db-0");
     cluster.eventually("[ ! -e data ] && ! losetup -a | grep $PWD");
 }
 
