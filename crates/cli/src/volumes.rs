@@ -9,7 +9,7 @@ use stead_json::Value;
 use stead_kinds::persistentvolume::SHARED_FROM;
 use stead_kinds::persistentvolume::directory::{DIRECTORY_ERROR, LAST_BACKUP};
 use stead_kinds::persistentvolume::identity::NOTICE;
-use stead_kinds::persistentvolume::moves::{FOLLOW_POD, Move};
+use stead_kinds::persistentvolume::moves::{FOLLOW_POD, Move, Phase};
 use stead_kinds::persistentvolume::replicas::DETAILS;
 
 use crate::client;
@@ -65,7 +65,10 @@ impl Volume {
             .filter(|_| of_volume["pv.kubernetes.io/provisioned-by"] == "stead.local/directory");
         let moving = moves.iter().find(|one| !one.has_ended() && one.volumes.contains(&name));
         let notable = moving
-            .map(|one| format!("moves to {}: {} of {} MiB", one.to, one.copied_bytes >> 20, one.total_bytes >> 20))
+            .map(|one| match one.phase {
+                Phase::Waiting => format!("moves to {}: copied, and waits for its pod's eviction", one.to),
+                _ => format!("moves to {}: {} of {} MiB", one.to, one.copied_bytes >> 20, one.total_bytes >> 20),
+            })
             .or(text(&of_volume[NOTICE]))
             .or(text(&of_volume[DIRECTORY_ERROR]))
             .or(text(&of_claim[DETAILS]));

@@ -5,6 +5,7 @@ use stead_control::facts::list;
 use stead_control::names::{CLAIM, JOB, NODE};
 use stead_json::Value;
 use stead_kinds::persistentvolume::directory::bound_to;
+use stead_kinds::persistentvolume::identity::NOTICE;
 
 use crate::{Advice, Cluster, PATIENCE_SECONDS, advice, condition, containers, message, scheduling, text, workloads};
 
@@ -63,7 +64,8 @@ fn waiting(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
         if let Some(why) = cluster.warning(pod, &["FailedCreatePodSandBox"]) {
             return advice!("cannot be set up: {why}", "run `stead doctor` on its node");
         }
-        for (claim, volume) in bound_to(value, |key| cluster.snapshot.get(key)) {
+        let bound = bound_to(value, |key| cluster.snapshot.get(key));
+        for (claim, volume) in &bound {
             if let Some(advice) = crate::storage::missing_data(claim, volume) {
                 return Some(advice);
             }
@@ -77,6 +79,9 @@ fn waiting(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
                     "waits for a volume that another node has: {why}",
                     "use a StatefulSet, or the strategy Recreate"
                 )
+            }
+            why if bound.iter().any(|(_, volume)| volume.meta.annotation(NOTICE).is_some()) => {
+                advice!("waits for a volume: {why}", "`stead volume list` shows its copies")
             }
             why => advice!("waits for a volume: {why}", "create or repair what the message names"),
         };
