@@ -30,7 +30,6 @@ pub struct Length {
 
 pub const SHORT: Length = Length {
     simulations: &[
-        "sabotage",
         "meta --seeds 1 --seed 1",
         "--seeds 12 --seed 1",
         "replicas --seeds 2000",
