@@ -50,7 +50,13 @@ pub const LONG: Length = Length {
         "servers --seeds 20000",
         "transfers --seeds 3000",
     ],
-    variables: &[("STEAD_KILLS", "200"), ("STEAD_LOSSES", "10"), ("STEAD_MODEL_STEPS", "300"), ("STEAD_PODS", "200")],
+    variables: &[
+        ("STEAD_KILLS", "200"),
+        ("STEAD_LOSSES", "10"),
+        ("STEAD_MODEL_STEPS", "300"),
+        ("STEAD_PODS", "200"),
+        ("STEAD_SHOWN_PODS", "5000"),
+    ],
     is_long: true,
 };
 

@@ -25,7 +25,7 @@ fn people_look_after_their_sets_in_a_browser() {
 }
 
 #[test]
-fn five_thousand_pods_are_shown_live() {
+fn a_large_set_is_shown_live() {
     let cluster = Cluster::new("dashboard-large");
     cluster.start("--no-node --fake-nodes 60").ok();
     let mut set = manifest(&cluster, "many", &[]);
