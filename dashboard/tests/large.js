@@ -26,7 +26,10 @@ test("only the pods in view are drawn", async (t) => {
         .sort((a, b) => a - b);
     });
     t.diagnostic(`scrolling ${name}: frames take ${frames[50].toFixed(0)} ms, p95 ${frames[94].toFixed(0)} ms`);
-    await page.getByRole("group", { name, exact: true }).getByText(`many-${PODS - 1}`).waitFor();
+    await page
+      .getByRole("group", { name, exact: true })
+      .getByText(`many-${PODS - 1}`)
+      .waitFor();
     assert.ok((await page.locator("*").count()) < 2000);
     await follow(page, "All kinds");
     await sees(page, `${PODS} of ${PODS} pods`);
