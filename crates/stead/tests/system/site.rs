@@ -12,6 +12,8 @@ printf '#!/bin/sh\nexec on server %s "$@"' $(command -v kubectl) > bin/kubectl
 chmod +x bin/on bin/kubectl
 for machine in router server near far; do touch net-$machine; unshare --net=net-$machine ip link set lo up; done
 on router sh -c 'echo 1 > /proc/sys/net/ipv4/ip_forward'
+# Otherwise a port that has left its bridge answers ARP for the router, and the cut lets packets through one way.
+on router sh -c 'echo 1 > /proc/sys/net/ipv4/conf/all/arp_ignore'
 for link in 1 2; do on router ip link add lan$link up type bridge; on router ip address add 192.168.$link.254/24 dev lan$link; done
 plug() {
   on router ip link add $1 up master lan$2 type veth peer name eth0 netns $PWD/net-$1

@@ -21,6 +21,8 @@ printf '#!/bin/sh\nexec nsenter --net=$HOME/net "$@"' > bin/lan
 printf '#!/bin/sh\nexec lan %s "$@"' $(command -v kubectl) > bin/kubectl
 chmod +x bin/lan bin/kubectl; touch net; unshare --net=net ip link set lo up
 lan sh -ec 'ip link add lan up address 02:00:00:00:00:01 type bridge; ip address add 192.168.1.100/24 dev lan; ip route add default via 192.168.1.254'
+# Otherwise a port that has left the bridge answers ARP for the server, and the cut lets packets through one way.
+lan sysctl -q net.ipv4.conf.all.arp_ignore=1
 for m in m1 m2 m3; do lan sh -ec "ip tuntap add $m mode tap; ip link set $m up master lan"; truncate -s 3G $m.disk; mkfs.ext4 -q $m.disk; done"#;
 
 struct Lan {
