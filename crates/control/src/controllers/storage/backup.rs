@@ -223,9 +223,12 @@ fn run_in_pods(set: &Set, backup: &Object, hook: Option<&Hook>, plan: &mut Plan)
     let ordinals = contents::ordinals(&backup.value()["status"]);
     let mut is_over = true;
     let mut failure = None;
-    // The volumes of a replica without a pod are at rest.
+    // The volumes of a replica without a pod on a node are at rest, and no node would answer for it.
     let pods = ordinals.into_iter().filter_map(|ordinal| set.view.get(POD, set.namespace(), &set.pod_name(ordinal)));
     for pod in pods.filter(|pod| facts::is_controlled_by(pod, &set.object.meta.uid)) {
+        if pod.field("spec.nodeName").is_none_or(str::is_empty) {
+            continue;
+        }
         match hook::outcome(&set.view, pod, hook, &backup.meta.uid, plan) {
             Outcome::Succeeded => continue,
             Outcome::Failed { why, .. } => {
