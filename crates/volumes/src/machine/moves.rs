@@ -217,6 +217,7 @@ impl<'a> Mover<'a> {
         ensure!(!staging.join(UNSEALED).exists(), FailureKind::Damaged.because("its copy is not complete"));
         let identities: Identities = match fs::read(staging.join(IDENTITIES)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Identities::new(),
+            Ok(bytes) if bytes.is_empty() => bail!(FailureKind::Damaged.because("its copy is partly deleted")),
             read => serde_json::from_slice(&read?)?,
         };
         for name in &state.volumes {
@@ -266,10 +267,27 @@ impl<'a> Mover<'a> {
             return Ok(());
         }
         self.lock(staging)?;
-        // The disk may be too full for a rename.
-        fs::remove_dir_all(if fs::rename(staging, &aside).is_ok() { &aside } else { staging })?;
+        if fs::rename(staging, &aside).is_ok() {
+            fs::remove_dir_all(&aside)?;
+        } else {
+            delete_on_full_disk(staging)?;
+        }
         Ok(File::open(staging.parent().unwrap_or(staging))?.sync_all()?)
     }
+}
+
+/// Breaks the seal by emptying its file, which needs no room. The files that say so go last.
+fn delete_on_full_disk(staging: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(staging)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            if staging.join(IDENTITIES).exists() {
+                File::create(staging.join(IDENTITIES))?.sync_all()?;
+            }
+            fs::remove_dir_all(entry.path())?;
+        }
+    }
+    fs::remove_dir_all(staging)
 }
 
 fn seal(staging: &Path, identities: &Identities) -> Result<()> {
