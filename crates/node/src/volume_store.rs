@@ -100,7 +100,7 @@ pub trait VolumeStore {
         Ok(self.find(name)?.filter(|identity| identity.state != State::Gone))
     }
 
-    /// Fails if nothing may write to the volume here, or create it.
+    /// Fails if nothing may write to the volume here, create it, or take it for the current data.
     fn require_open(&self, name: &str) -> Result<()> {
         let why = match self.read(name)?.map(|identity| identity.state) {
             None | Some(State::Open) => return Ok(()),

@@ -195,6 +195,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_backup_takes_no_stale_copy_after_the_objects_have_gone_back() {
+        run(1257, None, false).unwrap();
+    }
+
+    #[test]
+    fn a_backup_waits_for_no_hook_of_a_pod_without_a_node() {
+        run(647, None, false).unwrap();
+    }
+
+    #[test]
     fn a_seed_goes_one_way() {
         assert_eq!(run(1, None, false).unwrap(), run(1, None, false).unwrap());
     }

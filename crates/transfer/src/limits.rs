@@ -10,6 +10,8 @@ pub const FROZEN_MAX: Duration = Duration::from_secs(10);
 pub const GATES_CLOSED_MAX: Duration = Duration::from_secs(30);
 /// How long a job retries while containers start or other jobs are in its way.
 pub const BUSY_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long a backup waits for a closed copy to be opened or moved, before it goes without that volume.
+pub const CLOSED_COPY_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often a backup catches up with volumes that are created or deleted meanwhile.
 pub const CHANGES_MAX: usize = 20;
 /// How often a snapshot or a backup begins again after it has lost a machine.

@@ -95,6 +95,7 @@ impl Host {
         let copy = || -> io::Result<CopiedDirectory> {
             let begin = Instant::now();
             let mut copies = Copies::default();
+            holder.require_open(from)?;
             if is_unused {
                 mount::make_persistent_directory(from)?;
             }

@@ -77,8 +77,8 @@ impl Host {
             .map_err(|error| Fault { reason: Reason::FailedCleanup, message: error.to_string() })
     }
 
-    /// Fails for a volume of this node that no pod may write to.
-    pub(crate) fn require_open(&self, path: &Path) -> io::Result<()> {
+    /// Fails for a volume of this node that no pod may write to, and that may not be the newest copy.
+    pub fn require_open(&self, path: &Path) -> io::Result<()> {
         if path.parent() != Some(&self.paths.volumes()) {
             return Ok(());
         }

@@ -51,6 +51,7 @@ impl FakeVolumes {
                 self.identities.remove(name_of(path));
             }
             Action::CopyDirectory { from, to, is_unused } if !self.has_directory(name_of(to))? => {
+                self.require_open(name_of(from))?;
                 if *is_unused {
                     self.directories.entry(name_of(from).to_owned()).or_default();
                 }

@@ -10,7 +10,7 @@ use stead_json::Value;
 use stead_kinds::persistentvolume::directory::DIRECTORY_MADE;
 use stead_node::volume_store::VolumeStore;
 use stead_transfer::job::SessionId;
-use stead_transfer::limits::{FROZEN_MAX, GATES_CLOSED_MAX};
+use stead_transfer::limits::{CLOSED_COPY_TIMEOUT, FROZEN_MAX, GATES_CLOSED_MAX};
 use stead_transfer::manifest::{self, Gap, Volume};
 use stead_transfer::protocol::{Answer, MemberCopy, Order, Selection};
 use stead_transfer::{Failure, FailureKind, Result};
@@ -48,10 +48,15 @@ pub struct Session {
     pub reserved_move: Option<String>,
     members: Vec<MemberCopy>,
     listed: Vec<Volume>,
+    closed_since: BTreeMap<String, Timestamp>,
 }
 
 pub fn refused(error: std::io::Error) -> Failure {
     FailureKind::Refused.because(error.to_string())
+}
+
+fn busy(error: std::io::Error) -> Failure {
+    FailureKind::Busy.because(error.to_string())
 }
 
 impl Machine {
@@ -78,7 +83,7 @@ impl Machine {
 }
 
 impl Session {
-    fn copy(&mut self, machine: &mut Machine, selection: &Selection) -> Result<()> {
+    fn copy(&mut self, machine: &mut Machine, selection: &Selection, now: Timestamp) -> Result<()> {
         self.pause = Pause::Running;
         self.copies.clear();
         match selection {
@@ -86,17 +91,31 @@ impl Session {
                 for member in members {
                     machine.disk().remove(&member.to).map_err(refused)?;
                     self.copies.insert(member.from.clone(), machine.read(&member.from)?);
+                    machine.disk().require_open(&member.from).map_err(busy)?;
                 }
             }
             Selection::All { objects, .. } => {
                 let volumes = objects.iter().filter(|(kind, _)| kind == VOLUME);
                 self.listed = volumes.filter_map(|(_, volume)| machine.list(volume)).collect();
+                self.leave_out_closed(machine, now)?;
                 for volume in self.listed.iter().filter(|volume| volume.member.is_some()) {
                     self.copies.insert(volume.name.clone(), machine.read(&volume.name)?);
                 }
             }
         }
         Ok(())
+    }
+
+    fn leave_out_closed(&mut self, machine: &mut Machine, now: Timestamp) -> Result<()> {
+        let mut outcome = Ok(());
+        for volume in self.listed.iter_mut().filter(|volume| volume.member.is_some()) {
+            let Err(error) = machine.disk().require_open(&volume.name) else { continue };
+            volume.leave_out(Gap::Unreadable, &error.to_string());
+            if now < *self.closed_since.entry(volume.name.clone()).or_insert(now) + CLOSED_COPY_TIMEOUT {
+                outcome = Err(busy(error));
+            }
+        }
+        outcome
     }
 
     fn advance(&mut self, from: Pause, to: Pause, now: Timestamp) -> Result<()> {
@@ -136,7 +155,7 @@ impl World {
         let machine = &mut self.machines[index];
         match order {
             Order::Move(order) => return self.obey_move(index, session, order, waited),
-            Order::Copy(selection) => session.copy(machine, selection)?,
+            Order::Copy(selection) => session.copy(machine, selection, self.now)?,
             Order::CloseGates => {
                 let is_busy = session.copies.keys().any(|volume| machine.is_starting_on(volume))
                     || machine.sessions.values().any(|other| other.pause >= Pause::GatesClosed);

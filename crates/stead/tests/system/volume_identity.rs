@@ -75,3 +75,26 @@ fn data_without_a_claim_is_named_and_adopted() {
     let deletion = cluster.stead("delete");
     assert!(deletion.err.contains(&format!("the volume {volume} of claim default/data-db-0")), "{deletion}");
 }
+
+#[test]
+fn a_copy_that_may_be_stale_is_neither_backed_up_nor_snapshotted() {
+    let cluster = &with_database("closed");
+    let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+    cluster.apply("---\n{apiVersion: v1, kind: Node, metadata: {name: silent, labels: {stead.local/joined: 'true'}}}");
+    cluster.stead("backup all.tar --volumes").ok();
+    cluster.stead("delete").ok();
+    cluster.stead("restore all.tar").ok();
+    cluster.start("").ok();
+    cluster.eventually(&format!("grep Restored data/nodes/node-0/volumes/.identities/{volume}"));
+    cluster.apply(
+        "---\n{apiVersion: snapshot.storage.k8s.io/v1, kind: VolumeSnapshot, metadata: {name: s}, \
+         spec: {source: {persistentVolumeClaimName: data-db-0}}}",
+    );
+    let backup = "RESTIC_PASSWORD=secret stead backup --to local:$PWD/repository --data-dir data";
+    let incomplete = cluster.sh(&format!("mkdir repository; {backup} 2>&1"));
+    assert!(incomplete.code != 0 && incomplete.out.contains("not yet known to be the newest copy"), "{incomplete}");
+    assert_ne!(cluster.value("volumesnapshot s", "{.status.readyToUse}"), "true");
+    cluster.kubectl("delete node silent").ok();
+    cluster.sh(backup).ok();
+    cluster.eventually("kubectl get volumesnapshot s | grep true");
+}

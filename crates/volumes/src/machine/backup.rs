@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 use std::{fs, io};
 
 use anyhow::{Context, Result, ensure};
 use stead_backup::inventory::{self, Inventory};
+use stead_control::names::VOLUME;
 use stead_host::copy::{Copies, Stamps};
 use stead_host::workspace::Workspace;
 use stead_io::channel::Channel;
@@ -13,6 +15,7 @@ use stead_json::Value;
 use stead_repository::{Access, Backup, Member, Task};
 use stead_store::Snapshot;
 use stead_transfer::FailureKind;
+use stead_transfer::limits::CLOSED_COPY_TIMEOUT;
 use stead_transfer::manifest::{self, Gap, Volume};
 use stead_transfer::moment::volumes_changed;
 use stead_transfer::protocol::{Answer, Destination};
@@ -28,6 +31,8 @@ pub struct Staging<'a> {
     /// Where each member is copied to.
     places: BTreeMap<String, PathBuf>,
     workspace: Workspace,
+    /// When each volume was first found closed.
+    closed_since: BTreeMap<String, Instant>,
 }
 
 impl<'a> Staging<'a> {
@@ -43,6 +48,7 @@ impl<'a> Staging<'a> {
             inventory: Inventory::default(),
             places: BTreeMap::new(),
             workspace,
+            closed_since: BTreeMap::new(),
         })
     }
 
@@ -57,12 +63,42 @@ impl<'a> Staging<'a> {
         id.bytes().all(|byte| byte.is_ascii_hexdigit()).then(|| host.stamps_file(&format!("repository-{id}")))
     }
 
-    fn take_inventory(&self) -> Result<Inventory> {
-        if self.may_leave_out() {
-            return Ok(Inventory::of_what_is_there(&self.objects, self.server.data_dir()));
+    fn take_inventory(&mut self) -> Result<Inventory> {
+        let mut inventory = if self.may_leave_out() {
+            Inventory::of_what_is_there(&self.objects, self.server.data_dir())
+        } else {
+            let taken = Inventory::take(&self.objects, self.server.data_dir());
+            taken.map_err(|error| FailureKind::Damaged.because(format!("{error:#}")))?
+        };
+        self.leave_out_closed(&mut inventory)?;
+        Ok(inventory)
+    }
+
+    /// Another machine may have newer data than a closed copy (Truthful). A move closes its volume only briefly.
+    fn leave_out_closed(&mut self, inventory: &mut Inventory) -> Result<()> {
+        let mut awaited = None;
+        for volume in &mut inventory.volumes {
+            let Some(why) = self.why_closed(volume) else { continue };
+            let since = self.closed_since.entry(volume.name.clone()).or_insert_with(Instant::now);
+            if since.elapsed() < CLOSED_COPY_TIMEOUT {
+                awaited = Some(why);
+                continue;
+            }
+            ensure!(self.may_leave_out(), FailureKind::Damaged.because(format!("{why}; see `stead status`")));
+            inventory.sources.remove(volume.member.as_deref().unwrap_or_default());
+            volume.leave_out(Gap::Unreadable, &why);
         }
-        let taken = Inventory::take(&self.objects, self.server.data_dir());
-        Ok(taken.map_err(|error| FailureKind::Damaged.because(format!("{error:#}")))?)
+        match awaited {
+            Some(why) => Err(FailureKind::Busy.because(why).into()),
+            None => Ok(()),
+        }
+    }
+
+    fn why_closed(&self, volume: &Volume) -> Option<String> {
+        // Nobody would open an orphan, and it is the data of no claim.
+        self.objects.find(VOLUME, "", &volume.name)?;
+        let host = self.server.hosts().get(volume.home()?)?;
+        Some(host.require_open(&host.volume_path(&volume.name).ok()?).err()?.to_string())
     }
 
     /// A volume is copied onto the disk of its node's volumes, where the two can share their blocks.

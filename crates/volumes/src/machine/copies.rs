@@ -69,6 +69,14 @@ impl<'a> Copier<'a> {
         match selection {
             Selection::Snapshots(members) if self.copies.sources().is_empty() => {
                 ensure!(self.snapshots.as_ref().is_some_and(|own| own.members == members), "they are not reserved");
+                for member in &members {
+                    let host = host(self.server, &member.node)?;
+                    if host.identity(&member.from)?.is_some()
+                        && let Err(error) = host.require_open(&host.volume_path(&member.from)?)
+                    {
+                        bail!(FailureKind::Busy.because(error.to_string()));
+                    }
+                }
                 for MemberCopy { node, from, to, is_unused } in &members {
                     let added = host(self.server, node)?.copy_member(&mut self.copies, from, to, *is_unused);
                     added.with_context(|| format!("copy volume {from}"))?;
