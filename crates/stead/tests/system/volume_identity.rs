@@ -80,7 +80,9 @@ fn data_without_a_claim_is_named_and_adopted() {
 fn a_copy_that_may_be_stale_is_neither_backed_up_nor_snapshotted() {
     let cluster = &with_database("closed");
     let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");
-    cluster.apply("---\n{apiVersion: v1, kind: Node, metadata: {name: silent, labels: {stead.local/joined: 'true'}}}");
+    let meta = json!({"name": "silent", "labels": {"stead.local/joined": "true"},
+        "annotations": {"stead.local/transfers-volumes": "1"}});
+    cluster.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": meta}).to_string());
     cluster.stead("backup all.tar --volumes").ok();
     cluster.stead("delete").ok();
     cluster.stead("restore all.tar").ok();
