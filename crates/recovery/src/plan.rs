@@ -1,0 +1,272 @@
+//! Chooses the steps that lose least.
+//!
+//! Guarantees: no step begins a timeline while another server takes writes. A machine that answers is never given up,
+//! and one that is on only if the user names it. Only a volume that no remaining machine has is restored (Intact).
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use crate::findings::{Findings, Here, Machine, Reach, Saved, Volume, VolumeKind};
+use crate::step::{Step, VolumeRestore};
+
+const NAME_A_BACKUP: &str = "name a repository or an archive with --from";
+
+/// The flags of the command.
+#[derive(Clone, Debug, Default)]
+pub struct Wishes {
+    /// Without it, the machines that do not answer count as lost.
+    pub lost: Option<Vec<String>>,
+    pub onto: Option<String>,
+    pub snapshot: Option<Saved>,
+}
+
+#[derive(Debug, Default)]
+pub struct Plan {
+    pub steps: Vec<Step>,
+    /// What needs no step, or has another way.
+    pub remarks: Vec<String>,
+    /// What stays broken after the steps, with what to do about it.
+    pub obstacles: Vec<String>,
+}
+
+struct Planner<'a> {
+    found: &'a Findings,
+    wishes: &'a Wishes,
+    plan: Plan,
+    /// The node that gets the volumes of each lost one. They stay together, because a pod may have several.
+    heirs: BTreeMap<&'a str, &'a str>,
+}
+
+pub fn plan(found: &Findings, wishes: &Wishes) -> Plan {
+    let mut planner = Planner { found, wishes, plan: Plan::default(), heirs: BTreeMap::new() };
+    match planner.check_wishes().and_then(|()| planner.step_for_server()) {
+        Err(obstacle) => planner.plan.obstacles.push(obstacle),
+        Ok(step) => {
+            let keeps_objects = matches!(step, None | Some(Step::GoOnAlone));
+            planner.plan.steps.extend(step);
+            if keeps_objects {
+                planner.give_up_machines();
+                for volume in &found.volumes {
+                    planner.bring_back(volume);
+                }
+            }
+        }
+    }
+    planner.plan
+}
+
+impl Wishes {
+    pub fn counts_as_lost(&self, machine: &Machine) -> bool {
+        match &self.lost {
+            _ if machine.is_own || machine.reach == Reach::Answers => false,
+            Some(names) => names.contains(&machine.name),
+            None => machine.reach == Reach::Silent,
+        }
+    }
+}
+
+impl<'a> Planner<'a> {
+    fn machine(&self, name: &str) -> Option<&'a Machine> {
+        self.found.machines.iter().find(|machine| machine.name == name)
+    }
+
+    fn is_gone(&self, name: &str) -> bool {
+        self.machine(name).is_none_or(|machine| self.wishes.counts_as_lost(machine))
+    }
+
+    fn check_wishes(&mut self) -> Result<(), String> {
+        for name in self.wishes.lost.iter().flatten() {
+            match self.machine(name) {
+                Some(machine) if machine.reach == Reach::Answers => {
+                    return Err(format!("node {name} answers, so it is not lost; `stead leave` there takes it out"));
+                }
+                Some(_) => {}
+                // An interrupted run may have deleted it.
+                None => self.plan.remarks.push(format!("no node {name} is known")),
+            }
+        }
+        Ok(())
+    }
+
+    fn other_servers(&self) -> impl Iterator<Item = &'a Machine> + use<'a> {
+        self.found.machines.iter().filter(|machine| machine.is_server && !machine.is_own)
+    }
+
+    /// The other servers that are on and may have newer objects.
+    fn remaining_servers(&self) -> Vec<&'a str> {
+        let remains = |server: &&Machine| server.reach != Reach::Silent && !self.wishes.counts_as_lost(server);
+        self.other_servers().filter(remains).map(|server| server.name.as_str()).collect()
+    }
+
+    fn step_for_server(&mut self) -> Result<Option<Step>, String> {
+        let found = self.found;
+        if let Some(snapshot) = &self.wishes.snapshot {
+            return match &found.working_server {
+                None => Ok(Some(Step::RestoreSnapshot(snapshot.clone()))),
+                Some(server) => Err(format!(
+                    "etcd has a quorum at {}; to go back to a snapshot, run `stead down` on the other servers first",
+                    server.address.ip()
+                )),
+            };
+        }
+        let step = match (&found.here, &found.working_server) {
+            (Here::Works, _) => return Ok(None),
+            (Here::Node, _) => {
+                return Err("run `stead recover` on a server; if all are lost, on an empty machine with --from".into());
+            }
+            (Here::Stopped, Some(_)) => Step::Start,
+            (Here::Empty, Some(server)) => {
+                let own = found.machines.iter().find(|machine| machine.is_own);
+                let lost = own.map(|machine| format!(" --lost {}", machine.name)).unwrap_or_default();
+                let from = found.backup.as_ref().map(|saved| format!(" --from {}", saved.place)).unwrap_or_default();
+                return Err(format!(
+                    "the cluster still runs at {}; run `stead recover{lost}{from}` there, which prints how to join it",
+                    server.address.ip()
+                ));
+            }
+            (Here::NoQuorum, Some(server)) => {
+                let server = server.address.ip();
+                return Err(format!("etcd has a quorum at {server}; is its TCP port 12379 open to this machine?"));
+            }
+            (_, Some(server)) if server.can_be_joined => Step::Rejoin(server.address),
+            (_, Some(server)) => {
+                return Err(format!(
+                    "this server cannot join the one at {}: `stead down` the one that you do not want, and join its \
+                     machine with another --data-dir",
+                    server.address.ip()
+                ));
+            }
+            (Here::DamagedStore(losses), None) => {
+                let other_way = "to take all objects from a backup instead, run `stead restore BACKUP --keep-volumes`";
+                self.plan.remarks.push(other_way.into());
+                Step::RepairStore { losses: losses.clone() }
+            }
+            (Here::Empty | Here::NoObjects(_), None) => self.step_without_objects()?,
+            (Here::Stopped | Here::NoQuorum | Here::Split, None) => self.step_towards_quorum()?,
+        };
+        Ok(Some(step))
+    }
+
+    fn step_towards_quorum(&self) -> Result<Step, String> {
+        let remaining = self.remaining_servers();
+        let can_have_quorum = 2 * (remaining.len() + 1) > self.other_servers().count() + 1;
+        if self.found.is_ha && !can_have_quorum {
+            Ok(Step::GoOnAlone)
+        } else if self.found.here == Here::Stopped {
+            Ok(Step::Start)
+        } else if !self.found.is_ha || remaining.is_empty() {
+            Err("the store takes no writes, and `stead status` says why; docs/etcd.md covers an etcd of yours".into())
+        } else {
+            Err(format!(
+                "enough servers are on for a quorum: run `stead up` on {}, or add --lost {} if the disk is gone",
+                remaining.join(" and "),
+                self.other_servers().map(|server| server.name.as_str()).collect::<Vec<_>>().join(",")
+            ))
+        }
+    }
+
+    fn step_without_objects(&mut self) -> Result<Step, String> {
+        let Findings { here, machines, snapshot, backup, .. } = self.found;
+        if let Some(server) = self.remaining_servers().first() {
+            let absent = machines.iter().filter(|machine| !machine.is_own && machine.reach != Reach::Answers);
+            return Err(format!(
+                "server {server} is on and may have newer objects: run `stead recover` there, or add --lost {} if the \
+                 disk is gone",
+                absent.map(|machine| machine.name.as_str()).collect::<Vec<_>>().join(",")
+            ));
+        }
+        if let Some(snapshot) = snapshot
+            && backup.as_ref().is_none_or(|backup| backup.time <= snapshot.time)
+        {
+            return Ok(Step::RestoreSnapshot(snapshot.clone()));
+        }
+        let backup = backup.clone().ok_or(format!("no backup of the cluster was found; {NAME_A_BACKUP}"))?;
+        if *here != Here::Empty {
+            return Ok(Step::RestoreObjects(backup));
+        }
+        let are_all_lost = machines.iter().all(|machine| machine.is_own || self.wishes.counts_as_lost(machine));
+        if !are_all_lost && !machines.iter().any(|machine| machine.is_own && machine.is_server) {
+            self.plan.remarks.push("if the server had another address, run `stead reconnect HOST` on the nodes".into());
+        }
+        // An archive has the volumes of one machine only.
+        Ok(Step::RestoreSite { are_machines_lost: are_all_lost && backup.id.is_some(), backup })
+    }
+
+    fn give_up_machines(&mut self) {
+        for machine in &self.found.machines {
+            let name = &machine.name;
+            if self.wishes.counts_as_lost(machine) {
+                self.plan.steps.push(Step::GiveUp { node: name.clone(), is_server: machine.is_server });
+            } else if machine.reach != Reach::Answers {
+                let way = format!("run `stead up` on it, or `stead recover --lost {name}` here if its disk is gone");
+                self.plan.remarks.push(format!("node {name} is kept: {way}"));
+            }
+        }
+    }
+
+    fn bring_back(&mut self, volume: &'a Volume) {
+        if !volume.is_missing && !self.is_gone(&volume.node) {
+            return;
+        }
+        let Volume { name, claim, node, .. } = volume;
+        let (namespace, claim_name) = claim.split_once('/').unwrap_or_default();
+        let obstacle = match (&volume.kind, &volume.copy_on, &volume.backup) {
+            (VolumeKind::Replicated { peer: Some(peer), is_in_sync }, ..) if !self.is_gone(peer) => {
+                if *is_in_sync {
+                    return self.plan.remarks.push(format!("claim {claim} fails over to {peer}, with all its writes"));
+                }
+                format!(
+                    "has only an outdated replica: `stead volume promote {claim_name} -n {namespace} --node {peer}`"
+                )
+            }
+            (VolumeKind::Replicated { .. } | VolumeKind::Static, ..) => format!(
+                "is static or has lost both replicas: scale its workload to 0, delete the claim and volume {name}, and \
+                 run `stead restore BACKUP -n {namespace}`"
+            ),
+            // If the claim outlasts its Node, the policy has found no source.
+            (VolumeKind::Replaced(policy), ..) if self.machine(node).is_some() && !volume.is_missing => {
+                let remark = format!("claim {claim} is left to its set's policy {policy}; run this again if it waits");
+                return self.plan.remarks.push(remark);
+            }
+            (_, Some(other), _) => format!(
+                "has a copy of unknown age on node {other}: `stead volume adopt {name} --node {other}` uses it; move \
+                 that directory away to get the backup"
+            ),
+            (_, None, None) => format!(
+                "is in no backup that was found, so its pods wait: bring node {node} back with its disk, {NAME_A_BACKUP}, \
+                 or delete the claim and its pod to start EMPTY"
+            ),
+            (_, None, Some(backup)) => match self.heir_of(node, backup) {
+                None => "has no node to go to: name one that answers with --onto, for an archive this one".into(),
+                Some(onto) => {
+                    return self.plan.steps.push(Step::RestoreVolume(VolumeRestore {
+                        volume: name.clone(),
+                        claim: claim.clone(),
+                        from: node.clone(),
+                        onto: onto.into(),
+                        backup: backup.clone(),
+                    }));
+                }
+            },
+        };
+        self.plan.obstacles.push(format!("claim {claim} {obstacle}"));
+    }
+
+    fn heir_of(&mut self, lost: &'a str, backup: &Saved) -> Option<&'a str> {
+        let is_able = |machine: &&Machine| {
+            machine.reach == Reach::Answers
+                && (machine.is_own || backup.id.is_some())
+                && self.wishes.onto.as_ref().is_none_or(|onto| *onto == machine.name)
+        };
+        let home = |node: &'a str| self.heirs.get(node).copied().unwrap_or(node);
+        let rank = |machine: &&Machine| {
+            let volumes = self.found.volumes.iter().filter(|volume| home(&volume.node) == machine.name).count();
+            (machine.name != home(lost), !machine.is_schedulable, volumes)
+        };
+        let heir = self.found.machines.iter().filter(is_able).min_by_key(rank)?;
+        self.heirs.insert(lost, &heir.name);
+        Some(&heir.name)
+    }
+}
