@@ -35,6 +35,7 @@ pub const SHORT: Length = Length {
         "replicas --seeds 2000",
         "copies --seeds 25",
         "servers --seeds 2000",
+        "recoveries --seeds 500",
         "transfers --seeds 40",
     ],
     variables: &[],
@@ -48,6 +49,7 @@ pub const LONG: Length = Length {
         "replicas --seeds 20000",
         "copies --seeds 300",
         "servers --seeds 20000",
+        "recoveries --seeds 20000",
         "transfers --seeds 3000",
     ],
     variables: &[

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use stead_sim::{Failure, Options, run, sabotage, transfers};
 
-const HELP: &str = "usage: stead-sim [meta | servers | replicas | copies | transfers] [--seeds N] [--seed FIRST] [--jobs N] [--trace]\n       stead-sim sabotage";
+const HELP: &str = "usage: stead-sim [meta | servers | recoveries | replicas | copies | transfers] [--seeds N] [--seed FIRST] [--jobs N] [--trace]\n       stead-sim sabotage";
 
 /// A sabotage of transfers has to be found within so many seeds.
 const SABOTAGE_SEEDS_MAX: u64 = 400;
@@ -24,6 +24,7 @@ enum Simulation {
     /// The cluster, twice for each seed.
     Meta,
     Servers,
+    Recoveries,
     Replicas,
     Copies,
     Transfers,
@@ -52,6 +53,7 @@ fn arguments() -> Result<Arguments, String> {
         match word.as_str() {
             "meta" => given.simulation = Simulation::Meta,
             "servers" => given.simulation = Simulation::Servers,
+            "recoveries" => given.simulation = Simulation::Recoveries,
             "replicas" => given.simulation = Simulation::Replicas,
             "copies" => given.simulation = Simulation::Copies,
             "transfers" => given.simulation = Simulation::Transfers,
@@ -74,6 +76,10 @@ fn check(seed: u64, given: &Arguments) -> Result<Counts, String> {
         Simulation::Servers => {
             let outcome = stead_sim::servers::run(seed, None)?;
             [("writes", outcome.writes), ("terms", outcome.terms)].into()
+        }
+        Simulation::Recoveries => {
+            let outcome = stead_sim::recoveries::run(seed, None)?;
+            [("writes", outcome.writes), ("forks", outcome.forks), ("saved writes", outcome.saved)].into()
         }
         Simulation::Replicas => {
             let outcome = stead_sim::replicas::run(seed, None)?;
