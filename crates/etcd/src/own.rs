@@ -4,6 +4,7 @@
 //! learner (`keeper.rs`). So a start that fails never changes the quorum, and joining, coming back and replacing lost
 //! data are the same steps.
 
+pub mod inspection;
 mod keeper;
 pub mod maintenance;
 mod peer_sockets;

@@ -40,7 +40,7 @@ pub async fn run(etcd: Arc<OwnEtcd>) {
 
 impl OwnEtcd {
     /// Lists the snapshots, the oldest first.
-    fn snapshots(&self) -> Vec<PathBuf> {
+    pub fn snapshots(&self) -> Vec<PathBuf> {
         let files = fs::read_dir(self.path("snapshots")).into_iter().flatten().flatten();
         let own = files.filter(|file| {
             file.file_name().to_str().is_some_and(|name| name.starts_with("etcd-") && name.ends_with("Z.db"))
