@@ -9,7 +9,7 @@ use crate::flags::Delete;
 use crate::{client, complain, holdings};
 
 /// What Stead keeps in a data directory, up to the first dot of each name.
-const OWN: [&str; 12] = [
+const OWN: [&str; 13] = [
     "",
     "cluster",
     "images",
@@ -22,6 +22,7 @@ const OWN: [&str; 12] = [
     "registry",
     "run",
     "store",
+    "timeline",
 ];
 const OWN_FILES: [&str; 7] = [
     "archives.json",
@@ -63,11 +64,11 @@ pub fn reset(asked: &crate::flags::Reset) -> Result<()> {
     Ok(())
 }
 
-fn has_terminal() -> bool {
+pub fn has_terminal() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }
 
-fn agrees(question: &str) -> Result<bool> {
+pub fn agrees(question: &str) -> Result<bool> {
     complain!("{question} [y/N]");
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer)?;

@@ -22,6 +22,7 @@ const DELETE_GRACE_SECONDS: u64 = 10;
 const RUN_DIR: &str = "/run/stead";
 /// What `stead server --stop` prints when it found nothing to stop.
 pub const NOTHING_LEFT: &str = "nothing was left";
+const NOT_SERVING: &str = "stead does not serve yet; it keeps trying in the background, and `stead status` shows that";
 /// How much is read of what a failed server printed.
 const LAST_WORDS_BYTES_MAX: u64 = 4096;
 
@@ -41,6 +42,7 @@ pub fn up(up: &Up) -> Result<Merged> {
         tell!("the objects are in etcd now; no pod was stopped");
     }
     if client::is_up(data_dir) {
+        let waiting = why_waiting(data_dir);
         let running = match crate::rights::is_foreign(data_dir) {
             true => kubeconfig::access::find(None, data_dir).map(|known| Merged {
                 context: known.context,
@@ -49,6 +51,10 @@ pub fn up(up: &Up) -> Result<Merged> {
             })?,
             false => kubeconfig::merge(up.kubeconfig.as_deref(), data_dir)?,
         };
+        if let Some(why) = waiting {
+            tell!("{why}\n{NOT_SERVING}");
+            return Ok(running);
+        }
         tell!(
             "stead is up already: {} (context {}); `stead status` tells more, `stead down` stops it",
             running.server,
@@ -64,9 +70,20 @@ pub fn up(up: &Up) -> Result<Merged> {
     profile::choose_port(data_dir, &mut up.server);
     start(&up)?;
     let running = kubeconfig::merge(up.kubeconfig.as_deref(), data_dir)?;
+    if why_waiting(data_dir).is_some() {
+        tell!("{NOT_SERVING}");
+        return Ok(running);
+    }
     tell!("stead is up: {} (context {}, {} ms)", running.server, running.context, begun.elapsed().as_millis());
     tell_files(&running);
     Ok(running)
+}
+
+/// Why a server that has started does not serve.
+pub fn why_waiting(data_dir: &Path) -> Option<String> {
+    let status = client::get(data_dir, "/-/status").ok()?;
+    let has_lost_quorum = status["etcd"]["members"].as_array().is_some_and(Vec::is_empty);
+    status["trouble"].as_str().filter(|_| status["waiting"] == true || has_lost_quorum).map(str::to_owned)
 }
 
 /// Enables the addons, applies the manifests and waits, as far as the flags ask for it.
@@ -165,7 +182,11 @@ pub fn restart_around(data_dir: &Path, more: &[String], work: impl FnOnce() -> R
         .flat_map(|running| running.passing(&none))
         .map(|(name, value)| format!("{name}={value}"))
         .collect();
-    let start = |flags: &[String]| match running.as_ref().is_some_and(|running| running.is_service) {
+    let is_service = match &running {
+        Some(running) => running.is_service,
+        None => more.is_empty() && crate::service::is_installed(data_dir),
+    };
+    let start = |flags: &[String]| match is_service {
         true => Command::new("systemctl")
             .args(["restart", &profile::unit(data_dir)])
             .status()?

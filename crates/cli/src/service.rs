@@ -62,6 +62,13 @@ pub fn install(service: &InstallService) -> Result<()> {
     Ok(())
 }
 
+/// Whether systemd runs, and has a unit for this data directory.
+pub(crate) fn is_installed(data_dir: &Path) -> bool {
+    let text = fs::read_to_string(format!("{UNITS}/{}.service", profile::unit(data_dir))).unwrap_or_default();
+    Path::new("/run/systemd/system").exists()
+        && quoted(&data_dir.to_string_lossy()).is_ok_and(|data| text.contains(&format!("--data-dir {data}")))
+}
+
 fn unit(binary: &Path, data_dir: &Path, flags: &[String]) -> Result<String> {
     let binary = quoted(&binary.to_string_lossy())?;
     let data = quoted(&data_dir.to_string_lossy())?;
