@@ -9,6 +9,7 @@ pub mod checkpoint;
 pub mod create;
 pub mod identity;
 pub mod inventory;
+pub mod recovery;
 pub mod restore;
 pub mod schedules;
 pub mod session;

@@ -42,7 +42,7 @@ pub fn during<T>(what: &str, work: impl FnOnce(Watcher) -> Result<T>) -> Result<
     })
 }
 
-fn of_cluster(data_dir: &Path) -> Result<Vec<Access>> {
+pub fn of_cluster(data_dir: &Path) -> Result<Vec<Access>> {
     let answer = Session::of_command(data_dir, "")?.call(Order::Repositories, &mut |_| Ok(()))?;
     let Answer::Repositories(all) = answer else { return Err(unexpected().into()) };
     Ok(all)

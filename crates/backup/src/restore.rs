@@ -18,7 +18,7 @@ mod renaming;
 mod selection;
 mod snapshots;
 pub mod static_volumes;
-mod stored;
+pub(crate) mod stored;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -47,12 +47,17 @@ use crate::staging::KEYS;
 
 /// Moved last: with it the directory is a cluster's.
 const SETTINGS: &str = "cluster.json";
+/// In a data directory: the fork that its next start begins. The [`Guard`] writes it.
+pub const NEXT_TIMELINE: &str = "timeline.next.json";
 /// `nodes/NODE/volumes`, each of which may be a mount point.
 const MOUNT_DEPTH: usize = 3;
 
+/// Gets the directory with the objects and keys of the backup, and fails if they would make a second cluster.
+pub type Guard = fn(&Path) -> Result<()>;
+
 /// # Errors
 /// When the data directory is in use, or the archive is damaged. Nothing is left of it then.
-pub fn run(asked: &Restore) -> Result<()> {
+pub fn run(asked: &Restore, guard: Guard) -> Result<()> {
     let needs_url =
         asked.backup.is_some() || asked.of_cluster.is_some() || asked.credentials.is_some() || asked.machines_lost;
     ensure!(
@@ -64,7 +69,7 @@ pub fn run(asked: &Restore) -> Result<()> {
     let is_for_part = is_for_claim || asked.selector.is_some() || asked.into_namespace.is_some();
     ensure!(!is_for_part || asked.namespace.is_some(), "these flags are for a part of a backup, and need --namespace");
     if asked.keep_volumes {
-        return replace_objects(asked);
+        return replace_objects(asked, guard);
     } else if let Some(namespace) = &asked.namespace {
         return match &asked.claim {
             Some(claim) => refill::run(asked, namespace, claim),
@@ -87,7 +92,7 @@ pub fn run(asked: &Restore) -> Result<()> {
     remove_leftovers(data_dir)?;
     ensure!(is_unused(data_dir, MOUNT_DEPTH), "{name} is not empty; name another directory with --data-dir");
     fs::File::create(data_dir.join(UNFINISHED_RESTORE))?;
-    let outcome = unpack(asked, disk.as_ref()).inspect_err(|_| {
+    let outcome = unpack(asked, disk.as_ref(), guard).inspect_err(|_| {
         let _ = remove_leftovers(data_dir);
         remove_empty_directories(data_dir);
     });
@@ -187,7 +192,7 @@ impl Unpacked<'_> {
 }
 
 /// Also returns whether the backup had all that it should have.
-fn unpack(asked: &Restore, disk: Option<&Disk>) -> Result<(Contents, Result<()>)> {
+fn unpack(asked: &Restore, disk: Option<&Disk>, guard: Guard) -> Result<(Contents, Result<()>)> {
     let data_dir = &asked.cluster.data_dir;
     xfs_disk::prepare(&data_dir.canonicalize()?, disk, &[], false).context("--volume-disk")?;
     let mut unpacked = Unpacked {
@@ -199,6 +204,7 @@ fn unpack(asked: &Restore, disk: Option<&Disk>) -> Result<(Contents, Result<()>)
     let record = unpacked.workspace.directory().join(RECORD);
     let (statics, completeness, contents) = if let Some(url) = url_in(&asked.file) {
         let stored = Stored::open(asked, url, &record)?;
+        guard(&record)?;
         (unpacked.fetch(&stored, asked.machines_lost)?, Ok(()), stored.contents)
     } else {
         fs::create_dir(&record)?;
@@ -209,6 +215,7 @@ fn unpack(asked: &Restore, disk: Option<&Disk>) -> Result<(Contents, Result<()>)
             Some(node) => unpacked.place(node, name_of(member)).map(Some),
             None => statics.place(member),
         })?;
+        guard(&record)?;
         (statics, archive.check_volumes(), archive.contents)
     };
     ensure!(record.join(SETTINGS).exists(), "this is no archive of `stead backup`: it has no {SETTINGS}");
@@ -216,6 +223,9 @@ fn unpack(asked: &Restore, disk: Option<&Disk>) -> Result<(Contents, Result<()>)
     statics.finish()?;
     let mut moves = unpacked.moves;
     moves.extend([KEYS, exported::FILE].map(|name| (record.join(name), data_dir.join(name))));
+    if record.join(NEXT_TIMELINE).exists() {
+        moves.push((record.join(NEXT_TIMELINE), data_dir.join(NEXT_TIMELINE)));
+    }
     moves.iter().try_for_each(|(from, to)| fs::rename(from, to).with_context(|| format!("make {}", to.display())))?;
     sync_file_systems(moves.into_iter().map(|(_, to)| to))?;
     fs::rename(record.join(SETTINGS), data_dir.join(SETTINGS))?;
@@ -225,7 +235,7 @@ fn unpack(asked: &Restore, disk: Option<&Disk>) -> Result<(Contents, Result<()>)
 
 /// `--keep-volumes`: makes a stopped server a single one with the objects of a backup. If it is interrupted, it can be
 /// run again.
-fn replace_objects(asked: &Restore) -> Result<()> {
+fn replace_objects(asked: &Restore, guard: Guard) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
     let name = asked.cluster.data_dir.display();
     let settings = fs::read(data_dir.join(SETTINGS))
@@ -247,6 +257,7 @@ fn replace_objects(asked: &Restore) -> Result<()> {
         token_key(&record)? == token_key(data_dir)?,
         "the backup is of another cluster, whose objects do not name these volumes"
     );
+    guard(&record)?;
     objects::adapt(&record.join(exported::FILE), &Changes::default())?;
     files::rename(&record.join(exported::FILE), &data_dir.join(exported::FILE))?;
     let store = data_dir.join("store");

@@ -1,7 +1,7 @@
 //! `stead volume list` and `stead volume move`.
 
 mod adopt;
-mod copies;
+pub(crate) mod copies;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};

@@ -18,6 +18,7 @@ pub use daily::{Addons, Kubectl, Logs, Nodes, OnNode, Pause, Profiles, Service, 
 pub use data::{Adopt, Backup, Promote, Repair, Restore, Volumes};
 pub use machines::{Certificates, EtcdFlags, Join, Migrate, Token};
 pub use minikube::MinikubeFlags;
+pub use recover::Recover;
 pub use testing::{Checkpoint, Contents, Reset, Run, Wait, WaitFor};
 
 /// The default of `--data-dir`.

@@ -60,12 +60,17 @@ pub fn source(api: Api, backup: &Contents, key: &Key, claim: &Value) -> Result<S
         let is_same =
             origin(&found) == origin(claim) || found["spec"]["volumeName"] == *volume_key.name || is_of_earlier_restore;
         ensure!(meta["deletionTimestamp"].is_null(), "it is being deleted; try again when it is gone");
-        ensure!(is_same || !is_copied, "another claim has its name; delete that one to get the data of the backup");
+        ensure!(
+            is_same || !is_copied,
+            "another claim has its name; scale its workload to 0 and delete that one to get the data of the backup"
+        );
         let volume = if found["spec"]["volumeName"].is_string() { api.get(&self::volume_key(&found))? } else { None };
         if let Some(why) =
             volume.as_ref().and_then(|volume| volume["metadata"]["annotations"][directory::DIRECTORY_ERROR].as_str())
         {
-            bail!("it exists without its data; delete it to get that of the backup ({why})");
+            bail!(
+                "it exists without its data; `stead recover --from BACKUP` fills it, and needs no change of replicas ({why})"
+            );
         }
         return Ok(Source::Itself);
     }

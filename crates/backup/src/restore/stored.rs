@@ -49,7 +49,7 @@ impl Stored {
         Stored::read_record(access, backup, asked.namespace.as_deref(), record)
     }
 
-    fn read_record(access: Access, backup: &Backup, namespace: Option<&str>, record: &Path) -> Result<Stored> {
+    pub fn read_record(access: Access, backup: &Backup, namespace: Option<&str>, record: &Path) -> Result<Stored> {
         let mut stored = Stored { access, id: backup.id.clone(), contents: Contents::default() };
         stored.read(vec![Member { name: RECORD.into(), path: record.into(), stamps: None }])?;
         stored.contents.manifest = parse_manifest(File::open(record.join(manifest::FILE))?)?;

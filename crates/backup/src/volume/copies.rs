@@ -50,6 +50,11 @@ pub struct Data {
 }
 
 pub fn of_cluster(data_dir: &Path) -> Result<Vec<Data>> {
+    of_nodes(data_dir, |_| true)
+}
+
+/// The data of a node that is not asked is listed as unconfirmed.
+pub fn of_nodes(data_dir: &Path, is_asked: impl Fn(&str) -> bool) -> Result<Vec<Data>> {
     let api = Api { data_dir };
     let mut values = Vec::new();
     for kind in [NODE, VOLUME, SNAPSHOT_CONTENT] {
@@ -57,7 +62,7 @@ pub fn of_cluster(data_dir: &Path) -> Result<Vec<Data>> {
     }
     let objects = crate::inventory::snapshot_of(&values)?;
     let mut listed = BTreeMap::new();
-    for node in objects.list(NODE, "").filter(|node| moves::transfers(node)) {
+    for node in objects.list(NODE, "").filter(|node| moves::transfers(node) && is_asked(&node.key.name)) {
         let name = node.key.name.to_string();
         match ask(data_dir, node) {
             Ok(holdings) => {

@@ -1,0 +1,90 @@
+//! Restores a volume whose directory is lost. The claim and the PersistentVolume stay, so no workload has to be scaled.
+//!
+//! Guarantees: nothing is overwritten, and no pod starts on an empty or partial directory. The data is read first, then
+//! the volume gets its new node, and then the directory its name. After an interruption the volume is still missing,
+//! so the next run restores it.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use stead_api::Key;
+use stead_control::names::VOLUME;
+use stead_host::workspace::volumes_directory;
+use stead_json::{Value, json};
+use stead_kinds::persistentvolume::directory::DIRECTORY_ERROR;
+use stead_kinds::persistentvolume::identity::{ADOPT, Identity, RECORD, Record, State};
+use stead_recovery::step::VolumeRestore;
+use stead_transfer::protocol::{Fetch, Order};
+
+use super::catalog::Catalog;
+use crate::archive::Archive;
+use crate::repository::during;
+use crate::restore::api::Api;
+use crate::session::Session;
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_EVERY: Duration = Duration::from_millis(100);
+
+pub fn restore(data_dir: &Path, catalog: &Catalog, asked: &VolumeRestore) -> Result<()> {
+    let api = Api { data_dir };
+    let VolumeRestore { volume: name, onto, backup, .. } = asked;
+    let member = catalog.members.get(name).context("the backup lacks the volume")?;
+    if let Some(access) = catalog.access_to(backup) {
+        let fetch = Fetch {
+            access: access.clone(),
+            backup: backup.id.clone().unwrap_or_default(),
+            node: onto.clone(),
+            directories: [(member.clone(), name.clone())].into(),
+            statics: Vec::new(),
+        };
+        let mut session = Session::of_command(data_dir, onto)?;
+        during("reading the backup", |watcher| session.call(Order::Fetch(fetch), watcher))?;
+        relocate(api, asked)?;
+        session.call(Order::Install { node: onto.clone(), name: name.clone() }, &mut |_| Ok(()))?;
+    } else {
+        let volumes = volumes_directory(data_dir, onto);
+        stead_host::volumes_disk::require(&volumes)?;
+        let workspace = crate::create::workspace_with_server(data_dir)?;
+        let unpacked = workspace.beside_volumes(onto)?.join(name);
+        let mut archive = Archive::open(Path::new(&backup.place), None, None)?;
+        during("reading the backup", |_| archive.read_volumes(|next| Ok((next == member).then(|| unpacked.clone()))))?;
+        stead_host::copy::sync_file_systems([unpacked.clone()])?;
+        relocate(api, asked)?;
+        stead_io::files::rename(&unpacked, &volumes.join(name))?;
+    }
+    // This also opens the copy on a node that the volume has once left.
+    let annotations = json!({ADOPT: onto, DIRECTORY_ERROR: null});
+    api.patch(&Key::new(VOLUME, "", name), &json!({"metadata": {"annotations": annotations}}))
+}
+
+fn node_of(volume: &Value) -> &Value {
+    &volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchExpressions"][0]["values"][0]
+}
+
+/// Fails if the volume has got data by another way while the backup was read.
+fn relocate(api: Api, asked: &VolumeRestore) -> Result<()> {
+    let key = Key::new(VOLUME, "", &asked.volume);
+    let has_node = api.get(&Key::new(stead_control::names::NODE, "", &asked.from))?.is_some();
+    let before = api.get(&key)?.unwrap_or_default();
+    let record = serde_json::from_str::<Record>(before["metadata"]["annotations"][RECORD].as_str().unwrap_or_default());
+    let is_lost = |volume: &Value| {
+        let annotations = &volume["metadata"]["annotations"];
+        *node_of(volume) == *asked.from
+            && volume["status"]["phase"] == "Bound"
+            && annotations[ADOPT].as_str().is_none_or(|chosen| chosen == asked.onto || chosen == asked.from)
+            && (!has_node || annotations[DIRECTORY_ERROR].is_string())
+    };
+    let patch = json!({"metadata": {"annotations": {ADOPT: asked.onto}}});
+    let is_taken = api.change(&key, &json!({"apiVersion": "v1"}), |volume| is_lost(volume).then(|| patch.clone()))?;
+    ensure!(is_taken, "its volume has come back, moved or gone meanwhile, and is left as it is");
+    let begun = Instant::now();
+    while *node_of(&api.get(&key)?.context("its volume was deleted meanwhile")?) != *asked.onto {
+        ensure!(begun.elapsed() < TIMEOUT, "a move still has its volume; see `stead volume list`");
+        std::thread::sleep(POLL_EVERY);
+    }
+    // The node counts on from the recorded generation, which the adoption has dropped.
+    let Ok(Record { identity, .. }) = record else { return Ok(()) };
+    let record = Record { node: asked.onto.clone(), identity: Identity { state: State::Gone, ..identity } };
+    api.patch(&key, &json!({"metadata": {"annotations": {RECORD: record.text()}}}))
+}

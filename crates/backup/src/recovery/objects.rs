@@ -1,0 +1,131 @@
+//! The objects that a recovery goes by: those of the running cluster, of a stopped server or of a backup.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use stead_api::{Key, Object};
+use stead_control::facts::ordinal::ordinal_in;
+use stead_control::facts::volume::claim_of;
+use stead_control::facts::{cluster, list};
+use stead_control::names::{NODE, REPOSITORY, STATEFUL_SET, VOLUME};
+use stead_json::Value;
+use stead_kinds::persistentvolume::replicas::Replicas;
+use stead_kinds::persistentvolume::{SHARED_FROM, directory};
+use stead_recovery::findings::{Volume, VolumeKind};
+use stead_repository::{Access, Identity};
+use stead_store::Snapshot;
+use stead_transfer::jobs::opening::access_to;
+use stead_transfer::repository::identity;
+
+use crate::inventory::snapshot_of;
+use crate::restore::api::Api;
+use crate::volume::copies::{self, Kind};
+
+const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_EVERY: Duration = Duration::from_millis(200);
+
+#[derive(Default)]
+pub struct Objects {
+    /// It has at least the nodes and the volumes.
+    pub snapshot: Snapshot,
+    pub(super) sets: Vec<Value>,
+    pub(super) repositories: Vec<Access>,
+    pub(super) identity: Option<Identity>,
+}
+
+impl Objects {
+    pub fn of_running(data_dir: &Path) -> Result<Objects> {
+        let api = Api { data_dir };
+        let mut values = Vec::new();
+        for kind in [NODE, VOLUME] {
+            values.extend(api.list(kind, "")?.into_iter().map(|value| (kind.to_owned(), value)));
+        }
+        Ok(Objects {
+            snapshot: snapshot_of(&values)?,
+            sets: api.list(STATEFUL_SET, "")?,
+            repositories: crate::repository::of_cluster(data_dir)?,
+            identity: Some(crate::identity::of_running(data_dir)?),
+        })
+    }
+
+    pub fn of_snapshot(snapshot: Snapshot) -> Objects {
+        Objects {
+            sets: snapshot.list(STATEFUL_SET, "").map(|set| set.value()).collect(),
+            repositories: snapshot.list(REPOSITORY, "").filter_map(|one| access_to(&snapshot, one).ok()).collect(),
+            identity: snapshot.get(&cluster::key()).map(|namespace| identity::of(&namespace.value())),
+            snapshot,
+        }
+    }
+
+    /// The volumes of claims that are on one machine's disk.
+    pub fn volumes(&self) -> Vec<Volume> {
+        self.snapshot.list(VOLUME, "").filter_map(|volume| self.describe(volume)).collect()
+    }
+
+    fn describe(&self, volume: &Object) -> Option<Volume> {
+        let value = volume.value();
+        let is_on_disk = value["spec"]["hostPath"].is_object() || value["spec"]["local"].is_object();
+        let claim = claim_of(volume).filter(|_| is_on_disk && value["status"]["phase"] == "Bound")?;
+        let kind = if let Some(record) = Replicas::of(volume) {
+            VolumeKind::Replicated { is_in_sync: record.is_in_sync(), peer: record.peer }
+        } else if !stead_control::is_directory(volume) || volume.meta.annotation(SHARED_FROM).is_some() {
+            VolumeKind::Static
+        } else {
+            self.policy_for(&claim.namespace, &claim.name).map_or(VolumeKind::Directory, VolumeKind::Replaced)
+        };
+        Some(Volume {
+            name: volume.key.name.to_string(),
+            claim: format!("{}/{}", claim.namespace, claim.name),
+            node: stead_node::node_of_directory(volume)?,
+            kind,
+            is_missing: directory::is_made(volume) && directory::error(volume).is_some(),
+            ..Volume::default()
+        })
+    }
+
+    fn policy_for(&self, namespace: &str, claim: &str) -> Option<String> {
+        for set in self.sets.iter().filter(|set| set["metadata"]["namespace"] == namespace) {
+            for template in list(&set["spec"]["volumeClaimTemplates"]) {
+                let prefix =
+                    format!("{}-{}", template["metadata"]["name"].as_str()?, set["metadata"]["name"].as_str()?);
+                if ordinal_in(&prefix, claim).is_some() {
+                    let policy = set["metadata"]["annotations"]["stead.local/lost-volume"].as_str()?;
+                    return (policy != "Wait").then(|| policy.to_owned());
+                }
+            }
+        }
+        None
+    }
+}
+
+/// Asks these machines of the running cluster for further directories of the volumes.
+pub fn find_copies(data_dir: &Path, nodes: &[&str], volumes: &mut [Volume]) -> Result<()> {
+    let deadline = Instant::now() + REPORT_TIMEOUT;
+    for data in copies::of_nodes(data_dir, |node| nodes.contains(&node))? {
+        let Some(volume) = volumes.iter_mut().find(|volume| volume.name == data.directory) else { continue };
+        match data.kind {
+            Kind::Stale | Kind::Diverged | Kind::Newer => volume.copy_on = Some(data.node),
+            Kind::Claim if data.is_confirmed => volume.is_missing = false,
+            Kind::Claim if volume.kind != VolumeKind::Static && nodes.contains(&data.node.as_str()) => {
+                volume.is_missing = is_reported_missing(Api { data_dir }, &volume.name, deadline)?;
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// A node that has just started needs a moment for its report.
+fn is_reported_missing(api: Api, name: &str, deadline: Instant) -> Result<bool> {
+    loop {
+        let volume = api.get(&Key::new(VOLUME, "", name))?.unwrap_or_default();
+        let annotations = &volume["metadata"]["annotations"];
+        let is_made = annotations[directory::DIRECTORY_MADE] == "true";
+        let is_reported = annotations[directory::DIRECTORY_ERROR].is_string();
+        if !is_made || is_reported || Instant::now() >= deadline {
+            return Ok(is_made && is_reported);
+        }
+        std::thread::sleep(POLL_EVERY);
+    }
+}
