@@ -102,7 +102,13 @@ fn notes(server: &Server) -> Vec<(&'static str, String)> {
     let rotation = server.certificates.get().filter(|own| !own.pki.state().retiring.is_empty());
     let rotation = rotation.map(|_| ("keys", "the old CA still counts; run `stead certificates rotate` again".into()));
     let oidc = server.oidc.get().into_iter().flat_map(|oidc| oidc.troubles()).map(|text| ("oidc", text));
-    volumes.chain(compaction).chain(rotation).chain(oidc).collect()
+    let given_up = server.admin.data_dir.get().map(|dir| crate::recovery::given_up::notes(dir)).unwrap_or_default();
+    volumes
+        .chain(given_up.into_iter().map(|text| ("recovery", text)))
+        .chain(compaction)
+        .chain(rotation)
+        .chain(oidc)
+        .collect()
 }
 
 fn outcome(result: anyhow::Result<stead_json::Value>) -> Response<Out> {

@@ -31,6 +31,7 @@ pub mod plane_thread;
 pub mod preflight;
 pub mod process;
 mod proxies;
+pub mod recovery;
 pub mod registry;
 mod remote_effects;
 pub mod run;

@@ -32,7 +32,7 @@ use crate::preflight::preflight;
 use crate::process::{bind_admin, leave_terminal, new_runtime, start_anew, take_lock};
 use crate::server::new_server;
 use crate::servers::{self, Membership};
-use crate::{Role, Server, settings};
+use crate::{Role, Server, recovery, settings};
 
 /// Runs the server until it is told to stop. Errors before it is ready are reported to the process that started it.
 ///
@@ -171,6 +171,13 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
     let (server, down) = new_server(role, plane, &pki, parts.front_proxy, &url, started, audit);
     let _ = server.admin.data_dir.set(dir.clone());
     crate::remote_effects::start(&server, runtime.handle());
+    let timeline = runtime.block_on(recovery::timeline::announce(&server, dir))?;
+    if server.role.servers().is_some() && server.role.own_etcd().is_none() {
+        // Only the objects tell on which timeline an etcd of the user is.
+        if let Some(rival) = runtime.block_on(recovery::rivals::find(dir))? {
+            anyhow::bail!(rival.objection());
+        }
+    }
     let config = runtime.block_on(crate::machines::own_node::register(&server, config, dir))?;
     runtime.block_on(crate::machines::restored::begin_roll_call(&server, dir, is_imported))?;
     let site = runtime.block_on(options.site.apply(&server, &config, &pki))?;
@@ -218,6 +225,8 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
         crate::site::holder::start(&server, &config, runtime.handle());
     }
     task::spawn_on(runtime.handle(), listen::admin(Arc::clone(&server), admin_socket));
+    task::spawn_on(runtime.handle(), recovery::rivals::watch(Arc::clone(&server), dir.clone(), timeline));
+    recovery::given_up::save_in_background(&server, &config, dir);
     tracing::info!("the API server listens on {url}");
     Ok(Running { plane: thread, runtime, server, nodes, down, _lock: lock })
 }

@@ -124,6 +124,11 @@ pub(crate) fn start(config: &Config, parts: PlaneParts, runtime: &Handle) -> Res
     Ok(membership)
 }
 
+/// Reads all objects from an etcd in whose cluster this process takes no part.
+pub(crate) async fn read_objects(etcd: &Client, config: &Config) -> Result<stead_store::Snapshot> {
+    Ok(role::load(etcd, &StoreCodec::new(config.encryption()?)).await?.head().snapshot.clone())
+}
+
 /// Refuses to start while a copy of this data directory runs on other hardware.
 pub(crate) async fn refuse_twin(etcd: &Client, config: &Config) -> Result<()> {
     let (members, _) = settings::patiently(async || stead_replication::election::members(etcd).await).await?;
@@ -173,6 +178,11 @@ impl Servers {
 
     pub(crate) fn address(&self) -> SocketAddrV4 {
         self.own.borrow().address
+    }
+
+    /// Those of all servers that run.
+    pub(crate) fn addresses(&self) -> Vec<SocketAddrV4> {
+        self.session.borrow().servers.iter().map(|member| member.address).collect()
     }
 
     pub(crate) fn set_address(&self, address: SocketAddrV4) {

@@ -61,7 +61,10 @@ fn perform(command: Command) -> Result<()> {
         Command::Reset(asked) => stead_backup::checkpoint::reset(&asked),
         Command::Image(image) => image::run(&image).map_err(stead_cli::rights::advise),
         Command::Backup(asked) => stead_backup::create::run(&asked).map_err(stead_cli::rights::advise),
-        Command::Restore(asked) => stead_backup::restore::run(&asked, |_| Ok(())).map_err(stead_cli::rights::advise),
+        Command::Restore(asked) => {
+            stead_backup::restore::run(&asked, stead_serve::recovery::rivals::refuse_second_cluster)
+                .map_err(stead_cli::rights::advise)
+        }
         Command::Volume(asked) => stead_backup::volume::run(&asked).map_err(stead_cli::rights::advise),
         Command::Repair(asked) => repair::run(&asked).map_err(stead_cli::rights::advise),
         Command::Dashboard(asked) => dashboard::run(&asked),

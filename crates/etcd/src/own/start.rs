@@ -96,7 +96,8 @@ impl OwnEtcd {
     }
 
     /// Makes this member the only one, with its own data or that of a snapshot. It blocks while it restores.
-    pub async fn recover(&self, snapshot: Option<&Path>) -> Result<()> {
+    /// `note_fork` gets the revision from which it goes on.
+    pub async fn recover(&self, snapshot: Option<&Path>, note_fork: impl FnOnce(u64) -> Result<()>) -> Result<()> {
         if let Some(snapshot) = snapshot {
             let restored = self.path("restored");
             let mut command = program::command(&self.restorer()?);
@@ -122,7 +123,19 @@ impl OwnEtcd {
         );
         self.certify(None)?;
         self.run_alone(&["--force-new-cluster".into()]).await?;
+        note_fork(stead_replication::committed(&*self.client(Ipv4Addr::LOCALHOST)?).await?)?;
         self.change(|record| record.peers.clear())
+    }
+
+    /// The other members, as last known.
+    pub fn peers(&self) -> Vec<Ipv4Addr> {
+        self.record().peers
+    }
+
+    /// Sets the data aside, so that the next start copies that of this member.
+    pub fn give_way_to(&self, member: Ipv4Addr) -> Result<()> {
+        self.change(|record| record.peers = vec![member])?;
+        set_aside(&self.path("data"))
     }
 
     /// Looks for the cluster at this `HOST:PORT`, too.

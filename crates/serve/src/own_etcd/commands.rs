@@ -1,10 +1,14 @@
-//! `stead recover`.
+//! The steps of `stead recover` that change a stopped server's member of etcd.
 
+use std::fs;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::Path;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
+use stead_etcd::OwnEtcd;
 
-use crate::config::open_own_etcd;
+use crate::config::{Config, open_own_etcd};
+use crate::recovery::{given_up, timeline};
 
 /// Refuses a recovery that would split a working cluster.
 pub fn check_quorum_is_lost(dir: &Path) -> Result<()> {
@@ -22,5 +26,32 @@ pub fn check_quorum_is_lost(dir: &Path) -> Result<()> {
 pub fn recover(dir: &Path, snapshot: Option<&Path>) -> Result<()> {
     let _lock = crate::process::take_lock(dir)?;
     let etcd = open_own_etcd(dir)?;
-    crate::process::new_runtime()?.block_on(etcd.recover(snapshot))
+    let port = Config::read(dir)?.context("the cluster's settings are missing")?.api_port;
+    let servers = etcd.peers().into_iter().map(|peer| SocketAddrV4::new(peer, port)).collect();
+    crate::process::new_runtime()?
+        .block_on(etcd.recover(snapshot, |revision| timeline::note_fork(dir, revision, servers)))
+}
+
+/// Sets the objects of a stopped server aside, so that its next start joins this member. If it is interrupted, it can
+/// be run again.
+pub fn rejoin(dir: &Path, member: Ipv4Addr) -> Result<()> {
+    let _lock = crate::process::take_lock(dir)?;
+    let config = Config::read(dir)?.context("the cluster's settings are missing")?;
+    if !stead_etcd::own::is_in(dir) {
+        OwnEtcd::create_first(dir, config.node_name(0))?;
+    }
+    let etcd = OwnEtcd::open(dir, config.registries())?;
+    etcd.give_way_to(member)?;
+    Config { etcd: Some(etcd.options()), ..config }.save(dir)?;
+    let store = dir.join("store");
+    if store.exists() {
+        let aside = dir.join(given_up::STORE);
+        let _ = fs::remove_dir_all(&aside);
+        let _ = fs::remove_file(stead_disk::disk::witness_path(&aside));
+        stead_io::files::rename(&store, &aside)?;
+    }
+    for file in [stead_disk::disk::witness_path(&store), dir.join(stead_disk::exported::FILE)] {
+        let _ = fs::remove_file(file);
+    }
+    timeline::forget(dir)
 }

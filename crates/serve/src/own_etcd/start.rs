@@ -1,5 +1,6 @@
 //! Brings a server's own etcd up to a quorum before the server starts on it, and moves a single server's objects there.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,13 +9,14 @@ use stead_etcd::EtcdOptions;
 use stead_etcd::own::{OwnEtcd, is_in, retire};
 use tokio::runtime::Runtime;
 
-use super::waiting;
+use super::waiting::{self, Waiting};
 use crate::config::{Config, Options};
+use crate::recovery::{rivals, timeline};
 
-/// After this time `stead up` returns, and the server waits in the background: the user has yet to start the others.
-const QUORUM_WAIT: Duration = Duration::from_secs(6);
+const RIVAL_POLL_EVERY: Duration = Duration::from_secs(1);
 
-/// `None` for a cluster that has no such etcd and asks for none. `is_waiting` is called if the quorum takes long.
+/// `None` for a cluster that has no such etcd and asks for none. `is_waiting` is called if the start has to wait
+/// for a quorum, or for a rival to end.
 pub(crate) fn start(
     options: &Options,
     runtime: &Runtime,
@@ -23,8 +25,14 @@ pub(crate) fn start(
     let dir = &options.data_dir;
     let kept = Config::read(&options.data_dir)?;
     let is_single = kept.as_ref().is_some_and(|kept| kept.etcd.is_none());
+    let mut waiting = Waiting::new(dir, is_waiting);
+    rivals::refuse_second_cluster(dir)?;
     if is_single {
         retire(dir)?;
+        runtime.block_on(waiting.during(None, async |why| {
+            while meets_rival(dir, why).await? {}
+            Ok(())
+        }))?;
     }
     if !options.is_ha && !is_in(dir) {
         return Ok(None);
@@ -57,23 +65,39 @@ pub(crate) fn start(
     if !etcd.has_peers() {
         ensure!(
             etcd.has_data() || is_single || kept.is_none(),
-            "etcd's data is missing; `stead recover --snapshot FILE` restores it"
+            "etcd's data is missing; `stead recover` finds a snapshot or a backup"
         );
         runtime.block_on(etcd.run_alone(&[]))?;
-    } else if kept.is_some() {
-        runtime.block_on(async {
-            let mut quorum =
-                std::pin::pin!(etcd.reach_quorum(async |client| crate::servers::refuse_twin(client, &config).await));
-            if let Ok(outcome) = tokio::time::timeout(QUORUM_WAIT, &mut quorum).await {
-                return outcome;
+    }
+    if kept.is_some() && !is_single {
+        runtime.block_on(waiting.during(Some(&etcd), async |why| {
+            loop {
+                if etcd.has_peers() {
+                    etcd.reach_quorum(async |client| crate::servers::refuse_twin(client, &config).await).await?;
+                }
+                if !etcd.has_data() {
+                    return timeline::forget(dir);
+                }
+                // The member runs meanwhile, so servers that were left behind can find it and give way.
+                if !meets_rival(dir, why).await? {
+                    return Ok(());
+                }
             }
-            let socket = crate::process::bind_admin(dir)?;
-            is_waiting(waiting::WHY);
-            tokio::select! { outcome = quorum => outcome, outcome = waiting::answer(&etcd, dir, socket) => outcome }
-        })?;
+        }))?;
     }
     if is_single || dir.join("store").exists() {
         crate::servers::migrate::move_to_etcd(dir, config, &etcd.options())?;
     }
     Ok(Some(etcd))
+}
+
+async fn meets_rival(dir: &Path, why: &waiting::Reason) -> Result<bool> {
+    // The servers of a new timeline were asked a moment ago.
+    if timeline::is_new(dir) {
+        return Ok(false);
+    }
+    let Some(rival) = rivals::find(dir).await? else { return Ok(false) };
+    why.replace(format!("waiting, because {}", rival.objection()));
+    tokio::time::sleep(RIVAL_POLL_EVERY).await;
+    Ok(true)
 }

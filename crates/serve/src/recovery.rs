@@ -1,0 +1,10 @@
+//! The server's part in a recovery. `stead_recovery` has the decisions.
+//!
+//! `timeline.rs` stores the forks, `rivals.rs` asks the servers that were left behind, and `given_up.rs` saves the
+//! writes of the side that gives way. `survey.rs` finds out for `stead recover` what this machine has.
+
+pub(crate) mod given_up;
+pub mod rivals;
+mod stored;
+pub mod survey;
+pub mod timeline;

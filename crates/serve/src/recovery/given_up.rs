@@ -1,0 +1,128 @@
+//! Saves the writes that a server had when it joined another timeline, and reports them (Accounted).
+//!
+//! The server first sets its objects aside, and compares them with the cluster's after its next start. A mark beside
+//! them is written last, so a crash only repeats the comparison.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Result, bail};
+use stead_api::Object;
+use stead_control::names::{EVENT, LEASE, NODE};
+use stead_io::files::{make_dirs, write_private};
+use stead_json::{Value, json};
+use stead_kinds::defaulting::put;
+use stead_kinds::machine::NODE_LEASES;
+use stead_store::Snapshot;
+
+use super::stored::{self, Stored};
+use super::timeline;
+use crate::Server;
+use crate::config::Config;
+
+/// In the data directory: the store of a single server that has joined others.
+pub const STORE: &str = "store.given-up";
+const SET_ASIDE: [&str; 3] = ["etcd/data.old", "etcd.old/data", STORE];
+const MARK: &str = "compared";
+const DIRECTORY: &str = "given-up";
+
+#[derive(Default)]
+struct Difference {
+    written: Vec<Value>,
+    deleted: Vec<String>,
+}
+
+pub fn save_in_background(server: &Arc<Server>, config: &Config, dir: &Path) {
+    for name in SET_ASIDE {
+        let aside = dir.join(name);
+        if !aside.exists() || aside.join(MARK).exists() || server.role.own_etcd().is_none() {
+            continue;
+        }
+        let server = Arc::clone(server);
+        let config = config.clone();
+        let dir = dir.to_owned();
+        std::thread::spawn(move || {
+            let text = match save(&server, &config, &dir, &aside) {
+                Ok(None) => return,
+                Ok(Some(file)) => describe(&file),
+                Err(error) => format!("{} may have writes that the cluster lacks: {error:#}", aside.display()),
+            };
+            tracing::warn!("{text}");
+            crate::node::events::warn_of_node(&server.plane, &config.node_name(0), "WritesGivenUp", &text);
+        });
+    }
+}
+
+fn save(server: &Server, config: &Config, dir: &Path, aside: &Path) -> Result<Option<PathBuf>> {
+    let current = server.plane.head().store.snapshot.clone();
+    let read =
+        if aside.ends_with(STORE) { stored::of_store(config, aside) } else { stored::of_member(dir, config, aside) };
+    let old = match read? {
+        Stored::Objects(objects) => objects,
+        Stored::Lost(why) => {
+            fs::write(aside.join(MARK), "")?;
+            bail!(why)
+        }
+    };
+    let divergence = timeline::of_objects(&old).divergence(&timeline::of_objects(&current));
+    let Difference { written, deleted } = divergence.map(|after| compare(&old, &current, after)).unwrap_or_default();
+    let mut saved = None;
+    if !written.is_empty() || !deleted.is_empty() {
+        let file = dir.join(DIRECTORY).join(format!("{}-{}.json", divergence.unwrap_or(0), old.revision()));
+        let list = json!({"apiVersion": "v1", "kind": "List", "deleted": deleted, "items": written});
+        make_dirs(&dir.join(DIRECTORY), 0o700)?;
+        write_private(&file, format!("{list:#}\n").as_bytes())?;
+        saved = Some(file);
+    }
+    fs::write(aside.join(MARK), "")?;
+    Ok(saved)
+}
+
+fn compare(old: &Snapshot, current: &Snapshot, divergence: u64) -> Difference {
+    let mut difference = Difference::default();
+    for object in old.all().filter(|object| object.revision() > divergence && !is_derived(object)) {
+        let written = manifest_of(object);
+        if current.get(&object.key).is_none_or(|kept| manifest_of(kept) != written) {
+            difference.written.push(written);
+        }
+    }
+    for object in current.all().filter(|object| object.revision() <= divergence.min(old.revision())) {
+        if old.get(&object.key).is_none() && !is_derived(object) {
+            difference.deleted.push(object.key.to_string());
+        }
+    }
+    difference
+}
+
+/// Whether the cluster writes the object by itself, so that each side has its own state of it.
+fn is_derived(object: &Object) -> bool {
+    match object.key.kind {
+        EVENT | LEASE | NODE | "csinodes.storage.k8s.io" | "endpoints" | "endpointslices.discovery.k8s.io" => true,
+        "namespaces" => &*object.key.name == NODE_LEASES,
+        "pods" => object.meta.controller().is_some(),
+        _ => false,
+    }
+}
+
+/// The object as `kubectl apply` takes it in the other timeline.
+fn manifest_of(object: &Object) -> Value {
+    let mut value = object.value();
+    put(&mut value, "status", None);
+    for field in ["resourceVersion", "uid", "managedFields", "generation", "creationTimestamp"] {
+        put(&mut value["metadata"], field, None);
+    }
+    value
+}
+
+fn describe(file: &Path) -> String {
+    format!(
+        "a recovery has given up API writes of this server; apply what you need of {}, and delete that file",
+        file.display()
+    )
+}
+
+/// A sentence for each file that the operator has not dealt with.
+pub fn notes(dir: &Path) -> Vec<String> {
+    fs::read_dir(dir.join(DIRECTORY)).into_iter().flatten().flatten().map(|file| describe(&file.path())).collect()
+}
