@@ -10,6 +10,7 @@ mod daily;
 mod data;
 mod machines;
 pub(crate) mod minikube;
+mod recover;
 mod site;
 mod testing;
 
@@ -100,14 +101,8 @@ pub enum Command {
         #[command(flatten)]
         cluster: Cluster,
     },
-    /// Go on with this server alone after a cluster with --ha has lost its quorum; all volumes are kept
-    Recover {
-        #[command(flatten)]
-        cluster: Cluster,
-        /// Take the objects from this snapshot of etcd
-        #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
-        snapshot: Option<PathBuf>,
-    },
+    /// Find out what is left after a loss, show a plan with what each step loses, and carry it out
+    Recover(Recover),
     /// Revoke the administrator's kubeconfigs, or replace the cluster's CA
     #[command(subcommand)]
     Certificates(Certificates),

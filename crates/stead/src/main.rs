@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use stead_cli::{Command, complain, out, tell};
+use stead_serve::recovery::rivals::refuse_second_cluster;
 
 mod certificates;
 mod dashboard;
@@ -14,6 +15,7 @@ mod foreground;
 mod image;
 mod machines;
 mod private;
+mod recover;
 mod repair;
 mod server;
 mod servers;
@@ -62,8 +64,7 @@ fn perform(command: Command) -> Result<()> {
         Command::Image(image) => image::run(&image).map_err(stead_cli::rights::advise),
         Command::Backup(asked) => stead_backup::create::run(&asked).map_err(stead_cli::rights::advise),
         Command::Restore(asked) => {
-            stead_backup::restore::run(&asked, stead_serve::recovery::rivals::refuse_second_cluster)
-                .map_err(stead_cli::rights::advise)
+            stead_backup::restore::run(&asked, refuse_second_cluster).map_err(stead_cli::rights::advise)
         }
         Command::Volume(asked) => stead_backup::volume::run(&asked).map_err(stead_cli::rights::advise),
         Command::Repair(asked) => repair::run(&asked).map_err(stead_cli::rights::advise),
@@ -74,9 +75,7 @@ fn perform(command: Command) -> Result<()> {
         Command::Reconnect { server, cluster } => {
             machines::reconnect(&cluster.data_dir, &server).map_err(stead_cli::rights::advise)
         }
-        Command::Recover { cluster, snapshot } => {
-            servers::recover(&cluster.data_dir, snapshot.as_deref()).map_err(stead_cli::rights::advise)
-        }
+        Command::Recover(asked) => recover::run(asked).map_err(stead_cli::rights::advise),
         Command::Certificates(asked) => certificates::run(&asked).map_err(stead_cli::rights::advise),
         Command::Migrate(asked) => machines::migrate(&asked).map_err(stead_cli::rights::advise),
         Command::Version => {

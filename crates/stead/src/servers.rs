@@ -1,17 +1,15 @@
-//! What the commands do for a cluster with `--ha`: they invite further servers, wait for them, and recover from their
-//! loss.
+//! What the commands do for a cluster with `--ha`: they invite further servers, and wait for them.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use stead_cli::flags::{Token, Up};
-use stead_cli::{client, lifecycle, progress, tell};
+use stead_cli::{client, progress, tell};
 use stead_io::etcd_status::{MemberState, Status};
-use stead_serve::own_etcd::commands;
 
 const SERVERS_WANTED: usize = 3;
-const INVITATION_TIME: Duration = Duration::from_secs(2 * 3600);
+pub const INVITATION_TIME: Duration = Duration::from_secs(2 * 3600);
 const VOTE_WAIT: Duration = Duration::from_secs(120);
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
@@ -56,13 +54,4 @@ fn members_once_voting(dir: &Path) -> Result<usize> {
         );
         std::thread::sleep(LOOK_PAUSE);
     }
-}
-
-pub fn recover(dir: &Path, snapshot: Option<&Path>) -> Result<()> {
-    let dir = &std::path::absolute(dir)?;
-    commands::check_quorum_is_lost(dir)?;
-    progress::during("recovering", |_| lifecycle::restart_around(dir, &[], || commands::recover(dir, snapshot)))?;
-    tell!("this server runs the cluster alone; all nodes and volumes are kept");
-    tell!("the other servers come back when they start; `kubectl delete node` those that are lost, and join new ones");
-    Ok(())
 }

@@ -9,7 +9,7 @@ use crate::rack::Rack;
 use crate::servers::load_image;
 use crate::sets::{manifest, of_pods, roll_out};
 
-fn voters(cluster: &Cluster, machine: &str, count: usize) {
+pub fn voters(cluster: &Cluster, machine: &str, count: usize) {
     cluster.eventually(&format!("stead status --data-dir {machine} | grep '^etcd .* at [0-9]' > members && [ $(grep -c votes members) = {count} ] && ! grep -v votes members"));
 }
 
@@ -41,16 +41,15 @@ fn a_single_server_becomes_three_and_comes_back_from_each_loss() {
         let refusal = cluster.sh(command).fails();
         assert!(refusal.contains("would lose its quorum: first bring back or delete node c"), "{refusal}");
     }
-    assert!(cluster.sh("on a stead recover --data-dir a").fails().contains("etcd has a quorum at"));
+    cluster.sh("on a stead recover --data-dir a").says("node c is kept");
     cluster.sh("on c stead up --data-dir c").ok();
     voters(cluster, "a", 3);
 
     // Two machines are lost, and the third restarts.
     cluster.kubectl("create configmap last").ok();
     ["b", "c"].iter().for_each(|machine| rack.power_off(machine));
-    cluster
-        .sh("stead down --keep-containers --data-dir a && on a stead up --data-dir a")
-        .says("waiting for etcd's quorum");
+    let start = cluster.sh("stead down --keep-containers --data-dir a && on a stead up --data-dir a");
+    assert!(!start.says("waiting for etcd's quorum").contains("is up"));
     cluster.sh("stead status --data-dir a").says("`stead recover`");
     cluster.sh("on a stead recover --data-dir a").says("runs the cluster alone");
     cluster.sh("kubectl get configmap last && kubectl delete node c").ok();

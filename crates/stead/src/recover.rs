@@ -1,0 +1,124 @@
+//! `stead recover`: looks (`look.rs`), prints the plan (`show.rs`), asks, and takes the steps (`steps.rs`).
+//!
+//! Guarantees: each run plans from what is there, so one that was interrupted is run again. After a step that brings
+//! the objects back it looks again, and asks again unless the user has already agreed to all further steps.
+
+mod look;
+mod show;
+mod steps;
+
+use std::fs::File;
+
+use anyhow::{Result, bail, ensure};
+use stead_cli::flags::Recover;
+use stead_cli::{confirm, tell};
+use stead_recovery::findings::Here;
+use stead_recovery::plan::{Plan, Wishes, plan};
+use stead_recovery::step::Step;
+use stead_serve::recovery::survey::saved_snapshot;
+
+use self::look::Look;
+
+const NONE_LOST: &str = "none";
+
+pub fn run(mut asked: Recover) -> Result<()> {
+    asked.cluster.data_dir = std::path::absolute(&asked.cluster.data_dir)?;
+    let dir = &asked.cluster.data_dir;
+    stead_cli::rights::check(dir)?;
+    // The restore onto an empty machine has a lock of its own.
+    let turn = File::open(dir.join(stead_cli::client::RUN)).ok().filter(|_| !asked.dry_run);
+    ensure!(turn.iter().all(|turn| turn.try_lock().is_ok()), "another `stead recover` is under way on this machine");
+    let mut wishes = wishes_of(&asked)?;
+    let mut agreed = Vec::new();
+    let mut taken = Vec::new();
+    loop {
+        let look = Look::take(&asked, &wishes)?;
+        if !taken.is_empty() {
+            if look.found.here == Here::Node {
+                return Ok(());
+            }
+            // A restored server has the name of a lost one.
+            for own in look.found.machines.iter().filter(|machine| machine.is_own) {
+                wishes.lost.iter_mut().for_each(|lost| lost.retain(|name| *name != own.name));
+            }
+        }
+        let plan = plan(&look.found, &wishes);
+        if taken.is_empty() || plan.steps.iter().any(|step| !agreed.contains(step)) {
+            show::findings(&look);
+            show::plan(&plan);
+            if taken.is_empty() && is_plain_call_of_script(&asked) && steps::go_on_as_scripts_expect(&asked, &look)? {
+                return Ok(());
+            }
+            if asked.dry_run || !is_agreed(&asked, &plan)? {
+                return end_without_steps(&asked, &look, &wishes, &plan);
+            }
+            agreed.clone_from(&plan.steps);
+        }
+        match plan.steps.first().filter(|step| step.is_for_server()) {
+            Some(step) if taken.contains(step) => bail!("the step has not helped; see `stead status` and `stead logs`"),
+            Some(step) => {
+                steps::take(&asked, &look, step)?;
+                taken.push(step.clone());
+                wishes.snapshot = None;
+            }
+            None => return finish(&asked, &look, plan, &taken),
+        }
+    }
+}
+
+fn wishes_of(asked: &Recover) -> Result<Wishes> {
+    let named = asked.lost.iter().map(|name| name.trim().to_lowercase()).filter(|name| name != NONE_LOST);
+    Ok(Wishes {
+        lost: (!asked.lost.is_empty()).then(|| named.collect()),
+        onto: asked.onto.clone(),
+        snapshot: asked.snapshot.as_deref().map(saved_snapshot).transpose()?,
+    })
+}
+
+/// Whether the command was called as earlier releases allowed it, where it asked nothing.
+fn is_plain_call_of_script(asked: &Recover) -> bool {
+    let has_later_flag = asked.dry_run
+        || asked.yes
+        || !asked.lost.is_empty()
+        || asked.credentials.is_some()
+        || [&asked.from, &asked.backup, &asked.of_cluster, &asked.onto].iter().any(|flag| flag.is_some());
+    !has_later_flag && !confirm::has_terminal()
+}
+
+fn is_agreed(asked: &Recover, plan: &Plan) -> Result<bool> {
+    if plan.steps.is_empty() {
+        return Ok(false);
+    }
+    Ok(asked.yes || confirm::has_terminal() && confirm::agrees("Take these steps?")?)
+}
+
+fn end_without_steps(asked: &Recover, look: &Look, wishes: &Wishes, plan: &Plan) -> Result<()> {
+    if plan.steps.is_empty() {
+        ensure!(plan.obstacles.is_empty() || asked.dry_run, "nothing was changed");
+        return Ok(());
+    }
+    tell!("\nTo take these steps, run:\n{}", show::command(asked, look, wishes));
+    ensure!(asked.dry_run, "these steps were not taken");
+    Ok(())
+}
+
+/// One volume that fails does not hold up the others.
+fn finish(asked: &Recover, look: &Look, mut plan: Plan, taken: &[Step]) -> Result<()> {
+    steps::await_silence(asked, look, &plan.steps)?;
+    for step in &plan.steps {
+        match (steps::take(asked, look, step), step) {
+            (Err(error), Step::RestoreVolume(restore)) => plan.obstacles.push(format!(
+                "claim {} is not restored: {error:#}; run `stead recover` again, if need be with --onto or --backup",
+                restore.claim
+            )),
+            (outcome, _) => outcome?,
+        }
+    }
+    for remark in &plan.remarks {
+        tell!("Note: {remark}.");
+    }
+    steps::invite(asked, look, &[taken, &plan.steps].concat())?;
+    ensure!(plan.obstacles.is_empty(), "this is left to do:\n  {}", plan.obstacles.join("\n  "));
+    tell!("All steps are taken. Pods may need two minutes to start; `stead status` shows them.");
+    Ok(())
+}

@@ -1,0 +1,80 @@
+//! Gathers what is left: the state of this machine, the other machines, the volumes and the backups.
+
+use std::path::Path;
+
+use anyhow::Result;
+use stead_backup::recovery::catalog::Catalog;
+use stead_backup::recovery::objects::{Objects, find_copies};
+use stead_cli::flags::Recover;
+use stead_cli::{client, progress};
+use stead_host::workspace::Workspace;
+use stead_io::etcd_status::{MemberState, Status};
+use stead_recovery::findings::{Findings, Here, Reach};
+use stead_recovery::plan::Wishes;
+use stead_serve::config::Config;
+use stead_serve::recovery::survey::{self, Survey};
+
+/// An election must not pass for the loss of the quorum.
+const READ_ATTEMPTS: usize = 3;
+
+pub struct Look {
+    pub found: Findings,
+    pub catalog: Catalog,
+}
+
+impl Look {
+    pub fn take(asked: &Recover, wishes: &Wishes) -> Result<Look> {
+        let dir = &asked.cluster.data_dir;
+        let Some(config) = Config::read(dir)? else { return Look::of_empty_machine(asked) };
+        let Survey { mut found, objects } = progress::during("asking the machines", |_| {
+            survey::of_machine(dir, &config, state_of_process(dir, &config))
+        })?;
+        found.volumes = objects.volumes();
+        if found.here == Here::Works {
+            let answering = found.machines.iter().filter(|machine| machine.reach == Reach::Answers);
+            let names: Vec<&str> = answering.map(|machine| machine.name.as_str()).collect();
+            find_copies(dir, &names, &mut found.volumes)?;
+            if is_own_member_down(dir)?
+                && let Some(why) = survey::damage_of_member(dir, &config)?
+            {
+                found.here = Here::NoObjects(why);
+            }
+        }
+        let mut catalog = Catalog::open(asked, &objects)?;
+        found.backup = catalog.of_cluster();
+        let remains = |node: &str| found.machines.iter().any(|one| one.name == node && !wishes.counts_as_lost(one));
+        let lost = found.volumes.iter_mut().filter(|volume| volume.is_missing || !remains(&volume.node));
+        catalog.search(dir, &objects, lost.collect());
+        Ok(Look { found, catalog })
+    }
+
+    fn of_empty_machine(asked: &Recover) -> Result<Look> {
+        let catalog = Catalog::open(asked, &Objects::default())?;
+        let Some(backup) = catalog.of_cluster() else { return Ok(Look { found: Findings::default(), catalog }) };
+        std::fs::create_dir_all(&asked.cluster.data_dir)?;
+        let workspace = Workspace::create(&asked.cluster.data_dir)?;
+        let record = workspace.directory().join(stead_repository::RECORD);
+        let objects = catalog.read_record(&backup, &record)?;
+        let Survey { found, objects } =
+            progress::during("asking the machines", |_| survey::of_backup(&record, objects))?;
+        Ok(Look { found: Findings { volumes: objects.volumes(), backup: Some(backup), ..found }, catalog })
+    }
+}
+
+fn state_of_process(dir: &Path, config: &Config) -> Here {
+    if !client::is_up(dir) {
+        Here::Stopped
+    } else if config.joined.is_some() {
+        Here::Node
+    } else if (0..READ_ATTEMPTS).any(|_| client::get(dir, "/api/v1/namespaces/default").is_ok()) {
+        Here::Works
+    } else {
+        Here::NoQuorum
+    }
+}
+
+/// Such a server works through the members of the others.
+fn is_own_member_down(dir: &Path) -> Result<bool> {
+    let etcd: Status = stead_json::from_value(client::get(dir, "/-/status")?["etcd"].take()).unwrap_or_default();
+    Ok(etcd.members.iter().any(|member| member.is_own && member.state == MemberState::Unreachable))
+}

@@ -1,0 +1,144 @@
+//! Takes the steps of a recovery.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use stead_backup::recovery::lost_volumes;
+use stead_cli::flags::{Recover, Restore, Token};
+use stead_cli::lifecycle::restart_around;
+use stead_cli::{client, kubeconfig, progress, tell};
+use stead_json::Value;
+use stead_recovery::findings::{Here, Reach, Saved};
+use stead_recovery::step::Step;
+use stead_serve::own_etcd::commands;
+use stead_serve::recovery::rivals::refuse_second_cluster;
+use stead_serve::recovery::survey;
+use stead_serve::store::repair::Repair;
+
+use super::Look;
+
+/// A node renews its Lease every 10 seconds. The pods of a deleted Node go 40 seconds later, which is after its fence.
+const SILENCE_MIN: Duration = Duration::from_secs(25);
+const POLL_EVERY: Duration = Duration::from_millis(500);
+
+pub fn take(asked: &Recover, look: &Look, step: &Step) -> Result<()> {
+    let dir = &asked.cluster.data_dir;
+    match step {
+        Step::Start => restart_around(dir, &[], || Ok(()))?,
+        Step::RepairStore { .. } => {
+            if let Some(repair) = Repair::plan(dir)? {
+                tell!("the old files of the store are in {}", repair.perform()?.display());
+            }
+            restart_around(dir, &[], || Ok(()))?;
+        }
+        Step::Rejoin(server) => {
+            restart_around(dir, &[], || commands::rejoin(dir, *server.ip()))?;
+            crate::servers::wait_for_vote(dir)?;
+        }
+        Step::GoOnAlone => go_on_alone(dir, None)?,
+        Step::RestoreSnapshot(saved) => go_on_alone(dir, Some(Path::new(&saved.place)))?,
+        Step::RestoreObjects(backup) => restore(look, &Restore { keep_volumes: true, ..flags_for(asked, backup) })?,
+        Step::RestoreSite { backup, are_machines_lost } => {
+            restore(look, &Restore { machines_lost: *are_machines_lost, ..flags_for(asked, backup) })?;
+        }
+        Step::GiveUp { node, .. } => {
+            client::accepted(client::request(dir, "DELETE", &format!("/api/v1/nodes/{node}"), "", "")?)?;
+        }
+        Step::RestoreVolume(restore) => lost_volumes::restore(dir, &look.catalog, restore)?,
+    }
+    tell!("done: {step}");
+    Ok(())
+}
+
+fn go_on_alone(dir: &Path, snapshot: Option<&Path>) -> Result<()> {
+    commands::check_quorum_is_lost(dir)?;
+    progress::during("recovering", |_| restart_around(dir, &[], || commands::recover(dir, snapshot)))
+}
+
+/// Without a terminal and further flags, the command recovers a lost quorum unasked, and gives up nothing else.
+/// Returns whether that was the case.
+pub fn go_on_as_scripts_expect(asked: &Recover, look: &Look) -> Result<bool> {
+    let found = &look.found;
+    let is_due = asked.snapshot.is_some() || matches!(found.here, Here::Stopped | Here::NoQuorum);
+    if !is_due || !found.is_ha || found.working_server.is_some() {
+        return Ok(false);
+    }
+    go_on_alone(&asked.cluster.data_dir, asked.snapshot.as_deref())?;
+    tell!("this server runs the cluster alone; all nodes and volumes are kept");
+    tell!("the other servers come back when they start; another `stead recover` gives up those that are lost");
+    Ok(true)
+}
+
+fn flags_for(asked: &Recover, backup: &Saved) -> Restore {
+    Restore {
+        file: backup.place.clone().into(),
+        cluster: asked.cluster.clone(),
+        backup: backup.id.clone(),
+        credentials: asked.credentials.clone().filter(|_| backup.id.is_some()),
+        namespace: None,
+        selector: None,
+        into_namespace: None,
+        claim: None,
+        into_claim: None,
+        overwrite: false,
+        volume_disk: None,
+        of_cluster: None,
+        machines_lost: false,
+        keep_volumes: false,
+    }
+}
+
+fn restore(look: &Look, restore: &Restore) -> Result<()> {
+    let dir = &restore.cluster.data_dir;
+    let flags = if look.found.is_ha { vec!["--ha=true".to_owned()] } else { Vec::new() };
+    restart_around(dir, &flags, || stead_backup::restore::run(restore, refuse_second_cluster))?;
+    kubeconfig::merge(None, dir)?;
+    stead_backup::identity::take_over(dir)
+}
+
+/// Fails if a machine that is to be given up is back, or reaches the cluster although this server cannot call it.
+pub fn await_silence(asked: &Recover, look: &Look, steps: &[Step]) -> Result<()> {
+    let dir = &asked.cluster.data_dir;
+    let is_given_up = |name: &str| steps.iter().any(|step| matches!(step, Step::GiveUp { node, .. } if node == name));
+    let machines: Vec<_> = look.found.machines.iter().filter(|machine| is_given_up(&machine.name)).collect();
+    let before = machines.iter().map(|machine| last_renewal(dir, &machine.name)).collect::<Result<Vec<_>>>()?;
+    let begun = Instant::now();
+    progress::during("making sure that the machines are lost", |_| {
+        while !machines.is_empty() && begun.elapsed() < SILENCE_MIN {
+            for (machine, before) in machines.iter().zip(&before) {
+                let is_alive =
+                    survey::reach(machine.address) == Reach::Answers || last_renewal(dir, &machine.name)? != *before;
+                ensure!(!is_alive, "node {} is alive, so no machine was given up", machine.name);
+            }
+            std::thread::sleep(POLL_EVERY);
+        }
+        Ok(())
+    })
+}
+
+fn last_renewal(dir: &Path, node: &str) -> Result<Value> {
+    let path = format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{node}");
+    match client::request(dir, "GET", &path, "", "")? {
+        (404, _) => Ok(Value::Null),
+        response => Ok(client::accepted(response)?["spec"]["renewTime"].clone()),
+    }
+}
+
+/// Prints the commands with which machines take the places of the lost ones.
+pub fn invite(asked: &Recover, look: &Look, steps: &[Step]) -> Result<()> {
+    for server in [true, false] {
+        let leaves_gap = |step: &Step| match step {
+            Step::GiveUp { is_server, .. } => (*is_server && look.found.is_ha) == server,
+            Step::RestoreSite { are_machines_lost, .. } => *are_machines_lost && look.found.is_ha,
+            _ => false,
+        };
+        if steps.iter().any(leaves_gap) {
+            tell!("To add a {}, run this on it within two hours:", if server { "server" } else { "node" });
+            let ttl = crate::servers::INVITATION_TIME;
+            let cluster = asked.cluster.clone();
+            crate::machines::token(&Token::Create { cluster, print_join_command: true, server, ttl })?;
+        }
+    }
+    Ok(())
+}
