@@ -65,6 +65,7 @@ mod proxies;
 mod pulls;
 mod rack;
 mod reboot;
+mod recovery;
 mod registry;
 mod registry_process;
 mod replacements;

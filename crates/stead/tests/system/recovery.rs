@@ -1,0 +1,176 @@
+//! `stead recover` brings a site back from each loss, and no restore or recovery leaves two clusters.
+
+use serde_json::json;
+
+use crate::cluster::Cluster;
+use crate::own_etcd::voters;
+use crate::rack::Rack;
+use crate::sets;
+
+const PASSWORD: &str = "export RESTIC_PASSWORD=secret";
+const REPOSITORY: &str = "local:$PWD/repository";
+const ROWS_PER_ROUND: usize = 100;
+
+fn three_servers(name: &str) -> Rack {
+    let rack = Rack::bare(name);
+    let invitation = rack.cluster.sh(&rack.up("a", "--ha --node-name a")).ok();
+    for machine in ["b", "c"] {
+        rack.join(machine, &invitation);
+    }
+    rack
+}
+
+/// The built-in image needs no loading after the loss of a site.
+fn create_set(cluster: &Cluster, replicas: usize) {
+    let mut set = sets::manifest(cluster, "db", &[]);
+    set["spec"]["replicas"] = json!(replicas);
+    set["spec"]["podManagementPolicy"] = json!("Parallel");
+    let term = json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app": "db"}}});
+    set["spec"]["template"]["spec"] = json!({
+        "terminationGracePeriodSeconds": 1,
+        "affinity": {"podAntiAffinity": {
+            "preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 100, "podAffinityTerm": term}]}},
+        "containers": [{"name": "main", "image": "stead.local/demo:1", "command": ["sleep", "9999"],
+            "volumeMounts": [{"name": "data", "mountPath": "/data"}]}]});
+    sets::roll_out(cluster, &set);
+}
+
+fn back_up(cluster: &Cluster, machine: &str) {
+    cluster
+        .sh(&format!(
+            "{PASSWORD}; mkdir -p repository; on {machine} stead backup --to {REPOSITORY} --data-dir {machine}"
+        ))
+        .ok();
+}
+
+fn destroy(rack: &Rack, machines: &[&str]) {
+    for machine in machines {
+        rack.power_off(machine);
+    }
+    for machine in machines {
+        rack.cluster.sh(&format!("on {machine} stead delete --data-dir {machine}")).ok();
+    }
+}
+
+/// Runs the command that the plan ends with.
+#[track_caller]
+fn recover(cluster: &Cluster, machine: &str, flags: &str) -> String {
+    let plan = cluster.sh(&format!("{PASSWORD}; on {machine} stead recover --dry-run {flags} --data-dir {machine}"));
+    let plan = plan.says("loses:");
+    let done = cluster.sh(&format!("{PASSWORD}; on {machine} {}", plan.lines().last().unwrap())).ok();
+    println!("{done}");
+    done
+}
+
+#[test]
+fn a_site_loses_a_node_a_server_two_servers_and_everything() {
+    let rack = three_servers("recovery");
+    let cluster = &rack.cluster;
+    rack.join("d", &cluster.sh("on a stead token create --print-join-command --data-dir a").ok());
+    cluster.kubectl("wait nodes --all --for condition=Ready").ok();
+    create_set(cluster, 4);
+    let rounds: [(&[&str], &str); 4] = [(&["d"], "a"), (&["a"], "b"), (&["b", "c"], "a"), (&["a", "b", "c", "d"], "d")];
+    for (round, (lost, survivor)) in rounds.into_iter().enumerate() {
+        let append =
+            format!("seq {ROWS_PER_ROUND} | sed s/^/$pod-/ | kubectl exec -i $pod -- sh -c 'cat >> /data/rows'");
+        cluster.sh(&format!("for pod in db-0 db-1 db-2 db-3; do {append} || exit; done")).ok();
+        back_up(cluster, "b");
+        destroy(&rack, lost);
+        rack.connect(survivor, true);
+        rack.ask(survivor);
+        let done = recover(cluster, survivor, &format!("--from {REPOSITORY}"));
+        let is_site_lost = lost.contains(&survivor);
+        assert!(
+            done.contains(if is_site_lost { "done: restore the cluster" } else { "done: restore claim" }),
+            "{done}"
+        );
+        for machine in lost.iter().filter(|_| !is_site_lost) {
+            rack.connect(machine, true);
+            rack.join(machine, done.lines().find(|line| line.starts_with("stead join")).unwrap());
+        }
+        for pod in ["db-0", "db-1", "db-2", "db-3"] {
+            cluster.eventually(&format!("kubectl exec {pod} -- true"));
+            let rows = cluster.sh(&format!("kubectl exec {pod} -- cat /data/rows | grep -c ^{pod}-")).ok();
+            assert_eq!(rows.trim(), (ROWS_PER_ROUND * (round + 1)).to_string(), "{pod} after the loss of {lost:?}");
+        }
+    }
+    cluster.sh("on d stead recover --data-dir d").says("nothing to recover");
+}
+
+#[test]
+fn old_servers_that_boot_first_save_their_writes() {
+    let rack = three_servers("recovery-old-side");
+    let cluster = &rack.cluster;
+    cluster.sh("kubectl create configmap common && kubectl create configmap dropped").ok();
+    rack.power_off("b");
+    rack.power_off("c");
+    recover(cluster, "a", "--lost none");
+    cluster.sh("kubectl create configmap kept && stead down --data-dir a").ok();
+    rack.connect("b", true);
+    rack.connect("c", true);
+    cluster.sh("on b stead up --data-dir b & on c stead up --data-dir c; wait").ok();
+    cluster.eventually("via b create configmap order --from-literal count=26");
+    cluster.sh("via b delete configmap dropped && on a stead up --data-dir a").ok();
+    voters(cluster, "a", 3);
+    cluster.eventually("stead status --data-dir b | grep b/given-up/");
+    cluster.event("has given up API writes");
+    cluster.sh("via b get configmap kept && ! grep common b/given-up/* && grep default/dropped b/given-up/*").ok();
+    assert_eq!(cluster.kubectl("apply -f b/given-up").ok(), "configmap/order created\n");
+
+    // etcd refuses the data of one member.
+    cluster.sh("stead down --data-dir c && truncate -s 5000 c/etcd/data/member/snap/db").ok();
+    assert!(recover(cluster, "c", "").contains("done: take the objects from"));
+    voters(cluster, "a", 3);
+}
+
+#[test]
+fn a_restored_server_makes_no_second_cluster() {
+    let rack = three_servers("recovery-restored");
+    let cluster = &rack.cluster;
+    back_up(cluster, "a");
+    destroy(&rack, &["a"]);
+    rack.connect("a", true);
+    cluster.eventually("via b create configmap later");
+    let restore = format!("{PASSWORD}; on a stead restore {REPOSITORY} --data-dir a");
+    assert!(cluster.sh(&restore).fails().contains("would become a second one"));
+    let advice = format!("{PASSWORD}; on a stead recover --dry-run --from {REPOSITORY} --data-dir a");
+    cluster.sh(&advice).says("run `stead recover --lost a --from");
+
+    rack.connect("a", false);
+    cluster.sh(&restore).ok();
+    rack.connect("a", true);
+    assert!(cluster.sh("on a stead up --data-dir a").fails().contains("would become a second one"));
+
+    rack.connect("a", false);
+    cluster.sh("on a stead up --data-dir a && kubectl create configmap apart").ok();
+    rack.connect("a", true);
+    cluster.eventually("stead status --data-dir a | grep 'would become a second one'");
+    cluster.kubectl("create configmap refused").fails();
+    recover(cluster, "a", "");
+    cluster.eventually("kubectl get configmap later && grep apart a/given-up/*");
+}
+
+#[test]
+fn a_single_machine_gets_back_its_store_and_a_volume() {
+    let rack = Rack::bare("recovery-single");
+    let cluster = &rack.cluster;
+    cluster.sh(&rack.up("a", "")).ok();
+    create_set(cluster, 1);
+    cluster.kubectl("exec db-0 -- sh -c 'echo order > /data/rows'").ok();
+    cluster.sh("mkdir archives && stead backup --volumes --to archives --data-dir a").ok();
+    for (loss, flags, step) in [
+        (
+            "for file in a/store/*log*; do echo damage | dd of=$file bs=1 seek=3000 conv=notrunc; done",
+            "",
+            "repair the store",
+        ),
+        ("rm -r a/store", "", "run the cluster on this server alone"),
+        ("rm -r a/nodes/*/volumes/pvc-*", "", "restore claim default/data-db-0"),
+        ("on a stead delete --data-dir a", "--from archives", "restore the server"),
+    ] {
+        cluster.sh(&format!("on a stead down --data-dir a && {loss}")).ok();
+        assert!(cluster.sh(&format!("on a stead recover {flags} --data-dir a")).fails().contains("were not taken"));
+        assert!(recover(cluster, "a", flags).contains(&format!("done: {step}")), "{loss}");
+        cluster.eventually("kubectl exec db-0 -- cat /data/rows | grep order");
+    }
+}
