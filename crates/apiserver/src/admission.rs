@@ -13,6 +13,7 @@ pub(crate) mod webhook;
 mod backup;
 mod certificates;
 mod ingress;
+mod joined_node;
 mod limits;
 pub(crate) mod node;
 mod owners;

@@ -26,6 +26,15 @@ pub const WIREGUARD_ERROR: &str = "stead.local/wireguard-error";
 /// The annotation of the Node of a server that is one of several: the id of its data directory. Its endpoint is then
 /// its API.
 pub const SERVER: &str = "stead.local/server";
+/// The label of each server's first node.
+pub const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
+/// The annotation of a single server's first node, which has no endpoint: the address of its machine.
+pub const ADDRESS: &str = "stead.local/machine-address";
+/// The annotation of a Node with the `notBefore`, in Unix seconds, of the certificate with which its machine joined.
+/// Older certificates belong to earlier machines of that name.
+pub const CERTIFIED_SINCE: &str = "stead.local/certified-since";
+/// The group that a server adds to the certificate of a machine that has joined. It only takes rights away.
+pub const JOINED_GROUP: &str = "system:stead:joined-nodes";
 /// The annotation of pods that may run only while their node holds its Lease.
 pub const FENCE: &str = "stead.local/fence";
 /// The taint of a node on which those pods are known to have ended.
@@ -42,8 +51,7 @@ pub fn has_joined(node: &Object) -> bool {
     node.meta.label(JOINED).is_some()
 }
 
-/// Whether the node runs in the process of a server. A machine that only claims so is called with the cluster's CA, and
-/// cannot answer.
+/// Whether the node runs in the process of a server. A machine that has joined cannot change either mark.
 pub fn is_server(node: &Object) -> bool {
     !has_joined(node) || node.meta.annotation(SERVER).is_some()
 }

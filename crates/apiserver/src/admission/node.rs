@@ -39,6 +39,7 @@ const OWN_DOMAINS: &[&str] = &["kubelet.kubernetes.io", "node.kubernetes.io"];
 
 /// A write of a node.
 pub(super) fn restrict(ctx: &Context, request: &Request, pending: &PendingWrite) -> Result<(), Status> {
+    super::joined_node::restrict(ctx, request, pending)?;
     let Some(node) = node_of(&request.user) else { return Ok(()) };
     let refused = match (pending.kind.storage, pending.part) {
         ("pods", Part::Whole) if pending.is_creation() => mirror_pod(ctx, node, pending)?,
