@@ -4,6 +4,9 @@
 //! Lease. An address goes only to a machine that is reporting at that moment, and stays there while that machine can
 //! serve it, because a move ends its connections.
 
+pub mod claim;
+pub mod hearing;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -74,6 +77,11 @@ impl Reports {
         }
         self.now = now;
         self.last.insert(node.into(), (now, links));
+    }
+
+    /// Whether the machine is reporting, and on the link of this address.
+    pub fn is_present(&self, node: &str, address: Ipv4Addr) -> bool {
+        self.last.contains_key(node) && self.reaches(node, address)
     }
 
     fn reaches(&self, node: &str, address: Ipv4Addr) -> bool {
