@@ -85,6 +85,8 @@ pub struct Config {
     pub balancer_cidrs: Vec<Cidr>,
     /// The machine's address at which others reach Ingresses and load balancers.
     pub listen_address: Option<Ipv4Addr>,
+    /// The site address as of the last start. A server chooses its link by it before it can read any object.
+    pub site_address: Option<Ipv4Addr>,
     pub dns_ip: Ipv4Addr,
     pub domain: String,
     /// When nodes report DiskPressure and evict pods.
@@ -140,6 +142,7 @@ impl Config {
                 ipv6_moved_from: None,
                 balancer_cidrs: Vec::new(),
                 listen_address: None,
+                site_address: None,
                 dns_ip: options.dns_ip.unwrap_or_else(|| offset(service_cidr, 10)),
                 domain: options.domain.clone().unwrap_or_else(|| "cluster.local".into()),
                 eviction_hard: EvictionHard::default(),
@@ -162,6 +165,7 @@ impl Config {
         config.check_flags_of_several(options)?;
         config.etcd = options.etcd.over(config.etcd.as_ref())?;
         config.listen_address = options.listen_address.unwrap_or(config.listen_address);
+        config.site_address = options.site.address.unwrap_or(config.site_address);
         config.api_port = options.api_port.filter(|port| *port != 0).unwrap_or(config.api_port);
         config.take_local_flags(&options.local)?;
         config.eviction_hard = options.eviction_hard.clone().unwrap_or(config.eviction_hard);
@@ -260,6 +264,7 @@ impl Config {
             "loadBalancerCidrs": self.balancer_cidrs.iter().map(Cidr::to_string).collect::<Vec<_>>(),
             "listenAddress": self.listen_address, "joined": self.joined.as_ref().map(Joined::to_json), "dnsIp": self.dns_ip.to_string(), "domain": self.domain,
             "etcd": self.etcd.as_ref().map(EtcdOptions::to_json), "ownNode": self.own_node.as_ref().map(OwnNode::to_json),
+            "siteAddress": self.site_address,
             "flags": self.local, "evictionHard": self.eviction_hard.to_string(), "encryptionConfig": self.encryption_config,
             "movedFrom": self.moved_from.map(|(services, pods)| [services.to_string(), pods.to_string()])})
     }
@@ -286,6 +291,7 @@ impl Config {
                 ranges.map(|range| range.as_str()?.parse().ok()).collect::<Option<_>>()?
             },
             listen_address: text("listenAddress").map(str::parse).transpose().ok()?,
+            site_address: text("siteAddress").map(str::parse).transpose().ok()?,
             dns_ip: text("dnsIp")?.parse().ok()?,
             domain: text("domain")?.to_owned(),
             eviction_hard: kept_eviction_hard(text("evictionHard").unwrap_or_default())?,

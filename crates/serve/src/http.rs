@@ -187,7 +187,7 @@ async fn answer<'a>(
         return Box::pin(crate::admin::for_users::serve(server, &request, parts, body)).await;
     }
     if is_of_machines {
-        return crate::machines::serve(server, &request, parts).await;
+        return crate::machines::serve(server, &request, parts, body).await;
     }
     if is_of_usage {
         return crate::node::metrics_api::serve(server, &request, &parts.method).await;

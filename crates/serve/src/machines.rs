@@ -34,6 +34,7 @@ use crate::Server;
 use crate::bodies::{Out, json_response};
 use crate::node::usage;
 use crate::peers::PREFIX;
+use crate::upload::Upload;
 
 /// The pods of a deleted Node have to end before the server deletes their objects, which it does after 40 s.
 pub(crate) const REMOVED_GRACE: Duration = Duration::from_secs(20);
@@ -52,7 +53,12 @@ pub struct Machines {
     twins: Mutex<BTreeSet<String>>,
 }
 
-pub async fn serve(server: &Arc<Server>, request: &Request, parts: Parts) -> Result<Response<Out>, Status> {
+pub(crate) async fn serve(
+    server: &Arc<Server>,
+    request: &Request,
+    parts: Parts,
+    body: Upload,
+) -> Result<Response<Out>, Status> {
     let route = format!("{} {}", parts.method, &parts.uri.path()[PREFIX.len()..]);
     let route: Vec<&str> = route.split('/').collect();
     let param = |name: &str| request.options.param(name).unwrap_or_default();
@@ -88,7 +94,10 @@ pub async fn serve(server: &Arc<Server>, request: &Request, parts: Parts) -> Res
         ["GET trust"] => {
             Ok(json_response(json!(server.certificates.get().map(|own| own.pki.clients.borrow().clone()))))
         }
-        ["POST addresses"] => crate::site::leases::report(server, node, param("links")).await.map(json_response),
+        ["POST addresses"] => {
+            let (body, _memory) = body.read(server.plane.request_memory()).await?;
+            crate::site::leases::serve(server, node, param("links"), &body).await.map(json_response)
+        }
         ["GET image-source"] => {
             Ok(json_response(json!(images::source(server, node, param("image"), param("pulled") == "true").await)))
         }

@@ -13,6 +13,7 @@ use stead_kinds::site::NAMESPACE;
 use stead_net::floating::{self, Need, Reports};
 use stead_node::feed::LEASES;
 
+use super::messages::{Answer, Assignment, Report, Use};
 use crate::Server;
 
 const NAME_PREFIX: &str = "site-address-";
@@ -22,13 +23,23 @@ const KINDS: [&str; 4] = ["services", "endpointslices.discovery.k8s.io", "namesp
 #[derive(Default)]
 pub(super) struct Assignments {
     reports: Reports,
+    /// By node, unless it runs an earlier release.
+    details: BTreeMap<String, Report>,
     catalog: stead_net::catalog::Catalog,
     wanted: BTreeMap<Ipv4Addr, Need>,
     seen: Option<Revision>,
 }
 
-/// Returns the holder of each address. `links` are ranges with commas between them.
-pub async fn report(server: &Server, node: &str, links: &str) -> Result<Value, Status> {
+/// Takes the report of another machine.
+pub async fn serve(server: &Server, node: &str, links: &str, body: &[u8]) -> Result<Value, Status> {
+    match serde_json::from_slice(body) {
+        Ok(details) => Ok(json!(report(server, node, links, Some(details)).await?)),
+        Err(_) => Ok(json!(report(server, node, links, None).await?.for_earlier_release())),
+    }
+}
+
+/// `links` are ranges with commas between them.
+pub async fn report(server: &Server, node: &str, links: &str, details: Option<Report>) -> Result<Answer, Status> {
     let mut state = server.site.assignments.lock().await;
     if server.plane.is_following() || server.plane.outage().is_some() {
         return Err(crate::plane_thread::not_leading());
@@ -52,7 +63,16 @@ pub async fn report(server: &Server, node: &str, links: &str) -> Result<Value, S
         links.split(',').take(LINKS_MAX).filter_map(|link| link.parse().ok()).collect(),
         server.admin.started.elapsed(),
     );
-    let mut holders = BTreeMap::new();
+    state.details.retain(|other, _| other != node && snapshot.find("nodes", "", other).is_some());
+    let mut answer = Answer::default();
+    for (other, report) in &state.details {
+        answer.witnesses.extend(report.own.iter().filter(|own| state.reports.is_present(other, **own)));
+    }
+    if let Some(mut details) = details {
+        details.own.truncate(LINKS_MAX);
+        details.claims.retain(|address, _| state.wanted.contains_key(address));
+        state.details.insert(node.into(), details);
+    }
     for (&address, need) in &state.wanted {
         let name = format!("{NAME_PREFIX}{address}");
         let lease = snapshot.find(LEASES, NAMESPACE, &name).map(|lease| lease.value()).unwrap_or_default();
@@ -66,9 +86,15 @@ pub async fn report(server: &Server, node: &str, links: &str) -> Result<Value, S
             tracing::info!("address {address} goes to node {node}");
             holder = Some(node);
         }
-        holders.insert(address.to_string(), holder.unwrap_or_default().to_owned());
+        let holder = holder.unwrap_or_default();
+        let reported = match state.details.get(holder) {
+            Some(report) => report.claims.get(&address).cloned().unwrap_or_default(),
+            None => Use::ASSUMED,
+        };
+        let current = state.reports.is_present(holder, address).then_some(reported);
+        answer.addresses.insert(address, Assignment { node: holder.into(), state: current });
     }
-    Ok(json!(holders))
+    Ok(answer)
 }
 
 async fn write(server: &Server, verb: Verb, address: Ipv4Addr, body: Value) -> Result<(), Status> {
