@@ -10,7 +10,7 @@ mod codec;
 pub mod forward;
 mod fresh;
 mod journal;
-pub(crate) mod member;
+pub mod member;
 pub mod migrate;
 pub mod peer;
 mod role;

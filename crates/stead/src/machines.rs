@@ -42,12 +42,10 @@ pub fn token(Token::Create { cluster, print_join_command, server, ttl }: &Token)
         config.bind_address().is_unspecified(),
         "no machine can join while the API is on loopback; start with --bind-address 0.0.0.0"
     );
-    let address = config
-        .listen_address
-        .filter(|address| !address.is_loopback())
-        .map(Into::into)
-        .or_else(|| stead_io::addresses::host_addresses().pop());
-    if address.is_none() {
+    let address = Some(*stead_serve::servers::member::endpoint(&config).ip()).filter(|own| !own.is_loopback());
+    if address.is_none() && config.is_machine() {
+        complain!("stead: {}", stead_serve::machines::welcome::NO_ADDRESS);
+    } else if address.is_none() {
         complain!("stead: this machine has no default route; replace HOST with its address");
     }
     tell!(

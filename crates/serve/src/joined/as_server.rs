@@ -1,7 +1,9 @@
 //! `stead join --server`.
 
 use std::fs;
+use std::net::TcpStream;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use stead_api::Verb;
@@ -9,6 +11,8 @@ use stead_etcd::own::{Welcome, refuse_foreign_files};
 use stead_json::Value;
 
 use super::Invitation;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Prepares a data directory so that its next start is that of a server. One that was a node of this name keeps its
 /// volumes and images.
@@ -22,6 +26,15 @@ pub fn join(dir: &Path, invitation: &Invitation) -> Result<()> {
             .await;
         answer.context("join with the token")
     })?;
+    // With two links the server may have chosen one that this machine is not on. Earlier releases do not tell.
+    if let Some(endpoint) = answer["endpoint"].as_str().and_then(|text| text.parse().ok()) {
+        TcpStream::connect_timeout(&endpoint, CONNECT_TIMEOUT).with_context(|| {
+            format!(
+                "the server expects other servers at {endpoint}, which this machine cannot reach; restart the server \
+                 with `stead up --listen-address IP` and its address on the common link"
+            )
+        })?;
+    }
     let welcome: Welcome = stead_json::from_value(answer).context("the server's answer is not understood")?;
     welcome.install(dir, kept.is_some())?;
     for name in ["kubeconfig", crate::config::DESCRIPTION] {

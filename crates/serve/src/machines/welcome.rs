@@ -9,6 +9,17 @@ use crate::{Role, Server};
 /// The group of the bootstrap tokens that get the keys of etcd, and so of the cluster.
 pub const SERVERS_GROUP: &str = "system:bootstrappers:stead:servers";
 
+pub const NO_ADDRESS: &str = "the server has no default route and no site address, so it cannot tell at which address \
+    others reach it; before a machine joins, restart the server with `stead up --listen-address IP`";
+
+/// Other machines would look for a server with a loopback address on themselves.
+pub(super) fn check_address(server: &Server) -> Result<(), Status> {
+    if server.role.servers().is_some_and(|servers| servers.address().ip().is_loopback()) {
+        return Err(Status::bad_request(NO_ADDRESS));
+    }
+    Ok(())
+}
+
 /// What a further server needs to reach etcd. It reads the rest there.
 pub(crate) fn welcome(server: &Server, user: &User, name: &str) -> Result<Value, Status> {
     if !user.groups.iter().any(|group| group == SERVERS_GROUP) {
@@ -22,6 +33,9 @@ pub(crate) fn welcome(server: &Server, user: &User, name: &str) -> Result<Value,
         return Err(Status::bad_request("servers can join only after `stead up --ha` on the first one"));
     };
     crate::machines::admission::check_name_is_free(&server.plane.head().store.snapshot, name)?;
+    check_address(server)?;
     let welcome = etcd.welcome(name, *servers.address().ip()).map_err(|error| Status::internal(error.to_string()))?;
-    Ok(json!(welcome))
+    let mut answer = json!(welcome);
+    answer["endpoint"] = json!(servers.address().to_string());
+    Ok(answer)
 }

@@ -59,24 +59,23 @@ impl Member {
     }
 }
 
-/// Where other machines reach this server: at `--listen-address`, else at the address from which it reaches etcd or its
-/// default route.
+/// Where other machines reach this server: at `--listen-address`, else at the address from which it reaches etcd, else
+/// on the link of the site address, else on that of its default route.
 pub fn endpoint(config: &Config) -> SocketAddrV4 {
     let members = config.etcd.iter().flat_map(|etcd| &etcd.endpoints);
     let members = members.filter_map(|url| stead_etcd::options::address(url).to_socket_addrs().ok()).flatten();
-    let routed =
-        members.filter_map(source_towards).chain(stead_io::addresses::host_addresses()).find_map(
-            |address| match address {
-                IpAddr::V4(four) if !four.is_loopback() => Some(four),
-                _ => None,
-            },
-        );
-    SocketAddrV4::new(
-        config
-            .listen_address
-            .filter(|address| !address.is_loopback() && is_local((*address).into()))
-            .or(routed)
-            .unwrap_or(Ipv4Addr::LOCALHOST),
-        config.api_port,
-    )
+    let address = config
+        .listen_address
+        .filter(|address| !address.is_loopback() && is_local((*address).into()))
+        .or_else(|| members.filter_map(source_towards).find_map(reachable))
+        .or_else(|| stead_host::network::floating::own_address_beside(config.site_address?))
+        .or_else(|| stead_io::addresses::host_addresses().into_iter().find_map(reachable));
+    SocketAddrV4::new(address.unwrap_or(Ipv4Addr::LOCALHOST), config.api_port)
+}
+
+fn reachable(address: IpAddr) -> Option<Ipv4Addr> {
+    match address {
+        IpAddr::V4(four) if !four.is_loopback() => Some(four),
+        _ => None,
+    }
 }

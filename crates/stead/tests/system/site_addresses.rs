@@ -31,6 +31,8 @@ fn answers(cluster: &Cluster, object: &str, address: &str, port: u16) {
 fn floating_addresses_answer_outsiders_and_move() {
     let rack = Rack::bare("floating");
     let cluster = &rack.cluster;
+    // The first server has to choose the link of the site address. Another host has an address of the range.
+    cluster.sh("on a ip route del default && on d ip address add 192.168.1.201/32 dev eth0").ok();
     let invitation = cluster
         .sh(&rack
             .up("a", &format!("--ha --node-name a --site-address {SITE} --site-range 192.168.1.200-192.168.1.202")))
@@ -39,6 +41,9 @@ fn floating_addresses_answer_outsiders_and_move() {
     publish(cluster, "c");
     answers(cluster, "ingress web", SITE, 80);
     answers(cluster, "service web", "192.168.1.200", 8080);
+    cluster.eventually("stead status --data-dir b | grep '192.168.1.201: not taken, because the host'");
+    cluster.kubectl("get --raw /metrics").says("stead_address_conflict{address=\"192.168.1.201\"} 1");
+    cluster.sh("on d ip address del 192.168.1.201/32 dev eth0").ok();
     answers(cluster, "gateway web", "192.168.1.201", 81);
     for port in [22, 53] {
         cluster.apply(&format!("---\n{{apiVersion: v1, kind: Service, metadata: {{name: port-{port}, annotations: {{metallb.io/allow-shared-ip: k}}}},
@@ -58,6 +63,17 @@ fn floating_addresses_answer_outsiders_and_move() {
     assert_ne!(rack.holder(SITE), leaving);
     cluster.sh(&format!("on {leaving} stead up --data-dir {leaving}")).ok();
 
+    let deaf = rack.holder(SITE);
+    let all_vote = format!("[ $(stead status --data-dir {deaf} | grep -c ': votes') = 3 ]");
+    cluster.eventually(&all_vote);
+    let chain = format!("chain out {{ type filter hook forward priority 0; oifname to-{deaf} drop; }}");
+    cluster.sh(&format!("on switch nft 'add table bridge deaf {{ {chain}; }}'")).ok();
+    cluster.eventually(&format!("! on {deaf} ip address | grep -F {SITE}/32"));
+    assert_ne!(rack.holder(SITE), deaf);
+    cluster.sh(&format!("stead status --data-dir {deaf}")).says(&format!("{SITE}: no machine is known to serve it"));
+    cluster.sh("on switch nft delete table bridge deaf").ok();
+    cluster.eventually(&format!("stead status --data-dir {deaf} | grep '{SITE}: on '"));
+
     let lost = rack.holder(SITE);
     cluster.eventually(&format!("[ $(stead status --data-dir {lost} | grep -c ': votes') = 3 ]"));
     rack.ask(others(lost)[0]);
@@ -73,8 +89,11 @@ fn floating_addresses_answer_outsiders_and_move() {
 fn without_a_range_all_share_the_ports_of_one_address() {
     let rack = Rack::bare("common-address");
     let cluster = &rack.cluster;
-    for (address, why) in [("10.9.9.9", "has to be on a link of this machine"), ("192.168.1.1", "that no machine has")]
-    {
+    for (address, why) in [
+        ("10.9.9.9", "has to be on a link of this machine"),
+        ("192.168.1.1", "that no machine has"),
+        ("192.168.1.4", "is in use by the host"),
+    ] {
         let refusal = cluster.sh(&rack.up("a", &format!("--site-address {address}"))).fails();
         assert!(refusal.contains(why), "{refusal}");
     }
