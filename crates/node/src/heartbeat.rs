@@ -41,6 +41,8 @@ pub(crate) struct Heartbeat {
     pub copies: Option<String>,
     pub has_started: bool,
     pub is_reboot_recorded: bool,
+    /// The ExternalIP that was last sent.
+    pub machine_address: Option<std::net::Ipv4Addr>,
 }
 
 impl Heartbeat {

@@ -6,6 +6,7 @@
 //! Upstream: pkg/kubelet/nodestatus and component-helpers/apimachinery/lease.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
@@ -13,7 +14,7 @@ use stead_api::request::{PatchType, Resource, Verb};
 use stead_api::time::rfc3339;
 use stead_api::{Object, Quantity};
 use stead_json::{Text, Value, json};
-use stead_kinds::machine::{INSTANCE, ROLL_CALL, roll_call};
+use stead_kinds::machine::{ADDRESS, ENDPOINT, INSTANCE, ROLL_CALL, roll_call};
 use stead_kinds::persistentvolume::identity::HELD;
 use stead_kinds::persistentvolume::moves::TRANSFERS;
 use stead_store::Snapshot;
@@ -115,6 +116,12 @@ impl NodeAgent {
                 })
             });
             return;
+        }
+        let address = machine_address(&node);
+        if self.heartbeat.machine_address != address {
+            // A new address is no repair, so it does not wait.
+            self.heartbeat.machine_address = address;
+            self.heartbeat.status_sent = None;
         }
         if let Some(at) = self.heartbeat.status_sent.map(|at| at + REPAIR_EVERY).filter(|at| !is_due && now < *at) {
             self.heartbeat.status_at = Some(self.heartbeat.status_at.map_or(at, |due| due.min(at)));
@@ -328,7 +335,12 @@ fn node_status(config: &NodeConfig, health: &Health, node: &Node, now: Timestamp
         own.filter_map(|name| Some((name, amount(config, name)?.to_string()))).chain(advertised(node)).collect()
     };
     let internal = config.addresses(config.node_ip).into_iter().map(|ip| json!({"type": "InternalIP", "address": ip}));
-    let addresses: Value = internal.chain([json!({"type": "Hostname", "address": config.name})]).collect();
+    let mut addresses: Vec<Value> = internal.collect();
+    addresses.push(json!({"type": "Hostname", "address": config.name}));
+    // Scripts expect one InternalIP of a family, and some read the list by position.
+    if let Some(address) = machine_address(node) {
+        addresses.push(json!({"type": "ExternalIP", "address": address}));
+    }
     json!({
         "capacity": resources(NodeConfig::capacity),
         "allocatable": resources(NodeConfig::allocatable),
@@ -353,6 +365,14 @@ fn node_status(config: &NodeConfig, health: &Health, node: &Node, now: Timestamp
     })
 }
 
+/// The address at which hosts outside of the cluster reach the node's machine.
+fn machine_address(node: &Node) -> Option<Ipv4Addr> {
+    let annotations = node.metadata.annotations.as_ref()?;
+    let text = annotations.get(ENDPOINT).or(annotations.get(ADDRESS))?;
+    let address: Ipv4Addr = text.split(':').next()?.parse().ok()?;
+    (!address.is_loopback()).then_some(address)
+}
+
 /// Extended resources that somebody has added to the node's capacity. All of each is allocatable.
 fn advertised(node: &Node) -> impl Iterator<Item = (&str, String)> {
     let capacity = node.status.as_ref().and_then(|s| s.capacity.as_ref());
@@ -371,8 +391,10 @@ fn status_patch(mut wanted: Value, stored: &Value) -> Value {
             amounts.entry(name.as_str()).or_insert(Value::Null);
         }
     }
-    // The list is merged by type, which would make one address of two.
-    if let Some(Value::Array(addresses)) = wanted.get_mut("addresses").filter(|all| all[0]["type"] == all[1]["type"]) {
+    // The list is merged by type, which would make one address of two, and keep an ExternalIP that is gone.
+    if let Some(Value::Array(addresses)) = wanted.get_mut("addresses")
+        && (addresses.len() > 2 || !stored["addresses"][2].is_null())
+    {
         addresses.push(json!({"$patch": "replace"}));
     }
     json!({"status": wanted})

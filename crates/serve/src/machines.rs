@@ -11,6 +11,7 @@ pub mod lease;
 pub mod own_node;
 pub(crate) mod restored;
 pub mod routes;
+pub(crate) mod server_marks;
 pub mod transfer;
 pub mod welcome;
 mod wireguard;

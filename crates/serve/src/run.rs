@@ -222,6 +222,7 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
     }
     task::spawn_on(runtime.handle(), listen::api(Arc::clone(&server), listener, certificates));
     if config.nodes > 0 {
+        task::spawn_on(runtime.handle(), crate::machines::server_marks::keep(Arc::clone(&server), config.clone()));
         crate::site::holder::start(&server, &config, runtime.handle());
     }
     task::spawn_on(runtime.handle(), listen::admin(Arc::clone(&server), admin_socket));
