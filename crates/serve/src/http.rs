@@ -34,6 +34,7 @@ use crate::audit::RequestAudit;
 use crate::bodies::{NOT_CACHED, Out};
 use crate::fairness::Flow;
 use crate::http::watch::Watch;
+use crate::machines::certificate::NodeCertificate;
 use crate::metrics::InFlight;
 use crate::peers::remote::PassedOn;
 use crate::servers::peer::Caller;
@@ -157,7 +158,12 @@ async fn answer<'a>(
         }
         Caller::Forwarded(_) if server.plane.is_following() => return Err(servers::forward::misdirected()),
         Caller::Forwarded(user) => user,
-        Caller::Client(user) => {
+        Caller::Client(mut user) => {
+            if let Some(certificate) = parts.extensions.remove::<Arc<NodeCertificate>>()
+                && let Some(node) = &user
+            {
+                user = Some(Box::pin(certificate.admit(server, node, &mut parts)).await?);
+            }
             if let Some(response) = among_servers(server, user.as_deref(), &parts, &mut body).await? {
                 return Ok(response);
             }

@@ -5,6 +5,7 @@
 //! trusts only the CA that the Node names. Paths and their answers are only ever added to, so that releases can differ.
 
 pub mod admission;
+pub mod certificate;
 mod feed;
 mod images;
 pub mod lease;
@@ -86,7 +87,10 @@ pub(crate) async fn serve(
     let node = stead_apiserver::node_of(&request.user)
         .ok_or_else(|| Status::new(403, "Forbidden", "this path is for nodes"))?;
     match route[..] {
-        ["POST join"] => admission::join(server, node, param("taints")).await.map(json_response),
+        ["POST join"] => {
+            let since = parts.headers.get(certificate::SINCE_HEADER).and_then(|value| value.to_str().ok());
+            admission::join(server, node, param("taints"), since).await.map(json_response)
+        }
         ["POST leave", uid] => admission::leave(server, node, uid).await.map(json_response),
         ["GET feed", uid] => feed::serve(server, node, uid, param("instance")),
         ["GET volume-secrets", volume, what] => {

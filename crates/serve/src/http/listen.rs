@@ -20,6 +20,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::audit::Peer;
 use crate::auth::certificates::Certificates;
+use crate::machines::certificate::NodeCertificate;
 use crate::{Server, http};
 
 /// How long a client can take for its TLS handshake.
@@ -132,11 +133,24 @@ async fn accept_tls(
             } else {
                 origin
             };
+            let of_node =
+                peer.as_ref().zip(chain.first()).and_then(|(user, der)| NodeCertificate::of(&server, user, der));
+            let is_removed = async {
+                match &of_node {
+                    Some(certificate) => certificate.until_removed(&server).await,
+                    None => std::future::pending().await,
+                }
+            };
+            let origin = match (origin, &of_node) {
+                (Origin::Network(from), Some(certificate)) => Origin::Node(from, Arc::clone(certificate)),
+                (origin, _) => origin,
+            };
             let is_distrusted = async { while clients.changed().await.is_ok() && clients.borrow().admits(&chain) {} };
             tokio::select! {
-                () = connection(server, Box::new(stream), peer, origin) => {}
-                () = is_distrusted => {}
-            }
+                            () = connection(Arc::clone(&server), Box::new(stream), peer, origin) => {}
+            () = is_removed => {}
+                            () = is_distrusted => {}
+                        }
         });
     }
 }
@@ -163,6 +177,8 @@ enum Origin {
     /// The port of this node.
     Kubelet(Arc<str>),
     Network(Peer),
+    /// A client with the certificate of a node.
+    Node(Peer, Arc<NodeCertificate>),
     /// A client whose certificate is revoked.
     Revoked,
     /// Only this socket serves all routes of `admin.rs`.
@@ -185,6 +201,10 @@ async fn connection(server: Arc<Server>, stream: Box<dyn Stream>, peer: Option<A
                 }
                 Origin::Revoked => return Ok(crate::bodies::refusal(hyper::StatusCode::UNAUTHORIZED, "Unauthorized")),
                 Origin::Network(from) => _ = request.extensions_mut().insert(from),
+                Origin::Node(from, certificate) => {
+                    request.extensions_mut().insert(from);
+                    request.extensions_mut().insert(certificate);
+                }
                 Origin::AdminSocket => {
                     let uri = request.uri().clone();
                     if let Some((route, node)) =

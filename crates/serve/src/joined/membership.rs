@@ -47,9 +47,11 @@ pub fn join(dir: &Path, invitation: &Invitation) -> Result<()> {
     let (_lock, kept) = prepare_directory(dir, invitation)?;
     crate::process::new_runtime()?.block_on(async {
         let (mut link, authority) = sign_in(invitation).await?;
-        let pem = identity::request(&link)
+        // This tells a bad token from a refusal of the node's name.
+        link.call(Verb::Get, "/version", &Value::Null)
             .await
             .context("sign in with the token, which may have expired (`stead token create` makes another)")?;
+        let pem = identity::request(&link).await?;
         link.token = None;
         link.use_identity(&pem);
         let given = Config::of_json(

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use stead_api::{Cidr, Object, Request, Resource, Status, Verb};
 use stead_json::{Value, json};
-use stead_kinds::machine::{JOINED, SERVES_INGRESSES, SHARES_IMAGES, has_joined};
+use stead_kinds::machine::{CERTIFIED_SINCE, JOINED, SERVES_INGRESSES, SHARES_IMAGES, has_joined};
 use stead_store::Snapshot;
 
 use crate::Server;
@@ -15,7 +15,7 @@ use crate::config::local::LocalFlags;
 use crate::config::{Config, Joined, NODE_PREFIX, node_flags};
 
 /// Creates the Node, and returns the machine's configuration as far as the server decides it.
-pub async fn join(server: &Server, name: &str, taints: &str) -> Result<Value, Status> {
+pub async fn join(server: &Server, name: &str, taints: &str, certified_since: Option<&str>) -> Result<Value, Status> {
     static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let _turn = ONE_AT_A_TIME.lock().await;
     let config = server
@@ -45,6 +45,9 @@ pub async fn join(server: &Server, name: &str, taints: &str) -> Result<Value, St
         "kubernetes.io/hostname": name, "kubernetes.io/os": "linux"});
     let mut node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels},
         "spec": {"podCIDR": range.to_string(), "podCIDRs": [range.to_string()]}});
+    if let Some(since) = certified_since {
+        node["metadata"]["annotations"] = json!({CERTIFIED_SINCE: since});
+    }
     stead_kinds::defaulting::put_list(&mut node["spec"], "taints", taints);
     let uid = write(server, Verb::Create, "", node).await?["metadata"]["uid"].as_str().unwrap_or_default().to_owned();
     let joined = Joined {

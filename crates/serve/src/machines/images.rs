@@ -108,7 +108,7 @@ pub async fn source(server: &Arc<Server>, node: &str, image: &str, was_pulled: b
     let may_give = |other: &&Arc<Object>| {
         other.meta.label("kubernetes.io/arch") == architecture
             && other.meta.label("type") != Some("fake")
-            && (is_server(other) || takes_any && other.meta.label(SHARES_IMAGES) == Some("true"))
+            && (is_server(other) || takes_any && shares_images(other))
     };
     let mut others: Vec<&Arc<Object>> = head.store.snapshot.list("nodes", "").filter(may_give).collect();
     others.sort_by_key(|other| !is_server(other));
@@ -122,6 +122,10 @@ pub async fn source(server: &Arc<Server>, node: &str, image: &str, was_pulled: b
         }
     }
     None
+}
+
+fn shares_images(node: &Object) -> bool {
+    is_server(node) || node.meta.label(SHARES_IMAGES) == Some("true")
 }
 
 async fn if_it_has(server: Arc<Server>, node: String, image: String) -> Option<String> {
@@ -155,6 +159,9 @@ pub async fn relay(
     mut parts: Parts,
 ) -> Result<Response<Out>, Status> {
     policies(server, node, image).first().ok_or_else(Status::no_such_path)?;
+    if !server.plane.head().store.snapshot.find("nodes", "", holder).is_some_and(|holder| shares_images(holder)) {
+        return Err(Status::no_such_path());
+    }
     let Some(holder) = Remote::find(server, holder) else { return send(server, image, parts) };
     parts.uri = path(image).parse().map_err(|_| Status::no_such_path())?;
     holder.pass(server, parts).await

@@ -108,7 +108,7 @@ async fn create(server: &Server, name: &str, flags: &LocalFlags) -> Result<(), S
             return Ok(());
         }
     }
-    admission::join(server, name, flags.get(crate::config::node_flags::TAINTS).map_or("", String::as_str))
+    admission::join(server, name, flags.get(crate::config::node_flags::TAINTS).map_or("", String::as_str), None)
         .await
         .map(drop)
 }

@@ -198,6 +198,8 @@ fn without_the_server(site: &Site) {
     let (key, mut aged) = (rcgen::KeyPair::generate().unwrap(), rcgen::CertificateParams::default());
     aged.distinguished_name.push(rcgen::DnType::CommonName, "system:node:far");
     aged.distinguished_name.push(rcgen::DnType::OrganizationName, "system:nodes");
+    // The server refuses a certificate from before the join.
+    cluster.kubectl("annotate node far stead.local/certified-since-").ok();
     aged.not_after = (std::time::SystemTime::now() + std::time::Duration::from_secs(3600)).into();
     std::fs::write(
         cluster.dir.join("far/node.pem"),

@@ -1,6 +1,7 @@
 //! A node's rights with the real kubectl, on a node that runs a pod: its own agent works within them.
 
 use crate::cluster::Cluster;
+use crate::rack::Rack;
 
 const POD: &str = "
 apiVersion: v1
@@ -43,4 +44,49 @@ fn a_node_sees_no_more_than_its_pods_need() {
     // The agent itself was refused nothing.
     let log = cluster.sh("cat data/stead.log").ok();
     assert!(!log.contains("forbidden"), "{log}");
+}
+
+#[test]
+fn a_machine_neither_regains_nor_keeps_what_was_taken_from_it() {
+    let rack = Rack::bare("machine-rights");
+    let cluster = &rack.cluster;
+    cluster.sh(&rack.up("a", "")).ok();
+    let invitation = cluster.sh("on a stead token create --print-join-command --data-dir a").ok();
+    rack.join("b", &invitation);
+    cluster.eventually("kubectl get node node-0 -o wide | grep ' control-plane .* 192.168.1.1 '");
+    cluster.eventually("kubectl get node b -o wide | grep ' <none> .* 192.168.1.2 '");
+    cluster.sh("cp b/node.pem first.pem && kubectl cordon b").ok();
+
+    let curl = "on b curl -s --cacert a/pki/ca.crt --cert first.pem https://192.168.1.1:6443";
+    let call = |request: &str| cluster.sh(&format!("{curl}{request}"));
+    for patch in [
+        r#"{"metadata": {"annotations": {"stead.local/server": "1"}}}"#,
+        r#"{"metadata": {"annotations": {"stead.local/certified-since": null}}}"#,
+        r#"{"metadata": {"labels": {"stead.local/joined": null}}}"#,
+        r#"{"metadata": {"labels": {"kubernetes.io/hostname": "node-0"}}}"#,
+        r#"{"metadata": {"finalizers": ["example.com/stay"]}}"#,
+        r#"{"spec": {"unschedulable": null}}"#,
+    ] {
+        call(&format!("/api/v1/nodes/b -X PATCH -H content-type:application/merge-patch+json -d '{patch}'"))
+            .says("a machine that has joined is not allowed to modify");
+    }
+
+    let watch = format!("{curl}/api/v1/services?watch=1 -N > watched & until [ -s watched ]; do sleep 0.1; done");
+    cluster.sh(&format!("{watch}; on b stead leave --data-dir b && wait")).says("has left");
+    let has_no_rights = || {
+        for request in [
+            "/stead/v1/join -X POST",
+            "/stead/v1/trust",
+            "/stead/v1/volume-secrets/any/repository",
+            "/api/v1/services",
+            "/api/v1/nodes -X POST",
+            "/apis/certificates.k8s.io/v1/certificatesigningrequests -X POST",
+        ] {
+            call(request).says("no longer counts");
+        }
+    };
+    has_no_rights();
+    rack.join("b", &invitation);
+    has_no_rights();
+    call(&format!("/stead/v1/feed/{}", cluster.value("node b", "{.metadata.uid}"))).says("no longer counts");
 }
