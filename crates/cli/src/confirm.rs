@@ -24,7 +24,8 @@ const OWN: [&str; 13] = [
     "store",
     "timeline",
 ];
-const OWN_FILES: [&str; 7] = [
+const OWN_FILES: &[&str] = &[
+    "alerts.json",
     "archives.json",
     "volume-disk.img",
     "volume-disk.json",

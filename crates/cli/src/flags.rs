@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum, ValueHint};
 
+mod alerts;
 mod cluster;
 mod daily;
 mod data;
@@ -14,6 +15,7 @@ mod recover;
 mod site;
 mod testing;
 
+pub use alerts::{AlertSettings, Alerts};
 pub use cluster::Cluster;
 pub use daily::{Addons, Kubectl, Logs, Nodes, OnNode, Pause, Profiles, Service, Ssh};
 pub use data::{Adopt, Backup, Promote, Repair, Restore, Volumes};
@@ -49,6 +51,9 @@ pub enum Command {
     Status(Status),
     /// Say why an object does not work, and what to do next
     Why(Why),
+    /// Have problems reported to a webhook, or by Prometheus
+    #[command(subcommand)]
+    Alerts(Alerts),
     /// Check whether this machine can run pods, and name the remedy for each fault
     Doctor {
         #[command(flatten)]
@@ -325,6 +330,9 @@ pub struct Status {
     /// Print the status again whenever it has changed
     #[arg(long, short)]
     pub watch: bool,
+    /// Exit with 1 if there is any problem
+    #[arg(long, conflicts_with = "watch")]
+    pub check: bool,
 }
 
 #[derive(Args, Clone, Debug, PartialEq)]

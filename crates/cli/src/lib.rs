@@ -4,6 +4,7 @@
 //! talks to the server through a socket in the data directory, or through the API (`client.rs`).
 
 pub mod addons;
+mod alerts;
 mod apply;
 pub mod args;
 pub mod client;
@@ -23,6 +24,7 @@ pub mod ordinals;
 pub mod out;
 pub mod pages;
 pub mod pause;
+pub mod problems;
 pub mod profile;
 pub mod progress;
 pub mod promote;
@@ -60,6 +62,7 @@ pub fn run(command: Command) -> Result<()> {
         Command::Try(up) => example::run(&up),
         Command::Status(asked) => status::run(&asked),
         Command::Why(asked) => findings::why(&asked),
+        Command::Alerts(asked) => alerts::run(&asked),
         Command::Down(down) => lifecycle::down(&down),
         Command::Service(asked) => urls::run(&asked),
         Command::Tunnel { cluster } => urls::tunnel(&cluster),

@@ -8,19 +8,22 @@ use std::path::Path;
 use anyhow::{Result, bail};
 use stead_json::{Value, json};
 
-use crate::{client, ordinals, tell};
+use crate::{client, ordinals, problems, tell};
 
+/// Returns the number of problems.
+///
 /// # Errors
 /// When the cluster is not up.
-pub fn run(data_dir: &Path) -> Result<()> {
+pub fn run(data_dir: &Path) -> Result<usize> {
     if !client::is_up(data_dir) {
         let report = not_up(data_dir);
         tell!("{report}");
         let state = report["state"].as_str().unwrap_or_default();
         bail!("the cluster in {} is {state}; `stead up` starts one", data_dir.display());
     }
-    tell!("{:#}", of(data_dir)?);
-    Ok(())
+    let report = of(data_dir)?;
+    tell!("{report:#}");
+    Ok(problems::of_status(&report).len() + report["findings"].as_array().map_or(0, |all| all.len()))
 }
 
 pub(crate) fn not_up(data_dir: &Path) -> Value {
@@ -29,7 +32,8 @@ pub(crate) fn not_up(data_dir: &Path) -> Value {
 }
 
 pub(crate) fn of(data_dir: &Path) -> Result<Value> {
-    let mut report = client::get(data_dir, "/-/status")?;
+    let mut report = client::get(data_dir, problems::STATUS)?;
+    report["problems"] = json!(problems::of_status(&report));
     report["state"] = json!("up");
     report["dataDir"] = json!(data_dir.to_string_lossy());
     if report["node"].is_string() || report["waiting"] == true {

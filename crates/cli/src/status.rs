@@ -10,7 +10,7 @@ use stead_json::Value;
 
 use crate::flags::{Output, Status};
 use crate::ordinals::{self, Ordinal};
-use crate::{client, pause, report, tell};
+use crate::{client, pause, problems, report, tell};
 
 const WATCH_PAUSE: Duration = Duration::from_millis(500);
 /// The most pods shown of one set. Those that are not ready come first.
@@ -18,12 +18,38 @@ const PODS_SHOWN_MAX: usize = 20;
 
 pub fn run(asked: &Status) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
-    match asked.output {
-        _ if asked.watch => watch(asked),
-        Some(Output::Json) => report::run(data_dir)?,
-        None => tell!("{}", picture(data_dir)?),
+    if asked.watch {
+        watch(asked);
+        return Ok(());
     }
-    Ok(())
+    let count = match asked.output {
+        Some(Output::Json) => report::run(data_dir)?,
+        None => {
+            let picture = picture(data_dir)?;
+            tell!("{}", picture.text);
+            picture.problems
+        }
+    };
+    if asked.check { problems::check(count) } else { Ok(()) }
+}
+
+struct Picture {
+    text: String,
+    problems: usize,
+}
+
+impl Picture {
+    /// Adds a line for each problem that no other line tells.
+    fn new(mut lines: Vec<String>, own: &Value, findings: usize) -> Picture {
+        let problems = problems::of_status(own);
+        let told = lines.join("\n");
+        for problem in problems.iter().filter(|problem| !told.contains(&problem.text)) {
+            lines.push(format!("problem   {}", problem.line()));
+        }
+        // Messages quote what users wrote, which must not steer the terminal.
+        let lines: Vec<String> = lines.iter().map(|line| line.trim_end().replace(char::is_control, " ")).collect();
+        Picture { text: lines.join("\n"), problems: problems.len() + findings }
+    }
 }
 
 /// Goes on while the cluster is down. Ends when nobody reads the output any more.
@@ -37,12 +63,12 @@ fn watch(asked: &Status) {
             let report = report::of(data_dir).unwrap_or_else(|_| report::not_up(data_dir));
             (
                 report.to_string(),
-                ["state", "trouble", "nodes", "pods", "statefulSets", "backups", "findings"]
+                ["state", "trouble", "nodes", "pods", "statefulSets", "backups", "findings", "problems"]
                     .map(|field| report[field].to_string())
                     .concat(),
             )
         } else {
-            let text = picture(data_dir).unwrap_or_else(|error| error.to_string());
+            let text = picture(data_dir).map_or_else(|error| error.to_string(), |picture| picture.text);
             (format!("{text}\n"), text.split_once('\n').map_or(text.as_str(), |(_, rest)| rest).to_owned())
         };
         let clear = if redraws { "\x1b[H\x1b[J" } else { "" };
@@ -74,7 +100,7 @@ fn pod_lines(namespace: &str, mut pods: Vec<Ordinal>, lines: &mut Vec<String>) {
     }
 }
 
-fn picture(data_dir: &Path) -> Result<String> {
+fn picture(data_dir: &Path) -> Result<Picture> {
     let mut lines = Vec::new();
     if !client::is_up(data_dir) {
         match crate::lifecycle::has_cluster(data_dir) {
@@ -82,9 +108,10 @@ fn picture(data_dir: &Path) -> Result<String> {
             false => bail!("there is no cluster in {}; `stead up` makes one", data_dir.display()),
         }
     }
-    let own = client::get(data_dir, "/-/status")?;
+    let own = client::get(data_dir, problems::STATUS)?;
     if own["waiting"] == true {
-        return Ok(format!("stead     pid {}, {}", own["pid"], own["trouble"].as_str().unwrap_or_default()));
+        lines.push(format!("stead     pid {}, {}", own["pid"], own["trouble"].as_str().unwrap_or_default()));
+        return Ok(Picture::new(lines, &own, 0));
     }
     lines.push(format!(
         "stead     up {} at {}, pid {}, {} MB",
@@ -120,7 +147,8 @@ fn picture(data_dir: &Path) -> Result<String> {
     }
     lines.extend(site_lines(&own));
     if let Some(node) = own["node"].as_str() {
-        return Ok(format!("{}\njoined    as node {node}", lines.join("\n")));
+        lines.push(format!("joined    as node {node}"));
+        return Ok(Picture::new(lines, &own, 0));
     }
     // Without etcd a server can still show what it saw last.
     let list = |path: &str| client::get(data_dir, &format!("{path}?resourceVersion=0"));
@@ -133,6 +161,7 @@ fn picture(data_dir: &Path) -> Result<String> {
     lines.push(format!("pods      {}", summary(&pods, ready_pod)));
     let sets = list("/apis/apps/v1/statefulsets")?;
     let mut findings = crate::findings::all(data_dir)?;
+    let finding_count = findings.len();
     for (set, ordinals) in ordinals::of_sets(&sets, &pods, &findings) {
         findings
             .retain(|one| one.kind != "Pod" || one.uids.get(1).map(String::as_str) != set["metadata"]["uid"].as_str());
@@ -153,8 +182,7 @@ fn picture(data_dir: &Path) -> Result<String> {
         own["backups"].as_array().into_iter().flatten().filter_map(|one| one["trouble"].as_str()).collect();
     findings.retain(|one| !one.kind.contains("Backup") || !told.iter().any(|why| one.what.ends_with(why)));
     lines.extend(crate::findings::lines(&findings));
-    // Messages quote what users wrote, which must not steer the terminal.
-    Ok(lines.iter().map(|line| line.trim_end().replace(char::is_control, " ")).collect::<Vec<_>>().join("\n"))
+    Ok(Picture::new(lines, &own, finding_count))
 }
 
 /// The members of etcd, the floating addresses, and what else the server has to say.
@@ -167,9 +195,7 @@ fn site_lines(own: &Value) -> Vec<String> {
         let address = member.address.map(|address| address.to_string()).unwrap_or_default();
         lines.push(format!("etcd      {} at {address}: {}", member.name, member.state));
     }
-    if !etcd.members.is_empty() && etcd.count(MemberState::Voter) < etcd.count(MemberState::Unreachable) + 3 {
-        lines.push("etcd      cannot lose a server now; that takes three that answer".into());
-    }
+    lines.extend(lack_of_spare(&etcd).map(|why| format!("etcd      {why}")));
     if let Some(path) = etcd.snapshot {
         lines.push(format!("etcd      last snapshot: {}", path.display()));
     }
@@ -177,8 +203,15 @@ fn site_lines(own: &Value) -> Vec<String> {
         lines.push(format!("etcd      {why}"));
     }
     lines.extend(items(&own["addresses"]).iter().map(|line| format!("address   {}", text(line))));
+    lines.extend(own["alerts"].as_str().map(|targets| format!("alerts    {targets}")));
     lines.extend(items(&own["notes"]).iter().map(|note| format!("{:9} {}", text(&note[0]), text(&note[1]))));
     lines
+}
+
+/// Says so if the loss of one more member would end the quorum.
+pub fn lack_of_spare(etcd: &etcd_status::Status) -> Option<&'static str> {
+    let has_spare = etcd.count(MemberState::Voter) >= etcd.count(MemberState::Unreachable) + 3;
+    (!etcd.members.is_empty() && !has_spare).then_some("cannot lose a server now; that takes three that answer")
 }
 
 fn backup_lines(own: &Value) -> Vec<String> {
