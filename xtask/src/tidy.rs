@@ -115,6 +115,7 @@ const SERVE_ORDER: &[&str] = &[
     "machines",
     "recovery",
     "own_etcd",
+    "alerts",
     "admin",
     "http",
     "nodes",

@@ -5,6 +5,7 @@
 //! `cargo xtask tidy` checks the order of the modules.
 
 pub mod admin;
+pub mod alerts;
 pub mod api_client;
 pub mod audit;
 pub mod auth;

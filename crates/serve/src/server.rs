@@ -64,6 +64,7 @@ pub struct Server {
     pub reserved: Arc<arc_swap::ArcSwap<stead_net::proxy::Reserved>>,
     pub machines: crate::machines::Machines,
     pub site: crate::site::FloatingAddresses,
+    pub alerts: crate::alerts::Deliveries,
     /// These are set before a server answers, if it has them.
     pub certificates: OnceLock<Arc<Certificates>>,
     pub oidc: OnceLock<Arc<Oidc>>,
@@ -151,6 +152,7 @@ pub(crate) fn new_server(
         reserved: Arc::default(),
         machines: crate::machines::Machines::default(),
         site: Default::default(),
+        alerts: Default::default(),
         certificates: OnceLock::new(),
         oidc: OnceLock::new(),
     };
