@@ -14,15 +14,25 @@ use crate::process::is_service;
 use crate::{Role, Server};
 
 pub mod backup;
+mod facts;
 mod findings;
 pub mod for_users;
 pub mod images;
+pub mod metrics;
 mod pause;
+pub(crate) mod problems;
 
 /// Serves an endpoint for the administrator. `None` for other paths.
 pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Option<Response<Out>> {
     match path {
-        "/-/status" => Some(json_response(status(server))),
+        "/-/status" => {
+            let mut status = status(server);
+            if query == Some("problems") {
+                status["problems"] = json!(problems::for_status(server));
+                status["alerts"] = json!(crate::alerts::targets(server));
+            }
+            Some(json_response(status))
+        }
         "/-/reconnect" => {
             let address = query?;
             let done = match &server.role {

@@ -136,6 +136,7 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
     if options.notify.is_some() {
         leave_terminal(dir)?;
     }
+    let watched = crate::alerts::start(dir, crate::admin::problems::RULES)?;
     let runtime = new_runtime()?;
     crate::config::node_flags::check_taints_are_kept(options)?;
     let is_imported = dir.join(exported::FILE).exists();
@@ -228,6 +229,7 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
     task::spawn_on(runtime.handle(), listen::admin(Arc::clone(&server), admin_socket));
     task::spawn_on(runtime.handle(), recovery::rivals::watch(Arc::clone(&server), dir.clone(), timeline));
     recovery::given_up::save_in_background(&server, &config, dir);
+    let _ = watched.set(Arc::downgrade(&server));
     tracing::info!("the API server listens on {url}");
     Ok(Running { plane: thread, runtime, server, nodes, down, _lock: lock })
 }

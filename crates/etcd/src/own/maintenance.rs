@@ -48,6 +48,22 @@ impl OwnEtcd {
         own.map(|file| file.path()).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
+    /// When the newest snapshot was written.
+    pub fn snapshot_time(&self) -> Option<std::time::SystemTime> {
+        self.snapshots().pop()?.metadata().ok()?.modified().ok()
+    }
+
+    /// The size of the member's database, which is what counts against etcd's quota.
+    pub fn database_bytes(&self) -> Option<u64> {
+        Some(self.path("data/member/snap/db").metadata().ok()?.len())
+    }
+
+    /// The validity of the member's certificate.
+    pub fn validity(&self) -> Option<stead_pki::validity::Validity> {
+        let text = fs::read_to_string(self.path(super::IDENTITY)).ok()?;
+        stead_pki::validity::Validity::of_pem(text.split_once('\n')?.1.as_bytes())
+    }
+
     async fn take_snapshot(&self) -> Result<()> {
         let known = self.snapshots();
         let partial = self.path("snapshot.partial");

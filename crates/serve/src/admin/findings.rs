@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use stead_api::{KindName, Object, Request, Status};
 use stead_apiserver::{Attributes, Head};
+use stead_cli::problems::Problem;
 use stead_control::names::{EVENT, POD};
 use stead_diagnosis::{Cluster, Finding};
 use stead_json::{Value, json};
@@ -56,6 +57,20 @@ fn find(server: &Server, request: &Request) -> Result<Vec<Finding>, Status> {
             .or_insert_with(|| may_see(one.key.kind, &one.key.namespace).is_ok())
     });
     Ok(visible.flat_map(|object| cluster.examine(object)).take(FINDINGS_MAX).collect())
+}
+
+/// The findings of all objects.
+pub fn as_problems(server: &Server) -> Vec<Problem> {
+    let head = server.plane.head();
+    let snapshot = &head.store.snapshot;
+    let cluster = Cluster { snapshot, now: stead_io::clock::now(), listeners: &|pod| listeners(server, pod) };
+    let mut all = Vec::new();
+    for object in stead_diagnosis::kinds().into_iter().flat_map(|kind| snapshot.list(kind, "")) {
+        for Finding { kind, namespace, name, what, next, .. } in cluster.examine(object) {
+            all.push(Problem::new(kind, &name, format!("{kind} {what}; {next}")).in_namespace(&namespace));
+        }
+    }
+    all
 }
 
 /// By any name that kubectl takes.

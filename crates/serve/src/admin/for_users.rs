@@ -28,6 +28,8 @@ pub async fn serve(
         ("GET", "status") | ("POST", "pause" | "unpause") => {
             return super::serve(server, parts.uri.path(), parts.uri.query()).await.ok_or_else(Status::no_such_path);
         }
+        ("POST", "alerts") => crate::alerts::set(server, &body.read(server.plane.request_memory()).await?.0).await,
+        ("POST", "alerts/test") => crate::alerts::test(server, super::facts::own_name(server)).await,
         ("POST", "images") => images::serve(data_dir, &body.read(server.plane.request_memory()).await?.0).await,
         ("PUT", "images") => {
             images::receive(data_dir, request.options.param("file").unwrap_or_default(), body.take()?).await

@@ -135,6 +135,10 @@ impl Certificates {
         }
     }
 
+    pub(crate) fn serving_validity(&self) -> Validity {
+        self.serving.load().validity
+    }
+
     /// Adds an address to the serving certificate.
     fn meet(&self, address: IpAddr) {
         let mut met = self.met.lock().unwrap_or_else(|e| e.into_inner());

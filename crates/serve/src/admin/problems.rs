@@ -1,0 +1,164 @@
+//! The rules that say what a problem is, for `stead status`, its `--check` and the webhook. `stead_diagnosis` has those
+//! about single objects, whose findings are problems, too.
+
+use stead_backup::schedules;
+use stead_cli::problems::Problem;
+use stead_control::names::{NODE, VOLUME};
+use stead_io::etcd_status::MemberState;
+use stead_kinds::machine::{WIREGUARD, WIREGUARD_ERROR};
+use stead_kinds::persistentvolume::directory::DIRECTORY_ERROR;
+use stead_kinds::persistentvolume::moves::{self, Move, MoveSpec};
+use stead_pki::validity::Validity;
+use stead_store::Snapshot;
+
+use super::facts;
+use crate::Server;
+use crate::alerts::{CANNOT_WRITE, Rules};
+
+const EXPIRY_WARNING_SECONDS: i64 = 14 * 86400;
+/// Three quarters of the quota that Stead gives etcd.
+const ETCD_BYTES_MAX: u64 = 6 << 30;
+
+pub(crate) const RULES: Rules = Rules {
+    machine_name: facts::own_name,
+    of_machine,
+    of_cluster: |server| [of_cluster(server), super::findings::as_problems(server)].concat(),
+};
+
+/// All but the findings, which have a route of their own because RBAC filters them.
+pub(super) fn for_status(server: &Server) -> Vec<Problem> {
+    let mut all = of_machine(server);
+    if let Some(why) = server.alerts.webhook_failure.load_full() {
+        all.push(Problem::new("WebhookFailing", &facts::own_name(server), why.as_str()));
+    }
+    if server.role.is_server() {
+        all.extend(of_cluster(server));
+    }
+    all
+}
+
+/// What only this machine can see.
+fn of_machine(server: &Server) -> Vec<Problem> {
+    let own = facts::own_name(server);
+    let mut all = Vec::new();
+    let mut add = |name: &str, text: Option<String>| all.extend(text.map(|text| Problem::new(name, &own, text)));
+    let outage = server.plane.outage().map(|why| why.to_string());
+    let no_quorum = (!facts::has_quorum(server)).then(|| "reaches no quorum, or no server leads".to_owned());
+    add(CANNOT_WRITE, outage.or(no_quorum));
+    add("StoreFull", server.plane.shortage());
+    add("ListenAddressLost", crate::site::lost_listen_address(server));
+    add("HeartbeatFailing", server.alerts.heartbeat_failure.load().as_deref().cloned());
+    if let Some(etcd) = server.role.own_etcd() {
+        let status = etcd.status.borrow().clone();
+        add("EtcdMembership", status.trouble);
+        add("EtcdMaintenance", status.maintenance);
+        let size = etcd.database_bytes().filter(|bytes| *bytes > ETCD_BYTES_MAX);
+        add(
+            "EtcdNearlyFull",
+            size.map(|bytes| format!("etcd has {} MiB, near its quota; delete objects", bytes >> 20)),
+        );
+    }
+    for (topic, text) in super::notes(server) {
+        all.push(Problem::new("Note", &format!("{topic} on {own}"), text));
+    }
+    for (name, validity) in facts::own_certificates(server) {
+        all.extend(expiry(&format!("certificate {name} on {own}"), validity, "see `stead logs`"));
+    }
+    // Without objects, only this machine's archives are listed.
+    for archive in schedules::all(&Snapshot::default(), server.admin.data_dir.get()) {
+        let subject = format!("backup to {} on {own}", archive.name);
+        all.extend(archive.trouble.map(|why| Problem::new("BackupFailing", &subject, why)));
+    }
+    all
+}
+
+/// What all servers see alike.
+fn of_cluster(server: &Server) -> Vec<Problem> {
+    let mut all = of_servers(server);
+    for (address, one) in server.site.holders.borrow().iter() {
+        // An address that is being probed needs nobody.
+        if one.state.is_none() || one.rival().is_some() {
+            let text = crate::site::describe(one);
+            all.push(Problem::new("AddressNotServed", &format!("address {address}"), text));
+        }
+    }
+    all.extend(of_objects(&server.plane.head().store.snapshot));
+    all
+}
+
+fn of_servers(server: &Server) -> Vec<Problem> {
+    let mut all = Vec::new();
+    let servers = facts::servers(server);
+    for (name, _) in servers.iter().filter(|(_, is_up)| !**is_up) {
+        let text = "this server is down or cut off; start it, or run `stead recover` if it is lost";
+        all.push(Problem::new("ServerDown", name, text));
+    }
+    let Some(etcd) = server.role.own_etcd().map(|etcd| etcd.status.borrow().clone()) else { return all };
+    for member in &etcd.members {
+        if member.state != MemberState::Voter && servers.get(&member.name) != Some(&false) {
+            let text = "its member of etcd does not vote; see etcd/etcd.log in its data directory";
+            all.push(Problem::new("EtcdMemberDown", &member.name, text));
+        }
+    }
+    all.extend(stead_cli::status::lack_of_spare(&etcd).map(|why| Problem::new("NoSpareServer", "etcd", why)));
+    all
+}
+
+fn of_objects(snapshot: &Snapshot) -> Vec<Problem> {
+    let mut all = Vec::new();
+    let system = snapshot.find("namespaces", "", "kube-system");
+    if system.is_some_and(|namespace| namespace.meta.annotation(WIREGUARD) == Some("true")) {
+        for node in snapshot.list(NODE, "") {
+            if let Some(why) = node.meta.annotation(WIREGUARD_ERROR) {
+                all.push(Problem::new(
+                    "NoRoutes",
+                    &node.key.name,
+                    format!("has no WireGuard, and so no routes: {why}"),
+                ));
+            }
+        }
+    }
+    for volume in snapshot.list(VOLUME, "") {
+        if let Some(why) = volume.meta.annotation(DIRECTORY_ERROR) {
+            // It counts against its tenant's share of the messages.
+            let claim = &volume.value()["spec"]["claimRef"];
+            let namespace = claim["namespace"].as_str().unwrap_or_default();
+            all.push(Problem::new("VolumeFailing", &volume.key.name, why).in_namespace(namespace));
+        }
+    }
+    for object in snapshot.list(moves::KIND, "") {
+        if is_failing(&Move::of(object)) {
+            let spec = MoveSpec::of(object);
+            let text = format!("its move keeps failing; see `kubectl describe volumemove {}`", object.key.name);
+            all.push(Problem::new("MoveFailing", &spec.claim, text).in_namespace(&spec.namespace));
+        }
+    }
+    // A schedule whose backups fail has a finding.
+    for schedule in schedules::all(snapshot, None) {
+        if let Some(why) = schedule.drills.and_then(|drills| drills.trouble) {
+            let text = format!("the drill has failed: {why}");
+            all.push(Problem::new("DrillFailing", &schedule.name, text).in_namespace(&schedule.namespace));
+        }
+    }
+    for (secret, validity) in facts::served_certificates(snapshot) {
+        let problem = expiry(&secret.key.name, validity, "put a new one into this Secret");
+        all.extend(problem.map(|problem| problem.in_namespace(&secret.key.namespace)));
+    }
+    all
+}
+
+/// Whether a move is under way, and its last attempt has failed.
+pub(super) fn is_failing(state: &Move) -> bool {
+    !state.has_ended() && state.job.failure.is_some()
+}
+
+/// A certificate of a few days is late only in its last fifth.
+fn expiry(subject: &str, validity: Validity, advice: &str) -> Option<Problem> {
+    let until = validity.until.as_second();
+    let warning = EXPIRY_WARNING_SECONDS.min((until - validity.from.as_second()) / 5);
+    if stead_io::clock::now().as_second() < until - warning {
+        return None;
+    }
+    let text = format!("the certificate is valid only until {}; {advice}", validity.until);
+    Some(Problem::new("CertificateExpires", subject, text))
+}
