@@ -7,6 +7,7 @@
 mod access;
 mod adversity;
 mod aggregation;
+mod alerts;
 mod audit;
 mod backup;
 mod balancers;
