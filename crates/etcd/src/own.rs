@@ -208,6 +208,9 @@ impl OwnEtcd {
         while let Some(answer) = asked.join_next().await {
             answers.extend(answer.ok().flatten());
         }
+        if answers.contains_key(&Ipv4Addr::LOCALHOST) {
+            self.record_release();
+        }
         answers
     }
 

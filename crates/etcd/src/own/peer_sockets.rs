@@ -21,9 +21,10 @@ use super::PEER_PORT;
 const UNACKNOWLEDGED_MILLISECONDS_MAX: u32 = 1000;
 
 /// Sets the timeout on the listener for peers, from which new connections inherit it, and on the connections that etcd
-/// has accepted.
+/// has accepted. A socket that refuses it does not keep it from the others.
 pub(super) fn set_timeouts(etcd: &Child) -> io::Result<()> {
     let process = pidfd_open(Pid::from_child(etcd), PidfdFlags::empty())?;
+    let mut outcome = Ok(());
     for number in fs::read_dir(format!("/proc/{}/fd", etcd.id()))?.flatten().filter_map(|entry| socket_number(&entry)) {
         let socket = match pidfd_getfd(&process, number, PidfdGetfdFlags::empty()) {
             // etcd has just closed the socket, or has ended.
@@ -31,10 +32,10 @@ pub(super) fn set_timeouts(etcd: &Child) -> io::Result<()> {
             socket => socket?,
         };
         if getsockname(&socket).and_then(SocketAddr::try_from).is_ok_and(|local| local.port() == PEER_PORT) {
-            sockopt::set_tcp_user_timeout(&socket, UNACKNOWLEDGED_MILLISECONDS_MAX)?;
+            outcome = outcome.and(sockopt::set_tcp_user_timeout(&socket, UNACKNOWLEDGED_MILLISECONDS_MAX));
         }
     }
-    Ok(())
+    Ok(outcome?)
 }
 
 fn socket_number(descriptor: &fs::DirEntry) -> Option<RawFd> {

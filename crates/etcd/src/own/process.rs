@@ -1,12 +1,14 @@
 //! Runs the member's process, and starts it again when it ends. It never outlives the server.
+//!
+//! A program that ends before it has ever answered is replaced by the next one that `program.rs` has found.
 
 use std::fs;
 use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
-use std::process::Command;
-use std::sync::PoisonError;
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -35,6 +37,83 @@ pub fn tethered(words: &[String]) -> Result<()> {
 pub(super) struct Process {
     stop: Sender<()>,
     thread: Option<JoinHandle<()>>,
+    current: Arc<Mutex<Current>>,
+}
+
+/// The program that was started last.
+#[derive(Clone)]
+struct Current {
+    version: String,
+    has_answered: bool,
+}
+
+struct Candidate {
+    version: String,
+    command: Command,
+}
+
+struct Supervisor {
+    /// The first one runs.
+    candidates: Vec<Candidate>,
+    current: Arc<Mutex<Current>>,
+    directory: PathBuf,
+    log: fs::File,
+}
+
+impl Supervisor {
+    fn run(mut self, stop: &Receiver<()>) {
+        let wal = self.directory.join("data/member/wal");
+        let mut child = self.candidates[0].command.spawn().ok();
+        let mut had_data = wal.exists();
+        let mut has_warned = false;
+        let mut is_copy_due = true;
+        let mut is_stopping = false;
+        while !is_stopping {
+            is_stopping = stop.recv_timeout(POLL_EVERY) != Err(RecvTimeoutError::Timeout);
+            had_data |= wal.exists();
+            if self.log.metadata().is_ok_and(|log| log.len() > LOG_BYTES_MAX) {
+                let _ = self.log.set_len(0);
+            }
+            child.take_if(|child| !matches!(child.try_wait(), Ok(None)));
+            let Some(running) = &child else {
+                // A member that has lost its data would found an empty cluster.
+                if !is_stopping && had_data == wal.exists() {
+                    child = self.restart();
+                }
+                continue;
+            };
+            if let Err(error) = peer_sockets::set_timeouts(running)
+                && !std::mem::replace(&mut has_warned, true)
+            {
+                tracing::warn!(
+                    "cannot set a timeout on etcd's sockets ({error}), so deleting a lost server may pause writes"
+                );
+            }
+            let current = self.current.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            if current.has_answered
+                && std::mem::take(&mut is_copy_due)
+                && let Err(error) = program::keep_copy(running.id(), &current.version, &self.directory)
+            {
+                tracing::warn!("cannot keep a copy of etcd's program: {error:#}");
+            }
+        }
+        if let Some(mut child) = child {
+            let _ = child.kill().and_then(|()| child.wait());
+        }
+    }
+
+    fn restart(&mut self) -> Option<Child> {
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        if !current.has_answered {
+            self.candidates.rotate_left(1);
+            let next = &self.candidates[0].version;
+            if *next != current.version {
+                tracing::warn!("etcd {} has ended before it answered, so {next} is tried", current.version);
+                current.version.clone_from(next);
+            }
+        }
+        self.candidates[0].command.spawn().ok()
+    }
 }
 
 impl Drop for Process {
@@ -63,8 +142,35 @@ impl OwnEtcd {
         if process.is_some() {
             return Ok(());
         }
+        let log = fs::File::options().create(true).append(true).open(self.log())?;
+        let mut candidates = Vec::new();
+        for program in self.programs()? {
+            let mut command = self.member_command(&program.path);
+            command.args(flags).stdout(log.try_clone()?).stderr(log.try_clone()?);
+            candidates.push(Candidate { version: program.version, command });
+        }
+        let current = Arc::new(Mutex::new(Current { version: candidates[0].version.clone(), has_answered: false }));
+        let supervisor = Supervisor { candidates, current: Arc::clone(&current), directory: self.path(""), log };
+        let (stop, is_stopping) = channel();
+        let thread = stead_io::vital_thread::spawn("etcd", move || supervisor.run(&is_stopping))?;
+        *process = Some(Process { stop, thread: Some(thread), current });
+        Ok(())
+    }
+
+    /// To be called when the own member has answered. After a failure the next answer retries.
+    pub(super) fn record_release(&self) {
+        let process = self.process.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(process) = &*process else { return };
+        let mut current = process.current.lock().unwrap_or_else(PoisonError::into_inner);
+        current.has_answered = true;
+        if let Err(error) = self.change(|record| record.version = Some(current.version.clone())) {
+            tracing::warn!("cannot record etcd's release: {error:#}");
+        }
+    }
+
+    fn member_command(&self, etcd: &Path) -> Command {
         let mut command = program::command("/proc/self/exe".as_ref());
-        command.arg0("stead").args([COMMAND, &std::process::id().to_string()]).arg(self.program()?).process_group(0);
+        command.arg0("stead").args([COMMAND, &std::process::id().to_string()]).arg(etcd).process_group(0);
         command
             .args(["--logger=zap", "--log-level=warn", "--name", &self.record().name, "--data-dir"])
             .arg(self.path("data"));
@@ -86,37 +192,7 @@ impl OwnEtcd {
                 .arg(format!("{side}trusted-ca-file"))
                 .arg(self.data_dir.join(AUTHORITY).join("ca.crt"));
         }
-        let log = fs::File::options().create(true).append(true).open(self.log())?;
-        command.args(flags).stdout(log.try_clone()?).stderr(log.try_clone()?);
-        let (stop, is_stopping) = channel();
-        let wal = self.path("data/member/wal");
-        let thread = stead_io::vital_thread::spawn("etcd", move || {
-            let mut child = command.spawn();
-            let mut had_data = wal.exists();
-            let mut has_warned = false;
-            while is_stopping.recv_timeout(POLL_EVERY) == Err(RecvTimeoutError::Timeout) {
-                had_data |= wal.exists();
-                // A member that has lost its data would found an empty cluster.
-                if !child.as_mut().is_ok_and(|child| matches!(child.try_wait(), Ok(None))) && had_data == wal.exists() {
-                    child = command.spawn();
-                }
-                if let Ok(child) = &mut child
-                    && matches!(child.try_wait(), Ok(None))
-                    && let Err(error) = peer_sockets::set_timeouts(child)
-                    && !std::mem::replace(&mut has_warned, true)
-                {
-                    tracing::warn!(
-                        "cannot set a timeout on etcd's sockets ({error}), so deleting a lost server may pause writes"
-                    );
-                }
-                if log.metadata().is_ok_and(|log| log.len() > LOG_BYTES_MAX) {
-                    let _ = log.set_len(0);
-                }
-            }
-            let _ = child.and_then(|mut child| child.kill().and_then(|()| child.wait()));
-        })?;
-        *process = Some(Process { stop, thread: Some(thread) });
-        Ok(())
+        command
     }
 
     pub fn stop(&self) {
