@@ -27,6 +27,13 @@ pub fn extend(cluster: &str, until: i64) -> io::Result<()> {
     record::write(&record::run_dir(cluster).join(FILE), &until)
 }
 
+/// When the Lease was last renewed. `None` on a machine that holds none.
+pub fn renewed_at(cluster: &str) -> Option<std::time::SystemTime> {
+    let file = record::run_dir(cluster).join(FILE);
+    record::read::<i64>(&file).ok()?.filter(|until| *until > now())?;
+    file.metadata().ok()?.modified().ok()
+}
+
 /// A timer that becomes readable at the deadline.
 pub(crate) struct Alarm {
     file: PathBuf,

@@ -48,7 +48,7 @@ pub use host::disk_usage::{DiskUsage, usage_of_directory};
 pub use host::identities::forget as forget_identity;
 pub use host::{Host, HostConfig, HostError};
 pub use image::built_in::PROGRAMS as BUILT_IN_PROGRAMS;
-pub use image::http::{agent_for, fetch_https};
+pub use image::http::{agent_for, download, fetch_https};
 pub use image::load::load as load_images;
 pub use image::mirrors::Registries;
 pub use image::pull::pull as pull_image;

@@ -125,6 +125,17 @@ pub fn agent_for(server: &Uri, more_authorities: &[u8]) -> io::Result<Agent> {
 pub fn fetch_https(url: &str, tls: ClientConfig, within: Duration, bytes_max: u64) -> io::Result<Vec<u8>> {
     let once = RetryPolicy { tries: 1, ..RetryPolicy::default() };
     let client = Client { only_https: true, request_time_max: Some(within), ..Client::new(Arc::new(tls), once) };
+    get_body(&client, url, bytes_max)
+}
+
+/// Downloads a file with the proxies and retries of pulls. It follows redirects, but none from HTTPS to plain HTTP.
+pub fn download(url: &str, bytes_max: u64) -> io::Result<Vec<u8>> {
+    let tls = Arc::new(transport::trusting(&[]).map_err(io::Error::other)?);
+    let client = Client { only_https: url.starts_with("https:"), ..Client::new(tls, RetryPolicy::default()) };
+    get_body(&client, url, bytes_max)
+}
+
+fn get_body(client: &Client, url: &str, bytes_max: u64) -> io::Result<Vec<u8>> {
     let mut response = client.send(Method::Get, url, &[], &Authorizations::new()).map_err(io::Error::other)?.response;
     if !response.status().is_success() {
         return Err(io::Error::other(format!("{url} answers {}", response.status())));
