@@ -16,11 +16,11 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use crate::flags::Logs;
 use crate::{client, profile};
 
-const FILE: &str = "stead.log";
-const ACCESS_LOG: &str = "ingress.log";
+pub const FILE: &str = "stead.log";
+pub const ACCESS_LOG: &str = "ingress.log";
 const BLOCK_BYTES: u64 = 64 << 10;
 /// How often to look for new lines.
-const PAUSE: Duration = Duration::from_millis(200);
+pub const PAUSE: Duration = Duration::from_millis(200);
 
 /// Performs `stead logs`.
 ///
@@ -30,12 +30,8 @@ pub fn run(logs: &Logs) -> Result<()> {
     let data_dir = &logs.cluster.data_dir;
     let is_service = client::get(data_dir, "/-/status").is_ok_and(|status| status["service"] == true);
     if is_service && !logs.ingress {
-        let mut journal = Command::new("journalctl");
-        journal.args(["--no-pager", "--unit", &profile::unit(data_dir), "--lines"]).arg(logs.length.to_string());
-        if logs.follow {
-            journal.arg("--follow");
-        }
-        return Err(journal.exec()).context("run journalctl, which has the log of a server that systemd starts");
+        return Err(journal(data_dir, logs.length, logs.follow).exec())
+            .context("run journalctl, which has the log of a server that systemd starts");
     }
     let path = data_dir.join(if logs.ingress { ACCESS_LOG } else { FILE });
     let mut file = match File::open(&path) {
@@ -47,7 +43,8 @@ pub fn run(logs: &Logs) -> Result<()> {
         }
         file => file.with_context(|| format!("read {}", path.display()))?,
     };
-    let outcome = print(&mut file, &path, logs.length, logs.follow);
+    let outcome =
+        copy(&mut file, &path, logs.length, &mut io::stdout().lock(), || Ok(logs.follow && !is_closed_within(PAUSE)?));
     match outcome {
         // Whoever read it has seen enough.
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
@@ -55,14 +52,30 @@ pub fn run(logs: &Logs) -> Result<()> {
     }
 }
 
-fn print(file: &mut File, path: &Path, lines: usize, follows: bool) -> io::Result<()> {
-    let mut out = io::stdout().lock();
+/// The command that prints the log of a server that systemd starts.
+pub fn journal(data_dir: &Path, lines: usize, follows: bool) -> Command {
+    let mut journal = Command::new("journalctl");
+    journal.args(["--no-pager", "--unit", &profile::unit(data_dir), "--lines"]).arg(lines.to_string());
+    if follows {
+        journal.arg("--follow");
+    }
+    journal
+}
+
+/// Copies the last lines of a log, and then new ones each time that `wait_for_more` returns true.
+pub fn copy(
+    file: &mut File,
+    path: &Path,
+    lines: usize,
+    out: &mut impl Write,
+    wait_for_more: impl Fn() -> io::Result<bool>,
+) -> io::Result<()> {
     let begin = last_lines(file, lines)?;
     file.seek(SeekFrom::Start(begin))?;
     loop {
-        io::copy(file, &mut out)?;
+        io::copy(file, out)?;
         out.flush()?;
-        if !follows || is_closed_within(PAUSE)? {
+        if !wait_for_more()? {
             return Ok(());
         }
         // Somebody moved the log away or emptied it: what comes next is at the beginning.
@@ -76,7 +89,7 @@ fn print(file: &mut File, path: &Path, lines: usize, follows: bool) -> io::Resul
 }
 
 /// Waits this long, or until nobody reads standard output any more.
-fn is_closed_within(pause: Duration) -> io::Result<bool> {
+pub fn is_closed_within(pause: Duration) -> io::Result<bool> {
     let out = io::stdout();
     let mut out = [PollFd::new(&out, PollFlags::empty())];
     let pause = Timespec::try_from(pause).map_err(io::Error::other)?;

@@ -130,7 +130,7 @@ fn proxy_settings(variable: impl Fn(&str) -> Option<String>) -> Result<String> {
 }
 
 /// Quotes a word for a command line in a unit.
-fn quoted(word: &str) -> Result<String> {
+pub fn quoted(word: &str) -> Result<String> {
     if word.chars().any(char::is_control) {
         bail!("{word:?} cannot stand in a unit");
     }

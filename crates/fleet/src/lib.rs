@@ -4,5 +4,9 @@
 //! the command, and `install.rs` and `trial.rs` run on the machine.
 
 mod cluster;
+mod install;
+mod launcher;
 mod order;
 mod release;
+mod running;
+pub mod trial;
