@@ -7,6 +7,7 @@ mod cluster;
 mod install;
 mod launcher;
 mod order;
+mod redact;
 mod release;
 mod running;
 pub mod trial;
