@@ -9,6 +9,7 @@ mod alerts;
 mod cluster;
 mod daily;
 mod data;
+mod fleet;
 mod machines;
 pub(crate) mod minikube;
 mod recover;
@@ -19,6 +20,7 @@ pub use alerts::{AlertSettings, Alerts};
 pub use cluster::Cluster;
 pub use daily::{Addons, Kubectl, Logs, Nodes, OnNode, Pause, Profiles, Service, Ssh};
 pub use data::{Adopt, Backup, Promote, Repair, Restore, Volumes};
+pub use fleet::{Support, Upgrade};
 pub use machines::{Certificates, EtcdFlags, Join, Migrate, Token};
 pub use minikube::MinikubeFlags;
 pub use recover::Recover;
@@ -126,6 +128,10 @@ pub enum Command {
     Ssh(Ssh),
     /// Print the server's log
     Logs(Logs),
+    /// Write the logs and the state of all machines into one archive, without Secrets and keys
+    Support(Support),
+    /// Verify a release and bring it to all machines, one at a time; pods run on
+    Upgrade(Upgrade),
     /// Run kubectl with the cluster's context
     Kubectl(Kubectl),
     /// Merge the cluster's context into your kubeconfig again and make it the current one

@@ -99,6 +99,8 @@ pub fn run(command: Command) -> Result<()> {
         | Command::Recover { .. }
         | Command::Certificates(_)
         | Command::Dashboard(_)
+        | Command::Support(_)
+        | Command::Upgrade(_)
         | Command::Backup(_)
         | Command::Restore(_)
         | Command::Repair(_)

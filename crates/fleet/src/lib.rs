@@ -6,8 +6,12 @@
 mod cluster;
 mod install;
 mod launcher;
+pub mod logs;
 mod order;
 mod redact;
 mod release;
 mod running;
+pub mod session;
+pub mod support;
 pub mod trial;
+pub mod upgrade;

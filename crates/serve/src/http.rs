@@ -170,6 +170,9 @@ async fn answer<'a>(
             user
         }
     };
+    if crate::maintenance::is_asked_by_server(server, &parts) {
+        return crate::maintenance::serve_session(server, parts);
+    }
     crate::auth::take_protocol_token(&mut parts.headers)?;
     if let Some(oidc) = server.oidc.get() {
         Box::pin(oidc.prepare(peer.is_some(), &parts)).await?;

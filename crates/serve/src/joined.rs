@@ -107,6 +107,7 @@ pub(crate) fn start(options: &Options) -> Result<Running> {
         .admin
         .settings
         .set(settings::in_force(options, &config).into_iter().filter(|(flag, _)| FLAGS.contains(flag)).collect());
+    let _ = server.admin.data_dir.set(dir.clone());
     plane.set_outage(Some("waiting for the server".into()));
     plane.set_following(true);
     plane.forward_through(link.forwarder(runtime.handle()));

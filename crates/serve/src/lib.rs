@@ -20,6 +20,7 @@ pub mod joined;
 pub mod link;
 pub mod machines;
 mod mailbox;
+mod maintenance;
 pub mod metrics;
 pub mod metrics_page;
 pub mod node;

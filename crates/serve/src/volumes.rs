@@ -130,7 +130,7 @@ pub async fn serve_command(server: &Server, route: Route, node: &str, parts: Par
 }
 
 /// Both ends notice an error by the end of their connection.
-fn pass_on(mut from: &UnixStream, mut to: &UnixStream) {
+pub(crate) fn pass_on(mut from: &UnixStream, mut to: &UnixStream) {
     let _ = std::io::copy(&mut from, &mut to);
     let _ = to.shutdown(Shutdown::Both);
 }

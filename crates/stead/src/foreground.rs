@@ -19,8 +19,8 @@ pub fn run(cluster: &Cluster, start: Command) -> Result<()> {
         stead_host::init::prepare_container()
             .context("pods need a container with --privileged; --no-node needs none")?;
     }
-    let (mut signals, logs) =
-        (Signals::catch()?, Logs { cluster: cluster.clone(), ingress: false, follow: true, length: 0 });
+    let mut signals = Signals::catch()?;
+    let logs = Logs { cluster: cluster.clone(), node: None, ingress: false, follow: true, length: 0 };
     stead_cli::run(start)?;
     std::thread::spawn(move || stead_cli::logs::run(&logs));
     while signals.wait() == Signal::CHILD {

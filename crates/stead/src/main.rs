@@ -38,6 +38,7 @@ fn main() -> ExitCode {
         Some("demo") => stead_demo::run(rest),
         Some(stead_repository::worker::COMMAND) => report(stead_repository::worker::main()),
         Some(stead_etcd::own::process::COMMAND) => report(stead_etcd::own::process::tethered(rest)),
+        Some(stead_fleet::trial::COMMAND) => stead_fleet::trial::main(rest),
         Some("server") => server::main(rest),
         Some(private::KEEPER) => report(private::keep(rest)),
         _ => match stead_cli::args::parse(&args) {
@@ -68,6 +69,9 @@ fn perform(command: Command) -> Result<()> {
         }
         Command::Volume(asked) => stead_backup::volume::run(&asked).map_err(stead_cli::rights::advise),
         Command::Repair(asked) => repair::run(&asked).map_err(stead_cli::rights::advise),
+        Command::Logs(asked) if asked.node.is_some() => stead_fleet::logs::run(&asked),
+        Command::Support(asked) => stead_fleet::support::run(&asked),
+        Command::Upgrade(asked) => stead_fleet::upgrade::run(&asked),
         Command::Dashboard(asked) => dashboard::run(&asked),
         Command::Token(asked) => machines::token(&asked).map_err(stead_cli::rights::advise),
         Command::Join(asked) => machines::join(&asked),

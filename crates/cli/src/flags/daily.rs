@@ -82,6 +82,9 @@ pub struct Pause {
 pub struct Logs {
     #[command(flatten)]
     pub cluster: Cluster,
+    /// Print the log of this node's machine; run it on a server
+    #[arg(long, value_name = "NAME")]
+    pub node: Option<String>,
     /// Print this machine's access log of Ingresses instead
     #[arg(long)]
     pub ingress: bool,

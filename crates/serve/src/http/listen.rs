@@ -207,6 +207,14 @@ async fn connection(server: Arc<Server>, stream: Box<dyn Stream>, peer: Option<A
                 }
                 Origin::AdminSocket => {
                     let uri = request.uri().clone();
+                    if let Some(machine) = uri.path().strip_prefix(stead_fleet::session::ADMIN_ROUTE) {
+                        return Ok(Box::pin(crate::maintenance::serve_command(
+                            &server,
+                            machine,
+                            request.into_parts().0,
+                        ))
+                        .await);
+                    }
                     if let Some((route, node)) =
                         crate::volumes::session_in(uri.path()).filter(|_| server.role.is_server())
                     {
