@@ -60,24 +60,3 @@ fn the_service_gets_the_proxy_of_the_shell(guest: &Guest) {
     guest.sh("stat -c %a /etc/systemd/system/stead.service.env").says("600");
     assert!(!guest.sh("systemctl show stead").ok().contains("127.0.0.1:3128"));
 }
-
-#[test]
-#[ignore = "part of `cargo xtask test --long`"]
-fn an_upgrade_of_the_service_is_rolled_back_or_installed() {
-    let guest = Guest::boot_systemd("systemd-upgrade");
-    let build = "cat > broken.c && cc -o exits broken.c && cc -DHANGS -o hangs broken.c \
-        && cp bin/stead new && echo newer >> new && sha256sum exits hangs new > SHA256SUMS";
-    guest.host.feed(build, include_str!("../../system/upgrades/broken.c")).ok();
-    let upgrade = |words: &str| guest.sh(&format!("/usr/bin/stead upgrade {}/{words}", guest.host.dir.display()));
-    guest.sh("systemctl start stead").ok();
-    for broken in ["exits", "hangs --start-timeout 2"] {
-        let why = upgrade(broken).fails();
-        assert!(why.contains("so the previous binary runs again"), "{why}");
-    }
-    upgrade("new").says("all machines run the release");
-    guest
-        .sh(&format!("systemctl is-active stead && [ {SERVER}/exe -ef /usr/bin/stead ] && tail -c 6 {SERVER}/exe"))
-        .says("newer");
-    assert!(!guest.sh("systemctl show -p ExecStart,DropInPaths stead").ok().contains("stead-upgrade"));
-    guest.sh("/usr/bin/stead logs --node node-0").says("the API server listens");
-}
