@@ -50,6 +50,7 @@ struct Current {
 struct Candidate {
     version: String,
     command: Command,
+    has_failed: bool,
 }
 
 struct Supervisor {
@@ -105,12 +106,13 @@ impl Supervisor {
     fn restart(&mut self) -> Option<Child> {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         if !current.has_answered {
+            let is_news = !std::mem::replace(&mut self.candidates[0].has_failed, true);
             self.candidates.rotate_left(1);
             let next = &self.candidates[0].version;
-            if *next != current.version {
+            if is_news && *next != current.version {
                 tracing::warn!("etcd {} has ended before it answered, so {next} is tried", current.version);
-                current.version.clone_from(next);
             }
+            current.version.clone_from(next);
         }
         self.candidates[0].command.spawn().ok()
     }
@@ -147,7 +149,7 @@ impl OwnEtcd {
         for program in self.programs()? {
             let mut command = self.member_command(&program.path);
             command.args(flags).stdout(log.try_clone()?).stderr(log.try_clone()?);
-            candidates.push(Candidate { version: program.version, command });
+            candidates.push(Candidate { version: program.version, command, has_failed: false });
         }
         let current = Arc::new(Mutex::new(Current { version: candidates[0].version.clone(), has_answered: false }));
         let supervisor = Supervisor { candidates, current: Arc::clone(&current), directory: self.path(""), log };
