@@ -71,15 +71,13 @@ pub fn describe(data_dir: &Path, asker: Asker) -> Result<Report> {
     })
 }
 
-/// The server of this machine may be down for the trial that an interrupted command has begun.
+/// Unlike a report, this needs no server, which is down for a part of a trial.
+pub fn is_on_trial(data_dir: &Path) -> bool {
+    File::open(data_dir.join(LOG)).is_ok_and(|log| log.try_lock_shared().is_err())
+}
+
 pub fn await_trial(data_dir: &Path) -> io::Result<()> {
-    if let Ok(log) = File::open(data_dir.join(LOG))
-        && log.try_lock_shared().is_err()
-    {
-        stead_cli::tell!("waiting: this machine is trying a new binary");
-        log.lock_shared()?;
-    }
-    Ok(())
+    File::open(data_dir.join(LOG))?.lock_shared()
 }
 
 pub fn last_outcome(data_dir: &Path) -> String {

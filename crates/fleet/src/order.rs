@@ -123,10 +123,8 @@ impl Goal {
             ));
         };
         if self.tried.contains(name) && !report.is_on_trial && !report.has(new) {
-            return Some(format!(
-                "the upgrade stops at {name}: {}; see `stead logs --node {name}`",
-                report.last_outcome
-            ));
+            let flag = if seen.machine.target.is_empty() { String::new() } else { format!(" --node {name}") };
+            return Some(format!("the upgrade stops at {name}: {}; see `stead logs{flag}`", report.last_outcome));
         }
         None
     }

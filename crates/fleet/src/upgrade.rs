@@ -29,11 +29,15 @@ const QUIET_TIME: Duration = Duration::from_secs(15);
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_EVERY: Duration = Duration::from_millis(500);
 const FRAME_BYTES: usize = 256 << 10;
+const ON_TRIAL: &str = "this machine is trying a new binary";
 
 pub fn run(asked: &Upgrade) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
     stead_cli::rights::check(data_dir)?;
-    install::await_trial(data_dir)?;
+    if install::is_on_trial(data_dir) {
+        tell!("waiting: {ON_TRIAL}");
+        install::await_trial(data_dir)?;
+    }
     let status = cluster::status(data_dir)?;
     ensure!(status["waiting"] != true, "the cluster has to be healthy first: {}", text(&status["trouble"]));
     if asked.local {
@@ -181,7 +185,7 @@ impl Rollout<'_> {
         let mut last_told = String::new();
         loop {
             let why = match self.reserve_and_survey() {
-                // This machine's own server restarts, too.
+                Err(_) if install::is_on_trial(&self.asked.cluster.data_dir) => ON_TRIAL.into(),
                 Err(error) => format!("{error:#}"),
                 Ok(Reserved { survey, _sessions }) => match self.goal.next(&survey) {
                     Step::Wait(why) => why,
