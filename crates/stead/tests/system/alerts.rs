@@ -13,11 +13,22 @@ impl Drop for Receiver {
     }
 }
 
+/// conda-forge lacks the program, and installing Debian 12's package of it would start a server.
+fn promtool(cluster: &Cluster) -> &'static str {
+    let path = concat!(env!("CARGO_TARGET_TMPDIR"), "/promtool");
+    if !std::path::Path::new(path).exists() {
+        let download = "apt-get download promtool || apt-get download prometheus";
+        cluster.sh(&format!("{download} || {{ apt-get update; {download}; }}")).ok();
+        cluster.sh(&format!("dpkg -x prom*.deb package && mv package/usr/bin/promtool {path}")).ok();
+    }
+    path
+}
+
 #[test]
 fn each_rule_passes_its_test_in_promtool() {
-    let promtool = crate::conda::program("prometheus", "promtool");
     let dir = repository().join("crates/cli/src/alerts");
     let cluster = Cluster::new("alert-rules");
+    let promtool = promtool(&cluster);
     cluster.sh(&format!("cp {}/rules_test.yaml . && stead alerts rules > rules.yaml", dir.display())).ok();
     cluster.sh(&format!("{promtool} check rules rules.yaml && {promtool} test rules rules_test.yaml")).ok();
     for name in cluster.sh("grep -oP 'alert: \\K.*' rules.yaml").ok().lines() {
