@@ -1,6 +1,6 @@
 //! Where and how the cluster reports. No error of this module quotes a value, since URLs hold credentials.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use base64::Engine;
@@ -123,6 +123,7 @@ impl Target {
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
+        let begun = Instant::now();
         let answer = match body {
             Some(body) => {
                 let request = request.method("POST").header(CONTENT_TYPE, body.content_type).body(body.text)?;
@@ -131,6 +132,9 @@ impl Target {
             None => agent.run(agent.configure_request(request.body(())?).timeout_global(Some(CALL_TIMEOUT)).build()),
         };
         let answer = answer.map_err(|error| {
+            if begun.elapsed() >= CALL_TIMEOUT {
+                return anyhow!("{self} does not answer within {} s", CALL_TIMEOUT.as_secs());
+            }
             let why = stead_host::describe_error(&error).replace(&self.url.to_string(), "the URL");
             // What follows a semicolon is advice about registries.
             anyhow!("call {self}: {}", why.split(';').next().unwrap_or_default())
