@@ -12,6 +12,7 @@ use stead_control::facts::list;
 use stead_control::names::NODE;
 use stead_disk::exported;
 use stead_io::addresses::is_local;
+use stead_io::etcd_status::Member;
 use stead_kinds::machine::{SERVER, has_joined};
 use stead_recovery::findings::{Findings, Here, Machine, Reach, Saved, WorkingServer};
 
@@ -28,8 +29,8 @@ pub struct Survey {
     pub objects: Objects,
 }
 
-/// `running` is the state of this machine's process, as its socket tells it.
-pub fn of_machine(dir: &Path, config: &Config, running: Here) -> Result<Survey> {
+/// `running` and `members` are what the socket of this machine's process tells.
+pub fn of_machine(dir: &Path, config: &Config, running: Here, members: &[Member]) -> Result<Survey> {
     let mut survey = Survey::default();
     survey.found.here = running;
     survey.found.is_ha = config.etcd.is_some() && stead_etcd::own::is_in(dir);
@@ -49,7 +50,15 @@ pub fn of_machine(dir: &Path, config: &Config, running: Here) -> Result<Survey> 
     let found = &mut survey.found;
     for node in real_nodes(&survey.objects) {
         let is_own = !has_joined(node) || *node.key.name == config.node_name(0);
-        found.machines.push(Machine { is_own, ..machine_of(node, config) });
+        let mut machine = Machine { is_own, ..machine_of(node, config) };
+        // etcd learns of a server's new address before its Node does.
+        let member = members.iter().find(|member| member.name == machine.name);
+        if let Some(newest) = member.and_then(|member| member.address).filter(|address| !address.is_loopback())
+            && let Some(address) = &mut machine.address
+        {
+            address.set_ip(newest);
+        }
+        found.machines.push(machine);
     }
     if found.is_ha {
         add_members(found, dir, config)?;

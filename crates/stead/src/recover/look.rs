@@ -8,7 +8,7 @@ use stead_backup::recovery::objects::{Objects, find_copies};
 use stead_cli::flags::Recover;
 use stead_cli::{client, progress};
 use stead_host::workspace::Workspace;
-use stead_io::etcd_status::{MemberState, Status};
+use stead_io::etcd_status::{Member, MemberState, Status};
 use stead_recovery::findings::{Findings, Here, Reach};
 use stead_recovery::plan::Wishes;
 use stead_serve::config::Config;
@@ -26,15 +26,17 @@ impl Look {
     pub fn take(asked: &Recover, wishes: &Wishes) -> Result<Look> {
         let dir = &asked.cluster.data_dir;
         let Some(config) = Config::read(dir)? else { return Look::of_empty_machine(asked) };
+        let members = members_of_etcd(dir);
         let Survey { mut found, objects } = progress::during("asking the machines", |_| {
-            survey::of_machine(dir, &config, state_of_process(dir, &config))
+            survey::of_machine(dir, &config, state_of_process(dir, &config), &members)
         })?;
         found.volumes = objects.volumes();
         if found.here == Here::Works {
             let answering = found.machines.iter().filter(|machine| machine.reach == Reach::Answers);
             let names: Vec<&str> = answering.map(|machine| machine.name.as_str()).collect();
             find_copies(dir, &names, &mut found.volumes)?;
-            if is_own_member_down(dir)?
+            // Such a server works through the members of the others.
+            if members.iter().any(|member| member.is_own && member.state == MemberState::Unreachable)
                 && let Some(why) = survey::damage_of_member(dir, &config)?
             {
                 found.here = Here::NoObjects(why);
@@ -73,8 +75,7 @@ fn state_of_process(dir: &Path, config: &Config) -> Here {
     }
 }
 
-/// Such a server works through the members of the others.
-fn is_own_member_down(dir: &Path) -> Result<bool> {
-    let etcd: Status = stead_json::from_value(client::get(dir, "/-/status")?["etcd"].take()).unwrap_or_default();
-    Ok(etcd.members.iter().any(|member| member.is_own && member.state == MemberState::Unreachable))
+fn members_of_etcd(dir: &Path) -> Vec<Member> {
+    let status = client::get(dir, "/-/status").unwrap_or_default();
+    stead_json::from_value::<Status>(status["etcd"].clone()).unwrap_or_default().members
 }
