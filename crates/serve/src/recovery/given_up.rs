@@ -9,7 +9,10 @@ use std::sync::Arc;
 
 use anyhow::{Result, bail};
 use stead_api::Object;
-use stead_control::names::{EVENT, LEASE, NODE};
+use stead_control::names::{
+    CLAIM, EVENT, GROUP_CONTENT, GROUP_SNAPSHOT, LEASE, NODE, SET_BACKUP, SET_RESTORE, SNAPSHOT, SNAPSHOT_CONTENT,
+    VOLUME, VOLUME_MOVE,
+};
 use stead_io::files::{make_dirs, write_private};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
@@ -24,12 +27,16 @@ use crate::config::Config;
 /// In the data directory: the store of a single server that has joined others.
 pub const STORE: &str = "store.given-up";
 const SET_ASIDE: [&str; 3] = ["etcd/data.old", "etcd.old/data", STORE];
+const STORAGE: [&str; 9] =
+    [CLAIM, VOLUME, VOLUME_MOVE, SNAPSHOT, SNAPSHOT_CONTENT, GROUP_SNAPSHOT, GROUP_CONTENT, SET_BACKUP, SET_RESTORE];
 const MARK: &str = "compared";
 const DIRECTORY: &str = "given-up";
 
 #[derive(Default)]
 struct Difference {
     written: Vec<Value>,
+    /// These say where data is, so applying them would point claims at abandoned copies.
+    storage: Vec<Value>,
     deleted: Vec<String>,
 }
 
@@ -66,11 +73,13 @@ fn save(server: &Server, config: &Config, dir: &Path, aside: &Path) -> Result<Op
         }
     };
     let divergence = timeline::of_objects(&old).divergence(&timeline::of_objects(&current));
-    let Difference { written, deleted } = divergence.map(|after| compare(&old, &current, after)).unwrap_or_default();
+    let Difference { written, storage, deleted } =
+        divergence.map(|after| compare(&old, &current, after)).unwrap_or_default();
     let mut saved = None;
-    if !written.is_empty() || !deleted.is_empty() {
+    if !written.is_empty() || !storage.is_empty() || !deleted.is_empty() {
         let file = dir.join(DIRECTORY).join(format!("{}-{}.json", divergence.unwrap_or(0), old.revision()));
-        let list = json!({"apiVersion": "v1", "kind": "List", "deleted": deleted, "items": written});
+        let list =
+            json!({"apiVersion": "v1", "kind": "List", "deleted": deleted, "storage": storage, "items": written});
         make_dirs(&dir.join(DIRECTORY), 0o700)?;
         write_private(&file, format!("{list:#}\n").as_bytes())?;
         saved = Some(file);
@@ -83,7 +92,13 @@ fn compare(old: &Snapshot, current: &Snapshot, divergence: u64) -> Difference {
     let mut difference = Difference::default();
     for object in old.all().filter(|object| object.revision() > divergence && !is_derived(object)) {
         let written = manifest_of(object);
-        if current.get(&object.key).is_none_or(|kept| manifest_of(kept) != written) {
+        let kept = current.get(&object.key).map(|kept| manifest_of(kept));
+        if STORAGE.contains(&object.key.kind) {
+            // Nodes change the annotations of these at each start.
+            if kept.is_none_or(|kept| kept["spec"] != written["spec"]) {
+                difference.storage.push(written);
+            }
+        } else if kept.as_ref() != Some(&written) {
             difference.written.push(written);
         }
     }
