@@ -104,7 +104,10 @@ fn picture(data_dir: &Path) -> Result<Picture> {
     let mut lines = Vec::new();
     if !client::is_up(data_dir) {
         match crate::lifecycle::has_cluster(data_dir) {
-            true => bail!("the cluster in {} is down; `stead up` starts it", data_dir.display()),
+            true => bail!(
+                "the cluster in {} is down; `stead up` starts it, and `stead recover` helps if that fails",
+                data_dir.display()
+            ),
             false => bail!("there is no cluster in {}; `stead up` makes one", data_dir.display()),
         }
     }
@@ -123,6 +126,7 @@ fn picture(data_dir: &Path) -> Result<Picture> {
     lines.push(format!("data      {}", data_dir.display()));
     if let Some(trouble) = own["trouble"].as_str() {
         lines.push(format!("trouble   {trouble}"));
+        lines.push("          the lines below may be outdated".into());
     }
     if let Some(paused) = pause::paused(&own) {
         lines.push(format!("paused    {paused}"));

@@ -26,11 +26,10 @@ pub fn claim(cluster: &Cluster, claim: &Object, value: &Value) -> Option<Advice>
 /// Whoever creates the directory by hand gets an empty database, so this advice comes before that for a failed mount.
 pub fn missing_data(claim: &Object, volume: &Object) -> Option<Advice> {
     let node = Record::of(volume).filter(|record| record.identity.state == State::Gone)?.node;
-    let namespace = &claim.key.namespace;
     let name = &claim.key.name;
     advice!(
         "lacks the data of claim {name}, which is not on node {node}",
-        "mount its disk or start the machine that it has moved to; if that is lost, scale its workload to 0 and run `stead restore BACKUP -n {namespace} --claim {name}`"
+        "mount its disk or start the machine that it has moved to; if that is lost, `stead recover` restores it from a backup"
     )
 }
 

@@ -7,6 +7,7 @@ use stead_control::names::{NODE, VOLUME};
 use stead_io::etcd_status::MemberState;
 use stead_kinds::machine::{WIREGUARD, WIREGUARD_ERROR};
 use stead_kinds::persistentvolume::directory::DIRECTORY_ERROR;
+use stead_kinds::persistentvolume::identity::NOTICE;
 use stead_kinds::persistentvolume::moves::{self, Move, MoveSpec};
 use stead_pki::validity::Validity;
 use stead_store::Snapshot;
@@ -119,11 +120,12 @@ fn of_objects(snapshot: &Snapshot) -> Vec<Problem> {
         }
     }
     for volume in snapshot.list(VOLUME, "") {
-        if let Some(why) = volume.meta.annotation(DIRECTORY_ERROR) {
+        for (name, annotation) in [("VolumeFailing", DIRECTORY_ERROR), ("VolumeCopyInDoubt", NOTICE)] {
+            let Some(why) = volume.meta.annotation(annotation) else { continue };
             // It counts against its tenant's share of the messages.
             let claim = &volume.value()["spec"]["claimRef"];
             let namespace = claim["namespace"].as_str().unwrap_or_default();
-            all.push(Problem::new("VolumeFailing", &volume.key.name, why).in_namespace(namespace));
+            all.push(Problem::new(name, &volume.key.name, why).in_namespace(namespace));
         }
     }
     for object in snapshot.list(moves::KIND, "") {

@@ -43,7 +43,7 @@ fn restored_objects_follow_a_move_and_restored_data_wins() {
     cluster.sh("rm -r data/nodes/node-1/volumes/pvc-* data/nodes/node-1/volumes/.identities").ok();
     cluster.stead("restore data/checkpoints/monday.tar --keep-volumes").ok();
     cluster.start("").ok();
-    cluster.eventually("stead status --data-dir data | grep 'stead restore BACKUP -n default --claim data-db-0'");
+    cluster.eventually("stead status --data-dir data | grep 'lacks the data of claim data-db-0'");
     cluster.sh("kubectl scale sts db --replicas 0 && kubectl wait pod/db-0 --for delete").ok();
     cluster.stead("restore data/checkpoints/monday.tar -n default --claim data-db-0").ok();
     cluster.kubectl("scale sts db --replicas 1").ok();

@@ -187,7 +187,7 @@ fn decide<'a>(view: &View<'a>, volume: &Object) -> Decision<'a> {
     let mut diverged = rivals.iter().filter(|rival| rival.identity.uid == own.uid && !own.covers(&rival.identity));
     if let Some(Rival { node, identity }) = diverged.find(|rival| matters(&rival.identity)) {
         return Decision::Notice(format!(
-            "node {} has another copy (generation {}) than node {} (generation {}); `stead volume adopt` chooses one",
+            "node {} has another copy (generation {}) than node {} (generation {}); `stead volume adopt` chooses one, and you remove the other",
             node.key.name, identity.generation, record.node, own.generation
         ));
     }
