@@ -40,7 +40,7 @@ impl Renewal {
 }
 
 /// `stead backup --take-over`.
-pub fn take_over(data_dir: &Path) -> Result<()> {
+pub(crate) fn take_over(data_dir: &Path) -> Result<()> {
     let identity = of_running(data_dir)?;
     ensure!(!identity.ancestors.is_empty(), "this cluster was not restored, so none of its schedules is suspended");
     let patch = json!({"metadata": {"annotations": {SUSPENDED_SINCE: null}}});

@@ -53,7 +53,7 @@ pub const NEXT_TIMELINE: &str = "timeline.next.json";
 const MOUNT_DEPTH: usize = 3;
 
 /// Gets the directory with the objects and keys of the backup, and fails if they would make a second cluster.
-pub type Guard = fn(&Path) -> Result<()>;
+pub type Guard<'a> = &'a dyn Fn(&Path) -> Result<()>;
 
 /// # Errors
 /// When the data directory is in use, or the archive is damaged. Nothing is left of it then.
@@ -105,7 +105,9 @@ pub fn run(asked: &Restore, guard: Guard) -> Result<()> {
         );
     }
     let flag = if *data_dir == Path::new(DATA_DIR) { String::new() } else { format!(" --data-dir {name}") };
-    complain!("{name} has the cluster; start it with `stead up{flag}`");
+    if !asked.is_for_recovery {
+        complain!("{name} has the cluster; start it with `stead up{flag}`");
+    }
     completeness
 }
 
@@ -178,7 +180,7 @@ impl Unpacked<'_> {
                 }
             }
         }
-        if !others.is_empty() {
+        if !others.is_empty() && !self.changes.takes_over {
             let nodes = Vec::from_iter(others).join(", ");
             complain!(
                 "stead: the volumes of {nodes} are expected on those machines; --machines-lost restores them onto this one"
@@ -199,7 +201,7 @@ fn unpack(asked: &Restore, disk: Option<&Disk>, guard: Guard) -> Result<(Content
         data_dir,
         workspace: Workspace::create(data_dir)?,
         moves: Vec::new(),
-        changes: Changes { is_new_machine: true, ..Changes::default() },
+        changes: Changes { is_new_machine: true, takes_over: asked.is_for_recovery, ..Changes::default() },
     };
     let record = unpacked.workspace.directory().join(RECORD);
     let (statics, completeness, contents) = if let Some(url) = url_in(&asked.file) {
@@ -258,7 +260,7 @@ fn replace_objects(asked: &Restore, guard: Guard) -> Result<()> {
         "the backup is of another cluster, whose objects do not name these volumes"
     );
     guard(&record)?;
-    objects::adapt(&record.join(exported::FILE), &Changes::default())?;
+    objects::adapt(&record.join(exported::FILE), &Changes { takes_over: asked.is_for_recovery, ..Changes::default() })?;
     files::rename(&record.join(exported::FILE), &data_dir.join(exported::FILE))?;
     let store = data_dir.join("store");
     let aside = data_dir.join(format!("store.replaced-{}", jiff::Timestamp::now().as_second()));

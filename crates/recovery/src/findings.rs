@@ -13,7 +13,7 @@ pub struct Findings {
     pub volumes: Vec<Volume>,
     /// The newest snapshot of etcd on this machine.
     pub snapshot: Option<Saved>,
-    /// The newest complete backup of the cluster.
+    /// The newest backup of the cluster.
     pub backup: Option<Saved>,
     /// Another server that takes writes.
     pub working_server: Option<WorkingServer>,
@@ -101,6 +101,7 @@ pub struct Saved {
     /// Only a backup in a repository has one.
     pub id: Option<String>,
     pub time: Timestamp,
+    pub is_incomplete: bool,
 }
 
 impl fmt::Display for Saved {

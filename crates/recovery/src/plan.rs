@@ -76,16 +76,24 @@ impl<'a> Planner<'a> {
         self.machine(name).is_none_or(|machine| self.wishes.counts_as_lost(machine))
     }
 
-    fn check_wishes(&mut self) -> Result<(), String> {
+    fn check_wishes(&self) -> Result<(), String> {
         for name in self.wishes.lost.iter().flatten() {
             match self.machine(name) {
                 Some(machine) if machine.reach == Reach::Answers => {
                     return Err(format!("node {name} answers, so it is not lost; `stead leave` there takes it out"));
                 }
                 Some(_) => {}
-                // An interrupted run may have deleted it.
-                None => self.plan.remarks.push(format!("no node {name} is known")),
+                // An interrupted run may have deleted it, or the objects are not known yet.
+                None if self.found.volumes.iter().any(|volume| volume.node == *name) => {}
+                None if self.found.machines.is_empty() => {}
+                None => return Err(format!("--lost names {name}, which is no node, or is given up already")),
             }
+        }
+        if let Some(onto) = &self.wishes.onto
+            && !self.found.volumes.is_empty()
+            && self.machine(onto).is_none_or(|machine| machine.reach != Reach::Answers)
+        {
+            return Err(format!("--onto names {onto}, which is no node that answers"));
         }
         Ok(())
     }
@@ -183,12 +191,17 @@ impl<'a> Planner<'a> {
             return Ok(Step::RestoreSnapshot(snapshot.clone()));
         }
         let backup = backup.clone().ok_or(format!("no backup of the cluster was found; {NAME_A_BACKUP}"))?;
+        if backup.is_incomplete && *here == Here::Empty {
+            self.plan.remarks.push("that backup lacks volumes; a second plan takes them from earlier ones".into());
+        }
         if *here != Here::Empty {
             return Ok(Step::RestoreObjects(backup));
         }
         let are_all_lost = machines.iter().all(|machine| machine.is_own || self.wishes.counts_as_lost(machine));
         if !are_all_lost && !machines.iter().any(|machine| machine.is_own && machine.is_server) {
-            self.plan.remarks.push("if the server had another address, run `stead reconnect HOST` on the nodes".into());
+            self.plan.remarks.push(
+                "this machine has no server's address, so run `stead reconnect` with its own on each node".into(),
+            );
         }
         // An archive has the volumes of one machine only.
         Ok(Step::RestoreSite { are_machines_lost: are_all_lost && backup.id.is_some(), backup })

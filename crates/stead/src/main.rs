@@ -65,7 +65,7 @@ fn perform(command: Command) -> Result<()> {
         Command::Image(image) => image::run(&image).map_err(stead_cli::rights::advise),
         Command::Backup(asked) => stead_backup::create::run(&asked).map_err(stead_cli::rights::advise),
         Command::Restore(asked) => {
-            stead_backup::restore::run(&asked, refuse_second_cluster).map_err(stead_cli::rights::advise)
+            stead_backup::restore::run(&asked, &refuse_second_cluster).map_err(stead_cli::rights::advise)
         }
         Command::Volume(asked) => stead_backup::volume::run(&asked).map_err(stead_cli::rights::advise),
         Command::Repair(asked) => repair::run(&asked).map_err(stead_cli::rights::advise),

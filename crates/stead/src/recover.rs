@@ -37,9 +37,9 @@ pub fn run(mut asked: Recover) -> Result<()> {
             if look.found.here == Here::Node {
                 return Ok(());
             }
-            // A restored server has the name of a lost one.
-            for own in look.found.machines.iter().filter(|machine| machine.is_own) {
-                wishes.lost.iter_mut().for_each(|lost| lost.retain(|name| *name != own.name));
+            // A restore gives this server the name of a lost one, and may have dropped the others.
+            if let Some(lost) = &mut wishes.lost {
+                lost.retain(|name| look.found.machines.iter().any(|machine| machine.name == *name && !machine.is_own));
             }
         }
         let plan = plan(&look.found, &wishes);

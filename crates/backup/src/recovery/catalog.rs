@@ -1,7 +1,7 @@
 //! Finds the backups of a cluster: where the user says, in its BackupRepositories, and where `stead backup --to` wrote.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -12,7 +12,7 @@ use stead_control::names::{NODE, VOLUME};
 use stead_host::workspace::Workspace;
 use stead_json::Value;
 use stead_recovery::findings::{Saved, Volume};
-use stead_repository::{Access, Backup, Member, RECORD, Run, keep_one_cluster};
+use stead_repository::{Access, Backup, Identity, Member, RECORD, Run, keep_one_cluster};
 
 use super::objects::Objects;
 use crate::archive::{Archive, Contents, manifest_of};
@@ -52,6 +52,11 @@ impl Catalog {
             catalog.add_place(asked, place, objects)?;
         } else {
             for access in &objects.repositories {
+                if asked.credentials.is_some() {
+                    let added = catalog.add_place(asked, &access.url, objects);
+                    catalog.note(&access.url, added);
+                    continue;
+                }
                 let opened = during("opening the repository", |watcher| access.clone().open(false, watcher));
                 let added = opened.and_then(|(access, backups)| catalog.add_backups(asked, access, backups, objects));
                 catalog.note(&access.url, added);
@@ -86,7 +91,7 @@ impl Catalog {
         }
         for file in archives_at(Path::new(place))? {
             let modified = file.metadata().with_context(|| format!("read {}", file.display()))?.modified()?;
-            let saved = Saved { place: file.display().to_string(), id: None, time: modified.try_into()? };
+            let saved = Saved { place: file.display().to_string(), time: modified.try_into()?, ..Saved::default() };
             self.entries.push(Entry { saved, in_repository: None });
         }
         Ok(())
@@ -100,30 +105,28 @@ impl Catalog {
         objects: &Objects,
     ) -> Result<()> {
         backups.retain(|backup| backup.damage.is_none());
-        if let Some(name) = &asked.of_cluster {
-            backups.retain(|backup| backup.cluster.is_called(name));
-        } else if let Some(own) = &objects.identity {
-            // Earlier releases name no cluster. The name of a volume is unique, but that of a set is not.
-            backups.retain(|Backup { cluster, set, .. }| {
-                cluster.id == own.id || own.ancestors.contains(&cluster.id) || cluster.id.is_empty() && set.is_empty()
-            });
-        }
-        if asked.backup.is_none() {
-            keep_one_cluster(&mut backups, objects.identity.as_ref())
-                .map_err(|error| anyhow!("{}: {error}; choose one with --cluster", access.url))?;
+        if asked.backup.is_none() || asked.of_cluster.is_some() {
+            let known = objects.identity.clone().filter(|_| asked.of_cluster.is_none());
+            let Some(cluster) = known.map_or_else(|| choose_cluster(asked, &backups), |own| Ok(Some(own)))? else {
+                return Ok(());
+            };
+            backups = of_lineage(&backups, &cluster);
         }
         for backup in backups {
-            let saved = Saved { place: access.url.clone(), id: Some(backup.id.clone()), time: backup.time };
+            let saved = Saved {
+                place: access.url.clone(),
+                id: Some(backup.id.clone()),
+                time: backup.time,
+                is_incomplete: backup.is_incomplete,
+            };
             self.entries.push(Entry { saved, in_repository: Some(InRepository { access: access.clone(), backup }) });
         }
         Ok(())
     }
 
-    /// The newest complete backup of the cluster, or else the newest incomplete one.
+    /// The newest backup of the cluster. The volumes that it lacks come from earlier ones afterwards.
     pub fn of_cluster(&self) -> Option<Saved> {
-        let of_cluster = self.entries.iter().filter(|entry| entry.of_set().is_none());
-        let is_incomplete = |entry: &&Entry| entry.in_repository.as_ref().is_some_and(|one| one.backup.is_incomplete);
-        of_cluster.min_by_key(is_incomplete).map(|entry| entry.saved.clone())
+        self.entries.iter().find(|entry| entry.of_set().is_none()).map(|entry| entry.saved.clone())
     }
 
     fn in_repository(&self, saved: &Saved) -> Option<&InRepository> {
@@ -208,6 +211,33 @@ impl Entry {
     }
 }
 
+fn choose_cluster(asked: &Recover, backups: &[Backup]) -> Result<Option<Identity>> {
+    let mut backups = backups.to_vec();
+    backups.retain(|backup| asked.of_cluster.iter().all(|name| backup.cluster.is_called(name)));
+    if backups.iter().any(|backup| !backup.cluster.id.is_empty()) {
+        backups.retain(|backup| !backup.cluster.id.is_empty());
+    }
+    keep_one_cluster(&mut backups, None)
+        .map_err(|error| anyhow!("the repository: {error}; choose one with --cluster"))?;
+    let is_ambiguous = |backup: &Backup| backup.cluster.id.is_empty() && backup.set.is_empty();
+    let series: BTreeSet<&String> =
+        backups.iter().filter(|backup| is_ambiguous(backup)).map(|one| &one.series).collect();
+    ensure!(series.len() <= 1, "backups of an earlier release name no cluster; choose one with --backup");
+    Ok(backups.pop().map(|backup| backup.cluster))
+}
+
+/// The backups of a cluster, and those that each of its ancestors has written before its successor began.
+fn of_lineage(backups: &[Backup], cluster: &Identity) -> Vec<Backup> {
+    let mut kept: Vec<Backup> = Vec::new();
+    for id in std::iter::once(&cluster.id).chain(&cluster.ancestors).chain([&String::new()]) {
+        let end = kept.iter().map(|backup| backup.time).min();
+        // Earlier releases name no cluster. The name of a volume is unique, but that of a set is not.
+        let is_own = |backup: &&Backup| backup.cluster.id == *id && (!id.is_empty() || backup.set.is_empty());
+        kept.extend(backups.iter().filter(is_own).filter(|backup| end.is_none_or(|end| backup.time < end)).cloned());
+    }
+    kept
+}
+
 /// The file itself, or the archives that `stead backup --to` has written into the directory.
 fn archives_at(place: &Path) -> Result<Vec<PathBuf>> {
     if !place.is_dir() {
@@ -222,4 +252,20 @@ fn archives_at(place: &Path) -> Result<Vec<PathBuf>> {
         }
     }
     Ok(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restored_cluster_also_has_the_earlier_backups_of_its_original() {
+        let backups = [("original", 1), ("stranger", 2), ("own", 3), ("original", 4)].map(|(id, second)| Backup {
+            cluster: Identity { id: id.into(), ..Identity::default() },
+            time: jiff::Timestamp::from_second(second).unwrap(),
+            ..Backup::default()
+        });
+        let own = Identity { id: "own".into(), ancestors: vec!["original".into()], ..Identity::default() };
+        assert_eq!(of_lineage(&backups, &own), [backups[2].clone(), backups[0].clone()]);
+    }
 }

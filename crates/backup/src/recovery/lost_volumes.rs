@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use stead_api::Key;
-use stead_control::names::VOLUME;
+use stead_cli::{client, complain};
+use stead_control::facts::list;
+use stead_control::names::{NODE, POD, VOLUME};
 use stead_host::workspace::volumes_directory;
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::DIRECTORY_ERROR;
@@ -41,6 +43,7 @@ pub fn restore(data_dir: &Path, catalog: &Catalog, asked: &VolumeRestore) -> Res
         let mut session = Session::of_command(data_dir, onto)?;
         during("reading the backup", |watcher| session.call(Order::Fetch(fetch), watcher))?;
         relocate(api, asked)?;
+        replace_running_pods(api, asked)?;
         session.call(Order::Install { node: onto.clone(), name: name.clone() }, &mut |_| Ok(()))?;
     } else {
         let volumes = volumes_directory(data_dir, onto);
@@ -51,11 +54,30 @@ pub fn restore(data_dir: &Path, catalog: &Catalog, asked: &VolumeRestore) -> Res
         during("reading the backup", |_| archive.read_volumes(|next| Ok((next == member).then(|| unpacked.clone()))))?;
         stead_host::copy::sync_file_systems([unpacked.clone()])?;
         relocate(api, asked)?;
+        replace_running_pods(api, asked)?;
         stead_io::files::rename(&unpacked, &volumes.join(name))?;
     }
     // This also opens the copy on a node that the volume has once left.
     let annotations = json!({ADOPT: onto, DIRECTORY_ERROR: null});
     api.patch(&Key::new(VOLUME, "", name), &json!({"metadata": {"annotations": annotations}}))
+}
+
+/// A pod that ran when its directory was deleted would keep that one.
+fn replace_running_pods(api: Api, asked: &VolumeRestore) -> Result<()> {
+    let (namespace, claim) = asked.claim.split_once('/').unwrap_or_default();
+    let pods = client::get(api.data_dir, &format!("/api/v1/namespaces/{namespace}/pods"))?;
+    for pod in list(&pods["items"]).iter().filter(|pod| pod["spec"]["nodeName"] == *asked.onto) {
+        let has_claim =
+            list(&pod["spec"]["volumes"]).iter().any(|one| one["persistentVolumeClaim"]["claimName"] == claim);
+        let runs = list(&pod["status"]["containerStatuses"]).iter().any(|one| one["state"]["running"].is_object());
+        let Some(name) = pod["metadata"]["name"].as_str().filter(|_| has_claim && runs) else { continue };
+        if list(&pod["metadata"]["ownerReferences"]).iter().any(|owner| owner["controller"] == true) {
+            api.delete(&Key::new(POD, namespace, name))?;
+        } else {
+            complain!("stead: pod {namespace}/{name} has no controller; create it again to give it the restored data");
+        }
+    }
+    Ok(())
 }
 
 fn node_of(volume: &Value) -> &Value {
@@ -65,7 +87,7 @@ fn node_of(volume: &Value) -> &Value {
 /// Fails if the volume has got data by another way while the backup was read.
 fn relocate(api: Api, asked: &VolumeRestore) -> Result<()> {
     let key = Key::new(VOLUME, "", &asked.volume);
-    let has_node = api.get(&Key::new(stead_control::names::NODE, "", &asked.from))?.is_some();
+    let has_node = api.get(&Key::new(NODE, "", &asked.from))?.is_some();
     let before = api.get(&key)?.unwrap_or_default();
     let record = serde_json::from_str::<Record>(before["metadata"]["annotations"][RECORD].as_str().unwrap_or_default());
     let is_lost = |volume: &Value| {

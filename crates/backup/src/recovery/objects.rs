@@ -22,7 +22,7 @@ use crate::inventory::snapshot_of;
 use crate::restore::api::Api;
 use crate::volume::copies::{self, Kind};
 
-const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(75);
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
@@ -102,12 +102,13 @@ impl Objects {
 /// Asks these machines of the running cluster for further directories of the volumes.
 pub fn find_copies(data_dir: &Path, nodes: &[&str], volumes: &mut [Volume]) -> Result<()> {
     let deadline = Instant::now() + REPORT_TIMEOUT;
-    for data in copies::of_nodes(data_dir, |node| nodes.contains(&node))? {
+    let listing = copies::of_nodes(data_dir, |node| nodes.contains(&node))?;
+    for data in listing.data {
         let Some(volume) = volumes.iter_mut().find(|volume| volume.name == data.directory) else { continue };
         match data.kind {
             Kind::Stale | Kind::Diverged | Kind::Newer => volume.copy_on = Some(data.node),
             Kind::Claim if data.is_confirmed => volume.is_missing = false,
-            Kind::Claim if volume.kind != VolumeKind::Static && nodes.contains(&data.node.as_str()) => {
+            Kind::Claim if volume.kind != VolumeKind::Static && listing.nodes.contains(&data.node) => {
                 volume.is_missing = is_reported_missing(Api { data_dir }, &volume.name, deadline)?;
             }
             _ => {}
@@ -116,7 +117,7 @@ pub fn find_copies(data_dir: &Path, nodes: &[&str], volumes: &mut [Volume]) -> R
     Ok(())
 }
 
-/// A node that has just started needs a moment for its report.
+/// A node compares its disk with the objects once a minute.
 fn is_reported_missing(api: Api, name: &str, deadline: Instant) -> Result<bool> {
     loop {
         let volume = api.get(&Key::new(VOLUME, "", name))?.unwrap_or_default();

@@ -41,6 +41,7 @@ pub fn run(asked: &Backup, source: &Path) -> Result<()> {
         volume_disk: None,
         machines_lost: false,
         keep_volumes: false,
+        is_for_recovery: false,
     };
     let to = asked.to.as_deref().filter(|to| url_in(to).is_none()).context("--to has to name a directory")?;
     DirBuilder::new().mode(0o700).create(to).with_context(|| format!("make the new directory {}", to.display()))?;

@@ -37,6 +37,8 @@ pub struct Changes {
     pub restart_at: Option<u64>,
     /// Whether no container of the cluster has ever run in this data directory.
     pub is_new_machine: bool,
+    /// Whether the original is known to be lost, so that its schedules go on.
+    pub takes_over: bool,
 }
 
 pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
@@ -76,6 +78,9 @@ pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
         if let Some(mut value) = adapted(&key, serde_json::from_slice(&json)?, changes, &lost) {
             if let Some(renewal) = renewal.as_ref().filter(|_| key == cluster::key()) {
                 renewal.apply(&mut value);
+                if changes.takes_over {
+                    put(&mut value["metadata"]["annotations"], cluster::SUSPENDED_SINCE, None);
+                }
             }
             if key == Key::new(NAMESPACE, "", NODE_LEASES) {
                 begin_epoch(&mut value)?;
@@ -90,7 +95,7 @@ pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
         }
     }
     out.into_inner()?.sync_all()?;
-    if has_repositories && renewal.is_some() {
+    if has_repositories && renewal.is_some() && !changes.takes_over {
         complain!("stead: backups into repositories are {}", cluster::SUSPENSION);
     }
     Ok(fs::rename(fresh, file)?)

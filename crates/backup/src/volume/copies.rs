@@ -50,11 +50,17 @@ pub struct Data {
 }
 
 pub fn of_cluster(data_dir: &Path) -> Result<Vec<Data>> {
-    of_nodes(data_dir, |_| true)
+    Ok(of_nodes(data_dir, |_| true)?.data)
+}
+
+pub struct Listing {
+    pub data: Vec<Data>,
+    /// The nodes that have listed their disks.
+    pub nodes: Vec<String>,
 }
 
 /// The data of a node that is not asked is listed as unconfirmed.
-pub fn of_nodes(data_dir: &Path, is_asked: impl Fn(&str) -> bool) -> Result<Vec<Data>> {
+pub fn of_nodes(data_dir: &Path, is_asked: impl Fn(&str) -> bool) -> Result<Listing> {
     let api = Api { data_dir };
     let mut values = Vec::new();
     for kind in [NODE, VOLUME, SNAPSHOT_CONTENT] {
@@ -71,7 +77,7 @@ pub fn of_nodes(data_dir: &Path, is_asked: impl Fn(&str) -> bool) -> Result<Vec<
             Err(error) => complain!("stead: node {name} has not listed its disk, and may have more: {error:#}"),
         }
     }
-    Ok(combine(&objects, &listed))
+    Ok(Listing { data: combine(&objects, &listed), nodes: listed.into_keys().collect() })
 }
 
 fn ask(data_dir: &Path, node: &Object) -> Result<Vec<Holding>> {

@@ -139,6 +139,9 @@ pub struct Restore {
     /// Replace only the objects of this stopped server, as after the loss of etcd
     #[arg(long, conflicts_with_all = ["namespace", "machines_lost"])]
     pub keep_volumes: bool,
+    /// `stead recover` starts the server itself, in place of the original.
+    #[arg(skip)]
+    pub is_for_recovery: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Subcommand)]

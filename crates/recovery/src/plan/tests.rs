@@ -5,7 +5,12 @@ use crate::findings::WorkingServer;
 use Reach::{Answers, Idle, Silent};
 
 fn saved(second: i64) -> Option<Saved> {
-    Some(Saved { place: "s3://b".into(), id: Some("1".into()), time: jiff::Timestamp::from_second(second).ok()? })
+    Some(Saved {
+        place: "s3://b".into(),
+        id: Some("1".into()),
+        time: jiff::Timestamp::from_second(second).ok()?,
+        is_incomplete: false,
+    })
 }
 
 /// This is server a. Each machine has a volume of its name.
@@ -88,4 +93,11 @@ fn a_machine_that_has_joined_with_a_new_disk_gets_its_volumes_back() {
     let mut found = site(Here::Works, [Answers; 3]);
     found.volumes[3].is_missing = true;
     assert_eq!(outline(&found, &[]), "d>d");
+}
+
+#[test]
+fn a_mistyped_name_changes_nothing() {
+    let found = site(Here::Works, [Answers, Answers, Silent]);
+    assert!(outline(&found, &["d", "dd"]).starts_with("--lost names dd"));
+    assert!(plan(&found, &Wishes { onto: Some("zz".into()), ..Wishes::default() }).steps.is_empty());
 }

@@ -94,7 +94,7 @@ pub(crate) async fn find(dir: &Path) -> Result<Option<Working>> {
 ///
 /// It comes before the start of etcd, to which that rival would give way.
 pub fn refuse_second_cluster(dir: &Path) -> Result<()> {
-    timeline::note_restore(dir)?;
+    timeline::note_restore(dir, Vec::new())?;
     if timeline::is_new(dir)
         && let Some(rival) = crate::process::new_runtime()?.block_on(find(dir))?
     {

@@ -91,7 +91,7 @@ pub fn damage_of_member(dir: &Path, config: &Config) -> Result<Option<String>> {
 pub fn saved_snapshot(file: &Path) -> Result<Saved> {
     let modified =
         file.metadata().and_then(|meta| meta.modified()).with_context(|| format!("read {}", file.display()))?;
-    Ok(Saved { place: file.display().to_string(), id: None, time: modified.try_into()? })
+    Ok(Saved { place: file.display().to_string(), time: modified.try_into()?, ..Saved::default() })
 }
 
 fn state_of_store(dir: &Path) -> Result<Here> {

@@ -59,15 +59,15 @@ pub(crate) fn note_fork(dir: &Path, revision: u64, former_servers: Vec<SocketAdd
     write_private(&dir.join(NEXT_TIMELINE), &serde_json::to_vec(&next)?)
 }
 
-/// Notes a fork if the directory has the objects of a backup, and those name servers.
-pub(super) fn note_restore(dir: &Path) -> Result<()> {
+/// Notes a fork if the directory has the objects of a backup, and there are former servers: these, or those that the
+/// objects name.
+pub fn note_restore(dir: &Path, mut servers: Vec<SocketAddrV4>) -> Result<()> {
     let path = dir.join(exported::FILE);
     if !path.exists() || is_new(dir) {
         return Ok(());
     }
     let mut lines = BufReader::new(File::open(path)?).lines().map_while(Result::ok);
     let head: Value = serde_json::from_str(&lines.next().unwrap_or_default()).unwrap_or_default();
-    let mut servers = Vec::new();
     // The import reports a damaged line.
     for (key, json) in lines.filter_map(|line| exported::object_of(&line).ok()) {
         if key.kind != NODE && key.kind != NAMESPACE {

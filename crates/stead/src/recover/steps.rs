@@ -8,12 +8,14 @@ use stead_backup::recovery::lost_volumes;
 use stead_cli::flags::{Recover, Restore, Token};
 use stead_cli::lifecycle::restart_around;
 use stead_cli::{client, kubeconfig, progress, tell};
+use stead_io::addresses::is_local;
 use stead_json::Value;
 use stead_recovery::findings::{Here, Reach, Saved};
 use stead_recovery::step::Step;
+use stead_serve::config::Config;
 use stead_serve::own_etcd::commands;
 use stead_serve::recovery::rivals::refuse_second_cluster;
-use stead_serve::recovery::survey;
+use stead_serve::recovery::{survey, timeline};
 use stead_serve::store::repair::Repair;
 
 use super::Look;
@@ -86,15 +88,35 @@ fn flags_for(asked: &Recover, backup: &Saved) -> Restore {
         of_cluster: None,
         machines_lost: false,
         keep_volumes: false,
+        is_for_recovery: true,
     }
 }
 
 fn restore(look: &Look, restore: &Restore) -> Result<()> {
     let dir = &restore.cluster.data_dir;
     let flags = if look.found.is_ha { vec!["--ha=true".to_owned()] } else { Vec::new() };
-    restart_around(dir, &flags, || stead_backup::restore::run(restore, refuse_second_cluster))?;
+    // The objects of a single server name no servers, but its replacement has to ask it, too.
+    let guard = |record: &Path| {
+        let servers = look.found.machines.iter().filter(|machine| machine.is_server);
+        timeline::note_restore(record, servers.filter_map(|server| server.address).collect())?;
+        refuse_second_cluster(record)
+    };
+    restart_around(dir, &flags, || {
+        stead_backup::restore::run(restore, &guard)?;
+        drop_foreign_address(dir)
+    })?;
     kubeconfig::merge(None, dir)?;
-    stead_backup::identity::take_over(dir)
+    Ok(())
+}
+
+fn drop_foreign_address(dir: &Path) -> Result<()> {
+    if let Some(mut config) = Config::read(dir)?
+        && let Some(address) = config.listen_address.take_if(|address| !is_local((*address).into()))
+    {
+        tell!("this machine does not have the --listen-address {address} of the backup; give `stead up` its own");
+        config.save(dir)?;
+    }
+    Ok(())
 }
 
 /// Fails if a machine that is to be given up is back, or reaches the cluster although this server cannot call it.

@@ -110,6 +110,10 @@ fn old_servers_that_boot_first_save_their_writes() {
     rack.connect("c", true);
     cluster.sh("on b stead up --data-dir b & on c stead up --data-dir c; wait").ok();
     cluster.eventually("via b create configmap order --from-literal count=26");
+    let mut claim = sets::claim("apart");
+    claim["apiVersion"] = json!("v1");
+    claim["kind"] = json!("PersistentVolumeClaim");
+    cluster.feed("via b create -f -", &claim.to_string()).ok();
     cluster.sh("via b delete configmap dropped && on a stead up --data-dir a").ok();
     voters(cluster, "a", 3);
     cluster.eventually("stead status --data-dir b | grep b/given-up/");
@@ -173,4 +177,20 @@ fn a_single_machine_gets_back_its_store_and_a_volume() {
         assert!(recover(cluster, "a", flags).contains(&format!("done: {step}")), "{loss}");
         cluster.eventually("kubectl exec db-0 -- cat /data/rows | grep order");
     }
+}
+
+#[test]
+fn the_replacement_of_a_single_server_stops_when_the_original_returns() {
+    let rack = Rack::bare("recovery-replaced");
+    let cluster = &rack.cluster;
+    cluster.sh(&rack.up("a", "--listen-address 192.168.1.1")).ok();
+    cluster.eventually("kubectl get nodes -o wide | grep -F 192.168.1.1");
+    cluster.sh("stead backup all.tar --data-dir a").ok();
+    rack.connect("a", false);
+    recover(cluster, "b", "--from all.tar");
+    cluster.sh("via b create configmap new && stead status --check --data-dir b").ok();
+    rack.connect("a", true);
+    cluster.eventually("stead status --data-dir b | grep 'would become a second one'");
+    cluster.sh("on a stead down --data-dir a").ok();
+    cluster.eventually("via b get configmap new");
 }
