@@ -141,7 +141,8 @@ impl<'a> Planner<'a> {
             (_, Some(server)) if server.can_be_joined => Step::Rejoin(server.address),
             (_, Some(server)) => {
                 return Err(format!(
-                    "this server cannot join the one at {}: `stead down` the one that you do not want, and join its \
+                    "this server cannot join the one at {}, which runs no etcd or knows another server of this name. \
+                     Both keep their data: `stead down` the one that you do not want, and join its \
                      machine with another --data-dir",
                     server.address.ip()
                 ));

@@ -45,10 +45,10 @@ pub fn run(mut asked: Recover) -> Result<()> {
         let plan = plan(&look.found, &wishes);
         if taken.is_empty() || plan.steps.iter().any(|step| !agreed.contains(step)) {
             show::findings(&look);
-            show::plan(&plan);
             if taken.is_empty() && is_plain_call_of_script(&asked) && steps::go_on_as_scripts_expect(&asked, &look)? {
                 return Ok(());
             }
+            show::plan(&plan);
             if asked.dry_run || !is_agreed(&asked, &plan)? {
                 return end_without_steps(&asked, &look, &wishes, &plan);
             }

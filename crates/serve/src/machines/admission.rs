@@ -107,7 +107,9 @@ pub(crate) fn check_name_is_free(snapshot: &Snapshot, name: &str) -> Result<(), 
         return Err(Status::new(
             409,
             "AlreadyExists",
-            format!("the cluster has a node {name} already: choose another --node-name, or delete that node"),
+            format!(
+                "the cluster has a node {name} already: choose another --node-name, or delete that node; if its disk is lost, run `stead recover --lost {name}` on a server"
+            ),
         ));
     }
     Ok(())

@@ -35,7 +35,7 @@ impl Working {
     pub fn objection(&self) -> String {
         format!(
             "the server at {} runs this cluster without this machine, which would become a second one; `stead recover` \
-             shows the way back into it, and `stead down` on its servers gives it up",
+             says whether it can join, and `stead down` on its servers gives it up",
             self.address
         )
     }

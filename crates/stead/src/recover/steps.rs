@@ -94,17 +94,20 @@ fn flags_for(asked: &Recover, backup: &Saved) -> Restore {
 
 fn restore(look: &Look, restore: &Restore) -> Result<()> {
     let dir = &restore.cluster.data_dir;
-    let flags = if look.found.is_ha { vec!["--ha=true".to_owned()] } else { Vec::new() };
     // The objects of a single server name no servers, but its replacement has to ask it, too.
     let guard = |record: &Path| {
         let servers = look.found.machines.iter().filter(|machine| machine.is_server);
         timeline::note_restore(record, servers.filter_map(|server| server.address).collect())?;
         refuse_second_cluster(record)
     };
-    restart_around(dir, &flags, || {
+    restart_around(dir, &[], || {
         stead_backup::restore::run(restore, &guard)?;
         drop_foreign_address(dir)
     })?;
+    // Only a single server can get other ranges, which it needs if the old data directory is still on this machine.
+    if look.found.is_ha {
+        restart_around(dir, &["--ha=true".into()], || Ok(()))?;
+    }
     kubeconfig::merge(None, dir)?;
     Ok(())
 }
