@@ -55,6 +55,7 @@ const RULES: &[(&str, &[Rule])] = &[
         ],
     ),
     ("persistentvolumeclaims", &[volume::default_class, volume::resize, volume::follow_pod]),
+    ("persistentvolumes", &[volume::moved_by_controller]),
     ("setbackups.stead.local", &[backup::rights_to_copy, backup::forget_drill_request]),
     ("setrestores.stead.local", &[backup::rights_to_copy]),
     ("services", &[service::allocate]),

@@ -26,7 +26,9 @@ pub(super) fn restrict(ctx: &Context, request: &Request, pending: &PendingWrite)
         && let Some(name) = asked.common_name.strip_prefix("system:node:")
         && ctx.store.snapshot().find("nodes", "", name).is_some_and(|node| has_joined(node))
     {
-        let why = format!("the cluster has a node {name} already: choose another --node-name, or delete that node");
+        let why = format!(
+            "the cluster has a node {name} already: choose another --node-name, or delete that node; if its disk is lost, run `stead recover --lost {name}` on a server"
+        );
         return Err(Status::new(403, "Forbidden", why));
     }
     Ok(())

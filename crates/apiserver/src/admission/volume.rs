@@ -5,8 +5,9 @@ use stead_api::{AdmissionOutput, Quantity, Request, Status};
 use stead_json::json;
 use stead_kinds::machine::FENCE;
 use stead_kinds::persistentvolume::directory::bound_to;
+use stead_kinds::persistentvolume::identity;
 use stead_kinds::persistentvolume::moves::{FOLLOW_POD, KEEP_VOLUMES};
-use stead_kinds::persistentvolume::replicas::is_replicated;
+use stead_kinds::persistentvolume::replicas::{self, is_replicated};
 use stead_kinds::persistentvolumeclaim::CLASS_ANNOTATION;
 use stead_store::Snapshot;
 
@@ -69,6 +70,26 @@ pub(super) fn resize(ctx: &mut Context, _: &Request, pending: &mut PendingWrite)
 
 pub(super) fn follow_pod(_: &mut Context, _: &Request, pending: &mut PendingWrite) -> Result<(), Status> {
     check_switch(pending, FOLLOW_POD)
+}
+
+/// An old manifest of a volume has an old record too, with which validation would let it point at a stale copy.
+pub(super) fn moved_by_controller(
+    _: &mut Context,
+    request: &Request,
+    pending: &mut PendingWrite,
+) -> Result<(), Status> {
+    let annotations = &pending.old_value["metadata"]["annotations"];
+    let has_record = annotations[identity::RECORD].is_string() || annotations[replicas::RECORD].is_string();
+    let is_moved = || pending.new["spec"]["nodeAffinity"] != pending.old_value["spec"]["nodeAffinity"];
+    // With the same annotations, validation refuses it as Kubernetes does.
+    if has_record
+        && !request.user.is_controller()
+        && is_moved()
+        && pending.new["metadata"]["annotations"] != *annotations
+    {
+        return Err(pending.forbidden("its data is on another node; `stead volume move` and `adopt` change that"));
+    }
+    Ok(())
 }
 
 fn check_switch(pending: &PendingWrite, annotation: &str) -> Result<(), Status> {

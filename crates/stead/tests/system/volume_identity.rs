@@ -69,8 +69,10 @@ fn data_without_a_claim_is_named_and_adopted() {
 
     cluster.sh(&format!("cd data/nodes/node-1/volumes && mkdir {volume} && echo friday > {volume}/day")).ok();
     assert!(adopt("").fails().contains("choose one with --node"));
+    cluster.kubectl("get pv -o yaml | grep -v '^    resourceVersion' > earlier.yaml").ok();
     adopt("--node node-1").ok();
     runs_with(cluster, "node-1", "friday");
+    assert!(cluster.kubectl("apply -f earlier.yaml").fails().contains("its data is on another node"));
     cluster.stead("volume list").says("| diverged | node-0 |");
     let deletion = cluster.stead("delete");
     assert!(deletion.err.contains(&format!("the volume {volume} of claim default/data-db-0")), "{deletion}");
