@@ -12,6 +12,7 @@ pub mod difference;
 mod digest;
 pub mod document;
 mod dual_stack;
+mod go_json;
 mod kind_map;
 pub mod media_type;
 pub mod names;

@@ -172,6 +172,8 @@ pub struct Fields {
     /// Whether an object is written several times in a row and then rarely read, so that its decoded forms are not kept
     /// for long.
     pub is_written_in_bursts: bool,
+    /// Whether clients get a field as bytes, and may compare those with what they have encoded.
+    pub has_raw_json: bool,
     pub decode: Decode,
 }
 
@@ -183,13 +185,15 @@ impl Fields {
         labels_indexed: false,
         computed_terms: None,
         is_written_in_bursts: false,
+        has_raw_json: false,
         decode: |_| Err("has no typed view".to_owned()),
     };
 
     /// The copy that all objects with these fields share. Like the lists in it, it lives for the whole process.
     fn interned(&self) -> &'static Fields {
-        static KNOWN: Mutex<BTreeMap<[usize; 8], &'static Fields>> = Mutex::new(BTreeMap::new());
-        let Fields { selectable, indexed, labels_indexed, computed_terms, is_written_in_bursts, decode } = *self;
+        static KNOWN: Mutex<BTreeMap<[usize; 9], &'static Fields>> = Mutex::new(BTreeMap::new());
+        let Fields { selectable, indexed, labels_indexed, computed_terms, is_written_in_bursts, has_raw_json, decode } =
+            *self;
         let identity = [
             decode as usize,
             computed_terms.map_or(0, |terms| terms as usize),
@@ -199,6 +203,7 @@ impl Fields {
             indexed.len(),
             labels_indexed.into(),
             is_written_in_bursts.into(),
+            has_raw_json.into(),
         ];
         lock(&KNOWN).entry(identity).or_insert_with(|| Box::leak(Box::new(*self)))
     }
@@ -248,6 +253,9 @@ impl Object {
         let meta = Meta::deserialize(&value["metadata"]).map_err(|e| fail(e.to_string()))?;
         let mut json = Vec::with_capacity(USUAL_BYTES_MAX);
         value.write_to(&mut json);
+        if fields.has_raw_json {
+            json = crate::go_json::with_escapes(&json);
+        }
         let texts = read_paths(fields).map(|path| path_text(value, path)).collect();
         // The JSON lives as long as the version; spare capacity would, too.
         Ok(Object::assemble(key, meta, (Bytes::copy_from_slice(&json), Some(value)), texts, fields.interned()))

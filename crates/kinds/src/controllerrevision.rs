@@ -13,7 +13,7 @@ use crate::{Behavior, Hooks, Kind};
 /// The data is immutable (CR-02, CR-06).
 pub const CONTROLLERREVISION: Kind = Kind {
     immutable: &["data"],
-    fields: Fields { selectable: &[], indexed: &[], labels_indexed: true, ..Fields::NONE },
+    fields: Fields { selectable: &[], indexed: &[], labels_indexed: true, has_raw_json: true, ..Fields::NONE },
     columns: &[
         NAME_COLUMN,
         columns::text("Controller", controller, "The object whose revision it is."),

@@ -59,7 +59,11 @@ fn read(json: &Value, depth: usize) -> Result<Schema, String> {
         "boolean" => Shape::Boolean,
         "array" => {
             let items = json.get("items").map(|items| read(items, depth + 1)).transpose()?;
-            Shape::Array(Box::new(items.unwrap_or(Schema::of(Shape::Any))))
+            let mut items = items.unwrap_or(Schema::of(Shape::Any));
+            if preserve {
+                keep_unknown_fields(&mut items);
+            }
+            Shape::Array(Box::new(items))
         }
         "object" => Shape::Object(read_fields(json, preserve, depth)?),
         _ if json.get("properties").is_some() => Shape::Object(read_fields(json, preserve, depth)?),
@@ -82,6 +86,15 @@ fn read(json: &Value, depth: usize) -> Result<Schema, String> {
         add_object_fields(&mut schema);
     }
     Ok(schema)
+}
+
+/// An array that preserves unknown fields does so for its items, but not for their declared properties.
+fn keep_unknown_fields(schema: &mut Schema) {
+    match &mut schema.shape {
+        Shape::Array(items) => keep_unknown_fields(items),
+        Shape::Object(Fields { rest: rest @ Rest::Closed, .. }) => *rest = Rest::Keep,
+        _ => {}
+    }
 }
 
 /// Validation rejects a keyed list without keys. Should one get here, it is treated as atomic, since an empty

@@ -91,6 +91,7 @@ impl Schema {
     pub fn decode(&self, value: &mut Value) -> Result<Vec<String>, DecodeError> {
         let mut decoder = Decoder { duplicates: &[], problems: Vec::new() };
         decoder.value(self, value, None, &ValuePath::ROOT)?;
+        crate::go_json::shorten_whole_numbers(value);
         Ok(decoder.problems)
     }
 }

@@ -26,6 +26,9 @@ impl Schema {
                     }
                 }
                 if let Rest::Map(values) = &fields.rest {
+                    if values.default.is_none() && !may_be_null(values) {
+                        map.retain(|name, member| !member.is_null() || is_named(fields, name));
+                    }
                     for (_, member) in map.iter_mut().filter(|(name, _)| !is_named(fields, name)) {
                         fill(values, member);
                     }
@@ -42,7 +45,8 @@ fn is_named(fields: &super::Fields, name: &str) -> bool {
 }
 
 fn may_be_null(schema: &Schema) -> bool {
-    schema.nullable || matches!(schema.shape, Shape::Any | Shape::Ref(_))
+    // Without rules the definition has no schema for the value, as with `additionalProperties: true`.
+    schema.nullable || schema.rules.is_none() && matches!(schema.shape, Shape::Any | Shape::Ref(_))
 }
 
 fn fill(schema: &Schema, value: &mut Value) {
