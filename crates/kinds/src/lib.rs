@@ -114,4 +114,4 @@ pub use kind::{
     Behavior, Convert, Hooks, Kind, METADATA, Names, Plain, RemovedVersion, SchemaRef, Subresource, Validated,
     ValidationScope, Verbs,
 };
-pub use registry::Registry;
+pub use registry::{Document, Registry};

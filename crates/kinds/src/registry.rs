@@ -3,7 +3,7 @@
 //! Readers share it, so the API server changes a copy when a CustomResourceDefinition changes.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use stead_api::object::Fields;
 use stead_api::schema::{self, KindSchema};
@@ -23,6 +23,16 @@ pub struct Registry {
     stored: KindMap<Arc<Kind>>,
     /// The installed definitions, by storage name.
     definitions: BTreeMap<KindName, Arc<Definition>>,
+    /// Documents that describe all these kinds, by a name of their maker. A change of the kinds drops them.
+    pub documents: Arc<Mutex<BTreeMap<String, Document>>>,
+}
+
+#[derive(Clone)]
+pub struct Document {
+    /// A hash of what it depends on besides the kinds.
+    pub inputs: u64,
+    pub hash: String,
+    pub bytes: Arc<[u8]>,
 }
 
 #[derive(Default)]
@@ -66,6 +76,7 @@ impl Registry {
     /// Replaces the kinds of a CustomResourceDefinition that was written at a revision. Without any, the shipped ones
     /// are served.
     pub fn define(&mut self, name: &str, versions: Vec<(Kind, Arc<Value>)>, revision: Revision) {
+        self.documents = Arc::default();
         self.remove_custom(name);
         let before = self.definitions.remove(name).unwrap_or_default();
         let Some(storage) = versions.first().map(|(kind, _)| kind.storage) else {

@@ -1,7 +1,7 @@
 //! OpenAPI: `/openapi/v3` with one document per group version, and `/openapi/v2` (ID-10, K-22).
 //!
-//! Documents are generated on request and not cached: clients cache them by the hash in their URL. The hash depends
-//! only on the declarations, so it is known without generating the document. Protobuf is supported, too (`gnostic.rs`,
+//! Documents are generated on request. Those about all kinds are kept until the kinds change; clients cache the others
+//! by the hash in their URL, which depends only on the declarations. Protobuf is supported, too (`gnostic.rs`,
 //! `gnostic_v3.rs`); kubectl requests v2 in protobuf.
 
 mod custom;
@@ -12,12 +12,12 @@ mod message;
 mod paths;
 mod schemas;
 
-use std::sync::OnceLock;
+use std::sync::{OnceLock, PoisonError};
 
 use bytes::Bytes;
 use stead_api::{Request, Status, fnv1a};
 use stead_json::{Map, Value, json};
-use stead_kinds::{Kind, Registry, SchemaRef};
+use stead_kinds::{Document, Kind, Registry, SchemaRef};
 
 use crate::codec::accept::best;
 use crate::discovery::version::version;
@@ -51,18 +51,41 @@ pub(crate) fn serve(head: &Head, request: &Request, path: &[&str]) -> Result<Rep
     let registry = &head.registry;
     match path {
         ["v3"] if best(&request.accept, &[JSON]).is_none() => Err(Status::unknown_form(&[JSON])),
-        ["v3"] => Ok(document(index(registry), hash_of_all(registry))),
+        ["v3"] => Ok(kept(registry, "index", JSON, 0, || index(registry).to_bytes())),
         ["v3", "api", version] => group_version(registry, request, "", version),
         ["v3", "apis", group, version] => group_version(registry, request, group, version),
-        ["v2"] => in_form(request, (V2_TYPES, gnostic::encode), v2(registry), hash_of_all(registry)),
+        ["v2"] => v2_with(head, request, &[]),
         _ => Err(Status::no_such_path()),
     }
 }
 
 /// `/openapi/v2` with the documents of extension servers, of which only the extensions' own paths are used.
 pub(crate) fn v2_with(head: &Head, request: &Request, others: &[(String, &Value)]) -> Result<Reply, Status> {
-    let mut all = v2(&head.registry);
-    let mut hash = hash_of_all(&head.registry);
+    let is_json = best(&request.accept, V2_TYPES).ok_or_else(|| Status::unknown_form(V2_TYPES))? == JSON;
+    let media_type = if is_json { JSON } else { V2_TYPES[V2_TYPES.len() - 1] };
+    let inputs = others.iter().fold(0, |hash, (path, other)| fnv1a(format!("{hash}{path}{other}").as_bytes()));
+    let name = if others.is_empty() { "v2" } else { "v2 with extensions" };
+    Ok(kept(&head.registry, name, media_type, inputs, || {
+        let document = merged(v2(&head.registry), others);
+        if is_json { document.to_bytes() } else { gnostic::encode(&document) }
+    }))
+}
+
+fn kept(registry: &Registry, name: &str, media_type: &'static str, inputs: u64, make: impl Fn() -> Vec<u8>) -> Reply {
+    let name = format!("{name} {media_type}");
+    let documents = || registry.documents.lock().unwrap_or_else(PoisonError::into_inner);
+    let known = documents().get(&name).filter(|document| document.inputs == inputs).cloned();
+    let document = known.unwrap_or_else(|| {
+        let hash = format!("{:016X}", fnv1a(hash_of_all(registry).as_bytes()) ^ inputs);
+        let document = Document { inputs, hash, bytes: make().into() };
+        documents().insert(name, document.clone());
+        document
+    });
+    let etag = Some(format!("\"{}\"", document.hash));
+    Reply::Body(Body { content_type: media_type.into(), etag, ..Body::json(200, Bytes::from_owner(document.bytes)) })
+}
+
+fn merged(mut all: Value, others: &[(String, &Value)]) -> Value {
     for (path, other) in others {
         for (field, is_ours) in [("paths", Some(path)), ("definitions", None)] {
             let (Some(into), Some(from)) = (all[field].as_object_mut(), other[field].as_object()) else { continue };
@@ -72,9 +95,8 @@ pub(crate) fn v2_with(head: &Head, request: &Request, others: &[(String, &Value)
                 into.entry(name.clone()).or_insert_with(|| value.clone());
             }
         }
-        hash = format!("{:016X}", fnv1a(format!("{hash}{other}").as_bytes()));
     }
-    in_form(request, (V2_TYPES, gnostic::encode), all, hash)
+    all
 }
 
 /// The media types of a document, and its protobuf encoder.
