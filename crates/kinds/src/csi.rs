@@ -265,6 +265,10 @@ impl Behavior for CSIStorageCapacity {
 }
 
 impl Behavior for VolumeAttachment {
+    fn initial_status() -> Value {
+        json!({"attached": false})
+    }
+
     fn validate(&self, old: Option<&Self>, errors: &mut Errors) {
         let (at, spec) = (Path::root("spec"), &self.spec);
         if old.is_some_and(|old| old.spec != *spec) {

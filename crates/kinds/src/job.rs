@@ -69,6 +69,7 @@ impl Behavior for Job {
         {
             set(labels, CONTROLLER_UID, uid);
         }
+        labels_from_template(new);
     }
 
     fn validate(&self, old: Option<&Self>, errors: &mut Errors) {

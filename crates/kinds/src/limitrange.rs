@@ -43,7 +43,9 @@ impl Behavior for LimitRange {
             }
             for (from, to) in [("max", "default"), ("default", "defaultRequest"), ("min", "defaultRequest")] {
                 let amounts = object(item, from).and_then(|found| found.as_object().cloned()).unwrap_or_default();
-                if let Some(target) = object_or_new(item, to) {
+                if !amounts.is_empty()
+                    && let Some(target) = object_or_new(item, to)
+                {
                     for (name, amount) in amounts {
                         set(target, &name, amount);
                     }

@@ -27,10 +27,10 @@ pub(crate) fn url_covers(pattern: &str, path: &str) -> bool {
 }
 
 pub(crate) fn resource_covers(pattern: &str, resource: &str, subresource: &str) -> bool {
-    match pattern.split_once('/') {
-        _ if pattern == "*" => true,
-        None => subresource.is_empty() && pattern == resource,
-        Some(("*", sub)) => !subresource.is_empty() && sub == subresource,
-        Some((one, sub)) => one == resource && sub == subresource,
+    // Kubernetes compares with the joined text, so a review may name the subresource as a part of its resource.
+    if subresource.is_empty() {
+        return pattern == "*" || pattern == resource;
     }
+    let of_pattern = pattern.strip_suffix(subresource).and_then(|rest| rest.strip_suffix('/'));
+    pattern == "*" || of_pattern == Some("*") || of_pattern == Some(resource)
 }

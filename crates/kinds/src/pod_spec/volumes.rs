@@ -217,11 +217,8 @@ fn validate_projected(at: Path, projected: &ProjectedVolumeSource, errors: &mut 
         let all = at.child("sources");
         let at = all.index(index);
         let given = json!(source);
-        let mut fields = given.as_object().into_iter().flatten().map(|(field, _)| field.as_str());
-        if fields.next().is_none() {
-            at.required(errors, "must specify one of: secret, configMap, downwardAPI, serviceAccountToken");
-        }
-        for extra in fields {
+        let fields = given.as_object().into_iter().flatten().map(|(field, _)| field.as_str());
+        for extra in fields.skip(1) {
             at.child(extra).forbidden(errors, "may not specify more than 1 volume type");
         }
         validate_projection(at, source, &mut paths, errors);
