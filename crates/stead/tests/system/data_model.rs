@@ -7,7 +7,7 @@
 
 mod faults;
 mod machine;
-mod model;
+pub mod model;
 mod operations;
 mod oracle;
 mod transfers;

@@ -8,6 +8,7 @@ mod access;
 mod adversity;
 mod aggregation;
 mod alerts;
+mod apiserver;
 mod audit;
 mod backup;
 mod balancers;
