@@ -5,6 +5,7 @@
 
 use std::sync::{Arc, Weak};
 
+use stead_control::Measured;
 use stead_io::task;
 use tokio::runtime::Handle;
 
@@ -33,7 +34,8 @@ async fn go_on(server: Weak<Server>, waiting: Waiting) {
             server.plane.ask(request, answer);
         }
         Waiting::Usage => {
-            let measured = metrics_api::measured(&server).await;
+            let adapters = aggregator::metrics::ask_all(&server).await;
+            let measured = Measured { adapters, ..metrics_api::measured(&server).await };
             let plane = server.plane.clone();
             let _ = task::spawn_blocking(move || plane.measured(measured)).await;
         }

@@ -43,7 +43,11 @@ impl World {
             .list(POD, "")
             .map(|pod| (pod.meta.uid.clone(), containers.clone()))
             .collect();
-        let measured = Measured { at: self.clock(), usage: Ok(Usage { window: SignedDuration::from_secs(15), pods }) };
+        let measured = Measured {
+            adapters: Default::default(),
+            at: self.clock(),
+            usage: Ok(Usage { window: SignedDuration::from_secs(15), pods }),
+        };
         let wait = self.rng.millis(1, 500);
         self.send_in(wait, Message::Done(self.server.life, LoopInput::Measured(Box::new(measured))));
     }

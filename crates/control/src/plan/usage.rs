@@ -12,6 +12,21 @@ pub struct Measured {
     pub at: Timestamp,
     /// The usage, or why it cannot be measured.
     pub usage: Result<Usage, String>,
+    /// The answers of the custom and external metrics APIs, or why there is none.
+    pub adapters: BTreeMap<MetricQuery, Result<MetricValues, String>>,
+}
+
+/// Thousandths, by the name of the object that they describe. External metrics have none, and are added up.
+pub type MetricValues = BTreeMap<String, i64>;
+
+/// A request to a metrics adapter.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MetricQuery {
+    pub is_external: bool,
+    /// The segments after the API's version. Tenants write them, so they have to be escaped.
+    pub path: Vec<String>,
+    pub label_selector: String,
+    pub metric_selector: String,
 }
 
 #[derive(Clone, Debug, Default)]

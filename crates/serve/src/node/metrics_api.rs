@@ -81,11 +81,11 @@ async fn measure(server: &Arc<Server>) -> Result<(Arc<Measurement>, Arc<Measurem
 pub async fn measured(server: &Arc<Server>) -> Measured {
     if !has_nodes(server) {
         let why = "the server could not find the requested resource (get pods.metrics.k8s.io)".to_owned();
-        return Measured { at: clock::now(), usage: Err(why) };
+        return Measured { adapters: Default::default(), at: clock::now(), usage: Err(why) };
     }
     match measure(server).await {
-        Ok((old, new)) => Measured { at: new.time, usage: Ok(of_plane(&old, &new)) },
-        Err(status) => Measured { at: clock::now(), usage: Err(status.message) },
+        Ok((old, new)) => Measured { adapters: Default::default(), at: new.time, usage: Ok(of_plane(&old, &new)) },
+        Err(status) => Measured { adapters: Default::default(), at: clock::now(), usage: Err(status.message) },
     }
 }
 

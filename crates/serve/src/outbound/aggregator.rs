@@ -9,6 +9,7 @@ mod availability;
 mod call;
 mod discovery;
 mod map;
+pub mod metrics;
 mod sweep;
 
 use std::sync::Arc;

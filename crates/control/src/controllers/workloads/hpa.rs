@@ -3,9 +3,10 @@
 //! Each autoscaler is evaluated every 15 seconds and when its spec changes. Usage is requested only when it is needed
 //! (`usage.rs`), so nothing is measured in a cluster without autoscalers. Recent recommendations and changes are only
 //! in memory. After a restart the current size counts as a recommendation, so that a forgotten load does not cause a
-//! scale-down. Metrics from other API servers (Pods, Object, External) are not supported, and the condition says so.
+//! scale-down. The same measurement has the metrics of adapters (`adapters.rs`).
 //! Upstream: pkg/controller/podautoscaler.
 
+pub mod adapters;
 mod behavior;
 mod metric;
 mod pods;
@@ -56,7 +57,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         return plan;
     }
     plan.wake(facts::after(view.now, PERIOD_SECONDS));
-    if begun.is_none() && metric::needs_usage(&scaler) && !is_fresh(view, same.map(|same| same.looked_at)) {
+    if begun.is_none() && !(is_fresh(view, same.map(|same| same.looked_at)) && adapters::have_answered(view, object)) {
         plan.measure = true;
         return plan;
     }

@@ -24,7 +24,7 @@ impl World {
         };
         let pods: Map<String, Vec<ContainerUsage>> = self.snapshot().list(POD, "").map(one).collect();
         let usage = Usage { window: SignedDuration::from_secs(15), pods };
-        self.plane.measured(Measured { at: self.now, usage: Ok(usage) });
+        self.plane.measured(Measured { adapters: Default::default(), at: self.now, usage: Ok(usage) });
         self.settle();
         self.play();
     }

@@ -2,22 +2,17 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, MetricSpec};
+use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use stead_api::{Object, Quantity};
 use stead_json::{Value, json};
 
-use super::behavior;
 use super::pods::{self, Resource};
 use super::replicas::{Goal, Tolerance, wanted};
 use super::target::Target;
+use super::{adapters, behavior};
 use crate::plan::memory::Survey;
 use crate::plan::usage::UsageSums;
 use crate::plan::{Note, Plan, View};
-
-/// Whether the autoscaler needs the resource usage of pods.
-pub fn needs_usage(scaler: &HorizontalPodAutoscaler) -> bool {
-    scaler.spec.metrics.iter().flatten().any(|metric| metric.type_ == "Resource" || metric.type_ == "ContainerResource")
-}
 
 pub struct Found {
     /// The recommended number of pods and the metric that causes it. `None` if there is no recommendation.
@@ -29,15 +24,15 @@ pub struct Found {
     pub failure: Option<String>,
 }
 
-struct Failure {
-    reason: &'static str,
-    message: String,
+pub struct Failure {
+    pub reason: &'static str,
+    pub message: String,
 }
 
-struct One {
-    replicas: i32,
-    name: String,
-    status: Value,
+pub struct One {
+    pub replicas: i32,
+    pub name: String,
+    pub status: Value,
 }
 
 pub fn of_all(
@@ -63,8 +58,15 @@ pub fn of_all(
     let mut first: Option<Failure> = None;
     let mut failures = 0;
     for (metric, sums) in metrics.iter().zip(&survey.sums) {
-        let resource = Resource::of(metric).ok_or_else(|| of_others(metric, namespace));
-        match resource.and_then(|resource| of_one(view, resource, target.replicas, sums, tolerance)) {
+        let outcome = match (Resource::of(metric), adapters::Metric::of(metric, namespace, target, view.registry)) {
+            (Some(resource), _) => of_one(view, resource, target.replicas, sums, tolerance),
+            (None, Some(metric)) => metric.recommend(view, target, sums, tolerance),
+            (None, None) => Err(Failure {
+                reason: "InvalidMetricSourceType",
+                message: format!("unknown metric source type {:?}", metric.type_),
+            }),
+        };
+        match outcome {
             Ok(one) => {
                 if found.recommended.as_ref().is_none_or(|(most, _)| one.replicas > *most) {
                     found.recommended = Some((one.replicas, one.name));
@@ -147,27 +149,4 @@ fn of_resource(
         name = format!("{} {of} utilization (percentage of request)", resource.name);
     }
     Ok((found.replicas, name, status))
-}
-
-/// The failure for metrics that other API servers provide.
-fn of_others(metric: &MetricSpec, namespace: &str) -> Failure {
-    const CUSTOM: &str = "no custom metrics API (custom.metrics.k8s.io) registered";
-    if let Some(source) = &metric.pods {
-        let name = &source.metric.name;
-        let message = format!("unable to get metric {name}: unable to fetch metrics from custom metrics API: {CUSTOM}");
-        return Failure { reason: "FailedGetPodsMetric", message };
-    }
-    if let Some(source) = &metric.object {
-        let (name, of) = (&source.metric.name, &source.described_object);
-        let message = format!("unable to get metric {name}: {} on {namespace} {}/{CUSTOM}", of.kind, of.name);
-        return Failure { reason: "FailedGetObjectMetric", message };
-    }
-    if let Some(source) = &metric.external {
-        let name = &source.metric.name;
-        let message = format!(
-            "unable to get external metric {namespace}/{name}: unable to fetch metrics from external metrics API: the server could not find the requested resource (get {name}.external.metrics.k8s.io)"
-        );
-        return Failure { reason: "FailedGetExternalMetric", message };
-    }
-    Failure { reason: "InvalidMetricSourceType", message: format!("unknown metric source type {:?}", metric.type_) }
 }

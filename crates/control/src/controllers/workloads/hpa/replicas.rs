@@ -10,7 +10,7 @@ pub struct Tolerance {
 }
 
 impl Tolerance {
-    fn covers(self, ratio: f64) -> bool {
+    pub fn covers(self, ratio: f64) -> bool {
         (1.0 - self.down..=1.0 + self.up).contains(&ratio)
     }
 }
@@ -64,7 +64,7 @@ pub fn wanted(current: i32, sums: &UsageSums, goal: Goal, tolerance: Tolerance) 
     Ok(found(if turns { current } else { replicas }))
 }
 
-fn times(ratio: f64, pods: usize) -> i32 {
+pub fn times(ratio: f64, pods: usize) -> i32 {
     // The cast saturates.
     (ratio * pods as f64).ceil() as i32
 }

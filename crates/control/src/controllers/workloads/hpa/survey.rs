@@ -6,6 +6,7 @@ use std::sync::Arc;
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use stead_api::{Key, Object};
 
+use super::adapters::Metric;
 use super::pods::{self, Resource};
 use super::target::Target;
 use crate::facts::names::POD;
@@ -31,9 +32,12 @@ pub fn advance(view: &View, object: &Object, target: &Target, begun: Option<&Sur
     let mut pods: Vec<_> = rest.by_ref().take(view.writes_max.max(PODS_AT_ONCE)).collect();
     survey.last = pods.last().map(|pod| pod.key.clone());
     pods.retain(|pod| selector.matches(&pod.meta.labels));
-    for (resource, sums) in metrics.iter().map(Resource::of).zip(&mut survey.sums) {
-        let Some(resource) = resource else { continue };
-        pods.iter().for_each(|pod| pods::add(view, pod, resource, sums));
+    for (metric, sums) in metrics.iter().zip(&mut survey.sums) {
+        if let Some(resource) = Resource::of(metric) {
+            pods.iter().for_each(|pod| pods::add(view, pod, resource, sums));
+        } else if let Some(metric) = Metric::of(metric, &object.key.namespace, target, view.registry) {
+            pods.iter().for_each(|pod| metric.add(view, pod, sums));
+        }
     }
     survey.scalers.extend(rivals(view, object, &pods));
     (survey, rest.next().is_none())

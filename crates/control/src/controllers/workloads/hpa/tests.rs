@@ -15,7 +15,7 @@ fn measured(world: &World, millis: &[u64]) -> Measured {
         (format!("pod-web-{index}"), vec![one])
     });
     let usage = Usage { window: SignedDuration::from_secs(15), pods: pods.collect() };
-    Measured { at: world.now, usage: Ok(usage) }
+    Measured { adapters: Default::default(), at: world.now, usage: Ok(usage) }
 }
 
 /// A Deployment with pods that were ready for long and request 100m each, and its autoscaler.
@@ -107,7 +107,7 @@ fn a_failed_measurement_sets_the_condition() {
     let why = "the server could not find the requested resource (get pods.metrics.k8s.io)".to_owned();
     check(
         &world,
-        Some(&Measured { at: world.now, usage: Err(why) }),
+        Some(&Measured { adapters: Default::default(), at: world.now, usage: Err(why) }),
         expect![[r#"
         status HorizontalPodAutoscaler web {"currentMetrics":[{"type":""}],"desiredReplicas":0,"observedGeneration":1,"currentReplicas":1,"conditions":[{"type":"AbleToScale","status":"True","lastTransitionTime":"1970-01-12T13:46:40Z","reason":"SucceededGetScale","message":"the HPA controller was able to get the target's current scale"},{"type":"ScalingActive","status":"False","lastTransitionTime":"1970-01-12T13:46:40Z","reason":"FailedGetResourceMetric","message":"the HPA was unable to compute the replica count: failed to get cpu utilization: unable to get metrics for resource cpu: unable to fetch metrics from resource metrics API: the server could not find the requested resource (get pods.metrics.k8s.io)"}]}
         event horizontalpodautoscalers.autoscaling/default/web Warning FailedGetResourceMetric: failed to get cpu utilization: unable to get metrics for resource cpu: unable to fetch metrics from resource metrics API: the server could not find the requested resource (get pods.metrics.k8s.io)
@@ -213,4 +213,32 @@ fn a_large_target_is_read_in_parts_with_the_same_result() {
         assert_eq!(last.wake_at == Some(world.now) && last.is_empty(), part < 4);
     }
     assert_eq!(show(&world, &last), whole);
+}
+
+#[test]
+fn the_metrics_of_adapters_size_the_target() {
+    let average = json!({"type": "AverageValue", "averageValue": "10"});
+    let total = json!({"type": "Value", "value": "20"});
+    let other = json!({"kind": "Namespace", "name": "other"});
+    for (kind, mut source, path) in [
+        ("External", json!({"target": average}), "default/queue"),
+        ("External", json!({"target": total}), "default/queue"),
+        ("Object", json!({"target": total, "describedObject": other}), "default/metrics/queue"),
+        ("Pods", json!({"target": average}), "default/pods/*/queue"),
+    ] {
+        source["metric"] = json!({"name": "queue"});
+        let mut metric = json!({"type": kind});
+        metric[kind.to_lowercase().as_str()] = source;
+        let world = world(2, &json!({"metrics": [metric]}).to_string());
+        let mut measured = measured(&world, &[]);
+        assert!(plan(&world, None, Some(&measured)).measure);
+        let query = adapters::queries(world.view().snapshot, world.view().registry).pop_first().unwrap();
+        assert_eq!(query.path[1..].join("/"), path);
+        measured.adapters.insert(query.clone(), Ok([("web-0".into(), 30_000)].into()));
+        let shown = show(&world, &plan(&world, None, Some(&measured)));
+        assert!(shown.contains("\"desiredReplicas\":3"), "{shown}");
+        measured.adapters.insert(query, Err("it is down".into()));
+        let shown = show(&world, &plan(&world, None, Some(&measured)));
+        assert!(shown.contains(&format!("FailedGet{kind}Metric")) && !shown.contains("scale Scale"), "{shown}");
+    }
 }
