@@ -34,9 +34,12 @@ pub struct DaemonSetNodes {
     by_name: BTreeMap<Arc<str>, NodePods>,
     /// Without the nodes that are gone, or that should have no pod and have none.
     by_state: BTreeMap<NodeState, NodeGroup>,
+    /// The nodes that are gone and still have pods.
+    pub gone: BTreeSet<Arc<str>>,
 }
 
-static NONE: DaemonSetNodes = DaemonSetNodes { set: None, by_name: BTreeMap::new(), by_state: BTreeMap::new() };
+static NONE: DaemonSetNodes =
+    DaemonSetNodes { set: None, by_name: BTreeMap::new(), by_state: BTreeMap::new(), gone: BTreeSet::new() };
 
 /// Everything that the controller's decision for a node depends on, except times.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -217,6 +220,11 @@ impl NodesByDaemonSet {
         if *entry != before {
             before.index(&mut nodes.by_state, node, false);
             entry.index(&mut nodes.by_state, node, true);
+        }
+        if entry.fit.is_none() && !entry.pods.is_empty() {
+            nodes.gone.insert(Arc::clone(node));
+        } else {
+            nodes.gone.remove(node);
         }
         if *entry == NodePods::default() {
             nodes.by_name.remove(node);

@@ -92,6 +92,7 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         plan.wake(at);
     }
     if !is_deleting {
+        plan.add_for_each(view, nodes.stranded(), |plan, pod| pods::remove(object, &pod, plan));
         plan.add_for_each(view, nodes.to_change(), |plan, node_pods| manage(view, object, &hash, &node_pods, plan));
         if plan.actions.is_empty() {
             rollout::roll(object, spec, &nodes, &mut plan);

@@ -154,6 +154,14 @@ impl<'a> Nodes<'a> {
         due.flatten().filter_map(|node| self.node_pods(node))
     }
 
+    /// The pods that wait for a node that is gone. The garbage collector deletes only those that were scheduled.
+    pub fn stranded(&self) -> impl Iterator<Item = DaemonPod<'a>> {
+        let names = self.index.gone.iter().flat_map(|node| self.index.pods(node));
+        let pods = names.filter_map(|name| self.view.get(POD, self.namespace, name));
+        pods.filter(|pod| !pod.meta.is_deleting() && pod.field("spec.nodeName").is_none_or(str::is_empty))
+            .map(|object| DaemonPod { object, is_current: object.meta.label(REVISION_LABEL) == Some(self.hash) })
+    }
+
     /// The hashes of the pods' revisions, some of them more than once.
     pub fn revisions(&self) -> impl Iterator<Item = &str> {
         self.index.by_state().flat_map(|(state, _)| &state.pods).map(|pod| &*pod.revision)

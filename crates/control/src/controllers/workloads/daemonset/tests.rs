@@ -117,3 +117,13 @@ fn a_failed_pod_is_recorded_and_replaced() {
         "#]],
     );
 }
+
+#[test]
+fn a_pod_that_waits_for_a_deleted_node_is_deleted() {
+    let term = json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["gone"]}]});
+    let spec = json!({"spec": {"affinity": {"nodeAffinity": {
+        "requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}}}});
+    let world = World::of(&format!("{}\n pod log-1 owner=ds:log {spec}", with_revision("ds log")));
+    let plan = show(&world, &reconcile(&world.view(), &Key::new(DAEMON_SET, "default", "log")));
+    assert!(plan.contains("delete pods/default/log-1"), "{plan}");
+}
