@@ -120,3 +120,11 @@ pub fn is_ready(claim: &Object) -> bool {
         .and_then(|status| status.capacity.as_ref()?.get("storage")?.0.parse::<Quantity>().ok())
         .is_some_and(|size| size >= requested(claim))
 }
+
+/// Whether the `allowedTopologies` of a class permit a volume on this node.
+pub fn allows_topology(class: &k8s_openapi::api::storage::v1::StorageClass, node: &Object) -> bool {
+    let terms = class.allowed_topologies.as_deref().unwrap_or_default();
+    let has = |key: &str, values: &[String]| values.iter().any(|value| node.meta.label(key) == Some(value));
+    terms.is_empty()
+        || terms.iter().any(|term| term.match_label_expressions.iter().flatten().all(|one| has(&one.key, &one.values)))
+}

@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::TopologySelectorTerm;
 use k8s_openapi::api::storage::v1::StorageClass;
 use stead_api::{Key, Object, Quantity};
 
@@ -93,12 +92,7 @@ impl<'a> WaitingClaim<'a> {
 
     /// Checks whether a volume can be provisioned for a node.
     pub(super) fn check_provisioning(&self, view: &View, node: &CandidateNode) -> Result<(), &'static str> {
-        let term_allows = |term: &TopologySelectorTerm| {
-            let mut labels = term.match_label_expressions.iter().flatten();
-            labels.all(|e| node.label(&e.key).is_some_and(|v| e.values.iter().any(|allowed| allowed == v)))
-        };
-        let topologies = self.class.as_ref().map(|class| class.allowed_topologies.as_deref().unwrap_or_default());
-        if !topologies.is_some_and(|terms| terms.is_empty() || terms.iter().any(term_allows))
+        if !self.class.as_ref().is_some_and(|class| matching::allows_topology(class, node.object()))
             || self.source_node.as_ref().is_some_and(|source| *source != node.object().key)
         {
             return Err("node(s) didn't find available persistent volumes to bind");

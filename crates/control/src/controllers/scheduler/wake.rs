@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use stead_api::{Key, Object};
 use stead_kinds::persistentvolume::directory::hindrance;
 use stead_kinds::persistentvolume::replicas::{has_drbd, is_replicated};
@@ -120,13 +120,20 @@ fn has_many_users(view: &View, claim: &Key) -> bool {
     view.index.scheduling.storage.count_users(claim) > USERS_READ_MAX
 }
 
-/// Whether a claim is created, deleted or bound, or loses its selected node.
+/// Whether a claim is created, deleted or bound, loses its selected node, or loses or regains its volume.
 fn concerns_users(event: &Event) -> bool {
+    let is_lost = |claim: &Object| {
+        claim
+            .view::<PersistentVolumeClaim>()
+            .status
+            .as_ref()
+            .is_some_and(|status| status.phase.as_deref() == Some("Lost"))
+    };
     let claim = &event.object;
     let state = |c: &Arc<Object>| {
         (
             (matching::is_bound(c), super::claims::awaits_status(c)),
-            c.meta.is_deleting(),
+            (c.meta.is_deleting(), is_lost(c)),
             c.meta.annotation(SELECTED_NODE).is_some(),
         )
     };
@@ -139,12 +146,17 @@ fn concerns_users(event: &Event) -> bool {
 }
 
 /// Wakes pods with claims if a volume becomes available, an available one changes, or a bound one has moved.
-pub fn by_volume(_: &View, event: &Event) -> Vec<Group> {
+pub fn by_volume(view: &View, event: &Event) -> Vec<Group> {
     let free = |v: &Arc<Object>| v.view::<PersistentVolume>().spec.as_ref().is_some_and(|s| s.claim_ref.is_none());
     let is_same = |old: &Arc<Object>| has_same_spec(old, &event.object) && old.meta.labels == event.object.meta.labels;
     let is_news = free(&event.object) && !event.old.as_ref().is_some_and(is_same);
     let place = |volume: &Object| (hindrance(volume), is_replicated(volume).then(|| matching::hostnames(volume)));
-    if is_news || event.old.as_ref().is_some_and(|old| place(old) != place(&event.object)) {
+    // The volume may be back before its claim has noticed the loss.
+    let claim = event.old.is_none().then(|| crate::facts::volume::claim_of(&event.object)).flatten();
+    let is_back = claim
+        .and_then(|claim| view.at(&claim))
+        .is_some_and(|claim| matching::is_bound(claim) && claim.revision() < event.object.revision());
+    if is_news || is_back || event.old.as_ref().is_some_and(|old| place(old) != place(&event.object)) {
         first_pods(Classes::WithClaims)
     } else {
         Vec::new()

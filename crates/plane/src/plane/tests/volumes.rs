@@ -126,3 +126,49 @@ fn a_schedule_whose_backup_hangs_is_not_healthy() {
     let status = world.value(SET_BACKUP, "s")["status"].to_string();
     assert!(status.contains("BackupOverdue") && status.contains("not found"), "{status}");
 }
+
+const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
+
+fn claim_of_class(name: &str, class: &str) -> Value {
+    json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": name}, "spec": {
+        "storageClassName": class, "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}})
+}
+
+#[test]
+fn a_class_that_binds_at_once_keeps_to_its_topologies_and_reports_growth() {
+    let mut world = World::new();
+    ["a", "b", "c"].into_iter().for_each(|name| world.node(name));
+    world.merge_patch("/api/v1/nodes/b", json!({"metadata": {"labels": {"zone": "east"}}}));
+    let class = json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "east"},
+        "provisioner": DIRECTORY_PROVISIONER, "allowVolumeExpansion": true,
+        "allowedTopologies": [{"matchLabelExpressions": [{"key": "zone", "values": ["east"]}]}]});
+    world.create("/apis/storage.k8s.io/v1/storageclasses", class);
+    for number in 0..6 {
+        world.create(CLAIMS, claim_of_class(&format!("data-{number}"), "east"));
+    }
+    let is_on_b =
+        |volume: &&Arc<stead_api::Object>| volume.value()["spec"]["nodeAffinity"].to_string().contains("\"b\"");
+    assert_eq!(world.snapshot().list(VOLUME, "").filter(is_on_b).count(), 6);
+    world.merge_patch(&format!("{CLAIMS}/data-0"), json!({"spec": {"resources": {"requests": {"storage": "2Gi"}}}}));
+    assert_eq!(world.value(CLAIM, "data-0")["status"]["allocatedResources"]["storage"], "2Gi");
+}
+
+#[test]
+fn a_pod_is_scheduled_when_its_volume_is_created_again() {
+    const VOLUMES: &str = "/api/v1/persistentvolumes";
+    let mut world = World::new();
+    world.node("a");
+    let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "disk"},
+        "spec": {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}, "hostPath": {"path": "/srv"},
+            "claimRef": {"namespace": "default", "name": "data"}}});
+    world.create(VOLUMES, volume.clone());
+    world.create(CLAIMS, claim_of_class("data", ""));
+    world.send(Verb::Delete, &format!("{VOLUMES}/disk"), json!({})).unwrap();
+    world.merge_patch(&format!("{VOLUMES}/disk"), json!({"metadata": {"finalizers": null}}));
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "user"}, "spec": {
+        "containers": [{"name": "a", "image": "a"}], "volumes": [{"name": "a", "persistentVolumeClaim": {"claimName": "data"}}]}});
+    world.create("/api/v1/namespaces/default/pods", pod);
+    assert!(world.value(POD, "user")["spec"]["nodeName"].is_null());
+    world.create(VOLUMES, volume);
+    assert!(world.value(POD, "user")["spec"]["nodeName"].is_string());
+}

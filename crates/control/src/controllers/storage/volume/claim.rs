@@ -281,6 +281,9 @@ fn keep(view: &View, claim: &Arc<Object>, plan: &mut Plan) {
             );
         }
     }
+    if value["status"]["capacity"] != status["capacity"] {
+        status["allocatedResources"] = status["capacity"].clone();
+    }
     if ["accessModes", "capacity"].iter().any(|field| value["status"][*field] != status[*field]) {
         set_status(value, status, plan);
     }

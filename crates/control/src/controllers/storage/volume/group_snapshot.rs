@@ -206,7 +206,7 @@ fn class_of(view: &View, group: &Value) -> Result<Value, String> {
     match classes[..] {
         [] => Ok(json!({"driver": DIRECTORY_PROVISIONER, "deletionPolicy": "Delete"})),
         [class] => Ok(class.value()),
-        _ => Err(format!("{} default group snapshot classes were found", classes.len())),
+        _ => Err(format!("{} default snapshot classes were found", classes.len())),
     }
 }
 
@@ -237,7 +237,11 @@ fn request_content(view: &View, group: &Object, plan: &mut Plan) -> Result<(), S
     }
     let volumes = claims.into_iter().map(volume).collect::<Result<Vec<_>, _>>()?;
     if !finalizers::has(group, BOUND) {
-        plan.update(GROUP_SNAPSHOT, finalizers::with(group, BOUND));
+        let mut protected = finalizers::with(group, BOUND);
+        if let Some(name) = class["metadata"].get("name") {
+            protected["spec"]["volumeGroupSnapshotClassName"] = name.clone();
+        }
+        plan.update(GROUP_SNAPSHOT, protected);
         return Ok(());
     }
     let mut content = json!({"apiVersion": API_VERSION, "kind": "VolumeGroupSnapshotContent",

@@ -61,7 +61,7 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
         (Some(name), None) => view.get(NODE, "", name),
         (Some(name), Some(pinned)) => Some(pinned).filter(|node| *node.key.name == *name),
         (None, Some(pinned)) => Some(pinned),
-        (None, None) => any_node(view, claim),
+        (None, None) => any_node(view, claim, class),
     };
     let Some(node) = node else {
         if is_shared && view.list(NODE, "").all(|node| has_joined(node)) {
@@ -69,6 +69,11 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
                 plan,
                 "shared directories need a single server with a node; create the class with the provisioner nfs.csi.k8s.io".into(),
             );
+        }
+        if selected.is_none() && class.allowed_topologies.is_some() {
+            // A node may get the label later.
+            plan.retry = true;
+            return fail(plan, "no node within its allowedTopologies is ready".into());
         }
         if selected.is_none() {
             return fail(plan, "no node is ready".into());
@@ -81,6 +86,10 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
         }
         return plan.update(CLAIM, value);
     };
+    if selected.is_none() && !matching::allows_topology(class, node) {
+        plan.retry = true;
+        return fail(plan, format!("it has to be on node \"{}\", which its allowedTopologies forbid", node.key.name));
+    }
     let Some(directory) = node.meta.annotation(VOLUMES_DIRECTORY) else {
         return fail(plan, format!("node \"{}\" has not told its directory for volumes", node.key.name));
     };
@@ -192,11 +201,14 @@ pub fn provisioned(claim: &Key, volume: &str, provisioner: &str) -> Note {
 }
 
 /// Selects a ready node for classes with immediate binding. Claims are distributed over the nodes.
-fn any_node<'a>(view: &View<'a>, claim: &Object) -> Option<&'a Arc<Object>> {
+fn any_node<'a>(view: &View<'a>, claim: &Object, class: &StorageClass) -> Option<&'a Arc<Object>> {
     let mut nodes =
         view.index.scheduling.nodes.scattered(&claim.meta.uid, 0, 1).filter_map(|info| info.properties.as_ref());
     let found = nodes.find(|node| {
-        !node.is_unschedulable && node.is_ready && node.object.0.meta.annotation(VOLUMES_DIRECTORY).is_some()
+        !node.is_unschedulable
+            && node.is_ready
+            && node.object.0.meta.annotation(VOLUMES_DIRECTORY).is_some()
+            && matching::allows_topology(class, &node.object.0)
     });
     found.map(|node| &node.object.0)
 }
