@@ -124,6 +124,7 @@ impl Router {
         let of_hosts = HostSettings::of_all(&plain);
         plain.iter().for_each(|rules| builder.add(rules, &of_hosts));
         plain.iter().for_each(|rules| builder.add_rest(rules));
+        plain.iter().for_each(|rules| builder.add_bare_hosts(rules));
         canaries.iter().filter(|rules| !rules.settings.is_closed).for_each(|rules| builder.add_canary(rules));
         plain.iter().filter(|rules| rules.settings.options.redirects_www).for_each(|rules| builder.add_www(rules));
         let default = builder.default(&plain).or_else(|| {
@@ -298,6 +299,22 @@ impl Builder<'_> {
             let others = self.hosts.entry(host.clone()).or_default();
             if !others.iter().any(|other| matches!(other.matcher, Matcher::Any)) {
                 others.push(route);
+            }
+        }
+    }
+
+    /// A host without paths needs no backend if its Ingress redirects.
+    fn add_bare_hosts(&mut self, rules: &Rules) {
+        let redirect = &rules.settings.options.redirect;
+        if redirect.permanent.is_none() && redirect.temporal.is_none() {
+            return;
+        }
+        for host in &rules.hosts {
+            let has_rest =
+                self.hosts.get(host).into_iter().flatten().any(|other| matches!(other.matcher, Matcher::Any));
+            if !has_rest && rules.paths.iter().all(|(own, _)| own != host) {
+                let route = self.route(Goal(None), rules);
+                self.hosts.entry(host.clone()).or_default().push(route);
             }
         }
     }

@@ -305,3 +305,18 @@ fn cookies_have_the_attributes_that_are_asked_for() {
     assert_eq!(made(&all, true, "Mozilla/5.0 Chrome/120.0 Safari/537.36"), format!("{most}; SameSite=None"));
     assert_eq!(made(&all, true, "Mozilla/5.0 Chrome/60.0 Safari/537.36"), most);
 }
+
+#[test]
+fn a_host_without_paths_has_a_route_for_its_redirect() {
+    let mut cluster = cluster();
+    let annotations = json!({"nginx.ingress.kubernetes.io/permanent-redirect": "https://new.example/"});
+    let spec = json!({"ingressClassName": "nginx", "rules": [{"host": "retired.example"}]});
+    cluster.put(INGRESSES, "default", "old", json!({"metadata": {"annotations": annotations}, "spec": spec}));
+    check(
+        &cluster,
+        &mut Router::default(),
+        expect![[r#"
+        retired.example/ old -> nowhere
+    "#]],
+    );
+}
