@@ -67,6 +67,8 @@ impl LogDirectory {
         let file = fs::canonicalize(&directory)?.join(log.file_name().unwrap_or_default());
         // A missing link must not prevent the container from starting.
         let _ = make_private(&self.links()).and_then(|()| {
+            // A collector that watches the links skips one that leads nowhere.
+            super::open_private(&file)?;
             let link = self.links().join(link_name(pod, container, id));
             let _ = fs::remove_file(&link);
             symlink(&file, &link)
@@ -253,6 +255,11 @@ mod tests {
         fn write(&self, attempt: u32) {
             let pod = PodRef { uid: "uid-1".into(), namespace: "shop".into(), name: "db-0".into() };
             self.place.publish(&self.log(attempt), &pod, "main", &format!("id{attempt}")).unwrap();
+            for link in fs::read_dir(self.place.links()).into_iter().flatten().flatten() {
+                assert!(
+                    !link.path().ends_with(link_name(&pod, "main", &format!("id{attempt}"))) || link.path().exists()
+                );
+            }
             fs::write(self.log(attempt), format!("line {attempt}")).unwrap();
         }
 
