@@ -15,7 +15,9 @@ fn measured(world: &World, millis: &[u64]) -> Measured {
         (format!("pod-web-{index}"), vec![one])
     });
     let usage = Usage { window: SignedDuration::from_secs(15), pods: pods.collect() };
-    Measured { adapters: Default::default(), at: world.now, usage: Ok(usage) }
+    let absent = |query| (query, Err("no custom metrics API (custom.metrics.k8s.io) registered".into()));
+    let adapters = adapters::queries(world.view().snapshot, world.view().registry).into_iter().map(absent).collect();
+    Measured { adapters, at: world.now, usage: Ok(usage) }
 }
 
 /// A Deployment with pods that were ready for long and request 100m each, and its autoscaler.
@@ -153,7 +155,7 @@ fn a_missing_target_sets_the_condition() {
         world(1, r#"{"scaleTargetRef":{"apiVersion":"apps/v1","kind":"StatefulSet","name":"web"},"metrics":[]}"#);
     check(
         &gone,
-        None,
+        Some(&measured(&gone, &[])),
         expect![[r#"
         status HorizontalPodAutoscaler web {"currentMetrics":null,"desiredReplicas":0,"observedGeneration":1,"conditions":[{"type":"AbleToScale","status":"False","lastTransitionTime":"1970-01-12T13:46:40Z","reason":"FailedGetScale","message":"the HPA controller was unable to get the target's current scale: statefulsets.apps \"web\" not found"}]}
         event horizontalpodautoscalers.autoscaling/default/web Warning FailedGetScale: statefulsets.apps "web" not found
@@ -172,7 +174,7 @@ fn a_missing_target_sets_the_condition() {
     let many = world(1, r#"{"minReplicas":3,"metrics":[]}"#);
     check(
         &many,
-        None,
+        Some(&measured(&many, &[])),
         expect![[r#"
         scale Scale web {"kind":"Scale","apiVersion":"autoscaling/v1","metadata":{"generation":null},"spec":{"replicas":3,"selector":null,"template":null},"status":{"selector":"app=web"}}
         status HorizontalPodAutoscaler web {"currentMetrics":null,"desiredReplicas":3,"observedGeneration":1,"currentReplicas":1,"lastScaleTime":"1970-01-12T13:46:40Z","conditions":[{"type":"AbleToScale","status":"True","lastTransitionTime":"1970-01-12T13:46:40Z","reason":"SucceededRescale","message":"the HPA controller was able to update the target scale to 3"}]}
@@ -231,6 +233,7 @@ fn the_metrics_of_adapters_size_the_target() {
         metric[kind.to_lowercase().as_str()] = source;
         let world = world(2, &json!({"metrics": [metric]}).to_string());
         let mut measured = measured(&world, &[]);
+        measured.adapters.clear();
         assert!(plan(&world, None, Some(&measured)).measure);
         let query = adapters::queries(world.view().snapshot, world.view().registry).pop_first().unwrap();
         assert_eq!(query.path[1..].join("/"), path);
