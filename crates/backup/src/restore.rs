@@ -3,11 +3,11 @@
 //! Guarantees: each volume is unpacked on the disk where it will stay. Nothing gets its place before the whole archive
 //! is verified and on disk. Nothing that exists is overwritten.
 
-mod accounts;
+pub mod accounts;
 pub(crate) mod api;
 mod claim_data;
 mod claims;
-mod definitions;
+pub mod definitions;
 mod directories;
 pub(crate) mod extract;
 pub(crate) mod objects;
@@ -15,7 +15,7 @@ mod owners;
 mod part;
 pub mod refill;
 mod renaming;
-mod selection;
+pub mod selection;
 mod snapshots;
 pub mod static_volumes;
 pub(crate) mod stored;

@@ -2,6 +2,7 @@
 
 use std::io::ErrorKind;
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
@@ -14,7 +15,18 @@ use crate::kubeconfig;
 /// # Errors
 /// When there is no cluster or no kubectl.
 pub fn run(kubectl: &Kubectl) -> Result<()> {
-    let data_dir = &kubectl.cluster.data_dir;
+    match command(&kubectl.cluster.data_dir, &kubectl.words)?.exec() {
+        error if error.kind() == ErrorKind::NotFound => {
+            bail!(
+                "there is no kubectl on the PATH: install one, of version 1.35 to 1.37, from https://kubernetes.io/docs/tasks/tools"
+            )
+        }
+        error => Err(error).context("start kubectl"),
+    }
+}
+
+/// A call of kubectl for the cluster in a data directory.
+pub fn command(data_dir: &Path, words: &[String]) -> Result<Command> {
     if data_dir.join("kubeconfig").try_exists().is_ok_and(|exists| !exists) {
         bail!("there is no cluster in {}; `stead up` makes one", data_dir.display());
     }
@@ -26,21 +38,14 @@ pub fn run(kubectl: &Kubectl) -> Result<()> {
                 // Under sudo it is the caller's, which kubectl would not find.
                 command.env("KUBECONFIG", &context.file);
             }
-            command.args(with_context(&kubectl.words, &context.name))
+            command.args(with_context(words, &context.name))
         }
         None if crate::rights::is_foreign(data_dir) => {
-            command.args(with_context(&kubectl.words, &kubeconfig::access::find(None, data_dir)?.context))
+            command.args(with_context(words, &kubeconfig::access::find(None, data_dir)?.context))
         }
-        None => command.env("KUBECONFIG", data_dir.join("kubeconfig")).args(&kubectl.words),
+        None => command.env("KUBECONFIG", data_dir.join("kubeconfig")).args(words),
     };
-    match command.exec() {
-        error if error.kind() == ErrorKind::NotFound => {
-            bail!(
-                "there is no kubectl on the PATH: install one, of version 1.35 to 1.37, from https://kubernetes.io/docs/tasks/tools"
-            )
-        }
-        error => Err(error).context("start kubectl"),
-    }
+    Ok(command)
 }
 
 /// Names the context before the first flag: kubectl takes no flag before the name of a plugin.

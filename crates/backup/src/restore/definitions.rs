@@ -94,7 +94,7 @@ fn for_one_namespace(key: &Key, old: &Value) -> Value {
 }
 
 /// Returns whether it was missing. The kind of a definition is served afterwards.
-pub fn create(api: Api, key: &Key, object: &Value) -> Result<bool> {
+pub(super) fn create(api: Api, key: &Key, object: &Value) -> Result<bool> {
     let is_new = api.find(key, object)?.is_none() && api.create(key.kind, object)?;
     let is_established = |definition: Value| {
         list(&definition["status"]["conditions"])

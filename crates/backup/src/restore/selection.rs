@@ -73,7 +73,7 @@ pub fn is_built_in(object: &Value) -> bool {
     !group.contains('.') || group == "stead.local" || group.ends_with("snapshot.storage.k8s.io")
 }
 
-fn controller(object: &Value) -> Option<&Value> {
+pub fn controller(object: &Value) -> Option<&Value> {
     list(&object["metadata"]["ownerReferences"]).iter().find(|owner| owner["controller"] == true)
 }
 
@@ -104,7 +104,7 @@ fn is_derived(all: &Objects, key: &Key, object: &Value) -> bool {
     }
 }
 
-fn uses_claim(workload: &Value, claim: &str) -> bool {
+pub fn uses_claim(workload: &Value, claim: &str) -> bool {
     let spec = &workload["spec"];
     let pods = [spec, &spec["template"]["spec"], &spec["jobTemplate"]["spec"]["template"]["spec"]];
     let ordinal_of = |template: &Value| {
