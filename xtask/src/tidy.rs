@@ -41,6 +41,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("stead-backup", 9),
     ("stead-etcd", 9),
     ("stead-fleet", 9),
+    ("stead-copy", 10),
     ("stead-volumes", 10),
     ("stead-serve", 11),
     ("stead-fuzz", 12),
