@@ -7,8 +7,10 @@ mod archive;
 mod checksum;
 mod guard;
 mod kubectl;
+mod plan;
 mod transfer;
 pub mod worker;
+mod workloads;
 
 /// The label of helper pods and leases.
 const HELPER: &str = "stead.local/copy-helper";

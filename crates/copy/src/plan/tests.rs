@@ -1,0 +1,119 @@
+//! Plans for a database with one claim, and what refuses them.
+
+use stead_control::names::{CRON_JOB, DAEMON_SET, STATEFUL_SET};
+
+use super::*;
+
+fn add(objects: &mut Objects, kind: &'static str, name: &str, mut object: Value) {
+    object["apiVersion"] = json!("v1");
+    object["metadata"]["name"] = json!(name);
+    object["metadata"]["uid"] = json!(name);
+    let namespace = if [NAMESPACE, STORAGE_CLASS].contains(&kind) { "" } else { "shop" };
+    objects.insert(Key::new(kind, namespace, name), object);
+}
+
+fn at<'a>(objects: &'a mut Objects, kind: &'static str, name: &str) -> &'a mut Value {
+    objects.get_mut(&Key::new(kind, "shop", name)).unwrap()
+}
+
+fn pod() -> Value {
+    json!({"spec": {"volumes": [{"persistentVolumeClaim": {"claimName": "data-db-0"}}]}})
+}
+
+fn claim() -> Value {
+    json!({"spec": {"volumeName": "old", "storageClassName": "gp3"}, "status": {"capacity": {"storage": "2Gi"}}})
+}
+
+fn database() -> Facts {
+    let mut source = Objects::new();
+    add(&mut source, NAMESPACE, "shop", json!({}));
+    let templates =
+        json!([{"metadata": {"name": "data"}, "spec": {"storageClassName": "gp3"}}, {"metadata": {"name": "wal"}}]);
+    add(&mut source, STATEFUL_SET, "db", json!({"spec": {"replicas": 3, "volumeClaimTemplates": templates}}));
+    add(&mut source, CLAIM, "data-db-0", claim());
+    add(&mut source, SECRET, "password", json!({"data": {"a": "b"}}));
+    add(&mut source, POD, "db-0", pod());
+    at(&mut source, POD, "db-0")["metadata"]["ownerReferences"] = json!([{"uid": "db", "controller": true}]);
+    let mut target = Objects::new();
+    let default = json!({"metadata": {"annotations": {"storageclass.kubernetes.io/is-default-class": "true"}}});
+    add(&mut target, STORAGE_CLASS, "standard", default);
+    Facts {
+        namespace: "shop".into(),
+        labels: LabelSelector::parse("").unwrap(),
+        classes: BTreeMap::new(),
+        stops: true,
+        source,
+        target,
+        served: ["v1", STATEFUL_SET, SECRET, POD].map(String::from).into(),
+    }
+}
+
+#[track_caller]
+fn refused(why: &str, change: impl FnOnce(&mut Facts)) {
+    let mut facts = database();
+    change(&mut facts);
+    let error = Plan::new(&facts).err().expect("it is refused").to_string();
+    assert!(error.contains(why), "{error}");
+}
+
+#[test]
+fn claims_and_templates_get_a_class_of_the_target() {
+    let mut plan = Plan::new(&database()).unwrap();
+    let spec = json!({"storageClassName": "standard", "resources": {"requests": {"storage": "2Gi"}}});
+    assert_eq!(at(&mut plan.claims, CLAIM, "data-db-0")["spec"], spec);
+    let set = at(&mut plan.objects, STATEFUL_SET, "db");
+    assert_eq!(set["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"], "standard");
+    refused("--storage-class gp3=NEW", |facts| facts.target.clear());
+    refused("does not have it", |facts| facts.classes = [("gp3".into(), "typo".into())].into());
+}
+
+#[test]
+fn nothing_at_the_target_is_put_at_risk() {
+    refused("same cluster", |facts| facts.target = facts.source.clone());
+    refused("no copy of this one", |facts| add(&mut facts.target, CLAIM, "data-db-0", claim()));
+    refused("incomplete data", |facts| add(&mut facts.target, POD, "early", pod()));
+    refused("another object", |facts| add(&mut facts.target, SECRET, "password", json!({"data": {"a": "c"}})));
+    refused("does not serve", |facts| facts.served.clear());
+    let finished = json!({"metadata": {"annotations": {COPIED_FROM: "data-db-0", VERIFIED: "sum"}}});
+    refused("source runs again", |facts| add(&mut facts.target, CLAIM, "data-db-0", finished));
+}
+
+#[test]
+fn nothing_at_the_source_is_put_at_risk() {
+    refused("would delete its claims", |facts| {
+        at(&mut facts.source, STATEFUL_SET, "db")["spec"]["persistentVolumeClaimRetentionPolicy"] =
+            json!({"whenScaled": "Delete"});
+    });
+    refused("being deleted", |facts| {
+        at(&mut facts.source, CLAIM, "data-db-0")["metadata"]["deletionTimestamp"] = json!("now")
+    });
+    refused("stop it yourself", |facts| add(&mut facts.source, POD, "bare", pod()));
+    refused("block claims", |facts| at(&mut facts.source, CLAIM, "data-db-0")["spec"]["volumeMode"] = json!("Block"));
+}
+
+#[test]
+fn a_stopped_workload_is_copied_as_it_was_before() {
+    for (kind, spec) in [
+        (STATEFUL_SET, json!({"replicas": 3})),
+        (CRON_JOB, json!({"suspend": false})),
+        (DAEMON_SET, json!({"template": {"spec": {"nodeSelector": {}}}})),
+    ] {
+        let switch = Switch::of(kind).unwrap();
+        let stopped = switch.stop(&json!({"spec": spec}));
+        assert!(switch.is_off(&stopped));
+        assert!(!switch.is_off(&switch.start(&stopped).unwrap()));
+        assert_eq!(portable(&Key::new(kind, "shop", "one"), &stopped)["spec"], spec);
+    }
+}
+
+#[test]
+fn the_claims_of_one_pod_are_mounted_together() {
+    let mut facts = database();
+    for name in ["wal-db-0", "data-db-1", "wal-db-1", "spare-0"] {
+        add(&mut facts.source, CLAIM, name, claim());
+    }
+    let plan = Plan::new(&facts).unwrap();
+    let groups: Vec<String> =
+        workloads::groups(&plan.claims, &plan.objects).iter().map(|group| group.claims.join(" ")).collect();
+    assert_eq!(groups, ["spare-0", "data-db-0 wal-db-0", "data-db-1 wal-db-1"]);
+}
