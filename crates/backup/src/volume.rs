@@ -28,6 +28,7 @@ pub fn run(command: &Volumes) -> Result<()> {
             Ok(())
         }
         Volumes::List { cluster, output, .. } => list(&cluster.data_dir, output.is_some()),
+        Volumes::Import(_) | Volumes::Export(_) => bail!("this command belongs to the crate `copy`"),
         Volumes::Adopt(asked) => adopt::run(asked),
         Volumes::Promote(asked) => stead_cli::promote::run(asked),
         Volumes::Rebalance { set, namespace, cluster } => {

@@ -7,6 +7,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum, ValueHint};
 
 mod alerts;
 mod cluster;
+mod copy;
 mod daily;
 mod data;
 mod fleet;
@@ -18,6 +19,7 @@ mod testing;
 
 pub use alerts::{AlertSettings, Alerts};
 pub use cluster::Cluster;
+pub use copy::{ClaimFiles, CopyNamespace, HelperFlags, Import};
 pub use daily::{Addons, Kubectl, Logs, Nodes, OnNode, Pause, Profiles, Service, Ssh};
 pub use data::{Adopt, Backup, Promote, Repair, Restore, Volumes};
 pub use fleet::{Support, Upgrade};
@@ -83,6 +85,8 @@ pub enum Command {
     /// Show and move the volumes of claims
     #[command(subcommand)]
     Volume(Volumes),
+    /// Copy a namespace with the data of its claims from one Kubernetes cluster to another
+    Copy(CopyNamespace),
     /// Stop containers where they are, until `stead unpause`
     Pause(Pause),
     /// Let paused containers go on

@@ -105,6 +105,7 @@ pub fn run(command: Command) -> Result<()> {
         | Command::Restore(_)
         | Command::Repair(_)
         | Command::Volume(_)
+        | Command::Copy(_)
         | Command::Delete(_)
         | Command::Version => {
             anyhow::bail!("this command is not the client's")

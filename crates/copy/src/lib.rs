@@ -6,8 +6,12 @@
 mod archive;
 mod checksum;
 mod guard;
+mod helper;
 mod kubectl;
+mod lease;
+mod objects;
 mod plan;
+mod source;
 mod transfer;
 pub mod worker;
 mod workloads;

@@ -157,6 +157,10 @@ pub enum Volumes {
         #[arg(long, requires = "output")]
         copies: bool,
     },
+    /// Fill a new or empty claim from a directory or a tar archive
+    Import(super::Import),
+    /// Write the files of a claim into a new directory, or an archive named .tar, .tar.gz or .tgz
+    Export(super::ClaimFiles),
     /// Give an orphaned directory to a new claim, or choose the copy that a claim uses
     Adopt(Adopt),
     /// Go on with one replica of a replicated claim, and give up the writes that only the other has
