@@ -9,10 +9,12 @@ mod guard;
 mod helper;
 mod kubectl;
 mod lease;
+pub mod namespace;
 mod objects;
 mod plan;
 mod source;
 mod transfer;
+pub mod volume;
 pub mod worker;
 mod workloads;
 

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Result;
+use stead_cli::flags::Volumes;
 use stead_cli::{Command, complain, out, tell};
 use stead_serve::recovery::rivals::refuse_second_cluster;
 
@@ -39,6 +40,7 @@ fn main() -> ExitCode {
         Some(stead_repository::worker::COMMAND) => report(stead_repository::worker::main()),
         Some(stead_etcd::own::process::COMMAND) => report(stead_etcd::own::process::tethered(rest)),
         Some(stead_fleet::trial::COMMAND) => stead_fleet::trial::main(rest),
+        Some(stead_copy::worker::COMMAND) => report(stead_copy::worker::main(rest)),
         Some("server") => server::main(rest),
         Some(private::KEEPER) => report(private::keep(rest)),
         _ => match stead_cli::args::parse(&args) {
@@ -67,6 +69,9 @@ fn perform(command: Command) -> Result<()> {
         Command::Restore(asked) => {
             stead_backup::restore::run(&asked, &refuse_second_cluster).map_err(stead_cli::rights::advise)
         }
+        Command::Copy(asked) => stead_copy::namespace::run(&asked),
+        Command::Volume(Volumes::Import(asked)) => stead_copy::volume::import(&asked),
+        Command::Volume(Volumes::Export(asked)) => stead_copy::volume::export(&asked),
         Command::Volume(asked) => stead_backup::volume::run(&asked).map_err(stead_cli::rights::advise),
         Command::Repair(asked) => repair::run(&asked).map_err(stead_cli::rights::advise),
         Command::Logs(asked) if asked.node.is_some() => stead_fleet::logs::run(&asked),
