@@ -4,6 +4,7 @@
 
 mod facts;
 mod known;
+mod migration;
 mod pods;
 mod sides;
 mod speed;

@@ -95,6 +95,7 @@ mod traffic;
 mod upgrades;
 mod users;
 mod volume_disk;
+mod volume_files;
 mod volume_identity;
 mod volume_moves;
 mod volumes;
