@@ -202,10 +202,14 @@ impl Cluster {
 
     /// The command, not yet started, with the cluster's environment and a deadline.
     pub fn shell(&self, command: &str) -> Command {
+        self.shell_within(COMMAND_SECONDS_MAX, command)
+    }
+
+    pub fn shell_within(&self, seconds: &str, command: &str) -> Command {
         let path = std::env::var("PATH").unwrap_or_default();
         let mut shell = Command::new("timeout");
         shell
-            .args([COMMAND_SECONDS_MAX, "bash", "-c", command])
+            .args([seconds, "bash", "-c", command])
             .env("KUBECONFIG", self.kubeconfig())
             .env("HOME", &self.dir)
             .env("PATH", format!("{}:{path}", self.dir.join("bin").display()))

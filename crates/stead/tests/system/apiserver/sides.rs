@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use crate::cluster::Cluster;
 
+const PEER_SECONDS_MAX: &str = "3600";
 /// The script is process 1 of its namespaces, and ends with its input. The kernel then kills the others.
 const PEER: &str = r#"unset http_proxy https_proxy HTTP_PROXY HTTPS_PROXY
 ip link set lo up
@@ -80,7 +81,7 @@ impl Side {
         std::fs::write(cluster.dir.join("peer.sh"), PEER).unwrap();
         let program = crate::conda::program("kubernetes-server=1.34", "kube-apiserver");
         let command = format!("exec unshare --net --pid --fork bash peer.sh {program} > peer.log 2>&1");
-        let process = Some(cluster.shell(&command).stdin(Stdio::piped()).spawn().unwrap());
+        let process = Some(cluster.shell_within(PEER_SECONDS_MAX, &command).stdin(Stdio::piped()).spawn().unwrap());
         let side = Side { name: "Kubernetes", socket: cluster.dir.join("peer.sock"), process, cluster };
         for path in ["readyz", "api/v1/namespaces/default"] {
             side.cluster.eventually(&format!("curl -fs --noproxy '*' --unix-socket peer.sock http://localhost/{path}"));
