@@ -71,6 +71,7 @@ fn is_meant_in_pod_status(field: &str, stead: &str, kubernetes: &str) -> bool {
 fn is_meant_on_node(field: &str, stead: &str, kubernetes: &str) -> bool {
     match field {
         "status.capacity.pods" | "status.allocatable.pods" => stead == "250",
+        "status.addresses.ExternalIP.address" | "status.addresses.ExternalIP.type" => kubernetes == "absent",
         "status.images" => stead == "absent",
         _ if field.contains(".psi.") || field.ends_with(".io.time") => stead == "absent",
         // Stead keeps a whole pod from swapping, and the kubelet only its containers.
