@@ -11,8 +11,8 @@ use stead_backup::restore::definitions;
 use stead_backup::restore::selection::{self, Objects, uses_claim};
 use stead_control::facts::list;
 use stead_control::names::{
-    CLAIM, CLUSTER_ROLE, CONFIG_MAP, CUSTOM_RESOURCE, NAMESPACE, POD, SECRET, SERVICE_ACCOUNT, STORAGE_CAPACITY,
-    STORAGE_CLASS,
+    CLAIM, CLUSTER_ROLE, CONFIG_MAP, CUSTOM_RESOURCE, NAMESPACE, POD, REPLICA_SET, SECRET, SERVICE_ACCOUNT,
+    STORAGE_CAPACITY, STORAGE_CLASS,
 };
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
@@ -71,6 +71,7 @@ impl Plan {
                 plan.add_object(facts, key, new);
             }
         }
+        plan.check_earlier_copies(facts);
         if facts.stops {
             plan.check_stop(facts);
         }
@@ -141,12 +142,35 @@ impl Plan {
                 self.notes.push(format!("{} exists at the target and stays as it is", shown(key)));
             }
         }
+        if Switch::of(key.kind).is_some_and(|switch| switch.is_off(&new)) && key.kind != REPLICA_SET {
+            self.notes.push(format!("{} was stopped before the copy, and stays stopped at the target", shown(key)));
+        }
         for volume in list(&workloads::pod_spec(&new)["volumes"]) {
             if volume["hostPath"].is_object() || volume["ephemeral"].is_object() {
                 self.notes.push(format!("the data of volume {} of {} is left out", text(&volume["name"]), shown(key)));
             }
         }
         self.objects.insert(key.clone(), new);
+    }
+
+    /// An earlier copy's objects are not written again, so new data would meet an old password or old settings.
+    fn check_earlier_copies(&mut self, facts: &Facts) {
+        let is_finished = |key| facts.target.get(key).is_some_and(|claim| annotation(claim, VERIFIED).is_some());
+        let brings_data = !self.claims.keys().all(is_finished);
+        for (key, new) in &self.objects {
+            let Some(found) = facts.target.get(key).filter(|found| is_copy_of(found, &facts.source[key])) else {
+                continue;
+            };
+            let differs = [SECRET, CONFIG_MAP].contains(&key.kind)
+                && !selection::is_token(found)
+                && (found["data"] != new["data"] || found["binaryData"] != new["binaryData"]);
+            if differs && brings_data {
+                self.refusals
+                    .insert(format!("{}: an earlier copy at the target has other data; delete it", shown(key)));
+            } else if differs || brings_data {
+                self.notes.push(format!("{} stays at the target as an earlier copy left it", shown(key)));
+            }
+        }
     }
 
     /// Templates and custom resources name classes, too.
@@ -255,7 +279,8 @@ fn claim_obstacle(facts: &Facts, key: &Key, old: &Value) -> Option<String> {
             return Some(format!("at the target, {why}"));
         }
         if annotation(found, VERIFIED).is_some() {
-            let why = "its copy is finished, and the source runs again; to start over, delete the copy";
+            let why =
+                "its copy is finished, and the source runs again; to start over, delete the copied claims and objects";
             return workloads::user(&facts.source, &key.name).map(|_| why.into());
         }
     }

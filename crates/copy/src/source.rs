@@ -80,6 +80,8 @@ pub fn start(source: &Kubectl, labels: &LabelSelector, timeout: u32) -> Result<(
     }
     if count == 0 {
         tell!("no workload in namespace {} was stopped by a copy", source.namespace);
+    } else {
+        tell!("if the copy was finished, these workloads run at the target too: stop them there");
     }
     // The helper of a killed command would keep a claim from its pod.
     source.run(&["delete", "pods", &format!("-l={HELPER}={READER}"), &format!("--timeout={timeout}s")]).map(drop)

@@ -79,6 +79,26 @@ fn nothing_at_the_target_is_put_at_risk() {
 }
 
 #[test]
+fn new_data_never_meets_the_password_of_an_earlier_copy() {
+    let earlier = || json!({"metadata": {"annotations": {COPIED_FROM: "password"}}, "data": {"a": "old"}});
+    refused("an earlier copy at the target", |facts| add(&mut facts.target, SECRET, "password", earlier()));
+
+    let mut facts = database();
+    facts.source.remove(&Key::new(POD, "shop", "db-0"));
+    add(&mut facts.target, SECRET, "password", earlier());
+    let finished = json!({"metadata": {"annotations": {COPIED_FROM: "data-db-0", VERIFIED: "sum"}}});
+    add(&mut facts.target, CLAIM, "data-db-0", finished);
+    assert!(Plan::new(&facts).unwrap().notes.concat().contains("password stays at the target"));
+}
+
+#[test]
+fn the_plan_names_a_workload_that_will_not_start() {
+    let mut facts = database();
+    at(&mut facts.source, STATEFUL_SET, "db")["spec"]["replicas"] = json!(0);
+    assert!(Plan::new(&facts).unwrap().notes.concat().contains("db was stopped before the copy"));
+}
+
+#[test]
 fn nothing_at_the_source_is_put_at_risk() {
     refused("would delete its claims", |facts| {
         at(&mut facts.source, STATEFUL_SET, "db")["spec"]["persistentVolumeClaimRetentionPolicy"] =
