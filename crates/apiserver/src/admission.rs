@@ -51,6 +51,7 @@ const RULES: &[(&str, &[Rule])] = &[
             pod::runtime_class,
             placed_pod::topology_labels,
             volume::fence,
+            volume::complete_claims,
             hooks::requested_by_controller,
         ],
     ),

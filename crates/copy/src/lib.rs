@@ -18,12 +18,10 @@ pub mod volume;
 pub mod worker;
 mod workloads;
 
-/// The label of helper pods and leases.
-const HELPER: &str = "stead.local/copy-helper";
+use stead_kinds::persistentvolumeclaim::{COPY_HELPER as HELPER, COPY_INCOMPLETE as INCOMPLETE};
+
 /// On each copied object: the uid of its original.
 const COPIED_FROM: &str = "stead.local/copied-from";
-/// On a claim whose copy is not consistent yet: the checksum of its files' metadata after the last pass.
-const INCOMPLETE: &str = "stead.local/copy-incomplete";
 /// On a claim that is never written to again: the checksum that it had in common with the stopped source.
 const VERIFIED: &str = "stead.local/copy-verified";
 /// On a stopped workload: the earlier value of the field that stops it, in JSON.

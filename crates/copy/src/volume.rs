@@ -13,7 +13,7 @@ use stead_api::Key;
 use stead_backup::restore::selection::{Objects, controller, is_built_in, reason_to_leave_out, uses_claim};
 use stead_cli::flags::{ClaimFiles, Import};
 use stead_cli::{progress, tell};
-use stead_control::names::CLAIM;
+use stead_control::names::{CLAIM, STORAGE_CLASS};
 use stead_json::{Value, json};
 
 use crate::helper::Blueprint;
@@ -50,6 +50,17 @@ impl Claim {
         Ok(all)
     }
 
+    fn require_class(&self, class: &str) -> Result<()> {
+        if let Some(found) = &self.found {
+            let present = text(&found["spec"]["storageClassName"]);
+            ensure!(present == class, "claim {} has the class {present:?}; delete it to change that", self.key.name);
+        } else if !class.is_empty() {
+            let found = self.cluster.get(&Key::new(STORAGE_CLASS, "", class))?;
+            ensure!(found.is_some(), "there is no storage class {class}");
+        }
+        Ok(())
+    }
+
     fn mark(&self, incomplete: Option<&str>) -> Result<()> {
         self.cluster.patch(&self.key, &json!({"metadata": {"annotations": {INCOMPLETE: incomplete}}}))
     }
@@ -66,6 +77,9 @@ pub fn import(asked: &Import) -> Result<()> {
             asked.size.is_none() || annotation(found, INCOMPLETE).is_some(),
             "claim {name} exists already; without --size it is filled if it is empty"
         ),
+    }
+    if let Some(class) = &asked.storage_class {
+        claim.require_class(class)?;
     }
     let mut users = claim.require_unused()?;
     users.retain(|key, user| {

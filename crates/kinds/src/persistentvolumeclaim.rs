@@ -33,6 +33,10 @@ pub const PERSISTENTVOLUMECLAIM: Kind = Kind {
 pub const PROTECTION: &str = "kubernetes.io/pvc-protection";
 /// The deprecated annotation for the StorageClass, older than the field.
 pub const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
+/// On a claim whose copy or import is not consistent yet: the checksum of its files' metadata after the last pass.
+pub const COPY_INCOMPLETE: &str = "stead.local/copy-incomplete";
+/// The label of the helper pods and leases of a copy.
+pub const COPY_HELPER: &str = "stead.local/copy-helper";
 
 const ACCESS_MODES: &[(&str, &str)] =
     &[("ReadOnlyMany", "ROX"), ("ReadWriteMany", "RWX"), ("ReadWriteOnce", "RWO"), ("ReadWriteOncePod", "RWOP")];

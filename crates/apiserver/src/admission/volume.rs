@@ -8,7 +8,7 @@ use stead_kinds::persistentvolume::directory::bound_to;
 use stead_kinds::persistentvolume::identity;
 use stead_kinds::persistentvolume::moves::{FOLLOW_POD, KEEP_VOLUMES};
 use stead_kinds::persistentvolume::replicas::{self, is_replicated};
-use stead_kinds::persistentvolumeclaim::CLASS_ANNOTATION;
+use stead_kinds::persistentvolumeclaim::{CLASS_ANNOTATION, COPY_HELPER, COPY_INCOMPLETE};
 use stead_store::Snapshot;
 
 use crate::Context;
@@ -126,6 +126,26 @@ pub(crate) fn fence(ctx: &mut Context, _: &Request, pending: &mut PendingWrite) 
         && bound_to(&pending.new, |key| ctx.store.snapshot().get(key)).iter().any(|(_, volume)| is_replicated(volume))
     {
         pending.new["metadata"]["annotations"][FENCE] = json!("true");
+    }
+    Ok(())
+}
+
+/// A database must not start on half of its files.
+pub(super) fn complete_claims(ctx: &mut Context, _: &Request, pending: &mut PendingWrite) -> Result<(), Status> {
+    let metadata = &pending.new["metadata"];
+    if !pending.is_creation() || metadata["labels"][COPY_HELPER].is_string() {
+        return Ok(());
+    }
+    let namespace = metadata["namespace"].as_str().unwrap_or_default();
+    for volume in pending.new["spec"]["volumes"].as_array().into_iter().flatten() {
+        let Some(name) = volume["persistentVolumeClaim"]["claimName"].as_str() else { continue };
+        let claim = ctx.store.snapshot().find("persistentvolumeclaims", namespace, name);
+        if claim.is_some_and(|claim| claim.meta.annotation(COPY_INCOMPLETE).is_some()) {
+            return Err(pending.forbidden(&format!(
+                "the data of claim {name} is incomplete: finish its copy or import, or remove its annotation \
+                 {COPY_INCOMPLETE}"
+            )));
+        }
     }
     Ok(())
 }

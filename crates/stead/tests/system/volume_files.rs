@@ -4,7 +4,7 @@ use crate::cluster::Cluster;
 
 const FILES: &str = r"set -e; mkdir -p files/deep; cd files
     echo text > deep/file; chown 70000:34 deep/file; chmod 4711 deep/file; ln deep/file same; ln -s /etc/passwd link
-    mkfifo fifo; truncate -s 1G holes; echo end >> holes; touch -- $'line\nbreak' $'\xff' -dash .wh.name sha256
+    mkfifo fifo; truncate -s 32M holes; echo end >> holes; touch -- $'line\nbreak' $'\xff' -dash .wh.name sha256
     setfattr -n user.note -v kept deep/file; setfacl -m u:7:r,d:u:8:r deep; chown 999:999 .; chmod 750 .";
 const DESCRIBE: &str = r"find . -printf '%p %y %m %U:%G %n %T@ %l\n' | sort; cat same; tail -c 4 holes
     getfattr -d -m - deep deep/file; [ $(du -k holes | cut -f1) -lt 1000 ]";
@@ -19,7 +19,8 @@ fn files_go_in_and_out_unchanged() {
     };
     cluster.sh(FILES).ok();
     refused("volume import first files", "--size creates it");
-    cluster.stead("volume import first files --size 2Gi").says("verified");
+    refused("volume import first files --size 2Gi --storage-class typo", "no storage class typo");
+    cluster.stead("volume import first files --size 2Gi --storage-class standard").says("verified");
     refused("volume import first files", "stays as it is");
     refused("volume export first files", "exists already");
     cluster.stead("volume export first first.tgz").ok();
@@ -34,14 +35,17 @@ fn files_go_in_and_out_unchanged() {
         assert_eq!(describe(claim), describe("files"));
     }
 
-    cluster.apply(
-        "apiVersion: v1
+    let pod = "apiVersion: v1
 kind: Pod
 metadata: {name: user}
 spec:
   terminationGracePeriodSeconds: 1
   containers: [{name: main, image: 'stead.local/demo:1', command: [sleep, '1000']}]
-  volumes: [{name: data, persistentVolumeClaim: {claimName: first}}]",
-    );
+  volumes: [{name: data, persistentVolumeClaim: {claimName: first}}]";
+    cluster.kubectl("annotate pvc/first stead.local/copy-incomplete=import").ok();
+    let complaint = cluster.sh(&format!("kubectl create -f - <<'END'\n{pod}\nEND")).fails();
+    assert!(complaint.contains("the data of claim first is incomplete"), "{complaint}");
+    cluster.kubectl("annotate pvc/first stead.local/copy-incomplete-").ok();
+    cluster.apply(pod);
     refused("volume export first live.tar", "pod user uses claim first");
 }
