@@ -206,7 +206,9 @@ fn a_server_that_has_missed_the_log_catches_up(rack: &Rack) {
     rack.connect(late, false);
     cluster.kubectl("delete configmap short-lived").ok();
     // Two bases, after which the log of the deletion is gone.
-    cluster.sh(&format!("for n in $(seq 45); do {} || exit; done", write_large("large"))).ok();
+    for _ in 0..45 {
+        cluster.sh(&write_large("large")).ok();
+    }
     let oldest = rack.etcdctl("get --prefix /stead/log/ --keys-only --limit 1 | cut -sd/ -f4");
     cluster.eventually(&format!("[ $({oldest}) -gt {seen} ]"));
     rack.connect(late, true);
@@ -218,7 +220,7 @@ fn a_server_that_has_missed_the_log_catches_up(rack: &Rack) {
 
 fn a_full_etcd_holds_writes_and_not_reads(rack: &Rack) {
     let cluster = &rack.cluster;
-    cluster.sh(&format!("for n in $(seq 120); do {} || exit 0; done; exit 1", write_large("large-$n"))).ok();
+    assert!((0..120).any(|index| cluster.sh(&write_large(&format!("large-{index}"))).code != 0));
     cluster.sh("cat answer").says("etcd has reached its space quota");
     cluster.kubectl("get pot clay").ok();
     rack.start_etcd("");
@@ -266,8 +268,8 @@ fn a_cluster_moves_into_etcd_and_back_while_its_pods_run() {
     cluster.wait("nodes --all", "condition=Ready");
     cluster.sh("! grep -rqF \"$(sed -n 2p a/pki/ca.key)\" b/pki").ok();
 
-    cluster
-        .sh("on c stead delete --data-dir c && stead restore saved.tar --data-dir c && on c stead up --data-dir c")
-        .ok();
+    cluster.sh("on c stead delete --data-dir c && stead restore saved.tar --data-dir c").ok();
+    assert!(cluster.sh("on c stead up --data-dir c").fails().contains("would become a second one"));
+    cluster.sh("stead down --data-dir a && on c stead up --data-dir c").ok();
     cluster.sh("via c get configmap from-etcd").ok();
 }
