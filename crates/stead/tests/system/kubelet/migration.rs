@@ -10,7 +10,7 @@ use crate::images;
 const INWARDS: &str = "--from peer --to stead";
 
 #[test]
-#[ignore = "takes over ten minutes without optimisation; `--long` runs it"]
+#[ignore = "part of `cargo xtask test --long`"]
 fn a_database_is_copied_into_stead_and_back() {
     let images = [
         pods::images().swap_remove(0),
