@@ -158,7 +158,7 @@ pub fn place(data_dir: &Path) -> String {
 }
 
 /// Quotes a word for a shell.
-fn quoted(word: &str) -> String {
+pub fn quoted(word: &str) -> String {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/-_.:,=+@".contains(letter);
     match word.chars().all(is_plain) {
         true => word.to_owned(),

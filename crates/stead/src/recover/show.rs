@@ -84,15 +84,8 @@ pub fn command(asked: &Recover, look: &Look, wishes: &Wishes) -> String {
     let mut command = "stead recover --yes".to_owned();
     for (name, value) in flags {
         if let Some(value) = value {
-            command += &format!(" --{name} {}", quoted(&value));
+            command += &format!(" --{name} {}", in_force::quoted(&value));
         }
     }
     command + &in_force::place(&asked.cluster.data_dir)
-}
-
-fn quoted(word: &str) -> String {
-    if word.chars().all(|letter| letter.is_alphanumeric() || "-_./:,".contains(letter)) {
-        return word.into();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
 }
