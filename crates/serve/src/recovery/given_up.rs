@@ -115,6 +115,7 @@ fn is_derived(object: &Object) -> bool {
     match object.key.kind {
         EVENT | LEASE | NODE | "csinodes.storage.k8s.io" | "endpoints" | "endpointslices.discovery.k8s.io" => true,
         "namespaces" => &*object.key.name == NODE_LEASES,
+        "configmaps" => &*object.key.namespace == "kube-public" && &*object.key.name == "cluster-info",
         "pods" => object.meta.controller().is_some(),
         _ => false,
     }
