@@ -47,6 +47,8 @@ const KUBECTL_COMMAND: HeaderName = HeaderName::from_static("kubectl-command");
 const CACHE_FOREVER: &str = "public, immutable, max-age=31536000";
 /// How many objects of a collection the plane deletes in one go: users who come meanwhile wait for their end.
 const DELETED_AT_ONCE: u64 = 16;
+/// Longer bodies take milliseconds to decode, and seconds on a busy machine.
+const SHORT_BODY_BYTES_MAX: usize = 64 << 10;
 /// How long a request waits for the usage of a new ResourceQuota. After that, admission counts it or refuses the
 /// request.
 const QUOTA_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -375,7 +377,9 @@ fn assemble(parts: &Parts, user: Arc<User>, (verb, target, options): (Verb, Targ
 
 fn decode(head: &Head, request: &mut Request, bytes: &Bytes, content_type: &str) -> Result<(), Status> {
     let Some(resource) = request.resource() else { return Ok(()) };
-    let decoded = stead_apiserver::decode_body(&head.registry, resource, request.verb, bytes, content_type)?;
+    let work = || stead_apiserver::decode_body(&head.registry, resource, request.verb, bytes, content_type);
+    // A busy worker can hold up all sockets and timers of the runtime, and a leader that is silent is replaced.
+    let decoded = if bytes.len() > SHORT_BODY_BYTES_MAX { tokio::task::block_in_place(work)? } else { work()? };
     request.body = decoded.value;
     request.strict_problems = decoded.strict_problems;
     Ok(())

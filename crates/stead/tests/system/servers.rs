@@ -207,7 +207,8 @@ fn a_server_that_has_missed_the_log_catches_up(rack: &Rack) {
     cluster.kubectl("delete configmap short-lived").ok();
     // Two bases, after which the log of the deletion is gone.
     for _ in 0..45 {
-        cluster.sh(&write_large("large")).ok();
+        // On a busy machine the leader can change, which refuses the write under way.
+        cluster.eventually(&write_large("large"));
     }
     let oldest = rack.etcdctl("get --prefix /stead/log/ --keys-only --limit 1 | cut -sd/ -f4");
     cluster.eventually(&format!("[ $({oldest}) -gt {seen} ]"));
@@ -220,8 +221,11 @@ fn a_server_that_has_missed_the_log_catches_up(rack: &Rack) {
 
 fn a_full_etcd_holds_writes_and_not_reads(rack: &Rack) {
     let cluster = &rack.cluster;
-    assert!((0..120).any(|index| cluster.sh(&write_large(&format!("large-{index}"))).code != 0));
-    cluster.sh("cat answer").says("etcd has reached its space quota");
+    let is_refused = |index| {
+        let write = write_large(&format!("large-{index}"));
+        cluster.sh(&format!("{write}; grep -q 'etcd has reached its space quota' answer")).code == 0
+    };
+    assert!((0..120).any(is_refused));
     cluster.kubectl("get pot clay").ok();
     rack.start_etcd("");
     cluster.eventually(&rack.etcdctl("alarm disarm"));
