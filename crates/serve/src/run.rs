@@ -156,7 +156,9 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
     let audit = Audit::open(&options.audit)?;
     let parts = PlaneParts::open(dir, &config)?;
     let thread = match config.etcd {
-        Some(_) => PlaneThread::AmongServers(servers::start(&config, parts.clone(), runtime.handle())?),
+        Some(_) => {
+            PlaneThread::AmongServers(servers::start(&config, parts.clone(), own_etcd.clone(), runtime.handle())?)
+        }
         None => {
             on_own_thread(|| open_plane(&config, &parts)).map(|(plane, thread)| PlaneThread::Alone(plane, thread))?
         }

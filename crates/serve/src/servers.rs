@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use stead_api::Status;
-use stead_etcd::Client;
+use stead_etcd::{Client, OwnEtcd};
 use stead_io::client::Outbound;
 use stead_io::task;
 use stead_json::{Value, json};
@@ -80,7 +80,12 @@ impl Drop for Membership {
 }
 
 /// Reads the cluster from etcd, and takes part in it. Returns once there is a leader.
-pub(crate) fn start(config: &Config, parts: PlaneParts, runtime: &Handle) -> Result<Membership> {
+pub(crate) fn start(
+    config: &Config,
+    parts: PlaneParts,
+    own_etcd: Option<Arc<OwnEtcd>>,
+    runtime: &Handle,
+) -> Result<Membership> {
     if parts.dir.join("store").exists() {
         bail!("`stead migrate --to-etcd` was interrupted: run it again");
     }
@@ -110,8 +115,14 @@ pub(crate) fn start(config: &Config, parts: PlaneParts, runtime: &Handle) -> Res
     task::spawn_on(runtime, session::keep(Arc::clone(&servers)));
     task::spawn_on(runtime, watchdog::run(Arc::clone(&servers)));
     task::spawn_on(runtime, fresh::serve(Arc::clone(&servers.etcd), reads));
-    let role =
-        role::Role { servers: Arc::clone(&servers), config: config.clone(), parts, codec, runtime: runtime.clone() };
+    let role = role::Role {
+        servers: Arc::clone(&servers),
+        config: config.clone(),
+        parts,
+        codec,
+        own_etcd,
+        runtime: runtime.clone(),
+    };
     let thread = stead_io::vital_thread::spawn("plane", move || role.run(replica, inbox))?;
     let membership = Membership { servers: Arc::clone(&servers), thread: Some(thread) };
     let is_founded = servers.plane.reached(1);

@@ -7,10 +7,11 @@ use std::sync::Arc;
 use anyhow::{Context, Result, bail};
 use stead_io::etcd_status::{Member, MemberState};
 use stead_io::task;
+use stead_replication::Error;
 
 use super::{ANSWER_WAIT, OwnEtcd, Survey, peer_url};
-use crate::EtcdMember;
 use crate::membership::{self, Situation, Step, is_of};
+use crate::{Client, EtcdMember};
 
 /// The members as one with a quorum has listed them.
 pub struct Quorum {
@@ -32,6 +33,15 @@ impl OwnEtcd {
     fn answers(&self, survey: &Survey, member: &EtcdMember) -> bool {
         let address = if member.name == self.name() { Some(Ipv4Addr::LOCALHOST) } else { member.address() };
         address.is_some_and(|address| survey.contains_key(&address))
+    }
+
+    /// Whether this server has the data of a member that the client's etcd does not list.
+    pub async fn is_dropped_by(&self, client: &Client, own_address: Ipv4Addr) -> Result<bool, Error> {
+        if !self.has_data() {
+            return Ok(false);
+        }
+        let members = client.members().await.map_err(|error| Error::Unavailable(error.to_string()))?;
+        Ok(!members.iter().any(|member| is_of(member, &self.name(), own_address)))
     }
 
     /// Asks all known members, and updates the record of peers and the status.

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use stead_apiserver::{Bootstrap, Head, Issuer};
-use stead_etcd::Client;
+use stead_etcd::{Client, OwnEtcd};
 use stead_io::{clock, task};
 use stead_kinds::Registry;
 use stead_plane::Plane;
 use stead_replication::election::{self, Term};
+use stead_replication::etcd::EtcdRevision;
 use stead_replication::{Error, Replica, keys};
 use tokio::runtime::Handle;
 
@@ -36,6 +37,7 @@ pub(super) struct Role {
     pub config: Config,
     pub parts: PlaneParts,
     pub codec: StoreCodec,
+    pub own_etcd: Option<Arc<OwnEtcd>>,
     pub runtime: Handle,
 }
 
@@ -111,7 +113,7 @@ impl Role {
         let (servers, etcd) = (&self.servers, &*self.servers.etcd);
         let (mut session, mut dead_term) = (servers.session.subscribe(), servers.dead_term.subscribe());
         let (mut memory, mut tidy) = (Memory::new(self.config.nodes > 0), tokio::time::interval(TIDY_EVERY));
-        let read_at = replica.catch_up(etcd, &self.codec).await?;
+        let read_at = self.catch_up_in_own_timeline(replica).await?;
         self.publish(replica);
         let mut log = etcd.watch(keys::LOG, read_at, false).await?;
         loop {
@@ -146,6 +148,24 @@ impl Role {
                 }
             }
         }
+    }
+
+    /// A new connection may lead to a member that was recovered without this server. Its log has the same revisions
+    /// for other writes, so nothing of it may be published on top of this server's objects.
+    async fn catch_up_in_own_timeline(&self, replica: &mut Replica) -> Result<EtcdRevision, Error> {
+        let etcd = &*self.servers.etcd;
+        let is_dropped = match &self.own_etcd {
+            Some(own) => own.is_dropped_by(etcd, *self.servers.address().ip()).await?,
+            None => false,
+        };
+        let outcome = replica.catch_up(etcd, &self.codec).await;
+        // An orderly removal deletes the Node before its member.
+        let name = self.config.node_name(0);
+        let has_node = replica.head().snapshot.list("nodes", "").any(|node| *node.key.name == name);
+        if is_dropped && has_node && !matches!(outcome, Err(Error::Unavailable(_))) {
+            return Err(Error::WentBack);
+        }
+        outcome
     }
 
     fn publish(&self, replica: &mut Replica) {
