@@ -21,7 +21,8 @@ use prost::Message;
 use rustix::mount::{MountPropagationFlags, mount_bind, mount_change};
 use stead_node::action::{CsiDriver, CsiState, KUBELET_DIRECTORIES, Observation, in_kubelet_root};
 
-use crate::grpc::{self, RpcError};
+use crate::grpc::RpcError;
+use crate::grpc::socket::call;
 use crate::host::Inner;
 use crate::host::locks::Locks;
 use crate::{mount, record};
@@ -97,6 +98,10 @@ impl Csi {
         Ok(())
     }
 
+    pub fn is_started(&self) -> bool {
+        self.state().is_started
+    }
+
     /// Where a path that a pod or a driver names is on this machine.
     pub fn translate(&self, path: impl AsRef<Path>) -> PathBuf {
         let path = path.as_ref();
@@ -130,23 +135,4 @@ impl Csi {
             self.host.report(Observation::Csi(now));
         }
     }
-}
-
-fn call<R: Message + Default>(
-    socket: &Path,
-    method: &str,
-    request: &impl Message,
-    timeout: Duration,
-) -> Result<R, RpcError> {
-    let unreachable = |error: io::Error| RpcError::unavailable(format!("dial unix {}: {error}", socket.display()));
-    // The translated path may be longer than the address of a socket can be.
-    let directory = mount::DirFd::open(socket.parent().unwrap_or(socket)).map_err(unreachable)?;
-    let address = Path::new(&directory.path()).join(socket.file_name().unwrap_or_default());
-    let exchange = async {
-        let stream = tokio::net::UnixStream::connect(address).await.map_err(unreachable)?;
-        grpc::call(stream, &format!("http://localhost/{method}"), "kubelet/stead", request).await
-    };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(unreachable)?;
-    let late = |_| Err(RpcError { code: "DeadlineExceeded", message: "context deadline exceeded".into() });
-    runtime.block_on(async { tokio::time::timeout(timeout, exchange).await.unwrap_or_else(late) })
 }
