@@ -15,6 +15,7 @@ use stead_node::action::{
 use crate::cgroup::Cgroups;
 use crate::container::spec;
 use crate::csi::Csi;
+use crate::device_plugins::DevicePlugins;
 use crate::host::gate::Gate;
 use crate::host::locks::Locks;
 use crate::host::watcher::Watcher;
@@ -79,6 +80,7 @@ pub struct Host {
     neighbours: OnceLock<Vec<Weak<Host>>>,
     eviction_hard: OnceLock<stead_node::EvictionHard>,
     pub(crate) csi: Arc<Csi>,
+    pub(crate) device_plugins: Arc<DevicePlugins>,
     pub(crate) inner: Arc<Inner>,
     pub(crate) watcher: Watcher,
 }
@@ -146,6 +148,7 @@ impl Host {
             gate: Gate::default(),
             neighbours: OnceLock::new(),
             csi: Csi::open(Arc::clone(&inner)).map_err(at("prepare the directory of CSI drivers"))?,
+            device_plugins: DevicePlugins::open(Arc::clone(&inner)).map_err(at("read the record of device plugins"))?,
             config,
             paths,
             cgroups,
@@ -156,6 +159,12 @@ impl Host {
         host.adopt_all().map_err(at("find running containers"))?;
         host.end_pauses().map_err(at("end pauses"))?;
         host.remove_leftovers().map_err(at("remove leftovers"))?;
+        // On a full disk the node still has to start. Each pod that uses the directory tries again.
+        if host.csi.is_started()
+            && let Err(error) = host.open_kubelet_directory()
+        {
+            tracing::warn!("prepare the kubelet's directory: {error}");
+        }
         Ok(host)
     }
 
@@ -357,6 +366,7 @@ impl Host {
         }
         for uid in record::names_in(&self.paths.pods_run())? {
             if !self.paths.sandbox(&uid).join("sandbox.json").exists() {
+                self.hide_volumes(&uid)?;
                 self.detach_network(&uid)?;
                 mount::unmount(&self.paths.pod_run(&uid))?;
                 std::fs::remove_dir(self.paths.pod_run(&uid))?;

@@ -13,6 +13,7 @@ pub mod checks;
 mod container;
 pub mod copy;
 mod csi;
+mod device_plugins;
 pub mod dns_server;
 pub mod drbd;
 mod error_text;

@@ -10,6 +10,7 @@
 //! <data>/volumes/, <data>/images/                              provisioned volumes; the image store
 //! <data>/volumes/.identities/<name>                            the identity of a volume
 //! <data>/kubelet/, <data>/csi.json, <run>/<node>/kubelet/      CSI drivers' files, their volumes, their mounts
+//! <data>/device-plugins.json                                   the resources that device plugins have registered
 //! <run>/<node>/pods/<uid>/                                     tmpfs of the pod: ns/, shm/, volumes/, sub/
 //! <run>/lc/<id>/, <run>/s/<id>                                 libcontainer's state; the shims' sockets
 //! ```

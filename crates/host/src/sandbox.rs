@@ -4,6 +4,7 @@
 //! no pause process. A sandbox from before a reboot is recognised by its boot id and created again.
 //! Upstream: pod sandboxes of the CRI; sysctls are set in the pod's namespaces, as by container runtimes.
 
+mod kubelet_directory;
 pub mod pause;
 mod port_forward;
 pub mod user_namespace;
@@ -212,7 +213,7 @@ impl Host {
             let at = match &volume.source {
                 VolumeSource::Csi(csi) => self.csi.publish(uid, csi, volume.fs_group).map_err(fault)?,
                 VolumeSource::HostPath { path, .. } if in_kubelet_root(path).is_some() => {
-                    self.csi.start().map_err(fault)?;
+                    self.open_kubelet_directory().map_err(fault)?;
                     self.csi.translate(path)
                 }
                 _ => mount::volume_path(volume, &sandbox, &self.paths.pod_run(uid)),
@@ -227,6 +228,9 @@ impl Host {
                 record::write(&sandbox.join("volumes.json"), &places).map_err(fault)?;
             }
         }
+        let source = |volume: &Volume| places.get(&volume.name).cloned();
+        let shown = volumes.iter().filter_map(|volume| volume.kubelet_path.as_ref().zip(source(volume))).collect();
+        self.note_kubelet_paths(uid, &shown).map_err(|e| fault("", e))?;
         let growing = volumes.iter().find_map(|volume| match &volume.source {
             VolumeSource::Csi(csi) => Some((csi, csi.expansion.as_ref()?)),
             _ => None,
@@ -270,6 +274,7 @@ impl Host {
     /// Removes network, mounts and cgroup. Records and emptyDir volumes are kept.
     fn remove_runtime_state(&self, uid: &str) -> io::Result<()> {
         check_name(uid)?;
+        self.hide_volumes(uid)?;
         for rootfs in mount::mounts_below(&self.paths.sandbox(uid))? {
             mount::unmount(&rootfs)?;
         }

@@ -4,8 +4,8 @@
 //! Guarantees: plain data, no handles. Actions are idempotent: the machine answers a repeated one again but acts only
 //! once. So a restarted agent reads the state of the machine ([`World`]) and plans again. Every action gives exactly
 //! one observation; [`Observation::Failed`] contains the failed action. Only [`Observation::Exited`],
-//! [`Observation::PullProgress`], [`Observation::Warning`], [`Observation::Formatted`] and [`Observation::Csi`] come
-//! without an action.
+//! [`Observation::PullProgress`], [`Observation::Warning`], [`Observation::Formatted`], [`Observation::Csi`] and
+//! [`Observation::Devices`] come without an action.
 //! Assumes: the agent has resolved names, commands, environment, mounts and users (`$(VAR)` to values, claims to
 //! directories, named ports to numbers). Only what needs the files of the image (user names, entrypoint) is left to the
 //! host.
@@ -26,12 +26,16 @@ use crate::policy::LogRotation;
 use crate::policy::ulimits::Ulimits;
 
 mod csi;
+mod devices;
 mod probes;
+mod security;
 mod usage;
 mod volumes;
 
 pub use csi::{CsiDriver, CsiState, CsiVolume, Expansion, KUBELET_DIRECTORIES, KUBELET_ROOT, in_kubelet_root};
+pub use devices::{DeviceCount, DeviceRequest};
 pub use probes::{Hook, HookAction, ProbeAction, ProbeKind, ProbeResult};
+pub use security::{AppArmor, Seccomp, Security};
 pub use usage::{MemoryStats, MountedClaim, PodUsage, VolumeDisk};
 pub use volumes::{
     Device, FileContent, FsGroup, HostPathKind, LocalVolume, Mount, NfsChange, NfsExport, Propagation, Volume,
@@ -176,6 +180,8 @@ pub enum Observation {
     Memory(MemoryStats),
     /// Comes whenever it changes, once the node has had a driver.
     Csi(CsiState),
+    /// By the name of the resource. Comes whenever it changes, once the node has had a device plugin.
+    Devices(BTreeMap<String, DeviceCount>),
     PodsOnDisk(BTreeMap<PodUid, PodDisk>),
     PodEmptied {
         pod: PodUid,
@@ -419,6 +425,7 @@ pub struct ContainerSpec {
     pub working_dir: Option<String>,
     pub mounts: Vec<Mount>,
     pub devices: Vec<Device>,
+    pub device_requests: Vec<DeviceRequest>,
     /// The pod's hosts file, which its containers share. Written before the start; `None` keeps the image's file.
     pub etc_hosts: Option<NodeFile>,
     pub security: Security,
@@ -449,51 +456,6 @@ pub struct FileValue {
     pub key: String,
     /// If the key is missing, an optional variable is not set; otherwise the container does not start.
     pub is_optional: bool,
-}
-
-/// The merged securityContext of pod and container.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Security {
-    /// `None`: the image's user.
-    pub run_as_user: Option<u32>,
-    pub run_as_group: Option<u32>,
-    /// `supplementalGroups` and `fsGroup`, to which the user's groups in the image are added.
-    pub supplementary_groups: Vec<u32>,
-    /// `supplementalGroupsPolicy: Strict`: the user's groups in the image are not added.
-    pub strict_groups: bool,
-    pub privileged: bool,
-    /// Added to or dropped from the runtime's default set. Names with or without `CAP_`, or `ALL`.
-    pub capabilities_add: Vec<String>,
-    pub capabilities_drop: Vec<String>,
-    pub read_only_root: bool,
-    /// `allowPrivilegeEscalation: false`.
-    pub no_new_privileges: bool,
-    pub seccomp: Seccomp,
-    pub app_armor: AppArmor,
-    /// `seLinuxOptions` as `user:role:type:level`. Empty parts get the runtime's defaults.
-    pub selinux_label: Option<String>,
-    /// `procMount: Unmasked`.
-    pub unmasked_proc: bool,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum AppArmor {
-    /// The runtime's default profile, if the machine has loaded it.
-    #[default]
-    Unset,
-    Unconfined,
-    RuntimeDefault,
-    /// A profile that the machine has loaded.
-    Localhost(String),
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum Seccomp {
-    #[default]
-    Unconfined,
-    RuntimeDefault,
-    /// A profile file on the node, relative to `seccomp/` in the data directory.
-    Localhost(String),
 }
 
 /// Resources in the kernel's units. `None` means no limit.

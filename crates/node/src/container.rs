@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 use k8s_openapi::api::core::v1::{self as core, Pod, PodSpec};
 
 use crate::action::{
-    ContainerRef, ContainerSpec, Device, Image, Mount, Propagation, Seccomp, Security, TerminationMessage,
+    ContainerRef, ContainerSpec, Device, DeviceRequest, Image, Mount, Propagation, Seccomp, Security,
+    TerminationMessage,
 };
 use crate::cgroup;
 use crate::image;
@@ -62,6 +63,7 @@ pub fn spec(
         args,
         working_dir: container.working_dir.clone().filter(|d| !d.is_empty()),
         devices: devices(typed, container),
+        device_requests: device_requests(typed, container),
         etc_hosts: (!has_own_hosts).then(|| sandbox::hosts(pod, typed, context.config)),
         security,
         resources: cgroup::resources(container.resources.as_ref(), typed.spec.as_ref().unwrap_or(&PodSpec::default())),
@@ -81,6 +83,20 @@ pub fn spec(
         file_values,
         mounts,
     })
+}
+
+fn device_requests(typed: &Pod, container: &core::Container) -> Vec<DeviceRequest> {
+    let mut init_containers = typed.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
+    let is_init = init_containers.any(|init| init.name == container.name);
+    let is_reusable = is_init && container.restart_policy.as_deref() != Some("Always");
+    let mut requests = Vec::new();
+    for (resource, amount) in container.resources.iter().flat_map(|all| all.limits.iter().flatten()) {
+        let count = crate::pod::spec::quantity(amount).map_or(0, |amount| amount.value());
+        if count > 0 && stead_kinds::pod_spec::resources::is_extended(resource) {
+            requests.push(DeviceRequest { resource: resource.clone(), count: count as usize, is_reusable });
+        }
+    }
+    requests
 }
 
 /// The running container whose process namespace an ephemeral container joins (`targetContainerName`).

@@ -39,6 +39,8 @@ pub(crate) struct Heartbeat {
     pub answered: Option<String>,
     /// The report of copies of volumes that each renewal carries.
     pub copies: Option<String>,
+    /// What the status says about the resources of device plugins.
+    pub devices: std::collections::BTreeMap<String, crate::action::DeviceCount>,
     pub has_started: bool,
     pub is_reboot_recorded: bool,
     /// The ExternalIP that was last sent.

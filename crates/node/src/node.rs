@@ -19,6 +19,7 @@ use stead_kinds::persistentvolume::identity::HELD;
 use stead_kinds::persistentvolume::moves::TRANSFERS;
 use stead_store::Snapshot;
 
+use crate::action::DeviceCount;
 use crate::agent::NodeAgent;
 use crate::agent::messages::{Output, Pending};
 use crate::config::NodeConfig;
@@ -106,7 +107,11 @@ impl NodeAgent {
             );
         }
         let stored = stead_json::to_value(&node.status).unwrap_or_default();
-        let wanted = node_status(&self.config, &self.health(), &node, now);
+        let mut wanted = node_status(&self.config, &self.health(), &node, now);
+        for (resource, count) in &self.heartbeat.devices {
+            wanted["capacity"][resource.as_str()] = json!(Quantity::from_int(count.all as i64).to_string());
+            wanted["allocatable"][resource.as_str()] = json!(Quantity::from_int(count.healthy as i64).to_string());
+        }
         if !is_due && is_same(&wanted, &stored) {
             self.heartbeat.checked = Some(object.revision());
             self.heartbeat.has_healthy_conditions = conditions(&Health::default(), &node, now).iter().all(|healthy| {
@@ -128,6 +133,13 @@ impl NodeAgent {
             return;
         }
         self.send_status(now, Pending::NodeStatus, status_patch(wanted, &stored));
+    }
+
+    pub(crate) fn devices_changed(&mut self, counts: BTreeMap<String, DeviceCount>) {
+        self.heartbeat.devices = counts;
+        self.heartbeat.checked = None;
+        self.heartbeat.is_node_unchanged = false;
+        self.heartbeat.status_sent = None;
     }
 
     fn send_status(&mut self, now: Timestamp, pending: Pending, patch: Value) {

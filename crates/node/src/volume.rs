@@ -15,6 +15,7 @@ pub mod directory_owner;
 pub mod disks;
 pub mod first_mount;
 pub mod identities;
+mod kubelet_path;
 mod nfs;
 mod presence;
 pub mod reclaim;
@@ -86,7 +87,8 @@ pub fn resolve(
                 let fs_group = security
                     .filter(|_| takes_fs_group(volume, &source))
                     .and_then(|security| fs_group(security, &source));
-                volumes.push(Volume { name: volume.name.clone(), source, fs_group });
+                let kubelet_path = kubelet_path::of(typed, volume, &source, context.snapshot);
+                volumes.push(Volume { name: volume.name.clone(), source, fs_group, kubelet_path });
             }
             Err(VolumeError::Pending) => is_pending = true,
             Err(VolumeError::NodeAffinity(name)) => {

@@ -73,7 +73,7 @@ const FLAGS: &[(&str, Verdict)] = &[
     ("download-only", Refused("there is nothing to download; leave this step out")),
     ("dry-run", Refused("`stead doctor` checks the machine, and `stead run FLAGS -- true` the flags")),
     ("extra-disks=", Refused("use --volume-disk, or claims with volumeMode: Block")),
-    ("gpus= g= kvm-gpu", Refused("there are no device plugins; a privileged pod sees the machine's devices")),
+    ("gpus= g= kvm-gpu", Refused("install the vendor's device plugin; a privileged pod sees the machine's devices")),
     ("keep-context", Refused("give the cluster a file of its own with --kubeconfig")),
     ("namespace=", Refused("run `kubectl config set-context --current --namespace NAME` afterwards")),
     ("no-kubernetes", Refused("the machine is this one; leave this step out")),

@@ -33,7 +33,10 @@ impl Host {
         let volumes = self.volumes_of(&key.pod).map_err(create)?;
         let filled_in = env_file::fill_in(spec, |name| volumes.get(name).map(PathBuf::as_path));
         let filled_in = filled_in.map_err(|why| fault(Reason::CreateContainerConfigError, why))?;
-        let spec = filled_in.as_ref().unwrap_or(spec);
+        let granted = self.device_plugins.allocate(spec).map_err(create)?;
+        let mut spec = filled_in.unwrap_or_else(|| spec.clone());
+        spec.env.splice(..0, granted.variables);
+        let spec = &spec;
         let layers_lock = self.images.lock_layers().map_err(|e| fault(Reason::CreateContainerError, e))?;
         let image = self.images.find(&spec.image_id).map_err(|e| fault(Reason::ImageInspectError, e))?;
         let image =
@@ -72,6 +75,17 @@ impl Host {
             ));
         }
         let (mut mounts, mut devices) = self.mounts_of(spec, &volumes, sandbox, dir)?;
+        for mount in &granted.mounts {
+            mounts.push(BindMount::own(self.csi.translate(&mount.host_path), &mount.container_path, mount.read_only));
+        }
+        for node in &granted.nodes {
+            if devices.iter().all(|given| given.path != node.container_path) {
+                let read_only = !node.permissions.contains('w');
+                let found = device_node(node.host_path.as_ref(), node.container_path.as_ref(), read_only);
+                devices
+                    .push(found.map_err(|e| fault(Reason::CreateContainerError, format!("{}: {e}", node.host_path)))?);
+            }
+        }
         self.free_shared_memory(key, &mounts).map_err(create)?;
         // As with containerd's `device_ownership_from_security_context`: a block volume is of no use to others.
         for device in &mut devices {

@@ -300,7 +300,7 @@ fn a_container_that_cannot_start_counts_as_exited_or_leaves_nothing() {
 fn containers_end_with_a_reboot_and_data_is_kept() {
     let mut world = World::new("reboot");
     world.sandbox("uid-1");
-    let volume = Volume { name: "data".into(), source: VolumeSource::EmptyDir, fs_group: None };
+    let volume = Volume { kubelet_path: None, name: "data".into(), source: VolumeSource::EmptyDir, fs_group: None };
     let volumes = Action::EnsureVolumes { pod: "uid-1".into(), volumes: vec![volume] };
     assert_eq!(world.perform(volumes.clone()), Observation::Volumes { pod: "uid-1".into() });
     let mut spec =

@@ -49,7 +49,7 @@ fn mount(volume: &str, path: &str) -> Mount {
 }
 
 fn volume(name: &str, source: VolumeSource) -> Volume {
-    Volume { name: name.into(), source, fs_group: None }
+    Volume { kubelet_path: None, name: name.into(), source, fs_group: None }
 }
 
 fn files(list: &[(&str, &str)]) -> VolumeSource {

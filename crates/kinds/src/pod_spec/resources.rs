@@ -11,7 +11,7 @@ use crate::validation::{NOT_NEGATIVE, Path, quantity};
 /// The resource names without a domain that containers can use.
 const STANDARD: &[&str] = &["cpu", "memory", "ephemeral-storage"];
 
-fn is_extended(name: &str) -> bool {
+pub fn is_extended(name: &str) -> bool {
     name.contains('/') && !name.starts_with("kubernetes.io/") && !name.contains("kubernetes.io/")
 }
 

@@ -9,8 +9,8 @@ use super::PodUid;
 
 /// Where drivers expect the kubelet's files. Each node has a directory of its own that pods get in its place.
 pub const KUBELET_ROOT: &str = "/var/lib/kubelet";
-/// The parts of it that CSI uses.
-pub const KUBELET_DIRECTORIES: [&str; 3] = ["plugins", "plugins_registry", "pods"];
+/// The parts of it that drivers, device plugins and backup agents use.
+pub const KUBELET_DIRECTORIES: [&str; 4] = ["device-plugins", "plugins", "plugins_registry", "pods"];
 
 /// The rest of a host path that leads into the node's kubelet directory.
 pub fn in_kubelet_root(path: &Path) -> Option<&Path> {

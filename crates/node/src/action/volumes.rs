@@ -10,6 +10,8 @@ pub struct Volume {
     pub source: VolumeSource,
     /// `None` where upstream does not apply it: hostPath, NFS, and claims that are mounted read-only.
     pub fs_group: Option<FsGroup>,
+    /// Where the kubelet has it below `pods/UID/volumes`. `None` if it is not there, or a driver puts it there.
+    pub kubelet_path: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Hash)]

@@ -29,6 +29,7 @@ impl NodeAgent {
                 self.with_pod(&pod, mounted);
             }
             Observation::Csi(state) => self.csi_changed(now, state),
+            Observation::Devices(counts) => self.devices_changed(counts),
             Observation::SandboxStopped { pod } => self.with_pod(&pod, stopped),
             Observation::PodRemoved { pod } => self.pod_removed(&pod),
             Observation::Container(container) => self.container_answered(now, container),

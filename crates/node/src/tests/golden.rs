@@ -407,6 +407,7 @@ fn all_settings_of_a_container_reach_its_spec() {
                 },
             ],
             devices: [],
+            device_requests: [],
             etc_hosts: Some(
                 Text(
                     "# Kubernetes-managed hosts file.\n127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\nfe00::0\tip6-localnet\nfe00::0\tip6-mcastprefix\nfe00::1\tip6-allnodes\nfe00::2\tip6-allrouters\n10.244.0.2\tweb-0\n",

@@ -9,6 +9,7 @@
 mod cluster;
 mod csi;
 mod debian;
+mod device_plugin;
 mod guest;
 mod helm;
 #[allow(dead_code, reason = "the whole-system tests use the rest")]
