@@ -199,9 +199,13 @@ fn start_node(n: u32, place: &NodeParts, ends: Option<Containers>) -> Result<Nod
     let news = Arc::new(Mailbox::<News>::default());
     let unasked = Arc::clone(&news);
     let streams = Arc::downgrade(place.server);
+    let activity = Arc::<Activity>::default();
+    let exits = Arc::clone(&activity);
+    let node = name.clone();
     let host = Host::open(place.host_config(&name), move |observation| {
         if let (Observation::Exited(container), Some(server)) = (&observation, streams.upgrade()) {
             server.ends.ended(&container.container);
+            exits.count_exit(&server.plane.head().store.snapshot, &node, container);
         }
         unasked.tell(|news| news.inputs.push(Input::Observed(observation)));
     });
@@ -236,7 +240,6 @@ fn start_node(n: u32, place: &NodeParts, ends: Option<Containers>) -> Result<Nod
         news.tell(|news| news.inputs.push(agent_thread::shut_down(within)));
     }
     news.tell(|news| news.inputs.push(Input::World(world)));
-    let activity = Arc::<Activity>::default();
     let performer = Arc::clone(&host);
     let counter = Arc::clone(&activity);
     let server = Arc::downgrade(place.server);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use stead_node::action::{Action, Observation, ProbeKind, ProbeResult};
+use stead_node::action::{Action, Container, ContainerState, Observation, ProbeKind, ProbeResult};
 use stead_store::Snapshot;
 
 use super::background::Background;
@@ -27,6 +27,8 @@ type Probe = (String, &'static str, &'static str);
 #[derive(Default)]
 struct Counts {
     operations: BTreeMap<&'static str, Operation>,
+    /// By the labels of their series.
+    terminations: BTreeMap<String, u64>,
     /// By the pod's uid.
     probes: BTreeMap<String, BTreeMap<Probe, u64>>,
 }
@@ -77,6 +79,29 @@ impl Activity {
         outcome
     }
 
+    pub fn count_exit(&self, snapshot: &Snapshot, node: &str, container: &Container) {
+        let ContainerState::Exited(exit) = &container.state else { return };
+        let key = &container.container;
+        let pod = snapshot.indexed("pods", &format!("spec.nodeName={node}")).find(|pod| pod.meta.uid == key.pod);
+        let Some(pod) = pod.map(|pod| pod.value()) else { return };
+        let is_in = |list: &str| pod["spec"][list].as_array().into_iter().flatten().any(|one| one["name"] == *key.name);
+        let kind = if is_in("containers") {
+            "container"
+        } else if is_in("initContainers") {
+            "init_container"
+        } else {
+            "ephemeral_container"
+        };
+        let reason = match exit.code {
+            _ if exit.is_lost => "ContainerStatusUnknown",
+            _ if exit.oom_killed => "OOMKilled",
+            0 => "Completed",
+            _ => "Error",
+        };
+        let series = labels(&[("container_type", kind), ("exit_code", &exit.code.to_string()), ("reason", reason)]);
+        *self.counts().terminations.entry(series).or_default() += 1;
+    }
+
     pub(super) fn operations(&self) -> String {
         let (counts, mut samples, mut out) = (self.counts(), Samples::default(), String::new());
         let name = "kubelet_runtime_operations_duration_seconds";
@@ -86,6 +111,9 @@ impl Activity {
             histogram(&mut out, name, &labels, &operation.times);
             samples.add("kubelet_runtime_operations_total", &labels, operation.count);
             samples.add("kubelet_runtime_operations_errors_total", &labels, operation.errors);
+        }
+        for (labels, count) in &counts.terminations {
+            samples.add("kubelet_terminated_containers_total", labels, count);
         }
         if let Some(mounts) = counts.operations.get(MOUNT) {
             let (name, labels) = ("storage_operation_duration_seconds", labels(&[("operation_name", MOUNT)]));
