@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use stead_api::{Object, Quantity};
+use stead_api::{Key, Object, Quantity};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::machine::has_joined;
@@ -27,6 +27,8 @@ use crate::plan::{Plan, View};
 pub const SIZE: &str = "stead.local/restore-size";
 /// On an imported content: the `creationTime` of the original.
 pub const TAKEN_AT: &str = "stead.local/snapshot-time";
+/// On an imported content whose author has named no node.
+const SEARCHING: &str = "stead.local/search-nodes";
 /// Says that the node is a machine that has joined, which its name does not tell once it is deleted.
 pub(super) const ON_MACHINE: &str = "stead.local/on-joined-node";
 
@@ -47,6 +49,8 @@ pub(super) fn sync(view: &View, content: &Arc<Object>) -> Plan {
     } else if directory::imported_handle(content).is_some() && !finalizers::has(content, DIRECTORY_PROVISIONER) {
         trouble = import(view, content, &mut plan).err();
         plan.retry = trouble.is_some();
+    } else {
+        search_next_node(view, content, &mut plan);
     }
     if plan.actions.is_empty() {
         let trouble =
@@ -86,11 +90,10 @@ fn import(view: &View, content: &Object, plan: &mut Plan) -> Result<(), String> 
             }
             original.meta.label(MANAGED_BY)
         }
-        None => {
-            let only_node =
-                || view.list(NODE, "").next().filter(|_| view.snapshot.count(NODE) == 1).map(|node| &*node.key.name);
-            content.meta.label(MANAGED_BY).or_else(only_node)
-        }
+        None => content.meta.label(MANAGED_BY).or_else(|| {
+            value["metadata"]["annotations"][SEARCHING] = json!("true");
+            node_after(view, "")
+        }),
     };
     let node = node.ok_or_else(|| {
         format!("no content has the handle {handle}; name the node with that directory in the label {MANAGED_BY}")
@@ -99,6 +102,25 @@ fn import(view: &View, content: &Object, plan: &mut Plan) -> Result<(), String> 
     finalizers::add(&mut value, DIRECTORY_PROVISIONER);
     plan.update(SNAPSHOT_CONTENT, value);
     Ok(())
+}
+
+/// The nodes look for the directory of an imported content in turn. The last one's error stays.
+fn search_next_node(view: &View, content: &Object, plan: &mut Plan) {
+    let is_sought = content.meta.annotation(SEARCHING).is_some() && !directory::is_made(content);
+    if is_sought
+        && directory::error(content).is_some()
+        && let Some(next) = node_after(view, content.meta.label(MANAGED_BY).unwrap_or_default())
+    {
+        let mut value = content.value();
+        value["metadata"]["labels"][MANAGED_BY] = json!(next);
+        put(&mut value["metadata"]["annotations"], directory::DIRECTORY_ERROR, None);
+        plan.update(SNAPSHOT_CONTENT, value);
+    }
+}
+
+fn node_after<'a>(view: &View<'a>, name: &str) -> Option<&'a str> {
+    let mut later = view.snapshot.list_after(NODE, "", Some(&Key::new(NODE, "", name)));
+    later.find(|node| !is_silent(node)).map(|node| &*node.key.name)
 }
 
 fn is_silent(node: &Object) -> bool {
@@ -161,5 +183,26 @@ fn release(view: &View, content: &Object, plan: &mut Plan) {
     {
         // The node of the directory is gone, so nobody can delete it.
         plan.update(SNAPSHOT_CONTENT, finalizers::without(content, DIRECTORY_PROVISIONER));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{self, World};
+
+    #[test]
+    fn a_handle_is_sought_on_the_next_node_until_it_was_found_once() {
+        for (is_made, moves_on) in [("false", true), ("true", false)] {
+            let mut world = World::of("node n1\nnode n2");
+            let content = json!({"metadata": {"name": "c", "uid": "c", "labels": {MANAGED_BY: "n1"},
+                    "finalizers": [DIRECTORY_PROVISIONER],
+                    "annotations": {SEARCHING: "true", DIRECTORY_MADE: is_made, directory::DIRECTORY_ERROR: "missing"}},
+                "spec": {"driver": DIRECTORY_PROVISIONER, "source": {"snapshotHandle": "h"}}});
+            world.put(SNAPSHOT_CONTENT, content);
+            let view = world.view();
+            let plan = fixture::show(&world, &sync(&view, view.get(SNAPSHOT_CONTENT, "", "c").unwrap()));
+            assert_eq!(plan.contains("n2"), moves_on, "{plan}");
+        }
     }
 }
