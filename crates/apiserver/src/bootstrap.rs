@@ -190,28 +190,37 @@ const HAS_INGRESS_CLASS: &str = "stead.local/ingress-class";
 
 /// The class of the built-in Ingress controller. It is made once: whoever deletes it turns the controller off, also for
 /// later starts.
-///
-/// It has the labels and annotations with which Helm adopts an existing object, for the release name and namespace in
-/// the manual of ingress-nginx. Otherwise that chart could not be installed.
 fn make_ingress_class(installer: &mut Installer) {
     let system = json!({"metadata": {"name": "kube-system"}});
     let Some(mut system) = installer.stored("", "namespaces", "", &system) else { return };
     if !system["metadata"]["annotations"][HAS_INGRESS_CLASS].is_null() {
         return;
     }
-    let has_default = {
-        let mut classes = installer.ctx.store.snapshot().list("ingressclasses.networking.k8s.io", "");
-        classes.any(|class| class.meta.annotation(ingress::DEFAULT_CLASS) == Some("true"))
-    };
-    let class = json!({"metadata": {"name": "nginx",
-            "labels": {"app.kubernetes.io/managed-by": "Helm"},
-            "annotations": {ingress::DEFAULT_CLASS: (!has_default).to_string(),
-                "meta.helm.sh/release-name": "ingress-nginx", "meta.helm.sh/release-namespace": "ingress-nginx"}},
-        "spec": {"controller": ingress::CONTROLLER}});
+    let class = ingress_class(installer.ctx.store.snapshot());
     installer.missing("networking.k8s.io", "ingressclasses", "", class);
     system["metadata"]["annotations"][HAS_INGRESS_CLASS] = json!("nginx");
     // Refused, it is asked for again at the next start.
     let _ = installer.ask(Verb::Update, "", "namespaces", "", system);
+}
+
+/// It has the labels and annotations with which Helm adopts an existing object, for the release name and namespace in
+/// the manual of ingress-nginx. Otherwise that chart could not be installed.
+pub fn ingress_class(snapshot: &stead_store::Snapshot) -> Value {
+    let has_default = {
+        let mut classes = snapshot.list("ingressclasses.networking.k8s.io", "");
+        classes.any(|class| class.meta.annotation(ingress::DEFAULT_CLASS) == Some("true"))
+    };
+    json!({"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": {"name": "nginx",
+            "labels": {"app.kubernetes.io/managed-by": "Helm"},
+            "annotations": {ingress::DEFAULT_CLASS: (!has_default).to_string(),
+                "meta.helm.sh/release-name": "ingress-nginx", "meta.helm.sh/release-namespace": "ingress-nginx"}},
+        "spec": {"controller": ingress::CONTROLLER}})
+}
+
+pub fn snapshot_class() -> Value {
+    json!({"apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshotClass", "metadata": {"name": "standard",
+            "annotations": {"snapshot.storage.kubernetes.io/is-default-class": "true"}},
+        "driver": "stead.local/directory", "deletionPolicy": "Delete"})
 }
 
 /// Says on namespace `kube-system` that the cluster has had its GatewayClasses.
@@ -242,11 +251,8 @@ fn make_snapshot_class(installer: &mut Installer) {
     if !system["metadata"]["annotations"][HAS_SNAPSHOT_CLASS].is_null() {
         return;
     }
-    let class = json!({"metadata": {"name": "standard",
-            "annotations": {"snapshot.storage.kubernetes.io/is-default-class": "true"}},
-        "driver": "stead.local/directory", "deletionPolicy": "Delete"});
     // An installed definition may refuse it, and the class may be there.
-    let _ = installer.ask(Verb::Create, "snapshot.storage.k8s.io", "volumesnapshotclasses", "", class);
+    let _ = installer.ask(Verb::Create, "snapshot.storage.k8s.io", "volumesnapshotclasses", "", snapshot_class());
     system["metadata"]["annotations"][HAS_SNAPSHOT_CLASS] = json!("standard");
     let _ = installer.ask(Verb::Update, "", "namespaces", "", system);
 }

@@ -10,6 +10,7 @@ pub mod admission;
 pub mod audit;
 pub mod auth;
 pub mod bootstrap;
+pub mod built_in;
 pub mod codec;
 mod condition;
 pub mod context;

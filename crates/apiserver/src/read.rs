@@ -40,6 +40,8 @@ pub(crate) fn serve(
     };
     let kind = resolve(&head.registry, resource)?;
     access::authorize_request(&head.store.snapshot, request)?;
+    let completed = crate::built_in::with_definitions(head, &kind, request);
+    let head = completed.as_ref().unwrap_or(head);
     if kind.verbs == Verbs::CreateOnly || resource.subresource == "token" {
         return review::serve(head, now, request, &kind, admission_output);
     }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use stead_api::{Object, Request, Resource, Status};
 use stead_kinds::{Kind, Registry};
 
-use crate::Head;
 use crate::read::component_status;
+use crate::{Head, built_in};
 
 /// The kind behind a resource, provided that it has the subresource and takes the scope.
 pub(crate) fn resolve(registry: &Registry, resource: &Resource) -> Result<Arc<Kind>, Status> {
@@ -36,5 +36,6 @@ pub(crate) fn find(head: &Head, kind: &Kind, request: &Request) -> Result<Arc<Ob
         return found.ok_or_else(|| Status::not_found(kind.group, kind.plural, &resource.name));
     }
     let found = head.store.snapshot.find(kind.storage, namespace_of(kind, resource), &resource.name);
+    let found = found.filter(|object| !(built_in::hides_stand_ins(kind, request) && built_in::is_stand_in(object)));
     found.cloned().ok_or_else(|| Status::not_found(kind.group, kind.plural, &resource.name))
 }

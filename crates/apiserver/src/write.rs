@@ -52,6 +52,9 @@ fn change(ctx: &mut Context, request: &Request, admission_output: &mut Admission
     let kind = target::resolve(ctx.registry, resource)?;
     access::authorize_request(ctx.store.snapshot(), request)?;
     options::check(request)?;
+    if let Some(translated) = crate::built_in::translate(ctx.store.snapshot(), &kind, request)? {
+        return change(ctx, &translated, admission_output);
+    }
     match kind.verbs {
         Verbs::All => {}
         Verbs::CreateOnly if kind.storage == "bindings" => {

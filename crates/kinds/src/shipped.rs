@@ -33,6 +33,8 @@ pub static SCHEMAS: [&[u8]; 4] = [
 /// One resource with all its versions, which have the same schema.
 pub struct Shipped {
     pub kinds: Vec<Kind>,
+    /// Its definition without metadata and schemas, as JSON.
+    outline: &'static str,
     /// The file that has its schema.
     schemas: &'static [u8],
     compiled: OnceLock<Option<Compiled>>,
@@ -42,15 +44,15 @@ pub struct Shipped {
 pub fn all() -> &'static [Shipped] {
     static ALL: OnceLock<Vec<Shipped>> = OnceLock::new();
     ALL.get_or_init(|| {
-        let lines =
-            DEFINITIONS.iter().zip(SCHEMAS).flat_map(|(file, schemas)| file.lines().map(move |line| (line, schemas)));
-        let definitions =
-            lines.filter_map(|(line, schemas)| Some((serde_json::from_str::<Value>(line).ok()?, schemas)));
-        let shipped = |(definition, schemas): (Value, _)| {
-            let kinds = Kind::of_crd(&definition).into_iter().map(|(kind, _)| kind).collect();
-            Shipped { kinds, schemas, compiled: OnceLock::new() }
-        };
-        definitions.map(shipped).collect()
+        let mut all = Vec::new();
+        for (file, schemas) in DEFINITIONS.iter().zip(SCHEMAS) {
+            for outline in file.lines() {
+                let Ok(definition) = serde_json::from_str(outline) else { continue };
+                let kinds = Kind::of_crd(&definition).into_iter().map(|(kind, _)| kind).collect();
+                all.push(Shipped { kinds, outline, schemas, compiled: OnceLock::new() });
+            }
+        }
+        all
     })
 }
 
@@ -59,6 +61,17 @@ pub(crate) fn find(kind: &Kind) -> Option<&'static Shipped> {
 }
 
 impl Shipped {
+    /// The `spec` of its CustomResourceDefinition.
+    pub fn spec(&self) -> Option<Value> {
+        let mut spec = serde_json::from_str::<Value>(self.outline).ok()?["spec"].clone();
+        let schema = self.schema()?;
+        for version in spec["versions"].as_array_mut()?.iter_mut() {
+            version["schema"]["openAPIV3Schema"] = Value::clone(&schema);
+        }
+        spec["conversion"]["strategy"] = "None".into();
+        Some(spec)
+    }
+
     /// The `openAPIV3Schema`, read anew each time: few ask for it, and it is large.
     pub(crate) fn schema(&self) -> Option<Arc<Value>> {
         let plural = self.kinds.first()?.plural;

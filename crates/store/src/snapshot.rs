@@ -166,6 +166,13 @@ impl Snapshot {
         Box::new(self.read_count.each(keys.into_iter().flatten().filter_map(|key| of.objects.get(key))))
     }
 
+    /// Adds an object to a reader's copy, unless one of its key is stored.
+    pub fn overlay(&mut self, object: &Arc<Object>) {
+        if self.get(&object.key).is_none() {
+            self.insert(Arc::clone(object));
+        }
+    }
+
     pub(crate) fn insert(&mut self, object: Arc<Object>) -> Option<Arc<Object>> {
         self.revision = self.revision.max(object.revision());
         let of = Arc::make_mut(Arc::make_mut(&mut self.kinds).get_or_insert_with(object.key.kind, Arc::default));

@@ -16,6 +16,7 @@ pub struct Selection {
     pub labels: LabelSelector,
     pub fields: FieldSelector,
     pub terminating_only: bool,
+    hides_stand_ins: bool,
 }
 
 impl Selection {
@@ -46,7 +47,8 @@ impl Selection {
             fields.terms.push(stead_api::selector::FieldTerm { field: "metadata.name".into(), equal: true, value });
         }
         let namespace = if kind.namespaced { resource.namespace.into() } else { String::new() };
-        Ok(Selection { namespace, labels, fields, terminating_only: options.terminating_only })
+        let hides_stand_ins = crate::built_in::hides_stand_ins(kind, request);
+        Ok(Selection { namespace, labels, fields, hides_stand_ins, terminating_only: options.terminating_only })
     }
 
     /// The part of the selection that can be evaluated on stored objects, if the rest has to wait until a webhook has
@@ -64,12 +66,13 @@ impl Selection {
 
     /// Whether all objects of the namespace are selected.
     pub fn is_everything(&self) -> bool {
-        self.labels.is_everything() && self.fields.is_everything() && !self.terminating_only
+        self.labels.is_everything() && self.fields.is_everything() && !self.terminating_only && !self.hides_stand_ins
     }
 
     pub fn matches(&self, object: &Object) -> bool {
         self.is_in_namespace(object)
             && (!self.terminating_only || object.meta.is_deleting())
+            && !(self.hides_stand_ins && crate::built_in::is_stand_in(object))
             && self.labels.matches(&object.meta.labels)
             && self.fields.matches_by(|field| object.field(field))
     }
