@@ -44,4 +44,24 @@ fn helm_installs_upgrades_rolls_back_tests_and_uninstalls() {
     cluster.kubectl("get statefulsets,pods,services -l app.kubernetes.io/instance=keeper -o name").says("");
     // Claims of a StatefulSet outlive it.
     assert_eq!(cluster.kubectl("get pvc -o name").ok().lines().count(), 3);
+    built_in_objects_outlast_charts(&cluster, &program);
+}
+
+/// A chart installs over what is built in, and leaves it when it goes.
+fn built_in_objects_outlast_charts(cluster: &Cluster, program: &std::path::Path) {
+    let helm = format!("{} --namespace ingress-nginx", program.display());
+    let chart = install::sources("helm").join("built-in");
+    let chart = chart.display();
+    let by_helm = format!(
+        "{helm} install ingress-nginx {chart} --create-namespace && {helm} uninstall ingress-nginx --wait --timeout 1m"
+    );
+    let by_kubectl = |verb: &str| format!("kubectl {verb} -f {chart}/templates && kubectl delete -f {chart}/templates");
+    for round in
+        [by_helm.clone(), by_helm, by_kubectl("apply"), by_kubectl("create"), by_kubectl("apply --server-side")]
+    {
+        cluster.sh(&round).ok();
+        cluster.eventually("kubectl get ingressclass/nginx volumesnapshotclass/standard");
+    }
+    cluster.sh("kubectl delete crd --all && kubectl get volumesnapshotclass/standard").ok();
+    cluster.sh("kubectl delete ingressclass nginx && ! kubectl get ingressclass nginx").ok();
 }
