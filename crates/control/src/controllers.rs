@@ -90,6 +90,7 @@ pub static ALL: &[Controller] = &[
     volume::CONTROLLER,
     volume::attach::CONTROLLER,
     volume::attributes_class::CONTROLLER,
+    volume::local_type::CONTROLLER,
     cluster::built_in_classes::CONTROLLER,
     volume::snapshot::CONTROLLER,
     volume::group_snapshot::CONTROLLER,

@@ -107,12 +107,18 @@ impl Behavior for PersistentVolume {
         }
         validate_spec(at, text(&self.metadata.name), spec, errors);
         if let Some(old) = old {
-            let moved = may_move.then(|| PersistentVolumeSpec {
-                node_affinity: None,
-                host_path: spec.host_path.clone(),
-                ..old.clone()
-            });
-            validate_update(at, spec, moved.as_ref().unwrap_or(old), errors);
+            let mut allowed = old.clone();
+            if may_move {
+                allowed.node_affinity = None;
+            }
+            let becomes_local =
+                old.host_path.as_ref().zip(spec.local.as_ref()).is_some_and(|(old, new)| old.path == new.path);
+            let provisioner = annotations.and_then(|all| all.get("pv.kubernetes.io/provisioned-by"));
+            if may_move || becomes_local && provisioner.is_some_and(|name| name == "stead.local/directory") {
+                allowed.host_path.clone_from(&spec.host_path);
+                allowed.local.clone_from(&spec.local);
+            }
+            validate_update(at, spec, &allowed, errors);
         }
     }
 

@@ -56,7 +56,10 @@ pub fn hindrance(volume: &Object) -> Option<&'static str> {
 
 /// Makes a volume's spec say where its directory is.
 pub fn place(spec: &mut Value, path: &Path, node: &str) {
-    spec["hostPath"] = json!({"path": path, "type": "DirectoryOrCreate"});
+    match spec.get_mut("local") {
+        Some(local) => local["path"] = json!(path),
+        None => spec["hostPath"] = json!({"path": path, "type": "DirectoryOrCreate"}),
+    }
     spec["nodeAffinity"] = json!({"required": {"nodeSelectorTerms": [{"matchExpressions":
         [{"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}]}]}});
 }
@@ -98,6 +101,7 @@ pub fn is_unknown_to(object: &Object, node: &Object) -> bool {
 /// A provisioned volume for a directory that has data already. `spec` has its size, class and claim.
 pub fn volume_of_existing(path: &Path, node: &str, mut spec: Value) -> Value {
     const PROVISIONER: &str = "stead.local/directory";
+    crate::defaulting::put(&mut spec, "local", None);
     place(&mut spec, path, node);
     json!({"apiVersion": "v1", "kind": "PersistentVolume", "spec": spec,
         "metadata": {"name": path.file_name().and_then(|name| name.to_str()), "finalizers": [super::PROTECTION, PROVISIONER],

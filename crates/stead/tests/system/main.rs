@@ -11,6 +11,7 @@ mod alerts;
 mod apiserver;
 mod audit;
 mod backup;
+mod backup_agents;
 mod balancers;
 mod bucket;
 mod certificates;

@@ -22,6 +22,7 @@ pub mod ephemeral;
 pub mod follow;
 pub mod group_snapshot;
 pub mod identity;
+pub mod local_type;
 pub mod moves;
 mod nfs;
 mod parameters;
