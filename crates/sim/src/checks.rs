@@ -12,6 +12,7 @@ pub mod machines;
 pub mod operations;
 pub mod order;
 pub mod owners;
+pub mod pending;
 pub mod rollout;
 
 use k8s_openapi::api::apps::v1::StatefulSet;

@@ -198,6 +198,7 @@ pub fn show_observation(observation: &Observation) -> String {
         | Observation::VolumeDisks(_)
         | Observation::PodEmptied { .. }
         | Observation::Csi(_)
+        | Observation::Devices(_)
         | Observation::Copies(_)
         | Observation::NfsDirectoryChanged { .. }
         | Observation::DirectoryFound { .. }

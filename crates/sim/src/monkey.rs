@@ -5,6 +5,7 @@
 //! actions on workloads, `cluster.rs` those on nodes, namespaces and the rest, and `wrong.rs` the faults that tests
 //! build in.
 
+mod choosy;
 mod cluster;
 mod operations;
 mod workloads;
@@ -46,6 +47,7 @@ const ACTS: &[(u64, Act)] = &[
     (3, World::use_daemons),
     (3, World::use_limits),
     (6, World::copy_volumes),
+    (10, World::be_choosy),
 ];
 
 /// The users of a run.

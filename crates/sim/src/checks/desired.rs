@@ -13,6 +13,7 @@ use stead_store::Snapshot;
 
 use super::is_ready;
 use super::owners::balancer_address;
+use super::pending::{CHOOSY, fits_nowhere};
 use crate::manifests::DATABASES;
 
 /// How many addresses `server::cluster` has for load balancers.
@@ -71,7 +72,7 @@ pub fn is_desired(snapshot: &Snapshot, machines: &[&FakeMachine]) -> Result<(), 
     balancers_have_addresses(snapshot)?;
     for object in snapshot.list(POD, "") {
         let has_node = snapshot.find(NODE, "", object.field("spec.nodeName").unwrap_or_default()).is_some();
-        if !has_node && !lacks_claim(snapshot, object) {
+        if !has_node && !lacks_claim(snapshot, object) && !fits_nowhere(snapshot, object) {
             return Err(format!("{} has no node: {}", object.key, object.value()["status"]));
         }
     }
@@ -82,7 +83,7 @@ pub fn is_desired(snapshot: &Snapshot, machines: &[&FakeMachine]) -> Result<(), 
             let needs = pod.json.bytes().windows(object.key.name.len()).any(|part| part == object.key.name.as_bytes());
             needs && !lacks_claim(snapshot, pod)
         });
-        if !is_bound && is_used {
+        if !is_bound && is_used && !object.key.name.starts_with(CHOOSY) {
             return Err(format!("{} is not bound", object.key));
         }
     }
