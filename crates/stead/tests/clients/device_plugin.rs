@@ -38,9 +38,15 @@ fn a_device_plugin_gives_each_device_to_one_pod() {
     cluster.event("Insufficient example.com/tun");
     cluster.kubectl("delete pod second").ok();
     gets(&cluster, "surplus", "b");
+
+    // The plugin would prefer another device for this pod.
+    cluster.kubectl("delete pod first surplus").ok();
+    cluster.stead("down").ok();
+    cluster.start("").ok();
+    cluster.eventually("kubectl exec third -- true");
     cluster.kubectl("delete pod plugin").ok();
     has_devices(&cluster, "0 0");
-    gets(&cluster, "first", "c");
+    gets(&cluster, "third", "a");
 }
 
 fn container(name: &str, script: &str) -> Value {
