@@ -24,6 +24,7 @@ pub const BUILT_IN: &str = "stead.local/built-in";
 /// The label that the chart and the manifests of ingress-nginx give the class.
 pub const APPLICATION: &str = "app.kubernetes.io/name";
 const INGRESS_CLASSES: &str = "ingressclasses.networking.k8s.io";
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 const CREATED: &str = "2026-01-01T00:00:00Z";
 
 static SHIPPED: LazyLock<Vec<Arc<Object>>> = LazyLock::new(|| shipped::all().iter().filter_map(definition).collect());
@@ -38,7 +39,7 @@ fn definition(shipped: &Shipped) -> Option<Arc<Object>> {
         "metadata": {"name": kind.storage, "uid": uid, "resourceVersion": "1", "generation": 1,
             "creationTimestamp": CREATED, "labels": {BUILT_IN: "true"},
             // Without it, `kubectl apply` warns.
-            "annotations": {"kubectl.kubernetes.io/last-applied-configuration": "{}"}},
+            "annotations": {LAST_APPLIED: "{}"}},
         "spec": spec,
         "status": {"acceptedNames": spec["names"], "storedVersions": [stored],
             "conditions": [condition("NamesAccepted", "NoConflicts"), condition("Established", "InitialNamesAccepted")]}});
@@ -103,26 +104,43 @@ pub(crate) fn translate(snapshot: &Snapshot, kind: &Kind, request: &Request) -> 
             Ok(Some(replaced(Verb::Patch(PatchType::Merge), name, body)))
         }
         None if kind.storage == DEFINITIONS && is_shipped(name) => {
-            Ok(installed_definition(kind, name, request)?.map(|body| replaced(Verb::Create, "", body)))
+            let Some(shown) = SHIPPED.iter().find(|one| *one.key.name == *name) else { return Ok(None) };
+            let shown = shown.value();
+            Ok(match changed_definition(kind, name, &shown, request)? {
+                Some(value) if is_same(&value, &shown) => Some(replaced(Verb::Get, name, Value::Null)),
+                Some(value) => Some(replaced(Verb::Create, "", installed_definition(kind, name, value)?)),
+                None => None,
+            })
         }
         _ => Ok(None),
     }
 }
 
-/// What a change of a shipped definition installs in its place.
-fn installed_definition(kind: &Kind, name: &str, request: &Request) -> Result<Option<Value>, Status> {
-    let Some(shown) = SHIPPED.iter().find(|one| *one.key.name == *name) else { return Ok(None) };
-    let shown = shown.value();
+/// An export that is applied again installs nothing.
+fn is_same(value: &Value, shown: &Value) -> bool {
+    let mut annotations = value["metadata"]["annotations"].clone();
+    put(&mut annotations, LAST_APPLIED, Some(json!("{}")));
+    value["spec"] == shown["spec"]
+        && value["metadata"]["labels"] == shown["metadata"]["labels"]
+        && annotations == shown["metadata"]["annotations"]
+}
+
+/// `None` for a request that works as if the definition were absent.
+fn changed_definition(kind: &Kind, name: &str, shown: &Value, request: &Request) -> Result<Option<Value>, Status> {
     let is_export = request.body["metadata"]["labels"][BUILT_IN].is_string();
-    let mut value = match request.verb {
+    let value = match request.verb {
         Verb::Create if is_export => return Err(Status::already_exists(kind.group, kind.plural, name)),
         Verb::Update => request.body.clone(),
         Verb::Patch(PatchType::Apply) if is_export => request.body.clone(),
-        Verb::Patch(PatchType::Json) => patch::json_patch(&shown, &request.body, &stead_api::schema::ANY)?,
+        Verb::Patch(PatchType::Json) => patch::json_patch(shown, &request.body, &stead_api::schema::ANY)?,
         // A definition has no list that a strategic patch would merge.
-        Verb::Patch(PatchType::Merge | PatchType::Strategic) => patch::merge_patch(&shown, &request.body)?,
+        Verb::Patch(PatchType::Merge | PatchType::Strategic) => patch::merge_patch(shown, &request.body)?,
         _ => return Ok(None),
     };
+    Ok(Some(value))
+}
+
+fn installed_definition(kind: &Kind, name: &str, mut value: Value) -> Result<Value, Status> {
     if name.ends_with(".stead.local") {
         return Err(Status::forbidden(
             kind.group,
@@ -140,7 +158,7 @@ fn installed_definition(kind: &Kind, name: &str, request: &Request) -> Result<Op
     if let Some(labels) = value["metadata"].get_mut("labels") {
         put(labels, BUILT_IN, None);
     }
-    Ok(Some(value))
+    Ok(value)
 }
 
 #[cfg(test)]
@@ -171,6 +189,7 @@ mod tests {
         let change = json!({"spec": {"names": {"shortNames": ["snap"]}}});
         assert_eq!(server.ask(&format!("PATCH:merge {ALL}/setbackups.stead.local"), change.clone()).0, 403);
         server.done(&format!("PATCH:merge {path}?dryRun=All"), change.clone());
+        server.done(&format!("PATCH:apply {path}?fieldManager=test"), shown.clone());
         assert_eq!(server.get(&path), shown);
         server.done(&format!("PATCH:merge {path}"), change);
         let installed = server.get(&path);

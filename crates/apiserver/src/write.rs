@@ -53,6 +53,9 @@ fn change(ctx: &mut Context, request: &Request, admission_output: &mut Admission
     access::authorize_request(ctx.store.snapshot(), request)?;
     options::check(request)?;
     if let Some(translated) = crate::built_in::translate(ctx.store.snapshot(), &kind, request)? {
+        if translated.verb == Verb::Get {
+            return read_again(ctx, &translated, admission_output);
+        }
         return change(ctx, &translated, admission_output);
     }
     match kind.verbs {
