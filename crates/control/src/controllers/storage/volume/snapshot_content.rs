@@ -104,18 +104,24 @@ fn import(view: &View, content: &Object, plan: &mut Plan) -> Result<(), String> 
     Ok(())
 }
 
-/// The nodes look for the directory of an imported content in turn. The last one's error stays.
+/// The nodes look for the directory of an imported content in turn.
 fn search_next_node(view: &View, content: &Object, plan: &mut Plan) {
     let is_sought = content.meta.annotation(SEARCHING).is_some() && !directory::is_made(content);
-    if is_sought
-        && directory::error(content).is_some()
-        && let Some(next) = node_after(view, content.meta.label(MANAGED_BY).unwrap_or_default())
-    {
-        let mut value = content.value();
-        value["metadata"]["labels"][MANAGED_BY] = json!(next);
-        put(&mut value["metadata"]["annotations"], directory::DIRECTORY_ERROR, None);
-        plan.update(SNAPSHOT_CONTENT, value);
+    if !is_sought || directory::error(content).is_none() {
+        return;
     }
+    let mut value = content.value();
+    let meta = &mut value["metadata"];
+    if let Some(next) = node_after(view, content.meta.label(MANAGED_BY).unwrap_or_default()) {
+        meta["labels"][MANAGED_BY] = json!(next);
+        put(&mut meta["annotations"], directory::DIRECTORY_ERROR, None);
+    } else {
+        let why = format!("{} is missing on all ready nodes", directory::name(content));
+        meta["annotations"][directory::DIRECTORY_ERROR] =
+            json!(format!("{why}; once one has it, name that in the label {MANAGED_BY}"));
+        put(&mut meta["annotations"], SEARCHING, None);
+    }
+    plan.update(SNAPSHOT_CONTENT, value);
 }
 
 fn node_after<'a>(view: &View<'a>, name: &str) -> Option<&'a str> {
