@@ -183,10 +183,10 @@ fn adapt_volume(volume: &mut Value, place: Option<&PathBuf>, heir: Option<&str>,
     if let Some(heir) = heir.filter(|_| is_lost(home) && (place.is_some() || is_unused)) {
         volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchExpressions"][0]["values"] =
             json!([heir]);
-        let source = if volume["spec"]["local"].is_object() { "local" } else { "hostPath" };
-        if let (Some(source), Some(place)) = (volume["spec"].get_mut(source), place) {
-            source["path"] = json!(place);
-        }
+    }
+    let source = if volume["spec"]["local"].is_object() { "local" } else { "hostPath" };
+    if let (Some(source), Some(place)) = (volume["spec"].get_mut(source), place) {
+        source["path"] = json!(place);
     }
     let Some(annotations) = volume["metadata"].get_mut("annotations") else { return };
     for name in [SEALED, identity::ADOPT, identity::NOTICE] {
