@@ -21,7 +21,7 @@ use parsed::DUPLICATES_MAX;
 pub use lines::print_lines;
 pub use parsed::{Document, Duplicates, ParseError, warnings};
 pub use print::print_yaml;
-pub use yaml::{parse_yaml, parse_yaml_all};
+pub use yaml::{parse_yaml, parse_yaml_all, parse_yaml_documents};
 
 /// The objects in a manifest, with the items of lists in their place.
 pub fn parse_manifest(text: &str) -> Result<Vec<Value>, String> {

@@ -51,8 +51,7 @@ impl Encryption {
     /// # Errors
     /// The configuration is invalid or names an unsupported provider.
     pub fn load(path: &Path) -> Result<Encryption> {
-        let text = std::fs::read(path).with_context(|| format!("read {}", path.display()))?;
-        let value = stead_io::files::parse_yaml(&text).with_context(|| format!("{}", path.display()))?;
+        let value = stead_io::settings::read(path).with_context(|| format!("read {}", path.display()))?;
         Encryption::of(&value).with_context(|| format!("{}", path.display()))
     }
 

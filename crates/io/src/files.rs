@@ -59,15 +59,6 @@ fn sync_parent(path: &Path) -> io::Result<()> {
     fs::File::open(parent)?.sync_all()
 }
 
-/// Parses the YAML of a configuration file. Duplicate keys are errors.
-pub fn parse_yaml(bytes: &[u8]) -> anyhow::Result<stead_json::Value> {
-    let document = stead_api::document::parse_yaml(std::str::from_utf8(bytes)?)?;
-    match document.duplicates.problems().first() {
-        Some(duplicate) => anyhow::bail!("{duplicate}"),
-        None => Ok(document.value),
-    }
-}
-
 /// Resolves the part of a path up to its last `..`, which the paths of volumes must not contain.
 pub fn without_dot_dot(path: &Path) -> std::path::PathBuf {
     let resolve = |upper: &Path| Some(upper.canonicalize().ok()?.join(path.strip_prefix(upper).ok()?));

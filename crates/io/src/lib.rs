@@ -10,6 +10,7 @@ pub mod etcd_status;
 pub mod files;
 pub mod logging;
 pub mod random;
+pub mod settings;
 pub mod task;
 pub mod tls_client;
 pub mod upgrade;

@@ -48,8 +48,7 @@ impl Audit {
             (Some(policy), Some(path)) => (policy, path),
             _ => bail!("--audit-policy-file and --audit-log-path need each other"),
         };
-        let text = std::fs::read(policy).with_context(|| format!("read {}", policy.display()))?;
-        let value = stead_io::files::parse_yaml(&text).with_context(|| format!("{}", policy.display()))?;
+        let value = stead_io::settings::read(policy).with_context(|| format!("read {}", policy.display()))?;
         let parsed = Policy::of(&value).map_err(|why| anyhow::anyhow!("{}: {why}", policy.display()))?;
         let sink = Sink::open(path, options)?;
         Ok(Some(Arc::new(Audit { policy: parsed, sink, random: ring::rand::SystemRandom::new() })))

@@ -12,6 +12,9 @@ const DEPTH_MAX: usize = 100;
 /// The maximum number of values that aliases may add to a document, against "billion laughs" attacks.
 const ALIAS_NODES_MAX: usize = 100_000;
 
+/// Enough for a tab in each line of a manifest of 20 KB.
+const REPARSED_BYTES_MAX: usize = 16 << 20;
+
 /// Parses the first document; null if there is none.
 pub fn parse_yaml(text: &str) -> Result<Document, ParseError> {
     Ok(documents(text, 1)?.into_iter().next().unwrap_or_default())
@@ -19,11 +22,37 @@ pub fn parse_yaml(text: &str) -> Result<Document, ParseError> {
 
 /// Parses all documents separated by `---`, except empty ones.
 pub fn parse_yaml_all(text: &str) -> Result<Vec<Value>, ParseError> {
-    let all = documents(text, usize::MAX)?;
-    Ok(all.into_iter().map(|one| one.value).filter(|value| !value.is_null()).collect())
+    Ok(parse_yaml_documents(text)?.into_iter().map(|one| one.value).collect())
+}
+
+/// The same with their duplicate keys.
+pub fn parse_yaml_documents(text: &str) -> Result<Vec<Document>, ParseError> {
+    let mut all = documents(text, usize::MAX)?;
+    all.retain(|one| !one.value.is_null());
+    Ok(all)
+}
+
+/// The parser refuses a value that only tabs separate from its colon. It alone knows which colons are inside of texts,
+/// so each refusal gets a space and another pass.
+fn with_spaces_after_tabs(text: &str) -> Cow<'_, str> {
+    let mut text = Cow::Borrowed(text);
+    let passes = if text.contains(":\t") { REPARSED_BYTES_MAX / text.len() } else { 0 };
+    for _ in 0..passes {
+        let error = Parser::new_from_str(&text).find_map(Result::err);
+        let Some(error) = error.filter(|error| error.info().starts_with("':' must be followed")) else { break };
+        let line: usize = text.split_inclusive('\n').take(error.marker().line() - 1).map(str::len).sum();
+        let rest = text.get(line..).unwrap_or_default();
+        let column: usize = rest.chars().take(error.marker().col()).map(char::len_utf8).sum();
+        if !rest.get(..column).is_some_and(|before| before.ends_with('\t')) {
+            break;
+        }
+        text.to_mut().insert(line + column, ' ');
+    }
+    text
 }
 
 fn documents(text: &str, limit: usize) -> Result<Vec<Document>, ParseError> {
+    let text = &with_spaces_after_tabs(text);
     let mut found = Vec::new();
     let mut builder = Builder::default();
     for event in Parser::new_from_str(text) {

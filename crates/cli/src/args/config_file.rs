@@ -19,7 +19,8 @@ pub fn flags(command: Option<&Command>, given: &[String]) -> Result<Vec<String>>
 }
 
 fn read(command: &Command, file: &Path) -> Result<Vec<String>> {
-    let (document, mut words) = (stead_io::files::parse_yaml(crate::apply::read_text(file)?.as_bytes())?, Vec::new());
+    let document = stead_io::settings::read(file)?;
+    let mut words = Vec::new();
     anyhow::ensure!(document.is_null() || document.is_object(), "lines such as `api-port: 6443` are wanted");
     for (name, value) in document.as_object().into_iter().flatten() {
         let (name, verb) = (name.as_str().trim_start_matches("--"), command.get_name());

@@ -3,7 +3,6 @@
 //! Upstream: Docker's `--insecure-registry` and `--registry-mirror`, and the `registries.yaml` of k3s.
 
 use std::collections::BTreeMap;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use base64::Engine;
@@ -16,7 +15,6 @@ use ureq::http::Uri;
 
 use super::ImageError;
 
-const FILE_BYTES_MAX: u64 = 1 << 20;
 const HUB: &str = "docker.io";
 const HUB_SERVER: &str = "registry-1.docker.io";
 
@@ -84,6 +82,20 @@ pub struct Endpoint {
     pub login: Option<Login>,
 }
 
+/// The errors of serde would print a password of the wrong type.
+fn check_logins(document: &serde_json::Value) -> Result<(), String> {
+    for (host, access) in document["configs"].as_object().into_iter().flatten() {
+        if [access, &access["auth"]].iter().any(|part| !part.is_object() && !part.is_null()) {
+            return Err(format!("configs.{host}.auth needs the keys username and password"));
+        }
+        let mut fields = access["auth"].as_object().into_iter().flatten();
+        if let Some((key, _)) = fields.find(|(_, value)| !value.is_string() && !value.is_null()) {
+            return Err(format!("configs.{host}.auth.{key} has to be text; put it in quotes"));
+        }
+    }
+    Ok(())
+}
+
 impl Registries {
     /// Finds the mistakes that a pull would meet.
     pub fn check(&self) -> Result<(), String> {
@@ -104,12 +116,9 @@ impl Registries {
 
     fn read(&self) -> Result<RegistriesFile, String> {
         let read = |path: &Path| -> Result<Option<RegistriesFile>, Box<dyn std::error::Error>> {
-            let mut bytes = Vec::new();
-            if std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
-                return Err("it is larger than 1 MiB".into());
-            }
-            let document = stead_api::document::parse_yaml_all(&stead_api::document::decode_text(&bytes)?)?.pop();
-            Ok(serde_json::from_value(serde_json::to_value(document)?)?)
+            let document = serde_json::to_value(stead_io::settings::read(path)?)?;
+            check_logins(&document)?;
+            Ok(serde_json::from_value(document)?)
         };
         let file = self.file.as_deref().map(|path| read(path).map_err(|why| format!("{}: {why}", path.display())));
         Ok(file.transpose()?.flatten().unwrap_or_default())

@@ -1,7 +1,6 @@
 //! The flags that describe the nodes of a machine: labels, taints, reserved resources and what pods may do.
 
 use std::collections::BTreeMap;
-use std::io::Read;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use stead_api::names::{label_value, qualified_name};
@@ -35,7 +34,6 @@ pub const FLAGS: [&str; 9] = [
     MAX_ULIMIT,
     KUBELET_CONFIG,
 ];
-const FILE_BYTES_MAX: u64 = 1 << 20;
 
 pub struct NodeSettings {
     pub labels: BTreeMap<String, String>,
@@ -81,19 +79,12 @@ fn add(amounts: &mut BTreeMap<String, Quantity>, name: String, amount: Quantity)
     amounts.entry(name).and_modify(|sum| *sum = *sum + amount).or_insert(amount);
 }
 
-fn read_yaml(path: &str) -> Result<Value> {
-    let mut bytes = Vec::new();
-    std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    ensure!(bytes.len() as u64 <= FILE_BYTES_MAX, "it is larger than 1 MiB");
-    let text = stead_api::document::decode_text(&bytes).map_err(|why| anyhow!(why))?;
-    stead_io::files::parse_yaml(text.as_bytes())
-}
-
 impl Config {
     /// Reads the file of `--kubelet-config`, if there is one.
     pub(crate) fn kubelet_config(&self) -> Result<KubeletConfig> {
         let Some(path) = self.local_value(KUBELET_CONFIG) else { return Ok(KubeletConfig::default()) };
-        let document = read_yaml(path).with_context(|| format!("{KUBELET_CONFIG} {path} (`none` drops it)"))?;
+        let document = stead_io::settings::read(path.as_ref())
+            .with_context(|| format!("{KUBELET_CONFIG} {path} (`none` drops it)"))?;
         // A machine checks its flags before it joins, and has no id until then.
         let knows_cluster = !self.id.is_empty();
         let surroundings = Surroundings {

@@ -2,8 +2,6 @@
 
 pub mod signatures;
 
-use std::fs;
-
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use jsonwebtoken::Algorithm;
 use serde::Deserialize;
@@ -25,7 +23,6 @@ pub const FLAGS: [&str; 10] = [
     "--oidc-required-claim",
     "--oidc-signing-algs",
 ];
-const FILE_BYTES_MAX: u64 = 1 << 20;
 const AUTHENTICATORS_MAX: usize = 64;
 
 #[derive(Default, Deserialize)]
@@ -123,11 +120,7 @@ impl TryFrom<String> for Expression {
 }
 
 fn read(path: &str) -> Result<String> {
-    let text = fs::File::open(path)
-        .and_then(|file| std::io::read_to_string(std::io::Read::take(file, FILE_BYTES_MAX + 1)))
-        .with_context(|| format!("read {path}"))?;
-    ensure!(text.len() as u64 <= FILE_BYTES_MAX, "{path} is longer than {FILE_BYTES_MAX} bytes");
-    Ok(text.trim_start_matches('\u{feff}').into())
+    stead_io::settings::read_text(path.as_ref()).with_context(|| format!("read {path}"))
 }
 
 impl Configuration {
@@ -142,7 +135,7 @@ impl Configuration {
     }
 
     pub(crate) fn parse(text: &str) -> Result<Configuration> {
-        let own: Configuration = stead_json::from_value(stead_io::files::parse_yaml(text.as_bytes())?)?;
+        let own: Configuration = stead_json::from_value(stead_io::settings::parse(text)?)?;
         let is_known =
             matches!(own.api_version.strip_prefix("apiserver.config.k8s.io/"), Some("v1" | "v1beta1" | "v1alpha1"));
         ensure!(

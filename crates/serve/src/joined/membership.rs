@@ -95,7 +95,7 @@ fn forget_keys(dir: &Path) -> Result<()> {
 async fn discover(invitation: &Invitation) -> Result<String> {
     let link = Link::new(&invitation.server, "", Trust::Anyone);
     let info = link.call(Verb::Get, "/api/v1/namespaces/kube-public/configmaps/cluster-info", &Value::Null).await?;
-    let config = stead_io::files::parse_yaml(info["data"]["kubeconfig"].as_str().unwrap_or_default().as_bytes())?;
+    let config = stead_io::settings::parse(info["data"]["kubeconfig"].as_str().unwrap_or_default())?;
     let bundle =
         BASE64.decode(config["clusters"][0]["cluster"]["certificate-authority-data"].as_str().unwrap_or_default())?;
     let certificates = x509_parser::pem::Pem::iter_from_buffer(&bundle).map_while(Result::ok);
