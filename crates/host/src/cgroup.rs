@@ -8,6 +8,7 @@ pub mod counters;
 pub mod devices;
 mod freezer;
 pub mod huge_pages;
+pub(crate) mod imitation;
 pub mod statistics;
 pub mod usage;
 
@@ -20,6 +21,7 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use stead_io::user;
 use stead_node::action::Resources;
 
 pub(crate) const ROOT: &str = "/sys/fs/cgroup";
@@ -34,6 +36,8 @@ const CPU_SHARES_MIN: u64 = 2;
 #[derive(Debug, Clone)]
 pub struct Cgroups {
     pub is_v2: bool,
+    /// An ordinary user has no cgroup, so `imitation.rs` stands in.
+    pub are_imitated: bool,
     /// The mount points: a single one on v2; one per group of controllers, and that of the named hierarchy, on v1.
     roots: Vec<PathBuf>,
 }
@@ -41,7 +45,9 @@ pub struct Cgroups {
 impl Cgroups {
     pub fn detect() -> io::Result<Cgroups> {
         if Path::new(ROOT).join("cgroup.controllers").exists() {
-            return Ok(Cgroups { is_v2: true, roots: vec![PathBuf::from(ROOT)] });
+            let are_imitated = rustix::fs::access(ROOT, rustix::fs::Access::WRITE_OK).is_err() && user::is_mapped();
+            let root = if are_imitated { crate::run_dir(".groups") } else { PathBuf::from(ROOT) };
+            return Ok(Cgroups { are_imitated, is_v2: true, roots: vec![root] });
         }
         // Not from the table of mounts, which grows with every pod. Names such as `cpu` may be links.
         let directories = fs::read_dir(ROOT)
@@ -57,7 +63,7 @@ impl Cgroups {
                 "no cgroup file system is mounted: mount cgroup2 at /sys/fs/cgroup (mount -t cgroup2 none /sys/fs/cgroup)",
             ));
         }
-        Ok(Cgroups { is_v2: false, roots })
+        Ok(Cgroups { are_imitated: false, is_v2: false, roots })
     }
 
     pub(crate) fn has(&self, controller: &str) -> bool {
@@ -66,6 +72,11 @@ impl Cgroups {
                 .is_ok_and(|all| all.split_whitespace().any(|one| one == controller))
         };
         self.controller_dir(controller, "").is_some_and(|root| !self.is_v2 || lists(root))
+    }
+
+    /// The directory that stands in for a cgroup.
+    pub(crate) fn imitation(&self, group: &str) -> Option<PathBuf> {
+        self.dirs(group).next().filter(|_| self.are_imitated)
     }
 
     fn dirs<'a>(&'a self, group: &'a str) -> impl Iterator<Item = PathBuf> + 'a {
@@ -97,7 +108,7 @@ impl Cgroups {
 
     /// Creates the cgroup if it is missing and sets its limits. A limit of `None` is left as it is.
     pub fn ensure(&self, group: &str, limits: &Resources) -> io::Result<()> {
-        if self.is_v2 {
+        if self.is_v2 && !self.are_imitated {
             self.enable_controllers(group)?;
         }
         for dir in self.dirs(group) {
@@ -107,8 +118,17 @@ impl Cgroups {
     }
 
     /// The limits that this machine can enforce. Where cgroups have no `cpu` controller, this drops the minimum CPU
-    /// shares, which every container without a CPU request gets.
+    /// shares, which every container without a CPU request gets. An ordinary user was told what is not enforced.
     pub fn enforceable(&self, limits: &Resources) -> Resources {
+        if user::is_mapped() {
+            return Resources {
+                cpu_shares: limits.cpu_shares.filter(|_| self.has("cpu")),
+                cpu_quota_us: limits.cpu_quota_us.filter(|_| self.has("cpu")),
+                memory_bytes: limits.memory_bytes.filter(|_| self.has("memory")),
+                pids: limits.pids.filter(|_| self.has("pids")),
+                ..limits.clone()
+            };
+        }
         let is_told = limits.cpu_shares.is_some_and(|shares| shares > CPU_SHARES_MIN) || !self.is_v2;
         let can = is_told || self.has("cpu");
         Resources { cpu_shares: limits.cpu_shares.filter(|_| can), ..limits.clone() }
@@ -155,7 +175,7 @@ impl Cgroups {
 
     /// Moves the calling process into the cgroup, so that it is not killed together with the processes of another one.
     pub fn join(&self, group: &str) -> io::Result<()> {
-        for dir in self.dirs(group) {
+        for dir in self.dirs(group).filter(|_| !self.are_imitated) {
             self.make(&dir)?;
             fs::write(dir.join("cgroup.procs"), "0")?;
         }
@@ -164,6 +184,9 @@ impl Cgroups {
 
     /// The processes in the cgroup and in the cgroups below it.
     pub fn processes(&self, group: &str) -> io::Result<Vec<i32>> {
+        if let Some(group) = self.imitation(group) {
+            return Ok(imitation::members(&group)?.iter().map(|one| one.pid).collect());
+        }
         let mut pids = Vec::new();
         self.dirs(group).try_for_each(|dir| collect_pids(&dir, &mut pids))?;
         pids.sort_unstable();
@@ -206,7 +229,7 @@ impl Cgroups {
     /// Removes the cgroup and all cgroups below it from every hierarchy.
     pub fn remove(&self, group: &str) -> io::Result<()> {
         for dir in self.dirs(group) {
-            remove_tree(&dir)?;
+            if self.are_imitated { imitation::remove(&dir)? } else { remove_tree(&dir)? }
         }
         Ok(())
     }
@@ -392,7 +415,7 @@ mod tests {
         let root = std::env::temp_dir().join(format!("stead-cgroup2-{}", std::process::id()));
         fs::create_dir_all(&root).unwrap();
         fs::write(root.join("cgroup.controllers"), "cpuset cpu io memory hugetlb pids rdma\n").unwrap();
-        let groups = Cgroups { is_v2: true, roots: vec![root.clone()] };
+        let groups = Cgroups { are_imitated: false, is_v2: true, roots: vec![root.clone()] };
         let limits = Resources {
             cpu_shares: Some(2048),
             cpu_quota_us: Some(150_000),

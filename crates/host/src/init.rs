@@ -1,4 +1,4 @@
-//! What the first process of a container has to do before a cluster can start in it.
+//! The duties of an init process: in the container image before a cluster starts, and for the command of `stead run`.
 
 use std::{fs, io};
 
@@ -18,4 +18,21 @@ pub fn prepare_container() -> io::Result<()> {
         cgroups.join("init")?;
     }
     Ok(())
+}
+
+/// Kills all descendants of this process, which has to be a subreaper.
+pub fn kill_descendants() -> io::Result<()> {
+    use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, waitpid};
+    loop {
+        let mut children = crate::cgroup::imitation::all_processes()?;
+        children.retain(|one| Pid::from_raw(one.parent) == Some(getpid()));
+        let pids = children.iter().filter_map(|child| Pid::from_raw(child.pid));
+        let killed: Vec<Pid> = pids.filter(|pid| kill_process(*pid, Signal::KILL).is_ok()).collect();
+        if killed.is_empty() {
+            return Ok(());
+        }
+        for pid in killed {
+            waitpid(Some(pid), WaitOptions::empty())?;
+        }
+    }
 }

@@ -436,6 +436,9 @@ fn create(dir: &Path, record: &ContainerRecord, cgroups: &Cgroups) -> io::Result
     }
     devices::enforce(cgroups, &spec.cgroup, &config)?;
     let pid = container.pid().and_then(|p| Pid::from_raw(p.as_raw())).ok_or_else(|| io::Error::other("no pid"))?;
+    if let Some(group) = cgroups.imitation(&spec.cgroup) {
+        crate::cgroup::imitation::pin(&group, pid)?;
+    }
     container.start().map_err(|e| describe(&e))?;
     Ok(Created { pid, outputs, stdin })
 }

@@ -14,4 +14,5 @@ pub mod settings;
 pub mod task;
 pub mod tls_client;
 pub mod upgrade;
+pub mod user;
 pub mod vital_thread;

@@ -57,8 +57,8 @@ pub fn enforce(cgroups: &Cgroups, group: &str, config: &Spec) -> io::Result<()> 
     let resources = config.linux().as_ref().and_then(|linux| linux.resources().as_ref());
     let rules: Vec<Rule> =
         resources.and_then(|all| all.devices().as_ref()).into_iter().flatten().map(Rule::of).collect();
-    // A privileged container: nothing is denied.
-    if rules.iter().all(|rule| rule.allow) {
+    // A privileged container: nothing is denied. In a user namespace, nobody can create a device node.
+    if rules.iter().all(|rule| rule.allow) || stead_io::user::is_mapped() {
         return Ok(());
     }
     let Some(dir) = cgroups.controller_dir("devices", group) else { return Ok(()) };

@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use super::{Cgroups, is_gone};
+use super::{Cgroups, imitation, is_gone};
 
 /// How long the kernel may take until every process stands still. One that waits for a dead disk does not.
 const FREEZE_WAIT: Duration = Duration::from_secs(5);
@@ -34,6 +34,9 @@ impl Cgroups {
 
     /// Whether somebody has frozen this cgroup.
     pub fn is_frozen(&self, group: &str) -> bool {
+        if let Some(group) = self.imitation(group) {
+            return imitation::is_frozen(&group);
+        }
         self.freezer(group).is_some_and(|(dir, files)| is_frozen(&dir, &files))
     }
 
@@ -42,7 +45,8 @@ impl Cgroups {
         let freezer = self.freezer(group);
         let (dir, files) =
             freezer.ok_or_else(|| io::Error::other("this machine has no freezer: mount its cgroup controller"))?;
-        match freeze(group, &dir, &files) {
+        let outcome = if self.are_imitated { imitation::freeze(&dir) } else { freeze(group, &dir, &files) };
+        match outcome {
             Err(error) if is_gone(&error) => Ok(()),
             outcome => outcome,
         }
@@ -52,6 +56,7 @@ impl Cgroups {
     /// even die.
     pub fn thaw(&self, group: &str) -> io::Result<()> {
         match self.freezer(group) {
+            Some((dir, _)) if self.are_imitated => imitation::thaw(&dir),
             Some((dir, files)) => thaw(&dir, &files),
             None => Ok(()),
         }
@@ -106,7 +111,7 @@ mod tests {
         for (file, text) in [("cgroup.freeze", "0\n"), ("cgroup.events", "populated 1\nfrozen 1\n")] {
             fs::write(root.join("pod/main").join(file), text).unwrap();
         }
-        let groups = Cgroups { is_v2: true, roots: vec![root.clone()] };
+        let groups = Cgroups { are_imitated: false, is_v2: true, roots: vec![root.clone()] };
         assert!(!groups.is_frozen("/pod/main") && !groups.is_frozen("/pod"));
         groups.freeze("/pod/main").unwrap();
         assert!(groups.is_frozen("/pod/main"));

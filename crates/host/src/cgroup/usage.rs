@@ -14,7 +14,7 @@ use crate::Host;
 use crate::cgroup::Cgroups;
 
 /// Ticks per second in /proc/stat. USER_HZ is part of the kernel's ABI.
-const TICKS: u64 = 100;
+pub(super) const TICKS: u64 = 100;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
@@ -80,6 +80,9 @@ impl Cgroups {
     }
 
     pub(crate) fn usage(&self, group: &str) -> io::Result<Usage> {
+        if let Some(group) = self.imitation(group) {
+            return super::imitation::usage(&group);
+        }
         let dir = |controller: &str| {
             let found = self.controller_dir(controller, group);
             found.ok_or_else(|| io::Error::other(format!("this machine has no cgroup controller {controller}")))

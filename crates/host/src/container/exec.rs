@@ -124,6 +124,7 @@ impl Host {
             id: known.record.id.clone(),
             scratch,
             container_config: dir.join("config.json"),
+            imitated_group: self.cgroups.imitation(&known.record.shim.cgroup),
             tty: request.tty,
             supervisor: request.is_supervised.then(|| std::process::id().cast_signed()),
             timeout: request.timeout,

@@ -188,6 +188,7 @@ pub struct Limits {
     pub oom_score_adj_min: i32,
     /// Whether the kernel can restrict the container's access to devices.
     pub device_rules: bool,
+    pub are_cgroups_imitated: bool,
 }
 
 impl Limits {
@@ -197,9 +198,10 @@ impl Limits {
         let bounding = bounding.and_then(|h| u64::from_str_radix(h.trim(), 16).ok()).unwrap_or(0);
         let own = std::fs::read_to_string("/proc/self/oom_score_adj")?.trim().parse().unwrap_or(0);
         // Lowering the score below that of this process needs CAP_SYS_RESOURCE (24).
-        let oom_score_adj_min = if bounding & (1 << 24) != 0 { -1000 } else { own };
-        let device_rules = devices::are_supported(&Cgroups::detect()?);
-        Ok(Limits { bounding, oom_score_adj_min, device_rules })
+        let oom_score_adj_min = if bounding & (1 << 24) != 0 && stead_io::user::is_root() { -1000 } else { own };
+        let cgroups = Cgroups::detect()?;
+        let device_rules = stead_io::user::is_mapped() || devices::are_supported(&cgroups);
+        Ok(Limits { bounding, oom_score_adj_min, device_rules, are_cgroups_imitated: cgroups.are_imitated })
     }
 }
 
@@ -325,7 +327,7 @@ fn namespaces(spec: &ContainerSpec, context: &Context) -> Vec<Value> {
     let sandbox = context.sandbox;
     let mut all = vec![own("mount")];
     // As with containerd. Privileged agents watch the cgroups of the whole node.
-    if context.is_cgroup_v2 && !spec.security.privileged {
+    if context.is_cgroup_v2 && !spec.security.privileged || context.limits.are_cgroups_imitated {
         all.push(own("cgroup"));
     }
     match (sandbox.host_pid, context.pid_namespace) {
@@ -401,7 +403,7 @@ pub fn oci(spec: &ContainerSpec, context: &Context, seccomp_profile: Option<Valu
         "linux": {
             "namespaces": namespaces(spec, context),
             "cgroupsPath": context.cgroup,
-            "resources": resources(spec, context),
+            "resources": (!context.limits.are_cgroups_imitated).then(|| resources(spec, context)),
             "rootfsPropagation": "private",
         },
     });
@@ -474,7 +476,7 @@ mod tests {
         spec.security.capabilities_drop = drop.iter().map(|s| s.to_string()).collect();
         let (sandbox, image) = (crate::fixture::sandbox_record("uid"), image());
         let user = User { uid: 0, gid: 0, groups: vec![], home: "/".into() };
-        let limits = Limits { bounding, oom_score_adj_min: 0, device_rules: true };
+        let limits = Limits { bounding, oom_score_adj_min: 0, device_rules: true, are_cgroups_imitated: false };
         let context = Context {
             sandbox: &sandbox,
             image: &image,

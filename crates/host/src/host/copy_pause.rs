@@ -76,6 +76,14 @@ impl<'a> CopyPause<'a> {
         // The kernel itself writes the file of a block volume.
         copies.sources().iter().for_each(|source| writers.add_file(&source.join(loop_device::FILE)));
         copies.settle(&writers)?;
+        // Unlike a frozen cgroup, a pause by signal ends with anybody's SIGCONT.
+        for (host, container) in self.users() {
+            if let Some(group) = host.cgroups.imitation(&host.container_group(container))
+                && !crate::cgroup::imitation::stands_still(&group)?
+            {
+                return Err(io::Error::other(format!("container {} went on during its pause", container.name)));
+            }
+        }
         Ok(if self.nodes.iter().all(|node| node.groups.is_empty()) { Duration::ZERO } else { self.begin.elapsed() })
     }
 

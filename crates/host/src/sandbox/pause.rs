@@ -15,7 +15,12 @@ use crate::sys::{self, Fork};
 
 /// `stead shim hold PIN GROUP`: creates the PID namespace and pins it at `pin`.
 pub fn hold(pin: &Path, group: &str) -> io::Result<()> {
-    Cgroups::detect()?.join(group)?;
+    let cgroups = Cgroups::detect()?;
+    cgroups.join(group)?;
+    if let Some(group) = cgroups.imitation(group) {
+        sys::unshare(libc::CLONE_NEWCGROUP)?;
+        crate::cgroup::imitation::pin(&group, rustix::process::getpid())?;
+    }
     sys::close_from(3);
     rustix::process::setsid()?;
     // Applies only to child processes: the next one becomes the first process of the namespace.

@@ -35,6 +35,8 @@ pub struct ExecSpec {
     pub scratch: PathBuf,
     /// The container's `config.json`.
     pub container_config: PathBuf,
+    /// The directory that stands in for the container's cgroup.
+    pub imitated_group: Option<PathBuf>,
     pub tty: bool,
     /// The command is killed with its descendants after this time.
     pub timeout: Option<Duration>,
@@ -71,7 +73,11 @@ fn run(spec: &ExecSpec) -> io::Result<i32> {
         spec.supervisor.and_then(Pid::from_raw).map(|pid| pidfd_open(pid, PidfdFlags::empty())).transpose()?;
     let (pipe, reaper_pipe) = io::pipe()?;
     let executor = JoinExecutor::of(&spec.container_config, reaper_pipe);
-    let started = executor.and_then(|executor| super::keeping_oom_score(|| start(spec, executor)));
+    let join = || executor.and_then(|executor| super::keeping_oom_score(|| start(spec, executor)));
+    let started = match &spec.imitated_group {
+        Some(group) => crate::cgroup::imitation::admit(group, join),
+        None => join(),
+    };
     let _ = fs::remove_dir_all(&spec.scratch);
     let pid = started?;
     let pidfd = pidfd_open(pid, PidfdFlags::empty())?;
