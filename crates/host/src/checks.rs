@@ -5,7 +5,8 @@ use std::path::Path;
 
 use crate::cgroup::Cgroups;
 use crate::container::apparmor;
-use crate::program;
+pub use crate::rootless::ids::checks as of_ordinary_user;
+use crate::{program, rootless};
 
 /// The kernel that brought openat2.
 const KERNEL_MIN: (u32, u32) = (5, 6);
@@ -37,7 +38,12 @@ pub fn all(directory: &Path) -> Vec<Check> {
     let labels = Path::new("/sys/fs/selinux/enforce").exists().then(|| {
         "containers get no labels, and those that set one in seLinuxOptions are refused; remove that field".to_owned()
     });
-    let mut checks = of_start();
+    let mut checks = if rootless::is_inside() {
+        let way_out = optional("way out", rootless::lack_of_uplink());
+        vec![required("kernel", kernel()), optional("cgroups", rootless::lack_of_limits()), way_out]
+    } else {
+        of_start()
+    };
     checks.extend([
         required("overlayfs", crate::check_overlay(directory).err().map(|why| why.to_string())),
         required("disk", disk(directory)),
@@ -91,6 +97,9 @@ fn name_servers() -> Option<String> {
 }
 
 fn module(name: &str) -> Option<String> {
+    if rootless::is_inside() {
+        return Some("needs root".into());
+    }
     let is_there = Path::new("/sys/module").join(name).exists()
         || fs::read_to_string("/proc/filesystems").is_ok_and(|all| all.split_whitespace().any(|one| one == name))
         || program::run("modprobe --dry-run", name).is_ok();

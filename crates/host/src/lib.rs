@@ -32,6 +32,7 @@ mod probe;
 pub mod program;
 mod record;
 pub mod room;
+pub mod rootless;
 mod sandbox;
 pub mod shim;
 mod sys;

@@ -24,9 +24,10 @@ pub fn read(data_dir: &Path) -> io::Result<Machine> {
         huge_pages: crate::cgroup::huge_pages::of_machine(),
         disk_bytes,
         disk_free_bytes,
-        has_app_armor: line("/sys/module/apparmor/parameters/enabled") == "Y",
+        has_app_armor: line("/sys/module/apparmor/parameters/enabled") == "Y" && stead_io::user::is_root(),
         // The file is missing in a kernel without user namespaces; 0 means that the administrator has disabled them.
-        has_user_namespaces: !matches!(line("/proc/sys/user/max_user_namespaces").as_str(), "" | "0"),
+        has_user_namespaces: !matches!(line("/proc/sys/user/max_user_namespaces").as_str(), "" | "0")
+            && stead_io::user::is_root(),
     })
 }
 

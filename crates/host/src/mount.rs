@@ -114,6 +114,18 @@ pub fn volume_path(volume: &Volume, sandbox: &Path, pod_run: &Path) -> PathBuf {
     }
 }
 
+/// Refuses the volumes that an ordinary user cannot mount.
+pub fn check_privileges(source: &VolumeSource) -> io::Result<()> {
+    crate::rootless::require_root(match source {
+        VolumeSource::Disk { .. } | VolumeSource::Block { .. } => "a block volume",
+        VolumeSource::Local(source) if local::is_device(source) => "a volume on a block device",
+        VolumeSource::Nfs(_) => "an NFS volume",
+        VolumeSource::HugePages { .. } => "a volume of huge pages",
+        VolumeSource::Directory { limit: Some(_), .. } => "an enforced size",
+        _ => return Ok(()),
+    })
+}
+
 /// Creates a volume and, for a mounted one, mounts it; `pod_run` is the pod's tmpfs. If containers may already use the
 /// volume (`is_in_use`), owners and modes of its files are not changed.
 pub fn ensure_volume(volume: &Volume, at: &Path, pod_run: &Path, is_in_use: bool, now: Timestamp) -> io::Result<()> {

@@ -20,6 +20,7 @@ pub fn find(name: &str) -> io::Result<PathBuf> {
         "mkfs.ext3" | "mkfs.ext4" | "resize2fs" => "e2fsprogs",
         "drbdadm" | "drbdsetup" => "drbd-utils",
         "apparmor_parser" => "apparmor",
+        "newuidmap" | "newgidmap" => "uidmap",
         "modprobe" => "kmod",
         _ => "util-linux",
     };

@@ -76,6 +76,9 @@ impl Host {
         if spec.user_namespace && (spec.host_network || spec.host_pid || spec.host_ipc) {
             return Err(io::Error::other("can't set `spec.hostUsers: false` with namespaces of the host"));
         }
+        if spec.user_namespace {
+            crate::rootless::require_root("hostUsers: false")?;
+        }
         let dir = self.paths.sandbox(uid);
         fs::create_dir_all(&dir)?;
         // Its containers start from scratch, and so its volumes are prepared as for a new pod.
@@ -207,6 +210,10 @@ impl Host {
         for volume in volumes {
             let fault = |e| fault(&volume.name, e);
             check_name(&volume.name).map_err(fault)?;
+            if let Some(group) = volume.fs_group {
+                crate::rootless::ids::require_mapped(0, &[group.gid]).map_err(fault)?;
+            }
+            mount::check_privileges(&volume.source).map_err(fault)?;
             if let VolumeSource::Directory { path, .. } | VolumeSource::Disk { path, .. } = &volume.source {
                 self.require_open(path).map_err(fault)?;
             }
@@ -337,7 +344,8 @@ fn pin_namespaces(
                 sys::setns(fs::File::open(path)?.as_fd(), libc::CLONE_NEWNET)?;
                 // As with Docker: non-root users may listen on ports below 1024 in the pod's network.
                 let _ = fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0");
-                let _ = fs::write("/proc/sys/net/ipv4/ping_group_range", "0 2147483647");
+                let groups = if stead_io::user::is_mapped() { "1 65535" } else { "0 2147483647" };
+                let _ = fs::write("/proc/sys/net/ipv4/ping_group_range", groups);
             }
             if hostname.len() > HOSTNAME_MAX {
                 let length = hostname.len();

@@ -60,6 +60,7 @@ pub fn main(args: &[String]) -> i32 {
     let result = match args.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
         ["run", dir] => run(Path::new(dir)),
         ["hold", pin, group] => pause::hold(Path::new(pin), group),
+        ["keeper", dir, cgroup @ ..] => crate::rootless::keeper::main(Path::new(dir), cgroup.first().copied()),
         ["dev"] => node_dev::main(Path::new(stage::ROOT)),
         ["thaw", record] => thaw::main(Path::new(record)),
         ["users"] => user_namespace::main(None),

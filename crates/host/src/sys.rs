@@ -402,3 +402,38 @@ pub fn bind_to_arp(socket: BorrowedFd<'_>, interface: u32) -> io::Result<()> {
     };
     if outcome == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
+
+/// Passes on the signals that other processes send, and exits as the child does. The terminal signals both.
+pub fn stand_in_for(child: rustix::process::Pid) -> ! {
+    let child = child.as_raw_nonzero().get();
+    // SAFETY: the set and the record are initialised before they are used, and all pointers are to local values.
+    unsafe {
+        let mut set: libc::sigset_t = std::mem::zeroed();
+        libc::sigemptyset(&mut set);
+        for signal in [libc::SIGCHLD, libc::SIGTERM, libc::SIGINT, libc::SIGHUP, libc::SIGQUIT] {
+            libc::sigaddset(&mut set, signal);
+        }
+        libc::sigprocmask(libc::SIG_BLOCK, &set, std::ptr::null_mut());
+        let mut status = 0;
+        while libc::waitpid(child, &mut status, libc::WNOHANG) == 0 {
+            let mut about: libc::siginfo_t = std::mem::zeroed();
+            let signal = libc::sigwaitinfo(&set, &mut about);
+            if signal > 0 && about.si_code <= libc::SI_USER {
+                libc::kill(child, signal);
+            }
+        }
+        exit_now(if libc::WIFEXITED(status) { libc::WEXITSTATUS(status) } else { 128 + libc::WTERMSIG(status) })
+    }
+}
+
+/// For the network namespace of the calling thread.
+pub fn bring_loopback_up() -> io::Result<()> {
+    let socket = std::os::unix::net::UnixDatagram::unbound()?;
+    // SAFETY: zeros are a valid `ifreq`, which the kernel only reads. The socket is open during the call.
+    unsafe {
+        let mut request: libc::ifreq = std::mem::zeroed();
+        request.ifr_name[..2].copy_from_slice(&b"lo".map(|letter| letter as libc::c_char));
+        request.ifr_ifru.ifru_flags = libc::IFF_UP as libc::c_short;
+        check(libc::ioctl(socket.as_raw_fd(), libc::SIOCSIFFLAGS as _, &request)).map(drop)
+    }
+}

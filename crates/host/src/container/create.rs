@@ -64,6 +64,7 @@ impl Host {
         }
         let user = user::resolve(&root, &image.config.user, security.run_as_user, security.run_as_group)
             .map_err(|e| fault(Reason::CreateContainerError, e))?;
+        crate::rootless::ids::require_mapped(user.uid, &spec::groups(spec, &user)).map_err(create)?;
         if spec::command_line(spec, &image.config).is_empty() {
             return Err(fault(Reason::CreateContainerError, "no command specified"));
         }

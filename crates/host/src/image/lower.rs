@@ -179,7 +179,7 @@ pub fn is_whiteout(stat: &Stat) -> bool {
 
 fn is_opaque(dir: &OwnedFd) -> bool {
     let mut value = [0; 1];
-    rustix::fs::fgetxattr(dir, "trusted.overlay.opaque", &mut value[..]).is_ok() && value == *b"y"
+    rustix::fs::fgetxattr(dir, crate::mount::overlay::opaque_attribute(), &mut value[..]).is_ok() && value == *b"y"
 }
 
 /// Moves the contents of a directory to another path of the layer, whose directories are created like those of the
@@ -235,7 +235,7 @@ fn copy_attributes(from: BorrowedFd<'_>, to: BorrowedFd<'_>) -> io::Result<()> {
     let length = rustix::fs::flistxattr(from, &mut names[..]).unwrap_or(0);
     for name in names[..length].split(|byte| *byte == 0).filter(|name| !name.is_empty()) {
         // Attributes of overlayfs only apply to the lower layer itself.
-        if name.starts_with(b"trusted.overlay.") {
+        if name.starts_with(b"trusted.overlay.") || name.starts_with(b"user.overlay.") {
             continue;
         }
         let mut value = vec![0; 64 << 10];

@@ -141,6 +141,8 @@ impl Layer {
                     linked => linked,
                 }
             }
+            // An ordinary user cannot create devices, and a container gets its own /dev.
+            EntryType::Char | EntryType::Block if self.is_image && stead_io::user::is_mapped() => Ok(()),
             EntryType::Char | EntryType::Block | EntryType::Fifo => add_node(entry, &parent, name, kind),
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
                 self.add_file(entry, data, &parent, name)
@@ -320,7 +322,7 @@ fn whiteout(parent: &OwnedFd, hidden: &[u8]) -> io::Result<()> {
 
 /// Marks the directory as opaque: the contents of lower layers are hidden.
 fn hide_below(dir: &OwnedFd) -> io::Result<()> {
-    rustix::fs::fsetxattr(dir, "trusted.overlay.opaque", b"y", XattrFlags::empty()).map_err(Into::into)
+    rustix::fs::fsetxattr(dir, crate::mount::overlay::opaque_attribute(), b"y", XattrFlags::empty()).map_err(Into::into)
 }
 
 pub fn remove(parent: &OwnedFd, name: &std::ffi::OsStr) -> io::Result<()> {
@@ -361,7 +363,9 @@ fn add_node(entry: &Member, parent: &OwnedFd, name: &std::ffi::OsStr, kind: Entr
 /// Sets the owner first, because changing it clears setuid bits and capabilities.
 fn set_attributes(entry: &Member, fd: BorrowedFd<'_>, is_image: bool) -> io::Result<()> {
     let (uid, gid) = owner(entry)?;
-    rustix::fs::fchown(fd, Some(uid), Some(gid))?;
+    rustix::fs::fchown(fd, Some(uid), Some(gid)).map_err(|error| {
+        crate::rootless::ids::require_mapped(uid.as_raw(), &[gid.as_raw()]).err().unwrap_or(error.into())
+    })?;
     rustix::fs::fchmod(fd, Mode::from_raw_mode(entry.mode))?;
     for (name, value) in &entry.attributes {
         // Attributes of overlayfs are not the image's to set.
@@ -377,6 +381,7 @@ fn set_attribute(fd: BorrowedFd<'_>, name: &str, value: &[u8]) -> io::Result<()>
     match rustix::fs::fsetxattr(fd, name, value, XattrFlags::empty()) {
         // The file system does not support them, for instance SELinux labels.
         Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),
+        Err(rustix::io::Errno::PERM) if name == "security.selinux" && stead_io::user::is_mapped() => Ok(()),
         result => Ok(result?),
     }
 }

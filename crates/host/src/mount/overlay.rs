@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::CWD;
 use rustix::mount::{MountFlags, MoveMountFlags};
+use stead_io::user;
 
 use super::{mount, table, unmount};
 use crate::mount::DirFd;
@@ -29,7 +30,10 @@ pub fn overlay(layers: &[PathBuf], upper: &Path, work: &Path, target: &Path, no_
         let why = "a layer of the image is missing; the next start of stead fetches the image again";
         return Err(io::Error::new(io::ErrorKind::NotFound, format!("{}: {why}", missing.display())));
     }
-    let paths = format!("lowerdir={},upperdir={upper_name},workdir={work_name}", lower.join(":"));
+    let mut paths = format!("lowerdir={},upperdir={upper_name},workdir={work_name}", lower.join(":"));
+    if user::is_mapped() {
+        paths += ",userxattr";
+    }
     if paths.len() > OPTIONS_BYTES_MAX {
         return overlay_by_layer(layers, &writable, target, no_devices);
     }
@@ -53,6 +57,11 @@ pub fn overlay(layers: &[PathBuf], upper: &Path, work: &Path, target: &Path, no_
         )),
         e => io::Error::from(e),
     })
+}
+
+/// The attribute with which a directory hides those of lower layers. Only the machine's root has trusted attributes.
+pub fn opaque_attribute() -> &'static str {
+    if user::is_mapped() { "user.overlay.opaque" } else { "trusted.overlay.opaque" }
 }
 
 /// The kernel accepts one page of options. Leaves room for `,volatile`.
@@ -83,6 +92,9 @@ fn overlay_by_layer(layers: &[PathBuf], writable: &[DirFd; 2], target: &Path, no
     rustix::mount::fsconfig_set_string(fs.as_fd(), "upperdir", upper)?;
     rustix::mount::fsconfig_set_string(fs.as_fd(), "workdir", work)?;
     rustix::mount::fsconfig_set_flag(fs.as_fd(), "volatile")?;
+    if user::is_mapped() {
+        rustix::mount::fsconfig_set_flag(fs.as_fd(), "userxattr")?;
+    }
     rustix::mount::fsconfig_create(fs.as_fd())?;
     let mut flags = rustix::mount::MountAttrFlags::empty();
     if no_devices {
@@ -126,6 +138,9 @@ pub fn check_overlay(dir: &Path) -> io::Result<()> {
     let stacked = overlay(&layers, &probe.join("upper"), &probe.join("work"), &probe.join("merged"), false);
     clear()?;
     stacked.map_err(|error| match error.kind() {
+        io::ErrorKind::PermissionDenied if user::is_mapped() => {
+            io::Error::other("pods without root need Linux 5.11 or later")
+        }
         io::ErrorKind::PermissionDenied => io::Error::other(
             "this root may not mount (CAP_SYS_ADMIN is missing, as in a container without privileges): \
              run stead on the machine itself, or `stead up --no-node` for the control plane alone",

@@ -16,7 +16,7 @@ const RESOLVED: [&str; 2] = ["127.0.0.53", "127.0.0.54"];
 /// # Errors
 /// If the node's file exists but cannot be read.
 pub fn resolv_conf(pod: &NodeFile) -> io::Result<(String, Vec<String>)> {
-    let node = behind_resolved(read(NODE)?, || read(BEHIND_RESOLVED))?;
+    let node = of_node()?;
     match pod {
         NodeFile::FromNode { append } => Ok((node + append, Vec::new())),
         NodeFile::Text(text) => {
@@ -25,6 +25,10 @@ pub fn resolv_conf(pod: &NodeFile) -> io::Result<(String, Vec<String>)> {
             Ok((filled.to_string(), cut))
         }
     }
+}
+
+pub fn of_node() -> io::Result<String> {
+    behind_resolved(read(NODE)?, || read(BEHIND_RESOLVED))
 }
 
 /// The node's `resolv.conf`, or that of systemd-resolved if the node's file only refers to it. The kubelet is

@@ -72,6 +72,8 @@ impl Rules {
         let nft = Connection::<Nftables>::new().map_err(|e| fail("open netlink socket for", "nftables", e))?;
         // The whole table of a large cluster is sent in one message, which may exceed the usual limit of 200 KiB.
         rustix::net::sockopt::set_socket_send_buffer_size_force(nft.socket(), SEND_BUFFER_BYTES)
+            // An ordinary user gets as much as net.core.wmem_max allows.
+            .or_else(|_| rustix::net::sockopt::set_socket_send_buffer_size(nft.socket(), SEND_BUFFER_BYTES))
             .map_err(|e| NetworkError::new("size send buffer for", "nftables", e))?;
         let mut rules = Rules { nft, base, policies: PolicyRules::default(), applied: None, handle: None };
         if rules.table_handle().await?.is_none() {
