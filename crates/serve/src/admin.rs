@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use http::Response;
 use stead_backup::schedules;
+use stead_host::rootless;
 use stead_json::json;
 use tokio::sync::oneshot;
 
@@ -17,6 +18,7 @@ pub mod backup;
 mod facts;
 mod findings;
 pub mod for_users;
+pub(crate) mod forwards;
 pub mod images;
 pub mod metrics;
 mod pause;
@@ -61,6 +63,9 @@ pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Option<R
                 Err(why) => refusal(http::StatusCode::INTERNAL_SERVER_ERROR, &why),
             })
         }
+        "/-/forwards" if rootless::is_inside() => {
+            Some(outcome(forwards::open(server.admin.data_dir.get()?, query?.parse().ok()?).map(|port| json!(port))))
+        }
         "/-/certificates/revoke" => Some(outcome(crate::auth::rotation::revoke(server).await)),
         "/-/certificates/rotate" => {
             Some(outcome(crate::auth::rotation::rotate(server, query == Some("force=true")).await))
@@ -93,7 +98,7 @@ fn status(server: &Server) -> stead_json::Value {
         3600..86400 => format!("{} h {} min", seconds / 3600, seconds % 3600 / 60),
         _ => format!("{} d {} h", seconds / 86400, seconds % 86400 / 3600),
     };
-    json!({"server": server.admin.url, "uptime": uptime, "pid": std::process::id(), "memoryMegabytes": resident_megabytes(),
+    json!({"server": server.admin.url, "uptime": uptime, "pid": rootless::visible_pid(), "memoryMegabytes": resident_megabytes(),
         "runsDrills": true,
         "backups": schedules::all(&server.plane.head().store.snapshot, server.admin.data_dir.get()), "retainedBackups": schedules::retained(&server.plane.head().store.snapshot),
         "paused": pause::paused(server), "machines": *server.machines.ways.load_full(), "node": server.role.link().map(|link| &link.name),
@@ -113,7 +118,9 @@ fn notes(server: &Server) -> Vec<(&'static str, String)> {
     let rotation = rotation.map(|_| ("keys", "the old CA still counts; run `stead certificates rotate` again".into()));
     let oidc = server.oidc.get().into_iter().flat_map(|oidc| oidc.troubles()).map(|text| ("oidc", text));
     let given_up = server.admin.data_dir.get().map(|dir| crate::recovery::given_up::notes(dir)).unwrap_or_default();
+    let lacks = rootless::is_inside().then(|| [rootless::lack_of_limits(), rootless::lack_of_uplink()]);
     volumes
+        .chain(lacks.into_iter().flatten().flatten().map(|text| ("rootless", text)))
         .chain(given_up.into_iter().map(|text| ("recovery", text)))
         .chain(compaction)
         .chain(rotation)

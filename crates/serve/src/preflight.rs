@@ -5,9 +5,11 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use stead_disk::disk;
+use stead_host::rootless::{self, Session};
 use stead_io::files::make_dirs;
+use stead_io::user;
 
-use crate::config::{DESCRIPTION, Options};
+use crate::config::{Config, DESCRIPTION, Options};
 
 /// The minimum free space for a new cluster.
 const FREE_BYTES_MIN: u64 = 64 << 20;
@@ -20,9 +22,7 @@ const MADE_ONCE: [&str; 4] = [DESCRIPTION, "pki/ca.key", "pki/ca.crt", "pki/sa.k
 pub fn preflight(options: &Options, needs_root: bool) -> Result<()> {
     let dir = &options.data_dir;
     if needs_root && !rustix::process::geteuid().is_root() {
-        bail!(
-            "root is needed to run containers: use `sudo stead up`, or `stead up --no-node` for the control plane alone"
-        );
+        bail!("a machine that joins a cluster needs root: run this with sudo");
     }
     make_dirs(dir, 0o755).with_context(|| format!("{} cannot be made; choose another --data-dir", dir.display()))?;
     check_writable(dir)?;
@@ -39,6 +39,41 @@ pub fn preflight(options: &Options, needs_root: bool) -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// An ordinary user's cluster without a node stays so.
+pub fn wants_nodes(options: &Options) -> bool {
+    let kept = || Config::read(&options.data_dir).ok().flatten().map(|kept| kept.nodes).filter(|_| !user::is_root());
+    !options.no_node && options.nodes.or_else(kept) != Some(0)
+}
+
+/// Moves the server of an ordinary user into its namespaces. It must still have a single thread.
+pub fn enter_if_rootless(options: &Options) -> Result<()> {
+    if !user::is_rootless_cluster(&options.data_dir) && (user::is_root() || !wants_nodes(options)) {
+        return Ok(());
+    }
+    let of_root = [
+        ("--ha", options.is_ha),
+        ("a node of a cluster on --etcd", !options.etcd.endpoints.is_empty()),
+        ("--volume-disk", options.volume_disk.is_some()),
+        ("--listen-address", options.listen_address.flatten().is_some()),
+        ("--site-address", options.site.address.is_some()),
+        ("--site-range", options.site.range.is_some()),
+    ];
+    for (feature, _) in of_root.iter().filter(|(_, is_asked)| *is_asked) {
+        rootless::require_root(feature)?;
+    }
+    let dir = &options.data_dir;
+    make_dirs(dir, 0o755).with_context(|| format!("{} cannot be made; choose another --data-dir", dir.display()))?;
+    let session = if options.notify.is_some() { Session::Leave } else { Session::Keep };
+    match rootless::enter(dir, session) {
+        Err(why) if !user::is_rootless_cluster(dir) => {
+            bail!(
+                "pods cannot run without root: {why}. Or use `sudo stead up`, or `stead up --no-node` for the control plane alone"
+            )
+        }
+        entered => Ok(entered?),
+    }
 }
 
 /// Rejects a read-only disk. After an error only opening a file shows this, not the mount flags.

@@ -67,12 +67,14 @@ pub(crate) fn start_anew() -> anyhow::Error {
 }
 
 pub fn bind_api(address: Ipv4Addr, port: u16) -> Result<TcpListener> {
-    TcpListener::bind((address, port)).map_err(|error| match error.kind() {
-        std::io::ErrorKind::AddrInUse => anyhow::anyhow!("port {port} is in use; choose another with --api-port N"),
-        std::io::ErrorKind::PermissionDenied => {
-            anyhow::anyhow!("port {port} needs root; choose one above 1023 with --api-port N")
+    stead_host::rootless::listen_on_machine(std::net::SocketAddrV4::new(address, port)).map_err(|error| {
+        match error.kind() {
+            std::io::ErrorKind::AddrInUse => anyhow::anyhow!("port {port} is in use; choose another with --api-port N"),
+            std::io::ErrorKind::PermissionDenied => {
+                anyhow::anyhow!("port {port} needs root; choose one above 1023 with --api-port N")
+            }
+            _ => anyhow::anyhow!("port {port} cannot be listened on: {error}"),
         }
-        _ => anyhow::anyhow!("port {port} cannot be listened on: {error}"),
     })
 }
 

@@ -117,14 +117,8 @@ struct Running {
 
 fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Running> {
     let started = Instant::now();
-    let kept_nodes = || {
-        Config::read(&options.data_dir)
-            .ok()
-            .flatten()
-            .map(|kept| kept.nodes)
-            .filter(|_| !rustix::process::geteuid().is_root())
-    };
-    let nodes_wanted = !options.no_node && options.nodes.or_else(kept_nodes) != Some(0);
+    crate::preflight::enter_if_rootless(options)?;
+    let nodes_wanted = crate::preflight::wants_nodes(options);
     settings::check_domain(options)?;
     preflight(options, nodes_wanted)?;
     let dir = &options.data_dir;
@@ -191,8 +185,16 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
     let guard = runtime.enter();
     listener.set_nonblocking(true)?;
     let listener = tokio::net::TcpListener::from_std(listener)?;
-    if config.bind_address().is_loopback() && config.nodes > 0 {
-        let of_pods = listen::bind_early(config.node_ip(0), config.api_port).context("listen for the pods")?;
+    let is_rootless = stead_host::rootless::is_inside();
+    if is_rootless
+        && config.nodes > 0
+        && let Err(error) = crate::admin::forwards::start(dir, config.node_ip(0))
+    {
+        tracing::warn!("open the ports of Ingresses and Services on localhost: {error:#}");
+    }
+    if (is_rootless || config.bind_address().is_loopback()) && config.nodes > 0 {
+        let address = if is_rootless { std::net::Ipv4Addr::UNSPECIFIED } else { config.node_ip(0) };
+        let of_pods = listen::bind_early(address, config.api_port).context("listen for the pods")?;
         task::spawn(listen::api(
             Arc::clone(&server),
             tokio::net::TcpListener::from_std(of_pods)?,

@@ -35,7 +35,8 @@ impl Config {
     }
 
     pub fn bind_address(&self) -> Ipv4Addr {
-        self.local_value(BIND_ADDRESS).and_then(|text| text.parse().ok()).unwrap_or(Ipv4Addr::UNSPECIFIED)
+        let default = if stead_host::rootless::is_inside() { Ipv4Addr::LOCALHOST } else { Ipv4Addr::UNSPECIFIED };
+        self.local_value(BIND_ADDRESS).and_then(|text| text.parse().ok()).unwrap_or(default)
     }
 
     /// Further names and addresses for the serving certificate.

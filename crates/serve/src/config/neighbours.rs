@@ -19,9 +19,9 @@ use crate::config::{Config, DESCRIPTION};
 /// Where the links are.
 const DIRECTORY: &str = "/var/lib/stead-clusters";
 
-/// The directory of the registry.
+/// The directory of the registry. A cluster without root is alone in its namespaces.
 pub fn directory() -> &'static Path {
-    Path::new(DIRECTORY)
+    Path::new(if stead_host::rootless::is_inside() { "/run/stead/.clusters" } else { DIRECTORY })
 }
 
 /// A lock: while it is held, no other cluster selects ranges.

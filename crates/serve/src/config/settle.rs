@@ -71,6 +71,8 @@ pub fn settle(options: &Options, nodes_wanted: bool) -> Result<(Config, TcpListe
         Some(0) if config.id == fresh_id => bind(0)?,
         // Kubeconfigs name the last one.
         Some(0) => bind(config.api_port).or_else(|_| bind(0))?,
+        // Another user of the machine may have taken it.
+        None if stead_host::rootless::is_inside() => bind(config.api_port).or_else(|_| bind(0))?,
         _ => bind(config.api_port)?,
     };
     let config = Config { api_port: listener.local_addr()?.port(), ..config };
