@@ -230,6 +230,9 @@ fn enable_registry(data_dir: &Path) -> Result<()> {
     let port = REGISTRY_PORTS.into_iter().find(is_free);
     let port = port.with_context(|| format!("the ports {first} to {last} are all taken"))?;
     set_registry_port(data_dir, Some(port))?;
+    if crate::localhost::is_needed(data_dir) {
+        crate::localhost::forward(data_dir, crate::localhost::ADDRESS, &port.into())?;
+    }
     tell!("* Verifying registry addon...");
     let begun = Instant::now();
     while TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_err() {

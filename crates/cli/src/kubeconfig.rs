@@ -9,8 +9,8 @@ mod edit;
 mod entries;
 mod merged;
 mod own;
-mod owner;
-mod place;
+pub mod owner;
+pub mod place;
 
 use std::path::{Path, PathBuf};
 

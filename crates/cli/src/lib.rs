@@ -18,6 +18,7 @@ pub mod in_force;
 pub mod kubeconfig;
 pub mod kubectl;
 pub mod lifecycle;
+mod localhost;
 pub mod logs;
 pub mod nodes;
 pub mod ordinals;

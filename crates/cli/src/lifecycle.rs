@@ -68,7 +68,11 @@ pub fn up(up: &Up) -> Result<Merged> {
     }
     let mut up = up.clone();
     profile::choose_port(data_dir, &mut up.server);
+    let is_new = !has_cluster(data_dir);
     start(&up)?;
+    if is_new {
+        warn_of_rootless_limits(data_dir);
+    }
     let running = kubeconfig::merge(up.kubeconfig.as_deref(), data_dir)?;
     if why_waiting(data_dir).is_some() {
         tell!("{NOT_SERVING}");
@@ -77,6 +81,14 @@ pub fn up(up: &Up) -> Result<Merged> {
     tell!("stead is up: {} (context {}, {} ms)", running.server, running.context, begun.elapsed().as_millis());
     tell_files(&running);
     Ok(running)
+}
+
+/// `stead status` repeats these.
+pub fn warn_of_rootless_limits(data_dir: &Path) {
+    let status = client::get(data_dir, "/-/status").unwrap_or_default();
+    for note in status["notes"].as_array().into_iter().flatten().filter(|note| note[0] == "rootless") {
+        complain!("stead: {}", note[1].as_str().unwrap_or_default());
+    }
 }
 
 /// Why a server that has started does not serve.
@@ -156,7 +168,7 @@ fn start(up: &Up) -> Result<()> {
 /// The same with the flags as words.
 pub fn start_with(data_dir: &Path, flags: &[String]) -> Result<()> {
     refuse_unfinished_restore(data_dir)?;
-    let name = format!("stead-up-{}", std::process::id());
+    let name = format!("stead-up-{:016x}", stead_io::random::number()?);
     let listener =
         UnixListener::bind_addr(&SocketAddr::from_abstract_name(&name)?).context("listen for the server's news")?;
     let mut server = spawn(data_dir, flags, &name)?;
@@ -355,6 +367,7 @@ fn end_server(data_dir: &Path, containers: Containers) -> Result<()> {
 /// that never started they are the original's; `stead server --stop` tells the two apart.
 fn has_remains(data_dir: &Path) -> bool {
     description(data_dir)["id"].as_str().is_some_and(|id| Path::new(RUN_DIR).join(id).exists())
+        || data_dir.join(stead_io::user::KEEPER_SOCKET).exists()
 }
 
 /// Whether the file system of `--volume-disk` is mounted.
@@ -397,6 +410,14 @@ fn wait_gone(data_dir: &Path) -> Result<()> {
     }
 }
 
+/// Removes all of a cluster that is down.
+pub fn forget(data_dir: &Path) -> Result<()> {
+    if !server_task(data_dir, "--forget")?.status()?.success() {
+        bail!("{} could not be removed as a whole; run `stead delete` again", data_dir.display());
+    }
+    Ok(())
+}
+
 /// Stops the cluster and deletes its data directory and its contexts in kubeconfigs.
 pub fn delete(data_dir: &Path, config: Option<&Path>) -> Result<()> {
     if !data_dir.join("cluster.json").exists() {
@@ -415,9 +436,7 @@ pub fn delete(data_dir: &Path, config: Option<&Path>) -> Result<()> {
     if !has_joined(data_dir) {
         kubeconfig::remove(config, data_dir)?;
     }
-    if !server_task(data_dir, "--forget")?.status()?.success() {
-        bail!("{} could not be removed as a whole; run `stead delete` again", data_dir.display());
-    }
+    forget(data_dir)?;
     tell!("everything below {} is forgotten", data_dir.display());
     if is_on_etcd {
         tell!("etcd still has the cluster; once all servers are deleted, `etcdctl del --prefix /stead/` removes it");

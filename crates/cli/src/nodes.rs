@@ -118,6 +118,9 @@ pub fn shell(ssh: &Ssh) -> Result<()> {
             shell
         }
     };
+    if stead_io::user::is_mapped() {
+        shell.env(crate::flags::DATA_DIR_VARIABLE, std::path::absolute(data_dir)?);
+    }
     let error = shell.exec();
     Err(error).with_context(|| format!("start {}", shell.get_program().display()))
 }

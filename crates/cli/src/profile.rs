@@ -41,14 +41,14 @@ pub fn data_dir(name: &str) -> Result<PathBuf, String> {
 fn of_user(of_machine: &Path) -> Option<PathBuf> {
     let variable = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let base = variable("XDG_DATA_HOME").or_else(|| Some(variable("HOME")?.join(".local/share")))?;
-    Some(base.join(of_machine.strip_prefix("/var/lib").ok()?)).filter(|_| !rustix::process::geteuid().is_root())
+    Some(base.join(of_machine.strip_prefix("/var/lib").ok()?)).filter(|_| !stead_io::user::is_root())
 }
 
 /// An ordinary user means their own cluster of a name, unless they have none, start none, and the machine has one.
 pub fn for_caller(of_machine: PathBuf, starts_own: bool) -> PathBuf {
     let is_writable = |path: &Path| rustix::fs::access(path, rustix::fs::Access::WRITE_OK).is_ok();
     let has_cluster = |path: &Path| path.join("cluster.json").try_exists().unwrap_or(true);
-    let own = of_user(&of_machine).filter(|_| !is_writable(&of_machine));
+    let own = of_user(&of_machine).filter(|_| !is_writable(&of_machine) && !is_writable("/var/lib".as_ref()));
     own.filter(|own| starts_own || own.join("cluster.json").exists() || !has_cluster(&of_machine)).unwrap_or(of_machine)
 }
 

@@ -9,7 +9,7 @@ use stead_json::Value;
 
 use crate::flags::{Cluster, Service};
 use crate::table::Table;
-use crate::{client, complain, nodes, tell};
+use crate::{client, complain, localhost, nodes, tell};
 
 /// In the place of a Service's name: all Services of all namespaces.
 const LIST: &str = "list";
@@ -99,6 +99,35 @@ impl Urls {
         Urls { namespace: text("namespace"), name: text("name"), ports, urls, has_node_ports }
     }
 
+    /// The same with a node that answers for the Service and, without root, with ports on localhost.
+    fn reachable(data_dir: &Path, service: &Value, first_node: &str, template: &Template) -> Result<Urls> {
+        let pods = if is_local(service) { running_pods(data_dir, service)? } else { Vec::new() };
+        let best = pods
+            .iter()
+            .min_by_key(|pod| (!crate::status::condition(pod, "Ready"), pod["status"]["hostIP"] != first_node));
+        let node = best.and_then(|pod| pod["status"]["hostIP"].as_str()).unwrap_or(first_node);
+        let mut found = Urls::of(service, node, template);
+        if !localhost::is_needed(data_dir) {
+            return Ok(found);
+        }
+        let spec = &service["spec"];
+        let ip = if found.has_node_ports { node } else { spec["clusterIP"].as_str().unwrap_or_default() };
+        let field = if found.has_node_ports { "nodePort" } else { "port" };
+        let ports = spec["ports"].as_array().into_iter().flatten().filter(|port| port[field].as_u64() > Some(0));
+        for ((url, name), port) in found.urls.iter_mut().zip(&found.ports).zip(ports) {
+            if localhost::is_tcp(port) && !ip.contains(':') {
+                *url = template.fill(
+                    localhost::ADDRESS,
+                    &localhost::forward(data_dir, ip, &port[field])?.to_string(),
+                    name,
+                );
+            } else {
+                complain!("* port {name} is not TCP on IPv4, so it answers only in pods and in `stead ssh`");
+            }
+        }
+        Ok(found)
+    }
+
     fn row(&self) -> [String; 4] {
         let (ports, urls) = match self.has_node_ports {
             true => (self.ports.join("\n"), self.urls.join("\n")),
@@ -130,7 +159,13 @@ pub fn run(asked: &Service) -> Result<()> {
         };
         let mut table = table();
         let listed = client::get(data_dir, &path)?;
-        items(&listed).for_each(|service| table.row(Urls::of(service, &node, &asked.format).row()));
+        for service in items(&listed) {
+            let plain = Urls::of(service, &node, &asked.format);
+            table.row(
+                if plain.has_node_ports { Urls::reachable(data_dir, service, &node, &asked.format)? } else { plain }
+                    .row(),
+            );
+        }
         crate::out::text(format_args!("{table}"));
         return Ok(());
     }
@@ -163,7 +198,8 @@ pub fn run(asked: &Service) -> Result<()> {
                 ),
             }
         };
-        let found = Urls::of(&service, &node, &asked.format);
+        while is_local(&service) && !has_running_pod(data_dir, &service)? && look_again() {}
+        let found = Urls::reachable(data_dir, &service, &node, &asked.format)?;
         if !asked.url {
             let mut table = table();
             table.row(found.row());
@@ -174,6 +210,7 @@ pub fn run(asked: &Service) -> Result<()> {
             match found.urls.is_empty() {
                 true if asked.all => continue,
                 true => bail!("service {namespace}/{name} has no address of its own: use those of its pods"),
+                false if localhost::is_needed(data_dir) => {}
                 false => complain!("* its cluster IP answers on this machine and in pods only"),
             }
         }
@@ -206,12 +243,21 @@ fn find(data_dir: &Path, namespace: &str, name: &str) -> Result<Option<Value>> {
 /// Whether a pod that the Service selects is running. What a Service without a selector leads to is its user's
 /// business.
 fn has_running_pod(data_dir: &Path, service: &Value) -> Result<bool> {
-    let Some(selector) = service["spec"]["selector"].as_object() else { return Ok(true) };
+    Ok(!service["spec"]["selector"].is_object() || !running_pods(data_dir, service)?.is_empty())
+}
+
+/// Whether only the nodes of its pods answer at its node ports.
+fn is_local(service: &Value) -> bool {
+    service["spec"]["externalTrafficPolicy"] == "Local"
+}
+
+fn running_pods(data_dir: &Path, service: &Value) -> Result<Vec<Value>> {
+    let Some(selector) = service["spec"]["selector"].as_object() else { return Ok(Vec::new()) };
     let pairs = selector.iter().map(|(key, value)| format!("{key}%3D{}", value.as_str().unwrap_or_default()));
     let selector = pairs.collect::<Vec<_>>().join("%2C");
     let namespace = service["metadata"]["namespace"].as_str().unwrap_or_default();
     let pods = client::get(data_dir, &format!("/api/v1/namespaces/{namespace}/pods?labelSelector={selector}"))?;
-    Ok(items(&pods).any(|pod| pod["status"]["phase"] == "Running"))
+    Ok(items(&pods).filter(|pod| pod["status"]["phase"] == "Running").cloned().collect())
 }
 
 /// Performs `stead tunnel`: there is nothing to do but to say which addresses there are.
@@ -219,6 +265,9 @@ fn has_running_pod(data_dir: &Path, service: &Value) -> Result<bool> {
 /// # Errors
 /// When the cluster is down.
 pub fn tunnel(cluster: &Cluster) -> Result<()> {
+    if localhost::is_needed(&cluster.data_dir) {
+        return localhost::tunnel(&cluster.data_dir);
+    }
     tell!("No tunnel is needed: this machine reaches LoadBalancer Services at their EXTERNAL-IP.");
     let services = client::get(&cluster.data_dir, "/api/v1/services")?;
     let mut table = Table::new(&["Namespace", "Name", "Address"]);

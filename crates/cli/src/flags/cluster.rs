@@ -33,7 +33,12 @@ impl FromArgMatches for Cluster {
         let data_dir = match (named, std::env::var_os(DATA_DIR_VARIABLE).filter(|path| !path.is_empty())) {
             (None, _) if is_given => data_dir,
             (None, Some(path)) => path.into(),
-            (named, _) => profile::for_caller(named.unwrap_or(data_dir), starts_own),
+            (named, _) => {
+                let of_machine = named.unwrap_or(data_dir);
+                let is_start = matches!(matches.try_get_one::<bool>("no_node"), Ok(Some(_)));
+                let is_shut_out = is_start && crate::rights::check_api(&of_machine).is_err();
+                profile::for_caller(of_machine, starts_own || is_shut_out)
+            }
         };
         Ok(Cluster { data_dir: stead_io::files::without_dot_dot(&data_dir) })
     }

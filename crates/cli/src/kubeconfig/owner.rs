@@ -9,7 +9,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
-use rustix::process::{Gid, Uid, geteuid};
+use rustix::process::{Gid, Uid};
 use stead_api::document::parse_yaml;
 
 use super::edit::BYTES_MAX;
@@ -37,7 +37,7 @@ impl Owner {
 /// The user who ran sudo, doas or pkexec.
 pub fn caller() -> Option<Owner> {
     let number = |name: &str| std::env::var(name).ok()?.parse::<u32>().ok();
-    if !geteuid().is_root() {
+    if !stead_io::user::is_root() {
         return None;
     }
     let of_sudo = || Some(Owner { uid: number("SUDO_UID")?, gid: number("SUDO_GID")? });
@@ -49,7 +49,7 @@ pub fn caller() -> Option<Owner> {
 /// The user to become for a path: the owner of the first directory on it that is not root's. In a directory of root
 /// where everybody may create files it is the caller of sudo. None: stay root.
 fn of_path(path: &Path) -> Option<Owner> {
-    if !geteuid().is_root() {
+    if !stead_io::user::is_root() {
         return None;
     }
     let mut steps: Vec<&Path> = path.ancestors().filter(|step| !step.as_os_str().is_empty()).collect();
