@@ -10,6 +10,7 @@ pub mod args;
 pub mod client;
 pub mod confirm;
 pub mod drain;
+pub mod evidence;
 pub mod example;
 mod findings;
 pub mod flags;

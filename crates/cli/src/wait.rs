@@ -11,6 +11,9 @@ use crate::status::condition;
 use crate::{client, complain, findings};
 
 pub const TIMEOUT: Duration = Duration::from_secs(300);
+/// A container without a probe is ready from its start, also if it crashes a moment later. Its start time has whole
+/// seconds, so it runs for at least two.
+const LASTING: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(25);
 const WORKLOADS: [&str; 7] = [
     "/apis/batch/v1/jobs",
@@ -24,42 +27,64 @@ const WORKLOADS: [&str; 7] = [
 
 pub fn as_asked(data_dir: &Path, asked: &Wait) -> Result<()> {
     let Some(what) = asked.wait.filter(|what| *what != WaitFor::Nothing) else { return Ok(()) };
-    let (begun, timeout) = (Instant::now(), asked.wait_timeout.unwrap_or(TIMEOUT));
+    let begun = Instant::now();
+    let timeout = asked.wait_timeout.unwrap_or(TIMEOUT);
     let failure = loop {
         let look = Instant::now();
-        match first_unready(data_dir, what) {
+        let (name, patience) = match first_unready(data_dir, what) {
             Ok(None) => return Ok(()),
-            Ok(Some(name)) if begun.elapsed() >= timeout => {
-                break format!("{name} was not ready within {} s", timeout.as_secs());
-            }
-            Ok(Some(_)) => std::thread::sleep(PAUSE.max(look.elapsed() * 4)),
+            Ok(Some(Unready::Waiting(name))) => (name, timeout),
+            Ok(Some(Unready::JustStarted(name))) => (name, timeout + LASTING),
             Err(error) => break format!("{error:#}"),
+        };
+        if begun.elapsed() >= patience {
+            break format!("{name} was not ready within {} s", timeout.as_secs());
         }
+        std::thread::sleep(PAUSE.max(look.elapsed() * 4));
     };
     findings::lines(&findings::all(data_dir)?).iter().for_each(|line| complain!("{line}"));
+    crate::evidence::print_failed_logs(data_dir);
     bail!(failure)
 }
 
-fn first_unready(data_dir: &Path, what: WaitFor) -> Result<Option<String>> {
+enum Unready {
+    Waiting(String),
+    JustStarted(String),
+}
+
+fn has_just_started(pod: &Value) -> bool {
+    let containers = pod["status"]["containerStatuses"].as_array().into_iter().flatten();
+    let mut starts = containers.filter_map(|one| one["state"]["running"]["startedAt"].as_str()?.parse().ok());
+    pod["metadata"]["ownerReferences"][0]["kind"] != "Job"
+        && starts.any(|start| stead_io::clock::now().duration_since(start).unsigned_abs() < LASTING)
+}
+
+fn first_unready(data_dir: &Path, what: WaitFor) -> Result<Option<Unready>> {
     let list =
         |path: &str| client::get(data_dir, path).map(|list| list["items"].as_array().cloned().unwrap_or_default());
     let settings = &client::get(data_dir, "/-/status")?["settings"];
     let expected: usize =
         ["--nodes", "--fake-nodes"].iter().filter_map(|flag| settings[*flag].as_str()?.parse::<usize>().ok()).sum();
     if list("/api/v1/nodes")?.iter().filter(|node| condition(node, "Ready")).count() < expected {
-        return Ok(Some("a node".into()));
+        return Ok(Some(Unready::Waiting("a node".into())));
     }
     for path in WORKLOADS.iter().filter(|_| what == WaitFor::Workloads) {
-        let (kind, all) = (path.rsplit('/').next().unwrap_or_default().trim_end_matches('s'), list(path)?);
-        if let Some(object) =
-            all.iter().find(|one| one["metadata"]["deletionTimestamp"].is_null() && !is_ready(kind, one))
-        {
+        let kind = path.rsplit('/').next().unwrap_or_default().trim_end_matches('s');
+        let mut all = list(path)?;
+        all.retain(|one| one["metadata"]["deletionTimestamp"].is_null());
+        let name_of = |object: &Value| {
             let [namespace, name] =
                 ["namespace", "name"].map(|field| object["metadata"][field].as_str().unwrap_or_default());
+            format!("{kind} {namespace}/{name}")
+        };
+        if let Some(object) = all.iter().find(|one| !is_ready(kind, one)) {
             if condition(object, "Failed") || object["status"]["phase"] == "Failed" {
-                bail!("{kind} {namespace}/{name} has failed");
+                bail!("{} has failed", name_of(object));
             }
-            return Ok(Some(format!("{kind} {namespace}/{name}")));
+            return Ok(Some(Unready::Waiting(name_of(object))));
+        }
+        if let Some(pod) = all.iter().find(|one| has_just_started(one)) {
+            return Ok(Some(Unready::JustStarted(name_of(pod))));
         }
     }
     Ok(None)
@@ -78,8 +103,8 @@ fn is_ready(kind: &str, object: &Value) -> bool {
         "pod" if status["phase"] == "Failed" => !owner.is_null(),
         "pod" => condition(object, "Ready") || status["phase"] == "Succeeded" || *owner == "Job",
         _ if count(&status["observedGeneration"]) < count(&object["metadata"]["generation"]) => false,
-        "daemonset" => has_all(&status["desiredNumberScheduled"], "numberReady", "updatedNumberScheduled"),
-        "statefulset" | "deployment" => has_all(&spec["replicas"], "readyReplicas", "updatedReplicas"),
-        _ => has_all(&spec["replicas"], "readyReplicas", "replicas"),
+        "daemonset" => has_all(&status["desiredNumberScheduled"], "numberAvailable", "updatedNumberScheduled"),
+        "statefulset" | "deployment" => has_all(&spec["replicas"], "availableReplicas", "updatedReplicas"),
+        _ => has_all(&spec["replicas"], "availableReplicas", "replicas"),
     }
 }
