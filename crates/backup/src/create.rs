@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use stead_cli::flags::Backup;
 use stead_cli::progress::during;
-use stead_cli::{client, complain, tell};
+use stead_cli::{client, complain, delegated, tell};
 use stead_host::archive::Writer;
 use stead_host::workspace::Workspace;
 use stead_json::Value;
@@ -88,6 +88,14 @@ pub fn workspace_with_server(data_dir: &Path) -> Result<Workspace> {
 pub(crate) fn write_archive(data_dir: &Path, has_volumes: bool, file: &Path) -> Result<Manifest> {
     let is_stdout = file == Path::new("-");
     ensure!(!is_stdout || !io::stdout().is_terminal(), "a terminal cannot show an archive; name a file, or pipe it on");
+    if !is_stdout && delegated::is_possible(data_dir) {
+        let words = ["backup".into(), "-".into(), format!("--volumes={has_volumes}")];
+        output::write_file(file, |out: &mut dyn Write| {
+            ensure!(delegated::run(data_dir, &words, out)? == 0, "{} was not written", file.display());
+            Ok(())
+        })?;
+        return Ok(Archive::open(file, None, None)?.contents.manifest);
+    }
     let workspace = workspace_with_server(data_dir)?;
     let path = format!("/-/workspaces/{}/backup?volumes={has_volumes}", workspace.name());
     let prepared = during("preparing the backup", |_| client::get(data_dir, &path))?;

@@ -9,6 +9,7 @@ mod apply;
 pub mod args;
 pub mod client;
 pub mod confirm;
+pub mod delegated;
 pub mod drain;
 pub mod evidence;
 pub mod example;

@@ -15,6 +15,7 @@ use crate::process::is_service;
 use crate::{Role, Server};
 
 pub mod backup;
+mod commands;
 mod facts;
 mod findings;
 pub mod for_users;

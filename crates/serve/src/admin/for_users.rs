@@ -30,6 +30,9 @@ pub async fn serve(
         }
         ("POST", "alerts") => crate::alerts::set(server, &body.read(server.plane.request_memory()).await?.0).await,
         ("POST", "alerts/test") => crate::alerts::test(server, super::facts::own_name(server)).await,
+        ("POST", "commands") => {
+            super::commands::start(server, &request.user, data_dir, &body.read(server.plane.request_memory()).await?.0)
+        }
         ("POST", "images") => images::serve(data_dir, &body.read(server.plane.request_memory()).await?.0).await,
         ("PUT", "images") => {
             images::receive(data_dir, request.options.param("file").unwrap_or_default(), body.take()?).await
