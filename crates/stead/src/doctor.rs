@@ -6,10 +6,12 @@ use anyhow::{Context, Result, ensure};
 use stead_cli::flags::ServerFlags;
 use stead_cli::{complain, tell};
 use stead_host::checks::{self, Check};
+use stead_host::rootless::{self, Session};
 use stead_host::workspace::Workspace;
+use stead_io::user;
 
 pub fn warn(flags: &ServerFlags) {
-    if rustix::process::geteuid().is_root() && !flags.no_node && flags.nodes.as_deref() != Some("0") {
+    if user::is_root() && !flags.no_node && flags.nodes.as_deref() != Some("0") {
         for Check { subject, fault, .. } in checks::of_start() {
             fault.iter().for_each(|fault| complain!("stead: {subject}: {fault}"));
         }
@@ -17,12 +19,12 @@ pub fn warn(flags: &ServerFlags) {
 }
 
 pub fn run(data_dir: &Path) -> Result<()> {
-    ensure!(rustix::process::geteuid().is_root(), "the checks try mounts and a network: run this with sudo");
     let data_dir = std::path::absolute(data_dir)?;
     let nearest = data_dir.ancestors().find(|path| path.is_dir()).unwrap_or(&data_dir);
     let scratch = Workspace::create(nearest)
         .with_context(|| format!("write to {}; choose another --data-dir", nearest.display()))?;
-    let mut all = checks::all(&scratch.directory());
+    let trial = scratch.directory();
+    let mut all = if user::is_root() { checks::all(&trial) } else { as_ordinary_user(&trial) };
     let has_kubectl = crate::image::is_installed("kubectl");
     let fault = (!has_kubectl).then(|| "there is none on the PATH; see https://kubernetes.io/docs/tasks/tools".into());
     all.push(Check { subject: "kubectl", fault, is_optional: true });
@@ -34,4 +36,19 @@ pub fn run(data_dir: &Path) -> Result<()> {
     }
     ensure!(all.iter().all(|check| check.is_optional || check.fault.is_none()), "this machine cannot run all pods");
     Ok(())
+}
+
+/// Goes on in namespaces like those of a cluster, if the user can have them.
+fn as_ordinary_user(trial: &Path) -> Vec<Check> {
+    let mut all = if user::is_mapped() { Vec::new() } else { checks::of_ordinary_user() };
+    if all.iter().all(|check| check.fault.is_none()) {
+        let fault = rootless::enter(trial, Session::Keep).err().map(|why| why.to_string());
+        all.push(Check { subject: "namespaces", fault, is_optional: false });
+    }
+    if rootless::is_inside() {
+        all.extend(checks::all(trial));
+    } else {
+        all.push(Check { subject: "way out", fault: rootless::lack_of_uplink_program(), is_optional: true });
+    }
+    all
 }

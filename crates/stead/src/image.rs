@@ -12,6 +12,7 @@ use stead_cli::{client, out, progress, rights};
 use stead_node::image::name::ImageName;
 use stead_serve::admin::images::{self, Order};
 
+pub const LOADER: &str = "load-image";
 const ROUTE: &str = "/-/images";
 /// Programs that may have an image that was built on this machine. Both know `image inspect` and `save`.
 const STORES: [&str; 2] = ["docker", "podman"];
@@ -38,7 +39,7 @@ pub fn is_installed(program: &str) -> bool {
         .any(|directory| directory.join(program).is_file())
 }
 
-/// An ordinary user cannot give files their owners, and their cluster runs no containers.
+/// Without a user namespace an ordinary user cannot give files their owners.
 fn needless(data_dir: &Path, name: &str) -> Option<String> {
     let is_users = !rustix::process::geteuid().is_root() && stead_cli::profile::description(data_dir)["nodes"] == 0;
     is_users.then(|| format!("skipped {name}: this cluster runs no containers, so it needs no images\n"))
@@ -133,7 +134,31 @@ fn load_output(data_dir: &Path, name: &str, program: &str, words: &[&str]) -> Re
     }
 }
 
+/// Unpacks in the cluster's user namespace, which docker, podman and the command of `stead run` must not inherit.
+pub fn loader(arguments: &[String]) -> Result<()> {
+    let [data_dir, name, path] = arguments else { bail!("this is an internal command") };
+    crate::rootless::own_files(data_dir.as_ref())?;
+    out::text(format_args!("{}", unpack(data_dir.as_ref(), name, path.as_ref())?));
+    Ok(())
+}
+
 fn load_archive(data_dir: &Path, name: &str, path: &Path) -> Result<String> {
+    if !stead_io::user::is_rootless_cluster(data_dir) {
+        return unpack(data_dir, name, path);
+    }
+    let mut loader = Command::new("/proc/self/exe");
+    loader.arg(LOADER).arg(data_dir).arg(name).stderr(Stdio::inherit());
+    if path.starts_with("/proc/self") {
+        loader.arg("/dev/stdin").stdin(File::open(path)?);
+    } else {
+        loader.arg(path).stdin(Stdio::inherit());
+    }
+    let done = loader.output()?;
+    ensure!(done.status.success(), "{name} was not loaded");
+    Ok(String::from_utf8_lossy(&done.stdout).into_owned())
+}
+
+fn unpack(data_dir: &Path, name: &str, path: &Path) -> Result<String> {
     let loaded = progress::during(&format!("loading {name}"), |bar| match needless(data_dir, name) {
         Some(note) => Ok(note),
         None if rights::is_foreign(data_dir) => send(data_dir, path).map(output),

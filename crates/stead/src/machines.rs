@@ -23,6 +23,7 @@ pub fn token(Token::Create { cluster, print_join_command, server, ttl }: &Token)
     let data = json!({"token-id": id, "token-secret": secret, "expiration": stead_api::time::rfc3339(jiff::Timestamp::now().checked_add(*ttl)?),
         "usage-bootstrap-authentication": "true", "usage-bootstrap-signing": "true", "auth-extra-groups": groups.join(",")});
     let object = json!({"apiVersion": "v1", "kind": "Secret", "type": "bootstrap.kubernetes.io/token", "metadata": {"name": format!("bootstrap-token-{id}")}, "stringData": data});
+    crate::rootless::refuse("joining other machines", dir)?;
     let (code, answer) = client::request(
         dir,
         "POST",

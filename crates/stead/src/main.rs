@@ -1,12 +1,13 @@
 //! The binary. Its first argument selects the server, a container's shim, a program of the built-in image or a command.
 
 use std::ffi::OsStr;
+use std::io::IsTerminal;
 use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Result;
 use stead_cli::flags::Volumes;
-use stead_cli::{Command, complain, out, tell};
+use stead_cli::{Command, complain, delegated, out, tell};
 use stead_serve::recovery::rivals::refuse_second_cluster;
 
 mod certificates;
@@ -18,9 +19,11 @@ mod machines;
 mod private;
 mod recover;
 mod repair;
+mod rootless;
 mod server;
 mod servers;
 mod signals;
+mod supervisor;
 
 fn main() -> ExitCode {
     let name = std::env::args_os().next().unwrap_or_default();
@@ -43,11 +46,29 @@ fn main() -> ExitCode {
         Some(stead_copy::worker::COMMAND) => report(stead_copy::worker::main(rest)),
         Some("server") => server::main(rest),
         Some(private::KEEPER) => report(private::keep(rest)),
+        Some(supervisor::COMMAND) => finish(supervisor::main(rest)),
+        Some(image::LOADER) => report(image::loader(rest)),
+        Some(delegated::COMMAND) => report(delegated::main(rest)),
         _ => match stead_cli::args::parse(&args) {
-            Ok(Command::Run(asked)) => private::run(&asked).map_or_else(|error| report(Err(error)), exit),
-            command => report(command.and_then(perform)),
+            Ok(Command::Run(asked)) => finish(private::run(&asked)),
+            Ok(command) => match delegated::cluster_of(&command).filter(|data_dir| delegated::is_possible(data_dir)) {
+                Some(data_dir) => finish(delegate(data_dir, &command, &args)),
+                None => report(rootless::prepare(&command).and_then(|()| perform(command))),
+            },
+            Err(mistake) => report(Err(mistake)),
         },
     }
+}
+
+/// The delegated command has no terminal, so what depends on one is decided here.
+fn delegate(data_dir: &Path, command: &Command, words: &[String]) -> Result<i32> {
+    let mut out = std::io::stdout();
+    match command {
+        Command::Reset(asked) => stead_cli::confirm::reset(asked)?,
+        Command::Backup(_) => anyhow::ensure!(!out.is_terminal(), "a terminal cannot show an archive; name a file"),
+        _ => {}
+    }
+    delegated::run(data_dir, words, &mut out)
 }
 
 fn perform(command: Command) -> Result<()> {
@@ -106,6 +127,10 @@ fn not_text(word: &OsStr) -> anyhow::Error {
 /// The exit code of a shim, or of the command of `stead run`.
 fn exit(code: i32) -> ExitCode {
     ExitCode::from(u8::try_from(code).unwrap_or(1))
+}
+
+fn finish(outcome: Result<i32>) -> ExitCode {
+    outcome.map_or_else(|error| report(Err(error)), exit)
 }
 
 fn report(outcome: Result<()>) -> ExitCode {

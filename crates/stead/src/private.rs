@@ -4,17 +4,17 @@
 //! also goes if this process is killed, at any moment.
 
 use std::io::{self, BufRead, BufReader};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use rustix::process::{Pid, Signal};
 use stead_cli::flags::{DATA_DIR_VARIABLE, Run};
-use stead_cli::{lifecycle, tell};
+use stead_cli::{complain, evidence, lifecycle, tell};
 
 use crate::signals::Signals;
+use crate::supervisor;
 
 pub const KEEPER: &str = "keep-private-cluster";
 /// A short test needs little of the disk, and the machines of CI have little.
@@ -43,28 +43,42 @@ pub fn run(asked: &Run) -> Result<i32> {
 }
 
 fn run_in(data_dir: &Path, asked: &Run) -> Result<i32> {
+    lifecycle::warn_of_rootless_limits(data_dir);
+    let outcome = fill_and_run(data_dir, asked);
+    if matches!(outcome, Ok(1..)) {
+        evidence::print_failed_logs(data_dir);
+    }
+    let Some(directory) = &asked.artifacts else { return outcome };
+    match evidence::save(data_dir, directory) {
+        Ok(()) => complain!("stead: logs, Events and objects are in {}", directory.display()),
+        Err(error) => complain!("stead: {} is incomplete: {error:#}", directory.display()),
+    }
+    outcome
+}
+
+fn fill_and_run(data_dir: &Path, asked: &Run) -> Result<i32> {
     asked.image.iter().try_for_each(|image| crate::image::load(data_dir, image).map(drop))?;
     lifecycle::fill_with(data_dir, &asked.contents)?;
-    // kubectl may rewrite it.
-    let kubeconfig = data_dir.join("kubeconfig.command");
+    // kubectl may rewrite the file, with a lock beside it.
+    let directory = data_dir.join("command");
+    std::fs::DirBuilder::new().mode(0o700).create(&directory)?;
+    if let Some(caller) = stead_cli::kubeconfig::owner::caller() {
+        std::os::unix::fs::chown(&directory, Some(caller.uid), Some(caller.gid))?;
+    }
+    let kubeconfig = directory.join("kubeconfig");
     stead_cli::kubeconfig::merge(Some(&kubeconfig), data_dir)?;
-    let (mut signals, program) = (Signals::catch()?, &asked.words[0]);
-    let child = Command::new(program)
-        .args(&asked.words[1..])
+    let mut signals = Signals::catch()?;
+    let mut child = Command::new(std::env::current_exe()?)
+        .args([supervisor::COMMAND, &std::process::id().to_string()])
+        .args(&asked.words)
         .env("KUBECONFIG", kubeconfig)
         .env(DATA_DIR_VARIABLE, data_dir)
-        .spawn();
-    let mut child = child.with_context(|| format!("start {program}"))?;
+        .spawn()?;
     loop {
         if let Some(status) = child.try_wait()? {
             return Ok(status.code().unwrap_or(128 + status.signal().unwrap_or(0)));
         }
-        match signals.wait() {
-            Signal::CHILD => {}
-            // The terminal has sent it to the command, too.
-            Signal::INT if rustix::termios::tcgetpgrp(io::stdin()) == Ok(rustix::process::getpgrp()) => {}
-            signal => drop(rustix::process::kill_process(Pid::from_child(&child), signal)),
-        }
+        supervisor::pass_on(signals.wait(), &child);
     }
 }
 
@@ -76,6 +90,8 @@ pub fn keep(flags: &[String]) -> Result<()> {
     let parent = std::env::var_os("TMPDIR").filter(|path| !path.is_empty()).map_or("/var/tmp".into(), PathBuf::from);
     let data_dir = std::path::absolute(parent.join(format!("stead-run-{:016x}", stead_io::random::number()?)))?;
     std::fs::DirBuilder::new().mode(0o711).create(&data_dir).with_context(|| format!("make {}", data_dir.display()))?;
+    // The umask must not shut out the user who typed sudo.
+    std::fs::set_permissions(&data_dir, std::fs::Permissions::from_mode(0o711))?;
     let started = lifecycle::start_with(&data_dir, flags);
     if started.is_ok() {
         tell!("{}", data_dir.display());
@@ -84,7 +100,10 @@ pub fn keep(flags: &[String]) -> Result<()> {
     // The command may have deleted it.
     if data_dir.exists() {
         let stopped = lifecycle::stop(&data_dir, Some(0));
-        stead_serve::forget(&data_dir).or_else(|error| stopped.and(Err(error)))?;
+        // The command may have replaced the binary, so only namespaces justify another process.
+        let forget =
+            if stead_io::user::is_rootless_cluster(&data_dir) { lifecycle::forget } else { stead_serve::forget };
+        forget(&data_dir).or_else(|error| stopped.and(Err(error)))?;
     }
     started
 }

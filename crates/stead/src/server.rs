@@ -35,6 +35,9 @@ fn perform(options: &Options, task: Task) -> Result<()> {
     if matches!(task, Task::Run) {
         stead_cli::lifecycle::refuse_unfinished_restore(&options.data_dir)?;
     }
+    if matches!(task, Task::Stop(_) | Task::Forget) {
+        crate::rootless::enter(&options.data_dir)?;
+    }
     match task {
         Task::Help => {
             tell!(

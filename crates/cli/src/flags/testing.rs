@@ -55,6 +55,9 @@ pub struct Run {
     /// Load this image first, as `stead image load` does; may be repeated
     #[arg(long, value_name = "IMAGE")]
     pub image: Vec<String>,
+    /// At the end, keep logs, Events and all objects except Secrets in this directory
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
+    pub artifacts: Option<PathBuf>,
     #[command(flatten)]
     pub contents: Contents,
     #[command(flatten)]

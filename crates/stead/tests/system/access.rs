@@ -247,7 +247,7 @@ fn who_may_not_ask_the_server_is_told_whose_it_is() {
         assert_eq!(owner(&path).1 & 0o077, 0, "{}", path.display());
     }
     let told = ann("up --data-dir /nowhere").fails();
-    assert!(told.contains("root is needed to run containers: use `sudo stead up`"), "{told}");
+    assert!(told.contains("/nowhere cannot be made"), "{told}");
 }
 
 #[test]

@@ -21,8 +21,7 @@ fn private_clusters_run_side_by_side_and_always_go() {
                 .code,
             code
         );
-        sh(&format!("[ {signal} = TERM ] || kill $(cat began); rm began; rmdir tmp; ! grep $PWD/tmp /proc/mounts"))
-            .ok();
+        sh("rm began; rmdir tmp; ! grep $PWD/tmp /proc/mounts").ok();
     }
     assert_eq!(place.sh("nft list tables; ip -o link show type veth").ok(), "");
 }
@@ -107,4 +106,49 @@ fn a_reset_takes_objects_and_volumes_back() {
         .says("too old resource version");
     cluster.stead("checkpoint --delete cut").ok();
     assert_eq!(cluster.sh("stead checkpoint --data-dir data | cut -f1").ok(), "seeded\n");
+}
+
+#[test]
+fn a_job_can_believe_the_result() {
+    let place = Cluster::new("believed");
+    let crash = "{apiVersion: v1, kind: Pod, metadata: {name: app}, spec: {containers: [{name: main,
+        image: 'stead.local/demo:1', command: [sh, -c, 'sleep 0.3; echo step $((3 + 4)) failed; exit 3']}]}}";
+    std::fs::write(place.dir.join("app.yaml"), crash).unwrap();
+    let run = format!("TMPDIR=$PWD stead run --service-cidr 10.{0}.0.0/17 --pod-cidr 10.{0}.128.0/17", place.network);
+    let said = place.sh(&format!("{run} --apply app.yaml --wait --wait-timeout 15s --artifacts kept -- true")).fails();
+    assert!(said.contains("| step 7 failed"), "{said}");
+    place
+        .sh("grep 'step 7' kept/logs/default/app/* && grep Started kept/objects/events.json && ls kept/stead.log")
+        .ok();
+
+    // The user who typed sudo has the kubeconfig, and with it these commands.
+    let script = "id -u; kubectl config set-context --current --namespace default; stead node add; stead checkpoint one; \
+        stead reset one; stead volume list; stead backup home/saved.tar; stead logs | grep listens; stead down";
+    place.sh("mkdir -m 777 home").ok();
+    let said = place.sh(&format!("SUDO_UID=65534 SUDO_GID=65534 {run} -- sh -ec '{script}'")).says("stead is down");
+    assert!(said.starts_with("65534\n"), "{said}");
+    place.sh("stead backup --verify home/saved.tar && stat -c %u home/saved.tar").says("65534");
+
+    let command = "setsid sleep 200 & echo $! > pid; wait";
+    place.sh(&format!("{run} --no-node -- sh -c '{command}' & until [ -s pid ]; do sleep 0.1; done; kill -9 $!")).ok();
+    place.eventually("! kill -0 $(cat pid) && ! ls | grep stead-run");
+
+    let registries = "configs: {nas: {auth: {username: ci, password: 123456}}}";
+    let said =
+        place.sh(&format!("echo '{registries}' > r.yaml; {run} --no-node --private-registry r.yaml true")).fails();
+    assert!(said.contains("configs.nas.auth.password has to be text"), "{said}");
+}
+
+#[test]
+fn the_url_of_a_local_service_names_the_node_of_its_pod() {
+    let cluster = Cluster::new("local-url");
+    cluster.start("--nodes 2").ok();
+    cluster.wait("node/node-1", "create");
+    cluster.kubectl(r#"run app --image stead.local/demo:1 --overrides '{"spec": {"nodeName": "node-1"}}' -- counter --dir /tmp"#).ok();
+    cluster
+        .kubectl(
+            r#"expose pod app --type NodePort --port 8080 --overrides '{"spec": {"externalTrafficPolicy": "Local"}}'"#,
+        )
+        .ok();
+    cluster.eventually("curl -sfm 2 $(stead service app --url --data-dir data)/healthz");
 }

@@ -43,7 +43,7 @@ fn the_kubeconfig_is_enough_for_every_day() {
     ] {
         stead(words).says(expected);
     }
-    assert!(stead("down").fails().contains("sudo"));
+    assert!(stead("delete").fails().contains("sudo"));
 
     cluster
         .sh("kubectl create sa guest && kubectl config set-credentials guest --token $(kubectl create token guest) \
@@ -53,6 +53,7 @@ fn the_kubeconfig_is_enough_for_every_day() {
         let said = stead(words).fails();
         assert!(said.contains("default:guest\" cannot"), "{words}: {said}");
     }
+    assert!(stead("down").fails().contains("sudo"));
     cluster.stead("down --grace-period 0").ok();
 }
 
