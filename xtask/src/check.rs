@@ -117,8 +117,8 @@ fn test_after(downloads: Work, cargo_flags: &[&str], length: &Length) -> Result<
     side_by_side(&[&all_tests, &simulations])?;
     if length.is_long {
         let mut migration = tests(&["--test", "system"]);
-        migration.args(["--", "--ignored", "kubelet::migration"]);
-        step("a database's way in and out", || system_tests(migration, &binary))?;
+        migration.args(["--", "--ignored", "kubelet::migration", "lessons_without_root"]);
+        step("a database's way in and out, and the lessons without root", || system_tests(migration, &binary))?;
         let mut clients = tests(&["--test", "clients"]);
         clients.args(["--", "--ignored", "--skip", "outside_"]);
         step("slow clients and emulated machines", || system_tests(clients, &binary))?;

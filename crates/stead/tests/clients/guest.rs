@@ -10,6 +10,7 @@ mod drbd;
 mod machines;
 mod nfs;
 mod quotas;
+mod rootless;
 mod systemd;
 mod wireguard;
 

@@ -114,6 +114,8 @@ pub struct Cluster {
     pub api_port: u16,
     /// The second byte of this cluster's addresses.
     pub network: u16,
+    /// The words before each shell, which make it another user's.
+    pub runner: Vec<String>,
     /// Held while the place is ours; the kernel gives it back with the process.
     _place: File,
 }
@@ -126,7 +128,7 @@ impl Cluster {
         let _ = fs::remove_dir_all(&dir);
         fs::create_dir_all(dir.join("bin")).expect("the temporary directory is writable");
         std::os::unix::fs::symlink(binary(), dir.join("bin/stead")).expect("a link is made");
-        Cluster { dir, api_port: 17000 + number, network: 160 + number, _place: place }
+        Cluster { dir, api_port: 17000 + number, network: 160 + number, runner: Vec::new(), _place: place }
     }
 
     /// A running cluster.
@@ -209,7 +211,9 @@ impl Cluster {
         let path = std::env::var("PATH").unwrap_or_default();
         let mut shell = Command::new("timeout");
         shell
-            .args([seconds, "bash", "-c", command])
+            .arg(seconds)
+            .args(&self.runner)
+            .args(["bash", "-c", command])
             .env("KUBECONFIG", self.kubeconfig())
             .env("HOME", &self.dir)
             .env("PATH", format!("{}:{path}", self.dir.join("bin").display()))

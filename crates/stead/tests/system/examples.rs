@@ -5,6 +5,7 @@ use std::fs;
 use crate::bucket::Bucket;
 use crate::cluster::{Cluster, repository};
 use crate::images;
+use crate::rootless::shared_machine::SharedMachine;
 use crate::site::Site;
 use crate::text::{difference, steps};
 
@@ -24,7 +25,13 @@ fn follow_with(cluster: &Cluster, example: &str, runner: &str, by_hand: impl Fn(
         by_hand(&step.command);
         // A reader's cluster is in the default data directory.
         let stead = format!("stead() {{ {runner} stead \"$@\" --data-dir {}; }}", cluster.data().display());
-        let outcome = cluster.sh(&format!("cd {}\n{stead}\n{}", repository().display(), step.command));
+        let script = format!("cd {}\n{stead}\n{}", repository().display(), step.command);
+        let outcome = if !cluster.runner.is_empty() && text.contains("`stead ssh`") {
+            fs::write(cluster.dir.join("step"), script).unwrap();
+            cluster.sh("stead ssh --data-dir data bash step")
+        } else {
+            cluster.sh(&script)
+        };
         match &step.output {
             Some(expected) => {
                 // Newer releases of kubectl name the namespace.
@@ -42,7 +49,21 @@ fn follow_with(cluster: &Cluster, example: &str, runner: &str, by_hand: impl Fn(
 
 #[test]
 fn the_examples_do_what_their_readmes_say() {
-    let cluster = Cluster::up("examples");
+    follow_all_of_one_machine(&Cluster::up("examples"));
+}
+
+#[test]
+#[ignore = "part of `cargo xtask test --long`"]
+fn lessons_without_root() {
+    let machine = SharedMachine::new("school");
+    machine.root.sh("rm -f /tmp/cookie-jar.txt").ok();
+    let cluster = machine.user("student", 4101);
+    cluster.start("").ok();
+    follow_all_of_one_machine(&cluster);
+    cluster.sh("rm -f /tmp/cookie-jar.txt").ok();
+}
+
+fn follow_all_of_one_machine(cluster: &Cluster) {
     // Each in the state that a reader starts with.
     cluster.tells(&[
         ("counter", |cluster| follow(cluster, "counter")),

@@ -77,6 +77,7 @@ mod repositories;
 mod repository_model;
 mod resize;
 mod restores;
+mod rootless;
 mod servers;
 mod set_identity;
 mod set_rollouts;

@@ -1,0 +1,104 @@
+//! Pods of ordinary users, who have no cgroup here. `clients/guest/rootless.rs` has a user of systemd.
+
+pub mod shared_machine;
+
+use self::shared_machine::SharedMachine;
+use crate::cluster::Cluster;
+use crate::images;
+
+#[test]
+fn ordinary_users_run_pods_side_by_side() {
+    let machine = SharedMachine::new("shared");
+    let owner = machine.user("owner", 4101);
+    owner.sh("stead doctor").says("ok way out");
+    let started = owner.start("");
+    assert!(started.code == 0 && started.err.contains("limits are not enforced"), "{started}");
+    images::load(&owner, &images::busybox("box:1"));
+    owner.apply(include_str!("rootless/db.yaml"));
+    owner.eventually("kubectl exec db-0 -- sh -c 'echo first > /data/row'");
+    let url = traffic_flows(&owner);
+    others_stay_out(&machine, &owner, &url);
+    data_outlasts_all(&owner, &url);
+    owner.stead("delete").ok();
+    assert!(!owner.data().exists());
+    machine.root.eventually(&format!("! pgrep -f '[k]eeper {}'", owner.data().display()));
+}
+
+fn traffic_flows(owner: &Cluster) -> String {
+    let url = format!("{}/row", owner.stead("service db --url").says("http://127.0.0.1:").trim());
+    owner.eventually(&format!("curl -s {url} | grep first"));
+    owner.kubectl("create ingress db --rule '/*=db:8080'").ok();
+    owner.stead("tunnel").says("127.0.0.1:18080");
+    owner.eventually("curl -s localhost:18080/row | grep first");
+    owner
+        .sh("stead ssh --data-dir data 'curl -s $(kubectl get pod db-0 -o jsonpath={.status.podIP}):8080/row'")
+        .says("first");
+    let spec = r#"{"spec": {"shareProcessNamespace": true, "terminationGracePeriodSeconds": 1}}"#;
+    owner
+        .kubectl(&format!(
+            "run client --image stead.local/demo:1 --privileged --overrides '{spec}' --command sleep 900"
+        ))
+        .ok();
+    let get = |url: &str| format!("kubectl exec client -- curl -s --max-time 3 {url}");
+    owner.eventually(&format!("{} | grep first", get("db:8080/row")));
+    owner.eventually(&format!("{} | grep outside", get("192.0.2.1:8000")));
+    owner.eventually("kubectl exec db-0 -- nslookup -type=a web.example.test. | grep 192.0.2.1");
+    for loopback in ["10.0.2.2:8000", "10.0.2.3:8000"] {
+        owner.sh(&get(loopback)).fails();
+    }
+    owner.apply(
+        "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: closed}\nspec: {podSelector: {}}",
+    );
+    owner.eventually(&format!("! {}", get("db:8080/row")));
+    owner.kubectl("delete networkpolicy/closed pod/client").ok();
+    url
+}
+
+fn others_stay_out(machine: &SharedMachine, owner: &Cluster, url: &str) {
+    let data = owner.data().display().to_string();
+    assert!(machine.root.sh(&format!("stead image rm box:1 --data-dir {data}")).fails().contains("as user 4101"));
+    let without_ids = machine.user("without-ids", 4103);
+    assert!(without_ids.sh("stead doctor").out.contains("sudo usermod --add-subuids 3000165536-3000231071"));
+    assert!(without_ids.sh("stead up").fails().contains("user4103 lacks 65536 subordinate ids"));
+    assert!(without_ids.sh("stead up --ha").fails().contains("--ha cannot work without root"));
+
+    let other = machine.user("other", 4102);
+    other.sh(&format!("curl -s {url}")).fails();
+    other.sh(&format!("stead ssh --data-dir {data} true")).fails();
+    // A device is no program, so these clusters get pasta.
+    machine.root.sh("mount --bind /dev/null /usr/bin/slirp4netns").ok();
+    let inside = "curl -s 192.0.2.1:8000 && ! curl -sm 2 10.0.2.2:8000 && ! curl -sm 2 127.0.0.1:8000";
+    other.sh(&format!("TMPDIR=$PWD stead run -- stead run -- stead ssh '{inside}'")).says("outside");
+    other.sh("! ls | grep stead-run").ok();
+}
+
+fn data_outlasts_all(owner: &Cluster, url: &str) {
+    let has_row = || owner.eventually(&format!("curl -s {url} | grep first"));
+    owner.stead("pause -A").ok();
+    owner.sh(&format!("curl -sm 1 {url}")).fails();
+    owner.sh(&format!("kill -9 {}", owner.pid())).ok();
+    assert_eq!(owner.start("").err, "");
+    owner.stead("unpause -A").says("Unpaused 1");
+    has_row();
+    assert_eq!(owner.value("pod db-0", "{..restartCount}"), "0");
+
+    owner.stead("backup --volumes saved.tar").ok();
+    let lines = |name: &str| owner.sh(&format!("tar -xOf saved.tar --wildcards '*/{name}'")).ok().len();
+    assert!(lines("a") - lines("b") <= 1);
+    owner.stead("checkpoint first").ok();
+    owner.kubectl("exec db-0 -- rm /data/row").ok();
+    owner.stead("reset first").ok();
+    has_row();
+
+    // The keeper's death is a power cut.
+    owner.sh(&format!("kill -9 $(pgrep -f '[k]eeper {}')", owner.data().display())).ok();
+    owner.eventually("! stead status --data-dir data");
+    owner.start("").ok();
+    has_row();
+
+    owner.stead("delete").ok();
+    owner.stead("restore saved.tar").ok();
+    owner.start("").ok();
+    images::load(owner, &images::busybox("box:1"));
+    owner.eventually("kubectl exec db-0 -- stat -c %u:%g /data/row | grep 999:998");
+}
