@@ -49,9 +49,12 @@ pub fn try_it(flags: &[&str]) -> Result<()> {
 pub fn install(binary: &Path) -> Result<()> {
     // A rename, so that a running server keeps its file.
     let script = r#"[ -w "$1" ] && root= || root=sudo; $root install "$0" "$1/.stead.new" && $root mv "$1/.stead.new" "$1/stead""#;
-    run(Command::new("sh").args(["-c", script]).arg(binary).arg("/usr/local/bin"))
-        .context("write to /usr/local/bin")?;
-    println!("/usr/local/bin/stead is there; try `sudo stead up`");
+    let directory = std::env::var_os("PREFIX").map_or("/usr/local".into(), PathBuf::from).join("bin");
+    // If that is not permitted, the script says so.
+    let _ = std::fs::create_dir_all(&directory);
+    run(Command::new("sh").args(["-c", script]).arg(binary).arg(&directory))
+        .with_context(|| format!("write to {}", directory.display()))?;
+    println!("{}/stead is there; try `stead up`", directory.display());
     Ok(())
 }
 

@@ -71,6 +71,7 @@ fn fill(root: &Path, binary: &Path) -> Result<()> {
     let data = root.join("var/lib/stead");
     let unit = String::from_utf8(says(&["install-service", "--print", "--data-dir", &data.to_string_lossy()])?)?;
     write(&root.join(UNIT), unit.replace(&*root.to_string_lossy(), "").as_bytes())?;
+    write(&root.join("usr/share/stead/apparmor.profile"), include_bytes!("../apparmor.profile"))?;
     write(&root.join("usr/share/doc/stead/copyright"), notices::all()?.as_bytes())
 }
 
@@ -126,7 +127,7 @@ fn debian(tree: &Path, output: &Path) -> Result<PathBuf> {
     let architecture = architecture();
     let control = format!(
         "Package: stead\nVersion: {VERSION}\nArchitecture: {architecture}\nMaintainer: The Stead authors <stead@localhost>\n\
-         Section: admin\nPriority: optional\nRecommends: etcd-server, etcd-client\n\
+         Section: admin\nPriority: optional\nRecommends: etcd-server, etcd-client, uidmap, slirp4netns | passt\n\
          Description: Kubernetes for stateful applications, in one binary\n \
          API server, controllers, node agent, DNS and Services in one process, for databases,\n queues and other \
          workloads whose copies have names, volumes and an order.\n"
@@ -146,6 +147,11 @@ fn debian(tree: &Path, output: &Path) -> Result<PathBuf> {
 const AFTER_INSTALL: &str = "\
 #!/bin/sh
 set -e
+# Earlier releases of AppArmor neither need the profile nor can read it.
+if [ -e /etc/apparmor.d/abi/4.0 ] && [ ! -e /etc/apparmor.d/stead ]; then
+    ln -sf /usr/share/stead/apparmor.profile /etc/apparmor.d/stead
+    apparmor_parser --replace /etc/apparmor.d/stead || true
+fi
 if [ \"$1\" = configure ] && [ -d /run/systemd/system ]; then
     systemctl daemon-reload
     [ -z \"$2\" ] || systemctl try-restart stead.service
@@ -165,5 +171,6 @@ fi
 const AFTER_REMOVE: &str = "\
 #!/bin/sh
 set -e
+[ -e /etc/apparmor.d/stead ] || rm -f /etc/apparmor.d/stead
 [ ! -d /run/systemd/system ] || systemctl daemon-reload
 ";

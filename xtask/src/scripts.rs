@@ -19,6 +19,7 @@ pub fn lint() -> Result<()> {
         "xtask/test-rustc",
         "crates/bench/volumes.sh",
         "crates/stead/tests/system/kubelet/peer.sh",
+        "crates/stead/tests/system/rootless/machine.sh",
     ]))?;
     lint_workflows()?;
     let environment = build::target_dir()?.join(RUFF);
@@ -41,5 +42,6 @@ fn lint_workflows() -> Result<()> {
             .args(["create", "--yes", "--quiet", "--channel", "conda-forge", "actionlint", "--prefix"])
             .arg(&tools))?;
     }
-    run(Command::new(program).arg(".github/workflows/release.yml"))
+    // The second one uses `action.yml`, which is so checked too.
+    run(Command::new(program).args([".github/workflows/release.yml", ".github/workflows/try-action.yml"]))
 }

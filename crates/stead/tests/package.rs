@@ -58,6 +58,17 @@ fn the_script_installs_only_what_is_intact(cluster: &Cluster) {
     install("my tools").says("is in my tools/bin");
     cluster.sh("cmp 'my tools/bin/stead' bin/stead && ls 'my tools/share/man/man1/stead.1.gz' && echo >> packages/*.tar.gz").ok();
     assert!(install("other").fails().contains("the checksum of") && !cluster.dir.join("other").exists());
+
+    // A PATH with all programs except kubectl.
+    cluster
+        .sh("mkdir path && ln -s /usr/bin/* path && rm -f path/kubectl && cd packages && for kind in amd64 arm64; do \
+        mkdir $kind; echo program | tee $kind/kubectl | sha256sum | head -c 64 > $kind/kubectl.sha256; done")
+        .ok();
+    let script = repository().join("install.sh");
+    let kubectl =
+        format!("PATH=$PWD/path KUBECTL_URL=file://$PWD/packages PREFIX=other sh {} kubectl", script.display());
+    cluster.sh(&format!("{kubectl} && cat other/bin/kubectl")).says("program");
+    assert!(cluster.sh(&format!("echo | tee packages/*/kubectl; {kubectl}")).fails().contains("the checksum of"));
 }
 
 /// A cluster in a privileged container keeps its data when that is stopped or killed. One without nodes needs no
