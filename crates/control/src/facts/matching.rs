@@ -38,6 +38,10 @@ pub fn claim_uid(volume: &Object) -> Option<String> {
     volume.view::<PersistentVolume>().spec.as_ref()?.claim_ref.as_ref()?.uid.clone().filter(|uid| !uid.is_empty())
 }
 
+pub fn is_lost(claim: &Object) -> bool {
+    claim.view::<PersistentVolumeClaim>().status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Lost"))
+}
+
 pub fn reference(claim: &Object) -> Value {
     json!({"kind": "PersistentVolumeClaim", "namespace": &*claim.key.namespace, "name": &*claim.key.name,
         "uid": claim.meta.uid, "apiVersion": "v1", "resourceVersion": claim.revision().to_string()})

@@ -100,7 +100,7 @@ impl Storage {
         }
     }
 
-    /// The unbound claims that name a volume.
+    /// The claims that name a volume, and are unbound or have lost it.
     pub fn claims_naming(&self, volume: &str) -> impl Iterator<Item = &Key> + use<'_> {
         self.unbound.get(&Wanted::Volume(volume.to_owned())).into_iter().flatten()
     }
@@ -135,7 +135,9 @@ impl Storage {
 
     pub fn claim(&mut self, old: Option<&Object>, new: Option<&Object>) {
         for (claim, is_more) in [(old, false), (new, true)] {
-            let Some(claim) = claim.filter(|claim| !matching::is_bound(claim)) else { continue };
+            let Some(claim) = claim.filter(|claim| !matching::is_bound(claim) || matching::is_lost(claim)) else {
+                continue;
+            };
             let any = || Wanted::Class(class_name(claim).unwrap_or_default(), matching::requirements(claim));
             let wanted = volume_name(claim).map_or_else(any, Wanted::Volume);
             change(&mut self.unbound, &wanted, claim.key.clone(), is_more);
