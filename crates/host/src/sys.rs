@@ -211,10 +211,10 @@ pub fn default_signals() {
     }
 }
 
-/// Makes a terminal the controlling one of this session, even if another session has it. Needs `CAP_SYS_ADMIN`.
-pub fn take_terminal(terminal: BorrowedFd<'_>) -> io::Result<()> {
-    // SAFETY: the descriptor is open during the call, and the argument is a number.
-    let result = unsafe { libc::ioctl(terminal.as_raw_fd(), libc::TIOCSCTTY, 1) };
+/// Frees this session's controlling terminal for another session. The kernel sends SIGHUP to the foreground group.
+pub fn release_terminal(terminal: BorrowedFd<'_>) -> io::Result<()> {
+    // SAFETY: the descriptor is open during the call, and the request takes no argument.
+    let result = unsafe { libc::ioctl(terminal.as_raw_fd(), libc::TIOCNOTTY) };
     if result == -1 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 

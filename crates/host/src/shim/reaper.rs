@@ -34,11 +34,16 @@ pub fn start(pipe: &PipeWriter) -> io::Result<()> {
     set_child_subreaper(Some(getpid()))?;
     // A hook may signal all processes of its container.
     sys::block_signals();
+    let has_terminal = rustix::termios::isatty(rustix::stdio::stdin());
+    // Only the machine's root may take a terminal away from another session.
+    if has_terminal && rustix::termios::tcgetsid(rustix::stdio::stdin()).is_ok() {
+        sys::release_terminal(rustix::stdio::stdin())?;
+    }
     let Fork::Parent(command) = sys::fork_single_threaded()? else {
         sys::default_signals();
         rustix::process::setsid()?;
-        if rustix::termios::isatty(rustix::stdio::stdin()) {
-            sys::take_terminal(rustix::stdio::stdin())?;
+        if has_terminal {
+            rustix::process::ioctl_tiocsctty(rustix::stdio::stdin())?;
         }
         return Ok(());
     };
