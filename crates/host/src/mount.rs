@@ -288,7 +288,8 @@ fn write_one(fresh: &Path, path: &str, content: &FileContent, fs_group: Option<F
     let target = fresh.join(path);
     open_or_make(fresh, &Path::new(path).with_file_name(""), inner_mode(fresh)?)?;
     fs::write(&target, &content.data)?;
-    lchown(&target, content.uid, fs_group.map(|g| g.gid))?;
+    lchown(&target, content.uid, fs_group.map(|g| g.gid))
+        .map_err(|error| crate::rootless::require_mapped(content.uid.unwrap_or(0), &[]).err().unwrap_or(error))?;
     let readable = if fs_group.is_some() { 0o440 } else { 0 };
     fs::set_permissions(&target, fs::Permissions::from_mode(content.mode | readable))
 }

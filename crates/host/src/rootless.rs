@@ -23,6 +23,7 @@ use std::time::{Duration, Instant};
 
 use stead_io::user::{self, KEEPER_SOCKET};
 
+pub use self::ids::require_mapped;
 use crate::cgroup::Cgroups;
 use crate::mount::DirFd;
 use crate::shim::protocol::receive;
@@ -34,7 +35,7 @@ const RETRY: Duration = Duration::from_millis(5);
 
 struct Inside {
     keeper: Mutex<UnixStream>,
-    /// As the caller's shell knows this process.
+    /// As the machine knows this process.
     pid: u32,
 }
 
@@ -52,6 +53,7 @@ struct Keeper {
     connection: UnixStream,
     /// In the order of [`keeper::NAMESPACES`].
     namespaces: [OwnedFd; 7],
+    machine_proc: OwnedFd,
     cgroup: Option<PathBuf>,
 }
 
@@ -60,9 +62,10 @@ impl Keeper {
         let directory = DirFd::open(data_dir).ok()?;
         let connection = UnixStream::connect(Path::new(&directory.path()).join(KEEPER_SOCKET)).ok()?;
         let mut greeting = [0; 4096];
-        let (length, namespaces) = receive(&connection, &mut greeting).ok()?;
+        let (length, mut descriptors) = receive(&connection, &mut greeting).ok()?;
+        let machine_proc = descriptors.pop()?;
         let cgroup = serde_json::from_slice(&greeting[..length]).ok()?;
-        Some(Keeper { connection, namespaces: namespaces.try_into().ok()?, cgroup })
+        Some(Keeper { connection, namespaces: descriptors.try_into().ok()?, machine_proc, cgroup })
     }
 
     fn connect_or_start(data_dir: &Path) -> io::Result<Keeper> {
@@ -117,7 +120,6 @@ pub fn enter(data_dir: &Path, session: Session) -> io::Result<()> {
     stead_io::files::make_dirs(&data_dir.join("run"), 0o700)?;
     let keeper = Keeper::connect_or_start(data_dir)?;
     let [_, processes, others @ ..] = &keeper.namespaces;
-    let mut pid = std::process::id();
     if !is_current(processes, "pid")? {
         if let Some(cgroup) = &keeper.cgroup {
             delegation::join(cgroup)?;
@@ -130,7 +132,6 @@ pub fn enter(data_dir: &Path, session: Session) -> io::Result<()> {
             }
             sys::stand_in_for(child);
         }
-        pid = fs::read_link("/proc/self")?.to_string_lossy().parse().map_err(io::Error::other)?;
         let working_dir = std::env::current_dir();
         for namespace in others {
             sys::setns(namespace.as_fd(), 0)?;
@@ -138,6 +139,8 @@ pub fn enter(data_dir: &Path, session: Session) -> io::Result<()> {
         // It may be deleted, or closed to this user.
         let _ = working_dir.and_then(std::env::set_current_dir);
     }
+    let own_entry = rustix::fs::readlinkat(&keeper.machine_proc, "self", Vec::new())?;
+    let pid = own_entry.to_string_lossy().parse().map_err(io::Error::other)?;
     INSIDE.get_or_init(|| Inside { keeper: Mutex::new(keeper.connection), pid });
     Ok(())
 }
@@ -150,7 +153,7 @@ pub fn enter_user_namespace(data_dir: &Path) -> io::Result<()> {
 }
 
 /// Root or another user would see other owners of the same files.
-fn refuse_other_user(data_dir: &Path) -> io::Result<()> {
+pub fn refuse_other_user(data_dir: &Path) -> io::Result<()> {
     match fs::metadata(data_dir.join(user::SUBORDINATE_IDS)) {
         Ok(record) if record.uid() != rustix::process::geteuid().as_raw() || user::is_root() => {
             Err(io::Error::other(format!(

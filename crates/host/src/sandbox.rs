@@ -377,6 +377,10 @@ fn set_sysctl(name: &str, value: &str, spec: &SandboxSpec, owner: Option<u32>) -
     if !is_ipc && !is_net || name.contains('/') || name.contains("..") {
         return Err(io::Error::other(format!("sysctl {name:?} is not namespaced for this pod")));
     }
+    if name == "net.ipv4.ping_group_range" {
+        let groups: Vec<u32> = value.split_whitespace().flat_map(str::parse).collect();
+        crate::rootless::require_mapped(0, &groups).map_err(|why| io::Error::other(format!("sysctl {name}: {why}")))?;
+    }
     let become_user = |uid| set_thread_res_uid(Uid::ROOT, uid, Uid::ROOT);
     if let Some(owner) = owner.filter(|_| is_ipc) {
         // The kernel only lets the owner of the namespace write these, not even root of the machine.

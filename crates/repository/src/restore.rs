@@ -166,7 +166,9 @@ fn fetch_pieces(
 /// The order matters: another owner takes capabilities and modes away.
 fn set_attributes(Node { meta, .. }: &Node, path: &Path) -> Result<()> {
     if rustix::process::geteuid().is_root() {
-        std::os::unix::fs::lchown(path, meta.uid, meta.gid)?;
+        std::os::unix::fs::lchown(path, meta.uid, meta.gid).map_err(|error| {
+            stead_host::rootless::require_mapped(meta.uid.unwrap_or(0), meta.gid.as_slice()).err().unwrap_or(error)
+        })?;
     }
     if !path.is_symlink() {
         fs::set_permissions(path, Permissions::from_mode(crate::mode::permissions_of(meta.mode.unwrap_or(0))))?;

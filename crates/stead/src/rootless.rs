@@ -14,6 +14,8 @@ pub fn prepare(command: &Command) -> Result<()> {
         Command::Ssh(asked) if stead_cli::client::is_up(&asked.cluster.data_dir) => {
             return enter(&asked.cluster.data_dir);
         }
+        Command::Up(asked) | Command::Try(asked) => return Ok(rootless::refuse_other_user(&asked.cluster.data_dir)?),
+        Command::InstallService(asked) => return refuse("a system service", &asked.cluster.data_dir),
         Command::Join(_) => return Ok(rootless::require_root("joining a cluster")?),
         Command::Restore(asked) if is_new_cluster_of_user(&asked.cluster.data_dir) => {
             return Ok(rootless::enter_user_namespace(&asked.cluster.data_dir)?);

@@ -36,7 +36,8 @@ struct Keeper {
     socket: PathBuf,
     /// Keeps the directory open that the socket's path refers to.
     _data_dir: DirFd,
-    namespaces: Vec<OwnedFd>,
+    /// The namespaces, then the machine's `/proc`.
+    descriptors: Vec<OwnedFd>,
     greeting: Vec<u8>,
 }
 
@@ -70,8 +71,9 @@ impl Keeper {
         // This thread keeps the machine's mounts. Its program has to be born in the keeper's final cgroup.
         thread::Builder::new().spawn(move || may_start.recv().map(|()| uplink::keep(&for_uplink, &failed)))?;
         thread::Builder::new().spawn(reap)?;
+        let machine_proc = File::open("/proc")?;
         sys::unshare(libc::CLONE_NEWNS)?;
-        let namespaces = on_thread(|| {
+        let mut descriptors: Vec<OwnedFd> = on_thread(|| {
             sys::setns(network.as_fd(), libc::CLONE_NEWNET)?;
             sys::bring_loopback_up()?;
             mounts::prepare(cgroup.is_some())?;
@@ -79,9 +81,10 @@ impl Keeper {
             wait_for_uplink(failures)?;
             NAMESPACES.iter().map(|kind| Ok(File::open(format!("/proc/thread-self/ns/{kind}"))?.into())).collect()
         })?;
+        descriptors.push(machine_proc.into());
         let _ = fs::remove_file(&socket);
         let listener = UnixListener::bind(&socket)?;
-        Ok(Keeper { listener, socket, _data_dir, namespaces, greeting: serde_json::to_vec(&cgroup)? })
+        Ok(Keeper { listener, socket, _data_dir, descriptors, greeting: serde_json::to_vec(&cgroup)? })
     }
 
     /// Returns when nothing needs the namespaces. No failure of a client may end it, because the pods would end too.
@@ -95,7 +98,7 @@ impl Keeper {
             clients.retain(|client| ready.next() == Some(false) || open_port(client).is_ok());
             if ready.next() == Some(true)
                 && let Ok((client, _)) = self.listener.accept()
-                && send(&client, &self.greeting, &self.namespaces).is_ok()
+                && send(&client, &self.greeting, &self.descriptors).is_ok()
             {
                 clients.push(client);
             }

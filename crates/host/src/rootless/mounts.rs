@@ -21,6 +21,8 @@ fn mount(kind: &str, target: &str, options: &std::ffi::CStr) -> io::Result<()> {
 /// The calling thread has to be in the cluster's network namespace, which `/sys` then shows.
 pub fn prepare(has_cgroup: bool) -> io::Result<()> {
     let resolver = crate::network::resolver::of_node()?;
+    // In a shell of `stead ssh`, these mounts would otherwise cover those of that shell's cluster.
+    mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
     mount("proc", "/proc", c"")?;
     mount("sysfs", "/sys", c"")?;
     mount("cgroup2", cgroup::ROOT, c"")?;
