@@ -21,13 +21,19 @@ pub fn main(arguments: &[String]) -> Result<i32> {
     process::set_child_subreaper(Some(process::getpid()))?;
     process::set_parent_process_death_signal(Some(Signal::CHILD))?;
     let child = spawn_as_caller(Command::new(program).args(words)).with_context(|| format!("start {program}"))?;
+    let mut was_signalled = false;
     while process::getppid() == run {
         while let Some((pid, status)) = process::wait(WaitOptions::NOHANG)? {
             if pid == Pid::from_child(&child) {
+                if was_signalled {
+                    stead_host::init::kill_descendants()?;
+                }
                 return Ok(status.exit_status().unwrap_or(128 + status.terminating_signal().unwrap_or(0)));
             }
         }
-        pass_on(signals.wait(), &child);
+        let signal = signals.wait();
+        was_signalled |= signal != Signal::CHILD;
+        pass_on(signal, &child);
     }
     stead_host::init::kill_descendants()?;
     Ok(1)

@@ -130,8 +130,11 @@ fn a_job_can_believe_the_result() {
     place.sh("stead backup --verify home/saved.tar && stat -c %u home/saved.tar").says("65534");
 
     let command = "setsid sleep 200 & echo $! > pid; wait";
-    place.sh(&format!("{run} --no-node -- sh -c '{command}' & until [ -s pid ]; do sleep 0.1; done; kill -9 $!")).ok();
-    place.eventually("! kill -0 $(cat pid) && ! ls | grep stead-run");
+    for signal in ["KILL", "TERM"] {
+        let start = format!("rm -f pid; {run} --no-node -- sh -c '{command}' & until [ -s pid ]; do sleep 0.1; done");
+        place.sh(&format!("{start}; kill -{signal} $!")).ok();
+        place.eventually("! kill -0 $(cat pid) && ! ls | grep stead-run");
+    }
 
     let registries = "configs: {nas: {auth: {username: ci, password: 123456}}}";
     let said =
