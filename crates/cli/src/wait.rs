@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use jiff::Timestamp;
 use stead_json::Value;
 
 use crate::flags::{Wait, WaitFor};
@@ -52,17 +53,27 @@ enum Unready {
     JustStarted(String),
 }
 
-fn has_just_started(pod: &Value) -> bool {
+fn starts(pod: &Value) -> impl Iterator<Item = Timestamp> {
     let containers = pod["status"]["containerStatuses"].as_array().into_iter().flatten();
-    let mut starts = containers.filter_map(|one| one["state"]["running"]["startedAt"].as_str()?.parse().ok());
+    containers.filter_map(|one| one["state"]["running"]["startedAt"].as_str()?.parse().ok())
+}
+
+fn has_just_started(pod: &Value) -> bool {
     pod["metadata"]["ownerReferences"][0]["kind"] != "Job"
-        && starts.any(|start| stead_io::clock::now().duration_since(start).unsigned_abs() < LASTING)
+        && starts(pod).any(|start| stead_io::clock::now().duration_since(start).unsigned_abs() < LASTING)
+}
+
+/// After a power cut, a pod's status says that it runs until its node has reported again.
+fn has_stale_status(pod: &Value, server: &Value) -> bool {
+    let since = server["containersSince"][pod["spec"]["nodeName"].as_str().unwrap_or_default()].as_i64();
+    condition(pod, "Ready") && starts(pod).any(|start| Some(start.as_second()) < since)
 }
 
 fn first_unready(data_dir: &Path, what: WaitFor) -> Result<Option<Unready>> {
     let list =
         |path: &str| client::get(data_dir, path).map(|list| list["items"].as_array().cloned().unwrap_or_default());
-    let settings = &client::get(data_dir, "/-/status")?["settings"];
+    let server = client::get(data_dir, "/-/status")?;
+    let settings = &server["settings"];
     let expected: usize =
         ["--nodes", "--fake-nodes"].iter().filter_map(|flag| settings[*flag].as_str()?.parse::<usize>().ok()).sum();
     if list("/api/v1/nodes")?.iter().filter(|node| condition(node, "Ready")).count() < expected {
@@ -77,7 +88,7 @@ fn first_unready(data_dir: &Path, what: WaitFor) -> Result<Option<Unready>> {
                 ["namespace", "name"].map(|field| object["metadata"][field].as_str().unwrap_or_default());
             format!("{kind} {namespace}/{name}")
         };
-        if let Some(object) = all.iter().find(|one| !is_ready(kind, one)) {
+        if let Some(object) = all.iter().find(|one| !is_ready(kind, one) || has_stale_status(one, &server)) {
             if condition(object, "Failed") || object["status"]["phase"] == "Failed" {
                 bail!("{} has failed", name_of(object));
             }

@@ -265,6 +265,15 @@ impl Host {
         self.tracked(key).map(|known| known.record.shim.log)
     }
 
+    /// When the oldest running container has started.
+    pub fn earliest_start(&self) -> Option<Timestamp> {
+        let start = |known: &TrackedContainer| match known.state {
+            ContainerState::Running { started_at } => Some(started_at),
+            ContainerState::Exited(_) => None,
+        };
+        self.inner.state().values().filter_map(start).min()
+    }
+
     /// Whether the attempt has exited or is gone. Tells a reader that follows the log when to stop.
     pub fn has_ended(&self, key: &ContainerRef) -> bool {
         self.tracked(key).is_none_or(|known| !known.is_running())

@@ -65,7 +65,9 @@ pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Option<R
             })
         }
         "/-/forwards" if rootless::is_inside() => {
-            Some(outcome(forwards::open(server.admin.data_dir.get()?, query?.parse().ok()?).map(|port| json!(port))))
+            let head = server.plane.head();
+            let port = forwards::open(server.admin.data_dir.get()?, &head.store.snapshot, query?.parse().ok()?);
+            Some(outcome(port.map(|port| json!(port))))
         }
         "/-/certificates/revoke" => Some(outcome(crate::auth::rotation::revoke(server).await)),
         "/-/certificates/rotate" => {
@@ -100,13 +102,19 @@ fn status(server: &Server) -> stead_json::Value {
         _ => format!("{} d {} h", seconds / 86400, seconds % 86400 / 3600),
     };
     json!({"server": server.admin.url, "uptime": uptime, "pid": rootless::visible_pid(), "memoryMegabytes": resident_megabytes(),
-        "runsDrills": true,
+        "runsDrills": true, "containersSince": containers_since(server),
         "backups": schedules::all(&server.plane.head().store.snapshot, server.admin.data_dir.get()), "retainedBackups": schedules::retained(&server.plane.head().store.snapshot),
         "paused": pause::paused(server), "machines": *server.machines.ways.load_full(), "node": server.role.link().map(|link| &link.name),
         "servers": server.role.servers().map(|servers| servers.status()), "etcd": server.role.own_etcd().map(|etcd| etcd.status.borrow().clone()), "addresses": crate::site::status(server),
         "notes": notes(server),
         "uptimeSeconds": seconds, "settings": server.admin.settings.get(), "service": is_service(),
         "trouble": server.plane.outage().map(|why| why.to_string()).or_else(|| server.plane.shortage())})
+}
+
+/// For each node of this machine, a second before which none of its running containers has started.
+fn containers_since(server: &Server) -> std::collections::BTreeMap<&String, i64> {
+    let hosts = server.hosts.get().into_iter().flatten();
+    hosts.map(|(name, host)| (name, host.earliest_start().map_or(i64::MAX, |start| start.as_second()))).collect()
 }
 
 /// Pairs of a subject and a sentence.

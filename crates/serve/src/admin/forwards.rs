@@ -3,7 +3,7 @@
 //! Guarantees: only the cluster's owner gets through, because all users of a machine share that address. A target keeps
 //! its port over restarts, unless another program has taken it.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,7 +11,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use anyhow::{Result, ensure};
 use stead_host::rootless;
 use stead_io::{accept, task};
+use stead_json::Value;
+use stead_kinds::gateway::GATEWAYS;
+use stead_store::Snapshot;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::task::{AbortHandle, JoinHandle};
 
 const FILE: &str = "forwards.json";
 const FORWARDS_MAX: usize = 256;
@@ -22,8 +26,16 @@ const NODE_PORT_MIN: u16 = 30_000;
 const SOCKET_TABLES: [&str; 2] = ["/proc/1/net/tcp", "/proc/1/net/tcp6"];
 const READS_MAX: usize = 6;
 
-/// The port on the machine, by the address in the cluster.
-type Forwards = BTreeMap<SocketAddrV4, u16>;
+struct Forward {
+    /// On the machine.
+    port: u16,
+    listener: AbortHandle,
+    /// It belongs to no Service or Gateway.
+    is_permanent: bool,
+}
+
+/// By the address in the cluster.
+type Forwards = BTreeMap<SocketAddrV4, Forward>;
 
 fn open_ones() -> MutexGuard<'static, Forwards> {
     static OPEN: Mutex<Forwards> = Mutex::new(BTreeMap::new());
@@ -32,44 +44,74 @@ fn open_ones() -> MutexGuard<'static, Forwards> {
 
 /// Opens those of the last run and those of Ingresses. Needs a runtime.
 pub fn start(data_dir: &Path, ingress: Ipv4Addr) -> Result<()> {
+    let mut all = open_ones();
     let earlier = std::fs::read(data_dir.join(FILE)).unwrap_or_default();
-    for (target, port) in serde_json::from_slice::<Forwards>(&earlier).unwrap_or_default() {
-        open_ones().insert(target, listen(target, port)?);
+    for (target, port) in serde_json::from_slice::<BTreeMap<SocketAddrV4, u16>>(&earlier).unwrap_or_default() {
+        all.insert(target, listen(target, port)?);
     }
     for port in [80, 443] {
-        open(data_dir, SocketAddrV4::new(ingress, port))?;
+        add(&mut all, SocketAddrV4::new(ingress, port))?.is_permanent = true;
     }
-    Ok(())
+    save(data_dir, &all)
 }
 
-pub fn open(data_dir: &Path, target: SocketAddrV4) -> Result<u16> {
+/// At the limit, it first closes the ports of Services and Gateways that are gone.
+pub fn open(data_dir: &Path, objects: &Snapshot, target: SocketAddrV4) -> Result<u16> {
     let mut all = open_ones();
-    if let Some(port) = all.get(&target) {
-        return Ok(*port);
+    if let Some(forward) = all.get(&target) {
+        return Ok(forward.port);
     }
-    let file = data_dir.join(FILE);
+    if all.len() >= FORWARDS_MAX {
+        let owners = objects.list("services", "").chain(objects.list(GATEWAYS, ""));
+        let owners: Vec<Value> = owners.map(|owner| owner.value()).collect();
+        let is_used = |target: &SocketAddrV4| owners.iter().any(|owner| has_address(owner, target));
+        for (_, unused) in all.extract_if(.., |target, forward| !forward.is_permanent && !is_used(target)) {
+            unused.listener.abort();
+        }
+    }
     ensure!(
         all.len() < FORWARDS_MAX,
-        "{FORWARDS_MAX} ports are open; delete {} and restart the cluster",
-        file.display()
+        "{FORWARDS_MAX} ports are open on localhost; delete a Service, or reach the others in `stead ssh`"
     );
-    // The port of the registry addon is part of its images' names.
-    let keeps_port = target.port() >= NODE_PORT_MIN || target.ip().is_loopback();
-    let wanted = if keeps_port { target.port() } else { target.port() + LOW_PORT_OFFSET };
-    let port = listen(target, wanted)?;
-    all.insert(target, port);
-    // Without the file, the port is only closed by the next restart.
-    let _ = std::fs::write(file, serde_json::to_vec(&*all)?);
+    let port = add(&mut all, target)?.port;
+    save(data_dir, &all)?;
     Ok(port)
 }
 
-fn listen(target: SocketAddrV4, wanted: u16) -> Result<u16> {
+fn has_address(owner: &Value, target: &SocketAddrV4) -> bool {
+    let spec = &owner["spec"];
+    let status = &owner["status"];
+    let ips = [&spec["clusterIP"], &status["loadBalancer"]["ingress"][0]["ip"], &status["addresses"][0]["value"]];
+    let has_ip = ips.iter().any(|ip| ip.as_str().and_then(|ip| ip.parse().ok()) == Some(*target.ip()));
+    let number = Some(u64::from(target.port()));
+    let mut ports = spec["ports"].as_array().or(spec["listeners"].as_array()).into_iter().flatten();
+    ports.any(|port| port["nodePort"].as_u64() == number || has_ip && port["port"].as_u64() == number)
+}
+
+fn add(all: &mut Forwards, target: SocketAddrV4) -> Result<&mut Forward> {
+    // The port of the registry addon is part of its images' names.
+    let keeps_port = target.port() >= NODE_PORT_MIN || target.ip().is_loopback();
+    let wanted = if keeps_port { target.port() } else { target.port() + LOW_PORT_OFFSET };
+    match all.entry(target) {
+        Entry::Occupied(open) => Ok(open.into_mut()),
+        Entry::Vacant(place) => Ok(place.insert(listen(target, wanted)?)),
+    }
+}
+
+fn save(data_dir: &Path, all: &Forwards) -> Result<()> {
+    let ports: BTreeMap<&SocketAddrV4, u16> = all.iter().map(|(target, forward)| (target, forward.port)).collect();
+    // Without the file, the port is only closed by the next restart.
+    let _ = std::fs::write(data_dir.join(FILE), serde_json::to_vec(&ports)?);
+    Ok(())
+}
+
+fn listen(target: SocketAddrV4, wanted: u16) -> Result<Forward> {
     let bind = |port: u16| rootless::listen_on_machine(SocketAddrV4::new(Ipv4Addr::LOCALHOST, port));
     let listener = bind(wanted).or_else(|_| bind(0))?;
     listener.set_nonblocking(true)?;
     let port = listener.local_addr()?.port();
     let listener = TcpListener::from_std(listener)?;
-    task::spawn(async move {
+    let accepting: JoinHandle<()> = task::spawn(async move {
         loop {
             match listener.accept().await {
                 Ok((client, SocketAddr::V4(from))) => drop(task::spawn(pass(client, from, port, target))),
@@ -77,7 +119,7 @@ fn listen(target: SocketAddrV4, wanted: u16) -> Result<u16> {
             }
         }
     });
-    Ok(port)
+    Ok(Forward { port, listener: accepting.abort_handle(), is_permanent: target.ip().is_loopback() })
 }
 
 async fn pass(mut client: TcpStream, from: SocketAddrV4, port: u16, target: SocketAddrV4) -> Result<()> {
