@@ -128,7 +128,8 @@ pub(crate) fn tell_gaps(manifest: &Manifest, paused: Duration) {
 }
 
 fn summary(file: &Path, prepared: &Value) -> String {
-    let mut text = format!("wrote {}: {} objects", file.display(), prepared["objects"]);
+    let name = if file == Path::new("-") { Path::new("the archive") } else { file };
+    let mut text = format!("wrote {}: {} objects", name.display(), prepared["objects"]);
     if let Some(volumes @ 1..) = prepared["volumes"].as_u64() {
         let mebibytes = prepared["volumeBytes"].as_u64().unwrap_or(0).div_ceil(1 << 20);
         text += &format!(

@@ -121,7 +121,7 @@ pub enum Command {
     Migrate(Migrate),
     /// Print the URLs of Services as this machine reaches them
     Service(Service),
-    /// Say at which addresses this machine reaches LoadBalancer Services; they need no tunnel
+    /// Say at which addresses this machine reaches LoadBalancer Services; without root, open them on localhost
     Tunnel {
         #[command(flatten)]
         cluster: Cluster,

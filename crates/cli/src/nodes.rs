@@ -142,8 +142,17 @@ pub fn run(command: &Nodes) -> Result<()> {
     }
 }
 
+/// Two commands at once would count the same nodes.
+fn wait_for_turn(data_dir: &Path) -> Result<Option<std::fs::File>> {
+    // Without access to the cluster, the next step names the cause.
+    let Ok(lock) = std::fs::File::create(data_dir.join(client::RUN).join("nodes.lock")) else { return Ok(None) };
+    lock.lock()?;
+    Ok(Some(lock))
+}
+
 fn add(cluster: &Cluster) -> Result<()> {
     let data_dir = &cluster.data_dir;
+    let _turn = wait_for_turn(data_dir)?;
     let count = count(data_dir)?;
     let name = format!("node-{count}");
     if client::get(data_dir, &format!("/api/v1/nodes/{name}")).is_ok_and(|node| has_joined(&node)) {
@@ -166,6 +175,7 @@ fn add(cluster: &Cluster) -> Result<()> {
 
 fn delete(cluster: &Cluster, name: &str) -> Result<()> {
     let data_dir = &cluster.data_dir;
+    let _turn = wait_for_turn(data_dir)?;
     let count = count(data_dir)?;
     let last = format!("node-{}", count.saturating_sub(1));
     if name != last || count < 2 {

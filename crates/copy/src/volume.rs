@@ -207,7 +207,9 @@ impl Format {
             Some("gz" | "tgz") => Ok(Format::Gzip),
             Some("zst" | "xz" | "bz2" | "zip") => bail!("name the archive .tar, .tar.gz or .tgz"),
             _ if rustix::process::geteuid().is_root() => Ok(Format::Directory),
-            _ => bail!("only root can keep the owners of files in a directory; export into an archive, or use sudo"),
+            _ => bail!(
+                "only root can keep the owners of files in a directory; export into an archive, or use sudo (`stead ssh` in a cluster without root)"
+            ),
         }
     }
 

@@ -53,6 +53,10 @@ pub fn run(asked: &Backup, source: &Path) -> Result<()> {
         }
         let unfinished = to.join(".unfinished");
         data.read(&unfinished, &paths)?;
+        if stead_io::user::is_mapped() {
+            // Outside, the user could neither read nor remove the files of their subordinate ids.
+            stead_host::program::run("chown -Rh 0:0", std::path::absolute(&unfinished)?)?;
+        }
         stead_io::files::rename(&unfinished, &to.join(name))
     };
     extract().inspect_err(|_| drop(fs::remove_dir_all(to)))?;

@@ -32,6 +32,9 @@ fn read(command: &Command, file: &Path) -> Result<Vec<String>> {
             Some(path) if is_path && !["", "none"].contains(&path) => {
                 Ok(file.with_file_name("").join(path).display().to_string())
             }
+            Some(image) if name == "image" && file.with_file_name("").join(image).is_file() => {
+                Ok(file.with_file_name("").join(image).display().to_string())
+            }
             Some(text) => Ok(text.to_owned()),
             None if item.is_null() || item.is_object() || item.is_array() => {
                 bail!("{name} needs a value, or a list of values")

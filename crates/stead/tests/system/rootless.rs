@@ -16,7 +16,10 @@ fn ordinary_users_run_pods_side_by_side() {
     images::load(&owner, &images::busybox("box:1"));
     owner.apply(include_str!("rootless/db.yaml"));
     owner.eventually("kubectl exec db-0 -- sh -c 'echo first > /data/row'");
+    owner.sh("stead ssh --data-dir data 'stead doctor'").ok();
+    owner.sh("script -qec \"kubectl exec -it db-0 -- sh -c 'cat /data/row > /dev/tty'\" /dev/null").says("first");
     let url = traffic_flows(&owner);
+    deleted_services_free_their_ports(&owner);
     others_stay_out(&machine, &owner, &url);
     data_outlasts_all(&owner, &url);
     owner.stead("delete").ok();
@@ -54,9 +57,20 @@ fn traffic_flows(owner: &Cluster) -> String {
     url
 }
 
+fn deleted_services_free_their_ports(owner: &Cluster) {
+    for ports in ["1001 1200", "2001 2200"] {
+        owner.kubectl(&format!("create service loadbalancer many --tcp $(seq -s, {ports})")).ok();
+        owner.eventually("stead tunnel --data-dir data | grep -c many | grep 200");
+        owner.kubectl("delete service many").ok();
+    }
+    owner.eventually("curl -s localhost:18080/row | grep first");
+}
+
 fn others_stay_out(machine: &SharedMachine, owner: &Cluster, url: &str) {
     let data = owner.data().display().to_string();
-    assert!(machine.root.sh(&format!("stead image rm box:1 --data-dir {data}")).fails().contains("as user 4101"));
+    for command in ["image rm box:1", "up"] {
+        assert!(machine.root.sh(&format!("stead {command} --data-dir {data}")).fails().contains("as user 4101"));
+    }
     let without_ids = machine.user("without-ids", 4103);
     assert!(without_ids.sh("stead doctor").out.contains("sudo usermod --add-subuids 3000165536-3000231071"));
     assert!(without_ids.sh("stead up").fails().contains("user4103 lacks 65536 subordinate ids"));
@@ -85,6 +99,12 @@ fn data_outlasts_all(owner: &Cluster, url: &str) {
     owner.stead("backup --volumes saved.tar").ok();
     let lines = |name: &str| owner.sh(&format!("tar -xOf saved.tar --wildcards '*/{name}'")).ok().len();
     assert!(lines("a") - lines("b") <= 1);
+    owner.stead("backup --extract saved.tar --claim data-db-0 --to found").ok();
+    owner.sh("cat found/*/row && rm -r found").says("first");
+    owner.sh("stead ssh --data-dir data 'stead node add'").ok();
+    owner.sh(&format!("grep -a server /proc/{}/cmdline", owner.pid())).ok();
+    owner.stead("status").says("limits are not enforced");
+    owner.stead("node delete node-1").ok();
     owner.stead("checkpoint first").ok();
     owner.kubectl("exec db-0 -- rm /data/row").ok();
     owner.stead("reset first").ok();
@@ -93,8 +113,8 @@ fn data_outlasts_all(owner: &Cluster, url: &str) {
     // The keeper's death is a power cut.
     owner.sh(&format!("kill -9 $(pgrep -f '[k]eeper {}')", owner.data().display())).ok();
     owner.eventually("! stead status --data-dir data");
-    owner.start("").ok();
-    has_row();
+    owner.start("--wait").ok();
+    owner.sh(&format!("curl -s {url}")).says("first");
 
     owner.stead("delete").ok();
     owner.stead("restore saved.tar").ok();
