@@ -26,6 +26,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("stead-recovery", 5),
     ("stead-plane", 6),
     ("stead-diagnosis", 6),
+    ("stead-safety", 6),
     ("stead-transfer", 6),
     ("stead-io", 7),
     ("stead-host", 7),
@@ -64,6 +65,7 @@ const PURE: &[&str] = &[
     "replication",
     "sim",
     "diagnosis",
+    "safety",
     "transfer",
 ];
 const IMPURE_WORDS: &[&str] = &[

@@ -1,0 +1,115 @@
+//! Finds the backups and snapshots from which a claim could be restored.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use stead_api::Object;
+use stead_control::names::{REPOSITORY, SET_BACKUP, SNAPSHOT};
+use stead_json::Value;
+use stead_kinds::persistentvolume::directory::LAST_BACKUP;
+use stead_kinds::stead::Phase;
+use stead_kinds::stead::repository::BackupRepository;
+use stead_kinds::stead::set_backup::SetBackup;
+use stead_store::Snapshot;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Place {
+    /// Beside the volume, and deleted with its namespace.
+    Namespace,
+    /// Beside the volume, and retained.
+    Disk,
+    /// A repository that may be on the volume's own disk.
+    Unknown,
+    Bucket,
+}
+
+impl Place {
+    pub fn of(repository: &BackupRepository) -> Place {
+        if repository.spec.url.starts_with("s3:") { Place::Bucket } else { Place::Unknown }
+    }
+}
+
+#[derive(Clone)]
+pub struct DataCopy {
+    pub time: Timestamp,
+    pub place: Place,
+    /// Such as "backup nightly".
+    pub name: String,
+}
+
+pub fn time_in(value: &Value) -> Option<Timestamp> {
+    value.as_str()?.parse().ok()
+}
+
+/// The copies in one namespace.
+#[derive(Default)]
+pub struct Copies {
+    by_claim: BTreeMap<String, Vec<DataCopy>>,
+    of_cluster: Vec<DataCopy>,
+}
+
+impl Copies {
+    pub fn in_namespace(objects: &Snapshot, namespace: &str) -> Copies {
+        let mut all = Copies::default();
+        for object in objects.list(SET_BACKUP, namespace).filter(|one| !one.meta.is_deleting()) {
+            let backup = SetBackup::of(object);
+            let Some(copy) = of_set(objects, object, &backup) else { continue };
+            for volume in backup.status.volumes {
+                all.by_claim.entry(volume.claim).or_default().push(copy.clone());
+            }
+        }
+        for object in objects.list(SNAPSHOT, namespace).filter(|one| !one.meta.is_deleting()) {
+            let value = object.value();
+            // The snapshots of a SetBackup count through it.
+            if object.meta.owner_references.iter().all(|owner| owner.kind != "SetBackup")
+                && value["status"]["readyToUse"] == true
+                && let Some(claim) = value["spec"]["source"]["persistentVolumeClaimName"].as_str()
+                && let Some(time) = time_in(&value["status"]["creationTime"])
+            {
+                let name = format!("snapshot {}", object.key.name);
+                all.by_claim.entry(claim.into()).or_default().push(DataCopy { time, place: Place::Namespace, name });
+            }
+        }
+        for object in objects.list(REPOSITORY, "") {
+            let repository = BackupRepository::of(object);
+            if let Some(time) = time_in(&object.value()["status"]["lastSuccessfulTime"])
+                && repository.status.open_error.is_none()
+                && repository.status.check_error.is_none()
+            {
+                all.of_cluster.push(DataCopy { time, place: Place::of(&repository), name: CLUSTER_BACKUP.into() });
+            }
+        }
+        all
+    }
+
+    pub fn of_claim(&self, claim: &Object, volume: &Object) -> Vec<DataCopy> {
+        let mut all = self.by_claim.get(&*claim.key.name).cloned().unwrap_or_default();
+        if let Some(time) = volume.meta.annotation(LAST_BACKUP).and_then(|text| text.parse().ok()) {
+            // The volume does not record the repository, which a command may have named.
+            all.push(DataCopy { time, place: Place::Unknown, name: CLUSTER_BACKUP.into() });
+            for scheduled in &self.of_cluster {
+                all.push(DataCopy { time: scheduled.time.min(time), ..scheduled.clone() });
+            }
+        }
+        // An older copy is of another claim that had this name.
+        all.retain(|copy| claim.meta.creation_timestamp <= Some(copy.time));
+        all
+    }
+}
+
+const CLUSTER_BACKUP: &str = "the cluster's backup";
+
+fn of_set(objects: &Snapshot, object: &Object, backup: &SetBackup) -> Option<DataCopy> {
+    if backup.status.phase != Phase::Ready {
+        return None;
+    }
+    let place = match &backup.spec.repository {
+        Some(name) => {
+            let repository = BackupRepository::of(objects.find(REPOSITORY, "", name)?);
+            repository.status.open_error.is_none().then(|| Place::of(&repository))?
+        }
+        None if object.value()["spec"]["whenNamespaceDeleted"] == "Retain" => Place::Disk,
+        None => Place::Namespace,
+    };
+    Some(DataCopy { time: backup.status.start_time?, place, name: format!("backup {}", object.key.name) })
+}

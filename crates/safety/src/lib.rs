@@ -1,0 +1,99 @@
+//! The rules that say what the data of a set or a claim survives, how full it is, and what its owner can do next.
+//!
+//! Guarantees: a backup counts only if it is complete, can be restored now, and is younger than its claim. What the
+//! objects do not show, such as the disk behind a directory of backups, is [`Outcome::Depends`] and never a yes.
+
+mod copies;
+pub mod fill;
+pub mod protection;
+mod steps;
+mod subjects;
+#[cfg(test)]
+mod tests;
+mod verdicts;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+pub use steps::Step;
+pub use subjects::assess;
+
+/// A StatefulSet with its claims, or a claim that belongs to none.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Subject {
+    pub kind: String,
+    pub namespace: String,
+    pub name: String,
+    /// For each hazard, the worst verdict of its claims.
+    pub verdicts: Vec<Verdict>,
+    pub claims: Vec<Claim>,
+    pub proof: Option<Proof>,
+    pub steps: Vec<Step>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Claim {
+    pub name: String,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<String>,
+    pub verdicts: Vec<Verdict>,
+    /// Only claims of running pods are measured.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fill: Option<fill::Fill>,
+}
+
+/// The last drill that has passed.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Proof {
+    pub time: Timestamp,
+    pub restore_seconds: Option<u64>,
+    pub has_failed_since: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Verdict {
+    pub hazard: Hazard,
+    pub outcome: Outcome,
+    /// The time of the copy that would be left. Later writes would be lost.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub as_of: Option<Timestamp>,
+    pub why: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Hazard {
+    Restart,
+    Drain,
+    LostMachine,
+    LostSite,
+    Delete,
+}
+
+impl Hazard {
+    pub const ALL: [Hazard; 5] =
+        [Hazard::Restart, Hazard::Drain, Hazard::LostMachine, Hazard::LostSite, Hazard::Delete];
+
+    pub fn words(self) -> &'static str {
+        match self {
+            Hazard::Restart => "a restart",
+            Hazard::Drain => "a drain",
+            Hazard::LostMachine => "a lost machine",
+            Hazard::LostSite => "a lost site",
+            Hazard::Delete => "a mistaken delete",
+        }
+    }
+}
+
+/// From the worst to the best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Outcome {
+    Lost,
+    Depends,
+    /// The data stays, but its pod cannot run meanwhile.
+    Waits,
+    FromCopy,
+    Whole,
+}

@@ -1,0 +1,192 @@
+//! The next step for each gap: a command for the terminal, and the same request for a button.
+
+use serde::{Deserialize, Serialize};
+use stead_api::{Object, Quantity};
+use stead_control::facts::backup::DRILL_REQUEST;
+use stead_control::names::REPOSITORY;
+use stead_json::{Value, json};
+use stead_kinds::persistentvolume::moves::FOLLOW_POD;
+use stead_kinds::stead::Phase;
+use stead_kinds::stead::repository::{BackupRepository, Mode};
+use stead_kinds::stead::set_backup::{DrillPhase, SetBackup};
+use stead_store::Snapshot;
+
+use crate::copies::Place;
+use crate::fill::{self, Fill, GROW_UP_TO};
+use crate::protection::Protection;
+use crate::verdicts::{Facts, Storage};
+use crate::{Hazard, Subject};
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Step {
+    pub verb: String,
+    pub subject: String,
+    pub effect: String,
+    pub command: String,
+    /// Empty if the step needs something that only a person has, such as a bucket.
+    pub writes: Vec<Write>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Write {
+    pub method: String,
+    pub url: String,
+    pub body: Value,
+}
+
+fn annotation(url: String, name: &str, value: &str) -> Write {
+    Write { method: "PATCH".into(), url, body: json!({"metadata": {"annotations": {name: value}}}) }
+}
+
+pub fn of_claim(claim: &Object, facts: &Facts, fill: Option<&Fill>) -> Vec<Step> {
+    let namespace = &claim.key.namespace;
+    let name = &claim.key.name;
+    let annotate = |verb: &str, effect: String, key: &str, value: &str| Step {
+        verb: verb.into(),
+        subject: name.to_string(),
+        effect,
+        command: format!("kubectl -n {namespace} annotate --overwrite pvc {name} {key}={value}"),
+        writes: vec![annotation(format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims/{name}"), key, value)],
+    };
+    let mut all = Vec::new();
+    if fill.is_some_and(|fill| fill::is_outgrown(claim, fill)) {
+        let bound = Quantity::from_bytes(fill::requested(claim).saturating_mul(4).try_into().unwrap_or(i64::MAX));
+        all.push(annotate(
+            "Grow",
+            format!("Lets {name} grow by itself up to {bound}."),
+            GROW_UP_TO,
+            &bound.to_string(),
+        ));
+    }
+    if facts.storage == Storage::Staying && facts.has_other_node && claim.meta.annotation(FOLLOW_POD).is_none() {
+        all.push(annotate(
+            "Follow",
+            format!("Moves {name} with its pod when the node is drained."),
+            FOLLOW_POD,
+            "true",
+        ));
+    }
+    all
+}
+
+/// The best repository that a namespace may write to.
+fn repository_for<'a>(objects: &'a Snapshot, namespace: &str) -> Option<&'a str> {
+    let usable = objects.list(REPOSITORY, "").filter(|object| {
+        let spec = BackupRepository::of(object).spec;
+        spec.access != Mode::ReadOnly && spec.namespaces.is_none_or(|all| all.iter().any(|one| one == namespace))
+    });
+    let best = usable.min_by_key(|object| Place::of(&BackupRepository::of(object)) != Place::Bucket)?;
+    Some(&best.key.name)
+}
+
+fn has_copy_against(subject: &Subject, hazard: Hazard) -> bool {
+    subject.verdicts.iter().any(|verdict| verdict.hazard == hazard && verdict.as_of.is_some())
+}
+
+fn advice(subject: &Subject, effect: &str, command: String) -> Step {
+    Step { verb: "Read".into(), subject: subject.name.clone(), effect: effect.into(), command, writes: Vec::new() }
+}
+
+fn add_repository(subject: &Subject) -> Step {
+    let effect = "Copies on another machine or site need a BackupRepository.";
+    advice(subject, effect, "kubectl explain backuprepository.spec".into())
+}
+
+pub fn of_lone_claim(objects: &Snapshot, claim: &Subject) -> Option<Step> {
+    if has_copy_against(claim, Hazard::LostSite) {
+        return None;
+    }
+    if objects.count(REPOSITORY) == 0 {
+        return Some(add_repository(claim));
+    }
+    let effect = "A claim outside of a StatefulSet is backed up with the whole cluster.";
+    Some(advice(claim, effect, "kubectl explain backuprepository.spec.clusterBackups".into()))
+}
+
+pub fn of_set(objects: &Snapshot, set: &Subject, backups: &[&Object]) -> Vec<Step> {
+    let repository = repository_for(objects, &set.namespace);
+    let schedule = backups.iter().find(|object| {
+        let spec = SetBackup::of(object).spec;
+        spec.schedule.is_some() && (spec.repository.is_some() || repository.is_none())
+    });
+    let mut all = Vec::new();
+    match schedule {
+        None => all.push(protect(&Protection { namespace: &set.namespace, set: &set.name, repository })),
+        Some(schedule) => all.extend(follow_up(set, schedule, backups)),
+    }
+    if repository.is_none() && !has_copy_against(set, Hazard::LostSite) {
+        all.push(add_repository(set));
+    }
+    all
+}
+
+fn creation(protection: &Protection, body: Value) -> Write {
+    Write { method: "POST".into(), url: protection.collection(), body }
+}
+
+fn protect(protection: &Protection) -> Step {
+    let Protection { namespace, set, repository } = protection;
+    let when = repository.map_or("each night on its own disks".into(), |name| format!("each hour to {name}"));
+    let flag = repository.map(|name| format!(" --to {name}")).unwrap_or_default();
+    Step {
+        verb: "Protect".into(),
+        subject: (*set).into(),
+        effect: format!("Backs {set} up now and {when}, and proves a restore each week."),
+        command: format!("stead protect sts/{set} -n {namespace}{flag}"),
+        writes: vec![
+            creation(protection, protection.schedule()),
+            creation(protection, protection.first_backup(&protection.schedule())),
+        ],
+    }
+}
+
+/// What is left to do for a set that has a schedule.
+fn follow_up(set: &Subject, schedule: &Object, backups: &[&Object]) -> Option<Step> {
+    let namespace = &set.namespace;
+    let spec = SetBackup::of(schedule).spec;
+    let protection = Protection { namespace, set: &set.name, repository: spec.repository.as_deref() };
+    let value = schedule.value();
+    let conditions = stead_control::facts::list(&value["status"]["conditions"]);
+    if Phase::of(schedule) == Phase::Suspended
+        || conditions.iter().any(|one| one["type"] == "Healthy" && one["status"] == "False")
+    {
+        let command = format!("kubectl -n {namespace} describe setbackup {}", schedule.key.name);
+        return Some(advice(set, "The schedule takes no backups at present.", command));
+    }
+    let is_busy = |backup: &&Object| {
+        matches!(Phase::of(backup), Phase::Preparing | Phase::Copying | Phase::Resuming | Phase::Uploading)
+            || matches!(DrillPhase::of(&backup.value()), Some(DrillPhase::Restoring | DrillPhase::Checking))
+    };
+    if backups.iter().any(is_busy) {
+        return None;
+    }
+    let hazard = if spec.repository.is_some() { Hazard::LostSite } else { Hazard::Delete };
+    if !has_copy_against(set, hazard) && spec.ordinal.is_none() {
+        return Some(Step {
+            verb: "Back up".into(),
+            subject: set.name.clone(),
+            effect: format!("Backs {} up now, without waiting for its schedule.", set.name),
+            command: format!(
+                "echo '{}' | kubectl create -f -",
+                protection.backup().to_string().replace('\'', "\\u0027")
+            ),
+            writes: vec![creation(&protection, protection.backup())],
+        });
+    }
+    if set.proof.as_ref().is_some_and(|proof| !proof.has_failed_since) {
+        return None;
+    }
+    // The result on a schedule outlasts the backup that it has tried.
+    let ready = backups.iter().copied().filter(|backup| Phase::of(backup) == Phase::Ready);
+    let newest = ready.max_by_key(|backup| backup.meta.creation_timestamp)?;
+    let tried = if value["status"]["lastSuccessfulTime"].is_string() { schedule } else { newest };
+    let name = &tried.key.name;
+    let version = tried.value()["metadata"]["resourceVersion"].clone();
+    Some(Step {
+        verb: "Drill".into(),
+        subject: set.name.clone(),
+        effect: "Proves the newest backup by restoring it into a namespace that is then removed.".into(),
+        command: format!("stead backup --drill {namespace}/{name}"),
+        writes: vec![annotation(format!("{}/{name}", protection.collection()), DRILL_REQUEST, version.as_str()?)],
+    })
+}

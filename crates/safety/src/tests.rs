@@ -1,0 +1,153 @@
+//! The answers for a set of two replicas, as its backups and its claims change.
+
+use jiff::Timestamp;
+use stead_control::fixture::{World, merge};
+use stead_control::names::{CLAIM, REPOSITORY, SET_BACKUP, STATEFUL_SET, VOLUME};
+use stead_json::{Value, json};
+use stead_kinds::persistentvolume::replicas::{PeerState, RECORD, Replicas};
+
+use crate::Outcome::{Depends, FromCopy, Lost, Waits, Whole};
+use crate::fill::{Fill, GROW_UP_TO, History, Response, respond};
+use crate::{Outcome, Subject, assess};
+
+fn at(second: i64) -> Timestamp {
+    Timestamp::from_second(second).unwrap()
+}
+
+fn change(world: &mut World, kind: &'static str, name: &str, patch: Value) {
+    let namespace = if [VOLUME, REPOSITORY, "nodes"].contains(&kind) { "" } else { "default" };
+    let old = world.store.snapshot().find(kind, namespace, name).map(|old| old.value());
+    let mut value = old.unwrap_or(json!({"metadata": {"namespace": namespace, "name": name, "uid": name}}));
+    merge(&mut value, &patch);
+    world.put(kind, value);
+}
+
+fn world() -> World {
+    let mut world = World::of("node a\nnode b\nsts db\npvc data-db-0\npvc data-db-1\npv data-db-0\npv data-db-1");
+    let templates = json!([{"metadata": {"name": "data"}}]);
+    change(&mut world, STATEFUL_SET, "db", json!({"spec": {"replicas": 2, "volumeClaimTemplates": templates}}));
+    for name in ["data-db-0", "data-db-1"] {
+        let size = json!({"storage": "100Mi"});
+        let claim =
+            json!({"spec": {"volumeName": name, "resources": {"requests": size}}, "status": {"capacity": size}});
+        change(&mut world, CLAIM, name, claim);
+        let volume = json!({"metadata": {"annotations": {"pv.kubernetes.io/provisioned-by": "stead.local/directory"}},
+            "spec": {"persistentVolumeReclaimPolicy": "Delete",
+                "claimRef": {"namespace": "default", "name": name, "uid": format!("pvc-{name}")}}});
+        change(&mut world, VOLUME, name, volume);
+    }
+    world
+}
+
+fn set(world: &World) -> Subject {
+    assess(world.store.snapshot(), "", &|_| None).remove(0)
+}
+
+fn outcomes(world: &World) -> Vec<Outcome> {
+    set(world).verdicts.iter().map(|verdict| verdict.outcome).collect()
+}
+
+fn back_up(world: &mut World, name: &str, second: i64, repository: Option<&str>) {
+    let status =
+        json!({"phase": "Ready", "startTime": at(second), "volumes": [{"claim": "data-db-0"}, {"claim": "data-db-1"}]});
+    change(world, SET_BACKUP, name, json!({"spec": {"statefulSet": "db", "repository": repository}, "status": status}));
+}
+
+#[test]
+fn only_a_usable_copy_of_every_claim_counts() {
+    let world = &mut world();
+    assert_eq!(outcomes(world), [Whole, Waits, Lost, Lost, Lost]);
+    back_up(world, "near", 300, None);
+    assert_eq!(outcomes(world)[2..], [Lost, Lost, Depends]);
+    change(world, REPOSITORY, "disk", json!({"spec": {"url": "local:/backups"}}));
+    back_up(world, "on-disk", 200, Some("disk"));
+    assert_eq!(outcomes(world)[2..], [Depends, Depends, FromCopy]);
+    change(world, REPOSITORY, "far", json!({"spec": {"url": "s3://backups"}}));
+    back_up(world, "far", 100, Some("far"));
+    assert_eq!(outcomes(world)[2..], [FromCopy; 3]);
+    assert_eq!(set(world).verdicts[3].as_of, Some(at(100)));
+
+    change(world, SET_BACKUP, "far", json!({"status": {"phase": "Unavailable"}}));
+    change(world, REPOSITORY, "disk", json!({"status": {"openError": "missing"}}));
+    assert_eq!(outcomes(world)[2..], [Lost, Lost, Depends]);
+    change(world, CLAIM, "data-db-1", json!({"metadata": {"creationTimestamp": at(400)}}));
+    assert_eq!(outcomes(world)[4], Lost);
+    change(world, STATEFUL_SET, "db", json!({"spec": {"replicas": 1}}));
+    assert_eq!(outcomes(world)[4], Depends);
+}
+
+#[test]
+fn a_replica_counts_while_its_machine_is_ready() {
+    let world = &mut world();
+    let record = Replicas {
+        id: "x".into(),
+        primary: "a".into(),
+        peer: Some("b".into()),
+        peer_state: PeerState::UpToDate,
+        ..Replicas::default()
+    };
+    for name in ["data-db-0", "data-db-1"] {
+        change(world, VOLUME, name, json!({"metadata": {"annotations": {RECORD: record.text()}}}));
+    }
+    assert_eq!(outcomes(world), [Whole, Whole, Whole, Lost, Lost]);
+    change(world, "nodes", "b", json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}}));
+    assert_eq!(outcomes(world), [Whole, Waits, Lost, Lost, Lost]);
+}
+
+#[test]
+fn the_steps_lead_to_a_proven_backup() {
+    let world = &mut world();
+    change(world, REPOSITORY, "foreign", json!({"spec": {"url": "s3://a", "namespaces": ["other"]}}));
+    assert_eq!(set(world).steps[0].command, "stead protect sts/db -n default");
+    change(world, REPOSITORY, "own", json!({"spec": {"url": "s3://b"}}));
+    let schedule = set(world).steps[0].writes[0].body.clone();
+    change(world, SET_BACKUP, "db-own", schedule);
+    assert_eq!(set(world).steps[0].verb, "Back up");
+    back_up(world, "first", 100, Some("own"));
+    assert_eq!(set(world).steps[0].command, "stead backup --drill default/first");
+    let passed = json!({"lastProvenRestoreTime": at(200), "drill": {"phase": "Passed", "restoreSeconds": 7}});
+    change(world, SET_BACKUP, "first", json!({"status": passed}));
+    assert_eq!(set(world).proof.unwrap().restore_seconds, Some(7));
+    assert_eq!(set(world).steps[0].verb, "Follow");
+    change(world, SET_BACKUP, "db-own", json!({"status": {"drillError": "no", "drill": {"startTime": at(300)}}}));
+    assert!(set(world).proof.unwrap().has_failed_since);
+}
+
+fn fill(used: u64, available: u64) -> Fill {
+    Fill { used_bytes: used << 20, available_bytes: available << 20, capacity_bytes: 100 << 20, ..Fill::default() }
+}
+
+#[test]
+fn a_claim_grows_only_where_that_helps() {
+    let share = Fill { capacity_bytes: 1 << 40, ..fill(900, 100) };
+    for (bound, fill, disk, expected) in [
+        ("1Gi", fill(70, 30), Some(1000), ""),
+        ("1Gi", fill(90, 10), Some(1000), "150Mi"),
+        ("1Gi", fill(200, 0), Some(1000), "300Mi"),
+        ("120Mi", fill(90, 10), None, "120Mi"),
+        ("1Gi", fill(90, 10), Some(110), "110Mi"),
+        ("100Mi", fill(90, 10), None, "VolumeFilling"),
+        ("1Gi", fill(90, 1), Some(1000), "VolumeFilling"),
+        ("1Gi", share, None, "VolumeFilling"),
+        ("1 GB", fill(1, 99), None, "CannotGrow"),
+        ("1Gi", fill(1, 40), Some(50), "LargerThanDisk"),
+    ] {
+        let world = &mut world();
+        change(world, CLAIM, "data-db-0", json!({"metadata": {"annotations": {GROW_UP_TO: bound}}}));
+        let claim = world.store.snapshot().find(CLAIM, "default", "data-db-0").unwrap();
+        let said = respond(claim, &fill, disk.map(|disk: u64| disk << 20)).into_iter().map(|response| match response {
+            Response::Warn { reason, .. } => reason.into(),
+            Response::Grow { to } => to,
+        });
+        assert_eq!(said.collect::<String>(), expected, "{bound} {fill:?} {disk:?}");
+    }
+}
+
+#[test]
+fn the_forecast_needs_lasting_growth() {
+    let mut history = History::default();
+    for (second, used, end) in [(0, 0, None), (30, 5, None), (300, 10, Some(3000)), (600, 10, None), (100, 50, None)] {
+        history.add(Fill { time: at(second), ..fill(used, 100 - used) });
+        assert_eq!(history.latest.full_at, end.map(at), "{second}");
+    }
+}

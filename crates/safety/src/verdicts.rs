@@ -1,0 +1,104 @@
+//! What each hazard would do to the data of one claim.
+
+use stead_api::Object;
+use stead_control::facts;
+use stead_control::names::NODE;
+use stead_kinds::persistentvolume::replicas::Replicas;
+use stead_kinds::persistentvolume::{SHARED_FROM, moves};
+use stead_store::Snapshot;
+
+use crate::copies::{DataCopy, Place};
+use crate::{Hazard, Outcome, Verdict};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Storage {
+    /// A directory that moves with its pod.
+    Following,
+    /// A directory that could do so.
+    Staying,
+    /// A path or a device that cannot leave its machine.
+    Fixed,
+    InSync,
+    Degraded,
+    /// NFS or a CSI driver.
+    Foreign,
+}
+
+pub struct Facts {
+    pub storage: Storage,
+    pub nodes: Vec<String>,
+    is_retained: bool,
+    pub has_other_node: bool,
+    copies: Vec<DataCopy>,
+}
+
+fn is_ready(node: &Object) -> bool {
+    let value = node.value();
+    facts::list(&value["status"]["conditions"]).iter().any(|one| one["type"] == "Ready" && one["status"] == "True")
+}
+
+impl Facts {
+    pub fn of(objects: &Snapshot, claim: &Object, volume: &Object, copies: Vec<DataCopy>) -> Facts {
+        let spec = &volume.value()["spec"];
+        let term = &spec["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchExpressions"][0];
+        let host = term["values"][0].as_str().filter(|_| term["key"] == "kubernetes.io/hostname");
+        let mut nodes = Vec::from_iter(volume.meta.annotation(SHARED_FROM).or(host).map(str::to_owned));
+        let storage = if let Some(replicas) = Replicas::of(volume) {
+            nodes = [&replicas.primary].into_iter().chain(&replicas.peer).cloned().collect();
+            let are_ready = nodes.iter().all(|name| objects.find(NODE, "", name).is_some_and(|node| is_ready(node)));
+            if replicas.state(are_ready) == "InSync" { Storage::InSync } else { Storage::Degraded }
+        } else if moves::is_movable(volume) {
+            if moves::follows(claim, volume) { Storage::Following } else { Storage::Staying }
+        } else if spec["hostPath"].is_object() || spec["local"].is_object() {
+            Storage::Fixed
+        } else {
+            Storage::Foreign
+        };
+        let mut others = objects.list(NODE, "").filter(|node| host != Some(&*node.key.name));
+        let has_other_node = objects.count(NODE) > 1
+            && others.any(|node| is_ready(node) && node.value()["spec"]["unschedulable"] != true);
+        Facts { storage, nodes, is_retained: spec["persistentVolumeReclaimPolicy"] == "Retain", has_other_node, copies }
+    }
+
+    pub fn verdict(&self, hazard: Hazard) -> Verdict {
+        let plain = |outcome: Outcome, why: &str| Verdict { hazard, outcome, as_of: None, why: why.into() };
+        match (hazard, self.storage) {
+            (Hazard::Restart, _) => plain(Outcome::Whole, "the data is on a claim"),
+            (Hazard::Drain, _) if !self.has_other_node => plain(Outcome::Waits, "no other node takes pods"),
+            (Hazard::Drain | Hazard::LostMachine, Storage::InSync) => {
+                plain(Outcome::Whole, "another machine has every write")
+            }
+            (Hazard::Drain, Storage::Following) => plain(Outcome::Whole, "the volume follows its pod"),
+            (Hazard::Drain, Storage::Degraded) => plain(Outcome::Waits, "the second replica is not in sync"),
+            (Hazard::Drain, Storage::Foreign) => plain(Outcome::Depends, "another node has to reach the storage"),
+            (Hazard::Drain, _) => plain(Outcome::Waits, "the volume stays on its node"),
+            _ => self.by_copy(hazard).unwrap_or_else(|| match (hazard, self.storage) {
+                (Hazard::Delete, _) if self.is_retained => {
+                    plain(Outcome::Depends, "the volume outlives its claim, but deleted files have no copy")
+                }
+                (Hazard::Delete, _) => plain(Outcome::Lost, "no backup or snapshot is known"),
+                (_, Storage::Foreign) => plain(Outcome::Depends, "the storage system has to survive"),
+                (Hazard::LostMachine, Storage::Degraded) => plain(Outcome::Lost, "the second replica is not in sync"),
+                _ => plain(Outcome::Lost, "no backup in a repository is known"),
+            }),
+        }
+    }
+
+    /// An older copy that is certain to be left goes before a newer one that may be.
+    fn by_copy(&self, hazard: Hazard) -> Option<Verdict> {
+        let judge = |copy: &DataCopy| {
+            let verdict = |outcome: Outcome, condition: &str| {
+                Some(Verdict { hazard, outcome, as_of: Some(copy.time), why: format!("{}{condition}", copy.name) })
+            };
+            match (hazard, copy.place) {
+                (Hazard::Delete, Place::Namespace) => verdict(Outcome::Depends, ", unless the namespace is deleted"),
+                (Hazard::Delete, _) => verdict(Outcome::FromCopy, ""),
+                (Hazard::LostSite, Place::Bucket) => verdict(Outcome::FromCopy, ", given a bucket outside this site"),
+                (_, Place::Bucket) => verdict(Outcome::FromCopy, " in a bucket"),
+                (_, Place::Unknown) => verdict(Outcome::Depends, ", if its repository is elsewhere"),
+                (_, Place::Namespace | Place::Disk) => None,
+            }
+        };
+        self.copies.iter().filter_map(judge).max_by_key(|verdict| (verdict.outcome, verdict.as_of))
+    }
+}
