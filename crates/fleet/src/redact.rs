@@ -35,7 +35,7 @@ const LABELS: [&str; 4] = ["labels", "matchLabels", "nodeSelector", "selector"];
 const FREE_MAPS: [&str; 3] = ["options", "parameters", "volumeAttributes"];
 /// Below `stead.local/`.
 const KEPT_ANNOTATIONS: &str = "address depends-on directory directory-error drbd endpoint fence follow-pod \
-    keep-volumes last-backup lost-volume paused replicas replication replication-details server site-address \
+    grow-up-to keep-volumes last-backup lost-volume paused replicas replication replication-details server site-address \
     identity roll-call site-range tunnel volume-copies wireguard wireguard-error";
 
 pub struct Redactor {

@@ -24,6 +24,7 @@ pub mod images;
 pub mod metrics;
 mod pause;
 pub(crate) mod problems;
+mod safety;
 
 /// Serves an endpoint for the administrator. `None` for other paths.
 pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Option<Response<Out>> {

@@ -14,6 +14,7 @@ pub mod config;
 pub mod dashboard;
 pub mod down;
 pub mod fairness;
+mod fills;
 pub mod forward;
 pub mod http;
 pub mod joined;

@@ -72,6 +72,9 @@ pub(crate) async fn serve(
             .ok_or_else(|| Status::unavailable("the node is starting"))?;
         return match route[..] {
             ["GET usage"] => usage::of_this_machine(server, own).map(json_response),
+            ["GET fills"] => {
+                Ok(json_response(stead_json::json!(crate::fills::read(Arc::clone(server), own.clone()).await)))
+            }
             ["POST snapshots", name] => transfer::send(server, own, name, parts),
             ["GET image"] => Ok(json_response(images::is_here(server, param("image")).into())),
             ["POST image"] => images::send(server, param("image"), parts),

@@ -230,6 +230,7 @@ fn start(options: &Options, follow: Follow, starter: &mut Starter) -> Result<Run
         task::spawn_on(runtime.handle(), crate::machines::server_marks::keep(Arc::clone(&server), config.clone()));
         crate::site::holder::start(&server, &config, runtime.handle());
     }
+    task::spawn_on(runtime.handle(), crate::fills::keep(Arc::clone(&server)));
     task::spawn_on(runtime.handle(), listen::admin(Arc::clone(&server), admin_socket));
     task::spawn_on(runtime.handle(), recovery::rivals::watch(Arc::clone(&server), dir.clone(), timeline));
     recovery::given_up::save_in_background(&server, &config, dir);

@@ -58,6 +58,7 @@ pub struct Server {
     pub fairness: Arc<Fairness>,
     /// The measured resource usage of pods and nodes.
     pub meter: Meter,
+    pub(crate) fills: crate::fills::Fills,
     pub extensions: Extensions,
     pub redirects: Arc<Redirects>,
     pub ingress_metrics: Arc<stead_proxy::ingress::Metrics>,
@@ -146,6 +147,7 @@ pub(crate) fn new_server(
         extensions: crate::outbound::aggregator::Extensions::default(),
         metrics: crate::metrics::Metrics::default(),
         fairness: crate::fairness::Fairness::follow(plane),
+        fills: crate::fills::Fills::default(),
         meter: crate::node::metrics_api::Meter::default(),
         redirects: Arc::default(),
         ingress_metrics: Arc::default(),

@@ -22,6 +22,9 @@ pub async fn serve(
     if route == ("GET", "findings") {
         return findings::serve(server, request.clone()).await.map(json_response);
     }
+    if route == ("GET", "safety") {
+        return super::safety::serve(server, request).await.map(json_response);
+    }
     stead_apiserver::authorize_request(&server.plane.head().store.snapshot, request)?;
     let data_dir = server.admin.data_dir.get().ok_or_else(Status::no_such_path)?;
     let outcome = match route {

@@ -25,6 +25,7 @@ use crate::Server;
 use crate::bodies::Out;
 pub use activity::Activity;
 pub use measure::{usage_of_node, usage_of_pods};
+pub use volume_stats::is_plain_directory;
 
 /// A pod that uses something, and each of its running containers.
 pub struct PodUsage {
@@ -75,6 +76,20 @@ pub fn serve(server: &Arc<Server>, node: &str, path: &str, parts: &Parts) -> Res
         }
         _ => Ok(plain(StatusCode::NOT_FOUND, "404 page not found\n")),
     }
+}
+
+/// How full the disk and the claims of one of this process's nodes are.
+pub(crate) fn fills(server: &Server, node: &str) -> Option<crate::fills::Reading> {
+    let host = server.hosts.get()?.get(node)?;
+    let machine = Machine { server, host, node, activity: server.activities.get()?.get(node)? };
+    let disk = host.volumes_directory().ancestors().find_map(volume_stats::Space::of_disk);
+    let mut reading = crate::fills::Reading { disk: disk.map(volume_stats::Space::fill), ..Default::default() };
+    for volume in machine.volumes().values().flatten() {
+        if let Some(claim) = &volume.claim {
+            reading.claims.insert(format!("{}/{}", claim.namespace, claim.name), volume.space.fill());
+        }
+    }
+    Some(reading)
 }
 
 /// A node and what runs on it.

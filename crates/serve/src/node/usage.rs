@@ -33,11 +33,17 @@ pub async fn of_all(server: &Arc<Server>) -> Vec<(String, Usage, Vec<PodUsage>)>
     calls.join_all().await.into_iter().flatten().collect()
 }
 
-async fn ask(server: Arc<Server>, node: String) -> Option<(String, Usage, Vec<PodUsage>)> {
-    let remote = Remote::find(&server, &node)?;
-    let call = (http::Method::GET, remote.url(&format!("{PREFIX}usage")).parse().ok()?, http::HeaderMap::new());
+/// Gets a measurement from another machine.
+pub async fn fetch(server: &Server, node: &str, route: &str) -> Option<bytes::Bytes> {
+    let remote = Remote::find(server, node)?;
+    let call = (http::Method::GET, remote.url(&format!("{PREFIX}{route}")).parse().ok()?, http::HeaderMap::new());
     let (_, _, body) =
         server.outbound.exchange(&remote.peer, call, bytes::Bytes::new(), WAIT, ANSWER_BYTES_MAX).await.ok()?;
+    Some(body)
+}
+
+async fn ask(server: Arc<Server>, node: String) -> Option<(String, Usage, Vec<PodUsage>)> {
+    let body = fetch(&server, &node, "usage").await?;
     let told: Value = serde_json::from_slice(&body).ok()?;
     let decode = |pair: &Value| {
         Some(Usage {

@@ -10,6 +10,7 @@ use stead_control::names::{CLAIM, POD, VOLUME};
 use stead_host::{DiskUsage, Host};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::{is_reserved_for, replicas};
+use stead_safety::fill::Fill;
 use stead_store::Snapshot;
 
 use super::metrics::{Samples, labels};
@@ -44,6 +45,16 @@ impl Space {
 
     pub fn of_directory(path: &Path) -> Option<Space> {
         Some(Space { used: stead_host::usage_of_directory(path).ok()?, ..Space::of_disk(path)? })
+    }
+
+    pub fn fill(self) -> Fill {
+        Fill {
+            time: self.time,
+            used_bytes: self.used.bytes,
+            available_bytes: self.available,
+            capacity_bytes: self.capacity,
+            full_at: None,
+        }
     }
 
     /// The kubelet's `FsStats`.
@@ -123,12 +134,17 @@ pub fn measure(snapshot: &Snapshot, host: &Host, node: &str) -> Volumes {
     found
 }
 
+/// Whether a volume shares the file system of its node's other volumes.
+pub fn is_plain_directory(volume: &Object) -> bool {
+    stead_control::is_directory(volume) && !replicas::is_replicated(volume)
+}
+
 /// A directory has the size of its claim, and no more room than its disk.
 fn of_claim(snapshot: &Snapshot, claim: &Object, path: &Path) -> Option<Space> {
     let volume = snapshot
         .find(VOLUME, "", claim.value()["spec"]["volumeName"].as_str()?)
         .filter(|volume| is_reserved_for(volume, claim))?;
-    if !stead_control::is_directory(volume) || replicas::is_replicated(volume) {
+    if !is_plain_directory(volume) {
         return Space::of_disk(path);
     }
     let capacity = Quantity::from_value(&volume.value()["spec"]["capacity"]["storage"]).ok()?.value().unsigned_abs();

@@ -1,0 +1,32 @@
+//! `/-/safety?namespace=…`: what the sets and claims survive, for users who may list them and their backups.
+
+use std::sync::Arc;
+
+use stead_api::{KindName, Request, Status};
+use stead_apiserver::Attributes;
+use stead_control::names::{CLAIM, NODE, SET_BACKUP, STATEFUL_SET};
+use stead_json::{Value, json};
+
+use crate::Server;
+
+pub async fn serve(server: &Arc<Server>, request: &Request) -> Result<Value, Status> {
+    let namespace = request.options.param("namespace").unwrap_or_default().to_owned();
+    let may_list = |kind: KindName, namespace: &str| {
+        let (resource, group) = kind.split_once('.').unwrap_or((kind, ""));
+        let attributes = Attributes { verb: "list", group, resource, namespace, ..Attributes::default() };
+        stead_apiserver::authorize(&server.plane.head().store.snapshot, &request.user, &attributes)
+    };
+    for kind in [CLAIM, STATEFUL_SET, SET_BACKUP] {
+        may_list(kind, &namespace)?;
+    }
+    let sees_nodes = may_list(NODE, "").is_ok();
+    server.fills.refresh().await;
+    let _turn = server.fairness.encoding.acquire().await;
+    let server = Arc::clone(server);
+    let answer = move || {
+        let head = server.plane.head();
+        let items = stead_safety::assess(&head.store.snapshot, &namespace, &|claim| server.fills.of_claim(claim));
+        json!({"items": items, "disks": sees_nodes.then(|| server.fills.disks())})
+    };
+    stead_io::task::spawn_blocking(answer).await.map_err(|error| Status::internal(error.to_string()))
+}
