@@ -51,9 +51,15 @@ fn list(data_dir: &Path, is_json: bool) -> Result<()> {
         }
     }
     let backups = client::get(data_dir, "/apis/stead.local/v1/setbackups")?;
+    let subjects = stead_cli::safety::all(data_dir)?;
+    let mut answers = BTreeMap::new();
+    for subject in &subjects {
+        answers.extend(subject.claims.iter().map(|claim| (format!("{}/{}", subject.namespace, claim.name), claim)));
+    }
     let mut table = Table::new(&["claim", "node", "size", "used", "last backup", "state"]);
     for volume in &mut all {
         volume.used_bytes = volume.node.as_ref().and_then(|node| used.get(node)?.get(&volume.volume).copied());
+        volume.safety = answers.remove(&format!("{}/{}", volume.namespace, volume.claim)).cloned();
         volume.note_backups(&backups);
         let used = volume.used_bytes.map(|bytes| format!("{}Mi", bytes.div_ceil(1 << 20)));
         let [node, used, backup] =
@@ -71,6 +77,8 @@ fn list(data_dir: &Path, is_json: bool) -> Result<()> {
     tell!("{}", if is_json { serde_json::to_string_pretty(&all)? } else { table.to_string().trim_end().into() });
     if !is_json {
         copies::show_others(&copies::of_cluster(data_dir)?);
+        // Scripts take each line of standard output for a row.
+        stead_cli::safety::lines(&subjects, usize::MAX).iter().for_each(|line| complain!("{line}"));
     }
     Ok(())
 }

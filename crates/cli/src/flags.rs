@@ -13,6 +13,7 @@ mod data;
 mod fleet;
 mod machines;
 pub(crate) mod minikube;
+mod protect;
 mod recover;
 mod site;
 mod testing;
@@ -25,6 +26,7 @@ pub use data::{Adopt, Backup, Promote, Repair, Restore, Volumes};
 pub use fleet::{Support, Upgrade};
 pub use machines::{Certificates, EtcdFlags, Join, Migrate, Token};
 pub use minikube::MinikubeFlags;
+pub use protect::Protect;
 pub use recover::Recover;
 pub use testing::{Checkpoint, Contents, Reset, Run, Wait, WaitFor};
 
@@ -55,6 +57,8 @@ pub enum Command {
     Status(Status),
     /// Say why an object does not work, and what to do next
     Why(Why),
+    /// Give a StatefulSet a schedule of backups, their retention and a weekly drill
+    Protect(Protect),
     /// Have problems reported to a webhook, or by Prometheus
     #[command(subcommand)]
     Alerts(Alerts),

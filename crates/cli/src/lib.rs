@@ -31,9 +31,11 @@ pub mod problems;
 pub mod profile;
 pub mod progress;
 pub mod promote;
+mod protect;
 pub mod rebalance;
 pub mod report;
 pub mod rights;
+pub mod safety;
 pub mod service;
 pub mod status;
 pub mod table;
@@ -64,6 +66,7 @@ pub fn run(command: Command) -> Result<()> {
         }
         Command::Try(up) => example::run(&up),
         Command::Status(asked) => status::run(&asked),
+        Command::Protect(asked) => protect::run(&asked),
         Command::Why(asked) => findings::why(&asked),
         Command::Alerts(asked) => alerts::run(&asked),
         Command::Down(down) => lifecycle::down(&down),

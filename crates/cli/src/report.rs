@@ -45,6 +45,7 @@ pub(crate) fn of(data_dir: &Path) -> Result<Value> {
     let sets = client::get(data_dir, "/apis/apps/v1/statefulsets?resourceVersion=0")?;
     let findings = crate::findings::all(data_dir)?;
     report["findings"] = json!(findings);
+    report["safety"] = json!(crate::safety::all(data_dir)?);
     report["statefulSets"] = ordinals::of_sets(&sets, &pods, &findings).into_iter().map(set).collect();
     Ok(report)
 }

@@ -15,6 +15,7 @@ use crate::{client, pause, problems, report, tell};
 const WATCH_PAUSE: Duration = Duration::from_millis(500);
 /// The most pods shown of one set. Those that are not ready come first.
 const PODS_SHOWN_MAX: usize = 20;
+const SUBJECTS_SHOWN_MAX: usize = 10;
 
 pub fn run(asked: &Status) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
@@ -180,6 +181,7 @@ fn picture(data_dir: &Path) -> Result<Picture> {
         pod_lines(meta["namespace"].as_str().unwrap_or_default(), ordinals, &mut lines);
     }
     lines.extend(crate::volumes::status_lines(&crate::volumes::of_claims(data_dir)?, nodes["items"][1].is_object()));
+    lines.extend(crate::safety::lines(&crate::safety::all(data_dir)?, SUBJECTS_SHOWN_MAX));
     lines.extend(backup_lines(&own));
     // The lines of the schedules have told these.
     let told: Vec<&str> =

@@ -28,6 +28,8 @@ pub struct Volume {
     pub used_bytes: Option<u64>,
     pub last_backup: Option<String>,
     pub state: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub safety: Option<stead_safety::Claim>,
     /// Whether it moves or has replicas.
     #[serde(skip)]
     is_notable: bool,
@@ -85,6 +87,7 @@ impl Volume {
             node,
             size: text(&volume["spec"]["capacity"]["storage"])?,
             used_bytes: None,
+            safety: None,
             last_backup: text(&of_volume[LAST_BACKUP]),
             is_notable: notable.is_some(),
             is_undecided: notable.is_none() && plain == WAITS && of_claim[FOLLOW_POD].is_null(),

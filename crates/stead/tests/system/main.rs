@@ -78,6 +78,7 @@ mod repository_model;
 mod resize;
 mod restores;
 mod rootless;
+mod safety;
 mod servers;
 mod set_identity;
 mod set_rollouts;

@@ -1,0 +1,47 @@
+//! The answer to "is my data safe?", as its owner protects a set and as a claim fills up.
+
+use serde_json::json;
+
+use crate::cluster::Cluster;
+use crate::sets;
+
+#[test]
+fn an_owner_protects_a_set_whose_claim_fills_up() {
+    let cluster = &sets::cluster("safety", 1);
+    let mut set = sets::manifest(cluster, "db", &[]);
+    set["spec"]["replicas"] = json!(1);
+    set["spec"]["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"] = json!("10Mi");
+    sets::roll_out(cluster, &set);
+    let said = cluster.stead("status --check").says("does not survive a lost machine, a lost site, a mistaken delete");
+    assert!(said.contains("next: stead protect sts/db -n default"), "{said}");
+    assert!(cluster.kubectl("--as guest get --raw /-/safety?namespace=default").fails().contains("Forbidden"));
+    protect(cluster);
+    fill_up(cluster);
+}
+
+fn protect(cluster: &Cluster) {
+    for (mistake, answer) in [("dv", "not found"), ("db --to far", "not found"), ("deploy/db", "is no StatefulSet")] {
+        assert!(cluster.stead(&format!("protect {mistake}")).fails().contains(answer), "{mistake}");
+    }
+    cluster.sh("stead protect db --to far --print | kubectl create --dry-run=server -f -").says("db-far created");
+    cluster.stead("protect sts/db --keep 9 --check 'test -s /data/owners'").ok();
+    cluster.eventually("stead status --data-dir data | grep 'a restore was proven .* ago and took'");
+    cluster.stead("status").says("default/db survives a restart, a mistaken delete (loses");
+    cluster.stead("volume list -o json").says("FromCopy");
+    cluster.stead("protect sts/db --schedule @weekly").ok();
+    assert_eq!(cluster.value("setbackup db-local", "{.spec.keep}{.spec.schedule}"), "9@weekly");
+}
+
+fn fill_up(cluster: &Cluster) {
+    // A look has the claims measured sooner.
+    let until = |command: &str| cluster.eventually(&format!("kubectl get --raw /-/safety > answer; {command}"));
+    cluster.kubectl("exec db-0 -- dd if=/dev/urandom of=/data/rows bs=1M count=9").ok();
+    until("kubectl events --for pvc/data-db-0 | grep 'VolumeFilling.*9.% full'");
+    cluster.kubectl("create quota room --hard requests.storage=11Mi").ok();
+    cluster.kubectl("annotate pvc data-db-0 stead.local/grow-up-to=14Mi").ok();
+    until("kubectl events --for pvc/data-db-0 | grep 'cannot grow to 14Mi.*quota'");
+    cluster.kubectl("delete quota room").ok();
+    until("kubectl get pvc data-db-0 | grep 14Mi");
+    cluster.kubectl(r#"patch pvc data-db-0 -p '{"spec": {"resources": {"requests": {"storage": "9Pi"}}}}'"#).ok();
+    until("kubectl events --for pvc/data-db-0 | grep LargerThanDisk");
+}
