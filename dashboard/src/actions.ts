@@ -20,7 +20,7 @@ export interface Action {
 }
 
 const quoted = (word: string) => (/^[\w./=:-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`);
-const kubectl = ({ metadata }: Item, ...words: string[]) =>
+export const kubectl = ({ metadata }: Item, ...words: string[]) =>
   ["kubectl", ...(metadata.namespace ? ["-n", metadata.namespace] : []), ...words].map(quoted).join(" ");
 const some = (names: string[]) =>
   names.slice(0, 8).join(", ") + (names.length > 8 ? ` and ${names.length - 8} more` : "");
@@ -135,6 +135,26 @@ export function restore(backup: Item): Action {
       effect: `Creates the StatefulSet ${name} with copies of the backup's volumes. Nothing that exists is changed.`,
       ...creation("SetRestore", backup, name, { backup: subject }),
     }),
+  };
+}
+
+export function drill(backup: Item): Action {
+  const subject = backup.metadata.name;
+  return {
+    verb: "Drill",
+    subject,
+    plan: () => {
+      const now = new Date().toISOString();
+      return {
+        effect: "Proves the backup by restoring it into a namespace that is then removed.",
+        command: kubectl(backup, "annotate", "--overwrite", "setbackup", subject, `stead.local/drill-request=${now}`),
+        write: {
+          method: "PATCH",
+          url: pathOf(STEAD, "setbackups", backup),
+          body: { metadata: { annotations: { "stead.local/drill-request": now } } },
+        },
+      };
+    },
   };
 }
 

@@ -6,6 +6,7 @@ import type { Action } from "./actions";
 import { CORE, path, Refusal, request, signIn } from "./api";
 import { useLive } from "./live";
 import { Apply } from "./pages/Apply";
+import { Data } from "./pages/Data";
 import { Kinds, OneObject } from "./pages/Kinds";
 import { Overview } from "./pages/Overview";
 import { Pod } from "./pages/Pod";
@@ -17,7 +18,15 @@ import { link, type Parameters, useRoute } from "./route";
 import "./style.css";
 
 const PAGES = new Map(
-  Object.entries({ apply: Apply, kinds: Kinds, object: OneObject, pod: Pod, search: Search, service: Service }),
+  Object.entries({
+    apply: Apply,
+    data: Data,
+    kinds: Kinds,
+    object: OneObject,
+    pod: Pod,
+    search: Search,
+    service: Service,
+  }),
 );
 
 function Page({ name, parameters }: { name: string; parameters: Parameters }) {
@@ -48,6 +57,9 @@ function App({ user, home }: { user: string; home: string }) {
         <nav class="bar" aria-label="Main">
           <a href="#/" aria-current={!page}>
             Workloads
+          </a>
+          <a href={link("data")} aria-current={page === "data"}>
+            Data
           </a>
           <a href={link("kinds", { plural: "services" })} aria-current={isOfServices}>
             Services

@@ -89,8 +89,9 @@ export function toneOf(column: string, text: string): Tone | undefined {
   return FAILURE.test(text) ? "bad" : /^(Pending|Terminating)$/.test(text) ? "busy" : undefined;
 }
 
-export function age(time: string): string {
-  const seconds = Math.max(0, (Date.now() - Date.parse(time)) / 1000);
+export const age = (time: string): string => span((Date.now() - Date.parse(time)) / 1000);
+
+export function span(seconds: number): string {
   const [length, unit] = (
     [
       [86400, "d"],
@@ -98,10 +99,16 @@ export function age(time: string): string {
       [60, "m"],
     ] as const
   ).find(([length]) => seconds >= 2 * length) ?? [1, "s"];
-  return `${Math.floor(seconds / length)}${unit}`;
+  return `${Math.max(0, Math.floor(seconds / length))}${unit}`;
 }
 
 export function size(bytes: number): string {
   const power = Math.min(4, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
   return `${+(bytes / 1024 ** power).toFixed(1)} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
+
+export function nodeState(node: Item): [string, Tone] {
+  if (!holds(node, "Ready")) return ["Not ready", "bad"];
+  if (holds(node, "DiskPressure")) return ["Disk full", "bad"];
+  return node.spec.unschedulable ? ["Cordoned", "busy"] : ["Ready", "good"];
 }

@@ -79,6 +79,36 @@ test("a set is scaled by keyboard, paused, restarted, backed up and restored", a
   await sees(row(page, "copy"), "1 of 1 ready");
 });
 
+test("the page Data leads from an unprotected set to a proven backup", async (t) => {
+  const { page } = await open(t);
+  await follow(page, /^Data$/);
+  await sees(row(page, "copy"), "no backup or snapshot is known");
+  assert.equal(await act(page, "Protect", "copy", "each night"), "stead protect sts/copy -n default");
+  await sees(row(page, "copy"), /Survives, loses \d/);
+  await sees(row(page, "copy"), /Restore proven .* ago, in/);
+  await act(page, "Drill", "saved", "Proves the backup");
+  await sees(row(page, "queue"), "drill: Passed");
+  await page.getByRole("progressbar", { name: "Disk of node-1" }).waitFor();
+  await page.evaluate(() => scrollTo(0, 0));
+  await inspect(page, "data", "light");
+  sh("while kubectl get namespaces | grep drill-; do sleep 0.2; done");
+});
+
+test("a Deployment's finding leads to its pod, and the Deployment is rolled back", async (t) => {
+  const { page } = await open(t);
+  sh("kubectl create deployment front --image box:1 --replicas 0 -- no-such-program");
+  sh("kubectl rollout status deployment/front && kubectl set image deployment/front box=box:2");
+  sh("kubectl rollout status deployment/front");
+  await act(page, "Roll back", "front", "Returns to revision 1, with box:1");
+  await act(page, "Restart", "front", "gradually");
+  await act(page, "Scale", "front", "from 0 to 1", "1");
+  await act(page, "Pause", "front", "no further pod");
+  await act(page, "Resume", "front", "outdated");
+  await follow(page, /^Pod front-/);
+  await page.getByRole("link", { name: "Terminal" }).waitFor();
+  sh("kubectl delete deployment front --cascade=foreground");
+});
+
 test("a pod shows its life, log, terminal and YAML", async (t) => {
   const { page } = await open(t);
   sh("kubectl exec db-1 -- dd if=/dev/zero of=/data/rows bs=1M count=64 status=none");

@@ -4,7 +4,7 @@ import { useMemo, useState } from "preact/hooks";
 import { ofNode, restore } from "../actions";
 import { APPS, CORE, type Item, path, STEAD } from "../api";
 import { useLive } from "../live";
-import { age, byName, fullName, holds, newest, newestFirst, ownerOf, type Tone } from "../model";
+import { age, byName, fullName, newest, newestFirst, nodeState, ownerOf } from "../model";
 import { Actions } from "../parts/Actions";
 import { Badge, Card, Events, Failure } from "../parts/Basics";
 import { Findings, useFindings } from "../parts/Findings";
@@ -58,23 +58,17 @@ export function Overview({ namespace }: { namespace: string }) {
             pods={byOwner}
             findings={findings}
             samples={samples}
-            hasSets={!sets.isLoaded || sets.items.length > 0}
+            hasSets={!sets.isLoaded || !pods.isLoaded || sets.items.length > 0}
           />
         </div>
         <div>
-          <Nodes pods={pods.items} />
+          {pods.isLoaded && <Nodes pods={pods.items} />}
           <Backups namespace={namespace} />
           <NewestEvents namespace={namespace} />
         </div>
       </div>
     </>
   );
-}
-
-function nodeState(node: Item): [string, Tone] {
-  if (!holds(node, "Ready")) return ["Not ready", "bad"];
-  if (holds(node, "DiskPressure")) return ["Disk full", "bad"];
-  return node.spec.unschedulable ? ["Cordoned", "busy"] : ["Ready", "good"];
 }
 
 function Nodes({ pods }: { pods: Item[] }) {

@@ -1,9 +1,12 @@
 // What does not work and what to do, from the same rules of the server as `stead status` and `stead why`.
 
-import { usePolled } from "../live";
+import { type Kind, kinds } from "../api";
+import { useLoaded, usePolled } from "../live";
+import { linkTo } from "../route";
 
 export interface Finding {
   kind: string;
+  namespace: string;
   name: string;
   /** Its own, and those of its controllers upwards. */
   uids: string[];
@@ -17,11 +20,23 @@ export const useFindings = (query: Record<string, string>): Finding[] =>
     JSON.stringify(items) === JSON.stringify(before) ? before : items,
   );
 
+let discovered: Promise<Kind[]> | undefined;
+
+function ObjectLink({ kind, namespace, name }: Pick<Finding, "kind" | "namespace" | "name">) {
+  const found = useLoaded(() => (discovered ??= kinds()), []).value?.find((one) => one.kind === kind);
+  return (
+    <a href={found && linkTo(found.api, found.plural, { namespace, name })}>
+      {kind} {name}
+    </a>
+  );
+}
+
 export const Findings = ({ all, shown = 3 }: { all: Finding[]; shown?: number }) => (
   <div role="status">
-    {all.slice(0, shown).map(({ kind, name, what, next }) => (
+    {all.slice(0, shown).map(({ kind, namespace, name, what, next }) => (
       <p class="problem">
-        {kind} {name} {what}. <strong>{next[0].toUpperCase() + next.slice(1).replaceAll("`", "")}</strong>
+        <ObjectLink kind={kind} namespace={namespace} name={name} /> {what}.{" "}
+        <strong>{next[0].toUpperCase() + next.slice(1).replaceAll("`", "")}</strong>
       </p>
     ))}
     {all.length > shown && <p class="quiet">And {all.length - shown} more problems.</p>}

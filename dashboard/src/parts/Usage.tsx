@@ -19,7 +19,7 @@ const UNITS: Record<string, number> = {
 /** Cores and bytes by the pod's full name. */
 export type Sample = Map<string, number[]>;
 
-const amount = (text: string): number => parseFloat(text) * (UNITS[text.replace(/[\d.]/g, "")] ?? 1);
+export const amount = (text: string): number => parseFloat(text) * (UNITS[text.replace(/[\d.]/g, "")] ?? 1);
 const sum = (all: number[]): number => all.reduce((a, b) => a + b, 0);
 
 export const useSamples = (namespace: string): Sample[] =>

@@ -1,9 +1,11 @@
 // The workloads besides StatefulSets, each with its state, its use and its problems.
 
 import { APPS, CORE, type Item, path } from "../api";
+import { ofDeployment } from "../deployments";
 import { useLive } from "../live";
 import { byName, holds, ownerOf, stateOf, type Tone } from "../model";
 import { link, linkTo } from "../route";
+import { Actions } from "./Actions";
 import { Badge } from "./Basics";
 import { type Finding, Findings } from "./Findings";
 import { type Sample, Usage } from "./Usage";
@@ -84,6 +86,7 @@ export function Workloads({ namespace, pods, findings, samples, hasSets }: Props
                       {kind} in {namespace}
                     </span>
                     <Badge state={stateOfWorkload(kind, item)} />
+                    {kind === "Deployment" && <Actions actions={ofDeployment(item)} />}
                   </div>
                   <Usage pods={kind === "Pod" ? [item] : members} samples={samples} />
                   <div class="bar">

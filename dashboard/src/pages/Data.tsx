@@ -1,0 +1,207 @@
+// "Is my data safe?" for each set and claim, beside the cluster's backups, moves and machines.
+
+import { useState } from "preact/hooks";
+import { APPS, CORE, type Item, path, STEAD } from "../api";
+import { useLive, usePolled } from "../live";
+import { age, newestFirst, option, size, span, type Tone } from "../model";
+import { Actions } from "../parts/Actions";
+import { Badge, Card, Failure } from "../parts/Basics";
+import { Gauge } from "../parts/Gauge";
+import { Machines } from "../parts/Machines";
+import { Timeline } from "../parts/Timeline";
+import { linkTo, type Parameters } from "../route";
+import { actionOf, type Subject, useSafety, type Verdict } from "../safety";
+
+const AT_ONCE = 20;
+const LINES_SHOWN = 8;
+const CLAIMS = "persistentvolumeclaims";
+
+const HAZARDS: Record<Verdict["hazard"], string> = {
+  Restart: "A restart",
+  Drain: "A drain",
+  LostMachine: "A lost machine",
+  LostSite: "A lost site",
+  Delete: "A mistaken delete",
+};
+
+/** An unprotected volume is a fact and no alarm, so nothing here is red. */
+const OUTCOMES: Record<Verdict["outcome"], [string, Tone]> = {
+  Whole: ["Survives", "good"],
+  FromCopy: ["Survives", "good"],
+  Waits: ["Pod waits", "none"],
+  Depends: ["May survive", "busy"],
+  Lost: ["Not protected", "none"],
+};
+
+export function Data({ namespace }: Parameters) {
+  const { safety, error } = useSafety(namespace);
+  const backups = useLive(path(STEAD, "setbackups", namespace));
+  const status = usePolled<any>("/-/status", 5, undefined, (answer) => answer);
+  const [shown, setShown] = useState(AT_ONCE);
+  const bySet = Map.groupBy(backups.items, (one) => `StatefulSet ${one.metadata.namespace}/${one.spec.statefulSet}`);
+  return (
+    <>
+      <h1>Data</h1>
+      <Failure error={error ?? backups.error} />
+      {safety && (
+        <div class="columns">
+          <div>
+            {!safety.items.length && <p class="card">No claim has a volume here yet.</p>}
+            {safety.items.slice(0, shown).map((subject) => (
+              <Answer key={titleOf(subject)} subject={subject} backups={bySet.get(titleOf(subject)) ?? []} />
+            ))}
+            {safety.items.length > shown && <button onClick={() => setShown(shown + AT_ONCE)}>Show more</button>}
+            {[...bySet].map(
+              ([title, own]) =>
+                own.some((one) => !one.spec.schedule) &&
+                !safety.items.some((subject) => titleOf(subject) === title) && (
+                  <Card key={title} title={`${title} (gone or stopped)`}>
+                    <Timeline backups={own} />
+                  </Card>
+                ),
+            )}
+          </div>
+          <div>
+            <Transfers namespace={namespace} />
+            {status && <ClusterBackups all={status.backups.filter((one: any) => !one.namespace)} />}
+            {safety.disks && <Machines safety={safety} status={status} />}
+          </div>
+        </div>
+      )}
+    </>
+  );
+}
+
+const titleOf = ({ kind, namespace, name }: Subject): string => `${kind} ${namespace}/${name}`;
+
+function proofOf({ proof }: Subject): [string, Tone] {
+  if (!proof) return ["No restore proven", "none"];
+  if (proof.hasFailedSince) return ["The last drill has failed", "bad"];
+  const took = typeof proof.restoreSeconds === "number" ? `, in ${span(proof.restoreSeconds)}` : "";
+  return [`Restore proven ${age(proof.time)} ago${took}`, "good"];
+}
+
+function Answer({ subject, backups }: { subject: Subject; backups: Item[] }) {
+  const isSet = subject.kind === "StatefulSet";
+  return (
+    <section class="card" aria-label={titleOf(subject)}>
+      <div class="bar">
+        <h2>
+          <a href={isSet ? linkTo(APPS, "statefulsets", subject) : linkTo(CORE, CLAIMS, subject)}>{subject.name}</a>
+        </h2>
+        <span class="quiet">
+          {isSet ? "StatefulSet" : "Claim"} in {subject.namespace}
+        </span>
+        {isSet && <Badge state={proofOf(subject)} />}
+      </div>
+      <ul class="verdicts">
+        {subject.verdicts.map(({ hazard, outcome, asOf, why }) => (
+          <li class={`ordinal edge-${OUTCOMES[outcome][1]}`}>
+            <div>{HAZARDS[hazard]}</div>
+            <strong class={OUTCOMES[outcome][1]}>
+              {OUTCOMES[outcome][0]}
+              {asOf && `, loses ${age(asOf)}`}
+            </strong>
+            <small class="quiet">{why}</small>
+          </li>
+        ))}
+      </ul>
+      <Claims subject={subject} />
+      <Timeline backups={backups} />
+      <ul class="lines">
+        {subject.steps.slice(0, LINES_SHOWN).map((step) => (
+          <li class="bar step">
+            {step.effect}
+            {step.writes.length ? <Actions actions={[actionOf(step)]} /> : <code class="quiet">{step.command}</code>}
+          </li>
+        ))}
+      </ul>
+    </section>
+  );
+}
+
+function Claims({ subject: { namespace, claims } }: { subject: Subject }) {
+  const fullestFirst = claims.toSorted(
+    (a, b) => (a.fill?.availableBytes ?? 2 ** 60) - (b.fill?.availableBytes ?? 2 ** 60),
+  );
+  const shown = new Set(fullestFirst.slice(0, LINES_SHOWN));
+  return (
+    <>
+      {claims
+        .filter((claim) => shown.has(claim))
+        .map(({ name, nodes, fill }) => (
+          <div class="bar" key={name}>
+            <a href={linkTo(CORE, CLAIMS, { namespace, name })}>{name}</a>
+            <span class="quiet">{nodes?.join(" and ")}</span>
+            {fill && (
+              <Gauge label={`Use of ${name}`} used={fill.usedBytes} total={fill.usedBytes + fill.availableBytes}>
+                {size(fill.usedBytes)} used, {size(fill.availableBytes)} free
+                {fill.fullAt && `, full in ${span((Date.parse(fill.fullAt) - Date.now()) / 1000)} at this rate`}
+              </Gauge>
+            )}
+          </div>
+        ))}
+      {claims.length > shown.size && <p class="quiet">And {claims.length - shown.size} claims with more room.</p>}
+    </>
+  );
+}
+
+function ClusterBackups({ all }: { all: { name: string; lastSuccess?: string; trouble?: string }[] }) {
+  return (
+    <Card title="Backups of the cluster">
+      {!all.length && <p class="quiet">None is known.</p>}
+      <ul class="lines">
+        {all.map(({ name, lastSuccess, trouble }) => (
+          <li key={name}>
+            {name} <span class="quiet">{lastSuccess ? `${age(lastSuccess)} ago` : "none yet"}</span>
+            <Failure error={trouble} />
+          </li>
+        ))}
+      </ul>
+    </Card>
+  );
+}
+
+function Transfers({ namespace }: { namespace: string }) {
+  const moves = useLive(path(STEAD, "volumemoves")).items.filter(
+    (one) => !namespace || one.spec.namespace === namespace,
+  );
+  const claims = useLive(path(CORE, CLAIMS, namespace)).items;
+  const syncs = claims.filter((claim) => (option(claim, "replication") ?? "InSync") !== "InSync");
+  if (!moves.length && !syncs.length) return null;
+  return (
+    <Card title="Moves and syncs">
+      <ul class="lines">
+        {syncs.map((claim) => (
+          <li key={claim.metadata.uid}>
+            <a href={linkTo(CORE, CLAIMS, claim.metadata)}>{claim.metadata.name}</a>
+            <div class="quiet">{option(claim, "replication-details")}</div>
+          </li>
+        ))}
+        {newestFirst(moves)
+          .slice(0, LINES_SHOWN)
+          .map(({ metadata, spec, status = {} }) => (
+            <li key={metadata.uid}>
+              <div class="bar">
+                <a href={linkTo(STEAD, "volumemoves", metadata)}>{spec.claim}</a>
+                {status.to && `${status.from} → ${status.to}`}
+                <Badge
+                  state={[
+                    status.phase ?? "Pending",
+                    status.phase === "Failed" ? "bad" : status.endTime ? "none" : "busy",
+                  ]}
+                />
+              </div>
+              {!status.endTime && status.totalBytes > 0 && (
+                <span class="gauge">
+                  <progress aria-label={`Move of ${spec.claim}`} value={status.copiedBytes} max={status.totalBytes} />
+                  {size(status.copiedBytes)} of {size(status.totalBytes)}
+                </span>
+              )}
+              <div class="quiet">{status.message}</div>
+            </li>
+          ))}
+      </ul>
+    </Card>
+  );
+}
