@@ -5,9 +5,9 @@
 //! own output.
 
 use std::io;
-use std::io::Write;
+use std::io::{Read, Write};
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use libcontainer::oci_spec::runtime::Spec;
@@ -45,7 +45,41 @@ fn arguments(spec: &Spec) -> &[String] {
 pub fn run(spec: &Spec) -> String {
     let Some((name, arguments)) = arguments(spec).split_first() else { return "exec: no command".into() };
     let error = Command::new(name).args(arguments).exec();
-    format!("exec {name}: {}", go_message(&error))
+    let message = format!("exec {name}: {}", go_message(&error));
+    // The kernel reports a missing interpreter as if the program itself were missing.
+    if error.kind() == io::ErrorKind::NotFound
+        && let Some(cause) = head_of(name).and_then(|head| missing_interpreter(&head))
+    {
+        return format!("{message}: {cause}");
+    }
+    message
+}
+
+/// Reads the first page of a program, which names its interpreter.
+fn head_of(name: &str) -> Option<Vec<u8>> {
+    let mut program = PathBuf::from(name);
+    if !name.contains('/') {
+        let path = std::env::var_os("PATH")?;
+        program = std::env::split_paths(&path).map(|place| place.join(name)).find(|one| can_run(one).is_ok())?;
+    }
+    let mut head = Vec::new();
+    std::fs::File::open(program).ok()?.take(4096).read_to_end(&mut head).ok()?;
+    Some(head)
+}
+
+fn missing_interpreter(head: &[u8]) -> Option<String> {
+    let text = String::from_utf8_lossy(head);
+    if let Some(script) = text.strip_prefix("#!") {
+        let interpreter = script.trim_start_matches([' ', '\t']).split([' ', '\t', '\n']).next()?;
+        if interpreter.ends_with('\r') {
+            return Some("the script has CRLF line ends".into());
+        }
+        return (!Path::new(interpreter).exists()).then(|| format!("its interpreter {interpreter} is missing"));
+    }
+    // Linkers put the path of the dynamic loader into the first page of an ELF file.
+    let mut strings = text.strip_prefix("\x7fELF")?.split(|letter: char| !letter.is_ascii_graphic());
+    let loader = strings.find(|one| one.starts_with('/') && one.contains("/ld"))?;
+    (!Path::new(loader).exists()).then(|| format!("its interpreter {loader} is missing"))
 }
 
 /// Checks that the program exists and that the process may execute it.
@@ -94,6 +128,15 @@ mod tests {
     use super::*;
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn the_missing_interpreter_is_named() {
+        let cause = |head: &str| missing_interpreter(head.as_bytes()).unwrap_or_default();
+        assert_eq!(cause("#!/bin/sh\r\necho\r\n"), "the script has CRLF line ends");
+        assert_eq!(cause("#! /no/bash -e\n"), "its interpreter /no/bash is missing");
+        assert_eq!(cause("\x7fELF\0\0/no/ld-linux.so.2\0"), "its interpreter /no/ld-linux.so.2 is missing");
+        assert_eq!(cause("#!/bin/sh\n"), "");
+    }
 
     #[test]
     fn a_program_is_found_if_the_user_may_execute_it() {
