@@ -104,6 +104,7 @@ const SERVE_ORDER: &[&str] = &[
     "fairness",
     "api_client",
     "link",
+    "refusals",
     "server",
     "metrics_page",
     "peers",

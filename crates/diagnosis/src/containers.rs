@@ -3,10 +3,10 @@
 use stead_api::Object;
 use stead_api::quantity::Quantity;
 use stead_control::facts::list;
-use stead_control::names::{JOB, SECRET};
+use stead_control::names::{CONFIG_MAP, JOB, SECRET};
 use stead_json::Value;
 
-use crate::{Advice, Cluster, PATIENCE_SECONDS, advice, text};
+use crate::{Advice, Cluster, PATIENCE_SECONDS, advice, text, with_log};
 
 /// No process starts with less.
 const MEMORY_BYTES_MIN: i64 = 1 << 20;
@@ -16,6 +16,8 @@ const KILL_REMEMBERED_SECONDS: i64 = 120;
 const EVENT_GAP_SECONDS: i64 = 600;
 /// The exit codes of a program that handles SIGTERM, that gets SIGKILL, and that dies of SIGTERM.
 const AFTER_SIGNAL: [i64; 3] = [0, 137, 143];
+/// A shell exits with this code if it cannot find a program.
+const NOT_FOUND: i64 = 127;
 
 pub fn specs(pod: &Value) -> impl Iterator<Item = &Value> {
     list(&pod["spec"]["initContainers"]).iter().chain(list(&pod["spec"]["containers"]))
@@ -81,6 +83,10 @@ fn blocked(cluster: &Cluster, pod: &Object, value: &Value, status: &Value) -> Op
     let why = text(&waiting["message"]);
     match text(&waiting["reason"]) {
         "" | "ContainerCreating" | "PodInitializing" | "CrashLoopBackOff" | "RunContainerError" => None,
+        "InvalidImageName" => advice!("cannot get its image: {why}", "correct the name"),
+        "ErrImageNeverPull" => {
+            advice!("cannot get its image: {why}", "correct the name, or load the image with `stead image load`")
+        }
         reason if reason.contains("Image") || reason.contains("Registry") => {
             let mut secrets = list(&value["spec"]["imagePullSecrets"]).iter().map(|secret| text(&secret["name"]));
             if let Some(secret) = secrets.find(|secret| cluster.beside(pod, SECRET, secret).is_none()) {
@@ -111,7 +117,23 @@ fn blocked(cluster: &Cluster, pod: &Object, value: &Value, status: &Value) -> Op
                 "create what is missing in namespace {namespace}, or correct its name"
             )
         }
-        _ => advice!("cannot start container {name}: {why}", "correct the pod's template"),
+        _ => {
+            let next = remedy(why);
+            advice!("cannot start container {name}: {why}", "{next}")
+        }
+    }
+}
+
+/// The next step after an error of the runtime, which is not always the template's fault.
+fn remedy(why: &str) -> &'static str {
+    if why.contains("unregistered device") {
+        "start the device plugin on the pod's node; the container then starts by itself"
+    } else if why.contains("devices unavailable") {
+        "free a device on the pod's node, or see in the device plugin's log why its devices are unhealthy"
+    } else if why.contains("device plugin") || why.contains("the plugin of") {
+        "repair the device plugin on the pod's node, beginning with its log; the node retries by itself"
+    } else {
+        "correct what the message names, in the pod's template or on its node"
     }
 }
 
@@ -156,29 +178,57 @@ fn ended(cluster: &Cluster, pod: &Object, value: &Value, status: &Value) -> Opti
         };
         if of_last_run(&killing).is_some() || is_killed_again() {
             let why = cluster.event(pod, |event| text(&event["message"]).starts_with(failure)).unwrap_or_default();
-            return advice!(
+            let advice = advice!(
                 "is killed by the {probe} probe of container {name}: {why}",
-                "correct the probe's port or path, or give a slow program more time with a startupProbe"
+                "correct the probe, or give a slow program more time with a startupProbe"
             );
+            return with_log(advice, name, is_running);
         }
     }
     let is_main = list(&value["spec"]["containers"]).contains(spec);
     let log = format!("kubectl -n {} logs {} -c {name}", &*pod.key.namespace, &*pod.key.name);
-    match (code, text(&value["spec"]["restartPolicy"])) {
+    let script = script_fault(cluster, pod, value, spec, code).unwrap_or_default();
+    let advice = match (code, text(&value["spec"]["restartPolicy"])) {
         _ if is_running => None,
-        _ if end["reason"] == "StartError" => not_started(name, spec, text(&end["message"])),
+        _ if end["reason"] == "StartError" => return not_started(name, spec, text(&end["message"])),
         (0, "Always") if is_main && is_repeated => advice!(
             "keeps restarting: container {name} ends by itself with code 0",
             "give it a command that stays in the foreground, or use a Job"
         ),
         (0, _) => None,
-        (_, "Never") => advice!("has failed: container {name} exited with code {code}", "read its log: {log}"),
+        (_, "Never") => advice!("has failed: container {name} exited with code {code}{script}", "read its log: {log}"),
         _ if !is_repeated => None,
         _ if of_last_run("PostStartHook").is_some() => {
             advice!("is killed because the postStart hook of container {name} fails", "correct the hook")
         }
-        _ => advice!("keeps crashing: container {name} exited with code {code}", "read its log: {log}"),
+        _ => advice!("keeps crashing: container {name} exited with code {code}{script}", "read its log: {log}"),
+    };
+    with_log(advice, name, false)
+}
+
+/// A shell reports a script as "not found" if the script's first line is wrong, so the log alone would mislead.
+fn script_fault(cluster: &Cluster, pod: &Object, value: &Value, spec: &Value, code: i64) -> Option<String> {
+    if !cluster.is_asked || !cluster.observer.may_list(CONFIG_MAP, &pod.key.namespace) {
+        return None;
     }
+    let command = format!("{} {}", spec["command"], spec["args"]);
+    for volume in list(&value["spec"]["volumes"]) {
+        let Some(map) = cluster.beside(pod, CONFIG_MAP, text(&volume["configMap"]["name"])) else { continue };
+        for (key, content) in map.value()["data"].as_object().into_iter().flatten() {
+            let key = key.as_str();
+            let first = text(content).split('\n').next().unwrap_or_default();
+            if !command.contains(key) {
+                continue;
+            }
+            if first.ends_with('\r') && (first.starts_with("#!") || key.ends_with(".sh")) {
+                return Some(format!(", and its script {key} has CRLF line ends"));
+            }
+            if let Some(interpreter) = first.strip_prefix("#!").filter(|name| code == NOT_FOUND && *name != "/bin/sh") {
+                return Some(format!(", and its script {key} needs the interpreter {interpreter}"));
+            }
+        }
+    }
+    None
 }
 
 fn not_started(name: &str, spec: &Value, why: &str) -> Option<Advice> {
@@ -186,12 +236,15 @@ fn not_started(name: &str, spec: &Value, why: &str) -> Option<Advice> {
     let program = why.strip_prefix("exec: \"").and_then(|rest| rest.split_once("\": ")).unwrap_or_default().0;
     let mut mounts = list(&spec["volumeMounts"]).iter().map(|mount| text(&mount["mountPath"]));
     let next = match mounts.find(|path| std::path::Path::new(program).starts_with(path)) {
-        _ if program.is_empty() => "correct the pod's template".into(),
+        _ if program.is_empty() => remedy(why).into(),
         _ if program.contains(' ') => "make each word of `command` an item of its own, or use [sh, -c, …]".into(),
         _ if why.contains("permission denied") => {
             "make it executable; in a ConfigMap volume, with defaultMode: 0755".into()
         }
-        Some(path) => format!("the volume at {path} hides the image's files there: mount it elsewhere, or use subPath"),
+        Some(path) => format!(
+            "the volume at {path} hides the image's files there and has no such file: \
+             correct the file's name, mount the volume elsewhere, or use subPath"
+        ),
         None => "correct `command`, or use an image that has this program".into(),
     };
     advice!("cannot start container {name}: {why}", "{next}")

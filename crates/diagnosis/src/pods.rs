@@ -7,7 +7,9 @@ use stead_json::Value;
 use stead_kinds::persistentvolume::directory::bound_to;
 use stead_kinds::persistentvolume::identity::NOTICE;
 
-use crate::{Advice, Cluster, PATIENCE_SECONDS, advice, condition, containers, message, scheduling, text, workloads};
+use crate::{
+    Advice, Cluster, PATIENCE_SECONDS, advice, condition, containers, message, scheduling, text, with_log, workloads,
+};
 
 pub fn pod(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
     let (status, node) = (&value["status"], text(&value["spec"]["nodeName"]));
@@ -90,17 +92,23 @@ fn waiting(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
         list(&status["initContainerStatuses"]).iter().rfind(is_running).filter(|_| status["phase"] == "Pending")
     {
         let init = Some(text(&init["name"])).filter(|_| waited >= 6 * PATIENCE_SECONDS)?;
-        return advice!(
+        let advice = advice!(
             "still waits for its init container {init}",
             "see what that waits for: kubectl -n {namespace} logs {name} -c {init}"
         );
+        return with_log(advice, init, false);
     }
     if condition(value, "ContainersReady", "True").is_some() {
         let why = message(value, "Ready", "False")?;
         return advice!("is not ready: {why}", "check the controller of that readiness gate");
     }
     let why = cluster.warning(pod, &["Unhealthy"]).filter(|why| !why.starts_with("Startup"))?;
-    advice!("is not ready: {why}", "compare the probe's port and path with what the program serves, and read its log")
+    let mut next = String::from("compare the probe with what the program serves");
+    if let Some(sockets) = cluster.observer.listeners(pod) {
+        next += &format!("; it listens on: {}", crate::joined(sockets.iter().map(|one| one.address.to_string())));
+    }
+    let unready = containers::statuses(value).find(|one| is_running(one) && one["ready"] != true)?;
+    with_log(advice!("is not ready: {why}", "{next}"), text(&unready["name"]), false)
 }
 
 pub fn claim_names(pod: &Object) -> Vec<String> {

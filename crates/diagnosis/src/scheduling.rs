@@ -9,7 +9,12 @@ use crate::{Advice, Cluster, advice, condition, containers, labels, pods, storag
 
 /// Words of the scheduler, their meaning, and the next step. A reason of the pod's own comes before one that keeps all
 /// pods off a node.
-const REASONS: [(&str, &str, &str); 11] = [
+const REASONS: [(&str, &str, &str); 12] = [
+    (
+        "ReadWriteOncePod",
+        "waits for its volume: another pod uses the claim, whose access mode is ReadWriteOncePod",
+        "stop that pod, or give each pod a claim of its own",
+    ),
     (
         "volume node affinity",
         "waits for its volume, whose node takes no pod",
@@ -54,7 +59,9 @@ pub fn unscheduled(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Adv
         text(&refusal["message"]).split(" preemption:").next().filter(|_| refusal["reason"] != "SchedulingGated")?;
     for name in pods::claim_names(pod) {
         match cluster.beside(pod, CLAIM, &name).map(|claim| storage::unbound(cluster, claim, &claim.value())) {
-            Some(Some(Advice { what, next })) => return advice!("waits for its volume: claim {name} {what}", "{next}"),
+            Some(Some(Advice { what, next, .. })) => {
+                return advice!("waits for its volume: claim {name} {what}", "{next}");
+            }
             None if !cluster.is_new(value) => {
                 return advice!(
                     "waits for its volume: claim {name} does not exist",
@@ -66,6 +73,15 @@ pub fn unscheduled(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Adv
     }
     if let Some(resource) = why.split("Insufficient ").nth(1).and_then(|rest| rest.split([',', ' ']).next()) {
         let resource = resource.trim_end_matches('.');
+        let offers = |node: &Object| !matches!(text(&node.value()["status"]["allocatable"][resource]), "" | "0");
+        if !cluster.snapshot.list(NODE, "").any(|node| offers(node)) {
+            let next = if resource.contains('/') {
+                "start the device plugin that provides it and check that its devices are healthy, or correct the name"
+            } else {
+                "set it up on a machine, or remove the request"
+            };
+            return advice!("fits on no node: none offers the resource {resource}", "{next}");
+        }
         let amounts = containers::specs(value)
             .filter_map(|one| one["resources"]["requests"][resource].as_str())
             .collect::<Vec<_>>()

@@ -1,6 +1,7 @@
 //! Why a claim has no volume, and what is wrong with snapshots and backups.
 
 use stead_api::Object;
+use stead_control::facts::matching;
 use stead_control::facts::volume::class_name;
 use stead_control::names::{STORAGE_CLASS, VOLUME};
 use stead_json::Value;
@@ -8,7 +9,7 @@ use stead_kinds::persistentvolume::identity::{Record, State};
 use stead_kinds::persistentvolume::is_reserved_for;
 use stead_kinds::persistentvolume::replicas::{DETAILS, STATE};
 
-use crate::{Advice, Cluster, advice, message, text};
+use crate::{Advice, Cluster, advice, joined, message, text};
 
 pub fn claim(cluster: &Cluster, claim: &Object, value: &Value) -> Option<Advice> {
     if let Some(details) = claim.meta.annotation(DETAILS).filter(|_| claim.meta.annotation(STATE) == Some("Degraded")) {
@@ -45,6 +46,10 @@ pub fn unbound(cluster: &Cluster, claim: &Object, value: &Value) -> Option<Advic
         ),
         _ if !class.is_empty() && volume.is_empty() && cluster.snapshot.find(STORAGE_CLASS, "", &class).is_none() => {
             let classes = warning().map(|_| classes())?;
+            // Static volumes need no StorageClass object.
+            if volumes_of_class(cluster, &class).next().is_some() {
+                return unfit_volumes(cluster, claim).filter(|_| !cluster.is_new(value));
+            }
             advice!(
                 "names the StorageClass {class}, which does not exist",
                 "create it, or make the claim anew with one of: {classes}"
@@ -58,12 +63,19 @@ pub fn unbound(cluster: &Cluster, claim: &Object, value: &Value) -> Option<Advic
             )
         }
         _ if class.is_empty() && volume.is_empty() => {
+            if let Some(advice) = unfit_volumes(cluster, claim) {
+                return Some(advice);
+            }
             let classes = classes();
             advice!(
                 "has no class, and no free PersistentVolume without one fits it",
                 "create one, or make the claim anew with one of: {classes}"
             )
         }
+        _ if volume.is_empty() && is_static(cluster, &class) => unfit_volumes(cluster, claim).or_else(|| {
+            let why = warning()?;
+            advice!("gets no volume: {why}", "create a PersistentVolume of the class {class}")
+        }),
         _ => match (warning(), claim.meta.annotation("volume.kubernetes.io/storage-provisioner")) {
             (Some(why), _) => advice!("gets no volume: {why}", "correct the claim or its class"),
             (None, Some(provisioner))
@@ -79,8 +91,60 @@ pub fn unbound(cluster: &Cluster, claim: &Object, value: &Value) -> Option<Advic
     }
 }
 
+fn is_static(cluster: &Cluster, class: &str) -> bool {
+    let found = cluster.snapshot.find(STORAGE_CLASS, "", class);
+    found.is_some_and(|class| class.value()["provisioner"] == "kubernetes.io/no-provisioner")
+}
+
+fn volumes_of_class<'a>(cluster: &Cluster<'a>, class: &str) -> impl Iterator<Item = &'a Object> {
+    let all = cluster.snapshot.list(VOLUME, "").map(|volume| &**volume);
+    all.filter(move |volume| stead_kinds::persistentvolume::class_name(&volume.view()) == class)
+}
+
+/// Says what keeps each volume of the claim's class from binding. Returns `None` if one fits, or if there is none.
+fn unfit_volumes(cluster: &Cluster, claim: &Object) -> Option<Advice> {
+    let class = class_name(claim).unwrap_or_default();
+    let wanted = &claim.value()["spec"];
+    let mut reasons = Vec::new();
+    let mut taken = Vec::new();
+    let mut next = "create a volume that fits, or make the claim anew to fit one";
+    for volume in volumes_of_class(cluster, &class) {
+        let name = &volume.key.name;
+        let value = volume.value();
+        let spec = &value["spec"];
+        if value["status"]["phase"] == "Released" {
+            reasons.push(format!("{name} is Released and still has the data of a deleted claim"));
+            next = "create a volume that fits; to reuse a Released one with its data, remove its spec.claimRef";
+        } else if spec["claimRef"].is_object() && !matching::names_claim(volume, claim) {
+            taken.push(format!("{name} belongs to another claim"));
+        } else if matching::capacity(volume) < matching::requested(claim) {
+            let size = text(&spec["capacity"]["storage"]);
+            let request = text(&wanted["resources"]["requests"]["storage"]);
+            reasons.push(format!("{name} is too small ({size} for a request of {request})"));
+        } else {
+            reasons.push(format!("{name} differs ({})", matching::mismatch(volume, claim)?));
+        }
+    }
+    reasons.append(&mut taken);
+    if reasons.is_empty() {
+        return None;
+    }
+    if !cluster.observer.may_list(VOLUME, "") {
+        return advice!("gets no volume: no free PersistentVolume of its class fits", "ask an administrator for one");
+    }
+    let reasons = joined(reasons);
+    advice!("gets no volume: no PersistentVolume of its class fits: {reasons}", "{next}")
+}
+
 pub fn snapshot(cluster: &Cluster, _: &Object, value: &Value) -> Option<Advice> {
     let why = value["status"]["error"]["message"].as_str().filter(|_| !cluster.is_new(value))?;
+    if let Some(content) = value["spec"]["source"]["volumeSnapshotContentName"].as_str() {
+        return advice!(
+            "cannot be imported: {why}",
+            "check the snapshotHandle and volumeSnapshotRef of the VolumeSnapshotContent {content}; \
+             to change them, create it anew"
+        );
+    }
     advice!("cannot be restored: {why}", "correct that, or take another snapshot")
 }
 

@@ -1,22 +1,59 @@
 //! Rules that need a lost machine or a long wait.
 
+mod explanations;
+
 use stead_api::Key;
 
 use super::*;
 
-/// The findings an hour after the time `THEN`. Each object is called `x`.
-fn findings(objects: &[(KindName, &str)]) -> String {
+/// Each pod listens on port 8080 of TCP, and answers in plain HTTP.
+#[derive(Default)]
+struct Machine {
+    hidden: KindName,
+}
+
+impl Observer for Machine {
+    fn may_list(&self, kind: KindName, _: &str) -> bool {
+        kind != self.hidden
+    }
+
+    fn listeners(&self, _: &Object) -> Option<Vec<Listener>> {
+        Some(vec![Listener { address: ([0, 0, 0, 0], 8080).into(), protocol: "TCP" }])
+    }
+
+    fn connect(&self, _: &Object, _: u16, _: Greeting) -> Reply {
+        Reply::Accepted(b"HTTP/1.0 200 OK".into())
+    }
+
+    fn refusals(&self, _: &Object) -> Vec<Refusal> {
+        Vec::new()
+    }
+}
+
+/// Each object is called `x`, unless it has a name.
+fn snapshot(objects: &[(KindName, &str)]) -> Snapshot {
     let registry = stead_kinds::Registry::with([]);
     let object = |(kind, yaml): &(KindName, &str)| {
         let mut value = stead_api::document::parse_yaml(&yaml.replace("THEN", "'1970-01-01T00:00:00Z'")).unwrap().value;
-        for (field, text) in [("name", "x"), ("uid", kind), ("resourceVersion", "1")] {
+        let name = value["metadata"]["name"].as_str().unwrap_or("x").to_owned();
+        for (field, text) in [("name", &*name), ("uid", kind), ("resourceVersion", "1")] {
             value["metadata"][field] = text.into();
         }
-        Object::of_value(Key::new(kind, if *kind == NODE { "" } else { "n" }, "x"), &value, &registry.fields(kind))
-            .unwrap()
+        Object::of_value(
+            Key::new(kind, if [NODE, VOLUME].contains(kind) { "" } else { "n" }, &name),
+            &value,
+            &registry.fields(kind),
+        )
+        .unwrap()
     };
-    let snapshot = &Snapshot::restored(1, objects.iter().map(object));
-    let cluster = Cluster { snapshot, now: Timestamp::from_second(3600).unwrap(), listeners: &|_| None };
+    Snapshot::restored(1, objects.iter().map(object))
+}
+
+/// The findings an hour after the time `THEN`.
+fn findings(objects: &[(KindName, &str)]) -> String {
+    let snapshot = &snapshot(objects);
+    let machine = Machine::default();
+    let cluster = Cluster::new(snapshot, Timestamp::from_second(3600).unwrap(), &machine);
     snapshot.all().flat_map(|one| cluster.examine(one)).map(|one| format!("{} {}. ", one.kind, one.what)).collect()
 }
 

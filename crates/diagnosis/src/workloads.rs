@@ -4,6 +4,7 @@ use stead_api::{KindName, Object};
 use stead_control::facts::{has_final_phase, list, rejection};
 use stead_control::names::{POD, REPLICA_SET};
 use stead_json::Value;
+use stead_kinds::workload::dependency::{self, Dependency};
 
 use crate::{Advice, Cluster, PATIENCE_SECONDS, advice, condition, labels, message, text};
 
@@ -12,12 +13,18 @@ const OVERLAP_MIN: usize = 3;
 
 fn refused(why: &str) -> Option<Advice> {
     let why = why.split_once("is forbidden: ").map_or(why, |(_, cause)| cause);
-    let next = match () {
-        () if why.contains("serviceaccount") => "create it, or correct serviceAccountName",
-        () if why.contains("must specify") => "add those to the template's resources",
-        () if why.contains("quota") => "lower replicas or requests, or raise the ResourceQuota",
-        () if why.contains("PodSecurity") => "set those fields in the template's securityContext",
-        () => "correct the template",
+    let next = if why.contains("serviceaccount") {
+        "create it, or correct serviceAccountName"
+    } else if why.contains("must specify") {
+        "add those to the template's resources"
+    } else if why.contains("quota") {
+        "lower replicas or requests, or raise the ResourceQuota"
+    } else if why.contains("PodSecurity") {
+        "set those fields in the template's securityContext"
+    } else if why.contains("failed calling webhook") {
+        "start that webhook, or delete its configuration"
+    } else {
+        "correct the template, or what the message names"
     };
     advice!("cannot create pods: {why}", "{next}")
 }
@@ -72,6 +79,33 @@ fn stuck(value: &Value) -> Option<Advice> {
     advice!("has not finished its rollout in time", "correct its new pods, or go back with `kubectl rollout undo`")
 }
 
+/// The dependencies of a workload that has not started. Once it runs, it no longer needs them.
+pub fn awaited(cluster: &Cluster, workload: &Object, value: &Value) -> Vec<Dependency> {
+    let all = dependency::of(workload);
+    if all.is_empty() || !dependency::is_workload(workload.key.kind) || value["spec"]["replicas"] == 0 {
+        return Vec::new();
+    }
+    let has_started = value["status"]["startTime"].is_string()
+        || [POD, REPLICA_SET].into_iter().any(|kind| owned(cluster, workload, kind).next().is_some());
+    if has_started { Vec::new() } else { all }
+}
+
+/// To wait for a dependency is no fault, unless the wait cannot end.
+pub fn dependencies(cluster: &Cluster, workload: &Object, value: &Value) -> Option<Advice> {
+    if cluster.is_new(value) {
+        return None;
+    }
+    for one in awaited(cluster, workload, value) {
+        let Some(found) = cluster.snapshot.get(&one.key) else {
+            return advice!("waits for {one}, which does not exist", "create it, or correct stead.local/depends-on");
+        };
+        if one.condition.is_none() && condition(&found.value(), "Failed", "True").is_some() {
+            return advice!("waits for {one}, which has failed", "repair that first");
+        }
+    }
+    None
+}
+
 pub fn stateful_set(cluster: &Cluster, set: &Object, value: &Value) -> Option<Advice> {
     if let Some(advice) = rejected(cluster, set) {
         return Some(advice);
@@ -80,8 +114,8 @@ pub fn stateful_set(cluster: &Cluster, set: &Object, value: &Value) -> Option<Ad
     if let Some(why) = message(value, "RolledBack", "True") {
         return advice!("made no progress: {why}", "correct it before you apply it again");
     }
-    if let Some(why) = progress["message"].as_str().filter(|_| progress["reason"] == "WaitingForDependency") {
-        return advice!("has not started: {why}", "create or repair that first");
+    if progress["reason"] == "WaitingForDependency" {
+        return None;
     }
     let is_short = value["status"]["replicas"].as_u64().unwrap_or(0) < value["spec"]["replicas"].as_u64()?;
     last_refusal(cluster, set).filter(|_| is_short).or_else(|| stuck(value)).or_else(|| {
@@ -98,7 +132,11 @@ pub fn daemon_set(cluster: &Cluster, set: &Object, value: &Value) -> Option<Advi
         ["desiredNumberScheduled", "currentNumberScheduled"].map(|field| value["status"][field].as_u64().unwrap_or(0));
     // Charts bring sets for other systems, which select no node on purpose.
     let selector = &value["spec"]["template"]["spec"]["nodeSelector"];
-    if wanted == 0 && !cluster.is_new(value) && selector["kubernetes.io/os"] != "windows" {
+    if wanted == 0
+        && awaited(cluster, set, value).is_empty()
+        && !cluster.is_new(value)
+        && selector["kubernetes.io/os"] != "windows"
+    {
         let selector = labels(selector);
         return advice!(
             "runs on no node (its nodeSelector: {selector})",
@@ -125,9 +163,12 @@ pub fn job(cluster: &Cluster, job: &Object, value: &Value) -> Option<Advice> {
         "DeadlineExceeded" => {
             advice!("was stopped after its activeDeadlineSeconds of {seconds}", "raise that, and create the Job anew")
         }
+        _ if owned(cluster, job, POD).next().is_some() => {
+            advice!("has failed: {why}", "correct what made its pods fail, and create it anew")
+        }
         _ => advice!(
             "has failed: {why}",
-            "read the logs of its pods, which restartPolicy: Never keeps, and create it anew"
+            "its pods and their logs are gone; create it anew with restartPolicy: Never, which keeps them"
         ),
     }
 }

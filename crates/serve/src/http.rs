@@ -58,6 +58,7 @@ pub async fn serve(server: Arc<Server>, peer: Option<Arc<User>>, request: http::
     let (parts, body) = request.into_parts();
     let body = Upload::new(&parts.headers, body);
     let of_errors = ErrorForm::of(&parts);
+    let method = parts.method.clone();
     let mut followed = Followed::default();
     let mut response = answer(&server, peer, (parts, body), &of_errors, &mut followed).await.unwrap_or_else(|status| {
         if let Some(trail) = &mut followed.trail {
@@ -65,6 +66,15 @@ pub async fn serve(server: Arc<Server>, peer: Option<Arc<User>>, request: http::
         }
         failure(&status, &[], &of_errors)
     });
+    if response.status() == StatusCode::FORBIDDEN
+        && let Some(account) = followed.account
+    {
+        // Refusals are rare, so the request is parsed again here instead of being copied each time.
+        let (mut parts, ()) = http::Request::new(()).into_parts();
+        parts.method = method;
+        parts.uri = of_errors.uri;
+        server.refusals.record(&parse_of_others(&parts, account));
+    }
     warn(response.headers_mut(), &followed.admission_output.warnings);
     let private = HeaderValue::from_static(NOT_CACHED);
     response.headers_mut().entry(CACHE_CONTROL).or_insert(private);
@@ -106,6 +116,8 @@ struct Followed<'a> {
     flow: Option<Flow<'a>>,
     trail: Option<RequestAudit>,
     admission_output: AdmissionOutput,
+    /// The user, if that is a ServiceAccount.
+    account: Option<Arc<User>>,
 }
 
 /// Authenticates and parses a request to this server or to an extension.
@@ -137,6 +149,7 @@ fn understand<'a>(
         trail.decided(&server.plane.head(), &request);
         request.noted = trail.noted();
     }
+    followed.account = crate::refusals::home_of(&request.user).map(|_| Arc::clone(&request.user));
     followed.counted = Some(server.metrics.begin(&server.plane.head(), &request));
     followed.flow = server.fairness.classify(&request);
     Ok(request)

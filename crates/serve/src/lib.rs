@@ -35,6 +35,7 @@ pub mod preflight;
 pub mod process;
 mod proxies;
 pub mod recovery;
+pub mod refusals;
 pub mod registry;
 mod remote_effects;
 pub mod run;

@@ -49,6 +49,7 @@ pub struct Server {
     /// What each of them has done, for its metrics.
     pub activities: OnceLock<BTreeMap<String, Arc<crate::node::kubelet_api::Activity>>>,
     pub ends: Ends,
+    pub refusals: crate::refusals::Refusals,
     /// `None` without an audit policy.
     pub audit: Option<Arc<Audit>>,
     /// The client for outgoing requests.
@@ -141,6 +142,7 @@ pub(crate) fn new_server(
         hosts: OnceLock::new(),
         activities: OnceLock::new(),
         ends: crate::http::streams::Ends::default(),
+        refusals: Default::default(),
         audit,
         outbound: stead_io::client::Outbound::default(),
         front_proxy,

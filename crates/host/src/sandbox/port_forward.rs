@@ -3,7 +3,7 @@
 
 use std::fs::File;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
@@ -13,6 +13,12 @@ use crate::{Host, sys};
 const CONNECT: Duration = Duration::from_secs(10);
 
 impl Host {
+    /// The address that this machine has given to a running pod. Unlike the pod's status, no user can write it.
+    pub fn pod_address(&self, pod: &str) -> Option<IpAddr> {
+        let sandbox = self.sandbox_record(pod).ok()??;
+        sandbox.ip.filter(|_| sandbox.ready && !sandbox.host_network)
+    }
+
     /// Connects to a port on the pod's loopback interface. Blocks.
     pub fn dial(&self, pod: &str, port: u16) -> io::Result<TcpStream> {
         let sandbox = self.sandbox_record(pod)?.ok_or_else(|| io::Error::other("the pod has no sandbox"))?;

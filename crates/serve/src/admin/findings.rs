@@ -2,72 +2,80 @@
 //!
 //! A user gets the findings of the kinds that they may list, in the namespaces where they may also list pods and
 //! Events, which findings quote.
+//! With `connect=true`, the path of a Service or an Ingress ends with a real connection to a pod.
 
-use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
+mod observer;
+
 use std::sync::Arc;
 
-use stead_api::{KindName, Object, Request, Status};
-use stead_apiserver::{Attributes, Head};
+use stead_api::{KindName, Request, Status};
+use stead_apiserver::Head;
 use stead_cli::problems::Problem;
-use stead_control::names::{EVENT, POD};
+use stead_control::names::{EVENT, INGRESS, POD, SERVICE};
 use stead_diagnosis::{Cluster, Finding};
 use stead_json::{Value, json};
-use stead_net::proxy::Protocol;
+use tokio::sync::Semaphore;
 
+use self::observer::ForUser;
 use crate::Server;
 
 const FINDINGS_MAX: usize = 1000;
 
+/// A pod can keep a test connection waiting, which must not delay the encoding of other users' lists.
+static CONNECTING: Semaphore = Semaphore::const_new(4);
+
 pub async fn serve(server: &Arc<Server>, request: Request) -> Result<Value, Status> {
-    let (_turn, server) = (server.fairness.encoding.acquire().await, Arc::clone(server));
-    let found = stead_io::task::spawn_blocking(move || find(&server, &request)).await;
-    Ok(json!({"items": found.map_err(|error| Status::internal(error.to_string()))??}))
+    let connects = request.options.param("connect") == Some("true");
+    let _turn = if connects { None } else { Some(server.fairness.encoding.acquire().await) };
+    let connecting = if connects { Some(CONNECTING.acquire().await) } else { None };
+    let server = Arc::clone(server);
+    let found = stead_io::task::spawn_blocking(move || {
+        // The permit outlasts a client that hangs up.
+        let _connecting = connecting;
+        find(&server, &request, connects)
+    });
+    found.await.map_err(|error| Status::internal(error.to_string()))?
 }
 
-fn find(server: &Server, request: &Request) -> Result<Vec<Finding>, Status> {
-    let (head, namespace) = (server.plane.head(), request.options.param("namespace").unwrap_or_default());
+fn find(server: &Server, request: &Request, connects: bool) -> Result<Value, Status> {
+    let head = server.plane.head();
     let snapshot = &head.store.snapshot;
-    let may_list = |kind: KindName, namespace: &str| {
-        let (resource, group) = kind.split_once('.').unwrap_or((kind, ""));
-        stead_apiserver::authorize(
-            snapshot,
-            &request.user,
-            &Attributes { verb: "list", group, resource, namespace, ..Attributes::default() },
-        )
+    let namespace = request.options.param("namespace").unwrap_or_default();
+    let now = stead_io::clock::now();
+    let mut observer = ForUser::new(server, snapshot, &request.user);
+    for kind in [POD, EVENT] {
+        observer.authorize_list(kind, namespace)?;
+    }
+    let Some((word, name)) = request.options.param("kind").zip(request.options.param("name")) else {
+        let cluster = Cluster::new(snapshot, now, &observer);
+        let all = stead_diagnosis::kinds().into_iter().flat_map(|kind| snapshot.list(kind, namespace));
+        let found = all.filter(|one| cluster.is_visible(one)).flat_map(|one| cluster.examine(one));
+        return Ok(json!({"items": Vec::from_iter(found.take(FINDINGS_MAX))}));
     };
-    let may_see =
-        |kind: KindName, namespace: &str| [kind, POD, EVENT].into_iter().try_for_each(|kind| may_list(kind, namespace));
-    may_see(POD, namespace)?;
-    let cluster = Cluster { snapshot, now: stead_io::clock::now(), listeners: &|pod| listeners(server, pod) };
-    let objects = match request.options.param("kind").zip(request.options.param("name")) {
-        None => stead_diagnosis::kinds().into_iter().flat_map(|kind| snapshot.list(kind, namespace)).collect(),
-        Some((word, name)) => {
-            let (kind, is_namespaced) = kind_of(&head, &word.to_lowercase())?;
-            let namespace = if is_namespaced { namespace } else { "" };
-            may_see(kind, namespace)?;
-            let missing = || Status::new(404, "NotFound", format!("{kind} \"{name}\" not found"));
-            cluster.with_dependencies(snapshot.find(kind, namespace, name).ok_or_else(missing)?)
-        }
-    };
-    let mut allowed = BTreeMap::new();
-    let visible = objects.into_iter().filter(|one| {
-        *allowed
-            .entry((one.key.kind, one.key.namespace.clone()))
-            .or_insert_with(|| may_see(one.key.kind, &one.key.namespace).is_ok())
-    });
-    Ok(visible.flat_map(|object| cluster.examine(object)).take(FINDINGS_MAX).collect())
+    let (kind, is_namespaced) = kind_of(&head, &word.to_lowercase())?;
+    let namespace = if is_namespaced { namespace } else { "" };
+    for kind in [kind, POD, EVENT] {
+        observer.authorize_list(kind, namespace)?;
+    }
+    let missing = || Status::new(404, "NotFound", format!("{kind} \"{name}\" not found"));
+    let object = snapshot.find(kind, namespace, name).ok_or_else(missing)?;
+    observer.connects = connects && matches!(kind, SERVICE | INGRESS);
+    let mut answer = Cluster::new(snapshot, now, &observer).explain(object);
+    answer.items.truncate(FINDINGS_MAX);
+    answer.notes.truncate(FINDINGS_MAX);
+    Ok(json!(answer))
 }
 
 /// The findings of all objects.
 pub fn as_problems(server: &Server) -> Vec<Problem> {
     let head = server.plane.head();
     let snapshot = &head.store.snapshot;
-    let cluster = Cluster { snapshot, now: stead_io::clock::now(), listeners: &|pod| listeners(server, pod) };
+    let observer = ForUser::new(server, snapshot, &server.administrator);
+    let cluster = Cluster::new(snapshot, stead_io::clock::now(), &observer);
     let mut all = Vec::new();
     for object in stead_diagnosis::kinds().into_iter().flat_map(|kind| snapshot.list(kind, "")) {
         for Finding { kind, namespace, name, what, next, .. } in cluster.examine(object) {
-            all.push(Problem::new(kind, &name, format!("{kind} {what}; {next}")).in_namespace(&namespace));
+            all.push(Problem::new(&kind, &name, format!("{kind} {what}; {next}")).in_namespace(&namespace));
         }
     }
     all
@@ -75,24 +83,15 @@ pub fn as_problems(server: &Server) -> Vec<Problem> {
 
 /// By any name that kubectl takes.
 fn kind_of(head: &Head, word: &str) -> Result<(KindName, bool), Status> {
-    let word = word.split('.').next().unwrap_or_default();
-    let kinds = || stead_diagnosis::kinds().into_iter().filter_map(|name| Some((name, head.registry.stored(name)?)));
-    let found = kinds()
-        .find(|(_, kind)| kind.plural == word || kind.kind.eq_ignore_ascii_case(word) || kind.short.contains(&word));
-    found.map(|(name, kind)| (name, kind.namespaced)).ok_or_else(|| {
-        let known = Vec::from_iter(kinds().map(|(_, kind)| kind.plural)).join(", ");
-        Status::bad_request(format!("there are no rules for {word}; there are for {known}"))
-    })
-}
-
-/// A connection would tell the same for pods of all machines, but databases log it, and some block its sender.
-fn listeners(server: &Server, pod: &Object) -> Option<Vec<SocketAddr>> {
-    let host = server
-        .hosts
-        .get()?
-        .get(pod.field("spec.nodeName")?)
-        .filter(|_| pod.field("spec.hostNetwork") != Some("true"))?;
-    let all = crate::node::listeners::listeners_in(&host.network_tables(&pod.meta.uid)?).into_iter();
-    let of_tcp = all.filter(|one| one.protocol == Protocol::Tcp);
-    Some(of_tcp.map(|one| SocketAddr::new(one.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), one.port)).collect())
+    let (name, group) = word.split_once('.').unwrap_or((word, ""));
+    let mut found = Vec::new();
+    for stored in stead_diagnosis::kinds().into_iter().chain(head.store.snapshot.kinds()) {
+        if let Some(kind) = head.registry.stored(stored)
+            && (kind.plural == name || kind.kind.eq_ignore_ascii_case(name) || kind.short.contains(&name))
+        {
+            found.push((stored, kind.namespaced));
+        }
+    }
+    let best = found.iter().find(|(stored, _)| stored.ends_with(group)).or(found.first());
+    best.copied().ok_or_else(|| Status::bad_request(format!("the cluster has no objects of the kind {word}")))
 }
