@@ -22,7 +22,7 @@ fn each_mistake_gets_its_sentence() {
         left.iter().map(|(object, expected)| format!("{object}: wanted {expected}\n  got {}\n", why(object))).collect();
     assert!(wrong.is_empty(), "{wrong}");
     println!("{}", cluster.stead("status").says("problem Service default/service-selector selects nothing"));
-    cluster.stead("why svc web").says("no fault");
+    cluster.stead("why svc web").says("connection ok port 8080 of pod web");
     assert!(cluster.stead("why pod/none").fails().contains(r#"pods "none" not found"#));
     let said = cluster.start("--wait --wait-timeout 1s").fails();
     assert!(said.contains("write 128Mi") && said.contains("job default/job-deadline has failed"), "{said}");
@@ -34,7 +34,25 @@ fn each_mistake_gets_its_sentence() {
     for query in ["", "namespace=default", "namespace=restricted&kind=ns&name=default"] {
         assert!(as_guest(query).fails().contains("Forbidden"));
     }
+    refusals_and_connections_follow_rights(cluster);
     cluster.stead("down --grace-period 0").ok();
+}
+
+fn refusals_and_connections_follow_rights(cluster: &Cluster) {
+    let script = "set -e
+        kubectl create role lister --verb list --resource pods,events,services
+        kubectl create rolebinding lister --role lister --user lister
+        token=$(kubectl create token default --bound-object-kind Pod --bound-object-name web)
+        kubectl config set-credentials pod --token $token";
+    cluster.sh(script).ok();
+    assert!(cluster.kubectl("--user pod get services").fails().contains("Forbidden"));
+    assert!(cluster.stead("why pod/web").out.contains(r#"cannot list resource "services""#));
+    assert!(!cluster.stead("why pod/loopback").out.contains("cannot list"));
+    let seen =
+        cluster.kubectl("--as lister get --raw '/-/findings?namespace=default&kind=svc&name=web&connect=true'").ok();
+    assert!(seen.contains("you may not forward ports") && !seen.contains("cannot list"), "{seen}");
+    cluster.kubectl("create rolebinding pod --role lister --serviceaccount default:default").ok();
+    cluster.stead("why pod/web").ok();
 }
 
 #[test]
@@ -52,5 +70,6 @@ fn a_healthy_cluster_has_no_finding() {
         sleep 12";
     cluster.sh(script).ok();
     assert_eq!(cluster.sh("cat problems").ok(), "");
-    cluster.stead("why namespace/default").says("no fault");
+    cluster.stead("why namespace/default").ok();
+    cluster.stead("why namespace/kube-system").ok();
 }

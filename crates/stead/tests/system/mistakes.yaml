@@ -15,7 +15,7 @@ spec: {selector: {app: web}, ports: [{port: 80, targetPort: http}]}
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: script}
-data: {run.sh: "#!/bin/sh"}
+data: {run.sh: "#!/bin/sh", crlf.sh: "#!/bin/sh\r\n", perl.sh: "#!/bin/perl\n"}
 ---
 # why: service/service-selector: no pod in namespace default has the labels app=wep
 # seen: https://github.com/kubernetes/kubernetes/issues/47711
@@ -193,11 +193,11 @@ kind: Pod
 metadata: {name: exits-at-once, labels: {app: exits-at-once}}
 spec: {containers: [{name: c, image: "box:1", command: [sh]}]}
 ---
-# why: pod/init-fails: keeps crashing: container i exited with code 1 next: read its log: kubectl -n default logs init-fails -c i
+# why: pod/init-fails: keeps crashing: container i exited with code 1 | wrong password next: correct what these lines report; the whole log: kubectl -n default logs init-fails -c i
 apiVersion: v1
 kind: Pod
 metadata: {name: init-fails, labels: {app: init-fails}}
-spec: {initContainers: [{name: i, image: "box:1", command: ["false"]}], containers: [{name: c, image: "box:1", command: [sleep, "999"]}]}
+spec: {initContainers: [{name: i, image: "box:1", command: [sh, -c, "echo wrong password; exit 1"]}], containers: [{name: c, image: "box:1", command: [sleep, "999"]}]}
 ---
 # why: pod/memory-128m: to 128m, and m means thousandths of a byte next: write 128Mi
 # seen: https://github.com/kubernetes/kubernetes/issues/79950
@@ -365,3 +365,33 @@ apiVersion: snapshot.storage.k8s.io/v1
 kind: VolumeSnapshot
 metadata: {name: no-claim}
 spec: {source: {persistentVolumeClaimName: data}}
+---
+# why: pod/crlf: the script has CRLF line ends next: save the script with LF
+apiVersion: v1
+kind: Pod
+metadata: {name: crlf}
+spec:
+  restartPolicy: Never
+  volumes: [{name: v, configMap: {name: script, defaultMode: 493}}]
+  containers: [{name: c, image: "box:1", command: [/s/crlf.sh], volumeMounts: [{name: v, mountPath: /s}]}]
+---
+# why: pod/perl: its interpreter /bin/perl is missing next: use an image that has
+apiVersion: v1
+kind: Pod
+metadata: {name: perl}
+spec:
+  restartPolicy: Never
+  volumes: [{name: v, configMap: {name: script, defaultMode: 493}}]
+  containers: [{name: c, image: "box:1", command: [/s/perl.sh], volumeMounts: [{name: v, mountPath: /s}]}]
+---
+# why: svc/protocol: listen for TCP and not for UDP
+apiVersion: v1
+kind: Service
+metadata: {name: protocol}
+spec: {selector: {app: web}, ports: [{port: 8080, protocol: UDP}]}
+---
+# why: ingress/scheme: speaks plain HTTP, while the Ingress sends HTTPS
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: scheme, annotations: {nginx.ingress.kubernetes.io/backend-protocol: HTTPS}}
+spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}

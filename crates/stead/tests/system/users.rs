@@ -35,7 +35,7 @@ fn the_kubeconfig_is_enough_for_every_day() {
         ("node list", node),
         ("service api --url", node),
         ("image ls", "box:1"),
-        ("why pod/api", "no fault"),
+        ("why pod/api", "in pod/api"),
         ("pause -A", "Paused 1"),
         ("unpause -A", "Unpaused 1"),
         ("addons enable csi-hostpath-driver", "Built in"),
