@@ -28,7 +28,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("stead-diagnosis", 6),
     ("stead-safety", 6),
     ("stead-transfer", 6),
-    ("stead-io", 7),
+    ("stead-io", 6),
     ("stead-host", 7),
     ("stead-stream", 7),
     ("stead-demo", 7),
