@@ -67,7 +67,7 @@ checks! {
     FINAL = "Final": "an object goes only without finalizers, a deletion is never taken back or put off, and a uid never changes";
     BUDGET = "Budget": "an eviction leaves as many healthy pods as the disruption budget asks for";
     ADDRESS = "Address": "no two Services have the same address, and an ordinal keeps its stable one";
-    BOUNDED = "Bounded": "every queue, history, body, loop and retry has a named limit";
+    BOUNDED = "Bounded": "the messages of a run and the wake-ups of a component stay within named limits";
     HEALTHY = "Healthy": "nothing panics, and no request is answered with an internal error";
 }
 
