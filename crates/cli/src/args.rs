@@ -13,6 +13,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, Parser};
 
 use crate::flags::{Cli, Command, minikube};
+use crate::help;
 
 /// Parses the arguments after the program's name.
 ///
@@ -35,7 +36,7 @@ pub fn parse(args: &[String]) -> Result<Command> {
         rest.retain(|word| !word.starts_with('-') && command.is_some_and(clap::Command::has_subcommands));
     }
     if rest.is_empty() && (is_help || path.is_empty()) {
-        return Ok(Command::Help(help(&path)));
+        return Ok(Command::Help(help::text(&path)));
     }
     let words = ["stead"].into_iter().chain(path.iter().copied()).chain(rest.iter().map(String::as_str));
     match Cli::try_parse_from(words) {
@@ -44,30 +45,22 @@ pub fn parse(args: &[String]) -> Result<Command> {
             if let Some(Command::Up(up) | Command::Try(up)) = &mut command {
                 up.minikube.notes = of_minikube.notes;
             }
-            Ok(command.unwrap_or_else(|| Command::Help(help(&path))))
+            Ok(command.unwrap_or_else(|| Command::Help(help::text(&path))))
         }
         Err(error) => Err(mistake(&error, &path)),
     }
 }
 
-/// The text of `stead PATH --help`.
-fn help(path: &[&str]) -> String {
-    let mut root = Cli::command();
-    root.build();
-    let command = path.iter().try_fold(&mut root, |command, name| command.find_subcommand_mut(name));
-    command.map(|command| command.render_help().to_string()).unwrap_or_default()
-}
-
 /// The command line's words in the order that clap expects.
-struct OrderedWords<'a> {
+pub(crate) struct OrderedWords<'a> {
     /// The command: `image`, `load`.
-    path: Vec<&'a str>,
+    pub path: Vec<&'a str>,
     /// Its flags, as `--flag=value`, and its other arguments.
-    rest: Vec<String>,
+    pub rest: Vec<String>,
     is_help: bool,
 }
 
-fn arrange<'a>(root: &'a clap::Command, args: &[String]) -> Result<OrderedWords<'a>> {
+pub(crate) fn arrange<'a>(root: &'a clap::Command, args: &[String]) -> Result<OrderedWords<'a>> {
     let mut flags = flags(root);
     let (mut path, mut rest, mut is_help) = (Vec::new(), Vec::new(), false);
     // The command so far; None after a word that is not a command.

@@ -10,13 +10,25 @@ use crate::flags::{Cli, Shell};
 
 /// Prints a shell's completion script.
 pub fn completion(shell: Shell) {
-    let (mut command, mut script) = (Cli::command(), Vec::new());
+    let mut command = Cli::command();
+    let mut script = Vec::new();
     match shell {
         Shell::Bash => generate(shells::Bash, &mut command, "stead", &mut script),
         Shell::Zsh => generate(shells::Zsh, &mut command, "stead", &mut script),
         Shell::Fish => generate(shells::Fish, &mut command, "stead", &mut script),
     }
-    crate::out::text(format_args!("{}", String::from_utf8_lossy(&script)));
+    let script = String::from_utf8_lossy(&script);
+    let script = match shell {
+        Shell::Bash => with_names_first(&script, include_str!("completion/names.bash")),
+        Shell::Zsh => with_names_first(&script, include_str!("completion/names.zsh")),
+        Shell::Fish => format!("{script}{}", include_str!("completion/names.fish")),
+    };
+    crate::out::text(format_args!("{script}"));
+}
+
+/// Renames clap's function, and puts one in its place that asks for the names of objects first.
+fn with_names_first(script: &str, function: &str) -> String {
+    script.replacen("_stead() {", &format!("{function}\n_stead_flags() {{"), 1)
 }
 
 /// Writes `stead.1` and a page for each command, such as `stead-up.1`.

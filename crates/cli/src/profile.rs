@@ -89,7 +89,7 @@ fn free_port(known: &[Value]) -> Option<u16> {
 }
 
 /// The data directories of the clusters with a name, the default one first.
-fn clusters() -> Vec<PathBuf> {
+pub(crate) fn clusters() -> Vec<PathBuf> {
     let both = |path: &str| [PathBuf::from(path)].into_iter().chain(of_user(path.as_ref()));
     let entries = both(DIRECTORY).flat_map(std::fs::read_dir).flatten().flatten();
     let mut named: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();

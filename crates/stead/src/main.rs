@@ -44,6 +44,10 @@ fn main() -> ExitCode {
         Some(stead_etcd::own::process::COMMAND) => report(stead_etcd::own::process::tethered(rest)),
         Some(stead_fleet::trial::COMMAND) => stead_fleet::trial::main(rest),
         Some(stead_copy::worker::COMMAND) => report(stead_copy::worker::main(rest)),
+        Some(stead_cli::completion::COMMAND) => {
+            stead_cli::completion::main(rest);
+            ExitCode::SUCCESS
+        }
         Some("server") => server::main(rest),
         Some(private::KEEPER) => report(private::keep(rest)),
         Some(supervisor::COMMAND) => finish(supervisor::main(rest)),

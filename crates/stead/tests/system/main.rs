@@ -17,6 +17,7 @@ mod bucket;
 mod certificates;
 mod cluster;
 mod cluster_hooks;
+mod completion;
 mod conda;
 mod conversion;
 mod counter;
