@@ -53,11 +53,19 @@ pub fn etcd(name: &str) -> Image {
 
 /// PostgreSQL 15 with a shell, for the user 999 that the official image has, too.
 pub fn postgres(name: &str) -> Image {
+    postgres_with(name, &[])
+}
+
+/// Adds further programs of this machine to [`postgres`].
+pub fn postgres_with(name: &str, programs: &[&str]) -> Image {
     const HOME: &str = "/usr/lib/postgresql/15";
     let mut layer = Layer::default();
     layer.busybox();
     for program in ["postgres", "initdb", "pg_basebackup", "pg_isready", "psql"] {
         layer.program(&format!("{HOME}/bin/{program}"));
+    }
+    for program in programs {
+        layer.program(program);
     }
     for library in ["plpgsql", "dict_snowball", "libpqwalreceiver"] {
         layer.program(&format!("{HOME}/lib/{library}.so"));
@@ -68,7 +76,7 @@ pub fn postgres(name: &str) -> Image {
     }
     layer.file("etc/passwd", b"root:x:0:0:root:/:/bin/sh\npostgres:x:999:999::/:/bin/sh\n", 0o644);
     layer.accounts();
-    let config = json!({"Env": [format!("PATH=/bin:{HOME}/bin")], "Cmd": ["postgres"], "ExposedPorts": {"5432/tcp": {}}, "StopSignal": "SIGINT"});
+    let config = json!({"Env": [format!("PATH=/bin:/usr/bin:{HOME}/bin")], "Cmd": ["postgres"], "ExposedPorts": {"5432/tcp": {}}, "StopSignal": "SIGINT"});
     Image { names: vec![name.to_owned()], layer: layer.done(), config }
 }
 

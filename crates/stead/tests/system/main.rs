@@ -53,6 +53,7 @@ mod lifecycle;
 mod losses;
 mod machines;
 mod manifests;
+mod manual;
 mod minikube;
 mod monitoring;
 mod moved;

@@ -54,9 +54,14 @@ pub fn steps(markdown: &str) -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::new();
     let mut lines = markdown.lines();
     while let Some(line) = lines.next() {
-        let Some(language) = line.strip_prefix("```") else { continue };
-        let block =
-            lines.by_ref().take_while(|line| !line.starts_with("```")).map(|line| format!("{line}\n")).collect();
+        let Some(language) = line.trim_start().strip_prefix("```") else { continue };
+        // A block in a numbered list is indented.
+        let indent = line.len() - line.trim_start().len();
+        let mut block = String::new();
+        for line in lines.by_ref().take_while(|line| line.trim() != "```") {
+            block.push_str(line.get(indent..).unwrap_or_default());
+            block.push('\n');
+        }
         match (language, steps.last_mut()) {
             ("sh", _) => steps.push(Step { command: block, output: None }),
             ("text", Some(step)) => step.output = Some(block),
@@ -77,4 +82,5 @@ fn placeholders_and_gaps_match_and_nothing_else_does() {
     let read = steps("# T\n```sh\nls\n```\nprints\n```text\na\n```\n```yaml\nb\n```\n```sh\ncd\n```\n");
     assert_eq!(read[0], Step { command: "ls\n".into(), output: Some("a\n".into()) });
     assert_eq!(read[1], Step { command: "cd\n".into(), output: None });
+    assert_eq!(steps("1. Run\n\n   ```sh\n   a\n     b\n   ```\n")[0].command, "a\n  b\n");
 }
