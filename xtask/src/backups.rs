@@ -6,6 +6,11 @@ use serde_json::{Value, json};
 use crate::openapi::{described, immutable, list, object, text, with_rule};
 
 pub fn run() -> Result<()> {
+    crate::shipped::write("backups", &definitions())
+}
+
+/// Returns the definition and the schema of each kind.
+pub fn definitions() -> Vec<(Value, Value)> {
     let of_backup = [
         ("StatefulSet", ".spec.statefulSet"),
         ("State", ".status.phase"),
@@ -26,15 +31,12 @@ pub fn run() -> Result<()> {
         (definition["spec"]["scope"], definition["spec"]["names"]["plural"]) = (json!("Cluster"), json!(plural));
         (definition, schema)
     };
-    crate::shipped::write(
-        "backups",
-        &[
-            definition("SetBackup", &of_backup, backup()),
-            definition("SetRestore", &of_restore, restore()),
-            of_cluster(definition("BackupRepository", &of_repository, repository()), "backuprepositories"),
-            of_cluster(definition("VolumeMove", &of_move, volume_move()), "volumemoves"),
-        ],
-    )
+    vec![
+        definition("SetBackup", &of_backup, backup()),
+        definition("SetRestore", &of_restore, restore()),
+        of_cluster(definition("BackupRepository", &of_repository, repository()), "backuprepositories"),
+        of_cluster(definition("VolumeMove", &of_move, volume_move()), "volumemoves"),
+    ]
 }
 
 fn definition(kind: &str, columns: &[(&str, &str)], mut schema: Value) -> (Value, Value) {

@@ -19,6 +19,7 @@ mod packages;
 mod page;
 mod profiled;
 mod protobuf;
+mod reference;
 mod schema;
 mod scripts;
 mod shipped;
@@ -83,6 +84,7 @@ fn dispatch() -> Result<()> {
         ["conformance", ref words @ ..] => conformance::test(words),
         ["fuzz", target, ref flags @ ..] => fuzz::fuzz(target, flags),
         ["page"] => page::write(),
+        ["reference"] => reference::run(),
         ["tidy"] => tidy::run(),
         ["sim", ref flags @ ..] => check::simulate(flags),
         ["bench", ref flags @ ..] => run(Command::new(build::tool("stead-bench")?).args(flags)),

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 
-use crate::cargo;
+use crate::{cargo, reference};
 
 /// The layer of each crate: a crate may import crates of lower layers only. Tests are free.
 const LAYERS: &[(&str, u8)] = &[
@@ -144,6 +144,7 @@ const RULES_PAGE: &str = "docs/behaviour.md";
 
 pub fn run() -> Result<()> {
     let mut faults = layers()?;
+    faults.extend(reference::faults()?);
     let rules = Rules::of(&std::fs::read_to_string(RULES_PAGE).context(RULES_PAGE)?);
     for file in sources(Path::new("crates"))?.into_iter().chain(sources(Path::new("xtask"))?) {
         faults.extend(file_faults(&file)?);
@@ -200,7 +201,7 @@ fn layers() -> Result<Vec<String>> {
     Ok(faults)
 }
 
-fn sources(dir: &Path) -> Result<Vec<PathBuf>> {
+pub fn sources(dir: &Path) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
