@@ -119,6 +119,11 @@ fn test_after(downloads: Work, cargo_flags: &[&str], length: &Length) -> Result<
         let mut migration = tests(&["--test", "system"]);
         migration.args(["--", "--ignored", "kubelet::migration", "lessons_without_root"]);
         step("a database's way in and out, and the lessons without root", || system_tests(migration, &binary))?;
+        packages::ensure(&["pgbackrest"])?;
+        let mut manual = tests(&["--test", "system"]);
+        manual.args(["--", "--ignored", "manual::"]);
+        step("the tutorial and the recoveries of the manual", || system_tests(manual, &binary))?;
+        step("the site of the manual", crate::book::run)?;
         let mut clients = tests(&["--test", "clients"]);
         clients.args(["--", "--ignored", "--skip", "outside_"]);
         step("slow clients and emulated machines", || system_tests(clients, &binary))?;

@@ -5,6 +5,7 @@ use std::process::{Command, ExitCode};
 use anyhow::{Context, Result, bail};
 
 mod backups;
+mod book;
 mod build;
 mod check;
 mod conformance;
@@ -12,6 +13,7 @@ mod descriptions;
 mod fuzz;
 mod gateway;
 mod group_snapshots;
+mod links;
 mod notices;
 mod openapi;
 mod package;
@@ -35,7 +37,9 @@ usage: cargo xtask COMMAND
   test [--long]       install what the tests need and run them; --long adds seeds, kills and emulated machines
   ci                  test, and formatting, lints, licences, docs and layers
   conformance [FLAGS] Kubernetes' own conformance tests, of any release (see its --help)
-  tidy                layers and habits that the compiler does not check
+  tidy                layers and habits that the compiler does not check, and the links of the manual
+  book                build the manual into a searchable site and print its path
+  reference           write the manual's pages on kinds and annotations
   sim [FLAGS]         the simulator: --seeds N, --seed S
   fuzz TARGET [FLAGS] fuzz a parser for ten minutes (flags are those of libFuzzer)
   bench [FLAGS]       the benchmark (see its --help)
@@ -84,6 +88,7 @@ fn dispatch() -> Result<()> {
         ["conformance", ref words @ ..] => conformance::test(words),
         ["fuzz", target, ref flags @ ..] => fuzz::fuzz(target, flags),
         ["page"] => page::write(),
+        ["book"] => book::run(),
         ["reference"] => reference::run(),
         ["tidy"] => tidy::run(),
         ["sim", ref flags @ ..] => check::simulate(flags),

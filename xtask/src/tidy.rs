@@ -1,12 +1,12 @@
 //! What the compiler does not check: the layers of the crates, module docs, file lengths, where `unsafe` may stand, and
-//! whether the rules that comments name are on the page of rules.
+//! whether the rules that comments name are on the page of rules. It also checks the manual's links and reference.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 
-use crate::{cargo, reference};
+use crate::{cargo, links, reference};
 
 /// The layer of each crate: a crate may import crates of lower layers only. Tests are free.
 const LAYERS: &[(&str, u8)] = &[
@@ -144,6 +144,7 @@ const RULES_PAGE: &str = "docs/behaviour.md";
 
 pub fn run() -> Result<()> {
     let mut faults = layers()?;
+    faults.extend(links::faults()?);
     faults.extend(reference::faults()?);
     let rules = Rules::of(&std::fs::read_to_string(RULES_PAGE).context(RULES_PAGE)?);
     for file in sources(Path::new("crates"))?.into_iter().chain(sources(Path::new("xtask"))?) {
@@ -232,6 +233,9 @@ fn file_faults(file: &Path) -> Result<Vec<String>> {
     let is_test = shown.contains("/tests") || shown.contains("/benches") || shown.ends_with("fixture.rs");
     if lines > LINES_MAX {
         faults.push(format!("{shown} has {lines} lines, more than {LINES_MAX}: one idea a file"));
+    }
+    for page in links::dead_mentions(&text) {
+        faults.push(format!("{shown} names {page}, which does not exist"));
     }
     for number in wide_comments(&text) {
         faults.push(format!("{shown}:{number} has a comment of more than {COLUMNS_MAX} columns"));
