@@ -77,6 +77,7 @@ const IMPURE_WORDS: &[&str] = &[
     "std::net::Udp",
     "std::process",
     "thread::spawn",
+    "stead_io",
     "HashMap",
     "HashSet",
 ];

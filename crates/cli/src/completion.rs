@@ -107,7 +107,7 @@ fn question(before: &[String], current: &str) -> Option<Question> {
         value = rest;
     }
     let qualifier = value.split_once('/').map(|(qualifier, _)| qualifier);
-    let takes_kind = flag.is_none() && words.path == ["why"];
+    let takes_kind = flag.is_none() && (words.path == ["why"] || words.path == ["protect"]);
     let wanted = match flag {
         Some(flag) => of_flag(&words.path, flag)?,
         None if takes_kind => of_kind(&positionals, qualifier)?,

@@ -23,7 +23,10 @@ const GROUPS: &[Group] = &[
         commands: &["run", "checkpoint", "reset", "image", "addons", "node", "pause", "unpause"],
     },
     Group { title: "Reach the cluster", commands: &["kubectl", "update-context", "service", "tunnel", "ip", "ssh"] },
-    Group { title: "Protect and move data", commands: &["backup", "restore", "recover", "repair", "volume", "copy"] },
+    Group {
+        title: "Protect and move data",
+        commands: &["protect", "backup", "restore", "recover", "repair", "volume", "copy"],
+    },
     Group {
         title: "Run several machines",
         commands: &["token", "join", "leave", "reconnect", "upgrade", "certificates", "migrate"],

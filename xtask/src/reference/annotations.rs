@@ -225,6 +225,13 @@ const PLACES: &[Place] = &[
         heading: "On a claim or a claim template",
         annotations: &[
             Annotation {
+                name: "grow-up-to",
+                values: "a size, such as `100Gi`",
+                default: "none",
+                effect: "Lets the claim grow by itself up to this size.",
+                page: "data-safety.md#claims-that-fill-up",
+            },
+            Annotation {
                 name: "follow-pod",
                 values: "`true`, `false`",
                 default: "as its class says; `true` for the default class",
