@@ -1,5 +1,7 @@
 //! Why a container does not start, or does not stay up.
 
+use std::path::Path;
+
 use stead_api::Object;
 use stead_api::quantity::Quantity;
 use stead_control::facts::list;
@@ -18,6 +20,7 @@ const EVENT_GAP_SECONDS: i64 = 600;
 const AFTER_SIGNAL: [i64; 3] = [0, 137, 143];
 /// A shell exits with this code if it cannot find a program.
 const NOT_FOUND: i64 = 127;
+const USUAL_PATH: [&str; 5] = ["/bin", "/sbin", "/usr/bin", "/usr/sbin", "/usr/local/bin"];
 
 pub fn specs(pod: &Value) -> impl Iterator<Item = &Value> {
     list(&pod["spec"]["initContainers"]).iter().chain(list(&pod["spec"]["containers"]))
@@ -187,7 +190,7 @@ fn ended(cluster: &Cluster, pod: &Object, value: &Value, status: &Value) -> Opti
     }
     let is_main = list(&value["spec"]["containers"]).contains(spec);
     let log = format!("kubectl -n {} logs {} -c {name}", &*pod.key.namespace, &*pod.key.name);
-    let script = script_fault(cluster, pod, value, spec, code).unwrap_or_default();
+    let script = script_fault(cluster, pod, value, spec, code).or_else(|| split_script(spec)).unwrap_or_default();
     let advice = match (code, text(&value["spec"]["restartPolicy"])) {
         _ if is_running => None,
         _ if end["reason"] == "StartError" => return not_started(name, spec, text(&end["message"])),
@@ -231,11 +234,21 @@ fn script_fault(cluster: &Cluster, pod: &Object, value: &Value, spec: &Value, co
     None
 }
 
+/// A shell runs only the first word after `-c`. The others are its parameters, which a bare program never sees.
+fn split_script(spec: &Value) -> Option<String> {
+    let words: Vec<&str> = list(&spec["command"]).iter().chain(list(&spec["args"])).map(text).collect();
+    let [shell, "-c", script, _, ..] = words[..] else { return None };
+    (shell.ends_with("sh") && !script.contains([' ', '$', '\n']))
+        .then(|| format!(", and `{shell} -c` runs {script} without the words after it, which belong into one item"))
+}
+
 fn not_started(name: &str, spec: &Value, why: &str) -> Option<Advice> {
     let why = why.trim_start_matches("failed to start container: ");
     let program = why.strip_prefix("exec: \"").and_then(|rest| rest.split_once("\": ")).unwrap_or_default().0;
     let mut mounts = list(&spec["volumeMounts"]).iter().map(|mount| text(&mount["mountPath"]));
-    let next = match mounts.find(|path| std::path::Path::new(program).starts_with(path)) {
+    let is_searched =
+        |path: &str| !program.contains('/') && USUAL_PATH.iter().any(|one| Path::new(one).starts_with(path));
+    let next = match mounts.find(|path| Path::new(program).starts_with(path) || is_searched(path)) {
         _ if program.is_empty() => remedy(why).into(),
         _ if program.contains(' ') => "make each word of `command` an item of its own, or use [sh, -c, …]".into(),
         _ if why.contains("permission denied") => {

@@ -65,8 +65,11 @@ pub fn ingress(cluster: &Cluster, object: &Object, value: &Value) -> Option<Advi
             );
         };
         let ports = list(&service["spec"]["ports"]).iter();
-        let has_it =
-            ports.clone().any(|port| ["name", "port", "targetPort"].iter().any(|field| port[*field] == *wanted));
+        // Other controllers may take the target port, too. Stead's own does not.
+        let is_foreign = !found.is_some_and(|class| ingress::is_own_class(class));
+        let has_it = ports.clone().any(|port| {
+            port["name"] == *wanted || port["port"] == *wanted || is_foreign && port["targetPort"] == *wanted
+        });
         let ports = (!has_it && service["spec"]["type"] != "ExternalName")
             .then(|| joined(ports.map(|port| port["port"].to_string())))?;
         advice!("leads to port {wanted} of the Service {name}, which has no such port", "use one of: {ports}")

@@ -94,7 +94,7 @@ fn waiting(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
         let init = Some(text(&init["name"])).filter(|_| waited >= 6 * PATIENCE_SECONDS)?;
         let advice = advice!(
             "still waits for its init container {init}",
-            "see what that waits for: kubectl -n {namespace} logs {name} -c {init}"
+            "give it restartPolicy: Always if it never ends, or see what it waits for: kubectl -n {namespace} logs {name} -c {init}"
         );
         return with_log(advice, init, false);
     }

@@ -40,7 +40,7 @@ fn snapshot(objects: &[(KindName, &str)]) -> Snapshot {
             value["metadata"][field] = text.into();
         }
         Object::of_value(
-            Key::new(kind, if [NODE, VOLUME].contains(kind) { "" } else { "n" }, &name),
+            Key::new(kind, if [NODE, VOLUME, INGRESS_CLASS].contains(kind) { "" } else { "n" }, &name),
             &value,
             &registry.fields(kind),
         )

@@ -135,3 +135,23 @@ fn the_secrets_and_rivals_of_an_ingress() {
     let newer = format!("{route}\nmetadata: {{name: a, creationTimestamp: THEN}}");
     says(&[(INGRESS, &newer), (INGRESS, route)], "shares the route h/ (Prefix) with the Ingress x");
 }
+
+#[test]
+fn the_template_explains_a_command_that_fails() {
+    let pod = |container: &str, end: &str| {
+        format!(
+            "{{spec: {{nodeName: x, restartPolicy: Never, containers: [{{name: c, {container}}}]}}, \
+              status: {{containerStatuses: [{{name: c, state: {{terminated: {{exitCode: 1, {end}}}}}}}]}}}}"
+        )
+    };
+    let hidden = pod("volumeMounts: [{mountPath: /bin}]", "reason: StartError, message: 'exec: \"sh\": not found'");
+    says(&[(POD, &hidden)], "the volume at /bin hides");
+    says(&[(POD, &pod("command: [sh, -c], args: [cp, a, b]", "reason: Error"))], "runs cp without the words after it");
+}
+
+#[test]
+fn an_ingress_cannot_name_the_target_port() {
+    let ingress = "spec: {ingressClassName: x, defaultBackend: {service: {name: x, port: {number: 8080}}}}";
+    let class = format!("spec: {{controller: {}}}", stead_kinds::ingress::CONTROLLER);
+    says(&[(INGRESS, ingress), (INGRESS_CLASS, &class), FRONT, SERVER], "has no such port");
+}
