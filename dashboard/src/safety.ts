@@ -33,7 +33,8 @@ export interface Subject {
   name: string;
   verdicts: Verdict[];
   claims: { name: string; nodes?: string[]; fill?: Fill }[];
-  proof?: { time: string; restoreSeconds?: number; hasFailedSince: boolean };
+  proof?: { time: string; restoreSeconds?: number };
+  drillFailure?: string;
   steps: Step[];
 }
 

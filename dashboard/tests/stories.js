@@ -86,6 +86,9 @@ test("the page Data leads from an unprotected set to a proven backup", async (t)
   assert.equal(await act(page, "Protect", "copy", "each night"), "stead protect sts/copy -n default");
   await sees(row(page, "copy"), /Survives, loses \d/);
   await sees(row(page, "copy"), /Restore proven .* ago, in/);
+  await row(page, "queue")
+    .getByRole("button", { name: /^saved: Ready/ })
+    .click();
   await act(page, "Drill", "saved", "Proves the backup");
   await sees(row(page, "queue"), "drill: Passed");
   await page.getByRole("progressbar", { name: "Disk of node-1" }).waitFor();

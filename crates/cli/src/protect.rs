@@ -45,7 +45,9 @@ pub fn run(asked: &Protect) -> Result<()> {
         send("POST", &protection.collection(), &schedule)?;
         let first = send("POST", &protection.collection(), &protection.first_backup(&schedule))?;
         let first = first["metadata"]["name"].as_str().unwrap_or_default();
-        tell!("SetBackup {first} is taken and drilled now, and stays until you delete it.");
+        tell!(
+            "SetBackup {first} is the first backup. It has yet to finish and to pass its drill, and stays until you delete it."
+        );
     } else {
         // Only the given flags change, so that running this again never shortens the retention.
         schedule = client::accepted(found)?;
@@ -100,7 +102,10 @@ fn check_targets(asked: &Protect, protection: &Protection) -> Result<()> {
     let answer = client::request(data_dir, "GET", &format!("/apis/stead.local/v1/backuprepositories/{name}"), "", "")?;
     // A tenant may use a repository without seeing it.
     if answer.0 != 403 {
-        let spec = &client::accepted(answer)?["spec"];
+        let repository = client::accepted(answer)?;
+        let failure = &repository["status"]["openError"];
+        ensure!(failure.is_null(), "the repository {name} does not open: {failure}");
+        let spec = &repository["spec"];
         let is_open = spec["namespaces"].as_array().is_none_or(|all| all.iter().any(|one| one == *namespace));
         ensure!(is_open && spec["access"] != "ReadOnly", "the repository {name} takes no backups of {namespace}");
     }

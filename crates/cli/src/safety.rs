@@ -27,6 +27,9 @@ pub fn lines(all: &[Subject], shown_max: usize) -> Vec<String> {
         if !details.is_empty() {
             lines.push(format!("          {}", details.join("; ")));
         }
+        if let Some(why) = &subject.drill_failure {
+            lines.push(format!("          the last drill did not pass: {why}").replace(char::is_control, " "));
+        }
         for step in subject.steps.iter().take(STEPS_SHOWN_MAX) {
             lines.push(format!("          next: {}  # {}", step.command, step.effect).replace(char::is_control, " "));
         }
@@ -68,8 +71,7 @@ fn proof(subject: &Subject, now: Timestamp) -> Option<String> {
         return subject.verdicts.iter().any(|one| one.as_of.is_some()).then(|| "no restore was proven".into());
     };
     let took = proof.restore_seconds.map(|seconds| format!(" and took {seconds} s")).unwrap_or_default();
-    let failure = if proof.has_failed_since { ", but a later drill has failed" } else { "" };
-    Some(format!("a restore was proven {} ago{took}{failure}", span(now.duration_since(proof.time))))
+    Some(format!("a restore was proven {} ago{took}", span(now.duration_since(proof.time))))
 }
 
 fn fullest(subject: &Subject, now: Timestamp) -> Option<String> {

@@ -1,6 +1,6 @@
 //! Finds the backups and snapshots from which a claim could be restored.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use stead_api::Object;
@@ -35,6 +35,8 @@ pub struct DataCopy {
     pub place: Place,
     /// Such as "backup nightly".
     pub name: String,
+    /// Why it may be unusable, as the end of a sentence.
+    pub doubt: Option<&'static str>,
 }
 
 pub fn time_in(value: &Value) -> Option<Timestamp> {
@@ -46,14 +48,23 @@ pub fn time_in(value: &Value) -> Option<Timestamp> {
 pub struct Copies {
     by_claim: BTreeMap<String, Vec<DataCopy>>,
     of_cluster: Vec<DataCopy>,
+    has_failing_repository: bool,
 }
 
 impl Copies {
     pub fn in_namespace(objects: &Snapshot, namespace: &str) -> Copies {
         let mut all = Copies::default();
+        let mut failed_drills = BTreeSet::new();
+        for object in objects.list(SET_BACKUP, namespace) {
+            let status = &object.value()["status"];
+            if status["drillError"].is_string() {
+                failed_drills.insert(status["drill"]["backup"].as_str().unwrap_or(&object.key.name).to_owned());
+            }
+        }
         for object in objects.list(SET_BACKUP, namespace).filter(|one| !one.meta.is_deleting()) {
             let backup = SetBackup::of(object);
-            let Some(copy) = of_set(objects, object, &backup) else { continue };
+            let Some(mut copy) = of_set(objects, object, &backup) else { continue };
+            copy.doubt = failed_drills.contains(&*object.key.name).then_some(", whose drill has failed");
             for volume in backup.status.volumes {
                 all.by_claim.entry(volume.claim).or_default().push(copy.clone());
             }
@@ -67,16 +78,25 @@ impl Copies {
                 && let Some(time) = time_in(&value["status"]["creationTime"])
             {
                 let name = format!("snapshot {}", object.key.name);
-                all.by_claim.entry(claim.into()).or_default().push(DataCopy { time, place: Place::Namespace, name });
+                all.by_claim.entry(claim.into()).or_default().push(DataCopy {
+                    time,
+                    place: Place::Namespace,
+                    name,
+                    doubt: None,
+                });
             }
         }
         for object in objects.list(REPOSITORY, "") {
             let repository = BackupRepository::of(object);
-            if let Some(time) = time_in(&object.value()["status"]["lastSuccessfulTime"])
-                && repository.status.open_error.is_none()
-                && repository.status.check_error.is_none()
-            {
-                all.of_cluster.push(DataCopy { time, place: Place::of(&repository), name: CLUSTER_BACKUP.into() });
+            if repository.status.open_error.is_some() || repository.status.check_error.is_some() {
+                all.has_failing_repository = true;
+            } else if let Some(time) = time_in(&object.value()["status"]["lastSuccessfulTime"]) {
+                all.of_cluster.push(DataCopy {
+                    time,
+                    place: Place::of(&repository),
+                    name: CLUSTER_BACKUP.into(),
+                    doubt: None,
+                });
             }
         }
         all
@@ -86,7 +106,10 @@ impl Copies {
         let mut all = self.by_claim.get(&*claim.key.name).cloned().unwrap_or_default();
         if let Some(time) = volume.meta.annotation(LAST_BACKUP).and_then(|text| text.parse().ok()) {
             // The volume does not record the repository, which a command may have named.
-            all.push(DataCopy { time, place: Place::Unknown, name: CLUSTER_BACKUP.into() });
+            if !self.has_failing_repository {
+                let doubt = Some(", if it is still in its repository and that survives");
+                all.push(DataCopy { time, place: Place::Unknown, name: CLUSTER_BACKUP.into(), doubt });
+            }
             for scheduled in &self.of_cluster {
                 all.push(DataCopy { time: scheduled.time.min(time), ..scheduled.clone() });
             }
@@ -111,5 +134,5 @@ fn of_set(objects: &Snapshot, object: &Object, backup: &SetBackup) -> Option<Dat
         None if object.value()["spec"]["whenNamespaceDeleted"] == "Retain" => Place::Disk,
         None => Place::Namespace,
     };
-    Some(DataCopy { time: backup.status.start_time?, place, name: format!("backup {}", object.key.name) })
+    Some(DataCopy { time: backup.status.start_time?, place, name: format!("backup {}", object.key.name), doubt: None })
 }

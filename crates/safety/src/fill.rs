@@ -83,6 +83,10 @@ pub(crate) fn requested(claim: &Object) -> u64 {
     bytes(&claim.value()["spec"]["resources"]["requests"]["storage"]).unwrap_or(0)
 }
 
+pub(crate) fn bound(claim: &Object) -> Option<u64> {
+    bytes(&claim.meta.annotation(GROW_UP_TO)?.trim().into())
+}
+
 fn granted(claim: &Object) -> u64 {
     bytes(&claim.value()["status"]["capacity"]["storage"]).unwrap_or(0)
 }
@@ -102,9 +106,8 @@ pub fn respond(claim: &Object, fill: &Fill, disk_bytes: Option<u64>) -> Vec<Resp
         let message = format!("The claim has {} MiB, but its whole disk only {} MiB", size / MEBIBYTE, disk / MEBIBYTE);
         warn("LargerThanDisk", message);
     }
-    let asked = claim.meta.annotation(GROW_UP_TO);
-    let bound = asked.and_then(|text| bytes(&text.trim().into()));
-    if asked.is_some() && bound.is_none() {
+    let bound = bound(claim);
+    if claim.meta.annotation(GROW_UP_TO).is_some() && bound.is_none() {
         warn("CannotGrow", format!("The annotation {GROW_UP_TO} has to be a size such as 100Gi"));
     }
     let limit = bound.unwrap_or(0).min(disk_bytes.unwrap_or(u64::MAX));

@@ -29,6 +29,8 @@ pub struct Subject {
     pub verdicts: Vec<Verdict>,
     pub claims: Vec<Claim>,
     pub proof: Option<Proof>,
+    /// Why a drill has failed, if none has passed since.
+    pub drill_failure: Option<String>,
     pub steps: Vec<Step>,
 }
 
@@ -49,7 +51,6 @@ pub struct Claim {
 pub struct Proof {
     pub time: Timestamp,
     pub restore_seconds: Option<u64>,
-    pub has_failed_since: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -49,7 +49,7 @@ pub fn of_claim(claim: &Object, facts: &Facts, fill: Option<&Fill>) -> Vec<Step>
         writes: vec![annotation(format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims/{name}"), key, value)],
     };
     let mut all = Vec::new();
-    if fill.is_some_and(|fill| fill::is_outgrown(claim, fill)) {
+    if fill.is_some_and(|fill| fill::is_outgrown(claim, fill)) && fill::bound(claim) <= Some(fill::requested(claim)) {
         let bound = Quantity::from_bytes(fill::requested(claim).saturating_mul(4).try_into().unwrap_or(i64::MAX));
         all.push(annotate(
             "Grow",
@@ -72,8 +72,10 @@ pub fn of_claim(claim: &Object, facts: &Facts, fill: Option<&Fill>) -> Vec<Step>
 /// The best repository that a namespace may write to.
 fn repository_for<'a>(objects: &'a Snapshot, namespace: &str) -> Option<&'a str> {
     let usable = objects.list(REPOSITORY, "").filter(|object| {
-        let spec = BackupRepository::of(object).spec;
-        spec.access != Mode::ReadOnly && spec.namespaces.is_none_or(|all| all.iter().any(|one| one == namespace))
+        let BackupRepository { spec, status } = BackupRepository::of(object);
+        status.open_error.is_none()
+            && spec.access != Mode::ReadOnly
+            && spec.namespaces.is_none_or(|all| all.iter().any(|one| one == namespace))
     });
     let best = usable.min_by_key(|object| Place::of(&BackupRepository::of(object)) != Place::Bucket)?;
     Some(&best.key.name)
@@ -88,7 +90,7 @@ fn advice(subject: &Subject, effect: &str, command: String) -> Step {
 }
 
 fn add_repository(subject: &Subject) -> Step {
-    let effect = "Copies on another machine or site need a BackupRepository.";
+    let effect = "Copies on another machine or site need a BackupRepository that opens.";
     advice(subject, effect, "kubectl explain backuprepository.spec".into())
 }
 
@@ -173,7 +175,7 @@ fn follow_up(set: &Subject, schedule: &Object, backups: &[&Object]) -> Option<St
             writes: vec![creation(&protection, protection.backup())],
         });
     }
-    if set.proof.as_ref().is_some_and(|proof| !proof.has_failed_since) {
+    if set.proof.is_some() && set.drill_failure.is_none() {
         return None;
     }
     // The result on a schedule outlasts the backup that it has tried.

@@ -31,18 +31,22 @@ fn of_namespace(objects: &Snapshot, namespace: &str, fill_of: &dyn Fn(&Object) -
         verdicts: Vec::new(),
         claims: Vec::new(),
         proof: None,
+        drill_failure: None,
         steps: Vec::new(),
     };
     let mut sets: BTreeMap<&str, Subject> = BTreeMap::new();
     let mut others = Vec::new();
     for claim in objects.list(CLAIM, namespace) {
         let Some(volume) = lasting_volume(objects, claim) else { continue };
-        let facts = Facts::of(objects, claim, volume, copies.of_claim(claim, volume));
+        let set = owners.set_of(&claim.key.name);
+        let owner = set.and_then(|set| objects.find(STATEFUL_SET, namespace, set)).map(|set| set.value());
+        let selector = &owner.unwrap_or_default()["spec"]["template"]["spec"]["nodeSelector"];
+        let facts = Facts::of(objects, claim, volume, selector, copies.of_claim(claim, volume));
         let verdicts = Hazard::ALL.map(|hazard| facts.verdict(hazard)).into();
         let answer =
             Claim { name: claim.key.name.to_string(), nodes: facts.nodes.clone(), verdicts, fill: fill_of(claim) };
         let steps = steps::of_claim(claim, &facts, answer.fill.as_ref());
-        if let Some(set) = owners.set_of(&claim.key.name) {
+        if let Some(set) = set {
             let subject = sets.entry(set).or_insert_with(|| new("StatefulSet", set));
             subject.claims.push(answer);
             subject.steps.extend(steps);
@@ -70,6 +74,14 @@ fn sum_up(objects: &Snapshot, set: &mut Subject, backups: &[&Object]) {
         set.verdicts.extend(of_claims.min_by_key(|verdict| (verdict.outcome, verdict.as_of)).cloned());
     }
     set.proof = proof(backups);
+    for backup in backups {
+        let status = &backup.value()["status"];
+        if let Some(why) = status["drillError"].as_str()
+            && time_in(&status["drill"]["startTime"]) >= set.proof.as_ref().map(|proof| proof.time)
+        {
+            set.drill_failure = Some(why.into());
+        }
+    }
     let first = steps::of_set(objects, set, backups);
     set.steps.splice(..0, first);
 }
@@ -86,12 +98,7 @@ fn proof(backups: &[&Object]) -> Option<Proof> {
     let newest = values.iter().max_by_key(|value| time_in(&value["status"]["lastProvenRestoreTime"]))?;
     let time = time_in(&newest["status"]["lastProvenRestoreTime"])?;
     let has_passed = DrillPhase::of(newest) == Some(DrillPhase::Passed);
-    let mut failed = values.iter().map(|value| &value["status"]).filter(|status| status["drillError"].is_string());
-    Some(Proof {
-        time,
-        restore_seconds: newest["status"]["drill"]["restoreSeconds"].as_u64().filter(|_| has_passed),
-        has_failed_since: failed.any(|status| time_in(&status["drill"]["startTime"]) >= Some(time)),
-    })
+    Some(Proof { time, restore_seconds: newest["status"]["drill"]["restoreSeconds"].as_u64().filter(|_| has_passed) })
 }
 
 /// The sets, by the claims that their backups copy. A claim that a scale-down has left is not among them.

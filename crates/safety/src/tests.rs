@@ -110,7 +110,27 @@ fn the_steps_lead_to_a_proven_backup() {
     assert_eq!(set(world).proof.unwrap().restore_seconds, Some(7));
     assert_eq!(set(world).steps[0].verb, "Follow");
     change(world, SET_BACKUP, "db-own", json!({"status": {"drillError": "no", "drill": {"startTime": at(300)}}}));
-    assert!(set(world).proof.unwrap().has_failed_since);
+    assert_eq!(set(world).drill_failure.unwrap(), "no");
+    change(world, SET_BACKUP, "db-own", json!({"status": {"drill": {"backup": "first"}}}));
+    assert_eq!(outcomes(world)[2..], [Depends; 3]);
+}
+
+#[test]
+fn known_trouble_lowers_the_answer() {
+    let world = &mut world();
+    let annotate = |world: &mut World, name: &str, value: Value| {
+        for volume in ["data-db-0", "data-db-1"] {
+            change(world, VOLUME, volume, json!({"metadata": {"annotations": {name: value}}}));
+        }
+    };
+    annotate(world, "stead.local/follow-pod", json!("true"));
+    annotate(world, "stead.local/last-backup", json!(at(100)));
+    assert_eq!(outcomes(world), [Whole, Whole, Depends, Depends, Depends]);
+    change(world, REPOSITORY, "disk", json!({"spec": {"url": "local:/a"}, "status": {"openError": "missing"}}));
+    change(world, STATEFUL_SET, "db", json!({"spec": {"template": {"spec": {"nodeSelector": {"disk": "fast"}}}}}));
+    assert_eq!(outcomes(world), [Whole, Waits, Lost, Lost, Lost]);
+    annotate(world, "stead.local/directory-error", json!("missing"));
+    assert_eq!(outcomes(world)[..2], [Depends; 2]);
 }
 
 fn fill(used: u64, available: u64) -> Fill {

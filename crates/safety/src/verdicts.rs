@@ -3,8 +3,9 @@
 use stead_api::Object;
 use stead_control::facts;
 use stead_control::names::NODE;
+use stead_json::Value;
 use stead_kinds::persistentvolume::replicas::Replicas;
-use stead_kinds::persistentvolume::{SHARED_FROM, moves};
+use stead_kinds::persistentvolume::{SHARED_FROM, directory, moves};
 use stead_store::Snapshot;
 
 use crate::copies::{DataCopy, Place};
@@ -28,6 +29,7 @@ pub struct Facts {
     pub storage: Storage,
     pub nodes: Vec<String>,
     is_retained: bool,
+    is_out_of_reach: bool,
     pub has_other_node: bool,
     copies: Vec<DataCopy>,
 }
@@ -38,7 +40,8 @@ fn is_ready(node: &Object) -> bool {
 }
 
 impl Facts {
-    pub fn of(objects: &Snapshot, claim: &Object, volume: &Object, copies: Vec<DataCopy>) -> Facts {
+    /// `selector` is the `nodeSelector` of the claim's set.
+    pub fn of(objects: &Snapshot, claim: &Object, volume: &Object, selector: &Value, copies: Vec<DataCopy>) -> Facts {
         let spec = &volume.value()["spec"];
         let term = &spec["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchExpressions"][0];
         let host = term["values"][0].as_str().filter(|_| term["key"] == "kubernetes.io/hostname");
@@ -54,17 +57,32 @@ impl Facts {
         } else {
             Storage::Foreign
         };
-        let mut others = objects.list(NODE, "").filter(|node| host != Some(&*node.key.name));
+        let is_down = |name: &String| objects.find(NODE, "", name).is_none_or(|node| !is_ready(node));
+        let is_out_of_reach = directory::error(volume).is_some() || !nodes.is_empty() && nodes.iter().all(is_down);
+        let is_selected = |node: &Object| {
+            selector.as_object().into_iter().flatten().all(|(key, value)| node.meta.label(key) == value.as_str())
+        };
+        let mut others = objects.list(NODE, "").filter(|node| host != Some(&*node.key.name) && is_selected(node));
         let has_other_node = objects.count(NODE) > 1
             && others.any(|node| is_ready(node) && node.value()["spec"]["unschedulable"] != true);
-        Facts { storage, nodes, is_retained: spec["persistentVolumeReclaimPolicy"] == "Retain", has_other_node, copies }
+        Facts {
+            storage,
+            nodes,
+            is_retained: spec["persistentVolumeReclaimPolicy"] == "Retain",
+            is_out_of_reach,
+            has_other_node,
+            copies,
+        }
     }
 
     pub fn verdict(&self, hazard: Hazard) -> Verdict {
         let plain = |outcome: Outcome, why: &str| Verdict { hazard, outcome, as_of: None, why: why.into() };
         match (hazard, self.storage) {
+            (Hazard::Restart | Hazard::Drain, _) if self.is_out_of_reach => {
+                plain(Outcome::Depends, "the volume is missing or out of reach now")
+            }
             (Hazard::Restart, _) => plain(Outcome::Whole, "the data is on a claim"),
-            (Hazard::Drain, _) if !self.has_other_node => plain(Outcome::Waits, "no other node takes pods"),
+            (Hazard::Drain, _) if !self.has_other_node => plain(Outcome::Waits, "no other node takes its pod"),
             (Hazard::Drain | Hazard::LostMachine, Storage::InSync) => {
                 plain(Outcome::Whole, "another machine has every write")
             }
@@ -88,6 +106,8 @@ impl Facts {
     fn by_copy(&self, hazard: Hazard) -> Option<Verdict> {
         let judge = |copy: &DataCopy| {
             let verdict = |outcome: Outcome, condition: &str| {
+                let outcome = if copy.doubt.is_some() { Outcome::Depends } else { outcome };
+                let condition = copy.doubt.unwrap_or(condition);
                 Some(Verdict { hazard, outcome, as_of: Some(copy.time), why: format!("{}{condition}", copy.name) })
             };
             match (hazard, copy.place) {

@@ -76,7 +76,6 @@ const titleOf = ({ kind, namespace, name }: Subject): string => `${kind} ${names
 
 function proofOf({ proof }: Subject): [string, Tone] {
   if (!proof) return ["No restore proven", "none"];
-  if (proof.hasFailedSince) return ["The last drill has failed", "bad"];
   const took = typeof proof.restoreSeconds === "number" ? `, in ${span(proof.restoreSeconds)}` : "";
   return [`Restore proven ${age(proof.time)} ago${took}`, "good"];
 }
@@ -106,6 +105,7 @@ function Answer({ subject, backups }: { subject: Subject; backups: Item[] }) {
           </li>
         ))}
       </ul>
+      <Failure error={subject.drillFailure && `The last drill has failed: ${subject.drillFailure}`} />
       <Claims subject={subject} />
       <Timeline backups={backups} />
       <ul class="lines">
