@@ -114,6 +114,7 @@ const SERVE_ORDER: &[&str] = &[
     "auth",
     "volumes",
     "node",
+    "fills",
     "proxies",
     "outbound",
     "remote_effects",

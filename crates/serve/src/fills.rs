@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use serde::{Deserialize, Serialize};
 use stead_api::Object;
 use stead_apiserver::Reply;
 use stead_control::names::{CLAIM, POD};
@@ -17,7 +16,8 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use crate::Server;
-use crate::node::{events, kubelet_api, usage};
+use crate::node::kubelet_api::{self, Reading};
+use crate::node::{events, usage};
 
 const INTERVAL: Duration = Duration::from_secs(30);
 /// Somebody who looks gets measurements this often, and waits a moment for them.
@@ -25,14 +25,6 @@ const INTERVAL_MIN: Duration = Duration::from_secs(3);
 const VIEWER_WAIT: Duration = Duration::from_millis(300);
 /// Events last an hour. The history of a claim lasts as long without a measurement, so it outlives its pod's restart.
 const MEMORY: Duration = Duration::from_secs(50 * 60);
-
-/// What a node reports.
-#[derive(Default, Serialize, Deserialize)]
-pub struct Reading {
-    pub disk: Option<Fill>,
-    /// By `NAMESPACE/NAME`.
-    pub claims: BTreeMap<String, Fill>,
-}
 
 #[derive(Default)]
 pub struct Fills {

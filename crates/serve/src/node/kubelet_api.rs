@@ -25,7 +25,7 @@ use crate::Server;
 use crate::bodies::Out;
 pub use activity::Activity;
 pub use measure::{usage_of_node, usage_of_pods};
-pub use volume_stats::is_plain_directory;
+pub use volume_stats::{Reading, is_plain_directory};
 
 /// A pod that uses something, and each of its running containers.
 pub struct PodUsage {
@@ -79,11 +79,11 @@ pub fn serve(server: &Arc<Server>, node: &str, path: &str, parts: &Parts) -> Res
 }
 
 /// How full the disk and the claims of one of this process's nodes are.
-pub(crate) fn fills(server: &Server, node: &str) -> Option<crate::fills::Reading> {
+pub(crate) fn fills(server: &Server, node: &str) -> Option<Reading> {
     let host = server.hosts.get()?.get(node)?;
     let machine = Machine { server, host, node, activity: server.activities.get()?.get(node)? };
     let disk = host.volumes_directory().ancestors().find_map(volume_stats::Space::of_disk);
-    let mut reading = crate::fills::Reading { disk: disk.map(volume_stats::Space::fill), ..Default::default() };
+    let mut reading = Reading { disk: disk.map(volume_stats::Space::fill), ..Default::default() };
     for volume in machine.volumes().values().flatten() {
         if let Some(claim) = &volume.claim {
             reading.claims.insert(format!("{}/{}", claim.namespace, claim.name), volume.space.fill());

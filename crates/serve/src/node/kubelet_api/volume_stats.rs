@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
 use stead_api::quantity::Quantity;
 use stead_api::{Key, Object};
 use stead_control::names::{CLAIM, POD, VOLUME};
@@ -63,6 +64,14 @@ impl Space {
             "capacityBytes": self.capacity, "usedBytes": self.used.bytes, "inodesFree": self.inodes_free,
             "inodes": self.inodes, "inodesUsed": self.used.inodes})
     }
+}
+
+/// What a node reports to the servers.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Reading {
+    pub disk: Option<Fill>,
+    /// By `NAMESPACE/NAME`.
+    pub claims: BTreeMap<String, Fill>,
 }
 
 pub struct VolumeUse {
