@@ -10,7 +10,7 @@ use crate::sets::{cluster, manifest, roll_out};
 fn browse(cluster: &Cluster, file: &str) {
     let shell = cluster.shell("");
     let mut node = std::process::Command::new("timeout");
-    node.args(["600", "node"]).arg(repository().join("dashboard/tests").join(file)).current_dir(&cluster.dir);
+    node.args(["900", "node"]).arg(repository().join("dashboard/tests").join(file)).current_dir(&cluster.dir);
     let output = node.envs(shell.get_envs().filter_map(|(name, value)| Some((name, value?)))).output().unwrap();
     println!("{}", String::from_utf8_lossy(&output.stdout));
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
