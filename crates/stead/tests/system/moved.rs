@@ -75,6 +75,8 @@ impl Drop for Moved<'_> {
 fn volumes_move_with_the_data_directory() {
     let cluster = counting("moved");
     cluster.stead("down").ok();
+    // Another test's start would take a stopped cluster that has moved for deleted, and remove its logs.
+    cluster.sh(r#"find /var/lib/stead-clusters -lname "$PWD/data/*" -delete"#).ok();
     // What mount options, shells and JSON take for their own.
     let moved = Moved::to(&cluster, r#"moved, to: "\ü" = x"#);
     moved.start();
