@@ -1,7 +1,7 @@
 //! What each hazard would do to the data of one claim.
 
 use stead_api::Object;
-use stead_control::facts;
+use stead_control::facts::state::is_node_ready;
 use stead_control::names::NODE;
 use stead_json::Value;
 use stead_kinds::persistentvolume::replicas::Replicas;
@@ -34,11 +34,6 @@ pub struct Facts {
     copies: Vec<DataCopy>,
 }
 
-fn is_ready(node: &Object) -> bool {
-    let value = node.value();
-    facts::list(&value["status"]["conditions"]).iter().any(|one| one["type"] == "Ready" && one["status"] == "True")
-}
-
 impl Facts {
     /// `selector` is the `nodeSelector` of the claim's set.
     pub fn of(objects: &Snapshot, claim: &Object, volume: &Object, selector: &Value, copies: Vec<DataCopy>) -> Facts {
@@ -48,7 +43,8 @@ impl Facts {
         let mut nodes = Vec::from_iter(volume.meta.annotation(SHARED_FROM).or(host).map(str::to_owned));
         let storage = if let Some(replicas) = Replicas::of(volume) {
             nodes = [&replicas.primary].into_iter().chain(&replicas.peer).cloned().collect();
-            let are_ready = nodes.iter().all(|name| objects.find(NODE, "", name).is_some_and(|node| is_ready(node)));
+            let are_ready =
+                nodes.iter().all(|name| objects.find(NODE, "", name).is_some_and(|node| is_node_ready(&node.view())));
             if replicas.state(are_ready) == "InSync" { Storage::InSync } else { Storage::Degraded }
         } else if moves::is_movable(volume) {
             if moves::follows(claim, volume) { Storage::Following } else { Storage::Staying }
@@ -57,14 +53,14 @@ impl Facts {
         } else {
             Storage::Foreign
         };
-        let is_down = |name: &String| objects.find(NODE, "", name).is_none_or(|node| !is_ready(node));
+        let is_down = |name: &String| objects.find(NODE, "", name).is_none_or(|node| !is_node_ready(&node.view()));
         let is_out_of_reach = directory::error(volume).is_some() || !nodes.is_empty() && nodes.iter().all(is_down);
         let is_selected = |node: &Object| {
             selector.as_object().into_iter().flatten().all(|(key, value)| node.meta.label(key) == value.as_str())
         };
         let mut others = objects.list(NODE, "").filter(|node| host != Some(&*node.key.name) && is_selected(node));
         let has_other_node = objects.count(NODE) > 1
-            && others.any(|node| is_ready(node) && node.value()["spec"]["unschedulable"] != true);
+            && others.any(|node| is_node_ready(&node.view()) && node.value()["spec"]["unschedulable"] != true);
         Facts {
             storage,
             nodes,
