@@ -66,7 +66,9 @@ impl Copies {
             let Some(mut copy) = of_set(objects, object, &backup) else { continue };
             copy.doubt = failed_drills.contains(&*object.key.name).then_some(", whose drill has failed");
             for volume in backup.status.volumes {
-                all.by_claim.entry(volume.claim).or_default().push(copy.clone());
+                let is_partial = backup.status.left_out.iter().any(|one| one.claim == volume.claim);
+                let doubt = copy.doubt.or(is_partial.then_some(", which has only a part of the claim"));
+                all.by_claim.entry(volume.claim).or_default().push(DataCopy { doubt, ..copy.clone() });
             }
         }
         for object in objects.list(SNAPSHOT, namespace).filter(|one| !one.meta.is_deleting()) {

@@ -66,6 +66,8 @@ fn only_a_usable_copy_of_every_claim_counts() {
     back_up(world, "far", 100, Some("far"));
     assert_eq!(outcomes(world)[2..], [FromCopy; 3]);
     assert_eq!(set(world).verdicts[3].as_of, Some(at(100)));
+    change(world, SET_BACKUP, "far", json!({"status": {"leftOut": [{"claim": "data-db-1"}]}}));
+    assert_eq!(outcomes(world)[2..], [Depends, Depends, FromCopy]);
 
     change(world, SET_BACKUP, "far", json!({"status": {"phase": "Unavailable"}}));
     change(world, REPOSITORY, "disk", json!({"status": {"openError": "missing"}}));
