@@ -1,6 +1,7 @@
 //! PersistentVolume (V-04, V-11, V-24).
 
 pub mod directory;
+pub mod disks;
 pub mod exclusions;
 pub mod identity;
 pub mod moves;
