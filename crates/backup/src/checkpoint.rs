@@ -15,8 +15,9 @@ use stead_cli::{client, complain, confirm, lifecycle, profile, rights, tell, wai
 use stead_disk::exported;
 use stead_host::copy::sync_file_systems;
 use stead_host::workspace::{self, Workspace};
-use stead_host::{LogDirectory, forget_identity, volumes_disk, xfs_disk};
+use stead_host::{LogDirectory, forget_identity, named_disks, volumes_disk, xfs_disk};
 use stead_io::files;
+use stead_kinds::persistentvolume::disks;
 
 use crate::archive::{Archive, name_of};
 use crate::manifest::{self, Manifest};
@@ -142,14 +143,15 @@ impl Unpacked {
         for node in workspace::node_names(data_dir) {
             volumes_disk::require(&workspace::volumes_directory(data_dir, &node))?;
         }
+        named_disks::all(data_dir).iter().try_for_each(named_disks::NamedDisk::require)?;
         let workspace = Workspace::create(data_dir)?;
         let record = workspace.directory();
         let mut moves = vec![(record.join(exported::FILE), data_dir.join(exported::FILE))];
         let mut archive = Archive::open(&file_of(data_dir, name), None, Some(&record))?;
         archive.read_volumes(|member| {
             let Some(node) = manifest::node_of(member) else { return Ok(None) };
-            let place = workspace.beside_volumes(node)?.join(name_of(member));
-            moves.push((place.clone(), data_dir.join(manifest::member(node, name_of(member)))));
+            let place = workspace.beside_volume(node, name_of(member))?.join(name_of(member));
+            moves.push((place.clone(), workspace::volume_path(data_dir, node, name_of(member))));
             Ok(Some(place))
         })?;
         archive.check_volumes()?;
@@ -181,17 +183,16 @@ impl Unpacked {
                 fs::remove_dir_all(directory.join("sandboxes"))?;
             }
             let volumes = workspace::volumes_directory(data_dir, &node);
+            let forget = |name: &str| forget_identity(&disks::directory_on(&volumes, disks::disk_of(name)), name);
             for name in workspace::volume_names(data_dir, &node)? {
-                let is_provisioned =
-                    matches!(name.split_once('-'), Some(("pvc" | "snapcontent", id)) if workspace::is_uuid(id));
-                if self.manifest.find(&name).map_or(is_provisioned, |volume| volume.member.is_some()) {
-                    discard(data_dir.join(manifest::member(&node, &name)), &self.workspace.beside_volumes(&node)?)?;
-                    forget_identity(&volumes, &name)?;
+                if self.manifest.find(&name).map_or(workspace::is_generated(&name), |volume| volume.member.is_some()) {
+                    discard(disks::path_of(&volumes, &name), &self.workspace.beside_volume(&node, &name)?)?;
+                    forget(&name)?;
                 }
             }
             // A volume that has moved since the checkpoint has left its identity here.
             for volume in self.manifest.volumes.iter().filter(|volume| volume.member.is_some()) {
-                forget_identity(&volumes, name_of(&volume.name))?;
+                forget(name_of(&volume.name))?;
             }
         }
         self.moves.iter().try_for_each(|(from, to)| fs::rename(from, to))?;
@@ -203,8 +204,6 @@ impl Unpacked {
                 volume.left_out.as_deref().unwrap_or("it is a static volume")
             );
         }
-        let disks =
-            workspace::node_names(data_dir).into_iter().map(|node| workspace::volumes_directory(data_dir, &node));
-        Ok(sync_file_systems(disks.chain([data_dir.to_owned()]))?)
+        Ok(sync_file_systems(workspace::all_volumes_directories(data_dir).chain([data_dir.to_owned()]))?)
     }
 }

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use stead_api::{Key, Object};
 use stead_control::names::{CLAIM, DIRECTORY_PROVISIONER, NODE, POD, SNAPSHOT_CONTENT, VOLUME};
 use stead_host::copy::{Copied, Copies, Exclusions};
-use stead_host::{volumes_disk, workspace};
+use stead_host::{named_disks, volumes_disk, workspace};
 use stead_json::Value;
 use stead_kinds::persistentvolume::directory::{self, EXCLUDE_FROM_BACKUP};
 use stead_store::Snapshot;
@@ -33,8 +33,10 @@ pub struct Source {
 }
 
 enum Data {
-    /// In the data directory, under this name.
-    Directory(String),
+    Directory {
+        member: String,
+        path: PathBuf,
+    },
     Static(PathBuf),
     LeftOut(String),
     Elsewhere(String),
@@ -101,7 +103,8 @@ impl Inventory {
             });
             for name in names.into_iter().filter(|name| !named.contains(name)) {
                 let member = manifest::member(node, &name);
-                let source = Source { path: data_dir.join(&member), excluded: Exclusions::default() };
+                let source =
+                    Source { path: workspace::volume_path(data_dir, node, &name), excluded: Exclusions::default() };
                 inventory.add(unnamed(name), member, source);
             }
         }
@@ -115,10 +118,13 @@ impl Inventory {
             Data::Nothing => return,
             Data::LeftOut(why) => return self.leave_out(volume, Gap::ByDesign, &why),
             Data::Elsewhere(why) => return self.leave_out(volume, Gap::Elsewhere, &why),
-            Data::Directory(member) => (member.clone(), machine.data_dir.join(member)),
+            Data::Directory { member, path } => (member, path),
             Data::Static(path) => (format!("{STATIC}/{}", volume.name), volume.path.insert(path).clone()),
         };
-        if !path.is_dir() {
+        // The copy of a data directory can read the disks of its original, but cannot pause their pods.
+        let is_foreign =
+            volume.path.is_none() && path.parent().is_some_and(|disk| volumes_disk::require(disk).is_err());
+        if !path.is_dir() || is_foreign {
             self.missing.push(format!("{} ({})", path.display(), volume.of));
             let why = format!("{} is missing; is its disk mounted?", path.display());
             return self.leave_out(volume, Gap::Unreadable, &why);
@@ -202,12 +208,13 @@ impl<'a> Machine<'a> {
     fn of_directory(&self, object: &Object) -> Data {
         let node = stead_node::node_of_directory(object).unwrap_or_default();
         let member = manifest::member(&node, &directory::name(object));
+        let path = workspace::volume_path(self.data_dir, &node, &directory::name(object));
         if stead_node::is_being_reclaimed(object) {
             Data::Nothing
         } else if !self.nodes.contains(&node) {
             Data::Elsewhere(format!("it {ELSEWHERE}, node {node}"))
-        } else if directory::is_made(object) || self.data_dir.join(&member).is_dir() {
-            Data::Directory(member)
+        } else if directory::is_made(object) || path.is_dir() {
+            Data::Directory { member, path }
         } else {
             Data::Nothing
         }
@@ -217,7 +224,9 @@ impl<'a> Machine<'a> {
         let spec = &volume.value()["spec"];
         let real = path.canonicalize();
         let has_data_dir = |real: &Path| {
+            let mut disks = named_disks::usable(self.data_dir).into_iter().flat_map(|disk| disk.link().canonicalize());
             self.data_dir.canonicalize().is_ok_and(|own| own.starts_with(real) || real.starts_with(own.join("nodes")))
+                || disks.any(|disk| disk.starts_with(real) || real.starts_with(disk))
         };
         let why = match &real {
             _ if !self.is_here(volume, claim) => return Data::Elsewhere(format!("{} {ELSEWHERE}", path.display())),

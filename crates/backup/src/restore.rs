@@ -30,6 +30,7 @@ use stead_cli::flags::{DATA_DIR, Restore};
 use stead_cli::lifecycle::UNFINISHED_RESTORE;
 use stead_disk::exported;
 use stead_host::copy::sync_file_systems;
+use stead_host::named_disks::NamedDisk;
 use stead_host::workspace::{self, Workspace};
 use stead_host::xfs_disk::{self, Disk};
 use stead_io::files;
@@ -116,6 +117,7 @@ fn is_unused(directory: &Path, depth: usize) -> bool {
     let is_empty = |entry: fs::DirEntry| {
         entry.file_name() == "lost+found"
             || entry.file_name() == UNFINISHED_RESTORE
+            || entry.path().is_symlink() && NamedDisk::at(&entry.path()).is_some()
             || depth > 0 && is_unused(&entry.path(), depth - 1)
     };
     fs::read_dir(directory).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(is_empty)))
@@ -146,15 +148,20 @@ struct Unpacked<'a> {
 }
 
 impl Unpacked<'_> {
-    fn place(&mut self, node: &str, name: &str) -> Result<PathBuf> {
+    /// `None` if a named disk has outlived its machine and still has the volume.
+    fn place(&mut self, node: &str, name: &str) -> Result<Option<PathBuf>> {
         ensure!(Path::new(name).file_name().is_some(), "it is damaged: {name:?} is no name of a volume");
         ensure!(directory::is_name(node), "it is damaged: {node:?} is no name of a node");
         xfs_disk::prepare(&self.data_dir.canonicalize()?, None, &[node.into()], false).context("--volume-disk")?;
-        let place = self.workspace.beside_volumes(node)?.join(name);
-        let last = std::path::absolute(self.data_dir.join(manifest::member(node, name)))?;
+        let place = self.workspace.beside_volume(node, name)?.join(name);
+        let last = std::path::absolute(workspace::volume_path(self.data_dir, node, name))?;
         self.changes.places.insert(name.into(), last.clone());
+        if last.exists() {
+            complain!("stead: {name} is still on its disk and may be newer than the backup, so it stays as it is");
+            return Ok(None);
+        }
         self.moves.push((place.clone(), last));
-        Ok(place)
+        Ok(Some(place))
     }
 
     /// The volumes of other machines stay there, where they are newer, unless those are lost.
@@ -169,11 +176,10 @@ impl Unpacked<'_> {
         {
             match (own_nodes.iter().find(|own| *own == home).or(heir), &volume.path) {
                 (None, _) => drop(others.insert(home)),
-                (Some(node), None) => members.push(Member {
-                    name: member.clone(),
-                    path: self.place(node, name_of(member))?,
-                    stamps: None,
-                }),
+                (Some(node), None) => {
+                    let place = self.place(node, name_of(member))?;
+                    members.extend(place.map(|path| Member { name: member.clone(), path, stamps: None }));
+                }
                 (Some(_), Some(path)) => {
                     self.changes.places.insert(volume.name.clone(), path.clone());
                     statics.push(volume.clone());
@@ -214,7 +220,7 @@ fn unpack(asked: &Restore, disk: Option<&Disk>, guard: Guard) -> Result<(Content
         let mut statics = StaticVolumes::of(&archive.contents.manifest);
         archive.read_volumes(|member| match manifest::node_of(member) {
             Some(_) if name_of(member) == "lost+found" => Ok(None),
-            Some(node) => unpacked.place(node, name_of(member)).map(Some),
+            Some(node) => unpacked.place(node, name_of(member)),
             None => statics.place(member),
         })?;
         guard(&record)?;

@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use stead_json::Value;
+use stead_kinds::persistentvolume::disks;
 use stead_kinds::persistentvolume::identity::{self, Identity, State};
 
 use crate::complain;
@@ -76,12 +77,26 @@ fn directories_in(directory: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
+/// Those of all nodes, on all disks.
+fn volumes_directories(data_dir: &Path) -> Vec<PathBuf> {
+    let entries = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();
+    let mut all = Vec::new();
+    for node in entries(&data_dir.join("nodes")) {
+        let volumes = node.path().join("volumes");
+        for link in entries(data_dir).filter(|entry| entry.path().is_symlink()) {
+            if let Some(disk) = link.file_name().to_string_lossy().strip_prefix(disks::LINK_PREFIX) {
+                all.push(disks::directory_on(&volumes, Some(disk)));
+            }
+        }
+        all.push(volumes);
+    }
+    all
+}
+
 /// A line for each piece of data that would go with this machine. A running server may know a better description.
 pub fn losses(data_dir: &Path, describe: impl Fn(&str) -> Option<String>) -> Vec<String> {
-    let nodes = data_dir.join("nodes");
     let mut lines = Vec::new();
-    for node in fs::read_dir(nodes).into_iter().flatten().flatten() {
-        let volumes = node.path().join("volumes");
+    for volumes in volumes_directories(data_dir) {
         let all = of_node(&volumes);
         // The link to a volume disk leads nowhere while that is not mounted.
         if all.is_err() || volumes.is_symlink() && !volumes.exists() {

@@ -198,7 +198,10 @@ impl Host {
                 at: Timestamp::now(),
             }),
             Action::LookAtDisk => self.look_at_disk(),
-            Action::LookAtVolumeDisks { claims } => Ok(Observation::VolumeDisks(self.volume_disks(claims))),
+            Action::LookAtVolumeDisks { claims } => Ok(Observation::VolumeDisks {
+                disks: self.volume_disks(claims),
+                named: crate::named_disks::sizes(&self.machine_directory()),
+            }),
             Action::LookAtMemory { with_pods } => self.look_at_memory(*with_pods),
             Action::MeasurePods { pods } => Ok(Observation::PodsOnDisk(self.measure_pods(pods))),
             Action::EmptyPod { pod } => self.empty_pod(pod),
@@ -293,9 +296,15 @@ impl Host {
     }
 
     /// Fails unless this much fits beside the volumes without bringing the node under DiskPressure.
-    pub fn require_room(&self, bytes: u64, inodes: u64) -> io::Result<()> {
+    pub fn require_room(&self, disk: Option<&str>, bytes: u64, inodes: u64) -> io::Result<()> {
         let thresholds = self.eviction_hard.get().cloned().unwrap_or_default();
-        crate::room::require_without_pressure(&self.paths.volumes(), &self.config.data_dir, &thresholds, bytes, inodes)
+        crate::room::require_without_pressure(
+            &self.volumes_on(disk)?,
+            &self.config.data_dir,
+            &thresholds,
+            bytes,
+            inodes,
+        )
     }
 
     pub fn data_directory(&self) -> &Path {
@@ -359,7 +368,8 @@ impl Host {
         let (total_inodes, free_inodes) = machine::inodes(&self.config.data_dir).unwrap_or_default();
         // This notes a disk that was mounted meanwhile.
         let _ = crate::volumes_disk::require(&self.paths.volumes());
-        let directories = Some(record::names_in(&self.paths.volumes()).into_iter().flatten().collect());
+        let names = crate::workspace::directory_names(&self.paths.volumes());
+        let directories = Some(names.into_iter().flatten().collect());
         Ok(Observation::Disk(FsStats { directories, total_bytes, free_bytes, total_inodes, free_inodes, images }))
     }
 
@@ -392,11 +402,11 @@ impl Host {
         }
         mount::unmount(&self.paths.kubelet())?;
         // The next mount sets a limit again. Until then it would keep a full volume from being deleted.
-        record::names_in(&self.paths.volumes())?
-            .iter()
-            .for_each(|name| mount::quota::lift(&self.paths.volumes().join(name)));
+        for name in crate::workspace::directory_names(&self.paths.volumes())? {
+            mount::quota::lift(&self.paths.volume(&name));
+        }
         crate::drbd::Replica::all(self).iter().try_for_each(crate::drbd::Replica::stop)?;
-        crate::mount::loop_device::detach_below(&self.paths.volumes())?;
+        self.volumes_directories().iter().try_for_each(|volumes| mount::loop_device::detach_below(volumes))?;
         self.cgroups.remove(&self.node_group())?;
         let cluster = format!("/stead-{}", self.config.cluster_id);
         // If other nodes of the cluster are still here, the last one removes the rest.

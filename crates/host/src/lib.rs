@@ -27,6 +27,7 @@ pub mod init;
 pub mod log;
 mod machine;
 mod mount;
+pub mod named_disks;
 pub mod network;
 mod probe;
 pub mod program;

@@ -28,6 +28,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use stead_kinds::persistentvolume::disks;
 use stead_node::action::{Container, ContainerRef, ContainerState, ContainerUser, PodRef};
 
 use crate::host::warn;
@@ -94,6 +95,13 @@ impl Paths {
     }
     pub fn volumes(&self) -> PathBuf {
         self.data.join("volumes")
+    }
+    pub fn volume(&self, name: &str) -> PathBuf {
+        disks::path_of(&self.volumes(), name)
+    }
+    /// The directory that has this volume, on its disk.
+    pub fn beside(&self, name: &str) -> PathBuf {
+        disks::directory_on(&self.volumes(), disks::disk_of(name))
     }
     /// The directory where the cluster's network pins the network namespaces of pods.
     pub fn network_pins(&self) -> PathBuf {

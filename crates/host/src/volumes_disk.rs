@@ -5,10 +5,14 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
+use crate::named_disks::NamedDisk;
 use crate::{mount, record};
 
-/// Fails if the directory has been a mount point, and now is an empty directory.
+/// Fails if the directory has been a mount point, and now is an empty directory, or if its named disk is missing.
 pub fn require(volumes: &Path) -> io::Result<()> {
+    if let Some(disk) = volumes.ancestors().nth(2).and_then(NamedDisk::at) {
+        return disk.prepare(volumes);
+    }
     let note = volumes.with_extension("mounted");
     if mount::is_mount_point(&volumes.join("."))? {
         if !note.exists() {

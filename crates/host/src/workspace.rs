@@ -9,6 +9,8 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use stead_kinds::persistentvolume::disks;
+
 use crate::copy::PARTIAL;
 use crate::host::warn;
 use crate::record::{names_in, remove_all};
@@ -47,11 +49,15 @@ impl Workspace {
         self.data_dir.join(&self.name)
     }
 
-    /// Its directory beside the volumes of a node.
-    pub fn beside_volumes(&self, node: &str) -> io::Result<PathBuf> {
+    /// Its directory on the disk where a node keeps the volume of this name.
+    pub fn beside_volume(&self, node: &str, name: &str) -> io::Result<PathBuf> {
         crate::record::check_name(node)?;
-        let volumes = volumes_directory(&self.data_dir, node);
-        fs::create_dir_all(&volumes)?;
+        let main = volumes_directory(&self.data_dir, node);
+        fs::create_dir_all(&main)?;
+        let volumes = disks::directory_on(&main, disks::disk_of(name));
+        if volumes != main {
+            crate::volumes_disk::require(&volumes)?;
+        }
         DirBuilder::new().recursive(true).mode(0o700).create(volumes.join(&self.name))?;
         Ok(volumes.join(&self.name))
     }
@@ -80,9 +86,34 @@ pub fn volumes_directory(data_dir: &Path, node: &str) -> PathBuf {
     data_dir.join("nodes").join(node).join("volumes")
 }
 
+/// Such a directory, followed by its node's directories on the named disks that are mounted.
+pub(crate) fn on_all_disks(volumes: &Path) -> Vec<PathBuf> {
+    let mut all = vec![volumes.to_owned()];
+    for disk in crate::named_disks::usable(disks::data_dir_of(volumes)) {
+        all.extend(Some(disks::directory_on(volumes, Some(&disk.name))).filter(|directory| directory.is_dir()));
+    }
+    all
+}
+
+pub fn volume_path(data_dir: &Path, node: &str, name: &str) -> PathBuf {
+    disks::path_of(&volumes_directory(data_dir, node), name)
+}
+
+/// The names of all directories in [`on_all_disks`].
+pub(crate) fn directory_names(volumes: &Path) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for directory in on_all_disks(volumes) {
+        let mut found = names_in(&directory)?;
+        // A directory that somebody has put on the wrong disk would not be found by its name.
+        found.retain(|name| name.starts_with('.') || disks::path_of(volumes, name) == directory.join(name));
+        names.append(&mut found);
+    }
+    Ok(names)
+}
+
 /// The names of the complete directories beside the volumes of a node.
 pub fn volume_names(data_dir: &Path, node: &str) -> io::Result<Vec<String>> {
-    let mut names = names_in(&volumes_directory(data_dir, node))?;
+    let mut names = directory_names(&volumes_directory(data_dir, node))?;
     names.retain(|name| name != "lost+found" && !name.starts_with('.') && !is_partial_copy(name));
     Ok(names)
 }
@@ -122,8 +153,8 @@ pub fn sweep(data_dir: &Path, names: &[String]) {
     }
 }
 
-fn all_volumes_directories(data_dir: &Path) -> impl Iterator<Item = PathBuf> {
-    node_names(data_dir).into_iter().map(|node| volumes_directory(data_dir, &node))
+pub fn all_volumes_directories(data_dir: &Path) -> impl Iterator<Item = PathBuf> {
+    node_names(data_dir).into_iter().flat_map(|node| on_all_disks(&volumes_directory(data_dir, &node)))
 }
 
 fn parents(data_dir: &Path) -> impl Iterator<Item = PathBuf> {
@@ -143,8 +174,12 @@ fn is_workspace(name: &str) -> bool {
 }
 
 fn is_partial_copy(name: &str) -> bool {
-    let parts = name.split_once('-').and_then(|(kind, rest)| Some((kind, rest.split_once('.')?)));
-    matches!(parts, Some(("pvc" | "snapcontent", (id, PARTIAL))) if is_uuid(id))
+    matches!(name.split_once('.'), Some((whole, PARTIAL)) if is_generated(whole))
+}
+
+/// Whether Stead has chosen this name of a volume or a snapshot.
+pub fn is_generated(name: &str) -> bool {
+    matches!(disks::plain_name(name).split_once('-'), Some(("pvc" | "snapcontent", id)) if is_uuid(id))
 }
 
 pub fn is_uuid(text: &str) -> bool {
@@ -162,9 +197,9 @@ mod tests {
         let (data, id) = (scratch.path(), new_uuid().unwrap());
         let (used, left) = (Workspace::create(data).unwrap(), Workspace::create(data).unwrap());
         let volumes = volumes_directory(data, "a");
-        let gone = [left.directory(), left.beside_volumes("a").unwrap(), volumes.join(format!("pvc-{id}.partial"))];
+        let gone = [left.directory(), left.beside_volume("a", "v").unwrap(), volumes.join(format!("pvc-{id}.partial"))];
         let kept = [
-            used.beside_volumes("a").unwrap(),
+            used.beside_volume("a", "v").unwrap(),
             data.join("backup-2026-12"),
             data.join(".stead-work-notes"),
             volumes.join("mine.partial"),

@@ -176,7 +176,11 @@ pub enum Observation {
     },
     Disk(FsStats),
     Copies(crate::volume_store::CopyOutcome),
-    VolumeDisks(Vec<VolumeDisk>),
+    VolumeDisks {
+        disks: Vec<VolumeDisk>,
+        /// The named disks that are mounted.
+        named: stead_kinds::persistentvolume::disks::Sizes,
+    },
     Memory(MemoryStats),
     /// Comes whenever it changes, once the node has had a driver.
     Csi(CsiState),

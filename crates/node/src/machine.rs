@@ -100,7 +100,9 @@ impl FakeMachine {
                 let pods = with_pods.then(|| self.memory.pods.clone().unwrap_or_default());
                 Observation::Memory(MemoryStats { pods, ..self.memory })
             }
-            Action::LookAtVolumeDisks { .. } => Observation::VolumeDisks(self.volume_disks.clone()),
+            Action::LookAtVolumeDisks { .. } => {
+                Observation::VolumeDisks { disks: self.volume_disks.clone(), named: Default::default() }
+            }
             Action::RemoveImage { image } => {
                 let is_it = |name: &String| *name == image || fake_image(name).id == image;
                 if let Some(all) = &mut self.images {

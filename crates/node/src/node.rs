@@ -97,7 +97,7 @@ impl NodeAgent {
         }
         self.record_reboot(now, object);
         let node = object.view::<Node>();
-        if let Some(patch) = meta_patch(&self.config, object) {
+        if let Some(patch) = meta_patch(&self.config, object).or_else(|| self.named_disks_patch(object)) {
             self.heartbeat.is_node_in_flight = true;
             return self.request(
                 Pending::Node,

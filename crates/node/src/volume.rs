@@ -29,6 +29,7 @@ use k8s_openapi::api::core::v1::{
     ConfigMap, KeyToPath, PersistentVolume, PersistentVolumeClaim, Pod, Secret, VolumeProjection,
 };
 use stead_kinds::persistentvolume::directory::{hindrance, is_name};
+use stead_kinds::persistentvolume::disks::path_of;
 use stead_kinds::persistentvolume::replicas::is_replicated;
 use stead_kinds::persistentvolume::{ENFORCE_SIZE, SHARED_FROM};
 use stead_kinds::pod::placement::node_selector_matches;
@@ -493,14 +494,14 @@ impl Resolving<'_> {
 /// The directory of a provisioned volume on this node. Volume names are valid directory names: they have no slash and
 /// begin with a letter or a digit.
 pub fn directory(config: &NodeConfig, volume: &str) -> PathBuf {
-    config.volumes_dir.join(volume)
+    path_of(&config.volumes_dir, volume)
 }
 
 /// The same on this or another node of the machine. The directories of its nodes lie side by side.
 fn directory_on(config: &NodeConfig, node: Option<&str>, volume: &str) -> PathBuf {
     let other = node.filter(|node| *node != config.name && is_name(node));
     match other.zip(config.volumes_dir.ancestors().nth(2)) {
-        Some((node, nodes)) => nodes.join(node).join("volumes").join(volume),
+        Some((node, nodes)) => path_of(&nodes.join(node).join("volumes"), volume),
         None => directory(config, volume),
     }
 }

@@ -81,6 +81,11 @@ pub trait VolumeStore {
     fn remove(&mut self, name: &str) -> Result<()>;
     fn new_token(&mut self) -> Result<String>;
 
+    /// A disk that is not mounted may have the newest copy of a volume, so no inspection is full without it.
+    fn has_all_disks(&self) -> bool {
+        true
+    }
+
     /// The stored identity, corrected by whether the directory exists.
     fn find(&self, name: &str) -> Result<Option<Identity>> {
         let Some(mut identity) = self.read(name)? else { return Ok(None) };
@@ -245,7 +250,7 @@ pub trait VolumeStore {
             }
             inspection.copies.insert(name.clone(), self.find(name)?);
         }
-        if is_full {
+        if is_full && self.has_all_disks() {
             let staged = inspection.staged.insert(BTreeSet::new());
             for name in self.names()? {
                 if name.starts_with(STAGING_PREFIX) {

@@ -53,6 +53,8 @@ pub struct Machine {
     pub is_server: bool,
     pub is_own: bool,
     pub is_schedulable: bool,
+    /// Its named disks.
+    pub disks: Vec<String>,
     pub reach: Reach,
 }
 
@@ -68,6 +70,8 @@ pub enum Reach {
 #[derive(Clone, Debug, Default)]
 pub struct Volume {
     pub name: String,
+    /// The named disk that it needs.
+    pub disk: Option<String>,
     /// `NAMESPACE/NAME`.
     pub claim: String,
     pub node: String,

@@ -277,7 +277,10 @@ impl<'a> Planner<'a> {
         let home = |node: &'a str| self.heirs.get(node).copied().unwrap_or(node);
         let rank = |machine: &&Machine| {
             let volumes = self.found.volumes.iter().filter(|volume| home(&volume.node) == machine.name).count();
-            (machine.name != home(lost), !machine.is_schedulable, volumes)
+            let mut needed =
+                self.found.volumes.iter().filter(|volume| volume.node == lost).flat_map(|volume| &volume.disk);
+            let lacks_disk = needed.any(|disk| !machine.disks.contains(disk));
+            (machine.name != home(lost), lacks_disk, !machine.is_schedulable, volumes)
         };
         let heir = self.found.machines.iter().filter(is_able).min_by_key(rank)?;
         self.heirs.insert(lost, &heir.name);

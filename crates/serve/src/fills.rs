@@ -11,6 +11,7 @@ use stead_control::names::{CLAIM, POD};
 use stead_io::task;
 use stead_json::json;
 use stead_kinds::persistentvolume::directory::bound_to;
+use stead_kinds::persistentvolume::disks::disk_of;
 use stead_safety::fill::{self, Fill, History, Response};
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -38,6 +39,8 @@ struct State {
     begun: Option<Instant>,
     /// By node.
     disks: BTreeMap<String, Fill>,
+    /// By node, and then by their name.
+    named_disks: BTreeMap<String, BTreeMap<String, Fill>>,
     /// By uid.
     claims: BTreeMap<String, Tracked>,
 }
@@ -65,6 +68,10 @@ impl Fills {
 
     pub fn of_claim(&self, claim: &Object) -> Option<Fill> {
         self.state().claims.get(&claim.meta.uid).map(|tracked| tracked.history.latest)
+    }
+
+    pub fn named_disks(&self) -> BTreeMap<String, BTreeMap<String, Fill>> {
+        self.state().named_disks.clone()
     }
 
     pub fn disks(&self) -> BTreeMap<String, Fill> {
@@ -133,7 +140,8 @@ fn record(server: &Server, readings: &BTreeMap<String, Reading>) -> Vec<(Arc<Obj
                 continue;
             }
             tracked.history.add(*fill);
-            let disk = reading.disk.filter(|_| kubelet_api::is_plain_directory(volume));
+            let disk = disk_of(&volume.key.name).map_or(reading.disk, |name| reading.named_disks.get(name).copied());
+            let disk = disk.filter(|_| kubelet_api::is_plain_directory(volume));
             for response in fill::respond(claim, &tracked.history.latest, disk.map(|disk| disk.capacity_bytes)) {
                 responses.push((Arc::clone(claim), response));
             }
@@ -142,6 +150,7 @@ fn record(server: &Server, readings: &BTreeMap<String, Reading>) -> Vec<(Arc<Obj
     let mut state = server.fills.state();
     state.claims.retain(|_, tracked| tracked.seen.is_some_and(|seen| seen.elapsed() < MEMORY));
     state.disks = readings.iter().filter_map(|(node, reading)| Some((node.clone(), reading.disk?))).collect();
+    state.named_disks = readings.iter().map(|(node, reading)| (node.clone(), reading.named_disks.clone())).collect();
     responses
 }
 

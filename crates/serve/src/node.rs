@@ -40,6 +40,7 @@ pub fn image_store(data_dir: &Path) -> Result<ImageStore> {
 pub(crate) fn prepare_volume_disk(options: &crate::Options, config: &Config) -> Result<()> {
     anyhow::ensure!(config.nodes > 0 || options.volume_disk.is_none(), "--volume-disk needs a node");
     let nodes: Vec<String> = (0..config.nodes).map(|n| config.node_name(n)).collect();
+    stead_host::named_disks::note_owner(&options.data_dir)?;
     stead_host::xfs_disk::prepare(&options.data_dir, options.volume_disk.as_ref(), &nodes, has_remains(config))
         .context("--volume-disk")
 }

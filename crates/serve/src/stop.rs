@@ -79,6 +79,7 @@ pub fn forget(dir: &Path) -> Result<()> {
     // A disk that is not connected keeps its data.
     let _ = stead_host::xfs_disk::mount(dir);
     node::forget(dir)?;
+    stead_host::named_disks::wipe(dir).context("delete the volumes on the named disks")?;
     stead_host::xfs_disk::remove(dir).context("remove the disk of the volumes")?;
     remove(dir)
 }

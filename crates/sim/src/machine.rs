@@ -195,7 +195,7 @@ pub fn show_observation(observation: &Observation) -> String {
         | Observation::DirectoryCopied { .. }
         | Observation::PodsOnDisk(_)
         | Observation::Memory(_)
-        | Observation::VolumeDisks(_)
+        | Observation::VolumeDisks { .. }
         | Observation::PodEmptied { .. }
         | Observation::Csi(_)
         | Observation::Devices(_)

@@ -129,7 +129,7 @@ impl fmt::Display for Volume {
     }
 }
 
-/// The directory of a provisioned volume or a snapshot, in an archive as in a data directory.
+/// The directory of a provisioned volume or a snapshot, in an archive.
 pub fn member(node: &str, name: &str) -> String {
     format!("nodes/{node}/volumes/{name}")
 }

@@ -15,6 +15,7 @@ use stead_control::names::{NODE, POD, VOLUME};
 use stead_host::workspace::volumes_directory;
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::DIRECTORY_ERROR;
+use stead_kinds::persistentvolume::disks;
 use stead_kinds::persistentvolume::identity::{ADOPT, Identity, RECORD, Record, State};
 use stead_recovery::step::VolumeRestore;
 use stead_transfer::protocol::{Fetch, Order};
@@ -49,13 +50,13 @@ pub fn restore(data_dir: &Path, catalog: &Catalog, asked: &VolumeRestore) -> Res
         let volumes = volumes_directory(data_dir, onto);
         stead_host::volumes_disk::require(&volumes)?;
         let workspace = crate::create::workspace_with_server(data_dir)?;
-        let unpacked = workspace.beside_volumes(onto)?.join(name);
+        let unpacked = workspace.beside_volume(onto, name)?.join(name);
         let mut archive = Archive::open(Path::new(&backup.place), None, None)?;
         during("reading the backup", |_| archive.read_volumes(|next| Ok((next == member).then(|| unpacked.clone()))))?;
         stead_host::copy::sync_file_systems([unpacked.clone()])?;
         relocate(api, asked)?;
         replace_running_pods(api, asked)?;
-        stead_io::files::rename(&unpacked, &volumes.join(name))?;
+        stead_io::files::rename(&unpacked, &disks::path_of(&volumes, name))?;
     }
     // This also opens the copy on a node that the volume has once left.
     let annotations = json!({ADOPT: onto, DIRECTORY_ERROR: null});

@@ -76,6 +76,7 @@ impl Objects {
         };
         Some(Volume {
             name: volume.key.name.to_string(),
+            disk: stead_kinds::persistentvolume::disks::disk_of(&volume.key.name).map(str::to_owned),
             claim: format!("{}/{}", claim.namespace, claim.name),
             node: stead_node::node_of_directory(volume)?,
             kind,

@@ -15,6 +15,7 @@ use stead_control::names::{CLAIM, NODE, SET_BACKUP, SNAPSHOT, SNAPSHOT_CONTENT, 
 use stead_host::workspace::{self, Workspace};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::{DIRECTORY_MADE, RESTORED_FOR};
+use stead_kinds::persistentvolume::disks::{self, DISKS, Sizes};
 use stead_kinds::persistentvolume::moves::TRANSFERS;
 use stead_transfer::protocol::{Fetch, Order};
 
@@ -45,6 +46,12 @@ pub struct Directory {
     is_installed: Cell<bool>,
 }
 
+/// A node that can fetch directories.
+struct Target {
+    volumes: PathBuf,
+    disks: Sizes,
+}
+
 impl<'a> Directories<'a> {
     pub fn new(api: Api<'a>, namespace: &'a str) -> Result<Directories<'a>> {
         let workspace = crate::create::workspace_with_server(api.data_dir)?;
@@ -65,10 +72,10 @@ impl<'a> Directories<'a> {
             .find(|own| Some(own.as_str()) == manifest::node_of(member))
             .or(self.nodes.first())
             .context("this machine has no node that is ready")?;
-        let name = new_name(member)?;
-        let path = std::path::absolute(workspace::volumes_directory(self.api.data_dir, node).join(&name))?;
+        let name = new_name(member, node, &stead_host::named_disks::sizes(self.api.data_dir))?;
+        let path = std::path::absolute(workspace::volume_path(self.api.data_dir, node, &name))?;
         stead_host::volumes_disk::require(path.parent().unwrap_or(&path))?;
-        let unpacked = self.workspace.beside_volumes(node)?.join(&name);
+        let unpacked = self.workspace.beside_volume(node, &name)?.join(&name);
         self.unpacked.insert(
             name_of(member).to_owned(),
             Directory { node: node.clone(), name, path, is_installed: false.into() },
@@ -87,16 +94,22 @@ impl<'a> Directories<'a> {
         let usable = |node: Value| {
             let notes = Some(&node["metadata"]["annotations"])
                 .filter(|notes| is_ready(&node) && notes[TRANSFERS].is_string())?;
-            Some((node["metadata"]["name"].as_str()?.to_owned(), PathBuf::from(notes[VOLUMES_DIRECTORY].as_str()?)))
+            let volumes = PathBuf::from(notes[VOLUMES_DIRECTORY].as_str()?);
+            let disks = disks::parse(notes[DISKS].as_str().unwrap_or_default());
+            Some((node["metadata"]["name"].as_str()?.to_owned(), Target { volumes, disks }))
         };
-        let nodes: BTreeMap<String, PathBuf> = self.api.list(NODE, "")?.into_iter().filter_map(usable).collect();
+        let nodes: BTreeMap<String, Target> = self.api.list(NODE, "")?.into_iter().filter_map(usable).collect();
         let mut shares = BTreeMap::<&str, Vec<&Volume>>::new();
         for volume in stored.contents.manifest.volumes.iter().filter(|volume| needed.contains(&volume.name)) {
             volume.home().into_iter().for_each(|home| shares.entry(home).or_default().push(volume));
         }
         for (_, volumes) in shares.extract_if(.., |home, _| !nodes.contains_key(*home)).collect::<Vec<_>>() {
-            let heir =
-                nodes.keys().min_by_key(|node| shares.get(node.as_str()).map(Vec::len)).context("no node is ready")?;
+            let rank = |node: &&String| {
+                let wanted = volumes.iter().filter_map(|volume| disks::disk_of(&volume.name));
+                let lacking = wanted.filter(|disk| !nodes[*node].disks.contains_key(*disk)).count();
+                (lacking, shares.get(node.as_str()).map(Vec::len))
+            };
+            let heir = nodes.keys().min_by_key(rank).context("no node is ready")?;
             shares.entry(heir).or_default().extend(volumes);
         }
         for (node, volumes) in shares {
@@ -106,12 +119,11 @@ impl<'a> Directories<'a> {
             let mut session = Session::of_command(self.api.data_dir, node)?;
             for volume in provisioned {
                 let member = volume.member.unwrap_or_default();
-                let name = new_name(&member)?;
+                let name = new_name(&member, node, &nodes[node].disks)?;
+                let path = disks::path_of(&nodes[node].volumes, &name);
                 directories.insert(member, name.clone());
-                self.unpacked.insert(
-                    volume.name,
-                    Directory { node: node.into(), path: nodes[node].join(&name), name, is_installed: false.into() },
-                );
+                self.unpacked
+                    .insert(volume.name, Directory { node: node.into(), path, name, is_installed: false.into() });
             }
             session.send(Order::Fetch(Fetch {
                 access: stored.access.clone(),
@@ -147,7 +159,7 @@ impl<'a> Directories<'a> {
                     .call(Order::Install { node: node.clone(), name: name.clone() }, &mut |_| Ok(()))?;
             }
             None => {
-                fs::rename(self.workspace.beside_volumes(node)?.join(name), path)
+                fs::rename(self.workspace.beside_volume(node, name)?.join(name), path)
                     .with_context(|| format!("make {}", path.display()))?;
                 rustix::fs::syncfs(File::open(path)?)?;
             }
@@ -196,9 +208,17 @@ impl Directory {
     }
 }
 
-fn new_name(member: &str) -> Result<String> {
+fn new_name(member: &str, node: &str, offered: &Sizes) -> Result<String> {
+    let mut disk = disks::disk_of(name_of(member));
+    if let Some(lacking) = disk.take_if(|disk| !offered.contains_key(*disk)) {
+        stead_cli::complain!(
+            "stead: node {node} has no disk {lacking}, so {} goes beside its other volumes",
+            name_of(member)
+        );
+    }
     let is_volume = member.starts_with(manifest::STATIC) || name_of(member).starts_with("pvc-");
-    Ok(format!("{}-{}", if is_volume { "pvc" } else { "snapcontent" }, workspace::new_uuid()?))
+    let kind = if is_volume { "pvc" } else { "snapcontent" };
+    Ok(disks::name_on(format!("{kind}-{}", workspace::new_uuid()?), disk))
 }
 
 fn is_ready(node: &Value) -> bool {

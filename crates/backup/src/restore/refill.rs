@@ -59,7 +59,7 @@ pub(super) fn run(asked: &Restore, namespace: &str, name: &str) -> Result<()> {
     } else {
         let is_here = workspace::node_names(api.data_dir).contains(&node);
         ensure!(is_here, "{shown} is on node {node}; only a repository can give data to another machine");
-        data.read(&workspace.beside_volumes(&node)?.join(&refill.volume), &[])?;
+        data.read(&workspace.beside_volume(&node, &refill.volume)?.join(&refill.volume), &[])?;
         Some(workspace.name().to_owned())
     };
     session.call(Order::Refill { refill, workspace: unpacked_in }, &mut |_| Ok(())).context(shown.clone())?;

@@ -13,6 +13,7 @@ use stead_control::names::{CLAIM, DIRECTORY_PROVISIONER, NODE, STORAGE_CLASS, VO
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::SHARED_FROM;
 use stead_kinds::persistentvolume::directory::{self, DIRECTORY_MADE};
+use stead_kinds::persistentvolume::disks;
 use stead_kinds::persistentvolume::identity::ADOPT;
 use stead_kinds::persistentvolume::moves::FOLLOW_POD;
 use stead_kinds::persistentvolume::replicas::REPLICATED;
@@ -88,7 +89,8 @@ fn adopt_orphan(api: Api, asked: &Adopt, data: &Data) -> Result<Key> {
         "storageClassName": default_class(api)?,
         "claimRef": reference_to(&claim),
     });
-    let mut volume = directory::volume_of_existing(&Path::new(volumes).join(&data.directory), &data.node, spec);
+    let mut volume =
+        directory::volume_of_existing(&disks::path_of(Path::new(volumes), &data.directory), &data.node, spec);
     let annotations = &mut volume["metadata"]["annotations"];
     annotations[DIRECTORY_MADE] = json!("true");
     annotations[FOLLOW_POD] = json!("true");

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
+use stead_kinds::persistentvolume::disks;
 use stead_node::action::{CopiedDirectory, Observation, Reason};
 use stead_node::volume_store::{VolumeStore, name_of};
 
@@ -46,7 +47,7 @@ impl Host {
 
     /// Refuses a path that is not below the directory for volumes, or whose disk is not mounted.
     fn require_volume(&self, path: &Path, reason: Reason) -> Result<(), Fault> {
-        let volumes = self.paths.volumes();
+        let volumes = self.paths.beside(name_of(path));
         let inner = path.strip_prefix(&volumes).ok().map(|p| p.components().collect::<Vec<_>>());
         let is_inside = inner
             .is_some_and(|parts| !parts.is_empty() && parts.iter().all(|part| matches!(part, Component::Normal(_))));
@@ -69,7 +70,7 @@ impl Host {
                 return Ok(());
             }
             store.set_aside(path)?;
-            identities::forget(&self.paths.volumes(), name)
+            identities::forget(&self.paths.beside(name), name)
         });
         deleted.map_err(|error| Fault {
             reason: Reason::FailedCleanup,
@@ -79,6 +80,9 @@ impl Host {
     }
 
     pub(super) fn find_directory(&self, path: &Path) -> Result<Observation, Fault> {
+        if disks::disk_of(name_of(path)).is_some() {
+            self.require_volume(path, Reason::FailedMount)?;
+        }
         if path.is_dir() {
             return Ok(Observation::DirectoryFound { path: path.to_path_buf() });
         }
@@ -90,7 +94,7 @@ impl Host {
         self.require_volume(to, Reason::ProvisioningFailed)?;
         let neighbours = self.neighbours();
         let hosts = if neighbours.is_empty() { vec![self] } else { neighbours.iter().map(Arc::as_ref).collect() };
-        let holder = hosts.iter().find(|host| from.starts_with(host.paths.volumes())).unwrap_or(&self);
+        let holder = hosts.iter().find(|host| from.starts_with(host.paths.beside(name_of(from)))).unwrap_or(&self);
         holder.require_volume(from, Reason::ProvisioningFailed)?;
         let copy = || -> io::Result<CopiedDirectory> {
             let begin = Instant::now();
@@ -115,7 +119,7 @@ impl Host {
 
     /// Writes the directory of a snapshot as an archive, for [`Host::receive_directory`] on another machine.
     pub fn send_directory(&self, name: &str, out: impl io::Write) -> io::Result<()> {
-        let path = self.paths.volumes().join(name);
+        let path = self.paths.volume(name);
         self.require_volume(&path, Reason::ProvisioningFailed).map_err(|fault| io::Error::other(fault.message))?;
         let mut archive = archive::Writer::new(io::BufWriter::with_capacity(1 << 20, out));
         archive.add(&path, SENT.as_bytes())?;
@@ -140,7 +144,7 @@ impl Host {
             if !partial.join(SENT).symlink_metadata()?.is_dir() {
                 return Err(io::ErrorKind::NotADirectory.into());
             }
-            let volumes = fs::File::open(self.paths.volumes())?;
+            let volumes = fs::File::open(self.paths.beside(name_of(to)))?;
             rustix::fs::syncfs(&volumes)?;
             fs::rename(partial.join(SENT), to)?;
             volumes.sync_all()
@@ -150,7 +154,7 @@ impl Host {
 
     /// The place of a volume or a snapshot. Fails if its disk is not mounted.
     pub fn volume_path(&self, name: &str) -> io::Result<PathBuf> {
-        let path = self.paths.volumes().join(name);
+        let path = self.paths.volume(name);
         self.require_volume(&path, Reason::FailedMount).map(|()| path).map_err(|fault| io::Error::other(fault.message))
     }
 
@@ -165,7 +169,7 @@ impl Host {
     }
 
     pub fn has_containers_on(&self, volume: &str) -> io::Result<bool> {
-        Ok(!self.users_of(&[self.paths.volumes().join(volume)])?.is_empty())
+        Ok(!self.users_of(&[self.paths.volume(volume)])?.is_empty())
     }
 
     /// Lets a volume and a complete directory change places in one step, so a crash leaves the volume with one of them.
@@ -186,21 +190,36 @@ impl Host {
         let flags = if path.exists() { RenameFlags::EXCHANGE } else { RenameFlags::NOREPLACE };
         renameat_with(CWD, fresh, CWD, &path, flags)?;
         mount::quota::lift(fresh);
-        fs::File::open(self.paths.volumes())?.sync_all()
+        fs::File::open(self.paths.beside(name))?.sync_all()
     }
 
-    pub fn can_enforce_sizes(&self) -> bool {
-        mount::quota::is_possible(&self.paths.volumes())
+    /// The node's directory for volumes on a named disk, or its usual one. Fails if the disk is not mounted.
+    pub fn volumes_on(&self, disk: Option<&str>) -> io::Result<PathBuf> {
+        let volumes = disks::directory_on(&self.paths.volumes(), disk);
+        crate::volumes_disk::require(&volumes).map(|()| volumes)
+    }
+
+    /// Those on all disks that are mounted, with the usual one first.
+    pub fn volumes_directories(&self) -> Vec<PathBuf> {
+        crate::workspace::on_all_disks(&self.paths.volumes())
+    }
+
+    /// The data directory of the machine, which has the links to the named disks.
+    pub fn machine_directory(&self) -> PathBuf {
+        disks::data_dir_of(&self.paths.volumes()).to_owned()
+    }
+
+    pub fn can_enforce_sizes(&self, disk: Option<&str>) -> bool {
+        self.volumes_on(disk).is_ok_and(|volumes| mount::quota::is_possible(&volumes))
     }
 
     /// Adds one volume of a group to its copies, in place of what an earlier attempt has left.
     pub fn copy_member(&self, copies: &mut Copies, from: &str, to: &str, is_unused: bool) -> io::Result<()> {
         self.delete_volume(to)?;
-        let volumes = self.paths.volumes();
         if is_unused {
-            mount::make_persistent_directory(&volumes.join(from))?;
+            self.make_volume(from)?;
         }
-        copies.add(&volumes.join(from), &volumes.join(to))
+        copies.add(&self.paths.volume(from), &self.paths.volume(to))
     }
 
     /// Deletes the directory of a volume or a snapshot.
@@ -208,8 +227,6 @@ impl Host {
     /// # Errors
     /// When it cannot be deleted.
     pub fn delete_volume(&self, name: &str) -> io::Result<()> {
-        self.delete_directory(&self.paths.volumes().join(name), None)
-            .map(drop)
-            .map_err(|fault| io::Error::other(fault.message))
+        self.delete_directory(&self.paths.volume(name), None).map(drop).map_err(|fault| io::Error::other(fault.message))
     }
 }

@@ -9,17 +9,17 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use stead_kinds::persistentvolume::directory::is_name;
+use stead_kinds::persistentvolume::disks;
 use stead_kinds::persistentvolume::identity::{DIRECTORY, Identity, State};
 use stead_node::action::{Observation, Reason};
-use stead_node::volume_store::{CopyTask, VolumeStore, name_of};
+use stead_node::volume_store::{CopyTask, STAGING_PREFIX, VolumeStore, name_of};
 
 use super::Fault;
 use super::locks::Locked;
-use crate::{Host, copy, mount, record, volumes_disk, workspace};
+use crate::{Host, copy, mount, named_disks, record, volumes_disk, workspace};
 
 pub(super) struct Store<'a> {
     host: &'a Host,
-    volumes: PathBuf,
     /// Directories that have lost their names, and are still to be removed.
     aside: Vec<PathBuf>,
     lock: Option<Locked<'a>>,
@@ -40,9 +40,8 @@ pub fn forget(volumes: &Path, name: &str) -> io::Result<()> {
 
 impl Host {
     fn read_volumes(&self) -> io::Result<Store<'_>> {
-        let volumes = self.paths.volumes();
-        volumes_disk::require(&volumes)?;
-        Ok(Store { host: self, volumes, aside: Vec::new(), lock: None })
+        volumes_disk::require(&self.paths.volumes())?;
+        Ok(Store { host: self, aside: Vec::new(), lock: None })
     }
 
     pub(super) fn lock_volumes(&self) -> io::Result<Store<'_>> {
@@ -56,7 +55,7 @@ impl Host {
         for path in &store.aside {
             let _removing = self.locks.lock(&format!("remove {}", path.display()));
             record::remove_all(path)?;
-            File::open(&store.volumes)?.sync_all()?;
+            sync_parent(path)?;
         }
         outcome
     }
@@ -79,7 +78,7 @@ impl Host {
 
     /// Fails for a volume of this node that no pod may write to, and that may not be the newest copy.
     pub fn require_open(&self, path: &Path) -> io::Result<()> {
-        if path.parent() != Some(&self.paths.volumes()) {
+        if path != self.paths.volume(name_of(path)) {
             return Ok(());
         }
         self.read_volumes()?.require_open(name_of(path))
@@ -106,8 +105,7 @@ impl Host {
     /// See [`VolumeStore::install_volume`]. `staged` may be the volume itself on another node of this process.
     pub fn install_volume(&self, staged: &Path, name: &str, identity: Option<&Identity>) -> io::Result<()> {
         let neighbours = self.neighbours();
-        let source =
-            neighbours.iter().find(|host| host.node() != self.node() && host.paths.volumes().join(name) == staged);
+        let source = neighbours.iter().find(|host| host.node() != self.node() && host.paths.volume(name) == staged);
         let Some(source) = source else {
             return self.change_volumes(|store| store.install_volume(staged, name, identity));
         };
@@ -137,7 +135,12 @@ impl Store<'_> {
         if !is_name(name) {
             return Err(io::Error::other(format!("{name:?} is no name of a volume")));
         }
-        Ok(self.volumes.join(DIRECTORY).join(name))
+        Ok(self.host.paths.beside(name).join(DIRECTORY).join(name))
+    }
+
+    /// The volumes of a named disk that has failed count as missing, so that those of other disks go on.
+    fn is_out_of_reach(&self, name: &str) -> bool {
+        disks::disk_of(name).is_some_and(|disk| self.host.volumes_on(Some(disk)).is_err())
     }
 
     /// Takes the name from a directory in one step, so that neither a backup nor a pod finds half of it.
@@ -159,13 +162,17 @@ impl Store<'_> {
         let change = self.host.gate.enter_for(vec![path.to_owned()]);
         if fs::rename(path, &aside).is_err() {
             // The disk is too full for a rename. What a crash leaves of the directory must not pass for a whole copy.
-            forget(&self.volumes, name_of(path))?;
+            forget(&self.host.paths.beside(name_of(path)), name_of(path))?;
             record::remove_all(path)?;
         }
         drop(change);
         self.aside.push(aside);
-        File::open(&self.volumes)?.sync_all()
+        sync_parent(path)
     }
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
 /// A replicated volume is a link to a device that may hang, so links are not followed.
@@ -179,11 +186,15 @@ fn exists(path: &Path) -> io::Result<bool> {
 
 impl VolumeStore for Store<'_> {
     fn names(&self) -> io::Result<Vec<String>> {
-        record::names_in(&self.volumes)
+        workspace::directory_names(&self.host.paths.volumes())
+    }
+
+    fn has_all_disks(&self) -> bool {
+        named_disks::all(&self.host.machine_directory()).iter().all(|disk| disk.require().is_ok())
     }
 
     fn has_directory(&self, name: &str) -> io::Result<bool> {
-        exists(&self.volumes.join(name))
+        Ok(!self.is_out_of_reach(name) && exists(&self.host.paths.volume(name))?)
     }
 
     fn has_staged(&self, staged: &Path) -> io::Result<bool> {
@@ -191,6 +202,9 @@ impl VolumeStore for Store<'_> {
     }
 
     fn read(&self, name: &str) -> io::Result<Option<Identity>> {
+        if self.is_out_of_reach(name) {
+            return Ok(None);
+        }
         match fs::read(self.file_of(name)?) {
             // A copy with a damaged identity is never deleted, and is used once no other node has the volume.
             Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes).unwrap_or(Identity::unknown(State::Restored)))),
@@ -201,18 +215,19 @@ impl VolumeStore for Store<'_> {
 
     fn write(&mut self, name: &str, identity: &Identity) -> io::Result<()> {
         let file = self.file_of(name)?;
-        let directory = self.volumes.join(DIRECTORY);
+        let directory = self.host.volumes_on(disks::disk_of(name))?.join(DIRECTORY);
         if !directory.is_dir() {
-            fs::create_dir(directory)?;
-            File::open(&self.volumes)?.sync_all()?;
+            fs::create_dir(&directory)?;
+            sync_parent(&directory)?;
         }
         record::write_durably(&file, identity)
     }
 
     fn rename(&mut self, staged: &Path, name: &str) -> io::Result<()> {
-        renameat_with(CWD, staged, CWD, self.volumes.join(name), RenameFlags::NOREPLACE)?;
-        File::open(&self.volumes)?.sync_all()?;
-        File::open(staged.parent().unwrap_or(&self.volumes))?.sync_all()
+        let path = self.host.paths.volume(name);
+        renameat_with(CWD, staged, CWD, &path, RenameFlags::NOREPLACE)?;
+        sync_parent(&path)?;
+        sync_parent(staged)
     }
 
     fn remove(&mut self, name: &str) -> io::Result<()> {
@@ -220,6 +235,10 @@ impl VolumeStore for Store<'_> {
         // A pod with a hostPath or a `local` volume can use a directory without opening it.
         if exists(&path)? && self.host.has_containers_on(name)? {
             return Err(io::Error::other(format!("a container still runs on volume {name}")));
+        }
+        if name.starts_with(STAGING_PREFIX) {
+            // A move has a directory on each disk that it copies to.
+            return self.host.volumes_directories().iter().try_for_each(|volumes| self.set_aside(&volumes.join(name)));
         }
         self.set_aside(&path)
     }

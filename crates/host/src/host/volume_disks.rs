@@ -19,7 +19,7 @@ enum Pool {
 
 impl Host {
     pub(super) fn volume_disks(&self, claims: &[MountedClaim]) -> Vec<VolumeDisk> {
-        let mut disks = BTreeMap::from_iter(measure(&self.paths.volumes()));
+        let mut disks = BTreeMap::from_iter(self.volumes_directories().iter().filter_map(|volumes| measure(volumes)));
         for claim in claims {
             let paths = self.volumes_of(&claim.pod).unwrap_or_default();
             let Some(path) = paths.get(&claim.volume) else { continue };

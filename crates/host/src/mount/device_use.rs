@@ -47,10 +47,13 @@ impl Host {
 
     fn require_free(&self, path: &Path, number: u64, other_mode: &str) -> io::Result<()> {
         let path = path.display();
-        let volumes = self.paths.volumes();
         let is_on_it = |directory: &Path| directory.metadata().is_ok_and(|meta| meta.dev() == number);
-        let is_provisioned = loop_device::attached(&volumes)?.iter().any(|device| number_of(device) == Some(number));
-        if is_on_it(&volumes) || is_on_it(&self.paths.data) || is_provisioned {
+        let mut is_own = is_on_it(&self.paths.data);
+        for volumes in self.volumes_directories() {
+            is_own |= is_on_it(&volumes);
+            is_own |= loop_device::attached(&volumes)?.iter().any(|device| number_of(device) == Some(number));
+        }
+        if is_own {
             return Err(io::Error::other(format!("{path} holds the node's own volumes or data; name another device")));
         }
         for node in record::names_in(&self.paths.run)? {

@@ -448,7 +448,10 @@ fn a_local_device_is_formatted_only_if_it_is_blank() {
     assert!(world.failure(raw()).message.contains("with volumeMode Filesystem"));
     let claims = vec![MountedClaim { pod: "uid-1".into(), volume: "disk".into(), claim: "n/c".into() }];
     let seen = world.perform(Action::LookAtVolumeDisks { claims });
-    assert!(matches!(&seen, Observation::VolumeDisks(disks) if disks[0].path.to_str() == Some(&device)), "{seen:?}");
+    assert!(
+        matches!(&seen, Observation::VolumeDisks { disks, .. } if disks[0].path.to_str() == Some(&device)),
+        "{seen:?}"
+    );
     for pod in ["uid-1", "uid-2"] {
         world.perform(Action::RemovePod { pod: pod.into() });
     }

@@ -57,7 +57,10 @@ impl NodeAgent {
             }
             Observation::Copies(outcome) => self.copy_task_done(now, outcome),
             Observation::Memory(stats) => self.memory_seen(now, stats),
-            Observation::VolumeDisks(disks) => self.volume_disks_seen(now, &disks),
+            Observation::VolumeDisks { disks, named } => {
+                self.volume_disks_seen(now, &disks);
+                self.named_disks_seen(now, &named);
+            }
             Observation::DirectoryFound { path } => self.directory_sought(now, &path, Ok(())),
             Observation::PodsOnDisk(found) => self.evict_for_disk(now, &found),
             Observation::PodEmptied { pod } => self.with_pod(&pod, |state| {

@@ -8,6 +8,9 @@ use std::path::PathBuf;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use stead_api::Object;
+use stead_json::{Value, json};
+use stead_kinds::persistentvolume::disks::{self, DISKS, Sizes};
 use stead_store::Snapshot;
 
 use crate::action::{Action, MountedClaim, VolumeDisk};
@@ -45,6 +48,8 @@ pub(crate) struct VolumeDisks {
     pub are_real: bool,
     pub poll: Poll,
     pub space: Space,
+    /// The value of the annotation [`disks::DISKS`], once the machine has answered.
+    pub named: Option<String>,
     levels: BTreeMap<PathBuf, Level>,
 }
 
@@ -72,6 +77,25 @@ impl NodeAgent {
         }
         claims.sort_by(|a, b| a.claim.cmp(&b.claim));
         self.outputs.push(Output::Act(Action::LookAtVolumeDisks { claims }));
+    }
+
+    pub(crate) fn named_disks_seen(&mut self, now: Timestamp, sizes: &Sizes) {
+        let before = self.volume_disks.named.replace(disks::text(sizes));
+        if before == self.volume_disks.named {
+            return;
+        }
+        self.heartbeat.look_again();
+        // Volumes may have come or gone with a disk.
+        if before.is_some() {
+            self.identities.look_at_all();
+            self.disk.look_soon(now);
+        }
+    }
+
+    /// The patch that makes the Node show the named disks.
+    pub(crate) fn named_disks_patch(&self, node: &Object) -> Option<Value> {
+        let wanted = Some(self.volume_disks.named.as_deref()?).filter(|text| !text.is_empty());
+        (node.meta.annotation(DISKS) != wanted).then(|| json!({"metadata": {"annotations": {DISKS: wanted}}}))
     }
 
     pub(crate) fn volume_disks_seen(&mut self, now: Timestamp, disks: &[VolumeDisk]) {

@@ -160,9 +160,13 @@ fn nodes(page: &mut Page, snapshot: &Snapshot) {
 
 fn disks(page: &mut Page, server: &Server) {
     let mut all = Vec::new();
-    let mut measure = |name: &'static str, path: &Path| all.extend(rustix::fs::statvfs(path).map(|disk| (name, disk)));
+    let mut measure =
+        |name: &str, path: &Path| all.extend(rustix::fs::statvfs(path).map(|disk| (name.to_owned(), disk)));
     if let Some(dir) = server.admin.data_dir.get() {
         measure("data", dir);
+        for disk in stead_host::named_disks::usable(dir) {
+            measure(&format!("disk.{}", disk.name), &disk.link());
+        }
     }
     if let Some(host) = server.hosts.get().and_then(|hosts| hosts.values().next()) {
         measure("volumes", &host.volumes_directory());

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result};
 use stead_control::names::VOLUME;
@@ -65,9 +65,8 @@ pub async fn begin_roll_call(server: &Server, dir: &Path, is_imported: bool) -> 
 /// For each node of this machine that has such volumes: its name, and a sentence about them.
 pub fn volumes_without_object(server: &Server) -> Vec<(String, String)> {
     let snapshot = &server.plane.head().store.snapshot;
-    let describe = |(node, host): (&String, &Arc<Host>)| {
-        let place = host.volumes_directory();
-        let names = fs::read_dir(&place).ok()?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+    let describe = |host: &Host, place: &Path| {
+        let names = fs::read_dir(place).ok()?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
         let mut names: BTreeSet<String> = names
             .filter(|name| name.starts_with("pvc-") && !name.contains('.') && snapshot.find(VOLUME, "", name).is_none())
             .collect();
@@ -91,7 +90,14 @@ pub fn volumes_without_object(server: &Server) -> Vec<(String, String)> {
             place.display(),
             shown.join(", ")
         );
-        (!names.is_empty()).then(|| (node.clone(), text))
+        (!names.is_empty()).then_some(text)
     };
-    server.hosts.get().into_iter().flatten().filter_map(describe).collect()
+    let mut all = Vec::new();
+    for (node, host) in server.hosts.get().into_iter().flatten() {
+        let texts: Vec<String> = host.volumes_directories().iter().filter_map(|place| describe(host, place)).collect();
+        if !texts.is_empty() {
+            all.push((node.clone(), texts.join("; ")));
+        }
+    }
+    all
 }

@@ -53,9 +53,12 @@ pub fn serve(server: &Arc<Server>, node: &str, path: &str, parts: &Parts) -> Res
         "/pods" => Ok(json_response(machine.pods())),
         "/runningpods" => Ok(json_response(machine.running_pods().to_string().into())),
         "/volumes" => {
-            let volumes = host.volumes_directory();
-            let all = stead_host::volumes_disk::require(&volumes).and_then(|()| stead_cli::holdings::of_node(&volumes));
-            let all = all.map_err(|error| Status::unavailable(error.to_string()))?;
+            let mut all = Vec::new();
+            for volumes in host.volumes_directories() {
+                let found =
+                    stead_host::volumes_disk::require(&volumes).and_then(|()| stead_cli::holdings::of_node(&volumes));
+                all.extend(found.map_err(|error| Status::unavailable(error.to_string()))?);
+            }
             Ok(json_response(serde_json::to_vec(&all).unwrap_or_default().into()))
         }
         "/stats/summary" => {
@@ -84,6 +87,9 @@ pub(crate) fn fills(server: &Server, node: &str) -> Option<Reading> {
     let machine = Machine { server, host, node, activity: server.activities.get()?.get(node)? };
     let disk = host.volumes_directory().ancestors().find_map(volume_stats::Space::of_disk);
     let mut reading = Reading { disk: disk.map(volume_stats::Space::fill), ..Default::default() };
+    for disk in stead_host::named_disks::usable(&host.machine_directory()) {
+        reading.named_disks.extend(volume_stats::Space::of_disk(&disk.link()).map(|space| (disk.name, space.fill())));
+    }
     for volume in machine.volumes().values().flatten() {
         if let Some(claim) = &volume.claim {
             reading.claims.insert(format!("{}/{}", claim.namespace, claim.name), volume.space.fill());

@@ -124,6 +124,7 @@ fn machine_of(node: &Object, config: &Config) -> Machine {
         is_server: !has_joined(node) || node.meta.annotation(SERVER).is_some(),
         is_own: false,
         is_schedulable: !is_tainted,
+        disks: stead_kinds::persistentvolume::disks::of_node(node).into_keys().collect(),
         reach: Reach::Answers,
     }
 }

@@ -61,6 +61,43 @@ pub struct Load {
     /// Whether the source can go on from a partial copy.
     pub can_resume: bool,
     pub identities: Identities,
+    /// The parts of `bytes` and `inodes` that are on named disks. `needs_quotas` is only about the other volumes.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub disks: BTreeMap<String, DiskLoad>,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct DiskLoad {
+    pub bytes: u64,
+    pub inodes: u64,
+    pub needs_quotas: bool,
+}
+
+impl Load {
+    pub fn add(&mut self, disk: Option<&str>, volume: DiskLoad) {
+        self.bytes += volume.bytes;
+        self.inodes += volume.inodes;
+        let Some(disk) = disk else {
+            self.needs_quotas |= volume.needs_quotas;
+            return;
+        };
+        let part = self.disks.entry(disk.to_owned()).or_default();
+        part.bytes += volume.bytes;
+        part.inodes += volume.inodes;
+        part.needs_quotas |= volume.needs_quotas;
+    }
+
+    pub fn on(&self, disk: Option<&str>) -> DiskLoad {
+        if let Some(disk) = disk {
+            return self.disks.get(disk).copied().unwrap_or_default();
+        }
+        let mut rest = DiskLoad { bytes: self.bytes, inodes: self.inodes, needs_quotas: self.needs_quotas };
+        for part in self.disks.values() {
+            rest.bytes = rest.bytes.saturating_sub(part.bytes);
+            rest.inodes = rest.inodes.saturating_sub(part.inodes);
+        }
+        rest
+    }
 }
 
 impl MoveOrder {

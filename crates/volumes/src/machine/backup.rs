@@ -12,6 +12,7 @@ use stead_host::copy::{Copies, Stamps};
 use stead_host::workspace::Workspace;
 use stead_io::channel::Channel;
 use stead_json::Value;
+use stead_node::volume_store::name_of;
 use stead_repository::{Access, Backup, Member, Task};
 use stead_store::Snapshot;
 use stead_transfer::FailureKind;
@@ -101,12 +102,12 @@ impl<'a> Staging<'a> {
         Some(host.require_open(&host.volume_path(&volume.name).ok()?).err()?.to_string())
     }
 
-    /// A volume is copied onto the disk of its node's volumes, where the two can share their blocks.
+    /// A volume is copied onto its own disk, where the two can share their blocks.
     fn new_place(&self, member: &str) -> Result<PathBuf> {
         let node = manifest::node_of(member).or(self.server.hosts().keys().next().map(String::as_str));
         let root = match (node, &self.destination) {
             (None, _) | (_, Destination::Archive { is_in_one_directory: true, .. }) => self.workspace.directory(),
-            (Some(node), _) => self.workspace.beside_volumes(node)?,
+            (Some(node), _) => self.workspace.beside_volume(node, name_of(Path::new(member)))?,
         };
         let place = root.join(member);
         fs::create_dir_all(place.parent().unwrap_or(&root))?;

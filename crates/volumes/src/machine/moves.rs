@@ -1,8 +1,10 @@
 //! A machine's part in a VolumeMove.
 //!
 //! The target keeps its copies in a hidden directory of the move until the volumes name its node, so the clean-up of a
-//! failed move never deletes a volume. That directory outlasts sessions and restarts.
+//! failed move never deletes a volume. That directory outlasts sessions and restarts. A named disk has a
+//! directory of the same name for its copies; the lock and the seal are only in the one beside the other volumes.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, BufReader, BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -13,13 +15,14 @@ use rustix::fs::{AtFlags, CWD, StatxFlags};
 use stead_control::names::VOLUME;
 use stead_host::copy::{self, Sender};
 use stead_io::channel::Channel;
+use stead_kinds::persistentvolume::disks::disk_of;
 use stead_kinds::persistentvolume::moves::{self, Move, Phase};
 use stead_kinds::persistentvolume::{ENFORCE_SIZE, directory};
-use stead_node::volume_store::STAGING_PREFIX;
+use stead_node::volume_store::{STAGING_PREFIX, name_of};
 use stead_transfer::FailureKind;
 use stead_transfer::limits::PHASE_TIMEOUT;
 use stead_transfer::protocol::Answer;
-use stead_transfer::protocol::moves::{Identities, Load, MoveOrder, Step, superseding};
+use stead_transfer::protocol::moves::{DiskLoad, Identities, Load, MoveOrder, Step, superseding};
 
 use crate::{Server, host};
 
@@ -60,7 +63,7 @@ impl<'a> Mover<'a> {
             Step::Expect(load) => return self.expect(state, &staging()?, load).map(Answer::Count),
             Step::SendSurvey => {
                 for name in &state.volumes {
-                    copy::survey(&staging()?.join(name), &mut out)?;
+                    copy::survey(&self.staged(state, &staging()?, name)?, &mut out)?;
                 }
             }
             Step::ReceiveSurvey => {
@@ -75,7 +78,7 @@ impl<'a> Mover<'a> {
             }
             Step::Receive { .. } => {
                 for name in &state.volumes {
-                    copy::receive(&staging()?.join(name), &mut input)?;
+                    copy::receive(&self.staged(state, &staging()?, name)?, &mut input)?;
                 }
             }
             Step::HandOver => return self.hand_over(state).map(Answer::Identities),
@@ -83,7 +86,7 @@ impl<'a> Mover<'a> {
             Step::Install => self.install(state, &staging()?)?,
             Step::Identify => return self.identify(state).map(Answer::Identities),
             Step::DeleteSource(newer) => self.delete_source(state, newer)?,
-            Step::DeleteCopy => self.delete_staging(&staging()?)?,
+            Step::DeleteCopy => self.delete_staging(state, &staging()?)?,
         }
         Ok(Answer::Done)
     }
@@ -118,13 +121,19 @@ impl<'a> Mover<'a> {
         Ok(())
     }
 
+    /// The place of a volume's copy on the target.
+    fn staged(&self, state: &Move, staging: &Path, name: &str) -> Result<PathBuf> {
+        Ok(host(self.server, &state.to)?.volumes_on(disk_of(name))?.join(name_of(staging)).join(name))
+    }
+
     fn is_rename(&self, state: &Move) -> bool {
-        let mount = |node: &str| {
-            let place = host(self.server, node).ok()?.volume_path(state.volumes.first()?).ok()?;
+        let mount = |node: &str, name: &str| {
+            let place = host(self.server, node).ok()?.volume_path(name).ok()?;
             let found = rustix::fs::statx(CWD, place.parent()?, AtFlags::empty(), StatxFlags::MNT_ID).ok()?;
             Some((found.stx_mnt_id, found.stx_dev_major, found.stx_dev_minor))
         };
-        mount(&state.from).is_some_and(|source| Some(source) == mount(&state.to))
+        let is_same = |name: &String| mount(&state.from, name).is_some_and(|from| Some(from) == mount(&state.to, name));
+        state.volumes.iter().all(is_same)
     }
 
     fn measure(&mut self, state: &Move) -> Result<Load> {
@@ -142,9 +151,8 @@ impl<'a> Mover<'a> {
             }
             if !load.is_rename {
                 let usage = stead_host::usage_of_directory(&path)?;
-                load.bytes += usage.bytes;
-                load.inodes += usage.inodes;
-                load.needs_quotas |= volume.meta.annotation(ENFORCE_SIZE).is_some();
+                let needs_quotas = volume.meta.annotation(ENFORCE_SIZE).is_some();
+                load.add(disk_of(name), DiskLoad { bytes: usage.bytes, inodes: usage.inodes, needs_quotas });
                 self.senders.push(Sender::new(&path));
             }
         }
@@ -157,15 +165,23 @@ impl<'a> Mover<'a> {
         for name in &state.volumes {
             target.require_replaceable(name, load.identities.get(name))?;
         }
-        ensure!(!load.needs_quotas || target.can_enforce_sizes(), "its file system cannot enforce sizes");
         File::create(staging.join(UNSEALED))?;
         self.lock.as_ref().context("the copy is not reserved")?.sync_all()?;
         if load.is_rename {
             return Ok(0);
         }
+        let disks: BTreeSet<Option<&str>> = state.volumes.iter().map(|name| disk_of(name)).collect();
+        disks.into_iter().map(|disk| self.expect_on(disk, state, staging, load)).sum()
+    }
+
+    fn expect_on(&self, disk: Option<&str>, state: &Move, staging: &Path, load: &Load) -> Result<u64> {
+        let target = host(self.server, &state.to)?;
+        let part = load.on(disk);
+        ensure!(!part.needs_quotas || target.can_enforce_sizes(disk), "its file system cannot enforce sizes");
         let mut bytes = 0;
         let mut inodes = 0;
-        for path in state.volumes.iter().map(|name| staging.join(name)) {
+        for name in state.volumes.iter().filter(|name| disk_of(name) == disk) {
+            let path = self.staged(state, staging, name)?;
             if path.exists() && !load.can_resume {
                 fs::remove_dir_all(&path)?;
             }
@@ -174,19 +190,20 @@ impl<'a> Mover<'a> {
                 bytes += usage.bytes.max(1);
                 inodes += usage.inodes;
             } else {
-                fs::create_dir(path)?;
+                fs::create_dir_all(path)?;
             }
         }
-        let needed = load.bytes.saturating_sub(bytes).saturating_add(self.promised_to_others(state));
-        target.require_room(needed, load.inodes.saturating_sub(inodes))?;
+        let needed = part.bytes.saturating_sub(bytes).saturating_add(self.promised_to_others(state, disk));
+        target.require_room(disk, needed, part.inodes.saturating_sub(inodes))?;
         Ok(bytes)
     }
 
-    /// The bytes that other moves are still to bring to the same node.
-    fn promised_to_others(&self, state: &Move) -> u64 {
+    /// The bytes that other moves are still to bring to the same disk, at most.
+    fn promised_to_others(&self, state: &Move, disk: Option<&str>) -> u64 {
         let mut bytes = 0_u64;
         for other in self.server.snapshot().list(moves::KIND, "").map(|object| Move::of(object)) {
-            if other.phase == Phase::Copying && other.to == state.to && other.volumes != state.volumes {
+            let is_same_disk = other.to == state.to && other.volumes.iter().any(|name| disk_of(name) == disk);
+            if other.phase == Phase::Copying && is_same_disk && other.volumes != state.volumes {
                 bytes = bytes.saturating_add(other.total_bytes.saturating_sub(other.copied_bytes));
             }
         }
@@ -221,11 +238,13 @@ impl<'a> Mover<'a> {
             read => serde_json::from_slice(&read?)?,
         };
         for name in &state.volumes {
-            let staged = if self.is_rename(state) {
-                host(self.server, &state.from)?.volume_path(name)?
-            } else {
-                staging.join(name)
-            };
+            let mut staged = self.staged(state, staging, name)?;
+            // The directory on a named disk may outlast the one with the seal.
+            let is_leftover = disk_of(name).is_some() && !identities.contains_key(name) && staged.exists();
+            ensure!(!is_leftover, FailureKind::Damaged.because("its copy has no seal"));
+            if self.is_rename(state) {
+                staged = host(self.server, &state.from)?.volume_path(name)?;
+            }
             match host(self.server, &state.to)?.install_volume(&staged, name, identities.get(name)) {
                 Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::AlreadyExists) => {
                     bail!(FailureKind::Damaged.because(error.to_string()))
@@ -233,7 +252,7 @@ impl<'a> Mover<'a> {
                 outcome => outcome?,
             }
         }
-        self.delete_staging(staging)
+        self.delete_staging(state, staging)
     }
 
     fn identify(&self, state: &Move) -> Result<Identities> {
@@ -257,8 +276,16 @@ impl<'a> Mover<'a> {
         Ok(())
     }
 
+    /// The node deletes what is left on a disk that is not mounted now.
+    fn delete_staging(&mut self, state: &Move, staging: &Path) -> Result<()> {
+        for volumes in host(self.server, &state.to)?.volumes_directories() {
+            self.delete_directory(&volumes.join(name_of(staging)))?;
+        }
+        Ok(())
+    }
+
     /// The directory loses its name first, so that no crash leaves half a copy that looks sealed.
-    fn delete_staging(&mut self, staging: &Path) -> Result<()> {
+    fn delete_directory(&mut self, staging: &Path) -> Result<()> {
         let aside = copy::partial(staging);
         if aside.exists() {
             fs::remove_dir_all(&aside)?;

@@ -33,7 +33,7 @@ impl<'a> Restorer<'a> {
         let mut members = Vec::new();
         for (name, directory) in order.directories {
             host(self.server, &order.node)?.volume_path(&directory)?;
-            let path = self.workspace()?.beside_volumes(&order.node)?.join(directory);
+            let path = self.workspace()?.beside_volume(&order.node, &directory)?.join(directory);
             members.push(Member { name, path, stamps: None });
         }
         let statics = Manifest::new(true, order.statics);
@@ -46,7 +46,7 @@ impl<'a> Restorer<'a> {
 
     pub fn install(&mut self, node: &str, name: &str) -> Result<()> {
         let to = host(self.server, node)?.volume_path(name)?;
-        stead_io::files::rename(&self.workspace()?.beside_volumes(node)?.join(name), &to)
+        stead_io::files::rename(&self.workspace()?.beside_volume(node, name)?.join(name), &to)
     }
 
     pub fn refill(&mut self, refill: &Refill, workspace: Option<&str>) -> Result<()> {
@@ -54,7 +54,7 @@ impl<'a> Restorer<'a> {
             self.workspace = Some(Workspace::join(self.server.data_dir(), name)?);
         }
         let host = host(self.server, &refill.node)?;
-        let fresh = self.workspace()?.beside_volumes(&refill.node)?.join(&refill.volume);
+        let fresh = self.workspace()?.beside_volume(&refill.node, &refill.volume)?.join(&refill.volume);
         refill::perform(refill, host, &fresh, || self.server.snapshot())
     }
 }

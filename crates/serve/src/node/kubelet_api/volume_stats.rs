@@ -70,6 +70,8 @@ impl Space {
 #[derive(Default, Serialize, Deserialize)]
 pub struct Reading {
     pub disk: Option<Fill>,
+    #[serde(default)]
+    pub named_disks: BTreeMap<String, Fill>,
     /// By `NAMESPACE/NAME`.
     pub claims: BTreeMap<String, Fill>,
 }

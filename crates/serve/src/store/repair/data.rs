@@ -12,6 +12,7 @@ use stead_host::workspace;
 use stead_json::{Value, json};
 use stead_kinds::defaulting::{put, put_list};
 use stead_kinds::persistentvolume::directory::{self, DIRECTORY_MADE};
+use stead_kinds::persistentvolume::disks;
 use stead_store::Record;
 
 type Objects = BTreeMap<Key, Value>;
@@ -43,11 +44,13 @@ fn rebuild_volumes(objects: &mut Objects, data_dir: &Path, lines: &mut Vec<Strin
             if [VOLUME, SNAPSHOT_CONTENT].into_iter().any(|kind| objects.contains_key(&Key::new(kind, "", &name))) {
                 continue;
             }
-            let path = std::path::absolute(workspace::volumes_directory(data_dir, &node).join(&name))?;
+            let path = std::path::absolute(workspace::volume_path(data_dir, &node, &name))?;
             let is_its = |claim: &Value| {
                 claim["spec"]["volumeName"]
                     .as_str()
-                    .map_or(name.strip_prefix("pvc-") == claim["metadata"]["uid"].as_str(), |own| own == name)
+                    .map_or(disks::plain_name(&name).strip_prefix("pvc-") == claim["metadata"]["uid"].as_str(), |own| {
+                        own == name
+                    })
             };
             let Some((claim_key, claim)) = objects.iter().find(|(key, claim)| key.kind == CLAIM && is_its(claim))
             else {

@@ -1,0 +1,292 @@
+//! The disks that `stead disk add` has given a machine, for the classes that name them.
+//!
+//! `DATA/disk.NAME` is a link to `stead-volumes` in the directory that the administrator has named. The link leads
+//! nowhere while the disk is not mounted, so no volume is created below its mount point.
+//!
+//! Guarantees: the copy of a data directory neither uses nor deletes the disks of its original. Only the directories of
+//! this machine's own nodes are ever deleted.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{Error, Result};
+use std::os::unix::fs::{DirBuilderExt, symlink};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use stead_kinds::persistentvolume::disks::{self, LINK_PREFIX, Sizes};
+
+use crate::{copy, machine, record, workspace};
+
+const ROOT: &str = "stead-volumes";
+/// No node has a name that begins with a dot.
+const RECORD: &str = ".disk.json";
+
+#[derive(Serialize, Deserialize)]
+struct Record {
+    name: String,
+    /// The data directory that has last started with the disk.
+    owner: PathBuf,
+    /// What claims may have in all, if that is not the size of the file system.
+    bytes: Option<u64>,
+}
+
+pub struct NamedDisk {
+    data_dir: PathBuf,
+    pub name: String,
+}
+
+pub fn all(data_dir: &Path) -> Vec<NamedDisk> {
+    let entries = fs::read_dir(data_dir).into_iter().flatten().flatten();
+    let mut found: Vec<NamedDisk> = entries.filter_map(|entry| NamedDisk::at(&entry.path())).collect();
+    found.retain(|disk| disk.link().is_symlink());
+    found.sort_by(|a, b| a.name.cmp(&b.name));
+    found
+}
+
+pub fn usable(data_dir: &Path) -> Vec<NamedDisk> {
+    all(data_dir).into_iter().filter(|disk| disk.require().is_ok()).collect()
+}
+
+pub fn sizes(data_dir: &Path) -> Sizes {
+    all(data_dir).into_iter().filter_map(|disk| Some((disk.name.clone(), disk.size().ok()?))).collect()
+}
+
+/// Records the data directory on its disks after it was moved. A cluster has to start on a full disk, too.
+pub fn note_owner(data_dir: &Path) -> Result<()> {
+    let owner = data_dir.canonicalize()?;
+    for disk in all(data_dir) {
+        let note = |known: Record| {
+            if known.owner == owner {
+                return Ok(());
+            }
+            record::write_durably(&disk.link().join(RECORD), &Record { owner: owner.clone(), ..known })
+        };
+        if let Err(error) = disk.record().and_then(note) {
+            tracing::warn!("{error}");
+        }
+    }
+    Ok(())
+}
+
+/// Deletes the volumes of this machine from the disks that are mounted.
+pub fn wipe(data_dir: &Path) -> Result<()> {
+    for disk in usable(data_dir) {
+        for node in workspace::node_names(data_dir) {
+            record::remove_all(&disk.link().join(node))?;
+        }
+        disk.unlink()?;
+    }
+    Ok(())
+}
+
+impl NamedDisk {
+    pub fn new(data_dir: &Path, name: &str) -> Result<NamedDisk> {
+        disks::check_name(name).map_err(Error::other)?;
+        Ok(NamedDisk { data_dir: data_dir.to_owned(), name: name.to_owned() })
+    }
+
+    /// The disk whose link has this path, whether that exists or not.
+    pub fn at(link: &Path) -> Option<NamedDisk> {
+        NamedDisk::new(link.parent()?, link.file_name()?.to_str()?.strip_prefix(LINK_PREFIX)?).ok()
+    }
+
+    pub fn link(&self) -> PathBuf {
+        self.data_dir.join(format!("{LINK_PREFIX}{}", self.name))
+    }
+
+    /// The directory that the administrator has named.
+    pub fn directory(&self) -> Result<PathBuf> {
+        let name = &self.name;
+        let unknown =
+            |_| Error::other(format!("the machine has no disk {name}; run `stead disk add {name} DIRECTORY` there"));
+        let root = fs::read_link(self.link()).map_err(unknown)?;
+        Ok(root.parent().unwrap_or(&root).to_owned())
+    }
+
+    /// Fails if the disk is unknown, not mounted, or that of another data directory.
+    pub fn require(&self) -> Result<()> {
+        self.record().map(drop)
+    }
+
+    fn record(&self) -> Result<Record> {
+        let directory = self.directory()?;
+        self.record_in(&directory)?.ok_or_else(|| {
+            Error::other(format!(
+                "disk {0} is not mounted at {1}; if it is gone for good, run `stead disk remove {0}`",
+                self.name,
+                directory.display()
+            ))
+        })
+    }
+
+    fn record_in(&self, directory: &Path) -> Result<Option<Record>> {
+        let root = directory.join(ROOT);
+        let shown = directory.display();
+        let found = record::read::<Record>(&root.join(RECORD));
+        let found = found.map_err(|error| Error::other(format!("disk {} at {shown}: {error}", self.name)))?;
+        let Some(known) = found else { return Ok(None) };
+        let is_same = |a: &Path, b: &Path| a.canonicalize().is_ok_and(|a| b.canonicalize().is_ok_and(|b| a == b));
+        let is_in_use = is_same(&NamedDisk::new(&known.owner, &known.name)?.link(), &root);
+        if known.name != self.name || is_in_use && !is_same(&known.owner, &self.data_dir) {
+            let owner = known.owner.display();
+            return Err(Error::other(format!("{shown} is disk {} of the data directory {owner}", known.name)));
+        }
+        Ok(Some(known))
+    }
+
+    /// The bytes that the claims on it may have in all.
+    pub fn size(&self) -> Result<u64> {
+        if let Some(bytes) = self.record()?.bytes {
+            return Ok(bytes);
+        }
+        let (bytes, _) = machine::disk(&self.link())?;
+        // The size that ZFS reports changes with each write to its pool, and each change is a write of the Node.
+        let unit = if bytes >= 32 << 30 { 1 << 30 } else { 1 << 20 };
+        Ok(bytes / unit * unit)
+    }
+
+    pub fn free_bytes(&self) -> Result<u64> {
+        self.require()?;
+        Ok(machine::disk(&self.link())?.1)
+    }
+
+    /// The directories with data, also those that a move or a restore is filling.
+    pub fn contents(&self) -> Result<Vec<String>> {
+        let mut names = Vec::new();
+        for node in record::names_in(&self.link())? {
+            names.extend(record::names_in(&self.link().join(node).join("volumes"))?);
+        }
+        names.retain(|name| name != stead_kinds::persistentvolume::identity::DIRECTORY);
+        Ok(names)
+    }
+
+    /// Adds the disk, changes its size, or follows it to another mount point. Volumes that it has already stay.
+    pub fn add(&self, directory: &Path, bytes: Option<u64>) -> Result<()> {
+        let shown = directory.display();
+        if !directory.is_dir() {
+            return Err(Error::other(format!("{shown} is no directory; mount the disk, and name its mount point")));
+        }
+        let directory = directory.canonicalize()?;
+        fs::create_dir_all(&self.data_dir)?;
+        let owner = self.data_dir.canonicalize()?;
+        if directory.starts_with(&owner) || directory.iter().any(|part| part == ROOT) {
+            return Err(Error::other(format!("{shown} is within a directory that `stead delete` removes")));
+        }
+        let turn = File::open(&directory)?;
+        turn.lock()?;
+        let known = self.record_in(&directory)?;
+        if let Ok(present) = self.directory() {
+            match self.require() {
+                Ok(()) if present != directory => {
+                    return Err(Error::other(format!("disk {} is at {} already", self.name, present.display())));
+                }
+                Err(missing) if known.is_none() => return Err(missing),
+                Err(_) => fs::remove_file(self.link())?,
+                Ok(()) => {}
+            }
+        }
+        let root = directory.join(ROOT);
+        DirBuilder::new().recursive(true).mode(0o700).create(&root)?;
+        let bytes = bytes.or(known.and_then(|known| known.bytes));
+        record::write_durably(&root.join(RECORD), &Record { name: self.name.clone(), owner, bytes })?;
+        turn.sync_all()?;
+        if self.directory().ok() != Some(directory) {
+            symlink(root, self.link())?;
+        }
+        File::open(&self.data_dir)?.sync_all()
+    }
+
+    /// Forgets a disk that is empty or not usable. It deletes no data.
+    pub fn remove(&self) -> Result<()> {
+        self.directory()?;
+        if self.require().is_err() {
+            return fs::remove_file(self.link());
+        }
+        if let names @ [first, ..] = self.contents()?.as_slice() {
+            return Err(Error::other(format!(
+                "disk {} still has data in {} directories, such as {first}; `stead volume list` shows whose it is",
+                self.name,
+                names.len()
+            )));
+        }
+        for node in record::names_in(&self.link())? {
+            let volumes = self.link().join(&node).join("volumes");
+            record::remove_all(&volumes.join(stead_kinds::persistentvolume::identity::DIRECTORY))?;
+            // This fails if a volume was created meanwhile.
+            if volumes.exists() {
+                fs::remove_dir(volumes)?;
+            }
+            fs::remove_dir(self.link().join(node))?;
+        }
+        self.unlink()
+    }
+
+    fn unlink(&self) -> Result<()> {
+        let root = self.directory()?.join(ROOT);
+        fs::remove_file(self.link())?;
+        if record::names_in(&root)?.is_empty() {
+            fs::remove_file(root.join(RECORD))?;
+            let _ = fs::remove_dir(root);
+        }
+        Ok(())
+    }
+
+    /// Fails unless the disk is usable, and creates a node's directory on it.
+    pub(crate) fn prepare(&self, volumes: &Path) -> Result<()> {
+        self.require()?;
+        if !volumes.is_dir() {
+            fs::create_dir_all(volumes)?;
+            copy::sync_file_systems([volumes.to_owned()])?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::Scratch;
+
+    fn disk_with_volume(scratch: &Scratch) -> NamedDisk {
+        let disk = NamedDisk::new(&scratch.path().join("data"), "fast").unwrap();
+        fs::create_dir(scratch.path().join("mnt")).unwrap();
+        disk.add(&scratch.path().join("mnt"), Some(7)).unwrap();
+        fs::create_dir_all(disk.data_dir.join("nodes/a")).unwrap();
+        fs::create_dir_all(disk.link().join("a/volumes/pvc")).unwrap();
+        disk
+    }
+
+    #[test]
+    fn nothing_is_created_below_the_mount_point_of_a_missing_disk() {
+        let scratch = Scratch::new("disk-missing");
+        let disk = disk_with_volume(&scratch);
+        let [old, new] = ["mnt", "new"].map(|name| scratch.path().join(name));
+        assert!(disk.remove().unwrap_err().to_string().contains("still has data"));
+        fs::rename(&old, &new).unwrap();
+        fs::create_dir(&old).unwrap();
+        assert!(crate::mount::make_persistent_directory(&disk.link().join("a/volumes/other")).is_err());
+        assert!(disk.add(&old, None).unwrap_err().to_string().contains("is not mounted"));
+        assert_eq!(fs::read_dir(&old).unwrap().count(), 0);
+        assert_eq!(sizes(&disk.data_dir), Sizes::new());
+        disk.add(&new, None).unwrap();
+        assert_eq!(disk.contents().unwrap(), ["pvc"]);
+        assert_eq!(disk.size().unwrap(), 7);
+    }
+
+    #[test]
+    fn only_the_owner_deletes_volumes_and_only_those_of_its_nodes() {
+        let scratch = Scratch::new("disk-copy");
+        let disk = disk_with_volume(&scratch);
+        let root = disk.link().canonicalize().unwrap();
+        let twin = NamedDisk::new(&scratch.path().join("twin"), "fast").unwrap();
+        fs::create_dir_all(twin.data_dir.join("nodes/a")).unwrap();
+        assert!(twin.add(root.parent().unwrap(), None).unwrap_err().to_string().contains("is disk fast of"));
+        symlink(&root, twin.link()).unwrap();
+        note_owner(&twin.data_dir).unwrap();
+        wipe(&twin.data_dir).unwrap();
+        assert!(twin.require().is_err());
+        assert_eq!(disk.contents().unwrap(), ["pvc"]);
+        fs::create_dir_all(root.join("stranger/volumes/pvc")).unwrap();
+        wipe(&disk.data_dir).unwrap();
+        assert_eq!(record::names_in(&root).unwrap(), ["stranger"]);
+    }
+}
