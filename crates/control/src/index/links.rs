@@ -58,6 +58,8 @@ pub enum Link {
     Handle(String, String),
     /// The VolumeSnapshotContents of the directory with this name.
     SnapshotDirectory(String),
+    /// A VolumeSnapshotContent on a named disk, by its name without that disk.
+    PlainName(String),
     /// The VolumeSnapshotContents whose directory is on this node.
     SnapshotOn(String),
     /// The VolumeSnapshotContents of the retained SetBackup with this id.

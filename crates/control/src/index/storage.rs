@@ -6,6 +6,7 @@ use std::ops::Bound;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use stead_api::{Key, Object, Quantity};
+use stead_kinds::persistentvolume::disks::Share;
 
 use super::read_count;
 use crate::facts::hashed::{Hashed, hashed_key};
@@ -46,6 +47,8 @@ pub struct Storage {
     /// The VolumeAttachments of each volume and of each node.
     attachments: BTreeMap<Key, BTreeSet<Key>>,
     csi_volumes: usize,
+    /// The sum of the sizes of volumes, by named disk and node.
+    on_disks: BTreeMap<(String, String), u128>,
 }
 
 impl Storage {
@@ -144,7 +147,24 @@ impl Storage {
         }
     }
 
+    /// The bytes of the volumes that each node has on its disk of this name.
+    pub fn on_disk(&self, disk: &str) -> impl Iterator<Item = (&str, u128)> {
+        let sums = self.on_disks.range((disk.to_owned(), String::new())..);
+        sums.map_while(move |((own, node), bytes)| (own == disk).then_some((node.as_str(), *bytes)))
+    }
+
+    fn count_share(&mut self, volume: Option<&Object>, apply: fn(u128, u128) -> u128) {
+        let Some(share) = volume.and_then(Share::of) else { return };
+        let key = (share.disk.to_owned(), share.node);
+        let sum = apply(self.on_disks.remove(&key).unwrap_or(0), share.bytes.into());
+        if sum > 0 {
+            self.on_disks.insert(key, sum);
+        }
+    }
+
     pub fn volume(&mut self, old: Option<&Object>, new: Option<&Object>) {
+        self.count_share(old, u128::saturating_sub);
+        self.count_share(new, u128::saturating_add);
         if old.zip(new).is_some_and(|(old, new)| has_same_spec(old, new) && matching::claim_uid(new).is_some()) {
             return;
         }

@@ -8,11 +8,13 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use stead_api::{Key, Object};
 use stead_json::json;
+use stead_kinds::persistentvolume::disks;
 use stead_kinds::pod::placement::node_selector_matches;
 
 use super::context::{CandidateNode, IncomingPod};
 use super::csi;
-use super::waiting_claim::WaitingClaim;
+use super::waiting_claim::{NO_ROOM, WaitingClaim};
+use crate::controllers::storage::volume::disk_room::{self, Demand};
 use crate::controllers::storage::volume::search::reserved;
 use crate::controllers::storage::volume::{self, provision};
 use crate::facts::matching;
@@ -31,8 +33,21 @@ pub fn check(incoming: &IncomingPod, candidate: &CandidateNode) -> Result<(), &'
     if !incoming.claims.bound.iter().all(is_reachable) {
         return Err("node(s) had volume node affinity conflict");
     }
+    let mut demand = Demand::default();
     for (waiting, _) in assignments(incoming, candidate).filter(|(_, volume)| volume.is_none()) {
         waiting.check_provisioning(&incoming.view, candidate)?;
+        // The provisioner checks a claim that has its node, whose volume may count already.
+        if waiting.disk.is_some() && waiting.claim.meta.annotation(SELECTED_NODE).is_none() {
+            demand.add(waiting.disk.as_deref(), disk_room::bytes_of(waiting.claim));
+        }
+    }
+    demand.add_selected(&incoming.view, candidate.object());
+    if let Err(shortage) = demand.check(&incoming.view, candidate.object()) {
+        return Err(if shortage.left.is_some() {
+            NO_ROOM
+        } else {
+            "node(s) did not have the disk of the storage class"
+        });
     }
     if csi::exceeds_limit(incoming, candidate) {
         return Err(TOO_MANY_VOLUMES);
@@ -76,8 +91,10 @@ pub fn can_bind_at_once(incoming: &IncomingPod, candidate: &CandidateNode) -> bo
 
 /// The waiting claims and their future volumes, for the volume controller.
 pub fn delegation(incoming: &IncomingPod, candidate: &CandidateNode) -> Delegation {
-    let claims = incoming.claims.waiting.iter().map(|waiting| waiting.claim);
-    let keys = claims.flat_map(|claim| [claim.key.clone(), Key::new(VOLUME, "", &provision::volume_name(claim))]);
+    let keys = incoming.claims.waiting.iter().flat_map(|waiting| {
+        let volume = disks::name_on(provision::volume_name(waiting.claim), waiting.disk.as_deref());
+        [waiting.claim.key.clone(), Key::new(VOLUME, "", &volume)]
+    });
     Delegation { controller: volume::CONTROLLER.name, keys: keys.collect(), node: Arc::clone(&candidate.info.name) }
 }
 

@@ -13,7 +13,7 @@ use super::context::CandidateNode;
 use super::csi;
 use super::volumes::reaches;
 use crate::controllers::storage::volume::search::{first_available, least_size, promised};
-use crate::controllers::storage::volume::{directory, replicated, source};
+use crate::controllers::storage::volume::{directory, disk_room, replicated, source};
 use crate::facts::matching;
 use crate::facts::names::HOSTNAME;
 use crate::facts::state::SELECTED_NODE;
@@ -21,6 +21,8 @@ use crate::facts::volume::class_name;
 use crate::index::storage::{BySize, Pool};
 use crate::plan::View;
 use crate::plan::lookup::class_of;
+
+pub const NO_ROOM: &str = "node(s) did not have enough free storage";
 
 #[derive(Clone)]
 pub struct WaitingClaim<'a> {
@@ -30,6 +32,8 @@ pub struct WaitingClaim<'a> {
     class: Option<Arc<StorageClass>>,
     /// Whether that is the built-in provisioner.
     pub is_directory: bool,
+    /// The named disk of that class.
+    pub disk: Option<String>,
     /// The node of the volume that the claim copies.
     source_node: Option<Key>,
     /// The class and the size, if the driver's CSIStorageCapacities have to be considered.
@@ -72,7 +76,8 @@ impl<'a> WaitingClaim<'a> {
             && provisioner.is_some_and(|driver| csi::publishes_capacity(view, driver));
         let needed_room =
             needs_capacity.then(|| (class_name(claim).unwrap_or_default().into(), matching::requested(claim)));
-        WaitingClaim { claim, volumes, class, is_directory, source_node, needed_room }
+        let disk = disk_room::disk_for(view, claim);
+        WaitingClaim { claim, volumes, class, is_directory, disk, source_node, needed_room }
     }
 
     /// The best existing volume on a node, except those that other claims of the pod have taken.
@@ -103,7 +108,7 @@ impl<'a> WaitingClaim<'a> {
             return Err("node(s) have no DRBD");
         }
         if self.needed_room.as_ref().is_some_and(|(class, size)| !csi::has_room(view, node.object(), class, *size)) {
-            return Err("node(s) did not have enough free storage");
+            return Err(NO_ROOM);
         }
         Ok(())
     }

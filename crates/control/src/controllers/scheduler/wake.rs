@@ -8,9 +8,12 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use stead_api::{Key, Object};
 use stead_kinds::persistentvolume::directory::hindrance;
+use stead_kinds::persistentvolume::disks::{DISKS, disk_of};
+use stead_kinds::persistentvolume::moves::Move;
 use stead_kinds::persistentvolume::replicas::{has_drbd, is_replicated};
 use stead_store::Event;
 
+use crate::controllers::storage::volume::disk_room::disk_for;
 use crate::facts::matching;
 use crate::facts::resources::occupied_by;
 use crate::facts::state::{SELECTED_NODE, assumed, has_same_spec, holder, is_node_ready, nominated};
@@ -93,6 +96,7 @@ pub fn by_node(_: &View, event: &Event) -> Vec<Group> {
         let allocatable = |n: &Node| n.status.as_ref().and_then(|s| s.allocatable.clone());
         before.spec == node.spec
             && old.meta.labels == event.object.meta.labels
+            && old.meta.annotation(DISKS) == event.object.meta.annotation(DISKS)
             && has_drbd(old) == has_drbd(&event.object)
             && allocatable(&before) == allocatable(&node)
             && is_node_ready(&before) == is_node_ready(&node)
@@ -109,7 +113,10 @@ pub fn users_of_claim(view: &View, event: &Event) -> Vec<Key> {
 }
 
 pub fn by_shared_claim(view: &View, event: &Event) -> Vec<Group> {
-    if concerns_users(event) && has_many_users(view, event.key()) {
+    // A claim that gives up its node before it has a volume leaves room on a named disk.
+    let holds_room = |claim: &Object| claim.meta.annotation(SELECTED_NODE).is_some() && !matching::is_bound(claim);
+    let frees_disk = event.old.as_ref().is_some_and(|old| holds_room(old) && disk_for(view, old).is_some());
+    if concerns_users(event) && (frees_disk || has_many_users(view, event.key())) {
         first_pods(Classes::WithClaims)
     } else {
         Vec::new()
@@ -156,7 +163,9 @@ pub fn by_volume(view: &View, event: &Event) -> Vec<Group> {
     let is_back = claim
         .and_then(|claim| view.at(&claim))
         .is_some_and(|claim| matching::is_bound(claim) && claim.revision() < event.object.revision());
-    if is_news || is_back || event.old.as_ref().is_some_and(|old| place(old) != place(&event.object)) {
+    let frees_disk = disk_of(&event.key().name).is_some()
+        && (event.deleted || event.old.as_ref().is_some_and(|old| !has_same_spec(old, &event.object)));
+    if is_news || is_back || frees_disk || event.old.as_ref().is_some_and(|old| place(old) != place(&event.object)) {
         first_pods(Classes::WithClaims)
     } else {
         Vec::new()
@@ -168,7 +177,9 @@ pub fn by_move(_: &View, event: &Event) -> Vec<Group> {
     let reserves = |object: &Object| !object.value()["status"]["reserved"].is_null();
     let before = event.old.as_ref().is_some_and(|old| reserves(old));
     let after = !event.deleted && reserves(&event.object);
-    if before == after { Vec::new() } else { first_pods(Classes::Failed) }
+    let state = Move::of(&event.object);
+    let frees_disk = (event.deleted || state.has_ended()) && state.volumes.iter().any(|name| disk_of(name).is_some());
+    if before == after && !frees_disk { Vec::new() } else { first_pods(Classes::Failed) }
 }
 
 /// Wakes pending pods if the labels of a namespace change, because namespace selectors may match other pods then.

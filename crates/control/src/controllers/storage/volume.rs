@@ -18,6 +18,7 @@ mod claim;
 mod csi_group_snapshot;
 mod csi_snapshot;
 pub mod directory;
+pub mod disk_room;
 pub mod ephemeral;
 pub mod follow;
 pub mod group_snapshot;

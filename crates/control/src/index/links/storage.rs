@@ -5,6 +5,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use stead_api::{Key, Object};
 use stead_kinds::machine::NODE_LEASES;
+use stead_kinds::persistentvolume::disks;
 use stead_kinds::persistentvolume::identity::{ADOPT, HELD, NOTICE, Record, Report, SUPERSEDED};
 use stead_kinds::persistentvolume::moves::{DISPLACED_FROM, Move};
 use stead_kinds::persistentvolume::{directory, replicas};
@@ -82,6 +83,9 @@ pub fn of_snapshot(snapshot: &Object) -> Vec<Link> {
 pub fn of_content(content: &Object) -> Vec<Link> {
     let mut links = Vec::from_iter(content.meta.label(RETAINED_ID).map(|id| Link::Retained(id.to_owned())));
     links.extend(pending_copy(content).filter(|_| directory::error(content).is_none()));
+    if disks::disk_of(&content.key.name).is_some() {
+        links.push(Link::PlainName(disks::plain_name(&content.key.name).to_owned()));
+    }
     if let Some(node) = content.meta.label(MANAGED_BY).filter(|_| finalizers::has(content, DIRECTORY_PROVISIONER)) {
         links.extend([Link::SnapshotOn(node.to_owned()), Link::SnapshotDirectory(directory::name(content))]);
     }

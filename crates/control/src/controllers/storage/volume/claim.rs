@@ -6,7 +6,9 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use stead_api::Object;
 use stead_apiserver::admission::default_storage_class;
 use stead_json::{Value, json};
+use stead_kinds::persistentvolume::disks::Share;
 
+use super::disk_room::{self, Demand};
 use super::{directory, nfs, provision};
 use crate::controllers::storage::volume::search::{find_volume, promised, reserved};
 use crate::facts::matching::{self, BIND_COMPLETED, BOUND_BY_CONTROLLER};
@@ -312,6 +314,15 @@ fn expand(view: &View, claim: &Object, volume: &Arc<Object>, plan: &mut Plan) ->
     let is_directory = directory::is_directory(volume) || nfs::is_provisioned(volume);
     let allows = class_of(view, claim).is_some_and(|(_, class)| class.allow_volume_expansion == Some(true));
     if !(is_directory && allows) {
+        return false;
+    }
+    if let Some(share) = Share::of(volume)
+        && let Some(node) = directory::node_of(view, volume)
+        && let Err(shortage) =
+            Demand::of(Some(share.disk), disk_room::bytes_of(claim).saturating_sub(share.bytes)).check(view, node)
+    {
+        plan.wake(facts::after(view.now, disk_room::POLL_SECONDS));
+        tell_once(view, claim, Note::warning(&claim.key, "VolumeResizeFailed", format!("{shortage} more")), plan);
         return false;
     }
     let mut value = volume.value();

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use stead_api::Object;
 use stead_json::json;
 use stead_kinds::persistentvolume::directory::FOUND_BY;
+use stead_kinds::persistentvolume::disks;
 use stead_kinds::persistentvolume::replicas::is_replicated;
 use stead_kinds::persistentvolume::{COPY_FROM, SHARED_FROM};
 
@@ -80,7 +81,7 @@ pub fn nodes_for<'a>(view: &View<'a>, volume: &Object) -> impl Iterator<Item = &
 /// Writes into a volume that its directory is on this node now.
 pub fn relocate(volume: &mut stead_json::Value, node: &Object) {
     let directory = Path::new(node.meta.annotation(VOLUMES_DIRECTORY).unwrap_or_default());
-    let path = directory.join(volume["metadata"]["name"].as_str().unwrap_or_default());
+    let path = disks::path_of(directory, volume["metadata"]["name"].as_str().unwrap_or_default());
     stead_kinds::persistentvolume::directory::place(
         &mut volume["spec"],
         &path,

@@ -280,6 +280,7 @@ impl<'a> Mover<'a> {
     }
 
     fn check_fit(&self, load: &Load<'a>, target: &Object) -> Result<(), Halt> {
+        load.check_disks(target).map_err(|shortage| Halt::Fail(shortage.to_string()))?;
         let Some(pod) = load.misfit_on(target) else { return Ok(()) };
         if self.view.index.scheduling.term_counts.needs_recount(pod) {
             return Err(Halt::Wait("the scheduler is counting pods".into()));

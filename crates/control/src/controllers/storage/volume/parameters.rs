@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::storage::v1::StorageClass;
 use stead_api::Object;
+use stead_kinds::persistentvolume::disks;
 
 /// Longer than most machines take to boot.
 const REBUILD_AFTER_SECONDS: u32 = 300;
@@ -28,16 +29,27 @@ impl Parameters {
         } else if seconds.is_some() && !is_replicated {
             return Err("parameter rebuildAfterSeconds needs replicated: \"true\"".into());
         }
+        if let Some(disk) = text(class, "disk") {
+            disks::check_name(disk).map_err(|why| format!("parameter disk: {why}; see `stead disk add --help`"))?;
+            if is_replicated {
+                return Err("replicated volumes cannot name a disk; `--volume-disk` chooses theirs".into());
+            }
+        }
         // The parameters of the class that earlier releases have made cannot change.
         let is_default = object.meta.annotation("storageclass.kubernetes.io/is-default-class") == Some("true");
         Ok(Parameters {
             is_shared,
             // A replicated volume has a file system of its size.
             is_limited: is_on("enforceSize")? && !is_replicated,
-            follows: switch(class, "followPod")?.unwrap_or(is_default),
+            follows: switch(class, "followPod")?.unwrap_or(is_default || disk(class).is_some()),
             rebuild_after: is_replicated.then(|| seconds.unwrap_or(REBUILD_AFTER_SECONDS)),
         })
     }
+}
+
+/// The provisioner reports a malformed name, so the scheduler must not hold the claim back for it.
+pub fn disk(class: &StorageClass) -> Option<&str> {
+    text(class, "disk").filter(|disk| disks::check_name(disk).is_ok())
 }
 
 fn text<'a>(class: &'a StorageClass, name: &str) -> Option<&'a str> {

@@ -13,12 +13,14 @@ use stead_api::{Key, Object};
 use stead_json::{Value, json};
 use stead_kinds::machine::{JOINED, has_joined};
 use stead_kinds::persistentvolume::directory::{COPY_FROM_REPOSITORY, place};
+use stead_kinds::persistentvolume::disks;
 use stead_kinds::persistentvolume::moves::FOLLOW_POD;
 use stead_kinds::persistentvolume::replicas::REPLICATED;
 use stead_kinds::persistentvolume::{COPY_FROM, ENFORCE_SIZE, SHARED_FROM};
 
 use super::directory::{COPY_OF, DIRECTORY_MADE, PROVISIONED_BY};
-use super::parameters::Parameters;
+use super::disk_room::{self, Demand};
+use super::parameters::{self, Parameters};
 use super::{replicated, source};
 use crate::facts::matching;
 use crate::facts::names::{CLAIM, DIRECTORY_PROVISIONER, HOSTNAME, NODE, VOLUME, VOLUMES_DIRECTORY};
@@ -28,7 +30,8 @@ use crate::plan::lookup::was_told;
 use crate::plan::{Action, Note, Plan, View};
 
 pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class: &StorageClass, plan: &mut Plan) {
-    let name = volume_name(claim);
+    let disk = parameters::disk(class);
+    let name = disks::name_on(volume_name(claim), disk);
     if view.get(VOLUME, "", &name).is_some() || waits_for_populator(view, claim, plan) {
         return;
     }
@@ -48,54 +51,36 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
     if spec.selector.is_some() {
         return fail(plan, "claim.Spec.Selector is not supported for dynamic provisioning".into());
     }
-    let selected = selected_node(claim).or(view.selected_node);
     let Parameters { is_shared, is_limited, follows, rebuild_after } = match Parameters::of(class_object, class) {
         Ok(parameters) => parameters,
         Err(why) => return fail(plan, why),
     };
-    let node = match (selected, source.as_ref().and_then(|source| source.pinned)) {
-        _ if is_shared => {
-            let mut nodes = view.index.scheduling.nodes.own_first().map(|node| &node.object.0);
-            nodes.find(|node| node.meta.annotation(VOLUMES_DIRECTORY).is_some() && !has_joined(node))
+    let pinned = source.as_ref().and_then(|source| source.pinned);
+    let node = match choose_node(view, claim, class, is_shared, pinned) {
+        Ok(node) => node,
+        Err(NoNode::Never(why)) => return fail(plan, why),
+        Err(NoNode::NotYet(why)) => {
+            match disk {
+                Some(_) => plan.wake(crate::facts::after(view.now, disk_room::POLL_SECONDS)),
+                None => plan.retry = true,
+            }
+            return fail(plan, why);
         }
-        (Some(name), None) => view.get(NODE, "", name),
-        (Some(name), Some(pinned)) => Some(pinned).filter(|node| *node.key.name == *name),
-        (None, Some(pinned)) => Some(pinned),
-        (None, None) => any_node(view, claim, class),
+        Err(NoNode::SelectAgain) => {
+            let mut value = claim.value();
+            if let Some(annotations) = value["metadata"]["annotations"].as_object_mut() {
+                annotations.remove(SELECTED_NODE);
+            }
+            return plan.update(CLAIM, value);
+        }
     };
-    let Some(node) = node else {
-        if is_shared && view.list(NODE, "").all(|node| has_joined(node)) {
-            return fail(
-                plan,
-                "shared directories need a single server with a node; create the class with the provisioner nfs.csi.k8s.io".into(),
-            );
-        }
-        if selected.is_none() && class.allowed_topologies.is_some() {
-            // A node may get the label later.
-            plan.retry = true;
-            return fail(plan, "no node within its allowedTopologies is ready".into());
-        }
-        if selected.is_none() {
-            return fail(plan, "no node is ready".into());
-        }
-        // The node was deleted before the volume was created, or the data source is on another one: the scheduler has
-        // to select again.
-        let mut value = claim.value();
-        if let Some(annotations) = value["metadata"]["annotations"].as_object_mut() {
-            annotations.remove(SELECTED_NODE);
-        }
-        return plan.update(CLAIM, value);
-    };
-    if selected.is_none() && !matching::allows_topology(class, node) {
-        plan.retry = true;
-        return fail(plan, format!("it has to be on node \"{}\", which its allowedTopologies forbid", node.key.name));
-    }
     let Some(directory) = node.meta.annotation(VOLUMES_DIRECTORY) else {
         return fail(plan, format!("node \"{}\" has not told its directory for volumes", node.key.name));
     };
     let hostname = node.meta.label(HOSTNAME).unwrap_or(&node.key.name);
     let mut volume = new_volume(claim, class_object, class, DIRECTORY_PROVISIONER);
-    place(&mut volume["spec"], &Path::new(directory).join(&name), hostname);
+    volume["metadata"]["name"] = json!(name);
+    place(&mut volume["spec"], &disks::path_of(Path::new(directory), &name), hostname);
     if let Some(seconds) = rebuild_after {
         if let Err(why) = replicated::check_new(view, claim, node) {
             plan.wake(crate::facts::after(view.now, replicated::LOOK_EVERY_SECONDS));
@@ -138,6 +123,62 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
     plan.actions.push(creation(claim, volume, success));
 }
 
+enum NoNode {
+    Never(String),
+    /// A node may get a label, a disk or room later.
+    NotYet(String),
+    /// The selected node was deleted or has no room any more, or the data source is on another one.
+    SelectAgain,
+}
+
+fn choose_node<'a>(
+    view: &View<'a>,
+    claim: &Object,
+    class: &StorageClass,
+    is_shared: bool,
+    pinned: Option<&'a Arc<Object>>,
+) -> Result<&'a Arc<Object>, NoNode> {
+    let selected = selected_node(claim).or(view.selected_node);
+    let disk = parameters::disk(class);
+    let demand = Demand::of(disk, disk_room::bytes_of(claim));
+    let has_room = |node: &Object| demand.check(view, node).is_ok();
+    let node = match (selected, pinned) {
+        _ if is_shared => {
+            let mut nodes = view.index.scheduling.nodes.own_first().map(|node| &node.object.0);
+            nodes.find(|node| node.meta.annotation(VOLUMES_DIRECTORY).is_some() && !has_joined(node))
+        }
+        (Some(name), None) => view.get(NODE, "", name).filter(|node| has_room(node)),
+        (Some(name), Some(pinned)) => Some(pinned).filter(|node| *node.key.name == *name && has_room(node)),
+        (None, Some(pinned)) => Some(pinned),
+        (None, None) => any_node(view, claim, |node| matching::allows_topology(class, node) && has_room(node)),
+    };
+    let Some(node) = node else {
+        return Err(if is_shared && view.list(NODE, "").all(|node| has_joined(node)) {
+            NoNode::Never("shared directories need a single server with a node; create the class with the provisioner nfs.csi.k8s.io".into())
+        } else if selected.is_some() {
+            NoNode::SelectAgain
+        } else if let Some(disk) = disk {
+            NoNode::NotYet(format!(
+                "no ready node that it allows has a disk {disk} with {} unclaimed",
+                matching::requested(claim)
+            ))
+        } else if class.allowed_topologies.is_some() {
+            NoNode::NotYet("no node within its allowedTopologies is ready".into())
+        } else {
+            NoNode::Never("no node is ready".into())
+        });
+    };
+    if selected.is_none() && !matching::allows_topology(class, node) {
+        return Err(NoNode::NotYet(format!(
+            "it has to be on node \"{}\", which its allowedTopologies forbid",
+            node.key.name
+        )));
+    }
+    demand.check(view, node).map_err(|shortage| NoNode::NotYet(shortage.to_string()))?;
+    Ok(node)
+}
+
+/// The name without a disk.
 pub fn volume_name(claim: &Object) -> String {
     format!("pvc-{}", claim.meta.uid)
 }
@@ -201,14 +242,14 @@ pub fn provisioned(claim: &Key, volume: &str, provisioner: &str) -> Note {
 }
 
 /// Selects a ready node for classes with immediate binding. Claims are distributed over the nodes.
-fn any_node<'a>(view: &View<'a>, claim: &Object, class: &StorageClass) -> Option<&'a Arc<Object>> {
+fn any_node<'a>(view: &View<'a>, claim: &Object, suits: impl Fn(&Object) -> bool) -> Option<&'a Arc<Object>> {
     let mut nodes =
         view.index.scheduling.nodes.scattered(&claim.meta.uid, 0, 1).filter_map(|info| info.properties.as_ref());
     let found = nodes.find(|node| {
         !node.is_unschedulable
             && node.is_ready
             && node.object.0.meta.annotation(VOLUMES_DIRECTORY).is_some()
-            && matching::allows_topology(class, &node.object.0)
+            && suits(&node.object.0)
     });
     found.map(|node| &node.object.0)
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use stead_api::{Key, Object};
 use stead_json::{Value, json};
+use stead_kinds::persistentvolume::disks;
 
 use crate::facts::matching::{BOUND_BY_CONTROLLER, mismatch, names_claim, reference, requested};
 use crate::facts::names::VOLUME;
@@ -57,5 +58,7 @@ pub fn promised<'a>(view: &View<'a>, claim: &Object) -> Option<&'a Arc<Object>> 
     let volumes = view.index.scheduling.storage.volumes_for(&claim.key).filter_map(|key| view.at(key));
     let volumes = volumes.filter(|volume| !volume.meta.is_deleting() && names_claim(volume, claim));
     // Of several, it is the one that was provisioned for the claim.
-    volumes.reduce(|first, other| if *other.key.name == super::provision::volume_name(claim) { other } else { first })
+    volumes.reduce(|first, other| {
+        if disks::plain_name(&other.key.name) == super::provision::volume_name(claim) { other } else { first }
+    })
 }

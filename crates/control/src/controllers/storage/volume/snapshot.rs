@@ -12,6 +12,7 @@ use jiff::Timestamp;
 use stead_api::{Key, Object, Quantity};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::hindrance;
+use stead_kinds::persistentvolume::disks;
 use stead_store::Event;
 
 use super::directory::{COPY_OF, DIRECTORY_MADE, is_directory, node_of, serves, volume_of};
@@ -172,8 +173,11 @@ fn waits_for_group(content: &Object) -> bool {
 }
 
 pub(super) fn content_of<'a>(view: &View<'a>, snapshot: &Object, value: &Value) -> Option<&'a Arc<Object>> {
-    let named = value["spec"]["source"]["volumeSnapshotContentName"].as_str().map(str::to_owned);
-    view.get(SNAPSHOT_CONTENT, "", &named.unwrap_or_else(|| format!("snapcontent-{}", snapshot.meta.uid)))
+    if let Some(name) = value["spec"]["source"]["volumeSnapshotContentName"].as_str() {
+        return view.get(SNAPSHOT_CONTENT, "", name);
+    }
+    let name = format!("snapcontent-{}", snapshot.meta.uid);
+    view.get(SNAPSHOT_CONTENT, "", &name).or_else(|| view.linked(&Link::PlainName(name)).next())
 }
 
 /// The class of a snapshot: the one that it names, or the default class. A member of a group has the driver and policy
@@ -245,7 +249,8 @@ fn request_content(
     if handle.is_none() && !(is_directory(volume) && serves(view, driver)) {
         return Err(format!("the volume of PVC {name} has another provisioner than the snapshot class"));
     }
-    let content_name = format!("snapcontent-{}", snapshot.meta.uid);
+    // On the disk of its volume, a snapshot can share its blocks.
+    let content_name = disks::name_on(format!("snapcontent-{}", snapshot.meta.uid), disks::disk_of(&volume.key.name));
     let metadata = if handle.is_some() {
         csi_snapshot::protect_source(claim, plan);
         csi_snapshot::metadata(&content_name, snapshot, class)

@@ -125,11 +125,14 @@ impl<'a> Mover<'a> {
         if !drain::is_up(load.source) {
             return Err(Halt::Wait(format!("node {} is not ready", self.state.from)));
         }
-        match self.choose(earlier, |is_allowed| load.best_target(is_allowed))? {
-            Some(node) => Ok(node),
-            None if load.to_place.is_empty() => Err(Halt::Wait("no other node is ready and free of taints".into())),
-            None => Err(Halt::Wait("its pod fits on no other node".into())),
+        if let Some(node) = self.choose(earlier, |is_allowed| load.best_target(is_allowed))? {
+            return Ok(node);
         }
+        Err(Halt::Wait(match load.disk_obstacle() {
+            Some(shortage) => shortage.to_string(),
+            None if load.to_place.is_empty() => "no other node is ready and free of taints".into(),
+            None => "its pod fits on no other node".into(),
+        }))
     }
 
     fn choose_to_spread(&self, load: &Load<'a>, earlier: &[Earlier]) -> Result<String, Halt> {

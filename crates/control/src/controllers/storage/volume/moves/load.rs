@@ -6,11 +6,13 @@ use std::sync::Arc;
 use stead_api::{Key, Object};
 use stead_apiserver::drain;
 use stead_json::Value;
+use stead_kinds::persistentvolume::disks::Share;
 use stead_kinds::persistentvolume::identity::{Record, State};
 use stead_kinds::persistentvolume::moves::{self, EVICTING, FINALIZER};
 use stead_kinds::persistentvolume::replicas::Replicas;
 
 use crate::controllers::storage::volume::directory;
+use crate::controllers::storage::volume::disk_room::{Demand, Shortage, is_same_machine};
 use crate::controllers::storage::volume::users::{self, Bound};
 use crate::facts::finalizers;
 use crate::index::nodes::NodeProperties;
@@ -140,8 +142,26 @@ impl<'a> Load<'a> {
             .any(|record| record.identity.state == State::Restored)
     }
 
+    pub fn check_disks(&self, target: &Object) -> Result<(), Shortage> {
+        let mut demand = Demand::default();
+        for share in self.bound.iter().filter_map(|(_, volume)| Share::of(volume)) {
+            demand
+                .add(Some(share.disk), if is_same_machine(&self.view, target, &share.node) { 0 } else { share.bytes });
+        }
+        demand.check_without(&self.view, target, |key| self.bound.iter().any(|(_, volume)| volume.key == *key))
+    }
+
+    /// Why no node can take the volumes, if that is because of their disks.
+    pub fn disk_obstacle(&self) -> Option<Shortage> {
+        let nodes = self.view.index.scheduling.nodes.after("").map(|(_, node)| &node.object.0);
+        let others = nodes.filter(|node| node.key != self.source.key && is_open(node));
+        others
+            .filter_map(|node| self.check_disks(node).err().filter(|_| self.misfit_on(node).is_none()))
+            .max_by_key(|one| one.left)
+    }
+
     fn can_go_to(&self, node: &Object) -> bool {
-        node.key != self.source.key && is_open(node) && self.misfit_on(node).is_none()
+        node.key != self.source.key && is_open(node) && self.check_disks(node).is_ok() && self.misfit_on(node).is_none()
     }
 
     pub fn best_target(&self, is_allowed: impl Fn(&Object) -> bool) -> Option<String> {
