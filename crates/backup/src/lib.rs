@@ -7,6 +7,7 @@
 
 pub mod checkpoint;
 pub mod create;
+pub mod disk;
 pub mod identity;
 pub mod inventory;
 pub mod recovery;

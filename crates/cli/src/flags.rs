@@ -22,7 +22,7 @@ pub use alerts::{AlertSettings, Alerts};
 pub use cluster::Cluster;
 pub use copy::{ClaimFiles, CopyNamespace, HelperFlags, Import};
 pub use daily::{Addons, Kubectl, Logs, Nodes, OnNode, Pause, Profiles, Service, Ssh};
-pub use data::{Adopt, Backup, Promote, Repair, Restore, Volumes};
+pub use data::{Adopt, Backup, Disks, Promote, Repair, Restore, Volumes};
 pub use fleet::{Support, Upgrade};
 pub use machines::{Certificates, EtcdFlags, Join, Migrate, Token};
 pub use minikube::MinikubeFlags;
@@ -89,6 +89,9 @@ pub enum Command {
     /// Show and move the volumes of claims
     #[command(subcommand)]
     Volume(Volumes),
+    /// Name the disks of this machine, so that a StorageClass can choose one
+    #[command(subcommand)]
+    Disk(Disks),
     /// Copy a namespace with the data of its claims from one Kubernetes cluster to another
     Copy(CopyNamespace),
     /// Stop containers where they are, until `stead unpause`

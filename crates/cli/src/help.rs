@@ -25,7 +25,7 @@ const GROUPS: &[Group] = &[
     Group { title: "Reach the cluster", commands: &["kubectl", "update-context", "service", "tunnel", "ip", "ssh"] },
     Group {
         title: "Protect and move data",
-        commands: &["protect", "backup", "restore", "recover", "repair", "volume", "copy"],
+        commands: &["protect", "backup", "restore", "recover", "repair", "volume", "disk", "copy"],
     },
     Group {
         title: "Run several machines",

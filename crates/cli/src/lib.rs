@@ -113,6 +113,7 @@ pub fn run(command: Command) -> Result<()> {
         | Command::Restore(_)
         | Command::Repair(_)
         | Command::Volume(_)
+        | Command::Disk(_)
         | Command::Copy(_)
         | Command::Delete(_)
         | Command::Version => {

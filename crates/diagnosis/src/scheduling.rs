@@ -9,7 +9,7 @@ use crate::{Advice, Cluster, advice, condition, containers, labels, pods, storag
 
 /// Words of the scheduler, their meaning, and the next step. A reason of the pod's own comes before one that keeps all
 /// pods off a node.
-const REASONS: [(&str, &str, &str); 12] = [
+const REASONS: [(&str, &str, &str); 13] = [
     (
         "ReadWriteOncePod",
         "waits for its volume: another pod uses the claim, whose access mode is ReadWriteOncePod",
@@ -25,7 +25,16 @@ const REASONS: [(&str, &str, &str); 12] = [
         "waits for its volume: no free PersistentVolume fits its claim",
         "create one with that class, size and access mode",
     ),
-    ("free storage", "waits for its volume: no node has room for it", "lower the claim's size, or free disk space"),
+    (
+        "free storage",
+        "waits for its volume: no node has room for it",
+        "lower the claim's size, delete other claims, or add a disk",
+    ),
+    (
+        "disk of the storage class",
+        "waits for its volume: no node that fits has the disk that its class names",
+        "run `stead disk add` on a machine, or correct the class's parameter disk",
+    ),
     ("free ports", "fits on no node: another pod has its hostPort", "use a Service instead of hostPort"),
     (
         "anti-affinity",

@@ -8,6 +8,7 @@ use stead_json::Value;
 use stead_kinds::persistentvolume::identity::{Record, State};
 use stead_kinds::persistentvolume::is_reserved_for;
 use stead_kinds::persistentvolume::replicas::{DETAILS, STATE};
+use stead_kinds::persistentvolume::{directory, disks};
 
 use crate::{Advice, Cluster, advice, joined, message, text};
 
@@ -28,8 +29,10 @@ pub fn claim(cluster: &Cluster, claim: &Object, value: &Value) -> Option<Advice>
 pub fn missing_data(claim: &Object, volume: &Object) -> Option<Advice> {
     let node = Record::of(volume).filter(|record| record.identity.state == State::Gone)?.node;
     let name = &claim.key.name;
+    let why = directory::error(volume).filter(|_| disks::disk_of(&volume.key.name).is_some());
+    let why = why.map(|why| format!(": {why}")).unwrap_or_default();
     advice!(
-        "lacks the data of claim {name}, which is not on node {node}",
+        "lacks the data of claim {name}, which is not on node {node}{why}",
         "mount its disk or start the machine that it has moved to; if that is lost, `stead recover` restores it from a backup"
     )
 }

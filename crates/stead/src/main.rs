@@ -98,6 +98,7 @@ fn perform(command: Command) -> Result<()> {
         Command::Volume(Volumes::Import(asked)) => stead_copy::volume::import(&asked),
         Command::Volume(Volumes::Export(asked)) => stead_copy::volume::export(&asked),
         Command::Volume(asked) => stead_backup::volume::run(&asked).map_err(stead_cli::rights::advise),
+        Command::Disk(asked) => stead_backup::disk::run(&asked).map_err(stead_cli::rights::advise),
         Command::Repair(asked) => repair::run(&asked).map_err(stead_cli::rights::advise),
         Command::Logs(asked) if asked.node.is_some() => stead_fleet::logs::run(&asked),
         Command::Support(asked) => stead_fleet::support::run(&asked),

@@ -229,3 +229,31 @@ pub struct Promote {
     #[command(flatten)]
     pub cluster: Cluster,
 }
+
+#[derive(Clone, Debug, PartialEq, Subcommand)]
+pub enum Disks {
+    /// Offer a mounted disk to the classes with the parameter `disk: NAME`
+    Add {
+        /// Name of the disk, which is the same on each machine that has such a disk
+        name: String,
+        /// Its mount point, or a directory on it
+        directory: PathBuf,
+        /// What the claims on it may have in all, such as 500Gi; by default the size of its file system
+        #[arg(long)]
+        size: Option<String>,
+        #[command(flatten)]
+        cluster: Cluster,
+    },
+    /// List the named disks of this machine with their room
+    List {
+        #[command(flatten)]
+        cluster: Cluster,
+    },
+    /// Forget a disk that is empty or gone; this deletes no data
+    Remove {
+        /// Name of the disk
+        name: String,
+        #[command(flatten)]
+        cluster: Cluster,
+    },
+}

@@ -57,6 +57,7 @@ mod manual;
 mod minikube;
 mod monitoring;
 mod moved;
+mod named_disks;
 mod neighbourhood;
 mod node_settings;
 mod noderights;

@@ -1,0 +1,86 @@
+//! `stead disk`. It needs no server, so a new machine can get its disks before a restore or a join.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use stead_api::Quantity;
+use stead_cli::flags::Disks;
+use stead_cli::table::Table;
+use stead_cli::{client, complain, rights, tell};
+use stead_control::names::VOLUME;
+use stead_host::named_disks::{self, NamedDisk};
+use stead_host::workspace;
+use stead_json::Value;
+use stead_kinds::persistentvolume::disks::{Share, quantity};
+
+const BYTES_MIN: u64 = 1 << 20;
+
+pub fn run(command: &Disks) -> Result<()> {
+    let (Disks::Add { cluster, .. } | Disks::List { cluster } | Disks::Remove { cluster, .. }) = command;
+    let data_dir = &cluster.data_dir;
+    rights::check(data_dir)?;
+    match command {
+        Disks::Add { name, directory, size, .. } => add(data_dir, name, directory, size.as_deref())?,
+        Disks::List { .. } => list(data_dir)?,
+        Disks::Remove { name, .. } => {
+            NamedDisk::new(data_dir, name)?.remove()?;
+            tell!("this machine no longer has a disk {name}");
+        }
+    }
+    Ok(())
+}
+
+fn parse_size(text: &str) -> Result<u64> {
+    let bytes =
+        text.trim().trim_end_matches('B').parse::<Quantity>().ok().and_then(|size| size.value().try_into().ok());
+    bytes
+        .filter(|bytes| *bytes >= BYTES_MIN)
+        .with_context(|| format!("--size {text} is no size of 1Mi or more, such as 500Gi"))
+}
+
+fn add(data_dir: &Path, name: &str, directory: &Path, size: Option<&str>) -> Result<()> {
+    let disk = NamedDisk::new(data_dir, name)?;
+    disk.add(directory, size.map(parse_size).transpose()?)?;
+    tell!("disk {name} offers {} to the classes with the parameter `disk: {name}`", quantity(disk.size()?));
+    let device = directory.metadata()?.dev();
+    let shares_it = |path: &Path| path.metadata().is_ok_and(|other| other.dev() == device);
+    if shares_it(data_dir) || shares_it(Path::new("/")) {
+        complain!(
+            "stead: {} is on the file system of / or of the data directory; is the disk mounted?",
+            directory.display()
+        );
+    } else if let Some(other) =
+        named_disks::usable(data_dir).iter().find(|one| one.name != name && shares_it(&one.link()))
+    {
+        complain!("stead: disk {} is on the same file system; divide its room with --size", other.name);
+    }
+    Ok(())
+}
+
+fn list(data_dir: &Path) -> Result<()> {
+    let volumes = client::get(data_dir, "/api/v1/persistentvolumes").ok();
+    let mut table = Table::new(&["disk", "directory", "size", "claimed", "free"]);
+    for disk in named_disks::all(data_dir) {
+        if let Err(error) = disk.require() {
+            complain!("stead: {error}");
+        }
+        let claimed = volumes.as_ref().map(|volumes| claimed(data_dir, &disk, volumes)).transpose()?;
+        let free = disk.free_bytes().ok().map(|bytes| bytes / BYTES_MIN * BYTES_MIN);
+        let shown = |bytes: Option<u64>| bytes.map_or("-".into(), |bytes| quantity(bytes).to_string());
+        let directory = disk.directory()?.display().to_string();
+        table.row([disk.name.clone(), directory, shown(disk.size().ok()), shown(claimed), shown(free)]);
+    }
+    tell!("{}", table.to_string().trim_end());
+    Ok(())
+}
+
+/// The sum of the sizes of the disk's volumes.
+fn claimed(data_dir: &Path, disk: &NamedDisk, volumes: &Value) -> Result<u64> {
+    let nodes = workspace::node_names(data_dir);
+    let items = stead_control::facts::list(&volumes["items"]).iter();
+    let objects = crate::inventory::snapshot_of(&Vec::from_iter(items.map(|one| (VOLUME.into(), one.clone()))))?;
+    let shares = objects.list(VOLUME, "").filter_map(|volume| Share::of(volume));
+    let own = shares.filter(|share| share.disk == disk.name && nodes.contains(&share.node));
+    Ok(own.map(|share| share.bytes).fold(0, u64::saturating_add))
+}

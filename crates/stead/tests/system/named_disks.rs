@@ -1,0 +1,124 @@
+//! Classes that name a disk. Each disk is a file system of its own, so a rename from or to another disk fails.
+
+use serde_json::{Value, json};
+
+use crate::cluster::Cluster;
+use crate::sets::{self, files, fill};
+use crate::site::Site;
+
+const CLASS: &str = "---
+{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: fast}, provisioner: stead.local/directory,
+ parameters: {disk: ssd}, volumeBindingMode: WaitForFirstConsumer, allowVolumeExpansion: true}";
+
+struct Mounted<'a>(&'a Cluster);
+
+impl Drop for Mounted<'_> {
+    fn drop(&mut self) {
+        self.0.sh("umount --lazy mnt-*");
+    }
+}
+
+fn add_disk(cluster: &Cluster, machine: &str, size: &str) {
+    cluster.sh(&format!("mkdir mnt-{machine} && mount -t tmpfs -o size={size} disk mnt-{machine}")).ok();
+    cluster.sh(&format!("stead disk add ssd mnt-{machine} --data-dir {machine}")).says(&format!("offers {size}i"));
+}
+
+/// One pod with its data on the named disk, and a second claim beside the other volumes.
+fn database(cluster: &Cluster) -> Value {
+    cluster.apply(CLASS);
+    let mut set = sets::manifest(cluster, "db", &[]);
+    set["spec"]["replicas"] = json!(1);
+    set["spec"]["volumeClaimTemplates"] = json!([sets::claim("data"), sets::claim("wal")]);
+    set["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"] = json!("fast");
+    // A restore into another namespace leaves out a set that shares a hostPath.
+    set["spec"]["template"]["spec"]["volumes"] = json!([{"name": "log", "emptyDir": {}}]);
+    set
+}
+
+#[track_caller]
+fn has_data_on_disk(cluster: &Cluster, pod: &str, written: &str) {
+    cluster.eventually(&format!("kubectl exec {pod} -- grep '/data tmpfs' /proc/mounts"));
+    assert_eq!(files(cluster, pod), written);
+}
+
+#[test]
+fn every_copy_of_a_volume_stays_on_its_disk() {
+    let cluster = &sets::cluster("named-disk", 2);
+    let _mounted = Mounted(cluster);
+    add_disk(cluster, "data", "3G");
+    sets::roll_out(cluster, &database(cluster));
+    let written = &fill(cluster, "db-0", 1);
+    cluster.sh("ls $(kubectl get pv -o jsonpath='{..hostPath.path}' | grep -o '[^ ]*-on-ssd')").says("owners");
+    cluster.sh("stead checkpoint then --data-dir data && stead backup --volumes all.tar --data-dir data").ok();
+    cluster.apply(
+        "---\n{apiVersion: stead.local/v1, kind: SetBackup, metadata: {name: b}, spec: {statefulSet: db}}\n\
+         ---\n{apiVersion: stead.local/v1, kind: SetRestore, metadata: {name: twin}, spec: {backup: b}}",
+    );
+    has_data_on_disk(cluster, "twin-0", written);
+    cluster.sh("ls mnt-data/*/*/volumes").says("snapcontent-");
+    cluster.stead("restore all.tar -n default --into-namespace other").ok();
+    has_data_on_disk(cluster, "-n other db-0", written);
+    cluster.stead("disk list").says("| 3Gi | 3Gi |");
+
+    cluster.kubectl("exec db-0 -- rm -r /data/files").ok();
+    cluster.stead("reset then").ok();
+    has_data_on_disk(cluster, "db-0", written);
+    cluster.sh("ls mnt-data/*/*/volumes | grep -c on-ssd").says("1");
+    assert!(cluster.stead("disk remove ssd").fails().contains("still has data"));
+    restore_whole(cluster, written);
+}
+
+fn restore_whole(cluster: &Cluster, written: &str) {
+    cluster.stead("delete").ok();
+    assert_eq!(cluster.sh("ls -A mnt-data").ok(), "");
+    assert!(cluster.stead("restore all.tar").fails().contains("stead disk add ssd"));
+    let restore = || {
+        cluster.stead("disk add ssd mnt-data").ok();
+        cluster.stead("restore all.tar").ok();
+    };
+    restore();
+    // The system disk is lost, and the other one has later writes than the backup.
+    cluster.sh("echo later > $(echo mnt-data/*/*/volumes/pvc-*)/row && rm -r data").ok();
+    restore();
+    cluster.start("").ok();
+    crate::images::load(cluster, &crate::images::busybox("box:1"));
+    has_data_on_disk(cluster, "db-0", written);
+    cluster.kubectl("exec db-0 -- cat /data/row").says("later");
+}
+
+#[test]
+fn pods_and_moves_go_where_the_disk_has_room() {
+    let site = Site::up("disk-room");
+    let cluster = &site.cluster;
+    let _mounted = Mounted(cluster);
+    cluster.apply(&database(cluster).to_string());
+    cluster.event("3 node(s) did not have the disk of the storage class");
+    add_disk(cluster, "near", "1G");
+    add_disk(cluster, "far", "900M");
+    sets::complete(cluster, "db");
+    let written = &fill(cluster, "db-0", 1);
+    cluster.kubectl("scale sts db --replicas 2").ok();
+    cluster.event("2 node(s) did not have enough free storage");
+    cluster.kubectl("scale sts db --replicas 1").ok();
+    cluster.kubectl(r#"patch pvc data-db-0 -p '{"spec": {"resources": {"requests": {"storage": "2Gi"}}}}'"#).ok();
+    cluster.event("disk ssd of node near has 0 unclaimed, and it needs 1Gi more");
+    for (node, why) in [("node-0", "has no disk ssd"), ("far", "has 900Mi unclaimed")] {
+        let said = cluster.stead(&format!("volume move wal-db-0 --to {node}")).fails();
+        assert!(said.contains(why), "{said}");
+    }
+    cluster
+        .sh("mount -o remount,size=2G mnt-far && kubectl drain near --delete-emptydir-data && kubectl uncordon near")
+        .ok();
+    has_data_on_disk(cluster, "db-0", written);
+    cluster.eventually("kubectl get pvc data-db-0 | grep 2Gi");
+    cluster.kubectl("scale sts db --replicas 2").ok();
+    sets::complete(cluster, "db");
+    assert_eq!(sets::of_pods(cluster, "db", "spec.nodeName"), "far near");
+    cluster.eventually("[ $(ls -A mnt-*/*/*/volumes | grep -c 'on-ssd\\|move') = 2 ]");
+
+    // Another mount hides the disk, as if it were not mounted.
+    cluster.sh("mount -t tmpfs empty mnt-far && kubectl delete pod db-0").ok();
+    cluster.eventually("stead why pod/db-0 --data-dir data | grep 'disk ssd is not mounted'");
+    assert_eq!(cluster.sh("ls -A mnt-far && umount mnt-far").ok(), "");
+    has_data_on_disk(cluster, "db-0", written);
+}
