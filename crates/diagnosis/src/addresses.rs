@@ -11,10 +11,12 @@ use crate::path::{self, Target};
 use crate::{Advice, Cluster, advice, containers, is_ready, joined, policies, text};
 
 const ADDRESSES_MAX: usize = 16;
+/// In a script, the next word that is no option names a host.
+const BEFORE_HOST: [&str; 4] = ["nslookup", "-z", "-zv", "--host"];
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub struct Address {
-    host: String,
+    pub host: String,
     service: String,
     namespace: String,
     port: Option<u16>,
@@ -53,8 +55,14 @@ pub fn of(cluster: &Cluster, pod: &Object, value: &Value) -> Vec<Address> {
     let home = &*pod.key.namespace;
     let mut all = BTreeSet::new();
     let mut read = |name: &str, content: &Value| {
+        let mut previous = "";
         for word in text(content).split(|letter: char| letter.is_whitespace() || ",;=\"'".contains(letter)) {
-            all.extend(parse(cluster, home, word, name.ends_with("HOST") && !name.ends_with("VHOST")));
+            let is_host = name.ends_with("HOST") && !name.ends_with("VHOST") || BEFORE_HOST.contains(&previous);
+            all.extend(parse(cluster, home, word, is_host));
+            let is_option = word.starts_with(|first: char| first == '-' || first.is_ascii_digit());
+            if !is_option || BEFORE_HOST.contains(&word) {
+                previous = word;
+            }
         }
     };
     let data = |reference: &Value| match cluster.beside(pod, CONFIG_MAP, text(&reference["name"])) {

@@ -8,7 +8,7 @@ use stead_control::facts::list;
 use stead_control::names::{CONFIG_MAP, JOB, SECRET};
 use stead_json::Value;
 
-use crate::{Advice, Cluster, PATIENCE_SECONDS, advice, text, with_log};
+use crate::{Advice, Cluster, PATIENCE_SECONDS, advice, note_unless, text, with_log};
 
 /// No process starts with less.
 const MEMORY_BYTES_MIN: i64 = 1 << 20;
@@ -16,6 +16,8 @@ const MEMORY_BYTES_MIN: i64 = 1 << 20;
 const KILL_REMEMBERED_SECONDS: i64 = 120;
 /// An Event that keeps repeating is written only every few minutes.
 const EVENT_GAP_SECONDS: i64 = 600;
+/// After this time, somebody should look at a container that others wait for.
+const LONG_WORK_SECONDS: i64 = 900;
 /// The exit codes of a program that handles SIGTERM, that gets SIGKILL, and that dies of SIGTERM.
 const AFTER_SIGNAL: [i64; 3] = [0, 137, 143];
 /// A shell exits with this code if it cannot find a program.
@@ -268,10 +270,30 @@ fn lasting_sidecar(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Adv
     let mut all = list(&value["status"]["containerStatuses"]).iter();
     let is_done =
         |end: &Value| end["exitCode"] == 0 && cluster.seconds_since(&end["finishedAt"]) >= 6 * PATIENCE_SECONDS;
-    let done = text(&all.clone().find(|one| is_done(&one["state"]["terminated"]))?["name"]);
+    let first = all.clone().find(|one| is_done(&one["state"]["terminated"]))?;
+    let done = text(&first["name"]);
     let name = text(&all.find(|one| one["state"]["running"].is_object())?["name"]);
-    advice!(
+    let advice = advice!(
         "keeps its Job from completing: container {done} has finished, and {name} runs on",
         "if {name} is a sidecar, move it to initContainers with restartPolicy: Always"
-    )
+    );
+    let waited = cluster.seconds_since(&first["state"]["terminated"]["finishedAt"]);
+    note_unless(seems_endless(cluster, pod, value, name, waited), advice)
+}
+
+/// Tells a server or a loop from work that takes its time, such as a migration.
+pub fn seems_endless(cluster: &Cluster, pod: &Object, value: &Value, name: &str, waited: i64) -> bool {
+    let Some(spec) = specs(value).find(|spec| spec["name"] == name).filter(|_| waited < LONG_WORK_SECONDS) else {
+        return true;
+    };
+    let script = Vec::from_iter(list(&spec["command"]).iter().chain(list(&spec["args"])).map(text)).join(" ");
+    let has = |words: &[&str]| words.iter().any(|word| script.contains(word));
+    if has(&["while true", "while :", "sleep inf", "tail -f", "tail -F"]) && !has(&["break", "exit", "kill"]) {
+        return true;
+    }
+    let is_alone = statuses(value).filter(|one| one["state"]["running"].is_object()).count() == 1;
+    let is_public = |socket: &crate::Listener| socket.protocol == "TCP" && !socket.address.ip().is_loopback();
+    is_alone
+        && spec["restartPolicy"] != "Always"
+        && cluster.observer.listeners(pod).is_some_and(|all| all.iter().any(is_public))
 }

@@ -53,7 +53,7 @@ impl Sign {
         let key = &object.key;
         let scope = if key.namespace.is_empty() { String::new() } else { format!(" -n {}", key.namespace) };
         let next = format!("see more with: kubectl{scope} describe {} {}", key.kind, key.name);
-        Sign { advice: Advice { what, next, log: None }, is_fault }
+        Sign { advice: Advice { what, next, log: None, may_be_intended: false }, is_fault }
     }
 }
 

@@ -10,7 +10,8 @@ use stead_json::Value;
 
 use crate::path::{self, Path};
 use crate::{
-    Advice, Cluster, Finding, Rule, addresses, advice, evidence, joined, mounts, network, policies, selection, text,
+    Advice, Cluster, Finding, Rule, addresses, advice, evidence, joined, mounts, network, pods, policies, selection,
+    text,
 };
 
 /// The costly rules run on this many objects, beginning with the nearest.
@@ -40,7 +41,9 @@ impl Explanation {
     fn add(&mut self, finding: Finding, is_fault: bool) {
         let list = if is_fault { &mut self.items } else { &mut self.notes };
         let is_repeated = list.last().is_some_and(|last| last.uids == finding.uids && last.what == finding.what);
-        if !is_repeated {
+        // A second remark on the same run would only repeat its log.
+        let has_log = |other: &Finding| other.uids == finding.uids && other.log.is_some() && other.log == finding.log;
+        if !is_repeated && (is_fault || !list.iter().take(CLOSE_LOOKS_MAX).any(has_log)) {
             list.push(finding);
         }
     }
@@ -58,9 +61,12 @@ impl<'a> Cluster<'a> {
         for (index, object) in self.with_dependencies(asked).into_iter().filter(|one| self.is_visible(one)).enumerate()
         {
             let cluster = if index < CLOSE_LOOKS_MAX { &close } else { self };
-            let found = cluster.examine(object);
-            let is_failing = !found.is_empty();
-            answer.items.extend(found);
+            let found = cluster.apply_rules(object);
+            let is_failing = found.iter().any(|advice| !advice.may_be_intended);
+            for advice in found {
+                let is_fault = !advice.may_be_intended;
+                answer.add(self.finding(object, advice), is_fault);
+            }
             if !is_failing {
                 unexplained.push(object);
             }
@@ -85,7 +91,8 @@ impl<'a> Cluster<'a> {
         let is_history = object.key.kind == POD && has_final_phase(object) && !is_failing;
         let mut add = |advice: Option<Advice>, is_fault: bool| {
             if let Some(advice) = advice {
-                answer.add(self.finding(object, advice), is_fault && !is_history);
+                let is_fault = is_fault && !is_history && !advice.may_be_intended;
+                answer.add(self.finding(object, advice), is_fault);
             }
         };
         if object.key.kind == POD {
@@ -104,7 +111,7 @@ impl<'a> Cluster<'a> {
         let addresses = addresses::of(self, object, &value);
         for address in &addresses {
             // The program may never use this host, or may find it outside the cluster.
-            add(address.missing(self), false);
+            add(address.missing(self), pods::awaits_host(self, &value, &address.host));
             add(address.unreachable(self, object, &value), true);
         }
         if addresses.is_empty() {

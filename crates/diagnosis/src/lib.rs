@@ -104,7 +104,7 @@ pub struct Finding {
 }
 
 /// The log that explains the finding of a pod. Clients read it through the API, which checks their rights.
-#[derive(Debug, Serialize)]
+#[derive(Debug, PartialEq, Serialize)]
 pub struct Log {
     pub container: String,
     pub previous: bool,
@@ -114,6 +114,12 @@ struct Advice {
     what: String,
     next: String,
     log: Option<Log>,
+    /// Whether a healthy set-up may look the same. Then it is only a note for somebody who asks.
+    may_be_intended: bool,
+}
+
+fn note_unless(is_fault: bool, advice: Option<Advice>) -> Option<Advice> {
+    Some(Advice { may_be_intended: !is_fault, ..advice? })
 }
 
 fn with_log(advice: Option<Advice>, container: &str, previous: bool) -> Option<Advice> {
@@ -123,7 +129,7 @@ fn with_log(advice: Option<Advice>, container: &str, previous: bool) -> Option<A
 /// What is wrong and what to do, both as format strings.
 macro_rules! advice {
     ($what:literal, $next:literal) => {
-        Some($crate::Advice { what: format!($what), next: format!($next), log: None })
+        Some($crate::Advice { what: format!($what), next: format!($next), log: None, may_be_intended: false })
     };
 }
 use advice;
@@ -141,13 +147,18 @@ impl<'a> Cluster<'a> {
     }
 
     pub fn examine(&self, object: &Object) -> Vec<Finding> {
+        let faults = self.apply_rules(object).into_iter().filter(|advice| !advice.may_be_intended);
+        faults.map(|advice| self.finding(object, advice)).collect()
+    }
+
+    fn apply_rules(&self, object: &Object) -> Vec<Advice> {
         // Their data may be large, and only that of DNS has a rule.
         let value = if object.key.kind == CONFIG_MAP { Value::Null } else { object.value() };
         if object.meta.is_deleting() {
-            return Vec::from_iter(nodes::deletion(self, object, &value).map(|advice| self.finding(object, advice)));
+            return Vec::from_iter(nodes::deletion(self, object, &value));
         }
         let own = RULES.iter().filter(|(kind, ..)| *kind == object.key.kind);
-        own.filter_map(|(.., rule)| rule(self, object, &value)).map(|advice| self.finding(object, advice)).collect()
+        own.filter_map(|(.., rule)| rule(self, object, &value)).collect()
     }
 
     fn finding(&self, object: &Object, advice: Advice) -> Finding {

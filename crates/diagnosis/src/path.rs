@@ -220,7 +220,7 @@ impl<'a> Walk<'a> {
         if ready.is_empty() {
             if !is_direct
                 && spec["publishNotReadyAddresses"] != true
-                && pods::pod(cluster, first, &first.value()).is_some()
+                && pods::pod(cluster, first, &first.value()).is_some_and(|advice| !advice.may_be_intended)
             {
                 let pod = &first.key.name;
                 self.check("endpoints", advice!("refuses requests, because no pod is ready", "begin with pod {pod}"))?;

@@ -8,7 +8,8 @@ use stead_kinds::persistentvolume::directory::bound_to;
 use stead_kinds::persistentvolume::identity::NOTICE;
 
 use crate::{
-    Advice, Cluster, PATIENCE_SECONDS, advice, condition, containers, message, scheduling, text, with_log, workloads,
+    Advice, Cluster, PATIENCE_SECONDS, advice, condition, containers, message, note_unless, scheduling, text, with_log,
+    workloads,
 };
 
 pub fn pod(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
@@ -96,7 +97,10 @@ fn waiting(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
             "still waits for its init container {init}",
             "give it restartPolicy: Always if it never ends, or see what it waits for: kubectl -n {namespace} logs {name} -c {init}"
         );
-        return with_log(advice, init, false);
+        return note_unless(
+            containers::seems_endless(cluster, pod, value, init, waited),
+            with_log(advice, init, false),
+        );
     }
     if condition(value, "ContainersReady", "True").is_some() {
         let why = message(value, "Ready", "False")?;
@@ -109,6 +113,18 @@ fn waiting(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
     }
     let unready = containers::statuses(value).find(|one| is_running(one) && one["ready"] != true)?;
     with_log(advice!("is not ready: {why}", "{next}"), text(&unready["name"]), false)
+}
+
+/// Whether an init container that names this host has been running for a while.
+pub fn awaits_host(cluster: &Cluster, value: &Value, host: &str) -> bool {
+    let mut all = list(&value["spec"]["initContainers"]).iter().zip(list(&value["status"]["initContainerStatuses"]));
+    all.any(|(spec, status)| {
+        let since = &status["state"]["running"]["startedAt"];
+        spec["restartPolicy"] != "Always"
+            && since.is_string()
+            && cluster.seconds_since(since) >= 3 * PATIENCE_SECONDS
+            && spec.to_string().contains(host)
+    })
 }
 
 pub fn claim_names(pod: &Object) -> Vec<String> {

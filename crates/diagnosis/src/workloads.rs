@@ -2,11 +2,11 @@
 
 use stead_api::{KindName, Object};
 use stead_control::facts::{has_final_phase, list, rejection};
-use stead_control::names::{POD, REPLICA_SET};
+use stead_control::names::{NODE, POD, REPLICA_SET};
 use stead_json::Value;
 use stead_kinds::workload::dependency::{self, Dependency};
 
-use crate::{Advice, Cluster, PATIENCE_SECONDS, advice, condition, labels, message, text};
+use crate::{Advice, Cluster, PATIENCE_SECONDS, advice, condition, labels, message, note_unless, text};
 
 /// Runs of a CronJob that overlap this much pile up.
 const OVERLAP_MIN: usize = 3;
@@ -137,11 +137,17 @@ pub fn daemon_set(cluster: &Cluster, set: &Object, value: &Value) -> Option<Advi
         && !cluster.is_new(value)
         && selector["kubernetes.io/os"] != "windows"
     {
+        // A set may wait for special nodes. Only taints keep it from nodes that it selects.
+        let pairs = || selector.as_object().into_iter().flatten();
+        let mut nodes = cluster.snapshot.list(NODE, "");
+        let selects_some = value["spec"]["template"]["spec"]["affinity"]["nodeAffinity"].is_null()
+            && nodes.any(|node| pairs().all(|(key, value)| node.meta.label(key) == value.as_str()));
         let selector = labels(selector);
-        return advice!(
+        let advice = advice!(
             "runs on no node (its nodeSelector: {selector})",
             "label a node, or add tolerations for the nodes' taints"
         );
+        return note_unless(selects_some, advice);
     }
     last_refusal(cluster, set).filter(|_| made < wanted).or_else(|| rejected(cluster, set))
 }

@@ -155,3 +155,23 @@ fn an_ingress_cannot_name_the_target_port() {
     let class = format!("spec: {{controller: {}}}", stead_kinds::ingress::CONTROLLER);
     says(&[(INGRESS, ingress), (INGRESS_CLASS, &class), FRONT, SERVER], "has no such port");
 }
+
+#[test]
+fn long_work_is_a_note_unless_it_cannot_end() {
+    // A sidecar owns the pod's socket.
+    let pod = |script: &str| {
+        format!(
+            "{{spec: {{nodeName: x, containers: [], initContainers: [{{name: side}}, {{name: i, args: ['{script}']}}]}}, \
+              status: {{phase: Pending, conditions: [{{type: Ready, status: 'False', lastTransitionTime: LATELY}}], \
+                initContainerStatuses: [{{name: side, ready: true, state: {{running: {{}}}}}}, \
+                  {{name: i, state: {{running: {{startedAt: LATELY}}}}}}]}}}}"
+        )
+        .replace("LATELY", "'1970-01-01T00:58:00Z'")
+    };
+    assert_eq!(why(&[(POD, &pod("migrate"))]), "NOTE still waits for its init container i");
+    assert_eq!(findings(&[READY, (POD, &pod("migrate"))]), "");
+    says(&[(POD, &pod("while true; do ship; done"))], "FAULT still waits");
+    says(&[(POD, &pod("until nc -z -w 2 db 5432; do sleep 1; done"))], "FAULT names the host db");
+    says(&[(DAEMON_SET, "spec: {template: {spec: {nodeSelector: {gpu: a}}}}")], "NOTE runs on no node");
+    says(&[(DAEMON_SET, "spec: {template: {}}")], "FAULT runs on no node");
+}
