@@ -19,6 +19,7 @@ mod observer;
 mod path;
 mod pods;
 mod policies;
+mod roles;
 mod scheduling;
 mod selection;
 mod storage;

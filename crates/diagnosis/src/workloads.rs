@@ -2,11 +2,11 @@
 
 use stead_api::{KindName, Object};
 use stead_control::facts::{has_final_phase, list, rejection};
-use stead_control::names::{NODE, POD, REPLICA_SET};
+use stead_control::names::{NODE, POD, REPLICA_SET, SERVICE};
 use stead_json::Value;
 use stead_kinds::workload::dependency::{self, Dependency};
 
-use crate::{Advice, Cluster, PATIENCE_SECONDS, advice, condition, labels, message, note_unless, text};
+use crate::{Advice, Cluster, PATIENCE_SECONDS, advice, condition, containers, labels, message, note_unless, text};
 
 /// Runs of a CronJob that overlap this much pile up.
 const OVERLAP_MIN: usize = 3;
@@ -125,6 +125,38 @@ pub fn stateful_set(cluster: &Cluster, set: &Object, value: &Value) -> Option<Ad
         let why = cluster.event(set, is_current).filter(|_| condition(value, "RolloutComplete", "True").is_none())?;
         advice!("is held up: {why}", "read the set's Events")
     })
+}
+
+/// Members that wait for each other never become ready if a name or the next pod depends on readiness.
+pub fn awaited_peers(cluster: &Cluster, set: &Object, value: &Value) -> Option<Advice> {
+    let spec = &value["spec"];
+    let is_unready = |pod: &Object| {
+        let value = pod.value();
+        let since = condition(&value, "Ready", "False").map(|one| cluster.seconds_since(&one["lastTransitionTime"]));
+        since >= Some(3 * PATIENCE_SECONDS)
+            && containers::statuses(&value).any(|one| one["state"]["running"].is_object())
+    };
+    let name = &owned(cluster, set, POD).find(|pod| is_unready(pod))?.key.name;
+    let template = spec["template"].to_string();
+    let made = value["status"]["replicas"].as_u64()?;
+    let next = format!("{}-{}", set.key.name, made + spec["ordinals"]["start"].as_u64().unwrap_or(0));
+    if spec["podManagementPolicy"] != "Parallel" && made < spec["replicas"].as_u64()? && template.contains(&next) {
+        let advice = advice!(
+            "creates {next} only when {name} is ready, and its template names {next}",
+            "if they wait for each other, use podManagementPolicy: Parallel, and publishNotReadyAddresses in the Service"
+        );
+        return note_unless(false, advice);
+    }
+    let service = text(&spec["serviceName"]);
+    let found = cluster.beside(set, SERVICE, service).filter(|one| cluster.is_visible(one))?;
+    if found.value()["spec"]["publishNotReadyAddresses"] == true || !template.contains(&format!(".{service}")) {
+        return None;
+    }
+    let advice = advice!(
+        "names its own members, and {name}.{service} resolves only once that pod is ready",
+        "if they wait for each other, set publishNotReadyAddresses in the Service {service}"
+    );
+    note_unless(false, advice)
 }
 
 pub fn daemon_set(cluster: &Cluster, set: &Object, value: &Value) -> Option<Advice> {

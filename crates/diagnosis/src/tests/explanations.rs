@@ -175,3 +175,25 @@ fn long_work_is_a_note_unless_it_cannot_end() {
     says(&[(DAEMON_SET, "spec: {template: {spec: {nodeSelector: {gpu: a}}}}")], "NOTE runs on no node");
     says(&[(DAEMON_SET, "spec: {template: {}}")], "FAULT runs on no node");
 }
+
+#[test]
+fn a_binding_that_grants_nothing() {
+    let binding = (roles::ROLE_BINDING, "roleRef: {kind: Role, name: x}");
+    says(&[binding], "FAULT refers to the Role x");
+    assert_eq!(why_without(roles::ROLE, &[binding]), "");
+    says(&[binding, (roles::ROLE, "rules: [{apiGroups: [''], resources: [deployments]}]")], "apiGroup \"apps\"");
+    assert_eq!(why(&[binding, (roles::ROLE, "rules: [{apiGroups: ['', apps], resources: [pods, deployments]}]")]), "");
+    says(&[(roles::ROLE_BINDING, "subjects: [{kind: ServiceAccount, name: a}]")], "FAULT names the ServiceAccount n/a");
+}
+
+#[test]
+fn members_that_wait_for_each_other() {
+    let set = "{spec: {replicas: 2, serviceName: x, template: {spec: {containers: [{name: c, args: [x-1.x]}]}}}, \
+        status: {replicas: 1}}";
+    let pod = "{metadata: {name: x-0, ownerReferences: [{apiVersion: apps/v1, kind: StatefulSet, name: x, \
+          uid: statefulsets.apps, controller: true}]}, spec: {nodeName: x, containers: []}, \
+        status: {conditions: [{type: Ready, status: 'False'}], containerStatuses: [{name: c, state: {running: {}}}]}}";
+    says(&[(STATEFUL_SET, set), (POD, pod)], "NOTE creates x-1 only when x-0 is ready");
+    let whole = set.replace("replicas: 1", "replicas: 2");
+    says(&[(STATEFUL_SET, &whole), (POD, pod), (SERVICE, "spec: {clusterIP: None}")], "x-0.x resolves only once");
+}
