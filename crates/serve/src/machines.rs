@@ -75,6 +75,9 @@ pub(crate) async fn serve(
             ["GET fills"] => {
                 Ok(json_response(stead_json::json!(crate::fills::read(Arc::clone(server), own.clone()).await)))
             }
+            ["GET sockets", pod] => crate::node::sockets::answer(crate::peers::host(server, own)?, pod.into(), request)
+                .await
+                .map(json_response),
             ["POST snapshots", name] => transfer::send(server, own, name, parts),
             ["GET image"] => Ok(json_response(images::is_here(server, param("image")).into())),
             ["POST image"] => images::send(server, param("image"), parts),

@@ -11,6 +11,7 @@ pub mod metrics_api;
 pub(crate) mod port_conflicts;
 pub(crate) mod reserved_ports;
 pub mod services;
+pub(crate) mod sockets;
 pub mod usage;
 
 use std::path::{Path, PathBuf};

@@ -59,6 +59,9 @@ fn find(server: &Server, request: &Request, connects: bool) -> Result<Value, Sta
     }
     let missing = || Status::new(404, "NotFound", format!("{kind} \"{name}\" not found"));
     let object = snapshot.find(kind, namespace, name).ok_or_else(missing)?;
+    if connects {
+        observer.reach_other_machines();
+    }
     observer.connects = connects && matches!(kind, SERVICE | INGRESS);
     let mut answer = Cluster::new(snapshot, now, &observer).explain(object);
     answer.items.truncate(FINDINGS_MAX);

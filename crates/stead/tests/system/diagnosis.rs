@@ -73,3 +73,15 @@ fn a_healthy_cluster_has_no_finding() {
     cluster.stead("why namespace/default").ok();
     cluster.stead("why namespace/kube-system").ok();
 }
+
+#[test]
+fn the_path_leads_to_a_pod_on_another_machine() {
+    let site = crate::site::Site::up("far-path");
+    let cluster = &site.cluster;
+    cluster
+        .kubectl(r#"run web --image box:1 --overrides '{"spec": {"nodeName": "far"}}' --command -- httpd -f -p 8080"#)
+        .ok();
+    cluster.sh("kubectl expose pod web --port 8080 && kubectl expose pod web --name wrong --port 80").ok();
+    cluster.eventually("stead why svc/web --data-dir data | grep 'port 8080 of pod web accepts a connection'");
+    cluster.eventually("stead why svc/wrong --data-dir data | grep 'they listen on: 8080'");
+}

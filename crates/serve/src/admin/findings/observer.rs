@@ -1,23 +1,18 @@
 //! Looks at sockets, connections and refusals for the rules, within the rights of the user who has asked.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
-use std::time::Duration;
 
 use stead_api::{KindName, Object, Status, User};
 use stead_apiserver::{Attributes, authorize};
 use stead_diagnosis::{Greeting, Listener, Observer, Refusal, Reply};
-use stead_host::Host;
-use stead_net::proxy::Protocol;
 use stead_store::Snapshot;
 
 use crate::Server;
+use crate::node::sockets::{self, Sockets, Test};
 
 const CONNECTIONS_MAX: usize = 4;
-/// This leaves time for one retransmission of the first packet.
-const TIMEOUT: Duration = Duration::from_millis(1500);
+const REMOTE_CALLS_MAX: usize = 32;
 
 /// It serves one request and caches what it sees, so that all rules judge the same facts.
 pub struct ForUser<'a> {
@@ -26,9 +21,10 @@ pub struct ForUser<'a> {
     user: &'a User,
     /// Databases log connections, so a page that polls opens none.
     pub connects: bool,
+    remote_calls_left: Cell<usize>,
     rights: RefCell<BTreeMap<(KindName, String), bool>>,
     sockets: RefCell<BTreeMap<String, Option<Vec<Listener>>>>,
-    replies: RefCell<BTreeMap<SocketAddr, Reply>>,
+    replies: RefCell<BTreeMap<(String, u16), Reply>>,
 }
 
 impl<'a> ForUser<'a> {
@@ -38,6 +34,7 @@ impl<'a> ForUser<'a> {
             snapshot,
             user,
             connects: false,
+            remote_calls_left: Cell::new(0),
             rights: RefCell::default(),
             sockets: RefCell::default(),
             replies: RefCell::default(),
@@ -57,21 +54,27 @@ impl<'a> ForUser<'a> {
         authorize(self.snapshot, self.user, &wanted).is_ok()
     }
 
-    /// The host of a pod that has a network of its own on this machine.
-    fn host(&self, pod: &Object) -> Option<&Host> {
-        if pod.field("spec.hostNetwork") == Some("true") {
-            return None;
+    /// Lets it ask other machines. That may take seconds, so pages and alerts do without.
+    pub fn reach_other_machines(&self) {
+        self.remote_calls_left.set(REMOTE_CALLS_MAX);
+    }
+
+    fn look(&self, pod: &Object, test: Option<Test>) -> Option<Sockets> {
+        let node = pod.field("spec.nodeName").filter(|_| pod.field("spec.hostNetwork") != Some("true"))?;
+        if let Some(host) = self.server.hosts.get().and_then(|hosts| hosts.get(node)) {
+            return sockets::look(host, &pod.meta.uid, test);
         }
-        self.server.hosts.get()?.get(pod.field("spec.nodeName")?).map(|host| &**host)
+        let left = self.remote_calls_left.get().checked_sub(1)?;
+        let found = tokio::runtime::Handle::current().block_on(sockets::ask(self.server, node, &pod.meta.uid, test));
+        // Each further call to a silent machine would wait for its timeout.
+        self.remote_calls_left.set(if found.is_some() { left } else { left / 4 });
+        found
     }
 
     fn read_sockets(&self, pod: &Object) -> Option<Vec<Listener>> {
-        let tables = self.host(pod)?.network_tables(&pod.meta.uid)?;
-        let mut all = Vec::new();
-        for one in crate::node::listeners::listeners_in(&tables) {
-            let address = SocketAddr::new(one.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), one.port);
-            all.push(Listener { address, protocol: if one.protocol == Protocol::Tcp { "TCP" } else { "UDP" } });
-        }
+        let Sockets { tcp, udp, .. } = self.look(pod, None)?;
+        let mut all = Vec::from_iter(tcp.into_iter().map(|address| Listener { address, protocol: "TCP" }));
+        all.extend(udp.into_iter().map(|address| Listener { address, protocol: "UDP" }));
         Some(all)
     }
 }
@@ -93,36 +96,20 @@ impl Observer for ForUser<'_> {
         if !self.may("create", "portforward", pod) {
             return Reply::NotTried("you may not forward ports of this pod");
         }
-        // The address comes from the runtime. A user may have written the one in the pod's status.
-        let Some(address) = self.host(pod).and_then(|host| host.pod_address(&pod.meta.uid)) else {
-            return Reply::NotTried("the pod has no network of its own on this server's machine");
-        };
-        let address = SocketAddr::new(address, port);
+        let address = (pod.meta.uid.clone(), port);
         let mut replies = self.replies.borrow_mut();
         if replies.len() >= CONNECTIONS_MAX && !replies.contains_key(&address) {
             return Reply::NotTried("only the first ports are tested");
         }
-        replies.entry(address).or_insert_with(|| dial(address, greeting)).clone()
+        let test = || match self.look(pod, Some(Test { port, greeting })).and_then(|found| found.connection) {
+            Some(outcome) => outcome.map_or_else(Reply::Failed, Reply::Accepted),
+            None => Reply::NotTried("the pod has no network of its own, or its machine does not answer"),
+        };
+        replies.entry(address).or_insert_with(test).clone()
     }
 
     /// What a program has asked for is as private as its log.
     fn refusals(&self, pod: &Object) -> Vec<Refusal> {
         if self.may("get", "log", pod) { self.server.refusals.of_pod(self.snapshot, pod) } else { Vec::new() }
     }
-}
-
-fn dial(address: SocketAddr, greeting: Greeting) -> Reply {
-    let mut stream = match TcpStream::connect_timeout(&address, TIMEOUT) {
-        Ok(stream) => stream,
-        Err(error) => return Reply::Failed(error.kind().to_string()),
-    };
-    let mut answer = [0; 512];
-    let mut length = 0;
-    if greeting == Greeting::Http
-        && stream.set_read_timeout(Some(TIMEOUT)).is_ok()
-        && stream.write_all(b"OPTIONS / HTTP/1.0\r\nUser-Agent: stead-why\r\n\r\n").is_ok()
-    {
-        length = stream.read(&mut answer).unwrap_or(0);
-    }
-    Reply::Accepted(answer[..length].to_vec())
 }
