@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use stead_cli::flags::Backup as Flags;
 use stead_cli::table::Table;
-use stead_cli::{complain, tell};
+use stead_cli::{client, complain, tell};
 use stead_io::channel::Watcher;
 use stead_repository::retention::{self, Verdicts};
 use stead_repository::{
@@ -201,6 +201,7 @@ pub fn prune(asked: &Flags, url: &str) -> Result<()> {
     let forgotten = retention::expired(verdicts);
     let count = forgotten.len();
     during("pruning", |watcher| access.run::<()>(&Task::Prune { forgotten, patience: LOCK_WAIT }, watcher))?;
+    ask_to_reopen(&asked.cluster.data_dir, &access);
     tell!("removed {count} of {} backups from {url}", backups.len());
     Ok(())
 }
@@ -219,6 +220,7 @@ pub fn forget(asked: &Flags, url: &str, id: &str) -> Result<()> {
         }
         complain!("stead: {error:#}");
     }
+    ask_to_reopen(&asked.cluster.data_dir, &access);
     complain!("{} is forgotten; a pruning after a day frees its data", backup.name);
     Ok(())
 }
@@ -234,6 +236,20 @@ mod tests {
         }
         for path in ["backups", "./local:backups", "/mnt/a:/b", "backup-10:30.tar"] {
             assert!(!resembles_url(path), "{path}");
+        }
+    }
+}
+
+/// Has a cluster on this machine list the repository again, so that it stops counting on backups that are gone.
+fn ask_to_reopen(data_dir: &Path, access: &Access) {
+    const REPOSITORIES: &str = "/apis/stead.local/v1/backuprepositories";
+    let all = client::get(data_dir, REPOSITORIES).unwrap_or_default();
+    for repository in stead_control::facts::list(&all["items"]) {
+        if repository["status"]["id"].as_str() == access.id.as_deref() {
+            let path = format!("{REPOSITORIES}/{}/status", repository["metadata"]["name"].as_str().unwrap_or_default());
+            let patch = r#"{"status": {"observedGeneration": null}}"#;
+            // Without this, the cluster does so within an hour.
+            let _ = client::request(data_dir, "PATCH", &path, "application/merge-patch+json", patch);
         }
     }
 }

@@ -54,7 +54,7 @@ impl Opened {
         let cipher = Cipher::new(&key)?;
         let id = cipher.decode::<ConfigFile>(&config).map(|config| config.id.to_hex().to_string());
         let Some(id) = id.filter(|id| access.id.as_ref().is_none_or(|known| known == id)) else {
-            return Err(Kind::Refused.error("another repository has taken its place"));
+            return Err(Kind::Refused.error("another repository has taken its place; put the old one back, or delete and create the BackupRepository"));
         };
         Ok(Opened { backend, cipher, key, id, meter: meter.clone(), config })
     }

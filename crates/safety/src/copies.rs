@@ -7,6 +7,7 @@ use stead_api::Object;
 use stead_control::names::{REPOSITORY, SET_BACKUP, SNAPSHOT};
 use stead_json::Value;
 use stead_kinds::persistentvolume::directory::LAST_BACKUP;
+use stead_kinds::persistentvolume::exclusions::Exclusions;
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::repository::BackupRepository;
 use stead_kinds::stead::set_backup::SetBackup;
@@ -67,7 +68,7 @@ impl Copies {
             copy.doubt = failed_drills.contains(&*object.key.name).then_some(", whose drill has failed");
             for volume in backup.status.volumes {
                 let is_partial = backup.status.left_out.iter().any(|one| one.claim == volume.claim);
-                let doubt = copy.doubt.or(is_partial.then_some(", which has only a part of the claim"));
+                let doubt = copy.doubt.or(is_partial.then_some(PARTIAL));
                 all.by_claim.entry(volume.claim).or_default().push(DataCopy { doubt, ..copy.clone() });
             }
         }
@@ -112,8 +113,9 @@ impl Copies {
                 let doubt = Some(", if it is still in its repository and that survives");
                 all.push(DataCopy { time, place: Place::Unknown, name: CLUSTER_BACKUP.into(), doubt });
             }
+            let doubt = Exclusions::of_claim(claim).is_ok_and(|paths| !paths.is_empty()).then_some(PARTIAL);
             for scheduled in &self.of_cluster {
-                all.push(DataCopy { time: scheduled.time.min(time), ..scheduled.clone() });
+                all.push(DataCopy { time: scheduled.time.min(time), doubt, ..scheduled.clone() });
             }
         }
         // An older copy is of another claim that had this name.
@@ -122,6 +124,7 @@ impl Copies {
     }
 }
 
+const PARTIAL: &str = ", which has only a part of the claim";
 const CLUSTER_BACKUP: &str = "the cluster's backup";
 
 fn of_set(objects: &Snapshot, object: &Object, backup: &SetBackup) -> Option<DataCopy> {

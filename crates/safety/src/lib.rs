@@ -16,7 +16,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 pub use steps::Step;
-pub use subjects::assess;
+pub use subjects::{assess, failed_single_drills};
 
 /// A StatefulSet with its claims, or a claim that belongs to none.
 #[derive(Debug, Serialize, Deserialize)]

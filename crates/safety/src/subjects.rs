@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use stead_api::Object;
+use stead_api::{Key, Object};
 use stead_control::facts;
 use stead_control::names::{CLAIM, SET_BACKUP, STATEFUL_SET, VOLUME};
 use stead_kinds::persistentvolume::is_reserved_for;
@@ -74,16 +74,31 @@ fn sum_up(objects: &Snapshot, set: &mut Subject, backups: &[&Object]) {
         set.verdicts.extend(of_claims.min_by_key(|verdict| (verdict.outcome, verdict.as_of)).cloned());
     }
     set.proof = proof(backups);
-    for backup in backups {
-        let status = &backup.value()["status"];
-        if let Some(why) = status["drillError"].as_str()
-            && time_in(&status["drill"]["startTime"]) >= set.proof.as_ref().map(|proof| proof.time)
-        {
-            set.drill_failure = Some(why.into());
-        }
-    }
+    set.drill_failure = backups.iter().rev().find_map(|backup| failure_since(backup, set.proof.as_ref()));
     let first = steps::of_set(objects, set, backups);
     set.steps.splice(..0, first);
+}
+
+fn failure_since(backup: &Object, proof: Option<&Proof>) -> Option<String> {
+    let status = &backup.value()["status"];
+    let why = status["drillError"].as_str()?;
+    (time_in(&status["drill"]["startTime"]) >= proof.map(|proof| proof.time)).then(|| why.into())
+}
+
+/// The backups without a schedule whose drill has failed, with the reason, unless one of their set has passed since.
+pub fn failed_single_drills(objects: &Snapshot) -> Vec<(&Key, String)> {
+    let mut by_set: BTreeMap<Key, Vec<&Object>> = BTreeMap::new();
+    for backup in objects.list(SET_BACKUP, "").filter(|backup| backup.value()["status"]["drill"].is_object()) {
+        by_set.entry(facts::backup::set_of(backup)).or_default().push(backup);
+    }
+    let mut failed = Vec::new();
+    for backups in by_set.into_values() {
+        let proof = proof(&backups);
+        for backup in backups.into_iter().filter(|backup| backup.value()["spec"]["schedule"].is_null()) {
+            failed.extend(failure_since(backup, proof.as_ref()).map(|why| (&backup.key, why)));
+        }
+    }
+    failed
 }
 
 /// Ephemeral claims and those of drills are meant to be lost.

@@ -173,3 +173,14 @@ fn the_forecast_needs_lasting_growth() {
         assert_eq!(history.latest.full_at, end.map(at), "{second}");
     }
 }
+
+#[test]
+fn a_failed_drill_is_a_problem_until_another_passes() {
+    let world = &mut world();
+    back_up(world, "first", 100, None);
+    change(world, SET_BACKUP, "first", json!({"status": {"drillError": "no", "drill": {"startTime": at(200)}}}));
+    assert_eq!(crate::failed_single_drills(world.store.snapshot())[0].1, "no");
+    back_up(world, "next", 300, None);
+    change(world, SET_BACKUP, "next", json!({"status": {"lastProvenRestoreTime": at(400), "drill": {}}}));
+    assert_eq!(crate::failed_single_drills(world.store.snapshot()), []);
+}

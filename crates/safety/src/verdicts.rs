@@ -5,7 +5,7 @@ use stead_control::facts::state::is_node_ready;
 use stead_control::names::NODE;
 use stead_json::Value;
 use stead_kinds::persistentvolume::replicas::Replicas;
-use stead_kinds::persistentvolume::{SHARED_FROM, directory, moves};
+use stead_kinds::persistentvolume::{SHARED_FROM, directory, disks, moves};
 use stead_store::Snapshot;
 
 use crate::copies::{DataCopy, Place};
@@ -57,6 +57,7 @@ impl Facts {
         let is_out_of_reach = directory::error(volume).is_some() || !nodes.is_empty() && nodes.iter().all(is_down);
         let is_selected = |node: &Object| {
             selector.as_object().into_iter().flatten().all(|(key, value)| node.meta.label(key) == value.as_str())
+                && disks::disk_of(&volume.key.name).is_none_or(|disk| disks::of_node(node).contains_key(disk))
         };
         let mut others = objects.list(NODE, "").filter(|node| host != Some(&*node.key.name) && is_selected(node));
         let has_other_node = objects.count(NODE) > 1

@@ -142,6 +142,10 @@ fn of_objects(snapshot: &Snapshot) -> Vec<Problem> {
             all.push(Problem::new("DrillFailing", &schedule.name, text).in_namespace(&schedule.namespace));
         }
     }
+    for (backup, why) in stead_safety::failed_single_drills(snapshot) {
+        let text = format!("the drill has failed: {why}");
+        all.push(Problem::new("DrillFailing", &backup.name, text).in_namespace(&backup.namespace));
+    }
     for (secret, validity) in facts::served_certificates(snapshot) {
         let problem = expiry(&secret.key.name, validity, "put a new one into this Secret");
         all.extend(problem.map(|problem| problem.in_namespace(&secret.key.namespace)));

@@ -6,7 +6,7 @@ use stead_control::facts::backup::SCHEDULE;
 use stead_control::facts::time;
 use stead_control::names::SET_BACKUP;
 use stead_control::repository::{Operation, next_due};
-use stead_json::json;
+use stead_json::{Value, json};
 use stead_kinds::stead::repository::BackupRepository;
 use stead_kinds::stead::set_backup::SetBackup;
 use stead_store::Snapshot;
@@ -51,6 +51,12 @@ async fn open_and_report(subject: &Subject<'_>) -> Result<Option<Access>> {
     if !damaged.is_empty() && opened.backups.iter().all(|backup| !damaged.contains(&backup.id)) {
         // They have been forgotten. An error without the list makes a check due.
         status["damagedBackups"] = json!(null);
+    }
+    let is_own = |backup: &&Backup| backup.series == subject.object.meta.uid && !backup.is_incomplete;
+    let newest = opened.backups.iter().rfind(is_own).map_or(Value::Null, |backup| time(backup.time));
+    if newest.as_str() < subject.object.value()["status"]["lastSuccessfulTime"].as_str() {
+        // Somebody has forgotten the last backup of the cluster.
+        status["lastSuccessfulTime"] = newest;
     }
     subject.report(None, status).await?;
     let access = opened.access.clone();
