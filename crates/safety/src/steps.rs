@@ -5,6 +5,7 @@ use stead_api::{Object, Quantity};
 use stead_control::facts::backup::DRILL_REQUEST;
 use stead_control::names::REPOSITORY;
 use stead_json::{Value, json};
+use stead_kinds::persistentvolume::directory::is_excluded_from_backup;
 use stead_kinds::persistentvolume::moves::FOLLOW_POD;
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::repository::{BackupRepository, Mode};
@@ -94,15 +95,55 @@ fn add_repository(subject: &Subject) -> Step {
     advice(subject, effect, "kubectl explain backuprepository.spec".into())
 }
 
-pub fn of_lone_claim(objects: &Snapshot, claim: &Subject) -> Option<Step> {
-    if has_copy_against(claim, Hazard::LostSite) {
-        return None;
+/// A claim outside of a StatefulSet is backed up with the whole cluster.
+pub fn of_lone_claim(objects: &Snapshot, subject: &Subject, claim: &Object, facts: &Facts) -> Vec<Step> {
+    if facts.storage == Storage::Foreign || is_excluded_from_backup(claim) {
+        return Vec::new();
     }
-    if objects.count(REPOSITORY) == 0 {
-        return Some(add_repository(claim));
+    let has_copy = has_copy_against(subject, Hazard::LostSite);
+    let mut repositories = objects.list(REPOSITORY, "");
+    if let Some(repository) = repositories.find(|one| BackupRepository::of(one).spec.cluster_backups.is_some()) {
+        let command = format!("kubectl describe backuprepository {}", repository.key.name);
+        let effect = "The next backup of the cluster that succeeds will have this claim.";
+        return Vec::from_iter((!has_copy).then(|| advice(subject, effect, command)));
     }
-    let effect = "A claim outside of a StatefulSet is backed up with the whole cluster.";
-    Some(advice(claim, effect, "kubectl explain backuprepository.spec.clusterBackups".into()))
+    // A repository for some namespaces may be a tenant's, who must not get the keys of the cluster.
+    if let Some(repository) = repository_for(objects, "") {
+        return vec![back_up_cluster(subject, repository)];
+    }
+    let mut all = Vec::new();
+    if facts.storage != Storage::Fixed && !has_copy_against(subject, Hazard::Delete) {
+        all.push(snapshot(subject));
+    }
+    all.extend((!has_copy).then(|| add_repository(subject)));
+    all
+}
+
+fn back_up_cluster(claim: &Subject, repository: &str) -> Step {
+    let body = json!({"spec": {"clusterBackups": {"schedule": "0 2 * * *", "keepDaily": 7, "keepWeekly": 4}}});
+    let url = format!("/apis/stead.local/v1/backuprepositories/{repository}");
+    Step {
+        verb: "Protect".into(),
+        subject: claim.name.clone(),
+        effect: format!("Backs the whole cluster up to {repository} each night, with all claims, Secrets and keys."),
+        command: format!("kubectl patch backuprepository {repository} --type merge -p '{body}'"),
+        writes: vec![Write { method: "PATCH".into(), url, body }],
+    }
+}
+
+fn snapshot(claim: &Subject) -> Step {
+    let Subject { namespace, name, .. } = claim;
+    let body = json!({"apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshot",
+        "metadata": {"namespace": namespace, "generateName": format!("{name}-")},
+        "spec": {"source": {"persistentVolumeClaimName": name}}});
+    let url = format!("/apis/snapshot.storage.k8s.io/v1/namespaces/{namespace}/volumesnapshots");
+    Step {
+        verb: "Snapshot".into(),
+        subject: name.clone(),
+        effect: format!("Keeps a copy of {name} on its own disk."),
+        command: format!("echo '{body}' | kubectl create -f -"),
+        writes: vec![Write { method: "POST".into(), url, body }],
+    }
 }
 
 pub fn of_set(objects: &Snapshot, set: &Subject, backups: &[&Object]) -> Vec<Step> {

@@ -54,7 +54,7 @@ fn of_namespace(objects: &Snapshot, namespace: &str, fill_of: &dyn Fn(&Object) -
             let verdicts = answer.verdicts.clone();
             let mut subject =
                 Subject { verdicts, claims: vec![answer], steps, ..new("PersistentVolumeClaim", &claim.key.name) };
-            subject.steps.extend(steps::of_lone_claim(objects, &subject));
+            subject.steps.extend(steps::of_lone_claim(objects, &subject, claim, &facts));
             others.push(subject);
         }
     }

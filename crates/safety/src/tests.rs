@@ -184,3 +184,21 @@ fn a_failed_drill_is_a_problem_until_another_passes() {
     change(world, SET_BACKUP, "next", json!({"status": {"lastProvenRestoreTime": at(400), "drill": {}}}));
     assert_eq!(crate::failed_single_drills(world.store.snapshot()), []);
 }
+
+#[test]
+fn a_claim_outside_of_a_set_is_protected_with_the_cluster() {
+    let world = &mut world();
+    change(world, STATEFUL_SET, "db", json!({"spec": {"replicas": 0}}));
+    change(world, REPOSITORY, "tenant", json!({"spec": {"url": "s3://a", "namespaces": ["default"]}}));
+    assert_eq!(set(world).steps[1].verb, "Snapshot");
+    change(world, REPOSITORY, "far", json!({"spec": {"url": "s3://b"}}));
+    let schedule = set(world).steps[1].writes[0].body.clone();
+    change(world, REPOSITORY, "far", schedule);
+    assert_eq!(set(world).steps[1].command, "kubectl describe backuprepository far");
+    change(world, REPOSITORY, "far", json!({"status": {"lastSuccessfulTime": at(100)}}));
+    change(world, VOLUME, "data-db-0", json!({"metadata": {"annotations": {"stead.local/last-backup": at(100)}}}));
+    assert_eq!(outcomes(world)[2..], [FromCopy; 3]);
+    let excluded = json!({"stead.local/exclude-paths-from-backup": "cache"});
+    change(world, CLAIM, "data-db-0", json!({"metadata": {"annotations": excluded}}));
+    assert_eq!(outcomes(world)[2..], [Depends; 3]);
+}
