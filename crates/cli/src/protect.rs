@@ -1,12 +1,20 @@
 //! `stead protect`: gives a StatefulSet a schedule of backups with retention and a weekly drill.
 
-use anyhow::{Result, ensure};
+use std::path::Path;
+
+use anyhow::{Result, anyhow, bail, ensure};
+use jiff::tz::TimeZone;
 use stead_api::document::print_yaml;
 use stead_json::{Value, json};
+use stead_kinds::cronjob::schedule::Schedule;
 use stead_safety::protection::Protection;
 
 use crate::flags::Protect;
 use crate::{client, kubeconfig, rights, tell};
+
+const CONFLICT: u16 = 409;
+/// The controller, or a second run of the command, may write the schedule at the same moment.
+const ATTEMPTS_MAX: usize = 5;
 
 pub fn run(asked: &Protect) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
@@ -26,40 +34,24 @@ pub fn run(asked: &Protect) -> Result<()> {
     for name in [protection.namespace, set] {
         ensure!(is_name(name), "{name:?} is no name of an object");
     }
-    let mut schedule = protection.schedule();
+    if let Some(text) = &asked.schedule {
+        let times = Schedule::parse(text).map_err(|why| anyhow!("--schedule: {why}"))?;
+        ensure!(
+            times.next(stead_io::clock::now(), &TimeZone::UTC).is_some(),
+            "--schedule {text:?} names no day that exists"
+        );
+    }
     if asked.print {
+        let mut schedule = protection.schedule();
         customize(&mut schedule, asked);
         tell!("{}", print_yaml(&schedule).trim_end());
         return Ok(());
     }
     rights::check_api(data_dir)?;
     check_targets(asked, &protection)?;
-    let send = |method: &str, path: &str, body: &Value| {
-        client::accepted(client::request(data_dir, method, path, "application/json", &body.to_string())?)
-    };
-    let name = protection.name();
-    let path = format!("{}/{name}", protection.collection());
-    let found = client::request(data_dir, "GET", &path, "", "")?;
-    if found.0 == 404 {
-        customize(&mut schedule, asked);
-        send("POST", &protection.collection(), &schedule)?;
-        let first = send("POST", &protection.collection(), &protection.first_backup(&schedule))?;
-        let first = first["metadata"]["name"].as_str().unwrap_or_default();
-        tell!(
-            "SetBackup {first} is the first backup. It has yet to finish and to pass its drill, and stays until you delete it."
-        );
-    } else {
-        // Only the given flags change, so that running this again never shortens the retention.
-        schedule = client::accepted(found)?;
-        let is_same =
-            schedule["spec"]["statefulSet"] == *set && schedule["spec"]["repository"].as_str() == protection.repository;
-        ensure!(
-            is_same && schedule["spec"]["schedule"].is_string(),
-            "another SetBackup has the name {name}; use --print, and rename it"
-        );
-        customize(&mut schedule, asked);
-        send("PUT", &path, &schedule)?;
-    }
+    let schedule = write_schedule(asked, &protection)?;
+    let name = schedule["metadata"]["name"].as_str().unwrap_or_default();
+    start_first_backup(data_dir, &protection, &schedule)?;
     let spec = &schedule["spec"];
     tell!("SetBackup {name} backs {set} up at {} (UTC). `stead status` says what {set} survives.", spec["schedule"]);
     if asked.to.is_none() {
@@ -71,8 +63,66 @@ pub fn run(asked: &Protect) -> Result<()> {
 }
 
 fn is_name(text: &str) -> bool {
-    text.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.'))
+    stead_api::names::dns1123_subdomain(text).is_empty()
+}
+
+/// The schedules and the backups of the whole set in the same place.
+fn existing(data_dir: &Path, protection: &Protection) -> Result<Vec<Value>> {
+    let mut all = client::get(data_dir, &protection.collection())?["items"].as_array().cloned().unwrap_or_default();
+    all.retain(|one| {
+        let spec = &one["spec"];
+        spec["statefulSet"] == *protection.set
+            && spec["repository"].as_str() == protection.repository
+            && spec["ordinal"].is_null()
+    });
+    Ok(all)
+}
+
+/// In a schedule that exists only the given flags change, so that running this again never shortens the retention.
+fn write_schedule(asked: &Protect, protection: &Protection) -> Result<Value> {
+    let data_dir = &asked.cluster.data_dir;
+    let own_name = protection.name();
+    for _ in 0..ATTEMPTS_MAX {
+        let schedules = existing(data_dir, protection)?.into_iter().filter(|one| one["spec"]["schedule"].is_string());
+        let found = schedules.min_by_key(|one| one["metadata"]["name"] != *own_name);
+        let mut path = protection.collection();
+        let mut method = "POST";
+        if let Some(name) = found.as_ref().and_then(|found| found["metadata"]["name"].as_str()) {
+            path = format!("{path}/{name}");
+            method = "PUT";
+        }
+        let mut schedule = found.unwrap_or_else(|| protection.schedule());
+        if schedule["spec"].get("drill").is_none() {
+            schedule["spec"]["drill"] = protection.schedule()["spec"]["drill"].clone();
+        }
+        customize(&mut schedule, asked);
+        let answer = client::request(data_dir, method, &path, "application/json", &schedule.to_string())?;
+        if answer.0 != CONFLICT {
+            return client::accepted(answer);
+        }
+    }
+    bail!("another SetBackup has the name {own_name}; use --print, and rename it")
+}
+
+/// It also follows a first backup that has failed, or whose drill has, so that a corrected `--check` is tried at once.
+fn start_first_backup(data_dir: &Path, protection: &Protection, schedule: &Value) -> Result<()> {
+    let mut backups = existing(data_dir, protection)?;
+    backups.retain(|one| one["spec"]["schedule"].is_null());
+    let has_failed = |status: &Value| {
+        status["drillError"].is_string() || matches!(status["phase"].as_str(), Some("Failed" | "Unavailable"))
+    };
+    let is_first = |one: &Value| one["spec"]["drill"].is_object() && !has_failed(&one["status"]);
+    if schedule["status"]["lastSuccessfulTime"].is_string() || backups.iter().any(is_first) {
+        return Ok(());
+    }
+    let body = protection.first_backup(schedule).to_string();
+    let first =
+        client::accepted(client::request(data_dir, "POST", &protection.collection(), "application/json", &body)?)?;
+    let first = first["metadata"]["name"].as_str().unwrap_or_default();
+    tell!(
+        "SetBackup {first} is the first backup. It has yet to finish and to pass its drill, and stays until you delete it."
+    );
+    Ok(())
 }
 
 fn customize(schedule: &mut Value, asked: &Protect) {

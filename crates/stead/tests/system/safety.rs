@@ -24,12 +24,15 @@ fn protect(cluster: &Cluster) {
         assert!(cluster.stead(&format!("protect {mistake}")).fails().contains(answer), "{mistake}");
     }
     cluster.sh("stead protect db --to far --print | kubectl create --dry-run=server -f -").says("db-far created");
+    assert!(cluster.stead("protect db --schedule '0 0 31 2 *'").fails().contains("no day that exists"));
+    // The first backup is missing, as after a run that was killed.
+    cluster.sh("stead protect db --print | sed s/db-local/mine/ | kubectl create -f -").ok();
     cluster.stead("protect sts/db --keep 9 --check 'test -s /data/owners'").ok();
     cluster.eventually("stead status --data-dir data | grep 'a restore was proven .* ago and took'");
     cluster.stead("status").says("default/db survives a restart, a mistaken delete (loses");
     cluster.stead("volume list -o json").says("FromCopy");
     cluster.stead("protect sts/db --schedule @weekly").ok();
-    assert_eq!(cluster.value("setbackup db-local", "{.spec.keep}{.spec.schedule}"), "9@weekly");
+    assert_eq!(cluster.value("setbackup mine", "{.spec.keep}{.spec.schedule}"), "9@weekly");
 }
 
 fn fill_up(cluster: &Cluster) {
