@@ -35,7 +35,10 @@ impl Stored {
             cluster.name = names.get(&cluster.id).cloned().unwrap_or_default();
         }
         choose_cluster(asked, url, &mut backups)?;
-        let backup = backups.iter().rfind(|backup| asked.backup.is_some() || backup.is_whole());
+        let mut backup = backups.iter().rfind(|backup| asked.backup.is_some() || backup.is_whole());
+        if let Some(namespace) = asked.namespace.as_deref().filter(|_| asked.backup.is_none()) {
+            backup = newer_with(namespace, &access, &backups, record)?.or(backup);
+        }
         let backup = backup.with_context(|| {
             format!(
                 "{url} has no such backup of a whole cluster; `stead backup --list {url}` shows what --backup can name"
@@ -62,6 +65,29 @@ impl Stored {
             self.access.run(&Task::Restore { backup: self.id.clone(), members }, watcher)
         })
     }
+}
+
+/// The newest backup, if it is incomplete only because of the volumes of other namespaces.
+fn newer_with<'a>(
+    namespace: &str,
+    access: &Access,
+    backups: &'a [Backup],
+    scratch: &Path,
+) -> Result<Option<&'a Backup>> {
+    let Some(newest) = backups.last().filter(|backup| backup.is_incomplete && backup.damage.is_none()) else {
+        return Ok(None);
+    };
+    let stored = Stored::read_record(access.clone(), newest, Some(namespace), scratch);
+    if scratch.exists() {
+        fs::remove_dir_all(scratch)?;
+    }
+    // The older, whole backup does not depend on this one.
+    let Ok(Stored { contents, .. }) = stored else { return Ok(None) };
+    let is_lacking = |volume: &manifest::Volume| {
+        volume.of.contains(&format!(" {namespace}/")) && volume.gap().is_some_and(|gap| gap != manifest::Gap::ByDesign)
+    };
+    let has_namespace = contents.objects.keys().any(|key| *key.namespace == *namespace);
+    Ok((has_namespace && !contents.manifest.volumes.iter().any(is_lacking)).then_some(newest))
 }
 
 /// Keeps the backups of one cluster, or fails if the user has to choose.

@@ -48,3 +48,32 @@ fn fill_up(cluster: &Cluster) {
     cluster.kubectl(r#"patch pvc data-db-0 -p '{"spec": {"resources": {"requests": {"storage": "9Pi"}}}}'"#).ok();
     until("kubectl events --for pvc/data-db-0 | grep LargerThanDisk");
 }
+
+#[test]
+fn the_answer_and_restores_follow_what_a_repository_has() {
+    let cluster = &sets::cluster("forgotten", 1);
+    let mut set = sets::manifest(cluster, "db", &[]);
+    set["spec"]["replicas"] = json!(1);
+    sets::roll_out(cluster, &set);
+    let url = format!("local:{}/repository", cluster.dir.display());
+    cluster.kubectl("create secret generic key --from-literal RESTIC_PASSWORD=secret").ok();
+    let spec = json!({"url": url, "secretRef": {"namespace": "default", "name": "key"},
+        "clusterBackups": {"schedule": "@every 3s", "keep": 99}});
+    let repository =
+        json!({"apiVersion": "stead.local/v1", "kind": "BackupRepository", "metadata": {"name": "r"}, "spec": spec});
+    cluster.apply(&repository.to_string());
+    let is_safe = "stead status --data-dir data | grep 'survives a restart, a mistaken delete'";
+    cluster.eventually(is_safe);
+    cluster.kubectl(r#"patch backuprepository r --type merge -p '{"spec": {"clusterBackups": null}}'"#).ok();
+    cluster.wait("backuprepository/r", "jsonpath={.status.observedGeneration}=2");
+    for id in cluster.sh("stead backup --list --data-dir data | awk '/cluster-2/ {print $4}'").ok().lines() {
+        cluster.stead(&format!("backup --to {url} --forget {id}")).ok();
+    }
+    cluster.eventually(&format!("! {is_safe}"));
+
+    cluster.sh("kubectl create namespace shop && kubectl -n shop create configmap kept && rm -r data/nodes/*/volumes/pvc-*").ok();
+    cluster.stead(&format!("backup --to {url}")).fails();
+    assert!(cluster.stead(&format!("restore {url} -n default --into-namespace a")).fails().contains("no such backup"));
+    cluster.stead(&format!("restore {url} -n shop --into-namespace b")).ok();
+    cluster.kubectl("-n b get configmap kept").ok();
+}
