@@ -101,6 +101,10 @@ impl<'a> Replica<'a> {
         &self.notes.volume
     }
 
+    pub fn sync_percent(&self) -> Option<u8> {
+        status::sync_percent(&fs::read_to_string(status::FILE).ok().filter(|_| self.is_configured())?, self.minor())
+    }
+
     /// What is wrong although the replica works.
     pub fn trouble(&self, device: &Device) -> Option<&str> {
         if self.lacks_write_through {

@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use stead_api::Object;
+use stead_api::{Key, Object};
 use stead_apiserver::Reply;
-use stead_control::names::{CLAIM, POD};
+use stead_control::names::{CLAIM, POD, VOLUME};
 use stead_io::task;
 use stead_json::json;
 use stead_kinds::persistentvolume::directory::bound_to;
 use stead_kinds::persistentvolume::disks::disk_of;
+use stead_kinds::persistentvolume::replicas::Replicas;
 use stead_safety::fill::{self, Fill, History, Response};
+use stead_store::Snapshot;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -41,6 +43,8 @@ struct State {
     disks: BTreeMap<String, Fill>,
     /// By node, and then by their name.
     named_disks: BTreeMap<String, BTreeMap<String, Fill>>,
+    /// The percent of each running sync that are done, by claim.
+    syncs: BTreeMap<Key, u8>,
     /// By uid.
     claims: BTreeMap<String, Tracked>,
 }
@@ -72,6 +76,13 @@ impl Fills {
 
     pub fn named_disks(&self) -> BTreeMap<String, BTreeMap<String, Fill>> {
         self.state().named_disks.clone()
+    }
+
+    /// By `NAMESPACE/CLAIM`, of one namespace or with "" of all.
+    pub fn syncs(&self, namespace: &str) -> BTreeMap<String, u8> {
+        let state = self.state();
+        let own = state.syncs.iter().filter(|(claim, _)| namespace.is_empty() || *claim.namespace == *namespace);
+        own.map(|(claim, percent)| (format!("{}/{}", claim.namespace, claim.name), *percent)).collect()
     }
 
     pub fn disks(&self) -> BTreeMap<String, Fill> {
@@ -151,7 +162,22 @@ fn record(server: &Server, readings: &BTreeMap<String, Reading>) -> Vec<(Arc<Obj
     state.claims.retain(|_, tracked| tracked.seen.is_some_and(|seen| seen.elapsed() < MEMORY));
     state.disks = readings.iter().filter_map(|(node, reading)| Some((node.clone(), reading.disk?))).collect();
     state.named_disks = readings.iter().map(|(node, reading)| (node.clone(), reading.named_disks.clone())).collect();
+    state.syncs = syncs_in(objects, readings);
     responses
+}
+
+fn syncs_in(objects: &Snapshot, readings: &BTreeMap<String, Reading>) -> BTreeMap<Key, u8> {
+    let mut syncs = BTreeMap::new();
+    for (node, reading) in readings {
+        for (name, percent) in &reading.syncs {
+            if let Some(volume) = objects.find(VOLUME, "", name)
+                && Replicas::of(volume).is_some_and(|record| record.is_member(node))
+            {
+                syncs.extend(stead_control::facts::volume::claim_of(volume).map(|claim| (claim, *percent)));
+            }
+        }
+    }
+    syncs
 }
 
 async fn perform(server: &Server, claim: &Object, response: Response) {

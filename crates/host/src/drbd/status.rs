@@ -26,9 +26,23 @@ pub fn parse(text: &str, minor: u32) -> Option<Device> {
     Some(Device { disk: Some(disk), link, is_primary, is_frozen, ..Device::default() })
 }
 
+/// The whole percent of a sync that are done. The kernel prints them in a line below that of the device.
+pub fn sync_percent(text: &str, minor: u32) -> Option<u8> {
+    let start = format!("{minor}: ");
+    let below = text.lines().skip_while(|line| !line.trim_start().starts_with(&start)).skip(1);
+    let (_, rest) = below.take_while(|line| !line.contains(" cs:")).find_map(|line| line.split_once("sync'ed:"))?;
+    rest.split('.').next()?.trim().parse().ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_sync_belongs_to_the_device_above_it() {
+        let text = " 1: cs:Connected\n    ns:0\n11: cs:SyncSource\n    ns:9\n\t[>....] sync'ed:  7.5% (925/1000)K\n";
+        assert_eq!([1, 2, 11].map(|minor| sync_percent(text, minor)), [None, None, Some(7)]);
+    }
 
     #[test]
     fn states_are_read_by_minor() {

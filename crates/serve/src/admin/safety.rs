@@ -27,7 +27,7 @@ pub async fn serve(server: &Arc<Server>, request: &Request) -> Result<Value, Sta
         let head = server.plane.head();
         let items = stead_safety::assess(&head.store.snapshot, &namespace, &|claim| server.fills.of_claim(claim));
         json!({"items": items, "disks": sees_nodes.then(|| server.fills.disks()),
-            "namedDisks": sees_nodes.then(|| server.fills.named_disks())})
+            "namedDisks": sees_nodes.then(|| server.fills.named_disks()), "syncs": server.fills.syncs(&namespace)})
     };
     stead_io::task::spawn_blocking(answer).await.map_err(|error| Status::internal(error.to_string()))
 }

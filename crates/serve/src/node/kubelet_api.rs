@@ -90,6 +90,9 @@ pub(crate) fn fills(server: &Server, node: &str) -> Option<Reading> {
     for disk in stead_host::named_disks::usable(&host.machine_directory()) {
         reading.named_disks.extend(volume_stats::Space::of_disk(&disk.link()).map(|space| (disk.name, space.fill())));
     }
+    for replica in stead_host::drbd::Replica::all(host) {
+        reading.syncs.extend(replica.sync_percent().map(|percent| (replica.volume().to_owned(), percent)));
+    }
     for volume in machine.volumes().values().flatten() {
         if let Some(claim) = &volume.claim {
             reading.claims.insert(format!("{}/{}", claim.namespace, claim.name), volume.space.fill());

@@ -72,6 +72,9 @@ pub struct Reading {
     pub disk: Option<Fill>,
     #[serde(default)]
     pub named_disks: BTreeMap<String, Fill>,
+    /// How many percent of its sync each replica has done, by volume.
+    #[serde(default)]
+    pub syncs: BTreeMap<String, u8>,
     /// By `NAMESPACE/NAME`.
     pub claims: BTreeMap<String, Fill>,
 }
