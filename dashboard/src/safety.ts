@@ -42,6 +42,9 @@ export interface Safety {
   items: Subject[];
   /** By node, for users who may list nodes. */
   disks?: Record<string, Fill>;
+  namedDisks?: Record<string, Record<string, Fill>>;
+  /** The percent that are done, by `NAMESPACE/CLAIM`. */
+  syncs?: Record<string, number>;
 }
 
 export function useSafety(namespace: string): { safety?: Safety; error?: string } {

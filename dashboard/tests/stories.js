@@ -91,6 +91,7 @@ test("the page Data leads from an unprotected set to a proven backup", async (t)
     .click();
   await act(page, "Drill", "saved", "Proves the backup");
   await sees(row(page, "queue"), "drill: Passed");
+  await sees(page.getByRole("region", { name: "Sets and claims that survive" }), /^1 of \d$/);
   await page.getByRole("progressbar", { name: "Disk of node-1" }).waitFor();
   await page.evaluate(() => scrollTo(0, 0));
   await inspect(page, "data", "light");

@@ -3,12 +3,13 @@
 import { useState } from "preact/hooks";
 import { APPS, CORE, type Item, path, STEAD } from "../api";
 import { useLive, usePolled } from "../live";
-import { age, newestFirst, option, size, span, type Tone } from "../model";
+import { age, size, span, type Tone } from "../model";
 import { Actions } from "../parts/Actions";
 import { Badge, Card, Failure } from "../parts/Basics";
 import { Gauge } from "../parts/Gauge";
 import { Machines } from "../parts/Machines";
 import { Timeline } from "../parts/Timeline";
+import { Transfers } from "../parts/Transfers";
 import { linkTo, type Parameters } from "../route";
 import { actionOf, type Subject, useSafety, type Verdict } from "../safety";
 
@@ -47,6 +48,7 @@ export function Data({ namespace }: Parameters) {
         <div class="columns">
           <div>
             {!safety.items.length && <p class="card">No claim has a volume here yet.</p>}
+            {safety.items.length > 1 && <Summary all={safety.items} />}
             {safety.items.slice(0, shown).map((subject) => (
               <Answer key={titleOf(subject)} subject={subject} backups={bySet.get(titleOf(subject)) ?? []} />
             ))}
@@ -62,13 +64,38 @@ export function Data({ namespace }: Parameters) {
             )}
           </div>
           <div>
-            <Transfers namespace={namespace} />
+            <Transfers namespace={namespace} percents={safety.syncs} />
             {status && <ClusterBackups all={status.backups.filter((one: any) => !one.namespace)} />}
             {safety.disks && <Machines safety={safety} status={status} />}
           </div>
         </div>
       )}
     </>
+  );
+}
+
+function Summary({ all }: { all: Subject[] }) {
+  return (
+    <Card title="Sets and claims that survive">
+      <ul class="verdicts summary">
+        {Object.entries(HAZARDS).map(([hazard, words]) => {
+          const tones = all.flatMap(({ verdicts }) =>
+            verdicts.filter((one) => one.hazard === hazard).map((one) => OUTCOMES[one.outcome][1]),
+          );
+          const count = (tone: Tone): number => tones.filter((one) => one === tone).length;
+          return (
+            <li key={hazard}>
+              <div>{words}</div>
+              <strong>
+                {count("good")} of {all.length}
+              </strong>
+              {count("busy") > 0 && <span class="quiet"> and {count("busy")} may</span>}
+              <progress aria-label={words} value={count("good")} max={all.length} />
+            </li>
+          );
+        })}
+      </ul>
+    </Card>
   );
 }
 
@@ -157,50 +184,6 @@ function ClusterBackups({ all }: { all: { name: string; lastSuccess?: string; tr
             <Failure error={trouble} />
           </li>
         ))}
-      </ul>
-    </Card>
-  );
-}
-
-function Transfers({ namespace }: { namespace: string }) {
-  const moves = useLive(path(STEAD, "volumemoves")).items.filter(
-    (one) => !namespace || one.spec.namespace === namespace,
-  );
-  const claims = useLive(path(CORE, CLAIMS, namespace)).items;
-  const syncs = claims.filter((claim) => (option(claim, "replication") ?? "InSync") !== "InSync");
-  if (!moves.length && !syncs.length) return null;
-  return (
-    <Card title="Moves and syncs">
-      <ul class="lines">
-        {syncs.map((claim) => (
-          <li key={claim.metadata.uid}>
-            <a href={linkTo(CORE, CLAIMS, claim.metadata)}>{claim.metadata.name}</a>
-            <div class="quiet">{option(claim, "replication-details")}</div>
-          </li>
-        ))}
-        {newestFirst(moves)
-          .slice(0, LINES_SHOWN)
-          .map(({ metadata, spec, status = {} }) => (
-            <li key={metadata.uid}>
-              <div class="bar">
-                <a href={linkTo(STEAD, "volumemoves", metadata)}>{spec.claim}</a>
-                {status.to && `${status.from} → ${status.to}`}
-                <Badge
-                  state={[
-                    status.phase ?? "Pending",
-                    status.phase === "Failed" ? "bad" : status.endTime ? "none" : "busy",
-                  ]}
-                />
-              </div>
-              {!status.endTime && status.totalBytes > 0 && (
-                <span class="gauge">
-                  <progress aria-label={`Move of ${spec.claim}`} value={status.copiedBytes} max={status.totalBytes} />
-                  {size(status.copiedBytes)} of {size(status.totalBytes)}
-                </span>
-              )}
-              <div class="quiet">{status.message}</div>
-            </li>
-          ))}
       </ul>
     </Card>
   );

@@ -4,7 +4,7 @@ import { CORE, type Item, path } from "../api";
 import { useLive, usePolled } from "../live";
 import { byName, nodeState, size } from "../model";
 import { linkTo } from "../route";
-import type { Safety } from "../safety";
+import type { Fill, Safety } from "../safety";
 import { Badge, Card, Facts } from "./Basics";
 import { Gauge } from "./Gauge";
 import { amount } from "./Usage";
@@ -36,7 +36,8 @@ export function Machines({ safety, status }: { safety: Safety; status?: unknown 
           .map((node) => {
             const { name } = node.metadata;
             const usage = metrics.find((one) => one.metadata.name === name)?.usage;
-            const disk = safety.disks?.[name];
+            const disks: Record<string, Fill | undefined> = { Disk: safety.disks?.[name] };
+            for (const [disk, fill] of Object.entries(safety.namedDisks?.[name] ?? {})) disks[`Disk ${disk}`] = fill;
             const own = claims.filter((claim) => claim.nodes?.includes(name)).map((claim) => claim.name);
             const gauge = (label: string, used: number, total: number, shown: (value: number) => string) => (
               <Gauge label={`${label} of ${name}`} used={used} total={total}>
@@ -56,7 +57,12 @@ export function Machines({ safety, status }: { safety: Safety; status?: unknown 
                       usage &&
                       gauge("Cores", amount(usage.cpu), amount(capacity.cpu ?? "0"), (cores) => `${+cores.toFixed(2)}`),
                     Memory: usage && gauge("Memory", amount(usage.memory), amount(capacity.memory ?? "0"), size),
-                    Disk: disk && gauge("Disk", disk.capacityBytes - disk.availableBytes, disk.capacityBytes, size),
+                    ...Object.fromEntries(
+                      Object.entries(disks).map(([label, disk]) => [
+                        label,
+                        disk && gauge(label, disk.capacityBytes - disk.availableBytes, disk.capacityBytes, size),
+                      ]),
+                    ),
                     Volumes:
                       own.slice(0, CLAIMS_SHOWN).join(", ") +
                       (own.length > CLAIMS_SHOWN ? ` and ${own.length - CLAIMS_SHOWN} more` : ""),
