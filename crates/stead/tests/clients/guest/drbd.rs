@@ -129,7 +129,9 @@ fn a_replicated_database_loses_no_write() {
             .replace("sleep 0.2", "sleep 0.5"),
     );
 
+    lan.until(r#"kubectl get --raw /-/safety | grep '"syncs":{"default/data-orders-0":[0-9]'"#);
     let [first, second, third] = &lan.reaches("InSync");
+    cluster.stead("status").says("orders survives a restart, a drain, a lost machine");
     lan.until("kubectl exec orders-0 -- psql -qc 'create table orders as select generate_series(1, 1000)'");
     lan.has_all_writes_on(first);
     cluster.kubectl(r#"patch pvc data-orders-0 -p '{"spec": {"resources": {"requests": {"storage": "300Mi"}}}}'"#).ok();
@@ -141,6 +143,7 @@ fn a_replicated_database_loses_no_write() {
     lan.guests[first].sh("hostname renamed").ok();
     lan.connect(second, false);
     lan.reaches("Degraded");
+    cluster.stead("status").says("does not survive a lost machine");
     lan.has_all_writes_on(first);
     lan.connect(second, true);
     lan.reaches("InSync");
