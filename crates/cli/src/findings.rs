@@ -141,6 +141,7 @@ impl Explanation {
             let note = &self.notes[index];
             tell!("note: {}", note.cause());
             note.print_log();
+            tell!("  hint: {}", printable(&note.next));
             left -= 1;
         }
         if let Some(line) = omitted(left) {

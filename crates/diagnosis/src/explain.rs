@@ -135,7 +135,7 @@ impl<'a> Cluster<'a> {
         let account = text(&value["spec"]["serviceAccountName"]);
         advice!(
             "uses the ServiceAccount {account}, which the API has refused: {why}",
-            "bind a role with that right to this account, or set serviceAccountName to one that has it"
+            "bind a role with that verb, resource and API group to this account, or set serviceAccountName to one that has it"
         )
     }
 }

@@ -50,7 +50,7 @@ const OWNERS_MAX: usize = 3;
 type Rule = fn(&Cluster, &Object, &Value) -> Option<Advice>;
 
 /// Causes come before their effects.
-const RULES: [(KindName, &str, Rule); 29] = [
+const RULES: [(KindName, &str, Rule); 30] = [
     (NODE, "Node", nodes::node),
     (NODE, "Node", nodes::volume_disks),
     (NODE, "Node", drains::data_left),
@@ -65,6 +65,7 @@ const RULES: [(KindName, &str, Rule); 29] = [
     (STATEFUL_SET, "StatefulSet", workloads::dependencies),
     (STATEFUL_SET, "StatefulSet", workloads::stateful_set),
     (STATEFUL_SET, "StatefulSet", network::governing_service),
+    (STATEFUL_SET, "StatefulSet", mounts::data_beside_claim),
     (STATEFUL_SET, "StatefulSet", drains::gathered),
     (DEPLOYMENT, "Deployment", workloads::dependencies),
     (DEPLOYMENT, "Deployment", workloads::replicas),

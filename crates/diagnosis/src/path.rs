@@ -125,6 +125,7 @@ impl<'a> Walk<'a> {
         }
         let ready = self.endpoints(spec, is_direct)?;
         if is_direct {
+            self.check("ports", only_on_loopback(self.cluster, ports, ready[0]))?;
             self.record("ports", Outcome::Untested, "the clients of a headless Service choose the port themselves");
         } else {
             self.ports(ports, &ready)?;
@@ -295,11 +296,21 @@ impl<'a> Walk<'a> {
             }
             Reply::Accepted(answer) => {
                 self.check("connection", self.ingress.and_then(|ingress| wrong_scheme(ingress, &answer)))?;
-                self.record("connection", Outcome::Ok, format!("{place} accepts a connection from its node"));
+                let rest =
+                    if self.ingress.is_some() { "; whether it serves the Ingress's paths is not tested" } else { "" };
+                self.record("connection", Outcome::Ok, format!("{place} accepts a connection from its node{rest}"));
             }
         }
         Some(())
     }
+}
+
+/// A headless Service may list ports that nobody uses, so this is a fault only if the pod has no other port open.
+fn only_on_loopback(cluster: &Cluster, ports: &[Value], pod: &Object) -> Option<Advice> {
+    let sockets = cluster.observer.listeners(pod).filter(|all| all.iter().all(|one| one.address.ip().is_loopback()))?;
+    let mut numbers = ports.iter().filter_map(|port| Target::of(pod, port)).map(|target| target.port);
+    let port = numbers.find(|port| sockets.iter().any(|one| one.address.port() == *port))?;
+    advice!("has port {port}, where its pods listen on loopback only", "have the program listen on 0.0.0.0")
 }
 
 fn unknown_name(port: &Value, pod: &Object) -> Option<Advice> {

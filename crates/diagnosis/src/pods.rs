@@ -110,6 +110,9 @@ fn waiting(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
     let mut next = String::from("compare the probe with what the program serves");
     if let Some(sockets) = cluster.observer.listeners(pod) {
         next += &format!("; it listens on: {}", crate::joined(sockets.iter().map(|one| one.address.to_string())));
+        if sockets.is_empty() && why.contains("connection refused") {
+            next = "its program has opened no port at all; see what it waits for".into();
+        }
     }
     let unready = containers::statuses(value).find(|one| is_running(one) && one["ready"] != true)?;
     with_log(advice!("is not ready: {why}", "{next}"), text(&unready["name"]), false)

@@ -72,9 +72,13 @@ impl Isolation {
 
     fn describe(&self) -> String {
         let names = joined(self.names.iter().cloned());
+        let subject = match self.names.len() {
+            1 => format!("the NetworkPolicy {names} allows"),
+            _ => format!("the NetworkPolicies {names} allow"),
+        };
         let Direction { rules: direction, peers: word, .. } = self.direction;
         if self.rules.is_empty() {
-            return format!("the NetworkPolicy {names} allows no {direction}");
+            return format!("{subject} no {direction}");
         }
         let mut rules = Vec::new();
         for rule in &self.rules {
@@ -88,7 +92,7 @@ impl Isolation {
             };
             rules.push(format!("{word} {peers} on {ports}"));
         }
-        format!("the NetworkPolicy {names} allows {direction} only {}", joined(rules))
+        format!("{subject} {direction} only {}", joined(rules))
     }
 }
 

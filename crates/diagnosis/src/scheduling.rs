@@ -95,10 +95,11 @@ pub fn unscheduled(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Adv
             .filter_map(|one| one["resources"]["requests"][resource].as_str())
             .collect::<Vec<_>>()
             .join(" + ");
-        return advice!(
-            "fits on no node: it requests {amounts} of {resource}, and none has that much left",
-            "lower its requests, or add a node"
-        );
+        let next = match amounts.parse::<u32>() {
+            Ok(cores @ 100..) if resource == "cpu" => format!("that means whole cores; write {cores}m for thousandths"),
+            _ => "lower its requests, or add a node".into(),
+        };
+        return advice!("fits on no node: it requests {amounts} of {resource}, and none has that much left", "{next}");
     }
     if let Some((_, what, next)) = REASONS.iter().find(|(words, ..)| why.contains(words)) {
         return advice!("{what}", "{next}");

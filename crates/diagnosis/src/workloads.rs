@@ -169,15 +169,18 @@ pub fn daemon_set(cluster: &Cluster, set: &Object, value: &Value) -> Option<Advi
         && !cluster.is_new(value)
         && selector["kubernetes.io/os"] != "windows"
     {
-        // A set may wait for special nodes. Only taints keep it from nodes that it selects.
+        // A set may wait for special nodes. Only taints or a typing error keep it from nodes that it selects.
         let pairs = || selector.as_object().into_iter().flatten();
         let mut nodes = cluster.snapshot.list(NODE, "");
         let selects_some = value["spec"]["template"]["spec"]["affinity"]["nodeAffinity"].is_null()
-            && nodes.any(|node| pairs().all(|(key, value)| node.meta.label(key) == value.as_str()));
+            && nodes.any(|node| {
+                pairs()
+                    .all(|(key, value)| node.meta.label(key).is_some_and(|own| own.eq_ignore_ascii_case(text(value))))
+            });
         let selector = labels(selector);
         let advice = advice!(
             "runs on no node (its nodeSelector: {selector})",
-            "label a node, or add tolerations for the nodes' taints"
+            "correct the selector, label a node, or add tolerations for the nodes' taints"
         );
         return note_unless(selects_some, advice);
     }

@@ -197,3 +197,11 @@ fn members_that_wait_for_each_other() {
     let whole = set.replace("replicas: 1", "replicas: 2");
     says(&[(STATEFUL_SET, &whole), (POD, pod), (SERVICE, "spec: {clusterIP: None}")], "x-0.x resolves only once");
 }
+
+#[test]
+fn data_that_misses_its_claim() {
+    let set = "spec: {volumeClaimTemplates: [{metadata: {name: d}}], template: {spec: {containers: \
+        [{name: c, env: [{name: PGDATA, value: /database}], volumeMounts: [{name: d, mountPath: /data}]}]}}}";
+    assert!(findings(&[(STATEFUL_SET, set)]).contains("PGDATA to /database, which is on no volume"));
+    assert_eq!(findings(&[(STATEFUL_SET, &set.replace("/database", "/data/base"))]), "");
+}

@@ -38,6 +38,12 @@ kind: Service
 metadata: {name: targetport-name}
 spec: {selector: {app: web}, ports: [{port: 80, targetPort: web}]}
 ---
+# why: svc/loopback-headless: has port 80, where its pods listen on loopback only
+apiVersion: v1
+kind: Service
+metadata: {name: loopback-headless}
+spec: {clusterIP: None, selector: {app: loopback}, ports: [{port: 80}]}
+---
 # why: svc/loopback: listen on loopback only
 apiVersion: v1
 kind: Service
