@@ -30,12 +30,12 @@ use stead_cli::flags::{DATA_DIR, Restore};
 use stead_cli::lifecycle::UNFINISHED_RESTORE;
 use stead_disk::exported;
 use stead_host::copy::sync_file_systems;
-use stead_host::named_disks::NamedDisk;
 use stead_host::workspace::{self, Workspace};
 use stead_host::xfs_disk::{self, Disk};
 use stead_io::files;
 use stead_json::Value;
 use stead_kinds::persistentvolume::directory;
+use stead_kinds::persistentvolume::disks;
 use stead_repository::{Member, RECORD};
 
 use self::objects::Changes;
@@ -117,7 +117,7 @@ fn is_unused(directory: &Path, depth: usize) -> bool {
     let is_empty = |entry: fs::DirEntry| {
         entry.file_name() == "lost+found"
             || entry.file_name() == UNFINISHED_RESTORE
-            || entry.path().is_symlink() && NamedDisk::at(&entry.path()).is_some()
+            || depth == MOUNT_DEPTH && entry.file_name().to_string_lossy().starts_with(disks::LINK_PREFIX)
             || depth > 0 && is_unused(&entry.path(), depth - 1)
     };
     fs::read_dir(directory).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(is_empty)))

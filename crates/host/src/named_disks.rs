@@ -3,8 +3,8 @@
 //! `DATA/disk.NAME` is a link to `stead-volumes` in the directory that the administrator has named. The link leads
 //! nowhere while the disk is not mounted, so no volume is created below its mount point.
 //!
-//! Guarantees: the copy of a data directory neither uses nor deletes the disks of its original. Only the directories of
-//! this machine's own nodes are ever deleted.
+//! Guarantees: the copy of a data directory neither uses nor deletes the disks of its original. A disk that was
+//! replaced is not used again by accident, because `DATA/disk.NAME.id` has the id of its successor.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{Error, Result};
@@ -20,9 +20,14 @@ const ROOT: &str = "stead-volumes";
 /// No node has a name that begins with a dot.
 const RECORD: &str = ".disk.json";
 
+/// NFS, CIFS, SMB2 and Ceph in `linux/magic.h`.
+const SHARED_FILE_SYSTEMS: [rustix::fs::FsWord; 4] = [0x6969, 0xFF53_4D42, 0xFE53_4D42, 0x00C3_6400];
+
 #[derive(Serialize, Deserialize)]
 struct Record {
     name: String,
+    /// A disk gets a new one each time that a machine adds it anew.
+    id: String,
     /// The data directory that has last started with the disk.
     owner: PathBuf,
     /// What claims may have in all, if that is not the size of the file system.
@@ -109,13 +114,24 @@ impl NamedDisk {
 
     fn record(&self) -> Result<Record> {
         let directory = self.directory()?;
-        self.record_in(&directory)?.ok_or_else(|| {
-            Error::other(format!(
-                "disk {0} is not mounted at {1}; if it is gone for good, run `stead disk remove {0}`",
-                self.name,
-                directory.display()
-            ))
-        })
+        let name = &self.name;
+        let shown = directory.display();
+        let why = match self.record_in(&directory)? {
+            Some(known) if self.is_added(&known) => return Ok(known),
+            Some(_) => {
+                format!("{shown} has an earlier disk {name}, whose data may be old; mount the one that was added last")
+            }
+            None => format!("disk {name} is not mounted at {shown}; mount it"),
+        };
+        Err(Error::other(format!("{why}, or if that is gone for good, run `stead disk remove {name}`")))
+    }
+
+    fn id_file(&self) -> PathBuf {
+        self.link().with_added_extension("id")
+    }
+
+    fn is_added(&self, known: &Record) -> bool {
+        fs::read_to_string(self.id_file()).is_ok_and(|id| id == known.id)
     }
 
     fn record_in(&self, directory: &Path) -> Result<Option<Record>> {
@@ -171,35 +187,48 @@ impl NamedDisk {
         if directory.starts_with(&owner) || directory.iter().any(|part| part == ROOT) {
             return Err(Error::other(format!("{shown} is within a directory that `stead delete` removes")));
         }
-        let turn = File::open(&directory)?;
+        if SHARED_FILE_SYSTEMS.contains(&rustix::fs::statfs(&directory)?.f_type) {
+            return Err(Error::other(format!(
+                "{shown} is a network share, and a disk belongs to one machine; use an NFS class"
+            )));
+        }
+        let turn = File::open(&self.data_dir)?;
         turn.lock()?;
         let known = self.record_in(&directory)?;
-        if let Ok(present) = self.directory() {
+        let present = self.directory().ok();
+        let same = known.filter(|known| present.is_some() && self.is_added(known));
+        if let Some(present) = &present {
             match self.require() {
-                Ok(()) if present != directory => {
-                    return Err(Error::other(format!("disk {} is at {} already", self.name, present.display())));
+                Ok(()) if *present != directory => {
+                    let why =
+                        format!("disk {} is at {} already; empty and remove it first", self.name, present.display());
+                    return Err(Error::other(why));
                 }
-                Err(missing) if known.is_none() => return Err(missing),
+                Err(missing) if same.is_none() => return Err(missing),
                 Err(_) => fs::remove_file(self.link())?,
                 Ok(()) => {}
             }
         }
         let root = directory.join(ROOT);
         DirBuilder::new().recursive(true).mode(0o700).create(&root)?;
-        let bytes = bytes.or(known.and_then(|known| known.bytes));
-        record::write_durably(&root.join(RECORD), &Record { name: self.name.clone(), owner, bytes })?;
-        turn.sync_all()?;
-        if self.directory().ok() != Some(directory) {
+        let next = match same {
+            Some(same) => Record { owner, bytes: bytes.or(same.bytes), ..same },
+            None => Record { name: self.name.clone(), id: workspace::new_uuid()?, owner, bytes },
+        };
+        record::write_durably(&root.join(RECORD), &next)?;
+        File::open(&directory)?.sync_all()?;
+        record::write_bytes(&self.id_file(), next.id.as_bytes(), true)?;
+        if !self.link().is_symlink() {
             symlink(root, self.link())?;
         }
-        File::open(&self.data_dir)?.sync_all()
+        turn.sync_all()
     }
 
     /// Forgets a disk that is empty or not usable. It deletes no data.
     pub fn remove(&self) -> Result<()> {
-        self.directory()?;
+        self.directory().map_err(|_| Error::other(format!("`stead disk list` has no disk {}", self.name)))?;
         if self.require().is_err() {
-            return fs::remove_file(self.link());
+            return self.forget();
         }
         if let names @ [first, ..] = self.contents()?.as_slice() {
             return Err(Error::other(format!(
@@ -220,9 +249,14 @@ impl NamedDisk {
         self.unlink()
     }
 
+    fn forget(&self) -> Result<()> {
+        fs::remove_file(self.link())?;
+        record::remove_file(&self.id_file())
+    }
+
     fn unlink(&self) -> Result<()> {
         let root = self.directory()?.join(ROOT);
-        fs::remove_file(self.link())?;
+        self.forget()?;
         if record::names_in(&root)?.is_empty() {
             fs::remove_file(root.join(RECORD))?;
             let _ = fs::remove_dir(root);
@@ -256,6 +290,22 @@ mod tests {
     }
 
     #[test]
+    fn a_disk_that_was_replaced_is_not_taken_for_its_successor() {
+        let scratch = Scratch::new("disk-replaced");
+        let disk = disk_with_volume(&scratch);
+        let [point, old, new] = ["mnt", "old", "new"].map(|name| scratch.path().join(name));
+        fs::rename(&point, &old).unwrap();
+        fs::create_dir(&point).unwrap();
+        disk.remove().unwrap();
+        disk.add(&point, None).unwrap();
+        fs::rename(&point, &new).unwrap();
+        fs::rename(&old, &point).unwrap();
+        for outcome in [disk.require(), disk.add(&point, None)] {
+            assert!(outcome.unwrap_err().to_string().contains("has an earlier disk fast"));
+        }
+    }
+
+    #[test]
     fn nothing_is_created_below_the_mount_point_of_a_missing_disk() {
         let scratch = Scratch::new("disk-missing");
         let disk = disk_with_volume(&scratch);
@@ -281,6 +331,7 @@ mod tests {
         fs::create_dir_all(twin.data_dir.join("nodes/a")).unwrap();
         assert!(twin.add(root.parent().unwrap(), None).unwrap_err().to_string().contains("is disk fast of"));
         symlink(&root, twin.link()).unwrap();
+        fs::copy(disk.id_file(), twin.id_file()).unwrap();
         note_owner(&twin.data_dir).unwrap();
         wipe(&twin.data_dir).unwrap();
         assert!(twin.require().is_err());
