@@ -41,7 +41,14 @@ fn parse_size(text: &str) -> Result<u64> {
 
 fn add(data_dir: &Path, name: &str, directory: &Path, size: Option<&str>) -> Result<()> {
     let disk = NamedDisk::new(data_dir, name)?;
+    let is_new = disk.directory().is_err();
     disk.add(directory, size.map(parse_size).transpose()?)?;
+    let mut nodes = workspace::node_names(data_dir);
+    nodes.sort();
+    named_disks::inheritance::take_over(data_dir, &nodes)?;
+    if is_new && !disk.contents()?.is_empty() {
+        complain!("stead: it has volumes already, which this machine takes over; `stead volume list` shows them");
+    }
     tell!("disk {name} offers {} to the classes with the parameter `disk: {name}`", quantity(disk.size()?));
     let device = directory.metadata()?.dev();
     let shares_it = |path: &Path| path.metadata().is_ok_and(|other| other.dev() == device);

@@ -156,8 +156,10 @@ impl Unpacked<'_> {
         let place = self.workspace.beside_volume(node, name)?.join(name);
         let last = std::path::absolute(workspace::volume_path(self.data_dir, node, name))?;
         self.changes.places.insert(name.into(), last.clone());
-        if last.exists() {
-            complain!("stead: {name} is still on its disk and may be newer than the backup, so it stays as it is");
+        if stead_host::named_disks::inheritance::recover(self.data_dir, node, name)? {
+            complain!(
+                "stead: {name} is still on its disk and may be newer than the backup, so it stays as it is; `stead restore --claim` replaces it"
+            );
             return Ok(None);
         }
         self.moves.push((place.clone(), last));

@@ -6,6 +6,8 @@
 //! Guarantees: the copy of a data directory neither uses nor deletes the disks of its original. A disk that was
 //! replaced is not used again by accident, because `DATA/disk.NAME.id` has the id of its successor.
 
+pub mod inheritance;
+
 use std::fs::{self, DirBuilder, File};
 use std::io::{Error, Result};
 use std::os::unix::fs::{DirBuilderExt, symlink};
@@ -280,7 +282,7 @@ mod tests {
     use super::*;
     use crate::fixture::Scratch;
 
-    fn disk_with_volume(scratch: &Scratch) -> NamedDisk {
+    pub fn disk_with_volume(scratch: &Scratch) -> NamedDisk {
         let disk = NamedDisk::new(&scratch.path().join("data"), "fast").unwrap();
         fs::create_dir(scratch.path().join("mnt")).unwrap();
         disk.add(&scratch.path().join("mnt"), Some(7)).unwrap();

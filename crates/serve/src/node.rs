@@ -42,6 +42,10 @@ pub(crate) fn prepare_volume_disk(options: &crate::Options, config: &Config) -> 
     anyhow::ensure!(config.nodes > 0 || options.volume_disk.is_none(), "--volume-disk needs a node");
     let nodes: Vec<String> = (0..config.nodes).map(|n| config.node_name(n)).collect();
     stead_host::named_disks::note_owner(&options.data_dir)?;
+    // A cluster has to start on a full disk, too.
+    if let Err(error) = stead_host::named_disks::inheritance::take_over(&options.data_dir, &nodes) {
+        tracing::warn!("take over the volumes of an earlier node: {error}");
+    }
     stead_host::xfs_disk::prepare(&options.data_dir, options.volume_disk.as_ref(), &nodes, has_remains(config))
         .context("--volume-disk")
 }

@@ -79,6 +79,7 @@ fn restore_whole(cluster: &Cluster, written: &str) {
     restore();
     // The system disk is lost, and the other one has later writes than the backup.
     cluster.sh("echo later > $(echo mnt-data/*/*/volumes/pvc-*)/row && rm -r data").ok();
+    cluster.sh("mv $(dirname mnt-data/*/*/volumes/pvc-* | xargs dirname) mnt-data/stead-volumes/other-name").ok();
     restore();
     cluster.start("").ok();
     crate::images::load(cluster, &crate::images::busybox("box:1"));
@@ -121,4 +122,11 @@ fn pods_and_moves_go_where_the_disk_has_room() {
     cluster.eventually("stead why pod/db-0 --data-dir data | grep 'disk ssd is not mounted'");
     assert_eq!(cluster.sh("ls -A mnt-far && umount mnt-far").ok(), "");
     has_data_on_disk(cluster, "db-0", written);
+
+    // The disk outlives its machine, and is put into another.
+    cluster.sh("on far stead down --data-dir far && rm far/disk.ssd && kubectl delete node far").ok();
+    cluster.stead("disk add ssd mnt-far").ok();
+    let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");
+    cluster.stead(&format!("volume adopt {volume} --node node-0")).ok();
+    cluster.eventually("stead volume list --data-dir data | grep 'data-db-0 *| node-0 .* 2Mi'");
 }

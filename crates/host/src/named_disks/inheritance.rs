@@ -1,0 +1,127 @@
+//! A disk may outlive its machine, and come to one whose node has another name. That node takes its volumes over,
+//! so that they are listed and compared like any other copy.
+//!
+//! Guarantees: nothing is overwritten or deleted, and an interrupted run can be repeated.
+
+use std::fs;
+use std::io::Result;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use stead_kinds::persistentvolume::disks::disk_of;
+use stead_kinds::persistentvolume::identity::{self, Identity, State};
+
+use super::NamedDisk;
+use crate::{copy, record, workspace};
+
+/// Gives the first of a machine's nodes what other nodes have left on its disks.
+pub fn take_over(data_dir: &Path, nodes: &[String]) -> Result<()> {
+    let Some(heir) = nodes.first() else { return Ok(()) };
+    let earlier = workspace::node_names(data_dir);
+    for disk in super::usable(data_dir) {
+        for node in record::names_in(&disk.link())? {
+            if nodes.contains(&node) || earlier.contains(&node) {
+                continue;
+            }
+            for name in record::names_in(&disk.volumes_of(&node))?.iter().filter(|name| *name != identity::DIRECTORY) {
+                if disk.volumes_of(heir).join(name).exists() {
+                    disk.set_aside(name, &node, heir)?;
+                } else {
+                    disk.pass_on(name, &node, heir)?;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// For a restore: gives a node the volume if its disk still has it, and returns whether it has.
+pub fn recover(data_dir: &Path, heir: &str, name: &str) -> Result<bool> {
+    let Some(disk) = disk_of(name) else { return Ok(false) };
+    let disk = NamedDisk::new(data_dir, disk)?;
+    disk.require()?;
+    let mut holders = record::names_in(&disk.link())?;
+    holders.retain(|node| disk.volumes_of(node).join(name).exists());
+    holders.sort_by_key(|node| node != heir);
+    for node in holders {
+        let found = record::read::<Identity>(&disk.identity_of(&node, name)).ok().flatten();
+        // The backup may have writes from after that move.
+        if matches!(found, Some(Identity { state: State::HandedOver { .. }, .. })) {
+            disk.set_aside(name, &node, heir)?;
+            continue;
+        }
+        if node != heir {
+            disk.pass_on(name, &node, heir)?;
+        }
+        return Ok(true);
+    }
+    // The restored directory must not get the identity of other data.
+    crate::forget_identity(&disk.volumes_of(heir), name).map(|()| false)
+}
+
+impl NamedDisk {
+    fn volumes_of(&self, node: &str) -> PathBuf {
+        self.link().join(node).join("volumes")
+    }
+
+    fn identity_of(&self, node: &str, name: &str) -> PathBuf {
+        self.volumes_of(node).join(identity::DIRECTORY).join(name)
+    }
+
+    /// The identity goes first, because a directory without one would count as current.
+    fn pass_on(&self, name: &str, from: &str, to: &str) -> Result<()> {
+        if let Ok(bytes) = fs::read(self.identity_of(from, name)) {
+            fs::create_dir_all(self.volumes_of(to).join(identity::DIRECTORY))?;
+            record::write_bytes(&self.identity_of(to, name), &bytes, true)?;
+        }
+        self.rename(name, from, to, name)
+    }
+
+    /// Under another name the copy is an orphan.
+    fn set_aside(&self, name: &str, from: &str, to: &str) -> Result<()> {
+        self.rename(name, from, to, &format!("{name}.old-{:.8}", workspace::new_uuid()?))
+    }
+
+    fn rename(&self, name: &str, from: &str, to: &str, new_name: &str) -> Result<()> {
+        self.prepare(&self.volumes_of(to))?;
+        let source = self.volumes_of(from);
+        renameat_with(CWD, source.join(name), CWD, self.volumes_of(to).join(new_name), RenameFlags::NOREPLACE)?;
+        copy::sync_file_systems([self.link()])?;
+        crate::forget_identity(&source, name)?;
+        if from != to {
+            // This fails while the node has other volumes.
+            let _ = fs::remove_dir(source).and_then(|()| fs::remove_dir(self.link().join(from)));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::Scratch;
+
+    const NAME: &str = "pvc-0a1b2c3d-0000-4000-8000-0123456789ab-on-fast";
+
+    #[test]
+    fn every_copy_of_an_earlier_node_is_kept_and_only_a_current_one_is_used() {
+        let scratch = Scratch::new("disk-heir");
+        let disk = super::super::tests::disk_with_volume(&scratch);
+        let leave = |node: &str, state: State| {
+            for name in [NAME, identity::DIRECTORY] {
+                fs::create_dir_all(disk.volumes_of(node).join(name)).unwrap();
+            }
+            let identity = Identity { token: node.into(), ..Identity::unknown(state) };
+            record::write(&disk.identity_of(node, NAME), &identity).unwrap();
+        };
+        leave("b", State::HandedOver { to: "c".into() });
+        assert!(!recover(&disk.data_dir, "a", NAME).unwrap());
+        leave("c", State::Open);
+        assert!(recover(&disk.data_dir, "a", NAME).unwrap());
+        leave("d", State::Open);
+        take_over(&disk.data_dir, &["a".into()]).unwrap();
+        assert_eq!(record::read::<Identity>(&disk.identity_of("a", NAME)).unwrap().unwrap().token, "c");
+        assert_eq!(workspace::volume_names(&disk.data_dir, "a").unwrap().len(), 3);
+        assert_eq!(record::names_in(&disk.link()).unwrap(), ["a"]);
+    }
+}
