@@ -12,6 +12,8 @@ use crate::findings::{Findings, Here, Machine, Reach, Saved, Volume, VolumeKind}
 use crate::step::{Step, VolumeRestore};
 
 const NAME_A_BACKUP: &str = "name a repository or an archive with --from";
+const ONLY_SETS: &str =
+    "If `stead backup --list` shows only sets, start a new cluster and create a SetRestore for each";
 
 /// The flags of the command.
 #[derive(Clone, Debug, Default)]
@@ -191,7 +193,8 @@ impl<'a> Planner<'a> {
         {
             return Ok(Step::RestoreSnapshot(snapshot.clone()));
         }
-        let backup = backup.clone().ok_or(format!("no backup of the cluster was found; {NAME_A_BACKUP}"))?;
+        let backup =
+            backup.clone().ok_or(format!("no backup of the cluster was found; {NAME_A_BACKUP}. {ONLY_SETS}"))?;
         if backup.is_incomplete && *here == Here::Empty {
             self.plan.remarks.push("that backup lacks volumes; a second plan takes them from earlier ones".into());
         }

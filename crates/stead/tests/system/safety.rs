@@ -31,6 +31,7 @@ fn protect(cluster: &Cluster) {
     cluster.eventually("stead status --data-dir data | grep 'a restore was proven .* ago and took'");
     cluster.stead("status").says("default/db survives a restart, a mistaken delete (loses");
     cluster.stead("volume list -o json").says("FromCopy");
+    cluster.stead("backup --drill default/mine").ok();
     cluster.stead("protect sts/db --schedule @weekly").ok();
     assert_eq!(cluster.value("setbackup mine", "{.spec.keep}{.spec.schedule}"), "9@weekly");
 }

@@ -14,6 +14,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use stead_api::{Key, Object};
 use stead_apiserver::admission::DRILL_REQUEST;
+use stead_apiserver::admission::MAY_COPY;
 use stead_json::{Value, json};
 use stead_kinds::cronjob::schedule::Schedule;
 use stead_kinds::defaulting::{put, put_list};
@@ -117,6 +118,20 @@ impl<'a> Drill<'a> {
         self.view.at(self.view.index.backups.made_by(self.owner, BackupState::Ready).next_back()?)
     }
 
+    /// Until a schedule has a backup of its own, a requested drill takes the one that `stead protect` has made.
+    fn first_backup(&self) -> Option<&'a Arc<Object>> {
+        let spec = Some(&self.value["spec"]).filter(|spec| spec["schedule"].is_string())?;
+        let is_alike = |backup: &&Arc<Object>| {
+            Phase::of(backup) == Phase::Ready
+                && backup.meta.annotation(MAY_COPY) == self.owner.meta.annotation(MAY_COPY)
+                && ["statefulSet", "repository", "ordinal"]
+                    .iter()
+                    .all(|field| backup.value()["spec"][*field] == spec[*field])
+        };
+        let all = self.view.list(SET_BACKUP, &self.owner.key.namespace);
+        all.filter(is_alike).max_by_key(|backup| backup.meta.creation_timestamp)
+    }
+
     fn is_due(&mut self) -> bool {
         let spec = &self.value["spec"]["drill"];
         if !spec.is_object() || Phase::of(self.owner) == Phase::Suspended {
@@ -149,7 +164,7 @@ impl<'a> Drill<'a> {
         }
         self.value["status"]["drill"] = json!({"phase": DrillPhase::Restoring, "startTime": facts::time(view.now)});
         self.set_state("request", json!(request));
-        let backup = self.newest_backup().ok_or("no backup is Ready")?;
+        let backup = self.newest_backup().or_else(|| self.first_backup()).ok_or("no backup is Ready")?;
         self.set_state("backup", json!(&*backup.key.name));
         let mut saved = backup.value()["status"].clone();
         if contents::ordinals(&saved).is_empty() {
