@@ -13,6 +13,7 @@ use stead_host::named_disks::{self, NamedDisk};
 use stead_host::workspace;
 use stead_json::Value;
 use stead_kinds::persistentvolume::disks::{Share, quantity};
+use stead_kinds::persistentvolume::moves::Move;
 
 const BYTES_MIN: u64 = 1 << 20;
 
@@ -35,7 +36,8 @@ fn parse_size(text: &str) -> Result<u64> {
     let bytes =
         text.trim().trim_end_matches('B').parse::<Quantity>().ok().and_then(|size| size.value().try_into().ok());
     bytes
-        .filter(|bytes| *bytes >= BYTES_MIN)
+        .map(|bytes: u64| bytes / BYTES_MIN * BYTES_MIN)
+        .filter(|bytes| *bytes > 0)
         .with_context(|| format!("--size {text} is no size of 1Mi or more, such as 500Gi"))
 }
 
@@ -50,6 +52,10 @@ fn add(data_dir: &Path, name: &str, directory: &Path, size: Option<&str>) -> Res
         complain!("stead: it has volumes already, which this machine takes over; `stead volume list` shows them");
     }
     tell!("disk {name} offers {} to the classes with the parameter `disk: {name}`", quantity(disk.size()?));
+    let whole = rustix::fs::statvfs(directory).map(|found| found.f_blocks * found.f_frsize)?;
+    if disk.size()? > whole {
+        complain!("stead: its file system has only {} MiB, so it can be full before its claims are", whole >> 20);
+    }
     let device = directory.metadata()?.dev();
     let shares_it = |path: &Path| path.metadata().is_ok_and(|other| other.dev() == device);
     if shares_it(data_dir) || shares_it(Path::new("/")) {
@@ -82,12 +88,22 @@ fn list(data_dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The sum of the sizes of the disk's volumes.
+/// The sum of the sizes of the disk's volumes, and of those that are moving to it.
 fn claimed(data_dir: &Path, disk: &NamedDisk, volumes: &Value) -> Result<u64> {
     let nodes = workspace::node_names(data_dir);
     let items = stead_control::facts::list(&volumes["items"]).iter();
     let objects = crate::inventory::snapshot_of(&Vec::from_iter(items.map(|one| (VOLUME.into(), one.clone()))))?;
-    let shares = objects.list(VOLUME, "").filter_map(|volume| Share::of(volume));
-    let own = shares.filter(|share| share.disk == disk.name && nodes.contains(&share.node));
-    Ok(own.map(|share| share.bytes).fold(0, u64::saturating_add))
+    let moves = client::get(data_dir, "/apis/stead.local/v1/volumemoves").unwrap_or_default();
+    let moves = stead_control::facts::list(&moves["items"]).iter().map(Move::of_value);
+    let coming: Vec<String> =
+        moves.filter(|one| !one.has_ended() && nodes.contains(&one.to)).flat_map(|one| one.volumes).collect();
+    let mut bytes = 0_u64;
+    for volume in objects.list(VOLUME, "") {
+        if let Some(share) = Share::of(volume).filter(|share| share.disk == disk.name)
+            && (nodes.contains(&share.node) || coming.iter().any(|name| **name == *volume.key.name))
+        {
+            bytes = bytes.saturating_add(share.bytes);
+        }
+    }
+    Ok(bytes)
 }

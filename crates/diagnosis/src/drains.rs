@@ -23,7 +23,7 @@ pub fn data_left(cluster: &Cluster, node: &Object, _: &Value) -> Option<Advice> 
     }
     advice!(
         "is cordoned, and has the only copy of {count} volume(s) or snapshot(s)",
-        "do not wipe it: `stead volume list` names them; `stead volume move` moves volumes, but snapshots and local SetBackups have to be taken again"
+        "do not wipe it: `stead volume list` names them, and `kubectl get volumemoves` says what a drain waits for; `stead volume move` moves volumes, but snapshots and local SetBackups have to be taken again"
     )
 }
 

@@ -193,9 +193,10 @@ fn failed_run(cluster: &Cluster, status: &Value) -> Option<Sign> {
     let last_run = cluster.seconds_since(&end["startedAt"]).saturating_sub(age);
     let this_run = cluster.seconds_since(&status["state"]["running"]["startedAt"]);
     let is_fault = restarts > 1 && end["reason"] == "Error" && last_run < RECENT_SECONDS && this_run <= last_run + 1;
+    let ended = if code == 0 { "stopped" } else { "crashed" };
     let advice = advice!(
-        "crashed {age} s ago: container {name} exited with code {code} (restarts: {restarts})",
-        "correct what the log of that run reports"
+        "{ended} {age} s ago: container {name} exited with code {code} (restarts: {restarts})",
+        "if nobody has stopped it, correct what the log of that run reports"
     );
     Some(Sign { advice: with_log(advice, name, is_running)?, is_fault })
 }

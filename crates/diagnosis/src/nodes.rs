@@ -14,7 +14,7 @@ pub fn node(cluster: &Cluster, node: &Object, value: &Value) -> Option<Advice> {
     if condition(value, "Ready", "Unknown").is_some() {
         return advice!(
             "has stopped reporting",
-            "run `stead status` on that machine; if it is gone for good: kubectl delete node {name}"
+            "run `stead status` on that machine; if it is gone for good: kubectl delete node {name}, or `stead recover`, which also restores its volumes"
         );
     }
     if let Some(why) = message(value, "Ready", "False").filter(|_| !cluster.is_new(value)) {

@@ -3,7 +3,7 @@
 use stead_api::Object;
 use stead_control::facts::matching;
 use stead_control::facts::volume::class_name;
-use stead_control::names::{STORAGE_CLASS, VOLUME};
+use stead_control::names::{DIRECTORY_PROVISIONER, NODE, STORAGE_CLASS, VOLUME};
 use stead_json::Value;
 use stead_kinds::persistentvolume::identity::{Record, State};
 use stead_kinds::persistentvolume::is_reserved_for;
@@ -22,7 +22,28 @@ pub fn claim(cluster: &Cluster, claim: &Object, value: &Value) -> Option<Advice>
     }
     let volume = cluster.snapshot.find(VOLUME, "", text(&value["spec"]["volumeName"]));
     let own = volume.filter(|volume| is_reserved_for(volume, claim));
-    own.and_then(|volume| missing_data(claim, volume)).or_else(|| unbound(cluster, claim, value))
+    own.and_then(|volume| missing_data(claim, volume).or_else(|| no_room_to_grow(cluster, claim, volume)))
+        .or_else(|| unbound(cluster, claim, value))
+}
+
+fn no_room_to_grow(cluster: &Cluster, claim: &Object, volume: &Object) -> Option<Advice> {
+    disks::disk_of(&volume.key.name).filter(|_| matching::capacity(volume) < matching::requested(claim))?;
+    let why = cluster.warning(claim, &["VolumeResizeFailed"])?;
+    advice!("cannot grow: {why}", "move or delete other claims, or enlarge the disk")
+}
+
+fn absent_disk(cluster: &Cluster, class: &str) -> Option<Advice> {
+    let class = cluster.snapshot.find(STORAGE_CLASS, "", class)?.value();
+    let disk = class["parameters"]["disk"].as_str().filter(|_| class["provisioner"] == DIRECTORY_PROVISIONER)?;
+    let offered: disks::Sizes = cluster.snapshot.list(NODE, "").flat_map(|node| disks::of_node(node)).collect();
+    if offered.contains_key(disk) {
+        return None;
+    }
+    let names = joined(offered.into_keys());
+    advice!(
+        "needs the disk {disk}, which no node has mounted (they have: {names})",
+        "run `stead disk add` on a machine, or correct the class's parameter disk"
+    )
 }
 
 /// Whoever creates the directory by hand gets an empty database, so this advice comes before that for a failed mount.
@@ -59,6 +80,7 @@ pub fn unbound(cluster: &Cluster, claim: &Object, value: &Value) -> Option<Advic
             )
         }
         _ if cluster.is_new(value) => None,
+        _ if volume.is_empty() && absent_disk(cluster, &class).is_some() => absent_disk(cluster, &class),
         _ if !volume.is_empty() && cluster.snapshot.find(VOLUME, "", volume).is_none() => {
             advice!(
                 "names the PersistentVolume {volume}, which does not exist",

@@ -238,7 +238,7 @@ pub enum Disks {
         name: String,
         /// Its mount point, or a directory on it
         directory: PathBuf,
-        /// What the claims on it may have in all, such as 500Gi; by default the size of its file system
+        /// What the claims on it may have in all, such as 500Gi; at first the size of its file system
         #[arg(long)]
         size: Option<String>,
         #[command(flatten)]

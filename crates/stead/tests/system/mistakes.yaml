@@ -401,3 +401,15 @@ apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata: {name: scheme, annotations: {nginx.ingress.kubernetes.io/backend-protocol: HTTPS}}
 spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}
+---
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata: {name: no-disk}
+provisioner: stead.local/directory
+parameters: {disk: sdd}
+---
+# why: pvc/no-disk: needs the disk sdd, which no node has mounted
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: no-disk}
+spec: {storageClassName: no-disk, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}

@@ -8,7 +8,7 @@ use crate::site::Site;
 
 const CLASS: &str = "---
 {apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: fast}, provisioner: stead.local/directory,
- parameters: {disk: ssd}, volumeBindingMode: WaitForFirstConsumer, allowVolumeExpansion: true}";
+ parameters: {disk: ssd, speed: high}, volumeBindingMode: WaitForFirstConsumer, allowVolumeExpansion: true}";
 
 struct Mounted<'a>(&'a Cluster);
 
@@ -98,11 +98,13 @@ fn pods_and_moves_go_where_the_disk_has_room() {
     add_disk(cluster, "far", "900M");
     sets::complete(cluster, "db");
     let written = &fill(cluster, "db-0", 1);
+    cluster.event("The parameter speed of its class has no effect");
     cluster.kubectl("scale sts db --replicas 2").ok();
     cluster.event("2 node(s) did not have enough free storage");
     cluster.kubectl("scale sts db --replicas 1").ok();
     cluster.kubectl(r#"patch pvc data-db-0 -p '{"spec": {"resources": {"requests": {"storage": "2Gi"}}}}'"#).ok();
     cluster.event("disk ssd of node near has 0 unclaimed, and it needs 1Gi more");
+    cluster.stead("status").says("data-db-0 cannot grow");
     for (node, why) in [("node-0", "has no disk ssd"), ("far", "has 900Mi unclaimed")] {
         let said = cluster.stead(&format!("volume move wal-db-0 --to {node}")).fails();
         assert!(said.contains(why), "{said}");

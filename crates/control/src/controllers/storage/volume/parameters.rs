@@ -4,6 +4,8 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use stead_api::Object;
 use stead_kinds::persistentvolume::disks;
 
+use crate::facts::names::DIRECTORY_PROVISIONER;
+
 /// Longer than most machines take to boot.
 const REBUILD_AFTER_SECONDS: u32 = 300;
 
@@ -50,6 +52,14 @@ impl Parameters {
 /// The provisioner reports a malformed name, so the scheduler must not hold the claim back for it.
 pub fn disk(class: &StorageClass) -> Option<&str> {
     text(class, "disk").filter(|disk| disks::check_name(disk).is_ok())
+}
+
+/// Earlier releases have ignored such a parameter, so it is no error. Other provisioners have parameters of their own.
+pub fn unknown(class: &StorageClass) -> Option<String> {
+    const KNOWN: [&str; 6] = ["disk", "enforceSize", "followPod", "rebuildAfterSeconds", "replicated", "shared"];
+    let all = class.parameters.as_ref().filter(|_| class.provisioner == DIRECTORY_PROVISIONER)?;
+    let name = all.keys().find(|name| !KNOWN.contains(&name.as_str()))?;
+    Some(format!("The parameter {name} of its class has no effect; the provisioner knows {}", KNOWN.join(", ")))
 }
 
 fn text<'a>(class: &'a StorageClass, name: &str) -> Option<&'a str> {

@@ -121,6 +121,9 @@ pub fn provision(view: &View, claim: &Arc<Object>, class_object: &Object, class:
         None => provisioned(&claim.key, &name, DIRECTORY_PROVISIONER),
     };
     plan.actions.push(creation(claim, volume, success));
+    if let Some(text) = parameters::unknown(class) {
+        plan.note(Note::warning(&claim.key, "UnknownParameter", text));
+    }
 }
 
 enum NoNode {
