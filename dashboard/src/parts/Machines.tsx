@@ -26,7 +26,9 @@ function quorum(status: any): string {
 export function Machines({ safety, status }: { safety: Safety; status?: unknown }) {
   const nodes = useLive(path(CORE, "nodes")).items;
   const metrics = usePolled<Item[]>("/apis/metrics.k8s.io/v1beta1/nodes", 5, [], ({ items }) => items);
-  const claims = safety.items.flatMap((subject) => subject.claims);
+  const claims = safety.items.flatMap((subject) =>
+    subject.claims.map(({ name, nodes: homes }) => ({ name: `${subject.namespace}/${name}`, nodes: homes })),
+  );
   return (
     <Card title="Machines">
       {status !== undefined && <p class="quiet">{quorum(status)}</p>}

@@ -1,8 +1,8 @@
-// The moves of volumes and the syncs of replicas, with their progress.
+// The moves of volumes, the syncs of replicas and the restores of sets, with their progress.
 
 import { CORE, path, STEAD } from "../api";
 import { useLive } from "../live";
-import { newestFirst, option, size } from "../model";
+import { age, newestFirst, option, size } from "../model";
 import { linkTo } from "../route";
 import type { Safety } from "../safety";
 import { Badge, Card } from "./Basics";
@@ -23,10 +23,19 @@ export function Transfers({ namespace, percents }: { namespace: string; percents
   );
   const claims = useLive(path(CORE, "persistentvolumeclaims", namespace)).items;
   const syncs = claims.filter((claim) => (option(claim, "replication") ?? "InSync") !== "InSync");
-  if (!moves.length && !syncs.length) return null;
+  const restores = useLive(path(STEAD, "setrestores", namespace)).items.filter((one) => one.status?.message);
+  if (!moves.length && !syncs.length && !restores.length) return null;
   return (
-    <Card title="Moves and syncs">
+    <Card title="Moves, syncs and restores">
       <ul class="lines">
+        {restores.map(({ metadata, status }) => (
+          <li key={metadata.uid}>
+            <a href={linkTo(STEAD, "setrestores", metadata)}>
+              Restore {metadata.namespace}/{metadata.name}
+            </a>
+            <div class="quiet">{status.message}</div>
+          </li>
+        ))}
         {syncs.map((claim) => (
           <li key={claim.metadata.uid}>
             <a href={linkTo(CORE, "persistentvolumeclaims", claim.metadata)}>{claim.metadata.name}</a>
@@ -37,12 +46,15 @@ export function Transfers({ namespace, percents }: { namespace: string; percents
             />
           </li>
         ))}
-        {newestFirst(moves)
+        {[...Map.groupBy(newestFirst(moves), ({ spec }) => `${spec.namespace}/${spec.claim}`).values()]
+          .flatMap((own) => own.filter((one, index) => index === 0 || !one.status?.endTime))
           .slice(0, MOVES_SHOWN)
           .map(({ metadata, spec, status = {} }) => (
             <li key={metadata.uid}>
               <div class="bar">
-                <a href={linkTo(STEAD, "volumemoves", metadata)}>{spec.claim}</a>
+                <a href={linkTo(STEAD, "volumemoves", metadata)}>
+                  {spec.namespace}/{spec.claim}
+                </a>
                 {status.to && `${status.from} → ${status.to}`}
                 <Badge
                   state={[
@@ -50,6 +62,7 @@ export function Transfers({ namespace, percents }: { namespace: string; percents
                     status.phase === "Failed" ? "bad" : status.endTime ? "none" : "busy",
                   ]}
                 />
+                {status.endTime && <span class="quiet">{age(status.endTime)} ago</span>}
               </div>
               {!status.endTime && status.totalBytes > 0 && (
                 <span class="gauge">
