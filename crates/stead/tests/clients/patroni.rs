@@ -36,6 +36,7 @@ fn start(cluster: &Cluster, manifest: &str) {
 
 /// Three commands make the cluster. The writer is on a fourth machine, which knows only the site's address.
 #[test]
+#[ignore = "part of `cargo xtask test --long`"]
 fn patroni_behind_one_address_outlives_each_of_its_machines() {
     let rack = Rack::bare("patroni-machines");
     let cluster = &rack.cluster;

@@ -19,6 +19,7 @@ fn write(pod: &str, mebibytes: u32) -> String {
 }
 
 #[test]
+#[ignore = "part of `cargo xtask test --long`"]
 fn xfs_and_ext4_enforce_the_size_of_a_claim() {
     let guest = Guest::boot("quotas");
     guest.up();
