@@ -225,6 +225,20 @@ pub fn forget(asked: &Flags, url: &str, id: &str) -> Result<()> {
     Ok(())
 }
 
+/// Has a cluster on this machine list the repository again, so that it stops counting on backups that are gone.
+fn ask_to_reopen(data_dir: &Path, access: &Access) {
+    const REPOSITORIES: &str = "/apis/stead.local/v1/backuprepositories";
+    let all = client::get(data_dir, REPOSITORIES).unwrap_or_default();
+    for repository in stead_control::facts::list(&all["items"]) {
+        if repository["status"]["id"].as_str() == access.id.as_deref() {
+            let path = format!("{REPOSITORIES}/{}/status", repository["metadata"]["name"].as_str().unwrap_or_default());
+            let patch = r#"{"status": {"observedGeneration": null}}"#;
+            // Without this, the cluster does so within an hour.
+            let _ = client::request(data_dir, "PATCH", &path, "application/merge-patch+json", patch);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -236,20 +250,6 @@ mod tests {
         }
         for path in ["backups", "./local:backups", "/mnt/a:/b", "backup-10:30.tar"] {
             assert!(!resembles_url(path), "{path}");
-        }
-    }
-}
-
-/// Has a cluster on this machine list the repository again, so that it stops counting on backups that are gone.
-fn ask_to_reopen(data_dir: &Path, access: &Access) {
-    const REPOSITORIES: &str = "/apis/stead.local/v1/backuprepositories";
-    let all = client::get(data_dir, REPOSITORIES).unwrap_or_default();
-    for repository in stead_control::facts::list(&all["items"]) {
-        if repository["status"]["id"].as_str() == access.id.as_deref() {
-            let path = format!("{REPOSITORIES}/{}/status", repository["metadata"]["name"].as_str().unwrap_or_default());
-            let patch = r#"{"status": {"observedGeneration": null}}"#;
-            // Without this, the cluster does so within an hour.
-            let _ = client::request(data_dir, "PATCH", &path, "application/merge-patch+json", patch);
         }
     }
 }
