@@ -30,12 +30,12 @@ use stead_cli::flags::{DATA_DIR, Restore};
 use stead_cli::lifecycle::UNFINISHED_RESTORE;
 use stead_disk::exported;
 use stead_host::copy::sync_file_systems;
+use stead_host::named_disks;
 use stead_host::workspace::{self, Workspace};
 use stead_host::xfs_disk::{self, Disk};
 use stead_io::files;
 use stead_json::Value;
 use stead_kinds::persistentvolume::directory;
-use stead_kinds::persistentvolume::disks;
 use stead_repository::{Member, RECORD};
 
 use self::objects::Changes;
@@ -117,7 +117,8 @@ fn is_unused(directory: &Path, depth: usize) -> bool {
     let is_empty = |entry: fs::DirEntry| {
         entry.file_name() == "lost+found"
             || entry.file_name() == UNFINISHED_RESTORE
-            || depth == MOUNT_DEPTH && entry.file_name().to_string_lossy().starts_with(disks::LINK_PREFIX)
+            || depth == MOUNT_DEPTH
+                && named_disks::all(directory).iter().any(|disk| [disk.link(), disk.id_file()].contains(&entry.path()))
             || depth > 0 && is_unused(&entry.path(), depth - 1)
     };
     fs::read_dir(directory).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(is_empty)))
@@ -156,7 +157,7 @@ impl Unpacked<'_> {
         let place = self.workspace.beside_volume(node, name)?.join(name);
         let last = std::path::absolute(workspace::volume_path(self.data_dir, node, name))?;
         self.changes.places.insert(name.into(), last.clone());
-        if stead_host::named_disks::inheritance::recover(self.data_dir, node, name)? {
+        if named_disks::inheritance::recover(self.data_dir, node, name)? {
             complain!(
                 "stead: {name} is still on its disk and may be newer than the backup, so it stays as it is; `stead restore --claim` replaces it"
             );

@@ -128,7 +128,7 @@ impl NamedDisk {
         Err(Error::other(format!("{why}, or if that is gone for good, run `stead disk remove {name}`")))
     }
 
-    fn id_file(&self) -> PathBuf {
+    pub fn id_file(&self) -> PathBuf {
         self.link().with_added_extension("id")
     }
 

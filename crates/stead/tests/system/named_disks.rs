@@ -72,6 +72,9 @@ fn restore_whole(cluster: &Cluster, written: &str) {
     cluster.stead("delete").ok();
     assert_eq!(cluster.sh("ls -A mnt-data").ok(), "");
     assert!(cluster.stead("restore all.tar").fails().contains("stead disk add ssd"));
+    cluster.sh("touch data/disk.img").ok();
+    assert!(cluster.stead("restore all.tar").fails().contains("is not empty"));
+    cluster.sh("rm data/disk.img").ok();
     let restore = || {
         cluster.stead("disk add ssd mnt-data").ok();
         cluster.stead("restore all.tar").ok();
