@@ -120,7 +120,10 @@ impl<'a> Drill<'a> {
 
     /// Until a schedule has a backup of its own, a requested drill takes the one that `stead protect` has made.
     fn first_backup(&self) -> Option<&'a Arc<Object>> {
-        let spec = Some(&self.value["spec"]).filter(|spec| spec["schedule"].is_string())?;
+        let spec = &self.value["spec"];
+        if spec["schedule"].is_null() || self.value["status"]["lastSuccessfulTime"].is_string() {
+            return None;
+        }
         let is_alike = |backup: &&Arc<Object>| {
             Phase::of(backup) == Phase::Ready
                 && backup.meta.annotation(MAY_COPY) == self.owner.meta.annotation(MAY_COPY)
