@@ -100,6 +100,10 @@ impl NamedDisk {
         self.data_dir.join(format!("{LINK_PREFIX}{}", self.name))
     }
 
+    fn volumes_of(&self, node: &str) -> PathBuf {
+        self.link().join(node).join("volumes")
+    }
+
     /// The directory that the administrator has named.
     pub fn directory(&self) -> Result<PathBuf> {
         let name = &self.name;
@@ -171,7 +175,7 @@ impl NamedDisk {
     pub fn contents(&self) -> Result<Vec<String>> {
         let mut names = Vec::new();
         for node in record::names_in(&self.link())? {
-            names.extend(record::names_in(&self.link().join(node).join("volumes"))?);
+            names.extend(record::names_in(&self.volumes_of(&node))?);
         }
         names.retain(|name| name != stead_kinds::persistentvolume::identity::DIRECTORY);
         Ok(names)
@@ -240,7 +244,7 @@ impl NamedDisk {
             )));
         }
         for node in record::names_in(&self.link())? {
-            let volumes = self.link().join(&node).join("volumes");
+            let volumes = self.volumes_of(&node);
             record::remove_all(&volumes.join(stead_kinds::persistentvolume::identity::DIRECTORY))?;
             // This fails if a volume was created meanwhile.
             if volumes.exists() {

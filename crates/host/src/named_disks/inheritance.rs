@@ -60,17 +60,14 @@ pub fn recover(data_dir: &Path, heir: &str, name: &str) -> Result<bool> {
 }
 
 impl NamedDisk {
-    fn volumes_of(&self, node: &str) -> PathBuf {
-        self.link().join(node).join("volumes")
-    }
-
     fn identity_of(&self, node: &str, name: &str) -> PathBuf {
         self.volumes_of(node).join(identity::DIRECTORY).join(name)
     }
 
     /// The identity goes first, because a directory without one would count as current.
     fn pass_on(&self, name: &str, from: &str, to: &str) -> Result<()> {
-        if let Ok(bytes) = fs::read(self.identity_of(from, name)) {
+        if self.identity_of(from, name).try_exists()? {
+            let bytes = fs::read(self.identity_of(from, name))?;
             fs::create_dir_all(self.volumes_of(to).join(identity::DIRECTORY))?;
             record::write_bytes(&self.identity_of(to, name), &bytes, true)?;
         }
@@ -123,5 +120,9 @@ mod tests {
         assert_eq!(record::read::<Identity>(&disk.identity_of("a", NAME)).unwrap().unwrap().token, "c");
         assert_eq!(workspace::volume_names(&disk.data_dir, "a").unwrap().len(), 3);
         assert_eq!(record::names_in(&disk.link()).unwrap(), ["a"]);
+        fs::create_dir_all(disk.volumes_of("e").join("unreadable")).unwrap();
+        fs::create_dir_all(disk.identity_of("e", "unreadable")).unwrap();
+        assert!(take_over(&disk.data_dir, &["a".into()]).is_err());
+        assert!(disk.volumes_of("e").join("unreadable").exists());
     }
 }
