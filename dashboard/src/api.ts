@@ -43,7 +43,7 @@ export async function signIn(): Promise<Session | null> {
   const code = /^#code=(\w+)$/.exec(location.hash)?.[1];
   if (code) {
     history.replaceState(null, "", "#/");
-    const response = await fetch("/session", { method: "POST", headers: { Authorization: `Bearer ${code}` } });
+    const response = await fetchAgain("/session", { method: "POST", headers: { Authorization: `Bearer ${code}` } });
     if (response.ok) localStorage.setItem("session", JSON.stringify((session = await response.json())));
   }
   return session;
@@ -70,6 +70,8 @@ export async function request(url: string, { method, body, type, accept, signal 
     Authorization: `Bearer ${session?.token}`,
     Accept: accept ?? "application/json",
     "Content-Type": type ?? (method === "PATCH" ? "application/merge-patch+json" : "application/json"),
+    // `stead dashboard` forwards one request for each key, so a repeated write is not done twice.
+    ...(method && { "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-") }),
   };
   const response = await fetchAgain(url, {
     method,
@@ -82,12 +84,12 @@ export async function request(url: string, { method, body, type, accept, signal 
   return answer;
 }
 
-/** Repeats a read that got no response. Browsers may drop requests when a network interface changes, as it does for each pod. */
-async function fetchAgain(url: string, init: RequestInit, triesLeft: number = 4): Promise<Response> {
+/** Repeats a request that got no response. Chromium drops some when a network interface changes, as for each pod. */
+async function fetchAgain(url: string, init: RequestInit, triesLeft: number = 8): Promise<Response> {
   try {
     return await fetch(url, init);
   } catch (error) {
-    if (init.method || init.signal?.aborted || triesLeft === 0) throw error;
+    if (init.signal?.aborted || triesLeft === 0) throw error;
     await new Promise((later) => setTimeout(later, 200));
     return fetchAgain(url, init, triesLeft - 1);
   }

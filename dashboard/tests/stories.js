@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import test from "node:test";
-import { act, browser, follow, inspect, open, press, sees, sh } from "./support.js";
+import { act, browser, follow, inspect, open, press, sees, sh, visit } from "./support.js";
 
 const row = (page, name) => page.getByRole("region", { name: `StatefulSet default/${name}`, exact: true });
 const MARKUP = "<img src=x onerror=alert(1)>";
@@ -10,30 +10,40 @@ const MARKUP = "<img src=x onerror=alert(1)>";
 test("without a sign-in there is nothing to see, and a link works once", async (t) => {
   const { link, origin, nextLink } = await open(t);
   const other = await browser.newPage();
-  await other.goto(link);
+  await visit(other, link);
   await sees(other, "You are not signed in");
   for (const token of ["", link.split("=")[1]])
     assert.equal((await fetch(`${origin}/api/v1/pods`, { headers: { Authorization: `Bearer ${token}` } })).status, 401);
-  await other.goto(await nextLink());
+  await visit(other, await nextLink());
   await sees(other, "db-0");
   await other.close();
 });
 
-test("the first paint needs nothing but the page itself", async (t) => {
-  const { nextLink } = await open(t);
-  const times = [];
-  for (const isBlocked of [true, false, false, false, false, false]) {
-    const page = await browser.newPage();
-    if (isBlocked) await page.route("**/assets/**", () => {});
-    await page.goto(await nextLink(), { waitUntil: "commit" });
-    const paint = await page.waitForFunction(
-      () => performance.getEntriesByName("first-contentful-paint")[0]?.startTime,
-    );
-    if (isBlocked) assert.equal(await page.evaluate(() => getComputedStyle(document.body).margin), "0px");
-    else times.push(Math.round(await paint.jsonValue()));
-    await page.close();
-  }
-  t.diagnostic(`first paint after ${times.sort((a, b) => a - b).join(", ")} ms`);
+test("dropped requests are repeated, and no write is done twice", async (t) => {
+  const { page, nextLink } = await open(t);
+  await page.evaluate(() => localStorage.clear());
+  await visit(page, "about:blank");
+  const dropped = new Set();
+  await page.route("**", (route, request) => {
+    const name = `${request.method()} ${request.url()}`;
+    if (request.isNavigationRequest() || dropped.has(name)) return route.continue();
+    dropped.add(name);
+    return route.abort();
+  });
+  await visit(page, await nextLink());
+  await act(page, "Cordon", "node-1", "new pod");
+  assert.equal(sh("kubectl get node node-1 -o jsonpath={.spec.unschedulable}"), "true");
+
+  const loseAnswer = async (route) => {
+    await route.fetch();
+    sh("kubectl cordon node-1");
+    await route.abort();
+  };
+  await page.route("**/nodes/node-1", loseAnswer, { times: 1 });
+  await press(page, "Uncordon node-1");
+  await press(page.getByRole("dialog"), "Uncordon");
+  await sees(page, "its answer was lost");
+  assert.equal(sh("kubectl uncordon node-1"), "node/node-1 uncordoned");
 });
 
 test("a broken image is explained and rolled back", async (t) => {

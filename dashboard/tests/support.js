@@ -15,6 +15,16 @@ export const browser = await chromium.launch({
 });
 after(() => browser.close());
 
+/** Loads the page again if a change of the network has stopped the load, which no page can do for itself. */
+export async function visit(page, link) {
+  try {
+    await page.goto(link);
+  } catch (error) {
+    if (!/ERR_NETWORK_CHANGED|interrupted by another navigation/.test(error.message)) throw error;
+    await visit(page, link);
+  }
+}
+
 /** A signed-in page. The test fails if the page throws, breaks its policy or asks another server. */
 export async function open(test, ...flags) {
   const command = spawn("stead", ["dashboard", "--url", "--data-dir", "data", ...flags], {
@@ -33,8 +43,9 @@ export async function open(test, ...flags) {
     await page.close();
     assert.deepEqual(faults, []);
   });
-  await page.goto(link);
-  await page.getByRole("heading", { name: "Workloads" }).waitFor();
+  await visit(page, link);
+  await page.locator("main").waitFor();
+  assert.match(await page.locator("main").innerText(), /^Workloads/);
   const nextLink = async () => command.stdin.write("\n") && (await lines.next()).value;
   return { page, link, origin, nextLink };
 }

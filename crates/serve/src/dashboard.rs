@@ -31,6 +31,8 @@ use crate::forward::{Authorization, forward};
 /// Browsers cannot set the headers of a WebSocket, so the page sends its token and asks for tables as subprotocols.
 const SESSION_PROTOCOL: &str = "stead.session.";
 const TABLE_PROTOCOL: &str = "stead.table";
+/// The page repeats a request that got no response, and cannot know whether the first one arrived.
+const IDEMPOTENCY_KEY: &str = "idempotency-key";
 const MANIFEST_BYTES_MAX: usize = 16 << 20;
 
 /// The API server, and how the user signs in there.
@@ -130,6 +132,13 @@ impl Dashboard {
             let objects = stead_api::document::parse_manifest(&String::from_utf8_lossy(&text));
             return Ok(objects
                 .map_or_else(|why| refusal(StatusCode::BAD_REQUEST, &why), |objects| json_response(&json!(objects))));
+        }
+        if let Some(key) = parts.headers.remove(IDEMPOTENCY_KEY)
+            && !self.sessions.admit_write(key.to_str()?, Instant::now())
+        {
+            let message = "The request was sent, but its answer was lost. Check the result before you try again.";
+            // Not a conflict: the page takes that for the API server's word on the object.
+            return Ok(refusal(StatusCode::BAD_GATEWAY, message));
         }
         for name in [HOST, COOKIE, ORIGIN] {
             parts.headers.remove(name);

@@ -1,4 +1,4 @@
-// A shell in a container. The terminal emulator is most of the page's code, so it is loaded when it is needed.
+// A shell in a container. The terminal emulator is most of the page's code, so it runs only when it is needed.
 
 import { useEffect, useRef, useState } from "preact/hooks";
 

@@ -22,17 +22,19 @@ impl Page {
         let path = if path == "/" { "/index.html" } else { path };
         let Some(text) = self.0.get(path) else { return Ok(None) };
         // For the style sheet in the page, and those that the terminal generates.
-        let nonce = random::secret()?;
+        let style_nonce = random::secret()?;
+        let script_nonce = random::secret()?;
         let mut file = match path.rsplit('.').next() {
-            Some("html") => response("text/html; charset=utf-8", text.replace("STYLE_NONCE", &nonce)),
-            Some("js") => response("text/javascript; charset=utf-8", text.clone()),
-            Some("css") => response("text/css; charset=utf-8", text.clone()),
+            Some("html") => {
+                let page = text.replace("STYLE_NONCE", &style_nonce).replace("SCRIPT_NONCE", &script_nonce);
+                response("text/html; charset=utf-8", page)
+            }
             Some("svg") => response("image/svg+xml", text.clone()),
             _ => response("text/plain; charset=utf-8", text.clone()),
         };
         let policy = format!(
-            "default-src 'none'; script-src 'self'; style-src 'self' 'nonce-{nonce}'; img-src 'self'; connect-src 'self'; \
-             base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+            "default-src 'none'; script-src 'nonce-{script_nonce}'; style-src 'nonce-{style_nonce}'; img-src 'self'; \
+             connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
         );
         file.headers_mut().insert(CONTENT_SECURITY_POLICY, policy.parse()?);
         Ok(Some(file))

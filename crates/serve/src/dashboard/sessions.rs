@@ -1,4 +1,5 @@
-//! The sign-in: a link has a code, which the page exchanges once for the token of a session.
+//! The sign-in: a link has a code, which the page exchanges once for the token of a session. Also the keys of the
+//! writes that the sessions have sent.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,6 +14,7 @@ const SESSION_LIFE: Duration = Duration::from_secs(12 * 3600);
 pub struct Sessions {
     codes: Secrets,
     tokens: Secrets,
+    writes: Secrets,
 }
 
 impl Sessions {
@@ -26,6 +28,11 @@ impl Sessions {
 
     pub fn is_open(&self, token: &str, now: Instant) -> bool {
         self.tokens.valid(now).contains_key(&digest(token))
+    }
+
+    /// Remembers the key of a write. Returns false if the page has sent that write before.
+    pub fn admit_write(&self, key: &str, now: Instant) -> bool {
+        self.writes.valid(now).insert(digest(key), now + SESSION_LIFE).is_none()
     }
 }
 
