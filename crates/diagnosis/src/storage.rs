@@ -3,11 +3,11 @@
 use stead_api::Object;
 use stead_control::facts::matching;
 use stead_control::facts::volume::class_name;
-use stead_control::names::{DIRECTORY_PROVISIONER, NODE, STORAGE_CLASS, VOLUME};
+use stead_control::names::{DIRECTORY_PROVISIONER, HOSTNAME, NODE, STORAGE_CLASS, VOLUME};
 use stead_json::Value;
 use stead_kinds::persistentvolume::identity::{Record, State};
 use stead_kinds::persistentvolume::is_reserved_for;
-use stead_kinds::persistentvolume::replicas::{DETAILS, STATE};
+use stead_kinds::persistentvolume::replicas::{DETAILS, STATE, is_replicated};
 use stead_kinds::persistentvolume::{directory, disks};
 
 use crate::{Advice, Cluster, advice, joined, message, text};
@@ -22,8 +22,26 @@ pub fn claim(cluster: &Cluster, claim: &Object, value: &Value) -> Option<Advice>
     }
     let volume = cluster.snapshot.find(VOLUME, "", text(&value["spec"]["volumeName"]));
     let own = volume.filter(|volume| is_reserved_for(volume, claim));
-    own.and_then(|volume| missing_data(claim, volume).or_else(|| no_room_to_grow(cluster, claim, volume)))
-        .or_else(|| unbound(cluster, claim, value))
+    let of_volume = |volume: &Object| {
+        deleted_node(cluster, volume)
+            .or_else(|| missing_data(claim, volume))
+            .or_else(|| no_room_to_grow(cluster, claim, volume))
+    };
+    own.and_then(|volume| of_volume(volume)).or_else(|| unbound(cluster, claim, value))
+}
+
+/// A claim without a pod has no other sign of this loss. A replicated volume fails over instead.
+fn deleted_node(cluster: &Cluster, volume: &Object) -> Option<Advice> {
+    let node = directory::host_terms(&volume.key, &volume.value()).pop()?;
+    let exists = cluster.snapshot.find(NODE, "", &node).is_some()
+        || cluster.snapshot.list(NODE, "").any(|other| other.meta.label(HOSTNAME) == Some(&node));
+    if exists || is_replicated(volume) {
+        return None;
+    }
+    advice!(
+        "has its data on node {node}, which is no longer in the cluster",
+        "add or join that node again; if its disk is lost, `stead recover` restores the claim from a backup"
+    )
 }
 
 fn no_room_to_grow(cluster: &Cluster, claim: &Object, volume: &Object) -> Option<Advice> {

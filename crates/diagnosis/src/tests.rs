@@ -71,6 +71,16 @@ fn a_lost_machine() {
 }
 
 #[test]
+fn a_claim_without_a_pod_outlives_its_node() {
+    let spec = stead_json::json!({"claimRef": {"namespace": "n", "name": "x", "uid": CLAIM}});
+    let volume = stead_kinds::persistentvolume::directory::volume_of_existing("/x".as_ref(), "x", spec).to_string();
+    let claim = (CLAIM, "{spec: {volumeName: x}, status: {phase: Bound}}");
+    assert_eq!(findings(&[READY, claim, (VOLUME, &volume)]), "");
+    let expected = "PersistentVolumeClaim has its data on node x, which is no longer in the cluster. ";
+    assert_eq!(findings(&[claim, (VOLUME, &volume)]), expected);
+}
+
+#[test]
 fn a_workload_names_the_rejection_of_its_pods() {
     let below = |kind: &str, uid: &str| {
         format!(

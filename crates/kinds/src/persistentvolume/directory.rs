@@ -109,7 +109,7 @@ pub fn volume_of_existing(path: &Path, node: &str, mut spec: Value) -> Value {
 }
 
 /// Indexes a provisioned volume by the host that has its directory, so that a drain does not read all volumes.
-pub(super) fn host_terms(_: &Key, volume: &Value) -> Vec<String> {
+pub fn host_terms(_: &Key, volume: &Value) -> Vec<String> {
     let annotations = &volume["metadata"]["annotations"];
     if annotations["pv.kubernetes.io/provisioned-by"] != "stead.local/directory" {
         return Vec::new();
