@@ -43,6 +43,12 @@ pub fn run(command: &Volumes) -> Result<()> {
 
 fn list(data_dir: &Path, is_json: bool) -> Result<()> {
     let mut all = volumes::of_claims(data_dir)?;
+    // The user may have no right to list nodes.
+    if let Ok(nodes) = client::get(data_dir, "/api/v1/nodes?resourceVersion=0") {
+        for volume in &mut all {
+            volume.note_node(&nodes);
+        }
+    }
     let mut used = BTreeMap::new();
     for node in all.iter().filter_map(|volume| volume.node.clone()).collect::<BTreeSet<_>>() {
         match measure(data_dir, &node) {

@@ -95,6 +95,17 @@ impl Volume {
         })
     }
 
+    /// Replaces what the volume would do in a drain, if its node cannot serve it now.
+    pub fn note_node(&mut self, nodes: &Value) {
+        let Some(name) = self.node.as_deref().filter(|_| !self.is_notable) else { return };
+        let is_host = |meta: &Value| meta["name"] == name || meta["labels"]["kubernetes.io/hostname"] == name;
+        match items(nodes).find(|node| is_host(&node["metadata"])) {
+            None => self.state = "its node is no longer in the cluster".into(),
+            Some(node) if !crate::status::condition(node, "Ready") => self.state = "its node is not ready".into(),
+            Some(_) => {}
+        }
+    }
+
     /// Takes the time of the newest complete SetBackup with this claim, if that is later than the last backup of the
     /// cluster.
     pub fn note_backups(&mut self, list: &Value) {
@@ -121,4 +132,29 @@ pub fn status_lines(all: &[Volume], has_other_nodes: bool) -> Vec<String> {
         lines.push(format!("volumes   {count} would stay on a drained node; to have one follow its pod: kubectl -n {namespace} annotate pvc {claim} {FOLLOW_POD}=true"));
     }
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use stead_json::json;
+    use stead_kinds::persistentvolume::directory::volume_of_existing;
+
+    use super::*;
+
+    #[test]
+    fn the_state_names_a_node_that_cannot_serve() {
+        let claim = json!({"metadata": {"namespace": "n", "name": "data"}});
+        let stored = volume_of_existing("/v".as_ref(), "a", json!({"capacity": {"storage": "1Gi"}}));
+        for (name, ready, expected) in [
+            ("a", "True", WAITS),
+            ("a", "Unknown", "its node is not ready"),
+            ("b", "True", "its node is no longer in the cluster"),
+        ] {
+            let node =
+                json!({"metadata": {"name": name}, "status": {"conditions": [{"type": "Ready", "status": ready}]}});
+            let mut volume = Volume::of(&claim, &stored, &[]).unwrap();
+            volume.note_node(&json!({"items": [node]}));
+            assert_eq!(volume.state, expected);
+        }
+    }
 }
