@@ -258,6 +258,7 @@ impl<'a> Planner<'a> {
             (_, None, Some(backup)) => match self.heir_of(node, backup) {
                 None => "has no node to go to: name one that answers with --onto, for an archive this one".into(),
                 Some(onto) => {
+                    self.remark_on_disk(volume, onto);
                     return self.plan.steps.push(Step::RestoreVolume(VolumeRestore {
                         volume: name.clone(),
                         claim: claim.clone(),
@@ -269,6 +270,19 @@ impl<'a> Planner<'a> {
             },
         };
         self.plan.obstacles.push(format!("claim {claim} {obstacle}"));
+    }
+
+    /// This is no obstacle, because a node reports a disk only some seconds after it was added.
+    fn remark_on_disk(&mut self, volume: &Volume, onto: &str) {
+        let Some(disk) = &volume.disk else { return };
+        let remark = format!(
+            "node {onto} reports no disk {disk}, and restores onto that fail until it is there: mount it, or run \
+             `stead disk add {disk} DIRECTORY` on that machine"
+        );
+        let has_disk = self.machine(onto).is_some_and(|machine| machine.disks.contains(disk));
+        if !has_disk && !self.plan.remarks.contains(&remark) {
+            self.plan.remarks.push(remark);
+        }
     }
 
     fn heir_of(&mut self, lost: &'a str, backup: &Saved) -> Option<&'a str> {
