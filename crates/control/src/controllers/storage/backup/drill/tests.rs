@@ -99,6 +99,20 @@ fn a_drill_waits_for_its_time_unless_it_is_requested() {
 }
 
 #[test]
+fn only_a_new_schedule_drills_a_backup_that_was_taken_by_hand() {
+    for (last_success, phase) in [(None, "Restoring"), (Some("1970-01-01T00:00:00Z"), "Failed")] {
+        let mut world = world("");
+        let first = json!({"metadata": {"name": "first", "namespace": "default", "uid": "f"},
+            "spec": {"statefulSet": "db"}, "status": saved(json!({}))});
+        world.put(SET_BACKUP, first);
+        let schedule = json!({"metadata": {"annotations": {DRILL_REQUEST: "1"}}, "spec": {"schedule": "@daily"},
+            "status": {"phase": null, "lastSuccessfulTime": last_success}});
+        change(&mut world, &key(), schedule);
+        assert_eq!(step(&mut world)["drill"]["phase"], phase);
+    }
+}
+
+#[test]
 fn a_confined_set_has_nothing_of_the_node_or_the_original() {
     let claim = |name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}});
     let volumes = json!([{"name": "a", "hostPath": {}}, {"name": "b", "nfs": {}}, claim("shared"), claim("own")]);
