@@ -12,8 +12,8 @@ use stead_api::{Key, Object};
 use stead_json::json;
 use stead_kinds::persistentvolume::directory::{self, DIRECTORY_ERROR, DIRECTORY_MADE, FOUND_BY};
 use stead_kinds::persistentvolume::moves::SEALED;
-use stead_kinds::persistentvolume::nfs;
 use stead_kinds::persistentvolume::replicas::REPLICATED;
+use stead_kinds::persistentvolume::{disks, nfs};
 
 use crate::action::Action;
 use crate::agent::NodeAgent;
@@ -36,6 +36,11 @@ impl Presence {
     pub fn forget(&mut self, key: &Key) {
         self.doubtful.remove(key);
     }
+}
+
+/// The reason for a named disk has advice, which is wrong once that disk was replaced.
+fn is_reported_as_missing(object: &Object, why: &str) -> bool {
+    directory::error(object).is_some_and(|known| known == why || disks::disk_of(&object.key.name).is_none())
 }
 
 impl NodeAgent {
@@ -89,7 +94,7 @@ impl NodeAgent {
                         json!({DIRECTORY_MADE: "true", DIRECTORY_ERROR: null, FOUND_BY: node}),
                     );
                 }
-                Err(_) if directory::error(object).is_some() => {}
+                Err(why) if is_reported_as_missing(object, why) => {}
                 Err(why) => self.annotate_volume(object, json!({DIRECTORY_ERROR: why})),
             }
             self.reclaim.presence.doubtful.insert(object.key.clone());
