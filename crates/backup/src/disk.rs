@@ -24,8 +24,13 @@ pub fn run(command: &Disks) -> Result<()> {
     match command {
         Disks::Add { name, directory, size, .. } => add(data_dir, name, directory, size.as_deref())?,
         Disks::List { .. } => list(data_dir)?,
-        Disks::Remove { name, .. } => {
-            NamedDisk::new(data_dir, name)?.remove()?;
+        Disks::Remove { name, keep_data, .. } => {
+            let disk = NamedDisk::new(data_dir, name)?;
+            if *keep_data {
+                disk.release()?;
+            } else {
+                disk.remove()?;
+            }
             tell!("this machine no longer has a disk {name}");
         }
     }
@@ -49,7 +54,12 @@ fn add(data_dir: &Path, name: &str, directory: &Path, size: Option<&str>) -> Res
     nodes.sort();
     named_disks::inheritance::take_over(data_dir, &nodes)?;
     if is_new && !disk.contents()?.is_empty() {
-        complain!("stead: it has volumes already, which this machine takes over; `stead volume list` shows them");
+        let next = if nodes.is_empty() {
+            "to bring their cluster back, run `stead recover --from BACKUP` and not `stead up`"
+        } else {
+            "claims on this machine use them as they are, however old, and `stead volume list` shows them"
+        };
+        complain!("stead: it has volumes already, which this machine takes over; {next}");
     }
     tell!("disk {name} offers {} to the classes with the parameter `disk: {name}`", quantity(disk.size()?));
     let whole = rustix::fs::statvfs(directory).map(|found| found.f_blocks * found.f_frsize)?;

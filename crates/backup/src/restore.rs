@@ -80,6 +80,12 @@ pub fn run(asked: &Restore, guard: Guard) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
     let name = asked.cluster.data_dir.display();
     if data_dir.join(SETTINGS).exists() {
+        for disk in named_disks::usable(data_dir) {
+            let disk = disk.name;
+            complain!(
+                "stead: `stead delete` would erase the volumes on disk {disk}; `stead disk remove {disk} --keep-data` releases them"
+            );
+        }
         bail!(
             "{name} has a cluster; name another directory with --data-dir, or replace only its objects with --keep-volumes"
         );

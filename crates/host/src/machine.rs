@@ -11,10 +11,9 @@ pub fn read(data_dir: &Path) -> io::Result<Machine> {
     let release = fs::read_to_string("/etc/os-release").unwrap_or_default();
     let name = release.lines().find_map(|l| l.strip_prefix("PRETTY_NAME=")).unwrap_or("Linux");
     let (disk_bytes, disk_free_bytes) = disk(data_dir)?;
-    let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_string();
     Ok(Machine {
         machine_id: line("/etc/machine-id"),
-        boot_id,
+        boot_id: boot_id()?,
         kernel_version: rustix::system::uname().release().to_string_lossy().into_owned(),
         os_image: name.trim_matches('"').to_string(),
         architecture: stead_api::ARCHITECTURE.to_string(),
@@ -29,6 +28,10 @@ pub fn read(data_dir: &Path) -> io::Result<Machine> {
         has_user_namespaces: !matches!(line("/proc/sys/user/max_user_namespaces").as_str(), "" | "0")
             && stead_io::user::is_root(),
     })
+}
+
+pub fn boot_id() -> io::Result<String> {
+    Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_string())
 }
 
 /// Total and free bytes of the file system that contains a directory.

@@ -4,14 +4,17 @@
 //! nowhere while the disk is not mounted, so no volume is created below its mount point.
 //!
 //! Guarantees: the copy of a data directory neither uses nor deletes the disks of its original. A disk that was
-//! replaced is not used again by accident, because `DATA/disk.NAME.id` has the id of its successor.
+//! replaced is not used again by accident, because `DATA/disk.NAME.id` has the id of its successor. Nor is a copy
+//! of its files, because no tool can copy the time at which a directory was created.
 
 pub mod inheritance;
+mod users;
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{Error, Result};
 use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 use stead_kinds::persistentvolume::disks::{self, LINK_PREFIX, Sizes};
@@ -34,6 +37,28 @@ struct Record {
     owner: PathBuf,
     /// What claims may have in all, if that is not the size of the file system.
     bytes: Option<u64>,
+    /// When `stead-volumes` was created, if its file system records that.
+    created: Option<SystemTime>,
+}
+
+impl Record {
+    fn was_copied_to(&self, directory: &Path) -> bool {
+        self.created.zip(creation_time(directory)).is_some_and(|(recorded, found)| recorded != found)
+    }
+}
+
+fn creation_time(directory: &Path) -> Option<SystemTime> {
+    directory.join(ROOT).metadata().and_then(|found| found.created()).ok()
+}
+
+/// The directories with data below a `stead-volumes`, also those that a move or a restore is filling.
+fn contents_of(root: &Path) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    for node in record::names_in(root)? {
+        names.extend(record::names_in(&root.join(node).join("volumes"))?);
+    }
+    names.retain(|name| name != stead_kinds::persistentvolume::identity::DIRECTORY);
+    Ok(names)
 }
 
 pub struct NamedDisk {
@@ -119,14 +144,21 @@ impl NamedDisk {
     }
 
     fn record(&self) -> Result<Record> {
-        let directory = self.directory()?;
+        self.own_record_in(&self.directory()?)
+    }
+
+    /// Fails unless the directory has the very disk that was added last.
+    fn own_record_in(&self, directory: &Path) -> Result<Record> {
         let name = &self.name;
         let shown = directory.display();
-        let why = match self.record_in(&directory)? {
-            Some(known) if self.is_added(&known) => return Ok(known),
-            Some(_) => {
+        let why = match self.record_in(directory)? {
+            Some(known) if !self.is_added(&known) => {
                 format!("{shown} has an earlier disk {name}, whose data may be old; mount the one that was added last")
             }
+            Some(known) if known.was_copied_to(directory) => {
+                format!("{shown} has a copy of disk {name}, whose data may be old; mount the original")
+            }
+            Some(known) => return Ok(known),
             None => format!("disk {name} is not mounted at {shown}; mount it"),
         };
         Err(Error::other(format!("{why}, or if that is gone for good, run `stead disk remove {name}`")))
@@ -150,7 +182,10 @@ impl NamedDisk {
         let is_in_use = is_same(&NamedDisk::new(&known.owner, &known.name)?.link(), &root);
         if known.name != self.name || is_in_use && !is_same(&known.owner, &self.data_dir) {
             let owner = known.owner.display();
-            return Err(Error::other(format!("{shown} is disk {} of the data directory {owner}", known.name)));
+            return Err(Error::other(format!(
+                "{shown} is disk {0} of the data directory {owner}; `stead disk remove {0} --keep-data` there releases it",
+                known.name
+            )));
         }
         Ok(Some(known))
     }
@@ -171,14 +206,8 @@ impl NamedDisk {
         Ok(machine::disk(&self.link())?.1)
     }
 
-    /// The directories with data, also those that a move or a restore is filling.
     pub fn contents(&self) -> Result<Vec<String>> {
-        let mut names = Vec::new();
-        for node in record::names_in(&self.link())? {
-            names.extend(record::names_in(&self.volumes_of(&node))?);
-        }
-        names.retain(|name| name != stead_kinds::persistentvolume::identity::DIRECTORY);
-        Ok(names)
+        contents_of(&self.link())
     }
 
     /// Adds the disk, changes its size, or follows it to another mount point. Volumes that it has already stay.
@@ -201,25 +230,37 @@ impl NamedDisk {
         let turn = File::open(&self.data_dir)?;
         turn.lock()?;
         let known = self.record_in(&directory)?;
-        let present = self.directory().ok();
-        let same = known.filter(|known| present.is_some() && self.is_added(known));
-        if let Some(present) = &present {
-            match self.require() {
-                Ok(()) if *present != directory => {
-                    let why =
-                        format!("disk {} is at {} already; empty and remove it first", self.name, present.display());
-                    return Err(Error::other(why));
-                }
-                Err(missing) if same.is_none() => return Err(missing),
-                Err(_) => fs::remove_file(self.link())?,
-                Ok(()) => {}
-            }
-        }
         let root = directory.join(ROOT);
+        let mut same = None;
+        if let Ok(present) = self.directory() {
+            match self.require() {
+                Ok(()) if present != directory => {
+                    return Err(Error::other(format!(
+                        "disk {} is at {} already; remove it first, with --keep-data if you have copied its volumes",
+                        self.name,
+                        present.display()
+                    )));
+                }
+                Ok(()) => same = known,
+                Err(missing) if known.is_none() => return Err(missing),
+                Err(_) => {
+                    same = Some(self.own_record_in(&directory)?);
+                    fs::remove_file(self.link())?;
+                }
+            }
+        } else {
+            self.require_unused(&contents_of(&root)?)?;
+        }
         DirBuilder::new().recursive(true).mode(0o700).create(&root)?;
         let next = match same {
             Some(same) => Record { owner, bytes: bytes.or(same.bytes), ..same },
-            None => Record { name: self.name.clone(), id: workspace::new_uuid()?, owner, bytes },
+            None => Record {
+                name: self.name.clone(),
+                id: workspace::new_uuid()?,
+                owner,
+                bytes,
+                created: creation_time(&directory),
+            },
         };
         record::write_durably(&root.join(RECORD), &next)?;
         File::open(&directory)?.sync_all()?;
@@ -238,7 +279,8 @@ impl NamedDisk {
         }
         if let names @ [first, ..] = self.contents()?.as_slice() {
             return Err(Error::other(format!(
-                "disk {} still has data in {} directories, such as {first}; `stead volume list` shows whose it is",
+                "disk {} still has data in {} directories, such as {first}; `stead volume list` shows whose it is, and \
+                 --keep-data leaves it on the disk",
                 self.name,
                 names.len()
             )));
@@ -253,6 +295,15 @@ impl NamedDisk {
             fs::remove_dir(self.link().join(node))?;
         }
         self.unlink()
+    }
+
+    /// Forgets a disk and leaves its volumes on it, where `stead delete` no longer reaches them.
+    pub fn release(&self) -> Result<()> {
+        if self.require().is_err() {
+            return self.remove();
+        }
+        self.require_unused(&self.contents()?)?;
+        self.forget()
     }
 
     fn forget(&self) -> Result<()> {

@@ -253,6 +253,9 @@ pub enum Disks {
     Remove {
         /// Name of the disk
         name: String,
+        /// Forget it although it has volumes, which stay on it
+        #[arg(long)]
+        keep_data: bool,
         #[command(flatten)]
         cluster: Cluster,
     },

@@ -91,6 +91,38 @@ fn restore_whole(cluster: &Cluster, written: &str) {
 }
 
 #[test]
+fn a_copy_takes_the_place_of_a_disk_only_on_purpose() {
+    let cluster = &sets::cluster("disk-copy", 1);
+    let _mounted = Mounted(cluster);
+    add_disk(cluster, "data", "2G");
+    sets::roll_out(cluster, &database(cluster));
+    let refuses = |command: &str, why: &str| {
+        let said = cluster.stead(command).fails();
+        assert!(said.contains(why), "{said}");
+    };
+    cluster.sh("mkdir mnt-large && mount -t tmpfs large mnt-large && cp -a mnt-data/* mnt-large").ok();
+    let written = &fill(cluster, "db-0", 1);
+    refuses("disk remove ssd --keep-data", "pod default/db-0 still writes");
+    cluster.sh("mount -t tmpfs empty mnt-data").ok();
+    cluster.eventually("stead volume list --data-dir data | grep 'disk ssd is not mounted'");
+    refuses("disk add ssd mnt-large", "has a copy of disk ssd");
+    cluster.stead("disk remove ssd").ok();
+    cluster.eventually("stead volume list --data-dir data | grep 'has no disk ssd'");
+    refuses("disk add ssd mnt-large", "pod default/db-0 still writes");
+
+    cluster.stead("down").ok();
+    cluster.sh("umount mnt-data && rm -r mnt-large/* && cp -a mnt-data/* mnt-large").ok();
+    for command in ["disk add ssd mnt-data", "disk remove ssd --keep-data", "disk add ssd mnt-large", "up"] {
+        cluster.stead(command).ok();
+    }
+    has_data_on_disk(cluster, "db-0", written);
+    for command in ["down", "disk remove ssd --keep-data", "delete"] {
+        cluster.stead(command).ok();
+    }
+    cluster.sh("ls mnt-large/*/*/volumes/pvc-*").says("owners");
+}
+
+#[test]
 fn pods_and_moves_go_where_the_disk_has_room() {
     let site = Site::up("disk-room");
     let cluster = &site.cluster;
