@@ -25,6 +25,9 @@ use super::claims::volume_key;
 use crate::repository::during;
 use crate::session::Session;
 
+/// On a volume: when `stead restore --claim` has last replaced its files.
+const LAST_RESTORE: &str = "stead.local/last-restore";
+
 pub(super) fn run(asked: &Restore, namespace: &str, name: &str) -> Result<()> {
     let api = Api { data_dir: &asked.cluster.data_dir };
     let into_namespace = asked.into_namespace.as_deref().unwrap_or(namespace);
@@ -63,7 +66,9 @@ pub(super) fn run(asked: &Restore, namespace: &str, name: &str) -> Result<()> {
         Some(workspace.name().to_owned())
     };
     session.call(Order::Refill { refill, workspace: unpacked_in }, &mut |_| Ok(())).context(shown.clone())?;
-    api.patch(&key, &json!({"metadata": {"annotations": {DIRECTORY_MADE: "true"}}}))?;
+    // A change of the object has its node record the new generation at once, so that the next backup has it.
+    let annotations = json!({DIRECTORY_MADE: "true", LAST_RESTORE: stead_io::clock::now()});
+    api.patch(&key, &json!({"metadata": {"annotations": annotations}}))?;
     complain!("{shown} has the data of the backup");
     Ok(())
 }
