@@ -20,7 +20,7 @@ mod snapshots;
 pub mod static_volumes;
 pub(crate) mod stored;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -31,6 +31,7 @@ use stead_cli::lifecycle::UNFINISHED_RESTORE;
 use stead_disk::exported;
 use stead_host::copy::sync_file_systems;
 use stead_host::named_disks;
+use stead_host::named_disks::inheritance::{self, Remains};
 use stead_host::workspace::{self, Workspace};
 use stead_host::xfs_disk::{self, Disk};
 use stead_io::files;
@@ -152,9 +153,17 @@ struct Unpacked<'a> {
     workspace: Workspace,
     moves: Vec<(PathBuf, PathBuf)>,
     changes: Changes,
+    /// The generation of each volume in the backup.
+    generations: BTreeMap<String, u64>,
 }
 
 impl Unpacked<'_> {
+    fn note_generations(&mut self, backup: &Contents) {
+        for (key, volume) in backup.objects.iter().filter(|(key, _)| key.kind == stead_control::names::VOLUME) {
+            self.generations.insert(key.name.to_string(), objects::saved_identity(volume).generation);
+        }
+    }
+
     /// `None` if a named disk has outlived its machine and still has the volume.
     fn place(&mut self, node: &str, name: &str) -> Result<Option<PathBuf>> {
         ensure!(Path::new(name).file_name().is_some(), "it is damaged: {name:?} is no name of a volume");
@@ -163,7 +172,11 @@ impl Unpacked<'_> {
         let place = self.workspace.beside_volume(node, name)?.join(name);
         let last = std::path::absolute(workspace::volume_path(self.data_dir, node, name))?;
         self.changes.places.insert(name.into(), last.clone());
-        if named_disks::inheritance::recover(self.data_dir, node, name)? {
+        let generation = self.generations.get(name).copied().unwrap_or(0);
+        let remains = inheritance::recover(self.data_dir, node, name, generation)?;
+        if remains == Remains::SetAside {
+            complain!("stead: its disk has an outdated copy of {name}, which is kept as an orphan; the backup is used");
+        } else if remains == Remains::Usable {
             complain!(
                 "stead: {name} is still on its disk and may be newer than the backup, so it stays as it is; `stead restore --claim` replaces it"
             );
@@ -216,17 +229,20 @@ fn unpack(asked: &Restore, disk: Option<&Disk>, guard: Guard) -> Result<(Content
         data_dir,
         workspace: Workspace::create(data_dir)?,
         moves: Vec::new(),
+        generations: BTreeMap::new(),
         changes: Changes { is_new_machine: true, takes_over: asked.is_for_recovery, ..Changes::default() },
     };
     let record = unpacked.workspace.directory().join(RECORD);
     let (statics, completeness, contents) = if let Some(url) = url_in(&asked.file) {
         let stored = Stored::open(asked, url, &record)?;
         guard(&record)?;
+        unpacked.note_generations(&stored.contents);
         (unpacked.fetch(&stored, asked.machines_lost)?, Ok(()), stored.contents)
     } else {
         fs::create_dir(&record)?;
         let mut archive = Archive::open(&asked.file, None, Some(&record))?;
         let mut statics = StaticVolumes::of(&archive.contents.manifest);
+        unpacked.note_generations(&archive.contents);
         archive.read_volumes(|member| match manifest::node_of(member) {
             Some(_) if name_of(member) == "lost+found" => Ok(None),
             Some(node) => unpacked.place(node, name_of(member)),

@@ -101,6 +101,11 @@ pub fn adapt(file: &Path, changes: &Changes) -> Result<()> {
     Ok(fs::rename(fresh, file)?)
 }
 
+pub fn saved_identity(volume: &Value) -> Identity {
+    let text = volume["metadata"]["annotations"][identity::RECORD].as_str().unwrap_or_default();
+    serde_json::from_str::<Record>(text).map(|record| record.identity).unwrap_or_default()
+}
+
 /// What the nodes had reported at the time of the backup must not count, also where the start begins no roll call.
 fn begin_epoch(namespace: &mut Value) -> Result<()> {
     let annotations = &mut namespace["metadata"]["annotations"];
@@ -118,8 +123,7 @@ fn mark_restored(volume: &mut Value) {
     if !is_movable {
         return;
     }
-    let text = annotations[identity::RECORD].as_str().unwrap_or_default();
-    let saved = serde_json::from_str::<Record>(text).map(|record| record.identity).unwrap_or_default();
+    let saved = saved_identity(volume);
     let uid = volume["metadata"]["uid"].as_str().unwrap_or_default().to_owned();
     let record = Record { node: String::new(), identity: Identity { uid, state: State::Restored, ..saved } };
     volume["metadata"]["annotations"][identity::RECORD] = json!(record.text());

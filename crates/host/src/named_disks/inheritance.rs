@@ -35,28 +35,44 @@ pub fn take_over(data_dir: &Path, nodes: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// For a restore: gives a node the volume if its disk still has it, and returns whether it has.
-pub fn recover(data_dir: &Path, heir: &str, name: &str) -> Result<bool> {
-    let Some(disk) = disk_of(name) else { return Ok(false) };
+/// What a restore has found of a volume on its disk.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Remains {
+    Nothing,
+    /// The node has the volume now.
+    Usable,
+    /// The backup may have writes that this copy lacks, so it has become an orphan.
+    SetAside,
+}
+
+/// For a restore: gives a node the volume if its disk still has it, at least in the generation of the backup.
+pub fn recover(data_dir: &Path, heir: &str, name: &str, saved_generation: u64) -> Result<Remains> {
+    let Some(disk) = disk_of(name) else { return Ok(Remains::Nothing) };
     let disk = NamedDisk::new(data_dir, disk)?;
     disk.require()?;
     let mut holders = record::names_in(&disk.link())?;
     holders.retain(|node| disk.volumes_of(node).join(name).exists());
     holders.sort_by_key(|node| node != heir);
+    let mut remains = Remains::Nothing;
     for node in holders {
         let found = record::read::<Identity>(&disk.identity_of(&node, name)).ok().flatten();
-        // The backup may have writes from after that move.
-        if matches!(found, Some(Identity { state: State::HandedOver { .. }, .. })) {
+        if found.is_some_and(|found| is_outdated(&found, saved_generation)) {
             disk.set_aside(name, &node, heir)?;
+            remains = Remains::SetAside;
             continue;
         }
         if node != heir {
             disk.pass_on(name, &node, heir)?;
         }
-        return Ok(true);
+        return Ok(Remains::Usable);
     }
     // The restored directory must not get the identity of other data.
-    crate::forget_identity(&disk.volumes_of(heir), name).map(|()| false)
+    crate::forget_identity(&disk.volumes_of(heir), name).map(|()| remains)
+}
+
+/// Whether the volume has gone on elsewhere: after a move, or after a restore onto another disk.
+fn is_outdated(found: &Identity, saved_generation: u64) -> bool {
+    matches!(found.state, State::HandedOver { .. }) || found.generation < saved_generation
 }
 
 impl NamedDisk {
@@ -112,13 +128,15 @@ mod tests {
             record::write(&disk.identity_of(node, NAME), &identity).unwrap();
         };
         leave("b", State::HandedOver { to: "c".into() });
-        assert!(!recover(&disk.data_dir, "a", NAME).unwrap());
+        assert_eq!(recover(&disk.data_dir, "a", NAME, 0).unwrap(), Remains::SetAside);
+        leave("a", State::Open);
+        assert_eq!(recover(&disk.data_dir, "a", NAME, 1).unwrap(), Remains::SetAside);
         leave("c", State::Open);
-        assert!(recover(&disk.data_dir, "a", NAME).unwrap());
+        assert_eq!(recover(&disk.data_dir, "a", NAME, 0).unwrap(), Remains::Usable);
         leave("d", State::Open);
         take_over(&disk.data_dir, &["a".into()]).unwrap();
         assert_eq!(record::read::<Identity>(&disk.identity_of("a", NAME)).unwrap().unwrap().token, "c");
-        assert_eq!(workspace::volume_names(&disk.data_dir, "a").unwrap().len(), 3);
+        assert_eq!(workspace::volume_names(&disk.data_dir, "a").unwrap().len(), 4);
         assert_eq!(record::names_in(&disk.link()).unwrap(), ["a"]);
         fs::create_dir_all(disk.volumes_of("e").join("unreadable")).unwrap();
         fs::create_dir_all(disk.identity_of("e", "unreadable")).unwrap();

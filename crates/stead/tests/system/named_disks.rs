@@ -88,6 +88,20 @@ fn restore_whole(cluster: &Cluster, written: &str) {
     crate::images::load(cluster, &crate::images::busybox("box:1"));
     has_data_on_disk(cluster, "db-0", written);
     cluster.kubectl("exec db-0 -- cat /data/row").says("later");
+
+    // The disk is one that was replaced before the backup.
+    cluster
+        .sh("cp -a mnt-data replaced && kubectl scale sts db --replicas 0 && kubectl wait --for delete pod/db-0")
+        .ok();
+    cluster.stead("restore all.tar -n default --claim data-db-0 --overwrite").ok();
+    cluster.kubectl("scale sts db --replicas 1").ok();
+    has_data_on_disk(cluster, "db-0", written);
+    cluster.stead("backup --volumes newer.tar").ok();
+    cluster.sh("stead delete --data-dir data && cp -a replaced/* mnt-data").ok();
+    cluster.stead("disk add ssd mnt-data").ok();
+    cluster.stead("restore newer.tar 2>&1").says("has an outdated copy");
+    cluster.sh("ls mnt-data/*/*/volumes/*-on-ssd/owners mnt-data/*/*/volumes/*.old-*/row").ok();
+    cluster.sh("ls mnt-data/*/*/volumes/*-on-ssd/row").fails();
 }
 
 #[test]
