@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use stead_control::fixture::{World, merge};
 use stead_control::names::{CLAIM, REPOSITORY, SET_BACKUP, STATEFUL_SET, VOLUME};
 use stead_json::{Value, json};
+use stead_kinds::persistentvolume::identity::{Identity, Record, State};
 use stead_kinds::persistentvolume::replicas::{PeerState, RECORD, Replicas};
 
 use crate::Outcome::{Depends, FromCopy, Lost, Waits, Whole};
@@ -132,6 +133,11 @@ fn known_trouble_lowers_the_answer() {
     change(world, STATEFUL_SET, "db", json!({"spec": {"template": {"spec": {"nodeSelector": {"disk": "fast"}}}}}));
     assert_eq!(outcomes(world), [Whole, Waits, Lost, Lost, Lost]);
     annotate(world, "stead.local/directory-error", json!("missing"));
+    assert_eq!(outcomes(world)[..2], [Depends; 2]);
+    annotate(world, "stead.local/directory-error", Value::Null);
+    assert_eq!(outcomes(world)[0], Whole);
+    let identity = Identity { uid: "pv-data-db-0".into(), ..Identity::unknown(State::Gone) };
+    annotate(world, "stead.local/identity", json!(Record { node: "a".into(), identity }.text()));
     assert_eq!(outcomes(world)[..2], [Depends; 2]);
 }
 

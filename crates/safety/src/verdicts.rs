@@ -4,6 +4,7 @@ use stead_api::Object;
 use stead_control::facts::state::is_node_ready;
 use stead_control::names::NODE;
 use stead_json::Value;
+use stead_kinds::persistentvolume::identity::{Record, State};
 use stead_kinds::persistentvolume::replicas::Replicas;
 use stead_kinds::persistentvolume::{SHARED_FROM, directory, disks, moves};
 use stead_store::Snapshot;
@@ -54,7 +55,9 @@ impl Facts {
             Storage::Foreign
         };
         let is_down = |name: &String| objects.find(NODE, "", name).is_none_or(|node| !is_node_ready(&node.view()));
-        let is_out_of_reach = directory::error(volume).is_some() || !nodes.is_empty() && nodes.iter().all(is_down);
+        let is_gone = Record::of(volume).is_some_and(|record| record.identity.state == State::Gone);
+        let is_out_of_reach =
+            is_gone || directory::error(volume).is_some() || !nodes.is_empty() && nodes.iter().all(is_down);
         let is_selected = |node: &Object| {
             selector.as_object().into_iter().flatten().all(|(key, value)| node.meta.label(key) == value.as_str())
                 && disks::disk_of(&volume.key.name).is_none_or(|disk| disks::of_node(node).contains_key(disk))
