@@ -40,16 +40,20 @@ struct Picture {
 }
 
 impl Picture {
-    /// Adds a line for each problem that no other line tells.
+    /// Adds a line `problem` for each problem that has none yet.
     fn new(mut lines: Vec<String>, own: &Value, findings: usize) -> Picture {
         let problems = problems::of_status(own);
-        let told = lines.join("\n");
+        let is_problem = |line: &&String| line.starts_with("problem ");
+        let told: String = lines.iter().filter(is_problem).map(String::as_str).collect();
         for problem in problems.iter().filter(|problem| !told.contains(&problem.text)) {
             lines.push(format!("problem   {}", problem.line()));
         }
         // Messages quote what users wrote, which must not steer the terminal.
         let lines: Vec<String> = lines.iter().map(|line| line.trim_end().replace(char::is_control, " ")).collect();
-        Picture { text: lines.join("\n"), problems: problems.len() + findings }
+        // A rule and a finding may share a line, so the count is that of the lines.
+        let is_healthy = problems.is_empty() && findings == 0;
+        let count = if is_healthy { 0 } else { lines.iter().filter(is_problem).count().max(1) };
+        Picture { text: lines.join("\n"), problems: count }
     }
 }
 
