@@ -110,7 +110,12 @@ impl Catalog {
             let Some(cluster) = known.map_or_else(|| choose_cluster(asked, &backups), |own| Ok(Some(own)))? else {
                 return Ok(());
             };
+            let has_any = !backups.is_empty();
             backups = of_lineage(&backups, &cluster);
+            if has_any && backups.is_empty() {
+                let way = "bringing one back takes a data directory without a cluster";
+                self.troubles.push(format!("{} has only backups of other clusters; {way}", access.url));
+            }
         }
         for backup in backups {
             let saved = Saved {

@@ -23,6 +23,7 @@ use super::stored::Stored;
 use super::{accounts, definitions, renaming, snapshots};
 use crate::archive::{Archive, Contents, name_of};
 use crate::manifest;
+use crate::volume::copies::{self, Kind};
 
 /// Other objects refer to these, in this order.
 const FIRST: [&str; 3] = [SERVICE_ACCOUNT, SECRET, CONFIG_MAP];
@@ -72,7 +73,9 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
     let part = select(&backup)?;
     directories.delete_leftovers()?;
     statics.map_or(Ok(()), StaticVolumes::finish)?;
-    part.create(&backup, &directories, namespace).inspect_err(|_| drop(directories.delete_leftovers()))
+    part.create(&backup, &directories, namespace).inspect_err(|_| drop(directories.delete_leftovers()))?;
+    part.name_orphans();
+    Ok(())
 }
 
 struct Part<'a> {
@@ -159,6 +162,27 @@ impl<'a> Part<'a> {
         self.name_the_rest(backup, namespace);
         ensure!(refused == 0, "{refused} objects could not be created");
         Ok(())
+    }
+
+    /// A disk that has outlived its cluster may have later writes than the backup.
+    fn name_orphans(&self) {
+        if self.sources.is_empty() {
+            return;
+        }
+        let claims: BTreeSet<String> =
+            self.sources.keys().map(|key| format!("{}/{}", key.namespace, key.name)).collect();
+        // The restore is complete, so a failed listing is not its failure.
+        for data in copies::of_cluster(self.api.data_dir).unwrap_or_default() {
+            if data.kind == Kind::Orphan
+                && let Some(claim) = data.of.filter(|claim| claims.contains(claim))
+            {
+                complain!(
+                    "stead: node {} has other data of claim {claim}, which may be newer; see `stead volume adopt {}`",
+                    data.node,
+                    data.directory
+                );
+            }
+        }
     }
 
     fn name_the_rest(&self, backup: &Contents, namespace: &str) {

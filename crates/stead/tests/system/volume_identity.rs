@@ -79,6 +79,17 @@ fn data_without_a_claim_is_named_and_adopted() {
 }
 
 #[test]
+fn a_restore_names_the_orphan_of_its_claim() {
+    let cluster = &with_database("orphan-beside");
+    cluster.stead("backup all.tar --volumes").ok();
+    let retain = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}});
+    cluster
+        .sh(&format!("kubectl patch $(kubectl get pv -o name) -p '{retain}' && kubectl delete sts,pvc,pv --all"))
+        .ok();
+    cluster.stead("restore all.tar -n default 2>&1").says("node node-0 has other data of claim default/data-db-0");
+}
+
+#[test]
 fn a_copy_that_may_be_stale_is_neither_backed_up_nor_snapshotted() {
     let cluster = &with_database("closed");
     let volume = cluster.value("pvc data-db-0", "{.spec.volumeName}");
@@ -98,6 +109,9 @@ fn a_copy_that_may_be_stale_is_neither_backed_up_nor_snapshotted() {
     let incomplete = cluster.sh(&format!("mkdir repository; {backup} 2>&1"));
     assert!(incomplete.code != 0 && incomplete.out.contains("not yet known to be the newest copy"), "{incomplete}");
     assert!(cluster.value("volumesnapshot s", "{.status.error.message}").contains("newest copy"));
+    let check = cluster.stead("status --check");
+    let count = check.out.lines().filter(|line| line.starts_with("problem ")).count();
+    assert!(check.err.contains(&format!(" {count} problem")) && check.out.contains("all its disks mounted"), "{check}");
     cluster.kubectl("delete node silent").ok();
     cluster.sh(backup).ok();
 }

@@ -197,7 +197,8 @@ fn decide<'a>(view: &View<'a>, volume: &Object) -> Decision<'a> {
     match awaited_node(view, own) {
         None => Decision::Confirm(own.token.clone()),
         Some(node) => Decision::Notice(format!(
-            "node {node} may have newer data, and has not reported; `stead volume adopt {} --node {}` goes on without it",
+            "node {node} may have newer data, and has not reported; it has to run with all its disks mounted, or \
+             `stead volume adopt {} --node {}` goes on without it",
             volume.key.name, record.node
         )),
     }
