@@ -37,6 +37,7 @@ use stead_host::xfs_disk::{self, Disk};
 use stead_io::files;
 use stead_json::Value;
 use stead_kinds::persistentvolume::directory;
+use stead_kinds::persistentvolume::identity::Identity;
 use stead_repository::{Member, RECORD};
 
 use self::objects::Changes;
@@ -153,14 +154,14 @@ struct Unpacked<'a> {
     workspace: Workspace,
     moves: Vec<(PathBuf, PathBuf)>,
     changes: Changes,
-    /// The generation of each volume in the backup.
-    generations: BTreeMap<String, u64>,
+    /// The identity of each volume in the backup.
+    identities: BTreeMap<String, Identity>,
 }
 
 impl Unpacked<'_> {
-    fn note_generations(&mut self, backup: &Contents) {
+    fn note_identities(&mut self, backup: &Contents) {
         for (key, volume) in backup.objects.iter().filter(|(key, _)| key.kind == stead_control::names::VOLUME) {
-            self.generations.insert(key.name.to_string(), objects::saved_identity(volume).generation);
+            self.identities.insert(key.name.to_string(), objects::saved_identity(volume));
         }
     }
 
@@ -172,8 +173,8 @@ impl Unpacked<'_> {
         let place = self.workspace.beside_volume(node, name)?.join(name);
         let last = std::path::absolute(workspace::volume_path(self.data_dir, node, name))?;
         self.changes.places.insert(name.into(), last.clone());
-        let generation = self.generations.get(name).copied().unwrap_or(0);
-        let remains = inheritance::recover(self.data_dir, node, name, generation)?;
+        let saved = self.identities.get(name).cloned().unwrap_or_default();
+        let remains = inheritance::recover(self.data_dir, node, name, &saved)?;
         if remains == Remains::SetAside {
             complain!("stead: its disk has an outdated copy of {name}, which is kept as an orphan; the backup is used");
         } else if remains == Remains::Usable {
@@ -229,20 +230,20 @@ fn unpack(asked: &Restore, disk: Option<&Disk>, guard: Guard) -> Result<(Content
         data_dir,
         workspace: Workspace::create(data_dir)?,
         moves: Vec::new(),
-        generations: BTreeMap::new(),
+        identities: BTreeMap::new(),
         changes: Changes { is_new_machine: true, takes_over: asked.is_for_recovery, ..Changes::default() },
     };
     let record = unpacked.workspace.directory().join(RECORD);
     let (statics, completeness, contents) = if let Some(url) = url_in(&asked.file) {
         let stored = Stored::open(asked, url, &record)?;
         guard(&record)?;
-        unpacked.note_generations(&stored.contents);
+        unpacked.note_identities(&stored.contents);
         (unpacked.fetch(&stored, asked.machines_lost)?, Ok(()), stored.contents)
     } else {
         fs::create_dir(&record)?;
         let mut archive = Archive::open(&asked.file, None, Some(&record))?;
         let mut statics = StaticVolumes::of(&archive.contents.manifest);
-        unpacked.note_generations(&archive.contents);
+        unpacked.note_identities(&archive.contents);
         archive.read_volumes(|member| match manifest::node_of(member) {
             Some(_) if name_of(member) == "lost+found" => Ok(None),
             Some(node) => unpacked.place(node, name_of(member)),

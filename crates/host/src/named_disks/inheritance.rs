@@ -45,8 +45,8 @@ pub enum Remains {
     SetAside,
 }
 
-/// For a restore: gives a node the volume if its disk still has it, at least in the generation of the backup.
-pub fn recover(data_dir: &Path, heir: &str, name: &str, saved_generation: u64) -> Result<Remains> {
+/// For a restore: gives a node the volume if its disk still has it, unless that copy is behind the backup.
+pub fn recover(data_dir: &Path, heir: &str, name: &str, saved: &Identity) -> Result<Remains> {
     let Some(disk) = disk_of(name) else { return Ok(Remains::Nothing) };
     let disk = NamedDisk::new(data_dir, disk)?;
     disk.require()?;
@@ -56,7 +56,7 @@ pub fn recover(data_dir: &Path, heir: &str, name: &str, saved_generation: u64) -
     let mut remains = Remains::Nothing;
     for node in holders {
         let found = record::read::<Identity>(&disk.identity_of(&node, name)).ok().flatten();
-        if found.is_some_and(|found| is_outdated(&found, saved_generation)) {
+        if found.is_some_and(|found| is_outdated(&found, saved)) {
             disk.set_aside(name, &node, heir)?;
             remains = Remains::SetAside;
             continue;
@@ -71,8 +71,12 @@ pub fn recover(data_dir: &Path, heir: &str, name: &str, saved_generation: u64) -
 }
 
 /// Whether the volume has gone on elsewhere: after a move, or after a restore onto another disk.
-fn is_outdated(found: &Identity, saved_generation: u64) -> bool {
-    matches!(found.state, State::HandedOver { .. }) || found.generation < saved_generation
+fn is_outdated(found: &Identity, saved: &Identity) -> bool {
+    // Two restores of one backup have the same generation.
+    let is_related = saved.token.is_empty() || found.shares_token(saved) || found.descends_from(saved);
+    matches!(found.state, State::HandedOver { .. })
+        || found.generation < saved.generation
+        || found.generation == saved.generation && !is_related
 }
 
 impl NamedDisk {
@@ -117,6 +121,14 @@ mod tests {
     const NAME: &str = "pvc-0a1b2c3d-0000-4000-8000-0123456789ab-on-fast";
 
     #[test]
+    fn another_restore_of_the_same_backup_is_outdated() {
+        let [own, other] = ["own", "other"].map(|token| Identity::unknown(State::Restored).opened(token.into()));
+        assert!(is_outdated(&other, &own));
+        assert!(!is_outdated(&own, &own));
+        assert!(!is_outdated(&own.successor().opened("next".into()), &own.successor()));
+    }
+
+    #[test]
     fn every_copy_of_an_earlier_node_is_kept_and_only_a_current_one_is_used() {
         let scratch = Scratch::new("disk-heir");
         let disk = super::super::tests::disk_with_volume(&scratch);
@@ -128,11 +140,14 @@ mod tests {
             record::write(&disk.identity_of(node, NAME), &identity).unwrap();
         };
         leave("b", State::HandedOver { to: "c".into() });
-        assert_eq!(recover(&disk.data_dir, "a", NAME, 0).unwrap(), Remains::SetAside);
+        assert_eq!(recover(&disk.data_dir, "a", NAME, &Identity::default()).unwrap(), Remains::SetAside);
         leave("a", State::Open);
-        assert_eq!(recover(&disk.data_dir, "a", NAME, 1).unwrap(), Remains::SetAside);
+        assert_eq!(
+            recover(&disk.data_dir, "a", NAME, &Identity { generation: 1, ..Identity::default() }).unwrap(),
+            Remains::SetAside
+        );
         leave("c", State::Open);
-        assert_eq!(recover(&disk.data_dir, "a", NAME, 0).unwrap(), Remains::Usable);
+        assert_eq!(recover(&disk.data_dir, "a", NAME, &Identity::default()).unwrap(), Remains::Usable);
         leave("d", State::Open);
         take_over(&disk.data_dir, &["a".into()]).unwrap();
         assert_eq!(record::read::<Identity>(&disk.identity_of("a", NAME)).unwrap().unwrap().token, "c");
