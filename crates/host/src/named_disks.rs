@@ -8,6 +8,7 @@
 //! of its files, because no tool can copy the time at which a directory was created.
 
 pub mod inheritance;
+mod succession;
 mod users;
 
 use std::fs::{self, DirBuilder, File};
@@ -39,6 +40,8 @@ struct Record {
     bytes: Option<u64>,
     /// When `stead-volumes` was created, if its file system records that.
     created: Option<SystemTime>,
+    /// Where it was added last. In a copy, this leads to the original.
+    directory: Option<PathBuf>,
 }
 
 impl Record {
@@ -180,7 +183,12 @@ impl NamedDisk {
         let Some(known) = found else { return Ok(None) };
         let is_same = |a: &Path, b: &Path| a.canonicalize().is_ok_and(|a| b.canonicalize().is_ok_and(|b| a == b));
         let is_in_use = is_same(&NamedDisk::new(&known.owner, &known.name)?.link(), &root);
-        if known.name != self.name || is_in_use && !is_same(&known.owner, &self.data_dir) {
+        if known.name != self.name {
+            let why =
+                format!("{shown} has the volumes of a disk {}; keep that name, or name a subdirectory", known.name);
+            return Err(Error::other(why));
+        }
+        if is_in_use && !is_same(&known.owner, &self.data_dir) {
             let owner = known.owner.display();
             return Err(Error::other(format!(
                 "{shown} is disk {0} of the data directory {owner}; `stead disk remove {0} --keep-data` there releases it",
@@ -250,16 +258,22 @@ impl NamedDisk {
             }
         } else {
             self.require_unused(&contents_of(&root)?)?;
+            if let Some(copied) = known.filter(|known| known.was_copied_to(&directory)) {
+                succession::require_current(&copied, &root)?;
+                copy::sync_file_systems([root.clone()])?;
+                succession::raise_generations(&root, &workspace::node_names(&self.data_dir))?;
+            }
         }
         DirBuilder::new().recursive(true).mode(0o700).create(&root)?;
         let next = match same {
-            Some(same) => Record { owner, bytes: bytes.or(same.bytes), ..same },
+            Some(same) => Record { owner, bytes: bytes.or(same.bytes), directory: Some(directory.clone()), ..same },
             None => Record {
                 name: self.name.clone(),
                 id: workspace::new_uuid()?,
                 owner,
                 bytes,
                 created: creation_time(&directory),
+                directory: Some(directory.clone()),
             },
         };
         record::write_durably(&root.join(RECORD), &next)?;

@@ -125,15 +125,23 @@ fn a_copy_takes_the_place_of_a_disk_only_on_purpose() {
     refuses("disk add ssd mnt-large", "pod default/db-0 still writes");
 
     cluster.stead("down").ok();
-    cluster.sh("umount mnt-data && rm -r mnt-large/* && cp -a mnt-data/* mnt-large").ok();
-    for command in ["disk add ssd mnt-data", "disk remove ssd --keep-data", "disk add ssd mnt-large", "up"] {
+    cluster.sh("umount mnt-data").ok();
+    refuses("disk add ssd mnt-large", "differs from its original");
+    refuses("disk add other mnt-data", "keep that name");
+    cluster.stead("disk add ssd mnt-data").ok();
+    cluster.sh("rm -r mnt-large/* && cp -a mnt-data/* mnt-large").ok();
+    for command in ["disk remove ssd --keep-data", "disk add ssd mnt-large", "up"] {
         cluster.stead(command).ok();
     }
     has_data_on_disk(cluster, "db-0", written);
+    cluster.eventually(r#"kubectl get pv -o yaml | grep '"generation":2'"#);
+    cluster.stead("backup --volumes all.tar").ok();
     for command in ["down", "disk remove ssd --keep-data", "delete"] {
         cluster.stead(command).ok();
     }
     cluster.sh("ls mnt-large/*/*/volumes/pvc-*").says("owners");
+    cluster.stead("disk add ssd mnt-data").ok();
+    cluster.stead("restore all.tar 2>&1").says("has an outdated copy");
 }
 
 #[test]
