@@ -10,6 +10,7 @@ mod sides;
 mod speed;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use facts::Facts;
 use pods::Drawn;
@@ -18,6 +19,8 @@ use sides::Side;
 
 /// Their processor requests fit a machine with two cores.
 const PODS_AT_ONCE: usize = 10;
+/// cAdvisor looks for cgroups that it has missed once a minute.
+const NODES_SETTLE: Duration = Duration::from_secs(90);
 
 #[test]
 fn pods_see_what_they_see_under_a_real_kubelet() {
@@ -44,8 +47,7 @@ fn pods_see_what_they_see_under_a_real_kubelet() {
         }
         // The summary has all its fields only with a claim.
         if !is_node_compared && stead.iter().any(|facts| facts.contains_key("main mount /v/local")) {
-            let [stead, kubernetes] = sides.each_ref().map(facts::of_node);
-            differences.compare("node-0", &stead, &kubernetes);
+            differences.0.extend(lasting_differences_of_nodes(&sides).0);
             is_node_compared = true;
         }
     }
@@ -54,6 +56,20 @@ fn pods_see_what_they_see_under_a_real_kubelet() {
     }
     assert!(differences.0.is_empty(), "{} differences; each pod is recorded in {RECORDS}", differences.0.len());
     assert!(is_node_compared || drawn.len() == 1, "no pod had a claim, so the nodes were not compared");
+}
+
+/// The parts of a node's status and summary appear one by one, each with a period of its own.
+fn lasting_differences_of_nodes(sides: &[Side; 2]) -> Differences {
+    let deadline = Instant::now() + NODES_SETTLE;
+    loop {
+        let [stead, kubernetes] = sides.each_ref().map(facts::of_node);
+        let mut differences = Differences::default();
+        differences.compare("node-0", &stead, &kubernetes);
+        if differences.0.is_empty() || Instant::now() > deadline {
+            return differences;
+        }
+        std::thread::sleep(Duration::from_secs(1));
+    }
 }
 
 const RECORDS: &str = env!("CARGO_TARGET_TMPDIR");

@@ -69,9 +69,11 @@ pub fn of_pods(side: &Side, pods: &[Drawn]) -> Vec<Facts> {
 pub fn of_node(side: &Side) -> Facts {
     let mut facts = Facts::new();
     flatten("node status", &side.get("node node-0 -o json")["status"], &mut facts);
-    // Both sides measure in the background.
+    // Both sides measure in the background. The kubelet has page faults once cAdvisor has found the container, and
+    // cAdvisor waits three seconds for each earlier container that has ended already.
     side.sh("until kubectl get --raw /api/v1/nodes/node-0/proxy/stats/summary > summary.json && jq -e '
             any(.pods[].volume[]?; .pvcRef) and any(.pods[].containers[]?; .cpu.usageNanoCores and .rootfs.usedBytes)
+            and all(.pods[].containers[]?; .memory.pageFaults)
             and any(.pods[]; .cpu.usageNanoCores and .network) and .node.cpu.usageNanoCores' summary.json; do sleep 1; done");
     for path in side.sh("jq -r 'paths(scalars) | map(strings) | join(\".\")' summary.json").lines() {
         facts.insert(format!("summary {path}"), "present".into());
