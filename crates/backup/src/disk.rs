@@ -5,11 +5,11 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use stead_api::Quantity;
-use stead_cli::flags::Disks;
+use stead_cli::flags::{Disks, FoundVolumes};
 use stead_cli::table::Table;
 use stead_cli::{client, complain, rights, tell};
 use stead_control::names::VOLUME;
-use stead_host::named_disks::{self, NamedDisk};
+use stead_host::named_disks::{self, Choice, NamedDisk};
 use stead_host::workspace;
 use stead_json::Value;
 use stead_kinds::persistentvolume::disks::{Share, quantity};
@@ -22,7 +22,13 @@ pub fn run(command: &Disks) -> Result<()> {
     let data_dir = &cluster.data_dir;
     rights::check(data_dir)?;
     match command {
-        Disks::Add { name, directory, size, .. } => add(data_dir, name, directory, size.as_deref())?,
+        Disks::Add { name, directory, size, volumes, .. } => {
+            let choice = volumes.map(|volumes| match volumes {
+                FoundVolumes::Use => Choice::Use,
+                FoundVolumes::SetAside => Choice::SetAside,
+            });
+            add(data_dir, name, directory, size.as_deref(), choice)?;
+        }
         Disks::List { .. } => list(data_dir)?,
         Disks::Remove { name, keep_data, .. } => {
             let disk = NamedDisk::new(data_dir, name)?;
@@ -46,18 +52,20 @@ fn parse_size(text: &str) -> Result<u64> {
         .with_context(|| format!("--size {text} is no size of 1Mi or more, such as 500Gi"))
 }
 
-fn add(data_dir: &Path, name: &str, directory: &Path, size: Option<&str>) -> Result<()> {
+fn add(data_dir: &Path, name: &str, directory: &Path, size: Option<&str>, choice: Option<Choice>) -> Result<()> {
     let disk = NamedDisk::new(data_dir, name)?;
     let is_new = disk.directory().is_err();
-    disk.add(directory, size.map(parse_size).transpose()?)?;
+    disk.add(directory, size.map(parse_size).transpose()?, choice)?;
     let mut nodes = workspace::node_names(data_dir);
     nodes.sort();
     named_disks::inheritance::take_over(data_dir, &nodes)?;
     if is_new && !disk.contents()?.is_empty() {
         let next = if nodes.is_empty() {
             "to bring their cluster back, run `stead recover --from BACKUP` and not `stead up`"
+        } else if choice == Some(Choice::SetAside) {
+            "`stead volume list` shows them as orphans, and `stead recover` restores their claims from a backup"
         } else {
-            "claims on this machine use them as they are, however old, and `stead volume list` shows them"
+            "claims on this machine use them as they are, and `stead volume list` shows them"
         };
         complain!("stead: it has volumes already, which this machine takes over; {next}");
     }

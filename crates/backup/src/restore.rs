@@ -125,8 +125,7 @@ fn is_unused(directory: &Path, depth: usize) -> bool {
     let is_empty = |entry: fs::DirEntry| {
         entry.file_name() == "lost+found"
             || entry.file_name() == UNFINISHED_RESTORE
-            || depth == MOUNT_DEPTH
-                && named_disks::all(directory).iter().any(|disk| [disk.link(), disk.id_file()].contains(&entry.path()))
+            || depth == MOUNT_DEPTH && named_disks::is_own_file(&entry.path())
             || depth > 0 && is_unused(&entry.path(), depth - 1)
     };
     fs::read_dir(directory).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(is_empty)))

@@ -20,6 +20,7 @@ use std::time::SystemTime;
 use serde::{Deserialize, Serialize};
 use stead_kinds::persistentvolume::disks::{self, LINK_PREFIX, Sizes};
 
+pub use self::succession::Choice;
 use crate::{copy, machine, record, workspace};
 
 const ROOT: &str = "stead-volumes";
@@ -75,6 +76,12 @@ pub fn all(data_dir: &Path) -> Vec<NamedDisk> {
     found.retain(|disk| disk.link().is_symlink());
     found.sort_by(|a, b| a.name.cmp(&b.name));
     found
+}
+
+/// Whether an entry of a data directory is the link or the id of a disk.
+pub fn is_own_file(path: &Path) -> bool {
+    let is_link = path.is_symlink() && NamedDisk::at(path).is_some();
+    is_link || NamedDisk::at(&path.with_extension("")).is_some_and(|disk| disk.id_file() == path)
 }
 
 pub fn usable(data_dir: &Path) -> Vec<NamedDisk> {
@@ -167,7 +174,7 @@ impl NamedDisk {
         Err(Error::other(format!("{why}, or if that is gone for good, run `stead disk remove {name}`")))
     }
 
-    pub fn id_file(&self) -> PathBuf {
+    fn id_file(&self) -> PathBuf {
         self.link().with_added_extension("id")
     }
 
@@ -219,7 +226,7 @@ impl NamedDisk {
     }
 
     /// Adds the disk, changes its size, or follows it to another mount point. Volumes that it has already stay.
-    pub fn add(&self, directory: &Path, bytes: Option<u64>) -> Result<()> {
+    pub fn add(&self, directory: &Path, bytes: Option<u64>, choice: Option<Choice>) -> Result<()> {
         let shown = directory.display();
         if !directory.is_dir() {
             return Err(Error::other(format!("{shown} is no directory; mount the disk, and name its mount point")));
@@ -241,6 +248,9 @@ impl NamedDisk {
         let root = directory.join(ROOT);
         let mut same = None;
         if let Ok(present) = self.directory() {
+            if choice == Some(Choice::SetAside) {
+                return Err(Error::other(format!("the machine has a disk {} already; remove that first", self.name)));
+            }
             match self.require() {
                 Ok(()) if present != directory => {
                     return Err(Error::other(format!(
@@ -257,12 +267,7 @@ impl NamedDisk {
                 }
             }
         } else {
-            self.require_unused(&contents_of(&root)?)?;
-            if let Some(copied) = known.filter(|known| known.was_copied_to(&directory)) {
-                succession::require_current(&copied, &root)?;
-                copy::sync_file_systems([root.clone()])?;
-                succession::raise_generations(&root, &workspace::node_names(&self.data_dir))?;
-            }
+            self.admit_volumes(&directory, known.as_ref(), choice)?;
         }
         DirBuilder::new().recursive(true).mode(0o700).create(&root)?;
         let next = match same {
@@ -320,9 +325,13 @@ impl NamedDisk {
         self.forget()
     }
 
+    /// A machine with nodes keeps the id, by which it tells this disk from earlier ones.
     fn forget(&self) -> Result<()> {
         fs::remove_file(self.link())?;
-        record::remove_file(&self.id_file())
+        if workspace::node_names(&self.data_dir).is_empty() {
+            record::remove_file(&self.id_file())?;
+        }
+        Ok(())
     }
 
     fn unlink(&self) -> Result<()> {
@@ -354,7 +363,7 @@ mod tests {
     pub fn disk_with_volume(scratch: &Scratch) -> NamedDisk {
         let disk = NamedDisk::new(&scratch.path().join("data"), "fast").unwrap();
         fs::create_dir(scratch.path().join("mnt")).unwrap();
-        disk.add(&scratch.path().join("mnt"), Some(7)).unwrap();
+        disk.add(&scratch.path().join("mnt"), Some(7), None).unwrap();
         fs::create_dir_all(disk.data_dir.join("nodes/a")).unwrap();
         fs::create_dir_all(disk.link().join("a/volumes/pvc")).unwrap();
         disk
@@ -368,10 +377,10 @@ mod tests {
         fs::rename(&point, &old).unwrap();
         fs::create_dir(&point).unwrap();
         disk.remove().unwrap();
-        disk.add(&point, None).unwrap();
+        disk.add(&point, None, None).unwrap();
         fs::rename(&point, &new).unwrap();
         fs::rename(&old, &point).unwrap();
-        for outcome in [disk.require(), disk.add(&point, None)] {
+        for outcome in [disk.require(), disk.add(&point, None, None)] {
             assert!(outcome.unwrap_err().to_string().contains("has an earlier disk fast"));
         }
     }
@@ -385,10 +394,10 @@ mod tests {
         fs::rename(&old, &new).unwrap();
         fs::create_dir(&old).unwrap();
         assert!(crate::mount::make_persistent_directory(&disk.link().join("a/volumes/other")).is_err());
-        assert!(disk.add(&old, None).unwrap_err().to_string().contains("is not mounted"));
+        assert!(disk.add(&old, None, None).unwrap_err().to_string().contains("is not mounted"));
         assert_eq!(fs::read_dir(&old).unwrap().count(), 0);
         assert_eq!(sizes(&disk.data_dir), Sizes::new());
-        disk.add(&new, None).unwrap();
+        disk.add(&new, None, None).unwrap();
         assert_eq!(disk.contents().unwrap(), ["pvc"]);
         assert_eq!(disk.size().unwrap(), 7);
     }
@@ -400,7 +409,7 @@ mod tests {
         let root = disk.link().canonicalize().unwrap();
         let twin = NamedDisk::new(&scratch.path().join("twin"), "fast").unwrap();
         fs::create_dir_all(twin.data_dir.join("nodes/a")).unwrap();
-        assert!(twin.add(root.parent().unwrap(), None).unwrap_err().to_string().contains("is disk fast of"));
+        assert!(twin.add(root.parent().unwrap(), None, None).unwrap_err().to_string().contains("is disk fast of"));
         symlink(&root, twin.link()).unwrap();
         fs::copy(disk.id_file(), twin.id_file()).unwrap();
         note_owner(&twin.data_dir).unwrap();

@@ -4,7 +4,7 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand, ValueHint};
+use clap::{Args, Subcommand, ValueEnum, ValueHint};
 
 use super::{Cluster, Output, interval};
 
@@ -241,6 +241,9 @@ pub enum Disks {
         /// What the claims on it may have in all, such as 500Gi; at first the size of its file system
         #[arg(long)]
         size: Option<String>,
+        /// What becomes of the volumes that it has already; needed if they may be old
+        #[arg(long, value_name = "CHOICE")]
+        volumes: Option<FoundVolumes>,
         #[command(flatten)]
         cluster: Cluster,
     },
@@ -259,4 +262,10 @@ pub enum Disks {
         #[command(flatten)]
         cluster: Cluster,
     },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum FoundVolumes {
+    Use,
+    SetAside,
 }

@@ -91,26 +91,38 @@ impl NamedDisk {
             fs::create_dir_all(self.volumes_of(to).join(identity::DIRECTORY))?;
             record::write_bytes(&self.identity_of(to, name), &bytes, true)?;
         }
-        self.rename(name, from, to, name)
-    }
-
-    /// Under another name the copy is an orphan.
-    fn set_aside(&self, name: &str, from: &str, to: &str) -> Result<()> {
-        self.rename(name, from, to, &format!("{name}.old-{:.8}", workspace::new_uuid()?))
-    }
-
-    fn rename(&self, name: &str, from: &str, to: &str, new_name: &str) -> Result<()> {
         self.prepare(&self.volumes_of(to))?;
         let source = self.volumes_of(from);
-        renameat_with(CWD, source.join(name), CWD, self.volumes_of(to).join(new_name), RenameFlags::NOREPLACE)?;
+        renameat_with(CWD, source.join(name), CWD, self.volumes_of(to).join(name), RenameFlags::NOREPLACE)?;
         copy::sync_file_systems([self.link()])?;
         crate::forget_identity(&source, name)?;
-        if from != to {
-            // This fails while the node has other volumes.
-            let _ = fs::remove_dir(source).and_then(|()| fs::remove_dir(self.link().join(from)));
-        }
+        // This fails while the node has other volumes.
+        let _ = fs::remove_dir(source).and_then(|()| fs::remove_dir(self.link().join(from)));
         Ok(())
     }
+
+    fn set_aside(&self, name: &str, from: &str, to: &str) -> Result<()> {
+        let orphan = make_orphan(&self.volumes_of(from), name)?;
+        if from == to { Ok(()) } else { self.pass_on(&orphan, from, to) }
+    }
+}
+
+/// Gives a copy a name that no PersistentVolume has, and returns it. Its new identity still names its claim.
+pub(super) fn make_orphan(volumes: &Path, name: &str) -> Result<String> {
+    let token = workspace::new_uuid()?;
+    let stem = name.split_once(".old-").map_or(name, |(stem, _)| stem);
+    let orphan = format!("{stem}.old-{token:.8}");
+    let identities = volumes.join(identity::DIRECTORY);
+    if let Ok(Some(Identity { claim, generation, .. })) = record::read(&identities.join(name)) {
+        record::write_durably(
+            &identities.join(&orphan),
+            &Identity { claim, generation, token, ..Identity::default() },
+        )?;
+    }
+    renameat_with(CWD, volumes.join(name), CWD, volumes.join(&orphan), RenameFlags::NOREPLACE)?;
+    fs::File::open(volumes)?.sync_all()?;
+    crate::forget_identity(volumes, name)?;
+    Ok(orphan)
 }
 
 #[cfg(test)]

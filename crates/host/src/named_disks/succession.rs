@@ -1,4 +1,7 @@
-//! Lets a copy of a disk's files take the place of that disk, as in a move to a larger one.
+//! Decides whether claims may use the volumes that a disk has when it is added.
+//!
+//! Guarantees: a machine that has had a disk of that name accepts them only on the disk that it had last, on a copy
+//! that equals that disk, or by the administrator's choice. Nothing is deleted.
 
 use std::fs::{self, Metadata};
 use std::io::{Error, Result};
@@ -7,27 +10,94 @@ use std::path::{Path, PathBuf};
 
 use stead_kinds::persistentvolume::identity::{DIRECTORY, Identity};
 
-use super::{RECORD, ROOT, Record};
-use crate::record;
+use super::inheritance::make_orphan;
+use super::{NamedDisk, RECORD, ROOT, Record, contents_of};
+use crate::{copy, record, workspace};
 
-/// Fails if the original is still mounted, and the copy at `root` lacks some of its changes.
-pub(super) fn require_current(copied: &Record, root: &Path) -> Result<()> {
-    let Some(directory) = &copied.directory else { return Ok(()) };
-    let original = directory.join(ROOT);
-    if !original.join(RECORD).exists() || copied.was_copied_to(directory) {
-        return Ok(());
+/// What the administrator has said about the volumes that are on a disk already.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Choice {
+    Use,
+    SetAside,
+}
+
+impl NamedDisk {
+    /// Runs before the disk has its link, so no pod can start on a volume that is refused or set aside.
+    pub(super) fn admit_volumes(&self, directory: &Path, known: Option<&Record>, choice: Option<Choice>) -> Result<()> {
+        let root = directory.join(ROOT);
+        let contents = contents_of(&root)?;
+        self.require_unused(&contents)?;
+        if choice == Some(Choice::SetAside) {
+            return set_aside_all(&root);
+        }
+        let copied = known.filter(|known| known.was_copied_to(directory));
+        let original = copied.and_then(mounted_original);
+        if choice.is_none() {
+            if self.id_file().try_exists()? && contents.iter().any(|name| is_volume(name)) {
+                let name = &self.name;
+                if !known.is_some_and(|known| self.is_added(known)) {
+                    return Err(refusal(directory, &format!("is not the disk {name} that this machine had last")));
+                }
+                if copied.is_some() && original.is_none() {
+                    return Err(refusal(
+                        directory,
+                        &format!("is a copy of disk {name}, which is not there to compare"),
+                    ));
+                }
+            }
+            if let Some(original) = original {
+                require_current(&original, &root)?;
+            }
+        }
+        if copied.is_some() {
+            copy::sync_file_systems([root.clone()])?;
+            raise_generations(&root, &workspace::node_names(&self.data_dir))?;
+        }
+        Ok(())
     }
-    for node in record::names_in(&original)? {
+}
+
+fn refusal(directory: &Path, doubt: &str) -> Error {
+    Error::other(format!(
+        "{} {doubt}, so its volumes may be old; with `--volumes use` pods start on them, and with `--volumes set-aside` \
+         they become orphans and `stead recover` restores the claims from a backup",
+        directory.display()
+    ))
+}
+
+/// Snapshots never change, and no pod gets an unfinished copy.
+fn is_volume(name: &str) -> bool {
+    !name.starts_with('.') && !name.starts_with("snapcontent-") && !name.ends_with(".partial")
+}
+
+fn set_aside_all(root: &Path) -> Result<()> {
+    for node in record::names_in(root)? {
+        let volumes = root.join(node).join("volumes");
+        for name in record::names_in(&volumes)?.iter().filter(|name| is_volume(name)) {
+            make_orphan(&volumes, name)?;
+        }
+    }
+    Ok(())
+}
+
+/// The `stead-volumes` that a copy was made of, if it is still where it was added last.
+fn mounted_original(copied: &Record) -> Option<PathBuf> {
+    let directory = copied.directory.as_ref().filter(|directory| !copied.was_copied_to(directory))?;
+    Some(directory.join(ROOT)).filter(|original| original.join(RECORD).exists())
+}
+
+/// Fails if the copy at `root` lacks some changes of its original.
+fn require_current(original: &Path, root: &Path) -> Result<()> {
+    for node in record::names_in(original)? {
         let volumes = Path::new(&node).join("volumes");
         for name in record::names_in(&original.join(&volumes))?.iter().filter(|name| !name.starts_with('.')) {
-            let why = match first_difference(&original, root, volumes.join(name)) {
+            let why = match first_difference(original, root, volumes.join(name)) {
                 Ok(None) => continue,
                 Ok(Some(path)) => format!("differs from its original in {path:?}"),
                 Err(error) => format!("cannot be compared with its original: {error}"),
             };
             return Err(Error::other(format!(
-                "the copy {why}; delete it and copy again with `cp -a`, or unmount or rename {} to use it as it is",
-                directory.display()
+                "the copy {why}; delete it and copy again with `cp -a`, or take it as it is with `--volumes use`"
             )));
         }
     }
@@ -62,7 +132,7 @@ fn is_alike(own: &Metadata, other: &Metadata) -> bool {
 }
 
 /// Counts the copy as a move, so that a restore knows the original to be behind later backups.
-pub(super) fn raise_generations(root: &Path, nodes: &[String]) -> Result<()> {
+fn raise_generations(root: &Path, nodes: &[String]) -> Result<()> {
     for node in nodes {
         let volumes = root.join(node).join("volumes");
         for name in record::names_in(&volumes)? {
@@ -77,4 +147,34 @@ pub(super) fn raise_generations(root: &Path, nodes: &[String]) -> Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::Scratch;
+    use crate::named_disks::tests::disk_with_volume;
+
+    #[test]
+    fn the_volumes_of_an_earlier_disk_need_a_choice() {
+        let scratch = Scratch::new("disk-choice");
+        let disk = disk_with_volume(&scratch);
+        let [old, new] = ["mnt", "new"].map(|name| scratch.path().join(name));
+        fs::create_dir(disk.volumes_of("a").join("snapcontent-1")).unwrap();
+        fs::create_dir(&new).unwrap();
+        disk.release().unwrap();
+        disk.add(&old, None, None).unwrap();
+        assert!(disk.add(&old, None, Some(Choice::SetAside)).is_err());
+        for choice in [Choice::Use, Choice::SetAside] {
+            disk.release().unwrap();
+            disk.add(&new, None, None).unwrap();
+            disk.remove().unwrap();
+            assert!(disk.add(&old, None, None).unwrap_err().to_string().contains("its volumes may be old"));
+            assert!(!disk.link().is_symlink());
+            disk.add(&old, None, Some(choice)).unwrap();
+            assert_eq!(disk.volumes_of("a").join("pvc").exists(), choice == Choice::Use);
+            assert!(disk.volumes_of("a").join("snapcontent-1").exists());
+            assert_eq!(disk.contents().unwrap().len(), 2);
+        }
+    }
 }

@@ -125,6 +125,7 @@ fn a_copy_takes_the_place_of_a_disk_only_on_purpose() {
     refuses("disk add ssd mnt-large", "pod default/db-0 still writes");
 
     cluster.stead("down").ok();
+    refuses("disk add ssd mnt-large", "is not there to compare");
     cluster.sh("umount mnt-data").ok();
     refuses("disk add ssd mnt-large", "differs from its original");
     refuses("disk add other mnt-data", "keep that name");
@@ -142,6 +143,32 @@ fn a_copy_takes_the_place_of_a_disk_only_on_purpose() {
     cluster.sh("ls mnt-large/*/*/volumes/pvc-*").says("owners");
     cluster.stead("disk add ssd mnt-data").ok();
     cluster.stead("restore all.tar 2>&1").says("has an outdated copy");
+}
+
+#[test]
+fn an_earlier_disk_gives_way_to_a_backup() {
+    let cluster = &sets::cluster("disk-earlier", 1);
+    let _mounted = Mounted(cluster);
+    add_disk(cluster, "data", "3G");
+    sets::roll_out(cluster, &database(cluster));
+    cluster.sh("kubectl exec db-0 -- touch /data/old && stead down --data-dir data").ok();
+    cluster.sh("mkdir mnt-next && mount -t tmpfs next mnt-next && cp -a mnt-data/* mnt-next").ok();
+    for command in ["disk remove ssd --keep-data", "disk add ssd mnt-next", "up"] {
+        cluster.stead(command).ok();
+    }
+    cluster.eventually("kubectl exec db-0 -- rm /data/old");
+    let written = &fill(cluster, "db-0", 1);
+    for command in ["backup --volumes all.tar", "down", "disk remove ssd --keep-data", "up"] {
+        cluster.stead(command).ok();
+    }
+    assert!(cluster.stead("disk add ssd mnt-data").fails().contains("its volumes may be old"));
+    cluster.stead("disk add ssd mnt-data --volumes set-aside").ok();
+    cluster.eventually("stead recover --from all.tar --data-dir data | grep data-db-0");
+    cluster.stead("recover --from all.tar --yes").ok();
+    has_data_on_disk(cluster, "db-0", written);
+    cluster.stead("volume list").says("| orphan | node-0 | default/data-db-0 |");
+    cluster.stead("volume adopt $(ls mnt-data/*/*/volumes | grep -F .old-) --claim earlier").ok();
+    cluster.sh("ls mnt-data/*/*/volumes/$(kubectl get pvc earlier -o jsonpath={.spec.volumeName})/old").ok();
 }
 
 #[test]
