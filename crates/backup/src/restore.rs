@@ -23,6 +23,7 @@ pub(crate) mod stored;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use stead_cli::complain;
@@ -155,10 +156,12 @@ struct Unpacked<'a> {
     changes: Changes,
     /// The identity of each volume in the backup.
     identities: BTreeMap<String, Identity>,
+    saved_at: SystemTime,
 }
 
 impl Unpacked<'_> {
     fn note_identities(&mut self, backup: &Contents) {
+        self.saved_at = backup.time.unwrap_or(SystemTime::UNIX_EPOCH);
         for (key, volume) in backup.objects.iter().filter(|(key, _)| key.kind == stead_control::names::VOLUME) {
             self.identities.insert(key.name.to_string(), objects::saved_identity(volume));
         }
@@ -173,9 +176,11 @@ impl Unpacked<'_> {
         let last = std::path::absolute(workspace::volume_path(self.data_dir, node, name))?;
         self.changes.places.insert(name.into(), last.clone());
         let saved = self.identities.get(name).cloned().unwrap_or_default();
-        let remains = inheritance::recover(self.data_dir, node, name, &saved)?;
+        let remains = inheritance::recover(self.data_dir, node, name, &saved, self.saved_at)?;
         if remains == Remains::SetAside {
-            complain!("stead: its disk has an outdated copy of {name}, which is kept as an orphan; the backup is used");
+            complain!(
+                "stead: the backup of {name} is used, because the copy on its disk may be outdated; that is kept as an orphan"
+            );
         } else if remains == Remains::Usable {
             complain!(
                 "stead: {name} is still on its disk and may be newer than the backup, so it stays as it is; `stead restore --claim` replaces it"
@@ -230,6 +235,7 @@ fn unpack(asked: &Restore, disk: Option<&Disk>, guard: Guard) -> Result<(Content
         workspace: Workspace::create(data_dir)?,
         moves: Vec::new(),
         identities: BTreeMap::new(),
+        saved_at: SystemTime::UNIX_EPOCH,
         changes: Changes { is_new_machine: true, takes_over: asked.is_for_recovery, ..Changes::default() },
     };
     let record = unpacked.workspace.directory().join(RECORD);

@@ -55,6 +55,7 @@ impl Stored {
     pub fn read_record(access: Access, backup: &Backup, namespace: Option<&str>, record: &Path) -> Result<Stored> {
         let mut stored = Stored { access, id: backup.id.clone(), contents: Contents::default() };
         stored.read(vec![Member { name: RECORD.into(), path: record.into(), stamps: None }])?;
+        stored.contents.time = Some(backup.time.into());
         stored.contents.manifest = parse_manifest(File::open(record.join(manifest::FILE))?)?;
         stored.contents.read_objects(File::open(record.join(exported::FILE))?, namespace)?;
         Ok(stored)

@@ -6,6 +6,7 @@
 use std::fs;
 use std::io::Result;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use stead_kinds::persistentvolume::disks::disk_of;
@@ -46,7 +47,7 @@ pub enum Remains {
 }
 
 /// For a restore: gives a node the volume if its disk still has it, unless that copy is behind the backup.
-pub fn recover(data_dir: &Path, heir: &str, name: &str, saved: &Identity) -> Result<Remains> {
+pub fn recover(data_dir: &Path, heir: &str, name: &str, saved: &Identity, saved_at: SystemTime) -> Result<Remains> {
     let Some(disk) = disk_of(name) else { return Ok(Remains::Nothing) };
     let disk = NamedDisk::new(data_dir, disk)?;
     disk.require()?;
@@ -56,7 +57,12 @@ pub fn recover(data_dir: &Path, heir: &str, name: &str, saved: &Identity) -> Res
     let mut remains = Remains::Nothing;
     for node in holders {
         let found = record::read::<Identity>(&disk.identity_of(&node, name)).ok().flatten();
-        if found.is_some_and(|found| is_outdated(&found, saved)) {
+        let is_outdated = match found.map_or(Standing::Unknown, |found| compare(&found, saved)) {
+            Standing::Behind => true,
+            Standing::Current => false,
+            Standing::Unknown => !has_changed_since(disk.volumes_of(&node).join(name), saved_at)?,
+        };
+        if is_outdated {
             disk.set_aside(name, &node, heir)?;
             remains = Remains::SetAside;
             continue;
@@ -70,13 +76,46 @@ pub fn recover(data_dir: &Path, heir: &str, name: &str, saved: &Identity) -> Res
     crate::forget_identity(&disk.volumes_of(heir), name).map(|()| remains)
 }
 
-/// Whether the volume has gone on elsewhere: after a move, or after a restore onto another disk.
-fn is_outdated(found: &Identity, saved: &Identity) -> bool {
-    // Two restores of one backup have the same generation.
-    let is_related = saved.token.is_empty() || found.shares_token(saved) || found.descends_from(saved);
-    matches!(found.state, State::HandedOver { .. })
-        || found.generation < saved.generation
-        || found.generation == saved.generation && !is_related
+/// What the identity of a copy proves about it, compared with a backup.
+#[derive(Debug, PartialEq, Eq)]
+enum Standing {
+    /// The volume has gone on elsewhere: after a move, or after a restore onto another disk.
+    Behind,
+    /// The backup was taken of this copy, or of data that it has grown from.
+    Current,
+    /// The copy may have been made after the backup, or given up before it.
+    Unknown,
+}
+
+fn compare(found: &Identity, saved: &Identity) -> Standing {
+    let is_same_generation = found.generation == saved.generation;
+    if matches!(found.state, State::HandedOver { .. }) || found.generation < saved.generation {
+        Standing::Behind
+    } else if found.is_whole() && (found.descends_from(saved) || is_same_generation && found.shares_token(saved)) {
+        Standing::Current
+    } else if is_same_generation && !saved.token.is_empty() && !found.shares_token(saved) {
+        // Two restores of one backup have the same generation.
+        Standing::Behind
+    } else {
+        Standing::Unknown
+    }
+}
+
+/// Goes by the times of modification, because copies and restores keep those.
+fn has_changed_since(volume: PathBuf, time: SystemTime) -> Result<bool> {
+    let mut pending = vec![volume];
+    while let Some(path) = pending.pop() {
+        let found = path.symlink_metadata()?;
+        if !found.is_symlink() && found.modified()? > time {
+            return Ok(true);
+        }
+        if found.is_dir() {
+            for entry in fs::read_dir(path)? {
+                pending.push(entry?.path());
+            }
+        }
+    }
+    Ok(false)
 }
 
 impl NamedDisk {
@@ -135,9 +174,29 @@ mod tests {
     #[test]
     fn another_restore_of_the_same_backup_is_outdated() {
         let [own, other] = ["own", "other"].map(|token| Identity::unknown(State::Restored).opened(token.into()));
-        assert!(is_outdated(&other, &own));
-        assert!(!is_outdated(&own, &own));
-        assert!(!is_outdated(&own.successor().opened("next".into()), &own.successor()));
+        assert_eq!(compare(&other, &own), Standing::Behind);
+        assert_eq!(compare(&own, &own), Standing::Current);
+        assert_eq!(compare(&Identity { state: State::Restored, ..own.clone() }, &own), Standing::Unknown);
+        assert_eq!(compare(&own.successor().opened("next".into()), &own.successor()), Standing::Current);
+    }
+
+    #[test]
+    fn a_copy_of_unknown_origin_is_used_only_if_it_has_changed_since_the_backup() {
+        let scratch = Scratch::new("disk-unknown");
+        let disk = super::super::tests::disk_with_volume(&scratch);
+        let saved = Identity { token: "saved".into(), generation: 1, ..Identity::default() };
+        let later = serde_json::to_string(&Identity { token: "other".into(), generation: 5, ..saved.clone() }).unwrap();
+        let hour = std::time::Duration::from_secs(3600);
+        let written_at = SystemTime::now() + 2 * hour;
+        for text in ["damaged", &later] {
+            for name in [NAME, identity::DIRECTORY] {
+                fs::create_dir_all(disk.volumes_of("a").join(name)).unwrap();
+            }
+            fs::write(disk.identity_of("a", NAME), text).unwrap();
+            fs::File::create(disk.volumes_of("a").join(NAME).join("row")).unwrap().set_modified(written_at).unwrap();
+            assert_eq!(recover(&disk.data_dir, "a", NAME, &saved, written_at - hour).unwrap(), Remains::Usable);
+            assert_eq!(recover(&disk.data_dir, "a", NAME, &saved, written_at + hour).unwrap(), Remains::SetAside);
+        }
     }
 
     #[test]
@@ -151,15 +210,16 @@ mod tests {
             let identity = Identity { token: node.into(), ..Identity::unknown(state) };
             record::write(&disk.identity_of(node, NAME), &identity).unwrap();
         };
+        let remains = |generation| {
+            let saved = Identity { generation, ..Identity::default() };
+            recover(&disk.data_dir, "a", NAME, &saved, SystemTime::UNIX_EPOCH).unwrap()
+        };
         leave("b", State::HandedOver { to: "c".into() });
-        assert_eq!(recover(&disk.data_dir, "a", NAME, &Identity::default()).unwrap(), Remains::SetAside);
+        assert_eq!(remains(0), Remains::SetAside);
         leave("a", State::Open);
-        assert_eq!(
-            recover(&disk.data_dir, "a", NAME, &Identity { generation: 1, ..Identity::default() }).unwrap(),
-            Remains::SetAside
-        );
+        assert_eq!(remains(1), Remains::SetAside);
         leave("c", State::Open);
-        assert_eq!(recover(&disk.data_dir, "a", NAME, &Identity::default()).unwrap(), Remains::Usable);
+        assert_eq!(remains(0), Remains::Usable);
         leave("d", State::Open);
         take_over(&disk.data_dir, &["a".into()]).unwrap();
         assert_eq!(record::read::<Identity>(&disk.identity_of("a", NAME)).unwrap().unwrap().token, "c");

@@ -99,9 +99,13 @@ fn restore_whole(cluster: &Cluster, written: &str) {
     cluster.stead("backup --volumes newer.tar").ok();
     cluster.sh("stead delete --data-dir data && cp -a replaced/* mnt-data").ok();
     cluster.stead("disk add ssd mnt-data").ok();
-    cluster.stead("restore newer.tar 2>&1").says("has an outdated copy");
+    cluster.stead("restore newer.tar 2>&1").says("may be outdated");
     cluster.sh("ls mnt-data/*/*/volumes/*-on-ssd/owners mnt-data/*/*/volumes/*.old-*/row").ok();
     cluster.sh("ls mnt-data/*/*/volumes/*-on-ssd/row").fails();
+
+    // This copy has no identity, because no cluster has started on it.
+    cluster.sh("rm -r data && stead disk add ssd mnt-data --data-dir data").ok();
+    cluster.stead("restore newer.tar 2>&1").says("may be outdated");
 }
 
 #[test]
@@ -142,7 +146,7 @@ fn a_copy_takes_the_place_of_a_disk_only_on_purpose() {
     }
     cluster.sh("ls mnt-large/*/*/volumes/pvc-*").says("owners");
     cluster.stead("disk add ssd mnt-data").ok();
-    cluster.stead("restore all.tar 2>&1").says("has an outdated copy");
+    cluster.stead("restore all.tar 2>&1").says("may be outdated");
 }
 
 #[test]
