@@ -3,7 +3,7 @@
 use std::io::IsTerminal;
 use std::path::Path;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 
 use crate::flags::Delete;
 use crate::{client, complain, holdings};
@@ -47,6 +47,15 @@ pub fn deletion(asked: &Delete, with_volumes: impl FnOnce(&dyn Fn() -> Vec<Strin
     let heading = format!("This deletes the cluster in {} and, for good:", data_dir.display());
     if asked.yes || !has_terminal() {
         holdings::warn_of(&heading, &with_volumes(&|| holdings::losses(data_dir, |_| None)));
+        // Such a disk outlives its cluster, so it may have the only data of another one.
+        if !asked.yes
+            && let Some(disk) = holdings::named_disk_with_data(data_dir)
+        {
+            bail!(
+                "nothing was deleted, because disk {disk} has volumes; --yes erases them, and \
+                 `stead disk remove {disk} --keep-data` releases them"
+            );
+        }
         return Ok(());
     }
     let losses = with_volumes(&|| losses(data_dir));

@@ -93,6 +93,12 @@ fn volumes_directories(data_dir: &Path) -> Vec<PathBuf> {
     all
 }
 
+/// The name of a named disk that has data of this machine.
+pub fn named_disk_with_data(data_dir: &Path) -> Option<String> {
+    let all = volumes_directories(data_dir).into_iter().flat_map(|volumes| of_node(&volumes).unwrap_or_default());
+    all.filter(|one| one.form != Form::Partial).find_map(|one| disks::disk_of(&one.name).map(str::to_owned))
+}
+
 /// A line for each piece of data that would go with this machine. A running server may know a better description.
 pub fn losses(data_dir: &Path, describe: impl Fn(&str) -> Option<String>) -> Vec<String> {
     let mut lines = Vec::new();

@@ -278,7 +278,7 @@ impl Drop for Cluster {
             self.tell();
         }
         if self.data().join("cluster.json").exists() {
-            let gone = self.stead(&format!("delete --kubeconfig {}", self.kubeconfig().display()));
+            let gone = self.stead(&format!("delete --yes --kubeconfig {}", self.kubeconfig().display()));
             if gone.code != 0 {
                 eprintln!("{gone}");
             }

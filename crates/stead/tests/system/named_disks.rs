@@ -69,7 +69,8 @@ fn every_copy_of_a_volume_stays_on_its_disk() {
 }
 
 fn restore_whole(cluster: &Cluster, written: &str) {
-    cluster.stead("delete").ok();
+    assert!(cluster.stead("delete").fails().contains("disk ssd has volumes"));
+    cluster.stead("delete --yes").ok();
     assert_eq!(cluster.sh("ls -A mnt-data").ok(), "");
     assert!(cluster.stead("restore all.tar").fails().contains("stead disk add ssd"));
     cluster.sh("touch data/disk.img").ok();
@@ -97,7 +98,7 @@ fn restore_whole(cluster: &Cluster, written: &str) {
     cluster.kubectl("scale sts db --replicas 1").ok();
     has_data_on_disk(cluster, "db-0", written);
     cluster.stead("backup --volumes newer.tar").ok();
-    cluster.sh("stead delete --data-dir data && cp -a replaced/* mnt-data").ok();
+    cluster.sh("stead delete --yes --data-dir data && cp -a replaced/* mnt-data").ok();
     cluster.stead("disk add ssd mnt-data").ok();
     cluster.stead("restore newer.tar 2>&1").says("may be outdated");
     cluster.sh("ls mnt-data/*/*/volumes/*-on-ssd/owners mnt-data/*/*/volumes/*.old-*/row").ok();
