@@ -11,14 +11,15 @@ use stead_json::Value;
 use crate::path::{self, Path};
 use crate::{
     Advice, Cluster, Finding, Rule, addresses, advice, evidence, joined, mounts, network, pods, policies, roles,
-    selection, text, workloads,
+    selection, storage, text, workloads,
 };
 
 /// The costly rules run on this many objects, beginning with the nearest.
 const CLOSE_LOOKS_MAX: usize = 200;
 
 /// These rules cost too much to run on all objects, or find what should wake nobody at night.
-const RULES: [(KindName, Rule); 11] = [
+const RULES: [(KindName, Rule); 12] = [
+    (CLAIM, storage::second_copy),
     (roles::ROLE, roles::role),
     (roles::ROLE_BINDING, roles::binding),
     (STATEFUL_SET, workloads::awaited_peers),

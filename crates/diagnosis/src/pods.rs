@@ -30,8 +30,17 @@ pub fn pod(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
         Some(found) if condition(&found.value(), "Ready", "True").is_none() => {
             advice!("is on node {node}, which is not ready", "run `stead why node/{node}`")
         }
-        Some(_) => containers::first_fault(cluster, pod, value).or_else(|| waiting(cluster, pod, value)),
+        Some(_) => match containers::first_fault(cluster, pod, value) {
+            // A program crashes when its data is gone.
+            Some(fault) => Some(missing_data(cluster, value).unwrap_or(fault)),
+            None => waiting(cluster, pod, value),
+        },
     }
+}
+
+fn missing_data(cluster: &Cluster, value: &Value) -> Option<Advice> {
+    let bound = bound_to(value, |key| cluster.snapshot.get(key));
+    bound.iter().find_map(|(claim, volume)| crate::storage::missing_data(claim, volume))
 }
 
 /// A pod that its controller has made up for needs no attention.
@@ -67,12 +76,10 @@ fn waiting(cluster: &Cluster, pod: &Object, value: &Value) -> Option<Advice> {
         if let Some(why) = cluster.warning(pod, &["FailedCreatePodSandBox"]) {
             return advice!("cannot be set up: {why}", "run `stead doctor` on its node");
         }
-        let bound = bound_to(value, |key| cluster.snapshot.get(key));
-        for (claim, volume) in &bound {
-            if let Some(advice) = crate::storage::missing_data(claim, volume) {
-                return Some(advice);
-            }
+        if let Some(advice) = missing_data(cluster, value) {
+            return Some(advice);
         }
+        let bound = bound_to(value, |key| cluster.snapshot.get(key));
         return match cluster.warning(pod, &["FailedMount", "FailedAttachVolume"])? {
             why if why.contains("not found") => {
                 advice!("waits for a volume: {why}", "create that in namespace {namespace}, or correct the name")

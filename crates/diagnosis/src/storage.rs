@@ -5,7 +5,7 @@ use stead_control::facts::matching;
 use stead_control::facts::volume::class_name;
 use stead_control::names::{DIRECTORY_PROVISIONER, HOSTNAME, NODE, STORAGE_CLASS, VOLUME};
 use stead_json::Value;
-use stead_kinds::persistentvolume::identity::{Record, State};
+use stead_kinds::persistentvolume::identity::{NOTICE, Record, State};
 use stead_kinds::persistentvolume::is_reserved_for;
 use stead_kinds::persistentvolume::replicas::{DETAILS, STATE, is_replicated};
 use stead_kinds::persistentvolume::{directory, disks};
@@ -42,6 +42,15 @@ fn deleted_node(cluster: &Cluster, volume: &Object) -> Option<Advice> {
         "has its data on node {node}, which is no longer in the cluster",
         "add or join that node again; if its disk is lost, `stead recover` restores the claim from a backup"
     )
+}
+
+/// The pods of a closed copy wait and name the cause themselves. The volume has an alert of its own.
+pub fn second_copy(cluster: &Cluster, claim: &Object, value: &Value) -> Option<Advice> {
+    let volume = cluster.snapshot.find(VOLUME, "", text(&value["spec"]["volumeName"]));
+    let volume = volume.filter(|volume| is_reserved_for(volume, claim))?;
+    let why = volume.meta.annotation(NOTICE)?;
+    Record::of(volume).filter(|record| record.identity.is_open())?;
+    advice!("may have data in two places: {why}", "`stead volume list` shows its copies")
 }
 
 fn no_room_to_grow(cluster: &Cluster, claim: &Object, volume: &Object) -> Option<Advice> {

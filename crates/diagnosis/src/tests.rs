@@ -81,6 +81,34 @@ fn a_claim_without_a_pod_outlives_its_node() {
 }
 
 #[test]
+fn missing_data_explains_a_crash_and_a_second_copy_does_not() {
+    use stead_kinds::persistentvolume::identity::{Identity, NOTICE, RECORD, Record, State};
+    let pod = "
+        metadata: {namespace: 'n'}
+        spec: {nodeName: x, containers: [{name: c}], volumes: [{name: v, persistentVolumeClaim: {claimName: x}}]}
+        status: {containerStatuses: [{name: c, restartCount: 9, state: {waiting: {reason: CrashLoopBackOff}},
+            lastState: {terminated: {exitCode: 1, finishedAt: THEN}}}]}";
+    let found = |state| {
+        let record = Record { node: "x".into(), identity: Identity { uid: VOLUME.into(), ..Identity::unknown(state) } };
+        let volume = stead_json::json!({
+            "metadata": {"annotations": {RECORD: record.text(), NOTICE: "node y has another"}},
+            "spec": {"claimRef": {"namespace": "n", "name": "x", "uid": CLAIM}},
+        });
+        let claim = (CLAIM, "{metadata: {creationTimestamp: THEN}, spec: {volumeName: x}, status: {phase: Bound}}");
+        let snapshot = &snapshot(&[READY, claim, (VOLUME, &volume.to_string()), (POD, pod)]);
+        let machine = Machine::default();
+        let cluster = Cluster::new(snapshot, Timestamp::from_second(3600).unwrap(), &machine);
+        let answer = cluster.explain(snapshot.find(POD, "n", "x").unwrap());
+        String::from_iter(answer.items.iter().map(|one| format!("{} {}. ", one.kind, one.what)))
+    };
+    let gone = found(State::Gone);
+    assert!(gone.contains("Pod lacks the data of claim x"), "{gone}");
+    let open = found(State::Open);
+    assert!(open.contains(". PersistentVolumeClaim may have data in two places: node y has another"), "{open}");
+    assert!(!open.contains("lacks"), "{open}");
+}
+
+#[test]
 fn a_workload_names_the_rejection_of_its_pods() {
     let below = |kind: &str, uid: &str| {
         format!(
