@@ -10,7 +10,7 @@ use crate::flags::{Cluster, Command, DATA_DIR, Up};
 use crate::{client, profile};
 
 /// Flags that cannot change once the cluster exists.
-const FOR_LIFE: [&str; 2] = ["--dns-ip", "--domain"];
+const FOR_LIFE: [&str; 3] = ["--dns-ip", "--domain", "--node-name"];
 /// Flags that can change only while no container runs, for every pod gets a new address.
 const RANGES: [&str; 2] = ["--service-cidr", "--pod-cidr"];
 /// Beginnings of flags that count for one start: the command for the next start has to repeat them.
@@ -62,6 +62,12 @@ pub fn look(up: &Up) -> Result<Option<String>> {
     }
     let (asked, data_dir) = (understood(&flags)?, &up.cluster.data_dir);
     Ok(tell(&asked, &Running::of(data_dir)?, data_dir))
+}
+
+/// A single server that gets `--ha` keeps the name of its node, because its volumes refer to that.
+pub fn kept_node_name(up: &Up) -> Option<String> {
+    let asked = Settings::from([("--node-name".to_owned(), up.server.node_name.as_ref()?.trim().to_lowercase())]);
+    tell(&asked, &Running::of(&up.cluster.data_dir).ok()?, &up.cluster.data_dir)
 }
 
 /// Parses flags as the server does, by starting `stead server --tell-settings`.

@@ -80,6 +80,9 @@ pub fn up(up: &Up) -> Result<Merged> {
     }
     tell!("stead is up: {} (context {}, {} ms)", running.server, running.context, begun.elapsed().as_millis());
     tell_files(&running);
+    if let Some(line) = in_force::kept_node_name(&up) {
+        complain!("stead: {line}");
+    }
     Ok(running)
 }
 

@@ -143,3 +143,14 @@ fn without_a_fitting_program_etcd_comes_from_its_image() {
         .sh("on a stead up --ha --data-dir a && cmp a/etcd/etcd /usr/bin/etcd")
         .says("stead join --server 192.168.1.1:6443");
 }
+
+#[test]
+fn a_single_server_says_that_its_node_keeps_its_name() {
+    let rack = Rack::bare("own-etcd-name");
+    rack.cluster.sh(&rack.up("a", "")).ok();
+    rack.cluster.sh("on a stead down --data-dir a").ok();
+    for state in ["stead is up:", "stead is up already"] {
+        let said = rack.cluster.sh("on a stead up --ha --node-name other --data-dir a 2>&1").says(state);
+        assert!(said.contains("not changed: --node-name other (it is node-0)"), "{said}");
+    }
+}
