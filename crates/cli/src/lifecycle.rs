@@ -3,9 +3,10 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
 use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixListener};
+use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -25,6 +26,9 @@ pub const NOTHING_LEFT: &str = "nothing was left";
 const NOT_SERVING: &str = "stead does not serve yet; it keeps trying in the background, and `stead status` shows that";
 /// How much is read of what a failed server printed.
 const LAST_WORDS_BYTES_MAX: u64 = 4096;
+const EXIT_POLL_EVERY: Duration = Duration::from_millis(200);
+/// This runs out only if a child of the server has kept its connection open.
+const LAST_LINES_WAIT: Duration = Duration::from_secs(10);
 
 /// Starts the server, waits until its API answers, and merges the context into kubeconfigs.
 pub fn up(up: &Up) -> Result<Merged> {
@@ -253,6 +257,7 @@ fn spawn(data_dir: &Path, flags: &[String], notify: &str) -> Result<Child> {
 
 /// Waits until the server reports `ready`, or `error` and the reason.
 fn wait_ready(server: &mut Child, listener: UnixListener, data_dir: &Path) -> Result<()> {
+    let address = listener.local_addr()?;
     let (sender, words) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let Ok((stream, _)) = listener.accept() else { return };
@@ -262,24 +267,29 @@ fn wait_ready(server: &mut Child, listener: UnixListener, data_dir: &Path) -> Re
             }
         }
     });
+    let mut has_ended = false;
     loop {
-        match words.recv_timeout(Duration::from_millis(200)) {
+        match words.recv_timeout(if has_ended { LAST_LINES_WAIT } else { EXIT_POLL_EVERY }) {
             Ok(line) if line == "ready" => return Ok(()),
             Ok(line) => match line.strip_prefix("error ") {
                 Some(why) => bail!("{why}"),
                 None => tell!("{line}"),
             },
-            Err(_) => {
-                if let Some(status) = server.try_wait()? {
-                    if let Some(why) = last_words(server) {
-                        bail!("{why}");
-                    }
-                    let log = data_dir.join("stead.log");
-                    bail!("the server ended ({status}) before it was ready; see {}", log.display());
+            Err(RecvTimeoutError::Timeout) if !has_ended => {
+                has_ended = server.try_wait()?.is_some();
+                if has_ended {
+                    // The thread may not have read the reason yet. If the server never connected, this ends the thread.
+                    let _ = UnixStream::connect_addr(&address);
                 }
             }
+            Err(_) => break,
         }
     }
+    let status = server.wait()?;
+    if let Some(why) = last_words(server) {
+        bail!("{why}");
+    }
+    bail!("the server ended ({status}) before it was ready; see {}", data_dir.join("stead.log").display());
 }
 
 /// What a server that exited early printed, on one line.
@@ -445,4 +455,34 @@ pub fn delete(data_dir: &Path, config: Option<&Path>) -> Result<()> {
         tell!("etcd still has the cluster; once all servers are deleted, `etcdctl del --prefix /stead/` removes it");
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use super::*;
+
+    fn failure_of_ended_server(connect: impl FnOnce(&SocketAddr)) -> String {
+        let name = format!("stead-test-{}", stead_io::random::number().unwrap());
+        let address = SocketAddr::from_abstract_name(name).unwrap();
+        let listener = UnixListener::bind_addr(&address).unwrap();
+        let mut server = Command::new("false").spawn().unwrap();
+        server.wait().unwrap();
+        connect(&address);
+        wait_ready(&mut server, listener, Path::new("data")).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn a_reason_that_is_read_after_the_exit_is_reported() {
+        let report_late = |address: &SocketAddr| {
+            let mut stream = UnixStream::connect_addr(address).unwrap();
+            std::thread::spawn(move || {
+                std::thread::sleep(3 * EXIT_POLL_EVERY);
+                writeln!(stream, "error the port is in use")
+            });
+        };
+        assert_eq!(failure_of_ended_server(report_late), "the port is in use");
+        assert!(failure_of_ended_server(|_| ()).contains("before it was ready"));
+    }
 }
