@@ -55,19 +55,27 @@ fn parse_size(text: &str) -> Result<u64> {
 fn add(data_dir: &Path, name: &str, directory: &Path, size: Option<&str>, choice: Option<Choice>) -> Result<()> {
     let disk = NamedDisk::new(data_dir, name)?;
     let is_new = disk.directory().is_err();
+    let is_successor = is_new && disk.is_remembered();
     disk.add(directory, size.map(parse_size).transpose()?, choice)?;
     let mut nodes = workspace::node_names(data_dir);
     nodes.sort();
     named_disks::inheritance::take_over(data_dir, &nodes)?;
     if is_new && !disk.contents()?.is_empty() {
         let next = if nodes.is_empty() {
-            "to bring their cluster back, run `stead recover --from BACKUP` and not `stead up`"
+            "to bring their cluster back, run `stead join` or `stead recover --from BACKUP`, and not `stead up`"
         } else if choice == Some(Choice::SetAside) {
             "`stead volume list` shows them as orphans, and `stead recover` restores their claims from a backup"
-        } else {
+        } else if choice == Some(Choice::Use) {
             "claims on this machine use them as they are, and `stead volume list` shows them"
+        } else {
+            "claims on this machine use those that are not outdated, and `stead volume list` shows them"
         };
         complain!("stead: it has volumes already, which this machine takes over; {next}");
+    } else if is_successor {
+        complain!(
+            "stead: it is empty, and `stead recover` restores lost volumes onto it; to copy the earlier disk, remove this \
+             one first, because pods would start on an unfinished copy"
+        );
     }
     tell!("disk {name} offers {} to the classes with the parameter `disk: {name}`", quantity(disk.size()?));
     let whole = rustix::fs::statvfs(directory).map(|found| found.f_blocks * found.f_frsize)?;

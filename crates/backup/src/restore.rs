@@ -175,16 +175,18 @@ impl Unpacked<'_> {
         let place = self.workspace.beside_volume(node, name)?.join(name);
         let last = std::path::absolute(workspace::volume_path(self.data_dir, node, name))?;
         self.changes.places.insert(name.into(), last.clone());
-        let saved = self.identities.get(name).cloned().unwrap_or_default();
-        let remains = inheritance::recover(self.data_dir, node, name, &saved, self.saved_at)?;
+        let saved = self.identities.get(name);
+        let remains = inheritance::recover(self.data_dir, node, name, saved, self.saved_at)?;
         if remains == Remains::SetAside {
             complain!(
                 "stead: the backup of {name} is used, because the copy on its disk may be outdated; that is kept as an orphan"
             );
         } else if remains == Remains::Usable {
-            complain!(
-                "stead: {name} is still on its disk and may be newer than the backup, so it stays as it is; `stead restore --claim` replaces it"
-            );
+            if saved.is_some() {
+                complain!(
+                    "stead: {name} is still on its disk and may be newer than the backup, so it stays as it is; `stead restore --claim` replaces it"
+                );
+            }
             return Ok(None);
         }
         self.moves.push((place.clone(), last));

@@ -7,6 +7,7 @@
 //! replaced is not used again by accident, because `DATA/disk.NAME.id` has the id of its successor. Nor is a copy
 //! of its files, because no tool can copy the time at which a directory was created.
 
+pub mod arrivals;
 pub mod inheritance;
 mod succession;
 mod users;
@@ -174,6 +175,11 @@ impl NamedDisk {
         Err(Error::other(format!("{why}, or if that is gone for good, run `stead disk remove {name}`")))
     }
 
+    /// Whether the machine has or had a disk of this name.
+    pub fn is_remembered(&self) -> bool {
+        self.id_file().exists()
+    }
+
     fn id_file(&self) -> PathBuf {
         self.link().with_added_extension("id")
     }
@@ -248,8 +254,10 @@ impl NamedDisk {
         let root = directory.join(ROOT);
         let mut same = None;
         if let Ok(present) = self.directory() {
-            if choice == Some(Choice::SetAside) {
-                return Err(Error::other(format!("the machine has a disk {} already; remove that first", self.name)));
+            if choice.is_some() {
+                let why =
+                    format!("--volumes is for a new disk; run `stead disk remove {} --keep-data` first", self.name);
+                return Err(Error::other(why));
             }
             match self.require() {
                 Ok(()) if present != directory => {
@@ -338,6 +346,7 @@ impl NamedDisk {
         let root = self.directory()?.join(ROOT);
         self.forget()?;
         if record::names_in(&root)?.is_empty() {
+            arrivals::forget_all(&root)?;
             fs::remove_file(root.join(RECORD))?;
             let _ = fs::remove_dir(root);
         }

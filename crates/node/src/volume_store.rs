@@ -5,6 +5,7 @@
 //! Guarantees (Intact): a rule deletes or replaces only a closed copy whose writes another copy has. A rule that was
 //! interrupted between any two steps can be repeated.
 
+pub mod arrivals;
 mod fake;
 #[cfg(test)]
 mod tests;
@@ -15,6 +16,7 @@ use std::path::Path;
 
 use stead_kinds::persistentvolume::identity::{Identity, State};
 
+use self::arrivals::Arrival;
 pub use self::fake::FakeVolumes;
 
 /// The uid of a VolumeMove follows this in the name of the directory into which it copies.
@@ -80,6 +82,10 @@ pub trait VolumeStore {
     /// Deletes a directory, but not its identity.
     fn remove(&mut self, name: &str) -> Result<()>;
     fn new_token(&mut self) -> Result<String>;
+    fn arrival(&self, name: &str) -> Result<Option<Arrival>>;
+    fn forget_arrival(&mut self, name: &str) -> Result<()>;
+    /// Gives a directory a name that no PersistentVolume has. The identity of the old name stays.
+    fn make_orphan(&mut self, name: &str) -> Result<()>;
 
     /// A disk that is not mounted may have the newest copy of a volume, so no inspection is full without it.
     fn has_all_disks(&self) -> bool {
@@ -105,8 +111,18 @@ pub trait VolumeStore {
         Ok(self.find(name)?.filter(|identity| identity.state != State::Gone))
     }
 
+    fn require_checked(&self, name: &str) -> Result<()> {
+        if self.arrival(name)?.is_some() {
+            return Err(Error::other(format!(
+                "volume {name} has come with its disk, and is not yet known to be current"
+            )));
+        }
+        Ok(())
+    }
+
     /// Fails if nothing may write to the volume here, create it, or take it for the current data.
     fn require_open(&self, name: &str) -> Result<()> {
+        self.require_checked(name)?;
         let why = match self.read(name)?.map(|identity| identity.state) {
             None | Some(State::Open) => return Ok(()),
             Some(State::HandedOver { to }) => format!("was handed over to node {to}, which may have newer data"),
@@ -123,6 +139,7 @@ pub trait VolumeStore {
 
     /// Closes the source of a move, and returns the identity for the target.
     fn hand_over(&mut self, name: &str, to: &str) -> Result<Identity> {
+        self.require_checked(name)?;
         if !self.has_directory(name)? {
             return Err(Error::new(ErrorKind::NotFound, format!("volume {name} is missing")));
         }
@@ -199,6 +216,7 @@ pub trait VolumeStore {
 
     /// Begins the next generation of a volume whose files are about to be replaced on purpose.
     fn begin_refill(&mut self, name: &str) -> Result<()> {
+        self.require_checked(name)?;
         let own = self.find(name)?.unwrap_or(Identity::unknown(State::Gone));
         if own.is_closed() {
             return self.require_open(name);
@@ -209,6 +227,7 @@ pub trait VolumeStore {
 
     /// Gives a volume of this node its first identity, keeps its owner up to date, and opens it when that is allowed.
     fn update(&mut self, name: &str, expected: &Expected) -> Result<()> {
+        arrivals::check(self, name, expected.recorded.as_ref())?;
         if !self.has_directory(name)? || expected.is_released && !self.belongs_to(name, &expected.uid)? {
             return Ok(());
         }
@@ -248,7 +267,12 @@ pub trait VolumeStore {
             {
                 inspection.errors.insert(name.clone(), error.to_string());
             }
-            inspection.copies.insert(name.clone(), self.find(name)?);
+            let mut found = self.find(name)?;
+            // The record is what the next check needs, so an unchecked copy must not replace it.
+            if expected.is_some() && self.arrival(name)?.is_some() {
+                found = None;
+            }
+            inspection.copies.insert(name.clone(), found);
         }
         if is_full && self.has_all_disks() {
             let staged = inspection.staged.insert(BTreeSet::new());

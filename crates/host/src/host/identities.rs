@@ -12,6 +12,7 @@ use stead_kinds::persistentvolume::directory::is_name;
 use stead_kinds::persistentvolume::disks;
 use stead_kinds::persistentvolume::identity::{DIRECTORY, Identity, State};
 use stead_node::action::{Observation, Reason};
+use stead_node::volume_store::arrivals::Arrival;
 use stead_node::volume_store::{CopyTask, STAGING_PREFIX, VolumeStore, name_of};
 
 use super::Fault;
@@ -241,6 +242,21 @@ impl VolumeStore for Store<'_> {
             return self.host.volumes_directories().iter().try_for_each(|volumes| self.set_aside(&volumes.join(name)));
         }
         self.set_aside(&path)
+    }
+
+    fn arrival(&self, name: &str) -> io::Result<Option<Arrival>> {
+        if self.is_out_of_reach(name) {
+            return Ok(None);
+        }
+        named_disks::arrivals::of(&self.host.machine_directory(), name)
+    }
+
+    fn forget_arrival(&mut self, name: &str) -> io::Result<()> {
+        named_disks::arrivals::forget(&self.host.machine_directory(), name)
+    }
+
+    fn make_orphan(&mut self, name: &str) -> io::Result<()> {
+        named_disks::inheritance::make_orphan(&self.host.paths.beside(name), name).map(drop)
     }
 
     fn new_token(&mut self) -> io::Result<String> {

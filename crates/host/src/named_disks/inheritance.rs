@@ -11,9 +11,12 @@ use std::time::SystemTime;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use stead_kinds::persistentvolume::disks::disk_of;
 use stead_kinds::persistentvolume::identity::{self, Identity, State};
+use stead_node::volume_store::arrivals::{Arrival, Standing, compare};
 
-use super::NamedDisk;
+use super::{NamedDisk, arrivals};
 use crate::{copy, record, workspace};
+
+const ORPHAN_INFIX: &str = ".old-";
 
 /// Gives the first of a machine's nodes what other nodes have left on its disks.
 pub fn take_over(data_dir: &Path, nodes: &[String]) -> Result<()> {
@@ -47,17 +50,31 @@ pub enum Remains {
 }
 
 /// For a restore: gives a node the volume if its disk still has it, unless that copy is behind the backup.
-pub fn recover(data_dir: &Path, heir: &str, name: &str, saved: &Identity, saved_at: SystemTime) -> Result<Remains> {
+/// Snapshots and orphans have no saved identity, and never change.
+pub fn recover(
+    data_dir: &Path,
+    heir: &str,
+    name: &str,
+    saved: Option<&Identity>,
+    saved_at: SystemTime,
+) -> Result<Remains> {
     let Some(disk) = disk_of(name) else { return Ok(Remains::Nothing) };
     let disk = NamedDisk::new(data_dir, disk)?;
     disk.require()?;
     let mut holders = record::names_in(&disk.link())?;
     holders.retain(|node| disk.volumes_of(node).join(name).exists());
     holders.sort_by_key(|node| node != heir);
+    let is_chosen = arrivals::of(data_dir, name)? == Some(Arrival::Chosen);
     let mut remains = Remains::Nothing;
     for node in holders {
         let found = record::read::<Identity>(&disk.identity_of(&node, name)).ok().flatten();
-        let is_outdated = match found.map_or(Standing::Unknown, |found| compare(&found, saved)) {
+        let standing = match (found, saved.filter(|_| !is_chosen)) {
+            (_, None) => Standing::Current,
+            (None, _) => Standing::Unknown,
+            (Some(Identity { state: State::HandedOver { .. }, .. }), _) => Standing::Behind,
+            (Some(found), Some(saved)) => compare(&found, saved),
+        };
+        let is_outdated = match standing {
             Standing::Behind => true,
             Standing::Current => false,
             Standing::Unknown => !has_changed_since(disk.volumes_of(&node).join(name), saved_at)?,
@@ -72,33 +89,9 @@ pub fn recover(data_dir: &Path, heir: &str, name: &str, saved: &Identity, saved_
         }
         return Ok(Remains::Usable);
     }
+    arrivals::forget(data_dir, name)?;
     // The restored directory must not get the identity of other data.
     crate::forget_identity(&disk.volumes_of(heir), name).map(|()| remains)
-}
-
-/// What the identity of a copy proves about it, compared with a backup.
-#[derive(Debug, PartialEq, Eq)]
-enum Standing {
-    /// The volume has gone on elsewhere: after a move, or after a restore onto another disk.
-    Behind,
-    /// The backup was taken of this copy, or of data that it has grown from.
-    Current,
-    /// The copy may have been made after the backup, or given up before it.
-    Unknown,
-}
-
-fn compare(found: &Identity, saved: &Identity) -> Standing {
-    let is_same_generation = found.generation == saved.generation;
-    if matches!(found.state, State::HandedOver { .. }) || found.generation < saved.generation {
-        Standing::Behind
-    } else if found.is_whole() && (found.descends_from(saved) || is_same_generation && found.shares_token(saved)) {
-        Standing::Current
-    } else if is_same_generation && !saved.token.is_empty() && !found.shares_token(saved) {
-        // Two restores of one backup have the same generation.
-        Standing::Behind
-    } else {
-        Standing::Unknown
-    }
 }
 
 /// Goes by the times of modification, because copies and restores keep those.
@@ -142,15 +135,16 @@ impl NamedDisk {
 
     fn set_aside(&self, name: &str, from: &str, to: &str) -> Result<()> {
         let orphan = make_orphan(&self.volumes_of(from), name)?;
+        crate::forget_identity(&self.volumes_of(from), name)?;
         if from == to { Ok(()) } else { self.pass_on(&orphan, from, to) }
     }
 }
 
 /// Gives a copy a name that no PersistentVolume has, and returns it. Its new identity still names its claim.
-pub(super) fn make_orphan(volumes: &Path, name: &str) -> Result<String> {
+pub(crate) fn make_orphan(volumes: &Path, name: &str) -> Result<String> {
     let token = workspace::new_uuid()?;
-    let stem = name.split_once(".old-").map_or(name, |(stem, _)| stem);
-    let orphan = format!("{stem}.old-{token:.8}");
+    let stem = name.split_once(ORPHAN_INFIX).map_or(name, |(stem, _)| stem);
+    let orphan = format!("{stem}{ORPHAN_INFIX}{token:.8}");
     let identities = volumes.join(identity::DIRECTORY);
     if let Ok(Some(Identity { claim, generation, .. })) = record::read(&identities.join(name)) {
         record::write_durably(
@@ -160,8 +154,13 @@ pub(super) fn make_orphan(volumes: &Path, name: &str) -> Result<String> {
     }
     renameat_with(CWD, volumes.join(name), CWD, volumes.join(&orphan), RenameFlags::NOREPLACE)?;
     fs::File::open(volumes)?.sync_all()?;
-    crate::forget_identity(volumes, name)?;
     Ok(orphan)
+}
+
+/// The name of an orphan that was made of this volume.
+pub(crate) fn orphan_of(volumes: &Path, name: &str) -> Option<String> {
+    let prefix = format!("{name}{ORPHAN_INFIX}");
+    record::names_in(volumes).ok()?.into_iter().filter(|other| other.starts_with(&prefix)).min()
 }
 
 #[cfg(test)]
@@ -170,15 +169,6 @@ mod tests {
     use crate::fixture::Scratch;
 
     const NAME: &str = "pvc-0a1b2c3d-0000-4000-8000-0123456789ab-on-fast";
-
-    #[test]
-    fn another_restore_of_the_same_backup_is_outdated() {
-        let [own, other] = ["own", "other"].map(|token| Identity::unknown(State::Restored).opened(token.into()));
-        assert_eq!(compare(&other, &own), Standing::Behind);
-        assert_eq!(compare(&own, &own), Standing::Current);
-        assert_eq!(compare(&Identity { state: State::Restored, ..own.clone() }, &own), Standing::Unknown);
-        assert_eq!(compare(&own.successor().opened("next".into()), &own.successor()), Standing::Current);
-    }
 
     #[test]
     fn a_copy_of_unknown_origin_is_used_only_if_it_has_changed_since_the_backup() {
@@ -194,8 +184,12 @@ mod tests {
             }
             fs::write(disk.identity_of("a", NAME), text).unwrap();
             fs::File::create(disk.volumes_of("a").join(NAME).join("row")).unwrap().set_modified(written_at).unwrap();
-            assert_eq!(recover(&disk.data_dir, "a", NAME, &saved, written_at - hour).unwrap(), Remains::Usable);
-            assert_eq!(recover(&disk.data_dir, "a", NAME, &saved, written_at + hour).unwrap(), Remains::SetAside);
+            assert_eq!(recover(&disk.data_dir, "a", NAME, Some(&saved), written_at - hour).unwrap(), Remains::Usable);
+            assert_eq!(recover(&disk.data_dir, "a", NAME, None, written_at + hour).unwrap(), Remains::Usable);
+            arrivals::mark(&disk.link(), NAME, Arrival::Chosen).unwrap();
+            assert_eq!(recover(&disk.data_dir, "a", NAME, Some(&saved), written_at + hour).unwrap(), Remains::Usable);
+            arrivals::mark(&disk.link(), NAME, Arrival::Unchecked).unwrap();
+            assert_eq!(recover(&disk.data_dir, "a", NAME, Some(&saved), written_at + hour).unwrap(), Remains::SetAside);
         }
     }
 
@@ -212,7 +206,7 @@ mod tests {
         };
         let remains = |generation| {
             let saved = Identity { generation, ..Identity::default() };
-            recover(&disk.data_dir, "a", NAME, &saved, SystemTime::UNIX_EPOCH).unwrap()
+            recover(&disk.data_dir, "a", NAME, Some(&saved), SystemTime::UNIX_EPOCH).unwrap()
         };
         leave("b", State::HandedOver { to: "c".into() });
         assert_eq!(remains(0), Remains::SetAside);

@@ -1,7 +1,8 @@
 //! Decides whether claims may use the volumes that a disk has when it is added.
 //!
 //! Guarantees: a machine that has had a disk of that name accepts them only on the disk that it had last, on a copy
-//! that equals that disk, or by the administrator's choice. Nothing is deleted.
+//! that equals that disk, or by the administrator's choice. No machine accepts another copy without that choice.
+//! Nothing is deleted.
 
 use std::fs::{self, Metadata};
 use std::io::{Error, Result};
@@ -9,9 +10,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use stead_kinds::persistentvolume::identity::{DIRECTORY, Identity};
+use stead_node::volume_store::arrivals::Arrival;
 
 use super::inheritance::make_orphan;
-use super::{NamedDisk, RECORD, ROOT, Record, contents_of};
+use super::{NamedDisk, RECORD, ROOT, Record, arrivals, contents_of};
 use crate::{copy, record, workspace};
 
 /// What the administrator has said about the volumes that are on a disk already.
@@ -32,28 +34,24 @@ impl NamedDisk {
         }
         let copied = known.filter(|known| known.was_copied_to(directory));
         let original = copied.and_then(mounted_original);
+        let volumes: Vec<&String> = contents.iter().filter(|name| is_volume(name)).collect();
         if choice.is_none() {
-            if self.id_file().try_exists()? && contents.iter().any(|name| is_volume(name)) {
-                let name = &self.name;
-                if !known.is_some_and(|known| self.is_added(known)) {
-                    return Err(refusal(directory, &format!("is not the disk {name} that this machine had last")));
-                }
-                if copied.is_some() && original.is_none() {
-                    return Err(refusal(
-                        directory,
-                        &format!("is a copy of disk {name}, which is not there to compare"),
-                    ));
-                }
+            let name = &self.name;
+            if !volumes.is_empty() && self.is_remembered() && !known.is_some_and(|known| self.is_added(known)) {
+                return Err(refusal(directory, &format!("is not the disk {name} that this machine had last")));
             }
             if let Some(original) = original {
                 require_current(&original, &root)?;
+            } else if !volumes.is_empty() && copied.is_some() {
+                return Err(refusal(directory, &format!("is a copy of disk {name}, which is not there to compare")));
             }
         }
         if copied.is_some() {
             copy::sync_file_systems([root.clone()])?;
             raise_generations(&root, &workspace::node_names(&self.data_dir))?;
         }
-        Ok(())
+        let arrival = if choice.is_some() { Arrival::Chosen } else { Arrival::Unchecked };
+        volumes.iter().try_for_each(|volume| arrivals::mark(&root, volume, arrival))
     }
 }
 
@@ -75,9 +73,10 @@ fn set_aside_all(root: &Path) -> Result<()> {
         let volumes = root.join(node).join("volumes");
         for name in record::names_in(&volumes)?.iter().filter(|name| is_volume(name)) {
             make_orphan(&volumes, name)?;
+            crate::forget_identity(&volumes, name)?;
         }
     }
-    Ok(())
+    arrivals::forget_all(root)
 }
 
 /// The `stead-volumes` that a copy was made of, if it is still where it was added last.

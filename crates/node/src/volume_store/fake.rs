@@ -6,7 +6,7 @@ use std::path::Path;
 
 use stead_kinds::persistentvolume::identity::Identity;
 
-use super::{VolumeStore, name_of};
+use super::{Arrival, VolumeStore, name_of};
 use crate::action::{Action, HostPathKind, VolumeSource};
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -14,6 +14,7 @@ pub struct FakeVolumes {
     /// The writes that each directory has, by the name of a volume or by `.move-UID/NAME`.
     pub directories: BTreeMap<String, Vec<u64>>,
     pub identities: BTreeMap<String, Identity>,
+    pub arrivals: BTreeMap<String, Arrival>,
     /// After so many more steps every step fails, as if the process had died.
     pub steps_left: Option<u32>,
     seed: u64,
@@ -114,6 +115,21 @@ impl VolumeStore for FakeVolumes {
         self.step()?;
         self.directories.retain(|path, _| top_of(path) != name);
         Ok(())
+    }
+
+    fn arrival(&self, name: &str) -> Result<Option<Arrival>> {
+        Ok(self.arrivals.get(name).copied())
+    }
+
+    fn forget_arrival(&mut self, name: &str) -> Result<()> {
+        self.step()?;
+        self.arrivals.remove(name);
+        Ok(())
+    }
+
+    fn make_orphan(&mut self, name: &str) -> Result<()> {
+        let orphan = format!("{name}.old-{}", self.new_token()?);
+        self.rename(Path::new(name), &orphan)
     }
 
     fn new_token(&mut self) -> Result<String> {

@@ -84,6 +84,42 @@ fn objects_from_before_the_seal_do_not_open_a_source() {
     a.require_open(NAME).unwrap();
 }
 
+#[test]
+fn another_restore_of_the_same_backup_is_behind() {
+    use arrivals::{Standing, compare};
+    let [own, other] = ["own", "other"].map(|token| Identity::unknown(State::Restored).opened(token.into()));
+    assert_eq!(compare(&other, &own), Standing::Behind);
+    assert_eq!(compare(&own, &own), Standing::Current);
+    assert_eq!(compare(&Identity { state: State::Restored, ..own.clone() }, &own), Standing::Unknown);
+    assert_eq!(compare(&own.successor().opened("next".into()), &own.successor()), Standing::Current);
+}
+
+#[test]
+fn an_outdated_arrival_is_kept_and_used_only_by_choice() {
+    for steps in 0..4 {
+        for (arrival, generation, used) in
+            [(Arrival::Unchecked, 1, Some(1)), (Arrival::Unchecked, 5, None), (Arrival::Chosen, 5, Some(6))]
+        {
+            let [mut store, ..] = machines();
+            let recorded = Some(Identity { generation, ..store.identity(NAME).unwrap().unwrap() });
+            let expected = Expected { uid: "v1".into(), recorded, ..Expected::default() };
+            store.arrivals.insert(NAME.into(), arrival);
+            store.steps_left = Some(steps);
+            let volumes = BTreeMap::from([(NAME.to_owned(), Some(expected))]);
+            let inspection = store.inspect(&volumes, false).unwrap();
+            store.steps_left = None;
+            if !inspection.errors.is_empty() {
+                assert_eq!(inspection.copies[NAME], None, "it would replace the record");
+                assert!(store.require_open(NAME).is_err() && store.hand_over(NAME, "b").is_err());
+            }
+            store.inspect(&volumes, false).unwrap();
+            assert_eq!(store.identity(NAME).unwrap().map(|found| found.generation), used);
+            assert!(store.arrivals.is_empty());
+            assert_eq!(Vec::from_iter(store.directories.values()), [&[0]]);
+        }
+    }
+}
+
 /// Any copy may be opened here, so there are many forks, and any identity that a disk ever had may justify a deletion.
 #[test]
 fn no_order_of_orders_loses_a_write() {

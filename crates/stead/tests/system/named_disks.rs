@@ -99,7 +99,8 @@ fn restore_whole(cluster: &Cluster, written: &str) {
     has_data_on_disk(cluster, "db-0", written);
     cluster.stead("backup --volumes newer.tar").ok();
     cluster.sh("stead delete --yes --data-dir data && cp -a replaced/* mnt-data").ok();
-    cluster.stead("disk add ssd mnt-data").ok();
+    assert!(cluster.stead("disk add ssd mnt-data").fails().contains("is not there to compare"));
+    cluster.sh("rm mnt-data/stead-volumes/.disk.json && stead disk add ssd mnt-data --data-dir data").ok();
     cluster.stead("restore newer.tar 2>&1").says("may be outdated");
     cluster.sh("ls mnt-data/*/*/volumes/*-on-ssd/owners mnt-data/*/*/volumes/*.old-*/row").ok();
     cluster.sh("ls mnt-data/*/*/volumes/*-on-ssd/row").fails();
@@ -150,10 +151,8 @@ fn a_copy_takes_the_place_of_a_disk_only_on_purpose() {
     cluster.stead("restore all.tar 2>&1").says("may be outdated");
 }
 
-#[test]
-fn an_earlier_disk_gives_way_to_a_backup() {
-    let cluster = &sets::cluster("disk-earlier", 1);
-    let _mounted = Mounted(cluster);
+/// Leaves an old copy of the volume in `mnt-data`, a newer one in `all.tar`, and the running cluster without its disk.
+fn lose_second_disk(cluster: &Cluster) -> String {
     add_disk(cluster, "data", "3G");
     sets::roll_out(cluster, &database(cluster));
     cluster.sh("kubectl exec db-0 -- touch /data/old && stead down --data-dir data").ok();
@@ -162,10 +161,45 @@ fn an_earlier_disk_gives_way_to_a_backup() {
         cluster.stead(command).ok();
     }
     cluster.eventually("kubectl exec db-0 -- rm /data/old");
-    let written = &fill(cluster, "db-0", 1);
+    let written = fill(cluster, "db-0", 1);
     for command in ["backup --volumes all.tar", "down", "disk remove ssd --keep-data", "up"] {
         cluster.stead(command).ok();
     }
+    written
+}
+
+#[test]
+fn a_machine_that_has_forgotten_its_disks_starts_no_pod_on_an_earlier_one() {
+    let cluster = &sets::cluster("disk-forgotten", 1);
+    let _mounted = Mounted(cluster);
+    let written = &lose_second_disk(cluster);
+    cluster.sh("rm data/disk.ssd.id && stead disk add ssd mnt-data --data-dir data").ok();
+    cluster.eventually("stead why pvc/data-db-0 --data-dir data | grep 'has only an outdated copy'");
+    cluster.stead("recover --from all.tar --yes").ok();
+    has_data_on_disk(cluster, "db-0", written);
+    cluster.sh("ls mnt-data/*/*/volumes/*.old-*/old").ok();
+
+    for command in ["down", "disk remove ssd --keep-data", "disk add ssd mnt-next --volumes use", "up"] {
+        cluster.stead(command).ok();
+    }
+    has_data_on_disk(cluster, "db-0", written);
+    cluster.eventually(r#"kubectl get pv -o yaml | grep '"generation":4'"#);
+
+    for command in ["down", "disk remove ssd --keep-data", "delete"] {
+        cluster.stead(command).ok();
+    }
+    cluster.start("").ok();
+    for command in ["checkpoint empty", "disk add ssd mnt-next", "reset empty"] {
+        cluster.stead(command).ok();
+    }
+    cluster.sh("ls mnt-next/*/*/volumes/pvc-*").says("owners");
+}
+
+#[test]
+fn an_earlier_disk_gives_way_to_a_backup() {
+    let cluster = &sets::cluster("disk-earlier", 1);
+    let _mounted = Mounted(cluster);
+    let written = &lose_second_disk(cluster);
     assert!(cluster.stead("disk add ssd mnt-data").fails().contains("its volumes may be old"));
     cluster.stead("disk add ssd mnt-data --volumes set-aside").ok();
     cluster.eventually("stead recover --from all.tar --data-dir data | grep data-db-0");
