@@ -86,7 +86,7 @@ fn adopt_orphan(api: Api, asked: &Adopt, data: &Data) -> Result<Key> {
         "accessModes": ["ReadWriteOnce"],
         "volumeMode": mode,
         "persistentVolumeReclaimPolicy": "Retain",
-        "storageClassName": default_class(api)?,
+        "storageClassName": class_for(api, &data.directory)?,
         "claimRef": reference_to(&claim),
     });
     let mut volume =
@@ -101,11 +101,12 @@ fn adopt_orphan(api: Api, asked: &Adopt, data: &Data) -> Result<Key> {
     Ok(claim)
 }
 
-/// A claim needs a class to grow. It gets none if the default class has another provisioner.
-fn default_class(api: Api) -> Result<String> {
+/// A claim needs a class to grow: one that names its disk, or else the default. Other provisioners do not count.
+fn class_for(api: Api, directory: &str) -> Result<String> {
     for class in api.list(STORAGE_CLASS, "")? {
         let is_default = class["metadata"]["annotations"]["storageclass.kubernetes.io/is-default-class"] == "true";
-        if is_default && class["provisioner"] == DIRECTORY_PROVISIONER {
+        let fits = disks::disk_of(directory).map_or(is_default, |disk| class["parameters"]["disk"] == disk);
+        if fits && class["provisioner"] == DIRECTORY_PROVISIONER {
             return Ok(class["metadata"]["name"].as_str().unwrap_or_default().to_owned());
         }
     }

@@ -16,7 +16,8 @@ use stead_node::volume_store::arrivals::{Arrival, Standing, compare};
 use super::{NamedDisk, arrivals};
 use crate::{copy, record, workspace};
 
-const ORPHAN_INFIX: &str = ".old-";
+/// In the name of a copy that was set aside, this follows the name of its volume.
+pub const ORPHAN_INFIX: &str = ".old-";
 
 /// Gives the first of a machine's nodes what other nodes have left on its disks.
 pub fn take_over(data_dir: &Path, nodes: &[String]) -> Result<()> {

@@ -9,6 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Context, Result};
 use stead_control::names::VOLUME;
 use stead_host::Host;
+use stead_host::named_disks::inheritance::ORPHAN_INFIX;
 use stead_json::json;
 use stead_kinds::machine::{AFTER_RESTORE, NODE_LEASES, ROLL_CALL, has_joined, roll_call};
 use stead_kinds::persistentvolume::identity::{Identity, State};
@@ -68,7 +69,11 @@ pub fn volumes_without_object(server: &Server) -> Vec<(String, String)> {
     let describe = |host: &Host, place: &Path| {
         let names = fs::read_dir(place).ok()?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
         let mut names: BTreeSet<String> = names
-            .filter(|name| name.starts_with("pvc-") && !name.contains('.') && snapshot.find(VOLUME, "", name).is_none())
+            .filter(|name| {
+                name.starts_with("pvc-")
+                    && !name.replace(ORPHAN_INFIX, "").contains('.')
+                    && snapshot.find(VOLUME, "", name).is_none()
+            })
             .collect();
         // A joined machine does not see the object of a volume that has left it.
         let has_left =

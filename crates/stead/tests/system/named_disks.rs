@@ -206,7 +206,9 @@ fn an_earlier_disk_gives_way_to_a_backup() {
     cluster.stead("recover --from all.tar --yes").ok();
     has_data_on_disk(cluster, "db-0", written);
     cluster.stead("volume list").says("| orphan | node-0 | default/data-db-0 |");
+    cluster.stead("status").says(".old-");
     cluster.stead("volume adopt $(ls mnt-data/*/*/volumes | grep -F .old-) --claim earlier").ok();
+    assert_eq!(cluster.value("pvc earlier", "{.spec.storageClassName}"), "fast");
     cluster.sh("ls mnt-data/*/*/volumes/$(kubectl get pvc earlier -o jsonpath={.spec.volumeName})/old").ok();
 }
 
