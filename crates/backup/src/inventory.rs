@@ -73,7 +73,8 @@ impl Inventory {
         let missing = &inventory.missing;
         ensure!(
             missing.is_empty(),
-            "{} volumes are missing: {}; mount their disk, delete their objects, or annotate their claims with {EXCLUDE_FROM_BACKUP}=true",
+            "{} volumes are missing: {}; mount their disk, delete their objects, or annotate their claims with {EXCLUDE_FROM_BACKUP}=true; \
+             for a lost snapshot, only deleting its SetBackup or VolumeSnapshot helps",
             missing.len(),
             missing[..missing.len().min(MISSING_SHOWN_MAX)].join(", ")
         );
