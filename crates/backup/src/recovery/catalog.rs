@@ -91,7 +91,8 @@ impl Catalog {
         }
         for file in archives_at(Path::new(place))? {
             let modified = file.metadata().with_context(|| format!("read {}", file.display()))?.modified()?;
-            let saved = Saved { place: file.display().to_string(), time: modified.try_into()?, ..Saved::default() };
+            let time = time_in_name(&file).unwrap_or(modified.try_into()?);
+            let saved = Saved { place: file.display().to_string(), time, ..Saved::default() };
             self.entries.push(Entry { saved, in_repository: None });
         }
         Ok(())
@@ -259,9 +260,21 @@ fn archives_at(place: &Path) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
+/// A copy of a scheduled archive has a new time of modification, but keeps its name.
+fn time_in_name(archive: &Path) -> Option<jiff::Timestamp> {
+    archive.file_name()?.to_str()?.strip_prefix("stead-")?.strip_suffix(".tar.gz")?.parse().ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_scheduled_archive_is_dated_by_its_name() {
+        let time = time_in_name(Path::new("/copies/stead-20260304T050607Z.tar.gz"));
+        assert_eq!(time.unwrap().to_string(), "2026-03-04T05:06:07Z");
+        assert_eq!(time_in_name(Path::new("stead-before.tar.gz")), None);
+    }
 
     #[test]
     fn a_restored_cluster_also_has_the_earlier_backups_of_its_original() {
