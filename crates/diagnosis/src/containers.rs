@@ -19,7 +19,7 @@ const EVENT_GAP_SECONDS: i64 = 600;
 /// After this time, somebody should look at a container that others wait for.
 const LONG_WORK_SECONDS: i64 = 900;
 /// The exit codes of a program that handles SIGTERM, that gets SIGKILL, and that dies of SIGTERM.
-const AFTER_SIGNAL: [i64; 3] = [0, 137, 143];
+pub const AFTER_SIGNAL: [i64; 3] = [0, 137, 143];
 /// A shell exits with this code if it cannot find a program.
 const NOT_FOUND: i64 = 127;
 const USUAL_PATH: [&str; 5] = ["/bin", "/sbin", "/usr/bin", "/usr/sbin", "/usr/local/bin"];

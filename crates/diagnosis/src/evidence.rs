@@ -161,7 +161,8 @@ fn of_pod(cluster: &Cluster, pod: &Object, value: &Value) -> Vec<Sign> {
     if value["status"]["phase"] == "Succeeded" || pod.meta.is_deleting() {
         return Vec::new();
     }
-    let mut all: Vec<Sign> = containers::statuses(value).filter_map(|status| failed_run(cluster, status)).collect();
+    let mut all: Vec<Sign> =
+        containers::statuses(value).filter_map(|status| failed_run(cluster, pod, status)).collect();
     if !all.is_empty() {
         return all;
     }
@@ -180,7 +181,7 @@ fn of_pod(cluster: &Cluster, pod: &Object, value: &Value) -> Vec<Sign> {
 }
 
 /// A container that crashes after a while looks healthy for most of the time.
-fn failed_run(cluster: &Cluster, status: &Value) -> Option<Sign> {
+fn failed_run(cluster: &Cluster, pod: &Object, status: &Value) -> Option<Sign> {
     let name = text(&status["name"]);
     let is_running = status["state"]["running"].is_object();
     let end = status["state"].get("terminated").or(status["lastState"].get("terminated"))?;
@@ -192,8 +193,13 @@ fn failed_run(cluster: &Cluster, status: &Value) -> Option<Sign> {
     let restarts = status["restartCount"].as_u64().unwrap_or(0);
     let last_run = cluster.seconds_since(&end["startedAt"]).saturating_sub(age);
     let this_run = cluster.seconds_since(&status["state"]["running"]["startedAt"]);
-    let is_fault = restarts > 1 && end["reason"] == "Error" && last_run < RECENT_SECONDS && this_run <= last_run + 1;
-    let ended = if code == 0 { "stopped" } else { "crashed" };
+    // After `stead down` or a reboot, a pod gets a new sandbox.
+    let has_new_sandbox =
+        |event: &Value| event["reason"] == "SandboxChanged" && text(&event["lastTimestamp"]) > text(&end["startedAt"]);
+    let was_stopped = containers::AFTER_SIGNAL.contains(&code) && cluster.event(pod, has_new_sandbox).is_some();
+    let is_repeated = restarts > 1 && last_run < RECENT_SECONDS && this_run <= last_run + 1;
+    let is_fault = is_repeated && end["reason"] == "Error" && !was_stopped;
+    let ended = if code == 0 || was_stopped { "stopped" } else { "crashed" };
     let advice = advice!(
         "{ended} {age} s ago: container {name} exited with code {code} (restarts: {restarts})",
         "if nobody has stopped it, correct what the log of that run reports"

@@ -205,3 +205,15 @@ fn data_that_misses_its_claim() {
     assert!(findings(&[(STATEFUL_SET, set)]).contains("PGDATA to /database, which is on no volume"));
     assert_eq!(findings(&[(STATEFUL_SET, &set.replace("/database", "/data/base"))]), "");
 }
+
+#[test]
+fn a_container_that_ended_with_its_node_has_not_crashed() {
+    let pod = "
+        spec: {nodeName: x, containers: [{name: c}]}
+        status: {conditions: [{type: Ready, status: 'True'}], containerStatuses: [{name: c, restartCount: 2,
+            state: {running: {startedAt: '1970-01-01T00:59:00Z'}}, lastState: {terminated: {exitCode: 137, reason: Error,
+            startedAt: '1970-01-01T00:57:00Z', finishedAt: '1970-01-01T00:58:50Z'}}}]}";
+    let event = warning(POD, "SandboxChanged").replace("Warning", "Normal");
+    says(&[(POD, pod), (EVENT, &event)], "NOTE stopped 70 s ago");
+    says(&[(POD, pod), (EVENT, &event.replace(":59:", ":57:"))], "FAULT crashed 70 s ago");
+}
