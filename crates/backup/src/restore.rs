@@ -193,6 +193,18 @@ impl Unpacked<'_> {
         Ok(Some(place))
     }
 
+    /// A named disk may have volumes of which the backup has only the objects.
+    fn review_other_volumes(&self) -> Result<()> {
+        for (name, saved) in &self.identities {
+            if !self.changes.places.contains_key(name)
+                && inheritance::review(self.data_dir, name, saved, self.saved_at)?
+            {
+                complain!("stead: the copy of {name} on its disk may be outdated, and is kept as an orphan");
+            }
+        }
+        Ok(())
+    }
+
     /// The volumes of other machines stay there, where they are newer, unless those are lost.
     fn fetch(&mut self, stored: &Stored, are_machines_lost: bool) -> Result<StaticVolumes> {
         let Manifest { own_nodes, volumes, .. } = &stored.contents.manifest;
@@ -260,6 +272,7 @@ fn unpack(asked: &Restore, disk: Option<&Disk>, guard: Guard) -> Result<(Content
         (statics, archive.check_volumes(), archive.contents)
     };
     ensure!(record.join(SETTINGS).exists(), "this is no archive of `stead backup`: it has no {SETTINGS}");
+    unpacked.review_other_volumes()?;
     objects::adapt(&record.join(exported::FILE), &unpacked.changes)?;
     statics.finish()?;
     let mut moves = unpacked.moves;

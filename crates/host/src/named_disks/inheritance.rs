@@ -65,22 +65,11 @@ pub fn recover(
     let mut holders = record::names_in(&disk.link())?;
     holders.retain(|node| disk.volumes_of(node).join(name).exists());
     holders.sort_by_key(|node| node != heir);
-    let is_chosen = arrivals::of(data_dir, name)? == Some(Arrival::Chosen);
     let mut remains = Remains::Nothing;
     for node in holders {
-        let found = record::read::<Identity>(&disk.identity_of(&node, name)).ok().flatten();
-        let standing = match (found, saved.filter(|_| !is_chosen)) {
-            (_, None) => Standing::Current,
-            (None, _) => Standing::Unknown,
-            (Some(Identity { state: State::HandedOver { .. }, .. }), _) => Standing::Behind,
-            (Some(found), Some(saved)) => compare(&found, saved),
-        };
-        let is_outdated = match standing {
-            Standing::Behind => true,
-            Standing::Current => false,
-            Standing::Unknown => !has_changed_since(disk.volumes_of(&node).join(name), saved_at)?,
-        };
-        if is_outdated {
+        if let Some(saved) = saved
+            && !disk.keep_if_current(&node, name, saved, saved_at)?
+        {
             disk.set_aside(name, &node, heir)?;
             remains = Remains::SetAside;
             continue;
@@ -93,6 +82,25 @@ pub fn recover(
     arrivals::forget(data_dir, name)?;
     // The restored directory must not get the identity of other data.
     crate::forget_identity(&disk.volumes_of(heir), name).map(|()| remains)
+}
+
+/// For a volume whose data the backup lacks: judges the copies of other lineages, because their node does not know
+/// when the backup was taken. Returns whether one has become an orphan.
+pub fn review(data_dir: &Path, name: &str, saved: &Identity, saved_at: SystemTime) -> Result<bool> {
+    let disk = disk_of(name).and_then(|disk| NamedDisk::new(data_dir, disk).ok());
+    let Some(disk) = disk.filter(|disk| !saved.token.is_empty() && disk.require().is_ok()) else { return Ok(false) };
+    let mut is_set_aside = false;
+    for node in record::names_in(&disk.link())? {
+        if disk.volumes_of(&node).join(name).exists()
+            && disk.read_identity(&node, name).is_some_and(|found| found.is_open() && !found.shares_token(saved))
+            && !disk.keep_if_current(&node, name, saved, saved_at)?
+        {
+            disk.set_aside(name, &node, &node)?;
+            arrivals::forget(data_dir, name)?;
+            is_set_aside = true;
+        }
+    }
+    Ok(is_set_aside)
 }
 
 /// Goes by the times of modification, because copies and restores keep those.
@@ -115,6 +123,27 @@ fn has_changed_since(volume: PathBuf, time: SystemTime) -> Result<bool> {
 impl NamedDisk {
     fn identity_of(&self, node: &str, name: &str) -> PathBuf {
         self.volumes_of(node).join(identity::DIRECTORY).join(name)
+    }
+
+    fn read_identity(&self, node: &str, name: &str) -> Option<Identity> {
+        record::read(&self.identity_of(node, name)).ok().flatten()
+    }
+
+    /// Returns whether the restored cluster should use this copy, and makes sure that its node then does.
+    fn keep_if_current(&self, node: &str, name: &str, saved: &Identity, saved_at: SystemTime) -> Result<bool> {
+        if arrivals::of(&self.data_dir, name)? == Some(Arrival::Chosen) {
+            return Ok(true);
+        }
+        let standing = match self.read_identity(node, name) {
+            None => Standing::Unknown,
+            Some(Identity { state: State::HandedOver { .. }, .. }) => Standing::Behind,
+            Some(found) => compare(&found, saved),
+        };
+        if standing == Standing::Unknown && has_changed_since(self.volumes_of(node).join(name), saved_at)? {
+            arrivals::mark(&self.link(), name, Arrival::Newer)?;
+            return Ok(true);
+        }
+        Ok(standing == Standing::Current)
     }
 
     /// The identity goes first, because a directory without one would count as current.
@@ -195,6 +224,21 @@ mod tests {
     }
 
     #[test]
+    fn a_backup_without_data_judges_only_other_lineages() {
+        let scratch = Scratch::new("disk-review");
+        let disk = super::super::tests::disk_with_volume(&scratch);
+        for name in [NAME, identity::DIRECTORY] {
+            fs::create_dir_all(disk.volumes_of("a").join(name)).unwrap();
+        }
+        let with_token = |token: &str, generation| Identity { token: token.into(), generation, ..Identity::default() };
+        record::write(&disk.identity_of("a", NAME), &with_token("own", 3)).unwrap();
+        let later = SystemTime::now() + std::time::Duration::from_secs(3600);
+        assert!(!review(&disk.data_dir, NAME, &with_token("own", 2), later).unwrap());
+        assert!(review(&disk.data_dir, NAME, &with_token("other", 2), later).unwrap());
+        assert!(!disk.volumes_of("a").join(NAME).exists());
+    }
+
+    #[test]
     fn every_copy_of_an_earlier_node_is_kept_and_only_a_current_one_is_used() {
         let scratch = Scratch::new("disk-heir");
         let disk = super::super::tests::disk_with_volume(&scratch);
@@ -206,7 +250,7 @@ mod tests {
             record::write(&disk.identity_of(node, NAME), &identity).unwrap();
         };
         let remains = |generation| {
-            let saved = Identity { generation, ..Identity::default() };
+            let saved = Identity { generation, token: "a".into(), ..Identity::default() };
             recover(&disk.data_dir, "a", NAME, Some(&saved), SystemTime::UNIX_EPOCH).unwrap()
         };
         leave("b", State::HandedOver { to: "c".into() });

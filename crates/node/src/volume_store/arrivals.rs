@@ -15,12 +15,14 @@ pub enum Arrival {
     Unchecked,
     /// The administrator wants this copy, however old it is.
     Chosen,
+    /// A restore has found that this copy was written to after the objects were saved.
+    Newer,
 }
 
 /// What the identity of a copy proves about it, compared with that in an object or a backup.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// The volume has gone on elsewhere: after a move, or after a restore onto another disk.
+    /// The recorded data has grown from this copy elsewhere.
     Behind,
     /// The record is of this copy, or of data that it has grown from.
     Current,
@@ -28,17 +30,25 @@ pub enum Standing {
     Unknown,
 }
 
+/// Generations order only related copies, because a reset or a restore counts on from an earlier one.
 pub fn compare(found: &Identity, recorded: &Identity) -> Standing {
-    let is_same_generation = found.generation == recorded.generation;
-    let is_related = found.descends_from(recorded) || is_same_generation && found.shares_token(recorded);
-    // Two restores of one backup have the same generation.
-    let is_sibling = is_same_generation && !is_related && !recorded.token.is_empty();
-    if found.generation < recorded.generation || is_sibling {
+    let is_same = found.shares_token(recorded) && found.generation == recorded.generation;
+    if recorded.descends_from(found) || found.shares_token(recorded) && found.generation < recorded.generation {
         Standing::Behind
-    } else if is_related && found.is_whole() {
+    } else if found.is_whole() && (is_same || found.descends_from(recorded)) {
         Standing::Current
     } else {
         Standing::Unknown
+    }
+}
+
+/// An unrelated copy of a later generation passes, because the objects may be from a snapshot.
+fn is_doubtful(found: &Identity, recorded: &Identity) -> bool {
+    let is_unrelated = !recorded.token.is_empty() && !found.shares_token(recorded);
+    match compare(found, recorded) {
+        Standing::Behind => true,
+        Standing::Current => false,
+        Standing::Unknown => is_unrelated && found.generation <= recorded.generation,
     }
 }
 
@@ -46,14 +56,16 @@ pub(super) fn check(store: &mut (impl VolumeStore + ?Sized), name: &str, recorde
     let Some(arrival) = store.arrival(name)? else { return Ok(()) };
     if let Some(recorded) = recorded
         && let Some(found) = store.identity(name)?
-        && compare(&found, recorded) == Standing::Behind
+        && is_doubtful(&found, recorded)
     {
         if arrival == Arrival::Unchecked {
             store.make_orphan(name)?;
             // With this identity no pod creates the directory anew, and a restore counts on from the record.
             store.write(name, &Identity { state: State::Gone, ..recorded.clone() })?;
         } else if found.is_open() {
-            let next = Identity { generation: recorded.generation, ..found }.opened(store.new_token()?);
+            // Like a backup, it may lack writes under its token, so it must not supersede the copies that have them.
+            let old = Identity { generation: recorded.generation, state: State::Restored, ..found };
+            let next = old.opened(store.new_token()?);
             store.write(name, &next)?;
         }
     }

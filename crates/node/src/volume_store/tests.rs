@@ -85,10 +85,11 @@ fn objects_from_before_the_seal_do_not_open_a_source() {
 }
 
 #[test]
-fn another_restore_of_the_same_backup_is_behind() {
+fn only_related_copies_have_an_order() {
     use arrivals::{Standing, compare};
     let [own, other] = ["own", "other"].map(|token| Identity::unknown(State::Restored).opened(token.into()));
-    assert_eq!(compare(&other, &own), Standing::Behind);
+    assert_eq!(compare(&other, &own.successor()), Standing::Unknown);
+    assert_eq!(compare(&own, &own.successor()), Standing::Behind);
     assert_eq!(compare(&own, &own), Standing::Current);
     assert_eq!(compare(&Identity { state: State::Restored, ..own.clone() }, &own), Standing::Unknown);
     assert_eq!(compare(&own.successor().opened("next".into()), &own.successor()), Standing::Current);
@@ -97,11 +98,17 @@ fn another_restore_of_the_same_backup_is_behind() {
 #[test]
 fn an_outdated_arrival_is_kept_and_used_only_by_choice() {
     for steps in 0..4 {
-        for (arrival, generation, used) in
-            [(Arrival::Unchecked, 1, Some(1)), (Arrival::Unchecked, 5, None), (Arrival::Chosen, 5, Some(6))]
-        {
+        for (arrival, generation, used) in [
+            (Arrival::Unchecked, 1, Some(1)),
+            (Arrival::Unchecked, 5, None),
+            (Arrival::Chosen, 5, Some(6)),
+            (Arrival::Unchecked, 3, None),
+            (Arrival::Newer, 3, Some(4)),
+        ] {
             let [mut store, ..] = machines();
-            let recorded = Some(Identity { generation, ..store.identity(NAME).unwrap().unwrap() });
+            let own = store.identity(NAME).unwrap().unwrap();
+            let token = if generation == 3 { "unrelated".into() } else { own.token.clone() };
+            let recorded = Some(Identity { generation, token, ..own.clone() });
             let expected = Expected { uid: "v1".into(), recorded, ..Expected::default() };
             store.arrivals.insert(NAME.into(), arrival);
             store.steps_left = Some(steps);
@@ -115,6 +122,7 @@ fn an_outdated_arrival_is_kept_and_used_only_by_choice() {
             store.inspect(&volumes, false).unwrap();
             assert_eq!(store.identity(NAME).unwrap().map(|found| found.generation), used);
             assert!(store.arrivals.is_empty());
+            assert!(!store.identities[NAME].descends_from(&own));
             assert_eq!(Vec::from_iter(store.directories.values()), [&[0]]);
         }
     }

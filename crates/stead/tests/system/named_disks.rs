@@ -41,6 +41,12 @@ fn has_data_on_disk(cluster: &Cluster, pod: &str, written: &str) {
     assert_eq!(files(cluster, pod), written);
 }
 
+/// Waits until the object of the volume on the named disk shows an open copy of this generation.
+#[track_caller]
+fn has_generation(cluster: &Cluster, generation: u64) {
+    cluster.eventually(&format!(r#"kubectl get pv -o yaml | grep 'data-db-0","generation":{generation},.*"Open"'"#));
+}
+
 #[test]
 fn every_copy_of_a_volume_stays_on_its_disk() {
     let cluster = &sets::cluster("named-disk", 2);
@@ -141,7 +147,7 @@ fn a_copy_takes_the_place_of_a_disk_only_on_purpose() {
         cluster.stead(command).ok();
     }
     has_data_on_disk(cluster, "db-0", written);
-    cluster.eventually(r#"kubectl get pv -o yaml | grep '"generation":2'"#);
+    has_generation(cluster, 2);
     cluster.stead("backup --volumes all.tar").ok();
     for command in ["down", "disk remove ssd --keep-data", "delete"] {
         cluster.stead(command).ok();
@@ -155,12 +161,14 @@ fn a_copy_takes_the_place_of_a_disk_only_on_purpose() {
 fn lose_second_disk(cluster: &Cluster) -> String {
     add_disk(cluster, "data", "3G");
     sets::roll_out(cluster, &database(cluster));
+    has_generation(cluster, 1);
     cluster.sh("kubectl exec db-0 -- touch /data/old && stead down --data-dir data").ok();
     cluster.sh("mkdir mnt-next && mount -t tmpfs next mnt-next && cp -a mnt-data/* mnt-next").ok();
     for command in ["disk remove ssd --keep-data", "disk add ssd mnt-next", "up"] {
         cluster.stead(command).ok();
     }
     cluster.eventually("kubectl exec db-0 -- rm /data/old");
+    has_generation(cluster, 2);
     let written = fill(cluster, "db-0", 1);
     for command in ["backup --volumes all.tar", "down", "disk remove ssd --keep-data", "up"] {
         cluster.stead(command).ok();
@@ -178,12 +186,13 @@ fn a_machine_that_has_forgotten_its_disks_starts_no_pod_on_an_earlier_one() {
     cluster.stead("recover --from all.tar --yes").ok();
     has_data_on_disk(cluster, "db-0", written);
     cluster.sh("ls mnt-data/*/*/volumes/*.old-*/old").ok();
+    has_generation(cluster, 3);
 
     for command in ["down", "disk remove ssd --keep-data", "disk add ssd mnt-next --volumes use", "up"] {
         cluster.stead(command).ok();
     }
     has_data_on_disk(cluster, "db-0", written);
-    cluster.eventually(r#"kubectl get pv -o yaml | grep '"generation":4'"#);
+    has_generation(cluster, 4);
 
     for command in ["down", "disk remove ssd --keep-data", "delete"] {
         cluster.stead(command).ok();
@@ -210,6 +219,35 @@ fn an_earlier_disk_gives_way_to_a_backup() {
     cluster.stead("volume adopt $(ls mnt-data/*/*/volumes | grep -F .old-) --claim earlier").ok();
     assert_eq!(cluster.value("pvc earlier", "{.spec.storageClassName}"), "fast");
     cluster.sh("ls mnt-data/*/*/volumes/$(kubectl get pvc earlier -o jsonpath={.spec.volumeName})/old").ok();
+}
+
+#[test]
+fn a_surviving_disk_keeps_the_writes_after_a_reset() {
+    let cluster = &sets::cluster("disk-reset", 1);
+    let _mounted = Mounted(cluster);
+    add_disk(cluster, "data", "3G");
+    sets::roll_out(cluster, &database(cluster));
+    has_generation(cluster, 1);
+    for command in ["checkpoint then", "reset then", "backup objects.tar", "backup --volumes all.tar", "reset then"] {
+        cluster.stead(command).ok();
+        cluster.eventually(r#"! kubectl get pv -o yaml | grep '"Restored"' && kubectl exec db-0 -- true"#);
+    }
+    let written = &fill(cluster, "db-0", 1);
+    cluster.sh("cp -a mnt-data/*/*/volumes/.identities identities").ok();
+    for archive in ["all.tar", "objects.tar"] {
+        for command in ["down", "disk remove ssd --keep-data", "delete", "disk add ssd mnt-data"] {
+            cluster.stead(command).ok();
+        }
+        cluster.sh("cp identities/* mnt-data/*/*/volumes/.identities").ok();
+        cluster.stead(&format!("restore {archive}")).ok();
+        cluster.start("").ok();
+        has_generation(cluster, 3);
+        cluster.sh("ls mnt-data/*/*/volumes/*-on-ssd/owners && ! ls -d mnt-data/*/*/volumes/*.old-*").ok();
+        if archive == "all.tar" {
+            crate::images::load(cluster, &crate::images::busybox("box:1"));
+            has_data_on_disk(cluster, "db-0", written);
+        }
+    }
 }
 
 #[test]
