@@ -13,7 +13,7 @@ use stead_node::volume_store::{VolumeStore, name_of};
 
 use super::{Fault, identities, warn};
 use crate::copy::{self, Copies};
-use crate::named_disks::inheritance::orphan_of;
+use crate::named_disks::inheritance::orphans_of;
 use crate::{CopyPause, Host, archive, mount, record};
 
 /// The name of a directory in the archive that takes it to another machine.
@@ -88,8 +88,8 @@ impl Host {
             return Ok(Observation::DirectoryFound { path: path.to_path_buf() });
         }
         let name = name_of(path);
-        let hint = match disks::disk_of(name).and_then(|_| orphan_of(&self.paths.beside(name), name)) {
-            Some(orphan) => format!("its disk has only an outdated copy, the orphan {orphan}"),
+        let hint = match disks::disk_of(name).and_then(|_| orphans_of(&self.paths.beside(name), name)) {
+            Some(orphans) => format!("its disk has only orphans that may be outdated: {orphans}"),
             None => "is its disk mounted?".to_owned(),
         };
         let message = format!("{} is missing on node {}; {hint}", path.display(), self.config.node);

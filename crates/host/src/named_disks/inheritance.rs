@@ -187,10 +187,13 @@ pub(crate) fn make_orphan(volumes: &Path, name: &str) -> Result<String> {
     Ok(orphan)
 }
 
-/// The name of an orphan that was made of this volume.
-pub(crate) fn orphan_of(volumes: &Path, name: &str) -> Option<String> {
+/// The names of the orphans that were made of this volume, if there are any.
+pub(crate) fn orphans_of(volumes: &Path, name: &str) -> Option<String> {
     let prefix = format!("{name}{ORPHAN_INFIX}");
-    record::names_in(volumes).ok()?.into_iter().filter(|other| other.starts_with(&prefix)).min()
+    let mut names = record::names_in(volumes).ok()?;
+    names.retain(|other| other.starts_with(&prefix));
+    names.sort();
+    (!names.is_empty()).then(|| names.join(", "))
 }
 
 #[cfg(test)]

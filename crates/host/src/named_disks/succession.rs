@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use stead_kinds::persistentvolume::identity::{DIRECTORY, Identity};
 use stead_node::volume_store::arrivals::Arrival;
 
-use super::inheritance::make_orphan;
+use super::inheritance::{ORPHAN_INFIX, make_orphan};
 use super::{NamedDisk, RECORD, ROOT, Record, arrivals, contents_of};
 use crate::{copy, record, workspace};
 
@@ -72,6 +72,11 @@ fn set_aside_all(root: &Path) -> Result<()> {
     for node in record::names_in(root)? {
         let volumes = root.join(node).join("volumes");
         for name in record::names_in(&volumes)?.iter().filter(|name| is_volume(name)) {
+            // An orphan gets a uid when it is adopted.
+            let identity = record::read::<Identity>(&volumes.join(DIRECTORY).join(name)).ok().flatten();
+            if name.contains(ORPHAN_INFIX) && identity.is_none_or(|identity| identity.uid.is_empty()) {
+                continue;
+            }
             make_orphan(&volumes, name)?;
             crate::forget_identity(&volumes, name)?;
         }
@@ -175,5 +180,8 @@ mod tests {
             assert!(disk.volumes_of("a").join("snapcontent-1").exists());
             assert_eq!(disk.contents().unwrap().len(), 2);
         }
+        let names = disk.contents().unwrap();
+        set_aside_all(&disk.link()).unwrap();
+        assert_eq!(disk.contents().unwrap(), names);
     }
 }

@@ -182,7 +182,7 @@ fn a_machine_that_has_forgotten_its_disks_starts_no_pod_on_an_earlier_one() {
     let _mounted = Mounted(cluster);
     let written = &lose_second_disk(cluster);
     cluster.sh("rm data/disk.ssd.id && stead disk add ssd mnt-data --data-dir data").ok();
-    cluster.eventually("stead why pvc/data-db-0 --data-dir data | grep 'has only an outdated copy'");
+    cluster.eventually("stead why pvc/data-db-0 --data-dir data | grep 'has only orphans'");
     cluster.stead("recover --from all.tar --yes").ok();
     has_data_on_disk(cluster, "db-0", written);
     cluster.sh("ls mnt-data/*/*/volumes/*.old-*/old").ok();
