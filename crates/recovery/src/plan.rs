@@ -82,7 +82,10 @@ impl<'a> Planner<'a> {
         for name in self.wishes.lost.iter().flatten() {
             match self.machine(name) {
                 Some(machine) if machine.reach == Reach::Answers => {
-                    return Err(format!("node {name} answers, so it is not lost; `stead leave` there takes it out"));
+                    return Err(format!(
+                        "node {name} answers, so it is not lost; `stead leave` there takes it out, but if its machine has \
+                         joined again under another name, only run `kubectl delete node {name}`"
+                    ));
                 }
                 Some(_) => {}
                 // An interrupted run may have deleted it, or the objects are not known yet.
