@@ -55,11 +55,14 @@ fn is_doubtful(found: &Identity, recorded: &Identity) -> bool {
 pub(super) fn check(store: &mut (impl VolumeStore + ?Sized), name: &str, recorded: Option<&Identity>) -> Result<()> {
     let Some(arrival) = store.arrival(name)? else { return Ok(()) };
     if let Some(recorded) = recorded
-        && let Some(found) = store.identity(name)?
+        && let Some(found) = store.find(name)?
         && is_doubtful(&found, recorded)
     {
         if arrival == Arrival::Unchecked {
-            store.make_orphan(name)?;
+            // An interrupted check may have renamed the directory already.
+            if found.state != State::Gone {
+                store.make_orphan(name)?;
+            }
             // With this identity no pod creates the directory anew, and a restore counts on from the record.
             store.write(name, &Identity { state: State::Gone, ..recorded.clone() })?;
         } else if found.is_open() {

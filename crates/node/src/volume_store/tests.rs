@@ -122,6 +122,7 @@ fn an_outdated_arrival_is_kept_and_used_only_by_choice() {
             store.inspect(&volumes, false).unwrap();
             assert_eq!(store.identity(NAME).unwrap().map(|found| found.generation), used);
             assert!(store.arrivals.is_empty());
+            assert_eq!(store.require_open(NAME).is_ok(), used.is_some());
             assert!(!store.identities[NAME].descends_from(&own));
             assert_eq!(Vec::from_iter(store.directories.values()), [&[0]]);
         }
