@@ -20,14 +20,17 @@ pub fn claim(cluster: &Cluster, claim: &Object, value: &Value) -> Option<Advice>
     {
         return advice!("cannot grow: {why}", "free disk space, or ask for a smaller size");
     }
-    let volume = cluster.snapshot.find(VOLUME, "", text(&value["spec"]["volumeName"]));
-    let own = volume.filter(|volume| is_reserved_for(volume, claim));
     let of_volume = |volume: &Object| {
         deleted_node(cluster, volume)
             .or_else(|| missing_data(claim, volume))
             .or_else(|| no_room_to_grow(cluster, claim, volume))
     };
-    own.and_then(|volume| of_volume(volume)).or_else(|| unbound(cluster, claim, value))
+    volume_of(cluster, claim, value).and_then(of_volume).or_else(|| unbound(cluster, claim, value))
+}
+
+fn volume_of<'a>(cluster: &Cluster<'a>, claim: &Object, value: &Value) -> Option<&'a Object> {
+    let volume = cluster.snapshot.find(VOLUME, "", text(&value["spec"]["volumeName"]))?;
+    is_reserved_for(volume, claim).then_some(&**volume)
 }
 
 /// A claim without a pod has no other sign of this loss. A replicated volume fails over instead.
@@ -46,8 +49,7 @@ fn deleted_node(cluster: &Cluster, volume: &Object) -> Option<Advice> {
 
 /// The pods of a closed copy wait and name the cause themselves. The volume has an alert of its own.
 pub fn second_copy(cluster: &Cluster, claim: &Object, value: &Value) -> Option<Advice> {
-    let volume = cluster.snapshot.find(VOLUME, "", text(&value["spec"]["volumeName"]));
-    let volume = volume.filter(|volume| is_reserved_for(volume, claim))?;
+    let volume = volume_of(cluster, claim, value)?;
     let why = volume.meta.annotation(NOTICE)?;
     Record::of(volume).filter(|record| record.identity.is_open())?;
     advice!("may have data in two places: {why}", "`stead volume list` shows its copies")
