@@ -101,7 +101,8 @@ fn adopt_orphan(api: Api, asked: &Adopt, data: &Data) -> Result<Key> {
     Ok(claim)
 }
 
-/// A claim needs a class to grow: one that names its disk, or else the default. Other provisioners do not count.
+/// A claim needs a class to grow. On a named disk it gets a class of that disk, and elsewhere the default class.
+/// It gets none if no such class has the built-in provisioner.
 fn class_for(api: Api, directory: &str) -> Result<String> {
     for class in api.list(STORAGE_CLASS, "")? {
         let is_default = class["metadata"]["annotations"]["storageclass.kubernetes.io/is-default-class"] == "true";
