@@ -42,6 +42,7 @@ pub use config::{Ipv6Ranges, NetworkConfig, NetworkError, NodeRange, PodNet, Use
 
 use config::ID_LEN;
 use firewall::Firewall;
+pub use firewall::FirewallState;
 pub use links::peers::{Peer, VXLAN_PORT, Way};
 pub use links::wireguard::{PORT as WIREGUARD_PORT, PublicKey};
 use links::{Links, current_thread_runtime};
@@ -146,6 +147,10 @@ impl Network {
         })
     }
 
+    pub fn firewall_state(&self) -> Result<FirewallState, NetworkError> {
+        self.call("read the firewall", |state| Ok(state.firewall.as_ref().map(Firewall::state).unwrap_or_default()))
+    }
+
     /// Creates a network namespace with the address of the DNS Service, for the sockets of the DNS server; it exists as
     /// long as they do. Replaces the namespace of an earlier server.
     pub fn dns_namespace(&self) -> Result<Netns, NetworkError> {
@@ -170,7 +175,10 @@ impl Network {
     pub fn apply(&self, family: IpFamily, rules: &Ruleset) -> Result<(), NetworkError> {
         let wanted = rules.clone();
         self.call("apply service rules", move |state| {
-            let State { runtime, rules, .. } = state;
+            let State { runtime, rules, firewall, config, .. } = state;
+            if let Some(firewall) = firewall {
+                firewall.publish(config, family, &wanted);
+            }
             runtime.block_on(rules_of(rules, family)?.apply(wanted))
         })
     }
@@ -249,6 +257,11 @@ pub fn uses() -> Result<Vec<Use>, NetworkError> {
 /// The IPv6 ranges that the machine routes, each with its interface.
 pub fn ipv6_routes() -> Result<Vec<(stead_api::Ipv6Net, String)>, NetworkError> {
     on_separate_thread(|runtime| runtime.block_on(links::ipv6::routes()))
+}
+
+/// The names of the firewalls that may refuse the traffic of pods, and that Stead cannot change.
+pub fn unchangeable_firewalls() -> Result<Vec<String>, NetworkError> {
+    on_separate_thread(|runtime| runtime.block_on(firewall::unchangeable()))
 }
 
 /// Whether a server of this cluster is running: the link of its DNS server exists exactly as long.

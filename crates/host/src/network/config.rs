@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
-use stead_api::{Cidr, Ipv6Net, PodRanges};
+use stead_api::{Cidr, IpNet, Ipv6Net, PodRanges};
 
 /// The network of a cluster on this machine.
 #[derive(Debug, Clone)]
@@ -35,6 +35,11 @@ pub struct Ipv6Ranges {
 impl NetworkConfig {
     pub fn dual_stack(&self) -> Option<PodRanges> {
         self.ipv6.map(|ranges| PodRanges { four: self.pod_range, six: ranges.pods })
+    }
+
+    /// One for each address family.
+    pub fn service_ranges(&self) -> Vec<IpNet> {
+        std::iter::once(self.service_range.into()).chain(self.ipv6.map(|ranges| ranges.services.into())).collect()
     }
 
     /// The common prefix of the host's interfaces to this cluster's pods and its DNS server. No other interfaces have

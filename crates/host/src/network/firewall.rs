@@ -4,7 +4,9 @@
 //! plain `nftables.conf` drop unknown traffic there, which cuts pods off from each other, from DNS and from the API
 //! server. So rules for this cluster's traffic are inserted where such a chain drops everything else, and nowhere else.
 //!
-//! Contract: rules that others have made for specific traffic take precedence over ours. If another program reloads its
+//! Contract: rules that others have made for specific traffic take precedence over ours, also for published
+//! ports (see `denials`). Other hosts get nothing but those ports: no ClusterIP and no address of a pod.
+//! If another program reloads its
 //! rules, the kernel notifies us and ours are inserted again. They are removed when they are no longer needed. A
 //! firewall that drops nothing is not changed. Chains of the legacy iptables (`iptables-legacy`) are invisible to
 //! nftables; [`Firewall`] reports if there are any.
@@ -12,27 +14,37 @@
 mod accept;
 mod attributes;
 mod chains;
+mod copy;
+mod denials;
+mod foreign_rule;
 mod monitor;
+mod published;
+mod sets;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use nlink::netlink::nftables::{ChainInfo, ChainType, Family};
+use nlink::netlink::nftables::Family;
 use nlink::netlink::{Connection, Nftables};
+use stead_api::IpFamily;
+use stead_net::proxy::Ruleset;
 
 use super::config::{NetworkConfig, NetworkError};
 use super::links::current_thread_runtime;
-use accept::{ClusterRules, Hook, Syntax, message};
-use chains::{Chains, End, ForeignRule, chains, end};
+use super::rules::connect;
+use accept::{ClusterRules, Syntax, message};
+use chains::{End, ForeignChain, ForeignTable, foreign_tables};
+use foreign_rule::{ForeignRule, OUR_TABLES};
 use monitor::{Event, Monitor};
+use published::PublishedPort;
 
-/// The prefix of the tables of all clusters.
-const OUR_TABLES: &str = "stead-";
-const POLICY_DROP: u32 = 0;
+type Error = Box<dyn std::error::Error + Send + Sync>;
+
 /// Waits for the remaining changes of a reload before the rules are checked.
 const RELOAD_TIME: Duration = Duration::from_millis(100);
 /// The delay before another attempt if the rules could not be changed, for instance because of a concurrent change.
@@ -45,6 +57,24 @@ pub struct Firewall {
     /// Closed on drop, which wakes the thread.
     stop: Option<OwnedFd>,
     thread: Option<JoinHandle<()>>,
+    keeper: Arc<Mutex<Keeper>>,
+}
+
+/// Shared by the thread that watches the firewall and the one that applies the rules of Services.
+struct Keeper {
+    own: ClusterRules,
+    notes: PathBuf,
+    /// Empty until the first rules are applied. Until then the denials of an earlier process stay.
+    published: BTreeMap<IpFamily, BTreeSet<PublishedPort>>,
+    state: FirewallState,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct FirewallState {
+    /// Why the last attempt to change the rules has failed.
+    pub error: Option<String>,
+    /// For each firewall that Stead cannot change, what the administrator has to do.
+    pub remedies: Vec<String>,
 }
 
 /// The file that describes, one sentence a line, what the cluster changed in the firewall. It does not exist if that
@@ -69,19 +99,47 @@ impl Firewall {
             link_prefix: config.link_prefix(),
             api_port,
             has_ipv6: config.ipv6.is_some(),
+            service_ranges: config.service_ranges(),
             ranges: [config.pod_range.into(), config.service_range.into()]
                 .into_iter()
                 .chain(config.ipv6.map(|ranges| ranges.pods.into()))
                 .collect(),
         };
-        let notes = notes(&config.run_dir);
+        let mut keeper =
+            Keeper { own, notes: notes(&config.run_dir), published: BTreeMap::new(), state: FirewallState::default() };
         // On this thread, so that the rules exist when the call returns.
-        let first = check(&own, &notes);
+        keeper.check();
+        let keeper = Arc::new(Mutex::new(keeper));
+        let shared = Arc::clone(&keeper);
         let thread = std::thread::Builder::new().name("stead-firewall".into());
-        let thread =
-            thread.spawn(move || watch_rules(&own, &notes, &monitor, &hold, first, &changed)).map_err(failed)?;
-        Ok(Firewall { stop: Some(stop), thread: Some(thread) })
+        let thread = thread.spawn(move || watch_rules(&shared, &monitor, &hold, &changed)).map_err(failed)?;
+        Ok(Firewall { stop: Some(stop), thread: Some(thread), keeper })
     }
+
+    /// To be called before the ruleset is applied, so that a denied port is never open.
+    pub fn publish(&self, config: &NetworkConfig, family: IpFamily, rules: &Ruleset) {
+        let ports = published::of(config, rules);
+        let mut keeper = lock(&self.keeper);
+        if keeper.published.get(&family) != Some(&ports) {
+            keeper.published.insert(family, ports);
+            keeper.check();
+        }
+    }
+
+    /// Repeats a failed attempt first: it may only have met a change of another program.
+    pub fn state(&self) -> FirewallState {
+        let mut keeper = lock(&self.keeper);
+        if keeper.state.error.is_some()
+            || legacy(&keeper.own).is_some_and(|hint| !keeper.state.remedies.contains(&hint))
+        {
+            keeper.check();
+        }
+        keeper.state.clone()
+    }
+}
+
+fn lock(keeper: &Mutex<Keeper>) -> MutexGuard<'_, Keeper> {
+    keeper.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Drop for Firewall {
@@ -95,38 +153,40 @@ impl Drop for Firewall {
 
 /// Removes all rules of a cluster from the chains of others.
 pub async fn close(cluster_id: &str) -> Result<(), NetworkError> {
-    let failed = |e| NetworkError::new("take rules out of", "the machine's firewall", e);
-    let nft = Connection::<Nftables>::new().map_err(failed)?;
-    let own = ClusterRules {
-        name: name(cluster_id),
-        link_prefix: String::new(),
-        api_port: 0,
-        has_ipv6: true,
-        ranges: Vec::new(),
+    let nft = connect()?;
+    let own = ClusterRules { name: name(cluster_id), ..ClusterRules::default() };
+    let work = async || -> Result<(), Error> {
+        for mut table in foreign_tables(&nft, true).await?.into_iter().filter(|table| !table.has_owner) {
+            table.chains.iter_mut().for_each(|chain| chain.end = None);
+            update(&nft, &own, &table).await?;
+        }
+        denials::update(&nft, &own, &BTreeSet::new(), &[]).await
     };
-    update(&nft, &own, false).await.map(drop).map_err(failed)
+    work().await.map_err(|e| NetworkError::new("take rules out of", "the machine's firewall", e))
+}
+
+/// The names of the firewalls that may refuse the traffic of pods, and that Stead cannot change.
+pub async fn unchangeable() -> Result<Vec<String>, NetworkError> {
+    let tables = foreign_tables(&connect()?, false).await;
+    let tables = tables.map_err(|e| NetworkError::new("read", "the machine's firewall", e))?;
+    let owned = tables.into_iter().filter(|table| table.has_owner && table.refuses_by_default());
+    Ok(owned.map(|table| table.name).chain(has_legacy_rules().then(|| "iptables-legacy".to_owned())).collect())
 }
 
 fn name(cluster_id: &str) -> String {
     format!("{OUR_TABLES}{cluster_id}")
 }
 
-fn watch_rules(
-    own: &ClusterRules,
-    notes: &Path,
-    monitor: &Monitor,
-    stop: &OwnedFd,
-    mut is_open: bool,
-    changed: &dyn Fn(),
-) {
+fn watch_rules(keeper: &Mutex<Keeper>, monitor: &Monitor, stop: &OwnedFd, changed: &dyn Fn()) {
     let mut retry = RETRY;
     loop {
-        let event = monitor.wait(stop, (!is_open).then_some(retry));
+        let has_failed = lock(keeper).state.error.is_some();
+        let event = monitor.wait(stop, has_failed.then_some(retry));
         retry = if event == Event::Nothing { (retry * 2).min(RETRY_MAX) } else { RETRY };
         if event == Event::Stop || is_stopped_within(stop, RELOAD_TIME) {
             return;
         }
-        is_open = check(own, notes);
+        lock(keeper).check();
         if event == Event::Changed {
             changed();
         }
@@ -139,75 +199,70 @@ fn is_stopped_within(stop: &OwnedFd, time: Duration) -> bool {
     rustix::event::poll(&mut stop, time.as_ref()).is_ok_and(|ready| ready > 0)
 }
 
-/// Inserts missing rules and writes the notes. Returns false if it has to be tried again.
-fn check(own: &ClusterRules, notes: &Path) -> bool {
-    let work = || -> Result<Vec<String>, Box<dyn std::error::Error>> {
-        let runtime = current_thread_runtime()?;
-        Ok(runtime.block_on(async { update(&Connection::<Nftables>::new()?, own, true).await })?)
-    };
-    let found = work();
-    let is_open = found.is_ok();
-    let mut lines = found.unwrap_or_else(|error| vec![format!("could not be opened for this cluster: {error}")]);
-    lines.extend(legacy(own));
-    let _ = match lines.is_empty() {
-        true => fs::remove_file(notes),
-        false => fs::write(notes, lines.join("\n") + "\n"),
-    };
-    is_open
+impl Keeper {
+    /// Brings the cluster's rules up to date, and writes the notes.
+    fn check(&mut self) {
+        self.state = FirewallState { error: None, remedies: Vec::from_iter(legacy(&self.own)) };
+        let outcome = current_thread_runtime().map_err(Error::from).and_then(|runtime| runtime.block_on(self.update()));
+        self.state.error = outcome.as_ref().err().map(ToString::to_string);
+        let mut lines = outcome.unwrap_or_else(|error| vec![format!("could not be opened for this cluster: {error}")]);
+        lines.extend(self.state.remedies.iter().cloned());
+        let _ = match lines.is_empty() {
+            true => fs::remove_file(&self.notes),
+            false => fs::write(&self.notes, lines.join("\n") + "\n"),
+        };
+    }
+
+    /// Returns the notes.
+    async fn update(&mut self) -> Result<Vec<String>, Error> {
+        let nft = connect()?;
+        let tables = foreign_tables(&nft, self.own.has_ipv6).await?;
+        let published = self.published.values().flatten().cloned().collect();
+        let knows_ports = self.published.len() == self.own.service_ranges.len();
+        // Denials come first, but pods need their rules even if these fail.
+        let denied = if knows_ports { denials::update(&nft, &self.own, &published, &tables).await } else { Ok(()) };
+        let mut opened = Vec::new();
+        for table in &tables {
+            if !table.has_owner {
+                update(&nft, &self.own, table).await?;
+                let closed = table.chains.iter().filter(|chain| chain.end.is_some());
+                opened.extend(closed.map(|chain| format!("{} {} {}", table.family, table.name, chain.name)));
+            } else if table.refuses_by_default() {
+                self.state.remedies.push(owned(&self.own, &table.name));
+            }
+        }
+        denied.map_err(|error| format!("its denials may not hold for published ports: {error}"))?;
+        let mut notes = Vec::new();
+        if !opened.is_empty() {
+            notes.push(format!("refuses what it does not know; opened for this cluster in {}", opened.join(", ")));
+        }
+        if !tables.is_empty() || has_legacy_rules() {
+            notes.extend(published::note(&published));
+        }
+        Ok(notes)
+    }
 }
 
-/// A hint for machines with rules in legacy iptables. nftables does not show these rules; only the existence of tables
-/// is visible.
+/// nftables does not show the rules of legacy iptables; only the existence of tables is visible.
+fn has_legacy_rules() -> bool {
+    let tables = fs::read_to_string("/proc/thread-self/net/ip_tables_names").unwrap_or_default();
+    tables.lines().any(|table| table == "filter")
+}
+
 fn legacy(own: &ClusterRules) -> Option<String> {
-    let tables = fs::read_to_string("/proc/thread-self/net/ip_tables_names").ok()?;
     let links = &own.link_prefix;
-    tables.lines().any(|table| table == "filter").then(|| {
+    let services = own.service_ranges.first()?;
+    has_legacy_rules().then(|| {
         format!(
-            "iptables-legacy has rules, which Stead does not change: if they refuse what pods send, run \
-             `iptables-legacy -I FORWARD -i {links}+ -j ACCEPT; iptables-legacy -I FORWARD -o {links}+ -j ACCEPT; \
+            "iptables-legacy has rules, which Stead does not read, so only those in FORWARD apply to published ports. \
+             If they refuse what pods send, run `iptables-legacy -I FORWARD -i {links}+ -j ACCEPT; \
+             iptables-legacy -I FORWARD -o {links}+ -m conntrack --ctstate ESTABLISHED,RELATED -j ACCEPT; \
+             iptables-legacy -A FORWARD -o {links}+ -m conntrack --ctstate DNAT ! --ctorigdst {services} -j ACCEPT; \
              iptables-legacy -I INPUT -i {links}+ -j ACCEPT`"
         )
     })
 }
 
-/// Inserts the cluster's rules into the chains that need them and removes them from all others; if `opens` is false,
-/// from all. Returns the notes.
-async fn update(nft: &Connection<Nftables>, own: &ClusterRules, opens: bool) -> nlink::Result<Vec<String>> {
-    let mut found: BTreeMap<(String, String), Vec<(ChainInfo, Hook)>> = BTreeMap::new();
-    for chain in nft.list_chains().await? {
-        let is_ip = matches!(chain.family, Family::Ip | Family::Inet) || own.has_ipv6 && chain.family == Family::Ip6;
-        let hook = chain.hook.and_then(Hook::of_number).filter(|_| chain.chain_type == Some(ChainType::Filter));
-        if let Some(hook) = hook.filter(|_| is_ip && !chain.table.starts_with(OUR_TABLES)) {
-            found.entry((chain.family.to_string(), chain.table.clone())).or_default().push((chain, hook));
-        }
-    }
-    let (mut open, mut notes) = (Vec::new(), Vec::new());
-    for ((_, table), bases) in found {
-        let (mut change, known) = (Change { batch: nft.transaction(), is_any: false }, open.len());
-        let Some((first, _)) = bases.first() else { continue };
-        let rules = chains(nft.list_rules(&first.table, first.family).await?);
-        for (chain, hook) in bases {
-            let at = end_for(own, &rules, &chain).filter(|_| opens);
-            if at.is_some() {
-                open.push(format!("{} {} {}", chain.family, chain.table, chain.name));
-            }
-            change = change.of(own, &rules, &chain, hook, at);
-        }
-        match if change.is_any { change.batch.commit(nft).await } else { Ok(()) } {
-            Err(error) if error.is_permission_denied() => {
-                open.truncate(known);
-                notes.push(owned(own, &table));
-            }
-            outcome => outcome?,
-        }
-    }
-    if !open.is_empty() {
-        notes.insert(0, format!("refuses what it does not know; opened for this cluster in {}", open.join(", ")));
-    }
-    Ok(notes)
-}
-
-/// The kernel lets only its owner change a table that has one, as that of firewalld has since 2.2.
 fn owned(own: &ClusterRules, table: &str) -> String {
     let links = &own.link_prefix;
     let remedy = match table {
@@ -222,56 +277,43 @@ fn owned(own: &ClusterRules, table: &str) -> String {
     )
 }
 
-fn end_for(own: &ClusterRules, rules: &Chains, chain: &ChainInfo) -> Option<End> {
-    end(rules, &chain.name, chain.policy == Some(POLICY_DROP), |rule| is_ours(own, rule))
-}
-
 fn is_ours(own: &ClusterRules, rule: &ForeignRule) -> bool {
     let comment = rule.comment.as_deref().and_then(|comment| comment.strip_prefix(&own.name));
     comment.is_some_and(|rest| rest.starts_with(' '))
 }
 
-/// The changes to send in one transaction.
-struct Change {
-    batch: nlink::netlink::nftables::Transaction,
-    is_any: bool,
-}
-
-impl Change {
-    /// Adds the changes that one chain needs, if any.
-    fn of(mut self, own: &ClusterRules, rules: &Chains, chain: &ChainInfo, hook: Hook, at: Option<End>) -> Change {
-        let all = rules.get(&chain.name).map(Vec::as_slice).unwrap_or_default();
-        let ours: Vec<&ForeignRule> = all.iter().filter(|rule| is_ours(own, rule)).collect();
-        let wanted = if at.is_some() { own.rules(hook) } else { Vec::new() };
-        let comments = ours.iter().filter_map(|rule| rule.comment.as_deref());
-        let is_in_place = match at {
-            Some(End::Before(handle)) => {
-                let place = all.iter().position(|rule| rule.handle == handle);
-                all.iter().rposition(|rule| is_ours(own, rule)) < place
-            }
-            _ => true,
-        };
-        if is_in_place && comments.eq(wanted.iter().map(|rule| rule.comment.as_str())) {
-            return self;
+/// Inserts the cluster's rules into the chains that end in a refusal, and removes them from all others.
+async fn update(nft: &Connection<Nftables>, own: &ClusterRules, table: &ForeignTable) -> nlink::Result<()> {
+    let mut batch = nft.transaction();
+    let mut has_changes = false;
+    for chain in &table.chains {
+        let all = table.rules_of(chain);
+        let wanted = if chain.end.is_some() { own.rules(chain.hook, table.family) } else { Vec::new() };
+        let before = if let Some(End::Before(handle)) = chain.end { Some(handle) } else { None };
+        let end = all.iter().position(|rule| Some(rule.handle) == before).unwrap_or(all.len());
+        // A denial that was appended after the cluster's rules has to come before them.
+        let last_rules = all[..end].iter().rev().take_while(|rule| rule.is_of_a_cluster());
+        let is_in_place = last_rules.filter(|rule| is_ours(own, rule)).count() == wanted.len();
+        let ours = || all.iter().filter(|rule| is_ours(own, rule));
+        if is_in_place && ours().filter_map(|rule| rule.comment.as_ref()).eq(wanted.iter().map(|rule| &rule.comment)) {
+            continue;
         }
-        self.is_any = true;
-        let (table, name, family) = (&chain.table, &chain.name, chain.family);
-        for rule in ours {
-            self.batch = self.batch.del_rule(table, name, family, rule.handle);
+        has_changes = true;
+        for rule in ours() {
+            batch = batch.del_rule(&table.name, &chain.name, table.family, rule.handle);
         }
-        let before = if let Some(End::Before(handle)) = at { Some(handle) } else { None };
         for rule in &wanted {
-            self.batch = self.batch.raw(message(rule, family, table, name, syntax(chain), before));
+            batch = batch.raw(message(rule, table.family, &table.name, &chain.name, syntax(table, chain), before));
         }
-        self
     }
+    if has_changes { batch.commit(nft).await } else { Ok(()) }
 }
 
 /// The tables and chains that iptables shows have these names.
-fn syntax(chain: &ChainInfo) -> Syntax {
-    let is_table = ["filter", "mangle", "raw", "security"].contains(&chain.table.as_str());
+fn syntax(table: &ForeignTable, chain: &ForeignChain) -> Syntax {
+    let is_table = ["filter", "mangle", "raw", "security"].contains(&table.name.as_str());
     let is_chain = ["INPUT", "FORWARD", "OUTPUT"].contains(&chain.name.as_str());
-    if chain.family != Family::Inet && is_table && is_chain { Syntax::Iptables } else { Syntax::Nft }
+    if table.family != Family::Inet && is_table && is_chain { Syntax::Iptables } else { Syntax::Nft }
 }
 
 #[cfg(test)]

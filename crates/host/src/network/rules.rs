@@ -26,6 +26,7 @@ use stead_net::proxy::{PortId, Ruleset, ServicePort};
 
 use super::config::{NetworkConfig, NetworkError};
 use base::Base;
+pub use family::octets;
 use policy::Isolation;
 use port::Rendered;
 use table::{AffinitySet, SharedKey, Step};
@@ -69,12 +70,7 @@ impl Rules {
     }
 
     async fn open(base: Base) -> Result<Rules, NetworkError> {
-        let nft = Connection::<Nftables>::new().map_err(|e| fail("open netlink socket for", "nftables", e))?;
-        // The whole table of a large cluster is sent in one message, which may exceed the usual limit of 200 KiB.
-        rustix::net::sockopt::set_socket_send_buffer_size_force(nft.socket(), SEND_BUFFER_BYTES)
-            // An ordinary user gets as much as net.core.wmem_max allows.
-            .or_else(|_| rustix::net::sockopt::set_socket_send_buffer_size(nft.socket(), SEND_BUFFER_BYTES))
-            .map_err(|e| NetworkError::new("size send buffer for", "nftables", e))?;
+        let nft = connect()?;
         let mut rules = Rules { nft, base, policies: PolicyRules::default(), applied: None, handle: None };
         if rules.table_handle().await?.is_none() {
             rules.apply(Ruleset::default()).await?;
@@ -151,6 +147,16 @@ impl Rules {
         let committed = batch.commit(&self.nft).await;
         committed.map_err(|e| fail("change table", table, e))
     }
+}
+
+/// A connection for large transactions: each is one message, which may exceed the usual limit of 200 KiB.
+pub fn connect() -> Result<Connection<Nftables>, NetworkError> {
+    let nft = Connection::<Nftables>::new().map_err(|e| fail("open netlink socket for", "nftables", e))?;
+    rustix::net::sockopt::set_socket_send_buffer_size_force(nft.socket(), SEND_BUFFER_BYTES)
+        // An ordinary user gets as much as net.core.wmem_max allows.
+        .or_else(|_| rustix::net::sockopt::set_socket_send_buffer_size(nft.socket(), SEND_BUFFER_BYTES))
+        .map_err(|e| NetworkError::new("size send buffer for", "nftables", e))?;
+    Ok(nft)
 }
 
 /// Determines the steps from `known` to `wanted`. References to a chain or set are removed before it and added after

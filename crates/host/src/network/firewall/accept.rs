@@ -10,6 +10,8 @@ use nlink::netlink::nftables::{Family, RawMessage};
 use stead_api::IpNet;
 
 use super::attributes::{attribute, nest, number, text};
+use super::denials::sees;
+use crate::network::rules::octets;
 
 /// The netfilter hook of a chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,8 +57,10 @@ enum Test {
     Link(Side, Link),
     /// The packet belongs to an established connection.
     Answers,
-    /// The destination was translated by our rules: the packet came to a published port.
+    /// The destination was translated.
     Translated,
+    /// The same, from an address outside of this range of Services: the packet came to a published port.
+    Published(IpNet),
     TcpPort(Side, u16),
 }
 
@@ -67,6 +71,7 @@ enum Link {
 }
 
 /// What the rules of a cluster depend on.
+#[derive(Default)]
 pub struct ClusterRules {
     /// The prefix of the rules' comments.
     pub name: String,
@@ -75,12 +80,13 @@ pub struct ClusterRules {
     pub has_ipv6: bool,
     /// The addresses of pods and of the DNS server.
     pub ranges: Vec<IpNet>,
+    pub service_ranges: Vec<IpNet>,
 }
 
 impl ClusterRules {
     /// The rules for a hook, in order. Packets that are routed to pods from outside are accepted only for published
     /// ports.
-    pub fn rules(&self, hook: Hook) -> Vec<AcceptRule> {
+    pub fn rules(&self, hook: Hook, family: Family) -> Vec<AcceptRule> {
         use Side::{From, To};
         let pods = |side| Test::Link(side, Link::Pods(self.link_prefix.clone()));
         let loopback = |side| Test::Link(side, Link::Loopback);
@@ -88,11 +94,17 @@ impl ClusterRules {
         let rule = |what: &str, tests| AcceptRule { comment: format!("{} {what}", self.name), tests };
         let port = self.api_port;
         match hook {
-            Hook::Forward => vec![
-                rule("from pods", vec![pods(From)]),
-                rule("answers to pods", vec![pods(To), Test::Answers]),
-                rule("to published ports", vec![pods(To), Test::Translated]),
-            ],
+            Hook::Forward => {
+                let mut rules =
+                    vec![rule("from pods", vec![pods(From)]), rule("answers to pods", vec![pods(To), Test::Answers])];
+                for range in self.service_ranges.iter().filter(|range| sees(family, range.addr())) {
+                    rules.push(rule(
+                        &format!("to published ports, not {range}"),
+                        vec![pods(To), Test::Published(*range)],
+                    ));
+                }
+                rules
+            }
             Hook::Input => vec![
                 rule("answers of pods", vec![pods(From), Test::Answers]),
                 rule(&format!("API {port}"), vec![pods(From), api(To)]),
@@ -112,9 +124,9 @@ impl ClusterRules {
     }
 }
 
-const NEW_RULE: u8 = 6;
-const CREATE: u16 = 0x400;
-const APPEND: u16 = 0x800;
+pub const NEW_RULE: u8 = 6;
+pub const CREATE: u16 = 0x400;
+pub const APPEND: u16 = 0x800;
 const TCP: u8 = 6;
 
 /// The netlink message that inserts a rule before the rule with the handle `before`, or appends it to the chain.
@@ -177,6 +189,13 @@ impl Test {
             }
             (Test::Answers, Syntax::Iptables) => xt_match("conntrack", 3, &conntrack(ESTABLISHED | RELATED)),
             (Test::Translated, Syntax::Iptables) => xt_match("conntrack", 3, &conntrack(XT_DNAT)),
+            (Test::Published(services), Syntax::Iptables) => xt_match("conntrack", 3, &translated_except(*services)),
+            (Test::Published(services), Syntax::Nft) => {
+                let key = if services.addr().is_ipv4() { CT_DST_IP } else { CT_DST_IP6 };
+                let load = expression("ct", &[number(1, REGISTER), number(2, key), attribute(3, &[ORIGINAL])].concat());
+                let is_outside = differs(&octets(services.netmask()), &octets(services.network()));
+                [has_bits(CT_STATUS, IPS_DST_NAT), load, is_outside].concat()
+            }
             (Test::Answers, Syntax::Nft) => has_bits(CT_STATE, (ESTABLISHED | RELATED).into()),
             (Test::Translated, Syntax::Nft) => has_bits(CT_STATUS, IPS_DST_NAT),
             (Test::TcpPort(side, port), Syntax::Iptables) => {
@@ -199,9 +218,12 @@ impl Test {
 const REGISTER: u32 = 1;
 const META_IIFNAME: u32 = 6;
 const META_OIFNAME: u32 = 7;
-const META_L4PROTO: u32 = 16;
+pub const META_L4PROTO: u32 = 16;
 const CT_STATE: u32 = 0;
-const CT_STATUS: u32 = 2;
+pub const CT_STATUS: u32 = 2;
+const CT_DST_IP: u32 = 20;
+const CT_DST_IP6: u32 = 22;
+const ORIGINAL: u8 = 0;
 const ESTABLISHED: u16 = 1 << 1;
 const RELATED: u16 = 1 << 2;
 const IPS_DST_NAT: u32 = 1 << 5;
@@ -209,7 +231,7 @@ const IPS_DST_NAT: u32 = 1 << 5;
 const XT_DNAT: u16 = 1 << 7;
 const COMMENT_BYTES: usize = 256;
 
-fn expression(name: &str, data: &[u8]) -> Vec<u8> {
+pub fn expression(name: &str, data: &[u8]) -> Vec<u8> {
     nest(1, &[text(1, name), nest(2, data)].concat())
 }
 
@@ -228,26 +250,46 @@ fn equal(bytes: &[u8]) -> Vec<u8> {
 /// Tests whether the connection has any of these bits.
 fn has_bits(key: u32, bits: u32) -> Vec<u8> {
     let load = expression("ct", &[number(1, REGISTER), number(2, key)].concat());
-    let zero = [0; 4];
+    [load, differs(&bits.to_ne_bytes(), &[0; 4])].concat()
+}
+
+/// Tests whether the register differs from `other` in the bits of `mask`.
+fn differs(mask: &[u8], other: &[u8]) -> Vec<u8> {
+    let zero = vec![0; mask.len()];
     let masked =
-        [number(1, REGISTER), number(2, REGISTER), number(3, 4), value(4, &bits.to_ne_bytes()), value(5, &zero)]
-            .concat();
-    let any = [number(1, REGISTER), number(2, 1), value(3, &zero)].concat();
-    [load, expression("bitwise", &masked), expression("cmp", &any)].concat()
+        [number(1, REGISTER), number(2, REGISTER), number(3, mask.len() as u32), value(4, mask), value(5, &zero)];
+    let unequal = [number(1, REGISTER), number(2, 1), value(3, other)];
+    [expression("bitwise", &masked.concat()), expression("cmp", &unequal.concat())].concat()
 }
 
 fn xt_match(name: &str, revision: u32, info: &[u8]) -> Vec<u8> {
     expression("match", &[text(1, name), number(2, revision), attribute(3, info)].concat())
 }
 
+const MATCH_FLAGS_AT: usize = 146;
+const MATCH_STATE: u16 = 1;
+
 /// A `struct xt_conntrack_mtinfo3` that matches any of these states.
 fn conntrack(states: u16) -> Vec<u8> {
     const BYTES: usize = 168;
-    const MATCH_FLAGS_AT: usize = 146;
     const STATES_AT: usize = 150;
-    const MATCH_STATE: u16 = 1;
     let mut info = vec![0; BYTES];
     info[MATCH_FLAGS_AT..][..2].copy_from_slice(&MATCH_STATE.to_ne_bytes());
     info[STATES_AT..][..2].copy_from_slice(&states.to_ne_bytes());
+    info
+}
+
+/// The same for `--ctstate DNAT ! --ctorigdst RANGE`.
+fn translated_except(range: IpNet) -> Vec<u8> {
+    const DESTINATION_AT: usize = 32;
+    const MASK_AT: usize = 48;
+    const INVERT_FLAGS_AT: usize = 148;
+    const MATCH_DESTINATION: u16 = 1 << 3;
+    let mut info = conntrack(XT_DNAT);
+    let mut write = |at: usize, bytes: &[u8]| info[at..][..bytes.len()].copy_from_slice(bytes);
+    write(DESTINATION_AT, &octets(range.network()));
+    write(MASK_AT, &octets(range.netmask()));
+    write(MATCH_FLAGS_AT, &(MATCH_STATE | MATCH_DESTINATION).to_ne_bytes());
+    write(INVERT_FLAGS_AT, &MATCH_DESTINATION.to_ne_bytes());
     info
 }

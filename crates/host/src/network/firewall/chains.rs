@@ -7,47 +7,78 @@
 
 use std::collections::BTreeMap;
 
-use nlink::netlink::nftables::RuleInfo;
+use nlink::netlink::nftables::{ChainType, Family};
+use nlink::netlink::{Connection, Nftables};
 
-use super::attributes::{find, find_number, find_text, read};
+use super::accept::Hook;
+use super::foreign_rule::{ForeignRule, OUR_TABLES, Verdict};
 
 /// The kernel's limit on nested jumps.
 const DEPTH_MAX: usize = 16;
+const POLICY_DROP: u32 = 0;
+const TABLE_DORMANT: u32 = 1;
+const TABLE_OWNER: u32 = 2;
 
-/// A rule of another program.
-pub struct ForeignRule {
-    pub handle: u64,
-    /// The comment as shown by `nft` or `iptables`.
-    pub comment: Option<String>,
-    /// Whether the rule applies only to some packets.
-    is_conditional: bool,
-    verdict: Verdict,
+/// A table of another program that filters IP packets.
+pub struct ForeignTable {
+    pub family: Family,
+    pub name: String,
+    /// The kernel lets only the owner change it. That of firewalld has one since 2.2.
+    pub has_owner: bool,
+    pub chains: Vec<ForeignChain>,
+    pub rules: Chains,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Verdict {
-    /// Continues with the next rule.
-    None,
-    Accept,
-    Refuse,
-    Jump(String),
-    Goto(String),
-    Return,
+/// A base chain of such a table.
+pub struct ForeignChain {
+    pub name: String,
+    pub hook: Hook,
+    pub end: Option<End>,
+}
+
+impl ForeignTable {
+    pub fn rules_of(&self, chain: &ForeignChain) -> &[ForeignRule] {
+        self.rules.get(&chain.name).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    pub fn refuses_by_default(&self) -> bool {
+        self.chains.iter().any(|chain| chain.end.is_some())
+    }
 }
 
 /// The rules of a table, by chain and in order.
 pub type Chains = BTreeMap<String, Vec<ForeignRule>>;
 
-pub fn chains(rules: Vec<RuleInfo>) -> Chains {
-    let mut chains = Chains::new();
-    for rule in rules {
-        chains.entry(rule.chain.clone()).or_default().push(ForeignRule::new(&rule));
+pub async fn foreign_tables(nft: &Connection<Nftables>, with_ipv6: bool) -> nlink::Result<Vec<ForeignTable>> {
+    let mut tables = Vec::new();
+    for table in nft.list_tables().await? {
+        let is_ip = matches!(table.family, Family::Ip | Family::Inet) || with_ipv6 && table.family == Family::Ip6;
+        if !is_ip || table.name.starts_with(OUR_TABLES) || table.flags & TABLE_DORMANT != 0 {
+            continue;
+        }
+        let mut bases = nft.list_chains_in(table.name.as_str(), table.family).await?;
+        bases.retain(|chain| chain.chain_type == Some(ChainType::Filter));
+        if bases.is_empty() {
+            continue;
+        }
+        let mut rules = Chains::new();
+        for rule in nft.list_rules(&table.name, table.family).await? {
+            rules.entry(rule.chain.clone()).or_default().push(ForeignRule::new(&rule));
+        }
+        let mut chains = Vec::new();
+        for chain in bases {
+            let Some(hook) = chain.hook.and_then(Hook::of_number) else { continue };
+            let end = end(&rules, &chain.name, chain.policy == Some(POLICY_DROP));
+            chains.push(ForeignChain { name: chain.name, hook, end });
+        }
+        let has_owner = table.flags & TABLE_OWNER != 0;
+        tables.push(ForeignTable { family: table.family, name: table.name, has_owner, chains, rules });
     }
-    chains
+    Ok(tables)
 }
 
 /// Where a chain drops all remaining packets.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     Before(u64),
     /// The chain's policy drops them.
@@ -55,8 +86,8 @@ pub enum End {
 }
 
 /// Finds where the chain drops all remaining packets. `None` if it accepts them.
-pub fn end(chains: &Chains, chain: &str, drops: bool, is_ours: impl Fn(&ForeignRule) -> bool) -> Option<End> {
-    for rule in chains.get(chain).into_iter().flatten().filter(|rule| !rule.is_conditional && !is_ours(rule)) {
+fn end(chains: &Chains, chain: &str, drops: bool) -> Option<End> {
+    for rule in chains.get(chain).into_iter().flatten().filter(|rule| !rule.is_conditional) {
         match &rule.verdict {
             Verdict::None => {}
             Verdict::Accept => return None,
@@ -88,45 +119,4 @@ fn refuses(chains: &Chains, chain: &str, depth: usize) -> bool {
         }
     }
     false
-}
-
-impl ForeignRule {
-    fn new(rule: &RuleInfo) -> ForeignRule {
-        let mut seen = ForeignRule {
-            handle: rule.handle,
-            comment: rule.comment_text.clone(),
-            is_conditional: false,
-            verdict: Verdict::None,
-        };
-        for (_, expression) in read(&rule.expression_bytes) {
-            let data = find(expression, 2).unwrap_or_default();
-            match find_text(expression, 1).unwrap_or_default() {
-                "counter" | "log" | "notrack" => {}
-                "match" if find_text(data, 1) == Some("comment") => {
-                    seen.comment = find_text(data, 3).map(str::to_owned);
-                }
-                "target" if find_text(data, 1) == Some("REJECT") => seen.verdict = Verdict::Refuse,
-                "target" if matches!(find_text(data, 1), Some("LOG" | "NFLOG" | "TRACE")) => {}
-                "reject" => seen.verdict = Verdict::Refuse,
-                "immediate" if find_number(data, 1) == Some(0) => seen.verdict = verdict(data),
-                _ => seen.is_conditional = true,
-            }
-        }
-        seen
-    }
-}
-
-/// See `enum nf_verdicts`: non-negative values decide about the packet, negative ones say where it continues.
-fn verdict(immediate: &[u8]) -> Verdict {
-    let of = || find(find(immediate, 2)?, 2);
-    let Some(verdict) = of() else { return Verdict::None };
-    let next = || find_text(verdict, 2).unwrap_or_default().to_owned();
-    match find_number(verdict, 1).map(u32::cast_signed) {
-        Some(0) => Verdict::Refuse,
-        Some(1) => Verdict::Accept,
-        Some(-3) => Verdict::Jump(next()),
-        Some(-4) => Verdict::Goto(next()),
-        Some(-5) => Verdict::Return,
-        _ => Verdict::None,
-    }
 }

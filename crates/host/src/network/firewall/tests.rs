@@ -93,7 +93,7 @@ fn pods_are_reachable_despite_drop_policies_of_iptables() {
     for rule in [
         "-A FORWARD -i saaaaaa+ -m comment --comment \"stead-aaaaaa from pods\" -j ACCEPT",
         "-A FORWARD -o saaaaaa+ -m conntrack --ctstate RELATED,ESTABLISHED -m comment --comment \"stead-aaaaaa answers to pods\" -j ACCEPT",
-        "-A FORWARD -o saaaaaa+ -m conntrack --ctstate DNAT -m comment --comment \"stead-aaaaaa to published ports\" -j ACCEPT",
+        "-A FORWARD -o saaaaaa+ -m conntrack --ctstate DNAT ! --ctorigdst 10.96.0.0/16 -m comment --comment \"stead-aaaaaa to published ports, not 10.96.0.0/16\" -j ACCEPT",
         "-A INPUT -i saaaaaa+ -p tcp -m tcp --dport 6443 -m comment --comment \"stead-aaaaaa API 6443\" -j ACCEPT",
     ] {
         assert!(listed.contains(rule), "{rule} in {listed}");
@@ -204,4 +204,100 @@ fn rules_for_specific_traffic_take_precedence_over_those_of_the_cluster() {
     assert!(place("dport 25") < place("from pods") && place("to published ports") < place("jump zones"));
     scene.network.remove_all().unwrap();
     assert!(!scene.sh("nft list ruleset").contains("aaaaaa"));
+}
+
+/// A Service with the node ports 30080 and 30081, and a neighbour that routes everything through the machine.
+struct Published {
+    scene: Scene,
+    outside: nlink::netlink::namespace::Netns,
+    rules: stead_net::proxy::Ruleset,
+}
+
+impl Published {
+    fn new() -> Published {
+        let scene = Scene::new();
+        let outside = scene.machine.neighbour();
+        with_runtime(async {
+            let outside: Connection<Route> = Connection::new_in(outside.as_fd()).unwrap();
+            outside.add_route(Ipv4Route::from_addr(ip("10.0.0.0"), 8).gateway(ip("192.0.2.2"))).await.unwrap();
+        });
+        let (address, pod) = pod(&scene.network, "node-0", "uid-a");
+        serve(&pod, "a", 80);
+        let at = |cluster_ip, port| ServicePort { node_port: Some(port), ..service(cluster_ip, &[(address, 80)]) };
+        let rules = ruleset(&[("one", &at("10.96.3.4", 30080)), ("two", &at("10.96.3.5", 30081))]);
+        Published { scene, outside, rules }
+    }
+
+    /// What the neighbour reaches after a change to the firewall.
+    fn open_after(&self, change: &str) -> String {
+        self.scene.sh(change);
+        self.scene.network.open_firewall(6443, || {}).unwrap();
+        self.scene.network.apply(stead_api::IpFamily::V4, &self.rules).unwrap();
+        assert_eq!(self.scene.network.firewall_state().unwrap().error, None, "{change}");
+        let is_open = |address, port| {
+            let connect =
+                || std::net::TcpStream::connect_timeout(&(ip(address), port).into(), Duration::from_millis(300));
+            self.outside.run(connect).unwrap().is_ok()
+        };
+        let targets = [("30080", "192.0.2.2", 30080), ("30081", "192.0.2.2", 30081), ("ClusterIP", "10.96.3.4", 80)];
+        let open = targets.into_iter().filter(|(_, address, port)| is_open(address, *port));
+        open.map(|(name, ..)| name).collect::<Vec<_>>().join(" ")
+    }
+}
+
+#[test]
+fn denials_of_iptables_hold_for_published_ports() {
+    let published = Published::new();
+    assert_eq!(published.open_after("true"), "30080 30081 ClusterIP");
+    assert_eq!(published.open_after("iptables -P INPUT DROP; iptables -P FORWARD DROP"), "30080 30081");
+    assert!(published.scene.notes().contains("30080/TCP, 30081/TCP"));
+    for (rule, open) in [
+        ("INPUT -p tcp --dport 30080 -j REJECT", "30081"),
+        ("INPUT -p udp --dport 30080 -j DROP", "30080 30081"),
+        ("INPUT -p tcp -m multiport --dports 22,30081:30090 -j DROP", "30080"),
+        ("INPUT -s 192.0.2.0/24 -j DROP", ""),
+        ("INPUT ! -s 192.0.2.9 -j DROP", "30080 30081"),
+        ("INPUT -p tcp --syn -j REJECT", "30080 30081"),
+        ("FORWARD -s 192.0.2.9 -j DROP", ""),
+    ] {
+        assert_eq!(published.open_after(&format!("iptables -A {rule}")), open, "{rule}");
+        published.scene.sh(&format!("iptables -D {rule}"));
+    }
+}
+
+#[test]
+fn denials_of_nftables_hold_for_published_ports() {
+    let published = Published::new();
+    let many: String = (0..3000).map(|n| format!("172.16.{}.{}/30, ", n / 16, n % 16 * 16)).collect();
+    for (rules, open) in [
+        ("ct state vmap { invalid : drop, new : jump closed }", "30080 30081"),
+        ("tcp dport { 22, 30000-30080 } counter log reject", "30081"),
+        ("tcp dport vmap { 30080 : accept, 30081 : jump closed }", "30080"),
+        ("ip saddr . tcp dport { 192.0.2.0/24 . 30080 } drop", "30081"),
+        ("tcp dport 30080 meter rates { ip saddr limit rate 9/second } accept; tcp dport > 30000 drop", "30080"),
+        ("ip saddr 192.0.2.9 tcp dport 30081 accept; ip saddr @banned drop", "30081"),
+    ] {
+        let change = format!(
+            "nft flush ruleset; echo 'table inet own {{
+               set banned {{ type ipv4_addr; flags interval, timeout; elements = {{ {many} 192.0.2.8/29 timeout 1h }}; }}
+               chain closed {{ drop; }}
+               chain incoming {{ type filter hook input priority 0; policy drop; {rules}; }}
+               chain routed {{ type filter hook forward priority 0; policy drop; }}
+             }}' | nft -f -"
+        );
+        assert_eq!(published.open_after(&change), open, "{rules}");
+    }
+    assert_eq!(
+        published.open_after("{ echo flush ruleset; nft list ruleset; } | nft -f -"),
+        "30081",
+        "a saved ruleset"
+    );
+    assert_eq!(published.open_after("nft flush set inet own banned"), "30080 30081");
+    assert_eq!(published.open_after("nft insert rule inet own routed ct status dnat accept"), "30080 30081");
+    let behind_jump = "nft 'insert rule inet own closed ip saddr 192.0.2.9 drop; add rule inet own routed jump closed'";
+    assert_eq!(published.open_after(behind_jump), "");
+    let allowed = "nft insert rule inet own routed ip saddr 192.0.2.9 accept";
+    assert_eq!(published.open_after(allowed), "30080 30081 ClusterIP");
+    published.scene.network.remove_all().unwrap();
+    assert!(!published.scene.sh("nft list ruleset").contains("aaaaaa"));
 }

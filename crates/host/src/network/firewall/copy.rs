@@ -1,0 +1,180 @@
+//! Copies chains of another program into a table of the cluster, without the refusals that are only their default.
+//!
+//! Conditions are copied as they are, so the kernel evaluates them, and Stead need not understand them. A copy neither
+//! logs nor counts. It drops where the original rejects, because not every kernel can reject before routing.
+//! Numbers: `linux/netfilter/nf_tables.h`.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use nlink::netlink::nftables::{Family, RawMessage};
+
+use super::accept::{APPEND, CREATE, NEW_RULE, expression};
+use super::attributes::{attribute, find, find_number, find_text, nest, number, read, text};
+use super::chains::Chains;
+use super::foreign_rule::{ForeignRule, Verdict, verdict};
+use super::sets::{ELEMENT_DATA, ForeignSet, NewSet};
+
+const NEW_CHAIN: u8 = 3;
+const OBJECT_COUNTER: u32 = 1;
+/// Of the expressions `lookup` and `dynset`.
+const SET_NAME: u16 = 1;
+const LOOKUP_SET_ID: u16 = 4;
+const DYNSET_SET_ID: u16 = 2;
+const DYNSET_TIMEOUT: u16 = 6;
+
+/// Which refusals a copy keeps.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Refusals {
+    /// Those of rules that test a port or a sender, and all of the chains that such rules lead to.
+    OfPortsAndSenders,
+    All,
+}
+
+/// The copy of one base chain, with all chains and sets that it uses.
+pub struct ChainCopy<'a> {
+    family: Family,
+    source_table: &'a str,
+    source: &'a Chains,
+    table: &'a str,
+    /// Numbers the chains and sets of all copies in one transaction.
+    last_number: &'a mut u32,
+    chains: BTreeMap<(String, Refusals), String>,
+    sets: BTreeMap<String, NewSet>,
+    pub messages: Vec<RawMessage>,
+    pub has_refusal: bool,
+}
+
+impl<'a> ChainCopy<'a> {
+    pub fn new(
+        family: Family,
+        source_table: &'a str,
+        source: &'a Chains,
+        table: &'a str,
+        last_number: &'a mut u32,
+    ) -> ChainCopy<'a> {
+        ChainCopy {
+            family,
+            source_table,
+            source,
+            table,
+            last_number,
+            chains: BTreeMap::new(),
+            sets: BTreeMap::new(),
+            messages: Vec::new(),
+            has_refusal: false,
+        }
+    }
+
+    /// Returns the name of the copy.
+    pub fn chain(&mut self, name: &str, refusals: Refusals) -> io::Result<String> {
+        let refusals = match name {
+            // ufw sends some ports here only to keep them out of its log.
+            "ufw-skip-to-policy-input" | "ufw6-skip-to-policy-input" => Refusals::OfPortsAndSenders,
+            // These have only what the administrator has typed.
+            "ufw-user-input" | "ufw6-user-input" => Refusals::All,
+            _ => refusals,
+        };
+        if let Some(copy) = self.chains.get(&(name.to_owned(), refusals)) {
+            return Ok(copy.clone());
+        }
+        *self.last_number += 1;
+        let copy = format!("{name:.50}-{}", self.last_number);
+        self.chains.insert((name.to_owned(), refusals), copy.clone());
+        self.add(NEW_CHAIN, CREATE, &text(3, &copy));
+        for rule in self.source.get(name).into_iter().flatten() {
+            self.rule(&copy, rule, if rule.tests_port_or_sender() { Refusals::All } else { refusals })?;
+        }
+        Ok(copy)
+    }
+
+    fn rule(&mut self, chain: &str, rule: &ForeignRule, refusals: Refusals) -> io::Result<()> {
+        let is_default = rule.verdict == Verdict::Refuse && refusals != Refusals::All;
+        // A named limit or quota exists only in its own table.
+        let has_object = rule
+            .expressions()
+            .any(|(name, data)| name == "objref" && find_number(data, 1).is_some_and(|kind| kind != OBJECT_COUNTER));
+        if is_default || has_object || rule.is_of_a_cluster() || !rule.takes_part_in_decisions() {
+            return Ok(());
+        }
+        let mut expressions = Vec::new();
+        for (name, data) in rule.expressions() {
+            match name {
+                "counter" | "log" | "objref" | "reject" | "target" => {}
+                "immediate" if find_number(data, 1) == Some(0) => {}
+                "lookup" => expressions.extend(expression(name, &self.with_set(data, LOOKUP_SET_ID, refusals)?)),
+                "dynset" => {
+                    let mut data = self.with_set(data, DYNSET_SET_ID, refusals)?;
+                    // The kernel lists a timeout of zero, but refuses it for a set without timeouts.
+                    if find(&data, DYNSET_TIMEOUT) == Some(&[0; 8]) {
+                        data = without(&data, DYNSET_TIMEOUT);
+                    }
+                    expressions.extend(expression(name, &data));
+                }
+                _ => expressions.extend(expression(name, data)),
+            }
+        }
+        if rule.verdict != Verdict::None {
+            let verdict = self.verdict(&rule.verdict, refusals)?;
+            expressions.extend(expression("immediate", &[number(1, 0), verdict].concat()));
+        }
+        let mut attributes = [text(2, chain), nest(4, &expressions)].concat();
+        // The port matches of iptables demand this attribute, which the kernel does not list.
+        if let Some(protocol) = rule.protocol() {
+            attributes.extend(nest(5, &[number(1, protocol.into()), number(2, 0)].concat()));
+        }
+        self.add(NEW_RULE, CREATE | APPEND, &attributes);
+        Ok(())
+    }
+
+    /// The data attribute of an `immediate` or of a map's element.
+    fn verdict(&mut self, verdict: &Verdict, refusals: Refusals) -> io::Result<Vec<u8>> {
+        let code = match verdict {
+            Verdict::Refuse if refusals == Refusals::All => libc::NF_DROP,
+            Verdict::Refuse | Verdict::None => libc::NFT_CONTINUE,
+            Verdict::Accept => libc::NF_ACCEPT,
+            Verdict::Jump(_) => libc::NFT_JUMP,
+            Verdict::Goto(_) => libc::NFT_GOTO,
+            Verdict::Return => libc::NFT_RETURN,
+        };
+        self.has_refusal |= code == libc::NF_DROP;
+        let mut attributes = number(1, code.cast_unsigned());
+        if let Verdict::Jump(next) | Verdict::Goto(next) = verdict {
+            attributes.extend(text(2, &self.chain(next, refusals)?));
+        }
+        Ok(nest(2, &nest(2, &attributes)))
+    }
+
+    /// The attributes of an expression, with a copy in place of its set.
+    fn with_set(&mut self, data: &[u8], id_attribute: u16, refusals: Refusals) -> io::Result<Vec<u8>> {
+        let copy = self.set(find_text(data, SET_NAME).unwrap_or_default(), refusals)?;
+        Ok([without(data, SET_NAME), text(SET_NAME, &copy.name), number(id_attribute, copy.id)].concat())
+    }
+
+    fn set(&mut self, name: &str, refusals: Refusals) -> io::Result<NewSet> {
+        if let Some(copy) = self.sets.get(name) {
+            return Ok(copy.clone());
+        }
+        let mut set = ForeignSet::read(self.family, self.source_table, name)?;
+        *self.last_number += 1;
+        let copy = NewSet { name: format!("{name:.50}-{}", self.last_number), id: *self.last_number };
+        if set.has_verdicts() {
+            for element in set.elements.iter_mut().filter(|element| find(element, ELEMENT_DATA).is_some()) {
+                *element = [without(element, ELEMENT_DATA), self.verdict(&verdict(element), refusals)?].concat();
+            }
+        } else if !set.is_anonymous() {
+            self.sets.insert(name.to_owned(), copy.clone());
+        }
+        self.messages.extend(set.messages(self.family, self.table, &copy));
+        Ok(copy)
+    }
+
+    fn add(&mut self, kind: u8, flags: u16, attributes: &[u8]) {
+        let attributes = [&text(1, self.table), attributes].concat();
+        self.messages.push(RawMessage::new(kind, self.family).flags(flags).attrs(attributes));
+    }
+}
+
+fn without(attributes: &[u8], unwanted: u16) -> Vec<u8> {
+    read(attributes).filter(|(kind, _)| *kind != unwanted).flat_map(|(kind, value)| attribute(kind, value)).collect()
+}

@@ -1,0 +1,44 @@
+//! The ports that a cluster offers to other hosts: node ports, host ports, external IPs and load balancers.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use stead_net::proxy::{Protocol, Ruleset};
+
+use crate::network::config::NetworkConfig;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PublishedPort {
+    pub port: u16,
+    pub protocol: Protocol,
+    /// `None` for all addresses of the machine.
+    pub address: Option<IpAddr>,
+    /// It leads to a socket of the machine, as that of an Ingress does, so the firewall's default applies.
+    pub ends_on_machine: bool,
+}
+
+pub fn of(config: &NetworkConfig, rules: &Ruleset) -> BTreeSet<PublishedPort> {
+    let service_ranges = config.service_ranges();
+    let mut published = BTreeSet::new();
+    for service in rules.ports.values() {
+        let is_node = |ip: IpAddr| config.nodes.iter().any(|node| ip == node.node_ip());
+        let ends_on_machine = !service.endpoints.is_empty() && service.endpoints.iter().all(|to| is_node(to.ip));
+        let at = |address, port| PublishedPort { port, protocol: service.protocol, address, ends_on_machine };
+        published.extend(service.node_port.map(|port| at(None, port)));
+        for address in service.cluster_ip.iter().chain(&service.external_ips) {
+            if !service_ranges.iter().any(|range| range.contains(address)) {
+                published.insert(at(Some(*address), service.port));
+            }
+        }
+    }
+    published
+}
+
+/// Names the ports that pass a firewall which refuses by default.
+pub fn note(published: &BTreeSet<PublishedPort>) -> Option<String> {
+    let forwarded = published.iter().filter(|one| !one.ends_on_machine);
+    let mut ports: Vec<String> = forwarded.map(|one| format!("{}/{}", one.port, one.protocol.as_str())).collect();
+    ports.dedup();
+    (!ports.is_empty())
+        .then(|| format!("published ports are open unless a rule denies the port or the sender: {}", ports.join(", ")))
+}
