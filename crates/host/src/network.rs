@@ -21,6 +21,7 @@ pub mod floating;
 mod ipam;
 mod leftovers;
 mod links;
+pub mod probe;
 pub mod resolver;
 mod rules;
 mod trial;
@@ -36,6 +37,7 @@ use nlink::netlink::namespace::Netns;
 use stead_api::{Cidr, IpFamily};
 use stead_net::policy::PolicyRules;
 use stead_net::proxy::Ruleset;
+use tokio::runtime::Handle;
 
 pub use self::trial::try_out;
 pub use config::{Ipv6Ranges, NetworkConfig, NetworkError, NodeRange, PodNet, Use};
@@ -46,6 +48,7 @@ pub use firewall::FirewallState;
 pub use links::peers::{Peer, VXLAN_PORT, Way};
 pub use links::wireguard::{PORT as WIREGUARD_PORT, PublicKey};
 use links::{Links, current_thread_runtime};
+use probe::ProbePod;
 use rules::Rules;
 
 type Job = Box<dyn FnOnce(&mut State) + Send>;
@@ -68,6 +71,7 @@ struct State {
     rules: BTreeMap<IpFamily, Rules>,
     firewall: Option<Firewall>,
     config: NetworkConfig,
+    is_removed: bool,
 }
 
 impl Network {
@@ -191,6 +195,38 @@ impl Network {
         })
     }
 
+    /// Returns `known` if it still has its link, or else a new one, which answers probes on `runtime`.
+    pub fn ensure_probe_pod(&self, known: Option<ProbePod>, runtime: &Handle) -> Result<ProbePod, NetworkError> {
+        let responder = runtime.clone();
+        self.call_unless_removed("set up the probes", move |State { runtime, links, config, .. }| match known {
+            Some(pod) if runtime.block_on(links.has_probe_link())? => Ok(pod),
+            _ => {
+                ProbePod::start(runtime.block_on(links.probe_namespace(config))?, config.probe_addresses(), &responder)
+                    .map_err(|e| NetworkError::new("listen for", "probes", e))
+            }
+        })
+    }
+
+    /// Puts back the routes and settings that other programs have removed, and names them.
+    pub fn repair(&self) -> Result<Vec<String>, NetworkError> {
+        self.call_unless_removed("repair", |state| state.runtime.block_on(state.links.repair(&state.config)))
+    }
+
+    /// The same for the rules of Services. It reads all of them, so it is for when a Service has failed.
+    pub fn repair_rules(&self) -> Result<(), NetworkError> {
+        self.call_unless_removed("repair", |state| {
+            state.rules.values_mut().try_for_each(|rules| state.runtime.block_on(rules.repair()))
+        })
+    }
+
+    /// The interface of another program, such as a VPN, to which the machine routes the cluster's addresses.
+    pub fn detour(&self) -> Result<Option<String>, NetworkError> {
+        self.call("look up routes", |State { runtime, links, config, .. }| {
+            let own = [config.probe_addresses().main, config.dns_ip];
+            Ok(own.into_iter().find_map(|ip| runtime.block_on(links.detour(ip))))
+        })
+    }
+
     /// Creates the WireGuard interface, unless it exists.
     pub fn ensure_wireguard(&self) -> Result<PublicKey, NetworkError> {
         self.call("set up WireGuard", |state| state.runtime.block_on(state.links.ensure_wireguard()))
@@ -205,6 +241,7 @@ impl Network {
     pub fn remove_all(&self) -> Result<(), NetworkError> {
         self.call("remove network", |state| {
             state.firewall = None;
+            state.is_removed = true;
             let State { runtime, links, rules, config, .. } = state;
             runtime.block_on(async {
                 links.remove_all().await?;
@@ -215,6 +252,17 @@ impl Network {
             })?;
             drop(std::fs::remove_file(firewall::notes(&config.run_dir)));
             Ok(())
+        })
+    }
+
+    fn call_unless_removed<T: Send + 'static>(
+        &self,
+        op: &'static str,
+        work: impl FnOnce(&mut State) -> Result<T, NetworkError> + Send + 'static,
+    ) -> Result<T, NetworkError> {
+        self.call(op, move |state| match state.is_removed {
+            true => Err(NetworkError::new(op, "network", "it was removed")),
+            false => work(state),
         })
     }
 
@@ -294,7 +342,7 @@ impl State {
             let rules = Rules::open_all(&config).await?;
             Ok::<_, NetworkError>((links, rules))
         })?;
-        Ok(State { runtime, links, rules, firewall: None, config })
+        Ok(State { runtime, links, rules, firewall: None, config, is_removed: false })
     }
 }
 

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use stead_api::{Cidr, IpNet, Ipv6Net, PodRanges};
 
+use super::probe::ProbeAddresses;
+
 /// The network of a cluster on this machine.
 #[derive(Debug, Clone)]
 pub struct NetworkConfig {
@@ -52,6 +54,11 @@ impl NetworkConfig {
     /// range, which no pod has.
     pub fn clients_ip(&self) -> Ipv4Addr {
         self.nodes[0].range.first()
+    }
+
+    /// The ends of a node's range belong to no pod. The last node's first address is never [`Self::clients_ip`] in use.
+    pub fn probe_addresses(&self) -> ProbeAddresses {
+        ProbeAddresses { main: self.nodes[0].range.last(), trial: self.nodes[self.nodes.len() - 1].range.first() }
     }
 
     /// The host's interface to the DNS server.

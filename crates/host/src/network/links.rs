@@ -30,6 +30,7 @@ use super::ipam::Pool;
 mod dns;
 pub mod ipv6;
 pub mod peers;
+mod upkeep;
 pub mod wireguard;
 
 /// The gateway of all pods. No interface has this address: both sides have static entries with each other's MAC
@@ -134,7 +135,8 @@ impl Links {
                 removed.map_err(|e| fail("remove route", range, e))?;
             }
         }
-        let routed = self.route.replace_route(catch_all(self.pod_range)).await;
+        // systemd-networkd removes the routes that it does not know, except for those of the kernel.
+        let routed = self.route.replace_route(catch_all(self.pod_range).protocol(RouteProtocol::Kernel)).await;
         routed.map_err(|e| fail("route", self.pod_range, e))
     }
 
@@ -181,7 +183,9 @@ impl Links {
 
     fn is_own(&self, link: &LinkMessage) -> bool {
         link.name().is_some_and(|name| {
-            [&self.own, &self.dns.name, &self.tunnel_name(), &self.wireguard_name()].iter().any(|own| *own == name)
+            [&self.own, &self.dns.name, &self.probe_link(), &self.tunnel_name(), &self.wireguard_name()]
+                .iter()
+                .any(|own| *own == name)
         })
     }
 
@@ -253,11 +257,10 @@ impl Links {
     async fn link_to(&self, name: &str, whose: &str, inside: &Netns, ip: Ipv4Addr) -> Result<u32, NetworkError> {
         let failed = |e: nlink::Error| fail("connect", whose, e);
         self.route.del_link_if_exists(name).await.map_err(failed)?;
-        let pod_mac = mac_of(ip);
         let pair = VethLink::new(name, POD_INTERFACE)
             .mtu(self.mtu().await?)
             .address(HOST_MAC)
-            .peer_address(pod_mac)
+            .peer_address(mac_of(ip))
             .peer_netns_fd(inside.as_fd());
         self.route.add_link(pair).await.map_err(failed)?;
         let inside: Connection<Route> = Connection::new_in(inside.as_fd()).map_err(failed)?;
@@ -276,15 +279,18 @@ impl Links {
         let up = self.route.set_link_up_by_index(index).await;
         up.map_err(failed)?;
         wait_carrying(&inside, pod_index).await.map_err(failed)?;
-        let neighbour = Neighbor::with_index_v4(index, ip).lladdr(pod_mac).permanent();
-        self.route.replace_neighbor(neighbour).await.map_err(failed)?;
-        let to_pod =
-            Ipv4Route::from_addr(ip, 32).dev_index(index).scope(RouteScope::Link).prefsrc(self.node_ip_for(ip));
-        self.route.replace_route(to_pod).await.map_err(failed)?;
+        self.route_to_pod(index, ip, ip).await.map_err(failed)?;
         if let Some(ranges) = dual_stack {
             self.connect_ipv6(ranges, ip, index, (&inside, pod_index)).await.map_err(failed)?;
         }
         Ok(index)
+    }
+
+    /// Routes `ip` to the link of the pod whose first address is `pod`.
+    async fn route_to_pod(&self, index: u32, ip: Ipv4Addr, pod: Ipv4Addr) -> nlink::Result<()> {
+        self.route.replace_neighbor(Neighbor::with_index_v4(index, ip).lladdr(mac_of(pod)).permanent()).await?;
+        let route = Ipv4Route::from_addr(ip, 32).dev_index(index).scope(RouteScope::Link);
+        self.route.replace_route(route.prefsrc(self.node_ip_for(ip))).await
     }
 
     /// The host's source address for connections to a pod: that of the pod's node.
@@ -430,9 +436,12 @@ async fn wait_carrying(inside: &Connection<Route>, index: u32) -> nlink::Result<
 }
 
 /// The route that rejects packets to pod addresses that are not in use. Without it they would leave the machine by the
-/// default route.
+/// default route. Without a protocol, its removal matches that of any release.
 pub fn catch_all(pods: Cidr) -> Ipv4Route {
-    Ipv4Route::from_addr(pods.first(), pods.prefix_len()).route_type(RouteType::Unreachable).metric(UNREACHABLE_METRIC)
+    Ipv4Route::from_addr(pods.first(), pods.prefix_len())
+        .route_type(RouteType::Unreachable)
+        .metric(UNREACHABLE_METRIC)
+        .protocol(RouteProtocol::Unspec)
 }
 
 fn range_of(address: &IpAddr, length: u8) -> Option<Cidr> {

@@ -106,6 +106,18 @@ impl Rules {
         flows::forget(stale).await.map_err(|e| fail("forget flows of", "changed UDP ports", e))
     }
 
+    /// Replaces the table if it has lost its rules but kept its handle, as after `nft flush table`.
+    pub async fn repair(&mut self) -> Result<(), NetworkError> {
+        let table = self.base.table.as_str();
+        let found =
+            self.nft.list_rules(table, self.base.layout.table).await.map_err(|e| fail("read table", table, e))?;
+        let is_flushed = self.base.hooks().iter().any(|(chain, _)| found.iter().all(|rule| rule.chain != *chain));
+        match self.applied.take_if(|_| is_flushed) {
+            Some(last) => self.apply(last.ruleset).await,
+            None => Ok(()),
+        }
+    }
+
     pub async fn remove_all(&mut self) -> Result<(), NetworkError> {
         self.applied = None;
         let table = self.base.table.as_str();

@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use nlink::netlink::addr::Ipv6Address;
 use nlink::netlink::neigh::Neighbor;
 use nlink::netlink::route::Ipv6Route;
-use nlink::netlink::types::route::RouteType;
+use nlink::netlink::types::route::{RouteProtocol, RouteType};
 use nlink::netlink::{Connection, Route};
 use stead_api::{Ipv6Net, PodRanges};
 
@@ -30,7 +30,10 @@ impl Links {
         }
         let services = route_to(ranges.services).dev_index(index).prefsrc(pods.ipv6_of(config.nodes[0].node_ip()));
         self.route.replace_route(services).await.map_err(|e| fail("route", ranges.services, e))?;
-        self.route.replace_route(catch_all(ranges.pods)).await.map_err(|e| fail("route", ranges.pods, e))
+        self.route
+            .replace_route(catch_all(ranges.pods).protocol(RouteProtocol::Kernel))
+            .await
+            .map_err(|e| fail("route", ranges.pods, e))
     }
 
     /// Adds IPv6 to the link of the pod with this IPv4 address. `index` is that of the host's end.
@@ -61,7 +64,7 @@ fn route_to(range: Ipv6Net) -> Ipv6Route {
 
 /// See [`super::catch_all`].
 pub fn catch_all(pods: Ipv6Net) -> Ipv6Route {
-    route_to(pods).route_type(RouteType::Unreachable).metric(UNREACHABLE_METRIC)
+    route_to(pods).route_type(RouteType::Unreachable).metric(UNREACHABLE_METRIC).protocol(RouteProtocol::Unspec)
 }
 
 /// Enables IPv6 on an interface of the cluster. Pods cannot advertise routes to it.

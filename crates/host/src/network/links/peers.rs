@@ -25,7 +25,7 @@ pub const VXLAN_PORT: u16 = 8472;
 const VXLAN_OVERHEAD: u32 = 14 + 8 + 8 + 20;
 
 /// Another machine of the cluster.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Peer {
     pub address: Ipv4Addr,
     /// The address of its first node.
@@ -33,6 +33,8 @@ pub struct Peer {
     pub ranges: Vec<Cidr>,
     /// Use VXLAN on a shared link too.
     pub wants_tunnel: bool,
+    /// An address of it to route the other way: through VXLAN if its pods are reached directly, and the reverse.
+    pub trial: Option<Ipv4Addr>,
     pub wireguard_key: Option<PublicKey>,
 }
 
@@ -63,7 +65,22 @@ impl Links {
         }
         // After an error the route of before stays, unless it would carry plain text.
         let routed = peers.iter().zip(&ways).filter(|(_, way)| way.is_ok() || !encrypt);
-        let wanted: BTreeSet<&Cidr> = routed.flat_map(|(peer, _)| &peer.ranges).collect();
+        let mut wanted: BTreeSet<Cidr> = routed.flat_map(|(peer, _)| peer.ranges.clone()).collect();
+        for peer in peers.iter().filter(|_| !encrypt) {
+            let Some(trial) = peer.trial.map(Cidr::host) else { continue };
+            let other_way = Peer { ranges: vec![trial], wants_tunnel: !peer.wants_tunnel, ..peer.clone() };
+            // Without this route the trial fails like the pods' way, which is the right result.
+            if self.route_peer(own, &other_way).await.is_ok() {
+                wanted.insert(trial);
+            }
+        }
+        // The port of VXLAN takes packets from anybody, so it does not stay open after a trial.
+        if !peers.is_empty()
+            && peers.iter().zip(&ways).all(|(peer, way)| *way == Ok(Way::Direct) && peer.trial.is_none())
+        {
+            let name = self.tunnel_name();
+            self.route.del_link_if_exists(name.as_str()).await.map_err(|e| fail("remove interface", &name, e))?;
+        }
         let known = self.route.get_routes_for_table(MAIN_TABLE).await.map_err(|e| fail("read", "routes", e))?;
         let ours =
             known.iter().filter(|route| route.priority() == Some(METRIC) && route.prefsrc() == Some(&own.into()));

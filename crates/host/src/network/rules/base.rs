@@ -107,7 +107,7 @@ impl Base {
         policy::create(self, steps);
     }
 
-    fn hooks(&self) -> [(&'static str, BaseChain); 8] {
+    pub fn hooks(&self) -> [(&'static str, BaseChain); 8] {
         let nat = BaseChain::nat;
         let filter = |hook| BaseChain::filter(hook, Priority::Filter);
         [
