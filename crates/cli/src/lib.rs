@@ -28,6 +28,7 @@ pub mod nodes;
 pub mod ordinals;
 pub mod out;
 pub mod pages;
+pub mod paths;
 pub mod pause;
 pub mod problems;
 pub mod profile;

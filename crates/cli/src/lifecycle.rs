@@ -68,6 +68,7 @@ pub fn up(up: &Up) -> Result<Merged> {
         if let Some(differences) = in_force::look(up)? {
             differences.lines().for_each(|line| complain!("stead: {line}"));
         }
+        crate::paths::warn(data_dir);
         return Ok(running);
     }
     let mut up = up.clone();
@@ -87,6 +88,7 @@ pub fn up(up: &Up) -> Result<Merged> {
     if let Some(line) = in_force::kept_node_name(&up) {
         complain!("stead: {line}");
     }
+    crate::paths::warn(data_dir);
     Ok(running)
 }
 
@@ -164,6 +166,7 @@ pub fn up_as_node(up: &Up) -> Result<()> {
         own["server"].as_str().unwrap_or_default()
     );
     own["trouble"].as_str().into_iter().for_each(|trouble| complain!("stead: {trouble}"));
+    crate::paths::warn(data_dir);
     Ok(())
 }
 

@@ -37,6 +37,7 @@ pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Option<R
             }
             Some(json_response(status))
         }
+        stead_cli::paths::ROUTE => Some(json_response(json!(server.machines.paths.probe_now().await))),
         "/-/reconnect" => {
             let address = query?;
             let done = match &server.role {
@@ -102,10 +103,11 @@ fn status(server: &Server) -> stead_json::Value {
         3600..86400 => format!("{} h {} min", seconds / 3600, seconds % 3600 / 60),
         _ => format!("{} d {} h", seconds / 86400, seconds % 86400 / 3600),
     };
+    let machines: Vec<_> = server.machines.ways.load().iter().map(|route| route.for_status()).collect();
     json!({"server": server.admin.url, "uptime": uptime, "pid": rootless::visible_pid(), "memoryMegabytes": resident_megabytes(),
         "runsDrills": true, "containersSince": containers_since(server),
         "backups": schedules::all(&server.plane.head().store.snapshot, server.admin.data_dir.get()), "retainedBackups": schedules::retained(&server.plane.head().store.snapshot),
-        "paused": pause::paused(server), "machines": *server.machines.ways.load_full(), "node": server.role.link().map(|link| &link.name),
+        "paused": pause::paused(server), "machines": machines, "node": server.role.link().map(|link| &link.name),
         "servers": server.role.servers().map(|servers| servers.status()), "etcd": server.role.own_etcd().map(|etcd| etcd.status.borrow().clone()), "addresses": crate::site::status(server),
         "notes": notes(server),
         "uptimeSeconds": seconds, "settings": server.admin.settings.get(), "service": is_service(),

@@ -112,7 +112,7 @@ pub async fn keep(server: Arc<Server>) {
 
 async fn read_all(server: &Arc<Server>) -> BTreeMap<String, Reading> {
     let mut nodes: Vec<String> = server.hosts.get().into_iter().flat_map(BTreeMap::keys).cloned().collect();
-    nodes.extend(server.machines.ways.load().iter().filter_map(|machine| Some(machine["name"].as_str()?.to_owned())));
+    nodes.extend(server.machines.ways.load().iter().map(|machine| machine.name.clone()));
     let mut calls = tokio::task::JoinSet::new();
     for node in nodes {
         let server = Arc::clone(server);

@@ -10,6 +10,7 @@ mod feed;
 mod images;
 pub mod lease;
 pub mod own_node;
+pub mod paths;
 pub(crate) mod restored;
 pub mod routes;
 pub(crate) mod server_marks;
@@ -28,7 +29,7 @@ use stead_api::request::PatchType;
 use stead_api::{Request, Status, Verb};
 use stead_apiserver::Head;
 use stead_control::names::{SNAPSHOT_CONTENT, VOLUME};
-use stead_json::{Value, json};
+use stead_json::json;
 use stead_node::feed::{is_report_of_directory, is_report_of_identity, is_report_of_replica};
 use stead_volumes::Route;
 
@@ -48,7 +49,8 @@ pub struct Machines {
     /// Set once the nodes have started.
     pub(crate) volumes: OnceLock<Arc<crate::volumes::Volumes>>,
     /// How the other machines are reached, for `stead status`.
-    pub ways: ArcSwap<Vec<Value>>,
+    pub ways: ArcSwap<Vec<routes::Route>>,
+    pub paths: paths::Paths,
     /// What has become of the address with which this server has started.
     pub address_change: arc_swap::ArcSwapOption<String>,
     /// The nodes that have had their Warning about a twin.

@@ -82,6 +82,9 @@ impl Nodes {
                 nodes.nodes.push(start_node(n, &place, ends)?);
             }
             nodes.retire(&retired, &place, ends);
+            if ends.is_none() {
+                crate::machines::paths::start(server, config, &network, runtime)?;
+            }
             nodes.network = Some(network);
         } else if !retired.is_empty() {
             // Without nodes, the control plane needs nothing of the machine, so errors are only logged.

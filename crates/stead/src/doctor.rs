@@ -24,7 +24,9 @@ pub fn run(data_dir: &Path) -> Result<()> {
     let scratch = Workspace::create(nearest)
         .with_context(|| format!("write to {}; choose another --data-dir", nearest.display()))?;
     let trial = scratch.directory();
+    let paths = paths(&data_dir);
     let mut all = if user::is_root() { checks::all(&trial) } else { as_ordinary_user(&trial) };
+    all.extend(paths);
     let has_kubectl = crate::image::is_installed("kubectl");
     let fault = (!has_kubectl).then(|| "there is none on the PATH; see https://kubernetes.io/docs/tasks/tools".into());
     all.push(Check { subject: "kubectl", fault, is_optional: true });
@@ -36,6 +38,24 @@ pub fn run(data_dir: &Path) -> Result<()> {
     }
     ensure!(all.iter().all(|check| check.is_optional || check.fault.is_none()), "this machine cannot run all pods");
     Ok(())
+}
+
+/// Only a running cluster has paths: `doctor` changes neither the routes nor the firewall of its machine.
+fn paths(data_dir: &Path) -> Vec<Check> {
+    let subject = "paths of pods";
+    let Some(faults) = stead_cli::paths::probe(data_dir) else {
+        let mut fault = "not probed, because no node runs here; `stead up` probes them".to_owned();
+        if user::is_root() {
+            for name in stead_host::network::unchangeable_firewalls().unwrap_or_default() {
+                fault += &format!(". Stead cannot open the firewall {name}, and then prints the command that does");
+            }
+        }
+        return vec![Check { subject, fault: Some(fault), is_optional: true }];
+    };
+    if faults.is_empty() {
+        return vec![Check { subject, fault: None, is_optional: false }];
+    }
+    faults.into_values().map(|fault| Check { subject, fault: Some(fault), is_optional: false }).collect()
 }
 
 /// Goes on in namespaces like those of a cluster, if the user can have them.

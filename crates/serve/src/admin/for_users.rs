@@ -28,7 +28,7 @@ pub async fn serve(
     stead_apiserver::authorize_request(&server.plane.head().store.snapshot, request)?;
     let data_dir = server.admin.data_dir.get().ok_or_else(Status::no_such_path)?;
     let outcome = match route {
-        ("GET", "status") | ("POST", "pause" | "unpause") => {
+        ("GET", "status" | "paths") | ("POST", "pause" | "unpause") => {
             return super::serve(server, parts.uri.path(), parts.uri.query()).await.ok_or_else(Status::no_such_path);
         }
         ("POST", "alerts") => crate::alerts::set(server, &body.read(server.plane.request_memory()).await?.0).await,

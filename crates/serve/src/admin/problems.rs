@@ -1,11 +1,14 @@
 //! The rules that say what a problem is, for `stead status`, its `--check` and the webhook. `stead_diagnosis` has those
 //! about single objects, whose findings are problems, too.
 
+use k8s_openapi::api::core::v1::Node;
+use stead_api::Object;
 use stead_backup::schedules;
 use stead_cli::problems::Problem;
+use stead_control::facts::state::is_node_ready;
 use stead_control::names::{NODE, VOLUME};
 use stead_io::etcd_status::MemberState;
-use stead_kinds::machine::{WIREGUARD, WIREGUARD_ERROR};
+use stead_kinds::machine::{WIREGUARD, WIREGUARD_ERROR, is_server};
 use stead_kinds::persistentvolume::directory::DIRECTORY_ERROR;
 use stead_kinds::persistentvolume::identity::NOTICE;
 use stead_kinds::persistentvolume::moves::{self, Move, MoveSpec};
@@ -15,6 +18,8 @@ use stead_store::Snapshot;
 use super::facts;
 use crate::Server;
 use crate::alerts::{CANNOT_WRITE, Rules};
+use crate::machines::paths::Faults;
+use crate::machines::paths::report::Report;
 
 const EXPIRY_WARNING_SECONDS: i64 = 14 * 86400;
 /// Three quarters of the quota that Stead gives etcd.
@@ -34,6 +39,11 @@ pub(super) fn for_status(server: &Server) -> Vec<Problem> {
     }
     if server.role.is_server() {
         all.extend(of_cluster(server));
+        // Each server sends its own alerts.
+        let own = facts::own_name(server);
+        all.extend(reported_paths(&server.plane.head().store.snapshot, |node| {
+            is_server(node) && *node.key.name != own
+        }));
     }
     all
 }
@@ -59,7 +69,9 @@ fn of_machine(server: &Server) -> Vec<Problem> {
             size.map(|bytes| format!("etcd has {} MiB, near its quota; delete objects", bytes >> 20)),
         );
     }
-    for (topic, text) in super::notes(server) {
+    all.extend(broken_paths(&own, &server.machines.paths.faults.load_full().unwrap_or_default()));
+    // What an ordinary user's machine lacks is optional.
+    for (topic, text) in super::notes(server).into_iter().filter(|(topic, _)| *topic != "rootless") {
         all.push(Problem::new("Note", &format!("{topic} on {own}"), text));
     }
     for (name, validity) in facts::own_certificates(server) {
@@ -105,8 +117,21 @@ fn of_servers(server: &Server) -> Vec<Problem> {
     all
 }
 
-fn of_objects(snapshot: &Snapshot) -> Vec<Problem> {
+fn broken_paths(machine: &str, faults: &Faults) -> Vec<Problem> {
+    faults.iter().map(|(step, text)| Problem::new("PathBroken", &format!("{machine} to {step}"), text)).collect()
+}
+
+/// The report of a machine that is not Ready is outdated.
+fn reported_paths(snapshot: &Snapshot, is_wanted: impl Fn(&Object) -> bool) -> Vec<Problem> {
     let mut all = Vec::new();
+    for node in snapshot.list(NODE, "").filter(|node| is_wanted(node) && is_node_ready(&node.view::<Node>())) {
+        all.extend(broken_paths(&node.key.name, &Report::of(node).unwrap_or_default().faults));
+    }
+    all
+}
+
+fn of_objects(snapshot: &Snapshot) -> Vec<Problem> {
+    let mut all = reported_paths(snapshot, |node| !is_server(node));
     let system = snapshot.find("namespaces", "", "kube-system");
     if system.is_some_and(|namespace| namespace.meta.annotation(WIREGUARD) == Some("true")) {
         for node in snapshot.list(NODE, "") {

@@ -96,6 +96,14 @@ async fn introduce(server: &Server, config: &Config, own: &OwnNode) -> Result<Re
     Ok(reply.status().map_or(Ok(range), |status| Err(status.clone())))
 }
 
+/// Writes as a node of this machine, and does not wait for the reply.
+pub(super) fn annotate(server: &Server, node: &str, annotations: Value) {
+    let patch = json!({"metadata": {"annotations": annotations}});
+    let resource = Resource { version: "v1".into(), plural: "nodes".into(), name: node.into(), ..Resource::default() };
+    let request = Request::of(stead_node::node_user(node), Verb::Patch(PatchType::Merge), resource, patch);
+    server.plane.ask_leader(request, Box::new(drop));
+}
+
 /// Only the leader hands out parts of the pod range, one at a time.
 async fn create(server: &Server, name: &str, flags: &LocalFlags) -> Result<(), Status> {
     if let Some(servers) = server.role.servers() {

@@ -5,14 +5,18 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::Node;
 use stead_api::{Cidr, Object};
+use stead_control::facts::state::is_node_ready;
+use stead_host::network::probe::ProbeAddresses;
 use stead_host::network::{Network, Peer, Way};
-use stead_json::json;
+use stead_json::{Value, json};
 use stead_kinds::machine::{TUNNEL, WIREGUARD_KEY, has_joined};
 use stead_kinds::statefulset::options::ADDRESS;
 use stead_store::Snapshot;
 
 use super::admission::range_of;
+use super::paths::report::Report;
 use super::wireguard::{self, Stage};
 use crate::Server;
 use crate::config::Config;
@@ -24,7 +28,29 @@ const REFRESH: Duration = Duration::from_secs(5);
 /// In place of a node's name, which cannot have a space.
 const SERVER: &str = "the server";
 
-/// Dropping this ends the thread. The routes stay for running containers.
+/// Another machine, and how it is reached.
+#[derive(PartialEq)]
+pub struct Route {
+    pub name: String,
+    pub peer: Peer,
+    pub way: Result<Way, String>,
+    pub is_ready: bool,
+    pub probe_addresses: Option<ProbeAddresses>,
+}
+
+impl Route {
+    pub fn for_status(&self) -> Value {
+        let route = match &self.way {
+            Ok(Way::Direct) => "direct",
+            Ok(Way::Tunnel) => "VXLAN",
+            Ok(Way::WireGuard) => "WireGuard",
+            Err(why) => why,
+        };
+        json!({"name": self.name, "address": self.peer.address, "route": route})
+    }
+}
+
+/// Dropping this ends the thread, and the probes. The routes stay for running containers.
 pub struct Routes {
     is_stopping: Arc<Mailbox<bool>>,
     thread: Option<JoinHandle<()>>,
@@ -43,11 +69,13 @@ pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>) -> s
     server.plane.listen(Box::new(move |head, keys| {
         let has_peers = weak.upgrade().is_some_and(|server| !server.machines.ways.load().is_empty());
         let matters = |key: &stead_api::Key| match key.kind {
-            "nodes" => head
-                .store
-                .snapshot
-                .get(key)
-                .map_or(has_peers, |node| has_joined(node) || node.meta.annotation(WIREGUARD_KEY).is_some()),
+            "nodes" => {
+                head.store
+                    .snapshot
+                    .get(key)
+                    .is_some_and(|node| has_joined(node) || node.meta.annotation(WIREGUARD_KEY).is_some())
+                    || has_peers
+            }
             "namespaces" => &*key.name == "kube-system",
             "pods" => {
                 has_peers && head.store.snapshot.get(key).is_some_and(|pod| pod.meta.annotation(ADDRESS).is_some())
@@ -64,6 +92,7 @@ pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>) -> s
         while inbox.take(wait) != Some(true) {
             wait = apply(&server, &config, &network);
         }
+        server.machines.paths.stop();
     })?;
     Ok(Routes { is_stopping, thread: Some(thread) })
 }
@@ -72,25 +101,23 @@ pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>) -> s
 fn apply(server: &Server, config: &Config, network: &Network) -> Duration {
     let snapshot = server.plane.head().store.snapshot.clone();
     let is_told = wireguard::reconcile(server, config, network, &snapshot);
-    let (peers, stage) = (peers(server, config, &snapshot), Stage::of(&snapshot));
+    let stage = Stage::of(&snapshot);
+    let mut routes = routes(server, config, &snapshot);
     let ways = network
-        .route_peers(peers.values().cloned().collect(), stage == Stage::On)
-        .unwrap_or_else(|error| vec![Err(error.to_string()); peers.len()]);
-    let shown = peers.iter().zip(&ways).map(|((name, peer), way)| {
-        let route = match way {
-            Ok(Way::Direct) => "direct",
-            Ok(Way::Tunnel) => "VXLAN",
-            Ok(Way::WireGuard) => "WireGuard",
-            Err(why) => why,
-        };
-        json!({"name": name, "address": peer.address, "route": route})
-    });
-    server.machines.ways.store(Arc::new(shown.collect()));
-    if peers.is_empty() && is_told && stage == Stage::Off { Duration::MAX } else { REFRESH }
+        .route_peers(routes.iter().map(|route| route.peer.clone()).collect(), stage == Stage::On)
+        .unwrap_or_else(|error| vec![Err(error.to_string()); routes.len()]);
+    for (route, way) in routes.iter_mut().zip(ways) {
+        route.way = way;
+    }
+    let routes = Arc::new(routes);
+    if server.machines.ways.swap(Arc::clone(&routes)) != routes {
+        server.machines.paths.wake();
+    }
+    if routes.is_empty() && is_told && stage == Stage::Off { Duration::MAX } else { REFRESH }
 }
 
-fn peers(server: &Server, config: &Config, snapshot: &Snapshot) -> BTreeMap<String, Peer> {
-    let mut peers = BTreeMap::new();
+fn routes(server: &Server, config: &Config, snapshot: &Snapshot) -> Vec<Route> {
+    let mut routes = BTreeMap::new();
     let server_address = server.role.link().and_then(|link| link.server_address());
     let asks_for_tunnel = |node: &Object| node.meta.annotation(TUNNEL) == Some("true");
     let has_tunnel = match &config.joined {
@@ -101,6 +128,9 @@ fn peers(server: &Server, config: &Config, snapshot: &Snapshot) -> BTreeMap<Stri
         }
     };
     let machine_of = |node: &Object| if has_joined(node) { node.key.name.to_string() } else { SERVER.into() };
+    let own_node = snapshot.find("nodes", "", &config.node_name(0));
+    let own_name = own_node.map(|node| machine_of(node)).unwrap_or_default();
+    let own = own_node.and_then(|node| Report::of(node)).unwrap_or_default();
     let is_foreign = |range: &Cidr| {
         config.pod_cidr.contains(range.first()) && !(0..config.nodes).any(|n| config.node_cidr(n).overlaps(*range))
     };
@@ -111,18 +141,26 @@ fn peers(server: &Server, config: &Config, snapshot: &Snapshot) -> BTreeMap<Stri
             continue;
         };
         let Some(node_ip) = if has_joined(node) { range } else { config.pod_cidr }.nth(1) else { continue };
-        let wants_tunnel = has_tunnel || asks_for_tunnel(node);
-        peers
-            .entry(machine_of(node))
-            .or_insert(Peer {
+        // Of a server's nodes the first one speaks for the machine.
+        let route = routes.entry(machine_of(node)).or_insert_with_key(|name| {
+            let theirs = Report::of(node).unwrap_or_default();
+            // A machine that has joined must not draw the traffic of others' addresses to itself.
+            let allowed = if has_joined(node) { range } else { config.pod_cidr };
+            let probe_addresses = theirs.addresses.filter(|at| allowed.contains(at.main) && allowed.contains(at.trial));
+            let needs_tunnel = own.tunnels.contains(name) || theirs.tunnels.contains(&own_name);
+            let is_on_trial = own.trials.contains(name) || theirs.trials.contains(&own_name);
+            let peer = Peer {
                 address,
                 node_ip,
-                wants_tunnel,
+                wants_tunnel: has_tunnel || asks_for_tunnel(node) || needs_tunnel,
+                trial: if is_on_trial { probe_addresses.map(|at| at.trial) } else { None },
                 wireguard_key: wireguard::key_of(node),
                 ranges: Vec::new(),
-            })
-            .ranges
-            .push(range);
+            };
+            let is_ready = is_node_ready(&node.view::<Node>());
+            Route { name: name.clone(), peer, way: Err("not routed yet".into()), is_ready, probe_addresses }
+        });
+        route.peer.ranges.push(range);
     }
     let stable = snapshot.list("ipaddresses.networking.k8s.io", "").filter_map(|address| {
         let range = address.key.name.parse().ok().map(Cidr::host).filter(is_foreign)?;
@@ -131,7 +169,7 @@ fn peers(server: &Server, config: &Config, snapshot: &Snapshot) -> BTreeMap<Stri
         Some((machine_of(snapshot.find("nodes", "", pod.field("spec.nodeName")?)?), range))
     });
     for (machine, range) in stable {
-        peers.entry(machine).and_modify(|peer| peer.ranges.push(range));
+        routes.entry(machine).and_modify(|route| route.peer.ranges.push(range));
     }
-    peers
+    routes.into_values().collect()
 }

@@ -3,8 +3,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use stead_api::request::PatchType;
-use stead_api::{Object, Request, Resource, Verb};
+use stead_api::Object;
 use stead_host::network::{Network, PublicKey};
 use stead_json::json;
 use stead_kinds::machine::{WIREGUARD, WIREGUARD_ERROR, WIREGUARD_KEY};
@@ -55,11 +54,7 @@ pub fn reconcile(server: &Server, config: &Config, network: &Network, snapshot: 
             continue;
         }
         are_all_told = false;
-        let patch = json!({"metadata": {"annotations": {WIREGUARD_KEY: key, WIREGUARD_ERROR: error}}});
-        let user = stead_node::node_user(&name);
-        let resource =
-            Resource { version: "v1".into(), plural: "nodes".into(), name: name.into(), ..Resource::default() };
-        server.plane.ask_leader(Request::of(user, Verb::Patch(PatchType::Merge), resource, patch), Box::new(drop));
+        super::own_node::annotate(server, &name, json!({WIREGUARD_KEY: key, WIREGUARD_ERROR: error}));
     }
     are_all_told
 }

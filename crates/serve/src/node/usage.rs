@@ -28,7 +28,7 @@ pub fn of_this_machine(server: &Server, node: &str) -> Result<Value, Status> {
 /// Each machine's node, its use, and that of its pods.
 pub async fn of_all(server: &Arc<Server>) -> Vec<(String, Usage, Vec<PodUsage>)> {
     let machines = server.machines.ways.load_full();
-    let names = machines.iter().filter_map(|machine| machine["name"].as_str());
+    let names = machines.iter().map(|machine| machine.name.as_str());
     let calls: tokio::task::JoinSet<_> = names.map(|name| ask(Arc::clone(server), name.to_owned())).collect();
     calls.join_all().await.into_iter().flatten().collect()
 }
