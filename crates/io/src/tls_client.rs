@@ -6,14 +6,6 @@ use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
-/// The machine's CA bundle in the locations of different distributions. `SSL_CERT_FILE` overrides them.
-const MACHINE_LISTS: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
-
 /// Which certificates are trusted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Trust {
@@ -54,9 +46,18 @@ pub fn client_config(trust: &Trust, identity: Option<&ClientIdentity>) -> Result
     )
 }
 
-fn machine_list() -> Vec<CertificateDer<'static>> {
-    let named = std::env::var_os("SSL_CERT_FILE").map(std::path::PathBuf::from);
-    let mut places = named.into_iter().chain(MACHINE_LISTS.map(Into::into));
-    let pem = places.find_map(|path| std::fs::read(path).ok()).unwrap_or_default();
-    CertificateDer::pem_slice_iter(&pem).flatten().collect()
+/// The CAs in `SSL_CERT_FILE`, or else in the distribution's bundle, or else in its directories and `SSL_CERT_DIR`.
+pub fn machine_list() -> Vec<CertificateDer<'static>> {
+    let places = openssl_probe::probe();
+    let mut files = Vec::from_iter(places.cert_file);
+    if files.is_empty() {
+        for entries in places.cert_dir.iter().flat_map(std::fs::read_dir) {
+            files.extend(entries.flatten().map(|entry| entry.path()));
+        }
+    }
+    let mut authorities = Vec::new();
+    for pem in files.iter().flat_map(std::fs::read) {
+        authorities.extend(CertificateDer::pem_slice_iter(&pem).flatten());
+    }
+    authorities
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use stead_io::tls_client::machine_list;
 use ureq::Agent;
 
 use super::mirrors::Endpoint;
@@ -20,13 +21,6 @@ use crate::image::ImageError;
 
 const PROBE_WAIT: Duration = Duration::from_secs(5);
 const DOCKER_CERTS: &str = "/etc/docker/certs.d";
-/// The system's CA certificates, in the locations of the various distributions.
-const MACHINE_LISTS: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
 
 /// The scheme, and the TLS configuration for the registry and its redirects.
 pub struct Transport {
@@ -62,19 +56,17 @@ pub fn transport(endpoint: &Endpoint, certs: &Path) -> Result<Transport, ImageEr
         config.client_auth_cert_resolver = client_config(Vec::new(), own.client)?.client_auth_cert_resolver;
         return Ok(Transport { scheme, tls: Arc::new(config) });
     }
-    let mut known = own.authorities;
-    match machine_list() {
-        Ok(list) => known.extend(list),
-        // A registry with its own certificates, or without TLS, does not need those of the system.
-        Err(error) if known.is_empty() && !is_plain => return Err(error),
-        Err(_) => {}
+    let known = [own.authorities, machine_list()].concat();
+    if known.is_empty() && !is_plain {
+        let why = "this machine has no list of trusted certificates: install the package ca-certificates";
+        return Err(ImageError::Unreachable(why.into()));
     }
     Ok(Transport { scheme, tls: Arc::new(client_config(known, own.client)?) })
 }
 
 /// Trusts the machine's authorities, if it has any, and those of this PEM text.
 pub fn trusting(pem: &[u8]) -> Result<ClientConfig, ImageError> {
-    client_config([authorities(pem), machine_list().unwrap_or_default()].concat(), None)
+    client_config([authorities(pem), machine_list()].concat(), None)
 }
 
 fn client_config(
@@ -121,17 +113,6 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ImageError>
     match found.is_empty() {
         true => Err(ImageError::Damaged(format!("{} holds no certificate", path.display()))),
         false => Ok(found),
-    }
-}
-
-fn machine_list() -> Result<Vec<CertificateDer<'static>>, ImageError> {
-    let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-    let places = named.into_iter().chain(MACHINE_LISTS.map(PathBuf::from));
-    match places.into_iter().find_map(|path| fs::read(path).ok()) {
-        Some(pem) => Ok(authorities(&pem)),
-        None => Err(ImageError::Unreachable(
-            "this machine has no list of trusted certificates: install the package ca-certificates".into(),
-        )),
     }
 }
 
