@@ -166,6 +166,9 @@ pub fn enable(data_dir: &Path, name: &str) -> Result<()> {
             _ => bail!("the cluster has no {name}: it works on nodes that run containers; `stead node add` adds one"),
         }
     }
+    if addon == Addon::Ingress {
+        crate::localhost::name_way_in(data_dir);
+    }
     if addon == Addon::Registry
         && let Some(port) = registry_port(data_dir)?
     {

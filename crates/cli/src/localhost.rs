@@ -6,13 +6,22 @@ use anyhow::Result;
 use stead_json::Value;
 
 use crate::table::Table;
-use crate::{client, nodes, tell};
+use crate::{client, complain, nodes, tell};
 
 pub const ADDRESS: &str = "127.0.0.1";
 
 /// A shell of `stead ssh` is in that network.
 pub fn is_needed(data_dir: &Path) -> bool {
     stead_io::user::is_rootless_cluster(data_dir) && !stead_io::user::is_mapped()
+}
+
+/// On standard error, because scripts read the address.
+pub fn name_way_in(data_dir: &Path) {
+    if is_needed(data_dir) {
+        complain!(
+            "stead: without root, the node's address is reached only from `stead ssh`; `stead tunnel` lists the ports on localhost"
+        );
+    }
 }
 
 /// Has the server open a port that leads to a TCP address of the cluster.

@@ -91,6 +91,7 @@ pub fn select(data_dir: &Path, name: Option<&str>) -> Result<Node> {
 pub fn print_address(asked: &OnNode) -> Result<()> {
     let name = asked.name.as_ref().or(asked.node.as_ref());
     tell!("{}", select(&asked.cluster.data_dir, name.map(String::as_str))?.address);
+    crate::localhost::name_way_in(&asked.cluster.data_dir);
     Ok(())
 }
 
