@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use rustix::thread::CapabilitySet;
+
 use crate::cgroup::Cgroups;
 use crate::container::apparmor;
 pub use crate::rootless::ids::checks as of_ordinary_user;
@@ -17,6 +19,13 @@ pub struct Check {
     pub fault: Option<String>,
     /// Pods run without it.
     pub is_optional: bool,
+}
+
+impl Check {
+    /// A missing controller stops only pods with such a limit, and a flag lets pods start on a nearly full disk.
+    pub fn concerns_all_pods(&self) -> bool {
+        !self.is_optional && !["cgroups", "disk"].contains(&self.subject)
+    }
 }
 
 fn required(subject: &'static str, fault: Option<String>) -> Check {
@@ -41,6 +50,9 @@ pub fn all(directory: &Path) -> Vec<Check> {
     let mut checks = if rootless::is_inside() {
         let way_out = optional("way out", rootless::lack_of_uplink());
         vec![required("kernel", kernel()), optional("cgroups", rootless::lack_of_limits()), way_out]
+    } else if let Some(fault) = privileges() {
+        // All other trials would fail for this one cause.
+        return vec![required("privileges", Some(fault))];
     } else {
         of_start()
     };
@@ -60,6 +72,27 @@ pub fn all(directory: &Path) -> Vec<Check> {
     checks
 }
 
+/// What root lacks in a default container.
+fn privileges() -> Option<String> {
+    let own = rustix::thread::capabilities(None).ok()?.effective;
+    let is_writable = |path: &&str| rustix::fs::access(*path, rustix::fs::Access::WRITE_OK).is_ok();
+    let needs = [
+        ("CAP_SYS_ADMIN", own.contains(CapabilitySet::SYS_ADMIN)),
+        ("CAP_NET_ADMIN", own.contains(CapabilitySet::NET_ADMIN)),
+        (
+            "writable cgroups",
+            ["/sys/fs/cgroup/cgroup.procs", "/sys/fs/cgroup/freezer/cgroup.procs"].iter().any(is_writable),
+        ),
+    ];
+    let missing: Vec<&str> = needs.into_iter().filter(|(_, is_there)| !is_there).map(|(name, _)| name).collect();
+    (!missing.is_empty()).then(|| {
+        format!(
+            "root lacks {}; start a container with --privileged, and with a volume for the data directory",
+            missing.join(" and ")
+        )
+    })
+}
+
 fn kernel() -> Option<String> {
     let release = rustix::system::uname().release().to_string_lossy().into_owned();
     let mut numbers = release.split(['.', '-']).map_while(|part| part.parse::<u32>().ok());
@@ -75,9 +108,16 @@ fn cgroups() -> Option<String> {
     };
     let missing = ["memory", "cpu", "pids"].into_iter().find(|name| !cgroups.has(name))?;
     Some(format!(
-        "the controller {missing} is off, so pods with such a limit cannot start; add cgroup_enable={missing} to the kernel's command line \
-         (Raspberry Pi OS: /boot/firmware/cmdline.txt), remove any cgroup_disable, and reboot"
+        "the controller {missing} is off, so pods with such a limit cannot start; {}",
+        enable_controller(missing)
     ))
+}
+
+pub(crate) fn enable_controller(name: &str) -> String {
+    format!(
+        "add cgroup_enable={name} to the kernel's command line (Raspberry Pi OS: /boot/firmware/cmdline.txt), remove any \
+         cgroup_disable, and reboot"
+    )
 }
 
 fn disk(directory: &Path) -> Option<String> {

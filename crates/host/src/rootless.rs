@@ -208,8 +208,19 @@ pub fn lack_of_limits() -> Option<String> {
         ));
     }
     let missing: Vec<&str> = ["cpu", "memory", "pids"].into_iter().filter(|name| !cgroups.has(name)).collect();
-    let remedy = "an administrator can set Delegate=cpu memory pids with `systemctl edit user@.service`";
+    let remedy = remedy_for_controllers(&missing, &fs::read_to_string("/proc/cmdline").unwrap_or_default());
     (!missing.is_empty()).then(|| format!("limits of {} are not enforced; {remedy}", missing.join(" and ")))
+}
+
+fn remedy_for_controllers(missing: &[&str], kernel_command_line: &str) -> String {
+    let is_listed = |key: &str, name: &str| {
+        let mut lists = kernel_command_line.split_whitespace().filter_map(|word| word.strip_prefix(key));
+        lists.any(|list| list.split(',').any(|one| one == name))
+    };
+    match missing.iter().find(|name| is_listed("cgroup_disable=", name) && !is_listed("cgroup_enable=", name)) {
+        Some(name) => format!("an administrator can {}", crate::checks::enable_controller(name)),
+        None => "an administrator can set Delegate=cpu memory pids with `systemctl edit user@.service`".into(),
+    }
 }
 
 /// Inside: why pods reach nothing outside of the cluster, with the remedy.
@@ -224,4 +235,19 @@ pub fn lack_of_uplink() -> Option<String> {
 
 pub fn lack_of_uplink_program() -> Option<String> {
     uplink::command().err().map(|why| why.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::remedy_for_controllers;
+
+    #[test]
+    fn a_controller_that_the_kernel_has_turned_off_cannot_be_delegated() {
+        assert!(
+            remedy_for_controllers(&["cpu", "memory"], "quiet cgroup_disable=memory").contains("cgroup_enable=memory")
+        );
+        assert!(
+            remedy_for_controllers(&["memory"], "cgroup_disable=memory cgroup_enable=memory").contains("Delegate=")
+        );
+    }
 }
