@@ -18,12 +18,33 @@ const WATCH_SECONDS: u64 = 120;
 
 pub fn run(up: &Up) -> Result<()> {
     let running = lifecycle::up(up)?;
+    let settings = &client::get(&up.cluster.data_dir, "/-/status")?["settings"];
+    let has = |flag: &str| settings[flag].as_str().is_some_and(|count| count != "0");
+    let is_simulated = has("--fake-nodes");
+    if is_simulated {
+        tell!(
+            "The example runs on SIMULATED nodes: the API and the controllers are real, but no container starts there."
+        );
+    } else if !has("--nodes") && client::get(&up.cluster.data_dir, "/api/v1/nodes")?["items"][0].is_null() {
+        bail!("this cluster has no node for the example; add one with `stead node add`, or choose a new --data-dir");
+    }
     lifecycle::fill(up)?;
     let begun = Instant::now();
     for object in parse_yaml_all(MANIFEST).map_err(|error| anyhow::anyhow!("{error}"))? {
         apply(&up.cluster.data_dir, &object)?;
     }
     follow(&up.cluster.data_dir, begun)?;
+    if is_simulated {
+        tell!(
+            "\nThree simulated pods are ready, in order, each with its name and claim. They run no program and store no data. Try next:\n\
+             \n  kubectl get statefulset,pod,pvc\
+             \n  kubectl delete pod counter-1        # comes back as counter-1, with its claim\
+             \n  kubectl scale statefulset counter --replicas=1   # the highest goes first, claims stay\
+             \n\nThe context is {}. For real pods, run `stead delete`, mend what `stead doctor` names, and run `stead try` again.",
+            running.context
+        );
+        return Ok(());
+    }
     tell!(
         "\nAll three are ready: each has a name, a volume and an address of its own. Try next:\n\
          \n  kubectl get statefulset,pod,pvc\

@@ -48,6 +48,20 @@ pub fn is_opened_once(file: BorrowedFd<'_>) -> bool {
     set(F_SETSIG, libc::SIGURG) && set(libc::F_SETLEASE, libc::F_WRLCK) && set(libc::F_SETLEASE, libc::F_UNLCK)
 }
 
+/// Makes glibc ignore `nsswitch.conf`. Even a static glibc loads the modules named there, and with them the machine's
+/// C library, which crashes unless it is of the same release. `files` and `dns` are built in since glibc 2.34.
+pub fn use_built_in_name_services() {
+    #[cfg(target_env = "gnu")]
+    for database in [c"hosts", c"passwd", c"group", c"initgroups", c"services"] {
+        unsafe extern "C" {
+            fn __nss_configure_lookup(database: *const libc::c_char, services: *const libc::c_char) -> libc::c_int;
+        }
+        let services = if database == c"hosts" { c"files dns" } else { c"files" };
+        // SAFETY: declared in nss.h; both strings are static. `main` calls this before any thread starts.
+        unsafe { __nss_configure_lookup(database.as_ptr(), services.as_ptr()) };
+    }
+}
+
 /// Creates new namespaces. The calling thread alone moves to new IPC, UTS and network namespaces.
 pub fn unshare(flags: libc::c_int) -> io::Result<()> {
     // SAFETY: takes no pointers. Callers use a separate thread that ends afterwards.

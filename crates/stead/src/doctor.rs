@@ -18,14 +18,18 @@ pub fn warn(flags: &ServerFlags) {
     }
 }
 
-pub fn run(data_dir: &Path) -> Result<()> {
+pub fn of_machine(data_dir: &Path) -> Result<Vec<Check>> {
     let data_dir = std::path::absolute(data_dir)?;
     let nearest = data_dir.ancestors().find(|path| path.is_dir()).unwrap_or(&data_dir);
     let scratch = Workspace::create(nearest)
         .with_context(|| format!("write to {}; choose another --data-dir", nearest.display()))?;
     let trial = scratch.directory();
-    let paths = paths(&data_dir);
-    let mut all = if user::is_root() { checks::all(&trial) } else { as_ordinary_user(&trial) };
+    Ok(if user::is_root() { checks::all(&trial) } else { as_ordinary_user(&trial) })
+}
+
+pub fn run(data_dir: &Path) -> Result<()> {
+    let paths = paths(data_dir);
+    let mut all = of_machine(data_dir)?;
     all.extend(paths);
     let has_kubectl = crate::image::is_installed("kubectl");
     let fault = (!has_kubectl).then(|| "there is none on the PATH; see https://kubernetes.io/docs/tasks/tools".into());

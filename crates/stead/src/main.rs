@@ -23,9 +23,13 @@ mod rootless;
 mod server;
 mod servers;
 mod signals;
+mod simulation;
 mod supervisor;
 
 fn main() -> ExitCode {
+    if cfg!(target_feature = "crt-static") {
+        stead_host::use_built_in_name_services();
+    }
     let name = std::env::args_os().next().unwrap_or_default();
     let args: Vec<String> = match std::env::args_os().skip(1).map(std::ffi::OsString::into_string).collect() {
         Ok(args) => args,
@@ -51,6 +55,7 @@ fn main() -> ExitCode {
         Some("server") => server::main(rest),
         Some(private::KEEPER) => report(private::keep(rest)),
         Some(supervisor::COMMAND) => finish(supervisor::main(rest)),
+        Some(simulation::COMMAND) => report(simulation::main(rest)),
         Some(image::LOADER) => report(image::loader(rest)),
         Some(delegated::COMMAND) => report(delegated::main(rest)),
         _ => match stead_cli::args::parse(&args) {
@@ -76,6 +81,10 @@ fn delegate(data_dir: &Path, command: &Command, words: &[String]) -> Result<i32>
 }
 
 fn perform(command: Command) -> Result<()> {
+    let command = match command {
+        Command::Try(up) => Command::Try(simulation::choose_nodes(up)?),
+        other => other,
+    };
     match command {
         Command::Up(ref up) | Command::Try(ref up) => {
             doctor::warn(&up.server);

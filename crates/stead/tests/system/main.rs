@@ -63,6 +63,7 @@ mod node_settings;
 mod noderights;
 mod nodes;
 mod oidc;
+mod other_machines;
 mod own_etcd;
 mod place;
 mod pods;
