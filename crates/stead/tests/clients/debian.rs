@@ -15,7 +15,6 @@ const LEFT_OUT: &[&str] = &[
     "dpkg",
     "init-system-helpers",
     "libc-l10n",
-    "libllvm14",
     "libsystemd-shared",
     "libz3-4",
     "locales",
@@ -107,7 +106,7 @@ fn closure(packages: &[&str]) -> Vec<String> {
         said(Command::new("apt-cache").args(["depends", "--recurse", "--installed"]).args(without).args(packages));
     let names = text.lines().filter(|line| line.starts_with(|first: char| first.is_ascii_alphanumeric()));
     let mut names: Vec<String> = names.map(|name| bare(name).to_owned()).collect();
-    names.retain(|name| !LEFT_OUT.contains(&name.as_str()));
+    names.retain(|name| !LEFT_OUT.contains(&name.as_str()) && !name.starts_with("libllvm"));
     names.sort();
     names.dedup();
     let installed = installed(&names);

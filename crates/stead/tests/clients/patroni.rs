@@ -17,10 +17,11 @@ use crate::{debian, install};
 const FAILOVER_SECONDS_MAX: u64 = 90;
 
 const IMAGE: &str = "test/patroni:1";
-const PACKAGES: [&str; 2] = ["patroni", "postgresql-15"];
+const PACKAGES: [&str; 2] = ["patroni", "postgresql"];
 
 fn settings() -> Value {
-    json!({"Env": ["PATH=/usr/sbin:/usr/bin:/usr/lib/postgresql/15/bin", "LANG=C.UTF-8", "HOME=/tmp"]})
+    let path = format!("PATH=/usr/sbin:/usr/bin:{}/bin", crate::images::postgres_home());
+    json!({"Env": [path, "LANG=C.UTF-8", "HOME=/tmp"]})
 }
 
 fn manifest() -> String {
@@ -81,9 +82,7 @@ struct OutsideWriter(std::process::Child);
 
 impl OutsideWriter {
     fn start(cluster: &Cluster, address: &str) -> OutsideWriter {
-        let psql = format!(
-            "timeout 5 /usr/lib/postgresql/15/bin/psql -q postgres://postgres:secret@{address}?connect_timeout=2"
-        );
+        let psql = format!("timeout 5 psql -q postgres://postgres:secret@{address}?connect_timeout=2");
         let script = format!(
             "for n in $(seq 9999); do {psql} -c \"insert into numbers values ($n)\" 2>/dev/null && echo $n; sleep 0.1; done"
         );
@@ -210,7 +209,7 @@ fn a_switchover_is_obeyed(cluster: &Cluster) {
         if named.is_empty() { Err(named) } else { Ok(named) }
     });
     let control = "patronictl -c /etc/patroni/own/patroni.yaml";
-    let command = format!("exec {old} -- {control} switchover pg --master {old} --candidate {synchronous} --force");
+    let command = format!("exec {old} -- {control} switchover pg --leader {old} --candidate {synchronous} --force");
     cluster.kubectl(&command).says("Successfully switched over to");
     assert_eq!(replicates(cluster, 4), synchronous);
     cluster.kubectl(&format!("exec {old} -- {control} list")).says("| Leader");

@@ -41,8 +41,9 @@ spec:
 #[test]
 fn a_database_finds_its_directory_as_kubernetes_leaves_it() {
     let cluster = Cluster::up("postgres");
-    let settings = json!({"Env": ["PATH=/usr/sbin:/usr/bin:/usr/lib/postgresql/15/bin", "LANG=C.UTF-8", "HOME=/tmp"]});
-    debian::load(&cluster, "test/postgres:1", &["postgresql-15"], settings);
+    let path = format!("PATH=/usr/sbin:/usr/bin:{}/bin", crate::images::postgres_home());
+    let settings = json!({"Env": [path, "LANG=C.UTF-8", "HOME=/tmp"]});
+    debian::load(&cluster, "test/postgres:1", &["postgresql"], settings);
     cluster.apply(&database("mismatch", "OnRootMismatch", ""));
     cluster.apply(&database("always", "Always", ""));
     cluster.apply(&database("closing", "Always", "chmod 0700 /data/pg;"));

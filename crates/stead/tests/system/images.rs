@@ -51,32 +51,43 @@ pub fn etcd(name: &str) -> Image {
     Image { names: vec![name.to_owned()], layer: layer.done(), config }
 }
 
-/// PostgreSQL 15 with a shell, for the user 999 that the official image has, too.
+/// The newest major release of PostgreSQL on this machine.
+pub fn postgres_release() -> u32 {
+    let all = fs::read_dir("/usr/lib/postgresql").expect("the package postgresql is installed").flatten();
+    let servers = all.filter(|entry| entry.path().join("bin/postgres").exists());
+    servers.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).max().expect("it has a server")
+}
+
+pub fn postgres_home() -> String {
+    format!("/usr/lib/postgresql/{}", postgres_release())
+}
+
+/// PostgreSQL with a shell, for the user 999 that the official image has, too.
 pub fn postgres(name: &str) -> Image {
     postgres_with(name, &[])
 }
 
 /// Adds further programs of this machine to [`postgres`].
 pub fn postgres_with(name: &str, programs: &[&str]) -> Image {
-    const HOME: &str = "/usr/lib/postgresql/15";
+    let home = postgres_home();
     let mut layer = Layer::default();
     layer.busybox();
     for program in ["postgres", "initdb", "pg_basebackup", "pg_isready", "psql"] {
-        layer.program(&format!("{HOME}/bin/{program}"));
+        layer.program(&format!("{home}/bin/{program}"));
     }
     for program in programs {
         layer.program(program);
     }
     for library in ["plpgsql", "dict_snowball", "libpqwalreceiver"] {
-        layer.program(&format!("{HOME}/lib/{library}.so"));
+        layer.program(&format!("{home}/lib/{library}.so"));
     }
-    layer.tree(Path::new("/usr/share/postgresql/15"));
+    layer.tree(Path::new(&format!("/usr/share/postgresql/{}", postgres_release())));
     for directory in ["tmp", "var/run/postgresql"] {
         layer.add(directory, tar::EntryType::Directory, 0o1777, &[], None);
     }
     layer.file("etc/passwd", b"root:x:0:0:root:/:/bin/sh\npostgres:x:999:999::/:/bin/sh\n", 0o644);
     layer.accounts();
-    let config = json!({"Env": [format!("PATH=/bin:/usr/bin:{HOME}/bin")], "Cmd": ["postgres"], "ExposedPorts": {"5432/tcp": {}}, "StopSignal": "SIGINT"});
+    let config = json!({"Env": [format!("PATH=/bin:/usr/bin:{home}/bin")], "Cmd": ["postgres"], "ExposedPorts": {"5432/tcp": {}}, "StopSignal": "SIGINT"});
     Image { names: vec![name.to_owned()], layer: layer.done(), config }
 }
 

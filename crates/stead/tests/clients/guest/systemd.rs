@@ -18,7 +18,7 @@ fn a_database_outlasts_restarts_of_the_service_and_a_reboot() {
     guest.sh("cat /proc/$(stead status -o json | jq .pid)/oom_score_adj").says("-999");
     guest.sh("stead down && systemctl enable --now stead").ok();
     guest.connect();
-    guest.host.apply(include_str!("postgres.yaml"));
+    guest.host.apply(&include_str!("postgres.yaml").replace("/usr/lib/postgresql/15", &crate::images::postgres_home()));
     guest.wait("statefulset/db", "jsonpath={.status.readyReplicas}=1");
     query(&guest, "create table kept as select 'running' as moment");
 

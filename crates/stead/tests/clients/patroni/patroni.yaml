@@ -67,7 +67,6 @@ data:
       initdb: [{encoding: UTF8}, {locale: C.UTF-8}, data-checksums, no-sync]
     postgresql:
       listen: '0.0.0.0:5432'
-      bin_dir: /usr/lib/postgresql/15/bin
       data_dir: /data/pg
       pgpass: /tmp/pgpass
       parameters: {unix_socket_directories: /tmp}
