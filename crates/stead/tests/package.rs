@@ -56,6 +56,12 @@ fn the_script_installs_only_what_is_intact(cluster: &Cluster) {
         ))
     };
     install("my tools").says("is in my tools/bin");
+    let only_bin = format!(
+        "mkdir -p runner/share && mkdir -m 777 runner/bin && PREFIX=runner NO_KUBECTL=1 \
+         setpriv --reuid 65534 --regid 65534 --clear-groups --no-new-privs sh -s file://$PWD/packages < {}/install.sh",
+        repository().display()
+    );
+    assert!(cluster.sh(&only_bin).says("is in runner/bin").contains("are not installed in runner/share"));
     cluster.sh("cmp 'my tools/bin/stead' bin/stead && ls 'my tools/share/man/man1/stead.1.gz' && echo >> packages/*.tar.gz").ok();
     assert!(install("other").fails().contains("the checksum of") && !cluster.dir.join("other").exists());
 
@@ -122,4 +128,38 @@ fn has_its_documents(cluster: &Cluster) {
     for work in ["Apache License", "\nlibseccomp-dev\n", "\nlibc6-dev\n", "libmimalloc-sys", "\nLGPL-2.1\n"] {
         assert!(licences.contains(work), "the licences lack {work:?}");
     }
+}
+
+/// Installs the package where glibc is newer, and where `nsswitch.conf` names modules as on a desktop.
+const ON_DEBIAN_13: &str = r#"
+set -e
+ip link set lo up
+mount --bind trixie trixie
+cp packages/*.deb trixie/stead.deb
+cd trixie
+mount -t proc proc proc
+mount --rbind /sys sys
+mount --rbind /dev dev
+mount -t tmpfs tmpfs run
+echo 'nameserver 127.0.0.1' > etc/resolv.conf
+inside() { env -i HOME=/root PATH=/usr/sbin:/usr/bin "$(command -v chroot)" . "$@"; }
+grep 'mdns4_minimal' etc/nsswitch.conf
+inside dpkg --install /stead.deb
+trap 'inside stead delete' EXIT
+inside stead try --eviction-hard 'nodefs.available<10Mi'
+inside stead status --check
+inside stead image pull registry.test/web:1 || echo "the pull ends with $?."
+"#;
+
+#[test]
+#[ignore = "part of `cargo xtask test --long`"]
+fn the_debian_package_runs_on_debian_13() {
+    let cluster = Cluster::new("package-trixie");
+    package(&cluster);
+    let tree =
+        "mmdebstrap --quiet --variant=minbase --include=ca-certificates,libnss-mdns,libnss-myhostname trixie trixie";
+    assert!(cluster.shell_within("900", tree).status().unwrap().success());
+    let told =
+        cluster.feed("cat > inside.sh; unshare --mount --net bash inside.sh", ON_DEBIAN_13).says("All three are ready");
+    assert!(told.contains("the pull ends with 1."), "{told}");
 }
