@@ -15,14 +15,14 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
       - run: rustup update stable && sudo apt-get update && sudo apt-get install --yes libseccomp-dev
       - run: cargo xtask package --output packages
       - name: The binary has the tag's version and runs the example
         run: |
           target/release/stead version | grep --fixed-strings "stead ${GITHUB_REF_NAME#v} "
           sudo target/release/stead run --apply examples/counter --wait -- true
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: ${{ matrix.runner }}
           path: packages/stead*
@@ -36,8 +36,8 @@ jobs:
     env:
       GH_TOKEN: ${{ github.token }}
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v5
+      - uses: actions/download-artifact@v7
         with:
           path: packages
           merge-multiple: true

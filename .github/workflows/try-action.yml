@@ -9,7 +9,7 @@ jobs:
       matrix:
         sudo: ["true", "false"]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
       - uses: ./
         with:
           sudo: ${{ matrix.sudo }}
