@@ -1,7 +1,7 @@
 //! Builds the static binary, installs it, and starts the example with it.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result};
 
@@ -17,11 +17,13 @@ pub fn release() -> Result<PathBuf> {
 /// The flag for static linking goes to the last crate alone, so that the others need no second build. The built-in
 /// image is the binary, which therefore must not need libraries.
 pub fn with_profile(profile: &str) -> Result<PathBuf> {
-    packages::ensure(packages::BUILD)?;
+    packages::ensure_build()?;
     println!("building stead (a few minutes the first time)");
     let binary = ["rustc", "--profile", profile, "--package", "stead", "--bin", "stead"];
     run(cargo(&binary).arg("--").args(static_linking()))?;
-    Ok(target_dir()?.join(profile).join("stead"))
+    let binary = target_dir()?.join(profile).join("stead");
+    run(Command::new(&binary).arg("version").stdout(Stdio::null())).context("the new binary does not start")?;
+    Ok(binary)
 }
 
 /// Builds the simulator or the benchmark and returns its path. Selecting `stead` too gives their libraries the same
@@ -37,7 +39,14 @@ pub fn static_linking() -> &'static [&'static str] {
     // Less to read at every start and to hold while idle: relative relocations in a few bytes, functions that are alike
     // once. It takes LLD, which is Rust's linker on this architecture only.
     const COMPACT: &str = "-Clink-arg=-Wl,-z,pack-relative-relocs,--icf=all";
-    if cfg!(target_arch = "x86_64") { &[STATIC, COMPACT] } else { &[STATIC] }
+    let library = packages::output(Command::new("getconf").arg("GNU_LIBC_VERSION"));
+    if cfg!(target_arch = "x86_64") && applies_packed_relocations(&library) { &[STATIC, COMPACT] } else { &[STATIC] }
+}
+
+/// A static program applies its relocations itself. Before 2.36, glibc skips packed ones, and the program crashes.
+fn applies_packed_relocations(library: &str) -> bool {
+    let minor = library.trim().strip_prefix("glibc 2.").and_then(|rest| rest.split('.').next()?.parse().ok());
+    minor >= Some(36u32)
 }
 
 /// Builds and starts a cluster with the example.
@@ -64,4 +73,13 @@ pub fn target_dir() -> Result<PathBuf> {
         cargo(&["metadata", "--format-version", "1", "--no-deps"]).output().context("ask cargo where it builds")?;
     let metadata: serde_json::Value = serde_json::from_slice(&output.stdout)?;
     Ok(metadata["target_directory"].as_str().context("cargo names no target directory")?.into())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn relocations_are_packed_only_for_a_library_that_applies_them() {
+        let answers = ["glibc 2.35\n", "glibc 2.36\n", "glibc 2.42.9000\n", ""].map(super::applies_packed_relocations);
+        assert_eq!(answers, [false, true, true, false]);
+    }
 }

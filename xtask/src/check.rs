@@ -1,12 +1,22 @@
 //! `test` and `ci`: exactly what must pass.
 
+mod groups;
+mod needs;
+mod suites;
+mod table;
+
+use std::collections::BTreeSet;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
-use anyhow::{Context, Result};
+use anyhow::{Result, ensure};
 
+use self::groups::Group;
+use self::needs::Need;
+use self::suites::Suites;
+use self::table::{Row, Table};
 use crate::{build, cargo, packages, page, run, tidy};
 
 const SIMULATOR: &str = "stead-sim";
@@ -14,9 +24,6 @@ const SIMULATOR: &str = "stead-sim";
 const PLAIN: [&str; 2] = ["--config", "build.rustc-workspace-wrapper='xtask/test-rustc'"];
 /// The same, with lints and docs for the workspace's crates.
 const STRICT: [&str; 2] = ["--config", "build.rustc-workspace-wrapper='xtask/strict-rustc'"];
-/// Whole-system tests mostly wait for containers and timers, so a small machine runs more of them at once than it has
-/// processors.
-const SYSTEM_TESTS_AT_ONCE_MIN: usize = 4;
 
 /// How much of the long-running tests a run includes.
 pub struct Length {
@@ -62,83 +69,145 @@ pub const LONG: Length = Length {
     is_long: true,
 };
 
-type Work<'a> = &'a (dyn Fn() -> Result<()> + Sync);
+/// The suites and filters of the ignored tests that a long run adds.
+const LONG_TESTS: [(&str, &[&str]); 4] = [
+    ("system", &["kubelet::migration", "lessons_without_root"]),
+    ("system", &["manual::"]),
+    ("package", &[]),
+    ("clients", &["--skip", "outside_"]),
+];
 
-/// Installs what the tests need and runs them all.
+/// Installs what the distribution has for the tests, and runs all that can run on this machine.
 pub fn test(length: &Length) -> Result<()> {
-    test_after(&page::install, &PLAIN, length)
+    Run { length, is_ci: false }.all()
 }
 
 /// All that continuous integration demands.
 pub fn ci() -> Result<()> {
     step("formatting", || run(&mut cargo(&["fmt", "--all", "--check"])))?;
     step("layers", tidy::run)?;
-    let downloads = || {
-        step("dashboard", page::check)?;
-        step("linters of scripts", crate::scripts::lint)?;
-        step("licences and dependencies", deny)
-    };
-    test_after(&downloads, &STRICT, &SHORT)
+    Run { length: &SHORT, is_ci: true }.all()
 }
 
-/// Installations and the build go side by side, since each of them leaves processors idle.
-fn test_after(downloads: Work, cargo_flags: &[&str], length: &Length) -> Result<()> {
-    if packages::which("kubectl").is_none() {
-        packages::ensure(&["ca-certificates", "curl", "unzip"])?;
-        run(Command::new("sh").args(["install.sh", "kubectl"]))?;
-        packages::which("kubectl").context("the tests drive the real kubectl, 1.30 or later")?;
+struct Run<'a> {
+    length: &'a Length,
+    /// Adds the lints, and demands that every group runs.
+    is_ci: bool,
+}
+
+impl Run<'_> {
+    fn all(&self) -> Result<()> {
+        packages::ensure_build()?;
+        let coming = self.look_at_machine()?;
+        let cargo_flags = if self.is_ci { &STRICT } else { &PLAIN };
+        let build_tests = || {
+            let targets = ["test", "--workspace", "--quiet", "--no-run", "--lib", "--bins", "--test", "*"];
+            run(cargo(&targets).args(cargo_flags))?;
+            // Only this builds the programs of crates without a `tests` folder, and with the same features.
+            run(cargo(&["build", "--workspace", "--quiet", "--all-targets"]).args(cargo_flags))
+        };
+        // Each of them leaves processors idle.
+        let (installed, built) = side_by_side(|| self.install(&coming), || step("build of the tests", build_tests));
+        installed.and(built)?;
+
+        let is_long = self.length.is_long;
+        let built = build::target_dir()?.join("debug");
+        let binary = if is_long { build::release()? } else { built.join("static/stead") };
+        let simulator = if is_long { build::tool(SIMULATOR)? } else { built.join(SIMULATOR) };
+        let suites = Suites { cargo_flags, variables: self.length.variables, binary };
+        let (table, simulations) = side_by_side(|| self.tests(&suites), || self.simulations(&simulator));
+        let mut table = table?;
+        table.rows.push(simulations);
+        if is_long {
+            let row = long_tests(&suites, &table)?;
+            table.rows.push(row);
+        }
+        println!("\n{table}");
+        table.verdict(self.is_ci)
     }
-    packages::ensure(packages::BUILD)?;
-    let installations = || packages::ensure(packages::TEST).and_then(|()| downloads());
-    let workspace = |command: &[&str]| cargo(&[command, &["--workspace", "--quiet"], cargo_flags].concat());
-    let tests = |which: &[&str]| {
-        let mut command = workspace(&[&["test", "--no-fail-fast"], which].concat());
-        command.envs(length.variables.iter().copied());
-        command
-    };
-    let test_builds = || step("build of the tests", || run(&mut workspace(&["build", "--all-targets"])));
-    side_by_side(&[&installations, &test_builds])?;
-    let built = build::target_dir()?.join("debug");
-    let binary = if length.is_long { build::release()? } else { built.join("static/stead") };
-    let simulator = if length.is_long { build::tool(SIMULATOR)? } else { built.join(SIMULATOR) };
-    let simulations = || {
-        for arguments in length.simulations {
-            step(&format!("simulator: {arguments}"), || run(in_idle_time(&simulator).args(arguments.split(' '))))?;
+
+    /// Says before the build what will not run. Returns the packages to install.
+    fn look_at_machine(&self) -> Result<Vec<&'static str>> {
+        if packages::which("kubectl").is_none() {
+            run(Command::new("sh").args(["install.sh", "kubectl"]))?;
+        }
+        let mut wanted = BTreeSet::new();
+        // Every group with packages needs containers.
+        if Need::Containers.lack().is_none() {
+            wanted.extend(groups::ALL.iter().flat_map(|group| group.needs).filter_map(|need| need.package()));
+        }
+        let coming = packages::installable(&Vec::from_iter(wanted));
+        let mut can_run_all = true;
+        for group in groups::ALL {
+            if let Some(why) = self.obstacle(group, &coming) {
+                println!("will not run: {} ({why})", group.name);
+                can_run_all = false;
+            }
+        }
+        ensure!(can_run_all || !self.is_ci, "in CI, every group has to run");
+        Ok(coming)
+    }
+
+    fn obstacle(&self, group: &Group, coming: &[&str]) -> Option<String> {
+        if group.compares_with_peer && !self.is_ci && !self.length.is_long {
+            return Some("belongs to .ci/run and --long".into());
+        }
+        let is_coming = |need: &&Need| need.package().is_some_and(|package| coming.contains(&package));
+        let mut lacks: Vec<String> =
+            group.needs.iter().filter(|need| !is_coming(need)).filter_map(|need| need.lack()).collect();
+        if group.needs.iter().any(|need| need.package().is_some())
+            && let Some(cause) = Need::Containers.lack()
+        {
+            lacks = vec![cause];
+        }
+        (!lacks.is_empty()).then(|| format!("needs {}", lacks.join(", ")))
+    }
+
+    fn install(&self, coming: &[&str]) -> Result<()> {
+        packages::install(coming);
+        if self.is_ci {
+            step("dashboard", page::check)?;
+            step("linters of scripts", crate::scripts::lint)?;
+            step("licences and dependencies", deny)?;
+        } else if Need::NodeJs.lack().is_none() {
+            page::install()?;
         }
         Ok(())
-    };
-    // A failed step does not end the run, so that one run shows all failures.
-    let all_tests = || {
-        let units = step("unit tests", || run(&mut tests(&["--lib", "--bins"])));
-        let examples = step("examples in docs", || run(&mut tests(&["--doc"])));
-        let whole_system = step("whole-system tests", || system_tests(tests(&["--test", "*"]), &binary));
-        units.and(examples).and(whole_system)
-    };
-    side_by_side(&[&all_tests, &simulations])?;
-    if length.is_long {
-        let mut migration = tests(&["--test", "system"]);
-        migration.args(["--", "--ignored", "kubelet::migration", "lessons_without_root"]);
-        step("a database's way in and out, and the lessons without root", || system_tests(migration, &binary))?;
-        packages::ensure(&["pgbackrest"])?;
-        let mut manual = tests(&["--test", "system"]);
-        manual.args(["--", "--ignored", "manual::"]);
-        step("the tutorial and the recoveries of the manual", || system_tests(manual, &binary))?;
-        step("the site of the manual", crate::book::run)?;
-        let mut clients = tests(&["--test", "clients"]);
-        clients.args(["--", "--ignored", "--skip", "outside_"]);
-        step("slow clients and emulated machines", || system_tests(clients, &binary))?;
     }
-    Ok(())
+
+    /// A failed test does not end the run, so that one run shows all failures.
+    fn tests(&self, suites: &Suites) -> Result<Table> {
+        let mut table = Table::new(groups::ALL.iter().map(|group| self.obstacle(group, &[])).collect());
+        step("cargo test", || suites.plain().map(|row| table.rows.push(row)))?;
+        for suite in groups::SUITES {
+            step(&format!("tests: {suite}"), || suites.admitted(suite, &mut table))?;
+        }
+        Ok(table)
+    }
+
+    fn simulations(&self, simulator: &Path) -> Row {
+        let mut row = Row::new("simulators");
+        for arguments in self.length.simulations {
+            let name = format!("simulator: {arguments}");
+            row.count(&name, step(&name, || run(in_idle_time(simulator).args(arguments.split(' ')))).is_ok());
+        }
+        row
+    }
 }
 
-/// Runs the tests in the crates' `tests` folders.
-fn system_tests(mut tests: Command, binary: &Path) -> Result<()> {
-    tests.env("STEAD_BINARY", binary);
-    if std::env::var_os("RUST_TEST_THREADS").is_none() {
-        let at_once = std::thread::available_parallelism()?.get().max(SYSTEM_TESTS_AT_ONCE_MIN);
-        tests.env("RUST_TEST_THREADS", at_once.to_string());
+fn long_tests(suites: &Suites, others: &Table) -> Result<Row> {
+    let mut row = Row::new("long tests");
+    if others.rows.iter().any(|row| !row.obstacles.is_empty()) {
+        row.obstacles.push("needs what all other groups need".into());
+    } else if let Err(why) = packages::ensure(groups::LONG_PACKAGES) {
+        row.obstacles.push(why.to_string());
+    } else {
+        row.count("the site of the manual", step("the site of the manual", crate::book::run).is_ok());
+        for (suite, filters) in LONG_TESTS {
+            step(&format!("long tests: {suite}"), || suites.ignored(suite, filters, &mut row))?;
+        }
     }
-    run(&mut tests)
+    Ok(row)
 }
 
 /// A program that gets only the processor time which the other tests leave while they wait.
@@ -153,11 +222,11 @@ fn in_idle_time(program: &Path) -> Command {
     command
 }
 
-/// Waits for all, and returns the first error.
-fn side_by_side(all: &[Work]) -> Result<()> {
+fn side_by_side<A: Send, B>(one: impl FnOnce() -> A + Send, other: impl FnOnce() -> B) -> (A, B) {
     std::thread::scope(|scope| {
-        let threads: Vec<_> = all.iter().map(|work| scope.spawn(work)).collect();
-        threads.into_iter().try_for_each(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)))
+        let thread = scope.spawn(one);
+        let second = other();
+        (thread.join().unwrap_or_else(|panic| resume_unwind(panic)), second)
     })
 }
 
@@ -202,7 +271,7 @@ fn install_deny() -> Result<PathBuf> {
 fn step(name: &str, work: impl FnOnce() -> Result<()>) -> Result<()> {
     println!("== {name}");
     let begun = Instant::now();
-    work().inspect_err(|_| println!("== {name}: failed"))?;
-    println!("== {name}: passed in {} s", begun.elapsed().as_secs());
+    work().inspect_err(|why| println!("== {name}: failed: {why:#}"))?;
+    println!("== {name}: took {} s", begun.elapsed().as_secs());
     Ok(())
 }

@@ -118,6 +118,7 @@ fn cargo(args: &[&str]) -> Command {
     for name in names.filter(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
         command.env_remove(name);
     }
+    command.envs(packages::seccomp_directory().map(|directory| (packages::SECCOMP_VARIABLE, directory)));
     command
 }
 

@@ -1,114 +1,98 @@
 //! Debian packages that building and testing need, installed when they are missing.
 
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Result, bail};
 
 use crate::run;
 
-/// Needed to build: the system call filter library, linked statically, and a linker.
-pub const BUILD: &[&str] = &["libseccomp-dev", "gcc", "libc6-dev"];
-
-/// Needed by the tests beside that.
-pub const TEST: &[&str] = &[
-    "busybox-static",
-    "nginx-light",
-    "docker-registry",
-    "skopeo",
-    "uidmap",
-    "slirp4netns",
-    "passt",
-    "dbus-user-session",
-    "apache2-utils",
-    "nftables",
-    "iproute2",
-    "iptables",
-    "dnsutils",
-    "curl",
-    "openssl",
-    "protobuf-compiler",
-    "python3-venv",
-    "python3-grpcio",
-    "btrfs-progs",
-    "attr",
-    "acl",
-    "patchelf",
-    "chromium",
-    "etcd-client",
-    "etcd-server",
-    "patroni",
-    "postgresql-15",
-    "rabbitmq-server",
-    "mariadb-server",
-    "mariadb-backup",
-    "ncat",
-    "libzookeeper-java",
-    "default-jre-headless",
-    "qemu-system-x86",
-    "kmod",
-    "systemd",
-    "nfs-kernel-server",
-    "xfsprogs",
-    "restic",
-    "drbd-utils",
-    "buildah",
-    "dnsmasq-base",
-    "apparmor",
-    "shellcheck",
-    "procps",
-    "e2fsprogs",
-    "jq",
-    "zstd",
-];
-
 /// Needed by the tests where the machine has no Node.js of its own.
 pub const JAVASCRIPT: &[&str] = &["nodejs", "npm"];
 
+/// Building needs a C compiler and two static libraries. The script looks for them, because this program cannot be
+/// built without the first.
+pub fn ensure_build() -> Result<()> {
+    run(Command::new("./setup").arg("compiler"))
+}
+
+pub const SECCOMP_VARIABLE: &str = "LIBSECCOMP_LIB_PATH";
+
+/// Where the C compiler finds the static libseccomp, unless the variable names a directory that has it.
+pub fn seccomp_directory() -> Option<PathBuf> {
+    if std::env::var_os(SECCOMP_VARIABLE).is_some_and(|named| Path::new(&named).join("libseccomp.a").exists()) {
+        return None;
+    }
+    let found = output(Command::new("cc").arg("-print-file-name=libseccomp.a"));
+    Some(Path::new(found.trim()).canonicalize().ok()?.parent()?.to_owned())
+}
+
 /// Installs what is missing of these packages.
 pub fn ensure(packages: &[&str]) -> Result<()> {
+    install(&installable(packages));
     let missing: Vec<&str> = packages.iter().copied().filter(|package| !is_installed(package)).collect();
-    if missing.is_empty() {
-        return Ok(());
+    if !missing.is_empty() {
+        bail!("these Debian packages are missing: {}; install them, or run this as root", missing.join(" "));
     }
-    if which("apt-get").is_none() {
-        bail!("these packages are missing: {}; install your system's equivalents", missing.join(" "));
+    Ok(())
+}
+
+/// Those of the packages that are missing, and that this user can get from the distribution.
+pub fn installable<'a>(packages: &[&'a str]) -> Vec<&'a str> {
+    let mut missing: Vec<&str> = packages.iter().copied().filter(|package| !is_installed(package)).collect();
+    if missing.is_empty() || !is_root() || which("apt-get").is_none() {
+        return Vec::new();
     }
-    println!("installing {}", missing.join(" "));
-    // Services that packages bring must not start: tests start their own.
-    let policy = std::path::Path::new("/usr/sbin/policy-rc.d");
-    let had_policy = policy.exists();
-    if !had_policy {
-        std::fs::write(policy, "#!/bin/sh\nexit 101\n")?;
-        run(Command::new("chmod").arg("755").arg(policy))?;
+    // One source that cannot be reached does not spoil the others.
+    let _ = run(&mut apt(&["update"]));
+    let known = output(Command::new("apt-cache").args(["show", "--no-all-versions"]).args(&missing));
+    missing.retain(|package| known.lines().any(|line| line.strip_prefix("Package: ") == Some(package)));
+    missing
+}
+
+/// Installs as many as possible, without enabling or starting their services. The caller checks what is there.
+pub fn install(packages: &[&str]) {
+    if packages.is_empty() {
+        return;
     }
-    let mut update = apt(&["update", "-q"]);
-    let mut install = apt(&["install", "-y", "-q", "--no-install-recommends"]);
-    let installed = run(&mut update).and_then(|()| run(install.args(&missing)));
-    if !had_policy {
-        std::fs::remove_file(policy)?;
+    println!("installing {}", packages.join(" "));
+    let path = concat!("DPkg::Path=", env!("CARGO_MANIFEST_DIR"), "/no-services:/usr/sbin:/usr/bin:/sbin:/bin");
+    if run(apt(&["install", "--no-install-recommends", "-o", path]).args(packages)).is_err() && packages.len() > 1 {
+        packages.chunks(1).for_each(install);
     }
-    installed
 }
 
 fn apt(args: &[&str]) -> Command {
     let mut command = Command::new("apt-get");
-    command.args(args).env("DEBIAN_FRONTEND", "noninteractive").stdout(Stdio::null());
+    command.args(["-qq", "-o", "DPkg::Lock::Timeout=600"]).args(args).stdin(Stdio::null()).stdout(Stdio::null());
+    // Ubuntu would restart the services whose libraries are upgraded.
+    command.env("DEBIAN_FRONTEND", "noninteractive").env("NEEDRESTART_SUSPEND", "1");
     command
 }
 
 /// Whether a package is installed for this machine's own architecture; another's would not help.
-fn is_installed(package: &str) -> bool {
-    let said = |command: &mut Command| {
-        let output = command.stderr(Stdio::null()).output();
-        output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
-    };
-    let own = said(Command::new("dpkg").arg("--print-architecture"));
-    let instances = said(Command::new("dpkg-query").args(["-W", "-f=${Architecture} ${db:Status-Status}\n", package]));
+pub fn is_installed(package: &str) -> bool {
+    let own = output(Command::new("dpkg").arg("--print-architecture"));
+    let instances =
+        output(Command::new("dpkg-query").args(["-W", "-f=${Architecture} ${db:Status-Status}\n", package]));
     instances.lines().any(|line| line == "all installed" || line == format!("{} installed", own.trim()))
 }
 
+pub fn is_root() -> bool {
+    output(Command::new("id").arg("-u")).trim() == "0"
+}
+
+/// Empty if there is no such program.
+pub fn output(command: &mut Command) -> String {
+    command.output().map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
+}
+
+pub fn succeeds(command: &mut Command) -> bool {
+    command.output().is_ok_and(|output| output.status.success())
+}
+
 /// Where a program is.
-pub fn which(program: &str) -> Option<std::path::PathBuf> {
+pub fn which(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path).map(|dir| dir.join(program)).find(|candidate| candidate.is_file())
 }

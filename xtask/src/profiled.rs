@@ -29,7 +29,7 @@ const COUNTS_FILE: &str = "LLVM_PROFILE_FILE";
 
 /// Builds the static binary and returns its path.
 pub fn build() -> Result<PathBuf> {
-    packages::ensure(packages::BUILD)?;
+    packages::ensure_build()?;
     let profdata = profdata()?;
     let dir = build::target_dir()?.join("training");
     let _ = fs::remove_dir_all(&dir);

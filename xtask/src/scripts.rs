@@ -12,9 +12,13 @@ const RUFF: &str = "ruff==0.17.8";
 /// The dashboard's packages have to be installed.
 pub fn lint() -> Result<()> {
     run(Command::new("dashboard/node_modules/.bin/oxlint").arg("--deny-warnings"))?;
+    if packages::which("shellcheck").is_none() {
+        packages::ensure(&["shellcheck"])?;
+    }
     run(Command::new("shellcheck").args([
         "setup",
         "install.sh",
+        "xtask/no-services/stand-in",
         "xtask/strict-rustc",
         "xtask/test-rustc",
         "crates/bench/volumes.sh",
@@ -42,6 +46,10 @@ fn lint_workflows() -> Result<()> {
             .args(["create", "--yes", "--quiet", "--channel", "conda-forge", "actionlint", "--prefix"])
             .arg(&tools))?;
     }
-    // The second one uses `action.yml`, which is so checked too.
-    run(Command::new(program).args([".github/workflows/release.yml", ".github/workflows/try-action.yml"]))
+    // The last one uses `action.yml`, which is so checked too.
+    run(Command::new(program).args([
+        ".github/workflows/release.yml",
+        ".github/workflows/test.yml",
+        ".github/workflows/try-action.yml",
+    ]))
 }

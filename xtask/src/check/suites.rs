@@ -1,0 +1,103 @@
+//! Runs the test programs, and counts their results.
+
+use std::io::{BufRead, BufReader};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, ensure};
+
+use super::groups::UNITS;
+use super::table::{Row, Table};
+use crate::{cargo, packages};
+
+/// Whole-system tests mostly wait for containers and timers, so a small machine runs more of them at once than it has
+/// processors.
+const SYSTEM_TESTS_AT_ONCE_MIN: usize = 4;
+/// The user `nobody`, who may read the clone wherever it is.
+const AS_ORDINARY_USER: &str =
+    "setpriv --reuid=65534 --regid=65534 --clear-groups --inh-caps=+dac_read_search --ambient-caps=+dac_read_search";
+
+pub struct Suites<'a> {
+    pub cargo_flags: &'a [&'a str],
+    pub variables: &'a [(&'a str, &'a str)],
+    pub binary: PathBuf,
+}
+
+impl Suites<'_> {
+    fn cargo_test(&self) -> Command {
+        let mut command = cargo(&["test", "--workspace", "--no-fail-fast", "--quiet"]);
+        command.args(self.cargo_flags).envs(self.variables.iter().copied()).env("STEAD_BINARY", &self.binary);
+        command
+    }
+
+    /// Further arguments go to the test program.
+    fn command(&self, suite: &str) -> Result<Command> {
+        let mut command = self.cargo_test();
+        if suite == UNITS {
+            command.args(["--lib", "--bins", "--", "--ignored", "--skip", "speed_of_"]);
+            return Ok(command);
+        }
+        command.args(["--test", suite, "--"]);
+        if std::env::var_os("RUST_TEST_THREADS").is_none() {
+            let at_once = std::thread::available_parallelism()?.get().max(SYSTEM_TESTS_AT_ONCE_MIN);
+            command.env("RUST_TEST_THREADS", at_once.to_string());
+        }
+        Ok(command)
+    }
+
+    /// Plain `cargo test`. Root gives up its rights for it, so that a test which needs them cannot go unmarked.
+    pub fn plain(&self) -> Result<Row> {
+        let mut command = self.cargo_test();
+        if packages::succeeds(Command::new("sh").args(["-c", &format!("{AS_ORDINARY_USER} true")])) {
+            command.args(["--config", &format!("target.'cfg(unix)'.runner='{AS_ORDINARY_USER}'")]);
+        }
+        let mut row = Row::new("cargo test");
+        follow(command.arg("--"), |test, has_passed| row.count(test, has_passed))?;
+        Ok(row)
+    }
+
+    /// Runs those tests of a suite that the table admits, in one process so that they overlap.
+    pub fn admitted(&self, suite: &str, table: &mut Table) -> Result<()> {
+        let listed = self.command(suite)?.arg("--list").stderr(Stdio::inherit()).output()?;
+        ensure!(listed.status.success(), "the tests of {suite} cannot be listed");
+        let listed = String::from_utf8(listed.stdout)?;
+        let mut tests: Vec<&str> = listed.lines().filter_map(|line| line.strip_suffix(": test")).collect();
+        tests.retain(|test| table.admit(&format!("{suite}::{test}")));
+        if tests.is_empty() {
+            return Ok(());
+        }
+        follow(self.command(suite)?.arg("--exact").args(tests), |test, has_passed| {
+            let test = format!("{suite}::{test}");
+            table.row_of(&test).count(&test, has_passed);
+        })
+    }
+
+    pub fn ignored(&self, suite: &str, filters: &[&str], row: &mut Row) -> Result<()> {
+        follow(self.command(suite)?.arg("--ignored").args(filters), |test, has_passed| row.count(test, has_passed))
+    }
+}
+
+/// Shows all output but the lines of tests that pass or are ignored. The exit code has the last word.
+fn follow(command: &mut Command, mut count: impl FnMut(&str, bool)) -> Result<()> {
+    let mut child = command.arg("--format=pretty").stdout(Stdio::piped()).spawn()?;
+    let mut has_failure = false;
+    for line in BufReader::new(child.stdout.take().context("cargo has no output")?).split(b'\n') {
+        let line = String::from_utf8_lossy(&line?).into_owned();
+        match line.strip_prefix("test ").and_then(|rest| rest.split_once(" ... ")) {
+            Some((test, result)) if result.starts_with("ok") => count(test, true),
+            Some((_, result)) if result.starts_with("ignored") => {}
+            Some((test, result)) if result.starts_with("FAILED") => {
+                println!("{line}");
+                has_failure = true;
+                count(test, false);
+            }
+            _ if line.is_empty() || line == "running 0 tests" || line.starts_with("test result: ok. 0 passed") => {}
+            _ => println!("{line}"),
+        }
+    }
+    let status = child.wait()?;
+    if !status.success() && !has_failure {
+        count(&format!("a test program ({status})"), false);
+    }
+    Ok(())
+}
