@@ -6,6 +6,7 @@
 
 use k8s_openapi::api::core::v1::PodSpec;
 use stead_api::Quantity;
+use stead_kinds::pod::containers::main_and_sidecars;
 use stead_kinds::pod::resource_list::{self, ResourceField};
 
 use crate::action::PodDisk;
@@ -23,7 +24,7 @@ fn limited_volumes(spec: &PodSpec) -> impl Iterator<Item = (&str, Quantity)> {
 }
 
 fn limited_containers(spec: &PodSpec) -> impl Iterator<Item = (&str, Quantity)> {
-    spec.containers.iter().filter_map(|container| {
+    main_and_sidecars(spec).filter_map(|container| {
         let limits = container.resources.as_ref()?.limits.as_ref()?;
         let limit = limits.get(RESOURCE).and_then(quantity)?;
         (!limit.is_zero()).then_some((container.name.as_str(), limit))

@@ -50,6 +50,28 @@ fn pods_that_exceed_their_own_storage_limit_are_evicted_without_disk_pressure() 
     }
 }
 
+#[test]
+fn the_storage_limit_of_a_sidecar_counts() {
+    let mut world = ready();
+    let mut sidecar = container("sidecar");
+    sidecar["restartPolicy"] = json!("Always");
+    sidecar["resources"] = json!({"limits": {"ephemeral-storage": "1Gi"}});
+    let mut roomy = container("main");
+    roomy["resources"] = json!({"limits": {"ephemeral-storage": "9Gi"}});
+    for (name, main) in [("only-limit", container("main")), ("roomy", roomy)] {
+        world.pod(name, name, json!({"initContainers": [sidecar.clone()], "containers": [main]}));
+        let disk = PodDisk { containers: BTreeMap::from([("sidecar".to_owned(), 2 * GIB)]), ..PodDisk::default() };
+        world.machine.pods_on_disk.insert(name.into(), disk);
+    }
+    world.run(75);
+    let message = |name: &str| world.get("pods", name).unwrap().value()["status"]["message"].clone();
+    assert_eq!(
+        message("only-limit"),
+        json!("Pod ephemeral local storage usage exceeds the total limit of containers 1Gi. ")
+    );
+    assert_eq!(message("roomy"), json!("Container sidecar exceeded its local ephemeral storage limit \"1Gi\". "));
+}
+
 fn conditions(world: &World, name: &str) -> Value {
     world.get("pods", name).unwrap().value()["status"]["conditions"].clone()
 }
