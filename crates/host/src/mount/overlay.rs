@@ -73,7 +73,7 @@ const OPTION_BYTES_MAX: usize = 255;
 fn overlay_by_layer(layers: &[PathBuf], writable: &[DirFd; 2], target: &Path, no_devices: bool) -> io::Result<()> {
     let too_old = |e: rustix::io::Errno| match e {
         rustix::io::Errno::INVAL => io::Error::other(format!(
-            "the image has {} layers, more than this kernel can stack in this data directory: Linux 6.5 can, \
+            "the image has {} layers, more than this kernel can stack in this data directory: Linux 6.8 can, \
              or a --data-dir with a shorter path",
             layers.len()
         )),
