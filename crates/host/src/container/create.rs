@@ -39,9 +39,9 @@ impl Host {
         let spec = &spec;
         let layers_lock = self.images.lock_layers().map_err(|e| fault(Reason::CreateContainerError, e))?;
         let image = self.images.find(&spec.image_id).map_err(|e| fault(Reason::ImageInspectError, e))?;
-        let image =
-            image.ok_or_else(|| fault(Reason::ImageInspectError, format!("no such image: {}", spec.image_id)))?;
-        let layers = self.images.layers(&image.id).unwrap_or_default();
+        let missing = || fault(Reason::ImageInspectError, format!("no such image: {}", spec.image_id));
+        let image = image.ok_or_else(missing)?;
+        let layers = self.images.layers(&image.id).ok_or_else(missing)?;
         let root = self.paths.rootfs(key);
         let (users, no_devices) = (self.user_namespace(&key.pod), !self.limits.device_rules);
         let stacked = match &users {

@@ -278,10 +278,10 @@ impl ImageStore {
 
     fn publish_layer(&self, aside: &Path, diff_id: &str) -> io::Result<()> {
         unpack::sync_tree(aside)?;
-        match fs::rename(aside, self.layer_dir(diff_id)) {
-            // Another thread has added the same layer in the meantime.
-            Err(e) if matches!(e.raw_os_error(), Some(libc::ENOTEMPTY | libc::EEXIST)) => {}
-            result => result?,
+        let _turn = self.lock("names.lock", FlockOperation::LockExclusive)?;
+        // Another thread may have added it meanwhile. A rename would replace an empty layer, which may be mounted.
+        if !self.has_layer(diff_id) {
+            fs::rename(aside, self.layer_dir(diff_id))?;
         }
         fs::File::open(self.dir.join("layers"))?.sync_all()
     }

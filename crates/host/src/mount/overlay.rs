@@ -1,7 +1,9 @@
 //! Mounts the root file system of a container with overlayfs: the layers of its image and a writable layer.
 //!
-//! Guarantees: the paths of layers may contain any characters and have any length.
+//! Guarantees: the paths of layers may contain any characters and have any length. An image may repeat layers, or have
+//! none.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::os::fd::AsFd;
@@ -22,6 +24,13 @@ pub fn overlay(layers: &[PathBuf], upper: &Path, work: &Path, target: &Path, no_
         fs::create_dir_all(dir)?;
     }
     fs::set_permissions(upper, fs::Permissions::from_mode(0o755))?;
+    let mut layers = without_repeats(layers);
+    // overlayfs needs a lower layer.
+    if layers.is_empty() {
+        let empty = work.with_file_name("empty");
+        fs::create_dir_all(&empty)?;
+        layers.push(empty);
+    }
     // By descriptor, because these paths may be long and all options have to fit into one page.
     let writable = [DirFd::open(upper)?, DirFd::open(work)?];
     let lower: Vec<String> = layers.iter().rev().map(|layer| escape(layer)).collect();
@@ -35,7 +44,7 @@ pub fn overlay(layers: &[PathBuf], upper: &Path, work: &Path, target: &Path, no_
         paths += ",userxattr";
     }
     if paths.len() > OPTIONS_BYTES_MAX {
-        return overlay_by_layer(layers, &writable, target, no_devices);
+        return overlay_by_layer(&layers, &writable, target, no_devices);
     }
     let mut flags = MountFlags::empty();
     if no_devices {
@@ -57,6 +66,15 @@ pub fn overlay(layers: &[PathBuf], upper: &Path, work: &Path, target: &Path, no_
         )),
         e => io::Error::from(e),
     })
+}
+
+/// overlayfs refuses a directory that it is given twice. A layer's highest position covers every path of its lower
+/// ones, so those add nothing.
+fn without_repeats(layers: &[PathBuf]) -> Vec<PathBuf> {
+    let mut seen = BTreeSet::new();
+    let mut kept: Vec<PathBuf> = layers.iter().rev().filter(|layer| seen.insert(*layer)).cloned().collect();
+    kept.reverse();
+    kept
 }
 
 /// The attribute with which a directory hides those of lower layers. Only the machine's root has trusted attributes.

@@ -43,6 +43,7 @@ mod gateway;
 mod health;
 mod hook;
 mod hostport;
+mod image_store;
 mod images;
 mod ingress;
 mod isolation;
