@@ -24,9 +24,12 @@ const CONFIGS: [&str; 2] =
 /// Prefixes of the media types of image layers.
 const LAYERS: [&str; 2] = ["application/vnd.oci.image.layer.", "application/vnd.docker.image.rootfs."];
 
+/// overlayfs stacks 500 layers. This leaves room for repeated ones, and bounds the work of finding them in the store.
+const LAYERS_MAX: usize = 1000;
+
 /// What the store needs from a manifest, be it of an image or of an artifact.
 pub struct Contents {
-    /// The id under which the store keeps each layer.
+    /// The digest by which the store finds each layer.
     pub ids: Vec<String>,
     pub config: ImageConfig,
     pub is_artifact: bool,
@@ -38,6 +41,9 @@ impl Contents {
     /// # Errors
     /// If the configuration of an image is damaged, or a file of an artifact has a path outside the volume.
     pub fn of(config: Option<&Descriptor>, bytes: &[u8], layers: &[Descriptor]) -> Result<Contents, ImageError> {
+        if layers.len() > LAYERS_MAX {
+            return Err(ImageError::Damaged(format!("the image has more than {LAYERS_MAX} layers")));
+        }
         let refused = match ConfigFile::parse(bytes) {
             Ok(file) => {
                 return Ok(Contents { ids: file.diff_ids().to_vec(), config: file.stored(), is_artifact: false });

@@ -93,7 +93,7 @@ fn load_image(
     let mut size_bytes = 0;
     let nothing = Descriptor::default();
     for (at, (diff_id, layer)) in contents.ids.iter().zip(&found.layers).enumerate() {
-        if !store.has_layer(diff_id) {
+        if store.find_layer(diff_id, &contents.ids[..at]).is_none() {
             let stream = archive.read(layer).map_err(ImageError::disk(format!("read {layer}")))?;
             let stream = Counting { inner: stream, done: *done, total, progress };
             let described = found.manifest.layers.get(at).unwrap_or(&nothing);
@@ -122,7 +122,7 @@ fn load_image(
             None => sha256(&bytes),
         },
         digests,
-        layers: contents.ids,
+        layers: store.layer_ids(&contents.ids)?,
         size_bytes,
         config: contents.config,
         pulled,

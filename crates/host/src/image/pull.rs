@@ -156,7 +156,7 @@ fn pull_from(
         // Artifacts may all have the same configuration, so its digest does not identify them.
         id: if contents.is_artifact { own_digest } else { sha256(&config_bytes) },
         digests: vec![format!("{}@{top_digest}", name.without_version())],
-        layers: contents.ids,
+        layers: store.layer_ids(&contents.ids)?,
         size_bytes: manifest.layers.iter().map(|l| l.size).sum(),
         config: contents.config,
         pulled: PullRecord::of(&name.without_version(), registry.secret()),
@@ -185,7 +185,7 @@ fn fetch_layers(
             let at = next.fetch_add(1, Ordering::Relaxed);
             diff_ids.get(at).zip(layers.get(at)).map(|(diff_id, layer)| (at, diff_id, layer))
         } {
-            let result = match store.has_layer(diff_id) {
+            let result = match store.find_layer(diff_id, &diff_ids[..at]).is_some() {
                 true => {
                     progress(done.fetch_add(layer.size, Ordering::Relaxed) + layer.size, total);
                     Ok(())

@@ -1,7 +1,8 @@
 //! The image store in `<data>/images`: names, configurations and unpacked layers.
 //!
 //! Guarantees: a layer or image is either complete or absent, even after a power failure: it is written to a temporary
-//! path, synced and renamed. Layers are shared by digest. An image that a container uses is not removed.
+//! path, synced and renamed. An image that a container uses is not removed. Layers are shared by digest; one that takes
+//! anything from the layers below it is shared only by images that have the same ones there.
 //! Several processes may use the store at the same time, such as the server and `stead image`. Changes are made under a
 //! file lock and seen by all; layers are removed only while no process loads images or mounts layers.
 //! The built-in image [`BUILT_IN`] contains the running binary and is created when it is first needed.
@@ -266,14 +267,35 @@ impl ImageStore {
         Ok(layer)
     }
 
-    /// Adds a layer to the store under its digest. `below` contains the lower layers of the image, lowest first, which
-    /// must be present.
+    /// The id under which the store has this layer, for an image with the digests `below` under it.
+    pub fn find_layer(&self, diff_id: &str, below: &[String]) -> Option<String> {
+        if self.has_layer(diff_id) {
+            return Some(diff_id.to_owned());
+        }
+        Some(stacked_id(diff_id, below)).filter(|id| self.has_layer(id))
+    }
+
+    /// The ids in the store of the layers with these digests, lowest first.
+    pub fn layer_ids(&self, diff_ids: &[String]) -> Result<Vec<String>, ImageError> {
+        let mut ids = Vec::new();
+        for (at, diff_id) in diff_ids.iter().enumerate() {
+            let found = self.find_layer(diff_id, &diff_ids[..at]);
+            ids.push(found.ok_or_else(|| ImageError::Damaged(format!("layer {diff_id} is missing")))?);
+        }
+        Ok(ids)
+    }
+
+    /// Adds a layer to the store. `below` has the digests of the image's lower layers, lowest first. They must be
+    /// present if the layer needs them.
     pub fn add_layer(&self, mut layer: NewLayer, below: &[String]) -> Result<(), ImageError> {
-        let what = format!("unpack layer {}", layer.diff_id);
-        let below: Vec<PathBuf> = below.iter().map(|diff_id| self.layer_dir(diff_id)).collect();
-        lower::complete(&layer.dir, std::mem::take(&mut layer.unresolved), &below)
-            .and_then(|()| self.publish_layer(&layer.dir, &layer.diff_id))
-            .map_err(ImageError::disk(what))
+        let failed = ImageError::disk(format!("unpack layer {}", layer.diff_id));
+        if !layer.needs_lower_layers() {
+            return self.publish_layer(&layer.dir, &layer.diff_id).map_err(failed);
+        }
+        let lower_dirs: Vec<PathBuf> = self.layer_ids(below)?.iter().map(|id| self.layer_dir(id)).collect();
+        lower::complete(&layer.dir, std::mem::take(&mut layer.unresolved), &lower_dirs)
+            .and_then(|()| self.publish_layer(&layer.dir, &stacked_id(&layer.diff_id, below)))
+            .map_err(failed)
     }
 
     fn publish_layer(&self, aside: &Path, diff_id: &str) -> io::Result<()> {
@@ -405,6 +427,12 @@ impl ImageStore {
         };
         self.add(stored, &[BUILT_IN.to_string()])
     }
+}
+
+/// The id of a layer that was completed from those below it. Its letter `s` keeps any digest from naming it.
+fn stacked_id(diff_id: &str, below: &[String]) -> String {
+    let digest = sha256(format!("{} {diff_id}", below.join(" ")).as_bytes());
+    digest.replace("sha256:", "s")
 }
 
 fn stamp(dir: &Path) -> Option<(u64, i64, i64)> {

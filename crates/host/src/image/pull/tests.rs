@@ -447,3 +447,24 @@ fn an_artifact_is_pulled_as_the_files_in_its_titles() {
     let error = publish(json!([describe(&model, "text/plain", title("../x"))])).unwrap_err().to_string();
     assert!(error.contains("the artifact has a file with the name \"../x\""), "{error}");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_shared_layer_takes_nothing_from_the_base_of_another_image() {
+    use tar::EntryType::{Directory, Link, Regular};
+    let top = layer(&[(Regular, "tmp/x", "", 0o644, b"x"), (Link, "again", "tool", 0o644, b"")]);
+    let picky = Picky::new("bases", &[]);
+    for (mode, tool) in [(0o700, "first"), (0o1777, "second")] {
+        let base = layer(&[(Directory, "tmp/", "", mode, b""), (Regular, "tool", "", 0o644, tool.as_bytes())]);
+        picky.publish(&[base, top.clone()]);
+        let image = picky.pull().unwrap();
+        assert_eq!(picky.file(&image, "tmp").metadata().unwrap().mode() & 0o7777, mode);
+        assert_eq!(std::fs::read_to_string(picky.file(&image, "again")).unwrap(), tool);
+    }
+}
+
+#[test]
+fn an_image_with_too_many_layers_is_refused() {
+    let picky = Picky::new("deep", &vec![layer(&[]); 1001]);
+    assert_eq!(picky.pull().unwrap_err().to_string(), "the image has more than 1000 layers");
+}
