@@ -2,6 +2,7 @@
 
 pub mod artifact;
 pub mod built_in;
+mod config;
 pub mod digest;
 pub mod http;
 pub mod load;
@@ -20,5 +21,6 @@ pub mod unpack;
 mod zstd;
 
 pub use built_in::BUILT_IN;
+pub use config::ConfigFile;
 pub use digest::sha256;
-pub use store::{ConfigFile, ImageError, ImageStore, NewLayer, Stored, parse};
+pub use store::{ImageError, ImageStore, NewLayer, Stored, parse};

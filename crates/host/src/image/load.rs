@@ -15,6 +15,7 @@ use stead_node::action::Image;
 use stead_node::image::access::PullRecord;
 
 use crate::image::artifact::Contents;
+use crate::image::config::null_as_default;
 use crate::image::digest::{Hashing, sha256};
 use crate::image::platform::{self, Platform};
 use crate::image::unpack;
@@ -156,6 +157,7 @@ struct DockerManifest {
     config: String,
     #[serde(default)]
     repo_tags: Option<Vec<String>>,
+    #[serde(default, deserialize_with = "null_as_default")]
     layers: Vec<String>,
 }
 
@@ -177,9 +179,9 @@ fn docker_images(archive: &Archive) -> Result<Vec<ArchivedImage>, ImageError> {
 pub struct Manifest {
     #[serde(default)]
     pub config: Option<Descriptor>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     pub layers: Vec<Descriptor>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     pub manifests: Vec<Descriptor>,
 }
 
@@ -193,7 +195,7 @@ pub struct Descriptor {
     pub size: u64,
     #[serde(default)]
     pub platform: Option<Platform>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "null_as_default")]
     pub annotations: BTreeMap<String, String>,
 }
 

@@ -488,62 +488,6 @@ pub fn parse(image: &str) -> Result<ImageName, ImageError> {
     ImageName::parse(image).map_err(|e| ImageError::InvalidName(image.to_string(), e))
 }
 
-/// The parts of an image's configuration that are used.
-#[derive(Debug, Deserialize)]
-pub struct ConfigFile {
-    #[serde(default)]
-    config: Option<ConfigSection>,
-    rootfs: RootFs,
-}
-
-#[derive(Debug, Deserialize)]
-struct RootFs {
-    diff_ids: Vec<String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct ConfigSection {
-    user: Option<String>,
-    env: Option<Vec<String>>,
-    entrypoint: Option<Vec<String>>,
-    cmd: Option<Vec<String>>,
-    working_dir: Option<String>,
-    exposed_ports: Option<BTreeMap<String, serde_json::Value>>,
-    stop_signal: Option<String>,
-    volumes: Option<BTreeMap<String, serde_json::Value>>,
-}
-
-impl ConfigFile {
-    pub fn parse(bytes: &[u8]) -> Result<ConfigFile, ImageError> {
-        let file: ConfigFile = serde_json::from_slice(bytes)
-            .map_err(|e| ImageError::Damaged(format!("the image's configuration cannot be read: {e}")))?;
-        match file.rootfs.diff_ids.iter().find(|d| !stead_node::image::name::is_digest(d)) {
-            Some(bad) => Err(ImageError::Damaged(format!("the image's configuration has a bad layer digest {bad:?}"))),
-            None => Ok(file),
-        }
-    }
-
-    pub fn diff_ids(&self) -> &[String] {
-        &self.rootfs.diff_ids
-    }
-
-    pub fn stored(&self) -> ImageConfig {
-        let none = ConfigSection::default();
-        let config = self.config.as_ref().unwrap_or(&none);
-        ImageConfig {
-            user: config.user.clone().unwrap_or_default(),
-            env: config.env.clone().unwrap_or_default(),
-            entrypoint: config.entrypoint.clone().unwrap_or_default(),
-            cmd: config.cmd.clone().unwrap_or_default(),
-            working_dir: config.working_dir.clone().unwrap_or_default(),
-            exposed_ports: config.exposed_ports.iter().flat_map(|p| p.keys().cloned()).collect(),
-            stop_signal: config.stop_signal.clone().filter(|s| !s.is_empty()),
-            volumes: config.volumes.iter().flat_map(|v| v.keys().cloned()).collect(),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
