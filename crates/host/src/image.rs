@@ -18,6 +18,7 @@ pub mod tar;
 mod tls;
 pub mod transport;
 pub mod unpack;
+pub mod users;
 mod zstd;
 
 pub use built_in::BUILT_IN;

@@ -31,7 +31,7 @@ pub mod overlay;
 pub mod quota;
 mod table;
 
-pub use overlay::{is_mounted_layer, overlay};
+pub use overlay::overlay;
 
 fn mount(source: &str, kind: &str, target: &Path, flags: MountFlags, data: &str) -> rustix::io::Result<()> {
     let data = std::ffi::CString::new(data).map_err(|_| rustix::io::Errno::INVAL)?;

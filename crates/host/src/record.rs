@@ -6,7 +6,7 @@
 //! <data>/sandboxes/<uid>/sandbox.json, hosts, hostname, resolv.conf, volumes/<name>/
 //! <data>/sandboxes/<uid>/containers/<name>/lock                held by the shim of the running attempt
 //! <data>/sandboxes/<uid>/containers/<name>/<attempt>/          container.json, config.json, running.json, exit.json,
-//!                                                              upper/, work/, rootfs/, termination-log
+//!                                                              upper/, work/, rootfs/, termination-log, image.json
 //! <data>/volumes/, <data>/images/                              provisioned volumes; the image store
 //! <data>/volumes/.identities/<name>                            the identity of a volume
 //! <data>/kubelet/, <data>/csi.json, <run>/<node>/kubelet/      CSI drivers' files, their volumes, their mounts

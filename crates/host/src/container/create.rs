@@ -41,7 +41,8 @@ impl Host {
         let image = self.images.find(&spec.image_id).map_err(|e| fault(Reason::ImageInspectError, e))?;
         let missing = || fault(Reason::ImageInspectError, format!("no such image: {}", spec.image_id));
         let image = image.ok_or_else(missing)?;
-        let layers = self.images.layers(&image.id).ok_or_else(missing)?;
+        crate::image::users::claim(dir, &image.id).map_err(create)?;
+        let layers = self.images.layers_to_mount(&image.id).map_err(create)?.ok_or_else(missing)?;
         let root = self.paths.rootfs(key);
         let (users, no_devices) = (self.user_namespace(&key.pod), !self.limits.device_rules);
         let stacked = match &users {

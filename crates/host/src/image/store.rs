@@ -22,7 +22,7 @@ use stead_node::image::access::PullRecord;
 
 use crate::image::built_in::{self, BUILT_IN};
 use crate::image::lower::Unresolved;
-use crate::image::{lower, sha256, unpack};
+use crate::image::{lower, sha256, unpack, users};
 use crate::{mount, record};
 use stead_node::image::name::{ImageName, is_hash};
 
@@ -220,6 +220,12 @@ impl ImageStore {
         Some(stored.layers.iter().map(|layer| self.layer_dir(layer)).collect())
     }
 
+    /// The same for a pod that has noted its use of the image. Waits for a removal that may have missed the note.
+    pub(crate) fn layers_to_mount(&self, id: &str) -> io::Result<Option<Vec<PathBuf>>> {
+        let _no_removal = self.lock("names.lock", FlockOperation::LockShared)?;
+        Ok(self.layers(id))
+    }
+
     fn layer_dir(&self, diff_id: &str) -> PathBuf {
         layer_dir(&self.dir, diff_id)
     }
@@ -362,9 +368,8 @@ impl ImageStore {
         let others = state.names.iter().any(|(n, id)| *id == found.id && Some(n) != name.as_ref());
         let goes = name.is_none() || !others;
         let what = format!("remove image {image}");
-        let top = state.images.get(&found.id).and_then(|i| i.layers.last()).map(|layer| self.layer_dir(layer));
-        let is_mounted = top.is_some_and(|top| mount::is_mounted_layer(&top));
-        if goes && (in_use.contains(&found.id) || is_mounted) {
+        let is_used = || users::is_used(&self.dir, &found.id).map_err(ImageError::disk(what.clone()));
+        if goes && (in_use.contains(&found.id) || is_used()?) {
             return Err(ImageError::InUse(image.to_string()));
         }
         let mut names = state.names.clone();

@@ -18,6 +18,7 @@ use stead_node::action::{ImageConfig, Reason};
 use crate::Host;
 use crate::container::spec::BindMount;
 use crate::host::Fault;
+use crate::image::users;
 use crate::mount;
 use crate::record::remove_all;
 
@@ -35,10 +36,10 @@ impl Host {
         };
         let _mounting = self.locks.lock(&format!("{pod} {id}"));
         let _layers = self.images.lock_layers().map_err(|e| fault(e.to_string()))?;
-        let layers = self.images.layers(id);
+        let dir = users::volume_directory(&self.paths.sandbox(pod), id);
+        fs::create_dir_all(&dir).map_err(|e| fault(e.to_string()))?;
+        let layers = self.images.layers_to_mount(id).map_err(|e| fault(e.to_string()))?;
         let layers = layers.ok_or_else(|| fault(format!("failed to resolve image {id:?}: not found")))?;
-        let hash = id.trim_start_matches("sha256:");
-        let dir = self.paths.sandbox(pod).join("images").join(&hash[..hash.len().min(24)]);
         let root = dir.join("root");
         mount_read_only(&layers, &dir, &root).map_err(|e| fault(format!("failed to mount image volume: {e}")))?;
         if let Some(sub_path) = sub_path.filter(|path| !path.is_empty()) {
@@ -54,7 +55,8 @@ fn mount_read_only(layers: &[PathBuf], dir: &Path, root: &Path) -> io::Result<()
         return Ok(());
     }
     // Left from before a reboot. overlayfs does not accept a `volatile` upper directory a second time.
-    remove_all(dir)?;
+    remove_all(&dir.join("upper"))?;
+    remove_all(&dir.join("work"))?;
     mount::overlay(layers, &dir.join("upper"), &dir.join("work"), root, true)?;
     let flags = MountFlags::BIND | MountFlags::RDONLY | MountFlags::NODEV;
     rustix::mount::mount_remount(root, flags, "").map_err(Into::into)

@@ -14,7 +14,7 @@ use rustix::fs::CWD;
 use rustix::mount::{MountFlags, MoveMountFlags};
 use stead_io::user;
 
-use super::{mount, table, unmount};
+use super::{mount, unmount};
 use crate::mount::DirFd;
 use crate::record::remove_all;
 
@@ -135,13 +135,6 @@ fn escape(path: &Path) -> String {
     out
 }
 
-/// Whether the directory is the topmost layer of a mounted overlay.
-pub fn is_mounted_layer(layer: &Path) -> bool {
-    let Ok(layer) = fs::canonicalize(layer) else { return false };
-    let tops = table::read().unwrap_or_default();
-    tops.iter().filter_map(|mount| fs::canonicalize(mount.top_layer()?).ok()).any(|top| top == layer)
-}
-
 /// Checks that this machine can mount the root file systems of containers, by mounting an overlay below `dir`.
 ///
 /// # Errors
@@ -208,10 +201,8 @@ mod tests {
             let (root, top) = (dir.join("root"), &layers[5]);
             overlay(&layers, &dir.join("upper"), &dir.join("work"), &root, true).unwrap();
             assert_eq!(fs::read_to_string(root.join("top")).unwrap(), top.display().to_string());
-            assert!(place.len() > 300 || is_mounted_layer(top), "{place}");
             assert_eq!(mounts_below(&dir).unwrap(), std::slice::from_ref(&root), "{place}");
             unmount(&root).unwrap();
-            assert!(!is_mounted_layer(top), "{place}");
         }
         fs::remove_dir_all(dir("places")).unwrap();
     }

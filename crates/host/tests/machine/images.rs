@@ -310,7 +310,7 @@ fn another_process_can_change_the_store() {
     world.sandbox("uid-1");
     spec.image_id = "later:1".into();
     world.start_spec(spec);
-    // It does not know the container, but sees the mount.
+    // It does not know the container, but finds its record.
     assert!(other.remove("later:1", &Default::default()).unwrap(), "only a name: the other one keeps the image");
     let error = other.remove(IMAGE, &Default::default()).unwrap_err();
     assert!(matches!(error, ImageError::InUse(_)), "{error}");

@@ -15,6 +15,7 @@ const EMPTY_LAYER: &[u8] = &[0; 1024];
 fn images_of_root() {
     let cluster = Cluster::up("image-store");
     repeated_layers_run(&cluster);
+    only_unused_images_are_removed(&cluster);
 }
 
 #[test]
@@ -23,6 +24,7 @@ fn images_of_an_ordinary_user() {
     let owner = machine.user("image-owner", 4101);
     owner.start("").ok();
     repeated_layers_run(&owner);
+    only_unused_images_are_removed(&owner);
 }
 
 /// Returns the ID that `stead image ls` prints.
@@ -69,4 +71,20 @@ fn repeated_layers_run(cluster: &Cluster) {
     load(cluster, "no-layers:1", "1", &[]);
     run(cluster, "no-layers", "repeats:1", "no-layers:1");
     assert_eq!(cluster.kubectl("exec no-layers -- ls -A /volume").ok(), "");
+}
+
+fn only_unused_images_are_removed(cluster: &Cluster) {
+    let base = images::busybox("base:1").layer;
+    for name in ["running:1", "mounted:1", "idle:1"] {
+        load(cluster, name, name, &[&base, EMPTY_LAYER]);
+    }
+    run(cluster, "user", "running:1", "mounted:1");
+    for name in ["running:1", "mounted:1"] {
+        assert!(cluster.stead(&format!("image rm {name}")).fails().contains("is in use by a container"));
+    }
+    cluster.stead("image rm idle:1").says("removed");
+    cluster.kubectl("delete pod user").ok();
+    for name in ["running:1", "mounted:1"] {
+        cluster.eventually(&format!("stead image rm {name} --data-dir data"));
+    }
 }
