@@ -354,6 +354,11 @@ impl Host {
     }
 
     fn remove_image(&self, image: &str) -> Result<Observation, Fault> {
+        // The agent names an image by its id. A user may have loaded it again since the agent chose it.
+        let has_id = |images: Vec<Image>| images.iter().any(|one| one.id == image);
+        if has_id(self.images.list()) && !has_id(self.images.collectable()) {
+            return Err(Fault { reason: Reason::FailedCleanup, message: format!("image {image} was loaded again") });
+        }
         let in_use: BTreeSet<String> = self.inner.state().values().map(|k| k.record.image_id.clone()).collect();
         self.images
             .remove(image, &in_use)

@@ -141,7 +141,7 @@ pub struct FsStats {
     /// 0 if the file system does not limit them.
     pub total_inodes: u64,
     pub free_inodes: u64,
-    /// The images that may be removed: all but the built-in one and those that were loaded.
+    /// The images that may be removed: all but the built-in one, and loaded ones that no rebuild has replaced.
     pub images: Vec<Image>,
 }
 

@@ -115,6 +115,11 @@ impl Stored {
     }
 }
 
+/// Whether newer images have taken all its names. One that was loaded without a name has no repository on record.
+fn is_replaced(image: &Image) -> bool {
+    image.names.is_empty() && !image.pulled.is_empty()
+}
+
 impl ImageStore {
     pub fn open(dir: &Path) -> Result<ImageStore, ImageError> {
         let at = |what: &str| ImageError::disk(format!("open image store {}: {what}", dir.display()));
@@ -188,11 +193,11 @@ impl ImageStore {
         ids.iter().filter_map(|id| self.image(id)).collect()
     }
 
-    /// The images that the node may remove to free space, because a registry can give them back.
+    /// The images that the node may remove to free space: a registry has them, or a rebuild has replaced them.
     pub fn collectable(&self) -> Vec<Image> {
         let mut images = self.list();
         images.retain(|image| !image.names.iter().any(|name| name == BUILT_IN));
-        images.retain(|image| self.stored(&image.id).is_some_and(|stored| !stored.is_pinned()));
+        images.retain(|image| is_replaced(image) || self.stored(&image.id).is_some_and(|stored| !stored.is_pinned()));
         images
     }
 
@@ -393,13 +398,19 @@ impl ImageStore {
         let Ok(_alone) = self.lock("layers.lock", FlockOperation::NonBlockingLockExclusive) else { return Ok(()) };
         let used: BTreeSet<PathBuf> =
             self.state().images.values().flat_map(|i| &i.layers).map(|l| self.layer_dir(l)).collect();
-        for dir in ["layers", "tmp"] {
-            for entry in fs::read_dir(self.dir.join(dir))? {
-                let path = entry?.path();
-                if !used.contains(&path) {
-                    if path.is_dir() { fs::remove_dir_all(&path)? } else { fs::remove_file(&path)? }
-                }
+        for entry in fs::read_dir(self.dir.join("tmp"))? {
+            let path = entry?.path();
+            if path.is_dir() { record::remove_all(&path)? } else { fs::remove_file(&path)? }
+        }
+        for entry in fs::read_dir(self.dir.join("layers"))? {
+            let path = entry?.path();
+            if used.contains(&path) {
+                continue;
             }
+            // An interrupted removal must not leave half a layer for the next image. A full disk may refuse the rename.
+            let aside = self.dir.join("tmp/unused");
+            let path = if fs::rename(&path, &aside).is_ok() { aside } else { path };
+            if path.is_dir() { record::remove_all(&path)? } else { fs::remove_file(&path)? }
         }
         Ok(())
     }

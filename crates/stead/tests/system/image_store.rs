@@ -88,3 +88,29 @@ fn only_unused_images_are_removed(cluster: &Cluster) {
         cluster.eventually(&format!("stead image rm {name} --data-dir data"));
     }
 }
+
+#[test]
+fn replaced_builds_are_collected_unless_a_pod_uses_them() {
+    let cluster = Cluster::up("image-collection");
+    let base = images::busybox("base:1").layer;
+    let build = |version: &str| load(&cluster, "web:1", version, &[&base, &layer_with(version), EMPTY_LAYER]);
+    let running = build("running");
+    let mounted = load(&cluster, "files:1", "1", &[&layer_with("mounted")]);
+    run(&cluster, "web", "web:1", "files:1");
+    load(&cluster, "files:1", "2", &[]);
+    let replaced = build("replaced");
+    let newest = build("newest");
+
+    // With these thresholds the disk is too full at the first look.
+    let settings = json!({"apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration",
+        "imageGCHighThresholdPercent": 1, "imageGCLowThresholdPercent": 0});
+    fs::write(cluster.dir.join("kubelet.json"), settings.to_string()).unwrap();
+    cluster.stead("down --keep-containers").ok();
+    cluster.start("--kubelet-config kubelet.json").ok();
+    cluster.eventually(&format!("! stead image ls --data-dir data | grep {replaced}"));
+    cluster.eventually("! grep replaced data/images/layers/*/file");
+    for id in [running, mounted, newest] {
+        cluster.stead("image ls").says(&id);
+    }
+    assert_eq!(cluster.kubectl("exec web -- cat /file /volume/file").ok(), "runningmounted");
+}
