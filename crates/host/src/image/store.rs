@@ -363,7 +363,10 @@ impl ImageStore {
     /// Removes a name of an image. Removes the image itself if that was its last name, or if `image` is its id.
     /// `in_use` contains the ids of images with containers.
     pub fn remove(&self, image: &str, in_use: &BTreeSet<String>) -> Result<bool, ImageError> {
-        let Some(found) = self.find(image)? else { return Ok(false) };
+        // An archive may give an image a name with a digest that is not its own, which `find` does not accept.
+        let listed = self.list().into_iter().find(|one| one.names.iter().any(|name| name == image));
+        let found = if listed.is_some() { listed } else { self.find(image)? };
+        let Some(found) = found else { return Ok(false) };
         let name = match as_id(image) {
             Some(_) => None,
             None => Some(parse(image)?.to_string()),

@@ -6,7 +6,7 @@ use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde::{Deserialize, Serialize};
@@ -20,6 +20,9 @@ use crate::config::{Config, DESCRIPTION};
 
 /// `docker save` prepares the whole archive before its first byte.
 const SILENCE_MAX: Duration = Duration::from_secs(600);
+/// Stands for the name of an image that was loaded without one, or whose name another image has now.
+const UNNAMED: &str = "<none>";
+const SHORT_ID_DIGITS: usize = 12;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -47,7 +50,8 @@ pub fn perform(data_dir: &Path, order: &Order, progress: Progress) -> Result<Str
     match order {
         Order::List => Ok(table(&store.list())),
         Order::Remove(name) => {
-            ensure!(store.remove(name, &BTreeSet::new())?, "there is no image {name}; `stead image ls` lists them");
+            let image = resolve(&store.list(), name)?;
+            ensure!(store.remove(&image, &BTreeSet::new())?, "there is no image {name}; `stead image ls` lists them");
             Ok(format!("removed {name}\n"))
         }
         Order::Pull { name, login } => {
@@ -99,12 +103,32 @@ pub(super) async fn receive(data_dir: &Path, file: &str, mut body: Incoming) -> 
     task::spawn_blocking(work).await?
 }
 
+fn short_id(image: &action::Image) -> &str {
+    image.id.trim_start_matches("sha256:").get(..SHORT_ID_DIGITS).unwrap_or_default()
+}
+
+/// Turns a word of the table into one that the store knows. Fewer digits are no ID, because `db` is a name.
+fn resolve(images: &[action::Image], word: &str) -> Result<String> {
+    let digits = word.trim_start_matches("sha256:");
+    let id_start = format!("sha256:{digits}");
+    let is_meant = |image: &&action::Image| match word {
+        UNNAMED => image.names.is_empty(),
+        _ => digits.len() >= SHORT_ID_DIGITS && image.id.starts_with(&id_start),
+    };
+    let ids: Vec<&str> = images.iter().filter(is_meant).map(|image| image.id.as_str()).collect();
+    match ids[..] {
+        [] if word == UNNAMED => bail!("there is no image without a name"),
+        [] => Ok(word.to_owned()),
+        [id] => Ok(id.to_owned()),
+        _ => bail!("{word} stands for several images; name one of {}", ids.join(", ")),
+    }
+}
+
 fn table(images: &[action::Image]) -> String {
     let mut out = format!("{:<60} {:<14} SIZE\n", "IMAGE", "ID");
     for image in images {
-        let id = image.id.trim_start_matches("sha256:").get(..12).unwrap_or_default();
-        // It was loaded without a name, or another image has its name now.
-        let unnamed = ["<none>".to_owned()];
+        let id = short_id(image);
+        let unnamed = [UNNAMED.to_owned()];
         let names = if image.names.is_empty() { &unnamed[..] } else { &image.names };
         for name in names {
             out.push_str(&format!("{name:<60} {id:<14} {:.1} MB\n", image.size_bytes as f64 / 1e6));

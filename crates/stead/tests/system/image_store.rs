@@ -16,6 +16,7 @@ fn images_of_root() {
     let cluster = Cluster::up("image-store");
     repeated_layers_run(&cluster);
     only_unused_images_are_removed(&cluster);
+    rm_takes_what_ls_prints(&cluster);
 }
 
 #[test]
@@ -113,4 +114,17 @@ fn replaced_builds_are_collected_unless_a_pod_uses_them() {
         cluster.stead("image ls").says(&id);
     }
     assert_eq!(cluster.kubectl("exec web -- cat /file /volume/file").ok(), "runningmounted");
+}
+
+fn rm_takes_what_ls_prints(cluster: &Cluster) {
+    let before = cluster.stead("image ls").ok();
+    let [first, second, third] = ["first", "second", "third"].map(|version| load(cluster, "web:1", version, &[]));
+    let with_digest = format!("localhost/web@{}", images::sha256(b"manifest"));
+    load(cluster, &with_digest, "fourth", &[]);
+    assert!(cluster.stead("image rm '<none>'").fails().contains(&second));
+    assert!(cluster.stead(&format!("image rm {}", &first[..4])).fails().contains("there is no image"));
+    for word in [first.as_str(), "<none>", &third, &with_digest] {
+        cluster.stead(&format!("image rm '{word}'")).says("removed");
+    }
+    assert_eq!(cluster.stead("image ls").ok(), before);
 }
