@@ -12,6 +12,8 @@ use stead_cli::{client, out, progress, rights};
 use stead_node::image::name::ImageName;
 use stead_serve::admin::images::{self, Order};
 
+use crate::umask;
+
 pub const LOADER: &str = "load-image";
 const ROUTE: &str = "/-/images";
 /// Programs that may have an image that was built on this machine. Both know `image inspect` and `save`.
@@ -60,7 +62,7 @@ fn perform(data_dir: &Path, order: &Order) -> Result<String> {
             &serde_json::to_string(order)?,
         )?)
         .map(output),
-        false => images::perform(data_dir, order, progress),
+        false => umask::with_usual(|| images::perform(data_dir, order, progress)),
     };
     let Order::Pull { name, .. } = order else { return work(&|_, _| {}) };
     needless(data_dir, name)
@@ -162,7 +164,7 @@ fn unpack(data_dir: &Path, name: &str, path: &Path) -> Result<String> {
     let loaded = progress::during(&format!("loading {name}"), |bar| match needless(data_dir, name) {
         Some(note) => Ok(note),
         None if rights::is_foreign(data_dir) => send(data_dir, path).map(output),
-        None => images::load(data_dir, path, &|done, all| bar.set(done, all)),
+        None => umask::with_usual(|| images::load(data_dir, path, &|done, all| bar.set(done, all))),
     });
     loaded.with_context(|| format!("load {name}"))
 }

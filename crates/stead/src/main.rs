@@ -25,6 +25,7 @@ mod servers;
 mod signals;
 mod simulation;
 mod supervisor;
+mod umask;
 
 fn main() -> ExitCode {
     if cfg!(target_feature = "crt-static") {

@@ -50,6 +50,7 @@ fn perform(options: &Options, task: Task) -> Result<()> {
             Ok(())
         }
         Task::Run => {
+            crate::umask::set_for_server(&options.data_dir);
             logging::start(options.log);
             stead_serve::run(options, stead_cli::kubeconfig::follow)
         }

@@ -102,6 +102,7 @@ mod text;
 mod tls;
 mod tokens;
 mod traffic;
+mod umask;
 mod upgrades;
 mod users;
 mod volume_disk;
