@@ -85,6 +85,7 @@ mod repository_model;
 mod resize;
 mod restores;
 mod rootless;
+mod runtime_packages;
 mod safety;
 mod servers;
 mod set_identity;

@@ -72,24 +72,28 @@ impl Registry {
         let manifest = json!({"schemaVersion": 2, "mediaType": kind,
             "config": describe("application/vnd.oci.image.config.v1+json", &config),
             "layers": [describe("application/vnd.oci.image.layer.v1.tar", &image.layer)]});
-        for blob in [&image.layer, &config] {
-            fs::write(cluster.dir.join("blob"), blob).unwrap();
-            let start = format!("{} -D - -o /dev/null -X POST {}/v2/box/blobs/uploads/", self.curl, self.url);
-            let heads = cluster.sh(&start).ok();
-            let place = heads
-                .lines()
-                .find_map(|line| line.strip_prefix("Location: "))
-                .unwrap_or_else(|| panic!("{heads}"))
-                .trim();
-            let put = format!("{} --fail -X PUT -T blob '{place}&digest={}'", self.curl, images::sha256(blob));
-            cluster.sh(&put).ok();
-        }
-        let put = format!(
-            "{} --fail -X PUT -H 'Content-Type: {kind}' --data-binary @- {}/v2/box/manifests/1",
-            self.curl, self.url
-        );
-        cluster.feed(&put, &manifest.to_string()).ok();
+        self.push_blob(cluster, &image.layer);
+        self.push_blob(cluster, &config);
+        self.push_manifest(cluster, "1", kind, &manifest.to_string());
         format!("127.0.0.1:{}/box:1", self.port)
+    }
+
+    /// Pushes to the repository `box`.
+    pub fn push_blob(&self, cluster: &Cluster, blob: &[u8]) {
+        fs::write(cluster.dir.join("blob"), blob).unwrap();
+        let start = format!("{} -D - -o /dev/null -X POST {}/v2/box/blobs/uploads/", self.curl, self.url);
+        let heads = cluster.sh(&start).ok();
+        let place =
+            heads.lines().find_map(|line| line.strip_prefix("Location: ")).unwrap_or_else(|| panic!("{heads}")).trim();
+        let put = format!("{} --fail -X PUT -T blob '{place}&digest={}'", self.curl, images::sha256(blob));
+        cluster.sh(&put).ok();
+    }
+
+    /// `reference` is a tag in the repository `box`, or the manifest's digest.
+    pub fn push_manifest(&self, cluster: &Cluster, reference: &str, kind: &str, manifest: &str) {
+        let url = format!("{}/v2/box/manifests/{reference}", self.url);
+        let put = format!("{} --fail-with-body -X PUT -H 'Content-Type: {kind}' --data-binary @- {url}", self.curl);
+        cluster.feed(&put, manifest).ok();
     }
 }
 

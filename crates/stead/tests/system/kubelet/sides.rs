@@ -11,6 +11,7 @@ use crate::cluster::repository;
 use crate::conda;
 use crate::images::{self, Image};
 use crate::place::Place;
+use crate::runtime_packages;
 
 const LINK: &str = "ip link add eth0 up type veth peer name nowhere && ip link set nowhere up
     ip address add 192.168.77.2/24 dev eth0 && ip route add default via 192.168.77.1";
@@ -41,7 +42,7 @@ impl Side {
 
     pub fn kubernetes(name: &str, all_images: &[Image]) -> Side {
         let mut side = Side::new(name, all_images);
-        let runtime = side.unpack_runtime();
+        let runtime = runtime_packages::unpack(&side.place.scratch);
         let mut path = format!("{runtime}/usr/bin:{runtime}/usr/sbin:");
         for (package, program) in [("kubernetes-server=1.34", "kube-apiserver"), ("kubernetes-node=1.34", "kubelet")] {
             let program = conda::program(package, program);
@@ -59,19 +60,6 @@ impl Side {
         side.sh("until [ -e started ] && kubectl get node/node-0 serviceaccount/default; do sleep 1; done
             kubectl wait node/node-0 --for=condition=Ready --timeout=90s");
         side
-    }
-
-    /// The packages are not installed, because that would remove a developer's Docker.
-    fn unpack_runtime(&self) -> &'static str {
-        let runtime = concat!(env!("CARGO_TARGET_TMPDIR"), "/containerd");
-        let script = format!(
-            "set -e; mkdir -p {runtime}; cd {runtime}; exec 9> lock; flock 9; [ ! -e done ] || exit 0
-            download() {{ apt-get download containerd runc containernetworking-plugins; }}
-            download || {{ apt-get update; download; }}
-            for package in *.deb; do dpkg -x $package .; done; touch done"
-        );
-        self.place.scratch.sh(&script).ok();
-        runtime
     }
 
     pub fn dir(&self) -> &Path {
