@@ -27,7 +27,7 @@ pub type Progress<'a> = &'a dyn Fn(u64, u64);
 /// The largest manifest, index or configuration that is accepted.
 const DOCUMENT_BYTES_MAX: u64 = 16 << 20;
 /// How many indexes may be nested.
-const INDEXES_MAX: usize = 4;
+pub const INDEXES_MAX: usize = 4;
 
 /// Loads all images of the file or directory, and returns each with the names that it has there.
 pub fn load(store: &ImageStore, path: &Path, progress: Progress) -> Result<Vec<Image>, ImageError> {
@@ -202,10 +202,11 @@ pub struct Descriptor {
 impl Manifest {
     /// The entry of an index that suits this machine best.
     pub fn for_this_machine(&self) -> Option<&Descriptor> {
-        let only = || self.manifests.first().filter(|d| self.manifests.len() == 1 && d.platform.is_none());
+        // An entry without a platform suits any. It may be another index.
+        let for_any = || self.manifests.iter().find(|d| d.platform.is_none());
         let ranked = self.manifests.iter().filter_map(|d| Some((d.platform.as_ref()?.rank()?, d)));
         // The first one, if several rank equally.
-        ranked.min_by_key(|(rank, _)| *rank).map(|(_, d)| d).or_else(only)
+        ranked.min_by_key(|(rank, _)| *rank).map(|(_, d)| d).or_else(for_any)
     }
 
     /// The platforms of an index, for error messages.

@@ -39,11 +39,11 @@ impl Platform {
         let variant = self.variant.as_deref().unwrap_or_default().trim_start_matches('v');
         let variant: Option<u32> = if variant.is_empty() { None } else { Some(variant.parse().ok()?) };
         match (own.architecture, self.architecture.as_str()) {
-            ("amd64", "amd64") => match variant.unwrap_or(1) {
+            ("amd64", "amd64" | "x86_64") => match variant.unwrap_or(1) {
                 1 => Some(0),
                 level => own.level.checked_sub(level).map(|older| 1 + older),
             },
-            ("arm64", "arm64") => variant.unwrap_or(8).checked_sub(8),
+            ("arm64", "arm64" | "aarch64") => variant.unwrap_or(8).checked_sub(8),
             // arm64 CPUs also run 32-bit programs.
             ("arm64", "arm") => 8_u32.checked_sub(variant.unwrap_or(7)).map(|older| 100 + older),
             _ => None,
@@ -89,6 +89,7 @@ mod tests {
         assert_eq!(best(amd(3), &["linux/arm64", "linux/amd64/v3", "linux/amd64"]), "linux/amd64");
         assert_eq!(best(amd(3), &["linux/amd64/v2", "linux/amd64/v3", "linux/amd64/v4"]), "linux/amd64/v3");
         assert_eq!(best(amd(2), &["linux/amd64/v3", "windows/amd64", "unknown/unknown"]), "");
+        assert_eq!(best(amd(2), &["linux/aarch64", "linux/x86_64"]), "linux/x86_64");
         let arm = Processor { architecture: "arm64", level: 8 };
         assert_eq!(best(arm, &["linux/arm/v6", "linux/arm/v7", "linux/arm64/v8"]), "linux/arm64/v8");
         assert_eq!(best(arm, &["linux/arm/v5", "linux/arm/v7", "linux/amd64"]), "linux/arm/v7");

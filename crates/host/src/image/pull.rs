@@ -16,7 +16,7 @@ use super::mirrors::{Endpoint, Registries};
 use crate::image::artifact::Contents;
 use crate::image::digest::{Hashing, sha256};
 use crate::image::http::RetryPolicy;
-use crate::image::load::Descriptor;
+use crate::image::load::{Descriptor, INDEXES_MAX};
 use crate::image::registry::Registry;
 use crate::image::{self, ImageError, ImageStore, NewLayer, Stored, platform};
 
@@ -135,7 +135,10 @@ fn pull_from(
     }
     let (top_digest, mut manifest) = registry.manifest(reference).map_err(unresolved)?;
     let mut own_digest = top_digest.clone();
-    if !manifest.manifests.is_empty() {
+    for _ in 0..INDEXES_MAX {
+        if manifest.manifests.is_empty() {
+            break;
+        }
         let offered: Vec<String> = manifest.platforms().collect();
         let (own, offered) = (platform::own(), offered.join(", "));
         let none = || {

@@ -468,3 +468,18 @@ fn an_image_with_too_many_layers_is_refused() {
     let picky = Picky::new("deep", &vec![layer(&[]); 1001]);
     assert_eq!(picky.pull().unwrap_err().to_string(), "the image has more than 1000 layers");
 }
+
+#[test]
+fn nested_indexes_and_entries_without_a_platform_are_followed() {
+    let picky = Picky::new("nested", &[layer(&[])]);
+    let attestation = json!({"digest": sha256(b"absent"), "platform": {"os": "unknown", "architecture": "unknown"}});
+    for _ in 0..2 {
+        picky.change(|b| {
+            let inner = b.contents["/v2/app/manifests/1"].clone();
+            let index = json!({"manifests": [attestation, {"digest": sha256(&inner)}]});
+            b.contents.insert(format!("/v2/app/manifests/{}", sha256(&inner)), inner);
+            b.contents.insert("/v2/app/manifests/1".into(), index.to_string().into_bytes());
+        });
+    }
+    assert_eq!(picky.pull().unwrap().names, [picky.name()]);
+}
