@@ -91,7 +91,8 @@ impl<R: Read> Members<R> {
     /// Skips the rest of the current member and reads the next header.
     fn header(&mut self) -> io::Result<Option<Header>> {
         let rest = self.data + self.padding;
-        if io::copy(&mut (&mut self.source).take(rest), &mut io::sink())? < rest {
+        // Go's reader lets an archive end without the padding of its last file.
+        if io::copy(&mut (&mut self.source).take(rest), &mut io::sink())? < self.data {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         (self.data, self.padding) = (0, 0);
@@ -517,5 +518,15 @@ mod tests {
             }
         }
         std::fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn the_last_file_may_lack_its_padding_but_none_of_its_data() {
+        let mut header = Header::new_ustar();
+        header.set_size(4);
+        header.set_cksum();
+        let bytes = [&header.as_bytes()[..], b"data"].concat();
+        assert_eq!(read(&bytes).unwrap()[0].1, b"data");
+        assert!(read(&bytes[..bytes.len() - 1]).is_err());
     }
 }

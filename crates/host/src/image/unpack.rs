@@ -7,7 +7,7 @@
 //! Upstream: the OCI image layer specification.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
+use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
@@ -29,13 +29,15 @@ const WRITE_BACK_BYTES: u64 = 8 << 20;
 const DEFAULT_ACL: &str = "system.posix_acl_default";
 
 /// Decompresses gzip and zstd, which are recognised by their first bytes.
-pub fn decompress<'a>(reader: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
-    let mut reader = BufReader::with_capacity(128 << 10, reader);
-    let start = reader.fill_buf()?;
+pub fn decompress<'a>(mut reader: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+    // A single read from a connection may return fewer bytes.
+    let mut start = Vec::new();
+    reader.by_ref().take(4).read_to_end(&mut start)?;
+    let reader = BufReader::with_capacity(BUFFER_BYTES, io::Cursor::new(start.clone()).chain(reader));
     if start.starts_with(&[0x1f, 0x8b]) {
         return Ok(Box::new(flate2::bufread::MultiGzDecoder::new(reader)));
     }
-    if is_zstd(start) {
+    if is_zstd(&start) {
         return Ok(Box::new(Frames::new(reader)));
     }
     Ok(Box::new(reader))
@@ -274,7 +276,7 @@ impl Layer {
                 set_attribute(dir.as_fd(), DEFAULT_ACL, acl)?;
             }
         }
-        for (path, times) in self.dirs.iter().rev() {
+        for (path, times) in &self.dirs {
             // Missing if a later entry has replaced the directory.
             if let Ok(dir) = self.open(path) {
                 rustix::fs::futimens(&dir, times)?;
@@ -550,5 +552,12 @@ mod tests {
             assert_eq!(unpack(&bytes[..], &dir.join("layer")).unwrap().diff_id, sha256(&plain));
             std::fs::remove_dir_all(dir).unwrap();
         }
+    }
+
+    #[test]
+    fn compression_is_recognised_when_the_first_byte_comes_alone() {
+        let bytes = ruzstd::encoding::compress_to_vec(&b"text"[..], ruzstd::encoding::CompressionLevel::Fastest);
+        let plain = decompress(bytes[..1].chain(&bytes[1..])).unwrap();
+        assert_eq!(io::read_to_string(plain).unwrap(), "text");
     }
 }
