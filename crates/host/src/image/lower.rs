@@ -6,7 +6,8 @@
 //! have a symlink there (`bin` to `usr/bin`), the files belong into its target.
 //!
 //! Guarantees: nothing outside the layers is read or written, and the kernel never follows a symlink here.
-//! Upstream: containerd applies a layer on top of the mounted lower ones, which gives the same result.
+//! Upstream: `mkparent` in containerd's archive package. On overlayfs, containerd hides a lower symlink instead, and
+//! refuses a hard link to a lower file.
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
@@ -55,8 +56,9 @@ pub fn complete(layer: &Path, unresolved: Unresolved, below: &[PathBuf]) -> io::
     let below = below.collect::<Result<Vec<_>, _>>()?;
     let mut moved: Vec<(PathBuf, PathBuf)> = Vec::new();
     // Parents are processed before their children.
-    for path in unresolved.parents {
-        let path = follow_moves(&moved, path);
+    for path in &unresolved.parents {
+        let has_implied_parent = path.parent().is_some_and(|parent| unresolved.parents.contains(parent));
+        let path = follow_moves(&moved, path.clone());
         // A later entry may have replaced the directory.
         let Ok(own) = beneath(&layer, &path) else { continue };
         match resolve(&below, &path)? {
@@ -66,6 +68,7 @@ pub fn complete(layer: &Path, unresolved: Unresolved, below: &[PathBuf]) -> io::
                 moved.push((path, place));
             }
             // The directory is new in this layer, or replaces a file.
+            _ if has_implied_parent => inherit_group(&own)?,
             _ => {}
         }
     }
@@ -81,6 +84,15 @@ pub fn complete(layer: &Path, unresolved: Unresolved, below: &[PathBuf]) -> io::
         let (place, found) = resolve(&below, &target)?.ok_or_else(missing)?;
         let (Entry::File(from), Some(source)) = (found, place.file_name()) else { return Err(missing()) };
         copy_file(&from, source, &beneath(&layer, parent)?, name)?;
+    }
+    Ok(())
+}
+
+/// Does what mkdir would have done if the parent had had its setgid bit by then.
+fn inherit_group(dir: &OwnedFd) -> io::Result<()> {
+    let parent = rustix::fs::statat(dir, "..", AtFlags::empty())?;
+    if parent.st_mode & libc::S_ISGID != 0 {
+        rustix::fs::fchown(dir, None, Some(Gid::from_raw(parent.st_gid)))?;
     }
     Ok(())
 }

@@ -111,7 +111,8 @@ impl Layer {
             kind = EntryType::Directory;
         }
         let Some(name) = path.file_name() else {
-            return self.add_directory(entry, Path::new("."));
+            // No container sees the root of a layer, but new directories would inherit its group.
+            return if self.is_image { Ok(()) } else { self.add_directory(entry, Path::new(".")) };
         };
         let parent = self.parent(path.parent().unwrap_or(Path::new("")))?;
         if let Some(hidden) = name.as_bytes().strip_prefix(b".wh.").filter(|_| self.is_image) {
@@ -241,6 +242,10 @@ impl Layer {
             done.push(part);
             match rustix::fs::mkdirat(&above, part.as_os_str(), Mode::from_raw_mode(0o755)) {
                 Ok(()) => {
+                    // containerd drops the setgid bit that the directory may have inherited.
+                    if self.is_image {
+                        rustix::fs::fchmod(self.open(&done)?, Mode::from_raw_mode(0o755))?;
+                    }
                     self.unresolved.parents.insert(self.real_path(&above)?.join(part));
                 }
                 Err(rustix::io::Errno::EXIST) => {}

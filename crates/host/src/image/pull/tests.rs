@@ -483,3 +483,18 @@ fn nested_indexes_and_entries_without_a_platform_are_followed() {
     }
     assert_eq!(picky.pull().unwrap().names, [picky.name()]);
 }
+
+#[test]
+#[ignore = "needs root"]
+fn an_implied_directory_inherits_only_the_group_of_a_setgid_parent() {
+    use tar::EntryType::{Directory, Regular};
+    let setgid = |path| (Directory, path, "", 0o2775, &b""[..]);
+    let file = |path| (Regular, path, "", 0o644, &b""[..]);
+    let top = layer(&[setgid("./"), setgid("own/"), file("new/x"), file("own/new/x"), file("lower/new/x")]);
+    let picky = Picky::new("setgid", &[layer(&[setgid("lower/")]), top]);
+    let image = picky.pull().unwrap();
+    for (path, group) in [("new", 0), ("own/new", 8), ("lower/new", 8)] {
+        let found = picky.file(&image, path).metadata().unwrap();
+        assert_eq!((found.mode() & 0o7777, found.gid()), (0o755, group), "{path}");
+    }
+}
