@@ -24,12 +24,18 @@ use crate::image::zstd::{Frames, is_zstd};
 const ENTRIES_MAX: usize = 4_000_000;
 /// openat2 fails with EAGAIN if any file was renamed on the machine while it resolved the path.
 const OPEN_TRIES: usize = 1000;
+/// Any tenant can name an image, and the zstd window of a layer takes the server's memory.
+const WINDOW_BYTES_MAX: u64 = 512 << 20;
 const BUFFER_BYTES: usize = 128 << 10;
 const WRITE_BACK_BYTES: u64 = 8 << 20;
 const DEFAULT_ACL: &str = "system.posix_acl_default";
 
 /// Decompresses gzip and zstd, which are recognised by their first bytes.
-pub fn decompress<'a>(mut reader: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+pub fn decompress<'a>(reader: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+    decompress_within(reader, u64::MAX)
+}
+
+fn decompress_within<'a>(mut reader: impl Read + 'a, window_bytes_max: u64) -> io::Result<Box<dyn Read + 'a>> {
     // A single read from a connection may return fewer bytes.
     let mut start = Vec::new();
     reader.by_ref().take(4).read_to_end(&mut start)?;
@@ -38,7 +44,7 @@ pub fn decompress<'a>(mut reader: impl Read + 'a) -> io::Result<Box<dyn Read + '
         return Ok(Box::new(flate2::bufread::MultiGzDecoder::new(reader)));
     }
     if is_zstd(&start) {
-        return Ok(Box::new(Frames::new(reader)));
+        return Ok(Box::new(Frames::new(reader, window_bytes_max)));
     }
     Ok(Box::new(reader))
 }
@@ -52,7 +58,7 @@ pub struct Unpacked {
 
 /// Unpacks the stream, which may be compressed, into the empty directory `dir`. Reads the stream to its end.
 pub fn unpack(stream: impl Read, dir: &Path) -> io::Result<Unpacked> {
-    let mut plain = Hashing::new(decompress(stream)?);
+    let mut plain = Hashing::new(decompress_within(stream, WINDOW_BYTES_MAX)?);
     let mut layer = Layer::at(dir, true)?;
     let mut members = Members::new(&mut plain);
     let mut count = 0;

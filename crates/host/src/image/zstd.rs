@@ -16,17 +16,38 @@ pub struct Frames<R> {
     source: R,
     decoder: FrameDecoder,
     is_in_frame: bool,
+    /// The decoder keeps as much of its output in memory as the window of a frame says.
+    window_bytes_max: u64,
 }
 
 impl<R: BufRead> Frames<R> {
-    pub fn new(source: R) -> Frames<R> {
-        Frames { source, decoder: FrameDecoder::new(), is_in_frame: false }
+    pub fn new(source: R, window_bytes_max: u64) -> Frames<R> {
+        Frames { source, decoder: FrameDecoder::new(), is_in_frame: false, window_bytes_max }
+    }
+
+    /// The window of the current frame, which starts with these bytes. The library does not tell it.
+    fn window_bytes(&self, [.., flags, window]: [u8; 6]) -> u64 {
+        const SINGLE_SEGMENT: u8 = 1 << 5;
+        if flags & SINGLE_SEGMENT != 0 {
+            return self.decoder.content_size();
+        }
+        let base = 1024_u64 << (window >> 3);
+        base + base / 8 * u64::from(window & 7)
     }
 
     /// Moves to the next frame; false at the end of the stream.
     fn next_frame(&mut self) -> io::Result<bool> {
         while !self.source.fill_buf()?.is_empty() {
-            match self.decoder.reset(&mut self.source) {
+            // No header is shorter.
+            let mut start = [0; 6];
+            self.source.read_exact(&mut start)?;
+            // A used decoder refuses windows above 100 MiB, and a new one has no limit.
+            self.decoder = FrameDecoder::new();
+            match self.decoder.reset(start.as_slice().chain(&mut self.source)) {
+                Ok(()) if self.window_bytes(start) > self.window_bytes_max => {
+                    let most = self.window_bytes_max >> 20;
+                    return Err(io::Error::other(format!("its zstd window is larger than {most} MiB")));
+                }
                 Ok(()) => return Ok(true),
                 Err(FrameDecoderError::ReadFrameHeaderError(ReadFrameHeaderError::SkipFrame { length, .. })) => {
                     let skipped = io::copy(&mut (&mut self.source).take(length.into()), &mut io::sink())?;
@@ -76,7 +97,7 @@ mod tests {
 
     fn read(bytes: &[u8]) -> io::Result<Vec<u8>> {
         let mut out = Vec::new();
-        Frames::new(io::BufReader::with_capacity(7, bytes)).read_to_end(&mut out).map(|_| out)
+        Frames::new(io::BufReader::with_capacity(7, bytes), u64::MAX).read_to_end(&mut out).map(|_| out)
     }
 
     #[test]
@@ -94,5 +115,16 @@ mod tests {
         assert!(read(&bytes[..bytes.len() - 1]).is_err(), "cut within a skippable frame");
         assert!(read(&bytes[..90_000]).is_err(), "cut within a frame");
         assert!(read(&[&bytes[..], b"rubbish"].concat()).is_err());
+    }
+
+    #[test]
+    fn each_frame_may_have_a_window_up_to_the_limit() {
+        let frame = |window_log: u8| [0x28, 0xb5, 0x2f, 0xfd, 0, (window_log - 10) << 3, 9, 0, 0, b'x'];
+        let text = |bytes: &[u8]| io::read_to_string(Frames::new(bytes, 1 << 29));
+        assert_eq!(text(&[frame(29), frame(29)].concat()).unwrap(), "xx");
+        let single_segment = [0x28, 0xb5, 0x2f, 0xfd, 0xa0, 0, 0, 0, 0x40];
+        for bytes in [&frame(30)[..], &single_segment] {
+            assert_eq!(text(bytes).unwrap_err().to_string(), "its zstd window is larger than 512 MiB");
+        }
     }
 }
