@@ -19,6 +19,7 @@ mod cluster;
 mod cluster_hooks;
 mod completion;
 mod conda;
+mod containerd;
 mod conversion;
 mod counter;
 mod crashes;
