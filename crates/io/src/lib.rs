@@ -13,6 +13,7 @@ pub mod random;
 pub mod settings;
 pub mod task;
 pub mod tls_client;
+pub mod tree;
 pub mod upgrade;
 pub mod user;
 pub mod vital_thread;
