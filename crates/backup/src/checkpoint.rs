@@ -180,7 +180,7 @@ impl Unpacked {
             let directory = data_dir.join("nodes").join(&node);
             LogDirectory::of_machine().remove_node(&directory)?;
             if directory.join("sandboxes").exists() {
-                fs::remove_dir_all(directory.join("sandboxes"))?;
+                stead_io::tree::remove(directory.join("sandboxes"))?;
             }
             let volumes = workspace::volumes_directory(data_dir, &node);
             let forget = |name: &str| forget_identity(&disks::directory_on(&volumes, disks::disk_of(name)), name);

@@ -187,7 +187,7 @@ pub fn export(asked: &ClaimFiles) -> Result<()> {
         }
         Ok(File::open(parent)?.sync_all()?)
     });
-    let removed = fs::remove_dir_all(&scratch);
+    let removed = stead_io::tree::remove(&scratch);
     outcome?;
     tell!("claim {name} is exported to {} and verified", path.display());
     Ok(removed?)

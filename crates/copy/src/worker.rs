@@ -2,7 +2,7 @@
 //!
 //! Each stream marks its own end, so a broken connection never passes for a complete transfer.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::Path;
 
@@ -54,10 +54,7 @@ pub fn main(words: &[String]) -> Result<()> {
 
 fn unpack(root: &Path, mut input: impl Read) -> Result<()> {
     // The guard has shown that these are left from an interrupted import.
-    for entry in fs::read_dir(root)? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() { fs::remove_dir_all(entry.path())? } else { fs::remove_file(entry.path())? }
-    }
+    stead_io::tree::empty(root)?;
     stead_host::archive::unpack(&mut input, root)?;
     io::copy(&mut input, &mut io::sink())?;
     Ok(rustix::fs::syncfs(File::open(root)?)?)

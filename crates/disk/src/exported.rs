@@ -63,7 +63,7 @@ pub fn import(data_dir: &Path, encryption: Option<&Arc<Encryption>>) -> Result<(
     };
     if !store.exists() {
         let fresh = data_dir.join("store.import");
-        match fs::remove_dir_all(&fresh) {
+        match stead_io::tree::remove(&fresh) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error.into()),
             _ => {}
         }

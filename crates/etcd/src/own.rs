@@ -76,7 +76,7 @@ fn set_aside(path: &Path) -> Result<()> {
         return Ok(());
     }
     let aside = path.with_extension("old");
-    let _ = fs::remove_dir_all(&aside);
+    let _ = stead_io::tree::remove(&aside);
     files::rename(path, &aside)
 }
 
@@ -91,7 +91,7 @@ pub fn forget(data_dir: &Path) -> Result<()> {
         // The record outlasts the data, so the next call finishes a deletion that was interrupted.
         let data = fs::read_dir(directory)?.flatten().map(|entry| entry.path()).filter(|path| path.is_dir());
         data.chain([directory.clone()])
-            .try_for_each(fs::remove_dir_all)
+            .try_for_each(stead_io::tree::remove)
             .with_context(|| format!("delete {}", directory.display()))?;
     }
     Ok(())

@@ -150,7 +150,7 @@ pub fn begin(data_dir: &Path, asker: Asker, offer: &Offer, binary: impl Read) ->
     };
     let trial = attempt();
     if trial.is_err() {
-        let _ = fs::remove_dir_all(running.stage());
+        let _ = stead_io::tree::remove(running.stage());
     }
     trial
 }

@@ -43,7 +43,7 @@ pub fn main(words: &[String]) -> ExitCode {
         Ok(()) => tell!("the new binary was installed at {:.0}", stead_io::clock::now()),
         Err(error) => tell!("{}", format!("{error:#}").replace('\n', " ")),
     }
-    let _ = fs::remove_dir_all(stage);
+    let _ = stead_io::tree::remove(stage);
     if outcome.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 

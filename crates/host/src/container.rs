@@ -79,7 +79,7 @@ impl Host {
             Ok(observation) => Ok(observation),
             Err(e) => {
                 let _ = mount::unmount(&self.paths.rootfs(key));
-                let _ = fs::remove_dir_all(&dir);
+                let _ = stead_io::tree::remove(&dir);
                 Err(e)
             }
         }
@@ -294,7 +294,7 @@ impl Host {
             }
         }
         log::remove(&known.record.shim.log).map_err(error)?;
-        fs::remove_dir_all(self.paths.container(key)).map_err(error)?;
+        stead_io::tree::remove(self.paths.container(key)).map_err(error)?;
         self.inner.state().remove(key);
         done
     }

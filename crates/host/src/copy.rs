@@ -257,7 +257,7 @@ pub fn partial(to: &Path) -> PathBuf {
 
 fn remove(path: &Path) -> io::Result<()> {
     let removed = match path.symlink_metadata() {
-        Ok(known) if known.is_dir() => fs::remove_dir_all(path),
+        Ok(known) if known.is_dir() => stead_io::tree::remove(path),
         Ok(_) => fs::remove_file(path),
         Err(error) => Err(error),
     };

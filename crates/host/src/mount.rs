@@ -274,7 +274,7 @@ fn write_files(
     fs::rename(&aside, dir.join(DATA))?;
     link_names(dir, files)?;
     if let Some(old) = current {
-        fs::remove_dir_all(dir.join(old))?;
+        stead_io::tree::remove(dir.join(old))?;
     }
     Ok(())
 }

@@ -310,7 +310,7 @@ impl TrackedContainer {
 pub(crate) fn remove_all(path: &Path) -> io::Result<()> {
     let mut pauses = 0..REMOVE_PAUSES_MAX;
     loop {
-        match fs::remove_dir_all(path) {
+        match stead_io::tree::remove(path) {
             Err(e) if e.kind() == io::ErrorKind::DirectoryNotEmpty && pauses.next().is_some() => {
                 std::thread::sleep(REMOVE_PAUSE);
             }

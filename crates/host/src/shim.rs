@@ -358,7 +358,7 @@ impl Shim {
     }
 
     fn clean(self) -> io::Result<()> {
-        let _ = fs::remove_dir_all(self.record.shim.libcontainer_root.join(&self.record.id));
+        let _ = stead_io::tree::remove(self.record.shim.libcontainer_root.join(&self.record.id));
         let removed = self.cgroups.remove(&self.record.shim.cgroup);
         let _ = fs::remove_file(&self.record.shim.socket);
         removed
@@ -384,7 +384,7 @@ fn create(dir: &Path, record: &ContainerRecord, cgroups: &Cgroups) -> io::Result
     let spec = &record.shim;
     fs::create_dir_all(&spec.libcontainer_root)?;
     // State left by a shim that was killed. The server has made sure that nothing of that container is running.
-    let _ = fs::remove_dir_all(spec.libcontainer_root.join(&record.id));
+    let _ = stead_io::tree::remove(spec.libcontainer_root.join(&record.id));
     // Next to the shim's socket, because the bundle's path is too long for a socket.
     let console = spec.socket.with_extension("tty");
     let mut builder = ContainerBuilder::new(record.id.clone(), SyscallType::Linux)

@@ -96,13 +96,13 @@ fn remove(dir: &Path) -> Result<()> {
     let mut kept = Vec::new();
     for part in parts {
         let is_dir = part.is_dir() && !part.is_symlink();
-        let removed = if is_dir { fs::remove_dir_all(&part) } else { fs::remove_file(&part) };
+        let removed = if is_dir { stead_io::tree::remove(&part) } else { fs::remove_file(&part) };
         kept.extend(removed.err().map(|error| format!("{} ({error})", part.display())));
     }
     if !kept.is_empty() {
         bail!("nothing of the cluster runs any more, but these could not be removed: {}", kept.join(", "));
     }
-    match fs::remove_dir_all(dir) {
+    match stead_io::tree::remove(dir) {
         // The directory is a mount point. It is empty now, and stays.
         Err(error) if error.kind() == io::ErrorKind::ResourceBusy => Ok(()),
         removed => removed.with_context(|| format!("remove {}", dir.display())),

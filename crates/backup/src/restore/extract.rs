@@ -3,7 +3,7 @@
 //! Guarantees: nothing is overwritten, and the files get their place only when all of them are verified. Only the
 //! caller can enter the directory, because pods choose the owners and modes of their files.
 
-use std::fs::{self, DirBuilder};
+use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Component, Path, PathBuf};
 
@@ -49,7 +49,7 @@ pub fn run(asked: &Backup, source: &Path) -> Result<()> {
         let record = to.join(".record");
         let data = ClaimData::find(&restore, &Key::new(CLAIM, namespace, name), &record)?;
         if record.exists() {
-            fs::remove_dir_all(record)?;
+            stead_io::tree::remove(record)?;
         }
         let unfinished = to.join(".unfinished");
         data.read(&unfinished, &paths)?;
@@ -59,7 +59,7 @@ pub fn run(asked: &Backup, source: &Path) -> Result<()> {
         }
         stead_io::files::rename(&unfinished, &to.join(name))
     };
-    extract().inspect_err(|_| drop(fs::remove_dir_all(to)))?;
+    extract().inspect_err(|_| drop(stead_io::tree::remove(to)))?;
     tell!("the files are in {}", to.join(name).display());
     Ok(())
 }

@@ -47,7 +47,7 @@ impl StaticVolumes {
             return Ok(None);
         }
         for inner in self.unfinished.extract_if(.., |other| covers(&place, other)) {
-            fs::remove_dir_all(inner)?;
+            stead_io::tree::remove(inner)?;
         }
         let is_data = |entry: &fs::DirEntry| ![UNFINISHED, "lost+found"].iter().any(|name| entry.file_name() == *name);
         match (fs::read_dir(&path)?.flatten().filter(is_data).any(|entry| has_files(&entry)), place.exists()) {
@@ -61,7 +61,7 @@ impl StaticVolumes {
                 );
                 return Ok(None);
             }
-            (false, true) => fs::remove_dir_all(&place)?,
+            (false, true) => stead_io::tree::remove(&place)?,
             (false, false) => {}
         }
         self.unfinished.push(place.clone());
@@ -87,7 +87,7 @@ impl StaticVolumes {
                 .flatten()
                 .filter(|entry| place.join(entry.file_name()).exists() && !has_files(entry))
             {
-                fs::remove_dir_all(entry.path())?;
+                stead_io::tree::remove(entry.path())?;
             }
             stead_host::copy::move_up(&place).with_context(|| format!("fill {}", path.display()))?;
             complain!("{} has its files again", path.display());
@@ -98,7 +98,7 @@ impl StaticVolumes {
 
 impl Drop for StaticVolumes {
     fn drop(&mut self) {
-        self.unfinished.iter().for_each(|place| drop(fs::remove_dir_all(place)));
+        self.unfinished.iter().for_each(|place| drop(stead_io::tree::remove(place)));
         self.created.iter().rev().for_each(|path| drop(fs::remove_dir(path)));
     }
 }

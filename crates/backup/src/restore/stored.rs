@@ -1,7 +1,7 @@
 //! A backup of a cluster in a repository, opened for a restore.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs::File;
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, ensure};
@@ -80,7 +80,7 @@ fn newer_with<'a>(
     };
     let stored = Stored::read_record(access.clone(), newest, Some(namespace), scratch);
     if scratch.exists() {
-        fs::remove_dir_all(scratch)?;
+        stead_io::tree::remove(scratch)?;
     }
     // The older, whole backup does not depend on this one.
     let Ok(Stored { contents, .. }) = stored else { return Ok(None) };
@@ -113,7 +113,7 @@ fn attribute(access: &Access, backups: &mut [Backup], scratch: &Path) -> Result<
         if !by_series.contains_key(&backup.series) {
             let stored = Stored::read_record(access.clone(), backup, None, scratch);
             if scratch.exists() {
-                fs::remove_dir_all(scratch)?;
+                stead_io::tree::remove(scratch)?;
             }
             let identity = match stored {
                 Ok(stored) => {

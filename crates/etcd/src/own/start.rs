@@ -101,7 +101,7 @@ impl OwnEtcd {
         if let Some(snapshot) = snapshot {
             let restored = self.path("restored");
             let mut command = program::command(&self.restorer()?);
-            let _ = fs::remove_dir_all(&restored);
+            let _ = stead_io::tree::remove(&restored);
             command
                 .args(["snapshot", "restore"])
                 .arg(std::path::absolute(snapshot)?)

@@ -52,7 +52,7 @@ impl Inner {
     /// lost.
     fn record_lost(&self, record: &ContainerRecord, dir: &Path) -> ExitRecord {
         let _ = self.cgroups.kill_all(&record.shim.cgroup).and_then(|()| self.cgroups.remove(&record.shim.cgroup));
-        let _ = fs::remove_dir_all(record.shim.libcontainer_root.join(&record.id));
+        let _ = stead_io::tree::remove(record.shim.libcontainer_root.join(&record.id));
         let _ = fs::remove_file(&record.shim.socket);
         let running = record::read::<RunningRecord>(&dir.join("running.json")).ok().flatten();
         let exit = ExitRecord {

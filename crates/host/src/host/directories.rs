@@ -155,7 +155,7 @@ impl Host {
             fs::rename(partial.join(SENT), to)?;
             volumes.sync_all()
         };
-        receive().and(fs::remove_dir_all(&partial))
+        receive().and(stead_io::tree::remove(&partial))
     }
 
     /// The place of a volume or a snapshot. Fails if its disk is not mounted.

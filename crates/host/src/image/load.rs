@@ -40,7 +40,7 @@ pub fn load(store: &ImageStore, path: &Path, progress: Progress) -> Result<Vec<I
             None => ImageError::Damaged(format!("{} is damaged, or no archive of images", path.display())),
         })
         .and_then(|archive| load_archive(store, &archive, path, progress));
-    let _ = fs::remove_dir_all(&scratch);
+    let _ = stead_io::tree::remove(&scratch);
     result
 }
 

@@ -73,7 +73,7 @@ impl ImageStore {
         };
         archive::unpack(source, &aside)
             .and_then(|()| missing.iter().try_for_each(take))
-            .and(fs::remove_dir_all(&aside))?;
+            .and(stead_io::tree::remove(&aside))?;
         self.add(stored, name.digest.is_none().then(|| name.to_string()).as_slice()).map(drop).map_err(io::Error::other)
     }
 }

@@ -339,23 +339,7 @@ fn hide_below(dir: &OwnedFd) -> io::Result<()> {
 }
 
 pub fn remove(parent: &OwnedFd, name: &std::ffi::OsStr) -> io::Result<()> {
-    match rustix::fs::unlinkat(parent, name, AtFlags::empty()) {
-        Ok(()) | Err(rustix::io::Errno::NOENT) => Ok(()),
-        // A later entry replaces a directory by a file: delete its contents, too.
-        Err(rustix::io::Errno::ISDIR) => {
-            let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-            let dir = rustix::fs::openat(parent, name, flags, Mode::empty())?;
-            for entry in rustix::fs::Dir::read_from(&dir)? {
-                let entry = entry?;
-                let inner = std::ffi::OsStr::from_bytes(entry.file_name().to_bytes());
-                if inner != "." && inner != ".." {
-                    remove(&dir, inner)?;
-                }
-            }
-            rustix::fs::unlinkat(parent, name, AtFlags::REMOVEDIR).map_err(Into::into)
-        }
-        Err(e) => Err(e.into()),
-    }
+    stead_io::tree::remove_at(parent, name)
 }
 
 fn add_node(entry: &Member, parent: &OwnedFd, name: &std::ffi::OsStr, kind: EntryType) -> io::Result<()> {

@@ -96,7 +96,7 @@ impl LogDirectory {
         if is_usable && private().create(&target).is_ok() {
             match symlink(of_pod, target.join(OWNER)).and_then(|()| symlink(&target, of_pod)) {
                 Ok(()) => return Ok(()),
-                Err(_) => drop(fs::remove_dir_all(&target)),
+                Err(_) => drop(stead_io::tree::remove(&target)),
             }
         }
         make_private(of_pod)?;

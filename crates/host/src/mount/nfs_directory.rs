@@ -77,7 +77,7 @@ fn apply(share: &Path, subdirectory: &str, change: NfsChange) -> io::Result<()> 
             return fs::set_permissions(&directory, fs::Permissions::from_mode(mode));
         }
         _ if !fs::exists(&directory)? => {}
-        NfsChange::Delete => fs::remove_dir_all(&directory)?,
+        NfsChange::Delete => stead_io::tree::remove(&directory)?,
         NfsChange::Archive => {
             // An earlier claim of the same name may have left an archive.
             let mut archive = share.join(format!("archived-{subdirectory}"));

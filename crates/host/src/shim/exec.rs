@@ -78,7 +78,7 @@ fn run(spec: &ExecSpec) -> io::Result<i32> {
         Some(group) => crate::cgroup::imitation::admit(group, join),
         None => join(),
     };
-    let _ = fs::remove_dir_all(&spec.scratch);
+    let _ = stead_io::tree::remove(&spec.scratch);
     let pid = started?;
     let pidfd = pidfd_open(pid, PidfdFlags::empty())?;
     release_streams()?;

@@ -85,7 +85,7 @@ fn forget_keys(dir: &Path) -> Result<()> {
     if Config::read(dir)?.is_some_and(|kept| kept.etcd.is_some()) {
         stead_etcd::own::forget(dir)?;
         crate::alerts::forget(dir)?;
-        std::fs::remove_dir_all(dir.join("pki"))?;
+        stead_io::tree::remove(dir.join("pki"))?;
         std::fs::remove_file(dir.join("kubeconfig"))?;
     }
     Ok(())

@@ -46,7 +46,7 @@ pub fn rejoin(dir: &Path, member: Ipv4Addr) -> Result<()> {
     let store = dir.join("store");
     if store.exists() {
         let aside = dir.join(given_up::STORE);
-        let _ = fs::remove_dir_all(&aside);
+        let _ = stead_io::tree::remove(&aside);
         let _ = fs::remove_file(stead_disk::disk::witness_path(&aside));
         stead_io::files::rename(&store, &aside)?;
     }

@@ -5,7 +5,7 @@
 
 mod data;
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -57,7 +57,7 @@ impl Repair {
     pub fn perform(self) -> Result<PathBuf> {
         let fresh = self.store.with_extension("repaired");
         if fresh.exists() {
-            fs::remove_dir_all(&fresh).with_context(|| format!("remove {}", fresh.display()))?;
+            stead_io::tree::remove(&fresh).with_context(|| format!("remove {}", fresh.display()))?;
         }
         make_dirs(&fresh, 0o700).with_context(|| format!("make {}", fresh.display()))?;
         salvage::write(&fresh, &self.salvaged.intact, self.encryption.as_ref())?;

@@ -163,7 +163,7 @@ impl<'a> Staging<'a> {
         let all_stamps = self.workspace.directory().join("stamps");
         let last_stamps = self.last_stamps();
         // A wrong guess may fail this backup, but not the next one.
-        let _ = last_stamps.as_ref().map(fs::remove_dir_all);
+        let _ = last_stamps.as_ref().map(stead_io::tree::remove);
         for (name, path) in self.places.clone() {
             if copies.failure(&path).is_some() {
                 continue;

@@ -183,7 +183,7 @@ impl<'a> Mover<'a> {
         for name in state.volumes.iter().filter(|name| disk_of(name) == disk) {
             let path = self.staged(state, staging, name)?;
             if path.exists() && !load.can_resume {
-                fs::remove_dir_all(&path)?;
+                stead_io::tree::remove(&path)?;
             }
             if path.exists() {
                 let usage = stead_host::usage_of_directory(&path)?;
@@ -288,14 +288,14 @@ impl<'a> Mover<'a> {
     fn delete_directory(&mut self, staging: &Path) -> Result<()> {
         let aside = copy::partial(staging);
         if aside.exists() {
-            fs::remove_dir_all(&aside)?;
+            stead_io::tree::remove(&aside)?;
         }
         if !staging.exists() {
             return Ok(());
         }
         self.lock(staging)?;
         if fs::rename(staging, &aside).is_ok() {
-            fs::remove_dir_all(&aside)?;
+            stead_io::tree::remove(&aside)?;
         } else {
             delete_on_full_disk(staging)?;
         }
@@ -311,10 +311,10 @@ fn delete_on_full_disk(staging: &Path) -> io::Result<()> {
             if staging.join(IDENTITIES).exists() {
                 File::create(staging.join(IDENTITIES))?.sync_all()?;
             }
-            fs::remove_dir_all(entry.path())?;
+            stead_io::tree::remove(entry.path())?;
         }
     }
-    fs::remove_dir_all(staging)
+    stead_io::tree::remove(staging)
 }
 
 fn seal(staging: &Path, identities: &Identities) -> Result<()> {
