@@ -357,6 +357,15 @@ pub fn remove(data_dir: &Path) -> io::Result<()> {
     let Some(known) = read(data_dir)? else { return Ok(()) };
     let point = data_dir.join(MOUNT_POINT);
     let is_mounted = mount::is_mount_point(&point)?;
+    if is_mounted {
+        // Unmounting the disk would take along what the operator has mounted on it.
+        let own = point.canonicalize()?;
+        let mut others = mount::mounts_below(&own)?;
+        others.retain(|other| *other != own);
+        if !others.is_empty() {
+            return Err(stead_io::tree::left_mounted(&others));
+        }
+    }
     mount::unmount(&point)?;
     if is_mounted && matches!(known.disk, Disk::Device(_)) {
         let device = device(data_dir, &known)?;

@@ -85,7 +85,7 @@ pub fn forget(dir: &Path) -> Result<()> {
 }
 
 /// Deletes as much as possible. The files that identify the cluster are deleted last, so that an interrupted deletion
-/// can be repeated; those that a start needs are deleted first.
+/// can be repeated; those that a start needs are deleted first. What is mounted below the directory stays.
 fn remove(dir: &Path) -> Result<()> {
     let description = dir.join(DESCRIPTION);
     let parts = fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
@@ -102,6 +102,7 @@ fn remove(dir: &Path) -> Result<()> {
     if !kept.is_empty() {
         bail!("nothing of the cluster runs any more, but these could not be removed: {}", kept.join(", "));
     }
+    stead_io::tree::empty(dir).with_context(|| format!("empty {}", dir.display()))?;
     match stead_io::tree::remove(dir) {
         // The directory is a mount point. It is empty now, and stays.
         Err(error) if error.kind() == io::ErrorKind::ResourceBusy => Ok(()),

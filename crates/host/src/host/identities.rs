@@ -155,6 +155,10 @@ impl Store<'_> {
             }
             return Ok(());
         }
+        if mount::is_mount_point(path)? {
+            // Its data stays, so it must keep its identity.
+            return Err(stead_io::tree::left_mounted(&[path.to_owned()]));
+        }
         mount::quota::lift(path);
         mount::loop_device::detach_below(path)?;
         if aside != path {
