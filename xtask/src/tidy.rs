@@ -141,6 +141,9 @@ const LINES_MAX: usize = 600;
 const COLUMNS_MAX: usize = 120;
 /// The only files with unsafe code.
 const UNSAFE_FILES: [&str; 2] = ["crates/host/src/sys.rs", "crates/allocator/src/lib.rs"];
+/// What may remove trees by itself: tools, the `rm` that runs in containers, and cgroups, which have no files to lose.
+const OWN_REMOVALS: [&str; 5] =
+    ["xtask/", "crates/bench/", "crates/fuzz/", "crates/demo/", "crates/host/src/cgroup.rs"];
 /// The page of the rules that comments and tests name by number.
 const RULES_PAGE: &str = "docs/behaviour.md";
 
@@ -259,6 +262,11 @@ fn file_faults(file: &Path) -> Result<Vec<String>> {
     if let Some(path) = shown.strip_prefix("crates/serve/src/").filter(|_| !is_test) {
         faults.extend(faults_of_serve(path, code).iter().map(|fault| format!("{shown} {fault}")));
     }
+    if !is_test && !OWN_REMOVALS.iter().any(|start| shown.starts_with(start)) {
+        for name in tree_removals(code) {
+            faults.push(format!("{shown} removes a tree with {name}: use stead_io::tree, which stops at mounts"));
+        }
+    }
     let is_pure = PURE.iter().any(|name| shown.starts_with(&format!("crates/{name}/src")));
     if is_pure && !is_test {
         for word in IMPURE_WORDS {
@@ -269,6 +277,22 @@ fn file_faults(file: &Path) -> Result<Vec<String>> {
         }
     }
     Ok(faults)
+}
+
+/// The standard library's removal, and the functions that remove files and call themselves without stopping at mounts.
+fn tree_removals(code: &str) -> Vec<&str> {
+    let mut found: Vec<&str> = code.matches("remove_dir_all").take(1).collect();
+    for function in code.split("fn ").skip(1) {
+        let Some((name, body)) = function.split_once(['(', '<']) else { continue };
+        let removes = ["remove_dir", "remove_file", "unlinkat", "rmdir("].iter().any(|call| body.contains(call));
+        let recurses = [" ", "(", "self.", "Self::"].iter().any(|before| body.contains(&format!("{before}{name}(")));
+        // The `drop` that a destructor calls is another function, and so is a closure of the same name.
+        let is_namesake = name == "drop" || body.contains(&format!("let {name} ="));
+        if removes && recurses && !is_namesake && !body.contains("ResolveFlags::NO_XDEV") {
+            found.push(name);
+        }
+    }
+    found
 }
 
 /// How a file of `serve` breaks [`SERVE_ORDER`].
@@ -343,5 +367,12 @@ mod tests {
         let rules = Rules::of("| rule | what holds |\n|---|---|\n| B-39 | one pod |\n| ST-01 | a number |\n");
         let unknown = rules.unknown("(B-39), B-40 and ST-01 … ST-09; UTF-80, CVE-20, b-40, B-401");
         assert_eq!(Vec::from_iter(unknown), ["B-40", "ST-09"]);
+    }
+
+    #[test]
+    fn removals_of_trees_are_found() {
+        assert_eq!(tree_removals("fn a() { all.map(fs::remove_dir_all) }"), ["remove_dir_all"]);
+        assert_eq!(tree_removals("fn wipe(a: A) { for b in a { wipe(b) } fs::remove_dir(a) }"), ["wipe"]);
+        assert!(tree_removals("fn remove_file(a: A) { fs::remove_file(a) } fn walk() { walk() }").is_empty());
     }
 }
