@@ -1,6 +1,6 @@
 //! Job.
 
-pub mod indexes;
+mod indexes;
 mod validate;
 
 use k8s_openapi::api::batch::v1::{Job, JobSpec};

@@ -20,6 +20,7 @@ use crate::validation::{
 const INDEXED_PARALLELISM_MAX: i32 = 100_000;
 const FAILURE_RULES_MAX: usize = 20;
 const SUCCESS_RULES_MAX: usize = 20;
+const INDEXES_BYTES_MAX: usize = 64 << 10;
 const EXIT_CODES_MAX: usize = 255;
 const CONDITIONS_MAX: usize = 20;
 const MANAGED_BY_MAX: usize = 63;
@@ -40,7 +41,12 @@ pub(super) fn validate(job: &Job, old: Option<&Job>, errors: &mut Errors) {
                 matches_template(at, selector, &spec.template, errors);
             }
         }
-        validate_spec(at, spec, errors);
+        if before.is_some_and(|before| before.success_policy.is_some() && before.completions == spec.completions) {
+            // The policy is immutable, and earlier releases have stored indexes in any order.
+            validate_spec(at, &JobSpec { success_policy: None, ..spec.clone() }, errors);
+        } else {
+            validate_spec(at, spec, errors);
+        }
         if let (Some(before), Some(old)) = (before, old) {
             validate_update(at, old, spec, before, errors);
         }
@@ -280,12 +286,15 @@ fn validate_success_rule(at: Path, rule: &SuccessPolicyRule, completions: i32, e
     if rule.succeeded_count.is_none() && rule.succeeded_indexes.is_none() {
         at.required(errors, "at least one of succeededCount or succeededIndexes must be specified");
     }
-    let indexes = rule.succeeded_indexes.as_deref().map(super::indexes::parse);
-    if let (Some(found), Some(shown)) = (&indexes, &rule.succeeded_indexes) {
-        let is_canonical = super::indexes::text(found) == *shown || !found.is_empty();
-        if !is_canonical || found.iter().any(|index| *index < 0 || *index >= completions) {
-            let detail = format!("error parsing succeededIndexes: too large index: {:?}", shown);
-            at.child("succeededIndexes").invalid(errors, shown.as_str(), detail);
+    let mut indexes = 0;
+    if let Some(text) = rule.succeeded_indexes.as_deref() {
+        let at = at.child("succeededIndexes");
+        if text.len() > INDEXES_BYTES_MAX {
+            at.too_long(errors, INDEXES_BYTES_MAX);
+        }
+        match super::indexes::count(text, completions) {
+            Ok(count) => indexes = count,
+            Err(why) => at.invalid(errors, text, format!("error parsing succeededIndexes: {why}")),
         }
     }
     let Some(count) = rule.succeeded_count else { return };
@@ -295,10 +304,9 @@ fn validate_success_rule(at: Path, rule: &SuccessPolicyRule, completions: i32, e
         let detail = format!("must be less than or equal to {completions} (the number of specified completions)");
         at.invalid(errors, count, detail);
     }
-    if let Some(found) = indexes.filter(|found| usize::try_from(count).is_ok_and(|count| count > found.len())) {
+    if rule.succeeded_indexes.is_some() && i64::from(count) > indexes {
         let detail = format!(
-            "must be less than or equal to {} (the number of indexes in the specified succeededIndexes field)",
-            found.len()
+            "must be less than or equal to {indexes} (the number of indexes in the specified succeededIndexes field)"
         );
         at.invalid(errors, count, detail);
     }
