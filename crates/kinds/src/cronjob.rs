@@ -10,7 +10,7 @@ use stead_json::{Value, json};
 use crate::columns::human_duration;
 use crate::columns::{self, AGE_COLUMN, NAME_COLUMN, wide};
 use crate::cronjob::schedule::Schedule;
-use crate::defaulting::{object, object_or_new, set, set_text};
+use crate::defaulting::{object_or_new, set, set_text};
 use crate::kind::kind_names;
 use crate::pod_spec::defaults::default_template;
 use crate::validation::{Path, not_negative, one_of, text};
@@ -62,9 +62,6 @@ impl Behavior for CronJob {
         if let Some(spec) = object_or_new(template, "spec") {
             default_template(spec);
             job::default_failure_policy(spec);
-        }
-        if let Some(template) = object(spec, "jobTemplate") {
-            crate::replicationcontroller::labels_from_template(template);
         }
     }
 

@@ -45,13 +45,13 @@ impl Behavior for Job {
         let Some(spec) = object_or_new(new, "spec") else { return };
         default_spec(spec);
         default_template(spec);
-        labels_from_template(new);
     }
 
-    /// Generates the selector and the matching pod labels, unless `spec.manualSelector` is set.
+    /// Generates the selector and the matching pod labels, unless `spec.manualSelector` is set. A Job without labels
+    /// gets those of its pods, with the generated ones.
     fn prepare(new: &mut Value, old: Option<&Value>) {
         if old.is_some() || new["spec"]["manualSelector"] == true {
-            return;
+            return labels_from_template(new);
         }
         let (uid, name) = (new["metadata"]["uid"].clone(), new["metadata"]["name"].clone());
         let Some(spec) = object(new, "spec") else { return };
@@ -256,5 +256,21 @@ mod tests {
         value["spec"]["template"]["spec"]["containers"][0]["image"] = "x".into();
         value["spec"]["parallelism"] = 5.into();
         assert!(JOB.check(&value, Some(&old)).expect("decodes").errors.is_empty());
+    }
+
+    #[test]
+    fn only_a_job_without_labels_gets_those_of_its_pods() {
+        let spec = json!({"template": {"metadata": {"labels": {"app": "a"}}}});
+        let (job, _) = made(spec.clone());
+        assert_eq!(job["metadata"]["labels"]["job-name"], "a");
+        assert_eq!(job["metadata"]["labels"], job["spec"]["template"]["metadata"]["labels"]);
+
+        let mut labelled = json!({"metadata": {"name": "a", "labels": {"app": "a"}}, "spec": spec});
+        (JOB.hooks.prepare)(&mut labelled, None);
+        assert_eq!(labelled["metadata"]["labels"], json!({"app": "a"}));
+
+        let mut cron = json!({"spec": {"jobTemplate": {"spec": spec}}});
+        (crate::cronjob::CRONJOB.hooks.default)(&mut cron);
+        assert_eq!(cron["spec"]["jobTemplate"]["metadata"], json!({}));
     }
 }
