@@ -11,6 +11,11 @@ use super::parsed::{DUPLICATES_MAX, Document, Duplicates, ParseError};
 const DEPTH_MAX: usize = 100;
 /// The maximum number of values that aliases may add to a document, against "billion laughs" attacks.
 const ALIAS_NODES_MAX: usize = 100_000;
+/// The same for the bytes of their texts and keys. It is more than a request may have.
+const ALIAS_BYTES_MAX: usize = 4 << 20;
+/// Each anchor keeps a copy of its value, so anchors within each other multiply a document.
+const ANCHORED_NODES_MAX: usize = 5 * ALIAS_NODES_MAX;
+const EXCESSIVE_ALIASING: &str = "document contains excessive aliasing";
 
 /// Enough for a tab in each line of a manifest of 20 KB.
 const REPARSED_BYTES_MAX: usize = 16 << 20;
@@ -113,6 +118,8 @@ struct Builder {
     root: Option<Value>,
     anchors: BTreeMap<usize, Value>,
     alias_nodes: usize,
+    alias_bytes: usize,
+    anchored_nodes: usize,
     duplicates: Vec<String>,
 }
 
@@ -148,15 +155,24 @@ impl Builder {
 
     fn alias(&mut self, anchor: usize, line: usize) -> Result<(), String> {
         let value = self.anchors.get(&anchor).ok_or("unknown anchor referenced")?.clone();
-        self.alias_nodes += count_nodes(&value);
-        if self.alias_nodes > ALIAS_NODES_MAX {
-            return Err("document contains excessive aliasing".into());
+        let extent = Extent::of(&value);
+        self.alias_nodes += extent.nodes;
+        self.alias_bytes += extent.bytes;
+        if self.alias_nodes > ALIAS_NODES_MAX || self.alias_bytes > ALIAS_BYTES_MAX {
+            return Err(EXCESSIVE_ALIASING.into());
+        }
+        if self.open.len() + extent.depth > DEPTH_MAX {
+            return Err("exceeded max depth".into());
         }
         self.add(value, 0, line)
     }
 
     fn add(&mut self, value: Value, anchor: usize, line: usize) -> Result<(), String> {
         if anchor != 0 {
+            self.anchored_nodes += Extent::of(&value).nodes;
+            if self.anchored_nodes > ANCHORED_NODES_MAX {
+                return Err(EXCESSIVE_ALIASING.into());
+            }
             self.anchors.insert(anchor, value.clone());
         }
         match self.open.last_mut() {
@@ -208,11 +224,30 @@ fn key_text(value: Value) -> Result<String, String> {
     }
 }
 
-fn count_nodes(value: &Value) -> usize {
-    1 + match value {
-        Value::Array(list) => list.iter().map(count_nodes).sum(),
-        Value::Object(map) => map.values().map(count_nodes).sum(),
-        _ => 0usize,
+/// How large a value is when it is written out.
+struct Extent {
+    nodes: usize,
+    bytes: usize,
+    depth: usize,
+}
+
+impl Extent {
+    fn of(value: &Value) -> Extent {
+        let is_nested = value.is_array() || value.is_object();
+        let mut extent = Extent { nodes: 1, bytes: value.as_str().map_or(0, str::len), depth: is_nested.into() };
+        match value {
+            Value::Array(list) => list.iter().for_each(|inner| extent.add("", inner)),
+            Value::Object(map) => map.iter().for_each(|(key, inner)| extent.add(key, inner)),
+            _ => {}
+        }
+        extent
+    }
+
+    fn add(&mut self, key: &str, value: &Value) {
+        let inner = Extent::of(value);
+        self.nodes += inner.nodes;
+        self.bytes += key.len() + inner.bytes;
+        self.depth = self.depth.max(inner.depth + 1);
     }
 }
 
@@ -350,5 +385,16 @@ mod tests {
         }
         let error = parse_yaml(&laughs).expect_err("a billion laughs");
         assert!(error.0.ends_with("document contains excessive aliasing"), "{error}");
+    }
+
+    #[test]
+    fn anchors_and_aliases_multiply_neither_bytes_nor_depth() {
+        let refusal = |text: String| parse_yaml(&text).err().unwrap().0;
+        let long_texts = format!("a: &a {}\nb: [{}]", "x".repeat(5000), "*a, ".repeat(1000));
+        assert!(refusal(long_texts).ends_with(EXCESSIVE_ALIASING));
+        let nested_anchors = format!("{}{}{}", "&a [".repeat(90), "1,".repeat(6000), "]".repeat(90));
+        assert!(refusal(nested_anchors).ends_with(EXCESSIVE_ALIASING));
+        let deep = format!("a: &a {0}{1}\nb: {0}*a {1}", "[".repeat(60), "]".repeat(60));
+        assert!(refusal(deep).ends_with("exceeded max depth"));
     }
 }
