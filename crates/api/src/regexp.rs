@@ -31,9 +31,14 @@ const TOO_DEEP: &str = "expression nests too deeply";
 /// # Errors
 /// Go's message: ``error parsing regexp: missing closing ]: `[a` ``.
 pub fn compile(pattern: &str) -> Result<Regex, String> {
+    compile_within(pattern, COMPILED_BYTES_MAX)
+}
+
+/// The same with a lower limit, for an expression that a tenant can write. A repeat count multiplies its size.
+pub fn compile_within(pattern: &str, bytes: usize) -> Result<Regex, String> {
     let told = |(kind, part): Fault| format!("error parsing regexp: {kind}: `{part}`");
     let translated = translate(pattern).map_err(told)?;
-    let built = RegexBuilder::new(&translated).size_limit(COMPILED_BYTES_MAX).nest_limit(8 * DEPTH_MAX as u32).build();
+    let built = RegexBuilder::new(&translated).size_limit(bytes).nest_limit(8 * DEPTH_MAX as u32).build();
     built.map_err(|_| told(("expression too large", pattern)))
 }
 

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use self::growth::Growth;
 use crate::ast::{Bind, BindKind, Call, Expr, Literal, Node, Select, SelectKind};
 use crate::cost::{LIST_COST, MAP_COST, STRUCT_COST};
 use crate::error::{Error, Result};
@@ -16,13 +17,15 @@ use crate::runtime_cost::price;
 use crate::value::{MapKey, Text, Value};
 
 mod fold;
+mod growth;
 
 /// Up to this length, `in` scans a constant list; longer lists are turned into a set.
 const LOOKED_THROUGH_MAX: usize = 16;
 
 pub(crate) fn evaluate<'a>(expr: &'a Expr, vars: &[(&'a str, Value<'a>)], limit: u64) -> (Result<Value<'a>>, u64) {
     let scope = vars.iter().map(|(name, value)| Named { name, value: value.clone(), owed: 0 }).collect();
-    let mut run = Run { scope, spent: 0, limit, made: BTreeMap::new(), sets: BTreeMap::new() };
+    let mut run =
+        Run { scope, spent: 0, limit, growth: Growth::default(), made: BTreeMap::new(), sets: BTreeMap::new() };
     let result = run.eval(expr);
     (result, run.spent)
 }
@@ -39,6 +42,7 @@ struct Run<'a> {
     scope: Vec<Named<'a>>,
     spent: u64,
     limit: u64,
+    growth: Growth,
     /// Computed constants by the address of their expression.
     made: BTreeMap<usize, Value<'a>>,
     /// Constant lists on the right of `in`, as sets; None if an element cannot be a key.
@@ -90,10 +94,18 @@ impl<'a> Run<'a> {
         Ok(member(holder, &select.field)?.is_some().into())
     }
 
+    /// Evaluates a part of a list, map or object, which has `weight` so far.
+    fn part(&mut self, expr: &'a Expr, weight: &mut usize) -> Result<Value<'a>> {
+        let value = self.eval(expr)?;
+        self.growth.add_element(weight, &value)?;
+        Ok(value)
+    }
+
     fn list(&mut self, elements: &'a [(Expr, bool)]) -> Result<Value<'a>> {
         let mut list = Vec::with_capacity(elements.len());
+        let mut weight = 0;
         for (element, is_optional) in elements {
-            list.extend(held(self.eval(element)?, *is_optional)?);
+            list.extend(held(self.part(element, &mut weight)?, *is_optional)?);
         }
         self.pay(LIST_COST)?;
         Ok(list.into())
@@ -101,9 +113,10 @@ impl<'a> Run<'a> {
 
     fn map(&mut self, entries: &'a [(Expr, Expr, bool)]) -> Result<Value<'a>> {
         let mut map = BTreeMap::new();
+        let mut weight = 0;
         for (key, value, is_optional) in entries {
-            let key = self.eval(key)?;
-            if let Some(value) = held(self.eval(value)?, *is_optional)? {
+            let key = self.part(key, &mut weight)?;
+            if let Some(value) = held(self.part(value, &mut weight)?, *is_optional)? {
                 functions::insert(&mut map, key, value)?;
             }
         }
@@ -113,8 +126,9 @@ impl<'a> Run<'a> {
 
     fn object(&mut self, name: &str, fields: &'a [(String, Expr, bool)]) -> Result<Value<'a>> {
         let mut made = BTreeMap::new();
+        let mut weight = 0;
         for (field, value, is_optional) in fields {
-            if let Some(value) = held(self.eval(value)?, *is_optional)? {
+            if let Some(value) = held(self.part(value, &mut weight)?, *is_optional)? {
                 made.insert(field.clone(), value);
             }
         }
@@ -242,6 +256,7 @@ impl<'a> Run<'a> {
         if !needs_result {
             self.pay(price(&call.name, call.is_member, args, None))?;
         }
+        self.growth.add_call(&call.name, args)?;
         let result = match (args.first().filter(|_| call.is_member), &call.pattern) {
             (Some(Value::External(target)), _) => {
                 let asked = target.call(&call.name, &args[1..]);

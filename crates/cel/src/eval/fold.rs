@@ -76,6 +76,11 @@ impl<'a> Run<'a> {
     }
 
     fn gather(&mut self, fold: &Fold, made: &mut Accumulator<'a>, value: Result<Value<'a>>) -> Result<()> {
+        if !matches!(fold.kind, FoldKind::All | FoldKind::Exists | FoldKind::ExistsOne)
+            && let Ok(element) = &value
+        {
+            self.growth.add_element(&mut made.weight, element)?;
+        }
         match fold.kind {
             FoldKind::All | FoldKind::Exists => match value {
                 Ok(Value::Bool(found)) => made.holds = found == (fold.kind == FoldKind::Exists),
@@ -110,6 +115,7 @@ struct Accumulator<'a> {
     holds: bool,
     failure: Option<Error>,
     count: usize,
+    weight: usize,
     list: Vec<Value<'a>>,
     map: BTreeMap<MapKey<'a>, Value<'a>>,
 }

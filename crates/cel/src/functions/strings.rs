@@ -6,6 +6,9 @@ use super::{Row, int, list, no_overload, printf, text};
 use crate::error::{Error, Result};
 use crate::value::Value;
 
+/// A pattern that is no literal may come from the object, and is compiled at each call.
+const COMPUTED_PATTERN_BYTES_MAX: usize = 4 << 20;
+
 pub(super) const TABLE: &[Row] = &[
     ("contains", &["string.(string) bool"], |args| Ok(text(&args[0])?.contains(text(&args[1])?).into())),
     ("startsWith", &["string.(string) bool"], |args| Ok(text(&args[0])?.starts_with(text(&args[1])?).into())),
@@ -34,12 +37,13 @@ pub(super) const TABLE: &[Row] = &[
 ];
 
 fn pattern(source: &str) -> Result<Regex> {
-    stead_api::regexp::compile(source).map_err(Error::Failed)
+    stead_api::regexp::compile_within(source, COMPUTED_PATTERN_BYTES_MAX).map_err(Error::Failed)
 }
 
 /// Compiles a pattern for Kubernetes' regex library, which has its own error text.
 fn legal(source: &str) -> Result<Regex> {
-    stead_api::regexp::compile(source).map_err(|why| Error::failed(format!("Illegal regex: {why}")))
+    stead_api::regexp::compile_within(source, COMPUTED_PATTERN_BYTES_MAX)
+        .map_err(|why| Error::failed(format!("Illegal regex: {why}")))
 }
 
 /// Calls a regular expression function with a pattern that is compiled already.
