@@ -3,6 +3,8 @@
 //! `kubectl drain` cordons the node, evicts each pod and waits until it is gone. So a drain can be held up only by a
 //! refused eviction or by a pod's finalizer. Whatever else remains is named in warnings and by `stead status`.
 
+mod confinement;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -15,6 +17,8 @@ use stead_kinds::persistentvolume::is_reserved_for;
 use stead_kinds::persistentvolume::moves::{self, FINALIZER, KEEP_VOLUMES, MOVE, Move, MoveSpec, Phase, Purpose};
 use stead_kinds::persistentvolume::replicas::Replicas;
 use stead_store::Snapshot;
+
+pub use self::confinement::{is_claim_confined, is_confined};
 
 const CONTENTS: &str = "volumesnapshotcontents.snapshot.storage.k8s.io";
 const NODE_OF_CONTENT: &str = "snapshot.storage.kubernetes.io/managed-by";
@@ -117,6 +121,10 @@ pub fn leaving_with<'a>(snapshot: &'a Snapshot, pod: &Object, now: Timestamp) ->
     if belongs_to_node || !bound.iter().all(|one| can_leave(snapshot, *one, now)) {
         bound.clear();
     }
+    let node = pod.field("spec.nodeName").and_then(|name| snapshot.find("nodes", "", name));
+    if !bound.is_empty() && node.is_some_and(|node| is_confined(snapshot, pod, node)) {
+        bound.clear();
+    }
     bound
 }
 
@@ -130,6 +138,7 @@ pub fn unused_on<'a>(snapshot: &'a Snapshot, node: &Object, now: Timestamp) -> V
             && let Some(claim) = claim_of(snapshot, volume)
             && !is_ephemeral(claim)
             && can_leave(snapshot, (claim, volume), now)
+            && !is_claim_confined(snapshot, &claim.key, node)
         {
             unused.push((claim, volume));
         }

@@ -208,3 +208,20 @@ fn a_claim_outside_of_a_set_is_protected_with_the_cluster() {
     change(world, CLAIM, "data-db-0", json!({"metadata": {"annotations": excluded}}));
     assert_eq!(outcomes(world)[2..], [Depends; 3]);
 }
+
+#[test]
+fn a_volume_does_not_follow_a_pod_that_may_run_nowhere_else() {
+    use stead_kinds::persistentvolume::moves::{FOLLOW_POD, TRANSFERS};
+    let world = &mut world();
+    let term = json!({"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": ["a"]}]});
+    let on_a = json!({"nodeSelectorTerms": [term]});
+    change(world, "nodes", "b", json!({"metadata": {"annotations": {TRANSFERS: "true"}}}));
+    for name in ["data-db-0", "data-db-1"] {
+        change(world, VOLUME, name, json!({"spec": {"nodeAffinity": {"required": on_a}}}));
+        change(world, CLAIM, name, json!({"metadata": {"annotations": {FOLLOW_POD: "true"}}}));
+    }
+    assert_eq!(outcomes(world)[1], Whole);
+    let affinity = json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": on_a}});
+    change(world, STATEFUL_SET, "db", json!({"spec": {"template": {"spec": {"affinity": affinity}}}}));
+    assert_eq!(outcomes(world)[1], Waits);
+}

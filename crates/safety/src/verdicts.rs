@@ -1,6 +1,7 @@
 //! What each hazard would do to the data of one claim.
 
 use stead_api::Object;
+use stead_control::drain;
 use stead_control::facts::state::is_node_ready;
 use stead_control::names::NODE;
 use stead_json::Value;
@@ -63,8 +64,13 @@ impl Facts {
                 && disks::disk_of(&volume.key.name).is_none_or(|disk| disks::of_node(node).contains_key(disk))
         };
         let mut others = objects.list(NODE, "").filter(|node| host != Some(&*node.key.name) && is_selected(node));
+        let home = nodes.first().and_then(|name| objects.find(NODE, "", name));
+        let is_confined = |home: &Object| {
+            volume.meta.annotation(SHARED_FROM).is_none() && drain::is_claim_confined(objects, &claim.key, home)
+        };
         let has_other_node = objects.count(NODE) > 1
-            && others.any(|node| is_node_ready(&node.view()) && node.value()["spec"]["unschedulable"] != true);
+            && others.any(|node| is_node_ready(&node.view()) && node.value()["spec"]["unschedulable"] != true)
+            && !home.is_some_and(|home| is_confined(home));
         Facts {
             storage,
             nodes,

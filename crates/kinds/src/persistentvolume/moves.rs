@@ -93,7 +93,7 @@ pub enum Phase {
     Switching,
     Moved,
     Failed,
-    /// The pod has a volume that stays, or no other node would spread its set better.
+    /// The pod has a volume that stays or may run nowhere else, or no other node would spread its set better.
     Skipped,
 }
 

@@ -1,5 +1,6 @@
 //! Drains and moves between machines. The tests play the nodes, `kubectl drain` and the server's job.
 
+mod confined;
 mod drains;
 mod spreading;
 mod targets;

@@ -51,8 +51,9 @@ fn an_uncordon_brings_a_stopped_pod_back() {
 }
 
 #[test]
-fn a_pod_that_fits_nowhere_else_holds_the_drain_until_a_machine_joins() {
-    let mut site = Site::new(&["a", "b"], strictly_apart(2), &[]);
+fn a_pod_that_finds_no_room_holds_the_drain_until_a_machine_joins() {
+    let mut site = Site::new(&["a", "b"], strictly_apart(2), &["full"]);
+    site.patch_node("full/status", json!({"status": {"allocatable": {"pods": "0"}}}));
     let node = site.node_of("web-0");
     site.begin_drain(&node, "web-0");
     site.run(60);

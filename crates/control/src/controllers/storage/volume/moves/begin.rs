@@ -128,6 +128,9 @@ impl<'a> Mover<'a> {
         if let Some(node) = self.choose(earlier, |is_allowed| load.best_target(is_allowed))? {
             return Ok(node);
         }
+        if let Some(pod) = load.to_place.iter().find(|pod| drain::is_confined(self.view.snapshot, pod, load.source)) {
+            return Err(Halt::Skip(format!("the rules of pod {} allow no other node", pod.key.name)));
+        }
         Err(Halt::Wait(match load.disk_obstacle() {
             Some(shortage) => shortage.to_string(),
             None if load.to_place.is_empty() => "no other node is ready and free of taints".into(),
