@@ -42,9 +42,10 @@ pub fn spec(
     let none = Default::default();
     let expand = |list: &Option<Vec<String>>| {
         let lookup = env::lookup(&variables, &none);
-        list.iter().flatten().map(|t| env::expand(t, &lookup)).collect()
+        env::expand_all(list.as_deref().unwrap_or_default(), &lookup)
     };
-    let (command, args) = (expand(&container.command), expand(&container.args));
+    let command = expand(&container.command)?;
+    let args = expand(&container.args)?;
     let mut mounts = mounts(typed, container, &variables)?;
     image::volume::resolve_mounts(pod, &mut mounts);
     let has_own_hosts = mounts.iter().any(|m| m.container_path == Path::new("/etc/hosts"));
@@ -111,10 +112,11 @@ fn mounts(typed: &Pod, container: &core::Container, variables: &[(String, String
     let none = Default::default();
     let lookup = env::lookup(variables, &none);
     let mut mounts = Vec::new();
+    let mut budget = env::Budget::default();
     for mount in container.volume_mounts.iter().flatten() {
         let sub_path = match (mount.sub_path_expr.as_deref(), mount.sub_path.as_deref()) {
             (Some(expression), _) if !expression.is_empty() => {
-                let path = env::expand(expression, &lookup);
+                let path = env::expand(expression, &lookup, &mut budget)?;
                 if path.contains("$(") {
                     return Err(format!("missing value for a variable of subPathExpr \"{expression}\""));
                 }

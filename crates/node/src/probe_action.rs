@@ -42,7 +42,8 @@ pub fn plan_due_probes(
 /// The action of a probe.
 fn probe_action(pod: &PodState, container: &core::Container, probe: &Probe) -> ProbeAction {
     if let Some(exec) = &probe.exec {
-        return ProbeAction::Exec { command: expanded(container, exec.command.as_deref().unwrap_or_default()) };
+        let command = expanded(container, exec.command.as_deref().unwrap_or_default());
+        return possible(command.map(|command| ProbeAction::Exec { command }));
     }
     if let Some(get) = &probe.http_get {
         return http(pod, container, get);
@@ -58,10 +59,10 @@ fn probe_action(pod: &PodState, container: &core::Container, probe: &Probe) -> P
 
 /// Expands `$(VAR)` in a probe's command with the values in the container's spec. Variables with `valueFrom` are empty
 /// here, as upstream.
-fn expanded(container: &core::Container, command: &[String]) -> Vec<String> {
+fn expanded(container: &core::Container, command: &[String]) -> Result<Vec<String>, String> {
     let variables = || container.env.iter().flatten().rev();
     let lookup = |name: &str| variables().find(|v| v.name == name).map(|v| v.value.clone().unwrap_or_default());
-    command.iter().map(|word| env::expand(word, &lookup)).collect()
+    env::expand_all(command, &lookup)
 }
 
 /// The HTTP request of a probe or a hook.

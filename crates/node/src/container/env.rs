@@ -16,6 +16,25 @@ use crate::pod::plan::PlanContext;
 use crate::pod::spec::quantity;
 use crate::pod::state::PodState;
 
+/// Linux starts no program with more arguments and environment than this; see execve(2).
+const BYTES_MAX: usize = 6 << 20;
+
+/// Counts the bytes that references produce. Each variable can double the one before it, or repeat a ConfigMap.
+#[derive(Default)]
+pub struct Budget {
+    spent: usize,
+}
+
+impl Budget {
+    fn spend(&mut self, bytes: usize) -> Result<(), String> {
+        self.spent += bytes;
+        if self.spent > BYTES_MAX {
+            return Err(format!("the variables of the container expand to more than {} MiB", BYTES_MAX >> 20));
+        }
+        Ok(())
+    }
+}
+
 /// The variables of a container in order. Later ones override earlier ones.
 ///
 /// # Errors
@@ -28,13 +47,18 @@ pub fn environment(
 ) -> Result<Vec<(String, String)>, String> {
     let services = services(typed, context.snapshot);
     let mut own: Vec<(String, String)> = Vec::new();
+    let mut budget = Budget::default();
     for source in container.env_from.iter().flatten() {
-        add_all(source, &pod.pod.namespace, context.snapshot, &mut own)?;
+        add_all(source, &pod.pod.namespace, context.snapshot, &mut own, &mut budget)?;
     }
     for variable in &container.env.clone().unwrap_or_default() {
         let value = match (&variable.value, &variable.value_from) {
-            (Some(text), _) if !text.is_empty() => Some(expand(text, &lookup(&own, &services))),
-            (_, Some(source)) => referenced(pod, typed, container, source, context)?,
+            (Some(text), _) if !text.is_empty() => Some(expand(text, &lookup(&own, &services), &mut budget)?),
+            (_, Some(source)) => {
+                let value = referenced(pod, typed, container, source, context)?;
+                budget.spend(value.as_ref().map_or(0, String::len))?;
+                value
+            }
             (_, None) => Some(String::new()),
         };
         if let Some(value) = value {
@@ -59,7 +83,7 @@ pub fn lookup<'a>(
 }
 
 /// Replaces `$(NAME)` by the variable's value and `$$` by `$`. Unknown references stay as they are.
-pub fn expand(text: &str, lookup: &dyn Fn(&str) -> Option<String>) -> String {
+pub fn expand(text: &str, lookup: &dyn Fn(&str) -> Option<String>, budget: &mut Budget) -> Result<String, String> {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = rest.find('$') {
@@ -70,7 +94,10 @@ pub fn expand(text: &str, lookup: &dyn Fn(&str) -> Option<String>) -> String {
             rest = after;
         } else if let Some((name, after)) = rest.strip_prefix('(').and_then(|r| r.split_once(')')) {
             match lookup(name) {
-                Some(value) => out.push_str(&value),
+                Some(value) => {
+                    budget.spend(value.len())?;
+                    out.push_str(&value);
+                }
                 None => {
                     out.push_str("$(");
                     out.push_str(name);
@@ -83,7 +110,13 @@ pub fn expand(text: &str, lookup: &dyn Fn(&str) -> Option<String>) -> String {
         }
     }
     out.push_str(rest);
-    out
+    Ok(out)
+}
+
+/// The same for the words of a command.
+pub fn expand_all(words: &[String], lookup: &dyn Fn(&str) -> Option<String>) -> Result<Vec<String>, String> {
+    let mut budget = Budget::default();
+    words.iter().map(|word| expand(word, lookup, &mut budget)).collect()
 }
 
 fn add_all(
@@ -91,13 +124,21 @@ fn add_all(
     namespace: &str,
     snapshot: &Snapshot,
     own: &mut Vec<(String, String)>,
+    budget: &mut Budget,
 ) -> Result<(), String> {
     let prefix = source.prefix.as_deref().unwrap_or_default();
+    let mut add = |key: &str, value: &str| {
+        budget.spend(prefix.len() + key.len() + value.len() + size_of::<(String, String)>())?;
+        own.push((format!("{prefix}{key}"), value.to_owned()));
+        Ok::<(), String>(())
+    };
     if let Some(reference) = &source.config_map_ref {
         match snapshot.find("configmaps", namespace, &reference.name) {
             Some(object) => {
                 let map = object.view::<ConfigMap>();
-                own.extend(map.data.iter().flatten().map(|(key, value)| (format!("{prefix}{key}"), value.clone())));
+                for (key, value) in map.data.iter().flatten() {
+                    add(key, value)?;
+                }
             }
             None if reference.optional == Some(true) => {}
             None => return Err(format!("configmap \"{}\" not found", reference.name)),
@@ -107,13 +148,9 @@ fn add_all(
         match snapshot.find("secrets", namespace, &reference.name) {
             Some(object) => {
                 let secret = object.view::<Secret>();
-                own.extend(
-                    secret
-                        .data
-                        .iter()
-                        .flatten()
-                        .map(|(key, value)| (format!("{prefix}{key}"), String::from_utf8_lossy(&value.0).into_owned())),
-                );
+                for (key, value) in secret.data.iter().flatten() {
+                    add(key, &String::from_utf8_lossy(&value.0))?;
+                }
             }
             None if reference.optional == Some(true) => {}
             None => return Err(format!("secret \"{}\" not found", reference.name)),
@@ -313,7 +350,7 @@ mod tests {
         for (text, expected) in
             [("$(A)/$(B)", "x/$(B)"), ("$$(A)", "$(A)"), ("a$", "a$"), ("$(A", "$(A"), ("$A $()", "$A $()")]
         {
-            assert_eq!(expand(text, &lookup), expected, "{text}");
+            assert_eq!(expand(text, &lookup, &mut Budget::default()).unwrap(), expected, "{text}");
         }
     }
 
@@ -335,5 +372,15 @@ mod tests {
             MY_DB_SERVICE_PORT_SQL=5432
         "#]]
         .assert_eq(&(text.join("\n") + "\n"));
+    }
+
+    #[test]
+    fn variables_that_double_each_other_are_refused() {
+        let doubled = |times: usize| {
+            let mut budget = Budget::default();
+            (0..times).try_fold("x".to_owned(), |last, _| expand("$(A)$(A)", &|_| Some(last.clone()), &mut budget))
+        };
+        assert_eq!(doubled(17).unwrap().len(), 128 << 10);
+        assert!(doubled(24).unwrap_err().contains("more than 6 MiB"));
     }
 }
