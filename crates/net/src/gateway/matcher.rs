@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::cmp::Reverse;
 
-use regex::Regex;
+use regex::{Regex, RegexBuilder};
 use stead_kinds::gateway::{MatchSpec, Method, ValueMatch};
 use stead_kinds::ingress::pattern::beginning;
 
@@ -173,7 +173,14 @@ impl Text {
 
 /// An expression for the whole of a text.
 fn whole(text: &str) -> Option<Regex> {
-    Regex::new(&format!("^(?s:{text})$")).ok()
+    /// As for Ingresses. A repeat count multiplies the size, and a route may have hundreds of expressions.
+    const COMPILED_BYTES_MAX: usize = 1 << 20;
+    let text = format!("^(?s:{text})$");
+    match RegexBuilder::new(&text).size_limit(COMPILED_BYTES_MAX).build() {
+        // In RE2's syntax `\w` and `\d` have only ASCII, and take a small part of the room.
+        Err(regex::Error::CompiledTooBig(_)) => stead_api::regexp::compile_within(&text, COMPILED_BYTES_MAX).ok(),
+        built => built.ok(),
+    }
 }
 
 fn expression(path: &str) -> Matcher {
@@ -193,5 +200,16 @@ fn plain(text: &str) -> Cow<'_, str> {
     match text.contains(['%', '+']) {
         true => Cow::Owned(decode(&text.replace('+', " "))),
         false => Cow::Borrowed(text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeat_count_does_not_make_an_expression_huge() {
+        assert!(whole(r"/\w{1,100}").unwrap().is_match("/shop"));
+        assert!(whole(r"(a{300}){300}").is_none());
     }
 }
