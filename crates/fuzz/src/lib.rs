@@ -4,21 +4,30 @@
 mod documents;
 mod files;
 mod ingress;
+pub mod memory;
 mod network;
+mod objects;
 mod streams;
 
 pub struct Target {
     pub name: &'static str,
-    /// Panics on a fault. Returns whether the parser has accepted the input.
-    pub run: fn(&[u8]) -> bool,
+    run: fn(&[u8]) -> bool,
     /// Valid inputs to start from.
     pub seeds: fn() -> Vec<Vec<u8>>,
+}
+
+impl Target {
+    /// Panics on a fault or a large allocation. Returns whether the parser has accepted the input.
+    pub fn check(&self, input: &[u8]) -> bool {
+        memory::within_limits(|| (self.run)(input))
+    }
 }
 
 pub const TARGETS: &[Target] = &[
     Target { name: "cel", run: documents::cel, seeds: documents::expressions },
     Target { name: "yaml", run: documents::yaml, seeds: documents::manifests },
     Target { name: "protobuf", run: documents::protobuf, seeds: documents::messages },
+    Target { name: "object", run: objects::object, seeds: objects::objects },
     Target { name: "layer", run: files::layer, seeds: files::layers },
     Target { name: "backup", run: files::backup, seeds: files::backups },
     Target { name: "store", run: files::store, seeds: files::logs },
@@ -32,14 +41,4 @@ pub const TARGETS: &[Target] = &[
 ];
 
 #[cfg(test)]
-mod tests {
-    #[test]
-    fn each_target_accepts_its_seeds_and_not_everything() {
-        for target in super::TARGETS {
-            for (number, seed) in (target.seeds)().iter().enumerate() {
-                assert!((target.run)(seed), "seed {number} of {}", target.name);
-            }
-            assert!(!(target.run)(&[0xff; 600]), "{}", target.name);
-        }
-    }
-}
+mod tests;

@@ -25,5 +25,5 @@ fn prepare() -> io::Result<()> {
 }
 
 libfuzzer_sys::fuzz_target!(init: prepare().expect("`cargo xtask fuzz` prepares the directory"), |input: &[u8]| {
-    (TARGET.run)(input);
+    TARGET.check(input);
 });
