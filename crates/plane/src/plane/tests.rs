@@ -19,6 +19,7 @@ use super::*;
 mod assumed_pods;
 mod cost;
 mod heartbeats;
+mod huge_counts;
 mod monkey;
 mod moves;
 mod refusals;
