@@ -63,4 +63,4 @@ pub use mount::overlay::check_overlay;
 pub use network::Network;
 pub use record::run_dir;
 pub use shim::protocol::resize as resize_terminal;
-pub use sys::{is_opened_once, use_built_in_name_services};
+pub use sys::{ignore_hangups, is_opened_once, use_built_in_name_services};

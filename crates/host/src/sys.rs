@@ -232,6 +232,12 @@ pub fn release_terminal(terminal: BorrowedFd<'_>) -> io::Result<()> {
     if result == -1 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
+/// Lets this process survive SIGHUP.
+pub fn ignore_hangups() {
+    // SAFETY: no handler is installed.
+    unsafe { libc::signal(libc::SIGHUP, libc::SIG_IGN) };
+}
+
 pub fn block_signals() {
     // SAFETY: the set is initialised before it is used.
     unsafe {

@@ -5,6 +5,7 @@
 //! Upstream: the section "Locks" of restic's design document.
 
 use std::io::Write;
+use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -27,6 +28,8 @@ const REFRESH_AFTER: SignedDuration = SignedDuration::from_mins(5);
 const REFRESH_POLL_INTERVAL: Duration = Duration::from_secs(20);
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(10);
 const TELL_AFTER: Duration = Duration::from_secs(3);
+/// Linux gives the first PID namespace a fixed number.
+const MACHINE_NAMESPACE: &str = "pid:[4026531836]";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Sharing {
@@ -53,7 +56,7 @@ impl LockFile {
         LockFile {
             time: Timestamp::now(),
             exclusive: sharing == Sharing::Exclusive,
-            hostname: rustix::system::uname().nodename().to_string_lossy().into_owned(),
+            hostname: host_name_in(&namespace),
             username: "stead".into(),
             pid: std::process::id().cast_signed(),
             stead_scope: Some(format!("{} {}", boot.trim(), namespace.display())),
@@ -71,6 +74,13 @@ impl LockFile {
             || process.is_some_and(|pid| rustix::process::test_kill_process(pid) == Err(rustix::io::Errno::SRCH));
         own.time.duration_since(self.time) > STALE_AFTER || is_here && has_ended()
     }
+}
+
+/// Under one host name, restic and Stead look up each other's process ids. Across PID namespaces, as without root, they
+/// would signal a stranger or take a live lock for stale. With another name only a lock's age counts.
+fn host_name_in(namespace: &Path) -> String {
+    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    if namespace == Path::new(MACHINE_NAMESPACE) { name } else { format!("{name} ({})", namespace.display()) }
 }
 
 /// Dropping this removes the lock.
@@ -114,6 +124,8 @@ impl Lock {
     }
 
     fn write(opened: &Opened, sharing: Sharing) -> Result<Lock> {
+        // restic tests with SIGHUP whether the process of a lock lives. A task ends with its parent anyway.
+        stead_host::ignore_hangups();
         let file = LockFile::own(sharing);
         let id = opened.backend.add(LOCKS, opened.cipher.encode(&file)?)?;
         let held = Arc::new(Mutex::new(Held { opened: opened.clone(), file, id: Some(id) }));
@@ -267,5 +279,19 @@ mod tests {
             [&own, &dead, &of_restic, &of_namesake, &old].map(|lock| lock.is_stale(&own)),
             [false, true, true, false, true]
         );
+    }
+
+    #[test]
+    #[ignore = "needs restic"]
+    fn restic_unlock_leaves_a_live_task_alone() {
+        let fixture = Fixture::new();
+        let lock = Lock::take(&fixture.opened(), Sharing::Shared, Duration::ZERO).unwrap();
+        let opened = fixture.opened();
+        let hostname = host_name_in(Path::new("pid:[7]"));
+        let without_root = LockFile { hostname, pid: i32::MAX, ..LockFile::own(Sharing::Shared) };
+        let id = opened.backend.add(LOCKS, opened.cipher.encode(&without_root).unwrap()).unwrap();
+        fixture.restic("unlock").unwrap();
+        lock.confirm().unwrap();
+        assert!(opened.backend.list(LOCKS).unwrap().contains_key(&id));
     }
 }
