@@ -42,6 +42,11 @@ impl Kubectl {
         ensure!(!namespace.is_empty(), "the name of the namespace is empty");
         ensure!(!matches!(&access, Access::Context(name) if name.is_empty()), "the name of a context is empty");
         let mut kubectl = Kubectl { access, namespace: namespace.into(), resources: Vec::new() };
+        if let Access::Context(name) = &kubectl.access {
+            // A kuberc can forbid the context's credential plugin. This command has no flags for it to change.
+            let trial = spawn(kubectl.command_with_preferences(&["api-versions"])?)?;
+            finish(trial).with_context(|| format!("context {name}"))?;
+        }
         for line in kubectl.run(&["api-resources", "--no-headers", "--verbs=list,create"])?.lines() {
             let [plural, .., version, namespaced, kind] = line.split_whitespace().collect::<Vec<_>>()[..] else {
                 bail!("kubectl api-resources has printed {line:?}");
@@ -58,7 +63,15 @@ impl Kubectl {
         Ok(kubectl)
     }
 
+    /// Ignores the user's kuberc, which can give any flag another default. A `delete` that asks first, or is a dry
+    /// run, succeeds and deletes nothing.
     pub fn command(&self, words: &[&str]) -> Result<Command> {
+        let mut command = self.command_with_preferences(words)?;
+        command.env("KUBERC", "off");
+        Ok(command)
+    }
+
+    fn command_with_preferences(&self, words: &[&str]) -> Result<Command> {
         let mut all = vec![format!("--namespace={}", self.namespace)];
         all.extend(words.iter().map(|word| word.to_string()));
         match &self.access {

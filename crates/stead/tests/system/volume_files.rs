@@ -49,3 +49,20 @@ spec:
     cluster.apply(pod);
     refused("volume export first live.tar", "pod user uses claim first");
 }
+
+#[test]
+fn the_preferences_of_kubectl_change_nothing() {
+    let cluster = Cluster::up("volume-kuberc");
+    let preferences = "apiVersion: kubectl.config.k8s.io/v1beta1
+kind: Preference
+defaults:
+- {command: delete, options: [{name: interactive, default: 'true'}]}
+- {command: create, options: [{name: dry-run, default: client}]}";
+    cluster.feed("mkdir -p .kube; cat > .kube/kuberc", preferences).ok();
+    let kubectl = crate::conda::program("kubernetes-client", "kubectl");
+    let with_kuberc = |command: &str| cluster.sh(&format!("PATH=$(dirname {kubectl}):$PATH HOME=$PWD {command}"));
+    with_kuberc("kubectl create -f - <<< 'kind: ConfigMap\napiVersion: v1\nmetadata: {name: trial}'").says("dry run");
+    cluster.sh("mkdir files; echo row > files/table").ok();
+    with_kuberc("stead volume import data files --size 10Mi --data-dir data").says("verified");
+    cluster.eventually("! kubectl get pods,leases -l stead.local/copy-helper -o name | grep .");
+}
