@@ -81,6 +81,8 @@ Description=Stead: Kubernetes for stateful applications
 Wants=network-online.target
 # At shutdown the order is reversed, so pods stop while they still have the network and their NFS volumes.
 After=network-online.target remote-fs.target
+# These take all replicated volumes down when they stop.
+After=drbd.service drbd-graceful-shutdown.service
 RequiresMountsFor={mounted}
 # The server refuses to start while the disk of its volumes is missing. It is tried again until that is there.
 StartLimitIntervalSec=0
@@ -153,6 +155,7 @@ mod tests {
             "{text}"
         );
         for line in [
+            "After=drbd.service drbd-graceful-shutdown.service",
             "Type=notify",
             "KillMode=process",
             "Restart=on-failure",
