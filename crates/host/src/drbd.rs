@@ -60,14 +60,27 @@ pub struct Replica<'a> {
 pub fn check_machine() -> io::Result<()> {
     ["drbdadm", "mkfs.ext4"].iter().try_for_each(|name| program::find(name).map(drop))?;
     match fs::read_to_string(status::FILE) {
-        Ok(text) if !text.starts_with("version: 8.4") => {
-            Err(io::Error::other("its DRBD is not the 8.4 of the mainline kernel"))
-        }
+        Ok(text) => check_version(text.split_whitespace().nth(1).unwrap_or("unknown")),
         Err(_) if program::run("modprobe --dry-run", "drbd").is_err() => Err(io::Error::other(
             "its kernel has no module drbd; install linux-image-amd64 on Debian, or linux-modules-extra on Ubuntu",
         )),
-        _ => Ok(()),
+        // The module is loaded only for the first replica, and by then a volume would depend on this machine.
+        Err(_) => match program::run("modinfo --field version", "drbd") {
+            Ok(version) if !version.trim().is_empty() => check_version(version.trim()),
+            _ => Ok(()),
+        },
     }
+}
+
+/// DRBD 9 has other metadata, and reports no state in `/proc/drbd`.
+fn check_version(version: &str) -> io::Result<()> {
+    if version.starts_with("8.4.") {
+        return Ok(());
+    }
+    Err(io::Error::other(format!(
+        "its module drbd has version {version}, and Stead works only with 8.4; remove the package that has replaced \
+         the kernel's own module (drbd-dkms or kmod-drbd) and reboot, or boot a kernel for which `modinfo drbd` shows 8.4"
+    )))
 }
 
 impl<'a> Replica<'a> {
@@ -380,4 +393,16 @@ impl<'a> Replica<'a> {
 
 fn device_bytes(requested: u64) -> u64 {
     requested.max(BYTES_MIN).next_multiple_of(1 << 20)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_version_is_refused_with_the_remedy() {
+        assert!(check_version("8.4.11").is_ok());
+        let refusal = check_version("9.2.12").unwrap_err().to_string();
+        assert!(refusal.contains("9.2.12") && refusal.contains("drbd-dkms"));
+    }
 }
