@@ -11,7 +11,6 @@ use anyhow::{Context, Result};
 
 use super::OwnEtcd;
 
-const IMAGE: &str = "gcr.io/etcd-development/etcd";
 const VERSION_OF_NEW_CLUSTERS: &str = "3.6.13";
 /// The first release with learners.
 const MINOR_MIN: u32 = 4;
@@ -49,6 +48,12 @@ fn minor(version: &str) -> Option<u32> {
 
 fn patch(version: &str) -> Option<u32> {
     version.split(['.', '-', '+']).nth(2)?.parse().ok()
+}
+
+/// etcd means to leave its old registry with 3.8. Earlier releases keep the name that mirrors and loaded images have.
+fn image_of(version: &str) -> String {
+    let repository = if minor(version) >= Some(8) { "registry.k8s.io/etcd" } else { "gcr.io/etcd-development/etcd" };
+    format!("{repository}:v{version}")
 }
 
 /// etcd upgrades by one minor release at a time.
@@ -163,7 +168,7 @@ impl OwnEtcd {
 
     /// Copies the program, because unused images are removed when the disk fills.
     fn take_from_image(&self, name: &str, version: &str) -> Result<PathBuf> {
-        let image = format!("{IMAGE}:v{version}");
+        let image = image_of(version);
         let store = stead_host::ImageStore::open(&self.data_dir.join("images"))?;
         let pull = || stead_host::pull_image(&store, &image, None, &self.registries, &|_, _| {});
         let found = store.find(&image)?.map_or_else(pull, Ok).with_context(|| format!("no fitting {name} is installed (Debian's packages: etcd-server, etcd-client), and its image cannot be pulled"))?;
@@ -200,5 +205,11 @@ mod tests {
         ] {
             assert_eq!(fit(found, known), expected, "{found} after {known:?}");
         }
+    }
+
+    #[test]
+    fn late_releases_come_from_the_registry_of_kubernetes() {
+        assert_eq!(image_of("3.7.2"), "gcr.io/etcd-development/etcd:v3.7.2");
+        assert_eq!(image_of("3.8.0"), "registry.k8s.io/etcd:v3.8.0");
     }
 }
