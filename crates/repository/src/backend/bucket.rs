@@ -7,9 +7,9 @@
 mod credentials;
 mod route;
 
-use std::io::Read;
+use std::io::{Read, Write};
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, Once, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -42,6 +42,7 @@ pub struct Bucket {
     route: Mutex<Route>,
     credentials: Credentials,
     prefix: String,
+    hiding_told: Once,
 }
 
 #[derive(Default)]
@@ -107,6 +108,7 @@ impl Bucket {
             route: Mutex::new(route),
             credentials: Credentials::new(access)?,
             prefix: access.prefix.clone(),
+            hiding_told: Once::new(),
         })
     }
 
@@ -114,15 +116,25 @@ impl Bucket {
         utf8_percent_encode(&format!("{}{path}", self.prefix), IN_PATH).to_string()
     }
 
-    /// Returns the body of the response.
-    fn exchange(&self, call: &Call) -> Result<Vec<u8>> {
+    /// Stead deletes no versions: they are the owner's protection against a cluster that an intruder has taken.
+    fn tell_of_hiding(&self) {
+        self.hiding_told.call_once(|| {
+            let _ = writeln!(
+                std::io::stderr(),
+                "stead: the bucket only hides deleted files, so pruning frees no room unless a lifecycle rule expires \
+                 their old versions"
+            );
+        });
+    }
+
+    fn exchange(&self, call: &Call) -> Result<Response<Vec<u8>>> {
         let known_route = || self.route.lock().unwrap_or_else(PoisonError::into_inner);
         let mut attempt = 0;
         loop {
             attempt += 1;
             let route = known_route().clone();
             let error = match self.send(self.sign(&route, call)?, call.body) {
-                Ok(response) if response.status().is_success() => return Ok(response.into_body()),
+                Ok(response) if response.status().is_success() => return Ok(response),
                 Ok(response) => {
                     let refusal = Refusal::of(&response);
                     if let Some(better) = route.corrected_by(&refusal).filter(|_| attempt < ATTEMPTS_MAX) {
@@ -204,7 +216,7 @@ impl super::Files for Bucket {
         let mut target = first.clone();
         let mut found = Vec::new();
         loop {
-            let body = self.exchange(&Call { target, ..Call::default() })?;
+            let body = self.exchange(&Call { target, ..Call::default() })?.into_body();
             let page = parse_page(&String::from_utf8_lossy(&body))
                 .context("the answer is not that of an S3 server with ListObjectsV2")?;
             found.extend(page.files);
@@ -215,7 +227,7 @@ impl super::Files for Bucket {
 
     fn read(&self, path: &str, range: Option<Range<u64>>) -> Result<Vec<u8>> {
         let headers = Vec::from_iter(range.map(|range| ("range", format!("bytes={}-{}", range.start, range.end - 1))));
-        self.exchange(&Call { target: self.key(path), headers, ..Call::default() })
+        self.exchange(&Call { target: self.key(path), headers, ..Call::default() }).map(Response::into_body)
     }
 
     fn write(&self, path: &str, content: &BytesList) -> Result<()> {
@@ -232,7 +244,14 @@ impl super::Files for Bucket {
         match self.exchange(&Call { method: Method::DELETE, target: self.key(path), ..Call::default() }) {
             // Google answers so, and Amazon with 204.
             Err(error) if Kind::of(&error) == Kind::NotFound => Ok(()),
-            outcome => outcome.map(drop),
+            Err(error) => Err(error),
+            Ok(response) => {
+                let is_hidden = response.headers().get("x-amz-delete-marker").is_some_and(|value| value == "true");
+                if is_hidden && !path.starts_with(super::LOCKS) {
+                    self.tell_of_hiding();
+                }
+                Ok(())
+            }
         }
     }
 

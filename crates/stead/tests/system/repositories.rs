@@ -47,6 +47,7 @@ fn a_spread_set_goes_into_a_bucket_and_comes_back() {
 
     bucket.set(Mood::Flaky);
     stead("backup --keep 1 --to").says("3 volumes");
+    cluster.sh("cat data/stead.log").says("only hides deleted files");
     assert_eq!(received(), [0, 0, 0], "nothing has changed");
     bucket.set(Mood::Full);
     refuses(stead("backup --keep 1 --to").fails(), "QuotaExceeded: The bucket is full");
