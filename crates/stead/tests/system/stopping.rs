@@ -120,3 +120,14 @@ fn delete_after_a_crash_leaves_nothing() {
     ));
     assert_eq!(left.ok(), "");
 }
+
+#[test]
+fn delete_leaves_and_names_what_the_operator_has_mounted() {
+    let cluster = Cluster::up("mounted-share");
+    let delete = format!("delete --kubeconfig {}", cluster.kubeconfig().display());
+    cluster.sh("mkdir -p share data/backups/far && touch share/kept && mount --bind share data/backups/far").ok();
+    let refusal = cluster.stead(&delete);
+    cluster.sh("umount data/backups/far && test -e share/kept && test ! -e data/store").ok();
+    assert!(refusal.fails().contains("data/backups/far is left as it is"));
+    cluster.stead(&delete).says("is forgotten");
+}
