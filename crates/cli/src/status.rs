@@ -184,7 +184,7 @@ fn picture(data_dir: &Path) -> Result<Picture> {
         ));
         pod_lines(meta["namespace"].as_str().unwrap_or_default(), ordinals, &mut lines);
     }
-    lines.extend(crate::volumes::status_lines(&crate::volumes::of_claims(data_dir)?, nodes["items"][1].is_object()));
+    lines.extend(crate::volumes::status_lines(&crate::volumes::of_claims(data_dir)?, &nodes));
     lines.extend(crate::safety::lines(&crate::safety::all(data_dir)?, SUBJECTS_SHOWN_MAX));
     lines.extend(backup_lines(&own));
     // The lines of the schedules have told these.

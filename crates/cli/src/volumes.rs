@@ -14,6 +14,7 @@ use stead_kinds::persistentvolume::replicas::DETAILS;
 
 use crate::client;
 
+const CLAIMS_NAMED_MAX: usize = 10;
 const WAITS: &str = "waits for its node";
 
 #[derive(Serialize)]
@@ -122,10 +123,27 @@ impl Volume {
     }
 }
 
-pub fn status_lines(all: &[Volume], has_other_nodes: bool) -> Vec<String> {
+/// Names the volumes that a drain has left on a node.
+fn line_of_cordoned(all: &[Volume], node: &Value) -> Option<String> {
+    let name = node["metadata"]["name"].as_str().filter(|_| node["spec"]["unschedulable"] == true)?;
+    let mut left = all.iter().filter(|volume| !volume.is_notable && volume.node.as_deref() == Some(name));
+    let claims: Vec<String> =
+        left.by_ref().take(CLAIMS_NAMED_MAX).map(|one| format!("{}/{}", one.namespace, one.claim)).collect();
+    let more = match left.count() {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    (!claims.is_empty()).then(|| format!("volumes   on the cordoned node {name}: {}{more}", claims.join(", ")))
+}
+
+pub fn status_lines(all: &[Volume], nodes: &Value) -> Vec<String> {
+    let has_other_nodes = nodes["items"][1].is_object();
     let notable = all.iter().filter(|volume| volume.is_notable);
     let mut lines: Vec<String> =
         notable.map(|one| format!("volume    {}/{} {}", one.namespace, one.claim, one.state)).collect();
+    if has_other_nodes {
+        lines.extend(items(nodes).filter_map(|node| line_of_cordoned(all, node)));
+    }
     let mut waiting = all.iter().filter(|volume| volume.is_undecided && has_other_nodes);
     if let Some(Volume { namespace, claim, .. }) = waiting.next() {
         let count = 1 + waiting.count();

@@ -161,3 +161,18 @@ fn the_record_of_replicas_is_validated_and_changed_by_a_command() {
     cluster.stead("volume promote c --node node-1 --yes").says("goes on with the replica on node-1");
     assert!(cluster.stead("volume promote c --node node-1 --yes").fails().contains("has the primary already"));
 }
+
+#[test]
+fn a_volume_whose_pod_may_run_nowhere_else_stays_and_is_named() {
+    let site = Site::up("confined");
+    let cluster = &site.cluster;
+    start_on(cluster, "far");
+    cluster.kubectl("scale sts db --replicas 3").ok();
+    cluster.wait("sts/db", "jsonpath={.status.readyReplicas}=3");
+    cluster.stead("status -o json").says("no other node takes its pod");
+    let drain = cluster.kubectl("drain far --timeout 60s");
+    assert!(drain.code == 0 && drain.err.contains("claim default/data-db-0"), "{drain}");
+    cluster.stead("status").says("on the cordoned node far: default/data-db-0, default/wal-db-0");
+    let leave = cluster.sh("on far stead leave --data-dir far");
+    assert!(leave.code == 0 && leave.err.contains("of claim default/data-db-0"), "{leave}");
+}
