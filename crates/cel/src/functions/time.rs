@@ -46,10 +46,10 @@ fn part<'a>(args: &[Value<'a>], of: fn(DateTime) -> i64) -> Result<Value<'a>> {
 /// Parses a time zone name (`Europe/Berlin`) or an offset (`-08:00`).
 fn zone(name: &str) -> Result<TimeZone> {
     if let Some((hours, minutes)) = name.split_once(':')
-        && let (Ok(hours), Ok(minutes)) = (hours.parse::<i32>(), minutes.parse::<i32>())
+        && let (Ok(hours), Ok(minutes)) = (hours.parse::<i16>(), minutes.parse::<i16>())
     {
         let sign = if name.starts_with('-') { -1 } else { 1 };
-        let offset = jiff::tz::Offset::from_seconds(hours * 3600 + sign * minutes * 60);
+        let offset = jiff::tz::Offset::from_seconds(i32::from(hours) * 3600 + sign * i32::from(minutes) * 60);
         return offset.map(TimeZone::fixed).map_err(|_| Error::failed(format!("unknown time zone {name}")));
     }
     jiff::tz::TimeZoneDatabase::bundled().get(name).map_err(|_| Error::failed(format!("unknown time zone {name}")))
@@ -93,7 +93,7 @@ pub fn parse_duration(text: &str) -> Option<i128> {
         let mut scale = unit;
         for digit in fraction.chars() {
             scale /= 10;
-            total += i128::from(digit.to_digit(10)?) * scale;
+            total = total.checked_add(i128::from(digit.to_digit(10)?) * scale)?;
         }
         rest = after;
     }
@@ -109,4 +109,15 @@ pub(crate) fn print_duration(nanos: i128) -> String {
     }
     let fraction = format!("{rest:09}");
     format!("{sign}{seconds}.{}s", fraction.trim_end_matches('0'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_huge_offset_is_no_time_zone() {
+        assert!(zone("-08:30").is_ok());
+        assert!(zone("+999999:00").is_err() && zone("+32767:32767").is_err());
+    }
 }
