@@ -74,7 +74,7 @@ impl NewLayer {
 
 impl Drop for NewLayer {
     fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.dir);
+        let _ = stead_io::tree::remove(&self.dir);
     }
 }
 

@@ -71,8 +71,10 @@ fn end_containers(cluster_id: &str, data_dir: &Path) -> io::Result<()> {
     cgroups.remove(&group)?;
     // Mounts of the containers prevent the removal of their directories. A disk that a user has mounted for the data
     // stays mounted.
-    let mut mounts = mount::mounts_below(&data_dir.join("nodes"))?;
-    mounts.retain(|place| place.components().any(|part| part.as_os_str() == "sandboxes"));
+    let nodes = data_dir.join("nodes");
+    let mut mounts = mount::mounts_below(&nodes)?;
+    let depth = nodes.canonicalize().unwrap_or(nodes).join("NODE").iter().count();
+    mounts.retain(|place| place.iter().nth(depth).is_some_and(|part| part == "sandboxes"));
     mounts.extend(mount::mounts_below(&run)?);
     mounts.iter().try_for_each(|mounted| mount::unmount(mounted))?;
     record::remove_all(&run)
