@@ -60,6 +60,8 @@ pub const LONG: Length = Length {
         "transfers --seeds 3000",
     ],
     variables: &[
+        ("STEAD_HUGE_NUMBERS", "1500"),
+        ("STEAD_IMAGES", "100"),
         ("STEAD_KILLS", "200"),
         ("STEAD_LOSSES", "10"),
         ("STEAD_MODEL_STEPS", "300"),

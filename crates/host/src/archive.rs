@@ -276,6 +276,7 @@ mod tests {
     const DESCRIBE: &str = "find . -mindepth 1 -printf '%p %y %m %U:%G %s %n %T@ %l\\n' | sort; find . -type f -print0 | sort -z | xargs -0 sha256sum";
 
     #[test]
+    #[ignore = "needs root"]
     fn archives_bring_everything_back_and_tar_reads_them() {
         let root = std::env::temp_dir().join(format!("stead-archive-{}", std::process::id()));
         let [from, own, others] = ["from", "own", "others"].map(|name| root.join(name));

@@ -528,6 +528,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn a_sub_path_cannot_leave_its_volume() {
         let dir = dir("subpath");
         fs::create_dir_all(dir.join("volume/real")).unwrap();
@@ -548,6 +549,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn fs_group_owns_the_tree() {
         let dir = dir("fsgroup");
         fs::create_dir(dir.join("d")).unwrap();

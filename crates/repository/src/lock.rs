@@ -245,6 +245,7 @@ mod tests {
     use crate::tests::Fixture;
 
     #[test]
+    #[ignore = "needs restic"]
     fn only_shared_locks_go_together() {
         let fixture = Fixture::new();
         let take = |sharing| Lock::take(&fixture.opened(), sharing, Duration::ZERO).map_err(|error| Kind::of(&error));

@@ -148,6 +148,7 @@ impl Drop for Fixture {
 const TABLE: &str = "head -c 100000 /dev/urandom > volume/table";
 
 #[test]
+#[ignore = "needs restic"]
 fn pruning_frees_unused_data_and_keeps_a_tree_that_equals_a_file() {
     let fixture = Fixture::new();
     fixture.sh(r#"mkdir volume/empty; echo '{"nodes":[]}' > volume/graph.json"#);
@@ -164,6 +165,7 @@ fn pruning_frees_unused_data_and_keeps_a_tree_that_equals_a_file() {
 }
 
 #[test]
+#[ignore = "needs restic"]
 fn data_that_an_earlier_release_has_marked_by_mistake_comes_back() {
     let fixture = Fixture::new();
     fixture.sh(r#"mkdir volume/empty; echo '{"nodes":[]}' > volume/graph.json"#);
@@ -176,6 +178,7 @@ fn data_that_an_earlier_release_has_marked_by_mistake_comes_back() {
 }
 
 #[test]
+#[ignore = "needs restic"]
 fn a_new_backup_does_not_build_on_a_lost_or_corrupt_pack() {
     let flip = "printf damage | dd bs=1 seek=40 conv=notrunc of=";
     for (kind, harm) in
@@ -196,6 +199,7 @@ fn a_new_backup_does_not_build_on_a_lost_or_corrupt_pack() {
 }
 
 #[test]
+#[ignore = "needs restic"]
 fn a_backup_is_compared_with_its_record() {
     let fixture = Fixture::new();
     fixture.sh(TABLE);
@@ -213,6 +217,7 @@ fn a_backup_is_compared_with_its_record() {
 }
 
 #[test]
+#[ignore = "needs restic"]
 fn restic_forget_keeps_the_newest_backup_of_each_set() {
     let fixture = Fixture::new();
     let ids = ["db", "db", "queue"].map(|set| fixture.back_up(set));
@@ -263,6 +268,7 @@ fn restricted_modes_remove_or_write_nothing() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_drill_writes_nothing_if_its_data_does_not_fit() {
     let mut fixture = Fixture::new();
     fixture.sh("head -c 2M /dev/urandom > volume/large");

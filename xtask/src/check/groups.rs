@@ -32,6 +32,7 @@ const fn program(name: &'static str) -> Need {
 }
 
 const BUSYBOX: Need = Package("busybox-static", "/bin/busybox");
+const NGINX: Need = Package("nginx-light", "/usr/sbin/nginx");
 const NFT: Need = Package("nftables", "nft");
 const ETCD: Need = Package("etcd-server", "/usr/bin/etcd");
 const ATTR: Need = Package("attr", "setfattr");
@@ -43,7 +44,17 @@ pub const ALL: &[Group] = &[
     group(
         "units with root or programs",
         "units::",
-        &[Containers, NFT, ATTR, ACL, program("iptables"), program("restic"), program("curl"), program("openssl")],
+        &[
+            Containers,
+            NGINX,
+            NFT,
+            ATTR,
+            ACL,
+            program("iptables"),
+            program("restic"),
+            program("curl"),
+            program("openssl"),
+        ],
     ),
     group("streams of kubectl", "kubectl::", &[Kubectl]),
     group(
@@ -54,7 +65,7 @@ pub const ALL: &[Group] = &[
             Kubectl,
             BUSYBOX,
             NFT,
-            Package("nginx-light", "/usr/sbin/nginx"),
+            NGINX,
             Package("iproute2", "ip"),
             Package("bind9-dnsutils", "dig"),
             Package("procps", "pgrep"),
@@ -69,7 +80,7 @@ pub const ALL: &[Group] = &[
     group(
         "registries",
         "machine:: system::pulls:: system::registry:: system::replacements:: system::lessons:: system::containerd:: \
-         clients::tutorials::",
+         system::umask:: clients::tutorials::",
         &[program("docker-registry"), program("skopeo"), program("buildah"), program("zstd"), HTPASSWD, DNSMASQ],
     ),
     group(
@@ -97,7 +108,7 @@ pub const ALL: &[Group] = &[
     ),
     group(
         "without root",
-        "system::rootless::",
+        "system::rootless:: system::image_store::",
         &[Package("uidmap", "newuidmap"), program("slirp4netns"), Package("passt", "pasta"), DNSMASQ],
     ),
     group("packages, firewalls, alert rules", "package:: system::firewalls:: system::alerts::each_rule", &[Apt]),
@@ -122,8 +133,9 @@ pub const ALL: &[Group] = &[
     group("JavaScript client", "clients::node::", &[NodeJs]),
     group("dashboard", "system::dashboard::", &[NodeJs, program("chromium")]),
     group(
-        "MinIO and Prometheus",
-        "system::repositories::a_spread_set system::repository_model:: system::monitoring::",
+        "MinIO, Prometheus, kuberc",
+        "system::repositories::a_spread_set system::repository_model:: system::monitoring:: \
+         system::volume_files::the_preferences",
         &[Micromamba],
     ),
     Group {

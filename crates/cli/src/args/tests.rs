@@ -4,6 +4,7 @@ use super::*;
 use crate::flags::{
     Cluster, DATA_DIR, Delete, Down, Image, Kubectl, MinikubeFlags, Output, Pull, ServerFlags, Shell, Ssh, Status, Up,
 };
+use crate::profile::for_caller;
 
 fn words(text: &str) -> Vec<String> {
     text.split_whitespace().map(str::to_owned).collect()
@@ -14,8 +15,9 @@ fn good(text: &str) -> Command {
     parse(&words(text)).unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
+/// The machine's directories stand for those of whoever runs the tests.
 fn cluster(data_dir: &str) -> Cluster {
-    Cluster { data_dir: data_dir.into() }
+    Cluster { data_dir: for_caller(data_dir.into(), false) }
 }
 
 #[test]
@@ -39,7 +41,8 @@ fn flags_in_both_forms_and_anywhere() {
         assert_eq!(good(text), Command::Up(up.clone()), "{text}");
         assert_eq!(good(&text.replace(" up", " try").replace("up ", "try ")), Command::Try(up.clone()), "{text}");
     }
-    let nothing = Up { cluster: cluster(DATA_DIR), kubeconfig: None, server: ServerFlags::default(), minikube, ..up };
+    let own = Cluster { data_dir: for_caller(DATA_DIR.into(), true) };
+    let nothing = Up { cluster: own, kubeconfig: None, server: ServerFlags::default(), minikube, ..up };
     for text in ["up", "up --no-node=false", "up --no-node --no-node=false"] {
         assert_eq!(good(text), Command::Up(nothing.clone()), "{text}");
     }

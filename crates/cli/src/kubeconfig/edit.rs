@@ -263,6 +263,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn what_is_made_in_a_home_belongs_to_its_owner() {
         assert!(rustix::process::geteuid().is_root(), "this test needs root");
         let home = scratch("home");

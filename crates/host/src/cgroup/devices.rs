@@ -244,6 +244,7 @@ mod tests {
     /// Asks the kernel itself, in a v2 cgroup of the test's own and with nodes of devices that do not exist: the kernel
     /// denies access before it looks for the device.
     #[test]
+    #[ignore = "needs root"]
     fn cgroup_v2_denies_every_device_without_a_rule() {
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
         let root = mounts.lines().find(|line| line.contains(" - cgroup2 ")).and_then(|line| line.split(' ').nth(4));

@@ -25,6 +25,7 @@ const DESCRIBE: &str = "find . -printf '%p %y %m %U:%G %s %n %T@ %l\\n' | sort; 
     find . -type f -print0 | sort -z | xargs -0 sha256sum; getfattr -Rhd -m - . 2>/dev/null | sort";
 
 #[test]
+#[ignore = "needs root"]
 fn a_copy_keeps_all_that_a_file_has() {
     let scratch = Scratch::new("copy-all");
     let (from, to) = (scratch.path().join("from"), scratch.path().join("to"));
@@ -116,6 +117,7 @@ fn passes_follow_any_sequence_of_changes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn another_machine_gets_the_blocks_that_have_changed() {
     let scratch = Scratch::new("copy-send");
     let (from, to) = (scratch.path().join("from"), scratch.path().join("to"));
@@ -203,6 +205,7 @@ fn a_copy_does_without_stored_files_for_as_long_as_they_stay_the_same() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_new_sender_goes_on_wherever_the_stream_was_cut() {
     let files = "mkdir -p a/in b; echo 1 > a/in/x; echo 2 > b/y; echo 3 > c; ln c d; ln -s c e; echo 4 > f; \
         setfattr -n trusted.note -v old f; head -c 2M /dev/urandom > large; ln large same; seq 99999 > tail";

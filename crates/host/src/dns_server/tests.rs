@@ -160,6 +160,7 @@ fn failed(code: u8) -> Answer {
 const BOTH: [Transport; 2] = [Transport::Udp, Transport::Tcp];
 
 #[test]
+#[ignore = "needs root"]
 fn d_20_a_name_resolves_as_soon_as_its_head_is_published() {
     let machine = Machine::new("");
     let _server = machine.start();
@@ -177,6 +178,7 @@ fn d_20_a_name_resolves_as_soon_as_its_head_is_published() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn other_names_are_forwarded_upstream() {
     let machine = Machine::new("nameserver 127.0.0.53\n");
     machine.fake_upstream();
@@ -190,6 +192,7 @@ fn other_names_are_forwarded_upstream() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn d_15_an_external_name_resolves_to_the_addresses_of_its_target() {
     let machine = Machine::new("nameserver 127.0.0.53\n");
     machine.fake_upstream();
@@ -204,6 +207,7 @@ fn d_15_an_external_name_resolves_to_the_addresses_of_its_target() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_dead_upstream_server_is_skipped_and_without_any_queries_fail() {
     // Nobody listens at 127.0.0.99, which the kernel reports immediately.
     let machine = Machine::new("nameserver 127.0.0.99\nnameserver 127.0.0.53\n");
@@ -214,6 +218,7 @@ fn a_dead_upstream_server_is_skipped_and_without_any_queries_fail() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_upstream_server_that_refuses_or_speaks_only_tcp_does_not_hide_the_others() {
     let machine = Machine::new("nameserver 127.0.0.51\nnameserver 127.0.0.53\n");
     let refusing = machine.netns.run(|| UdpSocket::bind("127.0.0.51:53")).unwrap().unwrap();
@@ -238,6 +243,7 @@ fn an_upstream_server_that_refuses_or_speaks_only_tcp_does_not_hide_the_others()
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_changed_resolv_conf_is_read_again() {
     let machine = Machine::new("nameserver 127.0.0.1\n");
     machine.fake_upstream();
@@ -252,6 +258,7 @@ fn a_changed_resolv_conf_is_read_again() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn names_of_the_cluster_do_not_wait_for_upstream() {
     // An upstream server that never answers keeps many queries waiting.
     let machine = Machine::new("nameserver 127.0.0.54\n");
@@ -270,6 +277,7 @@ fn names_of_the_cluster_do_not_wait_for_upstream() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_port_in_use_is_an_error_and_a_stopped_server_releases_its_port() {
     let machine = Machine::new("");
     let server = machine.start();
@@ -281,6 +289,7 @@ fn a_port_in_use_is_an_error_and_a_stopped_server_releases_its_port() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn truncated_and_malformed_messages_do_no_harm() {
     let machine = Machine::new("");
     let _server = machine.start();

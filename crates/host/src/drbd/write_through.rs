@@ -32,6 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs root"]
     fn the_attribute_changes_and_the_others_stay() {
         // The temporary directory may be a tmpfs, which lacks the attribute.
         let path = std::env::current_exe().unwrap().with_extension(format!("attribute-{}", std::process::id()));

@@ -428,6 +428,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn modes_owners_links_and_whiteouts_are_preserved() {
         let dir = dir("keeps");
         let mut tar = tar::Builder::new(Vec::new());
@@ -457,6 +458,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn a_whiteout_hides_only_files_of_lower_layers() {
         let dir = dir("whiteouts");
         let mut tar = tar::Builder::new(Vec::new());
@@ -479,6 +481,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn old_and_rare_kinds_of_entries_are_unpacked() {
         let dir = dir("rare");
         std::fs::create_dir_all(dir.join("from")).unwrap();
@@ -510,6 +513,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn nothing_is_written_outside_the_layer() {
         let dir = dir("stays");
         std::fs::write(dir.join("victim"), "safe").unwrap();
@@ -534,6 +538,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn the_diff_id_of_a_compressed_layer_is_the_digest_of_the_plain_stream() {
         use std::io::Write;
         let mut tar = tar::Builder::new(Vec::new());

@@ -173,6 +173,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn an_image_with_many_layers_can_be_mounted() {
         let dir = dir("layers");
         let layers: Vec<PathBuf> = (0..120).map(|n| dir.join(format!("{n:024}"))).collect();
@@ -188,6 +189,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn layers_may_have_any_path() {
         let long = "l".repeat(250);
         for place in ["a,b", "a:b", r"a\b", "ü = x", &format!("{long}/{long}/{long}")] {

@@ -26,6 +26,7 @@ use self::machine::*;
 use super::*;
 
 #[test]
+#[ignore = "needs root"]
 fn a_pod_keeps_its_address_until_it_is_removed_even_after_a_restart() {
     let machine = Machine::new();
     let network = machine.network();
@@ -51,6 +52,7 @@ fn a_pod_keeps_its_address_until_it_is_removed_even_after_a_restart() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_incomplete_pod_network_is_completed_after_a_crash() {
     let machine = Machine::new();
     let network = machine.network();
@@ -74,6 +76,7 @@ fn an_incomplete_pod_network_is_completed_after_a_crash() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn pods_and_host_reach_each_other_and_the_outside_sees_the_machines_address() {
     let machine = Machine::new();
     let outside = machine.neighbour();
@@ -101,6 +104,7 @@ fn pods_and_host_reach_each_other_and_the_outside_sees_the_machines_address() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn n_01_a_cluster_ip_is_reachable_from_pods_and_host_and_balances_over_endpoints() {
     let machine = Machine::new();
     let network = machine.network();
@@ -133,6 +137,7 @@ fn n_01_a_cluster_ip_is_reachable_from_pods_and_host_and_balances_over_endpoints
 }
 
 #[test]
+#[ignore = "needs root"]
 fn n_05_n_22_a_node_port_answers_on_every_address_of_the_machine() {
     let machine = Machine::new();
     let outside = machine.neighbour();
@@ -159,6 +164,7 @@ fn n_05_n_22_a_node_port_answers_on_every_address_of_the_machine() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn pods_cannot_reach_the_hosts_loopback() {
     let machine = Machine::new();
     let network = machine.network();
@@ -181,6 +187,7 @@ fn pods_cannot_reach_the_hosts_loopback() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn n_08_a_client_keeps_its_endpoint_while_that_exists() {
     let machine = Machine::new();
     let network = machine.network();
@@ -221,6 +228,7 @@ fn n_08_a_client_keeps_its_endpoint_while_that_exists() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn n_08_a_client_is_forgotten_after_the_timeout() {
     let machine = Machine::new();
     let network = machine.network();
@@ -244,6 +252,7 @@ fn n_08_a_client_is_forgotten_after_the_timeout() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_udp_client_of_a_removed_endpoint_gets_another_one() {
     let machine = Machine::new();
     let network = machine.network();
@@ -299,6 +308,7 @@ fn a_udp_client_of_a_removed_endpoint_gets_another_one() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn load_balancer_ips_lead_to_pods_for_those_who_may_use_them() {
     let machine = Machine::new();
     let range = |text: &str| text.parse::<Cidr>().unwrap();
@@ -329,6 +339,7 @@ fn load_balancer_ips_lead_to_pods_for_those_who_may_use_them() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn two_clusters_on_one_machine_do_not_affect_each_other() {
     let machine = Machine::new();
     let one = machine.network();
@@ -367,6 +378,7 @@ fn two_clusters_on_one_machine_do_not_affect_each_other() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn pods_reach_only_the_published_ports_of_another_cluster() {
     let machine = Machine::new();
     let one = machine.network();
@@ -400,6 +412,7 @@ fn pods_reach_only_the_published_ports_of_another_cluster() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_dns_server_needs_no_port_of_the_machine() {
     let machine = Machine::new();
     // Like dnsmasq, BIND and Pi-hole.
@@ -419,6 +432,7 @@ fn the_dns_server_needs_no_port_of_the_machine() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn leftovers_of_a_cluster_without_data_directory_are_removed_by_its_id() {
     let machine = Machine::new();
     let (killed, other) = (machine.network(), machine.open(&machine.config("bbbbbb", "10.200.0.0/16", "10.97.0.0/16")));
@@ -436,6 +450,7 @@ fn leftovers_of_a_cluster_without_data_directory_are_removed_by_its_id() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rules_stay_in_force_after_a_restart_until_new_ones_replace_them() {
     let machine = Machine::new();
     let network = machine.network();
@@ -453,6 +468,7 @@ fn rules_stay_in_force_after_a_restart_until_new_ones_replace_them() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn of_two_services_with_one_address_the_first_has_it_until_it_is_deleted() {
     let machine = Machine::new();
     let network = machine.network();
@@ -473,6 +489,7 @@ fn of_two_services_with_one_address_the_first_has_it_until_it_is_deleted() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn one_of_a_thousand_services_changes_without_the_others() {
     let machine = Machine::new();
     let network = machine.network();
@@ -496,6 +513,7 @@ fn one_of_a_thousand_services_changes_without_the_others() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_selected_pod_is_reached_only_by_whom_its_policies_name() {
     let machine = Machine::new();
     let network = machine.network();
@@ -542,6 +560,7 @@ fn a_selected_pod_is_reached_only_by_whom_its_policies_name() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn wrong_configurations_and_uids_are_refused() {
     let machine = Machine::new();
     let good = machine.config("aaaaaa", "10.244.0.0/16", "10.96.0.0/16");
@@ -563,6 +582,7 @@ fn wrong_configurations_and_uids_are_refused() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_first_packet_of_a_new_pod_arrives() {
     let machine = Machine::new();
     let network = machine.network();

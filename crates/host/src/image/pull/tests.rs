@@ -224,6 +224,7 @@ fn answer(mut connection: TcpStream, behaviour: &Mutex<Behaviour>) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn requests_to_a_busy_registry_are_repeated() {
     let picky = Picky::new("busy", &[large()]);
     picky.change(|b| {
@@ -251,6 +252,7 @@ fn the_error_of_a_registry_that_stays_busy_is_reported() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_interrupted_or_stalled_download_is_resumed() {
     let picky = Picky::new("breaks", &[large()]);
     for knows_no_ranges in [false, true] {
@@ -278,6 +280,7 @@ fn an_interrupted_or_stalled_download_is_resumed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_download_that_cannot_be_resumed_fails_the_pull() {
     let picky = Picky::new("stalls", &[large()]);
     picky.change(|b| b.faults.push_back(("/blobs/", Fault::Cut(usize::MAX))));
@@ -290,6 +293,7 @@ fn a_download_that_cannot_be_resumed_fails_the_pull() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn nothing_is_downloaded_for_an_unchanged_image() {
     let picky = Picky::new("unchanged", &[large()]);
     let image = picky.pull().unwrap();
@@ -303,6 +307,7 @@ fn nothing_is_downloaded_for_an_unchanged_image() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn credentials_are_sent_only_to_the_registry() {
     let picky = Picky::new("redirect", &[large()]);
     let storage = Arc::new(Mutex::new(Behaviour::default()));
@@ -330,6 +335,7 @@ fn demand_token(picky: &Picky, token: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_token_follows_a_redirect_within_the_registry() {
     let picky = Picky::new("moved", &[large()]);
     demand_token(&picky, "own");
@@ -344,6 +350,7 @@ fn a_token_follows_a_redirect_within_the_registry() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_target_of_a_redirect_gets_its_own_token_without_the_login() {
     for identity_token in [None, Some("identity".to_owned())] {
         let front = Picky::new("front", &[large()]);
@@ -362,6 +369,7 @@ fn the_target_of_a_redirect_gets_its_own_token_without_the_login() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_identity_token_is_exchanged_for_an_access_token() {
     let picky = Picky::new("identity", &[large()]);
     picky.change(|b| {
@@ -379,6 +387,7 @@ fn an_identity_token_is_exchanged_for_an_access_token() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_layer_keeps_the_attributes_of_directories_below_it() {
     use tar::EntryType::{Directory, Link, Regular, Symlink};
     let base = layer(&[
@@ -413,6 +422,7 @@ fn a_layer_keeps_the_attributes_of_directories_below_it() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_artifact_is_pulled_as_the_files_in_its_titles() {
     let picky = Picky::new("artifact", &[large()]);
     let (empty, model) = (b"{}".to_vec(), b"weights".to_vec());

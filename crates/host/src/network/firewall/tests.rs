@@ -57,6 +57,7 @@ impl Scene {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn pods_are_reachable_despite_drop_policies_of_iptables() {
     let scene = Scene::new();
     let outside = scene.machine.neighbour();
@@ -121,6 +122,7 @@ fn pods_are_reachable_despite_drop_policies_of_iptables() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn service_rules_are_restored_after_a_flush_or_the_reload_of_a_saved_ruleset() {
     let scene = Scene::new();
     let (a_ip, a) = pod(&scene.network, "node-0", "uid-a");
@@ -183,6 +185,7 @@ table inet firewalld {
 }";
 
 #[test]
+#[ignore = "needs root"]
 fn rules_for_specific_traffic_take_precedence_over_those_of_the_cluster() {
     let scene = Scene::new();
     let outside = scene.machine.neighbour();
@@ -246,6 +249,7 @@ impl Published {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn denials_of_iptables_hold_for_published_ports() {
     let published = Published::new();
     assert_eq!(published.open_after("true"), "30080 30081 ClusterIP");
@@ -266,6 +270,7 @@ fn denials_of_iptables_hold_for_published_ports() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn denials_of_nftables_hold_for_published_ports() {
     let published = Published::new();
     let many: String = (0..3000).map(|n| format!("172.16.{}.{}/30, ", n / 16, n % 16 * 16)).collect();

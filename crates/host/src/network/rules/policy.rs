@@ -277,6 +277,7 @@ mod tests {
 
     /// Prints how long the changes take, for docs/benchmarks.md.
     #[test]
+    #[ignore = "needs root"]
     fn a_changed_pod_changes_its_own_sets_alone_among_ten_thousand_pods_and_a_thousand_policies() {
         let mut cluster = Cluster::new();
         (0..NAMESPACES).for_each(|n| cluster.put("namespaces", "", &format!("team-{n}"), json!({})));

@@ -49,6 +49,7 @@ fn arrives(client: &Netns, from: u16, to: (&str, u16), server: &OwnedFd) -> Opti
 }
 
 #[test]
+#[ignore = "needs root"]
 fn sctp_services_lead_to_their_pods_and_policies_know_their_ports() {
     let machine = Machine::new();
     let network = machine.network();

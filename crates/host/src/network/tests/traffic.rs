@@ -8,6 +8,7 @@ use nlink::netlink::{Connection, Route};
 use super::machine::*;
 
 #[test]
+#[ignore = "needs root"]
 fn n_09_n_11_local_traffic_policies_select_endpoints_of_the_node() {
     let machine = Machine::new();
     let outside = machine.neighbour();
@@ -48,6 +49,7 @@ fn n_09_n_11_local_traffic_policies_select_endpoints_of_the_node() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn n_12_a_node_uses_the_endpoints_that_it_prefers() {
     let machine = Machine::new();
     let network = machine.network();

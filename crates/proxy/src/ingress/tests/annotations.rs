@@ -94,6 +94,7 @@ fn error_pages_come_from_the_default_backend() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn a_digest_is_good_once_and_challenges_need_no_login() {
     let mut stage = Stage::new();
     stage.secret("users", &[("auth", &format!("user:shop:{:.32}", stage.sh("printf user:shop:word | md5sum")))]);
@@ -181,6 +182,7 @@ fn pods_are_chosen_by_key_latency_or_service() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn a_response_is_slowed_and_www_is_redirected() {
     let mut stage = Stage::new();
     let pod = Scripted::start(&mut stage);

@@ -24,6 +24,7 @@ impl Stage {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn they_work_for_servers_and_clients_on_both_sides() {
     let mut stage = Stage::new();
     for (last, (key, hash)) in (30..).zip([("rsa:2048", ""), (P521, ""), (P521, "-sha512"), (P256, "-sha512")]) {
@@ -71,6 +72,7 @@ fn they_work_for_servers_and_clients_on_both_sides() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn what_stays_refused_is_named() {
     let mut stage = Stage::new();
     stage.issue("short", "rsa:1024", "");
@@ -100,6 +102,7 @@ fn what_stays_refused_is_named() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn ciphers_versions_and_passthrough_are_chosen_by_name() {
     let mut stage = Stage::new();
     stage.issue("own", P256, "");

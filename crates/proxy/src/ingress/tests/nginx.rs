@@ -312,6 +312,7 @@ fn many() -> String {
 }
 
 #[test]
+#[ignore = "needs nginx"]
 fn generated_exchanges_look_the_same_at_both_ends() {
     let (mut pair, cases) = (Pair::start(), std::env::var("STEAD_CASES").map_or(CASES, |count| count.parse().unwrap()));
     let forwarded = (0..cases).chain(ONCE_DIFFERENT).filter(|seed| {
@@ -327,6 +328,7 @@ fn generated_exchanges_look_the_same_at_both_ends() {
 }
 
 #[test]
+#[ignore = "needs nginx"]
 fn requests_that_curl_does_not_write_look_the_same() {
     let mut pair = Pair::start();
     pair.pod.answers("200 OK\r\nX-Pod: 1", "");

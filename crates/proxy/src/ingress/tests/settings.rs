@@ -14,6 +14,7 @@ fn stage() -> Stage {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn only_a_trusted_proxy_tells_who_the_client_is() {
     let mut stage = stage();
     stage.ingress("b.test", &[("force-ssl-redirect", "true"), ("whitelist-source-range", "192.0.2.7")], json!({}));
@@ -82,6 +83,7 @@ fn settings_change_what_clients_and_pods_get() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn responses_are_compressed_for_clients_that_ask() {
     let mut stage = stage();
     let (pod, text) = (Scripted::start(&mut stage), "text ".repeat(20_000));
