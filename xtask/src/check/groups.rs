@@ -9,8 +9,8 @@ pub const SUITES: [&str; 6] = [UNITS, "kubectl", "machine", "clients", "package"
 
 pub struct Group {
     pub name: &'static str,
-    /// Beginnings of `SUITE::TEST`, separated by white space. A test runs if all groups that name it can, and counts for
-    /// the last of them.
+    /// Beginnings of `SUITE::TEST`, separated by white space. A test runs if all groups that name it can, and counts
+    /// for the last of them.
     pub tests: &'static str,
     pub needs: &'static [Need],
     /// It runs only in CI and with `--long`.

@@ -21,7 +21,8 @@ use super::links::current_thread_runtime;
 const ECHO_PORT: u16 = 10259;
 /// Asks for an answer on the same connection.
 const ECHO: &[u8] = b"stead echo";
-/// Asks for an answer from another port. A firewall takes that for a new connection, so one probe tests both directions.
+/// Asks for an answer from another port. A firewall takes that for a new connection, so one probe tests both
+/// directions.
 const CALL_BACK: &[u8] = b"stead call";
 /// It is no request, so two responders cannot be made to answer each other.
 const ANSWER: &[u8] = b"ok";

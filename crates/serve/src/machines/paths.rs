@@ -1,5 +1,5 @@
-//! Keeps probing the paths that pods use: from the machine to a pod, and from a pod to DNS, to a Service and to a pod on
-//! each other machine. Before each round it puts back what other programs have removed of the cluster's network.
+//! Keeps probing the paths that pods use: from the machine to a pod, and from a pod to DNS, to a Service and to a pod
+//! on each other machine. Before each round it puts back what other programs have removed of the cluster's network.
 //!
 //! Only the first step that fails is reported, because the later ones depend on it. Machines that are not Ready are not
 //! probed: they are a problem already.

@@ -1,8 +1,8 @@
 //! Makes the administrator's denials hold for the cluster's published ports.
 //!
-//! A packet to such a port is translated and forwarded, so the input chain with `ufw deny 5432` never sees it. The table
-//! `stead-ID-denials` therefore sends each new connection through a copy of that chain before the translation. The table
-//! exists only while there is something to deny, and is replaced in one transaction.
+//! A packet to such a port is translated and forwarded, so the input chain with `ufw deny 5432` never sees it. The
+//! table `stead-ID-denials` therefore sends each new connection through a copy of that chain before the translation.
+//! The table exists only while there is something to deny, and is replaced in one transaction.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

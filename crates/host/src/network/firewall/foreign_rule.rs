@@ -77,7 +77,8 @@ impl ForeignRule {
 
     pub fn tests_port_or_sender(&self) -> bool {
         self.expressions().any(|(name, data)| match name {
-            // The source MAC, the source address of IPv6 or IPv4, and the ports. In IPv4, 8 is the single byte of the TTL.
+            // The source MAC, the source address of IPv6 or IPv4, and the ports. In IPv4, 8 is the single byte of the
+            // TTL.
             "payload" => match field(data) {
                 Some((NETWORK_HEADER, 8) | (TRANSPORT_HEADER, 0)) => find_number(data, 4) > Some(1),
                 Some((LINK_HEADER, 6) | (NETWORK_HEADER, 12) | (TRANSPORT_HEADER, 2)) => true,
