@@ -76,7 +76,7 @@ kubectl_from_distribution() {
     for words in 'apt-get install -qq --no-install-recommends kubectl' 'dnf install -qy kubernetes-client' 'zypper -n install kubernetes-client' \
         'pacman -S --noconfirm kubectl' 'apk add kubectl' 'snap install kubectl --classic'; do
         # shellcheck disable=SC2086
-        has "${words%% *}" && as_root $words < /dev/null && return
+        has "${words%% *}" && as_root env DEBIAN_FRONTEND=noninteractive $words < /dev/null > /dev/null && return
     done
     return 1
 }
