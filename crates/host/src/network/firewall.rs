@@ -37,7 +37,7 @@ use stead_net::proxy::Ruleset;
 use super::config::{NetworkConfig, NetworkError};
 use super::links::current_thread_runtime;
 use super::rules::connect;
-use accept::{ClusterRules, Syntax, message};
+use accept::{ClusterRules, Hook, Syntax, message};
 use chains::{End, ForeignChain, ForeignTable, foreign_tables};
 use foreign_rule::{ForeignRule, OUR_TABLES};
 use monitor::{Event, Monitor};
@@ -98,6 +98,7 @@ impl Firewall {
             name: name(&config.cluster_id),
             link_prefix: config.link_prefix(),
             api_port,
+            proxy_ports: BTreeSet::new(),
             has_ipv6: config.ipv6.is_some(),
             service_ranges: config.service_ranges(),
             ranges: [config.pod_range.into(), config.service_range.into()]
@@ -217,12 +218,19 @@ impl Keeper {
     async fn update(&mut self) -> Result<Vec<String>, Error> {
         let nft = connect()?;
         let tables = foreign_tables(&nft, self.own.has_ipv6).await?;
-        let published = self.published.values().flatten().cloned().collect();
+        let published: BTreeSet<PublishedPort> = self.published.values().flatten().cloned().collect();
         let knows_ports = self.published.len() == self.own.service_ranges.len();
         // Denials come first, but pods need their rules even if these fail.
         let denied = if knows_ports { denials::update(&nft, &self.own, &published, &tables).await } else { Ok(()) };
+        self.own.proxy_ports.clear();
+        if knows_ports && denied.is_ok() {
+            self.own.proxy_ports.extend(published.iter().filter_map(|one| Some((one.protocol, one.proxy_port?))));
+        }
         let mut opened = Vec::new();
+        let mut is_input_closed = false;
         for table in &tables {
+            is_input_closed |= table.family != Family::Ip6
+                && table.chains.iter().any(|chain| chain.hook == Hook::Input && table.refuses_translated(chain));
             if !table.has_owner {
                 update(&nft, &self.own, table).await?;
                 let closed = table.chains.iter().filter(|chain| chain.end.is_some());
@@ -237,7 +245,7 @@ impl Keeper {
             notes.push(format!("refuses what it does not know; opened for this cluster in {}", opened.join(", ")));
         }
         if !tables.is_empty() || has_legacy_rules() {
-            notes.extend(published::note(&published));
+            notes.extend(published::note(&published, is_input_closed));
         }
         Ok(notes)
     }

@@ -6,8 +6,11 @@
 //! Upstream: the KUBE-FORWARD chain of kube-proxy, and the rules that network plugins add to FORWARD.
 //! Numbers: `linux/netfilter/nf_tables.h`, `xt_conntrack.h`, `xt_tcpudp.h`, `xt_comment.h`.
 
+use std::collections::BTreeSet;
+
 use nlink::netlink::nftables::{Family, RawMessage};
 use stead_api::IpNet;
+use stead_net::proxy::Protocol;
 
 use super::attributes::{attribute, nest, number, text};
 use super::denials::sees;
@@ -61,7 +64,7 @@ enum Test {
     Translated,
     /// The same, from an address outside of this range of Services: the packet came to a published port.
     Published(IpNet),
-    TcpPort(Side, u16),
+    Port(Protocol, Side, u16),
 }
 
 #[derive(Clone)]
@@ -81,6 +84,8 @@ pub struct ClusterRules {
     /// The addresses of pods and of the DNS server.
     pub ranges: Vec<IpNet>,
     pub service_ranges: Vec<IpNet>,
+    /// The sockets of the proxy whose connections have passed a copy of the input chains already (see `denials`).
+    pub proxy_ports: BTreeSet<(Protocol, u16)>,
 }
 
 impl ClusterRules {
@@ -90,7 +95,7 @@ impl ClusterRules {
         use Side::{From, To};
         let pods = |side| Test::Link(side, Link::Pods(self.link_prefix.clone()));
         let loopback = |side| Test::Link(side, Link::Loopback);
-        let api = |side| Test::TcpPort(side, self.api_port);
+        let api = |side| Test::Port(Protocol::Tcp, side, self.api_port);
         let rule = |what: &str, tests| AcceptRule { comment: format!("{} {what}", self.name), tests };
         let port = self.api_port;
         match hook {
@@ -105,16 +110,23 @@ impl ClusterRules {
                 }
                 rules
             }
-            Hook::Input => vec![
-                rule("answers of pods", vec![pods(From), Test::Answers]),
-                rule(&format!("API {port}"), vec![pods(From), api(To)]),
-                rule("kubelet", vec![pods(From), Test::TcpPort(To, stead_node::config::KUBELET_PORT)]),
-                rule("Ingresses by HTTP", vec![pods(From), Test::TcpPort(To, 80)]),
-                rule("Ingresses by HTTPS", vec![pods(From), Test::TcpPort(To, 443)]),
-                rule("Gateways and Services", vec![pods(From), Test::Translated]),
-                rule(&format!("API {port} on this machine"), vec![loopback(From), api(To)]),
-                rule(&format!("answers of API {port}"), vec![loopback(From), api(From)]),
-            ],
+            Hook::Input => {
+                let mut rules = vec![
+                    rule("answers of pods", vec![pods(From), Test::Answers]),
+                    rule(&format!("API {port}"), vec![pods(From), api(To)]),
+                    rule("kubelet", vec![pods(From), Test::Port(Protocol::Tcp, To, stead_node::config::KUBELET_PORT)]),
+                    rule("Ingresses by HTTP", vec![pods(From), Test::Port(Protocol::Tcp, To, 80)]),
+                    rule("Ingresses by HTTPS", vec![pods(From), Test::Port(Protocol::Tcp, To, 443)]),
+                    rule("Gateways and Services", vec![pods(From), Test::Translated]),
+                    rule(&format!("API {port} on this machine"), vec![loopback(From), api(To)]),
+                    rule(&format!("answers of API {port}"), vec![loopback(From), api(From)]),
+                ];
+                for (protocol, port) in self.proxy_ports.iter().filter(|_| family != Family::Ip6) {
+                    let tests = vec![Test::Port(*protocol, To, *port), Test::Published(self.service_ranges[0])];
+                    rules.push(rule(&format!("proxy {port}/{}", protocol.as_str()), tests));
+                }
+                rules
+            }
             Hook::Output => vec![
                 rule("to pods", vec![pods(To)]),
                 rule(&format!("API {port} on this machine"), vec![loopback(To), api(To)]),
@@ -127,7 +139,6 @@ impl ClusterRules {
 pub const NEW_RULE: u8 = 6;
 pub const CREATE: u16 = 0x400;
 pub const APPEND: u16 = 0x800;
-const TCP: u8 = 6;
 
 /// The netlink message that inserts a rule before the rule with the handle `before`, or appends it to the chain.
 pub fn message(
@@ -140,11 +151,13 @@ pub fn message(
 ) -> RawMessage {
     let mut attributes = [text(1, table), text(2, chain), nest(4, &rule.expressions(syntax))].concat();
     match syntax {
-        // The protocol of the rule, which the kernel compares with the one that the tcp match requires.
-        Syntax::Iptables if rule.has_port() => {
-            attributes.extend(nest(5, &[number(1, TCP.into()), number(2, 0)].concat()));
+        Syntax::Iptables => {
+            for test in &rule.tests {
+                if let Test::Port(protocol, ..) = test {
+                    attributes.extend(compatibility(protocol.number()));
+                }
+            }
         }
-        Syntax::Iptables => {}
         Syntax::Nft => {
             let comment = rule.comment.as_bytes();
             let len = u8::try_from(comment.len() + 1).unwrap_or(u8::MAX);
@@ -157,11 +170,12 @@ pub fn message(
     RawMessage::new(NEW_RULE, family).flags(flags).attrs(attributes)
 }
 
-impl AcceptRule {
-    fn has_port(&self) -> bool {
-        self.tests.iter().any(|test| matches!(test, Test::TcpPort(..)))
-    }
+/// The protocol of a rule, which the kernel compares with the one that a match of iptables requires.
+pub fn compatibility(protocol: u8) -> Vec<u8> {
+    nest(5, &[number(1, protocol.into()), number(2, 0)].concat())
+}
 
+impl AcceptRule {
     fn expressions(&self, syntax: Syntax) -> Vec<u8> {
         let mut all: Vec<u8> = self.tests.iter().flat_map(|test| test.expressions(syntax)).collect();
         if syntax == Syntax::Iptables {
@@ -198,18 +212,25 @@ impl Test {
             }
             (Test::Answers, Syntax::Nft) => has_bits(CT_STATE, (ESTABLISHED | RELATED).into()),
             (Test::Translated, Syntax::Nft) => has_bits(CT_STATUS, IPS_DST_NAT),
-            (Test::TcpPort(side, port), Syntax::Iptables) => {
+            (Test::Port(protocol, side, port), Syntax::Iptables) => {
                 let range = |is_it: bool| if is_it { [*port, *port] } else { [0, u16::MAX] };
                 let ports = [range(matches!(side, Side::From)), range(matches!(side, Side::To))].concat();
                 let mut info: Vec<u8> = ports.into_iter().flat_map(u16::to_ne_bytes).collect();
-                // No TCP option, no flags, nothing inverted.
+                // No TCP option, no flags, nothing inverted. For UDP, most of this is padding.
                 info.extend([0; 4]);
-                [meta(META_L4PROTO), equal(&[TCP]), xt_match("tcp", 0, &info)].concat()
+                [meta(META_L4PROTO), equal(&[protocol.number()]), xt_match(&protocol.as_str().to_lowercase(), 0, &info)]
+                    .concat()
             }
-            (Test::TcpPort(side, port), Syntax::Nft) => {
+            (Test::Port(protocol, side, port), Syntax::Nft) => {
                 let offset = if matches!(side, Side::From) { 0 } else { 2 };
                 let load = [number(1, REGISTER), number(2, 2), number(3, offset), number(4, 2)].concat();
-                [meta(META_L4PROTO), equal(&[TCP]), expression("payload", &load), equal(&port.to_be_bytes())].concat()
+                [
+                    meta(META_L4PROTO),
+                    equal(&[protocol.number()]),
+                    expression("payload", &load),
+                    equal(&port.to_be_bytes()),
+                ]
+                .concat()
             }
         }
     }

@@ -41,6 +41,11 @@ impl ForeignTable {
         self.rules.get(&chain.name).map(Vec::as_slice).unwrap_or_default()
     }
 
+    /// Whether the chain's default refuses packets whose destination was translated. That of firewalld does not.
+    pub fn refuses_translated(&self, chain: &ForeignChain) -> bool {
+        chain.end.is_some() && !self.rules_of(chain).iter().any(ForeignRule::accepts_all_translated)
+    }
+
     pub fn refuses_by_default(&self) -> bool {
         self.chains.iter().any(|chain| chain.end.is_some())
     }

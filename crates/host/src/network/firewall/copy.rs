@@ -9,7 +9,7 @@ use std::io;
 
 use nlink::netlink::nftables::{Family, RawMessage};
 
-use super::accept::{APPEND, CREATE, NEW_RULE, expression};
+use super::accept::{APPEND, CREATE, NEW_RULE, compatibility, expression};
 use super::attributes::{attribute, find, find_number, find_text, nest, number, read, text};
 use super::chains::Chains;
 use super::foreign_rule::{ForeignRule, Verdict, verdict};
@@ -121,7 +121,7 @@ impl<'a> ChainCopy<'a> {
         let mut attributes = [text(2, chain), nest(4, &expressions)].concat();
         // The port matches of iptables demand this attribute, which the kernel does not list.
         if let Some(protocol) = rule.protocol() {
-            attributes.extend(nest(5, &[number(1, protocol.into()), number(2, 0)].concat()));
+            attributes.extend(compatibility(protocol));
         }
         self.add(NEW_RULE, CREATE | APPEND, &attributes);
         Ok(())

@@ -18,7 +18,6 @@ use super::Error;
 use super::accept::{ClusterRules, Hook};
 use super::chains::{End, ForeignChain, ForeignTable};
 use super::copy::{ChainCopy, Refusals};
-use super::foreign_rule::ForeignRule;
 use super::published::PublishedPort;
 
 /// After connection tracking and `mangle`, and before the cluster's first `nat` hook.
@@ -28,22 +27,28 @@ const BEFORE_TRANSLATION: Priority = Priority::Custom(-102);
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Gate {
     PublishedPorts,
+    /// The input chain sees another port than the client has asked for, so the copy decides in its place.
+    ProxyPorts,
     /// The cluster's rules stand before a jump that ends in a refusal, and so before the denials behind that jump.
     ForwardedToPods,
     /// firewalld accepts all that was translated. The copy judges these packets before they are.
     ClusterIps,
 }
 
-fn gates(table: &ForeignTable, chain: &ForeignChain, has_published: bool) -> Vec<Gate> {
+fn gates(table: &ForeignTable, chain: &ForeignChain, published: &BTreeSet<PublishedPort>) -> Vec<Gate> {
+    let has_published = !published.is_empty();
     let mut gates = Vec::new();
     if chain.hook == Hook::Input && has_published {
         gates.push(Gate::PublishedPorts);
+        if table.refuses_translated(chain) && published.iter().any(|one| one.proxy_port.is_some()) {
+            gates.push(Gate::ProxyPorts);
+        }
     }
     if chain.hook == Hook::Forward && chain.end.is_some() {
         if has_published && chain.end != Some(End::Policy) {
             gates.push(Gate::ForwardedToPods);
         }
-        if table.rules_of(chain).iter().any(ForeignRule::accepts_all_translated) {
+        if !table.refuses_translated(chain) {
             gates.push(Gate::ClusterIps);
         }
     }
@@ -67,11 +72,14 @@ pub async fn update(
     let mut families = Vec::new();
     let mut last_number = 0;
     for (table, chain) in tables.iter().flat_map(|table| table.chains.iter().map(move |chain| (table, chain))) {
-        for gate in gates(table, chain, !published.is_empty()) {
-            let refusals = if gate == Gate::ClusterIps { Refusals::All } else { Refusals::OfPortsAndSenders };
+        for gate in gates(table, chain, published) {
+            let refusals = match gate {
+                Gate::PublishedPorts | Gate::ForwardedToPods => Refusals::OfPortsAndSenders,
+                Gate::ProxyPorts | Gate::ClusterIps => Refusals::All,
+            };
             let mut copy = ChainCopy::new(table.family, &table.name, &table.rules, name, &mut last_number);
             let entry = copy.chain(&chain.name, refusals)?;
-            if !copy.has_refusal && gate != Gate::ClusterIps {
+            if !copy.has_refusal && refusals != Refusals::All {
                 continue;
             }
             has_changes = true;
@@ -98,7 +106,7 @@ impl Gate {
     fn hook(self) -> BaseChain {
         match self {
             Gate::ForwardedToPods => BaseChain::filter(FilterHook::Forward, Priority::Filter),
-            Gate::PublishedPorts | Gate::ClusterIps => BaseChain::filter(FilterHook::Prerouting, BEFORE_TRANSLATION),
+            _ => BaseChain::filter(FilterHook::Prerouting, BEFORE_TRANSLATION),
         }
     }
 
@@ -124,8 +132,8 @@ impl Gate {
                     rules.extend([to_service().jump(copy.clone()), to_service().drop()]);
                 }
             }
-            Gate::PublishedPorts => {
-                for one in published {
+            Gate::PublishedPorts | Gate::ProxyPorts => {
+                for one in published.iter().filter(|one| self == Gate::PublishedPorts || one.proxy_port.is_some()) {
                     let to_port = rule()
                         .match_l4proto(one.protocol.number())
                         .expr(Expr::Payload { dreg: Register::R0, base: PayloadBase::Transport, offset: 2, len: 2 })
@@ -135,7 +143,11 @@ impl Gate {
                         Some(ip) if sees(family, ip) => to_port.match_daddr(ip, if ip.is_ipv4() { 32 } else { 128 }),
                         Some(_) => continue,
                     };
-                    rules.push(to_address.goto(copy.clone()));
+                    if self == Gate::ProxyPorts {
+                        rules.extend([to_address.clone().jump(copy.clone()), to_address.drop()]);
+                    } else {
+                        rules.push(to_address.goto(copy.clone()));
+                    }
                 }
             }
         }

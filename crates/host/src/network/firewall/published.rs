@@ -15,15 +15,20 @@ pub struct PublishedPort {
     pub address: Option<IpAddr>,
     /// It leads to a socket of the machine, as that of an Ingress does, so the firewall's default applies.
     pub ends_on_machine: bool,
+    /// The port of that socket, if Stead's proxy has chosen another one, which no firewall rule can know.
+    pub proxy_port: Option<u16>,
 }
 
 pub fn of(config: &NetworkConfig, rules: &Ruleset) -> BTreeSet<PublishedPort> {
     let service_ranges = config.service_ranges();
     let mut published = BTreeSet::new();
-    for service in rules.ports.values() {
+    for (id, service) in &rules.ports {
         let is_node = |ip: IpAddr| config.nodes.iter().any(|node| ip == node.node_ip());
         let ends_on_machine = !service.endpoints.is_empty() && service.endpoints.iter().all(|to| is_node(to.ip));
-        let at = |address, port| PublishedPort { port, protocol: service.protocol, address, ends_on_machine };
+        let proxy = if id.namespace.is_empty() && ends_on_machine { service.endpoints.first() } else { None };
+        let proxy_port = proxy.map(|socket| socket.port).filter(|port| *port != service.port);
+        let at =
+            |address, port| PublishedPort { port, protocol: service.protocol, address, ends_on_machine, proxy_port };
         published.extend(service.node_port.map(|port| at(None, port)));
         for address in service.cluster_ip.iter().chain(&service.external_ips) {
             if !service_ranges.iter().any(|range| range.contains(address)) {
@@ -34,10 +39,10 @@ pub fn of(config: &NetworkConfig, rules: &Ruleset) -> BTreeSet<PublishedPort> {
     published
 }
 
-/// Names the ports that pass a firewall which refuses by default.
-pub fn note(published: &BTreeSet<PublishedPort>) -> Option<String> {
-    let forwarded = published.iter().filter(|one| !one.ends_on_machine);
-    let mut ports: Vec<String> = forwarded.map(|one| format!("{}/{}", one.port, one.protocol.as_str())).collect();
+/// Names the ports that the firewall's default does not close.
+pub fn note(published: &BTreeSet<PublishedPort>, is_input_closed: bool) -> Option<String> {
+    let open = published.iter().filter(|one| !(one.ends_on_machine && is_input_closed));
+    let mut ports: Vec<String> = open.map(|one| format!("{}/{}", one.port, one.protocol.as_str())).collect();
     ports.dedup();
     (!ports.is_empty())
         .then(|| format!("published ports are open unless a rule denies the port or the sender: {}", ports.join(", ")))

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use nlink::netlink::route::Ipv4Route;
 use nlink::netlink::{Connection, Route};
-use stead_net::proxy::ServicePort;
+use stead_net::proxy::{PortId, Protocol, ServicePort};
 
 use crate::network::tests::machine::*;
 use crate::network::*;
@@ -298,11 +298,33 @@ fn denials_of_nftables_hold_for_published_ports() {
         "a saved ruleset"
     );
     assert_eq!(published.open_after("nft flush set inet own banned"), "30080 30081");
-    assert_eq!(published.open_after("nft insert rule inet own routed ct status dnat accept"), "30080 30081");
     let behind_jump = "nft 'insert rule inet own closed ip saddr 192.0.2.9 drop; add rule inet own routed jump closed'";
     assert_eq!(published.open_after(behind_jump), "");
+    assert_eq!(published.open_after("nft insert rule inet own routed ct status dnat accept"), "30080 30081");
     let allowed = "nft insert rule inet own routed ip saddr 192.0.2.9 accept";
     assert_eq!(published.open_after(allowed), "30080 30081 ClusterIP");
     published.scene.network.remove_all().unwrap();
     assert!(!published.scene.sh("nft list ruleset").contains("aaaaaa"));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_port_of_the_proxy_is_opened_by_the_number_that_clients_use() {
+    let mut published = Published::new();
+    serve(&published.scene.machine.host, "gateway", 41234);
+    published.rules.ports.clear();
+    for protocol in [Protocol::Tcp, Protocol::Udp] {
+        let id = PortId { namespace: String::new(), service: "gateway".into(), port: "30080".into(), protocol };
+        let redirect = ServicePort { protocol, port: 30080, ..service("192.0.2.2", &[(ip("10.244.0.1"), 41234)]) };
+        published.rules.ports.insert(id, redirect.into());
+    }
+    assert_eq!(published.open_after("iptables -P INPUT DROP"), "");
+    assert!(!published.scene.notes().contains("30080"));
+    assert_eq!(published.open_after("iptables -A INPUT -s 192.0.2.8 -p tcp --dport 30080 -j ACCEPT"), "");
+    assert_eq!(published.open_after("iptables -A INPUT -s 192.0.2.9 -p tcp --dport 30080 -j ACCEPT"), "30080");
+    assert!(is_dropped(&published.outside, ip("10.244.0.1"), 41234));
+    let like_firewalld = "nft 'flush ruleset; table inet own { chain incoming { \
+        type filter hook input priority 0; policy drop; ct status dnat accept; }; }'";
+    assert_eq!(published.open_after(like_firewalld), "30080");
+    assert!(published.scene.notes().contains("30080/TCP"));
 }
