@@ -114,6 +114,7 @@ pub fn why(asked: &Why) -> Result<()> {
             log::attach(data_dir, &mut list[index]);
         }
     }
+    crate::paths::warn_of_known(data_dir);
     match asked.output {
         Some(_) => tell!("{:#}", stead_json::to_value(&answer)?),
         None => answer.print(&object),

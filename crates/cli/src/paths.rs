@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::{client, complain};
+use crate::{client, complain, problems};
 
 pub const ROUTE: &str = "/-/paths";
+pub const PROBLEM: &str = "PathBroken";
 
 /// The faults by step. `None` if nothing was probed: no node runs, or one of an earlier release.
 pub fn probe(data_dir: &Path) -> Option<BTreeMap<String, String>> {
@@ -15,5 +16,13 @@ pub fn probe(data_dir: &Path) -> Option<BTreeMap<String, String>> {
 pub(crate) fn warn(data_dir: &Path) {
     for fault in probe(data_dir).unwrap_or_default().values() {
         complain!("stead: {fault}");
+    }
+}
+
+/// For `stead why`, whose rules would blame a program. A user who may not read the status learns nothing.
+pub(crate) fn warn_of_known(data_dir: &Path) {
+    let status = client::get(data_dir, problems::STATUS).unwrap_or_default();
+    for problem in problems::of_status(&status).iter().filter(|problem| problem.name == PROBLEM) {
+        complain!("stead: mend the network first, which may be the cause: {}", problem.line());
     }
 }

@@ -118,7 +118,10 @@ fn of_servers(server: &Server) -> Vec<Problem> {
 }
 
 fn broken_paths(machine: &str, faults: &Faults) -> Vec<Problem> {
-    faults.iter().map(|(step, text)| Problem::new("PathBroken", &format!("{machine} to {step}"), text)).collect()
+    faults
+        .iter()
+        .map(|(step, text)| Problem::new(stead_cli::paths::PROBLEM, &format!("{machine} to {step}"), text))
+        .collect()
 }
 
 /// The report of a machine that is not Ready is outdated.

@@ -76,6 +76,7 @@ fn what_other_programs_remove_is_put_back_and_a_vpn_is_named() {
     cluster.feed("on a sh -e", vpn).ok();
     let fault = fault(cluster);
     assert!(fault.contains("sends the cluster's addresses to vpn"), "{fault}");
+    assert!(cluster.sh("stead why service/db --data-dir a").err.contains(&fault));
     cluster.feed("on a sh", remedy(&fault)).ok();
     works(cluster, "db");
 }
