@@ -34,6 +34,11 @@ pub fn invite(up: &Up) -> Result<()> {
 
 pub fn wait_for_vote(dir: &Path) -> Result<()> {
     match progress::during("copying etcd", |_| members_once_voting(dir))? {
+        count if stead_cli::paths::probe(dir).is_some_and(|faults| !faults.is_empty()) => {
+            tell!(
+                "the cluster has {count} servers, but needs all of them until the network is mended; see `stead status`"
+            )
+        }
         count @ SERVERS_WANTED.. => tell!("the cluster has {count} servers, and any one of them may fail"),
         count => tell!("the cluster has {count} servers and needs both until a third has joined"),
     }

@@ -87,7 +87,7 @@ pub const ALL: &[Group] = &[
         "several servers",
         "system::alerts:: system::day_two:: system::etcd_releases:: system::examples:: system::failover:: system::health:: \
          system::losses:: system::noderights:: system::oidc:: system::own_etcd:: system::recovery:: system::repositories:: \
-         system::servers:: system::site_addresses:: system::tenants:: system::upgrades::",
+         system::servers:: system::site_addresses:: system::tenants:: system::upgrades:: system::paths::a_server",
         &[ETCD, Package("etcd-client", "etcdctl")],
     ),
     group(

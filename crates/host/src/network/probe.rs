@@ -58,6 +58,8 @@ pub enum Probe {
         to: Ipv4Addr,
     },
     Connect(SocketAddrV4),
+    /// The same, but a refusal counts as an answer.
+    Reach(SocketAddrV4),
     Dns {
         server: Ipv4Addr,
         name: String,
@@ -125,7 +127,8 @@ async fn full_size(socket: &UdpSocket, to: SocketAddr, text: &[u8]) -> io::Resul
     Ok(packet)
 }
 
-fn unanswered<K>(probes: Vec<(K, Probe)>) -> Result<Vec<K>, NetworkError> {
+/// Like [`ProbePod::unanswered`], from the network namespace of the calling thread.
+pub fn unanswered<K>(probes: Vec<(K, Probe)>) -> Result<Vec<K>, NetworkError> {
     let runtime = current_thread_runtime()?;
     let tasks: Vec<_> = probes.into_iter().map(|(key, probe)| (key, runtime.spawn(is_answered(probe)))).collect();
     let mut keys = Vec::new();
@@ -158,6 +161,12 @@ async fn attempt(probe: Probe) -> io::Result<()> {
     let socket = UdpSocket::bind((from, 0)).await?;
     match probe {
         Probe::Connect(address) => return TcpStream::connect(address).await.map(drop),
+        Probe::Reach(address) => {
+            return match TcpStream::connect(address).await {
+                Err(error) if error.kind() != io::ErrorKind::ConnectionRefused => Err(error),
+                _ => Ok(()),
+            };
+        }
         Probe::Dns { server, name } => socket.send_to(&dns_query(&name), (server, 53)).await?,
         Probe::Echo { to } => socket.send_to(ECHO, (to, ECHO_PORT)).await?,
         Probe::Small { to } => socket.send_to(CALL_BACK, (to, ECHO_PORT)).await?,

@@ -109,7 +109,8 @@ fn of_servers(server: &Server) -> Vec<Problem> {
     let Some(etcd) = server.role.own_etcd().map(|etcd| etcd.status.borrow().clone()) else { return all };
     for member in &etcd.members {
         if member.state != MemberState::Voter && servers.get(&member.name) != Some(&false) {
-            let text = "its member of etcd does not vote; see etcd/etcd.log in its data directory";
+            let text =
+                "its member of etcd does not vote, or TCP 12379 is closed; see etcd/etcd.log in its data directory";
             all.push(Problem::new("EtcdMemberDown", &member.name, text));
         }
     }

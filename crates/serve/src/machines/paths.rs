@@ -6,6 +6,7 @@
 
 mod explain;
 mod history;
+mod ports;
 pub mod report;
 
 use std::collections::BTreeMap;
@@ -33,7 +34,11 @@ const PAUSE: Duration = Duration::from_secs(10);
 const PAUSE_WHILE_BROKEN: Duration = Duration::from_secs(1);
 const PAUSE_WHILE_IN_DOUBT: Duration = Duration::from_millis(50);
 /// How long a command waits for other machines to say where they answer probes. Earlier releases never do.
-const REPORTS_WITHIN: Duration = Duration::from_secs(2);
+const REPORTS_WITHIN: Duration = Duration::from_secs(3);
+/// The same for the servers' word on this machine's ports.
+const PORTS_WITHIN: Duration = Duration::from_secs(10);
+/// etcd logs each probe, so its ports get few once they have answered.
+const ROUNDS_PER_PROBE_OF_ETCD: u64 = 60;
 const VERDICT_WITHIN: Duration = Duration::from_secs(30);
 
 pub type Faults = BTreeMap<String, String>;
@@ -79,6 +84,7 @@ pub fn start(server: &Arc<Server>, config: &Config, network: &Arc<Network>, runt
         network: Arc::clone(network),
         runtime: runtime.clone(),
         pod: None,
+        rounds: 0,
         histories: BTreeMap::new(),
         report: Report { tunnels: stored.unwrap_or_default().tunnels, ..Report::default() },
     };
@@ -92,6 +98,7 @@ struct Prober {
     network: Arc<Network>,
     runtime: Handle,
     pod: Option<ProbePod>,
+    rounds: u64,
     /// Of the steps that have failed in the last round.
     histories: BTreeMap<String, History>,
     report: Report,
@@ -131,14 +138,19 @@ impl Prober {
         loop {
             let routes = server.machines.ways.load_full();
             self.round(&routes);
-            paths.faults.store(Some(Arc::new(self.report.faults.clone())));
-            let lacks_reports = routes.iter().any(|route| route.is_ready && route.probe_addresses.is_none());
+            let mut faults = self.report.faults.clone();
+            for route in routes.iter().filter(|route| route.is_ready) {
+                if let Some(closed) = route.closed_here.as_ref().filter(|closed| !closed.is_empty()) {
+                    faults.insert("its ports".into(), ports::explain(&route.name, &self.config.node_name(0), closed));
+                }
+            }
+            paths.faults.store(Some(Arc::new(faults.clone())));
             let is_in_doubt = self.histories.values().any(|history| !history.is_broken())
-                || lacks_reports && asked_at.elapsed() < REPORTS_WITHIN;
+                || !commands.is_empty() && self.awaits_others(&routes, asked_at.elapsed());
             let pause = if is_in_doubt {
                 PAUSE_WHILE_IN_DOUBT
             } else {
-                commands.drain(..).for_each(|command| drop(command.send(self.report.faults.clone())));
+                commands.drain(..).for_each(|command| drop(command.send(faults.clone())));
                 if self.histories.is_empty() { PAUSE } else { PAUSE_WHILE_BROKEN }
             };
             let news = paths.news.take(pause).unwrap_or_default();
@@ -152,7 +164,17 @@ impl Prober {
         }
     }
 
+    fn awaits_others(&self, routes: &[Route], waited: Duration) -> bool {
+        let is_healthy = self.histories.is_empty() && self.server.plane.outage().is_none();
+        routes.iter().filter(|route| route.is_ready).any(|route| match &route.closed_here {
+            None => is_healthy && waited < PORTS_WITHIN,
+            // A port may have been opened just now.
+            Some(closed) => (route.probe_addresses.is_none() || !closed.is_empty()) && waited < REPORTS_WITHIN,
+        })
+    }
+
     fn round(&mut self, routes: &[Route]) {
+        self.rounds += 1;
         let mut failures = self
             .probe(routes)
             .unwrap_or_else(|error| vec![Failure::of("probes", format!("the network cannot be probed: {error}"))]);
@@ -180,6 +202,8 @@ impl Prober {
             }
             self.histories.insert(failure.step, history);
         }
+        let is_settled = |machine: &str| self.histories.get(&ports::step(machine)).is_none_or(|one| one.is_broken());
+        self.report.ports.retain(|machine, _| is_settled(machine));
         self.publish(!routes.is_empty());
     }
 
@@ -197,6 +221,7 @@ impl Prober {
         let server = &self.server;
         let config = &self.config;
         let network = &self.network;
+        let earlier_ports = std::mem::take(&mut self.report.ports);
         let repaired = network.repair()?;
         if !repaired.is_empty() {
             tracing::warn!("another program has changed the network; restored {}", repaired.join(", "));
@@ -243,6 +268,19 @@ impl Prober {
         {
             network.repair_rules()?;
             failures.push(Failure::of("Services", explain::service(&address.to_string(), config, network)));
+        }
+        if server.role.is_server() {
+            // Their answer shows that they are up, so a port without one is closed.
+            let mut running =
+                Vec::from_iter(routes.iter().filter(|route| route.is_ready && route.probe_addresses.is_some()));
+            running.retain(|route| !unanswered.contains(&Purpose::Small(&route.name)));
+            let is_due = self.rounds.is_multiple_of(ROUNDS_PER_PROBE_OF_ETCD);
+            let has_passed = |route: &Route| earlier_ports.get(&route.name).is_some_and(Vec::is_empty);
+            self.report.ports =
+                ports::closed(&running, |route| server.role.own_etcd().is_some() && (is_due || !has_passed(route)))?;
+            for (name, closed) in self.report.ports.iter().filter(|(_, closed)| !closed.is_empty()) {
+                failures.push(Failure::of(&ports::step(name), ports::explain(&config.node_name(0), name, closed)));
+            }
         }
         Ok(failures)
     }

@@ -11,7 +11,7 @@ use stead_control::facts::state::is_node_ready;
 use stead_host::network::probe::ProbeAddresses;
 use stead_host::network::{Network, Peer, Way};
 use stead_json::{Value, json};
-use stead_kinds::machine::{TUNNEL, WIREGUARD_KEY, has_joined};
+use stead_kinds::machine::{TUNNEL, WIREGUARD_KEY, has_joined, is_server};
 use stead_kinds::statefulset::options::ADDRESS;
 use stead_store::Snapshot;
 
@@ -35,6 +35,11 @@ pub struct Route {
     pub peer: Peer,
     pub way: Result<Way, String>,
     pub is_ready: bool,
+    pub is_server: bool,
+    /// Where servers call it.
+    pub port: Option<u16>,
+    /// The ports of this machine that it finds closed. `None` while it is about to probe them.
+    pub closed_here: Option<Vec<u16>>,
     pub probe_addresses: Option<ProbeAddresses>,
 }
 
@@ -157,8 +162,20 @@ fn routes(server: &Server, config: &Config, snapshot: &Snapshot) -> Vec<Route> {
                 wireguard_key: wireguard::key_of(node),
                 ranges: Vec::new(),
             };
+            let probes_ports = is_server(node) && probe_addresses.is_some() && theirs.faults.is_empty();
+            let closed_here = theirs.ports.get(&own_name).cloned().or((!probes_ports).then(Vec::new));
+            let port = endpoint(node).map(|endpoint| endpoint.port());
             let is_ready = is_node_ready(&node.view::<Node>());
-            Route { name: name.clone(), peer, way: Err("not routed yet".into()), is_ready, probe_addresses }
+            Route {
+                name: name.clone(),
+                peer,
+                way: Err("not routed yet".into()),
+                is_ready,
+                is_server: is_server(node),
+                port,
+                closed_here,
+                probe_addresses,
+            }
         });
         route.peer.ranges.push(range);
     }

@@ -130,3 +130,18 @@ fn lost_packets_are_a_problem_and_change_no_route() {
     cluster.eventually("! on a ip link show type vxlan | grep .");
     cluster.sh("stead status --data-dir a | grep ^machine").says("direct");
 }
+
+#[test]
+fn a_server_behind_closed_ports_does_not_count_as_a_spare() {
+    let rack = Rack::bare("paths-ports");
+    let cluster = &rack.cluster;
+    let invitation = cluster.sh(&rack.up("a", "--ha --node-name a")).ok();
+    rack.join("b", &invitation);
+    cluster.sh("on c iptables -A INPUT -i eth0 -p tcp -m multiport --dports 6443,12379 -j DROP").ok();
+    let joined = rack.join("c", &invitation);
+    assert!(joined.contains("until the network is mended"), "{joined}");
+    assert!(fault(cluster).contains("a cannot connect to TCP 6443,12379 of c"));
+    cluster.sh("stead status --data-dir c | grep ^problem").says("TCP 6443,12379 of c");
+    cluster.sh("on c iptables -F").ok();
+    cluster.eventually("stead status --check --data-dir a && stead status --check --data-dir c");
+}

@@ -17,6 +17,8 @@ pub struct Report {
     pub tunnels: BTreeSet<String>,
     /// The machines with which it tries the other way.
     pub trials: BTreeSet<String>,
+    /// Of a server: the closed ports of each machine that it has probed.
+    pub ports: BTreeMap<String, Vec<u16>>,
     /// For each step that fails, the cause and the remedy.
     pub faults: BTreeMap<String, String>,
 }
