@@ -18,7 +18,7 @@ const REASONS: [(&str, &str, &str); 13] = [
     (
         "volume node affinity",
         "waits for its volume, whose node takes no pod",
-        "uncordon or start that node, or use `stead volume move`",
+        "uncordon or start that node, or use `stead volume move` if the pod may run elsewhere",
     ),
     (
         "available persistent volumes",

@@ -46,6 +46,7 @@ use config::ID_LEN;
 use firewall::Firewall;
 pub use firewall::FirewallState;
 pub use links::peers::{Peer, VXLAN_PORT, Way};
+pub use links::upkeep::Detour;
 pub use links::wireguard::{PORT as WIREGUARD_PORT, PublicKey};
 use links::{Links, current_thread_runtime};
 use probe::ProbePod;
@@ -220,7 +221,7 @@ impl Network {
     }
 
     /// The interface of another program, such as a VPN, to which the machine routes the cluster's addresses.
-    pub fn detour(&self) -> Result<Option<String>, NetworkError> {
+    pub fn detour(&self) -> Result<Option<Detour>, NetworkError> {
         self.call("look up routes", |State { runtime, links, config, .. }| {
             let own = [config.probe_addresses().main, config.dns_ip];
             Ok(own.into_iter().find_map(|ip| runtime.block_on(links.detour(ip))))

@@ -30,7 +30,7 @@ use super::ipam::Pool;
 mod dns;
 pub mod ipv6;
 pub mod peers;
-mod upkeep;
+pub mod upkeep;
 pub mod wireguard;
 
 /// The gateway of all pods. No interface has this address: both sides have static entries with each other's MAC

@@ -72,7 +72,7 @@ fn what_other_programs_remove_is_put_back_and_a_vpn_is_named() {
         works(cluster, "db");
         assert_eq!(routes().replace("linkdown ", ""), before.replace("linkdown ", ""), "{damage}");
     }
-    let vpn = "ip link add vpn up type bridge; ip route add default dev vpn table 52; ip rule add pref 5270 lookup 52";
+    let vpn = "ip link add vpn up type bridge; ip route add default dev vpn table 52; ip rule add pref 99 lookup 52";
     cluster.feed("on a sh -e", vpn).ok();
     let fault = fault(cluster);
     assert!(fault.contains("sends the cluster's addresses to vpn"), "{fault}");

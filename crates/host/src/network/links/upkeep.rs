@@ -12,6 +12,14 @@ use super::{Links, MAIN_TABLE, POD_INTERFACE, fail, range_of, set_sysctl};
 use crate::network::config::{NetworkConfig, NetworkError};
 use crate::network::on_separate_thread;
 
+const EARLY_PRIORITY: u32 = 100;
+
+pub struct Detour {
+    pub link: String,
+    /// A routing rule with this priority comes before those of other programs.
+    pub free_priority: u32,
+}
+
 impl Links {
     pub(super) fn probe_link(&self) -> String {
         format!("{}probe", self.pod_prefix)
@@ -71,9 +79,12 @@ impl Links {
     }
 
     /// The interface of another program to which the machine routes an address of its own pods.
-    pub async fn detour(&self, to: Ipv4Addr) -> Option<String> {
+    pub async fn detour(&self, to: Ipv4Addr) -> Option<Detour> {
         let index = self.route.lookup_route(to.into()).await.ok()?.oif()?;
         let link = self.route.get_link_by_index(index).await.ok()??;
-        (!self.is_own(&link)).then(|| link.name_or("?").to_owned())
+        let rules = self.route.get_rules_v4().await.ok()?;
+        let free_priority =
+            rules.iter().filter_map(|rule| rule.priority().checked_sub(1)).fold(EARLY_PRIORITY, u32::min);
+        (!self.is_own(&link)).then(|| Detour { link: link.name_or("?").to_owned(), free_priority })
     }
 }

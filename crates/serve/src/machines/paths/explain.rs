@@ -1,14 +1,14 @@
 //! The words for a probe without an answer: which step fails, and what to do.
 
-use stead_host::network::{Network, VXLAN_PORT, WIREGUARD_PORT, Way};
+use stead_host::network::{Detour, Network, VXLAN_PORT, WIREGUARD_PORT, Way};
 
 use crate::config::Config;
 use crate::machines::routes::Route;
 
 pub fn local(what: &str, config: &Config, network: &Network) -> String {
-    if let Ok(Some(link)) = network.detour() {
-        let rules =
-            [config.pod_cidr, config.service_cidr].map(|to| format!("ip rule add to {to} lookup main priority 100"));
+    if let Ok(Some(Detour { link, free_priority })) = network.detour() {
+        let rules = [config.pod_cidr, config.service_cidr]
+            .map(|to| format!("ip rule add to {to} lookup main priority {free_priority}"));
         return format!(
             "{what}: a routing rule, as VPNs make them, sends the cluster's addresses to {link}; run `{}`",
             rules.join(" && ")
@@ -49,7 +49,8 @@ pub fn machine(route: &Route, do_small_packets_pass: bool) -> String {
         Ok(Way::WireGuard) => ("through WireGuard", WIREGUARD_PORT),
     };
     format!(
-        "probes between these pods and those of {name} do not pass {how}; see `stead status` there, and open UDP {port} between both \
-         machines (with ufw: `ufw allow from {address} to any port {port} proto udp`, and the reverse on {name})"
+        "probes between these pods and those of {name} do not pass {how}. Check that {name} is connected, and run \
+         `stead doctor` there. If that finds no other cause, open UDP {port} between both machines (with ufw: \
+         `ufw allow from {address} to any port {port} proto udp`, and the reverse on {name})"
     )
 }
