@@ -42,14 +42,14 @@ use chains::{End, ForeignChain, ForeignTable, foreign_tables};
 use foreign_rule::{ForeignRule, OUR_TABLES};
 use monitor::{Event, Monitor};
 use published::PublishedPort;
+use sets::FollowedSet;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// Waits for the remaining changes of a reload before the rules are checked.
 const RELOAD_TIME: Duration = Duration::from_millis(100);
-/// The delay before another attempt if the rules could not be changed, for instance because of a concurrent change.
-const RETRY: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(300);
+/// How soon a failed change is tried again, and a sender that a rule has added to a ban list is denied.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Keeps the cluster's rules in the firewall. Dropping it ends that, but the rules stay for the containers that keep
 /// running.
@@ -66,6 +66,7 @@ struct Keeper {
     notes: PathBuf,
     /// Empty until the first rules are applied. Until then the denials of an earlier process stay.
     published: BTreeMap<IpFamily, BTreeSet<PublishedPort>>,
+    followed: Vec<FollowedSet>,
     state: FirewallState,
 }
 
@@ -106,8 +107,13 @@ impl Firewall {
                 .chain(config.ipv6.map(|ranges| ranges.pods.into()))
                 .collect(),
         };
-        let mut keeper =
-            Keeper { own, notes: notes(&config.run_dir), published: BTreeMap::new(), state: FirewallState::default() };
+        let mut keeper = Keeper {
+            own,
+            notes: notes(&config.run_dir),
+            published: BTreeMap::new(),
+            followed: Vec::new(),
+            state: FirewallState::default(),
+        };
         // On this thread, so that the rules exist when the call returns.
         keeper.check();
         let keeper = Arc::new(Mutex::new(keeper));
@@ -127,12 +133,10 @@ impl Firewall {
         }
     }
 
-    /// Repeats a failed attempt first: it may only have met a change of another program.
     pub fn state(&self) -> FirewallState {
         let mut keeper = lock(&self.keeper);
-        if keeper.state.error.is_some()
-            || legacy(&keeper.own).is_some_and(|hint| !keeper.state.remedies.contains(&hint))
-        {
+        // The kernel does not announce the tables of legacy iptables.
+        if legacy(&keeper.own).is_some_and(|hint| !keeper.state.remedies.contains(&hint)) {
             keeper.check();
         }
         keeper.state.clone()
@@ -161,7 +165,7 @@ pub async fn close(cluster_id: &str) -> Result<(), NetworkError> {
             table.chains.iter_mut().for_each(|chain| chain.end = None);
             update(&nft, &own, &table).await?;
         }
-        denials::update(&nft, &own, &BTreeSet::new(), &[]).await
+        denials::update(&nft, &own, &BTreeSet::new(), &[]).await.map(drop)
     };
     work().await.map_err(|e| NetworkError::new("take rules out of", "the machine's firewall", e))
 }
@@ -179,17 +183,14 @@ fn name(cluster_id: &str) -> String {
 }
 
 fn watch_rules(keeper: &Mutex<Keeper>, monitor: &Monitor, stop: &OwnedFd, changed: &dyn Fn()) {
-    let mut retry = RETRY;
     loop {
-        let has_failed = lock(keeper).state.error.is_some();
-        let event = monitor.wait(stop, has_failed.then_some(retry));
-        retry = if event == Event::Nothing { (retry * 2).min(RETRY_MAX) } else { RETRY };
-        if event == Event::Stop || is_stopped_within(stop, RELOAD_TIME) {
-            return;
-        }
-        lock(keeper).check();
-        if event == Event::Changed {
-            changed();
+        match monitor.wait(stop, LOOK_EVERY) {
+            Event::Nothing => lock(keeper).follow_sets(),
+            Event::Changed if !is_stopped_within(stop, RELOAD_TIME) => {
+                lock(keeper).check();
+                changed();
+            }
+            Event::Changed | Event::Stop => return,
         }
     }
 }
@@ -214,6 +215,14 @@ impl Keeper {
         };
     }
 
+    fn follow_sets(&mut self) {
+        let follow =
+            || current_thread_runtime()?.block_on(async { denials::follow(&connect()?, &self.followed).await });
+        if self.state.error.is_some() || !self.followed.is_empty() && follow().is_err() {
+            self.check();
+        }
+    }
+
     /// Returns the notes.
     async fn update(&mut self) -> Result<Vec<String>, Error> {
         let nft = connect()?;
@@ -221,7 +230,8 @@ impl Keeper {
         let published: BTreeSet<PublishedPort> = self.published.values().flatten().cloned().collect();
         let knows_ports = self.published.len() == self.own.service_ranges.len();
         // Denials come first, but pods need their rules even if these fail.
-        let denied = if knows_ports { denials::update(&nft, &self.own, &published, &tables).await } else { Ok(()) };
+        let denied =
+            if knows_ports { denials::update(&nft, &self.own, &published, &tables).await } else { Ok(Vec::new()) };
         self.own.proxy_ports.clear();
         if knows_ports && denied.is_ok() {
             self.own.proxy_ports.extend(published.iter().filter_map(|one| Some((one.protocol, one.proxy_port?))));
@@ -239,7 +249,7 @@ impl Keeper {
                 self.state.remedies.push(owned(&self.own, &table.name));
             }
         }
-        denied.map_err(|error| format!("its denials may not hold for published ports: {error}"))?;
+        self.followed = denied.map_err(|error| format!("its denials may not hold for published ports: {error}"))?;
         let mut notes = Vec::new();
         if !opened.is_empty() {
             notes.push(format!("refuses what it does not know; opened for this cluster in {}", opened.join(", ")));

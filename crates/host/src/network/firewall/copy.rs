@@ -12,8 +12,8 @@ use nlink::netlink::nftables::{Family, RawMessage};
 use super::accept::{APPEND, CREATE, NEW_RULE, compatibility, expression};
 use super::attributes::{attribute, find, find_number, find_text, nest, number, read, text};
 use super::chains::Chains;
-use super::foreign_rule::{ForeignRule, Verdict, verdict};
-use super::sets::{ELEMENT_DATA, ForeignSet, NewSet};
+use super::foreign_rule::{ForeignRule, Verdict, is_marking, verdict};
+use super::sets::{ELEMENT_DATA, FollowedSet, ForeignSet, NewSet};
 
 const NEW_CHAIN: u8 = 3;
 const OBJECT_COUNTER: u32 = 1;
@@ -43,6 +43,7 @@ pub struct ChainCopy<'a> {
     sets: BTreeMap<String, NewSet>,
     pub messages: Vec<RawMessage>,
     pub has_refusal: bool,
+    pub followed: Vec<FollowedSet>,
 }
 
 impl<'a> ChainCopy<'a> {
@@ -63,12 +64,13 @@ impl<'a> ChainCopy<'a> {
             sets: BTreeMap::new(),
             messages: Vec::new(),
             has_refusal: false,
+            followed: Vec::new(),
         }
     }
 
     /// Returns the name of the copy.
     pub fn chain(&mut self, name: &str, refusals: Refusals) -> io::Result<String> {
-        let refusals = match name {
+        let mut refusals = match name {
             // ufw sends some ports here only to keep them out of its log.
             "ufw-skip-to-policy-input" | "ufw6-skip-to-policy-input" => Refusals::OfPortsAndSenders,
             // These have only what the administrator has typed.
@@ -84,6 +86,10 @@ impl<'a> ChainCopy<'a> {
         self.add(NEW_CHAIN, CREATE, &text(3, &copy));
         for rule in self.source.get(name).into_iter().flatten() {
             self.rule(&copy, rule, if rule.tests_port_or_sender() { Refusals::All } else { refusals })?;
+            // In an allow list, the refusal is for all senders that have not returned.
+            if rule.verdict == Verdict::Return && rule.tests_port_or_sender() {
+                refusals = Refusals::All;
+            }
         }
         Ok(copy)
     }
@@ -100,7 +106,8 @@ impl<'a> ChainCopy<'a> {
         let mut expressions = Vec::new();
         for (name, data) in rule.expressions() {
             match name {
-                "counter" | "log" | "objref" | "reject" | "target" => {}
+                "counter" | "log" | "objref" | "reject" => {}
+                "target" if !is_marking(data) => {}
                 "immediate" if find_number(data, 1) == Some(0) => {}
                 "lookup" => expressions.extend(expression(name, &self.with_set(data, LOOKUP_SET_ID, refusals)?)),
                 "dynset" => {
@@ -164,6 +171,15 @@ impl<'a> ChainCopy<'a> {
             }
         } else if !set.is_anonymous() {
             self.sets.insert(name.to_owned(), copy.clone());
+            if self.source.values().flatten().any(|rule| rule.adds_to_set(name)) {
+                self.followed.push(FollowedSet {
+                    family: self.family,
+                    source_table: self.source_table.to_owned(),
+                    source: name.to_owned(),
+                    table: self.table.to_owned(),
+                    copy: copy.clone(),
+                });
+            }
         }
         self.messages.extend(set.messages(self.family, self.table, &copy));
         Ok(copy)

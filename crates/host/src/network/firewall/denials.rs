@@ -19,6 +19,7 @@ use super::accept::{ClusterRules, Hook};
 use super::chains::{End, ForeignChain, ForeignTable};
 use super::copy::{ChainCopy, Refusals};
 use super::published::PublishedPort;
+use super::sets::FollowedSet;
 
 /// After connection tracking and `mangle`, and before the cluster's first `nat` hook.
 const BEFORE_TRANSLATION: Priority = Priority::Custom(-102);
@@ -60,7 +61,7 @@ pub async fn update(
     own: &ClusterRules,
     published: &BTreeSet<PublishedPort>,
     tables: &[ForeignTable],
-) -> Result<(), Error> {
+) -> Result<Vec<FollowedSet>, Error> {
     let name = format!("{}-denials", own.name);
     let name = name.as_str();
     let mut batch = nft.transaction();
@@ -70,6 +71,7 @@ pub async fn update(
         has_changes = true;
     }
     let mut families = Vec::new();
+    let mut followed = Vec::new();
     let mut last_number = 0;
     for (table, chain) in tables.iter().flat_map(|table| table.chains.iter().map(move |chain| (table, chain))) {
         for gate in gates(table, chain, published) {
@@ -87,6 +89,7 @@ pub async fn update(
                 families.push(table.family);
                 batch = batch.add_table(name, table.family);
             }
+            followed.extend(copy.followed);
             batch = copy.messages.into_iter().fold(batch, |batch, message| batch.raw(message));
             let base = format!("to-{entry}");
             batch = batch.add_chain(Chain::new(name, base.as_str())?.family(table.family).base(gate.hook()));
@@ -98,6 +101,16 @@ pub async fn update(
     }
     if has_changes {
         batch.commit(nft).await?;
+    }
+    Ok(followed)
+}
+
+pub async fn follow(nft: &Connection<Nftables>, sets: &[FollowedSet]) -> Result<(), Error> {
+    for set in sets {
+        let additions = set.additions()?;
+        if !additions.is_empty() {
+            additions.into_iter().fold(nft.transaction(), |batch, message| batch.raw(message)).commit(nft).await?;
+        }
     }
     Ok(())
 }

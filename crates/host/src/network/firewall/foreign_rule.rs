@@ -10,11 +10,12 @@ use super::attributes::{find, find_number, find_text, read};
 /// The prefix of the tables of all clusters, and of the comments of their rules.
 pub const OUR_TABLES: &str = "stead-";
 
+const META_MARK: u32 = 3;
 const LINK_HEADER: u32 = 0;
 const NETWORK_HEADER: u32 = 1;
 const TRANSPORT_HEADER: u32 = 2;
-/// The keys of `ct` for the source address in each family, and for the destination port.
-const CT_SENDER_AND_PORT: [u32; 4] = [8, 19, 21, 12];
+/// The keys of `ct` for the mark, the source address in each family, and the destination port.
+const CT_SENDER_AND_PORT: [u32; 5] = [3, 8, 19, 21, 12];
 
 /// A rule of another program.
 pub struct ForeignRule {
@@ -84,26 +85,36 @@ impl ForeignRule {
                 Some((LINK_HEADER, 6) | (NETWORK_HEADER, 12) | (TRANSPORT_HEADER, 2)) => true,
                 _ => false,
             },
+            // Another rule has set the mark, for a port or a sender.
+            "meta" => find_number(data, 2) == Some(META_MARK),
             "ct" => find_number(data, 2).is_some_and(|key| CT_SENDER_AND_PORT.contains(&key)),
             "match" => match find_text(data, 1).unwrap_or_default() {
                 // Both ranges of ports are full where the match is only about flags.
                 "tcp" | "udp" | "sctp" => {
                     find(data, 3).is_some_and(|info| !info.starts_with(&[0, 0, 255, 255].repeat(2)))
                 }
-                name => ["multiport", "iprange", "set", "mac", "recent", "geoip"].contains(&name),
+                name => ["multiport", "iprange", "set", "mac", "recent", "geoip", "mark", "connmark"].contains(&name),
             },
             _ => false,
         })
     }
 
-    /// Whether it has a verdict, looks one up, or remembers packets for later rules.
+    /// Whether it has a verdict, looks one up, or marks or remembers packets for later rules.
     pub fn takes_part_in_decisions(&self) -> bool {
         self.verdict != Verdict::None
             || self.expressions().any(|(name, data)| match name {
                 "lookup" => find_number(data, 3) == Some(0),
                 "match" => find_text(data, 1) == Some("recent"),
+                // With a source register, these write.
+                "meta" => find(data, 3).is_some(),
+                "ct" => find(data, 4).is_some(),
+                "target" => is_marking(data),
                 _ => name == "dynset",
             })
+    }
+
+    pub fn adds_to_set(&self, set: &str) -> bool {
+        self.expressions().any(|(name, data)| name == "dynset" && find_text(data, 1) == Some(set))
     }
 
     /// Whether it is `ct status dnat accept`.
@@ -142,6 +153,11 @@ pub fn verdict(immediate: &[u8]) -> Verdict {
         Some(-5) => Verdict::Return,
         _ => Verdict::None,
     }
+}
+
+/// Whether a target of iptables leaves a note for later rules.
+pub fn is_marking(target: &[u8]) -> bool {
+    matches!(find_text(target, 1), Some("MARK" | "CONNMARK" | "SET"))
 }
 
 /// The header and the offset from which a `payload` loads.

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
@@ -46,9 +46,10 @@ impl Monitor {
 
     /// Waits until another program has changed the rules, `stop` is closed, or `patience` is over. Changes by threads
     /// with our name prefix are ignored.
-    pub fn wait(&self, stop: &impl AsFd, patience: Option<Duration>) -> Event {
-        let patience = patience.and_then(|patience| Timespec::try_from(patience).ok());
+    pub fn wait(&self, stop: &impl AsFd, patience: Duration) -> Event {
+        let begun = Instant::now();
         loop {
+            let patience = Timespec::try_from(patience.saturating_sub(begun.elapsed())).ok();
             let mut both = [PollFd::new(&self.0, PollFlags::IN), PollFd::new(stop, PollFlags::IN)];
             match poll(&mut both, patience.as_ref()) {
                 Ok(0) => return Event::Nothing,

@@ -1,7 +1,7 @@
 //! The ports that a cluster offers to other hosts: node ports, host ports, external IPs and load balancers.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use stead_net::proxy::{Protocol, Ruleset};
 
@@ -41,9 +41,11 @@ pub fn of(config: &NetworkConfig, rules: &Ruleset) -> BTreeSet<PublishedPort> {
 
 /// Names the ports that the firewall's default does not close.
 pub fn note(published: &BTreeSet<PublishedPort>, is_input_closed: bool) -> Option<String> {
-    let open = published.iter().filter(|one| !(one.ends_on_machine && is_input_closed));
-    let mut ports: Vec<String> = open.map(|one| format!("{}/{}", one.port, one.protocol.as_str())).collect();
-    ports.dedup();
-    (!ports.is_empty())
-        .then(|| format!("published ports are open unless a rule denies the port or the sender: {}", ports.join(", ")))
+    let mut ports = Vec::new();
+    for one in published.iter().filter(|one| !(one.ends_on_machine && is_input_closed)) {
+        let place = one.address.map_or(one.port.to_string(), |ip| SocketAddr::new(ip, one.port).to_string());
+        ports.push(format!("{place}/{}", one.protocol.as_str()));
+    }
+    let what = "its default does not close these published ports; only a rule that denies the port or the sender does";
+    (!ports.is_empty()).then(|| format!("{what}: {}", ports.join(", ")))
 }

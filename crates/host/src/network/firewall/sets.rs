@@ -2,6 +2,7 @@
 //!
 //! Numbers: `linux/netfilter/nf_tables.h`.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use nlink::netlink::nftables::{Family, RawMessage};
@@ -47,6 +48,28 @@ pub struct ForeignSet {
 pub struct NewSet {
     pub name: String,
     pub id: u32,
+}
+
+/// A set that packets fill, as a ban list does. The kernel announces none of these changes.
+pub struct FollowedSet {
+    pub family: Family,
+    pub source_table: String,
+    pub source: String,
+    pub table: String,
+    pub copy: NewSet,
+}
+
+impl FollowedSet {
+    /// The messages that add what the copy lacks. Elements expire there as they do in the source.
+    pub fn additions(&self) -> io::Result<Vec<RawMessage>> {
+        let copy = ForeignSet::read(self.family, &self.table, &self.copy.name)?;
+        let known: BTreeSet<_> = copy.elements.iter().map(|element| find(element, ELEMENT_KEY)).collect();
+        let mut source = ForeignSet::read(self.family, &self.source_table, &self.source)?;
+        source.elements.retain(|element| !known.contains(&find(element, ELEMENT_KEY)));
+        let mut messages = source.messages(self.family, &self.table, &self.copy);
+        messages.retain(|message| message.msg == NEW_ELEMENTS);
+        Ok(messages)
+    }
 }
 
 impl ForeignSet {

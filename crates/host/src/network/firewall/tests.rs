@@ -280,6 +280,8 @@ fn denials_of_nftables_hold_for_published_ports() {
         ("tcp dport vmap { 30080 : accept, 30081 : jump closed }", "30080"),
         ("ip saddr . tcp dport { 192.0.2.0/24 . 30080 } drop", "30081"),
         ("tcp dport 30080 meter rates { ip saddr limit rate 9/second } accept; tcp dport > 30000 drop", "30080"),
+        ("tcp dport 30080 meta mark set 7; meta mark 7 drop", "30081"),
+        ("iifname wire jump { ip saddr 192.0.2.8 return; drop; }", ""),
         ("ip saddr 192.0.2.9 tcp dport 30081 accept; ip saddr @banned drop", "30081"),
     ] {
         let change = format!(
@@ -327,4 +329,18 @@ fn a_port_of_the_proxy_is_opened_by_the_number_that_clients_use() {
         type filter hook input priority 0; policy drop; ct status dnat accept; }; }'";
     assert_eq!(published.open_after(like_firewalld), "30080");
     assert!(published.scene.notes().contains("30080/TCP"));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_sender_that_a_rule_has_banned_is_denied() {
+    let published = Published::new();
+    let trap = "nft 'table inet own { set banned { type ipv4_addr; flags dynamic, timeout; timeout 10m; }; \
+        chain incoming { type filter hook input priority 0; ip saddr @banned drop; tcp dport 23 add @banned { ip saddr }; }; }'";
+    assert_eq!(published.open_after(trap), "30080 30081 ClusterIP");
+    assert_eq!(ask(&published.outside, ip("192.0.2.2"), 23), Err(ErrorKind::ConnectionRefused));
+    published.scene.sh(
+        "timeout 20 sh -c 'until nft list table inet stead-aaaaaa-denials | grep -q 192.0.2.9; do sleep 0.1; done'",
+    );
+    assert!(is_dropped(&published.outside, ip("192.0.2.2"), 30080));
 }
