@@ -230,7 +230,14 @@ pub fn leave_servers(data_dir: &Path) -> Result<bool> {
         && status["trouble"].is_null();
     let Some(node) = status["settings"]["--node-name"].as_str().filter(|_| has_others) else { return Ok(false) };
     client::accepted(client::request(data_dir, "DELETE", &format!("/api/v1/nodes/{node}"), "", "")?)?;
-    wait_gone(data_dir).map(|()| true)
+    wait_gone(data_dir)?;
+    // The server sets this aside once etcd has removed its member, but stops after a while in any case.
+    anyhow::ensure!(
+        !data_dir.join("etcd/data/member/wal").exists(),
+        "the server has stopped, but etcd may still count its vote, and the others may have no quorum without it. Nothing \
+         is deleted: run `stead up`, and then this command again"
+    );
+    Ok(true)
 }
 
 fn tell_files(running: &Merged) {
@@ -448,7 +455,10 @@ pub fn delete(data_dir: &Path, config: Option<&Path>) -> Result<()> {
         end_server(data_dir, Containers::Stop { within_seconds: Some(DELETE_GRACE_SECONDS) })?;
         tell!("stead is down ({} ms)", begun.elapsed().as_millis());
     }
-    let is_on_etcd = description(data_dir)["etcd"].is_object() && !data_dir.join("etcd/member.json").exists();
+    let etcd = &description(data_dir)["etcd"];
+    // An earlier deletion may have removed the record of the own member.
+    let has_own_etcd = data_dir.join("etcd/member.json").exists() || etcd.to_string().contains("127.0.0.1:12379");
+    let is_on_etcd = etcd.is_object() && !has_own_etcd;
     if !has_joined(data_dir) {
         kubeconfig::remove(config, data_dir)?;
     }

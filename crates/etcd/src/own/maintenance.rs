@@ -66,7 +66,8 @@ impl OwnEtcd {
 
     async fn take_snapshot(&self) -> Result<()> {
         let known = self.snapshots();
-        let partial = self.path("snapshot.partial");
+        // The directory may be a mount, into which nothing can be renamed.
+        let partial = self.path("snapshots/.partial");
         if known
             .iter()
             .filter_map(|path| path.metadata().ok()?.modified().ok()?.elapsed().ok())
@@ -75,14 +76,15 @@ impl OwnEtcd {
             return Ok(());
         }
         let client = self.client(Ipv4Addr::LOCALHOST)?;
-        stead_host::room::Room::of(&self.data_dir)?.take(client.member_status().await?.file_bytes.unsigned_abs())?;
+        stead_io::files::make_dirs(&self.path("snapshots"), 0o700)?;
+        let size = client.member_status().await?.file_bytes.unsigned_abs();
+        stead_host::room::Room::of(&self.path("snapshots"))?.take(size)?;
         let mut file =
             tokio::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial).await?;
         if let Err(error) = client.snapshot(&mut file).await {
             let _ = fs::remove_file(&partial);
             return Err(error);
         }
-        stead_io::files::make_dirs(&self.path("snapshots"), 0o700)?;
         stead_io::files::rename(
             &partial,
             &self.path(&format!("snapshots/etcd-{}.db", clock::now().strftime("%Y%m%dT%H%M%SZ"))),

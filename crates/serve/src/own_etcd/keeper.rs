@@ -55,6 +55,10 @@ async fn step(etcd: &Arc<OwnEtcd>, server: &Server, servers: &Servers) -> Result
 pub(crate) async fn prepare_stop(etcd: &OwnEtcd, server: &Server) {
     if !server_nodes(server).contains_key(&etcd.name()) {
         let _ = tokio::time::timeout(DEPARTURE_WAIT, etcd.status.subscribe().wait_for(|_| !etcd.has_data())).await;
+        if etcd.has_data() {
+            let why = etcd.status.borrow().trouble.clone().unwrap_or_else(|| "no answer in time".into());
+            tracing::warn!("etcd may still have this server's member: {why}");
+        }
     }
     etcd.give_up_lead().await;
 }

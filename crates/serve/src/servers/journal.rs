@@ -126,6 +126,6 @@ pub(super) fn advice(error: &Error) -> &'static str {
     match error {
         Error::NoSpace => "restart its members with a larger --quota-backend-bytes, then run `etcdctl alarm disarm`",
         Error::Refused(_) => "the user of --etcd-certfile needs to read and write the prefix /stead/",
-        _ => "see `etcdctl endpoint health --cluster`",
+        _ => "see `stead status`, and for an etcd of your own `etcdctl endpoint health --cluster`",
     }
 }

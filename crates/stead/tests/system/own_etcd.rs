@@ -154,3 +154,20 @@ fn a_single_server_says_that_its_node_keeps_its_name() {
         assert!(said.contains("not changed: --node-name other (it is node-0)"), "{said}");
     }
 }
+
+#[test]
+fn a_server_is_deleted_only_when_its_member_has_left() {
+    let rack = Rack::bare("unfinished-departure");
+    let cluster = &rack.cluster;
+    let invitation = cluster.sh(&rack.up("a", "--ha --node-name a")).ok();
+    rack.join("b", &invitation);
+    // A mount cannot be set aside, so the departure does not finish.
+    let refused =
+        cluster.sh("mount --bind b/etcd/data b/etcd/data; on b stead delete --data-dir b; umount -l b/etcd/data");
+    assert!(refused.err.contains("etcd may still count its vote"), "{refused}");
+    cluster.sh("on b stead up --data-dir b").ok();
+    cluster.eventually("[ $(stead status --data-dir b | grep -c '^etcd.*: votes') = 2 ]");
+    let twice = "mkdir b/share; mount -t tmpfs share b/share; on b stead delete --data-dir b; umount b/share; on b stead delete --data-dir b";
+    assert!(!cluster.sh(twice).says("is forgotten").contains("etcdctl"));
+    cluster.eventually("kubectl create configmap written");
+}
