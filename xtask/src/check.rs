@@ -15,7 +15,7 @@ use anyhow::{Result, ensure};
 
 use self::groups::Group;
 use self::needs::Need;
-use self::suites::Suites;
+use self::suites::{PublicCopy, Suites};
 use self::table::{Row, Table};
 use crate::{build, cargo, packages, page, run, tidy};
 
@@ -116,7 +116,7 @@ impl Run<'_> {
         let built = build::target_dir()?.join("debug");
         let binary = if is_long { build::release()? } else { built.join("static/stead") };
         let simulator = if is_long { build::tool(SIMULATOR)? } else { built.join(SIMULATOR) };
-        let suites = Suites { cargo_flags, variables: self.length.variables, binary };
+        let suites = Suites { cargo_flags, variables: self.length.variables, binary: PublicCopy::of(&binary)? };
         let (table, simulations) = side_by_side(|| self.tests(&suites), || self.simulations(&simulator));
         let mut table = table?;
         table.rows.push(simulations);

@@ -135,7 +135,7 @@ pub const ALL: &[Group] = &[
     group(
         "MinIO, Prometheus, kuberc",
         "system::repositories::a_spread_set system::repository_model:: system::monitoring:: \
-         system::volume_files::the_preferences",
+         system::volume_files::the_preferences system::examples::one_database",
         &[Micromamba],
     ),
     Group {

@@ -1,7 +1,9 @@
 //! Runs the test programs, and counts their results.
 
+use std::fs;
 use std::io::{BufRead, BufReader};
-use std::path::PathBuf;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
@@ -20,13 +22,36 @@ const AS_ORDINARY_USER: &str =
 pub struct Suites<'a> {
     pub cargo_flags: &'a [&'a str],
     pub variables: &'a [(&'a str, &'a str)],
-    pub binary: PathBuf,
+    pub binary: PublicCopy,
+}
+
+/// A copy of the binary that the tests' other users can run, although the clone may be in a private home.
+pub struct PublicCopy(PathBuf);
+
+impl PublicCopy {
+    pub fn of(binary: &Path) -> Result<PublicCopy> {
+        let directory = std::env::temp_dir().join(format!("stead-under-test-{}", std::process::id()));
+        fs::create_dir(&directory).with_context(|| format!("create {}", directory.display()))?;
+        let copy = PublicCopy(directory.join("stead"));
+        fs::copy(binary, &copy.0)?;
+        for path in [&directory, &copy.0] {
+            fs::set_permissions(path, fs::Permissions::from_mode(0o755))?;
+        }
+        Ok(copy)
+    }
+}
+
+impl Drop for PublicCopy {
+    fn drop(&mut self) {
+        let _ = fs::remove_file(&self.0);
+        let _ = self.0.parent().map(fs::remove_dir);
+    }
 }
 
 impl Suites<'_> {
     fn cargo_test(&self) -> Command {
         let mut command = cargo(&["test", "--workspace", "--no-fail-fast", "--quiet"]);
-        command.args(self.cargo_flags).envs(self.variables.iter().copied()).env("STEAD_BINARY", &self.binary);
+        command.args(self.cargo_flags).envs(self.variables.iter().copied()).env("STEAD_BINARY", &self.binary.0);
         command
     }
 

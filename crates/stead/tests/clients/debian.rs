@@ -1,5 +1,6 @@
 //! Images made of Debian packages that are installed on this machine: their files, and those of all that they need.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -98,38 +99,41 @@ fn open_to_all(folder: &Path) {
     fs::set_permissions(folder, fs::Permissions::from_mode(0o1777)).expect("the folder is ours");
 }
 
-/// These packages and all that they need, as far as they are installed.
+/// These packages and all that they need, as far as they are installed for this machine's own architecture.
 fn closure(packages: &[&str]) -> Vec<String> {
-    let without =
-        ["recommends", "suggests", "conflicts", "breaks", "replaces", "enhances"].map(|what| format!("--no-{what}"));
-    let text =
-        said(Command::new("apt-cache").args(["depends", "--recurse", "--installed"]).args(without).args(packages));
-    let names = text.lines().filter(|line| line.starts_with(|first: char| first.is_ascii_alphanumeric()));
-    let mut names: Vec<String> = names.map(|name| bare(name).to_owned()).collect();
-    names.retain(|name| !LEFT_OUT.contains(&name.as_str()) && !name.starts_with("libllvm"));
-    names.sort();
-    names.dedup();
-    let installed = installed(&names);
-    let missing: Vec<&&str> =
-        packages.iter().filter(|package| !installed.iter().any(|name| bare(name) == **package)).collect();
+    let own = said(Command::new("dpkg").arg("--print-architecture"));
+    let format = "-f=${binary:Package};${Architecture};${db:Status-Status};${Provides};${Depends},${Pre-Depends}\n";
+    let database = said(Command::new("dpkg-query").args(["-W", format]));
+    let mut installed = BTreeMap::new();
+    for line in database.lines() {
+        let [package, architecture, "installed", provides, depends] = line.split(';').collect::<Vec<_>>()[..] else {
+            continue;
+        };
+        if architecture == own.trim() || architecture == "all" {
+            installed.insert(bare(package), (package, depends));
+            // Packages depend on some libraries by a virtual name.
+            for name in names(provides).filter(|name| name.starts_with("lib")) {
+                installed.entry(name).or_insert((package, depends));
+            }
+        }
+    }
+    let missing: Vec<&&str> = packages.iter().filter(|package| !installed.contains_key(**package)).collect();
     assert!(missing.is_empty(), "not installed: {missing:?}");
-    installed
+    let mut found = BTreeSet::new();
+    let mut wanted = packages.to_vec();
+    while let Some(name) = wanted.pop() {
+        if let Some((package, depends)) = installed.get(name)
+            && found.insert(package.to_string())
+        {
+            wanted.extend(names(depends));
+        }
+    }
+    found.into_iter().filter(|package| !LEFT_OUT.contains(&bare(package)) && !package.starts_with("libllvm")).collect()
 }
 
-/// Which of these packages are installed for this machine's own architecture, by the names that tell them from another
-/// architecture's.
-fn installed(names: &[String]) -> Vec<String> {
-    let own = said(Command::new("dpkg").arg("--print-architecture"));
-    let format = "-f=${binary:Package} ${Architecture} ${db:Status-Status}\n";
-    // It fails if one of the names is of a package that was never installed, and lists the others all the same.
-    let output = Command::new("dpkg-query").args(["-W", format]).args(names).output().expect("dpkg-query is there");
-    String::from_utf8_lossy(&output.stdout)
-        .lines()
-        .filter_map(|line| {
-            let [name, architecture, "installed"] = line.split(' ').collect::<Vec<_>>()[..] else { return None };
-            (architecture == own.trim() || architecture == "all").then(|| name.to_owned())
-        })
-        .collect()
+/// The names in a field such as `a (>= 1) | b, c:any`.
+fn names(field: &str) -> impl Iterator<Item = &str> {
+    field.split([',', '|']).filter_map(|entry| entry.split_whitespace().next()).map(bare)
 }
 
 /// A package's name without its architecture.
