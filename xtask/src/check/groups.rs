@@ -81,7 +81,12 @@ pub const ALL: &[Group] = &[
         "registries",
         "machine:: system::pulls:: system::registry:: system::replacements:: system::lessons:: system::containerd:: \
          system::umask:: clients::tutorials::",
-        &[program("docker-registry"), program("skopeo"), program("buildah"), program("zstd"), HTPASSWD, DNSMASQ],
+        &[program("docker-registry"), program("skopeo"), program("zstd"), HTPASSWD, DNSMASQ],
+    ),
+    group(
+        "image builds",
+        "system::replacements::images_come",
+        &[program("buildah"), Package("netavark", "/usr/libexec/podman/netavark")],
     ),
     group(
         "several servers",

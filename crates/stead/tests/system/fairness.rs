@@ -178,8 +178,8 @@ fn greed_is_refused_then_waits(cluster: &Cluster) {
         [format!("x-kubernetes-pf-flowschema-uid: {schema}"), format!("x-kubernetes-pf-prioritylevel-uid: {level}")]
     };
 
-    // Whose body does not come holds nobody up.
-    let stalled: Vec<Running> = (0..SEATS).map(|_| greedy.begin(MAPS, "-X POST -T -")).collect();
+    // Whose body does not come holds nobody up. Without `Expect`, curl 8 sends no header before it has read its input.
+    let stalled: Vec<Running> = (0..SEATS).map(|_| greedy.begin(MAPS, "-X POST -T - -H Expect:100-continue")).collect();
     wait_for(cluster, "apiserver_current_inflight_requests{request_kind=\"mutating\"}", SEATS);
     is_good(&greedy.get(MAPS));
     drop(stalled);
