@@ -13,10 +13,23 @@ use super::accept::{APPEND, CREATE, NEW_RULE, compatibility, expression};
 use super::attributes::{attribute, find, find_number, find_text, nest, number, read, text};
 use super::chains::Chains;
 use super::foreign_rule::{ForeignRule, Verdict, is_marking, verdict};
-use super::sets::{ELEMENT_DATA, FollowedSet, ForeignSet, NewSet};
+use super::sets::{ELEMENT_DATA, ELEMENT_OBJECT, FollowedSet, ForeignSet, NewSet, dump};
 
 const NEW_CHAIN: u8 = 3;
-const OBJECT_COUNTER: u32 = 1;
+const NEW_OBJECT: u8 = 18;
+const GET_OBJECT: u8 = 19;
+const OBJECT_NAME: u16 = 2;
+const OBJECT_TYPE: u16 = 3;
+const OBJECT_DATA: u16 = 4;
+/// The types of named objects that are conditions: quotas, limits of rates and limits of connections.
+const CONDITION_OBJECTS: [u32; 3] = [QUOTA, 4, 5];
+const QUOTA: u32 = 2;
+const QUOTA_FLAGS: u16 = 2;
+const QUOTA_DEPLETED: u32 = 2;
+const OBJREF_TYPE: u16 = 1;
+const OBJREF_NAME: u16 = 2;
+const OBJREF_SET_NAME: u16 = 4;
+const OBJREF_SET_ID: u16 = 5;
 /// Of the expressions `lookup` and `dynset`.
 const SET_NAME: u16 = 1;
 const LOOKUP_SET_ID: u16 = 4;
@@ -41,6 +54,8 @@ pub struct ChainCopy<'a> {
     last_number: &'a mut u32,
     chains: BTreeMap<(String, Refusals), String>,
     sets: BTreeMap<String, NewSet>,
+    /// The names of the copies, by the type and name of the original.
+    objects: BTreeMap<(u32, String), String>,
     pub messages: Vec<RawMessage>,
     pub has_refusal: bool,
     pub followed: Vec<FollowedSet>,
@@ -62,6 +77,7 @@ impl<'a> ChainCopy<'a> {
             last_number,
             chains: BTreeMap::new(),
             sets: BTreeMap::new(),
+            objects: BTreeMap::new(),
             messages: Vec::new(),
             has_refusal: false,
             followed: Vec::new(),
@@ -96,17 +112,14 @@ impl<'a> ChainCopy<'a> {
 
     fn rule(&mut self, chain: &str, rule: &ForeignRule, refusals: Refusals) -> io::Result<()> {
         let is_default = rule.verdict == Verdict::Refuse && refusals != Refusals::All;
-        // A named limit or quota exists only in its own table.
-        let has_object = rule
-            .expressions()
-            .any(|(name, data)| name == "objref" && find_number(data, 1).is_some_and(|kind| kind != OBJECT_COUNTER));
-        if is_default || has_object || rule.is_of_a_cluster() || !rule.takes_part_in_decisions() {
+        if is_default || rule.is_of_a_cluster() || !rule.takes_part_in_decisions() {
             return Ok(());
         }
         let mut expressions = Vec::new();
         for (name, data) in rule.expressions() {
             match name {
-                "counter" | "log" | "objref" | "reject" => {}
+                "counter" | "log" | "reject" => {}
+                "objref" => expressions.extend(self.object_reference(data, refusals)?),
                 "target" if !is_marking(data) => {}
                 "immediate" if find_number(data, 1) == Some(0) => {}
                 "lookup" => expressions.extend(expression(name, &self.with_set(data, LOOKUP_SET_ID, refusals)?)),
@@ -118,6 +131,7 @@ impl<'a> ChainCopy<'a> {
                     }
                     expressions.extend(expression(name, &data));
                 }
+                "quota" => expressions.extend(expression(name, &quota(data))),
                 _ => expressions.extend(expression(name, data)),
             }
         }
@@ -165,6 +179,13 @@ impl<'a> ChainCopy<'a> {
         let mut set = ForeignSet::read(self.family, self.source_table, name)?;
         *self.last_number += 1;
         let copy = NewSet { name: format!("{name:.50}-{}", self.last_number), id: *self.last_number };
+        if let Some(kind) = set.object_type() {
+            for element in &mut set.elements {
+                let Some(object) = find_text(element, ELEMENT_OBJECT) else { continue };
+                *element =
+                    [without(element, ELEMENT_OBJECT), text(ELEMENT_OBJECT, &self.object(kind, object)?)].concat();
+            }
+        }
         if set.has_verdicts() {
             for element in set.elements.iter_mut().filter(|element| find(element, ELEMENT_DATA).is_some()) {
                 *element = [without(element, ELEMENT_DATA), self.verdict(&verdict(element), refusals)?].concat();
@@ -185,10 +206,53 @@ impl<'a> ChainCopy<'a> {
         Ok(copy)
     }
 
+    /// The expression `objref` for copies of its objects. It is empty for an object that decides nothing.
+    fn object_reference(&mut self, data: &[u8], refusals: Refusals) -> io::Result<Vec<u8>> {
+        // A map is a condition whatever its objects are, because the rule ends for a key that it lacks.
+        if let Some(map) = find_text(data, OBJREF_SET_NAME) {
+            let copy = self.set(map, refusals)?;
+            let data =
+                [without(data, OBJREF_SET_NAME), text(OBJREF_SET_NAME, &copy.name), number(OBJREF_SET_ID, copy.id)];
+            return Ok(expression("objref", &data.concat()));
+        }
+        let kind = find_number(data, OBJREF_TYPE).unwrap_or_default();
+        if !CONDITION_OBJECTS.contains(&kind) {
+            return Ok(Vec::new());
+        }
+        let copy = self.object(kind, find_text(data, OBJREF_NAME).unwrap_or_default())?;
+        Ok(expression("objref", &[number(OBJREF_TYPE, kind), text(OBJREF_NAME, &copy)].concat()))
+    }
+
+    /// Returns the name of the copy.
+    fn object(&mut self, kind: u32, name: &str) -> io::Result<String> {
+        if let Some(copy) = self.objects.get(&(kind, name.to_owned())) {
+            return Ok(copy.clone());
+        }
+        let listed = dump(GET_OBJECT, self.family, &[text(1, self.source_table), number(OBJECT_TYPE, kind)].concat())?;
+        let original = listed.iter().find(|object| find_text(object, OBJECT_NAME) == Some(name));
+        let data = original.and_then(|object| find(object, OBJECT_DATA)).ok_or(io::ErrorKind::NotFound)?;
+        let data = if kind == QUOTA { quota(data) } else { data.to_vec() };
+        *self.last_number += 1;
+        let copy = format!("{name:.50}-{}", self.last_number);
+        self.add(
+            NEW_OBJECT,
+            CREATE,
+            &[text(OBJECT_NAME, &copy), number(OBJECT_TYPE, kind), nest(OBJECT_DATA, &data)].concat(),
+        );
+        self.objects.insert((kind, name.to_owned()), copy.clone());
+        Ok(copy)
+    }
+
     fn add(&mut self, kind: u8, flags: u16, attributes: &[u8]) {
         let attributes = [&text(1, self.table), attributes].concat();
         self.messages.push(RawMessage::new(kind, self.family).flags(flags).attrs(attributes));
     }
+}
+
+/// The kernel lists that a quota is used up, but refuses that flag. The consumed bytes say the same.
+fn quota(data: &[u8]) -> Vec<u8> {
+    let flags = find_number(data, QUOTA_FLAGS).unwrap_or_default() & !QUOTA_DEPLETED;
+    [without(data, QUOTA_FLAGS), number(QUOTA_FLAGS, flags)].concat()
 }
 
 fn without(attributes: &[u8], unwanted: u16) -> Vec<u8> {

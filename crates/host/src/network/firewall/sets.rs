@@ -21,13 +21,15 @@ const NAME: u16 = 2;
 const SET_FLAGS: u16 = 3;
 const SET_DATA_TYPE: u16 = 6;
 const SET_ID: u16 = 10;
+const SET_OBJECT_TYPE: u16 = 15;
 /// Flags, types, lengths, policy, size, timeouts, user data and expressions.
-const SET_DEFINITION: [u16; 12] = [3, 4, 5, 6, 7, 8, 9, 11, 12, 13, 17, 18];
+const SET_DEFINITION: [u16; 13] = [3, 4, 5, 6, 7, 8, 9, 11, 12, 13, 15, 17, 18];
 const LIST_ELEMENTS: u16 = 3;
 const LIST_SET_ID: u16 = 4;
 const ELEMENT_KEY: u16 = 1;
 pub const ELEMENT_DATA: u16 = 2;
 const ELEMENT_FLAGS: u16 = 3;
+pub const ELEMENT_OBJECT: u16 = 9;
 
 const ANONYMOUS: u32 = 1;
 const INTERVAL_END: u32 = 1;
@@ -92,6 +94,11 @@ impl ForeignSet {
         find_number(&self.definition, SET_FLAGS).is_some_and(|flags| flags & ANONYMOUS != 0)
     }
 
+    /// None unless this is a map to named objects.
+    pub fn object_type(&self) -> Option<u32> {
+        find_number(&self.definition, SET_OBJECT_TYPE)
+    }
+
     pub fn has_verdicts(&self) -> bool {
         find_number(&self.definition, SET_DATA_TYPE) == Some(VERDICTS)
     }
@@ -125,7 +132,7 @@ fn ends_interval(element: &[u8]) -> bool {
 }
 
 /// The attributes of each message of the kernel's answer.
-fn dump(kind: u8, family: Family, attributes: &[u8]) -> io::Result<Vec<Vec<u8>>> {
+pub fn dump(kind: u8, family: Family, attributes: &[u8]) -> io::Result<Vec<Vec<u8>>> {
     let protocol = Some(netlink::NETFILTER);
     let socket = rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, protocol)?;
     let mut request = ((HEADER_BYTES + attributes.len()) as u32).to_ne_bytes().to_vec();

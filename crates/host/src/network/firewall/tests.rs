@@ -281,12 +281,18 @@ fn denials_of_nftables_hold_for_published_ports() {
         ("ip saddr . tcp dport { 192.0.2.0/24 . 30080 } drop", "30081"),
         ("tcp dport 30080 meter rates { ip saddr limit rate 9/second } accept; tcp dport > 30000 drop", "30080"),
         ("tcp dport 30080 meta mark set 7; meta mark 7 drop", "30081"),
+        ("tcp dport 30080 limit name wide accept; tcp dport > 30000 drop", "30080"),
+        ("tcp dport 30080 quota name spent drop", "30081"),
+        ("tcp dport 30080 quota over 1 bytes used 1 bytes drop", "30081"),
+        ("quota name tcp dport map { 30081 : spent } drop", "30080"),
         ("iifname wire jump { ip saddr 192.0.2.8 return; drop; }", ""),
         ("ip saddr 192.0.2.9 tcp dport 30081 accept; ip saddr @banned drop", "30081"),
     ] {
         let change = format!(
             "nft flush ruleset; echo 'table inet own {{
                set banned {{ type ipv4_addr; flags interval, timeout; elements = {{ {many} 192.0.2.8/29 timeout 1h }}; }}
+               limit wide {{ rate 1000/second; }}
+               quota spent {{ over 1 bytes used 1 bytes; }}
                chain closed {{ drop; }}
                chain incoming {{ type filter hook input priority 0; policy drop; {rules}; }}
                chain routed {{ type filter hook forward priority 0; policy drop; }}
