@@ -10,6 +10,7 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use stead_io::etcd_status;
 
 use crate::flags::{Contents, Down, Up};
 use crate::kubeconfig::{self, Merged};
@@ -23,6 +24,8 @@ const DELETE_GRACE_SECONDS: u64 = 10;
 const RUN_DIR: &str = "/run/stead";
 /// What `stead server --stop` prints when it found nothing to stop.
 pub const NOTHING_LEFT: &str = "nothing was left";
+/// Exists from the moment at which a server is asked to leave etcd until it has left, or until `stead down`.
+const UNFINISHED_DEPARTURE: &str = "etcd/departure.unfinished";
 const NOT_SERVING: &str = "stead does not serve yet; it keeps trying in the background, and `stead status` shows that";
 /// How much is read of what a failed server printed.
 const LAST_WORDS_BYTES_MAX: u64 = 4096;
@@ -224,20 +227,37 @@ pub fn restart_around(data_dir: &Path, more: &[String], work: impl FnOnce() -> R
 /// Takes a running server with `--ha` out of a cluster that has other servers and a quorum. Returns whether it was one.
 pub fn leave_servers(data_dir: &Path) -> Result<bool> {
     let status = client::get(data_dir, "/-/status")?;
-    let etcd: stead_io::etcd_status::Status = stead_json::from_value(status["etcd"].clone()).unwrap_or_default();
+    let etcd: etcd_status::Status = stead_json::from_value(status["etcd"].clone()).unwrap_or_default();
     let has_others = etcd.members.iter().any(|member| !member.is_own && member.votes())
         && status["servers"][1].is_object()
         && status["trouble"].is_null();
-    let Some(node) = status["settings"]["--node-name"].as_str().filter(|_| has_others) else { return Ok(false) };
+    let Some(node) = status["settings"]["--node-name"].as_str().filter(|_| has_others) else {
+        if etcd.members.len() != 1 {
+            refuse_unfinished_departure(data_dir)?;
+        }
+        return Ok(false);
+    };
+    fs::write(data_dir.join(UNFINISHED_DEPARTURE), "")?;
     client::accepted(client::request(data_dir, "DELETE", &format!("/api/v1/nodes/{node}"), "", "")?)?;
     wait_gone(data_dir)?;
-    // The server sets this aside once etcd has removed its member, but stops after a while in any case.
-    anyhow::ensure!(
-        !data_dir.join("etcd/data/member/wal").exists(),
-        "the server has stopped, but etcd may still count its vote, and the others may have no quorum without it. Nothing \
-         is deleted: run `stead up`, and then this command again"
-    );
+    refuse_unfinished_departure(data_dir)?;
+    abandon_departure(data_dir);
     Ok(true)
+}
+
+/// A server sets its member's data aside once etcd has removed the member, but stops after a while in any case.
+fn refuse_unfinished_departure(data_dir: &Path) -> Result<()> {
+    anyhow::ensure!(
+        !data_dir.join(UNFINISHED_DEPARTURE).exists() || !data_dir.join("etcd").join(etcd_status::WAL).exists(),
+        "the server has begun to leave, but etcd may still count its vote, and the others may have no quorum without it. \
+         Nothing is deleted: run `stead up`, and then this command again"
+    );
+    Ok(())
+}
+
+fn abandon_departure(data_dir: &Path) {
+    // If the file stays, a deletion is refused, which loses nothing.
+    let _ = fs::remove_file(data_dir.join(UNFINISHED_DEPARTURE));
 }
 
 fn tell_files(running: &Merged) {
@@ -333,6 +353,7 @@ pub fn down(down: &Down) -> Result<()> {
         tell!("{} has no cluster", data_dir.display());
         return Ok(());
     }
+    abandon_departure(data_dir);
     let begun = Instant::now();
     if !client::is_up(data_dir) {
         let was_running = match containers {
@@ -447,17 +468,18 @@ pub fn delete(data_dir: &Path, config: Option<&Path>) -> Result<()> {
         tell!("{} holds no cluster, so nothing is deleted", data_dir.display());
         return Ok(());
     }
-    if client::is_up(data_dir)
-        && !leave_servers(data_dir)
-            .context("this server cannot leave; to delete it all the same, run `stead down` first")?
-    {
+    let cannot_leave = "this server cannot leave; to delete it all the same, run `stead down` first";
+    if !client::is_up(data_dir) {
+        refuse_unfinished_departure(data_dir).context(cannot_leave)?;
+    } else if !leave_servers(data_dir).context(cannot_leave)? {
         let begun = Instant::now();
         end_server(data_dir, Containers::Stop { within_seconds: Some(DELETE_GRACE_SECONDS) })?;
         tell!("stead is down ({} ms)", begun.elapsed().as_millis());
     }
     let etcd = &description(data_dir)["etcd"];
     // An earlier deletion may have removed the record of the own member.
-    let has_own_etcd = data_dir.join("etcd/member.json").exists() || etcd.to_string().contains("127.0.0.1:12379");
+    let has_own_etcd = data_dir.join("etcd/member.json").exists()
+        || etcd.to_string().contains(&format!("127.0.0.1:{}", etcd_status::CLIENT_PORT));
     let is_on_etcd = etcd.is_object() && !has_own_etcd;
     if !has_joined(data_dir) {
         kubeconfig::remove(config, data_dir)?;

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
+pub use stead_io::etcd_status::CLIENT_PORT;
 use stead_io::etcd_status::Status;
 use stead_io::{clock, files};
 use stead_pki::Pki;
@@ -32,9 +33,7 @@ use self::process::Process;
 pub use self::start::Welcome;
 use crate::{Client, EtcdMember, EtcdOptions};
 
-/// Not etcd's usual ones, which the service of Debian's package takes.
-pub const CLIENT_PORT: u16 = 12379;
-pub const PEER_PORT: u16 = 12380;
+pub const PEER_PORT: u16 = CLIENT_PORT + 1;
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
 /// In the data directory: the member's, and the one that [`retire`] has set aside. They are Stead's only if they have a
 /// record.
@@ -173,7 +172,7 @@ impl OwnEtcd {
     }
 
     pub fn has_data(&self) -> bool {
-        self.path("data/member/wal").exists()
+        self.path(stead_io::etcd_status::WAL).exists()
     }
 
     fn addresses(&self) -> Vec<Ipv4Addr> {

@@ -5,6 +5,11 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+/// Not etcd's usual port, which the service of Debian's package takes.
+pub const CLIENT_PORT: u16 = 12379;
+/// In the member's directory, for as long as the member has data.
+pub const WAL: &str = "data/member/wal";
+
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {

@@ -63,7 +63,7 @@ struct Supervisor {
 
 impl Supervisor {
     fn run(mut self, stop: &Receiver<()>) {
-        let wal = self.directory.join("data/member/wal");
+        let wal = self.directory.join(stead_io::etcd_status::WAL);
         let mut child = self.candidates[0].command.spawn().ok();
         let mut had_data = wal.exists();
         let mut has_warned = false;

@@ -165,6 +165,8 @@ fn a_server_is_deleted_only_when_its_member_has_left() {
     let refused =
         cluster.sh("mount --bind b/etcd/data b/etcd/data; on b stead delete --data-dir b; umount -l b/etcd/data");
     assert!(refused.err.contains("etcd may still count its vote"), "{refused}");
+    let again = cluster.sh("on b stead delete --data-dir b");
+    assert!(again.err.contains("etcd may still count its vote"), "{again}");
     cluster.sh("on b stead up --data-dir b").ok();
     cluster.eventually("[ $(stead status --data-dir b | grep -c '^etcd.*: votes') = 2 ]");
     let twice = "mkdir b/share; mount -t tmpfs share b/share; on b stead delete --data-dir b; umount b/share; on b stead delete --data-dir b";
