@@ -22,7 +22,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("stead-net", 4),
     ("stead-control", 5),
     ("stead-node", 5),
-    ("stead-replication", 5),
+    ("stead-store-etcd", 5),
     ("stead-recovery", 5),
     ("stead-plane", 6),
     ("stead-diagnosis", 6),

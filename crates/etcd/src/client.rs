@@ -22,8 +22,8 @@ use hyper::client::conn::http2::{self, SendRequest};
 use prost::Message;
 use stead_io::client::{Connector, Peer};
 use stead_io::task;
-use stead_replication::etcd::{EtcdRevision, KeyValue, LeaseId, Outcome, Txn};
-use stead_replication::{Error, Etcd, keys};
+use stead_store_etcd::etcd::{EtcdRevision, KeyValue, LeaseId, Outcome, Txn};
+use stead_store_etcd::{Error, Etcd, keys};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 

@@ -17,7 +17,7 @@ use stead_disk::exported;
 use stead_io::files::make_dirs;
 use stead_io::logging::warn;
 use stead_io::task;
-use stead_replication::Error;
+use stead_store_etcd::Error;
 use tokio::sync::mpsc;
 
 use crate::audit::Audit;

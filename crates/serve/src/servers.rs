@@ -1,4 +1,4 @@
-//! Several servers on one etcd (`stead up --etcd`). `stead_replication` has the protocol; this module has its threads
+//! Several servers on one etcd (`stead up --etcd`). `stead_store_etcd` has the protocol; this module has its threads
 //! and connections.
 //!
 //! Every server has all objects in memory and answers reads and watches itself. The leader runs the control plane, and
@@ -142,7 +142,7 @@ pub(crate) async fn read_objects(etcd: &Client, config: &Config) -> Result<stead
 
 /// Refuses to start while a copy of this data directory runs on other hardware.
 pub(crate) async fn refuse_twin(etcd: &Client, config: &Config) -> Result<()> {
-    let (members, _) = settings::patiently(async || stead_replication::election::members(etcd).await).await?;
+    let (members, _) = settings::patiently(async || stead_store_etcd::election::members(etcd).await).await?;
     let mut all = members.servers.iter().filter_map(|one| Member::decode(one));
     match all.find(|one| one.id == config.id && one.instance.is_some() && one.instance != config.instance()) {
         Some(twin) => bail!(

@@ -1,4 +1,4 @@
-//! Several servers on a simulated etcd: the real protocol of `stead_replication` and the real store, under faults.
+//! Several servers on a simulated etcd: the real protocol of `stead_store_etcd` and the real store, under faults.
 //!
 //! Requests and answers are lost or arrive late, links fail in one direction, servers crash, pause and have clocks of
 //! different speed, and etcd loses its quorum, fills up, compacts and expires leases. The control plane is replaced by

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use prost::Message;
-use stead_replication::etcd::{Op, Txn};
-use stead_replication::{Etcd, keys};
+use stead_store_etcd::etcd::{Op, Txn};
+use stead_store_etcd::{Etcd, keys};
 
 use super::{CALL_WAIT, Client};
 

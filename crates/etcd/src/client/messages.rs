@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use stead_replication::etcd::{self, Condition, Op, Outcome, Txn};
+use stead_store_etcd::etcd::{self, Condition, Op, Outcome, Txn};
 
 /// Values of `Compare.CompareTarget` and of `WatchCreateRequest.FilterType`.
 const TARGET_MOD: i32 = 2;

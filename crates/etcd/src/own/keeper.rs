@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, bail};
 use stead_io::etcd_status::{Member, MemberState};
 use stead_io::task;
-use stead_replication::Error;
+use stead_store_etcd::Error;
 
 use super::{ANSWER_WAIT, OwnEtcd, Survey, peer_url};
 use crate::membership::{self, Situation, Step, is_of};

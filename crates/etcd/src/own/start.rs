@@ -123,7 +123,7 @@ impl OwnEtcd {
         );
         self.certify(None)?;
         self.run_alone(&["--force-new-cluster".into()]).await?;
-        note_fork(stead_replication::committed(&*self.client(Ipv4Addr::LOCALHOST)?).await?)?;
+        note_fork(stead_store_etcd::committed(&*self.client(Ipv4Addr::LOCALHOST)?).await?)?;
         self.change(|record| record.peers.clear())
     }
 

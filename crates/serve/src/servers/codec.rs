@@ -7,8 +7,8 @@ use stead_api::{KindName, Revision};
 use stead_disk::encryption::{self, Encryption};
 use stead_kinds::Registry;
 use stead_plane::Plane;
-use stead_replication::Codec;
 use stead_store::{Record, Snapshot};
+use stead_store_etcd::Codec;
 
 #[derive(Clone)]
 pub struct StoreCodec {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use stead_api::{Revision, Status};
 use stead_etcd::Client;
-use stead_replication::{Error, committed};
+use stead_store_etcd::{Error, committed};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use stead_plane::Batch;
-use stead_replication::base::{self, Base};
-use stead_replication::election::Term;
-use stead_replication::{Entry, Error, Replica, Writer};
 use stead_store::Snapshot;
+use stead_store_etcd::base::{self, Base};
+use stead_store_etcd::election::Term;
+use stead_store_etcd::{Entry, Error, Replica, Writer};
 use tokio::runtime::Handle;
 
 use super::codec::StoreCodec;

@@ -13,8 +13,8 @@ use stead_disk::exported;
 use stead_etcd::{Client, EtcdOptions, OwnEtcd};
 use stead_io::files;
 use stead_kinds::persistentvolume::SHARED_FROM;
-use stead_replication::etcd::{Condition, Op, Txn};
-use stead_replication::{Codec, Etcd, base, election, keys};
+use stead_store_etcd::etcd::{Condition, Op, Txn};
+use stead_store_etcd::{Codec, Etcd, base, election, keys};
 
 use super::PART_BYTES;
 use super::codec::StoreCodec;

@@ -14,9 +14,9 @@ use stead_etcd::{Client, OwnEtcd};
 use stead_io::{clock, task};
 use stead_kinds::Registry;
 use stead_plane::Plane;
-use stead_replication::election::{self, Term};
-use stead_replication::etcd::EtcdRevision;
-use stead_replication::{Error, Replica, keys};
+use stead_store_etcd::election::{self, Term};
+use stead_store_etcd::etcd::EtcdRevision;
+use stead_store_etcd::{Error, Replica, keys};
 use tokio::runtime::Handle;
 
 use super::Servers;

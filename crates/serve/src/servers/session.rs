@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use stead_etcd::Watch;
-use stead_replication::election::{self, Term};
-use stead_replication::etcd::LeaseId;
-use stead_replication::{Error, keys};
+use stead_store_etcd::election::{self, Term};
+use stead_store_etcd::etcd::LeaseId;
+use stead_store_etcd::{Error, keys};
 use tokio::time::{Instant, sleep};
 
 use super::Servers;

@@ -14,9 +14,9 @@ use stead_json::{Value, json};
 use stead_pki::Pki;
 use stead_pki::front_proxy::FrontProxy;
 use stead_pki::key_files::{self, KeyState};
-use stead_replication::election::{self, Term};
-use stead_replication::etcd::{Condition, Op, Outcome, Txn};
-use stead_replication::{Codec, Error, Etcd, keys};
+use stead_store_etcd::election::{self, Term};
+use stead_store_etcd::etcd::{Condition, Op, Outcome, Txn};
+use stead_store_etcd::{Codec, Error, Etcd, keys};
 
 use super::codec::StoreCodec;
 use super::migrate::{HAS_MOVED, MOVED};

@@ -12,8 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderMap, Method, Uri};
 use stead_io::client::Outbound;
-use stead_replication::committed;
-use stead_replication::election::Term;
+use stead_store_etcd::committed;
+use stead_store_etcd::election::Term;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Servers;

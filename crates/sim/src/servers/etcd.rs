@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use stead_replication::etcd::{Condition, EtcdRevision, KeyValue, LeaseId, Op, Outcome, Txn};
-use stead_replication::{Error, keys};
+use stead_store_etcd::etcd::{Condition, EtcdRevision, KeyValue, LeaseId, Op, Outcome, Txn};
+use stead_store_etcd::{Error, keys};
 
 use super::Sabotage;
 use super::server::PART_BYTES;

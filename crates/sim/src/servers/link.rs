@@ -3,9 +3,9 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use stead_replication::etcd::{LeaseId, Outcome, Txn};
-use stead_replication::{Error, Etcd};
 use stead_store::Head;
+use stead_store_etcd::etcd::{LeaseId, Outcome, Txn};
+use stead_store_etcd::{Error, Etcd};
 
 use super::World;
 use super::etcd::Members;

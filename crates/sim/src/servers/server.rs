@@ -5,9 +5,9 @@ use std::sync::{Arc, LazyLock};
 
 use stead_api::{Key, KindName, Object, Revision};
 use stead_kinds::Registry;
-use stead_replication::election::{self, Term};
-use stead_replication::{Codec, Entry, Error, Replica, Writer, base, committed};
 use stead_store::{Head, Record, Snapshot, Store};
+use stead_store_etcd::election::{self, Term};
+use stead_store_etcd::{Codec, Entry, Error, Replica, Writer, base, committed};
 
 use super::Sabotage;
 use super::link::Link;
@@ -174,8 +174,8 @@ mod tests {
     use std::cell::RefCell;
     use std::task::{Context, Poll, Waker};
 
-    use stead_replication::Etcd;
-    use stead_replication::etcd::{Outcome, Txn};
+    use stead_store_etcd::Etcd;
+    use stead_store_etcd::etcd::{Outcome, Txn};
 
     use super::super::etcd::Members;
     use super::*;
