@@ -34,7 +34,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("stead-demo", 7),
     ("stead-cli", 8),
     ("stead-sim", 7),
-    ("stead-disk", 8),
+    ("stead-store-disk", 8),
     ("stead-pki", 8),
     ("stead-proxy", 8),
     ("stead-registry", 8),

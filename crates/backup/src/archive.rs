@@ -12,10 +12,10 @@ use std::time::SystemTime;
 use anyhow::{Context, Result, bail, ensure};
 use stead_api::{Key, Object};
 use stead_control::names::{NAMESPACE, SNAPSHOT_CONTENT, VOLUME};
-use stead_disk::exported;
 use stead_host::archive::{Entry, Reader, Target};
 use stead_json::Value;
 use stead_kinds::persistentvolume::directory;
+use stead_store_disk::exported;
 
 use crate::manifest::{self, Manifest, STATIC, Volume};
 

@@ -12,12 +12,12 @@ use anyhow::{Result, ensure};
 use stead_cli::flags::{Checkpoint, Reset};
 use stead_cli::in_force::{Running, Settings};
 use stead_cli::{client, complain, confirm, lifecycle, profile, rights, tell, wait};
-use stead_disk::exported;
 use stead_host::copy::sync_file_systems;
 use stead_host::workspace::{self, Workspace};
 use stead_host::{LogDirectory, forget_identity, named_disks, volumes_disk, xfs_disk};
 use stead_io::files;
 use stead_kinds::persistentvolume::disks;
+use stead_store_disk::exported;
 
 use crate::archive::{Archive, name_of};
 use crate::manifest::{self, Manifest};
@@ -173,7 +173,7 @@ impl Unpacked {
             if path.exists() { fs::rename(path, into.join(workspace::new_uuid()?)) } else { Ok(()) }
         };
         let store = data_dir.join("store");
-        for path in [stead_disk::disk::witness_path(&store), data_dir.join("kubeconfig"), store] {
+        for path in [stead_store_disk::disk::witness_path(&store), data_dir.join("kubeconfig"), store] {
             discard(path, &self.workspace.directory())?;
         }
         for node in workspace::node_names(data_dir) {

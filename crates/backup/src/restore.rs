@@ -29,7 +29,6 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use stead_cli::complain;
 use stead_cli::flags::{DATA_DIR, Restore};
 use stead_cli::lifecycle::UNFINISHED_RESTORE;
-use stead_disk::exported;
 use stead_host::copy::sync_file_systems;
 use stead_host::named_disks;
 use stead_host::named_disks::inheritance::{self, Remains};
@@ -40,6 +39,7 @@ use stead_json::Value;
 use stead_kinds::persistentvolume::directory;
 use stead_kinds::persistentvolume::identity::Identity;
 use stead_repository::{Member, RECORD};
+use stead_store_disk::exported;
 
 use self::objects::Changes;
 use self::static_volumes::StaticVolumes;
@@ -317,7 +317,7 @@ fn replace_objects(asked: &Restore, guard: Guard) -> Result<()> {
     let store = data_dir.join("store");
     let aside = data_dir.join(format!("store.replaced-{}", jiff::Timestamp::now().as_second()));
     // Either file would tell the next start that a store is missing by accident.
-    let _ = fs::remove_file(stead_disk::disk::witness_path(&store));
+    let _ = fs::remove_file(stead_store_disk::disk::witness_path(&store));
     let _ = fs::remove_file(data_dir.join("kubeconfig"));
     if store.exists() {
         files::rename(&store, &aside)?;

@@ -4,10 +4,10 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use stead_disk::exported;
 use stead_host::room::Room;
 use stead_host::workspace::{self, Workspace};
 use stead_store::Snapshot;
+use stead_store_disk::exported;
 
 use crate::manifest::{self, Manifest};
 

@@ -5,7 +5,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use stead_api::Key;
-use stead_disk::disk::{Disk, salvage};
+use stead_store_disk::disk::{Disk, salvage};
 use tar::{EntryType, Header};
 
 const OBJECT: &str =
@@ -71,7 +71,7 @@ pub fn layers() -> Vec<Vec<u8>> {
 pub fn backup(input: &[u8]) -> bool {
     in_directory(|directory| {
         if input.starts_with(b"{") {
-            return stead_disk::exported::object_of(&String::from_utf8_lossy(input)).is_ok();
+            return stead_store_disk::exported::object_of(&String::from_utf8_lossy(input)).is_ok();
         }
         stead_host::archive::unpack(&*with_checksums(input), directory).is_ok()
     })

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
 use stead_api::{Cidr, Ipv6Net};
-use stead_disk::encryption::Encryption;
 use stead_etcd::EtcdOptions;
 use stead_etcd::own::{OwnEtcd, is_in};
 use stead_host::network::Ipv6Ranges;
@@ -16,6 +15,7 @@ use stead_io::files::write_private;
 use stead_json::{Value, json};
 use stead_kinds::site::AddressRange;
 use stead_node::{EvictionHard, Threshold};
+use stead_store_disk::encryption::Encryption;
 
 mod balancer;
 pub mod ipv6;

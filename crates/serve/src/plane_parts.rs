@@ -7,13 +7,13 @@ use std::thread::JoinHandle;
 
 use anyhow::{Result, bail, ensure};
 use stead_apiserver::{Bootstrap, Cluster};
-use stead_disk::disk::{Disk, Restored};
-use stead_disk::encryption::Encryption;
-use stead_disk::{exported, restore};
 use stead_io::clock;
 use stead_pki::front_proxy::FrontProxy;
 use stead_pki::{Pki, token};
 use stead_plane::Plane;
+use stead_store_disk::disk::{Disk, Restored};
+use stead_store_disk::encryption::Encryption;
+use stead_store_disk::{exported, restore};
 
 use crate::config::Config;
 use crate::plane_thread::effects::Keys;

@@ -4,10 +4,10 @@ use std::fs::File;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
-use stead_disk::disk;
 use stead_host::rootless::{self, Session};
 use stead_io::files::make_dirs;
 use stead_io::user;
+use stead_store_disk::disk;
 
 use crate::config::{Config, DESCRIPTION, Options};
 

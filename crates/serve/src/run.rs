@@ -13,10 +13,10 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
-use stead_disk::exported;
 use stead_io::files::make_dirs;
 use stead_io::logging::warn;
 use stead_io::task;
+use stead_store_disk::exported;
 use stead_store_etcd::Error;
 use tokio::sync::mpsc;
 

@@ -10,8 +10,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use stead_disk::disk;
 use stead_io::logging::warn;
+use stead_store_disk::disk;
 
 use crate::config::{Config, DESCRIPTION};
 use crate::down::Containers;

@@ -16,7 +16,6 @@ use stead_control::names::{
     CSI_NODE, DIRECTORY_PROVISIONER, LEASE, NAMESPACE, NODE, NODE_LEASES, POD, REPOSITORY, SNAPSHOT_CONTENT, VOLUME,
     VOLUME_MOVE,
 };
-use stead_disk::exported;
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::machine::{JOINED, LAST_ROLL_CALL, ROLL_CALL};
@@ -24,6 +23,7 @@ use stead_kinds::persistentvolume::identity::{self, Identity, Record, State};
 use stead_kinds::persistentvolume::moves::SEALED;
 use stead_kinds::persistentvolume::replicas::{PeerState, RECORD, REPLICATED, Replicas};
 use stead_kinds::persistentvolume::{COPY_FROM, SHARED_FROM, directory};
+use stead_store_disk::exported;
 
 use crate::identity::Renewal;
 

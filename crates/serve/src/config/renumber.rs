@@ -9,9 +9,9 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use stead_api::{Cidr, Ipv6Net};
-use stead_disk::disk::{Disk, Restored};
-use stead_disk::exported;
 use stead_json::Value;
+use stead_store_disk::disk::{Disk, Restored};
+use stead_store_disk::exported;
 
 use super::Config;
 use super::settle::{moved, moved_range};

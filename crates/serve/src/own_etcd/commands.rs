@@ -47,10 +47,10 @@ pub fn rejoin(dir: &Path, member: Ipv4Addr) -> Result<()> {
     if store.exists() {
         let aside = dir.join(given_up::STORE);
         let _ = stead_io::tree::remove(&aside);
-        let _ = fs::remove_file(stead_disk::disk::witness_path(&aside));
+        let _ = fs::remove_file(stead_store_disk::disk::witness_path(&aside));
         stead_io::files::rename(&store, &aside)?;
     }
-    for file in [stead_disk::disk::witness_path(&store), dir.join(stead_disk::exported::FILE)] {
+    for file in [stead_store_disk::disk::witness_path(&store), dir.join(stead_store_disk::exported::FILE)] {
         let _ = fs::remove_file(file);
     }
     timeline::forget(dir)

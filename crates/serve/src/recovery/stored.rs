@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use anyhow::Result;
-use stead_disk::disk::{Disk, Restored};
 use stead_store::Snapshot;
+use stead_store_disk::disk::{Disk, Restored};
 
 use crate::config::{Config, open_own_etcd};
 
@@ -30,5 +30,5 @@ pub fn of_member(dir: &Path, config: &Config, data: &Path) -> Result<Stored> {
 pub fn of_store(config: &Config, store: &Path) -> Result<Stored> {
     let (_, Restored { revision, records }) = Disk::open(store, config.encryption()?)?;
     let registry = stead_plane::Plane::kinds_of(revision, &records)?;
-    Ok(Stored::Objects(stead_disk::restore::snapshot(revision, records, &registry)?))
+    Ok(Stored::Objects(stead_store_disk::restore::snapshot(revision, records, &registry)?))
 }

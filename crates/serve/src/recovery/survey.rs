@@ -10,11 +10,11 @@ use stead_api::Object;
 use stead_backup::recovery::objects::Objects;
 use stead_control::facts::list;
 use stead_control::names::NODE;
-use stead_disk::exported;
 use stead_io::addresses::is_local;
 use stead_io::etcd_status::Member;
 use stead_kinds::machine::{SERVER, has_joined};
 use stead_recovery::findings::{Findings, Here, Machine, Reach, Saved, WorkingServer};
+use stead_store_disk::exported;
 
 use super::stored::{self, Stored};
 use super::{rivals, timeline};

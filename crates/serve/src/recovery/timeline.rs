@@ -11,12 +11,12 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use stead_backup::restore::NEXT_TIMELINE;
 use stead_control::names::{NAMESPACE, NODE};
-use stead_disk::exported;
 use stead_io::files::write_private;
 use stead_json::{Value, json};
 use stead_kinds::machine::{ENDPOINT, NODE_LEASES, SERVER};
 use stead_recovery::timeline::{ANNOTATION, Fork, Timeline};
 use stead_store::Snapshot;
+use stead_store_disk::exported;
 
 use crate::Server;
 

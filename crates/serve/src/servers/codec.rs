@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use stead_api::{KindName, Revision};
-use stead_disk::encryption::{self, Encryption};
 use stead_kinds::Registry;
 use stead_plane::Plane;
 use stead_store::{Record, Snapshot};
+use stead_store_disk::encryption::{self, Encryption};
 use stead_store_etcd::Codec;
 
 #[derive(Clone)]
@@ -50,7 +50,7 @@ impl Codec for StoreCodec {
     fn restore(&self, revision: Revision, records: Vec<Record>) -> Result<(Snapshot, Arc<Registry>), String> {
         let registry = Plane::kinds_of(revision, &records).map_err(|error| error.to_string())?;
         let snapshot =
-            stead_disk::restore::snapshot(revision, records, &registry).map_err(|error| error.to_string())?;
+            stead_store_disk::restore::snapshot(revision, records, &registry).map_err(|error| error.to_string())?;
         Ok((snapshot, registry))
     }
 }

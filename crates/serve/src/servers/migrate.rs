@@ -8,11 +8,11 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
-use stead_disk::disk::{self, Disk, Restored};
-use stead_disk::exported;
 use stead_etcd::{Client, EtcdOptions, OwnEtcd};
 use stead_io::files;
 use stead_kinds::persistentvolume::SHARED_FROM;
+use stead_store_disk::disk::{self, Disk, Restored};
+use stead_store_disk::exported;
 use stead_store_etcd::etcd::{Condition, Op, Txn};
 use stead_store_etcd::{Codec, Etcd, base, election, keys};
 

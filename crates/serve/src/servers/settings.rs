@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use stead_disk::encryption::Encryption;
 use stead_etcd::Client;
 use stead_json::{Value, json};
 use stead_pki::Pki;
 use stead_pki::front_proxy::FrontProxy;
 use stead_pki::key_files::{self, KeyState};
+use stead_store_disk::encryption::Encryption;
 use stead_store_etcd::election::{self, Term};
 use stead_store_etcd::etcd::{Condition, Op, Outcome, Txn};
 use stead_store_etcd::{Codec, Error, Etcd, keys};

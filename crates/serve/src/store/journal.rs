@@ -3,9 +3,9 @@
 use std::io;
 
 use anyhow::Result;
-use stead_disk::disk::Disk;
 use stead_plane::Batch;
 use stead_store::Snapshot;
+use stead_store_disk::disk::Disk;
 
 pub trait Journal: Send {
     /// Whether a batch has to be committed before its replies leave.

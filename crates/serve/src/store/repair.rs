@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use stead_api::Revision;
-use stead_disk::disk::salvage::{self, Salvaged};
-use stead_disk::encryption::Encryption;
 use stead_io::files::{make_dirs, rename};
+use stead_store_disk::disk::salvage::{self, Salvaged};
+use stead_store_disk::encryption::Encryption;
 
 use crate::config::Config;
 
