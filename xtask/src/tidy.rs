@@ -38,7 +38,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("stead-pki", 8),
     ("stead-proxy", 8),
     ("stead-registry", 8),
-    ("stead-repository", 8),
+    ("stead-backup-restic", 8),
     ("stead-backup", 9),
     ("stead-etcd", 9),
     ("stead-fleet", 9),

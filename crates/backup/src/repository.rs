@@ -8,14 +8,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use stead_backup_restic::retention::{self, Verdicts};
+use stead_backup_restic::{
+    Access, Backup, LOCK_WAIT, Mode, Report, Retention, Run, Spelling, Task, parse_settings, unquoted,
+};
 use stead_cli::flags::Backup as Flags;
 use stead_cli::table::Table;
 use stead_cli::{client, complain, tell};
 use stead_io::channel::Watcher;
-use stead_repository::retention::{self, Verdicts};
-use stead_repository::{
-    Access, Backup, LOCK_WAIT, Mode, Report, Retention, Run, Spelling, Task, parse_settings, unquoted,
-};
 use stead_transfer::protocol::{Answer, ClusterBackup, Order, unexpected};
 
 use crate::session::Session;

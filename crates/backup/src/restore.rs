@@ -26,6 +26,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use stead_backup_restic::{Member, RECORD};
 use stead_cli::complain;
 use stead_cli::flags::{DATA_DIR, Restore};
 use stead_cli::lifecycle::UNFINISHED_RESTORE;
@@ -38,7 +39,6 @@ use stead_io::files;
 use stead_json::Value;
 use stead_kinds::persistentvolume::directory;
 use stead_kinds::persistentvolume::identity::Identity;
-use stead_repository::{Member, RECORD};
 use stead_store_disk::exported;
 
 use self::objects::Changes;

@@ -45,7 +45,7 @@ fn main() -> ExitCode {
     match args.first().map(String::as_str) {
         Some("shim") => exit(stead_host::shim::main(rest)),
         Some("demo") => stead_demo::run(rest),
-        Some(stead_repository::worker::COMMAND) => report(stead_repository::worker::main()),
+        Some(stead_backup_restic::worker::COMMAND) => report(stead_backup_restic::worker::main()),
         Some(stead_etcd::own::process::COMMAND) => report(stead_etcd::own::process::tethered(rest)),
         Some(stead_fleet::trial::COMMAND) => stead_fleet::trial::main(rest),
         Some(stead_copy::worker::COMMAND) => report(stead_copy::worker::main(rest)),

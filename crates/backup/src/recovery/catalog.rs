@@ -6,13 +6,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, ensure};
+use stead_backup_restic::{Access, Backup, Identity, Member, RECORD, Run, keep_one_cluster};
 use stead_cli::flags::Recover;
 use stead_control::facts::list;
 use stead_control::names::{NODE, VOLUME};
 use stead_host::workspace::Workspace;
 use stead_json::Value;
 use stead_recovery::findings::{Saved, Volume};
-use stead_repository::{Access, Backup, Identity, Member, RECORD, Run, keep_one_cluster};
 
 use super::objects::Objects;
 use crate::archive::{Archive, Contents, manifest_of};

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use stead_api::{Key, Object};
+use stead_backup_restic::{Access, Identity};
 use stead_control::facts::ordinal::ordinal_in;
 use stead_control::facts::volume::claim_of;
 use stead_control::facts::{cluster, list};
@@ -13,7 +14,6 @@ use stead_json::Value;
 use stead_kinds::persistentvolume::replicas::Replicas;
 use stead_kinds::persistentvolume::{SHARED_FROM, directory};
 use stead_recovery::findings::{Volume, VolumeKind};
-use stead_repository::{Access, Identity};
 use stead_store::Snapshot;
 use stead_transfer::jobs::opening::access_to;
 use stead_transfer::repository::identity;

@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use stead_api::Key;
+use stead_backup_restic::{Member, RECORD, Run, Task};
 use stead_cli::complain;
 use stead_cli::flags::Restore;
 use stead_control::facts::list;
 use stead_json::Value;
-use stead_repository::{Member, RECORD, Run, Task};
 
 use super::claims::volume_key;
 use super::stored::{Stored, choose_cluster};

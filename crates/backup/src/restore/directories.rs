@@ -85,7 +85,7 @@ impl<'a> Directories<'a> {
 
     /// A path for the record of a backup.
     pub fn scratch(&self) -> PathBuf {
-        self.workspace.directory().join(stead_repository::RECORD)
+        self.workspace.directory().join(stead_backup_restic::RECORD)
     }
 
     /// Has each volume's old node read it from the repository. The volumes of a node that is gone go to one of the

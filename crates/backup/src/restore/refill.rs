@@ -51,7 +51,7 @@ pub(super) fn run(asked: &Restore, namespace: &str, name: &str) -> Result<()> {
         session.channel()?.frame().with_context(|| format!("node {node} is out of reach or has an earlier release"))?;
     session.answer_in(answer).context(shown.clone())?;
 
-    let record = workspace.directory().join(stead_repository::RECORD);
+    let record = workspace.directory().join(stead_backup_restic::RECORD);
     let data = ClaimData::find(asked, &Key::new(CLAIM, namespace, name), &record)?;
     require_fit(&data, &value).context(shown.clone())?;
     let unpacked_in = if let Holder::Repository(stored) = data.holder {

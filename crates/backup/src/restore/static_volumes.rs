@@ -6,8 +6,8 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
+use stead_backup_restic::Member;
 use stead_cli::complain;
-use stead_repository::Member;
 
 use crate::archive::name_of;
 use crate::manifest::Manifest;

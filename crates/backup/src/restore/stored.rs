@@ -5,10 +5,10 @@ use std::fs::File;
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use stead_backup_restic::{Access, Backup, Identity, Kind, Member, RECORD, Run, Task, keep_one_cluster};
 use stead_cli::complain;
 use stead_cli::flags::Restore;
 use stead_control::facts::cluster;
-use stead_repository::{Access, Backup, Identity, Kind, Member, RECORD, Run, Task, keep_one_cluster};
 use stead_store_disk::exported;
 
 use crate::archive::{Contents, parse_manifest};

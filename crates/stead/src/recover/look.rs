@@ -55,7 +55,7 @@ impl Look {
         let Some(backup) = catalog.of_cluster() else { return Ok(Look { found: Findings::default(), catalog }) };
         std::fs::create_dir_all(&asked.cluster.data_dir)?;
         let workspace = Workspace::create(&asked.cluster.data_dir)?;
-        let record = workspace.directory().join(stead_repository::RECORD);
+        let record = workspace.directory().join(stead_backup_restic::RECORD);
         let objects = catalog.read_record(&backup, &record)?;
         let Survey { found, objects } =
             progress::during("asking the machines", |_| survey::of_backup(&record, objects))?;

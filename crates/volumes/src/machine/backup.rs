@@ -7,13 +7,13 @@ use std::{fs, io};
 
 use anyhow::{Context, Result, ensure};
 use stead_backup::inventory::{self, Inventory};
+use stead_backup_restic::{Access, Backup, Member, Task};
 use stead_control::names::VOLUME;
 use stead_host::copy::{Copies, Stamps};
 use stead_host::workspace::Workspace;
 use stead_io::channel::Channel;
 use stead_json::Value;
 use stead_node::volume_store::name_of;
-use stead_repository::{Access, Backup, Member, Task};
 use stead_store::Snapshot;
 use stead_transfer::FailureKind;
 use stead_transfer::limits::CLOSED_COPY_TIMEOUT;

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use stead_api::{Key, Verb};
+use stead_backup_restic::{Access, Backup};
 use stead_control::names::{EVENT, VOLUME};
 use stead_host::CopyPause;
 use stead_host::copy::Copies;
 use stead_io::channel::Channel;
 use stead_kinds::event::record::NewEvent;
-use stead_repository::{Access, Backup};
 use stead_transfer::FailureKind;
 use stead_transfer::limits::{FROZEN_MAX, GATES_CLOSED_MAX};
 use stead_transfer::manifest::Volume;

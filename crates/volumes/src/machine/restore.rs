@@ -3,9 +3,9 @@
 use anyhow::Result;
 use stead_backup::restore::refill;
 use stead_backup::restore::static_volumes::StaticVolumes;
+use stead_backup_restic::{Member, Task};
 use stead_host::workspace::Workspace;
 use stead_io::channel::Channel;
-use stead_repository::{Member, Task};
 use stead_transfer::manifest::Manifest;
 use stead_transfer::protocol::{Fetch, Refill};
 

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Result, bail};
+use stead_backup_restic::{Member, Task};
 use stead_host::copy::{Copies, Stamps};
 use stead_host::workspace::Workspace;
 use stead_io::channel::Channel;
-use stead_repository::{Member, Task};
 use stead_transfer::FailureKind;
 use stead_transfer::protocol::{MemberCopy, SaveSnapshots};
 
