@@ -43,7 +43,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("stead-etcd", 9),
     ("stead-fleet", 9),
     ("stead-copy", 10),
-    ("stead-volumes", 10),
+    ("stead-transfer-io", 10),
     ("stead-serve", 11),
     ("stead-fuzz", 12),
     ("stead", 12),

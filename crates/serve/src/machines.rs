@@ -31,7 +31,7 @@ use stead_apiserver::Head;
 use stead_control::names::{SNAPSHOT_CONTENT, VOLUME};
 use stead_json::json;
 use stead_node::feed::{is_report_of_directory, is_report_of_identity, is_report_of_replica};
-use stead_volumes::Route;
+use stead_transfer_io::Route;
 
 use crate::Server;
 use crate::bodies::{Out, json_response};

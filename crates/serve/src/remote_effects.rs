@@ -41,7 +41,7 @@ async fn go_on(server: Weak<Server>, waiting: Waiting) {
         }
         Waiting::Transfer(key) => {
             if let Ok(volumes) = crate::volumes::of(&server) {
-                stead_volumes::runner::begin(volumes, key);
+                stead_transfer_io::runner::begin(volumes, key);
             }
         }
         Waiting::Sweep(effect) => aggregator::sweep(&server, *effect).await,

@@ -20,9 +20,9 @@ use stead_kinds::machine::has_joined;
 use stead_kinds::persistentvolume::replicas::{Replicas, is_replicated};
 use stead_pki::Pki;
 use stead_store::Snapshot;
-use stead_volumes::replicas::Keeper;
-use stead_volumes::repository::{access_for_volume, fill_volume};
-use stead_volumes::{Route, Server as _, Transfers};
+use stead_transfer_io::replicas::Keeper;
+use stead_transfer_io::repository::{access_for_volume, fill_volume};
+use stead_transfer_io::{Route, Server as _, Transfers};
 use tokio::runtime::Handle;
 
 use crate::Server;
@@ -102,8 +102,8 @@ pub fn of(server: &Server) -> Result<Arc<Volumes>, Status> {
 }
 
 pub fn serve_session(server: &Server, route: Route, parts: Parts) -> Result<Response<Out>, Status> {
-    let volumes: Arc<dyn stead_volumes::Server> = of(server)?;
-    pipe::accept(parts, move |socket| stead_volumes::serve_session(&volumes, route, socket))
+    let volumes: Arc<dyn stead_transfer_io::Server> = of(server)?;
+    pipe::accept(parts, move |socket| stead_transfer_io::serve_session(&volumes, route, socket))
 }
 
 /// The route and the node in the path with which a command asks for a session.
@@ -142,10 +142,10 @@ async fn connect(server: &Server, node: &str, route: Route) -> Result<Option<Uni
         return pipe::open_if_served(&server.outbound, &remote.peer, &url).await;
     }
     let (near, far) = UnixStream::pair()?;
-    let volumes: Arc<dyn stead_volumes::Server> = of(server)?;
+    let volumes: Arc<dyn stead_transfer_io::Server> = of(server)?;
     std::thread::Builder::new()
         .name("volumes".into())
-        .spawn(move || stead_volumes::serve_session(&volumes, route, far))?;
+        .spawn(move || stead_transfer_io::serve_session(&volumes, route, far))?;
     Ok(Some(near))
 }
 
@@ -208,7 +208,7 @@ fn wait_for_reply(ask: impl FnOnce(Answer)) -> Result<()> {
         .map_or(Ok(()), |refusal| Err(anyhow::anyhow!("{}", refusal.message)))
 }
 
-impl stead_volumes::Server for Volumes {
+impl stead_transfer_io::Server for Volumes {
     fn snapshot(&self) -> Snapshot {
         self.plane.head().store.snapshot.clone()
     }

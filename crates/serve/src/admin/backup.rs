@@ -5,7 +5,7 @@ use std::sync::Arc;
 use stead_host::workspace::Workspace;
 use stead_io::task;
 use stead_json::{Value, json};
-use stead_volumes::archive::{self, ArchiveRequest};
+use stead_transfer_io::archive::{self, ArchiveRequest};
 
 use crate::Server;
 
@@ -22,7 +22,7 @@ pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Result<V
         return Ok(json!({}));
     }
     server.role.catch_up().await.map_err(|status| status.message)?;
-    let volumes: Arc<dyn stead_volumes::Server> = crate::volumes::of(server).map_err(|status| status.message)?;
+    let volumes: Arc<dyn stead_transfer_io::Server> = crate::volumes::of(server).map_err(|status| status.message)?;
     let request =
         ArchiveRequest { workspace, has_volumes: query == Some("volumes=true"), is_in_one_directory: name.is_none() };
     let prepare = move || archive::prepare(&volumes, request);
