@@ -39,7 +39,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("stead-proxy", 8),
     ("stead-registry", 8),
     ("stead-backup-restic", 8),
-    ("stead-backup", 9),
+    ("stead-backup-format", 9),
     ("stead-etcd", 9),
     ("stead-fleet", 9),
     ("stead-copy", 10),

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use stead_api::Key;
-use stead_backup::restore::selection::Objects;
+use stead_backup_format::restore::selection::Objects;
 use stead_control::facts::list;
 use stead_json::Value;
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use stead_api::{Key, LabelSelector};
-use stead_backup::restore::selection::Objects;
+use stead_backup_format::restore::selection::Objects;
 use stead_cli::flags::CopyNamespace;
 use stead_cli::table::Table;
 use stead_cli::{complain, tell};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
 use stead_api::Key;
-use stead_backup::restore::accounts;
-use stead_backup::restore::selection::is_built_in;
+use stead_backup_format::restore::accounts;
+use stead_backup_format::restore::selection::is_built_in;
 use stead_cli::tell;
 use stead_control::facts::list;
 use stead_control::names::{CLAIM, CUSTOM_RESOURCE, POD, SERVICE_ACCOUNT};

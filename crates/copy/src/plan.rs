@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 use stead_api::{Key, LabelSelector};
-use stead_backup::restore::definitions;
-use stead_backup::restore::selection::{self, Objects, uses_claim};
+use stead_backup_format::restore::definitions;
+use stead_backup_format::restore::selection::{self, Objects, uses_claim};
 use stead_control::facts::list;
 use stead_control::names::{
     CLAIM, CLUSTER_ROLE, CONFIG_MAP, CUSTOM_RESOURCE, NAMESPACE, POD, REPLICA_SET, SECRET, SERVICE_ACCOUNT,

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail, ensure};
 use stead_api::LabelSelector;
-use stead_backup::restore::selection::{self, Objects};
+use stead_backup_format::restore::selection::{self, Objects};
 use stead_cli::{progress, tell};
 use stead_control::names::STATEFUL_SET;
 

@@ -10,7 +10,7 @@ use flate2::write::GzEncoder;
 use rustix::fs::{CWD, RenameFlags};
 use rustix::io::Errno;
 use stead_api::Key;
-use stead_backup::restore::selection::{Objects, controller, is_built_in, reason_to_leave_out, uses_claim};
+use stead_backup_format::restore::selection::{Objects, controller, is_built_in, reason_to_leave_out, uses_claim};
 use stead_cli::flags::{ClaimFiles, Import};
 use stead_cli::{progress, tell};
 use stead_control::names::{CLAIM, STORAGE_CLASS};

@@ -1,7 +1,7 @@
 //! Which workloads use a claim, and how each is stopped and started without deleting it.
 
 use stead_api::Key;
-use stead_backup::restore::selection::{Objects, controller, uses_claim};
+use stead_backup_format::restore::selection::{Objects, controller, uses_claim};
 use stead_control::facts::list;
 use stead_control::names::{
     CRON_JOB, DAEMON_SET, DEPLOYMENT, JOB, POD, REPLICA_SET, REPLICATION_CONTROLLER, STATEFUL_SET,

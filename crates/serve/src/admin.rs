@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use http::Response;
-use stead_backup::schedules;
+use stead_backup_format::schedules;
 use stead_host::rootless;
 use stead_json::json;
 use tokio::sync::oneshot;

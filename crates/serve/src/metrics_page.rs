@@ -5,7 +5,7 @@ pub mod flows;
 use std::fmt::Write;
 use std::sync::atomic::Ordering;
 
-use stead_backup::schedules::{self, Schedule};
+use stead_backup_format::schedules::{self, Schedule};
 use stead_plane::QueueMetrics;
 
 use crate::Server;

@@ -58,7 +58,7 @@ impl Nodes {
         ends: Option<Containers>,
     ) -> Result<Nodes> {
         let mut nodes = Nodes { nodes: Vec::new(), network: None, services: None, routes: None, replicas: None };
-        stead_backup::staging::remove_leftovers(data_dir);
+        stead_backup_format::staging::remove_leftovers(data_dir);
         crate::machines::admission::check_own_nodes(server, config)?;
         if config.is_machine() {
             crate::machines::lease::follow(server, config);

@@ -97,18 +97,18 @@ fn perform(command: Command) -> Result<()> {
         }
         Command::Delete(asked) => machines::delete(&asked),
         Command::Doctor { cluster } => doctor::run(&cluster.data_dir),
-        Command::Checkpoint(asked) => stead_backup::checkpoint::run(&asked),
-        Command::Reset(asked) => stead_backup::checkpoint::reset(&asked),
+        Command::Checkpoint(asked) => stead_backup_format::checkpoint::run(&asked),
+        Command::Reset(asked) => stead_backup_format::checkpoint::reset(&asked),
         Command::Image(image) => image::run(&image).map_err(stead_cli::rights::advise),
-        Command::Backup(asked) => stead_backup::create::run(&asked).map_err(stead_cli::rights::advise),
+        Command::Backup(asked) => stead_backup_format::create::run(&asked).map_err(stead_cli::rights::advise),
         Command::Restore(asked) => {
-            stead_backup::restore::run(&asked, &refuse_second_cluster).map_err(stead_cli::rights::advise)
+            stead_backup_format::restore::run(&asked, &refuse_second_cluster).map_err(stead_cli::rights::advise)
         }
         Command::Copy(asked) => stead_copy::namespace::run(&asked),
         Command::Volume(Volumes::Import(asked)) => stead_copy::volume::import(&asked),
         Command::Volume(Volumes::Export(asked)) => stead_copy::volume::export(&asked),
-        Command::Volume(asked) => stead_backup::volume::run(&asked).map_err(stead_cli::rights::advise),
-        Command::Disk(asked) => stead_backup::disk::run(&asked).map_err(stead_cli::rights::advise),
+        Command::Volume(asked) => stead_backup_format::volume::run(&asked).map_err(stead_cli::rights::advise),
+        Command::Disk(asked) => stead_backup_format::disk::run(&asked).map_err(stead_cli::rights::advise),
         Command::Repair(asked) => repair::run(&asked).map_err(stead_cli::rights::advise),
         Command::Logs(asked) if asked.node.is_some() => stead_fleet::logs::run(&asked),
         Command::Support(asked) => stead_fleet::support::run(&asked),

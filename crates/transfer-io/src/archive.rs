@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use stead_backup::staging::write_record;
+use stead_backup_format::staging::write_record;
 use stead_host::workspace::Workspace;
 use stead_json::{Value, json};
 use stead_transfer::jobs::cluster_backup::{Archive, stage_archive};

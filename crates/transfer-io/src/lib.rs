@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use stead_api::Request;
-pub use stead_backup::session::Route;
+pub use stead_backup_format::session::Route;
 use stead_host::Host;
 use stead_store::Snapshot;
 

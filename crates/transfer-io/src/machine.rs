@@ -12,8 +12,8 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
 use anyhow::Result;
-use stead_backup::restore::refill;
-use stead_backup::session::{Route, failure_of, greet};
+use stead_backup_format::restore::refill;
+use stead_backup_format::session::{Route, failure_of, greet};
 use stead_control::names::REPOSITORY;
 use stead_io::channel::{Channel, Frame, Progress};
 use stead_transfer::jobs::{cluster_backup, opening};

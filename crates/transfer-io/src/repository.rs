@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use serde::de::DeserializeOwned;
 use stead_api::Object;
-use stead_backup::staging::write_record;
+use stead_backup_format::staging::write_record;
 use stead_backup_restic::{Access, Kind, Member, RECORD, Run, Task};
 use stead_control::facts;
 use stead_control::names::REPOSITORY;

@@ -3,7 +3,7 @@
 
 use k8s_openapi::api::core::v1::Node;
 use stead_api::Object;
-use stead_backup::schedules;
+use stead_backup_format::schedules;
 use stead_cli::problems::Problem;
 use stead_control::facts::state::is_node_ready;
 use stead_control::names::{NODE, VOLUME};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use stead_api::Object;
-use stead_backup::recovery::objects::Objects;
+use stead_backup_format::recovery::objects::Objects;
 use stead_control::facts::list;
 use stead_control::names::NODE;
 use stead_io::addresses::is_local;

@@ -9,7 +9,7 @@ use std::net::SocketAddrV4;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use stead_backup::restore::NEXT_TIMELINE;
+use stead_backup_format::restore::NEXT_TIMELINE;
 use stead_control::names::{NAMESPACE, NODE};
 use stead_io::files::write_private;
 use stead_json::{Value, json};

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use anyhow::Result;
-use stead_backup::recovery::catalog::Catalog;
-use stead_backup::recovery::objects::{Objects, find_copies};
+use stead_backup_format::recovery::catalog::Catalog;
+use stead_backup_format::recovery::objects::{Objects, find_copies};
 use stead_cli::flags::Recover;
 use stead_cli::{client, progress};
 use stead_host::workspace::Workspace;

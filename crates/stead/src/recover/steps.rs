@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use stead_backup::recovery::lost_volumes;
+use stead_backup_format::recovery::lost_volumes;
 use stead_cli::flags::{Recover, Restore, Token};
 use stead_cli::lifecycle::restart_around;
 use stead_cli::{client, kubeconfig, progress, tell};
@@ -101,7 +101,7 @@ fn restore(look: &Look, restore: &Restore) -> Result<()> {
         refuse_second_cluster(record)
     };
     restart_around(dir, &[], || {
-        stead_backup::restore::run(restore, &guard)?;
+        stead_backup_format::restore::run(restore, &guard)?;
         drop_foreign_address(dir)
     })?;
     // Only a single server can get other ranges, which it needs if the old data directory is still on this machine.

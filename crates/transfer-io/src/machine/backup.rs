@@ -6,7 +6,7 @@ use std::time::Instant;
 use std::{fs, io};
 
 use anyhow::{Context, Result, ensure};
-use stead_backup::inventory::{self, Inventory};
+use stead_backup_format::inventory::{self, Inventory};
 use stead_backup_restic::{Access, Backup, Member, Task};
 use stead_control::names::VOLUME;
 use stead_host::copy::{Copies, Stamps};

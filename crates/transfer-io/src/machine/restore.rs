@@ -1,8 +1,8 @@
 //! A machine's part in `stead restore`. What it has fetched and not installed is removed when the session ends.
 
 use anyhow::Result;
-use stead_backup::restore::refill;
-use stead_backup::restore::static_volumes::StaticVolumes;
+use stead_backup_format::restore::refill;
+use stead_backup_format::restore::static_volumes::StaticVolumes;
 use stead_backup_restic::{Member, Task};
 use stead_host::workspace::Workspace;
 use stead_io::channel::Channel;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use anyhow::{Result, bail};
 use serde_json::{Value, json};
-use stead_backup::session::failure_of;
-use stead_backup::session::version1::group::{COPY_TIMEOUT, Lines};
-use stead_backup::session::version1::{BackupOrder, MoveStep, Purpose};
+use stead_backup_format::session::failure_of;
+use stead_backup_format::session::version1::group::{COPY_TIMEOUT, Lines};
+use stead_backup_format::session::version1::{BackupOrder, MoveStep, Purpose};
 use stead_control::names::{VOLUME, VOLUME_MOVE};
 use stead_io::channel::Channel;
 use stead_kinds::persistentvolume::moves::Move;

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use stead_backup::session::{Session, failure_of};
+use stead_backup_format::session::{Session, failure_of};
 use stead_io::channel::{Frame, Progress, Watcher};
 use stead_transfer::FailureKind;
 use stead_transfer::job::{Call, CallId, Input, Output, SessionId};
