@@ -41,7 +41,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("stead-backup-restic", 8),
     ("stead-backup-format", 9),
     ("stead-etcd", 9),
-    ("stead-fleet", 9),
+    ("stead-maintenance", 9),
     ("stead-copy", 10),
     ("stead-transfer-io", 10),
     ("stead-serve", 11),

@@ -24,7 +24,7 @@ pub fn is_asked_by_server(server: &Server, parts: &Parts) -> bool {
 
 pub fn serve_session(server: &Server, parts: Parts) -> Result<Response<Out>, Status> {
     let data_dir = server.admin.data_dir.get().cloned().ok_or_else(|| Status::unavailable("the node is starting"))?;
-    pipe::accept(parts, move |socket| stead_fleet::session::serve(&data_dir, socket))
+    pipe::accept(parts, move |socket| stead_maintenance::session::serve(&data_dir, socket))
 }
 
 /// `machine` is the name of a node, the address of a server, or empty for this one. It needs no quorum. The answer 404

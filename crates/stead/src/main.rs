@@ -47,7 +47,7 @@ fn main() -> ExitCode {
         Some("demo") => stead_demo::run(rest),
         Some(stead_backup_restic::worker::COMMAND) => report(stead_backup_restic::worker::main()),
         Some(stead_etcd::own::process::COMMAND) => report(stead_etcd::own::process::tethered(rest)),
-        Some(stead_fleet::trial::COMMAND) => stead_fleet::trial::main(rest),
+        Some(stead_maintenance::trial::COMMAND) => stead_maintenance::trial::main(rest),
         Some(stead_copy::worker::COMMAND) => report(stead_copy::worker::main(rest)),
         Some(stead_cli::completion::COMMAND) => {
             stead_cli::completion::main(rest);
@@ -110,9 +110,9 @@ fn perform(command: Command) -> Result<()> {
         Command::Volume(asked) => stead_backup_format::volume::run(&asked).map_err(stead_cli::rights::advise),
         Command::Disk(asked) => stead_backup_format::disk::run(&asked).map_err(stead_cli::rights::advise),
         Command::Repair(asked) => repair::run(&asked).map_err(stead_cli::rights::advise),
-        Command::Logs(asked) if asked.node.is_some() => stead_fleet::logs::run(&asked),
-        Command::Support(asked) => stead_fleet::support::run(&asked),
-        Command::Upgrade(asked) => stead_fleet::upgrade::run(&asked),
+        Command::Logs(asked) if asked.node.is_some() => stead_maintenance::logs::run(&asked),
+        Command::Support(asked) => stead_maintenance::support::run(&asked),
+        Command::Upgrade(asked) => stead_maintenance::upgrade::run(&asked),
         Command::Dashboard(asked) => dashboard::run(&asked),
         Command::Token(asked) => machines::token(&asked).map_err(stead_cli::rights::advise),
         Command::Join(asked) => machines::join(&asked),

@@ -207,7 +207,7 @@ async fn connection(server: Arc<Server>, stream: Box<dyn Stream>, peer: Option<A
                 }
                 Origin::AdminSocket => {
                     let uri = request.uri().clone();
-                    if let Some(machine) = uri.path().strip_prefix(stead_fleet::session::ADMIN_ROUTE) {
+                    if let Some(machine) = uri.path().strip_prefix(stead_maintenance::session::ADMIN_ROUTE) {
                         return Ok(Box::pin(crate::maintenance::serve_command(
                             &server,
                             machine,
