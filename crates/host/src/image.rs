@@ -2,6 +2,7 @@
 
 pub mod artifact;
 pub mod built_in;
+pub mod compression;
 mod config;
 pub mod digest;
 pub mod http;
@@ -19,7 +20,6 @@ mod tls;
 pub mod transport;
 pub mod unpack;
 pub mod users;
-mod zstd;
 
 pub use built_in::BUILT_IN;
 pub use config::ConfigFile;

@@ -6,9 +6,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use super::DIGEST;
+use crate::image::compression::decompress;
 use crate::image::digest::Hashing;
 use crate::image::tar::{Member, Members};
-use crate::image::unpack::{Layer, decompress};
+use crate::image::unpack::Layer;
 use crate::room::{ENTRY_BYTES, Metered, Room};
 
 const DIGEST_BYTES_MAX: u64 = 512;

@@ -295,7 +295,7 @@ impl Archive {
             file.seek(SeekFrom::Start(0))?;
         }
         let plain = scratch.join("archive.tar");
-        io::copy(&mut unpack::decompress(file)?, &mut File::create(&plain)?)?;
+        io::copy(&mut super::compression::decompress(file)?, &mut File::create(&plain)?)?;
         Archive::index(plain)
     }
 

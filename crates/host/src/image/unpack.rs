@@ -7,7 +7,8 @@
 //! Upstream: the OCI image layer specification.
 
 use std::fs::File;
-use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
+use std::io;
+use std::io::{Read, Seek, SeekFrom, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
@@ -15,39 +16,20 @@ use std::path::{Component, Path, PathBuf};
 use rustix::fs::{AtFlags, CWD, FileType, Gid, Mode, OFlags, ResolveFlags, Timespec, Timestamps, Uid, XattrFlags};
 use tar::EntryType;
 
+use crate::image::compression::decompress_within;
 use crate::image::digest::Hashing;
 use crate::image::lower::{Unresolved, is_whiteout};
 use crate::image::tar::{Member, Members};
-use crate::image::zstd::{Frames, is_zstd};
 
 /// A layer with more entries is rejected, because it could use up the disk's inodes.
 const ENTRIES_MAX: usize = 4_000_000;
 /// openat2 fails with EAGAIN if any file was renamed on the machine while it resolved the path.
 const OPEN_TRIES: usize = 1000;
 /// Any tenant can name an image, and the zstd window of a layer takes the server's memory.
-const WINDOW_BYTES_MAX: u64 = 512 << 20;
+const WINDOW_LOG_MAX: u32 = 29;
 const BUFFER_BYTES: usize = 128 << 10;
 const WRITE_BACK_BYTES: u64 = 8 << 20;
 const DEFAULT_ACL: &str = "system.posix_acl_default";
-
-/// Decompresses gzip and zstd, which are recognised by their first bytes.
-pub fn decompress<'a>(reader: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
-    decompress_within(reader, u64::MAX)
-}
-
-fn decompress_within<'a>(mut reader: impl Read + 'a, window_bytes_max: u64) -> io::Result<Box<dyn Read + 'a>> {
-    // A single read from a connection may return fewer bytes.
-    let mut start = Vec::new();
-    reader.by_ref().take(4).read_to_end(&mut start)?;
-    let reader = BufReader::with_capacity(BUFFER_BYTES, io::Cursor::new(start.clone()).chain(reader));
-    if start.starts_with(&[0x1f, 0x8b]) {
-        return Ok(Box::new(flate2::bufread::MultiGzDecoder::new(reader)));
-    }
-    if is_zstd(&start) {
-        return Ok(Box::new(Frames::new(reader, window_bytes_max)));
-    }
-    Ok(Box::new(reader))
-}
 
 /// The result of unpacking a layer.
 pub struct Unpacked {
@@ -58,7 +40,7 @@ pub struct Unpacked {
 
 /// Unpacks the stream, which may be compressed, into the empty directory `dir`. Reads the stream to its end.
 pub fn unpack(stream: impl Read, dir: &Path) -> io::Result<Unpacked> {
-    let mut plain = Hashing::new(decompress_within(stream, WINDOW_BYTES_MAX)?);
+    let mut plain = Hashing::new(decompress_within(stream, WINDOW_LOG_MAX)?);
     let mut layer = Layer::at(dir, true)?;
     let mut members = Members::new(&mut plain);
     let mut count = 0;
@@ -401,9 +383,10 @@ pub fn sync_tree(dir: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::{FileTypeExt, MetadataExt};
+
     use super::*;
     use crate::image::sha256;
-    use std::os::unix::fs::{FileTypeExt, MetadataExt};
 
     fn entry(builder: &mut tar::Builder<Vec<u8>>, kind: EntryType, path: &str, link: &str, mode: u32, data: &[u8]) {
         let mut header = tar::Header::new_gnu();
@@ -546,18 +529,11 @@ mod tests {
         let plain = tar.into_inner().unwrap();
         let mut gz = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
         gz.write_all(&plain).unwrap();
-        let zst = ruzstd::encoding::compress_to_vec(&plain[..], ruzstd::encoding::CompressionLevel::Fastest);
+        let zst = zstd::encode_all(&plain[..], 1).unwrap();
         for (name, bytes) in [("gz", gz.finish().unwrap()), ("zst", zst)] {
             let dir = dir(name);
             assert_eq!(unpack(&bytes[..], &dir.join("layer")).unwrap().diff_id, sha256(&plain));
             std::fs::remove_dir_all(dir).unwrap();
         }
-    }
-
-    #[test]
-    fn compression_is_recognised_when_the_first_byte_comes_alone() {
-        let bytes = ruzstd::encoding::compress_to_vec(&b"text"[..], ruzstd::encoding::CompressionLevel::Fastest);
-        let plain = decompress(bytes[..1].chain(&bytes[1..])).unwrap();
-        assert_eq!(io::read_to_string(plain).unwrap(), "text");
     }
 }
