@@ -12,7 +12,7 @@ use std::time::SystemTime;
 use anyhow::{Context, Result, bail, ensure};
 use stead_api::{Key, Object};
 use stead_control::names::{NAMESPACE, SNAPSHOT_CONTENT, VOLUME};
-use stead_host::archive::{Entry, Reader, Target};
+use stead_file_tree::archive::{Entry, Reader, Target};
 use stead_json::Value;
 use stead_kinds::persistentvolume::directory;
 use stead_store_disk::exported;
@@ -109,7 +109,7 @@ impl Archive {
                 target.finish()?;
                 places.push(path);
             }
-            Ok(stead_host::copy::sync_file_systems(places)?)
+            Ok(stead_file_tree::copy::sync_file_systems(places)?)
         };
         read().with_context(|| format!("read {}", self.file.display()))?;
         if self.contents.manifest.format == 0 {

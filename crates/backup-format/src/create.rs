@@ -12,7 +12,7 @@ use anyhow::{Context, Result, bail, ensure};
 use stead_cli::flags::Backup;
 use stead_cli::progress::during;
 use stead_cli::{client, complain, delegated, tell};
-use stead_host::archive::Writer;
+use stead_file_tree::archive::Writer;
 use stead_host::workspace::Workspace;
 use stead_json::Value;
 

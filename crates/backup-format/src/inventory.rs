@@ -8,7 +8,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, bail, ensure};
 use stead_api::{Key, Object};
 use stead_control::names::{CLAIM, DIRECTORY_PROVISIONER, NODE, POD, SNAPSHOT_CONTENT, VOLUME};
-use stead_host::copy::{Copied, Copies, Exclusions};
+use stead_file_tree::copy::{Copied, Copies, Exclusions};
 use stead_host::{named_disks, volumes_disk, workspace};
 use stead_json::Value;
 use stead_kinds::persistentvolume::directory::{self, EXCLUDE_FROM_BACKUP};

@@ -30,7 +30,7 @@ use stead_backup_restic::{Member, RECORD};
 use stead_cli::complain;
 use stead_cli::flags::{DATA_DIR, Restore};
 use stead_cli::lifecycle::UNFINISHED_RESTORE;
-use stead_host::copy::sync_file_systems;
+use stead_file_tree::copy::sync_file_systems;
 use stead_host::named_disks;
 use stead_host::named_disks::inheritance::{self, Remains};
 use stead_host::workspace::{self, Workspace};

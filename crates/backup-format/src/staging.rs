@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use stead_host::room::Room;
+use stead_file_tree::room::Room;
 use stead_host::workspace::{self, Workspace};
 use stead_store::Snapshot;
 use stead_store_disk::exported;

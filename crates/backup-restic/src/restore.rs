@@ -15,7 +15,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use rustic_core::repofile::{BlobType, Node, NodeType};
 use rustic_core::{DataId, IndexedFullStatus, LsOptions};
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, XattrFlags};
-use stead_host::room::{ENTRY_BYTES, Room};
+use stead_file_tree::room::{ENTRY_BYTES, Room};
 use stead_io::channel::Meter;
 
 /// They mostly wait for the repository.
@@ -156,7 +156,7 @@ fn fetch_pieces(
             (0..repeats).try_for_each(|repeat| file.write_all_at(block, at + repeat * data.len() as u64))?;
         }
         if data.len() >= WRITE_BACK_BYTES_MIN {
-            stead_host::copy::begin_write_back(&file, offset, repeats * data.len() as u64);
+            stead_file_tree::copy::begin_write_back(&file, offset, repeats * data.len() as u64);
         }
         meter.add(repeats * data.len() as u64);
     }
@@ -167,7 +167,7 @@ fn fetch_pieces(
 fn set_attributes(Node { meta, .. }: &Node, path: &Path) -> Result<()> {
     if rustix::process::geteuid().is_root() {
         std::os::unix::fs::lchown(path, meta.uid, meta.gid).map_err(|error| {
-            stead_host::rootless::require_mapped(meta.uid.unwrap_or(0), meta.gid.as_slice()).err().unwrap_or(error)
+            stead_io::user::require_mapped(meta.uid.unwrap_or(0), meta.gid.as_slice()).err().unwrap_or(error)
         })?;
     }
     if !path.is_symlink() {

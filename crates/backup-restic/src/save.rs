@@ -19,12 +19,11 @@ use rustic_core::{
     RusticError, RusticResult,
 };
 use rustix::fs::FileType;
-use stead_host::copy::{Attributes, Stamps, Uncopied};
+use stead_file_tree::copy::{Attributes, Stamps, Uncopied};
 use stead_io::channel::Meter;
 
-use crate::Backup;
-use crate::catalog;
 use crate::tasks::Member;
+use crate::{Backup, catalog};
 
 /// Returns the sum of the files' sizes.
 pub fn save(
@@ -166,7 +165,7 @@ fn visit(member: &Member, stamps: &Arc<Stamps>, inner: &Path, left: &mut Vec<Pat
         uid: Some(stat.uid()),
         gid: Some(stat.gid()),
         size: if stat.is_file() { stat.len() } else { 0 },
-        ..meta_with(&stead_host::xattr::read(&place)?)?
+        ..meta_with(&stead_file_tree::xattr::read(&place)?)?
     };
     Ok(ReadSourceEntry {
         node: Node::new_node(path.file_name().unwrap_or_default(), kind, meta),

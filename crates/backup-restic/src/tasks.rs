@@ -8,10 +8,9 @@ use anyhow::{Context, Result};
 use rustic_core::repofile::Node;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use stead_host::room::Room;
+use stead_file_tree::room::Room;
 use stead_io::channel::Meter;
 
-use crate::Backup;
 use crate::access::{Access, Key, Mode};
 use crate::audit::Audit;
 use crate::catalog::Snapshots;
@@ -19,7 +18,7 @@ use crate::failure::{Failure, Kind};
 use crate::index::{Index, State};
 use crate::lock::{self, Lock, Sharing};
 use crate::open::Opened;
-use crate::{check, commit, prune, restore};
+use crate::{Backup, check, commit, prune, restore};
 
 /// How long a task waits for a lock, unless it names its own time.
 pub const LOCK_WAIT: Duration = Duration::from_secs(6 * 3600);
@@ -31,7 +30,7 @@ pub struct Member {
     pub name: String,
     /// Its place on this machine.
     pub path: PathBuf,
-    /// The file with its `stead_host::copy::Stamps`.
+    /// The file with its `stead_file_tree::copy::Stamps`.
     pub stamps: Option<PathBuf>,
 }
 

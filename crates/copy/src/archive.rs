@@ -7,7 +7,7 @@ use std::path::{Component, Path};
 use anyhow::{Result, ensure};
 use ring::digest::{Context, SHA256};
 use stead_cli::progress::Progress;
-use stead_host::archive::{DIGEST, Writer};
+use stead_file_tree::archive::{DIGEST, Writer};
 
 use crate::worker::BUFFER_BYTES;
 use crate::{checksum, transfer};

@@ -69,7 +69,7 @@ pub fn of_tree(root: &Path, depth: Depth) -> Result<String> {
         }
         let size = if metadata.is_file() { metadata.len() } else { metadata.rdev() };
         add(format!("{} {} {} {} {size}", metadata.mode(), metadata.uid(), metadata.gid(), metadata.mtime()).as_bytes());
-        let mut attributes = stead_host::xattr::read(path)?;
+        let mut attributes = stead_file_tree::xattr::read(path)?;
         attributes.retain(|(name, _)| !LOCAL_ATTRIBUTES.contains(&name.as_slice()));
         attributes.sort();
         for (name, value) in attributes {

@@ -7,8 +7,8 @@ use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::Path;
 
 use anyhow::{Result, bail};
-use stead_host::archive::Writer;
-use stead_host::copy::Sender;
+use stead_file_tree::archive::Writer;
+use stead_file_tree::copy::Sender;
 
 use crate::checksum::{self, Depth};
 use crate::guard::Guard;
@@ -27,7 +27,7 @@ pub fn main(words: &[String]) -> Result<()> {
         ["version"] => writeln!(out, "{VERSION}")?,
         ["checksum", _] => writeln!(out, "{}", checksum::of_tree(root, Depth::Contents)?)?,
         ["fingerprint", _] => writeln!(out, "{}", checksum::of_tree(root, Depth::Metadata)?)?,
-        ["size", _] => writeln!(out, "{}", stead_host::usage_of_directory(root)?.bytes)?,
+        ["size", _] => writeln!(out, "{}", stead_file_tree::usage::usage_of_directory(root)?.bytes)?,
         ["send", _] => {
             let mut sender = Sender::new(root);
             sender.resume(input)?;
@@ -40,8 +40,8 @@ pub fn main(words: &[String]) -> Result<()> {
         }
         ["check", _, stamp, recorded] => drop(Guard::take(root, Path::new(stamp), recorded)?),
         ["receive", _, stamp, recorded] => Guard::take(root, Path::new(stamp), recorded)?.write(|| {
-            stead_host::copy::survey(root, &mut out)?;
-            Ok(stead_host::copy::receive(root, input)?)
+            stead_file_tree::copy::survey(root, &mut out)?;
+            Ok(stead_file_tree::copy::receive(root, input)?)
         })?,
         ["unpack", _, stamp, recorded] => {
             Guard::take(root, Path::new(stamp), recorded)?.write(|| unpack(root, input))?;
@@ -55,7 +55,7 @@ pub fn main(words: &[String]) -> Result<()> {
 fn unpack(root: &Path, mut input: impl Read) -> Result<()> {
     // The guard has shown that these are left from an interrupted import.
     stead_io::tree::empty(root)?;
-    stead_host::archive::unpack(&mut input, root)?;
+    stead_file_tree::archive::unpack(&mut input, root)?;
     io::copy(&mut input, &mut io::sink())?;
     Ok(rustix::fs::syncfs(File::open(root)?)?)
 }

@@ -40,7 +40,7 @@ fn with_checksums(input: &[u8]) -> Vec<u8> {
 }
 
 pub fn layer(input: &[u8]) -> bool {
-    in_directory(|directory| stead_host::unpack_layer(&*with_checksums(input), directory).is_ok())
+    in_directory(|directory| stead_file_tree::unpack::unpack(&*with_checksums(input), directory).is_ok())
 }
 
 pub fn layers() -> Vec<Vec<u8>> {
@@ -73,7 +73,7 @@ pub fn backup(input: &[u8]) -> bool {
         if input.starts_with(b"{") {
             return stead_store_disk::exported::object_of(&String::from_utf8_lossy(input)).is_ok();
         }
-        stead_host::archive::unpack(&*with_checksums(input), directory).is_ok()
+        stead_file_tree::archive::unpack(&*with_checksums(input), directory).is_ok()
     })
 }
 
@@ -83,7 +83,7 @@ pub fn backups() -> Vec<Vec<u8>> {
         fs::hard_link(directory.join("sparse"), directory.join("same")).unwrap();
         std::os::unix::fs::symlink("../outside", directory.join("link")).unwrap();
         rustix::fs::setxattr(directory.join("same"), "trusted.note", b"text", rustix::fs::XattrFlags::empty()).unwrap();
-        let mut writer = stead_host::archive::Writer::new(Vec::new());
+        let mut writer = stead_file_tree::archive::Writer::new(Vec::new());
         writer.tree(directory).unwrap();
         writer.finish().unwrap()
     });

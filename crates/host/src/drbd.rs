@@ -16,12 +16,13 @@ use std::thread::JoinHandle;
 
 use rustix::mount::{MountFlags, UnmountFlags};
 use serde::{Deserialize, Serialize};
+use stead_file_tree::copy;
 use stead_kinds::persistentvolume::replicas::{Replicas, without_secret};
 use stead_node::replica::{Act, Device, Link};
 
 pub use self::configuration::Connection;
 use crate::mount::{self, loop_device};
-use crate::{Host, copy, program, record, xfs_disk};
+use crate::{Host, program, record, xfs_disk};
 
 const DIRECTORY: &str = ".replicas";
 const NOTES: &str = "replica.json";

@@ -298,7 +298,7 @@ impl Host {
     /// Fails unless this much fits beside the volumes without bringing the node under DiskPressure.
     pub fn require_room(&self, disk: Option<&str>, bytes: u64, inodes: u64) -> io::Result<()> {
         let thresholds = self.eviction_hard.get().cloned().unwrap_or_default();
-        crate::room::require_without_pressure(
+        crate::disk_pressure::require_without_pressure(
             &self.volumes_on(disk)?,
             &self.config.data_dir,
             &thresholds,

@@ -7,13 +7,12 @@
 //!
 //! The binary that uses this crate must call [`shim::main`] for its argument `shim` before it starts a thread.
 
-pub mod archive;
 mod cgroup;
 pub mod checks;
 mod container;
-pub mod copy;
 mod csi;
 mod device_plugins;
+pub mod disk_pressure;
 pub mod dns_server;
 pub mod drbd;
 mod error_text;
@@ -32,7 +31,6 @@ pub mod network;
 mod probe;
 pub mod program;
 mod record;
-pub mod room;
 pub mod rootless;
 mod sandbox;
 pub mod shim;
@@ -40,14 +38,12 @@ mod sys;
 mod tls;
 pub mod volumes_disk;
 pub mod workspace;
-pub mod xattr;
 pub mod xfs_disk;
 
 pub use cgroup::{counters, statistics, usage};
 pub use container::exec::{Attach, Exec, ExecRequest, Streams};
 pub use error_text::error_text;
 pub use host::copy_pause::CopyPause;
-pub use host::disk_usage::{DiskUsage, usage_of_directory};
 pub use host::identities::forget as forget_identity;
 pub use host::{Host, HostConfig, HostError};
 pub use image::built_in::PROGRAMS as BUILT_IN_PROGRAMS;
@@ -56,11 +52,10 @@ pub use image::load::load as load_images;
 pub use image::mirrors::Registries;
 pub use image::pull::pull as pull_image;
 pub use image::transport::describe_error;
-pub use image::unpack::unpack as unpack_layer;
 pub use image::{BUILT_IN, ImageError, ImageStore};
 pub use log::directory::LogDirectory;
 pub use mount::overlay::check_overlay;
 pub use network::Network;
 pub use record::run_dir;
 pub use shim::protocol::resize as resize_terminal;
-pub use sys::{ignore_hangups, is_opened_once, use_built_in_name_services};
+pub use sys::{ignore_hangups, use_built_in_name_services};

@@ -7,11 +7,10 @@
 //! Upstream: the kubelet's AtomicWriter, SetVolumeOwnership, hostPath type checks and subPath handling.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::{Component, Path, PathBuf};
+use std::{fs, io};
 
 use jiff::Timestamp;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, ResolveFlags};
@@ -289,7 +288,7 @@ fn write_one(fresh: &Path, path: &str, content: &FileContent, fs_group: Option<F
     open_or_make(fresh, &Path::new(path).with_file_name(""), inner_mode(fresh)?)?;
     fs::write(&target, &content.data)?;
     lchown(&target, content.uid, fs_group.map(|g| g.gid))
-        .map_err(|error| crate::rootless::require_mapped(content.uid.unwrap_or(0), &[]).err().unwrap_or(error))?;
+        .map_err(|error| stead_io::user::require_mapped(content.uid.unwrap_or(0), &[]).err().unwrap_or(error))?;
     let readable = if fs_group.is_some() { 0o440 } else { 0 };
     fs::set_permissions(&target, fs::Permissions::from_mode(content.mode | readable))
 }

@@ -19,10 +19,11 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
+use stead_file_tree::copy;
 use stead_kinds::persistentvolume::disks::{self, LINK_PREFIX, Sizes};
 
 pub use self::succession::Choice;
-use crate::{copy, machine, record, workspace};
+use crate::{machine, record, workspace};
 
 const ROOT: &str = "stead-volumes";
 /// No node has a name that begins with a dot.

@@ -23,7 +23,6 @@ use std::time::{Duration, Instant};
 
 use stead_io::user::{self, KEEPER_SOCKET};
 
-pub use self::ids::require_mapped;
 use crate::cgroup::Cgroups;
 use crate::mount::DirFd;
 use crate::shim::protocol::receive;

@@ -9,11 +9,10 @@ pub mod pause;
 mod port_forward;
 pub mod user_namespace;
 
-use std::fs;
-use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::{fs, io};
 
 use rustix::mount::MountFlags;
 use rustix::process::Uid;
@@ -211,7 +210,7 @@ impl Host {
             let fault = |e| fault(&volume.name, e);
             check_name(&volume.name).map_err(fault)?;
             if let Some(group) = volume.fs_group {
-                crate::rootless::ids::require_mapped(0, &[group.gid]).map_err(fault)?;
+                stead_io::user::require_mapped(0, &[group.gid]).map_err(fault)?;
             }
             mount::check_privileges(&volume.source).map_err(fault)?;
             if let VolumeSource::Directory { path, .. } | VolumeSource::Disk { path, .. } = &volume.source {
@@ -379,7 +378,7 @@ fn set_sysctl(name: &str, value: &str, spec: &SandboxSpec, owner: Option<u32>) -
     }
     if name == "net.ipv4.ping_group_range" {
         let groups: Vec<u32> = value.split_whitespace().flat_map(str::parse).collect();
-        crate::rootless::require_mapped(0, &groups).map_err(|why| io::Error::other(format!("sysctl {name}: {why}")))?;
+        stead_io::user::require_mapped(0, &groups).map_err(|why| io::Error::other(format!("sysctl {name}: {why}")))?;
     }
     let become_user = |uid| set_thread_res_uid(Uid::ROOT, uid, Uid::ROOT);
     if let Some(owner) = owner.filter(|_| is_ipc) {

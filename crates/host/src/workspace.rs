@@ -9,9 +9,9 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use stead_file_tree::copy::PARTIAL;
 use stead_kinds::persistentvolume::disks;
 
-use crate::copy::PARTIAL;
 use crate::host::warn;
 use crate::record::{names_in, remove_all};
 

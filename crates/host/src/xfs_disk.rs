@@ -15,11 +15,12 @@ use rustix::fs::{CWD, FallocateFlags, IFlags, RenameFlags};
 use rustix::mount::{MountFlags, UnmountFlags};
 use serde::{Deserialize, Serialize};
 use stead_api::Quantity;
+use stead_file_tree::copy;
+use stead_file_tree::room::Room;
 
 use crate::mount::{self, blank, loop_device};
-use crate::room::Room;
 use crate::workspace::{new_uuid, volumes_directory};
-use crate::{copy, program, record};
+use crate::{program, record};
 
 const MOUNT_POINT: &str = "volume-disk";
 const IMAGE: &str = "volume-disk.img";

@@ -137,7 +137,7 @@ pub fn begin(data_dir: &Path, asker: Asker, offer: &Offer, binary: impl Read) ->
         log.lock()?;
         stage(&running, offer, binary).with_context(|| format!("write {}", running.staged().display()))?;
         // The built-in image may need a copy of the binary.
-        stead_host::room::Room::of(data_dir)?.require(offer.bytes, 1)?;
+        stead_file_tree::room::Room::of(data_dir)?.require(offer.bytes, 1)?;
         check(&running, &launcher)?;
         let mut trial = Command::new("/proc/self/exe");
         trial
@@ -178,7 +178,7 @@ fn stage(running: &Running, offer: &Offer, mut binary: impl Read) -> Result<()> 
     let path = running.staged();
     // An interrupted trial may have left a file, and that may still run.
     let _ = fs::remove_file(&path);
-    stead_host::room::Room::of(&running.stage())?.require(offer.bytes, 1)?;
+    stead_file_tree::room::Room::of(&running.stage())?.require(offer.bytes, 1)?;
     let mut file = File::create_new(&path)?;
     io::copy(&mut binary, &mut file)?;
     ensure!(release::sha256(File::open(&path)?)? == offer.sha256, "the binary has arrived with a wrong checksum");

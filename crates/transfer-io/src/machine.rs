@@ -122,7 +122,7 @@ fn measure(server: &dyn Server, node: &str) -> Result<BTreeMap<String, u64>> {
     for name in stead_host::workspace::volume_names(server.data_dir(), node)? {
         if !name.starts_with("snapcontent-")
             && let Ok(path) = host.volume_path(&name).and_then(std::fs::canonicalize)
-            && let Ok(usage) = stead_host::usage_of_directory(&path)
+            && let Ok(usage) = stead_file_tree::usage::usage_of_directory(&path)
         {
             sizes.insert(name, usage.bytes);
         }

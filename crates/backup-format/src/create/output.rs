@@ -11,12 +11,12 @@ use anyhow::{Result, ensure};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags};
-use stead_host::room::{Metered, Room};
+use stead_file_tree::room::{Metered, Room};
 
 pub fn write_file(file: &Path, write: impl FnOnce(&mut dyn Write) -> Result<()>) -> Result<()> {
     ensure!(file.is_file() || !file.exists(), "it is no regular file; - writes to standard output");
     let directory = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let partial = stead_host::copy::partial(file);
+    let partial = stead_file_tree::copy::partial(file);
     let attempt = || -> Result<()> {
         let _ = fs::remove_file(&partial);
         // A file without a name goes with this process. Not every file system has them.

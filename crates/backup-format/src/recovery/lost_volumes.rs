@@ -53,7 +53,7 @@ pub fn restore(data_dir: &Path, catalog: &Catalog, asked: &VolumeRestore) -> Res
         let unpacked = workspace.beside_volume(onto, name)?.join(name);
         let mut archive = Archive::open(Path::new(&backup.place), None, None)?;
         during("reading the backup", |_| archive.read_volumes(|next| Ok((next == member).then(|| unpacked.clone()))))?;
-        stead_host::copy::sync_file_systems([unpacked.clone()])?;
+        stead_file_tree::copy::sync_file_systems([unpacked.clone()])?;
         relocate(api, asked)?;
         replace_running_pods(api, asked)?;
         stead_io::files::rename(&unpacked, &disks::path_of(&volumes, name))?;

@@ -89,7 +89,7 @@ impl StaticVolumes {
             {
                 stead_io::tree::remove(entry.path())?;
             }
-            stead_host::copy::move_up(&place).with_context(|| format!("fill {}", path.display()))?;
+            stead_file_tree::copy::move_up(&place).with_context(|| format!("fill {}", path.display()))?;
             complain!("{} has its files again", path.display());
         }
         Ok(())

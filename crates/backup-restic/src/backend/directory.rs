@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use rustic_core::BytesList;
-use stead_host::room::Room;
+use stead_file_tree::room::Room;
 use stead_io::files::{make_dirs, rename};
 
 /// Has files while they are written. restic does not look there.

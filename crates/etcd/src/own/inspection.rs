@@ -37,7 +37,8 @@ impl OwnEtcd {
         let workspace = Workspace::create(&self.data_dir)?;
         let directory = workspace.directory();
         stead_io::files::make_dirs(&directory.join("data"), 0o700)?;
-        stead_host::copy::fill(data, &directory.join("data")).with_context(|| format!("copy {}", data.display()))?;
+        stead_file_tree::copy::fill(data, &directory.join("data"))
+            .with_context(|| format!("copy {}", data.display()))?;
         let url = format!("https://{}", TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?);
         let client = Client::new(&EtcdOptions { endpoints: vec![url.parse()?], ..self.options() })?;
         let log = File::create(directory.join("log"))?;

@@ -78,7 +78,7 @@ impl OwnEtcd {
         let client = self.client(Ipv4Addr::LOCALHOST)?;
         stead_io::files::make_dirs(&self.path("snapshots"), 0o700)?;
         let size = client.member_status().await?.file_bytes.unsigned_abs();
-        stead_host::room::Room::of(&self.path("snapshots"))?.take(size)?;
+        stead_file_tree::room::Room::of(&self.path("snapshots"))?.take(size)?;
         let mut file =
             tokio::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial).await?;
         if let Err(error) = client.snapshot(&mut file).await {
@@ -96,7 +96,7 @@ impl OwnEtcd {
         let client = self.client(Ipv4Addr::LOCALHOST)?;
         let MemberStatus { file_bytes, used_bytes, .. } = client.member_status().await?;
         if file_bytes - used_bytes > FREE_BYTES_MIN.max(used_bytes) {
-            stead_host::room::Room::of(&self.data_dir)?.take(used_bytes.unsigned_abs())?;
+            stead_file_tree::room::Room::of(&self.data_dir)?.take(used_bytes.unsigned_abs())?;
             self.give_up_lead().await;
             client.defragment().await?;
             tracing::info!("etcd's file is defragmented, from {} to {} MiB", file_bytes >> 20, used_bytes >> 20);

@@ -96,7 +96,7 @@ pub(super) fn keep_copy(pid: u32, version: &str, directory: &Path) -> Result<()>
         return Ok(());
     }
     let source = PathBuf::from(format!("/proc/{pid}/exe"));
-    stead_host::room::Room::of(directory)?.take(source.metadata()?.len())?;
+    stead_file_tree::room::Room::of(directory)?.take(source.metadata()?.len())?;
     for of_other_release in ["etcdctl", "etcdutl"] {
         let _ = fs::remove_file(directory.join(of_other_release));
     }

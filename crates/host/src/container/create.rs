@@ -2,9 +2,8 @@
 //! record.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use serde_json::json;
 use stead_node::action::{ContainerRef, ContainerSpec, ContainerUser, Mount, NodeFile, Reason, Seccomp};
@@ -65,7 +64,7 @@ impl Host {
         }
         let user = user::resolve(&root, &image.config.user, security.run_as_user, security.run_as_group)
             .map_err(|e| fault(Reason::CreateContainerError, e))?;
-        crate::rootless::ids::require_mapped(user.uid, &spec::groups(spec, &user)).map_err(create)?;
+        stead_io::user::require_mapped(user.uid, &spec::groups(spec, &user)).map_err(create)?;
         if spec::command_line(spec, &image.config).is_empty() {
             return Err(fault(Reason::CreateContainerError, "no command specified"));
         }

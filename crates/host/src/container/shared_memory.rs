@@ -5,12 +5,11 @@
 //! process has open or mapped stay, and so do those from before the container's first start, such as an init
 //! container's.
 
-use std::fs;
-use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::SystemTime;
+use std::{fs, io};
 
 use jiff::SignedDuration;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, ResolveFlags};
@@ -89,7 +88,7 @@ fn remove_unused(directory: &OwnedFd, since: SystemTime, depth: usize) -> io::Re
         let meta = file.metadata()?;
         if meta.is_dir() && depth < DEPTH_MAX {
             freed += remove_unused(&file.into(), since, depth + 1)?;
-        } else if meta.is_file() && meta.modified()? > since && sys::is_opened_once(file.as_fd()) {
+        } else if meta.is_file() && meta.modified()? > since && stead_file_tree::sys::is_opened_once(file.as_fd()) {
             rustix::fs::unlinkat(directory, name, AtFlags::empty())?;
             freed += meta.blocks() * 512;
         }

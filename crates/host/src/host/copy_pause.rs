@@ -4,15 +4,14 @@
 //! once. If both die, the next start finds them in a record.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
+use stead_file_tree::copy::{Copies, Writers};
 use stead_node::action::ContainerRef;
 
 use super::gate::{Change, Closed};
-use crate::copy::{Copies, Writers};
 use crate::mount::loop_device;
 use crate::shim::thaw::Guard;
 use crate::{Host, record};

@@ -7,14 +7,15 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
+use stead_file_tree::copy::Copies;
+use stead_file_tree::{archive, copy};
 use stead_kinds::persistentvolume::disks;
 use stead_node::action::{CopiedDirectory, Observation, Reason};
 use stead_node::volume_store::{VolumeStore, name_of};
 
 use super::{Fault, identities, warn};
-use crate::copy::{self, Copies};
 use crate::named_disks::inheritance::orphans_of;
-use crate::{CopyPause, Host, archive, mount, record};
+use crate::{CopyPause, Host, mount, record};
 
 /// The name of a directory in the archive that takes it to another machine.
 const SENT: &str = "volume";

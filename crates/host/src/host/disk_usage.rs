@@ -4,19 +4,15 @@
 //! counts as empty.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::{fs, io};
 
+use stead_file_tree::usage::{DiskUsage, usage_below, usage_of_directory};
 use stead_node::action::{ContainerRef, Observation, PodDisk, PodUid, Reason};
 
 use crate::Host;
 use crate::host::Fault;
 use crate::record::{check_name, names_in, remove_all};
-
-/// The unit of `st_blocks`.
-const BLOCK_BYTES: u64 = 512;
 
 impl Host {
     pub(crate) fn measure_pods(&self, pods: &[PodUid]) -> BTreeMap<PodUid, PodDisk> {
@@ -89,48 +85,4 @@ impl Host {
         remove_all(&sandbox.join("volumes")).map_err(fault)?;
         Ok(Observation::PodEmptied { pod: uid.to_owned() })
     }
-}
-
-/// Disk space and inodes used below a directory.
-#[derive(Clone, Copy, Default)]
-pub struct DiskUsage {
-    pub bytes: u64,
-    pub inodes: u64,
-}
-
-impl std::ops::AddAssign for DiskUsage {
-    fn add_assign(&mut self, other: DiskUsage) {
-        self.bytes += other.bytes;
-        self.inodes += other.inodes;
-    }
-}
-
-/// What a directory takes of the file system that it is on.
-pub fn usage_of_directory(path: &Path) -> std::io::Result<DiskUsage> {
-    Ok(usage_below(path, fs::metadata(path)?.dev()))
-}
-
-/// Measures a directory. Other file systems are skipped: logs may be on another disk, and mounts do not belong to the
-/// pod.
-fn usage_below(path: &Path, device: u64) -> DiskUsage {
-    let Some(top) = fs::symlink_metadata(path).ok().filter(|top| top.dev() == device) else {
-        return DiskUsage::default();
-    };
-    let mut usage = DiskUsage { bytes: top.blocks() * BLOCK_BYTES, inodes: 1 };
-    let mut left = vec![path.to_path_buf()];
-    while let Some(directory) = left.pop() {
-        for entry in fs::read_dir(&directory).into_iter().flatten().flatten() {
-            let Ok(meta) = entry.metadata() else { continue };
-            if meta.dev() != device {
-                continue;
-            }
-            // The names of a file share its blocks.
-            let names = if meta.is_dir() { 1 } else { meta.nlink().max(1) };
-            usage += DiskUsage { bytes: meta.blocks() * BLOCK_BYTES / names, inodes: 1 };
-            if meta.is_dir() {
-                left.push(entry.path());
-            }
-        }
-    }
-    usage
 }

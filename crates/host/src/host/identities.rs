@@ -8,6 +8,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
+use stead_file_tree::copy;
 use stead_kinds::persistentvolume::directory::is_name;
 use stead_kinds::persistentvolume::disks;
 use stead_kinds::persistentvolume::identity::{DIRECTORY, Identity, State};
@@ -17,7 +18,7 @@ use stead_node::volume_store::{CopyTask, STAGING_PREFIX, VolumeStore, name_of};
 
 use super::Fault;
 use super::locks::Locked;
-use crate::{Host, copy, mount, named_disks, record, volumes_disk, workspace};
+use crate::{Host, mount, named_disks, record, volumes_disk, workspace};
 
 pub(super) struct Store<'a> {
     host: &'a Host,

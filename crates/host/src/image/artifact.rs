@@ -9,12 +9,12 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::{Component, Path};
 
+use stead_file_tree::unpack;
+use stead_file_tree::unpack::lower::Unresolved;
 use stead_node::action::ImageConfig;
 
 use crate::image::load::Descriptor;
-use crate::image::lower::Unresolved;
-use crate::image::{ConfigFile, ImageError, ImageStore, NewLayer};
-use crate::image::{sha256, unpack};
+use crate::image::{ConfigFile, ImageError, ImageStore, NewLayer, sha256};
 
 const TITLE: &str = "org.opencontainers.image.title";
 const IS_DIRECTORY: &str = "io.deis.oras.content.unpack";

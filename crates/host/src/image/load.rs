@@ -11,14 +11,14 @@ use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
+use stead_file_tree::digest::{Hashing, sha256};
+use stead_file_tree::unpack;
 use stead_node::action::Image;
 use stead_node::image::access::PullRecord;
 
 use crate::image::artifact::Contents;
 use crate::image::config::null_as_default;
-use crate::image::digest::{Hashing, sha256};
 use crate::image::platform::{self, Platform};
-use crate::image::unpack;
 use crate::image::{self, ImageError, ImageStore, Stored};
 
 /// Receives the bytes read so far and in total.
@@ -295,7 +295,7 @@ impl Archive {
             file.seek(SeekFrom::Start(0))?;
         }
         let plain = scratch.join("archive.tar");
-        io::copy(&mut super::compression::decompress(file)?, &mut File::create(&plain)?)?;
+        io::copy(&mut stead_file_tree::compression::decompress(file)?, &mut File::create(&plain)?)?;
         Archive::index(plain)
     }
 

@@ -7,6 +7,7 @@ use std::io::{self, Read};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
+use stead_file_tree::digest::{Hashing, sha256};
 use stead_node::action::{Credentials, Image};
 use stead_node::image::access::PullRecord;
 use stead_node::image::keyring::Login;
@@ -14,7 +15,6 @@ use stead_node::image::name::ImageName;
 
 use super::mirrors::{Endpoint, Registries};
 use crate::image::artifact::Contents;
-use crate::image::digest::{Hashing, sha256};
 use crate::image::http::RetryPolicy;
 use crate::image::load::{Descriptor, INDEXES_MAX};
 use crate::image::registry::Registry;

@@ -10,10 +10,10 @@ use std::fs;
 use std::io::{self, BufRead, Write};
 use std::os::unix::net::UnixStream;
 
+use stead_file_tree::archive;
 use stead_node::image::access::PullRecord;
 
 use super::{ImageStore, Stored, parse, sha256};
-use crate::archive;
 
 const LINE_BYTES_MAX: u64 = 1 << 20;
 

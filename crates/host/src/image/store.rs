@@ -17,14 +17,16 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::FlockOperation;
 use serde::{Deserialize, Serialize};
+use stead_file_tree::unpack;
+use stead_file_tree::unpack::lower;
+use stead_file_tree::unpack::lower::Unresolved;
 use stead_node::action::{Image, ImageConfig};
 use stead_node::image::access::PullRecord;
+use stead_node::image::name::{ImageName, is_hash};
 
 use crate::image::built_in::{self, BUILT_IN};
-use crate::image::lower::Unresolved;
-use crate::image::{lower, sha256, unpack, users};
+use crate::image::{sha256, users};
 use crate::{mount, record};
-use stead_node::image::name::{ImageName, is_hash};
 
 /// Why an operation on images failed. The caller maps it to a reason of the node agent.
 #[derive(Debug, thiserror::Error)]

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use crate::sys::{LoopRequest, loop_ioctl};
 
 /// The name of the file in the volume's directory.
-pub const FILE: &str = "disk";
+pub const FILE: &str = stead_file_tree::copy::BLOCK_FILE;
 /// The kernel ignores a part of a sector, so sizes are rounded up.
 const BLOCK_BYTES: u64 = 4096;
 /// Another program may take the free device before we do.

@@ -4,11 +4,10 @@
 //! none.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use rustix::fs::CWD;
 use rustix::mount::{MountFlags, MoveMountFlags};
@@ -75,11 +74,6 @@ fn without_repeats(layers: &[PathBuf]) -> Vec<PathBuf> {
     let mut kept: Vec<PathBuf> = layers.iter().rev().filter(|layer| seen.insert(*layer)).cloned().collect();
     kept.reverse();
     kept
-}
-
-/// The attribute with which a directory hides those of lower layers. Only the machine's root has trusted attributes.
-pub fn opaque_attribute() -> &'static str {
-    if user::is_mapped() { "user.overlay.opaque" } else { "trusted.overlay.opaque" }
 }
 
 /// The kernel accepts one page of options. Leaves room for `,volatile`.

@@ -14,8 +14,9 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
+use stead_file_tree::copy;
 
-use crate::{copy, record, sys};
+use crate::{record, sys};
 
 /// The inode of the root of every subvolume.
 const SUBVOLUME_INODE: u64 = 256;

@@ -9,12 +9,13 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
+use stead_file_tree::copy;
 use stead_kinds::persistentvolume::disks::disk_of;
 use stead_kinds::persistentvolume::identity::{self, Identity, State};
 use stead_node::volume_store::arrivals::{Arrival, Standing, compare};
 
 use super::{NamedDisk, arrivals};
-use crate::{copy, record, workspace};
+use crate::{record, workspace};
 
 /// In the name of a copy that was set aside, this follows the name of its volume.
 pub const ORPHAN_INFIX: &str = ".old-";

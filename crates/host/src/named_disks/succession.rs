@@ -9,12 +9,13 @@ use std::io::{Error, Result};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use stead_file_tree::copy;
 use stead_kinds::persistentvolume::identity::{DIRECTORY, Identity};
 use stead_node::volume_store::arrivals::Arrival;
 
 use super::inheritance::{ORPHAN_INFIX, make_orphan};
 use super::{NamedDisk, RECORD, ROOT, Record, arrivals, contents_of};
-use crate::{copy, record, workspace};
+use crate::{record, workspace};
 
 /// What the administrator has said about the volumes that are on a disk already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,7 +6,8 @@ use std::process::{Command, Stdio};
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
-use stead_io::user::{self, SUBORDINATE_IDS};
+use stead_io::user;
+use stead_io::user::SUBORDINATE_IDS;
 
 use crate::checks::Check;
 use crate::{program, record, sys};
@@ -144,22 +145,6 @@ pub fn enter_new_namespace(data_dir: &Path) -> io::Result<()> {
         why += "; the cluster's files belong to these ids, so /etc/subuid and /etc/subgid have to grant them again";
     }
     Err(io::Error::other(why))
-}
-
-/// Refuses ids that lie past the subordinate ones, for which the kernel only says "invalid argument".
-pub fn require_mapped(uid: u32, gids: &[u32]) -> io::Result<()> {
-    if !user::is_mapped() {
-        return Ok(());
-    }
-    let maps = Maps::current()?;
-    for (kind, map, ids) in [("user", &maps.users, &[uid][..]), ("group", &maps.groups, gids)] {
-        let count: u64 = map.chunks(3).map(|range| range[2]).sum();
-        if let Some(id) = ids.iter().find(|id| u64::from(**id) >= count) {
-            let why = format!("a cluster without root has only the ids below {count}");
-            return Err(io::Error::other(format!("{kind} {id} cannot be used: {why}")));
-        }
-    }
-    Ok(())
 }
 
 pub fn record(data_dir: &Path) -> io::Result<()> {

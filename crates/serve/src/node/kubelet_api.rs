@@ -12,20 +12,20 @@ mod volume_stats;
 
 use std::sync::Arc;
 
+pub use activity::Activity;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
+pub use measure::{usage_of_node, usage_of_pods};
 use stead_api::{Object, Status};
 use stead_host::Host;
 use stead_host::usage::Usage;
 use stead_json::{Value, json};
+pub use volume_stats::{Reading, is_plain_directory};
 
 use crate::Server;
 use crate::bodies::Out;
-pub use activity::Activity;
-pub use measure::{usage_of_node, usage_of_pods};
-pub use volume_stats::{Reading, is_plain_directory};
 
 /// A pod that uses something, and each of its running containers.
 pub struct PodUsage {
@@ -145,7 +145,7 @@ impl Machine<'_> {
         drop(head);
         let path = ["local", "hostPath"].into_iter().find_map(|source| bound["spec"][source]["path"].as_str())?;
         let capacity = stead_api::quantity::Quantity::from_value(&bound["spec"]["capacity"]["storage"]).ok()?.value();
-        let usage = stead_host::usage_of_directory(path.as_ref()).ok()?;
+        let usage = stead_file_tree::usage::usage_of_directory(path.as_ref()).ok()?;
         Some(json!({"name": volume["name"], "pvcRef": {"name": name, "namespace": namespace}, "usedBytes": usage.bytes,
         "inodesUsed": usage.inodes, "capacityBytes": capacity}))
     }

@@ -25,7 +25,7 @@ fn shrink(file: &File) -> io::Result<()> {
     loop {
         std::thread::sleep(PAUSE);
         let known = file.metadata()?;
-        if known.len() == 0 || known.nlink() > 0 || !stead_host::is_opened_once(file.as_fd()) {
+        if known.len() == 0 || known.nlink() > 0 || !stead_file_tree::sys::is_opened_once(file.as_fd()) {
             return Ok(());
         }
         file.set_len(known.len().saturating_sub(STEP_BYTES))?;

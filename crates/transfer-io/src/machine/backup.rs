@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use stead_backup_format::inventory::{self, Inventory};
 use stead_backup_restic::{Access, Backup, Member, Task};
 use stead_control::names::VOLUME;
-use stead_host::copy::{Copies, Stamps};
+use stead_file_tree::copy::{Copies, Stamps};
 use stead_host::workspace::Workspace;
 use stead_io::channel::Channel;
 use stead_json::Value;

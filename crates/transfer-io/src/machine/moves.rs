@@ -13,7 +13,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use rustix::fs::{AtFlags, CWD, StatxFlags};
 use stead_control::names::VOLUME;
-use stead_host::copy::{self, Sender};
+use stead_file_tree::copy;
+use stead_file_tree::copy::Sender;
 use stead_io::channel::Channel;
 use stead_kinds::persistentvolume::disks::disk_of;
 use stead_kinds::persistentvolume::moves::{self, Move, Phase};
@@ -150,7 +151,7 @@ impl<'a> Mover<'a> {
                 load.identities.insert(name.clone(), identity);
             }
             if !load.is_rename {
-                let usage = stead_host::usage_of_directory(&path)?;
+                let usage = stead_file_tree::usage::usage_of_directory(&path)?;
                 let needs_quotas = volume.meta.annotation(ENFORCE_SIZE).is_some();
                 load.add(disk_of(name), DiskLoad { bytes: usage.bytes, inodes: usage.inodes, needs_quotas });
                 self.senders.push(Sender::new(&path));
@@ -186,7 +187,7 @@ impl<'a> Mover<'a> {
                 stead_io::tree::remove(&path)?;
             }
             if path.exists() {
-                let usage = stead_host::usage_of_directory(&path)?;
+                let usage = stead_file_tree::usage::usage_of_directory(&path)?;
                 bytes += usage.bytes.max(1);
                 inodes += usage.inodes;
             } else {

@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Result, bail};
 use stead_backup_restic::{Member, Task};
-use stead_host::copy::{Copies, Stamps};
+use stead_file_tree::copy::{Copies, Stamps};
 use stead_host::workspace::Workspace;
 use stead_io::channel::Channel;
 use stead_transfer::FailureKind;

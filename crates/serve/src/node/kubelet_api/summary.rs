@@ -11,9 +11,10 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use stead_api::time::rfc3339;
 use stead_control::facts::list;
+use stead_file_tree::usage::DiskUsage;
+use stead_host::Host;
 use stead_host::counters::{self, Counters};
 use stead_host::usage::Usage;
-use stead_host::{DiskUsage, Host};
 use stead_json::{Value, json};
 use stead_node::action::ContainerRef;
 

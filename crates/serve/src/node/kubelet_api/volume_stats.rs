@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use stead_api::quantity::Quantity;
 use stead_api::{Key, Object};
 use stead_control::names::{CLAIM, POD, VOLUME};
-use stead_host::{DiskUsage, Host};
+use stead_file_tree::usage::DiskUsage;
+use stead_host::Host;
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::{is_reserved_for, replicas};
 use stead_safety::fill::Fill;
@@ -45,7 +46,7 @@ impl Space {
     }
 
     pub fn of_directory(path: &Path) -> Option<Space> {
-        Some(Space { used: stead_host::usage_of_directory(path).ok()?, ..Space::of_disk(path)? })
+        Some(Space { used: stead_file_tree::usage::usage_of_directory(path).ok()?, ..Space::of_disk(path)? })
     }
 
     pub fn fill(self) -> Fill {

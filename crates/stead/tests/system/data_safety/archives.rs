@@ -92,7 +92,7 @@ fn earlier_releases(cluster: &Cluster) {
     let prepared = stead_cli::client::get(&cluster.data(), "/-/backup?volumes=true").unwrap();
     let directory = Path::new(prepared["directory"].as_str().unwrap());
     let archive = |name: &str| {
-        let mut writer = stead_host::archive::Writer::new(File::create(cluster.dir.join(name)).unwrap());
+        let mut writer = stead_file_tree::archive::Writer::new(File::create(cluster.dir.join(name)).unwrap());
         writer.tree(directory).and_then(|()| writer.finish()).unwrap();
     };
     fs::remove_file(directory.join("backup.json")).unwrap();

@@ -191,7 +191,7 @@ pub fn is_whiteout(stat: &Stat) -> bool {
 
 fn is_opaque(dir: &OwnedFd) -> bool {
     let mut value = [0; 1];
-    rustix::fs::fgetxattr(dir, crate::mount::overlay::opaque_attribute(), &mut value[..]).is_ok() && value == *b"y"
+    rustix::fs::fgetxattr(dir, crate::xattr::opaque_attribute(), &mut value[..]).is_ok() && value == *b"y"
 }
 
 /// Moves the contents of a directory to another path of the layer, whose directories are created like those of the
@@ -233,7 +233,7 @@ fn merge(from: &OwnedFd, to: &OwnedFd) -> io::Result<()> {
         if let (Ok(from), Ok(to)) = (open(from), open(to)) {
             merge(&from, &to)?;
         }
-        crate::image::unpack::remove(from, name)?;
+        super::remove(from, name)?;
     }
     Ok(())
 }

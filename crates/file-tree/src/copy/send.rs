@@ -89,7 +89,7 @@ impl Sender {
             // A write to a mapped page changes the file's time only if the page was clean.
             sync_file_systems([self.from.clone()])?;
         }
-        writers.add_file(&self.from.join(crate::mount::loop_device::FILE));
+        writers.add_file(&self.from.join(super::BLOCK_FILE));
         let pass = Pass { changes: &self.watch.take(), writers: &writers, settled_before };
         let mut remote = Remote {
             out,

@@ -41,6 +41,8 @@ use self::target::Local;
 pub use self::writers::Writers;
 pub use crate::sys::begin_write_back;
 
+/// In the directory of a block volume: the file behind its loop device.
+pub const BLOCK_FILE: &str = "disk";
 /// The end of the name that a directory has until it is complete, and while it is being deleted.
 pub const PARTIAL: &str = "partial";
 const PASSES_MAX: usize = 10;
@@ -80,7 +82,7 @@ struct Copy {
 impl Drop for Copy {
     fn drop(&mut self) {
         if let Err(error) = remove(&partial(&self.to)) {
-            crate::host::warn(format_args!("remove {}: {error}", partial(&self.to).display()));
+            tracing::warn!("remove {}: {error}", partial(&self.to).display());
         }
     }
 }

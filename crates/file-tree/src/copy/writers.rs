@@ -1,10 +1,9 @@
 //! The files that paused processes can change without the kernel telling of it: those that they have open or mapped.
 
 use std::collections::HashSet;
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::{fs, io};
 
 /// Files by their inode numbers alone: on btrfs, `/proc` names another device than `stat` does.
 #[derive(Debug, Default)]

@@ -14,8 +14,6 @@ use std::path::Path;
 
 use rustix::io::Errno;
 
-use crate::sys;
-
 const EVENTS: u64 = libc::FAN_MODIFY
     | libc::FAN_ATTRIB
     | libc::FAN_CLOSE_WRITE
@@ -40,7 +38,7 @@ pub struct Handle(u64);
 impl Handle {
     /// An empty name means the open file itself.
     pub fn of(at: BorrowedFd<'_>, name: &CStr) -> Option<Handle> {
-        sys::file_handle(at, name).ok().map(|bytes| Handle(stead_api::fnv1a(&bytes)))
+        crate::sys::file_handle(at, name).ok().map(|bytes| Handle(stead_api::fnv1a(&bytes)))
     }
 }
 
@@ -75,8 +73,8 @@ impl Watch {
         if !is_local || self.devices.contains(&device) || self.added.contains(&device) {
             return;
         }
-        self.group = self.group.take().or_else(|| sys::fanotify_group().ok());
-        let watch = |group: &OwnedFd| sys::fanotify_watch(group.as_fd(), directory.as_fd(), EVENTS).is_ok();
+        self.group = self.group.take().or_else(|| crate::sys::fanotify_group().ok());
+        let watch = |group: &OwnedFd| crate::sys::fanotify_watch(group.as_fd(), directory.as_fd(), EVENTS).is_ok();
         self.added.extend(self.group.as_ref().is_some_and(watch).then_some(device));
     }
 

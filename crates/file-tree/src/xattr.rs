@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 
 use rustix::io::Errno;
+use stead_io::user;
 
 /// The longest value, and the longest list of names: the kernel's limits.
 const BYTES_MAX: usize = 1 << 16;
@@ -31,4 +32,9 @@ pub fn read(path: &Path) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         }
     }
     Ok(found)
+}
+
+/// The attribute with which a directory hides those of lower layers. Only the machine's root has trusted attributes.
+pub fn opaque_attribute() -> &'static str {
+    if user::is_mapped() { "user.overlay.opaque" } else { "trusted.overlay.opaque" }
 }

@@ -19,7 +19,7 @@ use rustix::io::Errno;
 use tar::{EntryType, Header};
 
 pub use self::reader::{Entry, Reader, Target, unpack};
-use crate::image::tar::PIECES_MAX;
+use crate::unpack::members::PIECES_MAX;
 use crate::xattr;
 
 /// The name of the member with the digest.
@@ -206,7 +206,7 @@ impl<W: Write> Writer<W> {
         header.set_size(65);
         header.set_cksum();
         self.write_all(header.as_bytes())?;
-        let digest = crate::image::digest::hex(self.context.clone().finish().as_ref()) + "\n";
+        let digest = crate::digest::hex(self.context.clone().finish().as_ref()) + "\n";
         self.write_all(digest.as_bytes())?;
         self.pad(digest.len() as u64)?;
         self.write_all(&[0; 2 * BLOCK])?;

@@ -6,11 +6,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use super::DIGEST;
-use crate::image::compression::decompress;
-use crate::image::digest::Hashing;
-use crate::image::tar::{Member, Members};
-use crate::image::unpack::Layer;
+use crate::compression::decompress;
+use crate::digest::Hashing;
 use crate::room::{ENTRY_BYTES, Metered, Room};
+use crate::unpack::Layer;
+use crate::unpack::members::{Member, Members};
 
 const DIGEST_BYTES_MAX: u64 = 512;
 

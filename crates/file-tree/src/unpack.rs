@@ -3,8 +3,11 @@
 //! Guarantees: nothing is written outside the directory, whatever paths and symlinks the stream contains, because the
 //! kernel resolves every parent directory with that directory as its root. Owners, modes including setuid, times,
 //! extended attributes and hard links are preserved. Whiteouts are converted to those of overlayfs. What depends on the
-//! lower layers is left to [`lower`](crate::image::lower).
+//! lower layers is left to [`lower`](lower).
 //! Upstream: the OCI image layer specification.
+
+pub mod lower;
+pub mod members;
 
 use std::fs::File;
 use std::io;
@@ -16,10 +19,10 @@ use std::path::{Component, Path, PathBuf};
 use rustix::fs::{AtFlags, CWD, FileType, Gid, Mode, OFlags, ResolveFlags, Timespec, Timestamps, Uid, XattrFlags};
 use tar::EntryType;
 
-use crate::image::compression::decompress_within;
-use crate::image::digest::Hashing;
-use crate::image::lower::{Unresolved, is_whiteout};
-use crate::image::tar::{Member, Members};
+use self::lower::{Unresolved, is_whiteout};
+use self::members::{Member, Members};
+use crate::compression::decompress_within;
+use crate::digest::Hashing;
 
 /// A layer with more entries is rejected, because it could use up the disk's inodes.
 const ENTRIES_MAX: usize = 4_000_000;
@@ -317,7 +320,7 @@ fn whiteout(parent: &OwnedFd, hidden: &[u8]) -> io::Result<()> {
 
 /// Marks the directory as opaque: the contents of lower layers are hidden.
 fn hide_below(dir: &OwnedFd) -> io::Result<()> {
-    rustix::fs::fsetxattr(dir, crate::mount::overlay::opaque_attribute(), b"y", XattrFlags::empty()).map_err(Into::into)
+    rustix::fs::fsetxattr(dir, crate::xattr::opaque_attribute(), b"y", XattrFlags::empty()).map_err(Into::into)
 }
 
 pub fn remove(parent: &OwnedFd, name: &std::ffi::OsStr) -> io::Result<()> {
@@ -342,9 +345,8 @@ fn add_node(entry: &Member, parent: &OwnedFd, name: &std::ffi::OsStr, kind: Entr
 /// Sets the owner first, because changing it clears setuid bits and capabilities.
 fn set_attributes(entry: &Member, fd: BorrowedFd<'_>, is_image: bool) -> io::Result<()> {
     let (uid, gid) = owner(entry)?;
-    rustix::fs::fchown(fd, Some(uid), Some(gid)).map_err(|error| {
-        crate::rootless::ids::require_mapped(uid.as_raw(), &[gid.as_raw()]).err().unwrap_or(error.into())
-    })?;
+    rustix::fs::fchown(fd, Some(uid), Some(gid))
+        .map_err(|error| stead_io::user::require_mapped(uid.as_raw(), &[gid.as_raw()]).err().unwrap_or(error.into()))?;
     rustix::fs::fchmod(fd, Mode::from_raw_mode(entry.mode))?;
     for (name, value) in &entry.attributes {
         // Attributes of overlayfs are not the image's to set.
@@ -386,7 +388,7 @@ mod tests {
     use std::os::unix::fs::{FileTypeExt, MetadataExt};
 
     use super::*;
-    use crate::image::sha256;
+    use crate::digest::sha256;
 
     fn entry(builder: &mut tar::Builder<Vec<u8>>, kind: EntryType, path: &str, link: &str, mode: u32, data: &[u8]) {
         let mut header = tar::Header::new_gnu();

@@ -71,7 +71,7 @@ impl Target for Local {
         if let Some(source) =
             self.unmeasured.take_if(|_| matches!(error, Errno::OPNOTSUPP | Errno::XDEV | Errno::NOTTY))
         {
-            let usage = crate::usage_of_directory(&fs::canonicalize(source)?)?;
+            let usage = crate::usage::usage_of_directory(&fs::canonicalize(source)?)?;
             self.room.require(usage.bytes, usage.inodes)?;
         }
         file::contents(from, &to, &mut self.room)

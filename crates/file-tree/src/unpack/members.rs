@@ -371,8 +371,9 @@ fn time(text: &str) -> Option<(i64, u32)> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::process::Command;
+
+    use super::*;
 
     fn read(bytes: &[u8]) -> io::Result<Vec<(Member, Vec<u8>)>> {
         let mut members = Members::new(bytes);
