@@ -10,8 +10,9 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use stead_cli::flags::{Checkpoint, Reset};
-use stead_cli::in_force::{Running, Settings};
-use stead_cli::{client, complain, confirm, lifecycle, profile, rights, tell, wait};
+use stead_cli::{complain, confirm, lifecycle, tell, wait};
+use stead_client::settings::{Running, Settings};
+use stead_client::{client, profile, rights};
 use stead_file_tree::copy::sync_file_systems;
 use stead_host::workspace::{self, Workspace};
 use stead_host::{LogDirectory, forget_identity, named_disks, volumes_disk, xfs_disk};

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use stead_cli::progress::during;
-use stead_cli::{client, complain, tell};
+use stead_cli::{complain, tell};
+use stead_client::client;
 use stead_control::facts::backup::DRILL_REQUEST;
 use stead_json::{Value, json};
 

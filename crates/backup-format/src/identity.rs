@@ -4,7 +4,8 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use jiff::Timestamp;
-use stead_cli::{client, tell};
+use stead_cli::tell;
+use stead_client::client;
 use stead_control::facts::cluster::{ANCESTORS, ID, SUSPENDED_SINCE};
 use stead_json::{Value, json};
 use stead_transfer::repository::identity::{Identity, of};

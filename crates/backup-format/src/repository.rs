@@ -14,7 +14,8 @@ use stead_backup_restic::{
 };
 use stead_cli::flags::Backup as Flags;
 use stead_cli::table::Table;
-use stead_cli::{client, complain, tell};
+use stead_cli::{complain, tell};
+use stead_client::client;
 use stead_io::channel::Watcher;
 use stead_transfer::protocol::{Answer, ClusterBackup, Order, unexpected};
 

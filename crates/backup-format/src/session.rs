@@ -74,7 +74,7 @@ impl Session {
         let data_dir = data_dir.to_owned();
         let node = node.to_owned();
         Session::open(Box::new(move |route| {
-            stead_cli::client::upgrade(&data_dir, &format!("/-/{}/{node}", route.name()))
+            stead_client::client::upgrade(&data_dir, &format!("/-/{}/{node}", route.name()))
         }))
     }
 

@@ -9,11 +9,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use stead_client::{client, profile};
 use stead_json::{Value, json};
 
 use crate::flags::{Addons, Output};
 use crate::table::Table;
-use crate::{client, in_force, profile, tell};
+use crate::{in_force, tell};
 
 const STORAGE_CLASS: &str = "/apis/storage.k8s.io/v1/storageclasses/standard";
 const INGRESS_CLASSES: &str = "/apis/networking.k8s.io/v1/ingressclasses";
@@ -145,7 +146,7 @@ fn list(data_dir: &Path, output: Option<Output>) -> Result<()> {
 pub fn enable(data_dir: &Path, name: &str) -> Result<()> {
     let addon = Addon::of_name(name)?;
     match addon {
-        Addon::Dashboard => tell!("* To open it, run: stead dashboard{}", in_force::place(data_dir)),
+        Addon::Dashboard => tell!("* To open it, run: stead dashboard{}", stead_client::profile::place(data_dir)),
         Addon::CsiHostpath => tell!("* Built in: claims of the class csi-hostpath-sc get volumes, with snapshots"),
         Addon::LocalPath => tell!("* Built in: claims of the class local-path get volumes"),
         Addon::MetalLb => tell!("* Built in: LoadBalancer Services get addresses from `stead up --load-balancer-cidr`"),
@@ -251,7 +252,7 @@ fn enable_registry(data_dir: &Path) -> Result<()> {
 /// Makes the class again that a new cluster has: the controller serves while it is there.
 fn enable_ingress(data_dir: &Path) -> Result<()> {
     if system_annotation(data_dir, HAS_INGRESS)?.is_none() {
-        let place = in_force::place(data_dir);
+        let place = stead_client::profile::place(data_dir);
         bail!(
             "the server that runs is of a version without an Ingress controller; this starts the present one: stead down \
              --keep-containers{place} && stead up{place}"

@@ -1,10 +1,11 @@
 //! `stead alerts`. The server checks and keeps the settings.
 
 use anyhow::Result;
+use stead_client::{client, rights};
 use stead_json::{Value, json};
 
 use crate::flags::{Alerts, Cluster};
-use crate::{client, rights, tell};
+use crate::tell;
 
 const RULES: &str = include_str!("alerts/rules.yaml");
 

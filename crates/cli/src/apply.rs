@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Error, Result, bail, ensure};
 use stead_api::document::{decode_text, parse_manifest};
+use stead_client::client;
 use stead_json::Value;
 
-use crate::{client, complain, wait};
+use crate::{complain, wait};
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
 const DEPTH_MAX: usize = 16;

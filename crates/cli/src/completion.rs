@@ -6,9 +6,10 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use clap::CommandFactory;
+use stead_client::{client, kubeconfig, profile};
 
 use crate::flags::{Cli, Command};
-use crate::{args, client, kubeconfig, profile, tell};
+use crate::{args, tell};
 
 /// The hidden command. Its arguments are the words after `stead`, up to and including the one at the cursor.
 pub const COMMAND: &str = "__complete";

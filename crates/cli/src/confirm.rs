@@ -4,10 +4,13 @@ use std::io::IsTerminal;
 use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
+use stead_client::client;
+use stead_host::holdings;
 
+use crate::complain;
 use crate::flags::Delete;
-use crate::{client, complain, holdings};
 
+const SHOWN_MAX: usize = 20;
 /// What Stead keeps in a data directory, up to the first dot of each name.
 const OWN: [&str; 13] = [
     "",
@@ -46,7 +49,7 @@ pub fn deletion(asked: &Delete, with_volumes: impl FnOnce(&dyn Fn() -> Vec<Strin
     }
     let heading = format!("This deletes the cluster in {} and, for good:", data_dir.display());
     if asked.yes || !has_terminal() {
-        holdings::warn_of(&heading, &with_volumes(&|| holdings::losses(data_dir, |_| None)));
+        warn_of(&heading, &with_volumes(&|| holdings::losses(data_dir, |_| None)));
         // Such a disk outlives its cluster, so it may have the only data of another one.
         if !asked.yes
             && let Some(disk) = holdings::named_disk_with_data(data_dir)
@@ -62,7 +65,7 @@ pub fn deletion(asked: &Delete, with_volumes: impl FnOnce(&dyn Fn() -> Vec<Strin
     if losses.is_empty() {
         return Ok(());
     }
-    holdings::warn_of(&heading, &losses);
+    warn_of(&heading, &losses);
     ensure!(agrees("Delete all of it?")?, "nothing was deleted; `stead down` stops the cluster and keeps its data");
     Ok(())
 }
@@ -110,4 +113,18 @@ fn names_in(directory: &Path) -> Vec<String> {
     let mut names: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
     names.sort();
     names
+}
+
+/// Prints the first of these lines below a heading, or nothing if there are none.
+pub fn warn_of(heading: &str, lines: &[String]) {
+    if lines.is_empty() {
+        return;
+    }
+    complain!("{heading}");
+    for line in lines.iter().take(SHOWN_MAX) {
+        complain!("  {}", line.replace(char::is_control, " "));
+    }
+    if lines.len() > SHOWN_MAX {
+        complain!("  and {} more", lines.len() - SHOWN_MAX);
+    }
 }

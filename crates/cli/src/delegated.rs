@@ -3,7 +3,8 @@
 //! The user asks through the API, and the server starts a process that runs the command. That process connects to the
 //! user's socket for the output, the errors and the exit code, so the command may stop or replace the server.
 
-use std::io::{self, Read, Write};
+use std::io;
+use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::MetadataExt;
@@ -12,13 +13,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use rustix::net::sockopt::{self, Timeout};
+use rustix::net::sockopt;
+use rustix::net::sockopt::Timeout;
 use serde::{Deserialize, Serialize};
+use stead_client::{client, rights};
 
+use crate::Command;
 use crate::flags::{Nodes, Volumes};
-use crate::{Command, client, rights};
 
-pub const COMMAND: &str = "run-for-user";
 const START_WAIT: Duration = Duration::from_secs(30);
 
 #[derive(Serialize, Deserialize)]

@@ -4,9 +4,8 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
+use stead_client::client;
 use stead_json::Value;
-
-use crate::client;
 
 /// How long the pods may take to end, each with its own grace period.
 const WAIT_SECONDS: u64 = 300;

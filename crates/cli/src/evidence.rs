@@ -5,10 +5,11 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use stead_client::client;
+use stead_client::kubeconfig::owner;
 use stead_json::Value;
 
-use crate::kubeconfig::owner;
-use crate::{client, complain};
+use crate::complain;
 
 const LINES_SHOWN: usize = 20;
 const BYTES_SHOWN_MAX: usize = 64 << 10;

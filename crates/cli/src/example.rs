@@ -6,10 +6,11 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 use stead_api::document::parse_yaml_all;
+use stead_client::client;
 use stead_json::Value;
 
 use crate::flags::Up;
-use crate::{client, lifecycle, tell};
+use crate::{lifecycle, tell};
 
 /// A headless Service and a StatefulSet of three whose pods count their visitors on a volume each.
 const MANIFEST: &str = include_str!("../../../examples/counter/counter.yaml");

@@ -7,9 +7,10 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
+use stead_client::{client, kubeconfig};
 
 use crate::flags::Why;
-use crate::{client, kubeconfig, tell};
+use crate::tell;
 
 /// The pods of a workload mostly have the same finding.
 const SHOWN_OF_WORKLOAD_MAX: usize = 3;

@@ -30,8 +30,6 @@ pub use protect::Protect;
 pub use recover::Recover;
 pub use testing::{Checkpoint, Contents, Reset, Run, Wait, WaitFor};
 
-/// The default of `--data-dir`.
-pub const DATA_DIR: &str = "/var/lib/stead";
 /// Replaces that default.
 pub const DATA_DIR_VARIABLE: &str = "STEAD_DATA_DIR";
 

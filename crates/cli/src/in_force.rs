@@ -1,55 +1,19 @@
 //! Compares the flags of `stead up` with the settings of a server that runs already, and prints how to apply the
 //! difference.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
+use stead_client::profile;
+use stead_client::profile::{DATA_DIR, place, quoted};
+use stead_client::settings::{Running, Settings};
 
-use crate::flags::{Cluster, Command, DATA_DIR, Up};
-use crate::{client, profile};
+use crate::flags::{Cluster, Command, Up};
 
 /// Flags that cannot change once the cluster exists.
 const FOR_LIFE: [&str; 3] = ["--dns-ip", "--domain", "--node-name"];
 /// Flags that can change only while no container runs, for every pod gets a new address.
 const RANGES: [&str; 2] = ["--service-cidr", "--pod-cidr"];
-/// Beginnings of flags that count for one start: the command for the next start has to repeat them.
-const OF_ONE_START: [&str; 2] = ["--audit-", "--log-"];
-
-/// Values by flag, as the server prints them.
-pub type Settings = BTreeMap<String, String>;
-
-/// The settings of a running server.
-pub struct Running {
-    settings: Settings,
-    /// Whether systemd started it, and not `stead up`.
-    pub is_service: bool,
-}
-
-impl Running {
-    /// # Errors
-    /// When the server does not answer.
-    pub fn of(data_dir: &Path) -> Result<Running> {
-        let status = client::get(data_dir, "/-/status")?;
-        let settings = stead_json::from_value(status["settings"].clone()).unwrap_or_default();
-        Ok(Running { settings, is_service: status["service"] == true })
-    }
-
-    /// Which pods a restart with these flags stops, though containers are kept.
-    fn lost_with(&self, asked: &Settings) -> &'static str {
-        let nodes = |settings: &Settings| settings.get("--nodes").and_then(|nodes| nodes.parse::<u32>().ok());
-        match (nodes(asked), nodes(&self.settings)) {
-            (Some(then), Some(now)) if then < now => "only pods of the nodes that go",
-            _ => "no pod",
-        }
-    }
-
-    /// The flags of this start alone that the next one has to repeat, unless `asked` has them.
-    pub fn passing<'a>(&'a self, asked: &'a Settings) -> impl Iterator<Item = (&'a String, &'a String)> {
-        let is_of_one_start = |name: &str| OF_ONE_START.iter().any(|begins| name.starts_with(begins));
-        self.settings.iter().filter(move |(name, _)| is_of_one_start(name) && !asked.contains_key(*name))
-    }
-}
 
 /// Which flags are not in force and how to apply them; None when all are.
 ///
@@ -152,24 +116,6 @@ fn tell(asked: &Settings, running: &Running, data_dir: &Path) -> Option<String> 
         ));
     }
     (!lines.is_empty()).then(|| lines.join("\n"))
-}
-
-/// ` --data-dir DIR` or ` --profile NAME` for a command that is printed; nothing for the default directory.
-pub fn place(data_dir: &Path) -> String {
-    match profile::name_of(data_dir) {
-        _ if data_dir == Path::new(DATA_DIR) => String::new(),
-        Some(name) => format!(" --profile {name}"),
-        None => format!(" --data-dir {}", quoted(&data_dir.to_string_lossy())),
-    }
-}
-
-/// Quotes a word for a shell.
-pub fn quoted(word: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/-_.:,=+@".contains(letter);
-    match word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
 }
 
 #[cfg(test)]

@@ -6,9 +6,9 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
+use stead_client::kubeconfig;
 
 use crate::flags::Kubectl;
-use crate::kubeconfig;
 
 /// Runs kubectl. Its exit code is the caller's.
 ///
@@ -40,7 +40,7 @@ pub fn command(data_dir: &Path, words: &[String]) -> Result<Command> {
             }
             command.args(with_context(words, &context.name))
         }
-        None if crate::rights::is_foreign(data_dir) => {
+        None if stead_client::rights::is_foreign(data_dir) => {
             command.args(with_context(words, &kubeconfig::access::find(None, data_dir)?.context))
         }
         None => command.env("KUBECONFIG", data_dir.join("kubeconfig")).args(words),

@@ -7,9 +7,9 @@ pub mod addons;
 mod alerts;
 mod apply;
 pub mod args;
-pub mod client;
 pub mod completion;
 pub mod confirm;
+pub mod context;
 pub mod delegated;
 pub mod drain;
 pub mod evidence;
@@ -17,9 +17,7 @@ pub mod example;
 mod findings;
 pub mod flags;
 mod help;
-pub mod holdings;
 pub mod in_force;
-pub mod kubeconfig;
 pub mod kubectl;
 pub mod lifecycle;
 mod localhost;
@@ -31,13 +29,12 @@ pub mod pages;
 pub mod paths;
 pub mod pause;
 pub mod problems;
-pub mod profile;
+pub mod profile_list;
 pub mod progress;
 pub mod promote;
 mod protect;
 pub mod rebalance;
 pub mod report;
-pub mod rights;
 pub mod safety;
 pub mod service;
 pub mod status;
@@ -49,7 +46,6 @@ pub mod wait;
 use std::path::Path;
 
 use anyhow::Result;
-
 pub use flags::Command;
 use flags::{Addons, Nodes, Profiles};
 
@@ -79,7 +75,7 @@ pub fn run(command: Command) -> Result<()> {
         Command::Ssh(ssh) => nodes::shell(&ssh),
         Command::Logs(logs) => logs::run(&logs),
         Command::Kubectl(words) => kubectl::run(&words),
-        Command::UpdateContext(asked) => kubeconfig::update(asked.kubeconfig.as_deref(), &asked.cluster.data_dir),
+        Command::UpdateContext(asked) => crate::context::update(asked.kubeconfig.as_deref(), &asked.cluster.data_dir),
         Command::Addons(command) => addons::run(&command),
         Command::Node(command) => nodes::run(&command),
         Command::Pause(asked) => pause::pause(&asked),

@@ -10,11 +10,12 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use stead_client::kubeconfig::Merged;
+use stead_client::{client, kubeconfig, profile};
 use stead_io::etcd_status;
 
 use crate::flags::{Contents, Down, Up};
-use crate::kubeconfig::{self, Merged};
-use crate::{client, complain, in_force, profile, tell};
+use crate::{complain, in_force, tell};
 
 /// How long the server may take to exit after it confirmed the stop.
 const STOP_SECONDS_MAX: u64 = 120;
@@ -41,8 +42,8 @@ pub fn up(up: &Up) -> Result<Merged> {
     if up.server.ha == Some(true)
         && client::is_up(data_dir)
         && description(data_dir)["etcd"].is_null()
-        && !crate::rights::is_foreign(data_dir)
-        && !in_force::Running::of(data_dir)?.is_service
+        && !stead_client::rights::is_foreign(data_dir)
+        && !stead_client::settings::Running::of(data_dir)?.is_service
     {
         in_force::understood(&up.server.words())?;
         restart_around(data_dir, &up.server.words(), || Ok(()))?;
@@ -50,13 +51,13 @@ pub fn up(up: &Up) -> Result<Merged> {
     }
     if client::is_up(data_dir) {
         let waiting = why_waiting(data_dir);
-        let running = match crate::rights::is_foreign(data_dir) {
+        let running = match stead_client::rights::is_foreign(data_dir) {
             true => kubeconfig::access::find(None, data_dir).map(|known| Merged {
                 context: known.context,
                 server: known.server,
                 files: Vec::new(),
             })?,
-            false => kubeconfig::merge(up.kubeconfig.as_deref(), data_dir)?,
+            false => crate::context::merge(up.kubeconfig.as_deref(), data_dir)?,
         };
         if let Some(why) = waiting {
             tell!("{why}\n{NOT_SERVING}");
@@ -75,13 +76,13 @@ pub fn up(up: &Up) -> Result<Merged> {
         return Ok(running);
     }
     let mut up = up.clone();
-    profile::choose_port(data_dir, &mut up.server);
+    profile::choose_port(data_dir, &mut up.server.api_port);
     let is_new = !has_cluster(data_dir);
     start(&up)?;
     if is_new {
         warn_of_rootless_limits(data_dir);
     }
-    let running = kubeconfig::merge(up.kubeconfig.as_deref(), data_dir)?;
+    let running = crate::context::merge(up.kubeconfig.as_deref(), data_dir)?;
     if why_waiting(data_dir).is_some() {
         tell!("{NOT_SERVING}");
         return Ok(running);
@@ -200,8 +201,10 @@ pub fn restart(up: &Up) -> Result<()> {
 /// Does some work while the server is down and its containers run, and starts it as before, with more flags. If the
 /// work or those flags fail, a server that ran is started without them.
 pub fn restart_around(data_dir: &Path, more: &[String], work: impl FnOnce() -> Result<()>) -> Result<()> {
-    let (running, none) =
-        (client::is_up(data_dir).then(|| in_force::Running::of(data_dir)).transpose()?, in_force::Settings::new());
+    let (running, none) = (
+        client::is_up(data_dir).then(|| stead_client::settings::Running::of(data_dir)).transpose()?,
+        stead_client::settings::Settings::new(),
+    );
     let kept: Vec<String> = running
         .iter()
         .flat_map(|running| running.passing(&none))
@@ -482,7 +485,7 @@ pub fn delete(data_dir: &Path, config: Option<&Path>) -> Result<()> {
         || etcd.to_string().contains(&format!("127.0.0.1:{}", etcd_status::CLIENT_PORT));
     let is_on_etcd = etcd.is_object() && !has_own_etcd;
     if !has_joined(data_dir) {
-        kubeconfig::remove(config, data_dir)?;
+        kubeconfig::remove(config, data_dir, |warning| complain!("stead: {warning}"))?;
     }
     forget(data_dir)?;
     tell!("everything below {} is forgotten", data_dir.display());

@@ -3,10 +3,11 @@
 use std::path::Path;
 
 use anyhow::Result;
+use stead_client::client;
 use stead_json::Value;
 
 use crate::table::Table;
-use crate::{client, complain, nodes, tell};
+use crate::{complain, nodes, tell};
 
 pub const ADDRESS: &str = "127.0.0.1";
 

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use stead_client::{client, profile};
 
 use crate::flags::Logs;
-use crate::{client, profile};
 
 pub const FILE: &str = "stead.log";
 pub const ACCESS_LOG: &str = "ingress.log";

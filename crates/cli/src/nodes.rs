@@ -9,10 +9,11 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use stead_client::{client, profile};
 use stead_json::{Value, json};
 
 use crate::flags::{Cluster, Nodes, OnNode, Ssh};
-use crate::{client, drain, in_force, lifecycle, profile, tell};
+use crate::{drain, in_force, lifecycle, tell};
 
 /// How long a new node may take to be ready.
 const READY_WAIT: Duration = Duration::from_secs(60);

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::{client, complain, problems};
+use stead_client::client;
+use stead_client::routes::paths::{PROBLEM, ROUTE};
 
-pub const ROUTE: &str = "/-/paths";
-pub const PROBLEM: &str = "PathBroken";
+use crate::{complain, problems};
 
 /// The faults by step. `None` if nothing was probed: no node runs, or one of an earlier release.
 pub fn probe(data_dir: &Path) -> Option<BTreeMap<String, String>> {

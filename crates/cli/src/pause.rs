@@ -6,10 +6,11 @@
 use std::path::Path;
 
 use anyhow::{Result, bail};
+use stead_client::client;
 use stead_json::Value;
 
 use crate::flags::Pause;
-use crate::{client, nodes, tell};
+use crate::{nodes, tell};
 
 /// # Errors
 /// When the cluster is down, or a container does not stand still.

@@ -1,33 +1,7 @@
-//! What needs an operator. The server's rules make these, and `stead status`, its `--check` and the webhook show them.
+//! The problems in `stead status`, and the outcome of its `--check`.
 
-use serde::{Deserialize, Serialize};
+use stead_client::routes::problems::Problem;
 use stead_json::Value;
-
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Problem {
-    /// The name of the rule. With the next two it identifies the problem, whose text may change.
-    pub name: String,
-    pub namespace: String,
-    pub subject: String,
-    pub text: String,
-}
-
-impl Problem {
-    pub fn new(name: &str, subject: &str, text: impl Into<String>) -> Problem {
-        Problem { name: name.into(), namespace: String::new(), subject: subject.into(), text: text.into() }
-    }
-
-    pub fn in_namespace(self, namespace: &str) -> Problem {
-        Problem { namespace: namespace.into(), ..self }
-    }
-
-    /// It may quote what tenants wrote, which must neither steer a terminal nor pose as another line.
-    pub fn line(&self) -> String {
-        let line = format!("{}/{}: {}", self.namespace, self.subject, self.text);
-        let is_layout = |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-        line.strip_prefix('/').unwrap_or(&line).replace(is_layout, " ")
-    }
-}
 
 /// The route of the status with its problems, which the commands that only poll it do without.
 pub(crate) const STATUS: &str = "/-/status?problems";

@@ -3,11 +3,12 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use stead_client::client;
+use stead_client::client::encoded;
 use stead_json::json;
 use stead_kinds::machine::FENCED;
 use stead_kinds::persistentvolume::replicas::{Promotion, RECORD, Replicas};
 
-use crate::client::{self, encoded};
 use crate::flags::Promote;
 use crate::tell;
 

@@ -5,12 +5,13 @@ use std::path::Path;
 use anyhow::{Result, anyhow, bail, ensure};
 use jiff::tz::TimeZone;
 use stead_api::document::print_yaml;
+use stead_client::{client, kubeconfig, rights};
 use stead_json::{Value, json};
 use stead_kinds::cronjob::schedule::Schedule;
 use stead_safety::protection::Protection;
 
 use crate::flags::Protect;
-use crate::{client, kubeconfig, rights, tell};
+use crate::tell;
 
 const CONFLICT: u16 = 409;
 /// The controller, or a second run of the command, may write the schedule at the same moment.

@@ -4,10 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use stead_client::client;
+use stead_client::client::encoded;
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::moves::{Move, MoveSpec, Phase};
 
-use crate::client::{self, encoded};
 use crate::tell;
 
 const MOVES: &str = "/apis/stead.local/v1/volumemoves";

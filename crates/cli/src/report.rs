@@ -6,9 +6,10 @@
 use std::path::Path;
 
 use anyhow::{Result, bail};
+use stead_client::client;
 use stead_json::{Value, json};
 
-use crate::{client, ordinals, problems, tell};
+use crate::{ordinals, problems, tell};
 
 /// Returns the number of problems.
 ///

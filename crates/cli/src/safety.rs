@@ -4,9 +4,8 @@ use std::path::Path;
 
 use anyhow::Result;
 use jiff::{SignedDuration, Timestamp};
+use stead_client::client;
 use stead_safety::{Outcome, Subject, Verdict};
-
-use crate::client;
 
 const STEPS_SHOWN_MAX: usize = 2;
 

@@ -10,10 +10,11 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
+use stead_client::settings::Running;
+use stead_client::{client, profile};
 
 use crate::flags::InstallService;
-use crate::in_force::{self, Running};
-use crate::{client, profile, tell};
+use crate::{in_force, tell};
 
 /// For units that administrators write.
 const UNITS: &str = "/etc/systemd/system";
@@ -28,7 +29,7 @@ pub fn install(service: &InstallService) -> Result<()> {
     let data_dir = std::path::absolute(&service.cluster.data_dir).context("find the data directory")?;
     // Checked now: systemd would find a wrong flag at the next boot only.
     let mut server = service.server.clone();
-    profile::choose_port(&data_dir, &mut server);
+    profile::choose_port(&data_dir, &mut server.api_port);
     let mut flags = server.words();
     let asked = in_force::understood(&flags)?;
     let running = client::is_up(&data_dir).then(|| Running::of(&data_dir)).transpose()?;
@@ -48,7 +49,7 @@ pub fn install(service: &InstallService) -> Result<()> {
         stead_io::files::write_private(Path::new(&format!("{file}.env")), proxies.as_bytes())?;
         tell!("{file}.env has the proxy settings of this shell");
     }
-    let place = in_force::place(&data_dir);
+    let place = stead_client::profile::place(&data_dir);
     let start = match running.map(|running| running.is_service) {
         None => format!("systemctl enable --now {unit}"),
         Some(true) => format!("systemctl enable {unit} && systemctl restart {unit}"),

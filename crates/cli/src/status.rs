@@ -5,12 +5,14 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use stead_io::etcd_status::{self, MemberState};
+use stead_client::client;
+use stead_io::etcd_status;
+use stead_io::etcd_status::lack_of_spare;
 use stead_json::Value;
 
 use crate::flags::{Output, Status};
-use crate::ordinals::{self, Ordinal};
-use crate::{client, pause, problems, report, tell};
+use crate::ordinals::Ordinal;
+use crate::{ordinals, pause, problems, report, tell};
 
 const WATCH_PAUSE: Duration = Duration::from_millis(500);
 /// The most pods shown of one set. Those that are not ready come first.
@@ -216,12 +218,6 @@ fn site_lines(own: &Value) -> Vec<String> {
     lines.extend(own["alerts"].as_str().map(|targets| format!("alerts    {targets}")));
     lines.extend(items(&own["notes"]).iter().map(|note| format!("{:9} {}", text(&note[0]), text(&note[1]))));
     lines
-}
-
-/// Says so if the loss of one more member would end the quorum.
-pub fn lack_of_spare(etcd: &etcd_status::Status) -> Option<&'static str> {
-    let has_spare = etcd.count(MemberState::Voter) >= etcd.count(MemberState::Unreachable) + 3;
-    (!etcd.members.is_empty() && !has_spare).then_some("cannot lose a server now; that takes three that answer")
 }
 
 fn backup_lines(own: &Value) -> Vec<String> {

@@ -5,11 +5,12 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use stead_client::client;
 use stead_json::Value;
 
 use crate::flags::{Cluster, Service};
 use crate::table::Table;
-use crate::{client, complain, localhost, nodes, tell};
+use crate::{complain, localhost, nodes, tell};
 
 /// In the place of a Service's name: all Services of all namespaces.
 const LIST: &str = "list";

@@ -5,14 +5,13 @@ use std::path::Path;
 
 use anyhow::Result;
 use serde::Serialize;
+use stead_client::client;
 use stead_json::Value;
 use stead_kinds::persistentvolume::SHARED_FROM;
 use stead_kinds::persistentvolume::directory::{DIRECTORY_ERROR, LAST_BACKUP};
 use stead_kinds::persistentvolume::identity::NOTICE;
 use stead_kinds::persistentvolume::moves::{FOLLOW_POD, Move, Phase};
 use stead_kinds::persistentvolume::replicas::DETAILS;
-
-use crate::client;
 
 const CLAIMS_NAMED_MAX: usize = 10;
 const WAITS: &str = "waits for its node";

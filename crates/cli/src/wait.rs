@@ -5,11 +5,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use jiff::Timestamp;
+use stead_client::client;
 use stead_json::Value;
 
 use crate::flags::{Wait, WaitFor};
 use crate::status::condition;
-use crate::{client, complain, findings};
+use crate::{complain, findings};
 
 pub const TIMEOUT: Duration = Duration::from_secs(300);
 /// A container without a probe is ready from its start, also if it crashes a moment later. Its start time has whole

@@ -20,6 +20,7 @@ pub mod fence;
 #[cfg(test)]
 mod fixture;
 mod grpc;
+pub mod holdings;
 mod host;
 mod image;
 pub mod init;

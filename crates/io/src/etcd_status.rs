@@ -59,3 +59,9 @@ impl std::fmt::Display for MemberState {
         self.serialize(f)
     }
 }
+
+/// Says so if the loss of one more member would end the quorum.
+pub fn lack_of_spare(etcd: &Status) -> Option<&'static str> {
+    let has_spare = etcd.count(MemberState::Voter) >= etcd.count(MemberState::Unreachable) + 3;
+    (!etcd.members.is_empty() && !has_spare).then_some("cannot lose a server now; that takes three that answer")
+}

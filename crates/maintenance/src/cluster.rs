@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use stead_cli::client;
+use stead_client::client;
 use stead_kinds::machine::{ENDPOINT, JOINED, SERVER};
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);

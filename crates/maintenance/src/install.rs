@@ -102,7 +102,7 @@ fn checksum(path: &Path) -> io::Result<String> {
 fn permit(running: &Running, data_dir: &Path, asker: Asker) -> Result<Launcher> {
     static OWNER: OnceLock<Option<&PackageManager>> = OnceLock::new();
     let path = &running.installed;
-    let place = stead_cli::in_force::place(data_dir);
+    let place = stead_client::profile::place(data_dir);
     ensure!(
         !is_same_file("/proc/1/exe".as_ref(), &running.process.file("exe")),
         "it runs from the container image: start a container of the new image on the same volume"
@@ -110,7 +110,7 @@ fn permit(running: &Running, data_dir: &Path, asker: Asker) -> Result<Launcher> 
     let owns = |manager: &&PackageManager| stead_host::program::run(manager.query, path).is_ok();
     if let Some(owner) = OWNER.get_or_init(|| PACKAGE_MANAGERS.iter().find(owns)) {
         let restart = if running.status["service"] == true {
-            format!("systemctl restart {}", stead_cli::profile::unit(data_dir))
+            format!("systemctl restart {}", stead_client::profile::unit(data_dir))
         } else {
             format!("stead down --keep-containers{place} && stead up{place}")
         };

@@ -13,8 +13,9 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
+use stead_cli::in_force;
 use stead_cli::service::quoted;
-use stead_cli::{in_force, profile};
+use stead_client::profile;
 
 use crate::running::{Process, Running};
 
@@ -71,7 +72,9 @@ impl Launcher {
             "--notify".to_owned(),
             format!("stead-upgrade-{:x}", stead_io::random::number()?),
         ];
-        for (flag, value) in in_force::Running::of(&data_dir)?.passing(&in_force::Settings::new()) {
+        for (flag, value) in
+            stead_client::settings::Running::of(&data_dir)?.passing(&stead_client::settings::Settings::new())
+        {
             arguments.push(format!("{flag}={value}"));
         }
         if running.status["settings"]["--nodes"] == "0" {

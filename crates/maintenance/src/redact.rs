@@ -76,7 +76,7 @@ impl Redactor {
                 continue;
             }
             let in_json = Value::from(line).to_string();
-            for form in [line, &in_json[1..in_json.len() - 1], &stead_cli::client::encoded(line)] {
+            for form in [line, &in_json[1..in_json.len() - 1], &stead_client::client::encoded(line)] {
                 if let Some(first) = form.as_bytes().first_chunk() {
                     self.known.entry(*first).or_default().insert(form.into());
                 }

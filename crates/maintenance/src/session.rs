@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::Result;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use stead_cli::client;
+use stead_client::client;
 use stead_io::channel::Channel;
 
 use crate::{cluster, install, logs};

@@ -53,8 +53,8 @@ struct Entry {
 
 pub fn run(asked: &Support) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
-    stead_cli::rights::check(data_dir)?;
-    ensure!(data_dir.join(stead_cli::client::RUN).exists(), "{} has no cluster", data_dir.display());
+    stead_client::rights::check(data_dir)?;
+    ensure!(data_dir.join(stead_client::client::RUN).exists(), "{} has no cluster", data_dir.display());
     let usual = format!("stead-support-{}.tar.gz", clock::now().strftime("%Y%m%dT%H%M%SZ"));
     let path = asked.file.clone().unwrap_or(usual.into());
     ensure!(!path.exists(), "{} exists; name another file", path.display());

@@ -33,7 +33,7 @@ const ON_TRIAL: &str = "this machine is trying a new binary";
 
 pub fn run(asked: &Upgrade) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
-    stead_cli::rights::check(data_dir)?;
+    stead_client::rights::check(data_dir)?;
     if install::is_on_trial(data_dir) {
         tell!("waiting: {ON_TRIAL}");
         install::await_trial(data_dir)?;

@@ -37,7 +37,7 @@ pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Option<R
             }
             Some(json_response(status))
         }
-        stead_cli::paths::ROUTE => Some(json_response(json!(server.machines.paths.probe_now().await))),
+        stead_client::routes::paths::ROUTE => Some(json_response(json!(server.machines.paths.probe_now().await))),
         "/-/reconnect" => {
             let address = query?;
             let done = match &server.role {

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, anyhow, ensure};
 use arc_swap::ArcSwapOption;
-use stead_cli::problems::Problem;
+use stead_client::routes::problems::Problem;
 use stead_io::{clock, task};
 
 pub(crate) use self::reporter::{forget, start};

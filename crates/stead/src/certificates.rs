@@ -2,7 +2,8 @@
 
 use anyhow::Result;
 use stead_cli::flags::Certificates;
-use stead_cli::{client, progress, tell};
+use stead_cli::{progress, tell};
+use stead_client::client;
 
 pub fn run(asked: &Certificates) -> Result<()> {
     let (cluster, route, done) = match asked {
@@ -16,7 +17,7 @@ pub fn run(asked: &Certificates) -> Result<()> {
         ),
     };
     let dir = &cluster.data_dir;
-    stead_cli::rights::check(dir)?;
+    stead_client::rights::check(dir)?;
     let left = progress::during("replacing", |_| {
         client::accepted(client::request(dir, "POST", &format!("/-/certificates/{route}"), "", "")?)
     })?;
@@ -26,7 +27,7 @@ pub fn run(asked: &Certificates) -> Result<()> {
         .flatten()
         .filter_map(|node| node.as_str())
         .for_each(|node| tell!("node {node} has to join again"));
-    stead_cli::kubeconfig::follow(dir)?;
+    stead_client::kubeconfig::follow(dir)?;
     tell!("the kubeconfigs on the servers are updated; copy {} to other machines", dir.join("kubeconfig").display());
     Ok(())
 }

@@ -8,8 +8,8 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use stead_cli::kubeconfig::access;
 use stead_cli::{complain, flags, out, tell};
+use stead_client::kubeconfig::access;
 use stead_io::client::Peer;
 use stead_serve::dashboard::{Dashboard, Upstream};
 

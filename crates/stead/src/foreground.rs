@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use rustix::process::{self, Signal, WaitOptions};
 use stead_cli::flags::{Cluster, Logs};
-use stead_cli::{Command, client, lifecycle};
+use stead_cli::{Command, lifecycle};
+use stead_client::client;
 
 use crate::signals::Signals;
 

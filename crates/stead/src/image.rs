@@ -8,7 +8,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Error, Result, bail, ensure};
 use stead_cli::flags::{Build, Image, Pull};
-use stead_cli::{client, out, progress, rights};
+use stead_cli::{out, progress};
+use stead_client::{client, rights};
 use stead_node::image::name::ImageName;
 use stead_serve::admin::images::{self, Order};
 
@@ -43,7 +44,7 @@ pub fn is_installed(program: &str) -> bool {
 
 /// Without a user namespace an ordinary user cannot give files their owners.
 fn needless(data_dir: &Path, name: &str) -> Option<String> {
-    let is_users = !rustix::process::geteuid().is_root() && stead_cli::profile::description(data_dir)["nodes"] == 0;
+    let is_users = !rustix::process::geteuid().is_root() && stead_client::profile::description(data_dir)["nodes"] == 0;
     is_users.then(|| format!("skipped {name}: this cluster runs no containers, so it needs no images\n"))
 }
 

@@ -4,9 +4,11 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use stead_cli::flags::{Cluster, Join, Migrate, Token, Up};
-use stead_cli::{client, complain, holdings, in_force, lifecycle, progress, tell};
+use stead_cli::{complain, in_force, lifecycle, progress, tell};
+use stead_client::client;
 use stead_etcd::EtcdOptions;
 use stead_etcd::options::parse_endpoints;
+use stead_host::holdings;
 use stead_json::json;
 use stead_serve::config::Config;
 use stead_serve::joined::{self, Invitation};
@@ -102,7 +104,7 @@ pub fn join(asked: &Join) -> Result<()> {
         progress::during("joining", |_| joined::join(&dir, &invitation))?;
         lifecycle::up_as_node(&up)?;
     }
-    tell!("`stead install-service{}` makes it start at boot", in_force::place(&asked.cluster.data_dir));
+    tell!("`stead install-service{}` makes it start at boot", stead_client::profile::place(&asked.cluster.data_dir));
     Ok(())
 }
 
@@ -148,19 +150,19 @@ pub fn leave(cluster: &Cluster) -> Result<()> {
 
 fn name_what_stays(dir: &std::path::Path) {
     let losses = stead_host::xfs_disk::while_mounted(dir, || holdings::losses(dir, |_| None));
-    holdings::warn_of("This data exists only on this machine:", &losses);
+    stead_cli::confirm::warn_of("This data exists only on this machine:", &losses);
 }
 
 pub fn delete(asked: &stead_cli::flags::Delete) -> Result<()> {
     let dir = &asked.cluster.data_dir;
-    stead_cli::rights::check(dir)?;
+    stead_client::rights::check(dir)?;
     stead_cli::confirm::deletion(asked, |list| stead_host::xfs_disk::while_mounted(dir, list))?;
     lifecycle::delete(dir, asked.kubeconfig.as_deref())
 }
 
 pub fn migrate(asked: &Migrate) -> Result<()> {
     let (dir, flags) = (&std::path::absolute(&asked.cluster.data_dir)?, &asked.etcd);
-    let place = in_force::place(dir);
+    let place = stead_client::profile::place(dir);
     if asked.from_etcd {
         let objects = progress::during("migrating", |_| migrate::from_etcd(dir))?;
         tell!("{objects} objects are in {}; `stead up{place}` starts the cluster without etcd", dir.display());

@@ -58,7 +58,7 @@ fn main() -> ExitCode {
         Some(supervisor::COMMAND) => finish(supervisor::main(rest)),
         Some(simulation::COMMAND) => report(simulation::main(rest)),
         Some(image::LOADER) => report(image::loader(rest)),
-        Some(delegated::COMMAND) => report(delegated::main(rest)),
+        Some(stead_client::routes::delegated::COMMAND) => report(delegated::main(rest)),
         _ => match stead_cli::args::parse(&args) {
             Ok(Command::Run(asked)) => finish(private::run(&asked)),
             Ok(command) => match delegated::cluster_of(&command).filter(|data_dir| delegated::is_possible(data_dir)) {
@@ -99,30 +99,30 @@ fn perform(command: Command) -> Result<()> {
         Command::Doctor { cluster } => doctor::run(&cluster.data_dir),
         Command::Checkpoint(asked) => stead_backup_format::checkpoint::run(&asked),
         Command::Reset(asked) => stead_backup_format::checkpoint::reset(&asked),
-        Command::Image(image) => image::run(&image).map_err(stead_cli::rights::advise),
-        Command::Backup(asked) => stead_backup_format::create::run(&asked).map_err(stead_cli::rights::advise),
+        Command::Image(image) => image::run(&image).map_err(stead_client::rights::advise),
+        Command::Backup(asked) => stead_backup_format::create::run(&asked).map_err(stead_client::rights::advise),
         Command::Restore(asked) => {
-            stead_backup_format::restore::run(&asked, &refuse_second_cluster).map_err(stead_cli::rights::advise)
+            stead_backup_format::restore::run(&asked, &refuse_second_cluster).map_err(stead_client::rights::advise)
         }
         Command::Copy(asked) => stead_copy::namespace::run(&asked),
         Command::Volume(Volumes::Import(asked)) => stead_copy::volume::import(&asked),
         Command::Volume(Volumes::Export(asked)) => stead_copy::volume::export(&asked),
-        Command::Volume(asked) => stead_backup_format::volume::run(&asked).map_err(stead_cli::rights::advise),
-        Command::Disk(asked) => stead_backup_format::disk::run(&asked).map_err(stead_cli::rights::advise),
-        Command::Repair(asked) => repair::run(&asked).map_err(stead_cli::rights::advise),
+        Command::Volume(asked) => stead_backup_format::volume::run(&asked).map_err(stead_client::rights::advise),
+        Command::Disk(asked) => stead_backup_format::disk::run(&asked).map_err(stead_client::rights::advise),
+        Command::Repair(asked) => repair::run(&asked).map_err(stead_client::rights::advise),
         Command::Logs(asked) if asked.node.is_some() => stead_maintenance::logs::run(&asked),
         Command::Support(asked) => stead_maintenance::support::run(&asked),
         Command::Upgrade(asked) => stead_maintenance::upgrade::run(&asked),
         Command::Dashboard(asked) => dashboard::run(&asked),
-        Command::Token(asked) => machines::token(&asked).map_err(stead_cli::rights::advise),
+        Command::Token(asked) => machines::token(&asked).map_err(stead_client::rights::advise),
         Command::Join(asked) => machines::join(&asked),
-        Command::Leave { cluster } => machines::leave(&cluster).map_err(stead_cli::rights::advise),
+        Command::Leave { cluster } => machines::leave(&cluster).map_err(stead_client::rights::advise),
         Command::Reconnect { server, cluster } => {
-            machines::reconnect(&cluster.data_dir, &server).map_err(stead_cli::rights::advise)
+            machines::reconnect(&cluster.data_dir, &server).map_err(stead_client::rights::advise)
         }
-        Command::Recover(asked) => recover::run(asked).map_err(stead_cli::rights::advise),
-        Command::Certificates(asked) => certificates::run(&asked).map_err(stead_cli::rights::advise),
-        Command::Migrate(asked) => machines::migrate(&asked).map_err(stead_cli::rights::advise),
+        Command::Recover(asked) => recover::run(asked).map_err(stead_client::rights::advise),
+        Command::Certificates(asked) => certificates::run(&asked).map_err(stead_client::rights::advise),
+        Command::Migrate(asked) => machines::migrate(&asked).map_err(stead_client::rights::advise),
         Command::Version => {
             tell!("stead {} (Kubernetes {})", env!("CARGO_PKG_VERSION"), stead_serve::KUBERNETES_VERSION);
             Ok(())

@@ -62,11 +62,11 @@ fn fill_and_run(data_dir: &Path, asked: &Run) -> Result<i32> {
     // kubectl may rewrite the file, with a lock beside it.
     let directory = data_dir.join("command");
     std::fs::DirBuilder::new().mode(0o700).create(&directory)?;
-    if let Some(caller) = stead_cli::kubeconfig::owner::caller() {
+    if let Some(caller) = stead_client::kubeconfig::owner::caller() {
         std::os::unix::fs::chown(&directory, Some(caller.uid), Some(caller.gid))?;
     }
     let kubeconfig = directory.join("kubeconfig");
-    stead_cli::kubeconfig::merge(Some(&kubeconfig), data_dir)?;
+    stead_cli::context::merge(Some(&kubeconfig), data_dir)?;
     let mut signals = Signals::catch()?;
     let mut child = Command::new(std::env::current_exe()?)
         .args([supervisor::COMMAND, &std::process::id().to_string()])

@@ -24,9 +24,9 @@ const NONE_LOST: &str = "none";
 pub fn run(mut asked: Recover) -> Result<()> {
     asked.cluster.data_dir = std::path::absolute(&asked.cluster.data_dir)?;
     let dir = &asked.cluster.data_dir;
-    stead_cli::rights::check(dir)?;
+    stead_client::rights::check(dir)?;
     // The restore onto an empty machine has a lock of its own.
-    let turn = File::open(dir.join(stead_cli::client::RUN)).ok().filter(|_| !asked.dry_run);
+    let turn = File::open(dir.join(stead_client::client::RUN)).ok().filter(|_| !asked.dry_run);
     ensure!(turn.iter().all(|turn| turn.try_lock().is_ok()), "another `stead recover` is under way on this machine");
     let mut wishes = wishes_of(&asked)?;
     let mut agreed = Vec::new();

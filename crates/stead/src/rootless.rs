@@ -11,7 +11,7 @@ use stead_io::user;
 /// Has to run before any thread starts.
 pub fn prepare(command: &Command) -> Result<()> {
     let cluster = match command {
-        Command::Ssh(asked) if stead_cli::client::is_up(&asked.cluster.data_dir) => {
+        Command::Ssh(asked) if stead_client::client::is_up(&asked.cluster.data_dir) => {
             return enter(&asked.cluster.data_dir);
         }
         Command::Up(asked) | Command::Try(asked) => return Ok(rootless::refuse_other_user(&asked.cluster.data_dir)?),

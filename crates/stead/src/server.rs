@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use stead_cli::flags::DATA_DIR;
 use stead_cli::tell;
+use stead_client::profile::DATA_DIR;
 use stead_etcd::options::parse_endpoints;
 use stead_io::logging;
 use stead_node::EvictionHard;
@@ -52,7 +52,7 @@ fn perform(options: &Options, task: Task) -> Result<()> {
         Task::Run => {
             crate::umask::set_for_server(&options.data_dir);
             logging::start(options.log);
-            stead_serve::run(options, stead_cli::kubeconfig::follow)
+            stead_serve::run(options, stead_client::kubeconfig::follow)
         }
         Task::Stop(within) => {
             if !stead_serve::stop(&options.data_dir, within)? {

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use stead_cli::flags::{Token, Up};
-use stead_cli::{client, progress, tell};
+use stead_cli::{progress, tell};
+use stead_client::client;
 use stead_io::etcd_status::{MemberState, Status};
 
 const SERVERS_WANTED: usize = 3;
@@ -17,7 +18,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(100);
 pub fn invite(up: &Up) -> Result<()> {
     let dir = &up.cluster.data_dir;
     if up.server.ha != Some(true)
-        || stead_cli::rights::is_foreign(dir)
+        || stead_client::rights::is_foreign(dir)
         || client::get(dir, "/-/status")?["settings"]["--ha"].is_null()
         || members_once_voting(dir)? >= SERVERS_WANTED
     {

@@ -6,7 +6,7 @@ use std::process::{Child, Command};
 
 use anyhow::{Context, Result, bail};
 use rustix::process::{self, Gid, Pid, Signal, Uid, WaitOptions};
-use stead_cli::kubeconfig::{owner, place};
+use stead_client::kubeconfig::{owner, place};
 use stead_host::program;
 
 use crate::signals::Signals;

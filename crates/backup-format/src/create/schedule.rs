@@ -41,7 +41,7 @@ fn record(asked: &Backup, place: &str, outcome: Result<()>) -> Result<()> {
     if stead_cli::lifecycle::has_cluster(&asked.cluster.data_dir)
         && let Err(error) = schedules::record(&asked.cluster.data_dir, place, trouble)
     {
-        complain!("stead: `stead status` will not show this backup: {:#}", stead_cli::rights::advise(error));
+        complain!("stead: `stead status` will not show this backup: {:#}", stead_client::rights::advise(error));
     }
     outcome
 }

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use stead_api::Key;
-use stead_cli::{client, complain};
+use stead_cli::complain;
+use stead_client::client;
 use stead_control::facts::list;
 use stead_control::names::{NODE, POD, VOLUME};
 use stead_host::workspace::volumes_directory;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use stead_api::Key;
-use stead_cli::client;
+use stead_client::client;
 use stead_json::Value;
 
 /// The field manager of all that a restore creates.

@@ -67,7 +67,7 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
         }
     };
     // Each restore deletes the volumes that another has not finished.
-    let turn = File::open(api.data_dir.join(stead_cli::client::RUN))?;
+    let turn = File::open(api.data_dir.join(stead_client::client::RUN))?;
     turn.lock()?;
     // Reading may have taken hours.
     let part = select(&backup)?;

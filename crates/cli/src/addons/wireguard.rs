@@ -6,10 +6,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use stead_client::client;
 use stead_json::Value;
 
 use super::{LOOK_PAUSE, annotate_system, system_annotation};
-use crate::{client, tell};
+use crate::tell;
 
 /// On the namespace `kube-system`: `prepare` asks the machines for their keys, and `true` has them encrypt.
 const STAGE: &str = "stead.local/wireguard";

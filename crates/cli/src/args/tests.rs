@@ -1,10 +1,11 @@
 //! Every spelling that scripts may have in use.
 
+use stead_client::profile::{DATA_DIR, for_caller};
+
 use super::*;
 use crate::flags::{
-    Cluster, DATA_DIR, Delete, Down, Image, Kubectl, MinikubeFlags, Output, Pull, ServerFlags, Shell, Ssh, Status, Up,
+    Cluster, Delete, Down, Image, Kubectl, MinikubeFlags, Output, Pull, ServerFlags, Shell, Ssh, Status, Up,
 };
-use crate::profile::for_caller;
 
 fn words(text: &str) -> Vec<String> {
     text.split_whitespace().map(str::to_owned).collect()

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use serde::{Deserialize, Serialize};
+use stead_client::client;
 
 use super::Finding;
-use crate::client;
 
 const LINES_MAX: usize = 10;
 const LINE_LETTERS_MAX: usize = 400;

@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, FromArgMatches, ValueHint};
+use stead_client::profile;
+use stead_client::profile::DATA_DIR;
 
-use super::{DATA_DIR, DATA_DIR_VARIABLE};
-use crate::profile;
+use super::DATA_DIR_VARIABLE;
 
 /// Selects the cluster.
 #[derive(Clone, Debug, PartialEq)]
@@ -36,7 +37,7 @@ impl FromArgMatches for Cluster {
             (named, _) => {
                 let of_machine = named.unwrap_or(data_dir);
                 let is_start = matches!(matches.try_get_one::<bool>("no_node"), Ok(Some(_)));
-                let is_shut_out = is_start && crate::rights::check_api(&of_machine).is_err();
+                let is_shut_out = is_start && stead_client::rights::check_api(&of_machine).is_err();
                 profile::for_caller(of_machine, starts_own || is_shut_out)
             }
         };

@@ -91,7 +91,7 @@ pub struct Reset {
 }
 
 fn name(text: &str) -> Result<String, String> {
-    crate::profile::data_dir(text).map(|_| text.into())
+    stead_client::profile::data_dir(text).map(|_| text.into())
 }
 
 fn wait_for(text: &str) -> Result<WaitFor, &'static str> {

@@ -1,4 +1,4 @@
-//! Starts a command with the server's rights for an administrator without sudo; see [`stead_cli::delegated`].
+//! Starts a command with the server's rights for an administrator without sudo.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -14,7 +14,7 @@ pub fn start(server: &Server, user: &User, data_dir: &Path, order: &[u8]) -> Res
     ensure!(has_node && user.groups.iter().any(|group| group == "system:masters"), "run this with sudo");
     let mut command =
         Command::new(std::env::current_exe().ok().filter(|path| path.exists()).unwrap_or("/proc/self/exe".into()));
-    command.arg(stead_cli::delegated::COMMAND).arg(data_dir).arg(std::str::from_utf8(order)?);
+    command.arg(stead_client::routes::delegated::COMMAND).arg(data_dir).arg(std::str::from_utf8(order)?);
     let mut child = command.env_remove("NOTIFY_SOCKET").stdin(Stdio::null()).spawn()?;
     std::thread::spawn(move || child.wait());
     Ok(String::new())

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use stead_api::{KindName, Request, Status};
 use stead_apiserver::Head;
-use stead_cli::problems::Problem;
+use stead_client::routes::problems::Problem;
 use stead_control::names::{EVENT, INGRESS, POD, SERVICE};
 use stead_diagnosis::{Cluster, Finding};
 use stead_json::{Value, json};

@@ -4,7 +4,7 @@
 use k8s_openapi::api::core::v1::Node;
 use stead_api::Object;
 use stead_backup_format::schedules;
-use stead_cli::problems::Problem;
+use stead_client::routes::problems::Problem;
 use stead_control::facts::state::is_node_ready;
 use stead_control::names::{NODE, VOLUME};
 use stead_io::etcd_status::MemberState;
@@ -114,14 +114,14 @@ fn of_servers(server: &Server) -> Vec<Problem> {
             all.push(Problem::new("EtcdMemberDown", &member.name, text));
         }
     }
-    all.extend(stead_cli::status::lack_of_spare(&etcd).map(|why| Problem::new("NoSpareServer", "etcd", why)));
+    all.extend(stead_io::etcd_status::lack_of_spare(&etcd).map(|why| Problem::new("NoSpareServer", "etcd", why)));
     all
 }
 
 fn broken_paths(machine: &str, faults: &Faults) -> Vec<Problem> {
     faults
         .iter()
-        .map(|(step, text)| Problem::new(stead_cli::paths::PROBLEM, &format!("{machine} to {step}"), text))
+        .map(|(step, text)| Problem::new(stead_client::routes::paths::PROBLEM, &format!("{machine} to {step}"), text))
         .collect()
 }
 

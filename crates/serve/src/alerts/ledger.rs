@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use stead_cli::problems::Problem;
+use stead_client::routes::problems::Problem;
 
 const OF_NAMESPACE_MAX: usize = 10;
 const OF_TENANTS_MAX: usize = 100;

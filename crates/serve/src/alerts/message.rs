@@ -1,7 +1,7 @@
 //! The three formats of messages. What tenants wrote appears only inside one line of a body, never in a header.
 
 use jiff::Timestamp;
-use stead_cli::problems::Problem;
+use stead_client::routes::problems::Problem;
 use stead_json::{Value, json};
 
 use super::ledger::{Entry, State};

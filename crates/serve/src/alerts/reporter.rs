@@ -8,7 +8,7 @@ use std::{fs, io};
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
-use stead_cli::problems::Problem;
+use stead_client::routes::problems::Problem;
 use stead_io::clock;
 
 use super::ledger::{Ledger, State};

@@ -56,7 +56,7 @@ pub fn serve(server: &Arc<Server>, node: &str, path: &str, parts: &Parts) -> Res
             let mut all = Vec::new();
             for volumes in host.volumes_directories() {
                 let found =
-                    stead_host::volumes_disk::require(&volumes).and_then(|()| stead_cli::holdings::of_node(&volumes));
+                    stead_host::volumes_disk::require(&volumes).and_then(|()| stead_host::holdings::of_node(&volumes));
                 all.extend(found.map_err(|error| Status::unavailable(error.to_string()))?);
             }
             Ok(json_response(serde_json::to_vec(&all).unwrap_or_default().into()))

@@ -84,8 +84,8 @@ pub fn command(asked: &Recover, look: &Look, wishes: &Wishes) -> String {
     let mut command = "stead recover --yes".to_owned();
     for (name, value) in flags {
         if let Some(value) = value {
-            command += &format!(" --{name} {}", in_force::quoted(&value));
+            command += &format!(" --{name} {}", stead_client::profile::quoted(&value));
         }
     }
-    command + &in_force::place(&asked.cluster.data_dir)
+    command + &stead_client::profile::place(&asked.cluster.data_dir)
 }

@@ -7,7 +7,8 @@ use anyhow::{Result, ensure};
 use stead_backup_format::recovery::lost_volumes;
 use stead_cli::flags::{Recover, Restore, Token};
 use stead_cli::lifecycle::restart_around;
-use stead_cli::{client, kubeconfig, progress, tell};
+use stead_cli::{progress, tell};
+use stead_client::{client, kubeconfig};
 use stead_io::addresses::is_local;
 use stead_json::Value;
 use stead_recovery::findings::{Here, Reach, Saved};
@@ -108,7 +109,7 @@ fn restore(look: &Look, restore: &Restore) -> Result<()> {
     if look.found.is_ha {
         restart_around(dir, &["--ha=true".into()], || Ok(()))?;
     }
-    kubeconfig::merge(None, dir)?;
+    stead_cli::context::merge(None, dir)?;
     Ok(())
 }
 

@@ -55,7 +55,7 @@ impl Machine {
     }
 
     pub fn server(&self) -> Option<i32> {
-        stead_cli::client::get(&self.cluster.data(), "/-/status").ok()?["pid"].as_i64()?.try_into().ok()
+        stead_client::client::get(&self.cluster.data(), "/-/status").ok()?["pid"].as_i64()?.try_into().ok()
     }
 
     pub fn replace_disks(&self) {
@@ -92,7 +92,7 @@ impl Machine {
             "volumesnapshots" => "apis/snapshot.storage.k8s.io",
             _ => "api",
         };
-        stead_cli::client::get(&self.cluster.data(), &format!("/{group}/v1/namespaces/m/{plural}/{name}"))
+        stead_client::client::get(&self.cluster.data(), &format!("/{group}/v1/namespaces/m/{plural}/{name}"))
             .unwrap_or_default()
     }
 

@@ -35,7 +35,7 @@ pub fn is_foreign(data_dir: &Path) -> bool {
 /// The same for a command that needs only the API: a context of the cluster will do.
 pub fn check_api(data_dir: &Path) -> Result<()> {
     check(data_dir).or_else(|refusal| {
-        let place = crate::in_force::place(data_dir);
+        let place = crate::profile::place(data_dir);
         crate::kubeconfig::access::find(None, data_dir)
             .map(drop)
             .map_err(|_| anyhow!("{refusal}, or get its context once: sudo stead update-context{place}"))

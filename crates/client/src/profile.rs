@@ -1,16 +1,14 @@
-//! Clusters with a name (`--profile NAME`): where their data is, and which port a new one gets. `list.rs` prints them.
+//! Clusters with a name (`--profile NAME`): where their data is, and which port a new one gets.
 //!
 //! The name is the data directory's and the context's. The cluster without a name is called `stead`.
-
-pub mod list;
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use stead_json::Value;
 
-use crate::flags::{DATA_DIR, ServerFlags};
-
+/// The default of `--data-dir`.
+pub const DATA_DIR: &str = "/var/lib/stead";
 /// Has a data directory for each name.
 const DIRECTORY: &str = "/var/lib/stead-profiles";
 /// The name of the cluster in the default data directory.
@@ -72,14 +70,14 @@ pub fn unit(data_dir: &Path) -> String {
 }
 
 /// A port for a new cluster with a name, unless a flag chooses one.
-pub fn choose_port(data_dir: &Path, server: &mut ServerFlags) {
+pub fn choose_port(data_dir: &Path, api_port: &mut Option<String>) {
     let is_named = name_of(data_dir).is_some() && data_dir != Path::new(DATA_DIR);
-    if !is_named || server.api_port.is_some() || data_dir.join("cluster.json").exists() {
+    if !is_named || api_port.is_some() || data_dir.join("cluster.json").exists() {
         return;
     }
     // Those of clusters that are down count, too.
     let known: Vec<Value> = clusters().iter().map(|dir| description(dir)["apiPort"].clone()).collect();
-    server.api_port = free_port(&known).map(|port| port.to_string());
+    *api_port = free_port(&known).map(|port| port.to_string());
 }
 
 fn free_port(known: &[Value]) -> Option<u16> {
@@ -89,7 +87,7 @@ fn free_port(known: &[Value]) -> Option<u16> {
 }
 
 /// The data directories of the clusters with a name, the default one first.
-pub(crate) fn clusters() -> Vec<PathBuf> {
+pub fn clusters() -> Vec<PathBuf> {
     let both = |path: &str| [PathBuf::from(path)].into_iter().chain(of_user(path.as_ref()));
     let entries = both(DIRECTORY).flat_map(std::fs::read_dir).flatten().flatten();
     let mut named: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
@@ -103,6 +101,24 @@ pub(crate) fn clusters() -> Vec<PathBuf> {
 pub fn description(data_dir: &Path) -> Value {
     let text = std::fs::read(data_dir.join("cluster.json")).unwrap_or_default();
     serde_json::from_slice(&text).unwrap_or_default()
+}
+
+/// ` --data-dir DIR` or ` --profile NAME` for a command that is printed; nothing for the default directory.
+pub fn place(data_dir: &Path) -> String {
+    match name_of(data_dir) {
+        _ if data_dir == Path::new(DATA_DIR) => String::new(),
+        Some(name) => format!(" --profile {name}"),
+        None => format!(" --data-dir {}", quoted(&data_dir.to_string_lossy())),
+    }
+}
+
+/// Quotes a word for a shell.
+pub fn quoted(word: &str) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/-_.:,=+@".contains(letter);
+    match word.chars().all(is_plain) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 //! `merged.rs` records which have the context, and `own.rs` reads the cluster's own kubeconfig.
 
 pub mod access;
-mod edit;
+pub mod edit;
 mod entries;
 mod merged;
 mod own;
@@ -15,10 +15,8 @@ pub mod place;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use stead_json::Value;
 
 use self::own::OwnKubeconfig;
-use crate::{complain, tell};
 
 /// The result of a merge.
 pub struct Merged {
@@ -31,7 +29,7 @@ pub struct Merged {
 ///
 /// # Errors
 /// When a file cannot be read, parsed or written; it is unchanged then.
-pub fn merge(flag: Option<&Path>, data_dir: &Path) -> Result<Merged> {
+pub fn merge(flag: Option<&Path>, data_dir: &Path, mut notify: impl FnMut(String)) -> Result<Merged> {
     let mut own = OwnKubeconfig::read(data_dir)?;
     let server = own.cluster()["cluster"]["server"].as_str().unwrap_or_default().to_owned();
     let mut merged = Merged { context: String::new(), server, files: Vec::new() };
@@ -44,10 +42,10 @@ pub fn merge(flag: Option<&Path>, data_dir: &Path) -> Result<Merged> {
             true
         })?;
         if let Some(kept) = written.comments {
-            tell!("the comments of {} are in {} now", file.display(), kept.display());
+            notify(format!("the comments of {} are in {} now", file.display(), kept.display()));
         }
         if written.is_closed {
-            tell!("{} can be read by its owner only now: the cluster's key is in it", file.display());
+            notify(format!("{} can be read by its owner only now: the cluster's key is in it", file.display()));
         }
         // The first file is the caller's: kubectl reads that one.
         if merged.context.is_empty() {
@@ -57,30 +55,6 @@ pub fn merge(flag: Option<&Path>, data_dir: &Path) -> Result<Merged> {
         merged.files.push(file);
     }
     Ok(merged)
-}
-
-/// Merges the context again and says whether anything had to be changed.
-///
-/// # Errors
-/// As [`merge`].
-pub fn update(flag: Option<&Path>, data_dir: &Path) -> Result<()> {
-    let files = place::files(flag)?;
-    let look = || files.iter().map(|file| edit::look(file)).collect::<Vec<_>>();
-    let clusters = |configs: &[Option<Value>]| {
-        configs.iter().map(|config| config.as_ref().map(|config| config["clusters"].clone())).collect::<Vec<_>>()
-    };
-    let before = clusters(&look());
-    let merged = merge(flag, data_dir)?;
-    let context = &merged.context;
-    match clusters(&look()) == before {
-        true => tell!("* No changes required for the \"{context}\" context"),
-        false => {
-            let place = merged.server.trim_start_matches("https://");
-            tell!("* \"{context}\" context has been updated to point to {place}");
-        }
-    }
-    tell!("* Current context is \"{context}\"");
-    Ok(())
 }
 
 /// A cluster's context in a user's kubeconfig.
@@ -139,7 +113,7 @@ pub fn follow(data_dir: &Path) -> Result<()> {
 ///
 /// # Errors
 /// When the files cannot be found.
-pub fn remove(flag: Option<&Path>, data_dir: &Path) -> Result<()> {
+pub fn remove(flag: Option<&Path>, data_dir: &Path, mut warn: impl FnMut(String)) -> Result<()> {
     let Ok(mut own) = OwnKubeconfig::read(data_dir) else { return Ok(()) };
     let mut files = place::files(flag)?;
     files.extend(merged::files(data_dir));
@@ -150,7 +124,7 @@ pub fn remove(flag: Option<&Path>, data_dir: &Path) -> Result<()> {
         let removed = edit::edit_existing(&file, |config| entries::remove(config, &own));
         if let Err(error) = removed {
             // The cluster is deleted all the same.
-            complain!("stead: the context is still in {}: {error:#}", file.display());
+            warn(format!("the context is still in {}: {error:#}", file.display()));
         }
     }
     Ok(())

@@ -1,24 +1,25 @@
 //! Prints the clusters with a name: `stead profile list`.
 
 use anyhow::Result;
+use stead_client::profile::{clusters, description, name_of};
+use stead_client::{client, kubeconfig};
 use stead_json::json;
 
-use super::{clusters, description, name_of};
 use crate::flags::Output;
 use crate::table::Table;
-use crate::{client, kubeconfig, tell};
+use crate::tell;
 
 /// Performs `stead profile list`.
 pub fn list(output: Option<Output>) -> Result<()> {
     let mut found = Vec::new();
     for data_dir in clusters() {
         let mut config = description(&data_dir);
-        if crate::rights::is_foreign(&data_dir) {
+        if stead_client::rights::is_foreign(&data_dir) {
             let settings = &client::get(&data_dir, "/-/status").unwrap_or_default()["settings"];
             let number = |flag: &str| settings[flag].as_str()?.parse::<u32>().ok();
             config = json!({"apiPort": number("--api-port"), "nodes": number("--nodes")});
         }
-        let idle = if crate::rights::check_api(&data_dir).is_ok() { "Stopped" } else { "Unknown" };
+        let idle = if stead_client::rights::check_api(&data_dir).is_ok() { "Stopped" } else { "Unknown" };
         let context = kubeconfig::context(&data_dir);
         found.push(json!({"Name": name_of(&data_dir), "Status": if client::is_up(&data_dir) { "Running" } else { idle },
             "Port": config["apiPort"], "Nodes": config["nodes"], "Context": context.as_ref().map_or("", |context| &context.name),

@@ -1,18 +1,15 @@
 //! The data on the disks of this machine, read without a server: for `stead volume list`, `leave` and `delete`.
 
-use std::fs;
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 use stead_json::Value;
-use stead_kinds::persistentvolume::disks;
-use stead_kinds::persistentvolume::identity::{self, Identity, State};
-
-use crate::complain;
+use stead_kinds::persistentvolume::identity::{Identity, State};
+use stead_kinds::persistentvolume::{disks, identity};
 
 const REPLICAS: &str = ".replicas";
-const SHOWN_MAX: usize = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Form {
@@ -117,20 +114,6 @@ pub fn losses(data_dir: &Path, describe: impl Fn(&str) -> Option<String>) -> Vec
         }
     }
     lines
-}
-
-/// Prints the first of these lines below a heading, or nothing if there are none.
-pub fn warn_of(heading: &str, lines: &[String]) {
-    if lines.is_empty() {
-        return;
-    }
-    complain!("{heading}");
-    for line in lines.iter().take(SHOWN_MAX) {
-        complain!("  {}", line.replace(char::is_control, " "));
-    }
-    if lines.len() > SHOWN_MAX {
-        complain!("  and {} more", lines.len() - SHOWN_MAX);
-    }
 }
 
 impl std::fmt::Display for Holding {

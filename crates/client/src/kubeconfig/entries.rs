@@ -152,7 +152,7 @@ fn context_name(config: &Value, own: &OwnKubeconfig) -> String {
     let is_taken = |one: &Value| one["name"] == NAME && (one["cluster"]["server"] != *server || own.is_other(one));
     let taken = entries(config, "clusters").any(is_taken);
     match own.data_dir.file_name() {
-        Some(last) if taken && own.data_dir != Path::new(crate::flags::DATA_DIR) => {
+        Some(last) if taken && own.data_dir != Path::new(crate::profile::DATA_DIR) => {
             format!("{NAME}-{}", last.to_string_lossy())
         }
         _ => NAME.to_owned(),
