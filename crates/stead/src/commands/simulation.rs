@@ -13,7 +13,7 @@ pub const COMMAND: &str = "container-obstacles";
 
 pub fn main(words: &[String]) -> Result<()> {
     let [data_dir] = words else { anyhow::bail!("{COMMAND} takes a data directory") };
-    for check in crate::doctor::of_machine(Path::new(data_dir))? {
+    for check in super::doctor::of_machine(Path::new(data_dir))? {
         if let Some(fault) = check.fault.as_ref().filter(|_| check.concerns_all_pods()) {
             tell!("  {}: {fault}", check.subject);
         }

@@ -3,6 +3,8 @@
 //! A keeper process, in a session of its own, starts the cluster and deletes it when its input ends. So the cluster
 //! also goes if this process is killed, at any moment.
 
+pub mod supervisor;
+
 use std::io::{self, BufRead, BufReader};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::os::unix::process::ExitStatusExt;
@@ -14,7 +16,6 @@ use stead_cli::flags::{DATA_DIR_VARIABLE, Run};
 use stead_cli::{complain, evidence, lifecycle, tell};
 
 use crate::signals::Signals;
-use crate::supervisor;
 
 pub const KEEPER: &str = "keep-private-cluster";
 /// A short test needs little of the disk, and the machines of CI have little.
@@ -23,7 +24,7 @@ const DEFAULTS: [&str; 3] = ["--api-port=0", "--bind-address=127.0.0.1", "--evic
 /// Returns the command's exit code.
 pub fn run(asked: &Run) -> Result<i32> {
     ensure!(asked.server.etcd.etcd.is_none(), "a private cluster cannot be on etcd");
-    crate::doctor::warn(&asked.server);
+    super::doctor::warn(&asked.server);
     let mut keeper = Command::new(std::env::current_exe()?);
     let mut keeper = keeper
         .arg(KEEPER)
@@ -57,7 +58,7 @@ fn run_in(data_dir: &Path, asked: &Run) -> Result<i32> {
 }
 
 fn fill_and_run(data_dir: &Path, asked: &Run) -> Result<i32> {
-    asked.image.iter().try_for_each(|image| crate::image::load(data_dir, image).map(drop))?;
+    asked.image.iter().try_for_each(|image| super::image::load(data_dir, image).map(drop))?;
     lifecycle::fill_with(data_dir, &asked.contents)?;
     // kubectl may rewrite the file, with a lock beside it.
     let directory = data_dir.join("command");

@@ -37,7 +37,7 @@ pub fn take(asked: &Recover, look: &Look, step: &Step) -> Result<()> {
         }
         Step::Rejoin(server) => {
             restart_around(dir, &[], || commands::rejoin(dir, *server.ip()))?;
-            crate::servers::wait_for_vote(dir)?;
+            crate::commands::machines::servers::wait_for_vote(dir)?;
         }
         Step::GoOnAlone => go_on_alone(dir, None)?,
         Step::RestoreSnapshot(saved) => go_on_alone(dir, Some(Path::new(&saved.place)))?,
@@ -161,9 +161,9 @@ pub fn invite(asked: &Recover, look: &Look, steps: &[Step]) -> Result<()> {
         };
         if steps.iter().any(leaves_gap) {
             tell!("To add a {}, run this on it within two hours:", if server { "server" } else { "node" });
-            let ttl = crate::servers::INVITATION_TIME;
+            let ttl = crate::commands::machines::servers::INVITATION_TIME;
             let cluster = asked.cluster.clone();
-            crate::machines::token(&Token::Create { cluster, print_join_command: true, server, ttl })?;
+            crate::commands::machines::token(&Token::Create { cluster, print_join_command: true, server, ttl })?;
         }
     }
     Ok(())

@@ -25,7 +25,7 @@ pub fn invite(up: &Up) -> Result<()> {
         return Ok(());
     }
     tell!("with three servers any one may fail; run this as root on the others within two hours:");
-    crate::machines::token(&Token::Create {
+    super::token(&Token::Create {
         cluster: up.cluster.clone(),
         print_join_command: true,
         server: true,

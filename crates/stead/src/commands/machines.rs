@@ -1,5 +1,7 @@
 //! `stead token create`, `stead join`, `stead reconnect`, `stead leave` and `stead migrate`.
 
+pub mod servers;
+
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
@@ -98,7 +100,7 @@ pub fn join(asked: &Join) -> Result<()> {
     if asked.as_server {
         progress::during("joining", |_| stead_serve::joined::as_server::join(&dir, &invitation))?;
         lifecycle::up(&up)?;
-        crate::servers::wait_for_vote(&dir)?;
+        servers::wait_for_vote(&dir)?;
     } else {
         joined::check_flags(&options)?;
         progress::during("joining", |_| joined::join(&dir, &invitation))?;

@@ -31,7 +31,7 @@ pub fn run(data_dir: &Path) -> Result<()> {
     let paths = paths(data_dir);
     let mut all = of_machine(data_dir)?;
     all.extend(paths);
-    let has_kubectl = crate::image::is_installed("kubectl");
+    let has_kubectl = super::image::is_installed("kubectl");
     let fault = (!has_kubectl).then(|| "there is none on the PATH; see https://kubernetes.io/docs/tasks/tools".into());
     all.push(Check { subject: "kubectl", fault, is_optional: true });
     for Check { subject, fault, is_optional } in &all {
