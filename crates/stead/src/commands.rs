@@ -1,6 +1,7 @@
 //! The commands, a module for each. They ask and print; nothing that the server runs imports them.
 
 pub mod certificates;
+pub mod copy;
 pub mod dashboard;
 pub mod doctor;
 pub mod foreground;
@@ -39,9 +40,9 @@ pub fn perform(command: Command) -> Result<()> {
         Command::Restore(asked) => {
             stead_backup_format::restore::run(&asked, &refuse_second_cluster).map_err(stead_client::rights::advise)
         }
-        Command::Copy(asked) => stead_copy::namespace::run(&asked),
-        Command::Volume(Volumes::Import(asked)) => stead_copy::volume::import(&asked),
-        Command::Volume(Volumes::Export(asked)) => stead_copy::volume::export(&asked),
+        Command::Copy(asked) => copy::namespace::run(&asked),
+        Command::Volume(Volumes::Import(asked)) => copy::volume::import(&asked),
+        Command::Volume(Volumes::Export(asked)) => copy::volume::export(&asked),
         Command::Volume(asked) => stead_backup_format::volume::run(&asked).map_err(stead_client::rights::advise),
         Command::Disk(asked) => stead_backup_format::disk::run(&asked).map_err(stead_client::rights::advise),
         Command::Repair(asked) => repair::run(&asked).map_err(stead_client::rights::advise),

@@ -32,7 +32,7 @@ pub fn main() -> ExitCode {
         Some(stead_backup_restic::worker::COMMAND) => report(stead_backup_restic::worker::main()),
         Some(stead_etcd::own::process::COMMAND) => report(stead_etcd::own::process::tethered(rest)),
         Some(stead_maintenance::trial::COMMAND) => stead_maintenance::trial::main(rest),
-        Some(stead_copy::worker::COMMAND) => report(stead_copy::worker::main(rest)),
+        Some(crate::commands::copy::worker::COMMAND) => report(crate::commands::copy::worker::main(rest)),
         Some(stead_cli::completion::COMMAND) => {
             stead_cli::completion::main(rest);
             ExitCode::SUCCESS

@@ -10,9 +10,9 @@ use stead_control::facts::list;
 use stead_control::names::{POD, VOLUME_MOVE};
 use stead_json::{Value, json};
 
-use crate::kubectl::{Kubectl, wait};
-use crate::transfer::Directory;
-use crate::{HELPER, checksum, shown, text, worker};
+use super::kubectl::{Kubectl, wait};
+use super::transfer::Directory;
+use super::{HELPER, checksum, shown, text, worker};
 
 const IMAGE: &str = "docker.io/library/busybox:1.37";
 const SCRATCH: &str = "/scratch";

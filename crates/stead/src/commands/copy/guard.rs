@@ -11,7 +11,8 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::checksum::{self, Depth};
+use super::checksum;
+use super::checksum::Depth;
 
 const RENEWAL: Duration = Duration::from_millis(200);
 /// The stamp runs ahead by this, so that it covers the last writes of a worker that is killed.

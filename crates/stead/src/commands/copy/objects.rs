@@ -12,10 +12,10 @@ use stead_control::names::{CLAIM, CUSTOM_RESOURCE, POD, SERVICE_ACCOUNT};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put_list;
 
-use crate::kubectl::{Kubectl, wait};
-use crate::plan::{Facts, Plan, is_copy_of, is_default_account};
-use crate::workloads::{controllers, is_workload};
-use crate::{shown, text};
+use super::kubectl::{Kubectl, wait};
+use super::plan::{Facts, Plan, is_copy_of, is_default_account};
+use super::workloads::{controllers, is_workload};
+use super::{shown, text};
 
 pub fn create_definitions(target: &Kubectl, plan: &Plan, timeout: u32) -> Result<()> {
     for (key, definition) in &plan.definitions {

@@ -11,7 +11,7 @@ use stead_backup_format::restore::selection::Objects;
 use stead_control::facts::list;
 use stead_json::Value;
 
-use crate::{shown, text};
+use super::{shown, text};
 
 const POLL: Duration = Duration::from_millis(300);
 

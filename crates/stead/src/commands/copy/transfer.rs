@@ -7,8 +7,9 @@ use std::process::{Child, Command};
 use anyhow::{Context, Result, bail, ensure};
 use stead_cli::progress::{self, Progress};
 
-use crate::kubectl::{finish, spawn};
-use crate::worker::{self, BUFFER_BYTES};
+use super::kubectl::{finish, spawn};
+use super::worker;
+use super::worker::BUFFER_BYTES;
 
 /// A directory, and the way to start a worker on it.
 pub struct Directory {

@@ -9,8 +9,8 @@ use ring::digest::{Context, SHA256};
 use stead_cli::progress::Progress;
 use stead_file_tree::archive::{DIGEST, Writer};
 
-use crate::worker::BUFFER_BYTES;
-use crate::{checksum, transfer};
+use super::worker::BUFFER_BYTES;
+use super::{checksum, transfer};
 
 const BLOCK: usize = 512;
 /// The header and the data of the checksum, and the two blocks of zeros that end each archive.

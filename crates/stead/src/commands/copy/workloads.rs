@@ -9,7 +9,7 @@ use stead_control::names::{
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 
-use crate::{BEFORE_STOP, HELPER, annotation, text};
+use super::{BEFORE_STOP, HELPER, annotation, text};
 
 /// Owner references may form a circle.
 const OWNERS_MAX: usize = 16;

@@ -16,11 +16,11 @@ use stead_cli::{progress, tell};
 use stead_control::names::{CLAIM, STORAGE_CLASS};
 use stead_json::{Value, json};
 
-use crate::helper::Blueprint;
-use crate::kubectl::{Access, Kubectl, finish};
-use crate::transfer::{self, Directory};
-use crate::workloads::{self, Switch};
-use crate::{INCOMPLETE, annotation, archive, checksum, lease, plan, shown, source, text};
+use super::helper::Blueprint;
+use super::kubectl::{Access, Kubectl, finish};
+use super::transfer::Directory;
+use super::workloads::Switch;
+use super::{INCOMPLETE, annotation, archive, checksum, lease, plan, shown, source, text, transfer, workloads};
 
 struct Claim {
     cluster: Kubectl,

@@ -10,8 +10,9 @@ use anyhow::{Result, bail};
 use stead_file_tree::archive::Writer;
 use stead_file_tree::copy::Sender;
 
-use crate::checksum::{self, Depth};
-use crate::guard::Guard;
+use super::checksum;
+use super::checksum::Depth;
+use super::guard::Guard;
 
 pub const COMMAND: &str = "copy-worker";
 /// Workers of one release understand each other.

@@ -6,11 +6,11 @@ use stead_backup_format::restore::selection::{self, Objects};
 use stead_cli::{progress, tell};
 use stead_control::names::STATEFUL_SET;
 
-use crate::helper::READER;
-use crate::kubectl::{Kubectl, wait};
-use crate::plan::Plan;
-use crate::workloads::{self, Switch, is_workload};
-use crate::{HELPER, shown};
+use super::helper::READER;
+use super::kubectl::{Kubectl, wait};
+use super::plan::Plan;
+use super::workloads::{Switch, is_workload};
+use super::{HELPER, shown, workloads};
 
 const RESTARTED: &str = "was started or changed during the copy; pause its operator or autoscaler, and retry";
 

@@ -17,8 +17,8 @@ use stead_control::names::{
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 
-use crate::workloads::{self, Switch, is_helper, is_workload};
-use crate::{BEFORE_STOP, COPIED_FROM, INCOMPLETE, VERIFIED, annotation, shown, text};
+use super::workloads::{Switch, is_helper, is_workload};
+use super::{BEFORE_STOP, COPIED_FROM, INCOMPLETE, VERIFIED, annotation, shown, text, workloads};
 
 /// Other classes name a driver or a controller of their own cluster.
 const PORTABLE: [&str; 3] = [CUSTOM_RESOURCE, CLUSTER_ROLE, "priorityclasses.scheduling.k8s.io"];

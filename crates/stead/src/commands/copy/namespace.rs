@@ -15,13 +15,13 @@ use stead_control::facts::list;
 use stead_control::names::{CUSTOM_RESOURCE, NAMESPACE, STORAGE_CLASS};
 use stead_json::{Value, json};
 
-use crate::helper::{Blueprint, Helper};
-use crate::kubectl::{Access, Kubectl, Resource};
-use crate::lease::{self, Lease};
-use crate::plan::{Facts, Plan};
-use crate::transfer::{self, Directory};
-use crate::workloads::{self, Switch};
-use crate::{INCOMPLETE, VERIFIED, annotation, objects, shown, source, text};
+use super::helper::{Blueprint, Helper};
+use super::kubectl::{Access, Kubectl, Resource};
+use super::lease::Lease;
+use super::plan::{Facts, Plan};
+use super::transfer::Directory;
+use super::workloads::Switch;
+use super::{INCOMPLETE, VERIFIED, annotation, lease, objects, shown, source, text, transfer, workloads};
 
 pub fn run(asked: &CopyNamespace) -> Result<()> {
     let labels = asked.selector.as_deref().unwrap_or_default();

@@ -9,8 +9,8 @@ use stead_cli::complain;
 use stead_control::names::LEASE;
 use stead_json::json;
 
-use crate::kubectl::Kubectl;
-use crate::{HELPER, shown};
+use super::kubectl::Kubectl;
+use super::{HELPER, shown};
 
 const RENEWAL: Duration = Duration::from_secs(3);
 const EXPIRY: Duration = Duration::from_secs(15);
