@@ -100,7 +100,7 @@ pub fn save(data_dir: &Path, directory: &Path) -> Result<()> {
         let written = owner::as_owner(&path, create).and_then(|mut file| Ok(io::copy(content, &mut file)?));
         written.with_context(|| format!("write {}", path.display()))
     };
-    keep(crate::logs::FILE, &mut File::open(data_dir.join(crate::logs::FILE))?)?;
+    keep(stead_maintenance::log_files::FILE, &mut File::open(data_dir.join(stead_maintenance::log_files::FILE))?)?;
     for container in containers(data_dir)? {
         for (query, ending) in [("timestamps=true", "log"), ("timestamps=true&previous=true", "previous.log")] {
             if let Some(mut log) = container.log(data_dir, query) {

@@ -12,6 +12,7 @@ use std::path::Path;
 use anyhow::{Context, Result, bail};
 use stead_client::settings::Running;
 use stead_client::{client, profile};
+use stead_maintenance::systemd::quoted;
 
 use crate::flags::InstallService;
 use crate::{in_force, tell};
@@ -130,17 +131,6 @@ fn proxy_settings(variable: impl Fn(&str) -> Option<String>) -> Result<String> {
         }
     }
     Ok(lines)
-}
-
-/// Quotes a word for a command line in a unit.
-pub fn quoted(word: &str) -> Result<String> {
-    if word.chars().any(char::is_control) {
-        bail!("{word:?} cannot stand in a unit");
-    }
-    // systemd expands `%` and, in command lines, `$`.
-    let word = word.replace('\\', "\\\\").replace('"', "\\\"").replace('%', "%%").replace('$', "$$");
-    let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "/-_.:=,%$".contains(c));
-    Ok(if is_plain && !word.is_empty() { word } else { format!("\"{word}\"") })
 }
 
 #[cfg(test)]

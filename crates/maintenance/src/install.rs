@@ -4,22 +4,23 @@
 //! to the trial. It also keeps clusters that share the binary from upgrading at the same time.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read};
+use std::fs::File;
+use std::io::{ErrorKind, Read};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use anyhow::{Context, Result, bail, ensure};
+use ring::digest;
 use serde::{Deserialize, Serialize};
 
 use crate::launcher::Launcher;
-use crate::order::Report;
 use crate::running::{Process, Running, is_same_file};
-use crate::{release, trial};
+use crate::trial;
 
 /// In the data directory: what the last trial has printed. It is locked while that runs.
 pub const LOG: &str = "run/upgrade.log";
@@ -93,7 +94,7 @@ fn checksum(path: &Path) -> io::Result<String> {
     let identity = format!("{} {} {} {:?}", meta.dev(), meta.ino(), meta.len(), meta.modified()?);
     let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
     if !known.contains_key(&identity) {
-        known.insert(identity.clone(), release::sha256(file)?);
+        known.insert(identity.clone(), sha256(file)?);
     }
     Ok(known[&identity].clone())
 }
@@ -181,7 +182,7 @@ fn stage(running: &Running, offer: &Offer, mut binary: impl Read) -> Result<()> 
     stead_file_tree::room::Room::of(&running.stage())?.require(offer.bytes, 1)?;
     let mut file = File::create_new(&path)?;
     io::copy(&mut binary, &mut file)?;
-    ensure!(release::sha256(File::open(&path)?)? == offer.sha256, "the binary has arrived with a wrong checksum");
+    ensure!(sha256(File::open(&path)?)? == offer.sha256, "the binary has arrived with a wrong checksum");
     let old = running.process.file("exe").metadata()?;
     if rustix::process::geteuid().is_root() {
         std::os::unix::fs::fchown(&file, Some(old.uid()), Some(old.gid()))?;
@@ -234,6 +235,39 @@ fn output(command: &mut Command) -> Result<String> {
     let output = child.wait_with_output()?;
     ensure!(output.status.success(), "{} ({})", String::from_utf8_lossy(&output.stderr).trim(), output.status);
     Ok(String::from_utf8_lossy(&output.stdout).into())
+}
+
+pub fn sha256(mut content: impl Read) -> io::Result<String> {
+    let mut context = digest::Context::new(&digest::SHA256);
+    let mut buffer = vec![0; 256 << 10];
+    loop {
+        match content.read(&mut buffer)? {
+            0 => return Ok(context.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()),
+            length => context.update(&buffer[..length]),
+        }
+    }
+}
+
+/// What a machine says about itself.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    pub architecture: String,
+    /// The SHA-256 of the binary that runs, and of the one that the next start takes.
+    pub running: String,
+    pub installed: String,
+    pub is_on_trial: bool,
+    /// How the last trial has ended.
+    pub last_outcome: String,
+    pub trouble: Option<String>,
+    /// Why the command cannot upgrade it, and what to do in its place.
+    pub obstacle: Option<String>,
+}
+
+impl Report {
+    pub fn has(&self, sha256: &str) -> bool {
+        self.running == sha256 && self.installed == sha256
+    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,8 @@
 //! it starts the installed binary, whatever has become of the trial.
 
 use std::ffi::OsStr;
-use std::fs::{self, File};
+use std::fs;
+use std::fs::File;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -13,11 +14,10 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
-use stead_cli::in_force;
-use stead_cli::service::quoted;
 use stead_client::profile;
 
 use crate::running::{Process, Running};
+use crate::systemd::quoted;
 
 pub const RUNTIME_UNITS: &str = "/run/systemd/system";
 /// Drop-ins are read in the order of their names, and the last one counts.
@@ -81,7 +81,7 @@ impl Launcher {
             arguments.push("--no-node".into());
         }
         let environment = fs::read(running.process.file("environ"))?;
-        Ok(Launcher { manager: Manager::Nobody { environment, log: data_dir.join(stead_cli::logs::FILE) }, arguments })
+        Ok(Launcher { manager: Manager::Nobody { environment, log: data_dir.join(crate::log_files::FILE) }, arguments })
     }
 
     /// The previous process is killed unless it ends within `grace`. Its containers run on in either case. The result

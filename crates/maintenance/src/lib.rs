@@ -1,17 +1,14 @@
-//! The commands that visit all machines: `stead upgrade`, `stead logs --node` and `stead support`.
+//! A machine's part in `stead upgrade`, `stead logs --node` and `stead support`.
 //!
-//! A command has a session with each machine (`session.rs`). Of an upgrade, `order.rs` decides, `upgrade.rs` runs in
-//! the command, and `install.rs` and `trial.rs` run on the machine.
+//! A command has a session with each machine (`session.rs`). `install.rs` takes a new binary, and `trial.rs` installs
+//! it only after it has worked.
 
-mod cluster;
-mod install;
+pub mod cluster;
+pub mod install;
 mod launcher;
+pub mod log_files;
 pub mod logs;
-mod order;
-mod redact;
-mod release;
 mod running;
 pub mod session;
-pub mod support;
+pub mod systemd;
 pub mod trial;
-pub mod upgrade;

@@ -1,18 +1,16 @@
-//! `stead logs --node`, and how a machine sends its logs. A command names a source, and never a path.
+//! How a machine sends its logs. A command names a source, and never a path.
 
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::fs::File;
+use std::io::{ErrorKind, Write};
 use std::path::Path;
 use std::process::Stdio;
-use std::time::Duration;
+use std::{fs, io};
 
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
-use stead_cli::flags::Logs;
-use stead_cli::logs::{self as local, PAUSE};
-use stead_io::channel::{Channel, Frame};
+use stead_io::channel::Channel;
 
-use crate::session::{self, Order};
+use crate::log_files::PAUSE;
 use crate::{cluster, install};
 
 const SYSTEM_FILES: [&str; 10] = [
@@ -29,7 +27,7 @@ const SYSTEM_FILES: [&str; 10] = [
 ];
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
-pub(crate) enum Source {
+pub enum Source {
     Server,
     Ingress,
     Etcd,
@@ -39,34 +37,10 @@ pub(crate) enum Source {
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct Request {
+pub struct Request {
     pub source: Source,
     pub lines: usize,
     pub follows: bool,
-}
-
-pub fn run(asked: &Logs) -> Result<()> {
-    let node = asked.node.as_deref().unwrap_or_default();
-    let channel = session::open(&asked.cluster.data_dir, node)
-        .with_context(|| format!("reach {node}"))?
-        .with_context(|| format!("{node} or this server runs an earlier release: run `stead logs` on {node}"))?;
-    let source = if asked.ingress { Source::Ingress } else { Source::Server };
-    channel.send(&Order::Read(Request { source, lines: asked.length, follows: asked.follow }))?;
-    let mut out = io::stdout().lock();
-    while !local::is_closed_within(Duration::ZERO)? {
-        match channel.frame_within(PAUSE)? {
-            Some(Frame::Data(data)) => match out.write_all(&data).and_then(|()| out.flush()) {
-                Err(error) if error.kind() == ErrorKind::BrokenPipe => break,
-                written => written?,
-            },
-            Some(end) => {
-                ensure!(end.outcome::<bool>()?, "{node} has no such log");
-                break;
-            }
-            None => {}
-        }
-    }
-    Ok(())
 }
 
 struct Frames<'a>(&'a Channel);
@@ -82,7 +56,7 @@ impl Write for Frames<'_> {
 }
 
 /// Returns whether this machine has the source.
-pub(crate) fn send(data_dir: &Path, request: Request, channel: &Channel) -> Result<bool> {
+pub fn send(data_dir: &Path, request: Request, channel: &Channel) -> Result<bool> {
     match request.source {
         Source::Server => {
             let status = cluster::status(data_dir).ok();
@@ -90,14 +64,14 @@ pub(crate) fn send(data_dir: &Path, request: Request, channel: &Channel) -> Resu
                 send_journal(data_dir, request, channel)?;
                 return Ok(true);
             }
-            let has_file = send_file(&data_dir.join(local::FILE), request, channel)?;
+            let has_file = send_file(&data_dir.join(crate::log_files::FILE), request, channel)?;
             // A server that is down cannot say who has started it.
             let has_journal = status.is_none()
                 && Path::new(crate::launcher::RUNTIME_UNITS).exists()
                 && send_journal(data_dir, request, channel).is_ok();
             Ok(has_file || has_journal)
         }
-        Source::Ingress => send_file(&data_dir.join(local::ACCESS_LOG), request, channel),
+        Source::Ingress => send_file(&data_dir.join(crate::log_files::ACCESS_LOG), request, channel),
         Source::Etcd => send_file(&data_dir.join("etcd/etcd.log"), request, channel),
         Source::Upgrade => send_file(&data_dir.join(install::LOG), request, channel),
         Source::Status => {
@@ -117,12 +91,12 @@ fn send_file(path: &Path, request: Request, channel: &Channel) -> Result<bool> {
         file => file.with_context(|| format!("read {}", path.display()))?,
     };
     let wait_for_more = || Ok(request.follows && channel.frame_within(PAUSE).is_ok());
-    local::copy(&mut file, path, request.lines, &mut Frames(channel), wait_for_more)?;
+    crate::log_files::copy(&mut file, path, request.lines, &mut Frames(channel), wait_for_more)?;
     Ok(true)
 }
 
 fn send_journal(data_dir: &Path, request: Request, channel: &Channel) -> Result<()> {
-    let mut command = local::journal(data_dir, request.lines, request.follows);
+    let mut command = crate::log_files::journal(data_dir, request.lines, request.follows);
     command.env_remove("NOTIFY_SOCKET").stdin(Stdio::null()).stdout(Stdio::piped());
     let mut journal = command.spawn().context("run journalctl")?;
     let output = journal.stdout.take().context("journalctl has no output")?;

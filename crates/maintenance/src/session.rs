@@ -20,10 +20,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Order {
+pub enum Order {
     /// The answer is data, and then a message.
     Read(logs::Request),
-    /// The answer is a [`crate::order::Report`].
+    /// The answer is a [`crate::install::Report`].
     Describe,
     /// Keeps other commands from beginning an upgrade until this session ends. The answer says whether that worked.
     Reserve,
@@ -67,7 +67,7 @@ pub fn serve(data_dir: &Path, socket: UnixStream) -> Result<()> {
 }
 
 /// Gives `None` if the machine, or the server on the way, runs a release without sessions.
-pub(crate) fn open(data_dir: &Path, target: &str) -> Result<Option<Channel>> {
+pub fn open(data_dir: &Path, target: &str) -> Result<Option<Channel>> {
     let data_dir = data_dir.to_owned();
     let path = format!("{ADMIN_ROUTE}{}", client::encoded(target));
     let socket = cluster::within(CONNECT_TIMEOUT, move || client::upgrade(&data_dir, &path))?;
@@ -75,14 +75,14 @@ pub(crate) fn open(data_dir: &Path, target: &str) -> Result<Option<Channel>> {
 }
 
 /// A session with this machine that needs no server.
-pub(crate) fn open_here(data_dir: &Path) -> Result<Channel> {
+pub fn open_here(data_dir: &Path) -> Result<Channel> {
     let (near, far) = UnixStream::pair()?;
     let data_dir = data_dir.to_owned();
     std::thread::Builder::new().spawn(move || serve(&data_dir, far))?;
     Ok(Channel::new(near)?)
 }
 
-pub(crate) fn call<T: DeserializeOwned>(channel: &Channel, order: &Order) -> Result<T> {
+pub fn call<T: DeserializeOwned>(channel: &Channel, order: &Order) -> Result<T> {
     channel.send(order)?;
     match channel.frame_within(ANSWER_TIMEOUT)? {
         Some(frame) => frame.outcome(),

@@ -4,7 +4,9 @@
 //! any moment leaves a binary that has run here, and a rollback needs no disk space. The trial is a process of the
 //! binary that began it, in a session of its own: it needs neither the command, nor the network, nor the new binary.
 
-use std::fs::{self, File};
+use std::fs;
+use std::fs::File;
+use std::io::Write;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -12,7 +14,6 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
-use stead_cli::tell;
 use stead_host::fence;
 
 use crate::cluster;
@@ -27,7 +28,7 @@ const PROBATION: Duration = Duration::from_secs(5);
 const STOP_GRACE: Duration = Duration::from_secs(10);
 /// Fenced pods do not wait long for a rollback.
 const ROLLBACK_GRACE: Duration = Duration::from_millis(500);
-pub(crate) const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(60);
+pub const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_EVERY: Duration = Duration::from_millis(200);
 const ENDED: &str = "the new binary has exited";
 
@@ -40,8 +41,8 @@ pub fn main(words: &[String]) -> ExitCode {
     let _ = rustix::process::setsid();
     let outcome = run(data_dir.as_ref(), Duration::from_secs(seconds));
     match &outcome {
-        Ok(()) => tell!("the new binary was installed at {:.0}", stead_io::clock::now()),
-        Err(error) => tell!("{}", format!("{error:#}").replace('\n', " ")),
+        Ok(()) => record(&format!("the new binary was installed at {:.0}", stead_io::clock::now())),
+        Err(error) => record(&format!("{error:#}").replace('\n', " ")),
     }
     let _ = stead_io::tree::remove(stage);
     if outcome.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -127,4 +128,9 @@ fn await_health(data_dir: &Path, timeout: Duration) -> Result<()> {
         std::thread::sleep(POLL_EVERY);
     }
     Ok(())
+}
+
+/// Standard output is the log of the upgrade. A full disk must not end the trial.
+fn record(outcome: &str) {
+    let _ = writeln!(std::io::stdout(), "{outcome}");
 }

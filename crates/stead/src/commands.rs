@@ -7,10 +7,13 @@ pub mod doctor;
 pub mod foreground;
 pub mod image;
 pub mod machines;
+pub mod node_logs;
 pub mod recover;
 pub mod repair;
 pub mod run;
 pub mod simulation;
+pub mod support;
+pub mod upgrade;
 
 use anyhow::Result;
 use stead_cli::flags::Volumes;
@@ -46,9 +49,9 @@ pub fn perform(command: Command) -> Result<()> {
         Command::Volume(asked) => stead_backup_format::volume::run(&asked).map_err(stead_client::rights::advise),
         Command::Disk(asked) => stead_backup_format::disk::run(&asked).map_err(stead_client::rights::advise),
         Command::Repair(asked) => repair::run(&asked).map_err(stead_client::rights::advise),
-        Command::Logs(asked) if asked.node.is_some() => stead_maintenance::logs::run(&asked),
-        Command::Support(asked) => stead_maintenance::support::run(&asked),
-        Command::Upgrade(asked) => stead_maintenance::upgrade::run(&asked),
+        Command::Logs(asked) if asked.node.is_some() => node_logs::run(&asked),
+        Command::Support(asked) => support::run(&asked),
+        Command::Upgrade(asked) => upgrade::run(&asked),
         Command::Dashboard(asked) => dashboard::run(&asked),
         Command::Token(asked) => machines::token(&asked).map_err(stead_client::rights::advise),
         Command::Join(asked) => machines::join(&asked),

@@ -2,6 +2,9 @@
 //!
 //! The command stores nothing. Machines tell which binary they have, so running it again continues an upgrade.
 
+pub mod order;
+pub mod release;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -12,12 +15,13 @@ use stead_cli::flags::Upgrade;
 use stead_cli::{lifecycle, tell};
 use stead_io::channel::Channel;
 use stead_kinds::machine::FENCE;
+use stead_maintenance::cluster::{Machine, Role, text};
+use stead_maintenance::install::{Asker, Offer};
+use stead_maintenance::session::Order;
+use stead_maintenance::{cluster, install, session};
 
-use crate::cluster::{self, Machine, Role, text};
-use crate::install::{self, Asker, Offer};
-use crate::order::{Answer, Goal, Need, Replicas, Seen, Sets, Step, Survey, in_order};
-use crate::release::{self, Binary, Release};
-use crate::session::{self, Order};
+use self::order::{Answer, Goal, Need, Replicas, Seen, Sets, Step, Survey, in_order};
+use self::release::{Binary, Release};
 
 const START_SECONDS: u32 = 60;
 /// Fenced pods stop 20 s after their machine, or the only server, has fallen silent. A rollback has to fit into that.
@@ -180,7 +184,7 @@ struct Rollout<'a> {
 impl Rollout<'_> {
     fn run(mut self) -> Result<()> {
         let start = Duration::from_secs(self.start_seconds.into());
-        let timeout = start + start.max(crate::trial::ROLLBACK_TIMEOUT) + SETTLE_TIMEOUT;
+        let timeout = start + start.max(stead_maintenance::trial::ROLLBACK_TIMEOUT) + SETTLE_TIMEOUT;
         let mut last_step = Instant::now();
         let mut last_told = String::new();
         loop {

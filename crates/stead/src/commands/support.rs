@@ -3,6 +3,8 @@
 //! Guarantees: it takes what it can get, and `missing.txt` names the rest. This machine's logs need no server.
 //! Everything passes through `redact.rs`. Secrets are read only to remove their values elsewhere.
 
+pub mod redact;
+
 use std::fs::{self, File};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
@@ -15,11 +17,12 @@ use stead_cli::flags::Support;
 use stead_cli::tell;
 use stead_io::channel::{Channel, Frame};
 use stead_io::clock;
+use stead_maintenance::cluster::{Machine, Role};
+use stead_maintenance::logs::{Request, Source};
+use stead_maintenance::session::Order;
+use stead_maintenance::{cluster, session};
 
-use crate::cluster::{self, Machine, Role};
-use crate::logs::{Request, Source};
-use crate::redact::Redactor;
-use crate::session::{self, Order};
+use self::redact::Redactor;
 
 const LINES: usize = 10_000;
 const FILE_BYTES_MAX: usize = 32 << 20;

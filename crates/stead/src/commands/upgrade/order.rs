@@ -5,31 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize};
-
-use crate::cluster::{Machine, Role};
-
-/// What a machine says about itself.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Report {
-    pub architecture: String,
-    /// The SHA-256 of the binary that runs, and of the one that the next start takes.
-    pub running: String,
-    pub installed: String,
-    pub is_on_trial: bool,
-    /// How the last trial has ended.
-    pub last_outcome: String,
-    pub trouble: Option<String>,
-    /// Why the command cannot upgrade it, and what to do in its place.
-    pub obstacle: Option<String>,
-}
-
-impl Report {
-    pub fn has(&self, sha256: &str) -> bool {
-        self.running == sha256 && self.installed == sha256
-    }
-}
+use stead_maintenance::cluster::{Machine, Role};
+use stead_maintenance::install::Report;
 
 pub enum Answer {
     Report(Report),

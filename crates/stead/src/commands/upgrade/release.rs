@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
+use std::io::Read;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
-use ring::digest;
+use stead_maintenance::install::sha256;
 
 const SUMS: &str = "SHA256SUMS";
 const IN_ARCHIVE: &str = "usr/bin/stead";
@@ -19,17 +20,6 @@ pub struct Binary {
 
 /// The binaries by architecture, as `uname -m` names it.
 pub type Release = BTreeMap<&'static str, Binary>;
-
-pub fn sha256(mut content: impl Read) -> io::Result<String> {
-    let mut context = digest::Context::new(&digest::SHA256);
-    let mut buffer = vec![0; 256 << 10];
-    loop {
-        match content.read(&mut buffer)? {
-            0 => return Ok(context.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()),
-            length => context.update(&buffer[..length]),
-        }
-    }
-}
 
 pub fn is_url(source: &str) -> bool {
     source.starts_with("https://") || source.starts_with("http://")

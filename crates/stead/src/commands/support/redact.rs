@@ -10,8 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use regex::Regex;
 use serde_json::Value;
-
-use crate::cluster::{items, text};
+use stead_maintenance::cluster::{items, text};
 
 const REMOVED: &str = "[removed]";
 /// Shorter values occur in any text.
