@@ -1,24 +1,15 @@
-//! Backups of a whole cluster: `stead backup`, `stead restore`, and the server's part in them. SetBackups are a
-//! controller's.
+//! What a backup of a whole cluster has, and where: for the server that stages it and the commands that read it.
 //!
 //! A backup is a data directory in a tar archive. Its objects are lines of text, of which the next start makes a store,
 //! so no other program has to know the store's files. Volumes are staged on the volumes' own disk. A backup in a
 //! repository has the same layout.
 
-pub mod checkpoint;
-pub mod create;
-pub mod disk;
-pub mod identity;
 pub mod inventory;
-pub mod recovery;
-pub mod restore;
+pub mod reset;
 pub mod schedules;
-pub mod session;
 pub mod staging;
-pub mod volume;
+pub mod static_volumes;
 
-mod archive;
-mod drill;
-mod repository;
+pub mod archive;
 
 pub use stead_transfer::manifest;

@@ -75,11 +75,11 @@ fn of_repository(snapshot: &Snapshot, repository: &Object) -> Option<Schedule> {
     })
 }
 
-pub(crate) fn has_succeeded(data_dir: &Path, place: &str) -> bool {
+pub fn has_succeeded(data_dir: &Path, place: &str) -> bool {
     of_archives(data_dir).iter().any(|one| one.name == place && one.last_success.is_some())
 }
 
-pub(crate) fn of_archives(data_dir: &Path) -> Vec<Schedule> {
+pub fn of_archives(data_dir: &Path) -> Vec<Schedule> {
     serde_json::from_slice(&std::fs::read(data_dir.join(FILE)).unwrap_or_default()).unwrap_or_default()
 }
 

@@ -45,7 +45,7 @@ impl PlaneParts {
 /// Opens the store and creates the control plane with its initial objects.
 pub(crate) fn open_plane(config: &Config, parts: &PlaneParts) -> Result<(PlaneHandle, JoinHandle<()>)> {
     let PlaneParts { dir, keys, front_proxy, encryption } = parts.clone();
-    stead_backup_format::checkpoint::check_no_reset(&dir)?;
+    stead_backup_format::reset::check_no_reset(&dir)?;
     let store = dir.join("store");
     if !store.exists() && dir.join("store.redb").exists() {
         bail!("{} was written by an older Stead: start it with that one, or `stead delete` it", dir.display());

@@ -1,8 +1,11 @@
 //! The commands, a module for each. They ask and print; nothing that the server runs imports them.
 
+pub mod backup;
 pub mod certificates;
+pub mod checkpoint;
 pub mod copy;
 pub mod dashboard;
+pub mod disk;
 pub mod doctor;
 pub mod foreground;
 pub mod image;
@@ -10,10 +13,12 @@ pub mod machines;
 pub mod node_logs;
 pub mod recover;
 pub mod repair;
+pub mod restore;
 pub mod run;
 pub mod simulation;
 pub mod support;
 pub mod upgrade;
+pub mod volume;
 
 use anyhow::Result;
 use stead_cli::flags::Volumes;
@@ -36,18 +41,16 @@ pub fn perform(command: Command) -> Result<()> {
         }
         Command::Delete(asked) => machines::delete(&asked),
         Command::Doctor { cluster } => doctor::run(&cluster.data_dir),
-        Command::Checkpoint(asked) => stead_backup_format::checkpoint::run(&asked),
-        Command::Reset(asked) => stead_backup_format::checkpoint::reset(&asked),
+        Command::Checkpoint(asked) => checkpoint::run(&asked),
+        Command::Reset(asked) => checkpoint::reset(&asked),
         Command::Image(image) => image::run(&image).map_err(stead_client::rights::advise),
-        Command::Backup(asked) => stead_backup_format::create::run(&asked).map_err(stead_client::rights::advise),
-        Command::Restore(asked) => {
-            stead_backup_format::restore::run(&asked, &refuse_second_cluster).map_err(stead_client::rights::advise)
-        }
+        Command::Backup(asked) => backup::run(&asked).map_err(stead_client::rights::advise),
+        Command::Restore(asked) => restore::run(&asked, &refuse_second_cluster).map_err(stead_client::rights::advise),
         Command::Copy(asked) => copy::namespace::run(&asked),
         Command::Volume(Volumes::Import(asked)) => copy::volume::import(&asked),
         Command::Volume(Volumes::Export(asked)) => copy::volume::export(&asked),
-        Command::Volume(asked) => stead_backup_format::volume::run(&asked).map_err(stead_client::rights::advise),
-        Command::Disk(asked) => stead_backup_format::disk::run(&asked).map_err(stead_client::rights::advise),
+        Command::Volume(asked) => volume::run(&asked).map_err(stead_client::rights::advise),
+        Command::Disk(asked) => disk::run(&asked).map_err(stead_client::rights::advise),
         Command::Repair(asked) => repair::run(&asked).map_err(stead_client::rights::advise),
         Command::Logs(asked) if asked.node.is_some() => node_logs::run(&asked),
         Command::Support(asked) => support::run(&asked),

@@ -5,9 +5,11 @@
 
 pub mod archive;
 mod machine;
+pub mod refill;
 pub mod replicas;
 pub mod repository;
 pub mod runner;
+pub mod session;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -17,11 +19,11 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use stead_api::Request;
-pub use stead_backup_format::session::Route;
 use stead_host::Host;
 use stead_store::Snapshot;
 
 pub use self::machine::serve_session;
+pub use crate::session::Route;
 
 /// What the jobs and the sessions of one process share.
 #[derive(Default)]

@@ -12,8 +12,6 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
 use anyhow::Result;
-use stead_backup_format::restore::refill;
-use stead_backup_format::session::{Route, failure_of, greet};
 use stead_control::names::REPOSITORY;
 use stead_io::channel::{Channel, Frame, Progress};
 use stead_transfer::jobs::{cluster_backup, opening};
@@ -23,7 +21,8 @@ use self::copies::Copier;
 use self::moves::Mover;
 use self::restore::Restorer;
 pub(crate) use self::snapshots::Reservations;
-use crate::{Server, host, runner};
+use crate::session::{Route, failure_of, greet};
+use crate::{Server, host, refill, runner};
 
 pub fn serve_session(server: &Arc<dyn Server>, route: Route, socket: UnixStream) -> Result<()> {
     let channel = match route {

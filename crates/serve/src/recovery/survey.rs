@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use stead_api::Object;
-use stead_backup_format::recovery::objects::Objects;
 use stead_control::facts::list;
 use stead_control::names::NODE;
 use stead_io::addresses::is_local;
 use stead_io::etcd_status::Member;
 use stead_kinds::machine::{SERVER, has_joined};
 use stead_recovery::findings::{Findings, Here, Machine, Reach, Saved, WorkingServer};
+use stead_store::Snapshot;
 use stead_store_disk::exported;
 
 use super::stored::{self, Stored};
@@ -26,29 +26,35 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 #[derive(Default)]
 pub struct Survey {
     pub found: Findings,
-    pub objects: Objects,
+    /// Those of a server that does not work.
+    pub stored_objects: Snapshot,
 }
 
-/// `running` and `members` are what the socket of this machine's process tells.
-pub fn of_machine(dir: &Path, config: &Config, running: Here, members: &[Member]) -> Result<Survey> {
+/// `running`, `members` and `live_objects` are what the socket of this machine's process tells.
+pub fn of_machine(
+    dir: &Path,
+    config: &Config,
+    running: Here,
+    members: &[Member],
+    live_objects: &Snapshot,
+) -> Result<Survey> {
     let mut survey = Survey::default();
     survey.found.here = running;
     survey.found.is_ha = config.etcd.is_some() && stead_etcd::own::is_in(dir);
     if config.joined.is_some() {
         return Ok(survey);
     }
-    if survey.found.here == Here::Works {
-        survey.objects = Objects::of_running(dir)?;
-    } else if survey.found.is_ha {
+    let works = survey.found.here == Here::Works;
+    if !works && survey.found.is_ha {
         match stored::of_member(dir, config, &dir.join("etcd/data"))? {
-            Stored::Objects(objects) => survey.objects = Objects::of_snapshot(objects),
+            Stored::Objects(objects) => survey.stored_objects = objects,
             Stored::Lost(why) => survey.found.here = Here::NoObjects(why),
         }
     } else if config.etcd.is_none() && survey.found.here == Here::Stopped {
         survey.found.here = state_of_store(dir)?;
     }
     let found = &mut survey.found;
-    for node in real_nodes(&survey.objects) {
+    for node in real_nodes(if works { live_objects } else { &survey.stored_objects }) {
         let is_own = !has_joined(node) || *node.key.name == config.node_name(0);
         let mut machine = Machine { is_own, ..machine_of(node, config) };
         // etcd learns of a server's new address before its Node does.
@@ -68,16 +74,16 @@ pub fn of_machine(dir: &Path, config: &Config, running: Here, members: &[Member]
 }
 
 /// For an empty machine. `record` has the keys and the settings of a backup.
-pub fn of_backup(record: &Path, objects: Objects) -> Result<Survey> {
+pub fn of_backup(record: &Path, objects: &Snapshot) -> Result<Findings> {
     let config = Config::read(record)?.context("the backup has no settings of a cluster")?;
     let mut found = Findings { is_ha: record.join("pki/etcd").exists(), ..Findings::default() };
-    found.machines = real_nodes(&objects).map(|node| machine_of(node, &config)).collect();
+    found.machines = real_nodes(objects).map(|node| machine_of(node, &config)).collect();
     ask_all(&mut found, record, &config)?;
     for machine in &mut found.machines {
         let is_here = machine.address.is_none_or(|address| is_local((*address.ip()).into()));
         machine.is_own = is_here && machine.reach != Reach::Answers;
     }
-    Ok(Survey { found, objects })
+    Ok(found)
 }
 
 /// Whether etcd refuses the data of a server that runs on the other servers' members.
@@ -107,8 +113,8 @@ fn state_of_store(dir: &Path) -> Result<Here> {
     })
 }
 
-fn real_nodes(objects: &Objects) -> impl Iterator<Item = &Object> {
-    objects.snapshot.list(NODE, "").map(|node| &**node).filter(|node| node.meta.label("type") != Some("fake"))
+fn real_nodes(objects: &Snapshot) -> impl Iterator<Item = &Object> {
+    objects.list(NODE, "").map(|node| &**node).filter(|node| node.meta.label("type") != Some("fake"))
 }
 
 fn machine_of(node: &Object, config: &Config) -> Machine {

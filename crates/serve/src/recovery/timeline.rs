@@ -9,7 +9,6 @@ use std::net::SocketAddrV4;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use stead_backup_format::restore::NEXT_TIMELINE;
 use stead_control::names::{NAMESPACE, NODE};
 use stead_io::files::write_private;
 use stead_json::{Value, json};
@@ -20,6 +19,8 @@ use stead_store_disk::exported;
 
 use crate::Server;
 
+/// In a data directory: the fork that its next start begins. A restore writes it.
+pub const NEXT_TIMELINE: &str = "timeline.next.json";
 const MIRROR: &str = "timeline.json";
 
 fn read(path: &Path) -> Result<Timeline> {

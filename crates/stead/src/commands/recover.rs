@@ -3,7 +3,10 @@
 //! Guarantees: each run plans from what is there, so one that was interrupted is run again. After a step that brings
 //! the objects back it looks again, and asks again unless the user has already agreed to all further steps.
 
+pub mod catalog;
 mod look;
+pub mod lost_volumes;
+pub mod objects;
 mod show;
 mod steps;
 

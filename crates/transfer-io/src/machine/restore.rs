@@ -1,15 +1,14 @@
 //! A machine's part in `stead restore`. What it has fetched and not installed is removed when the session ends.
 
 use anyhow::Result;
-use stead_backup_format::restore::refill;
-use stead_backup_format::restore::static_volumes::StaticVolumes;
+use stead_backup_format::static_volumes::StaticVolumes;
 use stead_backup_restic::{Member, Task};
 use stead_host::workspace::Workspace;
 use stead_io::channel::Channel;
 use stead_transfer::manifest::Manifest;
 use stead_transfer::protocol::{Fetch, Refill};
 
-use crate::{Server, host, repository};
+use crate::{Server, host, refill, repository};
 
 pub struct Restorer<'a> {
     server: &'a dyn Server,
@@ -37,7 +36,7 @@ impl<'a> Restorer<'a> {
             members.push(Member { name, path, stamps: None });
         }
         let statics = Manifest::new(true, order.statics);
-        let mut places = StaticVolumes::of(&statics);
+        let mut places = StaticVolumes::of(&statics, |note| tracing::info!("{note}"));
         members.extend(places.members()?);
         let task = Task::Restore { backup: order.backup, members };
         repository::run::<()>(&order.access, &task, &mut |progress| self.channel.report(progress))?;

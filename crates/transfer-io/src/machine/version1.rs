@@ -6,9 +6,6 @@ use std::sync::Arc;
 
 use anyhow::{Result, bail};
 use serde_json::{Value, json};
-use stead_backup_format::session::failure_of;
-use stead_backup_format::session::version1::group::{COPY_TIMEOUT, Lines};
-use stead_backup_format::session::version1::{BackupOrder, MoveStep, Purpose};
 use stead_control::names::{VOLUME, VOLUME_MOVE};
 use stead_io::channel::Channel;
 use stead_kinds::persistentvolume::moves::Move;
@@ -20,6 +17,9 @@ use stead_transfer::protocol::{Answer, Destination, MemberCopy, Order, Selection
 use super::Machine;
 use super::copies::Copier;
 use super::moves::Mover;
+use crate::session::failure_of;
+use crate::session::version1::group::{COPY_TIMEOUT, Lines};
+use crate::session::version1::{BackupOrder, MoveStep, Purpose};
 use crate::{Server, host};
 
 pub fn serve(server: &Arc<dyn Server>, channel: &Channel) -> Result<()> {

@@ -8,13 +8,13 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use stead_backup_format::session::{Session, failure_of};
 use stead_io::channel::{Frame, Progress, Watcher};
 use stead_transfer::FailureKind;
 use stead_transfer::job::{Call, CallId, Input, Output, SessionId};
 use stead_transfer::protocol::{Answer, Order};
 
 use super::WATCH_INTERVAL;
+use crate::session::{Session, failure_of};
 use crate::{Server, repository};
 
 pub struct Calls {

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use stead_api::Key;
-use stead_backup_format::restore::selection::Objects;
 use stead_control::facts::list;
 use stead_json::Value;
 
 use super::{shown, text};
+use crate::commands::restore::selection::Objects;
 
 const POLL: Duration = Duration::from_millis(300);
 

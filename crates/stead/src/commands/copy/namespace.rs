@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use stead_api::{Key, LabelSelector};
-use stead_backup_format::restore::selection::Objects;
 use stead_cli::flags::CopyNamespace;
 use stead_cli::table::Table;
 use stead_cli::{complain, tell};
@@ -22,6 +21,7 @@ use super::plan::{Facts, Plan};
 use super::transfer::Directory;
 use super::workloads::Switch;
 use super::{INCOMPLETE, VERIFIED, annotation, lease, objects, shown, source, text, transfer, workloads};
+use crate::commands::restore::selection::Objects;
 
 pub fn run(asked: &CopyNamespace) -> Result<()> {
     let labels = asked.selector.as_deref().unwrap_or_default();

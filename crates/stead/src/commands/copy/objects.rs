@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
 use stead_api::Key;
-use stead_backup_format::restore::accounts;
-use stead_backup_format::restore::selection::is_built_in;
 use stead_cli::tell;
 use stead_control::facts::list;
 use stead_control::names::{CLAIM, CUSTOM_RESOURCE, POD, SERVICE_ACCOUNT};
@@ -16,6 +14,8 @@ use super::kubectl::{Kubectl, wait};
 use super::plan::{Facts, Plan, is_copy_of, is_default_account};
 use super::workloads::{controllers, is_workload};
 use super::{shown, text};
+use crate::commands::restore::accounts;
+use crate::commands::restore::selection::is_built_in;
 
 pub fn create_definitions(target: &Kubectl, plan: &Plan, timeout: u32) -> Result<()> {
     for (key, definition) in &plan.definitions {

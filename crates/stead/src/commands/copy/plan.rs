@@ -7,8 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 use stead_api::{Key, LabelSelector};
-use stead_backup_format::restore::definitions;
-use stead_backup_format::restore::selection::{self, Objects, uses_claim};
 use stead_control::facts::list;
 use stead_control::names::{
     CLAIM, CLUSTER_ROLE, CONFIG_MAP, CUSTOM_RESOURCE, NAMESPACE, POD, REPLICA_SET, SECRET, SERVICE_ACCOUNT,
@@ -19,6 +17,8 @@ use stead_kinds::defaulting::put;
 
 use super::workloads::{Switch, is_helper, is_workload};
 use super::{BEFORE_STOP, COPIED_FROM, INCOMPLETE, VERIFIED, annotation, shown, text, workloads};
+use crate::commands::restore::selection::{Objects, uses_claim};
+use crate::commands::restore::{definitions, selection};
 
 /// Other classes name a driver or a controller of their own cluster.
 const PORTABLE: [&str; 3] = [CUSTOM_RESOURCE, CLUSTER_ROLE, "priorityclasses.scheduling.k8s.io"];

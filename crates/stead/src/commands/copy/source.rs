@@ -2,7 +2,6 @@
 
 use anyhow::{Result, bail, ensure};
 use stead_api::LabelSelector;
-use stead_backup_format::restore::selection::{self, Objects};
 use stead_cli::{progress, tell};
 use stead_control::names::STATEFUL_SET;
 
@@ -11,6 +10,8 @@ use super::kubectl::{Kubectl, wait};
 use super::plan::Plan;
 use super::workloads::{Switch, is_workload};
 use super::{HELPER, shown, workloads};
+use crate::commands::restore::selection;
+use crate::commands::restore::selection::Objects;
 
 const RESTARTED: &str = "was started or changed during the copy; pause its operator or autoscaler, and retry";
 

@@ -10,7 +10,6 @@ use flate2::write::GzEncoder;
 use rustix::fs::{CWD, RenameFlags};
 use rustix::io::Errno;
 use stead_api::Key;
-use stead_backup_format::restore::selection::{Objects, controller, is_built_in, reason_to_leave_out, uses_claim};
 use stead_cli::flags::{ClaimFiles, Import};
 use stead_cli::{progress, tell};
 use stead_control::names::{CLAIM, STORAGE_CLASS};
@@ -21,6 +20,7 @@ use super::kubectl::{Access, Kubectl, finish};
 use super::transfer::Directory;
 use super::workloads::Switch;
 use super::{INCOMPLETE, annotation, archive, checksum, lease, plan, shown, source, text, transfer, workloads};
+use crate::commands::restore::selection::{Objects, controller, is_built_in, reason_to_leave_out, uses_claim};
 
 struct Claim {
     cluster: Kubectl,

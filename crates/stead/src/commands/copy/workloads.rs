@@ -1,7 +1,6 @@
 //! Which workloads use a claim, and how each is stopped and started without deleting it.
 
 use stead_api::Key;
-use stead_backup_format::restore::selection::{Objects, controller, uses_claim};
 use stead_control::facts::list;
 use stead_control::names::{
     CRON_JOB, DAEMON_SET, DEPLOYMENT, JOB, POD, REPLICA_SET, REPLICATION_CONTROLLER, STATEFUL_SET,
@@ -10,6 +9,7 @@ use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 
 use super::{BEFORE_STOP, HELPER, annotation, text};
+use crate::commands::restore::selection::{Objects, controller, uses_claim};
 
 /// Owner references may form a circle.
 const OWNERS_MAX: usize = 16;

@@ -3,10 +3,7 @@
 use std::path::Path;
 
 use anyhow::Result;
-use stead_backup_format::recovery::catalog::Catalog;
-use stead_backup_format::recovery::objects::{Objects, find_copies};
 use stead_cli::flags::Recover;
-use stead_cli::progress;
 use stead_client::client;
 use stead_host::workspace::Workspace;
 use stead_io::etcd_status::{Member, MemberState, Status};
@@ -14,6 +11,10 @@ use stead_recovery::findings::{Findings, Here, Reach};
 use stead_recovery::plan::Wishes;
 use stead_serve::config::Config;
 use stead_serve::recovery::survey::{self, Survey};
+
+use super::catalog::Catalog;
+use super::objects::{Objects, find_copies};
+use stead_cli::progress;
 
 /// An election must not pass for the loss of the quorum.
 const READ_ATTEMPTS: usize = 3;
@@ -28,9 +29,7 @@ impl Look {
         let dir = &asked.cluster.data_dir;
         let Some(config) = Config::read(dir)? else { return Look::of_empty_machine(asked) };
         let members = members_of_etcd(dir);
-        let Survey { mut found, objects } = progress::during("asking the machines", |_| {
-            survey::of_machine(dir, &config, state_of_process(dir, &config), &members)
-        })?;
+        let (mut found, objects) = progress::during("asking the machines", |_| survey_machine(dir, &config, &members))?;
         found.volumes = objects.volumes();
         if found.here == Here::Works {
             let answering = found.machines.iter().filter(|machine| machine.reach == Reach::Answers);
@@ -58,10 +57,17 @@ impl Look {
         let workspace = Workspace::create(&asked.cluster.data_dir)?;
         let record = workspace.directory().join(stead_backup_restic::RECORD);
         let objects = catalog.read_record(&backup, &record)?;
-        let Survey { found, objects } =
-            progress::during("asking the machines", |_| survey::of_backup(&record, objects))?;
+        let found = progress::during("asking the machines", |_| survey::of_backup(&record, &objects.snapshot))?;
         Ok(Look { found: Findings { volumes: objects.volumes(), backup: Some(backup), ..found }, catalog })
     }
+}
+
+fn survey_machine(dir: &Path, config: &Config, members: &[Member]) -> Result<(Findings, Objects)> {
+    let state = state_of_process(dir, config);
+    let works = state == Here::Works;
+    let live = if works { Objects::of_running(dir)? } else { Objects::default() };
+    let Survey { found, stored_objects } = survey::of_machine(dir, config, state, members, &live.snapshot)?;
+    Ok((found, if works { live } else { Objects::of_snapshot(stored_objects) }))
 }
 
 fn state_of_process(dir: &Path, config: &Config) -> Here {

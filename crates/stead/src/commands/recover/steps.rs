@@ -4,7 +4,6 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use stead_backup_format::recovery::lost_volumes;
 use stead_cli::flags::{Recover, Restore, Token};
 use stead_cli::lifecycle::restart_around;
 use stead_cli::{progress, tell};
@@ -19,7 +18,7 @@ use stead_serve::recovery::rivals::refuse_second_cluster;
 use stead_serve::recovery::{survey, timeline};
 use stead_serve::store::repair::Repair;
 
-use super::Look;
+use super::{Look, lost_volumes};
 
 /// A node renews its Lease every 10 seconds. The pods of a deleted Node go 40 seconds later, which is after its fence.
 const SILENCE_MIN: Duration = Duration::from_secs(25);
@@ -102,7 +101,7 @@ fn restore(look: &Look, restore: &Restore) -> Result<()> {
         refuse_second_cluster(record)
     };
     restart_around(dir, &[], || {
-        stead_backup_format::restore::run(restore, &guard)?;
+        crate::commands::restore::run(restore, &guard)?;
         drop_foreign_address(dir)
     })?;
     // Only a single server can get other ranges, which it needs if the old data directory is still on this machine.

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use stead_api::Key;
+use stead_backup_format::archive::Archive;
 use stead_cli::complain;
 use stead_client::client;
 use stead_control::facts::list;
@@ -20,12 +21,11 @@ use stead_kinds::persistentvolume::disks;
 use stead_kinds::persistentvolume::identity::{ADOPT, Identity, RECORD, Record, State};
 use stead_recovery::step::VolumeRestore;
 use stead_transfer::protocol::{Fetch, Order};
+use stead_transfer_io::session::Session;
 
 use super::catalog::Catalog;
-use crate::archive::Archive;
-use crate::repository::during;
-use crate::restore::api::Api;
-use crate::session::Session;
+use crate::commands::backup::repository::during;
+use crate::commands::restore::api::Api;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_EVERY: Duration = Duration::from_millis(100);
@@ -50,7 +50,7 @@ pub fn restore(data_dir: &Path, catalog: &Catalog, asked: &VolumeRestore) -> Res
     } else {
         let volumes = volumes_directory(data_dir, onto);
         stead_host::volumes_disk::require(&volumes)?;
-        let workspace = crate::create::workspace_with_server(data_dir)?;
+        let workspace = crate::commands::backup::workspace_with_server(data_dir)?;
         let unpacked = workspace.beside_volume(onto, name)?.join(name);
         let mut archive = Archive::open(Path::new(&backup.place), None, None)?;
         during("reading the backup", |_| archive.read_volumes(|next| Ok((next == member).then(|| unpacked.clone()))))?;

@@ -119,7 +119,8 @@ fn list(data_dir: &Path) -> Result<()> {
 fn claimed(data_dir: &Path, disk: &NamedDisk, volumes: &Value) -> Result<u64> {
     let nodes = workspace::node_names(data_dir);
     let items = stead_control::facts::list(&volumes["items"]).iter();
-    let objects = crate::inventory::snapshot_of(&Vec::from_iter(items.map(|one| (VOLUME.into(), one.clone()))))?;
+    let objects =
+        stead_backup_format::inventory::snapshot_of(&Vec::from_iter(items.map(|one| (VOLUME.into(), one.clone()))))?;
     let moves = client::get(data_dir, "/apis/stead.local/v1/volumemoves").unwrap_or_default();
     let moves = stead_control::facts::list(&moves["items"]).iter().map(Move::of_value);
     let coming: Vec<String> =

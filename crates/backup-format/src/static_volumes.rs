@@ -7,7 +7,6 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
 use stead_backup_restic::Member;
-use stead_cli::complain;
 
 use crate::archive::name_of;
 use crate::manifest::Manifest;
@@ -18,14 +17,16 @@ const UNFINISHED: &str = ".stead-restore";
 /// Dropping this removes what is not finished.
 pub struct StaticVolumes {
     manifest: Manifest,
+    /// Learns what happens to each volume.
+    notify: fn(std::fmt::Arguments),
     unfinished: Vec<PathBuf>,
     /// The paths that were missing. An empty directory in their place would let pods start without data.
     created: Vec<PathBuf>,
 }
 
 impl StaticVolumes {
-    pub fn of(manifest: &Manifest) -> StaticVolumes {
-        StaticVolumes { manifest: manifest.clone(), unfinished: Vec::new(), created: Vec::new() }
+    pub fn of(manifest: &Manifest, notify: fn(std::fmt::Arguments)) -> StaticVolumes {
+        StaticVolumes { manifest: manifest.clone(), notify, unfinished: Vec::new(), created: Vec::new() }
     }
 
     /// Where to unpack a volume, if at all.
@@ -55,10 +56,10 @@ impl StaticVolumes {
                 bail!("a restore into {} was interrupted; empty that directory and try again", path.display())
             }
             (true, false) => {
-                complain!(
+                (self.notify)(format_args!(
                     "stead: {} has files and stays as it is; the archive has its copy in {member}",
                     path.display()
-                );
+                ));
                 return Ok(None);
             }
             (false, true) => stead_io::tree::remove(&place)?,
@@ -90,7 +91,7 @@ impl StaticVolumes {
                 stead_io::tree::remove(entry.path())?;
             }
             stead_file_tree::copy::move_up(&place).with_context(|| format!("fill {}", path.display()))?;
-            complain!("{} has its files again", path.display());
+            (self.notify)(format_args!("{} has its files again", path.display()));
         }
         Ok(())
     }

@@ -16,9 +16,9 @@ use stead_client::client;
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::moves::{Move, Phase};
 use stead_transfer::protocol::{Answer, Order, unexpected};
+use stead_transfer_io::session::Session;
 
-use crate::repository::during;
-use crate::session::Session;
+use super::backup::repository::during;
 
 const MOVES: &str = "/apis/stead.local/v1/volumemoves";
 

@@ -18,8 +18,7 @@ use stead_cli::{complain, tell};
 use stead_client::client;
 use stead_io::channel::Watcher;
 use stead_transfer::protocol::{Answer, ClusterBackup, Order, unexpected};
-
-use crate::session::Session;
+use stead_transfer_io::session::Session;
 
 const CREDENTIALS_BYTES_MAX: u64 = 1 << 20;
 
@@ -98,7 +97,7 @@ fn retention_of(asked: &Flags) -> Option<Retention> {
 pub fn write(asked: &Flags, url: &str) -> Result<()> {
     let mut session = Session::of_command(&asked.cluster.data_dir, "")?;
     // A directory that had a repository may be a disk that is not mounted.
-    let is_new = !crate::schedules::has_succeeded(&asked.cluster.data_dir, url);
+    let is_new = !stead_backup_format::schedules::has_succeeded(&asked.cluster.data_dir, url);
     let (access, _) = open(&asked.cluster.data_dir, url, asked.credentials.as_deref(), is_new)?;
     ensure!(access.mode != Mode::ReadOnly, "{url} is read-only for this cluster");
     let retention = retention_of(asked);
@@ -118,7 +117,7 @@ pub fn write(asked: &Flags, url: &str) -> Result<()> {
     tell!(
         "wrote {name} to {url}: {objects} objects, {volumes} volumes with {mebibytes} MiB, whose pods were paused for {paused} ms"
     );
-    crate::create::tell_gaps(&made.manifest, Duration::from_millis(*paused));
+    super::tell_gaps(&made.manifest, Duration::from_millis(*paused));
     if let Some(why) = &made.prune_error {
         complain!("stead: the backup is written, but the pruning has failed: {why}");
     }

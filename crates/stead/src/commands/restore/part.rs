@@ -8,6 +8,9 @@ use std::fs::File;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use stead_api::{Key, LabelSelector};
+use stead_backup_format::archive::{Archive, Contents, name_of};
+use stead_backup_format::manifest;
+use stead_backup_format::static_volumes::StaticVolumes;
 use stead_cli::complain;
 use stead_cli::flags::Restore;
 use stead_control::names::{CLAIM, CONFIG_MAP, EVENT, NAMESPACE, SECRET, SERVICE_ACCOUNT};
@@ -18,12 +21,10 @@ use super::claims::{self, Source};
 use super::directories::Directories;
 use super::owners::Owners;
 use super::selection::{self, Objects, Selection, fresh, is_copy};
-use super::static_volumes::StaticVolumes;
 use super::stored::Stored;
 use super::{accounts, definitions, renaming, snapshots};
-use crate::archive::{Archive, Contents, name_of};
-use crate::manifest;
-use crate::volume::copies::{self, Kind};
+use crate::commands::volume::copies;
+use crate::commands::volume::copies::Kind;
 
 /// Other objects refer to these, in this order.
 const FIRST: [&str; 3] = [SERVICE_ACCOUNT, SECRET, CONFIG_MAP];
@@ -46,7 +47,7 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
     let renamed = |backup: &Contents| renaming::renamed(backup, original, namespace);
     let select = |backup: &Contents| Part::select(api, backup, namespace, &labels);
     let needed = |backup: &Contents| select(backup)?.needed_directories(backup);
-    let (backup, statics) = match crate::repository::url_in(&asked.file) {
+    let (backup, statics) = match crate::commands::backup::repository::url_in(&asked.file) {
         Some(url) => {
             let mut stored = Stored::open(asked, url, &directories.scratch())?;
             stored.contents = renamed(&stored.contents);
@@ -57,7 +58,7 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
             let mut archive = Archive::open(&asked.file, Some(original), None)?;
             let needed =
                 (archive.contents.object_count > 0).then(|| needed(&renamed(&archive.contents))).transpose()?;
-            let mut statics = StaticVolumes::of(&archive.contents.manifest);
+            let mut statics = StaticVolumes::of(&archive.contents.manifest, stead_cli::out::complaint);
             archive.read_volumes(|member| match manifest::node_of(member) {
                 _ if needed.as_ref().is_some_and(|needed| !needed.contains(name_of(member))) => Ok(None),
                 None if namespace == original => statics.place(member),

@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result, bail, ensure};
 use stead_api::Key;
+use stead_backup_format::archive::Contents;
 use stead_control::facts::list;
 use stead_control::names::{CLAIM, DIRECTORY_PROVISIONER, VOLUME};
 use stead_json::{Value, json};
@@ -14,7 +15,6 @@ use stead_kinds::persistentvolume::{ENFORCE_SIZE, SHARED_FROM};
 use super::api::{Api, MANAGER};
 use super::directories::Directories;
 use super::selection::fresh;
-use crate::archive::Contents;
 
 /// On a restored claim: the uid of the first claim that had its data.
 const ORIGIN: &str = "stead.local/origin";

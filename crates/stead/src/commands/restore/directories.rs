@@ -10,6 +10,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use stead_api::{Key, KindName};
+use stead_backup_format::archive::name_of;
+use stead_backup_format::manifest;
+use stead_backup_format::manifest::Volume;
 use stead_control::facts::list;
 use stead_control::names::{CLAIM, NODE, SET_BACKUP, SNAPSHOT, SNAPSHOT_CONTENT, VOLUME, VOLUMES_DIRECTORY};
 use stead_host::workspace::{self, Workspace};
@@ -18,13 +21,11 @@ use stead_kinds::persistentvolume::directory::{DIRECTORY_MADE, RESTORED_FOR};
 use stead_kinds::persistentvolume::disks::{self, DISKS, Sizes};
 use stead_kinds::persistentvolume::moves::TRANSFERS;
 use stead_transfer::protocol::{Fetch, Order};
+use stead_transfer_io::session::Session;
 
 use super::api::Api;
 use super::stored::Stored;
-use crate::archive::name_of;
-use crate::manifest::{self, Volume};
-use crate::repository::during;
-use crate::session::Session;
+use crate::commands::backup::repository::during;
 
 pub struct Directories<'a> {
     api: Api<'a>,
@@ -54,7 +55,7 @@ struct Target {
 
 impl<'a> Directories<'a> {
     pub fn new(api: Api<'a>, namespace: &'a str) -> Result<Directories<'a>> {
-        let workspace = crate::create::workspace_with_server(api.data_dir)?;
+        let workspace = crate::commands::backup::workspace_with_server(api.data_dir)?;
         let mut nodes = Vec::new();
         for name in workspace::node_names(api.data_dir) {
             let node = api.get(&Key::new(NODE, "", &name))?.unwrap_or_default();

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use stead_api::Key;
+use stead_backup_format::archive::{Archive, Contents};
 use stead_backup_restic::{Member, RECORD, Run, Task};
 use stead_cli::complain;
 use stead_cli::flags::Restore;
@@ -12,8 +13,8 @@ use stead_json::Value;
 
 use super::claims::volume_key;
 use super::stored::{Stored, choose_cluster};
-use crate::archive::{Archive, Contents};
-use crate::repository::{self, during};
+use crate::commands::backup::repository;
+use crate::commands::backup::repository::during;
 
 pub struct ClaimData {
     /// Its directory in the backup.

@@ -5,15 +5,16 @@ use std::fs::File;
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use stead_backup_format::archive::{Contents, parse_manifest};
+use stead_backup_format::manifest;
 use stead_backup_restic::{Access, Backup, Identity, Kind, Member, RECORD, Run, Task, keep_one_cluster};
 use stead_cli::complain;
 use stead_cli::flags::Restore;
 use stead_control::facts::cluster;
 use stead_store_disk::exported;
 
-use crate::archive::{Contents, parse_manifest};
-use crate::repository::{self, during};
-use crate::{identity, manifest};
+use crate::commands::backup::repository::during;
+use crate::commands::backup::{identity, repository};
 
 pub struct Stored {
     pub access: Access,

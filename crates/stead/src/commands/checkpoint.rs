@@ -9,38 +9,30 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
+use stead_backup_format::archive::{Archive, name_of};
+use stead_backup_format::manifest;
+use stead_backup_format::manifest::Manifest;
+use stead_backup_format::reset::{UNFINISHED, check_no_reset, unfinished};
 use stead_cli::flags::{Checkpoint, Reset};
 use stead_cli::{complain, confirm, lifecycle, tell, wait};
 use stead_client::settings::{Running, Settings};
 use stead_client::{client, profile, rights};
 use stead_file_tree::copy::sync_file_systems;
-use stead_host::workspace::{self, Workspace};
-use stead_host::{LogDirectory, forget_identity, named_disks, volumes_disk, xfs_disk};
+use stead_host::workspace::Workspace;
+use stead_host::{LogDirectory, forget_identity, named_disks, volumes_disk, workspace, xfs_disk};
 use stead_io::files;
 use stead_kinds::persistentvolume::disks;
 use stead_store_disk::exported;
 
-use crate::archive::{Archive, name_of};
-use crate::manifest::{self, Manifest};
-use crate::restore::objects::{self, Changes};
+use super::restore::objects;
+use super::restore::objects::Changes;
 
 const DIRECTORY: &str = "checkpoints";
-/// In the data directory while it is between two states: the checkpoint's name and the next revision.
-const UNFINISHED: &str = "reset.json";
 /// More than a server writes while it stops. So watches of before are told to list again.
 const REVISIONS_SKIPPED: u64 = 1_000_000;
 
 fn file_of(data_dir: &Path, name: &str) -> PathBuf {
     data_dir.join(DIRECTORY).join(format!("{name}.tar"))
-}
-
-fn unfinished(data_dir: &Path) -> Option<(String, u64)> {
-    serde_json::from_slice(&fs::read(data_dir.join(UNFINISHED)).ok()?).ok()
-}
-
-pub fn check_no_reset(data_dir: &Path) -> Result<()> {
-    unfinished(data_dir)
-        .map_or(Ok(()), |(name, _)| anyhow::bail!("a reset was interrupted; `stead reset {name}` completes it"))
 }
 
 /// Returns the revision of the running cluster.
@@ -73,7 +65,7 @@ pub fn run(asked: &Checkpoint) -> Result<()> {
     ensure!(!file.exists(), "there is a checkpoint {name}; `stead checkpoint --delete {name}` makes room for another");
     check_one_machine(data_dir)?;
     files::make_dirs(&data_dir.join(DIRECTORY), 0o700)?;
-    crate::create::write_archive(data_dir, true, &file).map(drop)
+    super::backup::write_archive(data_dir, true, &file).map(drop)
 }
 
 fn list(data_dir: &Path) -> Result<()> {

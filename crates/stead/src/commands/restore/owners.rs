@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use stead_api::Key;
+use stead_backup_format::archive::Contents;
 use stead_control::facts::list;
 use stead_control::names::CLAIM;
 use stead_json::{Value, json};
@@ -15,7 +16,6 @@ use stead_kinds::defaulting::put_list;
 
 use super::api::Api;
 use super::selection::{Objects, fresh, is_built_in};
-use crate::archive::Contents;
 
 const AWAITS_OWNERS: &str = "stead.local/awaits-owners";
 /// Owners of owners. References may form a circle.

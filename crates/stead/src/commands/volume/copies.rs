@@ -18,7 +18,7 @@ use stead_kinds::persistentvolume::{directory, moves, nfs};
 use stead_node::node_of_directory;
 use stead_store::Snapshot;
 
-use crate::restore::api::Api;
+use crate::commands::restore::api::Api;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -67,7 +67,7 @@ pub fn of_nodes(data_dir: &Path, is_asked: impl Fn(&str) -> bool) -> Result<List
     for kind in [NODE, VOLUME, SNAPSHOT_CONTENT] {
         values.extend(api.list(kind, "")?.into_iter().map(|value| (kind.to_owned(), value)));
     }
-    let objects = crate::inventory::snapshot_of(&values)?;
+    let objects = stead_backup_format::inventory::snapshot_of(&values)?;
     let mut listed = BTreeMap::new();
     for node in objects.list(NODE, "").filter(|node| moves::transfers(node) && is_asked(&node.key.name)) {
         let name = node.key.name.to_string();

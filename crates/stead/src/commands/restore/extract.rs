@@ -15,7 +15,7 @@ use stead_control::names::CLAIM;
 use stead_kinds::persistentvolume::directory::is_name;
 
 use super::claim_data::ClaimData;
-use crate::repository::url_in;
+use crate::commands::backup::repository::url_in;
 
 pub fn run(asked: &Backup, source: &Path) -> Result<()> {
     let claim = asked.claim.as_deref().unwrap_or_default();

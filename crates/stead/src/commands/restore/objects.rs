@@ -25,7 +25,7 @@ use stead_kinds::persistentvolume::replicas::{PeerState, RECORD, REPLICATED, Rep
 use stead_kinds::persistentvolume::{COPY_FROM, SHARED_FROM, directory};
 use stead_store_disk::exported;
 
-use crate::identity::Renewal;
+use crate::commands::backup::identity::Renewal;
 
 #[derive(Default)]
 pub struct Changes {

@@ -3,27 +3,23 @@
 //! Guarantees: the data is read into a directory beside the volume, and the node lets the two change places in one
 //! step. So the claim has all of its old files or all of the backup's, whenever this ends. No pod has it at that step.
 
-use std::io;
-use std::path::Path;
-
-use anyhow::{Context, Result, bail, ensure};
-use stead_api::{Key, Object, Quantity};
+use anyhow::{Context, Result, ensure};
+use stead_api::{Key, Quantity};
 use stead_cli::complain;
 use stead_cli::flags::Restore;
-use stead_control::names::{CLAIM, POD, VOLUME};
-use stead_host::{Host, workspace};
+use stead_control::names::{CLAIM, VOLUME};
+use stead_host::workspace;
 use stead_json::{Value, json};
-use stead_kinds::persistentvolume::directory::{self, COPY_OF, DIRECTORY_MADE};
-use stead_kinds::persistentvolume::replicas::is_replicated;
-use stead_kinds::persistentvolume::{ENFORCE_SIZE, SHARED_FROM};
-use stead_store::Snapshot;
+use stead_kinds::persistentvolume::ENFORCE_SIZE;
+use stead_kinds::persistentvolume::directory::DIRECTORY_MADE;
 use stead_transfer::protocol::{Fetch, Order, Refill};
+use stead_transfer_io::refill::require_plain_directory;
+use stead_transfer_io::session::Session;
 
 use super::api::Api;
 use super::claim_data::{ClaimData, Holder};
 use super::claims::volume_key;
-use crate::repository::during;
-use crate::session::Session;
+use crate::commands::backup::repository::during;
 
 /// On a volume: when `stead restore --claim` has last replaced its files.
 const LAST_RESTORE: &str = "stead.local/last-restore";
@@ -33,12 +29,12 @@ pub(super) fn run(asked: &Restore, namespace: &str, name: &str) -> Result<()> {
     let into_namespace = asked.into_namespace.as_deref().unwrap_or(namespace);
     let target = Key::new(CLAIM, into_namespace, asked.into_claim.as_deref().unwrap_or(name));
     let shown = format!("claim {into_namespace}/{}", target.name);
-    let workspace = crate::create::workspace_with_server(api.data_dir)?;
+    let workspace = crate::commands::backup::workspace_with_server(api.data_dir)?;
     let claim = api.get(&target)?.with_context(|| format!("{shown} does not exist"))?;
     ensure!(claim["status"]["phase"] == "Bound", "{shown} has no volume yet; it gets one with its first pod");
     let key = volume_key(&claim);
     let value = api.get(&key)?.with_context(|| format!("{shown} has lost its volume"))?;
-    let objects = crate::inventory::snapshot_of(&[(VOLUME.into(), value.clone())])?;
+    let objects = stead_backup_format::inventory::snapshot_of(&[(VOLUME.into(), value.clone())])?;
     let volume = objects.get(&key).context("its volume is malformed")?;
     require_plain_directory(volume).context(shown.clone())?;
     let node = stead_node::node_of_directory(volume).context("its volume has no node")?;
@@ -73,21 +69,6 @@ pub(super) fn run(asked: &Restore, namespace: &str, name: &str) -> Result<()> {
     Ok(())
 }
 
-fn require_plain_directory(volume: &Object) -> Result<()> {
-    ensure!(
-        stead_control::is_directory(volume) && !is_replicated(volume) && volume.meta.annotation(SHARED_FROM).is_none(),
-        "its volume is static, replicated, shared between nodes or a driver's; `stead backup --extract` gives the files"
-    );
-    if let Some(why) = directory::hindrance(volume) {
-        bail!("its volume {why}");
-    }
-    ensure!(
-        directory::is_made(volume) || volume.meta.annotation(COPY_OF).is_none(),
-        "its volume is still being filled"
-    );
-    Ok(())
-}
-
 fn require_fit(data: &ClaimData, volume: &Value) -> Result<()> {
     ensure!(data.is_block == (volume["spec"]["volumeMode"] == "Block"), "it has another volumeMode than in the backup");
     let bytes = |size: &Value| Quantity::from_value(size).map_or(0, |size| size.value());
@@ -98,35 +79,4 @@ fn require_fit(data: &ClaimData, volume: &Value) -> Result<()> {
         data.size
     );
     Ok(())
-}
-
-/// Fails unless the files of the volume may be replaced now. The objects are those that its node acts on.
-pub fn check(refill: &Refill, host: &Host, objects: &Snapshot) -> Result<()> {
-    let volume = objects.find(VOLUME, "", &refill.volume).context("its volume is gone")?;
-    let claim = &volume.value()["spec"]["claimRef"];
-    let is_same =
-        claim["uid"] == *refill.claim_uid && stead_node::node_of_directory(volume).as_ref() == Some(&refill.node);
-    ensure!(is_same && !stead_node::is_being_reclaimed(volume), "its volume was moved or deleted meanwhile");
-    require_plain_directory(volume)?;
-    for pod in objects.list(POD, claim["namespace"].as_str().unwrap_or_default()) {
-        let has_ended = matches!(pod.value()["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
-        let named = stead_kinds::pod::references(&pod.view());
-        let uses_it = named.iter().any(|(kind, name)| *kind == CLAIM && claim["name"] == **name);
-        ensure!(has_ended || !uses_it, "pod {} uses it; scale its workload to 0 first", pod.key.name);
-    }
-    if let Some(identity) = host.identity(&refill.volume)? {
-        let is_own = identity.uid.is_empty() || identity.uid == volume.meta.uid;
-        ensure!(is_own, "its directory has the data of another volume, of claim {}", identity.claim);
-        ensure!(identity.is_open(), "another node may have a newer copy; `stead volume adopt` chooses one");
-    }
-    let path = host.volume_path(&refill.volume)?;
-    let has_files = path.try_exists()? && path.read_dir()?.next().is_some();
-    ensure!(refill.may_overwrite || !has_files, "it has files; --overwrite deletes them");
-    Ok(())
-}
-
-/// The node's part. Afterwards `fresh` has the old files.
-pub fn perform(refill: &Refill, host: &Host, fresh: &Path, objects: impl Fn() -> Snapshot) -> Result<()> {
-    let check = || check(refill, host, &objects()).map_err(io::Error::other);
-    Ok(host.exchange_volume(&refill.volume, fresh, check)?)
 }

@@ -11,15 +11,14 @@ use stead_cli::flags::Adopt;
 use stead_cli::tell;
 use stead_control::names::{CLAIM, DIRECTORY_PROVISIONER, NODE, STORAGE_CLASS, VOLUME, VOLUMES_DIRECTORY};
 use stead_json::{Value, json};
-use stead_kinds::persistentvolume::SHARED_FROM;
 use stead_kinds::persistentvolume::directory::{self, DIRECTORY_MADE};
-use stead_kinds::persistentvolume::disks;
 use stead_kinds::persistentvolume::identity::ADOPT;
 use stead_kinds::persistentvolume::moves::FOLLOW_POD;
 use stead_kinds::persistentvolume::replicas::REPLICATED;
+use stead_kinds::persistentvolume::{SHARED_FROM, disks};
 
 use super::copies::{self, Data, Kind};
-use crate::restore::api::Api;
+use crate::commands::restore::api::Api;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_EVERY: Duration = Duration::from_millis(50);

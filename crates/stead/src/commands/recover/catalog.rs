@@ -6,6 +6,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, ensure};
+use stead_backup_format::archive::{Archive, Contents, manifest_of};
+use stead_backup_format::inventory::snapshot_of;
+use stead_backup_format::manifest::Manifest;
 use stead_backup_restic::{Access, Backup, Identity, Member, RECORD, Run, keep_one_cluster};
 use stead_cli::flags::Recover;
 use stead_control::facts::list;
@@ -15,11 +18,9 @@ use stead_json::Value;
 use stead_recovery::findings::{Saved, Volume};
 
 use super::objects::Objects;
-use crate::archive::{Archive, Contents, manifest_of};
-use crate::inventory::snapshot_of;
-use crate::manifest::Manifest;
-use crate::repository::{self, during};
-use crate::restore::stored::Stored;
+use crate::commands::backup::repository;
+use crate::commands::backup::repository::during;
+use crate::commands::restore::stored::Stored;
 
 /// The backups of one set, or of the cluster, that are read in search of a volume.
 const SEARCHED_MAX: usize = 30;
@@ -61,7 +62,7 @@ impl Catalog {
                 let added = opened.and_then(|(access, backups)| catalog.add_backups(asked, access, backups, objects));
                 catalog.note(&access.url, added);
             }
-            for place in crate::schedules::of_archives(&asked.cluster.data_dir) {
+            for place in stead_backup_format::schedules::of_archives(&asked.cluster.data_dir) {
                 if place.last_success.is_some() && objects.repositories.iter().all(|access| access.url != place.name) {
                     let added = catalog.add_place(asked, &place.name, objects);
                     catalog.note(&place.name, added);

@@ -1,6 +1,9 @@
 //! `stead backup`: a whole cluster in one archive, which is a data directory for any machine.
 
+pub mod drill;
+pub mod identity;
 mod output;
+pub mod repository;
 mod schedule;
 
 use std::fs;
@@ -9,6 +12,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use stead_backup_format::archive::Archive;
+use stead_backup_format::manifest;
+use stead_backup_format::manifest::Manifest;
 use stead_cli::flags::Backup;
 use stead_cli::progress::during;
 use stead_cli::{complain, delegated, tell};
@@ -17,15 +23,11 @@ use stead_file_tree::archive::Writer;
 use stead_host::workspace::Workspace;
 use stead_json::Value;
 
-use crate::archive::Archive;
-use crate::manifest::{self, Manifest};
-use crate::repository;
-
 /// # Errors
 /// When the cluster is down, a volume is missing, or the backup cannot be written.
 pub fn run(asked: &Backup) -> Result<()> {
     if let Some(source) = &asked.extract {
-        return crate::restore::extract::run(asked, source);
+        return super::restore::extract::run(asked, source);
     }
     // The parser does not ask for a flag that conflicts with one that is given.
     ensure!(
@@ -33,7 +35,7 @@ pub fn run(asked: &Backup) -> Result<()> {
         "these flags need --extract"
     );
     if let Some(name) = &asked.drill {
-        return crate::drill::run(&asked.cluster.data_dir, name);
+        return drill::run(&asked.cluster.data_dir, name);
     }
     let url =
         [&asked.verify, &asked.to, &asked.file].into_iter().flatten().find_map(|argument| repository::url_in(argument));
@@ -41,7 +43,7 @@ pub fn run(asked: &Backup) -> Result<()> {
         return repository::list(asked, listed.as_deref().or(asked.to.as_ref().and_then(|to| to.to_str())));
     }
     if asked.take_over {
-        return crate::identity::take_over(&asked.cluster.data_dir);
+        return identity::take_over(&asked.cluster.data_dir);
     }
     if let Some(path) = asked.to.as_ref().or(asked.file.as_ref()).filter(|path| url.is_none() && !path.exists()) {
         let path = path.to_string_lossy();

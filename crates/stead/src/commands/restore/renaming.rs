@@ -4,6 +4,7 @@
 //! addresses, host names, or its place in a repository.
 
 use stead_api::Key;
+use stead_backup_format::archive::Contents;
 use stead_control::facts::list;
 use stead_control::names::{
     CLAIM, CRON_JOB, DIRECTORY_PROVISIONER, INGRESS, NAMESPACE, SERVICE, SET_BACKUP, SNAPSHOT_CONTENT, VOLUME,
@@ -12,7 +13,6 @@ use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 
 use super::claims::PROVISIONED_BY;
-use crate::archive::Contents;
 
 /// Where workloads have the spec of their pods.
 const POD_SPECS: [&str; 3] = ["/spec", "/spec/template/spec", "/spec/jobTemplate/spec/template/spec"];

@@ -17,7 +17,6 @@ pub mod refill;
 mod renaming;
 pub mod selection;
 mod snapshots;
-pub mod static_volumes;
 pub(crate) mod stored;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,34 +25,35 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use stead_backup_format::archive::{Archive, Contents, name_of};
+use stead_backup_format::manifest;
+use stead_backup_format::manifest::Manifest;
+use stead_backup_format::staging::KEYS;
+use stead_backup_format::static_volumes::StaticVolumes;
 use stead_backup_restic::{Member, RECORD};
 use stead_cli::complain;
 use stead_cli::flags::Restore;
 use stead_cli::lifecycle::UNFINISHED_RESTORE;
 use stead_client::profile::DATA_DIR;
 use stead_file_tree::copy::sync_file_systems;
-use stead_host::named_disks;
-use stead_host::named_disks::inheritance::{self, Remains};
-use stead_host::workspace::{self, Workspace};
-use stead_host::xfs_disk::{self, Disk};
+use stead_host::named_disks::inheritance;
+use stead_host::named_disks::inheritance::Remains;
+use stead_host::workspace::Workspace;
+use stead_host::xfs_disk::Disk;
+use stead_host::{named_disks, workspace, xfs_disk};
 use stead_io::files;
 use stead_json::Value;
 use stead_kinds::persistentvolume::directory;
 use stead_kinds::persistentvolume::identity::Identity;
+use stead_serve::recovery::timeline::NEXT_TIMELINE;
 use stead_store_disk::exported;
 
 use self::objects::Changes;
-use self::static_volumes::StaticVolumes;
 use self::stored::Stored;
-use crate::archive::{Archive, Contents, name_of};
-use crate::manifest::{self, Manifest};
-use crate::repository::url_in;
-use crate::staging::KEYS;
+use super::backup::repository::url_in;
 
 /// Moved last: with it the directory is a cluster's.
 const SETTINGS: &str = "cluster.json";
-/// In a data directory: the fork that its next start begins. The [`Guard`] writes it.
-pub const NEXT_TIMELINE: &str = "timeline.next.json";
 /// `nodes/NODE/volumes`, each of which may be a mount point.
 const MOUNT_DEPTH: usize = 3;
 
@@ -235,7 +235,7 @@ impl Unpacked<'_> {
             );
         }
         self.changes.heir = heir.cloned();
-        let mut statics = StaticVolumes::of(&Manifest::new(true, statics));
+        let mut statics = StaticVolumes::of(&Manifest::new(true, statics), stead_cli::out::complaint);
         members.extend(statics.members()?);
         stored.read(members).map(|()| statics)
     }
@@ -262,7 +262,7 @@ fn unpack(asked: &Restore, disk: Option<&Disk>, guard: Guard) -> Result<(Content
     } else {
         fs::create_dir(&record)?;
         let mut archive = Archive::open(&asked.file, None, Some(&record))?;
-        let mut statics = StaticVolumes::of(&archive.contents.manifest);
+        let mut statics = StaticVolumes::of(&archive.contents.manifest, stead_cli::out::complaint);
         unpacked.note_identities(&archive.contents);
         archive.read_volumes(|member| match manifest::node_of(member) {
             Some(_) if name_of(member) == "lost+found" => Ok(None),

@@ -11,12 +11,11 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 use jiff::Timestamp;
+use stead_backup_format::archive::manifest_of;
+use stead_backup_format::manifest::Manifest;
+use stead_backup_format::schedules;
 use stead_cli::complain;
 use stead_cli::flags::Backup;
-
-use crate::archive::manifest_of;
-use crate::manifest::Manifest;
-use crate::schedules;
 
 const BEGIN: &str = "stead-";
 const END: &str = ".tar.gz";

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use stead_api::{Key, Object};
+use stead_backup_format::inventory::snapshot_of;
 use stead_backup_restic::{Access, Identity};
 use stead_control::facts::ordinal::ordinal_in;
 use stead_control::facts::volume::claim_of;
@@ -18,9 +19,9 @@ use stead_store::Snapshot;
 use stead_transfer::jobs::opening::access_to;
 use stead_transfer::repository::identity;
 
-use crate::inventory::snapshot_of;
-use crate::restore::api::Api;
-use crate::volume::copies::{self, Kind};
+use crate::commands::restore::api::Api;
+use crate::commands::volume::copies;
+use crate::commands::volume::copies::Kind;
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(75);
 const POLL_EVERY: Duration = Duration::from_millis(200);
@@ -44,8 +45,8 @@ impl Objects {
         Ok(Objects {
             snapshot: snapshot_of(&values)?,
             sets: api.list(STATEFUL_SET, "")?,
-            repositories: crate::repository::of_cluster(data_dir)?,
-            identity: Some(crate::identity::of_running(data_dir)?),
+            repositories: crate::commands::backup::repository::of_cluster(data_dir)?,
+            identity: Some(crate::commands::backup::identity::of_running(data_dir)?),
         })
     }
 
