@@ -52,7 +52,7 @@ pub fn parse(args: &[String]) -> Result<Command> {
 }
 
 /// The command line's words in the order that clap expects.
-pub(crate) struct OrderedWords<'a> {
+pub struct OrderedWords<'a> {
     /// The command: `image`, `load`.
     pub path: Vec<&'a str>,
     /// Its flags, as `--flag=value`, and its other arguments.
@@ -60,7 +60,7 @@ pub(crate) struct OrderedWords<'a> {
     is_help: bool,
 }
 
-pub(crate) fn arrange<'a>(root: &'a clap::Command, args: &[String]) -> Result<OrderedWords<'a>> {
+pub fn arrange<'a>(root: &'a clap::Command, args: &[String]) -> Result<OrderedWords<'a>> {
     let mut flags = flags(root);
     let (mut path, mut rest, mut is_help) = (Vec::new(), Vec::new(), false);
     // The command so far; None after a word that is not a command.

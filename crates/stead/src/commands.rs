@@ -1,74 +1,171 @@
 //! The commands, a module for each. They ask and print; nothing that the server runs imports them.
 
+pub mod addons;
+pub mod alerts;
 pub mod backup;
 pub mod certificates;
 pub mod checkpoint;
+pub mod completion;
+pub mod context;
 pub mod copy;
 pub mod dashboard;
+pub mod delegated;
 pub mod disk;
 pub mod doctor;
-pub mod foreground;
+pub mod example;
 pub mod image;
+pub mod install_service;
+pub mod kubectl;
+pub mod lifecycle;
+pub mod logs;
 pub mod machines;
-pub mod node_logs;
+pub mod nodes;
+pub mod pages;
+pub mod pause;
+pub mod profiles;
+pub mod protect;
 pub mod recover;
 pub mod repair;
 pub mod restore;
 pub mod run;
-pub mod simulation;
+pub mod service;
+pub mod status;
 pub mod support;
 pub mod upgrade;
 pub mod volume;
+pub mod why;
+
+use std::path::Path;
 
 use anyhow::Result;
-use stead_cli::flags::Volumes;
-use stead_cli::{Command, tell};
+use stead_cli::Command;
+use stead_cli::flags::{Addons, Nodes, Profiles, Up, Volumes};
+use stead_client::rights::advise;
+use stead_client::{client, rights};
 use stead_serve::recovery::rivals::refuse_second_cluster;
 
+use crate::tell;
+use crate::terminal::out;
+
+/// A command prints what it did in a line or two. Its error is one line that says what to do.
 pub fn perform(command: Command) -> Result<()> {
-    let command = match command {
-        Command::Try(up) => Command::Try(simulation::choose_nodes(up)?),
-        other => other,
-    };
+    if let Some(data_dir) = asks_server_of(&command) {
+        check_rights(data_dir, needs_files(&command))?;
+    }
     match command {
-        Command::Up(ref up) | Command::Try(ref up) => {
-            doctor::warn(&up.server);
-            if up.foreground {
-                foreground::run(&up.cluster, command.clone())
-            } else {
-                stead_cli::run(command.clone()).and_then(|()| machines::servers::invite(up))
-            }
-        }
+        Command::Up(up) => start(&up, |up| lifecycle::up(up).and_then(|_| lifecycle::fill(up))),
+        Command::Try(up) => start(&example::simulation::choose_nodes(up)?, example::run),
+        Command::Down(asked) => lifecycle::down(&asked),
         Command::Delete(asked) => machines::delete(&asked),
+        Command::InstallService(asked) => install_service::install(&asked),
+        Command::Profile(Profiles::List { output }) => profiles::list(output),
+
+        Command::Status(asked) => status::run(&asked),
+        Command::Why(asked) => why::why(&asked),
+        Command::Dashboard(asked) => dashboard::run(&asked),
+        Command::Logs(asked) if asked.node.is_some() => logs::remote::run(&asked),
+        Command::Logs(asked) => logs::run(&asked),
         Command::Doctor { cluster } => doctor::run(&cluster.data_dir),
+        Command::Alerts(asked) => alerts::run(&asked),
+        Command::Support(asked) => support::run(&asked),
+
+        Command::Run(_) => unreachable!("`main` performs it, to pass its exit code on"),
         Command::Checkpoint(asked) => checkpoint::run(&asked),
         Command::Reset(asked) => checkpoint::reset(&asked),
-        Command::Image(image) => image::run(&image).map_err(stead_client::rights::advise),
-        Command::Backup(asked) => backup::run(&asked).map_err(stead_client::rights::advise),
-        Command::Restore(asked) => restore::run(&asked, &refuse_second_cluster).map_err(stead_client::rights::advise),
-        Command::Copy(asked) => copy::namespace::run(&asked),
+        Command::Image(asked) => image::run(&asked).map_err(advise),
+        Command::Addons(asked) => addons::run(&asked),
+        Command::Node(asked) => nodes::run(&asked),
+        Command::Pause(asked) => pause::pause(&asked),
+        Command::Unpause(asked) => pause::unpause(&asked),
+
+        Command::Kubectl(asked) => kubectl::run(&asked),
+        Command::UpdateContext(asked) => context::update(asked.kubeconfig.as_deref(), &asked.cluster.data_dir),
+        Command::Service(asked) => service::run(&asked),
+        Command::Tunnel { cluster } => service::tunnel(&cluster),
+        Command::Ip(asked) => nodes::print_address(&asked),
+        Command::Ssh(asked) => nodes::shell(&asked),
+
+        Command::Protect(asked) => protect::run(&asked),
+        Command::Backup(asked) => backup::run(&asked).map_err(advise),
+        Command::Restore(asked) => restore::run(&asked, &refuse_second_cluster).map_err(advise),
+        Command::Recover(asked) => recover::run(asked).map_err(advise),
+        Command::Repair(asked) => repair::run(&asked).map_err(advise),
         Command::Volume(Volumes::Import(asked)) => copy::volume::import(&asked),
         Command::Volume(Volumes::Export(asked)) => copy::volume::export(&asked),
-        Command::Volume(asked) => volume::run(&asked).map_err(stead_client::rights::advise),
-        Command::Disk(asked) => disk::run(&asked).map_err(stead_client::rights::advise),
-        Command::Repair(asked) => repair::run(&asked).map_err(stead_client::rights::advise),
-        Command::Logs(asked) if asked.node.is_some() => node_logs::run(&asked),
-        Command::Support(asked) => support::run(&asked),
-        Command::Upgrade(asked) => upgrade::run(&asked),
-        Command::Dashboard(asked) => dashboard::run(&asked),
-        Command::Token(asked) => machines::token(&asked).map_err(stead_client::rights::advise),
+        Command::Volume(asked) => volume::run(&asked).map_err(advise),
+        Command::Disk(asked) => disk::run(&asked).map_err(advise),
+        Command::Copy(asked) => copy::namespace::run(&asked),
+
+        Command::Token(asked) => machines::token(&asked).map_err(advise),
         Command::Join(asked) => machines::join(&asked),
-        Command::Leave { cluster } => machines::leave(&cluster).map_err(stead_client::rights::advise),
-        Command::Reconnect { server, cluster } => {
-            machines::reconnect(&cluster.data_dir, &server).map_err(stead_client::rights::advise)
+        Command::Leave { cluster } => machines::leave(&cluster).map_err(advise),
+        Command::Reconnect { server, cluster } => machines::reconnect(&cluster.data_dir, &server).map_err(advise),
+        Command::Upgrade(asked) => upgrade::run(&asked),
+        Command::Certificates(asked) => certificates::run(&asked).map_err(advise),
+        Command::Migrate(asked) => machines::migrate(&asked).map_err(advise),
+
+        Command::Completion { shell } => {
+            pages::completion(shell);
+            Ok(())
         }
-        Command::Recover(asked) => recover::run(asked).map_err(stead_client::rights::advise),
-        Command::Certificates(asked) => certificates::run(&asked).map_err(stead_client::rights::advise),
-        Command::Migrate(asked) => machines::migrate(&asked).map_err(stead_client::rights::advise),
+        Command::Man { directory } => pages::manual(&directory),
         Command::Version => {
             tell!("stead {} (Kubernetes {})", env!("CARGO_PKG_VERSION"), stead_serve::KUBERNETES_VERSION);
             Ok(())
         }
-        command => stead_cli::run(command),
+        Command::Help(text) => {
+            out::text(format_args!("{text}"));
+            Ok(())
+        }
     }
+}
+
+/// What `stead up` and `stead try` have in common.
+fn start(up: &Up, as_server: fn(&Up) -> Result<()>) -> Result<()> {
+    doctor::warn(&up.server);
+    let data_dir = &up.cluster.data_dir;
+    let start_process = || {
+        check_rights(data_dir, rights::is_foreign(data_dir) && !client::is_up(data_dir))?;
+        if lifecycle::has_joined(data_dir) { lifecycle::up_as_node(up) } else { as_server(up) }
+    };
+    if up.foreground {
+        return lifecycle::foreground::run(up, start_process);
+    }
+    start_process()?;
+    machines::servers::invite(up)
+}
+
+fn check_rights(data_dir: &Path, needs_files: bool) -> Result<()> {
+    if needs_files { rights::check(data_dir) } else { rights::check_api(data_dir) }
+}
+
+/// Whether a command reads or writes the data directory, or starts or stops the server.
+fn needs_files(command: &Command) -> bool {
+    match command {
+        Command::Node(asked) => !matches!(asked, Nodes::List { .. }),
+        _ => matches!(command, Command::Down(_) | Command::Logs(_) | Command::UpdateContext(_)),
+    }
+}
+
+/// The data directory of the cluster whose server a command asks.
+fn asks_server_of(command: &Command) -> Option<&Path> {
+    let cluster = match command {
+        Command::Status(status) => &status.cluster,
+        Command::Why(asked) => &asked.cluster,
+        Command::Down(down) => &down.cluster,
+        Command::Service(asked) => &asked.cluster,
+        Command::Ip(asked) => &asked.cluster,
+        Command::Ssh(ssh) => &ssh.cluster,
+        Command::Logs(logs) => &logs.cluster,
+        Command::Kubectl(kubectl) => &kubectl.cluster,
+        Command::UpdateContext(asked) => &asked.cluster,
+        Command::Pause(asked) | Command::Unpause(asked) => &asked.cluster,
+        Command::Addons(
+            Addons::List { cluster, .. } | Addons::Enable { cluster, .. } | Addons::Disable { cluster, .. },
+        )
+        | Command::Node(Nodes::List { cluster } | Nodes::Add { cluster } | Nodes::Delete { cluster, .. })
+        | Command::Tunnel { cluster } => cluster,
+        _ => return None,
+    };
+    Some(&cluster.data_dir)
 }

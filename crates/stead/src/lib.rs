@@ -6,12 +6,16 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use stead_cli::{Command, complain, delegated, out};
+use stead_cli::Command;
+
+use crate::commands::delegated;
+use crate::terminal::out;
 
 mod commands;
 mod rootless;
 mod server;
 mod signals;
+mod terminal;
 mod umask;
 
 pub fn main() -> ExitCode {
@@ -33,14 +37,14 @@ pub fn main() -> ExitCode {
         Some(stead_etcd::own::process::COMMAND) => report(stead_etcd::own::process::tethered(rest)),
         Some(stead_maintenance::trial::COMMAND) => stead_maintenance::trial::main(rest),
         Some(crate::commands::copy::worker::COMMAND) => report(crate::commands::copy::worker::main(rest)),
-        Some(stead_cli::completion::COMMAND) => {
-            stead_cli::completion::main(rest);
+        Some(crate::commands::completion::COMMAND) => {
+            crate::commands::completion::main(rest);
             ExitCode::SUCCESS
         }
         Some("server") => server::main(rest),
         Some(crate::commands::run::KEEPER) => report(crate::commands::run::keep(rest)),
         Some(crate::commands::run::supervisor::COMMAND) => finish(crate::commands::run::supervisor::main(rest)),
-        Some(crate::commands::simulation::COMMAND) => report(crate::commands::simulation::main(rest)),
+        Some(crate::commands::example::simulation::COMMAND) => report(crate::commands::example::simulation::main(rest)),
         Some(crate::commands::image::LOADER) => report(crate::commands::image::loader(rest)),
         Some(stead_client::routes::delegated::COMMAND) => report(delegated::main(rest)),
         _ => match stead_cli::args::parse(&args) {
@@ -58,7 +62,7 @@ pub fn main() -> ExitCode {
 fn delegate(data_dir: &Path, command: &Command, words: &[String]) -> Result<i32> {
     let mut out = std::io::stdout();
     match command {
-        Command::Reset(asked) => stead_cli::confirm::reset(asked)?,
+        Command::Reset(asked) => crate::terminal::confirm::reset(asked)?,
         Command::Backup(_) => anyhow::ensure!(!out.is_terminal(), "a terminal cannot show an archive; name a file"),
         _ => {}
     }

@@ -6,7 +6,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use stead_cli::tell;
 use stead_client::profile::DATA_DIR;
 use stead_etcd::options::parse_endpoints;
 use stead_io::logging;
@@ -14,6 +13,8 @@ use stead_node::EvictionHard;
 use stead_serve::Options;
 use stead_serve::config::ipv6::parse_ranges;
 use stead_serve::config::{parse_balancer_cidr, parse_listen_address};
+
+use crate::tell;
 
 /// Runs the server, or does what its flags ask for instead.
 pub fn main(flags: &[String]) -> ExitCode {
@@ -33,7 +34,7 @@ pub fn main(flags: &[String]) -> ExitCode {
 
 fn perform(options: &Options, task: Task) -> Result<()> {
     if matches!(task, Task::Run) {
-        stead_cli::lifecycle::refuse_unfinished_restore(&options.data_dir)?;
+        crate::commands::lifecycle::refuse_unfinished_restore(&options.data_dir)?;
     }
     if matches!(task, Task::Stop(_) | Task::Forget) {
         crate::rootless::enter(&options.data_dir)?;
@@ -56,7 +57,7 @@ fn perform(options: &Options, task: Task) -> Result<()> {
         }
         Task::Stop(within) => {
             if !stead_serve::stop(&options.data_dir, within)? {
-                tell!("{}", stead_cli::lifecycle::NOTHING_LEFT);
+                tell!("{}", crate::commands::lifecycle::NOTHING_LEFT);
             }
             Ok(())
         }

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 
 use super::{Cluster, Output};
-use crate::urls::Template;
+use crate::url_template::Template;
 
 #[derive(Args, Clone, Debug, PartialEq)]
 pub struct Service {

@@ -15,8 +15,8 @@ use jiff::SignedDuration;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, ResolveFlags};
 use stead_node::action::{ContainerRef, ContainerState, Observation};
 
+use crate::Host;
 use crate::container::spec::BindMount;
-use crate::{Host, sys};
 
 /// A container that has run for longer had enough memory to start.
 const START_TIME_MAX: SignedDuration = SignedDuration::from_secs(60);

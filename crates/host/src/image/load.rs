@@ -12,7 +12,6 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 use stead_file_tree::digest::{Hashing, sha256};
-use stead_file_tree::unpack;
 use stead_node::action::Image;
 use stead_node::image::access::PullRecord;
 

@@ -16,12 +16,14 @@ use stead_backup_format::archive::Archive;
 use stead_backup_format::manifest;
 use stead_backup_format::manifest::Manifest;
 use stead_cli::flags::Backup;
-use stead_cli::progress::during;
-use stead_cli::{complain, delegated, tell};
 use stead_client::client;
 use stead_file_tree::archive::Writer;
 use stead_host::workspace::Workspace;
 use stead_json::Value;
+
+use super::delegated;
+use crate::terminal::progress::during;
+use crate::{complain, tell};
 
 /// # Errors
 /// When the cluster is down, a volume is missing, or the backup cannot be written.

@@ -2,8 +2,10 @@
 
 use anyhow::Result;
 use stead_cli::flags::Certificates;
-use stead_cli::{progress, tell};
 use stead_client::client;
+
+use crate::tell;
+use crate::terminal::progress;
 
 pub fn run(asked: &Certificates) -> Result<()> {
     let (cluster, route, done) = match asked {

@@ -14,7 +14,6 @@ use stead_backup_format::manifest;
 use stead_backup_format::manifest::Manifest;
 use stead_backup_format::reset::{UNFINISHED, check_no_reset, unfinished};
 use stead_cli::flags::{Checkpoint, Reset};
-use stead_cli::{complain, confirm, lifecycle, tell, wait};
 use stead_client::settings::{Running, Settings};
 use stead_client::{client, profile, rights};
 use stead_file_tree::copy::sync_file_systems;
@@ -24,8 +23,12 @@ use stead_io::files;
 use stead_kinds::persistentvolume::disks;
 use stead_store_disk::exported;
 
+use super::lifecycle;
+use super::lifecycle::wait;
 use super::restore::objects;
 use super::restore::objects::Changes;
+use crate::terminal::confirm;
+use crate::{complain, tell};
 
 const DIRECTORY: &str = "checkpoints";
 /// More than a server writes while it stops. So watches of before are told to list again.

@@ -8,10 +8,13 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use stead_cli::{complain, flags, out, tell};
+use stead_cli::flags;
 use stead_client::kubeconfig::access;
 use stead_io::client::Peer;
 use stead_serve::dashboard::{Dashboard, Upstream};
+
+use crate::terminal::out;
+use crate::{complain, tell};
 
 pub fn run(asked: &flags::Dashboard) -> Result<()> {
     let access = access::find(asked.kubeconfig.as_deref(), &asked.cluster.data_dir)?;

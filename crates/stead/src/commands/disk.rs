@@ -6,8 +6,6 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use stead_api::Quantity;
 use stead_cli::flags::{Disks, FoundVolumes};
-use stead_cli::table::Table;
-use stead_cli::{complain, tell};
 use stead_client::{client, rights};
 use stead_control::names::VOLUME;
 use stead_host::named_disks::{self, Choice, NamedDisk};
@@ -15,6 +13,9 @@ use stead_host::workspace;
 use stead_json::Value;
 use stead_kinds::persistentvolume::disks::{Share, quantity};
 use stead_kinds::persistentvolume::moves::Move;
+
+use crate::terminal::table::Table;
+use crate::{complain, tell};
 
 const BYTES_MIN: u64 = 1 << 20;
 

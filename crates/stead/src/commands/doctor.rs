@@ -1,14 +1,17 @@
 //! `stead doctor`, and the warnings of `stead up` about its machine.
 
+pub mod paths;
+
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use stead_cli::flags::ServerFlags;
-use stead_cli::{complain, tell};
 use stead_host::checks::{self, Check};
 use stead_host::rootless::{self, Session};
 use stead_host::workspace::Workspace;
 use stead_io::user;
+
+use crate::{complain, tell};
 
 pub fn warn(flags: &ServerFlags) {
     if user::is_root() && !flags.no_node && flags.nodes.as_deref() != Some("0") {
@@ -47,7 +50,7 @@ pub fn run(data_dir: &Path) -> Result<()> {
 /// Only a running cluster has paths: `doctor` changes neither the routes nor the firewall of its machine.
 fn paths(data_dir: &Path) -> Vec<Check> {
     let subject = "paths of pods";
-    let Some(faults) = stead_cli::paths::probe(data_dir) else {
+    let Some(faults) = paths::probe(data_dir) else {
         let mut fault = "not probed, because no node runs here; `stead up` probes them".to_owned();
         if user::is_root() {
             for name in stead_host::network::unchangeable_firewalls().unwrap_or_default() {

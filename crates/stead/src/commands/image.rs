@@ -8,11 +8,11 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Error, Result, bail, ensure};
 use stead_cli::flags::{Build, Image, Pull};
-use stead_cli::{out, progress};
 use stead_client::{client, rights};
 use stead_node::image::name::ImageName;
 use stead_serve::admin::images::{self, Order};
 
+use crate::terminal::{out, progress};
 use crate::umask;
 
 pub const LOADER: &str = "load-image";

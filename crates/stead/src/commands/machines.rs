@@ -6,7 +6,6 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use stead_cli::flags::{Cluster, Join, Migrate, Token, Up};
-use stead_cli::{complain, in_force, lifecycle, progress, tell};
 use stead_client::client;
 use stead_etcd::EtcdOptions;
 use stead_etcd::options::parse_endpoints;
@@ -15,6 +14,10 @@ use stead_json::json;
 use stead_serve::config::Config;
 use stead_serve::joined::{self, Invitation};
 use stead_serve::servers::migrate;
+
+use super::lifecycle;
+use crate::terminal::progress;
+use crate::{complain, tell};
 
 pub fn token(Token::Create { cluster, print_join_command, server, ttl }: &Token) -> Result<()> {
     ensure!(!server || stead_etcd::own::is_in(&cluster.data_dir), "servers can join only after `stead up --ha`");
@@ -152,13 +155,13 @@ pub fn leave(cluster: &Cluster) -> Result<()> {
 
 fn name_what_stays(dir: &std::path::Path) {
     let losses = stead_host::xfs_disk::while_mounted(dir, || holdings::losses(dir, |_| None));
-    stead_cli::confirm::warn_of("This data exists only on this machine:", &losses);
+    crate::terminal::confirm::warn_of("This data exists only on this machine:", &losses);
 }
 
 pub fn delete(asked: &stead_cli::flags::Delete) -> Result<()> {
     let dir = &asked.cluster.data_dir;
     stead_client::rights::check(dir)?;
-    stead_cli::confirm::deletion(asked, |list| stead_host::xfs_disk::while_mounted(dir, list))?;
+    crate::terminal::confirm::deletion(asked, |list| stead_host::xfs_disk::while_mounted(dir, list))?;
     lifecycle::delete(dir, asked.kubeconfig.as_deref())
 }
 

@@ -14,13 +14,14 @@ use std::fs::File;
 
 use anyhow::{Result, bail, ensure};
 use stead_cli::flags::Recover;
-use stead_cli::{confirm, tell};
 use stead_recovery::findings::Here;
 use stead_recovery::plan::{Plan, Wishes, plan};
 use stead_recovery::step::Step;
 use stead_serve::recovery::survey::saved_snapshot;
 
 use self::look::Look;
+use crate::tell;
+use crate::terminal::confirm;
 
 const NONE_LOST: &str = "none";
 

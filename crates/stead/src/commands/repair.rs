@@ -1,8 +1,10 @@
 //! `stead repair`: prints what a damaged store has lost, and repairs it if the user has agreed.
 
 use anyhow::Result;
-use stead_cli::{flags, tell};
+use stead_cli::flags;
 use stead_serve::store::repair::Repair;
+
+use crate::tell;
 
 pub fn run(asked: &flags::Repair) -> Result<()> {
     let Some(repair) = Repair::plan(&asked.cluster.data_dir)? else {

@@ -31,9 +31,7 @@ use stead_backup_format::manifest::Manifest;
 use stead_backup_format::staging::KEYS;
 use stead_backup_format::static_volumes::StaticVolumes;
 use stead_backup_restic::{Member, RECORD};
-use stead_cli::complain;
 use stead_cli::flags::Restore;
-use stead_cli::lifecycle::UNFINISHED_RESTORE;
 use stead_client::profile::DATA_DIR;
 use stead_file_tree::copy::sync_file_systems;
 use stead_host::named_disks::inheritance;
@@ -51,6 +49,8 @@ use stead_store_disk::exported;
 use self::objects::Changes;
 use self::stored::Stored;
 use super::backup::repository::url_in;
+use super::lifecycle::UNFINISHED_RESTORE;
+use crate::complain;
 
 /// Moved last: with it the directory is a cluster's.
 const SETTINGS: &str = "cluster.json";
@@ -235,7 +235,7 @@ impl Unpacked<'_> {
             );
         }
         self.changes.heir = heir.cloned();
-        let mut statics = StaticVolumes::of(&Manifest::new(true, statics), stead_cli::out::complaint);
+        let mut statics = StaticVolumes::of(&Manifest::new(true, statics), crate::terminal::out::complaint);
         members.extend(statics.members()?);
         stored.read(members).map(|()| statics)
     }
@@ -262,7 +262,7 @@ fn unpack(asked: &Restore, disk: Option<&Disk>, guard: Guard) -> Result<(Content
     } else {
         fs::create_dir(&record)?;
         let mut archive = Archive::open(&asked.file, None, Some(&record))?;
-        let mut statics = StaticVolumes::of(&archive.contents.manifest, stead_cli::out::complaint);
+        let mut statics = StaticVolumes::of(&archive.contents.manifest, crate::terminal::out::complaint);
         unpacked.note_identities(&archive.contents);
         archive.read_volumes(|member| match manifest::node_of(member) {
             Some(_) if name_of(member) == "lost+found" => Ok(None),

@@ -13,9 +13,11 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use stead_cli::flags::{DATA_DIR_VARIABLE, Run};
-use stead_cli::{complain, evidence, lifecycle, tell};
 
+use super::lifecycle;
+use super::lifecycle::evidence;
 use crate::signals::Signals;
+use crate::{complain, tell};
 
 pub const KEEPER: &str = "keep-private-cluster";
 /// A short test needs little of the disk, and the machines of CI have little.
@@ -67,7 +69,7 @@ fn fill_and_run(data_dir: &Path, asked: &Run) -> Result<i32> {
         std::os::unix::fs::chown(&directory, Some(caller.uid), Some(caller.gid))?;
     }
     let kubeconfig = directory.join("kubeconfig");
-    stead_cli::context::merge(Some(&kubeconfig), data_dir)?;
+    super::context::merge(Some(&kubeconfig), data_dir)?;
     let mut signals = Signals::catch()?;
     let mut child = Command::new(std::env::current_exe()?)
         .args([supervisor::COMMAND, &std::process::id().to_string()])

@@ -14,7 +14,6 @@ use anyhow::{Context, Result, anyhow, ensure};
 use flate2::write::GzEncoder;
 use serde_json::Value;
 use stead_cli::flags::Support;
-use stead_cli::tell;
 use stead_io::channel::{Channel, Frame};
 use stead_io::clock;
 use stead_maintenance::cluster::{Machine, Role};
@@ -23,6 +22,7 @@ use stead_maintenance::session::Order;
 use stead_maintenance::{cluster, session};
 
 use self::redact::Redactor;
+use crate::tell;
 
 const LINES: usize = 10_000;
 const FILE_BYTES_MAX: usize = 32 << 20;

@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 use stead_cli::flags::Upgrade;
-use stead_cli::{lifecycle, tell};
 use stead_io::channel::Channel;
 use stead_kinds::machine::FENCE;
 use stead_maintenance::cluster::{Machine, Role, text};
@@ -22,6 +21,8 @@ use stead_maintenance::{cluster, install, session};
 
 use self::order::{Answer, Goal, Need, Replicas, Seen, Sets, Step, Survey, in_order};
 use self::release::{Binary, Release};
+use super::lifecycle;
+use crate::tell;
 
 const START_SECONDS: u32 = 60;
 /// Fenced pods stop 20 s after their machine, or the only server, has fallen silent. A rollback has to fit into that.

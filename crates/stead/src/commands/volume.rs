@@ -2,6 +2,8 @@
 
 mod adopt;
 pub(crate) mod copies;
+pub mod promote;
+pub mod rebalance;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};
@@ -10,8 +12,6 @@ use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
 use stead_cli::flags::Volumes;
-use stead_cli::table::Table;
-use stead_cli::{complain, tell, volumes};
 use stead_client::client;
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::moves::{Move, Phase};
@@ -19,6 +19,9 @@ use stead_transfer::protocol::{Answer, Order, unexpected};
 use stead_transfer_io::session::Session;
 
 use super::backup::repository::during;
+use super::status::volumes;
+use crate::terminal::table::Table;
+use crate::{complain, tell};
 
 const MOVES: &str = "/apis/stead.local/v1/volumemoves";
 
@@ -31,10 +34,8 @@ pub fn run(command: &Volumes) -> Result<()> {
         Volumes::List { cluster, output, .. } => list(&cluster.data_dir, output.is_some()),
         Volumes::Import(_) | Volumes::Export(_) => bail!("this command belongs to the crate `copy`"),
         Volumes::Adopt(asked) => adopt::run(asked),
-        Volumes::Promote(asked) => stead_cli::promote::run(asked),
-        Volumes::Rebalance { set, namespace, cluster } => {
-            stead_cli::rebalance::run(&cluster.data_dir, namespace, set.as_deref())
-        }
+        Volumes::Promote(asked) => promote::run(asked),
+        Volumes::Rebalance { set, namespace, cluster } => rebalance::run(&cluster.data_dir, namespace, set.as_deref()),
         Volumes::Move { claim, to, namespace, cluster } => {
             let (namespace, claim) = claim.split_once('/').unwrap_or((namespace, claim));
             move_claim(&cluster.data_dir, namespace, claim, to)
@@ -58,7 +59,7 @@ fn list(data_dir: &Path, is_json: bool) -> Result<()> {
         }
     }
     let backups = client::get(data_dir, "/apis/stead.local/v1/setbackups")?;
-    let subjects = stead_cli::safety::all(data_dir)?;
+    let subjects = super::status::safety::all(data_dir)?;
     let mut answers = BTreeMap::new();
     for subject in &subjects {
         answers.extend(subject.claims.iter().map(|claim| (format!("{}/{}", subject.namespace, claim.name), claim)));
@@ -85,7 +86,7 @@ fn list(data_dir: &Path, is_json: bool) -> Result<()> {
     if !is_json {
         copies::show_others(&copies::of_cluster(data_dir)?);
         // Scripts take each line of standard output for a row.
-        stead_cli::safety::lines(&subjects, usize::MAX).iter().for_each(|line| complain!("{line}"));
+        super::status::safety::lines(&subjects, usize::MAX).iter().for_each(|line| complain!("{line}"));
     }
     Ok(())
 }

@@ -4,11 +4,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
-use stead_cli::progress::during;
-use stead_cli::{complain, tell};
 use stead_client::client;
 use stead_control::facts::backup::DRILL_REQUEST;
 use stead_json::{Value, json};
+
+use crate::terminal::progress::during;
+use crate::{complain, tell};
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 const REMOVED_WITHIN: Duration = Duration::from_secs(120);

@@ -4,11 +4,12 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use jiff::Timestamp;
-use stead_cli::tell;
 use stead_client::client;
 use stead_control::facts::cluster::{ANCESTORS, ID, SUSPENDED_SINCE};
 use stead_json::{Value, json};
 use stead_transfer::repository::identity::{Identity, of};
+
+use crate::tell;
 
 const PATH: &str = "/api/v1/namespaces/kube-system";
 const ANCESTORS_MAX: usize = 16;

@@ -13,12 +13,13 @@ use stead_backup_restic::{
     Access, Backup, LOCK_WAIT, Mode, Report, Retention, Run, Spelling, Task, parse_settings, unquoted,
 };
 use stead_cli::flags::Backup as Flags;
-use stead_cli::table::Table;
-use stead_cli::{complain, tell};
 use stead_client::client;
 use stead_io::channel::Watcher;
 use stead_transfer::protocol::{Answer, ClusterBackup, Order, unexpected};
 use stead_transfer_io::session::Session;
+
+use crate::terminal::table::Table;
+use crate::{complain, tell};
 
 const CREDENTIALS_BYTES_MAX: u64 = 1 << 20;
 
@@ -34,7 +35,7 @@ pub fn resembles_url(path: &str) -> bool {
 }
 
 pub fn during<T>(what: &str, work: impl FnOnce(Watcher) -> Result<T>) -> Result<T> {
-    stead_cli::progress::during(what, |shown| {
+    crate::terminal::progress::during(what, |shown| {
         work(&mut |progress| {
             shown.set(progress.done, progress.total);
             Ok(())

@@ -14,8 +14,9 @@ use jiff::Timestamp;
 use stead_backup_format::archive::manifest_of;
 use stead_backup_format::manifest::Manifest;
 use stead_backup_format::schedules;
-use stead_cli::complain;
 use stead_cli::flags::Backup;
+
+use crate::complain;
 
 const BEGIN: &str = "stead-";
 const END: &str = ".tar.gz";
@@ -37,7 +38,7 @@ pub fn repeat(asked: &Backup, place: &str, write: impl Fn() -> Result<()>) -> Re
 
 fn record(asked: &Backup, place: &str, outcome: Result<()>) -> Result<()> {
     let trouble = outcome.as_ref().err().map(|error| stead_host::error_text(&**error));
-    if stead_cli::lifecycle::has_cluster(&asked.cluster.data_dir)
+    if crate::commands::lifecycle::has_cluster(&asked.cluster.data_dir)
         && let Err(error) = schedules::record(&asked.cluster.data_dir, place, trouble)
     {
         complain!("stead: `stead status` will not show this backup: {:#}", stead_client::rights::advise(error));

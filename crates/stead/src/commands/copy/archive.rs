@@ -6,11 +6,11 @@ use std::path::{Component, Path};
 
 use anyhow::{Result, ensure};
 use ring::digest::{Context, SHA256};
-use stead_cli::progress::Progress;
 use stead_file_tree::archive::{DIGEST, Writer};
 
 use super::worker::BUFFER_BYTES;
 use super::{checksum, transfer};
+use crate::terminal::progress::Progress;
 
 const BLOCK: usize = 512;
 /// The header and the data of the checksum, and the two blocks of zeros that end each archive.

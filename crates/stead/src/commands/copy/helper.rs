@@ -5,7 +5,6 @@ use std::cell::Cell;
 use anyhow::{Context, Result, bail, ensure};
 use stead_api::Key;
 use stead_cli::flags::HelperFlags;
-use stead_cli::{complain, progress};
 use stead_control::facts::list;
 use stead_control::names::{POD, VOLUME_MOVE};
 use stead_json::{Value, json};
@@ -13,6 +12,8 @@ use stead_json::{Value, json};
 use super::kubectl::{Kubectl, wait};
 use super::transfer::Directory;
 use super::{HELPER, checksum, shown, text, worker};
+use crate::complain;
+use crate::terminal::progress;
 
 const IMAGE: &str = "docker.io/library/busybox:1.37";
 const SCRATCH: &str = "/scratch";

@@ -75,7 +75,7 @@ impl Kubectl {
         let mut all = vec![format!("--namespace={}", self.namespace)];
         all.extend(words.iter().map(|word| word.to_string()));
         match &self.access {
-            Access::DataDir(directory) => stead_cli::kubectl::command(directory, &all),
+            Access::DataDir(directory) => crate::commands::kubectl::command(directory, &all),
             Access::Context(name) => {
                 let mut command = Command::new("kubectl");
                 command.arg(format!("--context={name}")).args(all);

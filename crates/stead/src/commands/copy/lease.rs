@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use stead_api::Key;
-use stead_cli::complain;
 use stead_control::names::LEASE;
 use stead_json::json;
 
 use super::kubectl::Kubectl;
 use super::{HELPER, shown};
+use crate::complain;
 
 const RENEWAL: Duration = Duration::from_secs(3);
 const EXPIRY: Duration = Duration::from_secs(15);

@@ -8,8 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, Result, anyhow, ensure};
 use stead_api::{Key, LabelSelector};
 use stead_cli::flags::CopyNamespace;
-use stead_cli::table::Table;
-use stead_cli::{complain, tell};
 use stead_control::facts::list;
 use stead_control::names::{CUSTOM_RESOURCE, NAMESPACE, STORAGE_CLASS};
 use stead_json::{Value, json};
@@ -22,6 +20,8 @@ use super::transfer::Directory;
 use super::workloads::Switch;
 use super::{INCOMPLETE, VERIFIED, annotation, lease, objects, shown, source, text, transfer, workloads};
 use crate::commands::restore::selection::Objects;
+use crate::terminal::table::Table;
+use crate::{complain, tell};
 
 pub fn run(asked: &CopyNamespace) -> Result<()> {
     let labels = asked.selector.as_deref().unwrap_or_default();

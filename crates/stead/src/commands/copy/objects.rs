@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
 use stead_api::Key;
-use stead_cli::tell;
 use stead_control::facts::list;
 use stead_control::names::{CLAIM, CUSTOM_RESOURCE, POD, SERVICE_ACCOUNT};
 use stead_json::{Value, json};
@@ -16,6 +15,7 @@ use super::workloads::{controllers, is_workload};
 use super::{shown, text};
 use crate::commands::restore::accounts;
 use crate::commands::restore::selection::is_built_in;
+use crate::tell;
 
 pub fn create_definitions(target: &Kubectl, plan: &Plan, timeout: u32) -> Result<()> {
     for (key, definition) in &plan.definitions {

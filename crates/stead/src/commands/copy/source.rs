@@ -2,7 +2,6 @@
 
 use anyhow::{Result, bail, ensure};
 use stead_api::LabelSelector;
-use stead_cli::{progress, tell};
 use stead_control::names::STATEFUL_SET;
 
 use super::helper::READER;
@@ -12,6 +11,8 @@ use super::workloads::{Switch, is_workload};
 use super::{HELPER, shown, workloads};
 use crate::commands::restore::selection;
 use crate::commands::restore::selection::Objects;
+use crate::tell;
+use crate::terminal::progress;
 
 const RESTARTED: &str = "was started or changed during the copy; pause its operator or autoscaler, and retry";
 

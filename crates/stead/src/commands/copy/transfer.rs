@@ -5,11 +5,12 @@ use std::path::Path;
 use std::process::{Child, Command};
 
 use anyhow::{Context, Result, bail, ensure};
-use stead_cli::progress::{self, Progress};
 
 use super::kubectl::{finish, spawn};
 use super::worker;
 use super::worker::BUFFER_BYTES;
+use crate::terminal::progress;
+use crate::terminal::progress::Progress;
 
 /// A directory, and the way to start a worker on it.
 pub struct Directory {

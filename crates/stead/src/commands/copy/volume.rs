@@ -11,7 +11,6 @@ use rustix::fs::{CWD, RenameFlags};
 use rustix::io::Errno;
 use stead_api::Key;
 use stead_cli::flags::{ClaimFiles, Import};
-use stead_cli::{progress, tell};
 use stead_control::names::{CLAIM, STORAGE_CLASS};
 use stead_json::{Value, json};
 
@@ -21,6 +20,8 @@ use super::transfer::Directory;
 use super::workloads::Switch;
 use super::{INCOMPLETE, annotation, archive, checksum, lease, plan, shown, source, text, transfer, workloads};
 use crate::commands::restore::selection::{Objects, controller, is_built_in, reason_to_leave_out, uses_claim};
+use crate::tell;
+use crate::terminal::progress;
 
 struct Claim {
     cluster: Kubectl,

@@ -5,9 +5,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use stead_cli::flags::{Token, Up};
-use stead_cli::{progress, tell};
 use stead_client::client;
 use stead_io::etcd_status::{MemberState, Status};
+
+use crate::tell;
+use crate::terminal::progress;
 
 const SERVERS_WANTED: usize = 3;
 pub const INVITATION_TIME: Duration = Duration::from_secs(2 * 3600);
@@ -35,7 +37,7 @@ pub fn invite(up: &Up) -> Result<()> {
 
 pub fn wait_for_vote(dir: &Path) -> Result<()> {
     match progress::during("copying etcd", |_| members_once_voting(dir))? {
-        count if stead_cli::paths::probe(dir).is_some_and(|faults| !faults.is_empty()) => {
+        count if crate::commands::doctor::paths::probe(dir).is_some_and(|faults| !faults.is_empty()) => {
             tell!(
                 "the cluster has {count} servers, but needs all of them until the network is mended; see `stead status`"
             )

@@ -14,7 +14,7 @@ use stead_serve::recovery::survey::{self, Survey};
 
 use super::catalog::Catalog;
 use super::objects::{Objects, find_copies};
-use stead_cli::progress;
+use crate::terminal::progress;
 
 /// An election must not pass for the loss of the quorum.
 const READ_ATTEMPTS: usize = 3;

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use stead_api::Key;
 use stead_backup_format::archive::Archive;
-use stead_cli::complain;
 use stead_client::client;
 use stead_control::facts::list;
 use stead_control::names::{NODE, POD, VOLUME};
@@ -26,6 +25,7 @@ use stead_transfer_io::session::Session;
 use super::catalog::Catalog;
 use crate::commands::backup::repository::during;
 use crate::commands::restore::api::Api;
+use crate::complain;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_EVERY: Duration = Duration::from_millis(100);

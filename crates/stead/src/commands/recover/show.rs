@@ -1,12 +1,12 @@
 //! Prints the findings, the plan, and the command that carries it out.
 
 use stead_cli::flags::Recover;
-use stead_cli::{in_force, tell};
 use stead_recovery::findings::{Here, Saved};
 use stead_recovery::plan::{Plan, Wishes};
 use stead_recovery::step::Step;
 
 use super::Look;
+use crate::tell;
 
 const CLAIMS_SHOWN_MAX: usize = 4;
 

@@ -5,9 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use stead_cli::flags::{Recover, Restore, Token};
-use stead_cli::lifecycle::restart_around;
-use stead_cli::{progress, tell};
-use stead_client::{client, kubeconfig};
+use stead_client::client;
 use stead_io::addresses::is_local;
 use stead_json::Value;
 use stead_recovery::findings::{Here, Reach, Saved};
@@ -19,6 +17,9 @@ use stead_serve::recovery::{survey, timeline};
 use stead_serve::store::repair::Repair;
 
 use super::{Look, lost_volumes};
+use crate::commands::lifecycle::restart_around;
+use crate::tell;
+use crate::terminal::progress;
 
 /// A node renews its Lease every 10 seconds. The pods of a deleted Node go 40 seconds later, which is after its fence.
 const SILENCE_MIN: Duration = Duration::from_secs(25);
@@ -108,7 +109,7 @@ fn restore(look: &Look, restore: &Restore) -> Result<()> {
     if look.found.is_ha {
         restart_around(dir, &["--ha=true".into()], || Ok(()))?;
     }
-    stead_cli::context::merge(None, dir)?;
+    crate::commands::context::merge(None, dir)?;
     Ok(())
 }
 

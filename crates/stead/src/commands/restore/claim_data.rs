@@ -6,7 +6,6 @@ use anyhow::{Context, Result, bail, ensure};
 use stead_api::Key;
 use stead_backup_format::archive::{Archive, Contents};
 use stead_backup_restic::{Member, RECORD, Run, Task};
-use stead_cli::complain;
 use stead_cli::flags::Restore;
 use stead_control::facts::list;
 use stead_json::Value;
@@ -15,6 +14,7 @@ use super::claims::volume_key;
 use super::stored::{Stored, choose_cluster};
 use crate::commands::backup::repository;
 use crate::commands::backup::repository::during;
+use crate::complain;
 
 pub struct ClaimData {
     /// Its directory in the backup.

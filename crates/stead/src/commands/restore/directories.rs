@@ -212,7 +212,7 @@ impl Directory {
 fn new_name(member: &str, node: &str, offered: &Sizes) -> Result<String> {
     let mut disk = disks::disk_of(name_of(member));
     if let Some(lacking) = disk.take_if(|disk| !offered.contains_key(*disk)) {
-        stead_cli::complain!(
+        crate::complain!(
             "stead: node {node} has no disk {lacking}, so {} goes beside its other volumes",
             name_of(member)
         );

@@ -10,12 +10,12 @@ use std::path::{Component, Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use stead_api::Key;
 use stead_cli::flags::{Backup, Restore};
-use stead_cli::tell;
 use stead_control::names::CLAIM;
 use stead_kinds::persistentvolume::directory::is_name;
 
 use super::claim_data::ClaimData;
 use crate::commands::backup::repository::url_in;
+use crate::tell;
 
 pub fn run(asked: &Backup, source: &Path) -> Result<()> {
     let claim = asked.claim.as_deref().unwrap_or_default();

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use stead_api::Key;
-use stead_cli::complain;
 use stead_control::facts::backup::MANAGED_BY;
 use stead_control::facts::cluster;
 use stead_control::names::{
@@ -26,6 +25,7 @@ use stead_kinds::persistentvolume::{COPY_FROM, SHARED_FROM, directory};
 use stead_store_disk::exported;
 
 use crate::commands::backup::identity::Renewal;
+use crate::complain;
 
 #[derive(Default)]
 pub struct Changes {

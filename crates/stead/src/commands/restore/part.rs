@@ -11,7 +11,6 @@ use stead_api::{Key, LabelSelector};
 use stead_backup_format::archive::{Archive, Contents, name_of};
 use stead_backup_format::manifest;
 use stead_backup_format::static_volumes::StaticVolumes;
-use stead_cli::complain;
 use stead_cli::flags::Restore;
 use stead_control::names::{CLAIM, CONFIG_MAP, EVENT, NAMESPACE, SECRET, SERVICE_ACCOUNT};
 use stead_json::{Value, json};
@@ -25,6 +24,7 @@ use super::stored::Stored;
 use super::{accounts, definitions, renaming, snapshots};
 use crate::commands::volume::copies;
 use crate::commands::volume::copies::Kind;
+use crate::complain;
 
 /// Other objects refer to these, in this order.
 const FIRST: [&str; 3] = [SERVICE_ACCOUNT, SECRET, CONFIG_MAP];
@@ -58,7 +58,7 @@ pub fn restore(asked: &Restore, original: &str) -> Result<()> {
             let mut archive = Archive::open(&asked.file, Some(original), None)?;
             let needed =
                 (archive.contents.object_count > 0).then(|| needed(&renamed(&archive.contents))).transpose()?;
-            let mut statics = StaticVolumes::of(&archive.contents.manifest, stead_cli::out::complaint);
+            let mut statics = StaticVolumes::of(&archive.contents.manifest, crate::terminal::out::complaint);
             archive.read_volumes(|member| match manifest::node_of(member) {
                 _ if needed.as_ref().is_some_and(|needed| !needed.contains(name_of(member))) => Ok(None),
                 None if namespace == original => statics.place(member),

@@ -5,7 +5,6 @@
 
 use anyhow::{Context, Result, ensure};
 use stead_api::{Key, Quantity};
-use stead_cli::complain;
 use stead_cli::flags::Restore;
 use stead_control::names::{CLAIM, VOLUME};
 use stead_host::workspace;
@@ -20,6 +19,7 @@ use super::api::Api;
 use super::claim_data::{ClaimData, Holder};
 use super::claims::volume_key;
 use crate::commands::backup::repository::during;
+use crate::complain;
 
 /// On a volume: when `stead restore --claim` has last replaced its files.
 const LAST_RESTORE: &str = "stead.local/last-restore";

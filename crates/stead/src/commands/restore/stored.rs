@@ -8,13 +8,13 @@ use anyhow::{Context, Result, anyhow, ensure};
 use stead_backup_format::archive::{Contents, parse_manifest};
 use stead_backup_format::manifest;
 use stead_backup_restic::{Access, Backup, Identity, Kind, Member, RECORD, Run, Task, keep_one_cluster};
-use stead_cli::complain;
 use stead_cli::flags::Restore;
 use stead_control::facts::cluster;
 use stead_store_disk::exported;
 
 use crate::commands::backup::repository::during;
 use crate::commands::backup::{identity, repository};
+use crate::complain;
 
 pub struct Stored {
     pub access: Access,

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use stead_api::Key;
 use stead_cli::flags::Adopt;
-use stead_cli::tell;
 use stead_control::names::{CLAIM, DIRECTORY_PROVISIONER, NODE, STORAGE_CLASS, VOLUME, VOLUMES_DIRECTORY};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::directory::{self, DIRECTORY_MADE};
@@ -19,6 +18,7 @@ use stead_kinds::persistentvolume::{SHARED_FROM, disks};
 
 use super::copies::{self, Data, Kind};
 use crate::commands::restore::api::Api;
+use crate::tell;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_EVERY: Duration = Duration::from_millis(50);

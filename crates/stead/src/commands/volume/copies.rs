@@ -6,8 +6,6 @@ use std::path::Path;
 use anyhow::Result;
 use serde::Serialize;
 use stead_api::Object;
-use stead_cli::table::Table;
-use stead_cli::{complain, tell};
 use stead_client::client;
 use stead_control::facts::state::is_node_ready;
 use stead_control::names::{DIRECTORY_PROVISIONER, NODE, SNAPSHOT_CONTENT, VOLUME};
@@ -19,6 +17,8 @@ use stead_node::node_of_directory;
 use stead_store::Snapshot;
 
 use crate::commands::restore::api::Api;
+use crate::terminal::table::Table;
+use crate::{complain, tell};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]

@@ -1,0 +1,38 @@
+//! `stead up --foreground`, which is also the first process of the container image.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use rustix::process::{self, Signal, WaitOptions};
+use stead_cli::flags::{Logs, Up};
+use stead_client::client;
+
+use crate::commands::lifecycle;
+use crate::signals::Signals;
+
+/// `stead reset` and `stead node add` replace the server.
+const ABSENCE_MAX: Duration = Duration::from_secs(30);
+const LOOK_PAUSE: Duration = Duration::from_millis(100);
+
+pub fn run(up: &Up, start: impl FnOnce() -> Result<()>) -> Result<()> {
+    let cluster = &up.cluster;
+    let has_nodes = !up.server.no_node && up.server.nodes.as_deref() != Some("0");
+    if process::getpid().is_init() && has_nodes {
+        stead_host::init::prepare_container()
+            .context("pods need a container with --privileged; --no-node needs none")?;
+    }
+    let mut signals = Signals::catch()?;
+    let logs = Logs { cluster: cluster.clone(), node: None, ingress: false, follow: true, length: 0 };
+    start()?;
+    std::thread::spawn(move || crate::commands::logs::run(&logs));
+    while signals.wait() == Signal::CHILD {
+        // The first process inherits the shims.
+        while let Ok(Some(_)) = process::wait(WaitOptions::NOHANG) {}
+        let begun = Instant::now();
+        while !client::is_up(&cluster.data_dir) {
+            ensure!(begun.elapsed() < ABSENCE_MAX, "the server has ended");
+            std::thread::sleep(LOOK_PAUSE);
+        }
+    }
+    lifecycle::stop(&cluster.data_dir, None)
+}

@@ -1,0 +1,164 @@
+//! `stead protect`: gives a StatefulSet a schedule of backups with retention and a weekly drill.
+
+use std::path::Path;
+
+use anyhow::{Result, anyhow, bail, ensure};
+use jiff::tz::TimeZone;
+use stead_api::document::print_yaml;
+use stead_cli::flags::Protect;
+use stead_client::{client, kubeconfig, rights};
+use stead_json::{Value, json};
+use stead_kinds::cronjob::schedule::Schedule;
+use stead_safety::protection::Protection;
+
+use crate::tell;
+
+const CONFLICT: u16 = 409;
+/// The controller, or a second run of the command, may write the schedule at the same moment.
+const ATTEMPTS_MAX: usize = 5;
+
+pub fn run(asked: &Protect) -> Result<()> {
+    let data_dir = &asked.cluster.data_dir;
+    let (kind, set) = asked.set.split_once('/').unwrap_or(("sts", &asked.set));
+    ensure!(
+        ["sts", "statefulset", "statefulsets"].contains(&kind.to_lowercase().trim_end_matches(".apps")),
+        "{} is no StatefulSet such as sts/db; other claims are backed up with the cluster: `stead backup --help`",
+        asked.set
+    );
+    let namespace = asked.namespace.clone().or_else(|| Some(kubeconfig::access::find(None, data_dir).ok()?.namespace));
+    let protection =
+        Protection { namespace: namespace.as_deref().unwrap_or("default"), set, repository: asked.to.as_deref() };
+    ensure!(
+        protection.repository.is_none_or(is_name),
+        "--to takes the name of a BackupRepository, which has the URL: `kubectl explain backuprepository.spec`"
+    );
+    for name in [protection.namespace, set] {
+        ensure!(is_name(name), "{name:?} is no name of an object");
+    }
+    if let Some(text) = &asked.schedule {
+        let times = Schedule::parse(text).map_err(|why| anyhow!("--schedule: {why}"))?;
+        ensure!(
+            times.next(stead_io::clock::now(), &TimeZone::UTC).is_some(),
+            "--schedule {text:?} names no day that exists"
+        );
+    }
+    if asked.print {
+        let mut schedule = protection.schedule();
+        customize(&mut schedule, asked);
+        tell!("{}", print_yaml(&schedule).trim_end());
+        return Ok(());
+    }
+    rights::check_api(data_dir)?;
+    check_targets(asked, &protection)?;
+    let schedule = write_schedule(asked, &protection)?;
+    let name = schedule["metadata"]["name"].as_str().unwrap_or_default();
+    start_first_backup(data_dir, &protection, &schedule)?;
+    let spec = &schedule["spec"];
+    tell!("SetBackup {name} backs {set} up at {} (UTC). `stead status` says what {set} survives.", spec["schedule"]);
+    if asked.to.is_none() {
+        tell!(
+            "These backups share the disks of the volumes. Against a lost machine, name a BackupRepository with --to."
+        );
+    }
+    Ok(())
+}
+
+fn is_name(text: &str) -> bool {
+    stead_api::names::dns1123_subdomain(text).is_empty()
+}
+
+/// The schedules and the backups of the whole set in the same place.
+fn existing(data_dir: &Path, protection: &Protection) -> Result<Vec<Value>> {
+    let mut all = client::get(data_dir, &protection.collection())?["items"].as_array().cloned().unwrap_or_default();
+    all.retain(|one| {
+        let spec = &one["spec"];
+        spec["statefulSet"] == *protection.set
+            && spec["repository"].as_str() == protection.repository
+            && spec["ordinal"].is_null()
+    });
+    Ok(all)
+}
+
+/// In a schedule that exists only the given flags change, so that running this again never shortens the retention.
+fn write_schedule(asked: &Protect, protection: &Protection) -> Result<Value> {
+    let data_dir = &asked.cluster.data_dir;
+    let own_name = protection.name();
+    for _ in 0..ATTEMPTS_MAX {
+        let schedules = existing(data_dir, protection)?.into_iter().filter(|one| one["spec"]["schedule"].is_string());
+        let found = schedules.min_by_key(|one| one["metadata"]["name"] != *own_name);
+        let mut path = protection.collection();
+        let mut method = "POST";
+        if let Some(name) = found.as_ref().and_then(|found| found["metadata"]["name"].as_str()) {
+            path = format!("{path}/{name}");
+            method = "PUT";
+        }
+        let mut schedule = found.unwrap_or_else(|| protection.schedule());
+        if schedule["spec"].get("drill").is_none() {
+            schedule["spec"]["drill"] = protection.schedule()["spec"]["drill"].clone();
+        }
+        customize(&mut schedule, asked);
+        let answer = client::request(data_dir, method, &path, "application/json", &schedule.to_string())?;
+        if answer.0 != CONFLICT {
+            return client::accepted(answer);
+        }
+    }
+    bail!("another SetBackup has the name {own_name}; use --print, and rename it")
+}
+
+/// It also follows a first backup that has failed, or whose drill has, so that a corrected `--check` is tried at once.
+fn start_first_backup(data_dir: &Path, protection: &Protection, schedule: &Value) -> Result<()> {
+    let mut backups = existing(data_dir, protection)?;
+    backups.retain(|one| one["spec"]["schedule"].is_null());
+    let has_failed = |status: &Value| {
+        status["drillError"].is_string() || matches!(status["phase"].as_str(), Some("Failed" | "Unavailable"))
+    };
+    let is_first = |one: &Value| one["spec"]["drill"].is_object() && !has_failed(&one["status"]);
+    if schedule["status"]["lastSuccessfulTime"].is_string() || backups.iter().any(is_first) {
+        return Ok(());
+    }
+    let body = protection.first_backup(schedule).to_string();
+    let first =
+        client::accepted(client::request(data_dir, "POST", &protection.collection(), "application/json", &body)?)?;
+    let first = first["metadata"]["name"].as_str().unwrap_or_default();
+    tell!(
+        "SetBackup {first} is the first backup. It has yet to finish and to pass its drill, and stays until you delete it."
+    );
+    Ok(())
+}
+
+fn customize(schedule: &mut Value, asked: &Protect) {
+    let spec = &mut schedule["spec"];
+    if let Some(times) = &asked.schedule {
+        spec["schedule"] = json!(times);
+    }
+    if let Some(count) = asked.keep {
+        spec["keep"] = json!(count);
+    }
+    if let Some(command) = &asked.check {
+        spec["drill"]["command"] = json!(["sh", "-c", command]);
+    }
+}
+
+/// A schedule with a typing error would fail only at its first time.
+fn check_targets(asked: &Protect, protection: &Protection) -> Result<()> {
+    let data_dir = &asked.cluster.data_dir;
+    let Protection { namespace, set, repository } = protection;
+    let spec = &client::get(data_dir, &format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{set}"))?["spec"];
+    let mut volumes = spec["template"]["spec"]["volumes"].as_array().into_iter().flatten();
+    ensure!(
+        spec["volumeClaimTemplates"][0].is_object() || volumes.any(|one| one["persistentVolumeClaim"].is_object()),
+        "{set} has no claims to back up; give it a volumeClaimTemplate"
+    );
+    let Some(name) = repository else { return Ok(()) };
+    let answer = client::request(data_dir, "GET", &format!("/apis/stead.local/v1/backuprepositories/{name}"), "", "")?;
+    // A tenant may use a repository without seeing it.
+    if answer.0 != 403 {
+        let repository = client::accepted(answer)?;
+        let failure = &repository["status"]["openError"];
+        ensure!(failure.is_null(), "the repository {name} does not open: {failure}");
+        let spec = &repository["spec"];
+        let is_open = spec["namespaces"].as_array().is_none_or(|all| all.iter().any(|one| one == *namespace));
+        ensure!(is_open && spec["access"] != "ReadOnly", "the repository {name} takes no backups of {namespace}");
+    }
+    Ok(())
+}

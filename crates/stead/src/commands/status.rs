@@ -1,0 +1,317 @@
+//! `stead status`: prints the state of the server, nodes, pods and StatefulSets, and problems that need attention.
+
+pub mod ordinals;
+pub mod problems;
+pub mod report;
+pub mod safety;
+pub mod volumes;
+
+use std::io::{IsTerminal, Write};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail};
+use stead_cli::flags::{Output, Status};
+use stead_client::client;
+use stead_io::etcd_status;
+use stead_io::etcd_status::lack_of_spare;
+use stead_json::Value;
+
+use self::ordinals::Ordinal;
+use super::pause;
+use crate::tell;
+
+const WATCH_PAUSE: Duration = Duration::from_millis(500);
+/// The most pods shown of one set. Those that are not ready come first.
+const PODS_SHOWN_MAX: usize = 20;
+const SUBJECTS_SHOWN_MAX: usize = 10;
+
+pub fn run(asked: &Status) -> Result<()> {
+    let data_dir = &asked.cluster.data_dir;
+    if asked.watch {
+        watch(asked);
+        return Ok(());
+    }
+    let count = match asked.output {
+        Some(Output::Json) => report::run(data_dir)?,
+        None => {
+            let picture = picture(data_dir)?;
+            tell!("{}", picture.text);
+            picture.problems
+        }
+    };
+    if asked.check { problems::check(count) } else { Ok(()) }
+}
+
+struct Picture {
+    text: String,
+    problems: usize,
+}
+
+impl Picture {
+    /// Adds a line `problem` for each problem that has none yet.
+    fn new(mut lines: Vec<String>, own: &Value, findings: usize) -> Picture {
+        let problems = problems::of_status(own);
+        let is_problem = |line: &&String| line.starts_with("problem ");
+        let told: String = lines.iter().filter(is_problem).map(String::as_str).collect();
+        for problem in problems.iter().filter(|problem| !told.contains(&problem.text)) {
+            lines.push(format!("problem   {}", problem.line()));
+        }
+        // Messages quote what users wrote, which must not steer the terminal.
+        let lines: Vec<String> = lines.iter().map(|line| line.trim_end().replace(char::is_control, " ")).collect();
+        // A rule and a finding may share a line, so the count is that of the lines.
+        let is_healthy = problems.is_empty() && findings == 0;
+        let count = if is_healthy { 0 } else { lines.iter().filter(is_problem).count().max(1) };
+        Picture { text: lines.join("\n"), problems: count }
+    }
+}
+
+/// Goes on while the cluster is down. Ends when nobody reads the output any more.
+fn watch(asked: &Status) {
+    let (data_dir, mut out, mut last) = (&asked.cluster.data_dir, std::io::stdout(), String::new());
+    let redraws = out.is_terminal() && asked.output.is_none();
+    loop {
+        let begun = Instant::now();
+        // Uptime and memory are no news.
+        let (text, news) = if asked.output.is_some() {
+            let report = report::of(data_dir).unwrap_or_else(|_| report::not_up(data_dir));
+            (
+                report.to_string(),
+                ["state", "trouble", "nodes", "pods", "statefulSets", "backups", "findings", "problems"]
+                    .map(|field| report[field].to_string())
+                    .concat(),
+            )
+        } else {
+            let text = picture(data_dir).map_or_else(|error| error.to_string(), |picture| picture.text);
+            (format!("{text}\n"), text.split_once('\n').map_or(text.as_str(), |(_, rest)| rest).to_owned())
+        };
+        let clear = if redraws { "\x1b[H\x1b[J" } else { "" };
+        if (redraws || news != last) && writeln!(out, "{clear}{text}").is_err() {
+            return;
+        }
+        last = news;
+        // A large cluster is asked less often.
+        std::thread::sleep(WATCH_PAUSE.max(begun.elapsed() * 10));
+    }
+}
+
+fn pod_lines(namespace: &str, mut pods: Vec<Ordinal>, lines: &mut Vec<String>) {
+    if pods.len() > PODS_SHOWN_MAX {
+        pods.sort_by_key(|pod| pod.state == "Ready");
+    }
+    for pod in pods.iter().take(PODS_SHOWN_MAX) {
+        let Ordinal { name, state, revision, restarts, .. } = pod;
+        let (role, node, old) =
+            (pod.role.unwrap_or("-"), pod.node.unwrap_or("-"), if pod.updated { "" } else { " (old)" });
+        lines.push(format!(
+            "          {namespace}/{name}  {state:8}  {role:7}  {node}  {revision}{old}  {restarts} restarts  {}",
+            pod.claims.join(",")
+        ));
+        lines.extend(pod.problem.iter().map(|problem| format!("problem   {name} {problem}")));
+    }
+    if pods.len() > PODS_SHOWN_MAX {
+        lines.push(format!("          and {} more", pods.len() - PODS_SHOWN_MAX));
+    }
+}
+
+fn picture(data_dir: &Path) -> Result<Picture> {
+    let mut lines = Vec::new();
+    if !client::is_up(data_dir) {
+        match super::lifecycle::has_cluster(data_dir) {
+            true => bail!(
+                "the cluster in {} is down; `stead up` starts it, and `stead recover` helps if that fails",
+                data_dir.display()
+            ),
+            false => bail!("there is no cluster in {}; `stead up` makes one", data_dir.display()),
+        }
+    }
+    let own = client::get(data_dir, problems::STATUS)?;
+    if own["waiting"] == true {
+        lines.push(format!("stead     pid {}, {}", own["pid"], own["trouble"].as_str().unwrap_or_default()));
+        return Ok(Picture::new(lines, &own, 0));
+    }
+    lines.push(format!(
+        "stead     up {} at {}, pid {}, {} MB",
+        own["uptime"].as_str().unwrap_or_default(),
+        own["server"].as_str().unwrap_or_default(),
+        own["pid"],
+        own["memoryMegabytes"]
+    ));
+    lines.push(format!("data      {}", data_dir.display()));
+    if let Some(trouble) = own["trouble"].as_str() {
+        lines.push(format!("trouble   {trouble}"));
+        lines.push("          the lines below may be outdated".into());
+    }
+    if let Some(paused) = pause::paused(&own) {
+        lines.push(format!("paused    {paused}"));
+    }
+    if let Some(list) = own["settings"]["--controllers"].as_str().filter(|list| *list != "*") {
+        lines.push(format!("runs      --controllers {list}"));
+    }
+    for line in firewall(data_dir).lines() {
+        lines.push(format!("firewall  {line}"));
+    }
+    for server in own["servers"].as_array().into_iter().flatten() {
+        let [name, address] = ["name", "address"].map(|field| server[field].as_str().unwrap_or_default());
+        lines.push(format!(
+            "server    {name} at {address}: {}",
+            if server["leader"] == true { "leads" } else { "follows" }
+        ));
+    }
+    for machine in own["machines"].as_array().into_iter().flatten() {
+        let [name, address, route] =
+            ["name", "address", "route"].map(|field| machine[field].as_str().unwrap_or_default());
+        lines.push(format!("machine   {name} at {address}: {route}"));
+    }
+    lines.extend(site_lines(&own));
+    if let Some(node) = own["node"].as_str() {
+        lines.push(format!("joined    as node {node}"));
+        return Ok(Picture::new(lines, &own, 0));
+    }
+    // Without etcd a server can still show what it saw last.
+    let list = |path: &str| client::get(data_dir, &format!("{path}?resourceVersion=0"));
+    let nodes = list("/api/v1/nodes")?;
+    lines.push(format!("nodes     {}", summary(&nodes, ready_node)));
+    for trouble in troubles(&nodes) {
+        lines.push(format!("node      {trouble}"));
+    }
+    let pods = list("/api/v1/pods")?;
+    lines.push(format!("pods      {}", summary(&pods, ready_pod)));
+    let sets = list("/apis/apps/v1/statefulsets")?;
+    let mut findings = super::why::all(data_dir)?;
+    let finding_count = findings.len();
+    for (set, ordinals) in ordinals::of_sets(&sets, &pods, &findings) {
+        findings
+            .retain(|one| one.kind != "Pod" || one.uids.get(1).map(String::as_str) != set["metadata"]["uid"].as_str());
+        let (meta, spec, status) = (&set["metadata"], &set["spec"], &set["status"]);
+        let name =
+            format!("{}/{}", meta["namespace"].as_str().unwrap_or_default(), meta["name"].as_str().unwrap_or_default());
+        lines.push(format!(
+            "set       {name} {}/{} ready",
+            status["readyReplicas"].as_u64().unwrap_or(0),
+            spec["replicas"]
+        ));
+        pod_lines(meta["namespace"].as_str().unwrap_or_default(), ordinals, &mut lines);
+    }
+    lines.extend(volumes::status_lines(&volumes::of_claims(data_dir)?, &nodes));
+    lines.extend(safety::lines(&safety::all(data_dir)?, SUBJECTS_SHOWN_MAX));
+    lines.extend(backup_lines(&own));
+    // The lines of the schedules have told these.
+    let told: Vec<&str> =
+        own["backups"].as_array().into_iter().flatten().filter_map(|one| one["trouble"].as_str()).collect();
+    findings.retain(|one| !one.kind.contains("Backup") || !told.iter().any(|why| one.what.ends_with(why)));
+    lines.extend(super::why::lines(&findings));
+    Ok(Picture::new(lines, &own, finding_count))
+}
+
+/// The members of etcd, the floating addresses, and what else the server has to say.
+fn site_lines(own: &Value) -> Vec<String> {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let items = |list: &Value| list.as_array().cloned().unwrap_or_default().to_vec();
+    let etcd: etcd_status::Status = stead_json::from_value(own["etcd"].clone()).unwrap_or_default();
+    let mut lines = Vec::new();
+    for member in &etcd.members {
+        let address = member.address.map(|address| address.to_string()).unwrap_or_default();
+        lines.push(format!("etcd      {} at {address}: {}", member.name, member.state));
+    }
+    lines.extend(lack_of_spare(&etcd).map(|why| format!("etcd      {why}")));
+    if let Some(path) = etcd.snapshot {
+        lines.push(format!("etcd      last snapshot: {}", path.display()));
+    }
+    for why in [etcd.trouble, etcd.maintenance].into_iter().flatten() {
+        lines.push(format!("etcd      {why}"));
+    }
+    lines.extend(items(&own["addresses"]).iter().map(|line| format!("address   {}", text(line))));
+    lines.extend(own["alerts"].as_str().map(|targets| format!("alerts    {targets}")));
+    lines.extend(items(&own["notes"]).iter().map(|note| format!("{:9} {}", text(&note[0]), text(&note[1]))));
+    lines
+}
+
+fn backup_lines(own: &Value) -> Vec<String> {
+    let mut lines = Vec::new();
+    for one in own["backups"].as_array().into_iter().flatten() {
+        let [namespace, name] = ["namespace", "name"].map(|field| one[field].as_str().unwrap_or_default());
+        let name = if namespace.is_empty() { name.into() } else { format!("{namespace}/{name}") };
+        lines.push(format!("backups   {name}: last success {}", one["lastSuccess"].as_str().unwrap_or("never")));
+        lines.extend(one["trouble"].as_str().map(|why| format!("problem   {name}: {why}")));
+        if let Some(drills) = one.get("drills") {
+            let proven = drills["lastSuccess"].as_str().unwrap_or("never");
+            lines.push(format!("drills    {name}: last proven restore {proven}"));
+            lines
+                .extend(drills["trouble"].as_str().map(|why| format!("problem   {name}: the drill has failed: {why}")));
+        }
+    }
+    for one in own["retainedBackups"].as_array().into_iter().flatten() {
+        let [namespace, name, set, id] =
+            ["namespace", "name", "statefulSet", "id"].map(|field| one[field].as_str().unwrap_or_default());
+        lines.push(format!("retained  SetBackup {namespace}/{name}: {{statefulSet: {set}, retainedFrom: {id}}}"));
+    }
+    lines
+}
+
+/// What the server did about the machine's firewall. There is no such file if it did nothing.
+fn firewall(data_dir: &Path) -> String {
+    let description = std::fs::read(data_dir.join("cluster.json")).unwrap_or_default();
+    let description: Value = serde_json::from_slice(&description).unwrap_or_default();
+    let id = description["id"].as_str().unwrap_or_default();
+    std::fs::read_to_string(Path::new("/run/stead").join(id).join("net/firewall")).unwrap_or_default()
+}
+
+fn summary(list: &Value, ready: fn(&Value) -> bool) -> String {
+    let items = list["items"].as_array().map(Vec::as_slice).unwrap_or_default();
+    format!("{} of {} ready", items.iter().filter(|item| ready(item)).count(), items.len())
+}
+
+pub(crate) fn condition(object: &Value, name: &str) -> bool {
+    let conditions = object["status"]["conditions"].as_array();
+    conditions.into_iter().flatten().any(|c| c["type"] == name && c["status"] == "True")
+}
+
+/// The messages of nodes that are not ready or are under pressure.
+pub fn troubles(nodes: &Value) -> Vec<String> {
+    let wrong = [
+        ("Ready", "False"),
+        ("Ready", "Unknown"),
+        ("DiskPressure", "True"),
+        ("VolumeDiskPressure", "True"),
+        ("MemoryPressure", "True"),
+    ];
+    let mut found = Vec::new();
+    for node in nodes["items"].as_array().into_iter().flatten() {
+        for condition in node["status"]["conditions"].as_array().into_iter().flatten() {
+            let is_wrong =
+                wrong.iter().any(|(name, status)| condition["type"] == *name && condition["status"] == *status);
+            if is_wrong {
+                let name = node["metadata"]["name"].as_str().unwrap_or_default();
+                found.push(format!("{name}: {}", condition["message"].as_str().unwrap_or_default()));
+            }
+        }
+    }
+    found
+}
+
+fn ready_node(node: &Value) -> bool {
+    condition(node, "Ready")
+}
+
+fn ready_pod(pod: &Value) -> bool {
+    condition(pod, "Ready")
+}
+
+#[cfg(test)]
+mod tests {
+    use stead_json::json;
+
+    use super::troubles;
+
+    #[test]
+    fn only_nodes_with_something_wrong_are_told_of() {
+        let node = |name: &str, ready: &str, disk: &str| {
+            let condition = |kind: &str, status: &str| json!({"type": kind, "status": status, "message": format!("{kind} is {status}")});
+            json!({"metadata": {"name": name}, "status": {"conditions": [condition("DiskPressure", disk), condition("Ready", ready)]}})
+        };
+        let nodes =
+            json!({"items": [node("a", "True", "False"), node("b", "True", "True"), node("c", "Unknown", "Unknown")]});
+        assert_eq!(troubles(&nodes), ["b: DiskPressure is True", "c: Ready is Unknown"]);
+    }
+}

@@ -1,0 +1,51 @@
+//! `stead volume promote`: chooses the primary of a replicated volume where Stead cannot do so without a loss.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, anyhow, ensure};
+use stead_cli::flags::Promote;
+use stead_client::client;
+use stead_client::client::encoded;
+use stead_json::json;
+use stead_kinds::machine::FENCED;
+use stead_kinds::persistentvolume::replicas::{Promotion, RECORD, Replicas};
+
+use crate::tell;
+
+pub fn run(asked: &Promote) -> Result<()> {
+    let data_dir = &asked.cluster.data_dir;
+    let node = &asked.node;
+    let (namespace, name) = asked.claim.split_once('/').unwrap_or((&asked.namespace, &asked.claim));
+    let claims = format!("/api/v1/namespaces/{}/persistentvolumeclaims", encoded(namespace));
+    let claim = client::get(data_dir, &format!("{claims}/{}", encoded(name)))?;
+    let volume_name = claim["spec"]["volumeName"].as_str().with_context(|| format!("claim {name} is not bound"))?;
+    let path = format!("/api/v1/persistentvolumes/{}", encoded(volume_name));
+    let volume = client::get(data_dir, &path)?;
+    // A tenant can write any volumeName into a claim.
+    ensure!(volume["spec"]["claimRef"]["uid"] == claim["metadata"]["uid"], "claim {name} is not bound");
+    let record = volume["metadata"]["annotations"][RECORD].as_str().and_then(Replicas::parse);
+    let record = record.with_context(|| format!("claim {name} has no replicas"))?;
+    ensure!(!is_gone(data_dir, node)?, "node {node} does not exist or is lost");
+
+    let promotion = Promotion { node, term: asked.term, is_primary_gone: is_gone(data_dir, &record.primary)? };
+    let next = record.promoted(&promotion).map_err(|why| anyhow!("{namespace}/{name}: {why}"))?;
+    ensure!(asked.yes, "this gives up, for good, all writes that the replica on {node} lacks; add --yes to do it");
+    let version = &volume["metadata"]["resourceVersion"];
+    let patch = json!({"metadata": {"resourceVersion": version, "annotations": {RECORD: next.text()}}});
+    client::accepted(client::request(data_dir, "PATCH", &path, "application/merge-patch+json", &patch.to_string())?)?;
+    tell!("{namespace}/{name} goes on with the replica on {node}; `stead status` shows its state");
+    Ok(())
+}
+
+/// Whether no pod with a fence can be running on a node.
+fn is_gone(data_dir: &Path, name: &str) -> Result<bool> {
+    let (code, node) = client::request(data_dir, "GET", &format!("/api/v1/nodes/{}", encoded(name)), "", "")?;
+    if code == 404 {
+        return Ok(true);
+    }
+    let node = client::accepted((code, node))?;
+    let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+    let mut taints = node["spec"]["taints"].as_array().into_iter().flatten();
+    Ok(!conditions.any(|one| one["type"] == "Ready" && one["status"] == "True")
+        && taints.any(|taint| taint["key"] == FENCED || taint["key"] == "node.kubernetes.io/out-of-service"))
+}

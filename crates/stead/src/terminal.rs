@@ -1,0 +1,6 @@
+//! How commands print and ask.
+
+pub mod confirm;
+pub mod out;
+pub mod progress;
+pub mod table;
