@@ -10,6 +10,7 @@ pub mod context;
 pub mod copy;
 pub mod dashboard;
 pub mod delegated;
+pub mod delete;
 pub mod disk;
 pub mod doctor;
 pub mod example;
@@ -56,7 +57,7 @@ pub fn perform(command: Command) -> Result<()> {
         Command::Up(up) => start(&up, |up| lifecycle::up(up).and_then(|_| lifecycle::fill(up))),
         Command::Try(up) => start(&example::simulation::choose_nodes(up)?, example::run),
         Command::Down(asked) => lifecycle::down(&asked),
-        Command::Delete(asked) => machines::delete(&asked),
+        Command::Delete(asked) => delete::run(&asked),
         Command::InstallService(asked) => install_service::install(&asked),
         Command::Profile(Profiles::List { output }) => profiles::list(output),
 

@@ -1,4 +1,4 @@
-//! The program. Its first argument selects the server, a container's shim, a program of the built-in image or a command.
+//! The first argument selects the server, a container's shim, a program of the built-in image or a command.
 
 use std::ffi::OsStr;
 use std::io::IsTerminal;
@@ -36,19 +36,19 @@ pub fn main() -> ExitCode {
         Some(stead_backup_restic::worker::COMMAND) => report(stead_backup_restic::worker::main()),
         Some(stead_etcd::own::process::COMMAND) => report(stead_etcd::own::process::tethered(rest)),
         Some(stead_maintenance::trial::COMMAND) => stead_maintenance::trial::main(rest),
-        Some(crate::commands::copy::worker::COMMAND) => report(crate::commands::copy::worker::main(rest)),
-        Some(crate::commands::completion::COMMAND) => {
-            crate::commands::completion::main(rest);
+        Some(commands::copy::worker::COMMAND) => report(commands::copy::worker::main(rest)),
+        Some(commands::completion::COMMAND) => {
+            commands::completion::main(rest);
             ExitCode::SUCCESS
         }
         Some("server") => server::main(rest),
-        Some(crate::commands::run::KEEPER) => report(crate::commands::run::keep(rest)),
-        Some(crate::commands::run::supervisor::COMMAND) => finish(crate::commands::run::supervisor::main(rest)),
-        Some(crate::commands::example::simulation::COMMAND) => report(crate::commands::example::simulation::main(rest)),
-        Some(crate::commands::image::LOADER) => report(crate::commands::image::loader(rest)),
+        Some(commands::run::KEEPER) => report(commands::run::keep(rest)),
+        Some(commands::run::supervisor::COMMAND) => finish(commands::run::supervisor::main(rest)),
+        Some(commands::example::simulation::COMMAND) => report(commands::example::simulation::main(rest)),
+        Some(commands::image::LOADER) => report(commands::image::loader(rest)),
         Some(stead_client::routes::delegated::COMMAND) => report(delegated::main(rest)),
         _ => match stead_cli::args::parse(&args) {
-            Ok(Command::Run(asked)) => finish(crate::commands::run::run(&asked)),
+            Ok(Command::Run(asked)) => finish(commands::run::run(&asked)),
             Ok(command) => match delegated::cluster_of(&command).filter(|data_dir| delegated::is_possible(data_dir)) {
                 Some(data_dir) => finish(delegate(data_dir, &command, &args)),
                 None => report(rootless::prepare(&command).and_then(|()| commands::perform(command))),
@@ -62,7 +62,7 @@ pub fn main() -> ExitCode {
 fn delegate(data_dir: &Path, command: &Command, words: &[String]) -> Result<i32> {
     let mut out = std::io::stdout();
     match command {
-        Command::Reset(asked) => crate::terminal::confirm::reset(asked)?,
+        Command::Reset(asked) => commands::checkpoint::confirm_reset(asked)?,
         Command::Backup(_) => anyhow::ensure!(!out.is_terminal(), "a terminal cannot show an archive; name a file"),
         _ => {}
     }

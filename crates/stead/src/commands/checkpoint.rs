@@ -27,7 +27,7 @@ use super::lifecycle;
 use super::lifecycle::wait;
 use super::restore::objects;
 use super::restore::objects::Changes;
-use crate::terminal::confirm;
+use crate::terminal::confirm::Consent;
 use crate::{complain, tell};
 
 const DIRECTORY: &str = "checkpoints";
@@ -89,7 +89,7 @@ pub fn reset(asked: &Reset) -> Result<()> {
     let name = &asked.name;
     rights::check(data_dir)?;
     ensure!(file_of(data_dir, name).exists(), "there is no checkpoint {name}; `stead checkpoint` lists them");
-    confirm::reset(asked)?;
+    confirm_reset(asked)?;
     let begun = Instant::now();
     let running = Running::of(data_dir).ok();
     let resumed = unfinished(data_dir);
@@ -204,4 +204,11 @@ impl Unpacked {
         }
         Ok(sync_file_systems(workspace::all_volumes_directories(data_dir).chain([data_dir.to_owned()]))?)
     }
+}
+
+pub fn confirm_reset(asked: &Reset) -> Result<()> {
+    let question =
+        format!("This deletes all that was written to objects and volumes since the checkpoint {}. Go on?", asked.name);
+    ensure!(Consent::of(asked.yes).or_given_by_script().ask(&question)?, "nothing was changed");
+    Ok(())
 }

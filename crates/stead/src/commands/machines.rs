@@ -12,7 +12,8 @@ use stead_etcd::options::parse_endpoints;
 use stead_host::holdings;
 use stead_json::json;
 use stead_serve::config::Config;
-use stead_serve::joined::{self, Invitation};
+use stead_serve::joined;
+use stead_serve::joined::Invitation;
 use stead_serve::servers::migrate;
 
 use super::lifecycle;
@@ -156,13 +157,6 @@ pub fn leave(cluster: &Cluster) -> Result<()> {
 fn name_what_stays(dir: &std::path::Path) {
     let losses = stead_host::xfs_disk::while_mounted(dir, || holdings::losses(dir, |_| None));
     crate::terminal::confirm::warn_of("This data exists only on this machine:", &losses);
-}
-
-pub fn delete(asked: &stead_cli::flags::Delete) -> Result<()> {
-    let dir = &asked.cluster.data_dir;
-    stead_client::rights::check(dir)?;
-    crate::terminal::confirm::deletion(asked, |list| stead_host::xfs_disk::while_mounted(dir, list))?;
-    lifecycle::delete(dir, asked.kubeconfig.as_deref())
 }
 
 pub fn migrate(asked: &Migrate) -> Result<()> {

@@ -21,7 +21,7 @@ use stead_serve::recovery::survey::saved_snapshot;
 
 use self::look::Look;
 use crate::tell;
-use crate::terminal::confirm;
+use crate::terminal::confirm::Consent;
 
 const NONE_LOST: &str = "none";
 
@@ -82,18 +82,17 @@ fn wishes_of(asked: &Recover) -> Result<Wishes> {
 /// Whether the command was called as earlier releases allowed it, where it asked nothing.
 fn is_plain_call_of_script(asked: &Recover) -> bool {
     let has_later_flag = asked.dry_run
-        || asked.yes
         || !asked.lost.is_empty()
         || asked.credentials.is_some()
         || [&asked.from, &asked.backup, &asked.of_cluster, &asked.onto].iter().any(|flag| flag.is_some());
-    !has_later_flag && !confirm::has_terminal()
+    !has_later_flag && Consent::of(asked.yes) == Consent::Unattended
 }
 
 fn is_agreed(asked: &Recover, plan: &Plan) -> Result<bool> {
     if plan.steps.is_empty() {
         return Ok(false);
     }
-    Ok(asked.yes || confirm::has_terminal() && confirm::agrees("Take these steps?")?)
+    Consent::of(asked.yes).ask("Take these steps?")
 }
 
 fn end_without_steps(asked: &Recover, look: &Look, wishes: &Wishes, plan: &Plan) -> Result<()> {

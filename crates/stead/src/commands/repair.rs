@@ -5,6 +5,7 @@ use stead_cli::flags;
 use stead_serve::store::repair::Repair;
 
 use crate::tell;
+use crate::terminal::confirm::Consent;
 
 pub fn run(asked: &flags::Repair) -> Result<()> {
     let Some(repair) = Repair::plan(&asked.cluster.data_dir)? else {
@@ -18,7 +19,7 @@ pub fn run(asked: &flags::Repair) -> Result<()> {
     for line in &repair.precautions {
         tell!("{line}");
     }
-    if asked.yes {
+    if Consent::of(asked.yes).ask("Repair the store?")? {
         let aside = repair.perform()?;
         tell!("the store is repaired; its old files are in {}", aside.display());
     } else {

@@ -1,118 +1,48 @@
-//! The questions of `stead delete` and `stead reset` on a terminal, after a list of the data that would be lost.
+//! The one way to ask before data is destroyed: `--yes` agrees, a person is asked, and a script declines.
 
 use std::io::IsTerminal;
-use std::path::Path;
 
-use anyhow::{Result, bail, ensure};
-use stead_cli::flags::Delete;
-use stead_client::client;
-use stead_host::holdings;
+use anyhow::Result;
 
 use crate::complain;
 
 const SHOWN_MAX: usize = 20;
-/// What Stead keeps in a data directory, up to the first dot of each name.
-const OWN: [&str; 13] = [
-    "",
-    "cluster",
-    "images",
-    "kubeconfig",
-    "kubeconfigs",
-    "lock",
-    "lost+found",
-    "nodes",
-    "pki",
-    "registry",
-    "run",
-    "store",
-    "timeline",
-];
-const OWN_FILES: &[&str] = &[
-    "alerts.json",
-    "archives.json",
-    "volume-disk.img",
-    "volume-disk.json",
-    "stead.log",
-    "ingress.log",
-    "ingress.log.1",
-    "machines-known-at",
-];
 
-/// `with_volumes` calls a function while the volumes are mounted.
-///
-/// # Errors
-/// If the user does not agree.
-pub fn deletion(asked: &Delete, with_volumes: impl FnOnce(&dyn Fn() -> Vec<String>) -> Vec<String>) -> Result<()> {
-    let data_dir = &asked.cluster.data_dir;
-    if !data_dir.join("cluster.json").exists() {
-        return Ok(());
-    }
-    let heading = format!("This deletes the cluster in {} and, for good:", data_dir.display());
-    if asked.yes || !has_terminal() {
-        warn_of(&heading, &with_volumes(&|| holdings::losses(data_dir, |_| None)));
-        // Such a disk outlives its cluster, so it may have the only data of another one.
-        if !asked.yes
-            && let Some(disk) = holdings::named_disk_with_data(data_dir)
-        {
-            bail!(
-                "nothing was deleted, because disk {disk} has volumes; --yes erases them, and \
-                 `stead disk remove {disk} --keep-data` releases them"
-            );
+/// Where a command gets the agreement of its user.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Consent {
+    Given,
+    OnTerminal,
+    Unattended,
+}
+
+impl Consent {
+    /// `yes` is the flag `--yes`.
+    pub fn of(yes: bool) -> Consent {
+        if yes {
+            Consent::Given
+        } else if std::io::stdin().is_terminal() && std::io::stderr().is_terminal() {
+            Consent::OnTerminal
+        } else {
+            Consent::Unattended
         }
-        return Ok(());
     }
-    let losses = with_volumes(&|| losses(data_dir));
-    if losses.is_empty() {
-        return Ok(());
+
+    /// Only for the commands that scripts have always called without `--yes`.
+    pub fn or_given_by_script(self) -> Consent {
+        if self == Consent::Unattended { Consent::Given } else { self }
     }
-    warn_of(&heading, &losses);
-    ensure!(agrees("Delete all of it?")?, "nothing was deleted; `stead down` stops the cluster and keeps its data");
-    Ok(())
-}
 
-pub fn reset(asked: &stead_cli::flags::Reset) -> Result<()> {
-    let question =
-        format!("This deletes all that was written to objects and volumes since the checkpoint {}. Go on?", asked.name);
-    ensure!(asked.yes || !has_terminal() || agrees(&question)?, "nothing was changed");
-    Ok(())
-}
-
-pub fn has_terminal() -> bool {
-    std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
-}
-
-pub fn agrees(question: &str) -> Result<bool> {
-    complain!("{question} [y/N]");
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer)?;
-    Ok(["y", "yes"].contains(&&*answer.trim().to_lowercase()))
-}
-
-fn losses(data_dir: &Path) -> Vec<String> {
-    let is_own = |name: &str| OWN_FILES.contains(&name) || OWN.contains(&name.split('.').next().unwrap_or_default());
-    let others = names_in(data_dir)
-        .into_iter()
-        .filter(|name| !is_own(name))
-        .map(|name| data_dir.join(name).display().to_string());
-    // A cluster that is down cannot tell whose volumes they are.
-    let volumes = client::get(data_dir, "/api/v1/persistentvolumes?resourceVersion=0").unwrap_or_default();
-    let describe = |name: &str| {
-        let spec = &volumes["items"].as_array()?.iter().find(|volume| volume["metadata"]["name"] == name)?["spec"];
-        let (claim, policy) = (&spec["claimRef"], spec["persistentVolumeReclaimPolicy"].as_str()?);
-        Some(format!(
-            "the volume of claim {}/{} (policy {policy})",
-            claim["namespace"].as_str()?,
-            claim["name"].as_str()?
-        ))
-    };
-    others.chain(holdings::losses(data_dir, describe)).collect()
-}
-
-fn names_in(directory: &Path) -> Vec<String> {
-    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-    let mut names: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
-    names.sort();
-    names
+    /// Returns whether the command may go on.
+    pub fn ask(self, question: &str) -> Result<bool> {
+        if self != Consent::OnTerminal {
+            return Ok(self == Consent::Given);
+        }
+        complain!("{question} [y/N]");
+        let mut answer = String::new();
+        std::io::stdin().read_line(&mut answer)?;
+        Ok(["y", "yes"].contains(&&*answer.trim().to_lowercase()))
+    }
 }
 
 /// Prints the first of these lines below a heading, or nothing if there are none.

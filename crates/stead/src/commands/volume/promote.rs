@@ -11,6 +11,7 @@ use stead_kinds::machine::FENCED;
 use stead_kinds::persistentvolume::replicas::{Promotion, RECORD, Replicas};
 
 use crate::tell;
+use crate::terminal::confirm::Consent;
 
 pub fn run(asked: &Promote) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
@@ -29,7 +30,14 @@ pub fn run(asked: &Promote) -> Result<()> {
 
     let promotion = Promotion { node, term: asked.term, is_primary_gone: is_gone(data_dir, &record.primary)? };
     let next = record.promoted(&promotion).map_err(|why| anyhow!("{namespace}/{name}: {why}"))?;
-    ensure!(asked.yes, "this gives up, for good, all writes that the replica on {node} lacks; add --yes to do it");
+    let loss = format!("gives up, for good, all writes that the replica on {node} lacks");
+    ensure!(Consent::of(asked.yes).ask(&format!("This {loss}. Go on?"))?, "this {loss}; add --yes to do it");
+    // The question may have been open for long.
+    ensure!(
+        !promotion.is_primary_gone || is_gone(data_dir, &record.primary)?,
+        "node {} is back; nothing was changed",
+        record.primary
+    );
     let version = &volume["metadata"]["resourceVersion"];
     let patch = json!({"metadata": {"resourceVersion": version, "annotations": {RECORD: next.text()}}});
     client::accepted(client::request(data_dir, "PATCH", &path, "application/merge-patch+json", &patch.to_string())?)?;

@@ -1,0 +1,96 @@
+//! `stead delete`: lists the data that would be lost, asks, and deletes the cluster.
+
+use std::path::Path;
+
+use anyhow::{Result, bail, ensure};
+use stead_cli::flags::Delete;
+use stead_client::client;
+use stead_host::holdings;
+
+use super::lifecycle;
+use crate::terminal::confirm::{Consent, warn_of};
+
+/// What Stead keeps in a data directory, up to the first dot of each name.
+const OWN: [&str; 13] = [
+    "",
+    "cluster",
+    "images",
+    "kubeconfig",
+    "kubeconfigs",
+    "lock",
+    "lost+found",
+    "nodes",
+    "pki",
+    "registry",
+    "run",
+    "store",
+    "timeline",
+];
+const OWN_FILES: &[&str] = &[
+    "alerts.json",
+    "archives.json",
+    "volume-disk.img",
+    "volume-disk.json",
+    "stead.log",
+    "ingress.log",
+    "ingress.log.1",
+    "machines-known-at",
+];
+
+pub fn run(asked: &Delete) -> Result<()> {
+    let data_dir = &asked.cluster.data_dir;
+    stead_client::rights::check(data_dir)?;
+    if data_dir.join("cluster.json").exists() {
+        confirm(data_dir, Consent::of(asked.yes))?;
+    }
+    lifecycle::delete(data_dir, asked.kubeconfig.as_deref())
+}
+
+fn confirm(data_dir: &Path, consent: Consent) -> Result<()> {
+    let losses = stead_host::xfs_disk::while_mounted(data_dir, || match consent {
+        Consent::OnTerminal => losses(data_dir),
+        Consent::Given | Consent::Unattended => holdings::losses(data_dir, |_| None),
+    });
+    warn_of(&format!("This deletes the cluster in {} and, for good:", data_dir.display()), &losses);
+    // Such a disk outlives its cluster, so it may have the only data of another one.
+    if consent == Consent::Unattended
+        && let Some(disk) = holdings::named_disk_with_data(data_dir)
+    {
+        bail!(
+            "nothing was deleted, because disk {disk} has volumes; --yes erases them, and \
+             `stead disk remove {disk} --keep-data` releases them"
+        );
+    }
+    ensure!(
+        losses.is_empty() || consent.or_given_by_script().ask("Delete all of it?")?,
+        "nothing was deleted; `stead down` stops the cluster and keeps its data"
+    );
+    Ok(())
+}
+
+fn losses(data_dir: &Path) -> Vec<String> {
+    let is_own = |name: &str| OWN_FILES.contains(&name) || OWN.contains(&name.split('.').next().unwrap_or_default());
+    let others = names_in(data_dir)
+        .into_iter()
+        .filter(|name| !is_own(name))
+        .map(|name| data_dir.join(name).display().to_string());
+    // A cluster that is down cannot tell whose volumes they are.
+    let volumes = client::get(data_dir, "/api/v1/persistentvolumes?resourceVersion=0").unwrap_or_default();
+    let describe = |name: &str| {
+        let spec = &volumes["items"].as_array()?.iter().find(|volume| volume["metadata"]["name"] == name)?["spec"];
+        let (claim, policy) = (&spec["claimRef"], spec["persistentVolumeReclaimPolicy"].as_str()?);
+        Some(format!(
+            "the volume of claim {}/{} (policy {policy})",
+            claim["namespace"].as_str()?,
+            claim["name"].as_str()?
+        ))
+    };
+    others.chain(holdings::losses(data_dir, describe)).collect()
+}
+
+fn names_in(directory: &Path) -> Vec<String> {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    let mut names: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    names.sort();
+    names
+}
