@@ -15,7 +15,7 @@ mod machines;
 pub(crate) mod minikube;
 mod protect;
 mod recover;
-mod site;
+mod server;
 mod testing;
 
 pub use alerts::{AlertSettings, Alerts};
@@ -24,10 +24,11 @@ pub use copy::{ClaimFiles, CopyNamespace, HelperFlags, Import};
 pub use daily::{Addons, Kubectl, Logs, Nodes, OnNode, Pause, Profiles, Service, Ssh};
 pub use data::{Adopt, Backup, Disks, FoundVolumes, Promote, Repair, Restore, Volumes};
 pub use fleet::{Support, Upgrade};
-pub use machines::{Certificates, EtcdFlags, Join, Migrate, Token};
+pub use machines::{Certificates, Join, Migrate, Token};
 pub use minikube::MinikubeFlags;
 pub use protect::Protect;
 pub use recover::Recover;
+pub use server::{EtcdFlags, ServerFlags};
 pub use testing::{Checkpoint, Contents, Reset, Run, Wait, WaitFor};
 
 /// Replaces that default.
@@ -186,153 +187,6 @@ pub struct Up {
     pub server: ServerFlags,
     #[command(flatten)]
     pub minikube: MinikubeFlags,
-}
-
-/// The flags that are passed on to `stead server`, which parses their values.
-#[derive(Args, Clone, Debug, Default, PartialEq)]
-#[command(next_help_heading = "Server options")]
-pub struct ServerFlags {
-    /// YAML file with flags by their names; those on the command line win
-    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
-    pub config: Option<PathBuf>,
-    /// Port of the API server; 0 takes a free one (default: 6443; on a node that joins: 10250)
-    #[arg(long, value_name = "N")]
-    pub api_port: Option<String>,
-    /// 127.0.0.1 keeps the API to this machine and its pods (default: 0.0.0.0)
-    #[arg(long, value_name = "ADDRESS")]
-    pub bind_address: Option<String>,
-    /// Further names and addresses for the API's certificate
-    #[arg(long, value_name = "NAMES")]
-    pub tls_san: Vec<String>,
-    /// Controllers to run: `none`, names, or `*,-NAME` for all others (default: *)
-    #[arg(long, value_name = "LIST")]
-    pub controllers: Option<String>,
-    /// Registries, as HOST:PORT or address ranges, that may use plain HTTP or any certificate
-    #[arg(long, value_name = "HOSTS")]
-    pub insecure_registry: Vec<String>,
-    /// Mirrors that are tried before Docker Hub
-    #[arg(long, value_name = "URLS")]
-    pub registry_mirror: Vec<String>,
-    /// Mirrors, logins and certificates in the format of k3s's registries.yaml
-    #[arg(long, value_name = "FILE", value_parser = absolute_or_none, value_hint = ValueHint::FilePath)]
-    pub private_registry: Option<String>,
-    /// Number of nodes on this machine (default: 1)
-    #[arg(long, short, value_name = "N")]
-    pub nodes: Option<String>,
-    /// Number of simulated nodes, which run no containers and report every pod as running
-    #[arg(long, value_name = "N")]
-    pub fake_nodes: Option<String>,
-    /// Run the control plane alone; the same as --nodes 0
-    #[arg(long)]
-    pub no_node: bool,
-    /// Address range of Services (default: 10.96.0.0/16); add an IPv6 range after a comma for dual stack
-    #[arg(long, value_name = "CIDR")]
-    pub service_cidr: Option<String>,
-    /// Address range of pods (default: 10.244.0.0/16); add an IPv6 range after a comma for dual stack
-    #[arg(long, value_name = "CIDR")]
-    pub pod_cidr: Option<String>,
-    /// Address range of load balancers, which this machine reaches (default: 10.64.0.0/24)
-    #[arg(long, value_name = "CIDR")]
-    pub load_balancer_cidr: Option<String>,
-    /// Address of this machine for Ingresses and load balancers, also 127.0.0.1; `none` closes it again (default: none)
-    #[arg(long, value_name = "ADDRESS")]
-    pub listen_address: Option<String>,
-    /// Address of the Service kube-dns (default: the tenth of the Service range)
-    #[arg(long, value_name = "IP")]
-    pub dns_ip: Option<String>,
-    /// Cluster domain (default: cluster.local)
-    #[arg(long, value_name = "NAME")]
-    pub domain: Option<String>,
-    /// Free disk space or memory below which a node takes no new pods and evicts some, such as nodefs.available<10%
-    /// or memory.available<500Mi (default: 100Mi of memory; no new pods below 10 % or 5 GiB of the disk, whichever is
-    /// less; evictions below 2 % or 1 GiB)
-    #[arg(long, value_name = "EXPR")]
-    pub eviction_hard: Option<String>,
-    /// Keep the volumes on XFS, for short pauses: on this empty device, or in a file of this size
-    #[arg(long, value_name = "DISK")]
-    pub volume_disk: Option<String>,
-    /// EncryptionConfiguration for the stored objects, with the providers aesgcm, secretbox, aescbc and identity
-    #[arg(long, value_name = "FILE", value_parser = absolute, value_hint = ValueHint::FilePath)]
-    pub encryption_provider_config: Option<String>,
-    #[command(flatten)]
-    pub etcd: EtcdFlags,
-    /// Run etcd, so that more servers can join; a single server keeps its objects and its running pods
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
-    pub ha: Option<bool>,
-    #[command(flatten)]
-    pub site: site::SiteFlags,
-    #[command(flatten)]
-    pub oidc: site::OidcFlags,
-    /// With --ha, --etcd or `stead join`: the name of this machine's node (default: the host name)
-    #[arg(long, value_name = "NAME")]
-    pub node_name: Option<String>,
-    /// Audit policy (audit.k8s.io/v1); without one nothing is audited
-    #[arg(long, value_name = "FILE", value_parser = absolute, value_hint = ValueHint::FilePath)]
-    pub audit_policy_file: Option<String>,
-    /// File for audit events, one JSON object per line
-    #[arg(long, value_name = "FILE", value_parser = absolute, value_hint = ValueHint::FilePath)]
-    pub audit_log_path: Option<String>,
-    /// Size at which a new audit file is begun (default: 100)
-    #[arg(long, value_name = "MB")]
-    pub audit_log_maxsize: Option<String>,
-    /// Number of old audit files to keep (default: all)
-    #[arg(long, value_name = "N")]
-    pub audit_log_maxbackup: Option<String>,
-    /// Days to keep old audit files (default: no limit)
-    #[arg(long, value_name = "DAYS")]
-    pub audit_log_maxage: Option<String>,
-    /// Least severe events that the server logs (default: info)
-    #[arg(long, value_name = "LEVEL", value_parser = ["error", "warn", "info", "debug", "trace"])]
-    pub log_level: Option<String>,
-    /// Form of the server's log (default: text)
-    #[arg(long, value_name = "FORMAT", value_parser = ["text", "json"])]
-    pub log_format: Option<String>,
-}
-
-impl ServerFlags {
-    /// The given flags as arguments for `stead server`.
-    pub fn words(&self) -> Vec<String> {
-        let values = [
-            ("--bind-address", &self.bind_address),
-            ("--tls-san", &list(&self.tls_san)),
-            ("--controllers", &self.controllers),
-            ("--insecure-registry", &list(&self.insecure_registry)),
-            ("--registry-mirror", &list(&self.registry_mirror)),
-            ("--private-registry", &self.private_registry),
-            ("--api-port", &self.api_port),
-            ("--nodes", &self.nodes),
-            ("--fake-nodes", &self.fake_nodes),
-            ("--service-cidr", &self.service_cidr),
-            ("--pod-cidr", &self.pod_cidr),
-            ("--load-balancer-cidr", &self.load_balancer_cidr),
-            ("--listen-address", &self.listen_address),
-            ("--dns-ip", &self.dns_ip),
-            ("--domain", &self.domain),
-            ("--volume-disk", &self.volume_disk),
-            ("--eviction-hard", &self.eviction_hard),
-            ("--encryption-provider-config", &self.encryption_provider_config),
-            ("--etcd", &self.etcd.etcd),
-            ("--etcd-cafile", &self.etcd.etcd_cafile),
-            ("--etcd-certfile", &self.etcd.etcd_certfile),
-            ("--etcd-keyfile", &self.etcd.etcd_keyfile),
-            ("--ha", &self.ha.filter(|is| *is).map(|is| is.to_string())),
-            ("--node-name", &self.node_name),
-            ("--audit-policy-file", &self.audit_policy_file),
-            ("--audit-log-path", &self.audit_log_path),
-            ("--audit-log-maxsize", &self.audit_log_maxsize),
-            ("--audit-log-maxbackup", &self.audit_log_maxbackup),
-            ("--audit-log-maxage", &self.audit_log_maxage),
-            ("--log-level", &self.log_level),
-            ("--log-format", &self.log_format),
-        ];
-        let all = values
-            .into_iter()
-            .map(|(flag, value)| (flag, value.clone()))
-            .chain(self.site.values())
-            .chain(self.oidc.values());
-        let given = all.filter_map(|(flag, value)| Some([flag.to_owned(), value?]));
-        given.flatten().chain(self.no_node.then(|| "--no-node".to_owned())).collect()
-    }
 }
 
 #[derive(Args, Clone, Debug, PartialEq)]
@@ -501,20 +355,6 @@ pub enum Shell {
     Fish,
 }
 
-fn list(items: &[String]) -> Option<String> {
-    items.first().map(|_| items.join(","))
-}
-
-/// Makes a path absolute: a server that systemd starts has another working directory.
-fn absolute(path: &str) -> Result<String, String> {
-    let path = std::path::absolute(path).map_err(|error| error.to_string())?;
-    Ok(path.to_string_lossy().into_owned())
-}
-
-fn absolute_or_none(path: &str) -> Result<String, String> {
-    if path == "none" { Ok(path.into()) } else { absolute(path) }
-}
-
 /// A time such as `6h` or `1h30m`, at least a minute.
 fn interval(text: &str) -> Result<Duration, String> {
     let time = text.parse::<jiff::SignedDuration>().ok().and_then(|time| Duration::try_from(time).ok());
@@ -524,29 +364,4 @@ fn interval(text: &str) -> Result<Duration, String> {
 
 fn seconds(text: &str) -> Result<u64, String> {
     text.parse().map_err(|_| "that is no number of seconds".to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_flag_of_the_server_is_handed_on() {
-        let flags = ServerFlags::augment_args(clap::Command::new("stead"));
-        for flag in flags.get_arguments().filter(|flag| flag.get_id() != "config") {
-            let name = format!("--{}", flag.get_long().expect("flags of the server have long names"));
-            let value = match flag.get_possible_values().first() {
-                Some(value) => value.get_name().to_owned(),
-                None => "/7".to_owned(),
-            };
-            let takes_value = flag.get_action().takes_values();
-            let given = if takes_value { format!("{name}={value}") } else { name.clone() };
-            let words = match Cli::try_parse_from(["stead", "up", &given]).expect("the flag exists").command {
-                Some(Command::Up(up)) => up.server.words(),
-                other => panic!("{other:?}"),
-            };
-            let expected = if takes_value { vec![name, value] } else { vec![name] };
-            assert_eq!(words, expected);
-        }
-    }
 }

@@ -18,6 +18,7 @@ use stead_node::{EvictionHard, Threshold};
 use stead_store_disk::encryption::Encryption;
 
 mod balancer;
+pub mod flags;
 pub mod ipv6;
 mod joined;
 pub mod local;

@@ -26,7 +26,7 @@ use self::follow::News;
 pub use self::membership::{Invitation, join, leave, new_token, reconnect};
 pub(crate) use self::membership::{prepare_directory, sign_in};
 use crate::config::neighbours::Neighbours;
-use crate::config::{Config, Options, local, node_flags};
+use crate::config::{Config, Options, flags, node_flags};
 use crate::down::{Containers, Down};
 use crate::http::listen;
 use crate::link::Link;
@@ -35,27 +35,6 @@ use crate::nodes::Nodes;
 use crate::plane_thread::PlaneHandle;
 use crate::{Role, Server, settings};
 
-/// The flags of `stead up` that are about one machine.
-const FLAGS: [&str; 18] = [
-    node_flags::LABELS,
-    node_flags::TAINTS,
-    node_flags::MAX_PODS,
-    node_flags::SYSTEM_RESERVED,
-    node_flags::KUBE_RESERVED,
-    "--listen-address",
-    local::INSECURE_REGISTRY,
-    local::REGISTRY_MIRROR,
-    local::PRIVATE_REGISTRY,
-    "--volume-disk",
-    "--api-port",
-    "--eviction-hard",
-    "--log-level",
-    "--log-format",
-    node_flags::UNSAFE_SYSCTLS,
-    node_flags::DEFAULT_ULIMIT,
-    node_flags::MAX_ULIMIT,
-    node_flags::KUBELET_CONFIG,
-];
 /// How long a start waits for the server before it reports that the process runs.
 const FIRST_FRAME_WAIT: Duration = Duration::from_secs(3);
 
@@ -106,7 +85,7 @@ pub(crate) fn start(options: &Options) -> Result<Running> {
     let _ = server
         .admin
         .settings
-        .set(settings::in_force(options, &config).into_iter().filter(|(flag, _)| FLAGS.contains(flag)).collect());
+        .set(settings::in_force(options, &config).into_iter().filter(|(flag, _)| is_for_nodes(flag)).collect());
     let _ = server.admin.data_dir.set(dir.clone());
     plane.set_outage(Some("waiting for the server".into()));
     plane.set_following(true);
@@ -155,7 +134,7 @@ pub(crate) fn start(options: &Options) -> Result<Running> {
 /// Refuses the flags that only a server has.
 pub fn check_flags(options: &Options) -> Result<()> {
     let dir = &options.data_dir;
-    if let Some(flag) = settings::of_options(options).into_keys().find(|flag| !FLAGS.contains(flag)) {
+    if let Some(flag) = settings::of_options(options).into_keys().find(|flag| !is_for_nodes(flag)) {
         bail!("{flag} is for the server: {} belongs to a machine that has joined another", dir.display());
     }
     ensure!(options.api_port != Some(0), "a machine that has joined needs a fixed --api-port");
@@ -237,4 +216,8 @@ impl Running {
             (None, Containers::Stop { .. }) => crate::node::sweep(&self.dir),
         }
     }
+}
+
+fn is_for_nodes(flag: &str) -> bool {
+    flags::named(flag).is_ok_and(|flag| flag.is_for_nodes)
 }

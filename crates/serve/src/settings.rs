@@ -6,56 +6,14 @@ use anyhow::{Result, bail};
 use stead_api::names::dns1123_subdomain;
 use stead_node::EvictionHard;
 
-use crate::config::ipv6::ranges_text;
-use crate::config::{Config, DESCRIPTION, Options};
+use crate::config::{Config, DESCRIPTION, Options, flags};
 
 /// Flags by name, with normalized values.
 pub type Settings = BTreeMap<&'static str, String>;
 
 /// The given flags. `--no-node` is `--nodes 0`.
 pub fn of_options(options: &Options) -> Settings {
-    let mut out = Settings::new();
-    let mut add = |name: &'static str, value: Option<String>| {
-        if let Some(value) = value {
-            out.insert(name, value);
-        }
-    };
-    let path = |path: &Option<std::path::PathBuf>| path.as_ref().map(|path| path.to_string_lossy().into_owned());
-    let audit = &options.audit;
-    add("--api-port", options.api_port.filter(|port| *port != 0).map(|port| port.to_string()));
-    let nodes = if options.no_node { Some(0) } else { options.nodes };
-    add("--nodes", nodes.map(|nodes| nodes.to_string()));
-    add("--fake-nodes", options.fake_nodes.map(|nodes| nodes.to_string()));
-    add("--service-cidr", options.service_cidr.map(|range| ranges_text(range, options.service_cidr_v6)));
-    add("--pod-cidr", options.pod_cidr.map(|range| ranges_text(range, options.pod_cidr_v6)));
-    add("--load-balancer-cidr", options.balancer_cidr.map(|range| range.to_string()));
-    let listen_address =
-        |address: Option<std::net::Ipv4Addr>| address.map_or("none".into(), |address| address.to_string());
-    add("--listen-address", options.listen_address.map(listen_address));
-    add("--site-address", options.site.address.map(listen_address));
-    add("--site-range", options.site.range.map(|range| range.map_or("none".into(), |range| range.to_string())));
-    add("--ha", options.is_ha.then(|| "true".into()));
-    add("--dns-ip", options.dns_ip.map(|address| address.to_string()));
-    add("--volume-disk", options.volume_disk.as_ref().map(ToString::to_string));
-    add("--domain", options.domain.clone());
-    let thresholds = options.eviction_hard.as_ref().map(ToString::to_string);
-    add("--eviction-hard", thresholds.map(|text| if text.is_empty() { "none".into() } else { text }));
-    add("--encryption-provider-config", path(&options.encryption_config));
-    add("--etcd", Some(options.etcd.endpoints_text()).filter(|urls| !urls.is_empty()));
-    add("--etcd-cafile", path(&options.etcd.ca_file));
-    add("--etcd-certfile", path(&options.etcd.cert_file));
-    add("--etcd-keyfile", path(&options.etcd.key_file));
-    crate::config::local::flags().for_each(|flag| add(flag, options.local.get(flag).cloned()));
-    add("--node-name", options.node_name.clone());
-    add("--audit-policy-file", path(&audit.policy));
-    add("--audit-log-path", path(&audit.path));
-    add("--audit-log-maxsize", audit.max_size.map(|size| size.to_string()));
-    add("--audit-log-maxbackup", (audit.max_backup != 0).then(|| audit.max_backup.to_string()));
-    add("--audit-log-maxage", (audit.max_age != 0).then(|| audit.max_age.to_string()));
-    let (log, usual) = (options.log, stead_io::logging::Options::default());
-    add("--log-level", (log.level != usual.level).then(|| log.level.to_string()));
-    add("--log-format", (log.format != usual.format).then(|| log.format.to_string()));
-    out
+    flags::all().filter_map(|flag| Some((flag.name, flag.get(options)?))).collect()
 }
 
 /// Validates the cluster's domain. An existing cluster keeps its domain.

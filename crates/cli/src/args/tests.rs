@@ -23,7 +23,9 @@ fn cluster(data_dir: &str) -> Cluster {
 
 #[test]
 fn flags_in_both_forms_and_anywhere() {
-    let server = ServerFlags { api_port: Some("7000".into()), no_node: true, ..ServerFlags::default() };
+    let mut server = ServerFlags::default();
+    server.replace("--api-port", Some("7000".into()));
+    server.replace("--no-node", Some("true".into()));
     let minikube = MinikubeFlags::default();
     let up = Up {
         cluster: cluster("/x"),

@@ -29,14 +29,14 @@ impl FromArgMatches for Cluster {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Cluster, clap::Error> {
         let ClusterArgs { data_dir, profile: named } = ClusterArgs::from_arg_matches(matches)?;
         let is_given = matches.value_source("data_dir") == Some(clap::parser::ValueSource::CommandLine);
-        let starts_own = matches!(matches.try_get_one("no_node"), Ok(Some(true)))
+        let starts_own = matches!(matches.try_get_one("no-node"), Ok(Some(true)))
             || matches!(matches.try_get_one::<String>("nodes"), Ok(Some(count)) if count == "0");
         let data_dir = match (named, std::env::var_os(DATA_DIR_VARIABLE).filter(|path| !path.is_empty())) {
             (None, _) if is_given => data_dir,
             (None, Some(path)) => path.into(),
             (named, _) => {
                 let of_machine = named.unwrap_or(data_dir);
-                let is_start = matches!(matches.try_get_one::<bool>("no_node"), Ok(Some(_)));
+                let is_start = matches!(matches.try_get_one::<bool>("no-node"), Ok(Some(_)));
                 let is_shut_out = is_start && stead_client::rights::check_api(&of_machine).is_err();
                 profile::for_caller(of_machine, starts_own || is_shut_out)
             }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clap::{Args, Subcommand, ValueHint};
+use clap::{Args, Subcommand};
 
 use super::Cluster;
 
@@ -47,22 +47,6 @@ pub struct Join {
     pub flags: super::ServerFlags,
 }
 
-#[derive(Args, Clone, Debug, Default, PartialEq)]
-pub struct EtcdFlags {
-    /// Members of the etcd in which several servers keep one cluster, such as https://a:2379,https://b:2379
-    #[arg(long, alias = "etcd-servers", value_name = "URLS")]
-    pub etcd: Option<String>,
-    /// CA of etcd's certificates (default: those that this machine trusts)
-    #[arg(long, value_name = "FILE", value_parser = super::absolute, value_hint = ValueHint::FilePath)]
-    pub etcd_cafile: Option<String>,
-    /// Client certificate for etcd
-    #[arg(long, value_name = "FILE", value_parser = super::absolute, value_hint = ValueHint::FilePath)]
-    pub etcd_certfile: Option<String>,
-    /// Key of that certificate
-    #[arg(long, value_name = "FILE", value_parser = super::absolute, value_hint = ValueHint::FilePath)]
-    pub etcd_keyfile: Option<String>,
-}
-
 #[derive(Args, Clone, Debug, PartialEq)]
 pub struct Migrate {
     #[command(flatten)]
@@ -74,7 +58,7 @@ pub struct Migrate {
     #[arg(long, conflicts_with_all = ["to_etcd", "EtcdFlags"])]
     pub from_etcd: bool,
     #[command(flatten)]
-    pub etcd: EtcdFlags,
+    pub etcd: super::EtcdFlags,
 }
 
 #[derive(Clone, Debug, PartialEq, Subcommand)]

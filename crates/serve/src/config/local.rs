@@ -9,18 +9,29 @@ use stead_control::controllers::selection;
 use stead_host::Registries;
 
 use super::Config;
+use super::flags::{Flag, Form};
 
 const BIND_ADDRESS: &str = "--bind-address";
 const TLS_SAN: &str = "--tls-san";
 const CONTROLLERS: &str = "--controllers";
-pub const INSECURE_REGISTRY: &str = "--insecure-registry";
-pub const REGISTRY_MIRROR: &str = "--registry-mirror";
-pub const PRIVATE_REGISTRY: &str = "--private-registry";
+const INSECURE_REGISTRY: &str = "--insecure-registry";
+const REGISTRY_MIRROR: &str = "--registry-mirror";
+const PRIVATE_REGISTRY: &str = "--private-registry";
 
-pub fn flags() -> impl Iterator<Item = &'static str> {
-    let own = [BIND_ADDRESS, TLS_SAN, CONTROLLERS, INSECURE_REGISTRY, REGISTRY_MIRROR, PRIVATE_REGISTRY];
-    own.into_iter().chain(super::node_flags::FLAGS).chain(crate::config::oidc::FLAGS)
-}
+pub const FLAGS: &[Flag] = &[
+    Flag::new(BIND_ADDRESS, Form::Text("ADDRESS"))
+        .help("127.0.0.1 keeps the API to this machine and its pods (default: 0.0.0.0)"),
+    Flag::new(TLS_SAN, Form::List("NAMES")).help("Further names and addresses for the API's certificate"),
+    Flag::new(CONTROLLERS, Form::Text("LIST"))
+        .help("Controllers to run: `none`, names, or `*,-NAME` for all others (default: *)"),
+    Flag::new(INSECURE_REGISTRY, Form::List("HOSTS"))
+        .help("Registries, as HOST:PORT or address ranges, that may use plain HTTP or any certificate")
+        .also_for_nodes(),
+    Flag::new(REGISTRY_MIRROR, Form::List("URLS")).help("Mirrors that are tried before Docker Hub").also_for_nodes(),
+    Flag::new(PRIVATE_REGISTRY, Form::FileOrNone)
+        .help("Mirrors, logins and certificates in the format of k3s's registries.yaml")
+        .also_for_nodes(),
+];
 
 /// Values by flag.
 pub type LocalFlags = BTreeMap<String, String>;
@@ -76,7 +87,7 @@ impl Config {
         if given.contains_key(super::node_flags::KUBELET_CONFIG) {
             self.kubelet_config()?;
         }
-        if given.keys().any(|flag| crate::config::oidc::FLAGS.contains(&flag.as_str())) {
+        if super::oidc::FLAGS.iter().any(|flag| given.contains_key(flag.name)) {
             crate::config::oidc::check(self)?;
         }
         // A file that was lost since stops pulls, and not the cluster.

@@ -12,27 +12,43 @@ use stead_node::policy::kubelet_config::{KubeletConfig, PODS_MAX, Surroundings};
 use stead_node::policy::sysctls::AllowedSysctls;
 use stead_node::policy::ulimits::{self, UlimitPolicy};
 
+use super::flags::{Flag, Form};
 use super::{Config, Options};
 
-pub const LABELS: &str = "--node-label";
+const LABELS: &str = "--node-label";
 pub const TAINTS: &str = "--node-taint";
-pub const MAX_PODS: &str = "--max-pods";
-pub const SYSTEM_RESERVED: &str = "--system-reserved";
-pub const KUBE_RESERVED: &str = "--kube-reserved";
-pub const UNSAFE_SYSCTLS: &str = "--allowed-unsafe-sysctls";
-pub const DEFAULT_ULIMIT: &str = "--default-ulimit";
-pub const MAX_ULIMIT: &str = "--max-ulimit";
+const MAX_PODS: &str = "--max-pods";
+const SYSTEM_RESERVED: &str = "--system-reserved";
+const KUBE_RESERVED: &str = "--kube-reserved";
+const UNSAFE_SYSCTLS: &str = "--allowed-unsafe-sysctls";
+const DEFAULT_ULIMIT: &str = "--default-ulimit";
+const MAX_ULIMIT: &str = "--max-ulimit";
 pub const KUBELET_CONFIG: &str = "--kubelet-config";
-pub const FLAGS: [&str; 9] = [
-    LABELS,
-    TAINTS,
-    MAX_PODS,
-    SYSTEM_RESERVED,
-    KUBE_RESERVED,
-    UNSAFE_SYSCTLS,
-    DEFAULT_ULIMIT,
-    MAX_ULIMIT,
-    KUBELET_CONFIG,
+
+pub const FLAGS: &[Flag] = &[
+    Flag::new(LABELS, Form::List("LABELS")).help("Labels of this machine's nodes, as KEY=VALUE").also_for_nodes(),
+    Flag::new(TAINTS, Form::List("TAINTS"))
+        .help("Taints with which they register, as KEY=VALUE:EFFECT")
+        .also_for_nodes(),
+    Flag::new(MAX_PODS, Form::Text("N")).help("Most pods on each of them (default: 250)").also_for_nodes(),
+    Flag::new(SYSTEM_RESERVED, Form::List("AMOUNTS"))
+        .help("What pods leave to the machine, such as cpu=500m,memory=1Gi")
+        .also_for_nodes(),
+    Flag::new(KUBE_RESERVED, Form::List("AMOUNTS"))
+        .help("What they leave to Stead and etcd in addition")
+        .also_for_nodes(),
+    Flag::new(UNSAFE_SYSCTLS, Form::List("NAMES"))
+        .help("Further sysctls that pods may set, such as net.core.somaxconn,kernel.shm*")
+        .also_for_nodes(),
+    Flag::new(DEFAULT_ULIMIT, Form::List("LIMITS"))
+        .help("Limits of processes in containers (default: nofile=1048576,nproc=unlimited,memlock=8Mi)")
+        .also_for_nodes(),
+    Flag::new(MAX_ULIMIT, Form::List("LIMITS"))
+        .help("How far a pod may raise them, such as memlock=unlimited (default: to the default hard limits)")
+        .also_for_nodes(),
+    Flag::new(KUBELET_CONFIG, Form::FileOrNone)
+        .help("KubeletConfiguration for this machine's nodes; flags win over it")
+        .also_for_nodes(),
 ];
 
 pub struct NodeSettings {

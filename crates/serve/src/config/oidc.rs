@@ -8,21 +8,27 @@ use serde::Deserialize;
 use stead_io::tls_client::Trust;
 
 use self::signatures::ALGORITHMS;
+use super::flags::{Flag, Form};
 use crate::config::Config;
 
 const FILE: &str = "--authentication-config";
-pub const FLAGS: [&str; 10] = [
-    FILE,
-    "--oidc-issuer-url",
-    "--oidc-client-id",
-    "--oidc-ca-file",
-    "--oidc-username-claim",
-    "--oidc-username-prefix",
-    "--oidc-groups-claim",
-    "--oidc-groups-prefix",
-    "--oidc-required-claim",
-    "--oidc-signing-algs",
+
+pub const FLAGS: &[Flag] = &[
+    Flag::new(FILE, Form::FileOrNone)
+        .help("AuthenticationConfiguration with OIDC providers, in place of the --oidc-* flags"),
+    Flag::new("--oidc-issuer-url", Form::Text("URL")).help("OIDC provider whose tokens name users"),
+    Flag::new("--oidc-client-id", Form::Text("ID")).help("Audience that those tokens must have"),
+    Flag::new("--oidc-ca-file", Form::FileOrNone)
+        .help("CA of the provider's certificate (default: those that this machine trusts)"),
+    Flag::new("--oidc-username-claim", Form::Text("CLAIM")).help("Claim with the user's name (default: sub)"),
+    Flag::new("--oidc-username-prefix", Form::Text("TEXT"))
+        .help("Prefix of that name; `-` for none (default: the URL and #, unless the claim is email)"),
+    Flag::new("--oidc-groups-claim", Form::Text("CLAIM")).help("Claim with the user's groups"),
+    Flag::new("--oidc-groups-prefix", Form::Text("TEXT")).help("Prefix of those groups"),
+    Flag::new("--oidc-required-claim", Form::List("CLAIMS")).help("Claims that a token must have, as CLAIM=VALUE"),
+    Flag::new("--oidc-signing-algs", Form::List("NAMES")).help("Accepted algorithms (default: RS256)"),
 ];
+
 const AUTHENTICATORS_MAX: usize = 64;
 
 #[derive(Default, Deserialize)]
@@ -126,7 +132,7 @@ fn read(path: &str) -> Result<String> {
 impl Configuration {
     /// `None` without any of the flags.
     pub fn load(config: &Config) -> Result<Option<Configuration>> {
-        match (config.local_value(FILE), FLAGS[1..].iter().any(|flag| config.local_value(flag).is_some())) {
+        match (config.local_value(FILE), FLAGS[1..].iter().any(|flag| config.local_value(flag.name).is_some())) {
             (None, false) => Ok(None),
             (Some(_), true) => bail!("authentication-config file and oidc-* flags are mutually exclusive"),
             (Some(path), false) => Configuration::parse(&read(path)?).map(Some).with_context(|| path.to_owned()),

@@ -14,7 +14,7 @@ use stead_io::user;
 use crate::{complain, tell};
 
 pub fn warn(flags: &ServerFlags) {
-    if user::is_root() && !flags.no_node && flags.nodes.as_deref() != Some("0") {
+    if user::is_root() && !flags.wants_no_node() {
         for Check { subject, fault, .. } in checks::of_start() {
             fault.iter().for_each(|fault| complain!("stead: {subject}: {fault}"));
         }

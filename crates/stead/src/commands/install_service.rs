@@ -31,7 +31,7 @@ pub fn install(service: &InstallService) -> Result<()> {
     let data_dir = std::path::absolute(&service.cluster.data_dir).context("find the data directory")?;
     // Checked now: systemd would find a wrong flag at the next boot only.
     let mut server = service.server.clone();
-    profile::choose_port(&data_dir, &mut server.api_port);
+    server.choose_port(&data_dir);
     let mut flags = server.words();
     let asked = in_force::understood(&flags)?;
     let running = client::is_up(&data_dir).then(|| Running::of(&data_dir)).transpose()?;

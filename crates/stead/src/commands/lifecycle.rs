@@ -45,7 +45,7 @@ pub fn up(up: &Up) -> Result<Merged> {
     let begun = Instant::now();
     let data_dir = up.cluster.data_dir.as_path();
     up.minikube.notes.iter().for_each(|note| complain!("stead: {note}"));
-    if up.server.ha == Some(true)
+    if up.server.wants_ha()
         && client::is_up(data_dir)
         && description(data_dir)["etcd"].is_null()
         && !stead_client::rights::is_foreign(data_dir)
@@ -82,7 +82,7 @@ pub fn up(up: &Up) -> Result<Merged> {
         return Ok(running);
     }
     let mut up = up.clone();
-    profile::choose_port(data_dir, &mut up.server.api_port);
+    up.server.choose_port(data_dir);
     let is_new = !has_cluster(data_dir);
     start(&up)?;
     if is_new {

@@ -7,8 +7,6 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use stead_cli::flags::{Cluster, Join, Migrate, Token, Up};
 use stead_client::client;
-use stead_etcd::EtcdOptions;
-use stead_etcd::options::parse_endpoints;
 use stead_host::holdings;
 use stead_json::json;
 use stead_serve::config::Config;
@@ -75,14 +73,14 @@ fn host_and_port(text: &str) -> String {
 pub fn join(asked: &Join) -> Result<()> {
     let (dir, server, mut flags) =
         (std::path::absolute(&asked.cluster.data_dir)?, host_and_port(&asked.server), asked.flags.clone());
-    let name = flags.node_name.take().unwrap_or_else(stead_serve::process::host_name).trim().to_lowercase();
+    let name = flags.replace("--node-name", None).unwrap_or_else(stead_serve::process::host_name).trim().to_lowercase();
     // The Service `kubernetes` and the site's address need one port on all servers.
     let usual_port = server
         .rsplit(':')
         .next()
         .filter(|_| asked.as_server)
         .map_or(stead_node::config::KUBELET_PORT.to_string(), str::to_owned);
-    flags.api_port.get_or_insert(usual_port);
+    flags.set_default("--api-port", &usual_port);
     let options = stead_serve::Options { data_dir: dir.clone(), ..crate::server::options(&flags.words())? };
     let invitation = Invitation {
         server,
@@ -160,19 +158,14 @@ fn name_what_stays(dir: &std::path::Path) {
 }
 
 pub fn migrate(asked: &Migrate) -> Result<()> {
-    let (dir, flags) = (&std::path::absolute(&asked.cluster.data_dir)?, &asked.etcd);
+    let dir = &std::path::absolute(&asked.cluster.data_dir)?;
     let place = stead_client::profile::place(dir);
     if asked.from_etcd {
         let objects = progress::during("migrating", |_| migrate::from_etcd(dir))?;
         tell!("{objects} objects are in {}; `stead up{place}` starts the cluster without etcd", dir.display());
         return Ok(());
     }
-    let etcd = EtcdOptions {
-        endpoints: parse_endpoints(flags.etcd.as_deref().unwrap_or_default()).context("--etcd")?,
-        ca_file: flags.etcd_cafile.as_ref().map(Into::into),
-        cert_file: flags.etcd_certfile.as_ref().map(Into::into),
-        key_file: flags.etcd_keyfile.as_ref().map(Into::into),
-    };
+    let etcd = crate::server::options(&asked.etcd.0.words())?.etcd;
     let objects = progress::during("migrating", |_| migrate::to_etcd(dir, &etcd))?;
     tell!("{objects} objects are in etcd; `stead up{place}` starts this server on it");
     tell!("the old store is in {}, which you can delete", dir.join(migrate::OLD_STORE).display());

@@ -25,7 +25,7 @@ const DEFAULTS: [&str; 3] = ["--api-port=0", "--bind-address=127.0.0.1", "--evic
 
 /// Returns the command's exit code.
 pub fn run(asked: &Run) -> Result<i32> {
-    ensure!(asked.server.etcd.etcd.is_none(), "a private cluster cannot be on etcd");
+    ensure!(asked.server.get("--etcd").is_none(), "a private cluster cannot be on etcd");
     super::doctor::warn(&asked.server);
     let mut keeper = Command::new(std::env::current_exe()?);
     let mut keeper = keeper

@@ -30,8 +30,10 @@ pub fn choose_nodes(mut up: Up) -> Result<Up> {
             && kept.nodes == 0
             && kept.fake_nodes > 0
         {
-            flags.no_node |= flags.nodes.is_none();
-            flags.fake_nodes.get_or_insert(kept.fake_nodes.to_string());
+            if flags.get("--nodes").is_none() {
+                flags.set_default("--no-node", "true");
+            }
+            flags.set_default("--fake-nodes", &kept.fake_nodes.to_string());
         }
         return Ok(up);
     }
@@ -39,15 +41,15 @@ pub fn choose_nodes(mut up: Up) -> Result<Up> {
     if flags.words().iter().any(|word| word.starts_with("--etcd") || word.starts_with("--ha")) {
         return Ok(up);
     }
-    if !flags.no_node && flags.nodes.is_none() && !up.foreground {
+    if !flags.wants_no_node() && flags.get("--nodes").is_none() && !up.foreground {
         let obstacles = Command::new(std::env::current_exe()?).arg(COMMAND).arg(&up.cluster.data_dir).output()?.stdout;
         if !obstacles.is_empty() {
             complain!("stead: containers cannot run here:\n{}", String::from_utf8_lossy(&obstacles));
-            flags.no_node = true;
+            flags.set_default("--no-node", "true");
         }
     }
-    if flags.no_node || flags.nodes.as_deref() == Some("0") {
-        flags.fake_nodes.get_or_insert("3".into());
+    if flags.wants_no_node() {
+        flags.set_default("--fake-nodes", "3");
     }
     Ok(up)
 }

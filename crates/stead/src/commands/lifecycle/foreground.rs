@@ -16,8 +16,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
 pub fn run(up: &Up, start: impl FnOnce() -> Result<()>) -> Result<()> {
     let cluster = &up.cluster;
-    let has_nodes = !up.server.no_node && up.server.nodes.as_deref() != Some("0");
-    if process::getpid().is_init() && has_nodes {
+    if process::getpid().is_init() && !up.server.wants_no_node() {
         stead_host::init::prepare_container()
             .context("pods need a container with --privileged; --no-node needs none")?;
     }

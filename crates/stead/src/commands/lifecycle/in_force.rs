@@ -3,16 +3,13 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use stead_cli::flags::{Cluster, Command, Up};
 use stead_client::profile;
 use stead_client::profile::{place, quoted};
 use stead_client::settings::{Running, Settings};
-
-/// Flags that cannot change once the cluster exists.
-const FOR_LIFE: [&str; 3] = ["--dns-ip", "--domain", "--node-name"];
-/// Flags that can change only while no container runs, for every pod gets a new address.
-const RANGES: [&str; 2] = ["--service-cidr", "--pod-cidr"];
+use stead_serve::config::flags;
+use stead_serve::config::flags::Change;
 
 /// Which flags are not in force and how to apply them; None when all are.
 ///
@@ -29,23 +26,17 @@ pub fn look(up: &Up) -> Result<Option<String>> {
 
 /// A single server that gets `--ha` keeps the name of its node, because its volumes refer to that.
 pub fn kept_node_name(up: &Up) -> Option<String> {
-    let asked = Settings::from([("--node-name".to_owned(), up.server.node_name.as_ref()?.trim().to_lowercase())]);
+    let asked = Settings::from([("--node-name".to_owned(), up.server.get("--node-name")?.trim().to_lowercase())]);
     tell(&asked, &Running::of(&up.cluster.data_dir).ok()?, &up.cluster.data_dir)
 }
 
-/// Parses flags as the server does, by starting `stead server --tell-settings`.
+/// Parses flags as the server does.
 ///
 /// # Errors
 /// The first flag whose value is wrong.
 pub fn understood(flags: &[String]) -> Result<Settings> {
-    let binary = std::env::current_exe().context("find this program's own file")?;
-    let mut command = std::process::Command::new(binary);
-    let told = command.args(["server", "--tell-settings"]).args(flags).output().context("read the flags")?;
-    if !told.status.success() {
-        let why = String::from_utf8_lossy(&told.stderr);
-        bail!("{}", why.trim().trim_start_matches("stead: "));
-    }
-    serde_json::from_slice(&told.stdout).context("read the flags")
+    let settings = stead_serve::settings::of_options(&crate::server::options(flags)?);
+    Ok(settings.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
 }
 
 /// `stead up` with another number of nodes, for a restart that changes nothing else.
@@ -69,7 +60,7 @@ pub fn with_nodes(cluster: &Cluster, nodes: u32) -> Result<Up> {
 fn tell(asked: &Settings, running: &Running, data_dir: &Path) -> Option<String> {
     let differs = |(name, value): &(&String, &String)| running.settings.get(*name) != Some(*value);
     let (never, later): (Vec<_>, Vec<_>) =
-        asked.iter().filter(differs).partition(|(name, _)| FOR_LIFE.contains(&name.as_str()));
+        asked.iter().filter(differs).partition(|(name, _)| changes(name, Change::Never));
     let describe = |(name, value): &(&String, &String)| match running.settings.get(*name) {
         Some(now) => format!("{name} {value} (it is {now})"),
         None => format!("{name} {value}"),
@@ -90,7 +81,7 @@ fn tell(asked: &Settings, running: &Running, data_dir: &Path) -> Option<String> 
             .chain(running.passing(asked))
             .map(|(name, value)| format!(" {name} {}", quoted(value)))
             .collect();
-        let is_moved = later.iter().any(|(name, _)| RANGES.contains(&name.as_str()));
+        let is_moved = later.iter().any(|(name, _)| changes(name, Change::ReplacesAddresses));
         let gets_disk = asked.contains_key("--volume-disk") && !data_dir.join("volume-disk.json").exists();
         let cost = if is_moved {
             "all pods, which get new addresses"
@@ -115,6 +106,10 @@ fn tell(asked: &Settings, running: &Running, data_dir: &Path) -> Option<String> 
         ));
     }
     (!lines.is_empty()).then(|| lines.join("\n"))
+}
+
+fn changes(flag: &str, how: Change) -> bool {
+    flags::named(flag).is_ok_and(|flag| flag.change == how)
 }
 
 #[cfg(test)]

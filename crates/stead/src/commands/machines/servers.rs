@@ -19,7 +19,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(100);
 /// After `stead up --ha`: prints the command for the other machines while the cluster lacks servers.
 pub fn invite(up: &Up) -> Result<()> {
     let dir = &up.cluster.data_dir;
-    if up.server.ha != Some(true)
+    if !up.server.wants_ha()
         || stead_client::rights::is_foreign(dir)
         || client::get(dir, "/-/status")?["settings"]["--ha"].is_null()
         || members_once_voting(dir)? >= SERVERS_WANTED
