@@ -9,6 +9,7 @@ pub mod clock;
 pub mod etcd_status;
 pub mod files;
 pub mod logging;
+pub mod prometheus;
 pub mod random;
 pub mod settings;
 pub mod task;

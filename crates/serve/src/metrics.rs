@@ -3,13 +3,9 @@
 //! Counting takes no lock, and only allocates for new label combinations: each has its own entry in a table of fixed
 //! size. If the table is full, requests are counted under empty labels.
 
-mod family;
 mod histogram;
 pub mod process;
 pub mod table;
-
-pub use family::{escaped, family, histogram};
-pub use process::facts as process_facts;
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Instant;

@@ -2,19 +2,20 @@
 
 pub mod flows;
 
-use std::fmt::Write;
 use std::sync::atomic::Ordering;
 
-use stead_backup_format::schedules::{self, Schedule};
+use stead_backup_format::schedules;
+use stead_backup_format::schedules::Schedule;
+use stead_io::prometheus::{Labels, MetricType, Page, labels};
 use stead_plane::QueueMetrics;
 
 use crate::Server;
+use crate::metrics::process;
 use crate::metrics::table::Series;
-use crate::metrics::{family, histogram, process};
 
 /// The whole document.
 pub fn all(server: &Server) -> String {
-    let mut out = String::with_capacity(64 << 10);
+    let mut out = Page::default();
     requests(&mut out, server);
     in_flight(&mut out, server);
     flows::write(&mut out, server);
@@ -22,125 +23,128 @@ pub fn all(server: &Server) -> String {
     sizes(&mut out, server);
     controllers(&mut out, server);
     backups(&mut out, server);
-    out += &server.ingress_metrics.text();
+    server.ingress_metrics.write(&mut out);
     build(&mut out);
-    for (name, kind, help, value) in process::facts() {
-        family(&mut out, name, kind, help);
-        let _ = writeln!(out, "{name} {value}");
-    }
-    out
+    process::write(&mut out);
+    out.into_text()
 }
 
-fn labels<T>(place: &Series<T>) -> String {
+fn of_request<T>(place: &Series<T>) -> Labels {
     let [group, version, resource, subresource, scope, verb] = &place.labels;
-    format!(
-        "component=\"apiserver\",group=\"{group}\",resource=\"{resource}\",scope=\"{scope}\",\
-         subresource=\"{subresource}\",verb=\"{verb}\",version=\"{version}\""
-    )
+    labels(&[
+        ("component", "apiserver"),
+        ("group", group),
+        ("resource", resource),
+        ("scope", scope),
+        ("subresource", subresource),
+        ("verb", verb),
+        ("version", version),
+    ])
 }
 
-fn requests(out: &mut String, server: &Server) {
+fn requests(out: &mut Page, server: &Server) {
     let name = "apiserver_request_total";
     let help = "[STABLE] Counter of apiserver requests broken out for each verb, group, version, resource, scope, \
                 component, and HTTP response code.";
-    family(out, name, "counter", help);
+    out.counter(name, help);
     for place in server.metrics.requests.all() {
         let count = place.value.load(Ordering::Relaxed);
         if count > 0 {
-            let _ = writeln!(out, "{name}{{code=\"{}\",{}}} {count}", place.code, labels(place));
+            out.series(&labels(&[("code", &place.code.to_string())]).and(&of_request(place)), count);
         }
     }
     let help = "[STABLE] Response latency distribution in seconds for each verb, group, version, resource, subresource, \
                 scope and component.";
     for name in ["apiserver_request_duration_seconds", "apiserver_request_sli_duration_seconds"] {
-        family(out, name, "histogram", help);
+        out.histogram(name, help);
         for place in server.metrics.durations.all() {
-            histogram(out, name, &labels(place), &place.value);
+            place.value.write(out, &of_request(place));
         }
     }
 }
 
-fn in_flight(out: &mut String, server: &Server) {
+fn in_flight(out: &mut Page, server: &Server) {
     let name = "apiserver_current_inflight_requests";
     let help = "[STABLE] Maximal number of currently used inflight request limit of this apiserver per request kind in last \
                 second.";
-    family(out, name, "gauge", help);
+    out.gauge(name, help);
     for (kind, gauge) in [("mutating", &server.metrics.writing), ("readOnly", &server.metrics.reading)] {
-        let _ = writeln!(out, "{name}{{request_kind=\"{kind}\"}} {}", gauge.load(Ordering::Relaxed));
+        out.sample(&[("request_kind", kind)], gauge.load(Ordering::Relaxed));
     }
 }
 
-fn objects(out: &mut String, server: &Server) {
+fn objects(out: &mut Page, server: &Server) {
     let head = server.plane.head();
     let snapshot = &head.store.snapshot;
     let name = "apiserver_storage_objects";
     let help = "[STABLE] Number of stored objects at the time of last check split by kind.";
-    family(out, name, "gauge", help);
+    out.gauge(name, help);
     for kind in snapshot.kinds() {
-        let _ = writeln!(out, "{name}{{resource=\"{kind}\"}} {}", snapshot.count(kind));
+        out.sample(&[("resource", kind)], snapshot.count(kind));
     }
     let name = "aggregator_unavailable_apiservice";
-    family(out, name, "gauge", "1 while an APIService is not available.");
+    out.gauge(name, "1 while an APIService is not available.");
     for service in snapshot.list(stead_apiserver::API_SERVICES, "") {
         let is_down = service.value()["status"]["conditions"][0]["status"] != "True";
-        let _ =
-            writeln!(out, "{name}{{name=\"{}\"}} {}", crate::metrics::escaped(&service.key.name), u8::from(is_down));
+        out.flag(&[("name", &service.key.name)], is_down);
     }
-    family(out, "stead_store_revision", "counter", "Revision of the last durable write.");
-    let _ = writeln!(out, "stead_store_revision {}", snapshot.revision());
+    out.counter("stead_store_revision", "Revision of the last durable write.");
+    out.sample(&[], snapshot.revision());
     let name = "stead_store_trouble";
-    family(out, name, "gauge", "1 while the disk refuses writes, 0 otherwise.");
-    let _ = writeln!(out, "{name} {}", u8::from(server.plane.outage().is_some()));
+    out.gauge(name, "1 while the disk refuses writes, 0 otherwise.");
+    out.flag(&[], server.plane.outage().is_some());
 }
 
 /// The size of the store on disk and in memory, and its limits.
-fn sizes(out: &mut String, server: &Server) {
+fn sizes(out: &mut Page, server: &Server) {
     let name = "apiserver_storage_size_bytes";
-    family(out, name, "gauge", "[STABLE] Size of the storage database file physically allocated in bytes.");
-    let _ = writeln!(out, "{name}{{storage_cluster_id=\"etcd-0\"}} {}", server.plane.disk_bytes());
+    out.gauge(name, "[STABLE] Size of the storage database file physically allocated in bytes.");
+    out.sample(&[("storage_cluster_id", "etcd-0")], server.plane.disk_bytes());
     let Some(room) = server.plane.room() else { return };
     let name = "stead_store_memory_limit_bytes";
-    family(out, name, "gauge", "Memory that the server may use; objects take three quarters of it at most.");
-    let _ = writeln!(out, "{name} {}", room.limit);
+    out.gauge(name, "Memory that the server may use; objects take three quarters of it at most.");
+    out.sample(&[], room.limit);
     let name = "stead_store_full";
-    family(out, name, "gauge", "1 while there is next to no memory left for objects, 0 otherwise.");
-    let _ = writeln!(out, "{name} {}", u8::from(server.plane.shortage().is_some()));
+    out.gauge(name, "1 while there is next to no memory left for objects, 0 otherwise.");
+    out.flag(&[], server.plane.shortage().is_some());
     let name = "stead_store_memory_left_bytes";
-    family(out, name, "gauge", "Memory that is left for objects. At 0, writes that add to them are refused.");
-    let _ = writeln!(out, "{name} {}", room.bytes);
+    out.gauge(name, "Memory that is left for objects. At 0, writes that add to them are refused.");
+    out.sample(&[], room.bytes);
 }
 
-fn controllers(out: &mut String, server: &Server) {
+fn controllers(out: &mut Page, server: &Server) {
     let name = "stead_plane_slice_duration_seconds";
-    family(out, name, "histogram", "How long the control plane works before it looks for new requests.");
-    histogram(out, name, "component=\"plane\"", server.plane.slice_times());
+    out.histogram(name, "How long the control plane works before it looks for new requests.");
+    server.plane.slice_times().write(out, &labels(&[("component", "plane")]));
     let queue_metrics = server.plane.queue_metrics();
     type Value = fn(&QueueMetrics) -> u64;
-    let families: [(&str, &str, &str, Value); 3] = [
-        ("workqueue_depth", "gauge", "[ALPHA] Current depth of workqueue", |metrics| metrics.depth),
-        ("workqueue_adds_total", "counter", "[ALPHA] Total number of adds handled by workqueue", |metrics| {
+    let families: [(&str, MetricType, &str, Value); 3] = [
+        ("workqueue_depth", MetricType::Gauge, "[ALPHA] Current depth of workqueue", |metrics| metrics.depth),
+        ("workqueue_adds_total", MetricType::Counter, "[ALPHA] Total number of adds handled by workqueue", |metrics| {
             metrics.adds
         }),
-        ("workqueue_retries_total", "counter", "[ALPHA] Total number of retries handled by workqueue", |metrics| {
-            metrics.retries
-        }),
+        (
+            "workqueue_retries_total",
+            MetricType::Counter,
+            "[ALPHA] Total number of retries handled by workqueue",
+            |metrics| metrics.retries,
+        ),
     ];
     for (name, kind, help, value) in families {
-        family(out, name, kind, help);
+        out.family(name, kind, help);
         for (controller, metrics) in &queue_metrics {
-            let _ = writeln!(out, "{name}{{name=\"{controller}\"}} {}", value(metrics));
+            out.sample(&[("name", controller)], value(metrics));
         }
     }
 }
 
-fn backups(out: &mut String, server: &Server) {
+fn backups(out: &mut Page, server: &Server) {
     let schedules = schedules::all(&server.plane.head().store.snapshot, server.admin.data_dir.get());
     let mut gauge = |name: &str, help: &str, value: fn(&Schedule) -> Option<i64>| {
-        family(out, name, "gauge", help);
+        out.gauge(name, help);
         for one in &schedules {
             let Some(value) = value(one) else { continue };
-            let escaped = crate::metrics::escaped(&one.name);
-            let _ = writeln!(out, "{name}{{namespace=\"{}\",schedule=\"{escaped}\"}} {value}", one.namespace);
+            out.sample(&[("namespace", &one.namespace), ("schedule", &one.name)], value);
         }
     };
     gauge(
@@ -163,16 +167,14 @@ fn backups(out: &mut String, server: &Server) {
     );
 }
 
-pub(crate) fn build(out: &mut String) {
+pub(crate) fn build(out: &mut Page) {
     let name = "kubernetes_build_info";
     let help =
         "A metric with a constant '1' value labeled by major, minor, git version and platform from which it was built.";
-    family(out, name, "gauge", help);
+    out.gauge(name, help);
     let version = crate::KUBERNETES_VERSION;
     let (major, minor) = version.trim_start_matches('v').split_once('.').unwrap_or(("", ""));
+    let git_version = format!("{version}.0+stead");
     let platform = format!("{}/{}", std::env::consts::OS, std::env::consts::ARCH);
-    let _ = writeln!(
-        out,
-        "{name}{{git_version=\"{version}.0+stead\",major=\"{major}\",minor=\"{minor}\",platform=\"{platform}\"}} 1"
-    );
+    out.sample(&[("git_version", &git_version), ("major", major), ("minor", minor), ("platform", &platform)], 1);
 }

@@ -1,17 +1,20 @@
 //! The metrics that the dashboards of ingress-nginx read. Each worker counts for itself, and a scrape adds them up.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::fmt::Write;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+use stead_io::prometheus::{Labels, Page, labels};
 use stead_net::ingress::Table;
 
 use super::record::Outcome;
 use super::request::ClientRequest;
 
 const PREFIX: &str = "nginx_ingress_controller";
-const CONTROLLER: &str =
-    r#"controller_class="k8s.io/ingress-nginx",controller_namespace="ingress-nginx",controller_pod="stead""#;
+const CONTROLLER: &[(&str, &str)] = &[
+    ("controller_class", "k8s.io/ingress-nginx"),
+    ("controller_namespace", "ingress-nginx"),
+    ("controller_pod", "stead"),
+];
 /// Combinations of rule, method and status in one worker.
 const SERIES_MAX: usize = 10_000;
 const METHODS: [&str; 7] = ["GET", "POST", "PUT", "HEAD", "DELETE", "PATCH", "OPTIONS"];
@@ -43,7 +46,7 @@ type Histograms = [Histogram; HISTOGRAMS.len()];
 
 /// One worker's. Only a scrape competes for the lock.
 pub struct Counts {
-    series: Mutex<HashMap<SeriesKey, (String, Histograms), foldhash::fast::RandomState>>,
+    series: Mutex<HashMap<SeriesKey, (Labels, Histograms), foldhash::fast::RandomState>>,
     /// Each open connection holds a reference.
     pub connections: Arc<()>,
 }
@@ -56,12 +59,6 @@ struct Histogram {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn labels(pairs: &[(&str, &str)]) -> String {
-    pairs.iter().fold(CONTROLLER.into(), |all, (name, value)| {
-        format!("{all},{name}=\"{}\"", value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"))
-    })
 }
 
 impl Counts {
@@ -77,7 +74,7 @@ impl Counts {
             return;
         }
         let (_, histograms) = series.entry(key).or_insert_with(|| {
-            let labels = labels(&[
+            let labels = labels(CONTROLLER).with(&[
                 ("canary", canary.map_or("", |one| &one.label)),
                 ("host", &route.host),
                 ("ingress", &ingress.name),
@@ -129,11 +126,18 @@ impl Metrics {
             .for_each(|worker| lock(&worker.series).retain(|key, _| routes.contains(&key.0)));
     }
 
-    /// In Prometheus' text format. Empty while no Ingress is served.
+    /// In Prometheus' text format.
     pub fn text(&self) -> String {
-        let (state, mut out) = (lock(&self.0), String::new());
-        let Some(table) = state.table.upgrade() else { return out };
-        let (mut all, mut connections) = (BTreeMap::<String, Histograms>::new(), 0);
+        let mut page = Page::default();
+        self.write(&mut page);
+        page.into_text()
+    }
+
+    /// Writes nothing while no Ingress is served.
+    pub fn write(&self, out: &mut Page) {
+        let state = lock(&self.0);
+        let Some(table) = state.table.upgrade() else { return };
+        let (mut all, mut connections) = (BTreeMap::<Labels, Histograms>::new(), 0);
         for worker in state.workers.iter().filter_map(Weak::upgrade) {
             connections += Arc::strong_count(&worker.connections) - 1;
             for (labels, own) in lock(&worker.series).values() {
@@ -145,73 +149,37 @@ impl Metrics {
                 }
             }
         }
-        let mut family = |name: &str, kind: &str, help: &str, lines: Vec<String>| {
-            let _ = writeln!(out, "# HELP {PREFIX}_{name} {help}.\n# TYPE {PREFIX}_{name} {kind}");
-            out.extend(lines.iter().map(|line| format!("{PREFIX}_{name}{line}\n")));
-        };
-        family(
-            "requests",
-            "counter",
-            "Requests to Ingresses",
-            all.iter().map(|(labels, one)| format!("{{{labels}}} {}", one[0].buckets.iter().sum::<u64>())).collect(),
-        );
-        for (place, (name, help, bounds)) in HISTOGRAMS.into_iter().enumerate() {
-            family(
-                name,
-                "histogram",
-                help,
-                all.iter().flat_map(|(labels, one)| one[place].lines(labels, bounds)).collect(),
-            );
+        let name = |rest: &str| format!("{PREFIX}_{rest}");
+        out.counter(&name("requests"), "Requests to Ingresses.");
+        for (labels, histograms) in &all {
+            out.series(labels, histograms[0].buckets.iter().sum::<u64>());
         }
-        let single = |value: u64| vec![format!("{{{CONTROLLER}}} {value}")];
+        for (place, (rest, help, bounds)) in HISTOGRAMS.into_iter().enumerate() {
+            out.histogram(&name(rest), &format!("{help}."));
+            for (labels, histograms) in &all {
+                out.buckets(labels, bounds, &histograms[place].buckets, histograms[place].sum);
+            }
+        }
         let hash = table.routes().fold(0, |all, (_, route)| all ^ route.id);
-        family("config_hash", "gauge", "A digest of the hosts and paths", single(hash >> 16));
-        family("success", "counter", "Changes of the rules", single(state.changes));
-        family(
-            "config_last_reload_successful",
-            "gauge",
-            "Whether the controller's settings let it serve",
-            single((!table.config.defaults.is_closed).into()),
-        );
-        family(
-            "config_last_reload_successful_timestamp_seconds",
-            "gauge",
-            "When the rules have changed last",
-            single(state.changed.unsigned_abs()),
-        );
-        family(
-            "nginx_process_connections",
-            "gauge",
-            "Open connections of clients",
-            vec![format!("{{{CONTROLLER},state=\"active\"}} {connections}")],
-        );
-        let expiries = table.certificates().iter().filter_map(|(host, own)| {
-            let end = x509_parser::pem::parse_x509_pem(&own.chain)
-                .ok()?
-                .1
-                .parse_x509()
-                .ok()?
-                .validity()
-                .not_after
-                .timestamp();
-            Some(format!(
-                "{{{}}} {end}",
-                labels(&[("host", host), ("namespace", &own.secret.namespace), ("secret_name", &own.secret.name)])
-            ))
-        });
-        family("ssl_expire_time_seconds", "gauge", "When a certificate expires", expiries.collect());
-        out
+        out.gauge(&name("config_hash"), "A digest of the hosts and paths.").sample(CONTROLLER, hash >> 16);
+        out.counter(&name("success"), "Changes of the rules.").sample(CONTROLLER, state.changes);
+        out.gauge(&name("config_last_reload_successful"), "Whether the controller's settings let it serve.");
+        out.flag(CONTROLLER, !table.config.defaults.is_closed);
+        out.gauge(&name("config_last_reload_successful_timestamp_seconds"), "When the rules have changed last.");
+        out.sample(CONTROLLER, state.changed);
+        out.gauge(&name("nginx_process_connections"), "Open connections of clients.");
+        out.series(&labels(CONTROLLER).with(&[("state", "active")]), connections);
+        out.gauge(&name("ssl_expire_time_seconds"), "When a certificate expires.");
+        for (host, own) in table.certificates().iter() {
+            let Some(end) = expiry(&own.chain) else { continue };
+            let of_secret =
+                labels(&[("host", host), ("namespace", &own.secret.namespace), ("secret_name", &own.secret.name)]);
+            out.series(&labels(CONTROLLER).and(&of_secret), end);
+        }
     }
 }
 
-impl Histogram {
-    fn lines(&self, labels: &str, bounds: &[f64]) -> Vec<String> {
-        let (mut lines, mut count) = (Vec::new(), 0);
-        for (bound, own) in bounds.iter().map(f64::to_string).chain(["+Inf".into()]).zip(self.buckets) {
-            count += own;
-            lines.push(format!("_bucket{{{labels},le=\"{bound}\"}} {count}"));
-        }
-        lines.extend([format!("_sum{{{labels}}} {}", self.sum), format!("_count{{{labels}}} {count}")]);
-        lines
-    }
+fn expiry(chain: &[u8]) -> Option<i64> {
+    let (_, pem) = x509_parser::pem::parse_x509_pem(chain).ok()?;
+    Some(pem.parse_x509().ok()?.validity().not_after.timestamp())
 }

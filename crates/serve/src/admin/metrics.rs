@@ -1,49 +1,21 @@
 //! The part of `/metrics` about the site: servers, etcd, addresses, certificates, moves, replicas and disks.
 
 use std::collections::BTreeMap;
-use std::fmt::{Display, Write};
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use stead_control::facts::list;
 use stead_control::names::{CLAIM, NODE};
 use stead_io::etcd_status::MemberState;
-use stead_kinds::persistentvolume::moves::{self, Move, MoveSpec};
-use stead_kinds::persistentvolume::replicas;
+use stead_io::prometheus::Page;
+use stead_kinds::persistentvolume::moves::{Move, MoveSpec};
+use stead_kinds::persistentvolume::{moves, replicas};
 use stead_store::Snapshot;
 
 use super::{facts, problems};
 use crate::Server;
-use crate::metrics::{escaped, family};
 
 const NODE_CONDITIONS: [&str; 4] = ["Ready", "DiskPressure", "VolumeDiskPressure", "MemoryPressure"];
-
-/// Writes gauges, each followed by its samples.
-#[derive(Default)]
-struct Page {
-    text: String,
-    name: &'static str,
-}
-
-impl Page {
-    fn gauge(&mut self, name: &'static str, help: &str) {
-        self.name = name;
-        family(&mut self.text, name, "gauge", help);
-    }
-
-    fn sample(&mut self, labels: &[(&str, &str)], value: impl Display) {
-        self.text += self.name;
-        if !labels.is_empty() {
-            let pairs = Vec::from_iter(labels.iter().map(|(name, value)| format!("{name}=\"{}\"", escaped(value))));
-            let _ = write!(self.text, "{{{}}}", pairs.join(","));
-        }
-        let _ = writeln!(self.text, " {value}");
-    }
-
-    fn flag(&mut self, labels: &[(&str, &str)], is_so: bool) {
-        self.sample(labels, u8::from(is_so));
-    }
-}
 
 pub fn text(server: &Server) -> String {
     let head = server.plane.head();
@@ -56,7 +28,7 @@ pub fn text(server: &Server) -> String {
     volumes(&mut page, snapshot);
     nodes(&mut page, snapshot);
     disks(&mut page, server);
-    page.text
+    page.into_text()
 }
 
 fn servers(page: &mut Page, server: &Server) {

@@ -5,6 +5,8 @@ use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderValue, Response, StatusCode};
 use stead_api::{Request, Status, Target, Verb};
+use stead_io::prometheus;
+use stead_io::prometheus::Page;
 use stead_json::json;
 
 use crate::Server;
@@ -69,11 +71,10 @@ pub fn serve_authorized(server: &Server, request: &Request) -> Result<Option<Res
         return Err(Status::method_not_allowed());
     }
     let answer = match path.as_str() {
-        "/metrics" => text(
-            "text/plain; version=0.0.4; charset=utf-8",
-            crate::metrics_page::all(server) + &crate::admin::metrics::text(server),
-        ),
-        "/metrics/slis" => text("text/plain; version=0.0.4; charset=utf-8", indicators(server)),
+        "/metrics" => {
+            text(prometheus::CONTENT_TYPE, crate::metrics_page::all(server) + &crate::admin::metrics::text(server))
+        }
+        "/metrics/slis" => text(prometheus::CONTENT_TYPE, indicators(server)),
         "/openid/v1/jwks" => cached("application/jwk-set+json", server.signer.key_set().to_string()),
         "/.well-known/openid-configuration" => cached("application/json", issuer(server.signer.issuer().name())),
         path => return health(server, request, path).map(Some),
@@ -154,16 +155,14 @@ fn unwell(body: String) -> Response<Out> {
 
 /// The checks as metrics.
 fn indicators(server: &Server) -> String {
-    let name = "kubernetes_healthcheck";
-    let mut out =
-        format!("# HELP {name} [STABLE] This metric records the result of all healthchecks.\n# TYPE {name} gauge\n");
+    let mut out = Page::default();
+    out.gauge("kubernetes_healthcheck", "[STABLE] This metric records the result of all healthchecks.");
     for kind in ["healthz", "livez", "readyz"] {
         for check in &CHECKS {
-            let value = u8::from((check.is_well)(server));
-            out.push_str(&format!("{name}{{name=\"{}\",type=\"{kind}\"}} {value}\n", check.name));
+            out.flag(&[("name", check.name), ("type", kind)], (check.is_well)(server));
         }
     }
-    out
+    out.into_text()
 }
 
 /// A document that clients may keep for an hour.

@@ -3,6 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use stead_io::prometheus::{Labels, Page};
+
 /// Upper bounds of the durations' buckets, in seconds: upstream's.
 pub const BUCKETS: [f64; 23] = [
     0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0, 15.0, 20.0, 30.0,
@@ -49,9 +51,12 @@ impl<const N: usize> Times<N> {
         Times { bounds, buckets: std::array::from_fn(|_| AtomicU64::new(0)), nanos: AtomicU64::new(0) }
     }
 
-    /// The upper bound of a bucket as it is written.
-    pub fn bound(&self, bucket: usize) -> String {
-        self.bounds.get(bucket).map_or("+Inf".to_owned(), f64::to_string)
+    /// Writes nothing before the first time.
+    pub fn write(&self, page: &mut Page, labels: &Labels) {
+        let counts = self.buckets.each_ref().map(|count| count.load(Ordering::Relaxed));
+        if counts != [0; N] {
+            page.buckets(labels, self.bounds, &counts, self.nanos.load(Ordering::Relaxed) as f64 / 1e9);
+        }
     }
 
     pub fn add(&self, time: Duration) {
@@ -79,6 +84,5 @@ mod tests {
         seats.add(Duration::ZERO);
         seats.add(Duration::from_millis(5));
         assert_eq!(seats.buckets[..2].iter().map(|count| count.load(Ordering::Relaxed)).collect::<Vec<_>>(), [1, 1]);
-        assert_eq!((seats.bound(0), seats.bound(13)), ("0".to_owned(), "+Inf".to_owned()));
     }
 }

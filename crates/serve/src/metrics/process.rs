@@ -2,25 +2,33 @@
 
 use std::fs;
 
+use stead_io::prometheus::{MetricType, Page};
+
 /// Ticks a second in /proc: fixed in the interface to programs.
 const TICKS: f64 = 100.0;
 
 /// Name, kind, help and value.
-pub type Sample = (&'static str, &'static str, &'static str, f64);
+type Sample = (&'static str, MetricType, &'static str, f64);
+
+pub fn write(page: &mut Page) {
+    for (name, kind, help, value) in facts() {
+        page.family(name, kind, help).sample(&[], value);
+    }
+}
 
 /// The metrics from `/proc/self`. Unavailable ones are omitted.
-pub fn facts() -> Vec<Sample> {
+fn facts() -> Vec<Sample> {
     let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let boot = fs::read_to_string("/proc/stat").unwrap_or_default();
     let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
     let mut facts = of_stat(&stat, boot_time(&boot));
     if let Some(max) = open_files_max(&limits) {
-        facts.push(("process_max_fds", "gauge", "Maximum number of open file descriptors.", max));
+        facts.push(("process_max_fds", MetricType::Gauge, "Maximum number of open file descriptors.", max));
     }
     if let Ok(open) = fs::read_dir("/proc/self/fd") {
         // One of them is the directory that is being read.
         let open = open.count().saturating_sub(1) as f64;
-        facts.push(("process_open_fds", "gauge", "Number of open file descriptors.", open));
+        facts.push(("process_open_fds", MetricType::Gauge, "Number of open file descriptors.", open));
     }
     facts.sort_by_key(|fact| fact.0);
     facts
@@ -34,15 +42,15 @@ fn of_stat(stat: &str, boot: Option<f64>) -> Vec<Sample> {
     let mut facts = Vec::new();
     let mut add = |name, kind, help, value: Option<f64>| facts.extend(value.map(|value| (name, kind, help, value)));
     let cpu = field(14).zip(field(15)).map(|(user, system)| (user + system) / TICKS);
-    add("process_cpu_seconds_total", "counter", "Total user and system CPU time spent in seconds.", cpu);
-    add("process_threads", "gauge", "Number of threads.", field(20));
+    add("process_cpu_seconds_total", MetricType::Counter, "Total user and system CPU time spent in seconds.", cpu);
+    add("process_threads", MetricType::Gauge, "Number of threads.", field(20));
     let start = field(22).zip(boot).map(|(ticks, boot)| boot + ticks / TICKS);
     let help = "Start time of the process since unix epoch in seconds.";
-    add("process_start_time_seconds", "gauge", help, start);
-    add("process_virtual_memory_bytes", "gauge", "Virtual memory size in bytes.", field(23));
+    add("process_start_time_seconds", MetricType::Gauge, help, start);
+    add("process_virtual_memory_bytes", MetricType::Gauge, "Virtual memory size in bytes.", field(23));
     let page = rustix::param::page_size() as f64;
     let resident = field(24).map(|pages| pages * page);
-    add("process_resident_memory_bytes", "gauge", "Resident memory size in bytes.", resident);
+    add("process_resident_memory_bytes", MetricType::Gauge, "Resident memory size in bytes.", resident);
     facts
 }
 

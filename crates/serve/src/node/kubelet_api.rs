@@ -21,6 +21,7 @@ pub use measure::{usage_of_node, usage_of_pods};
 use stead_api::{Object, Status};
 use stead_host::Host;
 use stead_host::usage::Usage;
+use stead_io::prometheus;
 use stead_json::{Value, json};
 pub use volume_stats::{Reading, is_plain_directory};
 
@@ -66,14 +67,17 @@ pub fn serve(server: &Arc<Server>, node: &str, path: &str, parts: &Parts) -> Res
         }
         "/metrics" => {
             let volumes = volume_stats::metrics(&machine.volumes());
-            Ok(text(metrics::CONTENT_TYPE, metrics::of_agent(server, host, node) + &activity.operations() + &volumes))
+            Ok(text(
+                prometheus::CONTENT_TYPE,
+                metrics::of_agent(server, host, node) + &activity.operations() + &volumes,
+            ))
         }
-        "/metrics/cadvisor" => Ok(text(metrics::CONTENT_TYPE, cadvisor::all(server, host, node))),
-        "/metrics/ingress" => Ok(text(metrics::CONTENT_TYPE, server.ingress_metrics.text())),
+        "/metrics/cadvisor" => Ok(text(prometheus::CONTENT_TYPE, cadvisor::all(server, host, node))),
+        "/metrics/ingress" => Ok(text(prometheus::CONTENT_TYPE, server.ingress_metrics.text())),
         "/metrics/probes" => {
-            Ok(text(metrics::CONTENT_TYPE, activity.probes(&server.plane.head().store.snapshot, node)))
+            Ok(text(prometheus::CONTENT_TYPE, activity.probes(&server.plane.head().store.snapshot, node)))
         }
-        "/metrics/resource" => Ok(text(metrics::CONTENT_TYPE, metrics::of_resources(server, host, node))),
+        "/metrics/resource" => Ok(text(prometheus::CONTENT_TYPE, metrics::of_resources(server, host, node))),
         path if path == "/logs" || path.starts_with("/logs/") => {
             Ok(plain(StatusCode::METHOD_NOT_ALLOWED, "logs endpoint is disabled.\n"))
         }

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use stead_io::prometheus::{Labels, Page, Samples, labels};
 use stead_node::action::{Action, Container, ContainerState, Observation, ProbeKind, ProbeResult};
 use stead_store::Snapshot;
 
 use super::background::Background;
-use super::metrics::{Samples, labels};
 use super::volume_stats::Volumes;
-use crate::metrics::{Histogram, family, histogram};
+use crate::metrics::Histogram;
 
 const MOUNT: &str = "volume_mount";
 
@@ -28,7 +28,7 @@ type Probe = (String, &'static str, &'static str);
 struct Counts {
     operations: BTreeMap<&'static str, Operation>,
     /// By the labels of their series.
-    terminations: BTreeMap<String, u64>,
+    terminations: BTreeMap<Labels, u64>,
     /// By the pod's uid.
     probes: BTreeMap<String, BTreeMap<Probe, u64>>,
 }
@@ -103,12 +103,12 @@ impl Activity {
     }
 
     pub(super) fn operations(&self) -> String {
-        let (counts, mut samples, mut out) = (self.counts(), Samples::default(), String::new());
+        let (counts, mut samples, mut out) = (self.counts(), Samples::default(), Page::default());
         let name = "kubelet_runtime_operations_duration_seconds";
-        family(&mut out, name, "histogram", "How long operations on images, sandboxes and containers take.");
+        out.histogram(name, "How long operations on images, sandboxes and containers take.");
         for (kind, operation) in counts.operations.iter().filter(|(kind, _)| **kind != MOUNT) {
             let labels = labels(&[("operation_type", kind)]);
-            histogram(&mut out, name, &labels, &operation.times);
+            operation.times.write(&mut out, &labels);
             samples.add("kubelet_runtime_operations_total", &labels, operation.count);
             samples.add("kubelet_runtime_operations_errors_total", &labels, operation.errors);
         }
@@ -117,11 +117,11 @@ impl Activity {
         }
         if let Some(mounts) = counts.operations.get(MOUNT) {
             let (name, labels) = ("storage_operation_duration_seconds", labels(&[("operation_name", MOUNT)]));
-            family(&mut out, name, "histogram", "How long it takes to set up all volumes of a pod.");
-            histogram(&mut out, name, &labels, &mounts.times);
+            out.histogram(name, "How long it takes to set up all volumes of a pod.");
+            mounts.times.write(&mut out, &labels);
             samples.add("storage_operation_errors_total", &labels, mounts.errors);
         }
-        out + &samples.into_text()
+        out.into_text() + &samples.into_text()
     }
 
     pub(super) fn probes(&self, snapshot: &Snapshot, node: &str) -> String {
@@ -132,7 +132,7 @@ impl Activity {
             for ((container, kind, result), count) in counts.probes.get(&pod.meta.uid).into_iter().flatten() {
                 samples.add(
                     "prober_probe_total",
-                    &format!(r#"container="{container}",{of_pod},probe_type="{kind}",result="{result}""#),
+                    &labels(&[("container", container)]).and(&of_pod).with(&[("probe_type", kind), ("result", result)]),
                     count,
                 );
             }

@@ -2,10 +2,10 @@
 
 use stead_host::Host;
 use stead_host::usage::Usage;
+use stead_io::prometheus::{Labels, Samples, labels};
 use stead_json::Value;
 
 use super::measure::{usage_of_node, usage_of_pods};
-use super::metrics::{Samples, labels};
 use crate::Server;
 
 /// Columns of `/proc/net/dev`, for each direction.
@@ -14,9 +14,9 @@ const NETWORK_COLUMNS: usize = 8;
 
 pub fn all(server: &Server, host: &Host, node: &str) -> String {
     let (mut samples, pods) = (Samples::default(), usage_of_pods(server, host, node));
-    samples.add("machine_cpu_cores", "", host.machine().cpus);
-    samples.add("machine_memory_bytes", "", host.machine().memory_bytes);
-    add_usage(&mut samples, r#"id="/""#, &usage_of_node(server, &pods));
+    samples.add("machine_cpu_cores", &Labels::default(), host.machine().cpus);
+    samples.add("machine_memory_bytes", &Labels::default(), host.machine().memory_bytes);
+    add_usage(&mut samples, &labels(&[("id", "/")]), &usage_of_node(server, &pods));
     for used in &pods {
         let (pod, value) = (&used.pod, used.pod.value());
         let of_pod = labels(&[("namespace", &pod.key.namespace), ("pod", &pod.key.name)]);
@@ -35,7 +35,7 @@ pub fn all(server: &Server, host: &Host, node: &str) -> String {
             for (name, count) in NETWORK.iter().zip(counts) {
                 samples.add(
                     &format!("container_network_{way}_{name}_total"),
-                    &format!(r#"interface="eth0",{of_pod}"#),
+                    &labels(&[("interface", "eth0")]).and(&of_pod),
                     count,
                 );
             }
@@ -44,15 +44,19 @@ pub fn all(server: &Server, host: &Host, node: &str) -> String {
     samples.into_text()
 }
 
-fn add_usage(samples: &mut Samples, labels: &str, usage: &Usage) {
-    samples.add("container_cpu_usage_seconds_total", &format!(r#"cpu="total",{labels}"#), usage.cpu.as_secs_f64());
+fn add_usage(samples: &mut Samples, labels: &Labels, usage: &Usage) {
+    samples.add(
+        "container_cpu_usage_seconds_total",
+        &self::labels(&[("cpu", "total")]).and(labels),
+        usage.cpu.as_secs_f64(),
+    );
     samples.add("container_memory_working_set_bytes", labels, usage.working_set);
     samples.add("container_memory_usage_bytes", labels, usage.memory);
     samples.add("container_memory_rss", labels, usage.rss);
 }
 
 /// `None` if it does not run.
-fn add_container(samples: &mut Samples, host: &Host, uid: &str, of_pod: &str, status: &Value) -> Option<()> {
+fn add_container(samples: &mut Samples, host: &Host, uid: &str, of_pod: &Labels, status: &Value) -> Option<()> {
     let started: jiff::Timestamp = status["state"]["running"]["startedAt"].as_str()?.parse().ok()?;
     let (container, id) =
         (host.current(uid, status["name"].as_str()?)?, status["containerID"].as_str()?.rsplit('/').next()?);
@@ -63,7 +67,7 @@ fn add_container(samples: &mut Samples, host: &Host, uid: &str, of_pod: &str, st
         ("image", status["image"].as_str()?),
         ("name", id),
     ]);
-    let own = &format!("{own},{of_pod}");
+    let own = &own.and(of_pod);
     add_usage(samples, own, &host.usage_of_container(&container).ok()?);
     let limit = stead_api::quantity::Quantity::from_value(&status["resources"]["limits"]["memory"])
         .map_or(0, |limit| limit.value());
@@ -79,7 +83,7 @@ fn add_container(samples: &mut Samples, host: &Host, uid: &str, of_pod: &str, st
     }
     for (device, counts) in &counts.disks {
         for (name, count) in ["reads", "writes", "reads_bytes", "writes_bytes"].iter().zip(counts) {
-            samples.add(&format!("container_fs_{name}_total"), &format!(r#"device="{device}",{own}"#), count);
+            samples.add(&format!("container_fs_{name}_total"), &labels(&[("device", &device)]).and(own), count);
         }
     }
     Some(())

@@ -1,35 +1,28 @@
 //! A node's Prometheus metrics, under the kubelet's names: the usage and number of pods, and the process.
 
-use std::fmt::Write;
-
 use k8s_openapi::api::core::v1::{ContainerState, Pod};
 use stead_host::Host;
+use stead_host::usage::Usage;
+use stead_io::prometheus::{Labels, Page, labels};
 
-use super::PodUsage;
 use super::measure::{usage_of_node, usage_of_pods};
 use crate::Server;
-use crate::metrics::{family, process_facts};
 
-pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 const NANOS: f64 = 1e9;
 
 /// `/metrics`
 pub fn of_agent(server: &Server, host: &Host, node: &str) -> String {
-    let mut out = String::new();
-    let running = usage_of_pods(server, host, node).len();
-    let states = containers(server, node);
-    let of_state = |(state, count): (&str, usize)| (format!("container_state=\"{state}\""), count as f64);
-    let name = vec![(format!("node=\"{node}\""), 1.0)];
-    add(&mut out, "kubelet_node_name", "gauge", "[ALPHA] The node's name. The count is always 1.", name);
-    let help = "[ALPHA] Number of containers currently running";
-    add(&mut out, "kubelet_running_containers", "gauge", help, states.into_iter().map(of_state).collect());
-    let help = "[ALPHA] Number of pods that have a running pod sandbox";
-    add(&mut out, "kubelet_running_pods", "gauge", help, alone(running as f64));
-    crate::metrics_page::build(&mut out);
-    for (name, kind, help, value) in process_facts() {
-        add(&mut out, name, kind, help, alone(value));
+    let mut out = Page::default();
+    out.gauge("kubelet_node_name", "[ALPHA] The node's name. The count is always 1.").sample(&[("node", node)], 1);
+    out.gauge("kubelet_running_containers", "[ALPHA] Number of containers currently running");
+    for (state, count) in containers(server, node) {
+        out.sample(&[("container_state", state)], count);
     }
-    out
+    out.gauge("kubelet_running_pods", "[ALPHA] Number of pods that have a running pod sandbox");
+    out.sample(&[], usage_of_pods(server, host, node).len());
+    crate::metrics_page::build(&mut out);
+    crate::metrics::process::write(&mut out);
+    out.into_text()
 }
 
 /// The node's containers by their states, as their pods tell.
@@ -58,77 +51,33 @@ fn containers(server: &Server, node: &str) -> [(&'static str, usize); 2] {
 pub fn of_resources(server: &Server, host: &Host, node: &str) -> String {
     let pods = usage_of_pods(server, host, node);
     let node = usage_of_node(server, &pods);
-    let seconds = |usage: &stead_host::usage::Usage| usage.cpu.as_nanos() as f64 / NANOS;
-    let of_pod = |pod: &PodUsage| format!("namespace=\"{}\",pod=\"{}\"", &*pod.pod.key.namespace, &*pod.pod.key.name);
-    let of_container = |pod: &PodUsage, name: &str| format!("container=\"{name}\",{}", of_pod(pod));
-    let mut out = String::new();
-    let mut stable = |name: &str, kind: &str, help: &str, values: Vec<(String, f64)>| {
-        add(&mut out, name, kind, &format!("[STABLE] {help}"), values);
-    };
-    let containers = || pods.iter().flat_map(|pod| pod.containers.iter().map(move |one| (pod, one)));
-    stable(
-        "container_cpu_usage_seconds_total",
-        "counter",
-        "Cumulative cpu time consumed by the container in core-seconds",
-        containers().map(|(pod, (name, usage))| (of_container(pod, name), seconds(usage))).collect(),
-    );
-    stable(
-        "container_memory_working_set_bytes",
-        "gauge",
-        "Current working set of the container in bytes",
-        containers().map(|(pod, (name, usage))| (of_container(pod, name), usage.working_set as f64)).collect(),
-    );
-    let help = "Cumulative cpu time consumed by the node in core-seconds";
-    stable("node_cpu_usage_seconds_total", "counter", help, alone(seconds(&node)));
-    let help = "Current working set of the node in bytes";
-    stable("node_memory_working_set_bytes", "gauge", help, alone(node.working_set as f64));
-    stable(
-        "pod_cpu_usage_seconds_total",
-        "counter",
-        "Cumulative cpu time consumed by the pod in core-seconds",
-        pods.iter().map(|pod| (of_pod(pod), seconds(&pod.usage))).collect(),
-    );
-    stable(
-        "pod_memory_working_set_bytes",
-        "gauge",
-        "Current working set of the pod in bytes",
-        pods.iter().map(|pod| (of_pod(pod), pod.usage.working_set as f64)).collect(),
-    );
-    let help = "1 if there was an error while getting container metrics, 0 otherwise";
-    stable("resource_scrape_error", "gauge", help, alone(0.0));
-    out
-}
-
-/// Gathers samples in any order, and prints them by family. Names that end with `_total` are counters.
-#[derive(Default)]
-pub(super) struct Samples(std::collections::BTreeMap<String, String>);
-
-impl Samples {
-    pub fn add(&mut self, name: &str, labels: &str, value: impl std::fmt::Display) {
-        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-        let lines = self.0.entry(name.into()).or_insert_with(|| format!("# TYPE {name} {kind}\n"));
-        let _ = writeln!(lines, "{name}{{{labels}}} {value}");
+    let mut of_containers = Vec::new();
+    let mut of_pods = Vec::new();
+    for pod in &pods {
+        let of_pod = labels(&[("namespace", &pod.pod.key.namespace), ("pod", &pod.pod.key.name)]);
+        for (name, usage) in &pod.containers {
+            of_containers.push((labels(&[("container", name)]).and(&of_pod), usage));
+        }
+        of_pods.push((of_pod, &pod.usage));
     }
+    let mut out = Page::default();
+    write_usage(&mut out, "container", &of_containers);
+    write_usage(&mut out, "node", &[(Labels::default(), &node)]);
+    write_usage(&mut out, "pod", &of_pods);
+    let help = "[STABLE] 1 if there was an error while getting container metrics, 0 otherwise";
+    out.gauge("resource_scrape_error", help).sample(&[], 0);
+    out.into_text()
+}
 
-    pub fn into_text(self) -> String {
-        self.0.into_values().collect()
+fn write_usage(out: &mut Page, subject: &str, all: &[(Labels, &Usage)]) {
+    let help = format!("[STABLE] Cumulative cpu time consumed by the {subject} in core-seconds");
+    out.counter(&format!("{subject}_cpu_usage_seconds_total"), &help);
+    for (labels, usage) in all {
+        out.series(labels, usage.cpu.as_nanos() as f64 / NANOS);
     }
-}
-
-pub(super) fn labels(pairs: &[(&str, &str)]) -> String {
-    Vec::from_iter(pairs.iter().map(|(name, value)| format!("{name}=\"{}\"", crate::metrics::escaped(value)))).join(",")
-}
-
-/// A value without labels.
-fn alone(value: f64) -> Vec<(String, f64)> {
-    vec![(String::new(), value)]
-}
-
-/// A family with its values by their labels.
-fn add(out: &mut String, name: &str, kind: &str, help: &str, values: Vec<(String, f64)>) {
-    family(out, name, kind, help);
-    for (labels, value) in values {
-        let labels = if labels.is_empty() { labels } else { format!("{{{labels}}}") };
-        let _ = writeln!(out, "{name}{labels} {value}");
+    let help = format!("[STABLE] Current working set of the {subject} in bytes");
+    out.gauge(&format!("{subject}_memory_working_set_bytes"), &help);
+    for (labels, usage) in all {
+        out.series(labels, usage.working_set);
     }
 }

@@ -10,12 +10,11 @@ use stead_api::{Key, Object};
 use stead_control::names::{CLAIM, POD, VOLUME};
 use stead_file_tree::usage::DiskUsage;
 use stead_host::Host;
+use stead_io::prometheus::{Samples, labels};
 use stead_json::{Value, json};
 use stead_kinds::persistentvolume::{is_reserved_for, replicas};
 use stead_safety::fill::Fill;
 use stead_store::Snapshot;
-
-use super::metrics::{Samples, labels};
 
 /// A file system, and what is used of it by everybody or by one directory.
 #[derive(Clone, Copy, Default)]
