@@ -87,7 +87,7 @@ pub fn test(length: &Length) -> Result<()> {
 /// All that continuous integration demands.
 pub fn ci() -> Result<()> {
     step("formatting", || run(&mut cargo(&["fmt", "--all", "--check"])))?;
-    step("layers", tidy::run)?;
+    step("tidy", tidy::run)?;
     Run { length: &SHORT, is_ci: true }.all()
 }
 

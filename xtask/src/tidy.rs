@@ -1,86 +1,14 @@
-//! What the compiler does not check: the layers of the crates, module docs, file lengths, where `unsafe` may stand, and
+//! What the compiler does not check: the floors of the crates, module docs, file lengths, where `unsafe` may stand, and
 //! whether the rules that comments name are on the page of rules. It also checks the manual's links and reference.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod floors;
+
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 
-use crate::{cargo, links, reference};
-
-/// The layer of each crate: a crate may import crates of lower layers only. Tests are free.
-const LAYERS: &[(&str, u8)] = &[
-    ("rust-criu", 0),
-    ("stead-allocator", 0),
-    ("stead-json", 0),
-    ("stead-tls", 0),
-    ("stead-api", 1),
-    ("stead-cel", 2),
-    ("stead-store", 2),
-    ("stead-kinds", 3),
-    ("stead-apiserver", 4),
-    ("stead-net", 4),
-    ("stead-control", 5),
-    ("stead-node", 5),
-    ("stead-store-etcd", 5),
-    ("stead-recovery", 5),
-    ("stead-plane", 6),
-    ("stead-diagnosis", 6),
-    ("stead-safety", 6),
-    ("stead-transfer", 6),
-    ("stead-io", 6),
-    ("stead-host", 7),
-    ("stead-stream", 7),
-    ("stead-demo", 7),
-    ("stead-cli", 8),
-    ("stead-sim", 7),
-    ("stead-store-disk", 8),
-    ("stead-pki", 8),
-    ("stead-proxy", 8),
-    ("stead-registry", 8),
-    ("stead-backup-restic", 8),
-    ("stead-backup-format", 9),
-    ("stead-etcd", 9),
-    ("stead-maintenance", 9),
-    ("stead-copy", 10),
-    ("stead-transfer-io", 10),
-    ("stead-serve", 11),
-    ("stead-fuzz", 12),
-    ("stead", 12),
-];
-
-/// Crates that decide: nothing in them may read a clock, use chance or do I/O.
-const PURE: &[&str] = &[
-    "json",
-    "api",
-    "cel",
-    "kinds",
-    "store",
-    "tls",
-    "apiserver",
-    "control",
-    "plane",
-    "node",
-    "net",
-    "replication",
-    "sim",
-    "diagnosis",
-    "safety",
-    "transfer",
-];
-const IMPURE_WORDS: &[&str] = &[
-    "Timestamp::now",
-    "SystemTime",
-    "Instant::now",
-    "std::fs",
-    "std::net::Tcp",
-    "std::net::Udp",
-    "std::process",
-    "thread::spawn",
-    "stead_io",
-    "HashMap",
-    "HashSet",
-];
+use crate::{links, reference};
 
 /// The modules of `control`. Each may import only those before it. Tests are free.
 const CONTROL_ORDER: [&str; 4] = ["facts", "index", "plan", "controllers"];
@@ -140,7 +68,8 @@ const LINES_MAX: usize = 600;
 /// The width in `rustfmt.toml`. rustfmt does not apply it to comments.
 const COLUMNS_MAX: usize = 120;
 /// The only files with unsafe code.
-const UNSAFE_FILES: [&str; 2] = ["crates/host/src/sys.rs", "crates/allocator/src/lib.rs"];
+const UNSAFE_FILES: [&str; 3] =
+    ["crates/host/src/sys.rs", "crates/file-tree/src/sys.rs", "crates/allocator/src/lib.rs"];
 /// What may remove trees by itself: tools, the `rm` that runs in containers, and cgroups, which have no files to lose.
 const OWN_REMOVALS: [&str; 5] =
     ["xtask/", "crates/bench/", "crates/fuzz/", "crates/demo/", "crates/host/src/cgroup.rs"];
@@ -148,7 +77,7 @@ const OWN_REMOVALS: [&str; 5] =
 const RULES_PAGE: &str = "docs/behaviour.md";
 
 pub fn run() -> Result<()> {
-    let mut faults = layers()?;
+    let mut faults = floors::faults()?;
     faults.extend(links::faults()?);
     faults.extend(reference::faults()?);
     let rules = Rules::of(&std::fs::read_to_string(RULES_PAGE).context(RULES_PAGE)?);
@@ -187,24 +116,6 @@ fn family(word: &str) -> Option<&str> {
     let (family, number) = word.split_once('-')?;
     let is_rule = family.bytes().all(|b| b.is_ascii_uppercase()) && !family.is_empty();
     (is_rule && number.len() == 2 && number.bytes().all(|b| b.is_ascii_digit())).then_some(family)
-}
-
-fn layers() -> Result<Vec<String>> {
-    let output = cargo(&["metadata", "--format-version", "1", "--no-deps"]).output()?;
-    let metadata: serde_json::Value = serde_json::from_slice(&output.stdout)?;
-    let layer: BTreeMap<&str, u8> = LAYERS.iter().copied().collect();
-    let mut faults = Vec::new();
-    for package in metadata["packages"].as_array().context("cargo lists no packages")? {
-        let name = package["name"].as_str().unwrap_or_default();
-        let Some(own) = layer.get(name) else { continue };
-        for dependency in package["dependencies"].as_array().into_iter().flatten().filter(|d| d["kind"].is_null()) {
-            let other = dependency["name"].as_str().unwrap_or_default();
-            if layer.get(other).is_some_and(|theirs| theirs >= own) {
-                faults.push(format!("{name} imports {other}, which is not below it"));
-            }
-        }
-    }
-    Ok(faults)
 }
 
 pub fn sources(dir: &Path) -> Result<Vec<PathBuf>> {
@@ -267,14 +178,8 @@ fn file_faults(file: &Path) -> Result<Vec<String>> {
             faults.push(format!("{shown} removes a tree with {name}: use stead_io::tree, which stops at mounts"));
         }
     }
-    let is_pure = PURE.iter().any(|name| shown.starts_with(&format!("crates/{name}/src")));
-    if is_pure && !is_test {
-        for word in IMPURE_WORDS {
-            let used = code.lines().any(|line| line.contains(word) && !line.trim_start().starts_with("//"));
-            if used && !shown.ends_with("main.rs") {
-                faults.push(format!("{shown} uses {word}: a deciding crate gets time, chance and I/O as values"));
-            }
-        }
+    if !is_test {
+        faults.extend(floors::faults_of_code(&shown, code));
     }
     Ok(faults)
 }

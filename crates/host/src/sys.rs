@@ -1,4 +1,4 @@
-//! System calls without a safe wrapper. Besides the allocator, only this module has unsafe code.
+//! System calls without a safe wrapper. All unsafe code of this crate is here.
 //!
 //! Guarantees: every call states why it is sound; errors are `io::Error`.
 #![allow(unsafe_code)]

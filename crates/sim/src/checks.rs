@@ -1,4 +1,4 @@
-//! The invariants of ARCHITECTURE.md as functions, which return `Ok` or a violation.
+//! The invariants of docs/invariants.md as functions, which return `Ok` or a violation.
 //!
 //! They look only at durable states and at the machines, never at the internal state of the code under test, so that it
 //! cannot hide its faults. `disk.rs` checks commits, `machines.rs` running containers, and `desired.rs` the final
@@ -18,7 +18,7 @@ pub mod rollout;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 
-/// An invariant, as it is worded in ARCHITECTURE.md.
+/// An invariant, as it is worded in docs/invariants.md.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Check {
     pub name: &'static str,

@@ -26,10 +26,10 @@ fn invariants_hold_without_optimisation() {
 
 #[test]
 fn the_architecture_has_every_check_word_for_word() {
-    let text = include_str!("../../../ARCHITECTURE.md");
+    let text = include_str!("../../../docs/invariants.md");
     for check in checks::ALL {
         let row = format!("| {} | {} |", check.name, check.statement);
-        assert!(text.contains(&row), "ARCHITECTURE.md lacks {row}");
+        assert!(text.contains(&row), "docs/invariants.md lacks {row}");
     }
 }
 

@@ -4,7 +4,7 @@
 //! older revision, `packed.rs` compresses old versions and `packed_log.rs` finds them,
 //! `room.rs` limits the memory for objects, and `durable.rs` defines what is written to disk.
 //!
-//! Invariants, named as in ARCHITECTURE.md and in the simulator's checks:
+//! Invariants, named as in docs/invariants.md and in the simulator's checks:
 //! - **Ordered**: events come by revision; one write is one revision and one event.
 //! - **Unique**: a cursor delivers no event twice.
 //! - **Reliable**: a cursor skips no event. One that has fallen behind the history returns `Expired`.

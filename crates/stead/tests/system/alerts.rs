@@ -26,7 +26,7 @@ fn promtool(cluster: &Cluster) -> &'static str {
 
 #[test]
 fn each_rule_passes_its_test_in_promtool() {
-    let dir = repository().join("crates/cli/src/alerts");
+    let dir = repository().join("crates/stead/src/commands/alerts");
     let cluster = Cluster::new("alert-rules");
     let promtool = promtool(&cluster);
     cluster.sh(&format!("cp {}/rules_test.yaml . && stead alerts rules > rules.yaml", dir.display())).ok();

@@ -1,7 +1,7 @@
 //! Draws operations on volumes and faults from a seed, runs them on the real binary, and compares the disks with a
 //! model after each.
 //!
-//! The oracle is the five rules for volume data of ARCHITECTURE.md; a failure names the one that is broken.
+//! The oracle is the five rules for volume data of docs/invariants.md; a failure names the one that is broken.
 //! `STEAD_MODEL_SEED` and `STEAD_MODEL_STEPS` choose another run. The seed fixes what is drawn, but not the instant at
 //! which a fault strikes.
 
