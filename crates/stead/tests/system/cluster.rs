@@ -216,6 +216,8 @@ impl Cluster {
             .args(["bash", "-c", command])
             .env("KUBECONFIG", self.kubeconfig())
             .env("HOME", &self.dir)
+            // kubectl takes a quarter of the tests' processor time, and a fifth of that to collect garbage.
+            .env("GOGC", "800")
             .env("PATH", format!("{}:{path}", self.dir.join("bin").display()))
             .current_dir(&self.dir)
             .stdin(Stdio::null());
@@ -240,7 +242,7 @@ impl Cluster {
     /// time to start.
     #[track_caller]
     pub fn eventually(&self, command: &str) {
-        let pause = "sleep 0.$((SECONDS < 3 ? 1 : 7))";
+        let pause = "sleep 0.$((SECONDS < 3 ? 3 : 9))";
         self.sh(&format!("until {command}; do [ $SECONDS -lt 90 ] || exit 1; {pause}; done")).ok();
     }
 
