@@ -4,7 +4,6 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result, bail};
 
-mod backups;
 mod book;
 mod build;
 mod check;
@@ -50,7 +49,6 @@ usage: cargo xtask COMMAND
   gateway CRDS CRDS   make the kinds of the Gateway API
   snapshots CRDS      make the kinds of volume snapshots
   group-snapshots     make the kinds of group snapshots
-  backups             make the kinds of the group stead.local
 ";
 
 fn main() -> ExitCode {
@@ -97,7 +95,6 @@ fn dispatch() -> Result<()> {
         ["protobuf", sources] => protobuf::run(sources.as_ref()),
         ["descriptions"] => descriptions::run(),
         ["gateway", standard, experimental] => gateway::run(standard.as_ref(), experimental.as_ref()),
-        ["backups"] => backups::run(),
         ["group-snapshots"] => group_snapshots::run(),
         ["snapshots", definitions] => snapshots::run(definitions.as_ref()),
         ["help" | "--help"] | [] => {

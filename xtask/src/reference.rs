@@ -7,7 +7,6 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 
-const NOTICE: &str = "<!-- `cargo xtask reference` writes this page. Edit xtask/src/reference instead. -->\n\n";
 const INGRESS_CODE: &str = "crates/kinds/src/ingress/annotations.rs";
 const INGRESS_PAGE: &str = "docs/ingress-annotations.md";
 
@@ -16,10 +15,14 @@ struct Page {
     text: String,
 }
 
+fn notice(source: &str) -> String {
+    format!("<!-- `cargo xtask reference` writes this page. Edit {source} instead. -->\n\n")
+}
+
 fn pages() -> Result<[Page; 2]> {
     Ok([
-        Page { path: "docs/kinds.md", text: format!("{NOTICE}{}", kinds::page()?) },
-        Page { path: "docs/annotations.md", text: format!("{NOTICE}{}", annotations::page()?) },
+        Page { path: "docs/kinds.md", text: notice("crates/kinds/src/stead") + &kinds::page()? },
+        Page { path: "docs/annotations.md", text: notice("xtask/src/reference") + &annotations::page()? },
     ])
 }
 

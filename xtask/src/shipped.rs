@@ -33,6 +33,21 @@ pub fn write(name: &str, definitions: &[(Value, Value)]) -> Result<()> {
     std::fs::write(&text, lines).with_context(|| format!("write {text}"))
 }
 
+/// Reads such a pair of files, and returns each definition with its schema.
+pub fn committed(name: &str) -> Result<Vec<(Value, Value)>> {
+    let path = format!("schema/{name}.txt");
+    let definitions = std::fs::read_to_string(&path).context(path)?;
+    let path = format!("schema/{name}.gz");
+    let schemas =
+        File::open(&path).map(flate2::read::GzDecoder::new).and_then(std::io::read_to_string).context(path)?;
+    let mut all = Vec::new();
+    for (definition, line) in definitions.lines().zip(schemas.lines()) {
+        let (_, schema) = line.split_once('\t').context("a line has no schema")?;
+        all.push((serde_json::from_str(definition)?, serde_json::from_str(schema)?));
+    }
+    Ok(all)
+}
+
 /// Reads a list of definitions, as `kubectl create --dry-run=client -o json -f FILE` prints it.
 pub fn read(path: &Path) -> Result<Value> {
     let text = std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;

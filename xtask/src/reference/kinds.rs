@@ -11,45 +11,9 @@ An immutable field cannot be changed after the object is created. The pages on [
 [repositories](repositories.md), [drills](drills.md) and [moves](moves.md) have examples.
 ";
 
-/// Describes the fields that have no description in their schema, by the end of their path.
-const MEANINGS: &[(&str, &str)] = &[
-    ("secretRef.namespace", "The namespace of the Secret."),
-    ("secretRef.name", "The name of the Secret."),
-    (".keep", "How many of the newest backups stay."),
-    (".keepDaily", "For how many days the last backup of each stays."),
-    (".keepWeekly", "For how many weeks the last backup of each stays."),
-    (".keepMonthly", "For how many months the last backup of each stays."),
-    ("spec.namespace", "The namespace of the claim."),
-    ("spec.claim", "The name of the claim."),
-    ("drill.backup", "The backup that is tried."),
-    ("drill.namespace", "The temporary namespace."),
-    (".conditions", "The conditions, for `kubectl wait`."),
-    (".message", "The details, in words."),
-    (".startTime", "When it began."),
-    (".endTime", "When it ended."),
-    (".lastScheduleTime", "When the schedule was last due."),
-    (".lastSuccessfulTime", "The time of the last complete backup of the cluster."),
-    (".lastOpenTime", "When the repository was last opened."),
-    (".lastCheckTime", "When it was last checked."),
-    (".checks", "How many checks have run."),
-    (".observedGeneration", "The generation of the spec that this status describes."),
-    (".openError", "Why the repository cannot be opened."),
-    (".backupError", "Why the last backup of the cluster has failed."),
-    (".pruneError", "Why the last pruning has failed."),
-    (".progress", "How far the current task has got."),
-    (".done", "The bytes so far."),
-    (".total", "The bytes in all."),
-    (".copiedBytes", "The bytes that are copied so far."),
-    (".totalBytes", "The bytes to copy in all."),
-    (".from", "The node that the volumes leave."),
-    (".to", "The node that gets them."),
-    (".volumes", "The PersistentVolumes that move."),
-    (".hasStoppedPods", "Whether the move has stopped the pods."),
-];
-
 pub fn page() -> Result<String> {
     let mut page = INTRODUCTION.to_owned();
-    for (definition, schema) in crate::backups::definitions() {
+    for (definition, schema) in crate::shipped::committed("backups")? {
         let kind = text(&definition["spec"]["names"]["kind"]);
         let scope = if definition["spec"]["scope"] == "Cluster" { "the whole cluster" } else { "a namespace" };
         page += &format!("\n## {kind}\n\n{} A {kind} belongs to {scope}.\n", text(&schema["description"]));
@@ -88,9 +52,7 @@ fn fields(parent: &str, object: &Value) -> Result<Vec<Field>> {
     let mut all = Vec::new();
     for (name, schema) in properties(object) {
         let path = format!("{parent}.{name}");
-        let fallback = MEANINGS.iter().find(|(end, _)| path.ends_with(end)).map(|(_, meaning)| *meaning);
-        let description = schema["description"].as_str().or(fallback);
-        let description = description.with_context(|| format!("{path} has no description"))?;
+        let description = schema["description"].as_str().with_context(|| format!("{path} has no description"))?;
         // The controllers apply the defaults, so the schemas have them only in words.
         let default = match description.split_once("default is ") {
             Some((_, default)) => default.trim_end_matches('.'),
