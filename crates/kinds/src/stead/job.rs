@@ -4,12 +4,17 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::Unreadable;
+
+/// The server's job that transfers the data.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct JobStatus {
+    /// The bytes that the job has transferred.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<Progress>,
-    /// Why the last attempt has failed.
+    /// Why its last attempt has failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
 }
@@ -20,21 +25,27 @@ impl JobStatus {
     }
 }
 
-/// Both numbers count bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Progress {
+    /// The bytes so far.
     pub done: u64,
+    /// The bytes in all.
     pub total: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Failure {
+    /// Unreachable, Busy, Transient, Damaged or Refused.
     pub kind: FailureKind,
+    /// The details, in words.
     pub message: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub enum FailureKind {
     /// The connection to a machine could not be made, or has ended.
     Unreachable,
@@ -66,3 +77,9 @@ impl fmt::Display for Failure {
 }
 
 impl std::error::Error for Failure {}
+
+impl From<Unreadable> for Failure {
+    fn from(why: Unreadable) -> Failure {
+        FailureKind::Refused.because(why.to_string())
+    }
+}

@@ -1,103 +1,266 @@
-//! SetBackups and SetRestores.
+//! SetBackups.
+
+use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use stead_api::Object;
+use stead_api::Quantity;
 use stead_json::Value;
 
-use super::{KeepRules, Phase, part, time};
+use super::condition::Conditions;
+use super::drill::{DrillSpec, DrillStatus};
+use super::job::JobStatus;
+use super::reading::{decode, or_default};
+#[cfg(test)]
+use super::schema::{immutable, rule};
+use super::writing::encode;
+use super::{KeepRules, Phase};
 
+/// Snapshots of all volumes of a StatefulSet at one moment, taken between its hooks.
+#[derive(Clone, Debug)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SetBackup {
     pub spec: BackupSpec,
+    #[cfg_attr(test, schemars(default))]
     pub status: BackupStatus,
 }
 
-impl SetBackup {
-    pub fn of(object: &Object) -> SetBackup {
-        SetBackup { spec: part(object, "spec"), status: part(object, "status") }
-    }
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+#[cfg_attr(test, schemars(
+    transform = rule("has(self.schedule) || !has(self.keep)", "keep needs a schedule"),
+    transform = rule("has(self.schedule) == has(oldSelf.schedule)", "a schedule cannot be added or removed"),
+    transform = rule("has(self.retainedFrom) == has(oldSelf.retainedFrom)", "retainedFrom is immutable"),
+    transform = rule("!has(self.schedule) || !has(self.retainedFrom)", "a schedule cannot have retainedFrom"),
+    transform = rule("has(self.repository) == has(oldSelf.repository)", "repository is immutable"),
+    transform = rule(
+        "!has(self.repository) || !has(self.retainedFrom) && !has(self.whenNamespaceDeleted)",
+        "a backup in a repository always outlives its namespace",
+    ),
+    transform = rule(
+        "has(self.schedule) && has(self.repository) \
+         || !has(self.keepDaily) && !has(self.keepWeekly) && !has(self.keepMonthly)",
+        "keepDaily, keepWeekly and keepMonthly need a schedule and a repository",
+    ),
+    transform = rule("has(self.ordinal) == has(oldSelf.ordinal)", "ordinal is immutable"),
+))]
 pub struct BackupSpec {
+    /// The StatefulSet in the same namespace.
+    #[cfg_attr(test, schemars(transform = immutable))]
     pub stateful_set: String,
+    /// Backs up this replica only.
+    #[cfg_attr(test, schemars(range(min = 0), transform = immutable))]
     pub ordinal: Option<i64>,
+    /// The BackupRepository that gets the data. Without one it stays beside the volumes.
+    #[cfg_attr(test, schemars(transform = immutable))]
     pub repository: Option<String>,
+    /// Whether the data goes with the namespace. The default is Delete.
+    pub when_namespace_deleted: Option<DeletionPolicy>,
+    /// Copies nothing, and takes the place of the retained backup with this id.
+    #[cfg_attr(test, schemars(transform = immutable))]
+    pub retained_from: Option<String>,
+    pub drill: Option<DrillSpec>,
+    /// Creates a backup at these times, written as for a CronJob and in UTC.
     pub schedule: Option<String>,
     #[serde(flatten)]
     pub rules: KeepRules,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct BackupStatus {
-    pub phase: Phase,
-    pub message: Option<String>,
-    #[serde(deserialize_with = "time")]
-    pub start_time: Option<Timestamp>,
-    pub volumes: Vec<CopiedClaim>,
-    pub left_out: Vec<LeftOut>,
-    /// The id of the backup in its repository.
-    pub id: Option<String>,
-    pub progress: Option<String>,
-    pub repository_error: Option<String>,
-}
+impl BackupSpec {
+    /// One backup of a whole set, beside its volumes.
+    pub fn of_set(name: &str) -> BackupSpec {
+        BackupSpec { stateful_set: name.into(), ..BackupSpec::default() }
+    }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub struct CopiedClaim {
-    pub claim: String,
-    /// The name of its VolumeSnapshotContent.
-    pub content: String,
-}
+    /// Whether both back up the same replicas to the same place.
+    pub fn is_like(&self, other: &BackupSpec) -> bool {
+        self.stateful_set == other.stateful_set && self.repository == other.repository && self.ordinal == other.ordinal
+    }
 
-/// A claim that a backup has only in part, or not at all.
-#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct LeftOut {
-    pub claim: String,
-    pub reason: String,
+    pub fn is_retained(&self) -> bool {
+        self.when_namespace_deleted == Some(DeletionPolicy::Retain)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum DrillPhase {
-    Restoring,
-    Checking,
-    Passed,
-    Failed,
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub enum DeletionPolicy {
+    Delete,
+    Retain,
 }
 
-impl DrillPhase {
-    /// The phase of the running drill of a SetBackup, or else of its last one.
-    pub fn of(backup: &Value) -> Option<DrillPhase> {
-        stead_json::from_value(backup["status"]["drill"]["phase"].clone()).ok()
-    }
-}
-
-pub struct SetRestore {
-    pub spec: RestoreSpec,
-    pub status: RestoreStatus,
-}
-
-impl SetRestore {
-    pub fn of(object: &Object) -> SetRestore {
-        SetRestore { spec: part(object, "spec"), status: part(object, "status") }
-    }
-}
-
-#[derive(Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
-pub struct RestoreSpec {
-    pub backup: String,
-    pub repository: Option<String>,
-    pub from_namespace: Option<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct RestoreStatus {
-    /// The SetBackup as the repository has it.
-    pub backup: Option<Value>,
+pub struct BackupStatus {
+    /// Pending, Preparing, Copying, Resuming, Uploading, Ready, Unavailable or Failed. Scheduled or Suspended for a
+    /// schedule.
+    pub phase: Phase,
+    /// What it waits for, or why it failed.
+    pub message: Option<String>,
+    #[serde(skip_serializing_if = "Conditions::is_empty")]
+    pub conditions: Conditions,
+    #[serde(skip_serializing_if = "JobStatus::is_empty")]
+    pub job: JobStatus,
+    /// When it began.
+    #[serde(deserialize_with = "or_default")]
+    pub start_time: Option<Timestamp>,
+    /// The capacity of all volumes.
+    pub size: Option<String>,
+    /// Each claim with its VolumeSnapshot.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<CopiedClaim>,
+    /// The replicas in which the hooks run.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(test, schemars(inner(range(min = 0))))]
+    pub ordinals: Vec<i64>,
+    /// The claims that the pods mount and that are not copied.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub left_out: Vec<LeftOut>,
+    /// The StatefulSet as it was.
+    #[cfg_attr(test, schemars(with = "serde_json::Value"))]
+    pub stateful_set: Value,
+    /// The spec of its headless Service as it was.
+    #[cfg_attr(test, schemars(with = "serde_json::Value"))]
+    pub service: Value,
+    /// The Secrets and ConfigMaps that the pods name, each with its copy or the reason why it has none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub configuration: Vec<ConfigurationEntry>,
+    /// The id of the backup in its repository.
+    pub id: Option<String>,
+    /// The cluster that has made the backup. Only the record in a SetRestore's status has this.
+    #[cfg_attr(test, schemars(skip))]
+    pub cluster: Option<String>,
+    /// How much is uploaded.
+    pub progress: Option<String>,
+    /// Why the repository does not have it.
     pub repository_error: Option<String>,
+    /// When the schedule was last due.
+    #[serde(deserialize_with = "or_default")]
+    pub last_schedule_time: Option<Timestamp>,
+    /// When the last complete backup of a schedule began.
+    #[serde(deserialize_with = "or_default")]
+    pub last_successful_time: Option<Timestamp>,
+    #[serde(skip_serializing_if = "DrillStatus::is_empty")]
+    pub drill: DrillStatus,
+    /// Why the last drill that has ended has failed.
+    pub drill_error: Option<String>,
+    /// When a drill has last passed.
+    #[serde(deserialize_with = "or_default")]
+    pub last_proven_restore_time: Option<Timestamp>,
+}
+
+impl BackupStatus {
+    /// The ordinals of the replicas. A backup of an earlier release names them only with their volumes.
+    pub fn replicas(&self) -> BTreeSet<i64> {
+        self.volumes.iter().filter_map(|volume| volume.ordinal).chain(self.ordinals.iter().copied()).collect()
+    }
+
+    pub fn volume_of(&self, claim: &str) -> Option<&CopiedClaim> {
+        self.volumes.iter().find(|volume| volume.claim == claim)
+    }
+
+    /// The spec of the StatefulSet. It stays JSON, so that a restore brings back every field.
+    pub fn set_spec(&self) -> &Value {
+        &self.stateful_set["spec"]
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase", default)]
+pub struct CopiedClaim {
+    /// The set's claim template. A claim that the pods mount by name has none.
+    pub template: Option<String>,
+    /// The replica, for a claim of a template.
+    #[cfg_attr(test, schemars(range(min = 0)))]
+    pub ordinal: Option<i64>,
+    /// The name of the claim.
+    pub claim: String,
+    /// The capacity of its volume.
+    pub size: String,
+    /// The name of its VolumeSnapshot, once that is ready.
+    pub snapshot: Option<String>,
+    /// The name of its VolumeSnapshotContent.
+    pub content: Option<String>,
+    /// The spec of a claim without a template.
+    #[cfg_attr(test, schemars(with = "serde_json::Value"))]
+    pub spec: Option<Value>,
+    /// The dataSourceRef with which a new claim gets the data from the repository.
+    #[cfg_attr(test, schemars(with = "serde_json::Value"))]
+    pub source: Option<Value>,
+}
+
+impl CopiedClaim {
+    pub fn capacity(&self) -> Option<Quantity> {
+        self.size.parse().ok()
+    }
+
+    pub fn has_template(&self, name: &str) -> bool {
+        self.template.as_deref() == Some(name)
+    }
+}
+
+/// A claim that a backup has only in part, or not at all.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase", default)]
+pub struct LeftOut {
+    /// The name of the claim.
+    pub claim: String,
+    /// What is missing, or why.
+    pub reason: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase", default)]
+pub struct ConfigurationEntry {
+    /// Either secrets or configmaps.
+    pub resource: String,
+    /// The name of the original.
+    pub name: String,
+    /// The name of its copy.
+    pub copy: Option<String>,
+    /// The type of a Secret.
+    pub r#type: Option<String>,
+    /// Why it cannot be restored.
+    pub reason: Option<String>,
+}
+
+/// What an annotation keeps of a SetBackup that outlives its namespace.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RetainedRecord {
+    pub name: String,
+    pub stateful_set: String,
+    pub ordinal: Option<i64>,
+    pub status: BackupStatus,
+}
+
+impl RetainedRecord {
+    pub fn new(name: &str, backup: SetBackup) -> RetainedRecord {
+        let SetBackup { spec, status } = backup;
+        let status = BackupStatus {
+            start_time: status.start_time,
+            size: status.size,
+            volumes: status.volumes,
+            ordinals: status.ordinals,
+            left_out: status.left_out,
+            stateful_set: status.stateful_set,
+            service: status.service,
+            configuration: status.configuration,
+            ..BackupStatus::default()
+        };
+        RetainedRecord { name: name.into(), stateful_set: spec.stateful_set, ordinal: spec.ordinal, status }
+    }
+
+    pub fn parse(text: &str) -> Option<RetainedRecord> {
+        decode(&Value::parse(text.as_bytes()).ok()?).ok()
+    }
+
+    pub fn to_json(&self) -> String {
+        encode(self).to_string()
+    }
 }
