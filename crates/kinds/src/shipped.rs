@@ -4,8 +4,9 @@
 //! Guarantee: once a CustomResourceDefinition of the same name exists, its kind is served in place of the one here, and
 //! objects stay. So the manifests and charts that bring these definitions can be applied and deleted as on any cluster.
 //!
-//! The data is made by `cargo xtask gateway`, `snapshots`, `group-snapshots` and `backups`. Schemas are only
-//! decompressed when somebody uses a kind, so that a cluster without such objects has no memory for them.
+//! The data is made by `cargo xtask gateway`, `snapshots` and `group-snapshots`, and from the types in `stead.rs`.
+//! Schemas are only decompressed when somebody uses a kind, so that a cluster without such objects has no memory for
+//! them.
 
 use std::io::{BufRead, BufReader};
 use std::sync::{Arc, OnceLock};
