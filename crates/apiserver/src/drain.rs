@@ -75,7 +75,7 @@ pub fn can_leave(snapshot: &Snapshot, (claim, volume): Bound, now: Timestamp) ->
     let is_tied = last_move(snapshot, volume).is_some_and(|last| {
         let state = Move::of(last);
         state.phase == Phase::Skipped
-            && MoveSpec::of(last).purpose() == Purpose::Follow
+            && MoveSpec::of(last).is_ok_and(|spec| spec.purpose() == Purpose::Follow)
             && state.end_time.is_some_and(|end| now.duration_since(end) < SKIPPED_FOR)
     });
     moves::is_movable(volume) && moves::follows(claim, volume) && !is_tied

@@ -195,7 +195,10 @@ impl Feed {
                     || node_of_directory(object).as_ref() == Some(&self.node)
                     || Replicas::of(object).is_some_and(|replicas| replicas.involves(&self.node))
             }
-            moves::KIND => ["from", "to"].iter().any(|end| object.value()["status"][*end] == *self.node),
+            moves::KIND => {
+                let state = moves::Move::of(object);
+                *state.from == *self.node || *state.to == *self.node
+            }
             ATTACHMENTS => object.value()["spec"]["nodeName"] == *self.node,
             kind => COMMON.contains(&kind) || self.has_proxies && PROXIED.contains(&kind),
         }

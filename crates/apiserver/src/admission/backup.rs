@@ -1,8 +1,14 @@
 //! SetBackups, SetRestores and BackupRepositories: what their schemas cannot check.
+//!
+//! A spec that does not decode gains no right. The guards compare fields as JSON, so that they also see a change that
+//! the types would read over.
 
 use stead_api::{AdmissionOutput, Errors, FieldPath, Request, Status};
 use stead_json::json;
 use stead_kinds::cronjob::schedule::Schedule;
+use stead_kinds::stead::repository::RepositorySpec;
+use stead_kinds::stead::set_backup::BackupSpec;
+use stead_kinds::stead::set_restore::RestoreSpec;
 
 use crate::Context;
 use crate::auth::access;
@@ -18,22 +24,37 @@ pub const DRILL_OF: &str = "stead.local/drill-of";
 /// On a SetBackup that only runs a set's hooks for a backup of the cluster: when that has asked for them.
 pub const HOOKS_ONLY: &str = "stead.local/hooks-for-cluster-backup";
 
+const BACKUPS: &str = "setbackups.stead.local";
+const RESTORES: &str = "setrestores.stead.local";
+
+fn may_have_repository(pending: &PendingWrite) -> bool {
+    let repository = match pending.kind.storage {
+        RESTORES => RestoreSpec::of_value(&pending.new).map(|spec| spec.repository),
+        _ => BackupSpec::of_value(&pending.new).map(|spec| spec.repository),
+    };
+    repository != Ok(None)
+}
+
 pub(super) fn schedules(
     _: &mut Context,
     _: &Request,
     pending: &mut PendingWrite,
     _: &mut AdmissionOutput,
 ) -> Result<(), Status> {
-    let (spec, at, mut errors) = (&pending.new["spec"], FieldPath::new("spec"), Errors::default());
-    for (holder, at) in [
-        (&spec["check"], at.child("check")),
-        (&spec["clusterBackups"], at.child("clusterBackups")),
-        (&spec["drill"], at.child("drill")),
-        (spec, at),
-    ] {
-        if let Some(Err(why)) = holder["schedule"].as_str().map(Schedule::parse) {
-            errors.invalid(&at.child("schedule"), holder["schedule"].clone(), why);
+    let mut errors = Errors::default();
+    let mut check = |holder: &FieldPath, schedule: Option<String>| {
+        if let Some(Err(why)) = schedule.as_deref().map(Schedule::parse) {
+            errors.invalid(&holder.child("schedule"), json!(schedule), why);
         }
+    };
+    let at = FieldPath::new("spec");
+    if pending.kind.storage == BACKUPS {
+        let Ok(spec) = BackupSpec::of_value(&pending.new) else { return Ok(()) };
+        check(&at.child("drill"), spec.drill.and_then(|drill| drill.schedule));
+        check(&at, spec.schedule);
+    } else if let Ok(spec) = RepositorySpec::of_value(&pending.new) {
+        check(&at.child("check"), spec.check.and_then(|check| check.schedule));
+        check(&at.child("clusterBackups"), spec.cluster_backups.map(|backups| backups.schedule));
     }
     if errors.is_empty() { Ok(()) } else { Err(pending.invalid(errors)) }
 }
@@ -49,7 +70,7 @@ pub(super) fn series(
     let schedule = pending.new["metadata"]["annotations"][SCHEDULE].as_str();
     let is_new = schedule.is_some() && schedule != pending.old.as_ref().and_then(|old| old.meta.annotation(SCHEDULE));
     let is_administrator = request.user.groups.iter().any(|group| group == "system:masters");
-    if is_new && pending.new["spec"]["repository"].is_string() && !is_administrator {
+    if is_new && may_have_repository(pending) && !is_administrator {
         return Err(
             pending.forbidden(&format!("it has a repository, so only its schedule may set the annotation {SCHEDULE}"))
         );
@@ -64,9 +85,11 @@ pub(super) fn source_namespace(
     pending: &mut PendingWrite,
     _: &mut AdmissionOutput,
 ) -> Result<(), Status> {
-    let Some(namespace) = pending.new["spec"]["fromNamespace"].as_str().filter(|_| pending.is_creation()) else {
+    if !pending.is_creation() {
         return Ok(());
-    };
+    }
+    let spec = RestoreSpec::of_value(&pending.new).map_err(|why| pending.forbidden(&why.to_string()))?;
+    let Some(namespace) = &spec.from_namespace else { return Ok(()) };
     let wanted = Attributes {
         verb: "create",
         group: "stead.local",
@@ -80,7 +103,7 @@ pub(super) fn source_namespace(
 
 /// The status names data in a repository, which may be another namespace's.
 pub(super) fn stored_status(_: &mut Context, request: &Request, pending: &mut PendingWrite) -> Result<(), Status> {
-    if pending.new["spec"]["repository"].is_string() && !request.user.is_controller() {
+    if may_have_repository(pending) && !request.user.is_controller() {
         return Err(pending.forbidden("it has a repository, so only the cluster's controllers may write its status"));
     }
     Ok(())
@@ -100,8 +123,12 @@ pub(super) fn rights_to_copy(ctx: &mut Context, request: &Request, pending: &mut
         return Ok(());
     }
     let target = &*pending.key.namespace;
-    let source = pending.new["spec"]["fromNamespace"].as_str().unwrap_or(target);
-    let is_restore = pending.kind.storage == "setrestores.stead.local";
+    let is_restore = pending.kind.storage == RESTORES;
+    let source = if is_restore {
+        RestoreSpec::of_value(&pending.new).ok().map(|spec| spec.from_namespace.unwrap_or_else(|| target.into()))
+    } else {
+        Some(target.into())
+    };
     let mut granted = Vec::new();
     for resource in asked.unwrap_or("configmaps,secrets").split(',').map(str::trim).filter(|word| !word.is_empty()) {
         if !matches!(resource, "configmaps" | "secrets") {
@@ -111,7 +138,10 @@ pub(super) fn rights_to_copy(ctx: &mut Context, request: &Request, pending: &mut
             let wanted = Attributes { verb, resource, namespace, ..Attributes::default() };
             access::allowed(ctx.store.snapshot(), &request.user, &wanted).is_ok()
         };
-        if may("get", source) && (!is_restore || may("create", target)) {
+        if let Some(source) = source.as_deref()
+            && may("get", source)
+            && (!is_restore || may("create", target))
+        {
             granted.push(resource);
         }
     }
@@ -131,7 +161,7 @@ pub(super) fn forget_drill_request(_: &mut Context, _: &Request, pending: &mut P
 pub(super) fn guard(ctx: &Context, request: &Request, pending: &PendingWrite) -> Result<(), Status> {
     let reserved = match pending.kind.storage {
         "namespaces" => DRILL_OF,
-        "setbackups.stead.local" => HOOKS_ONLY,
+        BACKUPS => HOOKS_ONLY,
         _ => return Ok(()),
     };
     if request.user.is_controller() {
