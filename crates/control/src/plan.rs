@@ -18,6 +18,7 @@ use stead_api::{Key, KindName};
 use stead_apiserver::Cluster;
 use stead_json::Value;
 use stead_kinds::Registry;
+use stead_kinds::stead::Status;
 use stead_store::{Event, Snapshot};
 
 use crate::facts::cost::ACTION_COST;
@@ -285,6 +286,18 @@ impl Plan {
 
     pub fn update_status(&mut self, kind: KindName, value: Value) {
         self.actions.push(Action::UpdateStatus { kind, value });
+    }
+
+    /// Writes the status of an object of Stead's own kinds, if it has changed. Returns whether it has.
+    pub fn set_status(&mut self, object: &Object, status: &impl Status) -> bool {
+        let old = object.value();
+        let mut new = old.clone();
+        status.write_to(&mut new);
+        let is_changed = new != old;
+        if is_changed {
+            self.update_status(object.key.kind, new);
+        }
+        is_changed
     }
 
     /// Asks for [`Work::Transfer`]. The server ignores that while one is under way, and may have to put it off.

@@ -137,7 +137,7 @@ fn is_free_to_go(view: &View, load: &Load) -> bool {
 
 /// A move to a chosen node that has just failed after it had stopped the pods. No drain waits for such a move.
 fn failed_by_hand(view: &View, load: &Load) -> Option<Move> {
-    let last = last_move(view, &load.bound).filter(|last| MoveSpec::of(last).to.is_some())?;
+    let last = last_move(view, &load.bound).filter(|last| MoveSpec::of(last).is_ok_and(|spec| spec.to.is_some()))?;
     let state = Move::of(last);
     let is_recent = view.now < facts::after(state.end_time?, PATIENCE_SECONDS);
     (is_recent && state.phase == Phase::Failed && state.has_stopped_pods).then_some(state)

@@ -14,7 +14,9 @@ use stead_api::{Key, Object};
 use stead_apiserver::drain;
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
-use stead_kinds::persistentvolume::moves::{DISPLACED_FROM, FINALIZER, MOVE, Move, MoveSpec, Phase, Purpose, SEALED};
+use stead_kinds::persistentvolume::moves::{
+    DISPLACED_FROM, FINALIZER, MOVE, Move, MoveSpec, Phase, Purpose, SEALED, VolumeMove,
+};
 use stead_store::Event;
 
 use self::load::{Load, is_on};
@@ -36,6 +38,7 @@ const WAIT_SECONDS_MAX: i64 = 600;
 const OUTAGE_SECONDS_MAX: i64 = 120;
 /// How long a reservation outlasts its move if no pod takes it.
 const RESERVED_SECONDS: i64 = 120;
+const UNKNOWN_PHASE: &str = "this release does not know its phase";
 const UNWANTED: &str = "it is no longer wanted";
 const UNCONFIRMED: &str = "the volume was restored, and is not yet known to be the newest copy";
 
@@ -96,8 +99,11 @@ struct Mover<'a> {
 
 fn reconcile(view: &View, key: &Key) -> Plan {
     let Some(object) = view.at(key) else { return Plan::none() };
-    let before = Move::of(object);
-    let spec = MoveSpec::of(object);
+    let VolumeMove { spec, status: before } = match VolumeMove::of(object) {
+        Ok(read) if read.status.phase == Phase::Unknown => return leave_alone(object, UNKNOWN_PHASE.into()),
+        Ok(read) => read,
+        Err(why) => return leave_alone(object, why.to_string()),
+    };
     let claim = Key::new(CLAIM, &spec.namespace, &spec.claim);
     let mut mover = Mover { view, object, spec, claim, state: before.clone(), plan: Plan::none() };
     if before.end_time.is_some() {
@@ -106,14 +112,18 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         mover.step();
         mover.plan.wake(facts::after(view.now, POLL_SECONDS));
     }
-    if mover.state != before {
-        let mut value = object.value();
-        value["status"] = stead_json::to_value(&mover.state).unwrap_or_default();
-        mover.plan.update_status(VOLUME_MOVE, value);
-    } else if before.phase != Phase::Pending && before.end_time.is_none() {
+    let is_changed = mover.plan.set_status(object, &mover.state);
+    if !is_changed && before.phase != Phase::Pending && before.end_time.is_none() {
         mover.plan.transfer(object);
     }
     mover.plan
+}
+
+/// Any step could delete the wrong copy.
+fn leave_alone(object: &Object, message: String) -> Plan {
+    let mut plan = Plan::none();
+    plan.set_status(object, &Move { message, ..Move::of(object) });
+    plan
 }
 
 impl<'a> Mover<'a> {
