@@ -10,33 +10,34 @@ mod tests;
 
 use std::sync::Arc;
 
-use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1 as core;
 use stead_api::{Key, Object};
 use stead_apiserver::admission::DRILL_REQUEST;
 use stead_apiserver::admission::MAY_COPY;
-use stead_json::{Value, json};
 use stead_kinds::cronjob::schedule::Schedule;
-use stead_kinds::defaulting::{put, put_list};
 use stead_kinds::statefulset::options::Hook;
 use stead_kinds::stead::Phase;
-use stead_kinds::stead::set_backup::DrillPhase;
+use stead_kinds::stead::drill::{DrillPhase, DrillStatus};
+use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, SetBackup};
+use stead_kinds::stead::set_restore::RestoreStatus;
 use stead_store::Event;
 
-use super::{contents, on_refusal, refusal};
+use super::on_refusal;
 use crate::controllers::storage::volume::directory;
 use crate::controllers::storage::volume::search::promised;
-use crate::facts::backup::{drill_of, schedule_of, set_of};
+use crate::facts::backup::{drill_of, schedule_of};
 use crate::facts::names::{
     CLAIM, CONFIG_MAP, NAMESPACE, NETWORK_POLICY, POD, SECRET, SET_BACKUP, SET_RESTORE, STATEFUL_SET,
 };
-use crate::facts::{self, cluster, list};
+use crate::facts::{self, cluster};
 use crate::index::BackupState;
 use crate::index::links::Link;
 use crate::plan::hook::{self, Outcome};
 use crate::plan::{Controller, Note, Plan, Settles, View, Watch, lookup};
 
-const TIMEOUT_SECONDS_DEFAULT: i64 = 1800;
+const TIMEOUT_SECONDS_DEFAULT: u32 = 1800;
 /// Drills are rare, so they look for themselves, and the writes of pods and claims pay for no watch.
 const LOOK_EVERY_SECONDS: i64 = 1;
 /// The condition in which the plane reports a refused write. The next plan turns it into the drill's result.
@@ -60,8 +61,7 @@ fn woken_by_namespace(_: &View, event: &Event) -> Vec<Key> {
 }
 
 fn is_running(owner: &Object) -> bool {
-    let phase = DrillPhase::of(&owner.value());
-    !owner.meta.is_deleting() && matches!(phase, Some(DrillPhase::Restoring | DrillPhase::Checking))
+    !owner.meta.is_deleting() && BackupStatus::of(owner).drill.is_running()
 }
 
 fn reconcile(view: &View, key: &Key) -> Plan {
@@ -74,13 +74,18 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         }
         return plan;
     }
-    let mut drill = Drill { view: *view, owner: object, value: object.value(), plan };
-    let outcome = if is_running(object) { drill.advance() } else { drill.begin() };
+    let Ok(SetBackup { spec, status }) = SetBackup::of(object) else { return plan };
+    let mut drill = Drill { view: *view, owner: object, spec, status, plan };
+    let was_running = drill.status.drill.is_running();
+    let outcome = if was_running { drill.advance() } else { drill.begin() };
     if let Err(why) = outcome {
         drill.fail(&why);
     }
-    if drill.value["status"] != object.value()["status"] {
-        drill.plan.update_status(SET_BACKUP, drill.value);
+    let has_status = drill.plan.set_status(object, &drill.status);
+    if has_status && !was_running {
+        // A webhook can end the plan after any write, and a namespace without a running drill is deleted. So the
+        // status of a new drill comes first.
+        drill.plan.actions.rotate_right(1);
     }
     drill.plan
 }
@@ -89,30 +94,19 @@ struct Drill<'a> {
     view: View<'a>,
     /// A schedule or a single backup.
     owner: &'a Arc<Object>,
-    /// The owner with its next status.
-    value: Value,
+    spec: BackupSpec,
+    /// The owner's next status.
+    status: BackupStatus,
     plan: Plan,
 }
 
 impl<'a> Drill<'a> {
-    fn state(&self, field: &str) -> Option<&str> {
-        self.value["status"]["drill"][field].as_str()
-    }
-
-    fn set_state(&mut self, field: &str, new: Value) {
-        put(&mut self.value["status"]["drill"], field, Some(new).filter(|new| !new.is_null()));
-    }
-
-    fn started(&self) -> Option<Timestamp> {
-        self.state("startTime")?.parse().ok()
-    }
-
     fn seconds(&self) -> i64 {
-        self.started().map_or(0, |at| self.view.now.duration_since(at).as_secs())
+        self.status.drill.start_time.map_or(0, |at| self.view.now.duration_since(at).as_secs())
     }
 
     fn newest_backup(&self) -> Option<&'a Arc<Object>> {
-        if self.value["spec"]["schedule"].is_null() {
+        if self.spec.schedule.is_none() {
             return Some(self.owner).filter(|backup| Phase::of(backup) == Phase::Ready);
         }
         self.view.at(self.view.index.backups.made_by(self.owner, BackupState::Ready).next_back()?)
@@ -120,29 +114,28 @@ impl<'a> Drill<'a> {
 
     /// Until a schedule has a backup of its own, a requested drill takes the one that `stead protect` has made.
     fn first_backup(&self) -> Option<&'a Arc<Object>> {
-        let spec = &self.value["spec"];
-        if spec["schedule"].is_null() || self.value["status"]["lastSuccessfulTime"].is_string() {
+        if self.spec.schedule.is_none() || self.status.last_successful_time.is_some() {
             return None;
         }
         let is_alike = |backup: &&Arc<Object>| {
             Phase::of(backup) == Phase::Ready
                 && backup.meta.annotation(MAY_COPY) == self.owner.meta.annotation(MAY_COPY)
-                && ["statefulSet", "repository", "ordinal"]
-                    .iter()
-                    .all(|field| backup.value()["spec"][*field] == spec[*field])
+                && SetBackup::of(backup).is_ok_and(|other| other.spec.is_like(&self.spec))
         };
         let all = self.view.list(SET_BACKUP, &self.owner.key.namespace);
         all.filter(is_alike).max_by_key(|backup| backup.meta.creation_timestamp)
     }
 
     fn is_due(&mut self) -> bool {
-        let spec = &self.value["spec"]["drill"];
-        if !spec.is_object() || Phase::of(self.owner) == Phase::Suspended {
+        let Some(spec) = &self.spec.drill else { return false };
+        if self.status.phase == Phase::Suspended {
             return false;
         }
         let Some(backup) = self.newest_backup() else { return false };
-        let Some(schedule) = spec["schedule"].as_str() else { return self.state("backup") != Some(&*backup.key.name) };
-        let last = self.started().or(self.owner.meta.creation_timestamp).unwrap_or(self.view.now);
+        let Some(schedule) = &spec.schedule else {
+            return self.status.drill.backup.as_deref() != Some(&*backup.key.name);
+        };
+        let last = self.status.drill.start_time.or(self.owner.meta.creation_timestamp).unwrap_or(self.view.now);
         let next = Schedule::parse(schedule).ok().and_then(|schedule| schedule.next(last, &TimeZone::UTC));
         let Some(next) = next else { return false };
         if next > self.view.now {
@@ -156,7 +149,7 @@ impl<'a> Drill<'a> {
         let view = self.view;
         let owner = self.owner;
         let request = owner.meta.annotation(DRILL_REQUEST);
-        if (request.is_none() || request == self.state("request")) && !self.is_due() {
+        if (request.is_none() || request == self.status.drill.request.as_deref()) && !self.is_due() {
             return Ok(());
         }
         // Two drills of a namespace would each get the rest of its quota.
@@ -165,36 +158,36 @@ impl<'a> Drill<'a> {
             self.plan.wake(facts::after(view.now, LOOK_EVERY_SECONDS));
             return Ok(());
         }
-        self.value["status"]["drill"] = json!({"phase": DrillPhase::Restoring, "startTime": facts::time(view.now)});
-        self.set_state("request", json!(request));
+        self.status.drill = DrillStatus {
+            phase: Some(DrillPhase::Restoring),
+            start_time: Some(facts::whole_seconds(view.now)),
+            request: request.map(str::to_owned),
+            ..DrillStatus::default()
+        };
         let backup = self.newest_backup().or_else(|| self.first_backup()).ok_or("no backup is Ready")?;
-        self.set_state("backup", json!(&*backup.key.name));
-        let mut saved = backup.value()["status"].clone();
-        if contents::ordinals(&saved).is_empty() {
+        self.status.drill.backup = Some(backup.key.name.to_string());
+        let mut saved = BackupStatus::of(backup);
+        if saved.replicas().is_empty() {
             return Err("the set had no replicas".into());
         }
         let emptied = confinement::confine(&mut saved)?;
         sandbox::check_classes(&view, &saved)?;
         sandbox::check_room(&view, &owner.key.namespace, &saved)?;
         self.prepare()?;
-        self.set_state("namespace", json!(sandbox::name(owner)));
+        self.status.drill.namespace = Some(sandbox::name(owner));
         if !emptied.is_empty() {
-            self.set_state(
-                "message",
-                json!(format!("not in the backup, and empty in the drill: volume {}", emptied.join(", "))),
-            );
+            self.status.drill.message =
+                Some(format!("not in the backup, and empty in the drill: volume {}", emptied.join(", ")));
         }
-        // A webhook can end the plan after any write, and a namespace without a running drill is deleted.
-        let creations = std::mem::take(&mut self.plan.actions);
-        self.plan.update_status(SET_BACKUP, std::mem::replace(&mut self.value, owner.value()));
-        self.plan.actions.extend(creations);
         Ok(())
     }
 
     fn prepare(&mut self) -> Result<(), String> {
         self.namespace()?;
-        let backup = self.view.get(SET_BACKUP, &self.owner.key.namespace, self.state("backup").unwrap_or_default());
-        sandbox::create(&self.view, self.owner, &backup.ok_or("the backup was deleted")?.value(), &mut self.plan);
+        let name = self.status.drill.backup.as_deref().unwrap_or_default();
+        let backup = self.view.get(SET_BACKUP, &self.owner.key.namespace, name);
+        let backup = backup.ok_or("the backup was deleted")?;
+        sandbox::create(&self.view, self.owner, &backup.key.name, super::stored::backup_in(backup)?, &mut self.plan);
         self.plan.on_refusal = on_refusal(&self.owner.key, PREPARED);
         Ok(())
     }
@@ -219,14 +212,14 @@ impl<'a> Drill<'a> {
 
     fn advance(&mut self) -> Result<(), String> {
         let view = self.view;
-        if let Some(refused) = list(&self.value["status"]["conditions"]).iter().find(|one| one["type"] == PREPARED) {
-            return Err(refused["message"].as_str().unwrap_or_default().into());
+        if let Some(refused) = self.status.conditions.get(PREPARED) {
+            return Err(refused.message.clone().unwrap_or_default());
         }
         let namespace = self.namespace()?;
-        let restore = view.get(SET_RESTORE, &namespace, &set_of(self.owner).name);
+        let restore = view.get(SET_RESTORE, &namespace, &self.spec.stateful_set);
         let is_restored = restore.is_some_and(|restore| Phase::of(restore) == Phase::Ready);
-        let timeout = self.value["spec"]["drill"]["timeoutSeconds"].as_i64().unwrap_or(TIMEOUT_SECONDS_DEFAULT);
-        if self.seconds() >= timeout {
+        let timeout = self.spec.drill.as_ref().and_then(|spec| spec.timeout_seconds).unwrap_or(TIMEOUT_SECONDS_DEFAULT);
+        if self.seconds() >= i64::from(timeout) {
             return Err(match restore.filter(|_| !is_restored) {
                 Some(restore) => format!("the set was not ready after {timeout} s: {}", hindrances(&view, restore)),
                 None => format!("the check had not ended after {timeout} s"),
@@ -235,8 +228,8 @@ impl<'a> Drill<'a> {
         self.plan.wake(facts::after(view.now, LOOK_EVERY_SECONDS));
         let Some(restore) = restore else { return self.prepare() };
         check_volumes(&view, &namespace)?;
-        if let Some(why) = restore.value()["status"]["repositoryError"].as_str() {
-            return Err(why.into());
+        if let Some(why) = RestoreStatus::of(restore).repository_error {
+            return Err(why);
         }
         if Phase::of(restore) == Phase::Failed {
             return Err(hindrances(&view, restore));
@@ -244,9 +237,9 @@ impl<'a> Drill<'a> {
         if !is_restored {
             return check_configuration(&view, &namespace);
         }
-        if DrillPhase::of(&self.value) == Some(DrillPhase::Restoring) {
-            self.set_state("phase", json!(DrillPhase::Checking));
-            self.set_state("restoreSeconds", json!(self.seconds()));
+        if self.status.drill.phase == Some(DrillPhase::Restoring) {
+            self.status.drill.phase = Some(DrillPhase::Checking);
+            self.status.drill.restore_seconds = Some(self.seconds());
         }
         if self.check(restore, timeout)? {
             self.pass();
@@ -255,16 +248,11 @@ impl<'a> Drill<'a> {
     }
 
     /// Runs the owner's command. Returns whether it has succeeded in all pods.
-    fn check(&mut self, restore: &Object, timeout: i64) -> Result<bool, String> {
+    fn check(&mut self, restore: &Object, timeout_seconds: u32) -> Result<bool, String> {
         let view = &self.view;
-        let spec = &self.value["spec"]["drill"];
-        let Some(words) = spec["command"].as_array() else { return Ok(true) };
-        let hook = Hook {
-            name: "check".into(),
-            command: words.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
-            container: spec["container"].as_str().map(str::to_owned),
-            timeout_seconds: u32::try_from(timeout).unwrap_or(u32::MAX),
-        };
+        let spec = self.spec.drill.clone().unwrap_or_default();
+        let Some(command) = spec.command else { return Ok(true) };
+        let hook = Hook { name: "check".into(), command, container: spec.container, timeout_seconds };
         let set = view.get(STATEFUL_SET, &restore.key.namespace, &restore.key.name).ok_or("the set was deleted")?;
         let mut passed = 0;
         for pod in lookup::controlled(view, POD, set) {
@@ -275,25 +263,24 @@ impl<'a> Drill<'a> {
                 Outcome::Running => {}
             }
         }
-        Ok(passed >= set.value()["spec"]["replicas"].as_i64().unwrap_or(1).max(1))
+        Ok(passed >= set.view::<StatefulSet>().spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1).max(1))
     }
 
     fn pass(&mut self) {
-        self.set_state("phase", json!(DrillPhase::Passed));
-        self.set_state("seconds", json!(self.seconds()));
-        self.value["status"]["lastProvenRestoreTime"] = facts::time(self.view.now);
-        put(&mut self.value["status"], "drillError", None);
-        let text = format!("Backup {} was proven in {} s", self.state("backup").unwrap_or_default(), self.seconds());
+        self.status.drill.phase = Some(DrillPhase::Passed);
+        self.status.drill.seconds = Some(self.seconds());
+        self.status.last_proven_restore_time = Some(facts::whole_seconds(self.view.now));
+        self.status.drill_error = None;
+        let backup = self.status.drill.backup.as_deref().unwrap_or_default();
+        let text = format!("Backup {backup} was proven in {} s", self.seconds());
         self.plan.note(Note::normal(&self.owner.key, "DrillPassed", text));
     }
 
     fn fail(&mut self, why: &str) {
-        self.set_state("phase", json!(DrillPhase::Failed));
-        self.set_state("seconds", json!(self.seconds()));
-        self.value["status"]["drillError"] = json!(why);
-        let mut conditions = list(&self.value["status"]["conditions"]).to_vec();
-        conditions.retain(|one| one["type"] != PREPARED);
-        put_list(&mut self.value["status"], "conditions", conditions);
+        self.status.drill.phase = Some(DrillPhase::Failed);
+        self.status.drill.seconds = Some(self.seconds());
+        self.status.drill_error = Some(why.into());
+        self.status.conditions.remove(PREPARED);
         self.plan.note(Note::warning(&self.owner.key, "DrillFailed", why));
     }
 }
@@ -319,9 +306,9 @@ fn check_configuration(view: &View, namespace: &str) -> Result<(), String> {
         for (kind, name) in stead_kinds::pod::references(&pod.view()) {
             // A reference may be optional, so the node's word counts.
             let complaint = format!("{} {name:?} not found", kind.trim_end_matches('s'));
-            let is_awaited = events
-                .iter()
-                .any(|event| event.value()["message"].as_str().is_some_and(|text| text.contains(&complaint)));
+            let is_awaited = events.iter().any(|event| {
+                event.view::<core::Event>().message.as_ref().is_some_and(|text| text.contains(&complaint))
+            });
             if [SECRET, CONFIG_MAP].contains(&kind)
                 && name != "kube-root-ca.crt"
                 && is_awaited
@@ -337,13 +324,13 @@ fn check_configuration(view: &View, namespace: &str) -> Result<(), String> {
 /// Why a set is not ready. Its owner cannot look, and the namespace will be gone.
 fn hindrances(view: &View, restore: &Object) -> String {
     const WARNINGS_MAX: usize = 3;
-    let value = restore.value();
-    let own = refusal(&value).or(value["status"]["message"].as_str().map(str::to_owned));
+    let status = RestoreStatus::of(restore);
+    let own = status.conditions.refusal().or(status.message);
     let last_warning = |object: &Arc<Object>| {
-        let events = lookup::events_about(view, object).into_iter().map(|event| event.value());
-        let warnings = events.filter(|event| event["type"] == "Warning");
-        let last = warnings.max_by_key(|event| event["lastTimestamp"].to_string())?;
-        Some(format!("{}: {}", object.key.name, last["message"].as_str()?))
+        let events = lookup::events_about(view, object).into_iter().map(|event| event.view::<core::Event>());
+        let warnings = events.filter(|event| event.type_.as_deref() == Some("Warning"));
+        let last = warnings.max_by_key(|event| event.last_timestamp.clone())?;
+        Some(format!("{}: {}", object.key.name, last.message.as_ref()?))
     };
     let objects = [POD, STATEFUL_SET, CLAIM].into_iter().flat_map(|kind| view.list(kind, &restore.key.namespace));
     own.into_iter().chain(objects.filter_map(last_warning).take(WARNINGS_MAX)).collect::<Vec<_>>().join("; ")

@@ -5,11 +5,15 @@
 //! do not send clients to it. The set and its claims outlive the SetRestore. A restore that ends before its set exists
 //! deletes its claims.
 
+use k8s_openapi::api::apps::v1::StatefulSet;
 use stead_api::{Key, LabelSelector, Object};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::persistentvolume::directory::EXCLUDE_FROM_BACKUP;
 use stead_kinds::stead::Phase;
+use stead_kinds::stead::condition::{Condition, READY, UNREADABLE};
+use stead_kinds::stead::set_backup::{BackupStatus, CopiedClaim, SetBackup};
+use stead_kinds::stead::set_restore::{RestoreSpec, RestoreStatus, SetRestore};
 use stead_store::Event;
 
 use super::contents::mounted_claims;
@@ -57,17 +61,31 @@ fn woken_by_volume(view: &View, event: &Event) -> Vec<Key> {
 fn reconcile(view: &View, key: &Key) -> Plan {
     let mut plan = Plan::none();
     let Some(restore) = view.at(key) else { return plan };
-    if stored::protect(view, restore, &mut plan) {
+    let SetRestore { spec: asked, mut status } = match SetRestore::of(restore) {
+        Ok(state) => state,
+        Err(why) => {
+            let mut status = RestoreStatus::of(restore);
+            status.conditions.set(Condition::unreadable(&why), view.now);
+            plan.set_status(restore, &status);
+            return plan;
+        }
+    };
+    if status.conditions.get(READY).is_some_and(|ready| ready.reason == UNREADABLE) {
+        status.conditions.set(Condition::of_phase(status.phase), view.now);
+        plan.set_status(restore, &status);
+        return plan;
+    }
+    if stored::protect(view, restore, asked.repository.is_some(), &mut plan) {
         return plan;
     }
     let set = view.get(STATEFUL_SET, &key.namespace, &key.name);
     let own_set = set.filter(|set| is_made_by(set, restore));
-    let phase = Phase::of(restore);
+    let phase = status.phase;
     let is_guarded = finalizers::has(restore, CLEAN_UP);
     let has_begun = own_set.is_some() || phase != Phase::Pending;
     if is_guarded && (phase != Phase::Pending || restore.meta.is_deleting()) {
         if !has_begun {
-            clean_up(view, restore, &mut plan);
+            clean_up(view, restore, &status.claims, &mut plan);
         }
         plan.update(SET_RESTORE, finalizers::without(restore, CLEAN_UP));
         return plan;
@@ -76,68 +94,76 @@ fn reconcile(view: &View, key: &Key) -> Plan {
         configuration::discard(view, restore, &mut plan);
         return plan;
     }
-    if restore.meta.is_deleting() || stored::fetch_record(view, restore, &mut plan) {
+    if restore.meta.is_deleting() {
         return plan;
     }
-    let mut value = restore.value();
+    if asked.repository.is_some() && status.backup.is_none() {
+        stored::fetch_record(view, restore, status, &mut plan);
+        return plan;
+    }
     let (next, message) = match own_set {
-        Some(set) => progress(view, restore, &set.value()),
+        Some(set) => progress(view, restore, &asked, &status.claims, &set.view()),
         None if has_begun => (Phase::Failed, Some("the StatefulSet was deleted".into())),
-        None => match create(view, restore) {
+        None => match create(view, restore, &asked) {
             Ok(_) if !is_guarded => {
                 plan.update(SET_RESTORE, finalizers::with(restore, CLEAN_UP));
                 return plan;
             }
-            Ok((creations, claims)) if value["status"]["claims"] == claims => {
-                return Plan { on_refusal: on_refusal(key, "Ready"), ..creations };
+            Ok((creations, claims)) if status.claims == claims => {
+                return Plan { on_refusal: on_refusal(key, READY), ..creations };
             }
             Ok((_, claims)) => {
-                value["status"]["claims"] = claims;
+                status.claims = claims;
                 (Phase::Pending, None)
             }
             Err(why) => {
                 // Another set of this name may be using them.
                 if set.is_none() {
-                    clean_up(view, restore, &mut plan);
+                    clean_up(view, restore, &status.claims, &mut plan);
                 }
                 (Phase::Pending, Some(why))
             }
         },
     };
-    show(view, restore, value, next, message, &mut plan);
+    show(view, restore, status, next, message, &mut plan);
     plan
 }
 
 /// The phase and the message of a restore whose set exists.
-fn progress(view: &View, restore: &Object, set: &Value) -> (Phase, Option<String>) {
-    for name in facts::list(&restore.value()["status"]["claims"]).iter().filter_map(Value::as_str) {
+fn progress(
+    view: &View,
+    restore: &Object,
+    asked: &RestoreSpec,
+    claims: &[String],
+    set: &StatefulSet,
+) -> (Phase, Option<String>) {
+    for name in claims {
         let claim = view.get(CLAIM, &restore.key.namespace, name).filter(|claim| is_made_by(claim, restore));
         let Some(claim) = claim else { return (Phase::Failed, Some(format!("claim {name} was deleted"))) };
         if let Some(why) = promised(view, claim).and_then(|volume| directory::error(volume)) {
             return (Phase::Restoring, Some(format!("claim {name}: {why}")));
         }
     }
-    let ready = set["status"]["readyReplicas"].as_i64().unwrap_or(0);
-    let wanted = set["spec"]["replicas"].as_i64().unwrap_or(1);
+    let ready = set.status.as_ref().and_then(|status| status.ready_replicas).unwrap_or(0);
+    let wanted = set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1);
     let mut lines = Vec::from_iter((ready < wanted).then(|| format!("{ready} of {wanted} pods are ready")));
-    if let Ok(backup) = backup_of(view, restore) {
-        lines.extend(configure(view, restore, &backup["status"], &mut Plan::none()));
+    if let Ok(backup) = backup_of(view, restore, asked) {
+        lines.extend(configure(view, restore, asked, &backup.status, &mut Plan::none()));
     }
     (if ready >= wanted { Phase::Ready } else { Phase::Restoring }, (!lines.is_empty()).then(|| lines.join("; ")))
 }
 
 /// Creates the missing Secrets and ConfigMaps, and returns what is left out.
-fn configure(view: &View, restore: &Object, saved: &Value, plan: &mut Plan) -> Vec<String> {
+fn configure(view: &View, restore: &Object, asked: &RestoreSpec, saved: &BackupStatus, plan: &mut Plan) -> Vec<String> {
     let own = &*restore.key.namespace;
-    let source = if stored::has_repository(&restore.value()) { own } else { home_of(view.snapshot, own) };
+    let source = if asked.repository.is_some() { own } else { home_of(view.snapshot, own) };
     configuration::restore(view, restore, source, saved, plan)
 }
 
 /// Deletes what a restore has created for a set that will not come. Claims that pods use stay.
-fn clean_up(view: &View, restore: &Object, plan: &mut Plan) {
+fn clean_up(view: &View, restore: &Object, claims: &[String], plan: &mut Plan) {
     let namespace = &restore.key.namespace;
-    let status = &restore.value()["status"];
-    let claims = facts::list(&status["claims"]).iter().filter_map(|name| view.get(CLAIM, namespace, name.as_str()?));
+    let claims = claims.iter().filter_map(|name| view.get(CLAIM, namespace, name));
     let unused = claims.filter(|claim| view.index.scheduling.storage.users_of(&claim.key).next().is_none());
     let made = unused.chain(view.get(SERVICE, namespace, &restore.key.name));
     made.filter(|one| is_made_by(one, restore) && !one.meta.is_deleting()).for_each(|one| plan.delete(one));
@@ -149,10 +175,10 @@ fn is_made_by(object: &Object, restore: &Object) -> bool {
 
 /// Creates the claims and the Service, then the set, which starts its pods in its usual order. Also returns the names
 /// of the claims.
-fn create(view: &View, restore: &Object) -> Result<(Plan, Value), String> {
+fn create(view: &View, restore: &Object, asked: &RestoreSpec) -> Result<(Plan, Vec<String>), String> {
     let namespace = &*restore.key.namespace;
     let name = &*restore.key.name;
-    let wanted = &restore.value()["spec"]["backup"];
+    let wanted = &asked.backup;
     if let Some(why) = (stead_kinds::statefulset::STATEFULSET.name_rule)(name).first() {
         return Err(format!("a StatefulSet cannot have this name: {why}"));
     }
@@ -160,20 +186,20 @@ fn create(view: &View, restore: &Object) -> Result<(Plan, Value), String> {
         return Err(format!("statefulset \"{name}\" already exists"));
     }
     let mut plan = Plan::none();
-    let backup = backup_of(view, restore)?;
-    let saved = &backup["status"];
-    let mut spec = saved["statefulSet"]["spec"].clone();
+    let backup = backup_of(view, restore, asked)?;
+    let saved = &backup.status;
+    let mut spec = saved.set_spec().clone();
     if !spec["template"]["metadata"]["labels"].is_object() || !spec["selector"].is_object() {
-        return Err(format!("setbackup {wanted} contains no StatefulSet"));
+        return Err(format!("setbackup {wanted:?} contains no StatefulSet"));
     }
-    if backup["spec"]["statefulSet"] != name {
+    if backup.spec.stateful_set != name {
         rename(view, namespace, name, &mut spec)?;
     }
-    if let Some(ordinal) = backup["spec"].get("ordinal") {
+    if let Some(ordinal) = backup.spec.ordinal {
         (spec["replicas"], spec["ordinals"]) = (json!(1), json!({"start": ordinal}));
     }
     let mut claims = claims_of_templates(name, &spec, saved)?;
-    claims.extend(named_claims(view, restore, &backup, &mut spec)?);
+    claims.extend(named_claims(view, restore, asked, &backup, &mut spec)?);
     let labels = &spec["selector"]["matchLabels"];
     let metadata = |name: &str, like: &Value| {
         let map = |field: &str| like["metadata"][field].as_object().cloned().unwrap_or_default();
@@ -187,7 +213,7 @@ fn create(view: &View, restore: &Object) -> Result<(Plan, Value), String> {
         metadata["annotations"][RESTORED_BY] = json!(restore.meta.uid);
         metadata
     };
-    configure(view, restore, saved, &mut plan);
+    configure(view, restore, asked, saved, &mut plan);
     for claim in &claims {
         if is_missing(view, restore, claim)? {
             let mut value = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
@@ -200,37 +226,40 @@ fn create(view: &View, restore: &Object) -> Result<(Plan, Value), String> {
         }
     }
     let service = spec["serviceName"].as_str().unwrap_or_default();
-    if saved["service"]["clusterIP"] == "None" && view.get(SERVICE, namespace, service).is_none() {
-        let mut headless = saved["service"].clone();
+    if saved.service["clusterIP"] == "None" && view.get(SERVICE, namespace, service).is_none() {
+        let mut headless = saved.service.clone();
         put(&mut headless, "selector", Some(labels.clone()));
-        plan.create(SERVICE, json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata(service, &Value::Null), "spec": headless}));
+        let metadata = metadata(service, &Value::Null);
+        plan.create(SERVICE, json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": headless}));
     }
-    plan.create(STATEFUL_SET, json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": metadata(name, &saved["statefulSet"]), "spec": spec}));
-    Ok((plan, claims.iter().map(|claim| json!(claim.name)).collect()))
+    let metadata = metadata(name, &saved.stateful_set);
+    let set = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": metadata, "spec": spec});
+    plan.create(STATEFUL_SET, set);
+    Ok((plan, claims.into_iter().map(|claim| claim.name).collect()))
 }
 
-fn backup_of(view: &View, restore: &Object) -> Result<Value, String> {
-    let mut backup = find_backup(view, restore)?;
+fn backup_of(view: &View, restore: &Object, asked: &RestoreSpec) -> Result<SetBackup, String> {
+    let mut backup = find_backup(view, restore, asked)?;
     if is_in_drill(view.snapshot, restore) {
-        super::drill::confinement::confine(&mut backup["status"])?;
+        super::drill::confinement::confine(&mut backup.status)?;
     }
     Ok(backup)
 }
 
-fn find_backup(view: &View, restore: &Object) -> Result<Value, String> {
-    if stored::has_repository(&restore.value()) {
-        return Ok(stored::backup_in(restore));
+fn find_backup(view: &View, restore: &Object, asked: &RestoreSpec) -> Result<SetBackup, String> {
+    if asked.repository.is_some() {
+        return stored::backup_in(restore);
     }
     let namespace = home_of(view.snapshot, &restore.key.namespace);
-    let wanted = &restore.value()["spec"]["backup"];
+    let wanted = &asked.backup;
     let backup = view
-        .get(SET_BACKUP, namespace, wanted.as_str().unwrap_or_default())
+        .get(SET_BACKUP, namespace, wanted)
         .filter(|backup| !backup.meta.is_deleting())
-        .ok_or_else(|| format!("setbackup {wanted} not found"))?;
+        .ok_or_else(|| format!("setbackup {wanted:?} not found"))?;
     if Phase::of(backup) != Phase::Ready {
-        return Err(format!("setbackup {wanted} is {}, not Ready", Phase::of(backup)));
+        return Err(format!("setbackup {wanted:?} is {}, not Ready", Phase::of(backup)));
     }
-    Ok(backup.value())
+    stored::backup_in(backup)
 }
 
 /// A claim to create.
@@ -238,21 +267,20 @@ struct Restored<'a> {
     name: String,
     template: Value,
     /// Its entry in the backup's status.
-    volume: &'a Value,
+    volume: &'a CopiedClaim,
 }
 
-fn claims_of_templates<'a>(set: &str, spec: &Value, saved: &'a Value) -> Result<Vec<Restored<'a>>, String> {
-    let restored = |volume: &'a Value| {
-        let name = name_in(set, volume);
-        let template =
-            facts::list(&spec["volumeClaimTemplates"]).iter().find(|one| one["metadata"]["name"] == volume["template"]);
-        Ok(Restored {
-            template: template.cloned().ok_or_else(|| format!("claim {name} has no template"))?,
-            name,
-            volume,
-        })
-    };
-    facts::list(&saved["volumes"]).iter().filter(|volume| volume["template"].is_string()).map(restored).collect()
+fn claims_of_templates<'a>(set: &str, spec: &Value, saved: &'a BackupStatus) -> Result<Vec<Restored<'a>>, String> {
+    let templates = facts::list(&spec["volumeClaimTemplates"]);
+    let mut claims = Vec::new();
+    for volume in &saved.volumes {
+        let Some(wanted) = volume.template.as_deref() else { continue };
+        let name = name_in(set, volume)?;
+        let template = templates.iter().find(|one| one["metadata"]["name"] == wanted);
+        let template = template.cloned().ok_or_else(|| format!("claim {name} has no template"))?;
+        claims.push(Restored { name, template, volume });
+    }
+    Ok(claims)
 }
 
 /// The copies of the claims that the pods mount by name. Under a new name the set gets `CLAIM-SET` in the place of
@@ -260,30 +288,29 @@ fn claims_of_templates<'a>(set: &str, spec: &Value, saved: &'a Value) -> Result<
 fn named_claims<'a>(
     view: &View,
     restore: &Object,
-    backup: &'a Value,
+    asked: &RestoreSpec,
+    backup: &'a SetBackup,
     spec: &mut Value,
 ) -> Result<Vec<Restored<'a>>, String> {
     let set = &*restore.key.name;
-    let shared = &restore.value()["spec"]["sharedClaims"];
+    let shared = &asked.shared_claims;
     let mut claims = Vec::<Restored>::new();
-    let original = &backup["status"]["statefulSet"]["spec"];
-    let is_renamed = backup["spec"]["statefulSet"] != set;
-    let is_mounted = |name: &Value| mounted_claims(original).any(|(_, source)| source["claimName"] == *name);
-    if let Some(unknown) = facts::list(shared).iter().find(|name| !is_mounted(name)) {
-        return Err(format!("sharedClaims has {unknown}, which the pods do not mount by name"));
+    let original = backup.status.set_spec();
+    let is_renamed = backup.spec.stateful_set != set;
+    let is_mounted = |name: &str| mounted_claims(original).any(|mounted| mounted.claim == name);
+    if let Some(unknown) = shared.iter().find(|name| !is_mounted(name)) {
+        return Err(format!("sharedClaims has {unknown:?}, which the pods do not mount by name"));
     }
-    for (index, source) in
-        mounted_claims(original).filter(|(_, source)| !facts::list(shared).contains(&source["claimName"]))
-    {
-        let old = source["claimName"].as_str().unwrap_or_default();
+    for mounted in mounted_claims(original).filter(|mounted| shared.iter().all(|name| name != mounted.claim)) {
+        let old = mounted.claim;
         let mut name = if is_renamed { format!("{old}-{set}") } else { old.to_owned() };
-        match facts::list(&backup["status"]["volumes"]).iter().find(|volume| volume["claim"] == old) {
-            Some(volume) if volume["template"].is_string() => name = name_in(set, volume),
+        match backup.status.volume_of(old) {
+            Some(volume) if volume.template.is_some() => name = name_in(set, volume)?,
             Some(_) if claims.iter().any(|claim| claim.name == name) => {}
             Some(volume) => {
-                claims.push(Restored { name: name.clone(), template: json!({"spec": volume["spec"]}), volume })
+                claims.push(Restored { name: name.clone(), template: json!({"spec": volume.spec}), volume })
             }
-            None if source["readOnly"] == true => continue,
+            None if mounted.is_read_only => continue,
             None if view.get(CLAIM, &restore.key.namespace, &name).is_some() => {}
             None => {
                 return Err(format!(
@@ -291,14 +318,17 @@ fn named_claims<'a>(
                 ));
             }
         }
-        spec["template"]["spec"]["volumes"][index]["persistentVolumeClaim"]["claimName"] = json!(name);
+        spec["template"]["spec"]["volumes"][mounted.index]["persistentVolumeClaim"]["claimName"] = json!(name);
     }
     Ok(claims)
 }
 
 /// The name that the claim of a template has in a set.
-fn name_in(set: &str, volume: &Value) -> String {
-    format!("{}-{set}-{}", volume["template"].as_str().unwrap_or_default(), volume["ordinal"])
+fn name_in(set: &str, volume: &CopiedClaim) -> Result<String, String> {
+    match (&volume.template, volume.ordinal) {
+        (Some(template), Some(ordinal)) => Ok(format!("{template}-{set}-{ordinal}")),
+        _ => Err(format!("claim {} belongs to no replica", volume.claim)),
+    }
 }
 
 /// Whether a claim has to be created. Fails if it would have other data than that of the backup.
@@ -306,8 +336,7 @@ fn is_missing(view: &View, restore: &Object, claim: &Restored) -> Result<bool, S
     let name = &claim.name;
     let key = Key::new(CLAIM, &restore.key.namespace, &claim.name);
     let mut volumes = view.index.scheduling.storage.volumes_for(&key).filter_map(|key| view.at(key));
-    let advice =
-        if claim.volume["template"].is_null() { "; delete it, or name the original in sharedClaims" } else { "" };
+    let advice = if claim.volume.template.is_none() { "; delete it, or name the original in sharedClaims" } else { "" };
     match view.at(&key) {
         Some(known) if is_made_by(known, restore) && !known.meta.is_deleting() => Ok(false),
         Some(_) => Err(format!("persistentvolumeclaim \"{name}\" already exists{advice}")),

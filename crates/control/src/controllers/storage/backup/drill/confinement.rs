@@ -5,6 +5,7 @@ use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::machine::FENCE;
 use stead_kinds::statefulset::options::RESERVE_ORDINALS;
+use stead_kinds::stead::set_backup::BackupStatus;
 
 use crate::facts::list;
 
@@ -17,9 +18,8 @@ const CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MK
 ///
 /// # Errors
 /// Why the set cannot be isolated.
-pub fn confine(saved: &mut Value) -> Result<Vec<String>, String> {
-    let original = saved.clone();
-    let set = &original["statefulSet"];
+pub fn confine(saved: &mut BackupStatus) -> Result<Vec<String>, String> {
+    let set = saved.stateful_set.clone();
     let mut pod = set["spec"]["template"]["spec"].clone();
     if !pod.is_object() {
         return Err("the backup contains no StatefulSet".into());
@@ -38,14 +38,14 @@ pub fn confine(saved: &mut Value) -> Result<Vec<String>, String> {
     let mut emptied = Vec::new();
     for volume in items(&mut pod, "volumes") {
         let claim = &volume["persistentVolumeClaim"]["claimName"];
-        let is_restored = claim.is_string() && list(&original["volumes"]).iter().any(|one| one["claim"] == *claim)
+        let is_restored = claim.as_str().is_some_and(|name| saved.volume_of(name).is_some())
             || list(&set["spec"]["volumeClaimTemplates"]).iter().any(|one| one["metadata"]["name"] == volume["name"]);
         if !is_restored && OWN_VOLUMES.iter().all(|source| volume.get(*source).is_none()) {
             emptied.push(volume["name"].as_str().unwrap_or_default().to_owned());
             *volume = json!({"name": volume["name"], "emptyDir": {}});
         }
     }
-    let template = &mut saved["statefulSet"]["spec"]["template"];
+    let template = &mut saved.stateful_set["spec"]["template"];
     template["spec"] = pod;
     if template["metadata"].get("annotations").is_some() {
         put(&mut template["metadata"]["annotations"], FENCE, None);
@@ -53,8 +53,8 @@ pub fn confine(saved: &mut Value) -> Result<Vec<String>, String> {
     // The other options would wait for sets that are not there, or run hooks.
     let mut options = json!({});
     put(&mut options, RESERVE_ORDINALS, set["metadata"]["annotations"].get(RESERVE_ORDINALS).cloned());
-    saved["statefulSet"]["metadata"] = json!({"annotations": options});
-    put(&mut saved["service"], "externalIPs", None);
+    saved.stateful_set["metadata"] = json!({"annotations": options});
+    put(&mut saved.service, "externalIPs", None);
     Ok(emptied)
 }
 

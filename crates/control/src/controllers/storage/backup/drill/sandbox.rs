@@ -1,11 +1,14 @@
 //! The namespace of a drill, with the rules of the set's own: its labels, its LimitRanges and the rest of its quotas.
 
+use k8s_openapi::api::storage::v1::StorageClass;
 use stead_api::{KindName, Object, Quantity};
 use stead_apiserver::admission::{DRILL_OF, MAY_COPY, default_storage_class};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
+use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
+use stead_kinds::stead::set_restore::RestoreSpec;
 
-use crate::controllers::storage::backup::{API_VERSION, configuration, stored};
+use crate::controllers::storage::backup::configuration;
 use crate::controllers::storage::volume::directory;
 use crate::facts::list;
 use crate::facts::names::{
@@ -22,7 +25,7 @@ pub fn name(owner: &Object) -> String {
 }
 
 /// Creates what is missing. The SetRestore comes last, so no pod exists before the rules do.
-pub fn create(view: &View, owner: &Object, backup: &Value, plan: &mut Plan) {
+pub fn create(view: &View, owner: &Object, backup_name: &str, backup: SetBackup, plan: &mut Plan) {
     let home = &*owner.key.namespace;
     let namespace = name(owner);
     if view.get(NAMESPACE, "", &namespace).is_none() {
@@ -41,7 +44,7 @@ pub fn create(view: &View, owner: &Object, backup: &Value, plan: &mut Plan) {
             plan.create(kind, value);
         }
     };
-    let account = backup["status"]["statefulSet"]["spec"]["template"]["spec"]["serviceAccountName"].as_str();
+    let account = backup.status.set_spec()["template"]["spec"]["serviceAccountName"].as_str();
     let account = account.unwrap_or("default");
     let original = view.get(SERVICE_ACCOUNT, home, account).map_or(Value::Null, |one| one.value());
     let pull_secrets = list(&original["imagePullSecrets"]);
@@ -68,15 +71,14 @@ pub fn create(view: &View, owner: &Object, backup: &Value, plan: &mut Plan) {
         spec["hard"] = rest_of(quota);
         add(QUOTA, &quota.key.name, json!({"apiVersion": "v1", "kind": "ResourceQuota", "spec": spec}));
     }
-    // As after the loss of the cluster, all comes from the repository.
-    let spec = if stored::has_repository(backup) {
-        json!({"backup": backup["status"]["id"], "repository": backup["spec"]["repository"], "fromNamespace": home})
-    } else {
-        json!({"backup": backup["metadata"]["name"]})
-    };
-    let restore = json!({"apiVersion": API_VERSION, "kind": "SetRestore", "spec": spec,
-        "metadata": {"annotations": {MAY_COPY: "configmaps,secrets"}}});
-    add(SET_RESTORE, backup["spec"]["statefulSet"].as_str().unwrap_or_default(), restore);
+    let mut spec = RestoreSpec { backup: backup_name.into(), ..RestoreSpec::default() };
+    if backup.spec.repository.is_some() {
+        // As after the loss of the cluster, all comes from the repository.
+        spec.backup = backup.status.id.unwrap_or_default();
+        spec.repository = backup.spec.repository;
+        spec.from_namespace = Some(home.into());
+    }
+    add(SET_RESTORE, &backup.spec.stateful_set, spec.object(json!({"annotations": {MAY_COPY: "configmaps,secrets"}})));
 }
 
 fn isolation() -> Value {
@@ -116,11 +118,11 @@ pub fn has_disk_pressure(node: &Object) -> bool {
 }
 
 /// Fails if the objects show that the set of a backup's status will not fit. Nodes measure their disks themselves.
-pub fn check_room(view: &View, home: &str, saved: &Value) -> Result<(), String> {
+pub fn check_room(view: &View, home: &str, saved: &BackupStatus) -> Result<(), String> {
     let needs = [
-        ("requests.storage", saved["size"].clone()),
-        ("persistentvolumeclaims", json!(list(&saved["volumes"]).len())),
-        ("pods", json!(list(&saved["ordinals"]).len())),
+        ("requests.storage", json!(saved.size)),
+        ("persistentvolumeclaims", json!(saved.volumes.len())),
+        ("pods", json!(saved.ordinals.len())),
     ];
     let is_for_all = |quota: &Value| quota["spec"]["scopes"].is_null() && quota["spec"]["scopeSelector"].is_null();
     for quota in view.list(QUOTA, home).filter(|quota| is_for_all(&quota.value())) {
@@ -138,13 +140,13 @@ pub fn check_room(view: &View, home: &str, saved: &Value) -> Result<(), String> 
 }
 
 /// Other provisioners do not restore across namespaces.
-pub fn check_classes(view: &View, saved: &Value) -> Result<(), String> {
-    let claims = list(&saved["statefulSet"]["spec"]["volumeClaimTemplates"]).iter().chain(list(&saved["volumes"]));
-    for spec in claims.filter_map(|claim| claim.get("spec")) {
+pub fn check_classes(view: &View, saved: &BackupStatus) -> Result<(), String> {
+    let of_templates = list(&saved.set_spec()["volumeClaimTemplates"]).iter().filter_map(|claim| claim.get("spec"));
+    for spec in of_templates.chain(saved.volumes.iter().filter_map(|volume| volume.spec.as_ref())) {
         let name =
             spec["storageClassName"].as_str().map(str::to_owned).or_else(|| default_storage_class(view.snapshot));
         if let Some(class) = name.and_then(|name| view.get(STORAGE_CLASS, "", &name))
-            && !directory::serves(view, class.value()["provisioner"].as_str().unwrap_or_default())
+            && !directory::serves(view, &class.view::<StorageClass>().provisioner)
         {
             return Err(format!("storage class {} has a provisioner that drills do not support", class.key.name));
         }

@@ -1,5 +1,7 @@
 //! When a drill begins, what it makes, and how it ends.
 
+use stead_json::{Value, json};
+
 use super::*;
 use crate::facts::names::QUOTA;
 use crate::fixture::{World, merge, show};
@@ -114,12 +116,13 @@ fn only_a_new_schedule_drills_a_backup_that_was_taken_by_hand() {
 
 #[test]
 fn a_confined_set_has_nothing_of_the_node_or_the_original() {
+    let saved = |pod| BackupStatus::of_value(&json!({"status": saved(pod)}));
     let claim = |name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}});
     let volumes = json!([{"name": "a", "hostPath": {}}, {"name": "b", "nfs": {}}, claim("shared"), claim("own")]);
     let mut status =
         saved(json!({"hostNetwork": true, "volumes": volumes, "containers": [{"ports": [{"hostPort": 80}]}]}));
     assert_eq!(confinement::confine(&mut status).unwrap(), ["a", "b", "shared"]);
-    assert!(!status.to_string().contains("host"), "{status}");
+    assert!(!json!(status).to_string().contains("host"), "{status:?}");
     for security in [json!({"privileged": true}), json!({"capabilities": {"add": ["SYS_ADMIN"]}})] {
         assert!(confinement::confine(&mut saved(json!({"initContainers": [{"securityContext": security}]}))).is_err());
     }
