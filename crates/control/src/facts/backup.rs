@@ -3,6 +3,7 @@
 use stead_api::{Key, Object};
 use stead_apiserver::admission::DRILL_OF;
 pub use stead_apiserver::admission::{DRILL_REQUEST, HOOKS_ONLY};
+use stead_kinds::stead::set_backup::BackupSpec;
 use stead_store::Snapshot;
 
 use crate::facts::names::{NAMESPACE, SET_BACKUP, STATEFUL_SET};
@@ -31,8 +32,9 @@ pub fn made_for(backup: &Object) -> Option<(OwnerId, i64)> {
     Some((OwnerId::controlling(backup)?, ordinal_in(&set.name, backup.key.name.strip_suffix(SEED_SUFFIX)?)?))
 }
 
-pub fn set_of(backup: &Object) -> Key {
-    Key::new(STATEFUL_SET, &backup.key.namespace, backup.value()["spec"]["statefulSet"].as_str().unwrap_or_default())
+/// The StatefulSet of a backup, unless its spec cannot be read.
+pub fn set_of(backup: &Object) -> Option<Key> {
+    Some(Key::new(STATEFUL_SET, &backup.key.namespace, &BackupSpec::of(backup).ok()?.stateful_set))
 }
 
 /// The SetBackup whose drill has made a namespace. Only controllers can write that annotation.

@@ -1,15 +1,16 @@
 //! The SetBackups of each schedule by their state, and the complete ones of each replica by their age. Those that are
-//! being deleted are left out.
+//! being deleted or cannot be read are left out, so they neither expire nor displace another.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use stead_api::{Key, Object};
 use stead_kinds::stead::Phase;
+use stead_kinds::stead::set_backup::SetBackup;
 
 use super::storage::change;
-use crate::facts;
 use crate::facts::backup::{schedule_of, set_of};
+use crate::facts::names::STATEFUL_SET;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BackupState {
@@ -37,9 +38,9 @@ impl Backups {
     }
 
     fn change(&mut self, backup: &Object, is_added: bool) {
-        let set = set_of(backup);
-        let status = &backup.value()["status"];
-        let state = match Phase::of(backup) {
+        let Ok(SetBackup { spec, status }) = SetBackup::of(backup) else { return };
+        let set = Key::new(STATEFUL_SET, &backup.key.namespace, &spec.stateful_set);
+        let state = match status.phase {
             Phase::Ready => BackupState::Ready,
             Phase::Unavailable => BackupState::Unavailable,
             Phase::Failed => BackupState::Failed,
@@ -48,9 +49,8 @@ impl Backups {
         for schedule in schedule_of(backup) {
             change(&mut self.of_schedule, &(schedule, set.clone(), state), backup.key.clone(), is_added);
         }
-        let started = status["startTime"].as_str().and_then(|text| text.parse().ok());
-        let Some(started) = started.filter(|_| state == BackupState::Ready) else { return };
-        for ordinal in facts::list(&status["volumes"]).iter().filter_map(|volume| volume["ordinal"].as_i64()) {
+        let Some(started) = status.start_time.filter(|_| state == BackupState::Ready) else { return };
+        for ordinal in status.volumes.iter().filter_map(|volume| volume.ordinal) {
             change(&mut self.of_replica, &(set.clone(), ordinal), (started, backup.key.clone()), is_added);
         }
     }
@@ -61,8 +61,8 @@ impl Backups {
         schedule: &Object,
         state: BackupState,
     ) -> impl DoubleEndedIterator<Item = &Key> + ExactSizeIterator + use<'_> {
-        let group = (schedule.key.clone(), set_of(schedule), state);
-        self.of_schedule.get(&group).map(BTreeSet::iter).unwrap_or_default()
+        let group = set_of(schedule).and_then(|set| self.of_schedule.get(&(schedule.key.clone(), set, state)));
+        group.map(BTreeSet::iter).unwrap_or_default()
     }
 
     /// The complete backups with volumes of a replica, newest first.

@@ -58,7 +58,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kind: POD, keys: sets_of_pod },
         Watch { kind: CONTROLLER_REVISION, keys: sets_of_revision },
         Watch { kind: CLAIM, keys: sets_of_claim },
-        Watch { kind: SET_BACKUP, keys: |_, event| vec![set_of(&event.object)] },
+        Watch { kind: SET_BACKUP, keys: |_, event| Vec::from_iter(set_of(&event.object)) },
     ],
     group_watches: &[],
     reconcile,

@@ -9,6 +9,7 @@ use stead_kinds::persistentvolume::disks;
 use stead_kinds::persistentvolume::identity::{ADOPT, HELD, NOTICE, Record, Report, SUPERSEDED};
 use stead_kinds::persistentvolume::moves::{DISPLACED_FROM, Move};
 use stead_kinds::persistentvolume::{directory, replicas};
+use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus};
 
 use super::Link;
 use crate::facts::backup::{MANAGED_BY, RETAINED_ID};
@@ -93,10 +94,9 @@ pub fn of_content(content: &Object) -> Vec<Link> {
 }
 
 pub fn of_backup(backup: &Object) -> Vec<Link> {
-    let value = backup.value();
-    let names =
-        crate::facts::status::list(&value["status"]["volumes"]).iter().filter_map(|volume| volume["snapshot"].as_str());
-    let repository = value["spec"]["repository"].as_str().map(|name| Key::new(REPOSITORY, "", name));
+    let status = BackupStatus::of(backup);
+    let names = status.volumes.iter().filter_map(|volume| volume.snapshot.as_deref());
+    let repository = BackupSpec::of(backup).ok().and_then(|spec| Some(Key::new(REPOSITORY, "", &spec.repository?)));
     names.map(|name| Key::new(SNAPSHOT, &backup.key.namespace, name)).chain(repository).map(Link::To).collect()
 }
 

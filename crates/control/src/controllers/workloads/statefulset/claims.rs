@@ -37,7 +37,9 @@ pub fn create_missing(set: &Set, ordinal: i64, plan: &mut Plan) -> bool {
         let name = name_of(set, template, ordinal);
         let what = |middle: &str| format!("Create Claim {name} {middle}Pod {pod} in StatefulSet {}", set.name());
         let mut claim = new(set, template, ordinal, value);
-        seeds.iter().filter(|seed| seed["template"] == template).for_each(|seed| super::seed::apply(&mut claim, seed));
+        for seed in seeds.iter().filter(|seed| seed.is_for(template)) {
+            seed.apply(&mut claim);
+        }
         plan.actions.push(Action::Create {
             kind: CLAIM,
             value: claim,

@@ -55,7 +55,7 @@ pub const CONTROLLER: Controller = Controller {
     ],
     group_watches: &[
         Watch { kind: NODE, keys: woken_by_node },
-        Watch { kind: SET_BACKUP, keys: |_, event| pending(Some(crate::facts::backup::set_of(&event.object))) },
+        Watch { kind: SET_BACKUP, keys: |_, event| pending(crate::facts::backup::set_of(&event.object)) },
         Watch {
             kind: STATEFUL_SET,
             keys: |_, event| if has_seeds(&event.object) { pending(Some(event.key().clone())) } else { Vec::new() },

@@ -9,8 +9,10 @@ use std::sync::Arc;
 
 use stead_api::Object;
 use stead_json::{Value, json};
+use stead_kinds::defaulting::put;
 use stead_kinds::statefulset::options::LostVolume;
 use stead_kinds::stead::Phase;
+use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, CopiedClaim, SetBackup};
 
 use super::pods::Pods;
 use super::set::{Set, note};
@@ -24,6 +26,41 @@ use crate::plan::Plan;
 
 const RETRY_SECONDS: i64 = 30;
 
+/// What a new claim starts with.
+pub enum Seed {
+    Backup(Box<CopiedClaim>),
+    /// The replica's old volume, which has returned.
+    Volume {
+        template: String,
+        name: String,
+    },
+}
+
+impl Seed {
+    fn of_backup(volumes: Vec<CopiedClaim>) -> Vec<Seed> {
+        volumes.into_iter().map(|volume| Seed::Backup(Box::new(volume))).collect()
+    }
+
+    pub fn is_for(&self, wanted: &str) -> bool {
+        match self {
+            Seed::Backup(volume) => volume.has_template(wanted),
+            Seed::Volume { template, .. } => template == wanted,
+        }
+    }
+
+    pub fn apply(&self, claim: &mut Value) {
+        match self {
+            Seed::Backup(volume) => backup::restore_into(claim, volume),
+            Seed::Volume { name, .. } => {
+                let spec = &mut claim["spec"];
+                spec["volumeName"] = json!(name);
+                put(spec, "dataSource", None);
+                put(spec, "dataSourceRef", None);
+            }
+        }
+    }
+}
+
 /// The backup that was made to start a replica.
 pub fn find<'a>(set: &Set<'a>, ordinal: i64) -> Option<&'a Arc<Object>> {
     set.view
@@ -36,15 +73,17 @@ fn name(set: &Set, ordinal: i64) -> String {
 }
 
 /// The volumes of a backup that the missing claims of a replica start with. `None` while they have to wait for those.
-pub fn volumes(set: &Set, ordinal: i64, plan: &mut Plan) -> Option<Vec<Value>> {
+pub fn volumes(set: &Set, ordinal: i64, plan: &mut Plan) -> Option<Vec<Seed>> {
     let missing = || set.claim_templates().filter(|(name, _)| claims::find(set, name, ordinal).is_none());
     if set.options.lost_volume != LostVolume::Wait
         && missing().next().is_some()
         && !lost_volume::abandoned(set, ordinal).is_empty()
     {
         let returned = lost_volume::returned(set, ordinal);
-        let entry =
-            |(template, volume): &(&str, &Arc<Object>)| json!({"template": template, "volumeName": &*volume.key.name});
+        let entry = |(template, volume): &(&str, &Arc<Object>)| Seed::Volume {
+            template: template.to_string(),
+            name: volume.key.name.to_string(),
+        };
         plan.wake(facts::after(set.view.now, lost_volume::LOOK_EVERY_SECONDS));
         return if returned.is_empty() {
             replacement(set, ordinal, plan)
@@ -60,17 +99,8 @@ pub fn volumes(set: &Set, ordinal: i64, plan: &mut Plan) -> Option<Vec<Value>> {
     let Some(&(_, before)) = copied.first() else { return Some(Vec::new()) };
     let source = Pods::of(set).member(set, before).filter(|member| member.is_running_and_available());
     let mut volumes = copy_of(set, ordinal, source.map(|member| member.ordinal), plan)?;
-    volumes.retain(|volume| copied.iter().any(|(name, _)| volume["template"] == **name));
+    volumes.retain(|volume| copied.iter().any(|(name, _)| volume.is_for(name)));
     Some(volumes)
-}
-
-/// Makes a new claim start with one of these volumes: a snapshot, or the replica's old volume.
-pub fn apply(claim: &mut Value, seed: &Value) {
-    let Some(name) = seed.get("volumeName") else { return backup::restore_into(claim, seed) };
-    claim["spec"]["volumeName"] = name.clone();
-    ["dataSource", "dataSourceRef"]
-        .iter()
-        .for_each(|field| stead_kinds::defaulting::put(&mut claim["spec"], field, None));
 }
 
 /// Without hooks a clone does as well as a backup.
@@ -84,7 +114,7 @@ pub fn needs_pod(set: &Set, template: &Value) -> bool {
 }
 
 /// The replacement for lost volumes. `None` as long as there is nothing.
-pub fn replacement(set: &Set, ordinal: i64, plan: &mut Plan) -> Option<Vec<Value>> {
+pub fn replacement(set: &Set, ordinal: i64, plan: &mut Plan) -> Option<Vec<Seed>> {
     if set.options.lost_volume == LostVolume::CloneFromPeer {
         let pods = Pods::of(set);
         let leaders = pods.leaders(set);
@@ -93,19 +123,20 @@ pub fn replacement(set: &Set, ordinal: i64, plan: &mut Plan) -> Option<Vec<Value
     }
     let newest_first = set.view.index.backups.of_replica(&set.object.key, ordinal);
     newest_first.filter_map(|key| set.view.at(key)).find_map(|backup| {
-        let status = &backup.value()["status"];
-        let volumes: Vec<Value> =
-            facts::list(&status["volumes"]).iter().filter(|volume| volume["ordinal"] == ordinal).cloned().collect();
-        let has_all = set.claim_templates().all(|(name, _)| volumes.iter().any(|volume| volume["template"] == name));
-        has_all.then_some(volumes)
+        let mut volumes = BackupStatus::of(backup).volumes;
+        volumes.retain(|volume| volume.ordinal == Some(ordinal));
+        let has_all = set.claim_templates().all(|(name, _)| volumes.iter().any(|volume| volume.has_template(name)));
+        has_all.then(|| Seed::of_backup(volumes))
     })
 }
 
-fn copy_of(set: &Set, ordinal: i64, source: Option<i64>, plan: &mut Plan) -> Option<Vec<Value>> {
+fn copy_of(set: &Set, ordinal: i64, source: Option<i64>, plan: &mut Plan) -> Option<Vec<Seed>> {
     let Some(seed) = find(set, ordinal) else {
         let source = source?;
-        plan.create(SET_BACKUP, json!({"apiVersion": backup::API_VERSION, "kind": "SetBackup", "spec": {"statefulSet": set.name(), "ordinal": source},
-            "metadata": {"name": name(set, ordinal), "namespace": set.namespace(), "ownerReferences": [set.owner_reference()]}}));
+        let spec = BackupSpec { ordinal: Some(source), ..BackupSpec::of_set(set.name()) };
+        let metadata = json!({"name": name(set, ordinal), "namespace": set.namespace(),
+            "ownerReferences": [set.owner_reference()]});
+        plan.create(SET_BACKUP, spec.object(metadata));
         plan.note(note(
             set,
             true,
@@ -114,15 +145,16 @@ fn copy_of(set: &Set, ordinal: i64, source: Option<i64>, plan: &mut Plan) -> Opt
         ));
         return None;
     };
-    let (status, again) = (&seed.value()["status"], facts::after(seed.meta.creation_timestamp?, RETRY_SECONDS));
+    let status = SetBackup::of(seed).ok()?.status;
+    let again = facts::after(seed.meta.creation_timestamp?, RETRY_SECONDS);
     if seed.meta.is_deleting() {
         return None;
     }
-    match Phase::of(seed) {
-        Phase::Ready => return Some(facts::list(&status["volumes"]).to_vec()),
+    match status.phase {
+        Phase::Ready => return Some(Seed::of_backup(status.volumes)),
         Phase::Failed | Phase::Unavailable if again <= set.view.now => plan.delete(seed),
         Phase::Failed | Phase::Unavailable => {
-            plan.note(note(set, false, "FailedSeeding", status["message"].as_str().unwrap_or_default().into()));
+            plan.note(note(set, false, "FailedSeeding", status.message.unwrap_or_default()));
             plan.wake(again);
         }
         _ => {}
