@@ -6,7 +6,7 @@
 //!
 //! Guarantees: a set has one backup under way at a time. Nothing is copied unless the first hook has succeeded in every
 //! pod. The second hook runs whatever has failed, also if the backup is deleted meanwhile. A failed backup keeps no
-//! snapshots.
+//! snapshots. An object that does not decode is left alone, and its condition Ready says why.
 
 pub mod configuration;
 mod contents;
@@ -18,12 +18,17 @@ pub mod retained;
 pub mod schedule;
 mod snapshots;
 pub mod stored;
+#[cfg(test)]
+mod tests;
 
 use stead_api::{Key, Object, Quantity};
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
 use stead_kinds::statefulset::options::Hook;
-use stead_kinds::stead::Phase;
+use stead_kinds::stead::condition::{Condition, READY, REFUSED, UNREADABLE};
+use stead_kinds::stead::repository::RepositoryStatus;
+use stead_kinds::stead::set_backup::{BackupStatus, CopiedClaim, SetBackup};
+use stead_kinds::stead::{Phase, Phased};
 use stead_store::Event;
 
 use crate::controllers::workloads::statefulset::set::Set;
@@ -36,7 +41,6 @@ use crate::plan::group::Group;
 use crate::plan::hook::{self, Outcome};
 use crate::plan::{Controller, Note, Plan, RefusalCondition, Settles, View, Watch};
 
-pub const API_VERSION: &str = "stead.local/v1";
 /// Keeps a backup until the pods are resumed.
 const RESUME: &str = "stead.local/resume-pods";
 
@@ -75,8 +79,10 @@ fn unfinished(view: &View, event: &Event) -> Vec<Key> {
 }
 
 fn woken_by_repository(_: &View, event: &Event) -> Vec<Group> {
-    let state =
-        |one: &Object| (one.meta.generation, ["id", "openError"].map(|field| one.value()["status"][field].clone()));
+    let state = |one: &Object| {
+        let status = RepositoryStatus::of(one);
+        (one.meta.generation, status.id, status.open_error)
+    };
     let is_news = event.deleted || event.old.as_ref().is_none_or(|old| state(old) != state(&event.object));
     Vec::from_iter(is_news.then(|| Group::Linked(Link::To(event.key().clone()))))
 }
@@ -93,19 +99,9 @@ fn is_under_way(phase: Phase) -> bool {
 }
 
 /// Writes the status of a backup or a restore, if it has changed.
-fn show(view: &View, object: &Object, mut value: Value, phase: Phase, message: Option<String>, plan: &mut Plan) {
-    let mut conditions = facts::list(&value["status"]["conditions"]).to_vec();
-    let is_ready = if phase == Phase::Ready { "True" } else { "False" };
-    facts::set_condition(
-        &mut conditions,
-        json!({"type": "Ready", "status": is_ready, "reason": phase, "lastTransitionTime": facts::time(view.now)}),
-    );
-    value["status"]["conditions"] = json!(conditions);
-    value["status"]["phase"] = json!(phase);
-    put(&mut value["status"], "message", message.map(Value::from));
-    if value["status"] != object.value()["status"] {
-        plan.update_status(object.key.kind, value);
-    }
+fn show(view: &View, object: &Object, mut status: impl Phased, phase: Phase, message: Option<String>, plan: &mut Plan) {
+    status.set_phase(phase, message, view.now);
+    plan.set_status(object, &status);
 }
 
 /// Shows a refused write of the plan, as by a quota, in a condition.
@@ -114,7 +110,7 @@ fn on_refusal(key: &Key, condition: &'static str) -> Option<RefusalCondition> {
         about: key.clone(),
         condition,
         status: "False",
-        reason: "FailedCreate",
+        reason: REFUSED,
         prefix: "",
         replaces: true,
     })
@@ -123,15 +119,30 @@ fn on_refusal(key: &Key, condition: &'static str) -> Option<RefusalCondition> {
 fn reconcile(view: &View, key: &Key) -> Plan {
     let mut plan = Plan::none();
     let Some(backup) = view.at(key) else { return plan };
-    let mut value = backup.value();
-    let phase = Phase::of(backup);
-    if value["spec"]["schedule"].is_string() {
-        return schedule::reconcile(view, backup);
+    let mut state = match SetBackup::of(backup) {
+        Ok(state) => state,
+        Err(why) => {
+            // The phase and its message stay, so that the backup goes on from there once it can be read.
+            let mut status = BackupStatus::of(backup);
+            status.conditions.set(Condition::unreadable(&why), view.now);
+            plan.set_status(backup, &status);
+            return plan;
+        }
+    };
+    let phase = state.status.phase;
+    if state.status.conditions.get(READY).is_some_and(|ready| ready.reason == UNREADABLE) {
+        state.status.conditions.set(Condition::of_phase(phase), view.now);
+        plan.set_status(backup, &state.status);
+        return plan;
+    }
+    if state.spec.schedule.is_some() {
+        return schedule::reconcile(view, backup, state);
     }
     if backup.meta.annotation(facts::backup::HOOKS_ONLY).is_some() {
-        return hooks_only::reconcile(view, backup);
+        return hooks_only::reconcile(view, backup, state);
     }
-    if stored::protect(view, backup, &mut plan) {
+    let has_repository = state.spec.repository.is_some();
+    if stored::protect(view, backup, has_repository, &mut plan) {
         return plan;
     }
     let is_active = is_under_way(phase) || phase == Phase::Pending && !backup.meta.is_deleting();
@@ -142,85 +153,81 @@ fn reconcile(view: &View, key: &Key) -> Plan {
             snapshots::discard(view, backup, &mut plan);
             configuration::discard(view, backup, &mut plan);
         }
-        (false, false) if stored::has_repository(&value) => stored::sync_backup(view, backup, &mut plan),
+        (false, false) if has_repository => stored::sync_backup(view, backup, state, &mut plan),
         (false, false) => {
-            let trouble = snapshots::trouble(view, backup);
+            let trouble = snapshots::trouble(view, backup, &state.status);
             let next = if trouble.is_some() { Phase::Unavailable } else { Phase::Ready };
-            let refusal = retained::mark(view, backup, &value["status"], &mut plan).err();
-            let message = trouble.or(refusal).or_else(|| contents::left_out(&value["status"]));
-            show(view, backup, value, next, message, &mut plan);
+            let refusal = retained::mark(view, backup, &state, &mut plan).err();
+            let message = trouble.or(refusal).or_else(|| contents::left_out(&state.status));
+            show(view, backup, state.status, next, message, &mut plan);
         }
         (true, false) if !backup.meta.is_deleting() => plan.update(SET_BACKUP, finalizers::with(backup, RESUME)),
         (true, _) => {
-            plan.on_refusal = on_refusal(key, "Ready");
-            let (next, message) = advance(view, backup, phase, &mut value, &mut plan);
+            plan.on_refusal = on_refusal(key, READY);
+            let (next, message) = advance(view, backup, &mut state, &mut plan);
             match (next, &message) {
                 (Phase::Ready, Some(left_out)) => plan.note(Note::warning(key, "BackupReady", left_out)),
                 (Phase::Ready, None) => plan.note(Note::normal(key, "BackupReady", "All volumes are copied")),
                 (Phase::Failed, Some(why)) => plan.note(Note::warning(key, "BackupFailed", why)),
                 _ => {}
             }
-            show(view, backup, value, next, message, &mut plan);
+            show(view, backup, state.status, next, message, &mut plan);
         }
     }
     plan
 }
 
 /// Does the work of a phase. Returns the phase after that, and its message.
-fn advance(view: &View, backup: &Object, phase: Phase, value: &mut Value, plan: &mut Plan) -> (Phase, Option<String>) {
-    if value["spec"]["retainedFrom"].is_string() {
-        return retained::adopt(view, backup, value, plan)
+fn advance(view: &View, backup: &Object, state: &mut SetBackup, plan: &mut Plan) -> (Phase, Option<String>) {
+    let phase = state.status.phase;
+    if state.spec.retained_from.is_some() {
+        return retained::adopt(view, backup, state, plan)
             .map_or_else(|why| (Phase::Pending, Some(why)), |()| (Phase::Unavailable, None));
     }
-    let name = value["spec"]["statefulSet"].as_str().unwrap_or_default();
+    let name = &state.spec.stateful_set;
     let Some(set) = view.get(STATEFUL_SET, &backup.key.namespace, name).map(|set| Set::of(*view, set)) else {
         return (
             if phase == Phase::Pending { Phase::Pending } else { Phase::Failed },
             Some(format!("statefulset \"{name}\" not found")),
         );
     };
+    let refusal = state.status.conditions.refusal();
     let hooks = &set.options.hooks;
     let (same, next, outcome) = match phase {
         Phase::Pending => {
-            if let Err(why) = contents::record(&set, backup, value) {
+            if let Err(why) = contents::record(&set, backup, state) {
                 return (Phase::Pending, Some(why));
             }
             if facts::backup::made_for(backup).is_none() {
-                configuration::take(view, backup, &mut value["status"], plan);
+                configuration::take(view, backup, &mut state.status, plan);
             }
             return (Phase::Preparing, None);
         }
         Phase::Resuming => {
-            let failure = value["status"]["message"].as_str().map(str::to_owned);
+            let failure = state.status.message.clone();
             return match run_in_pods(&set, backup, hooks.after_snapshot.as_ref(), plan) {
                 Ok(false) => (Phase::Resuming, failure),
-                Ok(true) if failure.is_none() && stored::has_repository(value) => (Phase::Uploading, None),
+                Ok(true) if failure.is_none() && state.spec.repository.is_some() => (Phase::Uploading, None),
                 outcome => failure
                     .or(outcome.err())
-                    .map_or((Phase::Ready, contents::left_out(&value["status"])), |why| (Phase::Failed, Some(why))),
+                    .map_or((Phase::Ready, contents::left_out(&state.status)), |why| (Phase::Failed, Some(why))),
             };
         }
         _ if backup.meta.is_deleting() => return (Phase::Resuming, Some("the backup was deleted".into())),
         // The pods must not wait between their hooks until a quota allows the snapshots.
-        _ if refusal(value).is_some() => return (Phase::Resuming, refusal(value)),
+        _ if refusal.is_some() => return (Phase::Resuming, refusal),
         Phase::Preparing => {
             (Phase::Preparing, Phase::Copying, run_in_pods(&set, backup, hooks.before_snapshot.as_ref(), plan))
         }
-        _ => (Phase::Copying, Phase::Resuming, snapshots::take(view, backup, &mut value["status"], plan)),
+        _ => (Phase::Copying, Phase::Resuming, snapshots::take(view, backup, state, plan)),
     };
     outcome.map_or_else(|why| (Phase::Resuming, Some(why)), |is_done| (if is_done { next } else { same }, None))
-}
-
-/// Why a write for this backup or restore was refused.
-fn refusal(value: &Value) -> Option<String> {
-    let refused = facts::list(&value["status"]["conditions"]).iter().find(|one| one["reason"] == "FailedCreate")?;
-    refused["message"].as_str().map(str::to_owned)
 }
 
 /// Runs a hook in the pods of a backup. Returns whether it has ended in all, and a failure only then.
 fn run_in_pods(set: &Set, backup: &Object, hook: Option<&Hook>, plan: &mut Plan) -> Result<bool, String> {
     let Some(hook) = hook else { return Ok(true) };
-    let ordinals = contents::ordinals(&backup.value()["status"]);
+    let ordinals = BackupStatus::of(backup).replicas();
     let mut is_over = true;
     let mut failure = None;
     // The volumes of a replica without a pod on a node are at rest, and no node would answer for it.
@@ -244,19 +251,19 @@ fn run_in_pods(set: &Set, backup: &Object, hook: Option<&Hook>, plan: &mut Plan)
 }
 
 /// Makes a new claim start with a volume of a backup's status, and at least as large.
-pub fn restore_into(claim: &mut Value, volume: &Value) {
+pub fn restore_into(claim: &mut Value, volume: &CopiedClaim) {
     claim["metadata"]["annotations"][NEEDS_SOURCE] = json!("true");
     ["dataSource", "dataSourceRef", "volumeName", "selector"]
         .iter()
         .for_each(|field| put(&mut claim["spec"], field, None));
-    if let Some(source) = volume.get("source") {
-        claim["metadata"]["annotations"][stored::RESTORED_CLAIM] = volume["claim"].clone();
+    if let Some(source) = &volume.source {
+        claim["metadata"]["annotations"][stored::RESTORED_CLAIM] = json!(volume.claim);
         claim["spec"]["dataSourceRef"] = source.clone();
     } else {
         claim["spec"]["dataSource"] =
-            json!({"apiGroup": "snapshot.storage.k8s.io", "kind": "VolumeSnapshot", "name": volume["snapshot"]});
+            json!({"apiGroup": "snapshot.storage.k8s.io", "kind": "VolumeSnapshot", "name": volume.snapshot});
     }
-    request_at_least(&mut claim["spec"], &volume["size"]);
+    request_at_least(&mut claim["spec"], &json!(volume.size));
 }
 
 /// A copy cannot be smaller than its source.

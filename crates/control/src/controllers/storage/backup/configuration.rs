@@ -13,11 +13,12 @@ use serde::Deserialize;
 use stead_api::{KindName, Object};
 use stead_apiserver::admission::MAY_COPY;
 use stead_json::{Value, json};
-use stead_kinds::defaulting::{put, put_list};
+use stead_kinds::defaulting::put;
 use stead_kinds::statefulset::overrides;
+use stead_kinds::stead::API_VERSION;
+use stead_kinds::stead::set_backup::{BackupStatus, ConfigurationEntry};
 use stead_store::Snapshot;
 
-use super::{API_VERSION, contents};
 use crate::facts;
 use crate::facts::names::{CONFIG_MAP, SECRET, SET_BACKUP};
 use crate::plan::{Plan, View, lookup};
@@ -27,26 +28,31 @@ const COPIES_MAX: usize = 64;
 const ROOT_CERTIFICATE: &str = "kube-root-ca.crt";
 
 /// The kind of an entry of `status.configuration`.
-pub fn kind_of(entry: &Value) -> KindName {
-    if entry["resource"] == SECRET { SECRET } else { CONFIG_MAP }
+pub fn kind_of(entry: &ConfigurationEntry) -> KindName {
+    if entry.resource == SECRET { SECRET } else { CONFIG_MAP }
 }
 
 pub fn may_copy(owner: &Object, kind: KindName) -> bool {
     owner.meta.annotation(MAY_COPY).is_some_and(|list| list.split(',').any(|word| word == kind))
 }
 
-pub fn find_copy<'a>(snapshot: &'a Snapshot, namespace: &str, entry: &Value) -> Option<&'a Arc<Object>> {
-    snapshot.find(kind_of(entry), namespace, entry["copy"].as_str()?)
+pub fn find_copy<'a>(snapshot: &'a Snapshot, namespace: &str, entry: &ConfigurationEntry) -> Option<&'a Arc<Object>> {
+    snapshot.find(kind_of(entry), namespace, entry.copy.as_ref()?)
 }
 
-/// The copy of an entry for a SetBackup or a SetRestore. It has no labels and no type, so no operator acts on it.
-pub fn new_copy(owner: &Object, entry: &Value, original: &Value) -> Value {
-    let hash = digest(&SHA256, entry["name"].as_str().unwrap_or_default().as_bytes());
+/// The name of the copy that a SetBackup or a SetRestore has of an entry.
+pub fn copy_name(owner: &Object, entry: &ConfigurationEntry) -> String {
+    let hash = digest(&SHA256, entry.name.as_bytes());
     let suffix = hash.as_ref()[..8].iter().fold(0u64, |sum, byte| (sum << 8) | u64::from(*byte));
+    format!("backup-{}-{suffix:016x}", owner.meta.uid)
+}
+
+/// That copy. It has no labels and no type, so no operator acts on it.
+pub fn new_copy(owner: &Object, entry: &ConfigurationEntry, original: &Value) -> Value {
     let owner_kind = if owner.key.kind == SET_BACKUP { "SetBackup" } else { "SetRestore" };
     let mut copy = data_of(original);
     copy["immutable"] = json!(true);
-    copy["metadata"] = json!({"name": format!("backup-{}-{suffix:016x}", owner.meta.uid),
+    copy["metadata"] = json!({"name": copy_name(owner, entry),
         "namespace": &*owner.key.namespace,
         "ownerReferences": [facts::controller_reference(API_VERSION, owner_kind, owner)]});
     copy
@@ -58,10 +64,10 @@ pub fn data_of(object: &Value) -> Value {
 }
 
 /// What the pods of a backup's status name, also through the overrides of single replicas.
-fn references(status: &Value) -> BTreeSet<(KindName, String)> {
+fn references(status: &BackupStatus) -> BTreeSet<(KindName, String)> {
     let mut all = BTreeSet::new();
-    for ordinal in contents::ordinals(status) {
-        let template = overrides::applied(&status["statefulSet"]["spec"]["template"], ordinal);
+    for ordinal in status.replicas() {
+        let template = overrides::applied(&status.set_spec()["template"], ordinal);
         all.extend(stead_kinds::pod::references(&Pod::deserialize(&template).unwrap_or_default()));
     }
     all.retain(|(kind, name)| *kind == SECRET || *kind == CONFIG_MAP && name != ROOT_CERTIFICATE);
@@ -69,35 +75,35 @@ fn references(status: &Value) -> BTreeSet<(KindName, String)> {
 }
 
 /// Makes the copies and lists them in the status. After a refusal, as by a quota, the backup goes on without the rest.
-pub(super) fn take(view: &View, backup: &Object, status: &mut Value, plan: &mut Plan) {
+pub(super) fn take(view: &View, backup: &Object, status: &mut BackupStatus, plan: &mut Plan) {
     let namespace = &*backup.key.namespace;
-    let refusal = super::refusal(&backup.value());
+    let refusal = BackupStatus::of(backup).conditions.refusal();
     let mut entries = Vec::new();
     for (kind, name) in references(status) {
-        let mut entry = json!({"resource": kind, "name": name});
-        let original = view.get(kind, namespace, &name).map_or(Value::Null, |found| found.value());
-        let copy = new_copy(backup, &entry, &original);
-        let is_made = view.get(kind, namespace, copy["metadata"]["name"].as_str().unwrap_or_default()).is_some();
+        let mut entry = ConfigurationEntry { resource: kind.into(), name, ..ConfigurationEntry::default() };
+        let original = view.get(kind, namespace, &entry.name).map_or(Value::Null, |found| found.value());
+        let copy = copy_name(backup, &entry);
+        let is_made = view.get(kind, namespace, &copy).is_some();
         if !may_copy(backup, kind) {
-            entry["reason"] = json!(lacks_right(kind));
+            entry.reason = Some(lacks_right(kind));
         } else if original.is_null() {
-            entry["reason"] = json!("it did not exist");
+            entry.reason = Some("it did not exist".into());
         } else if original["type"] == "kubernetes.io/service-account-token" {
-            entry["reason"] = json!("it is the token of a service account");
+            entry.reason = Some("it is the token of a service account".into());
         } else if entries.len() >= COPIES_MAX {
-            entry["reason"] = json!(format!("a backup has at most {COPIES_MAX} Secrets and ConfigMaps"));
+            entry.reason = Some(format!("a backup has at most {COPIES_MAX} Secrets and ConfigMaps"));
         } else if refusal.is_some() && !is_made {
-            entry["reason"] = json!(refusal);
+            entry.reason.clone_from(&refusal);
         } else {
-            entry["copy"] = copy["metadata"]["name"].clone();
-            put(&mut entry, "type", original.get("type").cloned());
+            entry.copy = Some(copy);
+            entry.r#type = original["type"].as_str().map(str::to_owned);
             if !is_made {
-                plan.create(kind, copy);
+                plan.create(kind, new_copy(backup, &entry, &original));
             }
         }
         entries.push(entry);
     }
-    put_list(status, "configuration", entries);
+    status.configuration = entries;
 }
 
 fn lacks_right(kind: KindName) -> String {
@@ -113,32 +119,41 @@ fn gap(kind: KindName, name: &str, why: &str) -> String {
     format!("{} {name} is left out: {why}", kind.trim_end_matches('s'))
 }
 
-pub(super) fn left_out(status: &Value) -> impl Iterator<Item = String> {
-    let entries = facts::list(&status["configuration"]).iter();
-    entries.filter_map(|entry| Some(gap(kind_of(entry), entry["name"].as_str()?, entry["reason"].as_str()?)))
+pub(super) fn left_out(status: &BackupStatus) -> impl Iterator<Item = String> {
+    status.configuration.iter().filter_map(|entry| Some(gap(kind_of(entry), &entry.name, entry.reason.as_ref()?)))
 }
 
 /// Creates what the restore's namespace lacks from the copies in `source`. Returns what is not as in the backup.
-pub(super) fn restore(view: &View, restore: &Object, source: &str, saved: &Value, plan: &mut Plan) -> Vec<String> {
+pub(super) fn restore(
+    view: &View,
+    restore: &Object,
+    source: &str,
+    saved: &BackupStatus,
+    plan: &mut Plan,
+) -> Vec<String> {
     let namespace = &*restore.key.namespace;
     let mut gaps = Vec::new();
     for (kind, name) in references(saved) {
-        let is_it = |entry: &&Value| entry["resource"] == kind && entry["name"] == *name;
-        let entry = facts::list(&saved["configuration"]).iter().find(is_it).cloned().unwrap_or(Value::Null);
-        let copy = find_copy(view.snapshot, source, &entry).filter(|_| may_copy(restore, kind));
-        match (view.get(kind, namespace, &name), copy.map(|copy| data_of(&copy.value()))) {
+        let existing = view.get(kind, namespace, &name);
+        let Some(entry) = saved.configuration.iter().find(|entry| entry.resource == kind && entry.name == name) else {
+            if existing.is_none() {
+                gaps.push(gap(kind, &name, "the backup does not have it"));
+            }
+            continue;
+        };
+        let copy = find_copy(view.snapshot, source, entry).filter(|_| may_copy(restore, kind));
+        match (existing, copy.map(|copy| data_of(&copy.value()))) {
             (Some(known), Some(data)) if data_of(&known.value()) != data => {
                 gaps.push(gap(kind, &name, "one with other data exists"));
             }
             (Some(_), _) => {}
             (None, Some(mut data)) => {
                 data["metadata"] = json!({"name": name, "namespace": namespace});
-                put(&mut data, "type", entry.get("type").cloned());
+                put(&mut data, "type", entry.r#type.clone().map(Value::from));
                 plan.create(kind, data);
             }
-            (None, None) if entry.is_null() => gaps.push(gap(kind, &name, "the backup does not have it")),
             (None, None) if !may_copy(restore, kind) => gaps.push(gap(kind, &name, &lacks_right(kind))),
-            (None, None) => gaps.push(gap(kind, &name, entry["reason"].as_str().unwrap_or("its copy was deleted"))),
+            (None, None) => gaps.push(gap(kind, &name, entry.reason.as_deref().unwrap_or("its copy was deleted"))),
         }
     }
     gaps
@@ -158,10 +173,11 @@ mod tests {
         world.view().at(&Key::new(SET_BACKUP, namespace, "b")).unwrap().clone()
     }
 
-    fn back_up(rights: &str, before: Value) -> (World, Value) {
+    fn back_up(rights: &str, before: Value) -> (World, BackupStatus) {
         let mut world = World::of(r#"secret pw {"data": {"k": "c2VzYW1l"}}"#);
         let pod = json!({"containers": [{"name": "c", "envFrom": [{"secretRef": {"name": "pw"}}]}]});
-        let mut status = json!({"ordinals": [0], "statefulSet": {"spec": {"template": {"spec": pod}}}});
+        let stateful_set = json!({"spec": {"template": {"spec": pod}}});
+        let mut status = BackupStatus { ordinals: vec![0], stateful_set, ..BackupStatus::default() };
         let backup = owner(&mut world, "default", rights, before);
         let mut plan = Plan::none();
         take(&world.view(), &backup, &mut status, &mut plan);
@@ -178,14 +194,14 @@ mod tests {
         for (rights, before, why) in [("configmaps", json!({}), "include secrets"), ("secrets", refused, "quota")] {
             let (world, status) = back_up(rights, before);
             assert_eq!(world.store.snapshot().count(SECRET), 1);
-            assert!(contents::left_out(&status).unwrap().ends_with(why));
+            assert!(left_out(&status).next().unwrap().ends_with(why));
         }
     }
 
     #[test]
     fn a_restore_creates_only_what_is_missing_and_allowed() {
         let (mut world, status) = back_up("secrets", json!({}));
-        assert!(!status.to_string().contains("c2VzYW1l"));
+        assert!(!json!(status).to_string().contains("c2VzYW1l"));
         world.put(SECRET, json!({"metadata": {"name": "pw", "namespace": "rotated"}, "data": {"k": "eA=="}}));
         for (namespace, rights, created, named) in
             [("new", "secrets", 1, 0), ("new", "", 0, 1), ("default", "secrets", 0, 0), ("rotated", "secrets", 0, 1)]

@@ -6,14 +6,14 @@
 //! restart, under another leader and in a restored cluster.
 
 use jiff::Timestamp;
-use stead_api::Object;
-use stead_json::{Value, json};
+use stead_api::{Key, Object};
 use stead_kinds::stead::Phase;
+use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
 
 use super::{RESUME, contents, is_under_way, run_in_pods, show};
 use crate::controllers::workloads::statefulset::set::Set;
-use crate::facts::backup::{HOOKS_ONLY, RELEASED, set_of};
-use crate::facts::names::{POD, SET_BACKUP};
+use crate::facts::backup::{HOOKS_ONLY, RELEASED};
+use crate::facts::names::{POD, SET_BACKUP, STATEFUL_SET};
 use crate::facts::{self, finalizers};
 use crate::plan::hook::{self, Outcome};
 use crate::plan::{Note, Plan, View};
@@ -23,9 +23,10 @@ const HELD_SECONDS_MAX: i64 = 3600;
 const RETURN_SECONDS: i64 = 300;
 const RETRY_SECONDS: i64 = 3;
 
-pub fn reconcile(view: &View, backup: &Object) -> Plan {
+pub fn reconcile(view: &View, backup: &Object, state: SetBackup) -> Plan {
+    let SetBackup { spec, mut status } = state;
     let mut plan = Plan::none();
-    let phase = Phase::of(backup);
+    let phase = status.phase;
     let asked = backup.meta.annotation(HOOKS_ONLY).unwrap_or_default();
     let created = backup.meta.creation_timestamp.unwrap_or(view.now);
     let is_inherited = asked.parse::<Timestamp>().unwrap_or(facts::after(created, 1)) < view.started;
@@ -42,34 +43,34 @@ pub fn reconcile(view: &View, backup: &Object) -> Plan {
         (false, false) => {}
         (true, false) if !backup.meta.is_deleting() => plan.update(SET_BACKUP, finalizers::with(backup, RESUME)),
         (true, _) => {
-            let mut value = backup.value();
-            let mut message = value["status"]["message"].as_str().map(str::to_owned);
-            let outcome = match view.at(&set_of(backup)).map(|set| Set::of(*view, set)) {
+            let set_key = Key::new(STATEFUL_SET, &backup.key.namespace, &spec.stateful_set);
+            let mut message = status.message.clone();
+            let outcome = match view.at(&set_key).map(|set| Set::of(*view, set)) {
                 None => Ok(Phase::Resumed),
                 Some(_) if !is_wanted && phase != Phase::Resuming => Ok(Phase::Resuming),
                 Some(set) if is_inherited && awaits_containers(&set, backup, &mut plan) => Ok(Phase::Resuming),
-                Some(set) => advance(&set, backup, &mut value, &mut plan),
+                Some(set) => advance(&set, backup, &mut status, &mut plan),
             };
             let next = outcome.unwrap_or_else(|why| {
-                plan.note(Note::warning(&set_of(backup), "BackupHookFailed", &why));
+                plan.note(Note::warning(&set_key, "BackupHookFailed", &why));
                 message.get_or_insert(why);
                 if phase == Phase::Resuming { Phase::Resumed } else { Phase::Resuming }
             });
-            show(view, backup, value, next, message, &mut plan);
+            show(view, backup, status, next, message, &mut plan);
         }
     }
     plan
 }
 
 /// Does the work of a phase, and returns the next.
-fn advance(set: &Set, backup: &Object, value: &mut Value, plan: &mut Plan) -> Result<Phase, String> {
+fn advance(set: &Set, backup: &Object, status: &mut BackupStatus, plan: &mut Plan) -> Result<Phase, String> {
     let hooks = &set.options.hooks;
-    Ok(match Phase::of(backup) {
+    Ok(match status.phase {
         Phase::Pending if contents::check_rivals(set, &[]).is_err() => Phase::Pending,
         Phase::Pending => {
             let pods = set.view.owned(&set.object.meta.uid).filter(|owned| owned.key.kind == POD);
             let ordinals = pods.filter_map(|pod| facts::ordinal::ordinal_in(set.name(), &pod.key.name));
-            value["status"]["ordinals"] = json!(ordinals.collect::<Vec<_>>());
+            status.ordinals = ordinals.collect();
             Phase::Preparing
         }
         Phase::Preparing if !run_in_pods(set, backup, hooks.before_snapshot.as_ref(), plan)? => Phase::Preparing,
@@ -85,7 +86,7 @@ fn awaits_containers(set: &Set, backup: &Object, plan: &mut Plan) -> bool {
     let is_early = view.now < facts::after(view.started, RETURN_SECONDS);
     let Some(after) = set.options.hooks.after_snapshot.as_ref().filter(|_| is_early) else { return false };
     let mut waits = false;
-    for ordinal in contents::ordinals(&backup.value()["status"]) {
+    for ordinal in BackupStatus::of(backup).replicas() {
         let pod = view.get(POD, set.namespace(), &set.pod_name(ordinal));
         if let Some(pod) = pod.filter(|pod| facts::is_controlled_by(pod, &set.object.meta.uid)) {
             match hook::outcome(view, pod, after, &backup.meta.uid, plan) {

@@ -8,8 +8,9 @@ use jiff::tz::TimeZone;
 use stead_api::{Key, Object};
 use stead_kinds::cronjob::schedule::Schedule;
 use stead_kinds::stead::Phase;
-use stead_kinds::stead::repository::{BackupRepository, Mode};
-use stead_kinds::stead::set_backup::SetBackup;
+use stead_kinds::stead::repository::{BackupRepository, Mode, RepositorySpec, RepositoryStatus};
+use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus};
+use stead_kinds::stead::set_restore::RestoreSpec;
 use stead_store::Snapshot;
 
 use crate::facts::names::{NAMESPACE, REPOSITORY, SET_BACKUP};
@@ -49,8 +50,8 @@ pub struct Due {
 }
 
 /// The operation that is due next. Times that were missed count once.
-pub fn next_due(snapshot: &Snapshot, repository: &Object) -> Due {
-    let BackupRepository { spec, status } = BackupRepository::of(repository);
+pub fn next_due(snapshot: &Snapshot, repository: &Object, state: &BackupRepository) -> Due {
+    let BackupRepository { spec, status } = state;
     if status.observed_generation != Some(repository.meta.generation) {
         return Due { at: Timestamp::MIN, operation: Operation::Open };
     }
@@ -88,12 +89,16 @@ pub fn next_due(snapshot: &Snapshot, repository: &Object) -> Due {
 }
 
 pub fn is_suspended(snapshot: &Snapshot, repository: &Object) -> bool {
-    cluster::is_suspended(snapshot, repository) && BackupRepository::of(repository).spec.access != Mode::ReadOnly
+    cluster::is_suspended(snapshot, repository)
+        && RepositorySpec::of(repository).is_ok_and(|spec| spec.access != Mode::ReadOnly)
 }
 
 /// The errors that have not been followed by a success.
 pub fn errors(snapshot: &Snapshot, repository: &Object) -> Option<String> {
-    let BackupRepository { spec, status } = BackupRepository::of(repository);
+    let BackupRepository { spec, status } = match BackupRepository::of(repository) {
+        Ok(state) => state,
+        Err(why) => return Some(why.to_string()),
+    };
     if status.open_error.is_some() {
         return status.open_error;
     } else if is_suspended(snapshot, repository) {
@@ -111,23 +116,27 @@ pub fn errors(snapshot: &Snapshot, repository: &Object) -> Option<String> {
 
 /// The repository that a SetBackup or a SetRestore names, or why it cannot use that now.
 pub fn of<'a>(snapshot: &'a Snapshot, user: &Object) -> Result<&'a Arc<Object>, String> {
-    let name = &user.value()["spec"]["repository"];
-    let repository = snapshot
-        .find(REPOSITORY, "", name.as_str().unwrap_or_default())
-        .ok_or_else(|| format!("backuprepository {name} not found"))?;
-    let BackupRepository { spec, status } = BackupRepository::of(repository);
+    let name = match user.key.kind {
+        SET_BACKUP => BackupSpec::of(user).map(|spec| spec.repository),
+        _ => RestoreSpec::of(user).map(|spec| spec.repository),
+    };
+    let name = name.map_err(|why| why.to_string())?.ok_or("it names no repository")?;
+    let repository =
+        snapshot.find(REPOSITORY, "", &name).ok_or_else(|| format!("backuprepository {name:?} not found"))?;
+    let BackupRepository { spec, status } =
+        BackupRepository::of(repository).map_err(|why| format!("backuprepository {name:?}: {why}"))?;
     let home = facts::backup::home_of(snapshot, &user.key.namespace);
-    if spec.namespaces.is_some_and(|all| !all.iter().any(|one| one == home)) {
-        return Err(format!("backuprepository {name} is not for this namespace"));
+    if !spec.is_for(home) {
+        return Err(format!("backuprepository {name:?} is not for this namespace"));
     }
-    if spec.access == Mode::ReadOnly && user.key.kind == SET_BACKUP && SetBackup::of(user).status.id.is_none() {
-        return Err(format!("backuprepository {name} is read-only"));
+    if spec.access == Mode::ReadOnly && user.key.kind == SET_BACKUP && BackupStatus::of(user).id.is_none() {
+        return Err(format!("backuprepository {name:?} is read-only"));
     }
     if let Some(why) = status.open_error {
-        return Err(format!("backuprepository {name}: {why}"));
+        return Err(format!("backuprepository {name:?}: {why}"));
     }
     if status.id.is_none() {
-        return Err(format!("backuprepository {name}: it has not been opened yet"));
+        return Err(format!("backuprepository {name:?}: it has not been opened yet"));
     }
     Ok(repository)
 }
@@ -135,23 +144,28 @@ pub fn of<'a>(snapshot: &'a Snapshot, user: &Object) -> Result<&'a Arc<Object>, 
 fn reconcile(view: &View, key: &Key) -> Plan {
     let mut plan = Plan::none();
     let Some(repository) = view.at(key).filter(|one| !one.meta.is_deleting()) else { return plan };
-    let due = next_due(view.snapshot, repository);
+    let errors = errors(view.snapshot, repository);
+    let Ok(state) = BackupRepository::of(repository) else {
+        super::show(view, repository, RepositoryStatus::of(repository), Phase::Unavailable, errors, &mut plan);
+        return plan;
+    };
+    let due = next_due(view.snapshot, repository, &state);
     if due.at <= view.now {
         plan.transfer(repository);
     }
     plan.wake(due.at.max(facts::after(view.now, ASK_EVERY_SECONDS)));
-    let status = BackupRepository::of(repository).status;
+    let status = state.status;
     let phase = match (&status.open_error, &status.id) {
         (Some(_), _) => Phase::Unavailable,
         (None, Some(_)) => Phase::Ready,
         (None, None) => Phase::Pending,
     };
-    let errors = errors(view.snapshot, repository);
     if let Some(why) = &errors
         && errors != status.message
     {
         plan.note(Note::warning(key, "RepositoryFailed", why));
     }
-    super::show(view, repository, repository.value(), phase, errors.or(status.progress), &mut plan);
+    let message = errors.or(status.progress.clone());
+    super::show(view, repository, status, phase, message, &mut plan);
     plan
 }

@@ -3,9 +3,12 @@
 
 use std::sync::Arc;
 
-use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Event, ObjectReference};
+use serde::Deserialize;
 use stead_api::Object;
 use stead_json::{Value, json};
+use stead_kinds::stead::API_VERSION;
+use stead_kinds::stead::set_backup::{BackupStatus, CopiedClaim, SetBackup};
 
 use crate::controllers::storage::volume::{directory, snapshot};
 use crate::facts;
@@ -18,20 +21,37 @@ const LABEL: &str = "stead.local/backup";
 const SECONDS_MAX: i64 = 6 * 3600;
 const REFUSAL_CHECK_SECONDS: i64 = 2;
 
+/// What backups read of the spec of a VolumeSnapshotContent.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Content {
+    pub driver: String,
+    pub deletion_policy: String,
+    pub volume_snapshot_ref: ObjectReference,
+}
+
+impl Content {
+    pub fn of(content: &Object) -> Content {
+        Content::deserialize(&content.value()["spec"]).unwrap_or_default()
+    }
+}
+
+fn content_name(snapshot: &Object) -> Option<String> {
+    snapshot.value()["status"]["boundVolumeSnapshotContentName"].as_str().map(str::to_owned)
+}
+
 /// Creates the snapshots, and notes those that are ready in the status. Returns whether all are.
-pub fn take(view: &View, backup: &Object, status: &mut Value, plan: &mut Plan) -> Result<bool, String> {
+pub fn take(view: &View, backup: &Object, state: &mut SetBackup, plan: &mut Plan) -> Result<bool, String> {
     let namespace = &*backup.key.namespace;
     let uid = &*backup.meta.uid;
-    let started = status["startTime"].as_str().and_then(|text| text.parse::<Timestamp>().ok());
-    match facts::after(started.unwrap_or(view.now), SECONDS_MAX) {
+    match facts::after(state.status.start_time.unwrap_or(view.now), SECONDS_MAX) {
         at if at > view.now => plan.wake(at),
         _ => return Err("the snapshots were not ready after six hours".into()),
     }
-    let find = |one: &Value| {
-        view.get(CLAIM, namespace, one["claim"].as_str().unwrap_or_default())
-            .ok_or_else(|| format!("claim {} is gone", one["claim"]))
+    let find = |one: &CopiedClaim| {
+        view.get(CLAIM, namespace, &one.claim).ok_or_else(|| format!("claim {:?} is gone", one.claim))
     };
-    let claims = facts::list(&status["volumes"]).iter().map(find).collect::<Result<Vec<_>, _>>()?;
+    let claims = state.status.volumes.iter().map(find).collect::<Result<Vec<_>, _>>()?;
     let is_directory =
         |claim: &Object| directory::volume_of(view, claim).is_some_and(|volume| directory::is_directory(volume));
     for (index, claim) in claims.iter().enumerate().filter(|(_, claim)| !is_directory(claim)) {
@@ -47,18 +67,17 @@ pub fn take(view: &View, backup: &Object, status: &mut Value, plan: &mut Plan) -
         snapshots.extend(members);
     }
     for snapshot in snapshots {
-        let value = snapshot.value();
-        let is_its = |one: &&mut Value| one["claim"] == value["spec"]["source"]["persistentVolumeClaimName"];
+        let claim = &snapshot.value()["spec"]["source"]["persistentVolumeClaimName"];
         if is_ready(snapshot)?
-            && let Some(volume) = status["volumes"].as_array_mut().into_iter().flatten().find(is_its)
+            && let Some(volume) = state.status.volumes.iter_mut().find(|one| *claim == *one.claim)
         {
-            volume["snapshot"] = json!(&*snapshot.key.name);
-            volume["content"] = value["status"]["boundVolumeSnapshotContentName"].clone();
+            volume.snapshot = Some(snapshot.key.name.to_string());
+            volume.content = content_name(snapshot);
         }
     }
-    let is_complete = facts::list(&status["volumes"]).iter().all(|one| one["snapshot"].is_string());
+    let is_complete = state.status.volumes.iter().all(|one| one.snapshot.is_some());
     if is_complete {
-        super::retained::mark(view, backup, status, plan)?;
+        super::retained::mark(view, backup, state, plan)?;
     }
     Ok(is_complete)
 }
@@ -102,15 +121,15 @@ fn take_group<'a>(
 
 /// Why a quota or a policy has refused a write for a snapshot. Only an Event tells of that.
 fn refusal(view: &View, snapshot: &Object) -> Option<String> {
-    let mut events = lookup::events_about(view, snapshot).into_iter().map(|event| event.value());
+    let mut events = lookup::events_about(view, snapshot).into_iter().map(|event| event.view::<Event>());
     let refused =
-        events.find(|event| matches!(event["reason"].as_str(), Some("FailedSync" | "CreateSnapshotContentFailed")))?;
-    refused["message"].as_str().map(str::to_owned)
+        events.find(|event| matches!(event.reason.as_deref(), Some("FailedSync" | "CreateSnapshotContentFailed")))?;
+    refused.message.clone()
 }
 
 fn metadata(backup: &Object, name: &str) -> Value {
     json!({"name": name, "namespace": &*backup.key.namespace,
-        "ownerReferences": [facts::controller_reference(super::API_VERSION, "SetBackup", backup)]})
+        "ownerReferences": [facts::controller_reference(API_VERSION, "SetBackup", backup)]})
 }
 
 pub fn new(backup: &Object, name: &str, source: Value) -> Value {
@@ -124,13 +143,13 @@ pub fn discard(view: &View, backup: &Object, plan: &mut Plan) {
 }
 
 /// Why a complete backup cannot be restored now.
-pub fn trouble(view: &View, backup: &Object) -> Option<String> {
-    facts::list(&backup.value()["status"]["volumes"]).iter().find_map(|volume| {
+pub fn trouble(view: &View, backup: &Object, status: &BackupStatus) -> Option<String> {
+    status.volumes.iter().find_map(|volume| {
         let is_other = |found: &Object| {
-            let content = &found.value()["status"]["boundVolumeSnapshotContentName"];
-            volume["content"].is_string() && content.is_string() && *content != volume["content"]
+            let content = content_name(found);
+            volume.content.is_some() && content.is_some() && content != volume.content
         };
-        let found = view.get(SNAPSHOT, &backup.key.namespace, volume["snapshot"].as_str()?);
+        let found = view.get(SNAPSHOT, &backup.key.namespace, volume.snapshot.as_ref()?);
         let why = match found
             .filter(|found| !snapshot::is_going(view, found) && !is_other(found))
             .map(|found| is_ready(found))
@@ -140,7 +159,7 @@ pub fn trouble(view: &View, backup: &Object) -> Option<String> {
             Some(Err(why)) => why,
             None => "it was deleted".into(),
         };
-        Some(format!("the snapshot of claim {}: {why}", volume["claim"].as_str().unwrap_or_default()))
+        Some(format!("the snapshot of claim {}: {why}", volume.claim))
     })
 }
 

@@ -338,8 +338,7 @@ fn a_replica_with_a_source_of_its_own_does_not_wait_for_its_predecessor() {
             "claimRef": {"namespace": "big", "name": "data-web-20", "uid": "gone"}}});
     let seed = json!({"spec": {"statefulSet": "web", "ordinal": 29},
         "metadata": {"name": "web-30-seed", "ownerReferences": [facts::controller_reference("apps/v1", "StatefulSet", set)]}});
-    let backups =
-        format!("/apis/{}/namespaces/big/setbackups", stead_control::controllers::storage::backup::API_VERSION);
+    let backups = format!("/apis/{}/namespaces/big/setbackups", stead_kinds::stead::API_VERSION);
     world.reads(vec![
         (Verb::Create, "/api/v1/persistentvolumes".into(), volume),
         (Verb::Create, backups.clone(), seed),
