@@ -5,7 +5,13 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use stead_api::{Key, Object, PatchType, Request, Resource, User, Verb};
+use stead_control::names::REPOSITORY;
 use stead_json::{Value, json};
+use stead_kinds::patch;
+use stead_kinds::stead::Patch;
+use stead_kinds::stead::job::JobStatus;
+use stead_kinds::stead::repository::RepositoryStatus;
+use stead_kinds::stead::set_backup::BackupStatus;
 
 use crate::context::Context;
 use crate::limits::PROGRESS_INTERVAL;
@@ -36,8 +42,8 @@ pub fn status_patch(object: &Object, status: Value) -> Request {
     patch(&object.key, "status", json!({"metadata": {"uid": object.meta.uid}, "status": status}))
 }
 
-pub fn message_of<T>(outcome: &Result<T>) -> Option<&str> {
-    outcome.as_ref().err().map(|failure| failure.message.as_str())
+pub fn message_of<T>(outcome: &Result<T>) -> Option<String> {
+    outcome.as_ref().err().map(|failure| failure.message.clone())
 }
 
 pub struct Subject<'a> {
@@ -64,9 +70,9 @@ impl Subject<'_> {
     }
 
     /// Writes how an attempt has ended into `status.job`, together with these other fields.
-    pub async fn report(&self, failure: Option<&Failure>, mut status: Value) -> Result<()> {
-        status["job"] = failure.map_or(Value::Null, |failure| json!({"progress": null, "failure": failure}));
-        self.write_status(status).await
+    pub async fn report(&self, failure: Option<&Failure>, status: Patch) -> Result<()> {
+        let job = failure.map(|failure| patch!(JobStatus { progress: None, failure: Some(failure.clone()) }));
+        self.write_status(status.with_job(job)).await
     }
 
     /// Does the work, and gives it up as soon as the object is gone or no longer wants it.
@@ -103,8 +109,12 @@ impl Subject<'_> {
     /// Does work in a repository: shows its progress, and gives it up if the object is deleted.
     pub async fn watch<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
         let status = |progress: Progress| {
-            let text = format!("{} of {} MiB", progress.done >> 20, progress.total >> 20);
-            json!({"progress": text, "job": {"progress": progress}})
+            let text = Some(format!("{} of {} MiB", progress.done >> 20, progress.total >> 20));
+            let status = match self.object.key.kind {
+                REPOSITORY => patch!(RepositoryStatus { progress: text }),
+                _ => patch!(BackupStatus { progress: text }),
+            };
+            status.with_job(Some(patch!(JobStatus { progress: Some(progress) })))
         };
         self.while_wanted(|object| !object.meta.is_deleting(), self.with_progress(status, work)).await
     }

@@ -1,11 +1,12 @@
 //! Checks Jobs, CronJobs, DaemonSets, quotas, autoscalers, snapshots and backups.
 
 use stead_api::Object;
+use stead_control::facts::backup::set_of;
 use stead_control::facts::list;
 use stead_control::names::{
     AUTOSCALER, CRON_JOB, DAEMON_SET, DEPLOYMENT, GROUP_SNAPSHOT, JOB, NODE, POD, QUOTA, SET_BACKUP, SNAPSHOT,
-    STATEFUL_SET,
 };
+use stead_kinds::stead::Phase;
 use stead_store::Snapshot;
 
 use super::is_finished;
@@ -35,10 +36,10 @@ pub fn is_settled(snapshot: &Snapshot, object: &Object) -> bool {
             .find(DEPLOYMENT, namespace, &object.key.name)
             .is_none_or(|target| target.value()["spec"]["replicas"] == status["desiredReplicas"]),
         // A backup waits for a set that is missing or has no pods.
-        SET_BACKUP if status["phase"] == "Pending" => snapshot
-            .find(STATEFUL_SET, namespace, spec["statefulSet"].as_str().unwrap_or_default())
-            .is_none_or(|set| set.value()["status"]["replicas"] == 0),
-        SET_BACKUP => matches!(status["phase"].as_str(), Some("Ready" | "Failed" | "Unavailable")),
+        SET_BACKUP if status.is_object() && Phase::of(object) == Phase::Pending => {
+            set_of(object).and_then(|set| snapshot.get(&set)).is_none_or(|set| set.value()["status"]["replicas"] == 0)
+        }
+        SET_BACKUP => matches!(Phase::of(object), Phase::Ready | Phase::Failed | Phase::Unavailable),
         _ => status["readyToUse"] == true || status["error"].is_object(),
     }
 }

@@ -10,7 +10,7 @@ use stead_control::names::{CLAIM, EVENT, POD, SET_BACKUP, VOLUME, VOLUME_MOVE};
 use stead_kinds::persistentvolume::identity::RECORD;
 use stead_kinds::persistentvolume::moves::{self, Move};
 use stead_kinds::stead::Phase;
-use stead_kinds::stead::set_backup::{BackupStatus, DrillPhase, SetBackup};
+use stead_kinds::stead::set_backup::BackupStatus;
 use stead_node::volume_store::STAGING_PREFIX;
 use stead_transfer::limits::FROZEN_MAX;
 
@@ -134,7 +134,7 @@ impl World {
             self.history.volumes.push(Written { name: name.into(), data: Data::new() });
         }
         for backup in objects.list(SET_BACKUP, "default").filter(|backup| !backup.meta.is_deleting()) {
-            let status = SetBackup::of(backup).status;
+            let status = BackupStatus::of(backup);
             if status.phase == Phase::Pending || status.phase == Phase::Copying && self.outcome.time_jumps == 0 {
                 self.history.begun.insert(backup.key.clone());
             } else if status.phase == Phase::Ready && status.id.is_none() && self.history.begun.contains(&backup.key) {
@@ -146,17 +146,18 @@ impl World {
 
     fn check_snapshots(&mut self, name: &str, status: &BackupStatus) -> Checked {
         for volume in &status.volumes {
-            let Some(data) = self.copies_of(&volume.content).next().cloned() else {
-                return Err(format!("Truthful: backup {name} is Ready, and {} is missing", volume.content));
+            let content = volume.content.clone().unwrap_or_default();
+            let Some(data) = self.copies_of(&content).next().cloned() else {
+                return Err(format!("Truthful: backup {name} is Ready, and {content} is missing"));
             };
-            if *self.history.snapshots.entry(volume.content.clone()).or_insert_with(|| data.clone()) != data {
+            if *self.history.snapshots.entry(content).or_insert_with(|| data.clone()) != data {
                 return Err(format!("Truthful: a snapshot of backup {name} has changed"));
             }
         }
         let copies = status
             .volumes
             .iter()
-            .filter_map(|one| Some((ordinal_of(&one.claim)?, &self.history.snapshots[&one.content])));
+            .filter_map(|one| Some((ordinal_of(&one.claim)?, &self.history.snapshots[one.content.as_ref()?])));
         if self.history.check_copies(name, status.start_time.unwrap_or_default(), copies)? < REPLICAS {
             return Err(format!("Complete: backup {name} lacks a volume"));
         }
@@ -216,13 +217,12 @@ impl World {
 
     fn check_ended(&mut self, backup: &Object) -> Checked {
         let name = &backup.key.name;
-        let status = SetBackup::of(backup).status;
-        let is_drilled = matches!(DrillPhase::of(&backup.value()), Some(DrillPhase::Restoring | DrillPhase::Checking));
+        let status = BackupStatus::of(backup);
         match (status.phase, &status.id) {
             _ if backup.meta.annotation(HOOKS_ONLY).is_some() => Err(format!("Tidy: the hooks of {name} stay")),
             // A restore that cannot read its backup keeps that object.
             (Phase::Ready | Phase::Unavailable, _) if backup.meta.is_deleting() => Ok(()),
-            _ if is_drilled => Err(format!("Tidy: the drill of {name} does not end")),
+            _ if status.drill.is_running() => Err(format!("Tidy: the drill of {name} does not end")),
             (Phase::Ready, None) => self.check_snapshots(name, &status),
             (Phase::Ready, Some(id)) if self.repository.committed.get(id).is_some_and(|one| !one.is_corrupt) => Ok(()),
             (Phase::Ready, Some(_)) => Err(format!("Truthful: backup {name} is Ready, and cannot be restored")),
@@ -250,11 +250,12 @@ impl World {
                     stead_node::node_of_directory(object),
                     object.meta.annotation(RECORD).unwrap_or("")
                 ),
-                VOLUME_MOVE => format!(
-                    "{} {}>{} {} {}",
-                    value["spec"]["claim"], status["from"], status["to"], status["phase"], status["message"]
-                ),
-                SET_BACKUP => format!("{} {}", status["phase"], status["message"]),
+                VOLUME_MOVE => {
+                    let Move { from, to, phase, message, .. } = Move::of(object);
+                    let claim = moves::MoveSpec::of(object).map_or_else(|why| why.to_string(), |spec| spec.claim);
+                    format!("{claim} {from}>{to} {phase:?} {message}")
+                }
+                SET_BACKUP => format!("{} {:?}", Phase::of(object), BackupStatus::of(object).message),
                 _ => continue,
             };
             self.say(|| format!("  {:.24}: {text}", object.key.name));

@@ -207,8 +207,9 @@ impl World {
         let ready: Vec<_> = objects.list(SET_BACKUP, "default").filter(|one| Phase::of(one) == Phase::Ready).collect();
         if let Some(backup) = self.rng.pick(&ready)
             && objects.find(STATEFUL_SET, "default", "copy").is_none()
+            && let Ok(saved) = SetBackup::of(backup)
         {
-            let spec = json!({"backup": &*backup.key.name, "repository": SetBackup::of(backup).spec.repository});
+            let spec = json!({"backup": &*backup.key.name, "repository": saved.spec.repository});
             self.create(RESTORES, "SetRestore", "copy", spec);
         }
     }

@@ -10,9 +10,10 @@ use stead_control::facts::{matching, volume};
 use stead_control::names::{CLAIM, REPOSITORY, SET_BACKUP};
 use stead_control::stored_backup::backup_in;
 use stead_json::json;
+use stead_kinds::patch;
 use stead_kinds::stead::KeepRules;
-use stead_kinds::stead::repository::BackupRepository;
-use stead_kinds::stead::set_backup::SetBackup;
+use stead_kinds::stead::repository::{RepositorySpec, RepositoryStatus};
+use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, SetBackup};
 
 use super::opening::open;
 use crate::context::Context;
@@ -34,29 +35,34 @@ fn as_written(rules: KeepRules) -> Retention {
 
 pub fn retention_of(schedule: KeepRules) -> Retention {
     let rules = as_written(schedule);
-    if rules == Retention::default() { Retention { last: KEPT_DEFAULT as usize, ..rules } } else { rules }
+    if rules == Retention::default() { Retention { last: KEPT_DEFAULT, ..rules } } else { rules }
 }
 
 /// The rules of a tenant's schedule, raised to the minimum of the repository's owner.
-pub fn policy_of_set(schedule: &Object, repository: &Object, earlier: &[Backup], new: &Backup) -> Policy {
-    let minimum = BackupRepository::of(repository).spec.minimum_retention;
+pub fn policy_of_set(schedule: &Object, repository: &Object, earlier: &[Backup], new: &Backup) -> Result<Policy> {
+    let spec = BackupSpec::of(schedule)?;
+    let minimum = RepositorySpec::of(repository)?.minimum_retention.unwrap_or_default();
     let days = minimum.days_after_change.unwrap_or(DAYS_AFTER_CHANGE_DEFAULT);
-    let retention = retention_of(SetBackup::of(schedule).spec.rules).at_least(as_written(minimum.rules));
-    // Backups keep a digest of this text, so its form must not change.
-    let spec = &schedule.value()["spec"];
-    let settings = ["schedule", "keep", "keepDaily", "keepWeekly", "keepMonthly"].map(|field| spec[field].to_string());
-    Policy::of_schedule(retention, days, &settings.join(" "), earlier, new)
+    let retention = retention_of(spec.rules).at_least(as_written(minimum.rules()));
+    Ok(Policy::of_schedule(retention, days, &settings(&spec), earlier, new))
+}
+
+/// Backups keep a digest of this text, so its form must not change.
+fn settings(spec: &BackupSpec) -> String {
+    let KeepRules { keep, keep_daily, keep_weekly, keep_monthly } = spec.rules;
+    let counts = [keep, keep_daily, keep_weekly, keep_monthly].map(|count| json!(count).to_string());
+    format!("{} {}", json!(spec.schedule), counts.join(" "))
 }
 
 /// The BackupRepositories that stand for an opened repository.
 fn objects_of(context: &Context, access: &Access) -> Vec<Arc<Object>> {
     let objects = context.objects();
-    objects.list(REPOSITORY, "").filter(|one| BackupRepository::of(one).status.id == access.id).cloned().collect()
+    objects.list(REPOSITORY, "").filter(|one| RepositoryStatus::of(one).id == access.id).cloned().collect()
 }
 
 /// Adds the findings of a BackupRepository's last check to a listing.
 pub fn add_damage(repository: &Object, backups: &mut [Backup]) {
-    let damaged = BTreeSet::from_iter(BackupRepository::of(repository).status.damaged_backups.unwrap_or_default());
+    let damaged = BTreeSet::from_iter(RepositoryStatus::of(repository).damaged_backups.unwrap_or_default());
     for backup in backups.iter_mut().filter(|backup| damaged.contains(&backup.id)) {
         backup.damage.get_or_insert_with(|| "the last check has found data of it missing or corrupt".into());
     }
@@ -100,18 +106,23 @@ pub fn delete(context: &Context, backup: &Object) {
 }
 
 fn id_of(object: &Object) -> Option<String> {
-    backup_in(object)["status"]["id"].as_str().map(str::to_owned)
+    backup_in(object).ok()?.status.id
 }
 
-/// The ids of the expired backups, without those that claims are being restored from.
+/// The ids of the expired backups, without those that claims are being restored from or whose SetBackup cannot be read.
 fn expired(context: &Context, access: &Access, mut backups: Vec<Backup>, policy: &Policy, new: &Backup) -> Vec<String> {
     for repository in objects_of(context, access) {
         add_damage(&repository, &mut backups);
     }
     let objects = context.objects();
     let waiting = objects.list(CLAIM, "").filter(|claim| !matching::is_bound(claim));
-    let needed: BTreeSet<String> =
+    let mut needed: BTreeSet<String> =
         waiting.filter_map(|claim| id_of(objects.get(&volume::restored_from(claim)?)?)).collect();
+    for object in objects.list(SET_BACKUP, &new.namespace) {
+        if !new.set.is_empty() && SetBackup::of(object).is_err() {
+            needed.extend(BackupStatus::of(object).id);
+        }
+    }
     let mut expired = retention::expired(policy.judge(&backups, new));
     expired.retain(|id| !needed.contains(id));
     expired
@@ -128,7 +139,19 @@ pub async fn prune(context: &Context, access: &Access, forgotten: &[String]) -> 
 
 fn show<T>(context: &Context, access: &Access, outcome: Result<T>) -> Result<()> {
     for repository in objects_of(context, access) {
-        context.write_and_forget(status_patch(&repository, json!({"pruneError": message_of(&outcome)})));
+        let status = patch!(RepositoryStatus { prune_error: message_of(&outcome) });
+        context.write_and_forget(status_patch(&repository, status.into()));
     }
     outcome.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_settings_have_the_form_that_stored_backups_have_digested() {
+        let object = json!({"spec": {"statefulSet": "db", "schedule": "0 * * * *", "keep": 24, "keepWeekly": 4}});
+        assert_eq!(settings(&BackupSpec::of_value(&object).unwrap()), r#""0 * * * *" 24 null 4 null"#);
+    }
 }

@@ -9,7 +9,7 @@ use stead_control::names::{SET_BACKUP, STATEFUL_SET};
 use stead_json::json;
 use stead_kinds::statefulset::options::Options;
 use stead_kinds::stead::Phase;
-use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
+use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus};
 use stead_store::Snapshot;
 
 use crate::context::Context;
@@ -30,7 +30,7 @@ struct HeldSet {
 impl HeldSet {
     /// The status of its SetBackup, if that is in one of these phases.
     fn status_in(&self, context: &Context, phases: &[Phase]) -> Option<BackupStatus> {
-        let status = SetBackup::of(context.objects().get(&self.backup)?).status;
+        let status = BackupStatus::of(context.objects().get(&self.backup)?);
         phases.contains(&status.phase).then_some(status)
     }
 }
@@ -53,9 +53,8 @@ impl<'a> Hooks<'a> {
         let mut hooks = Hooks { context, sets: Vec::new() };
         for (number, set) in sets_with_hooks(&context.objects()).into_iter().enumerate() {
             let name = format!("cluster-hooks-{}-{number}", now.as_microsecond());
-            let body = json!({"apiVersion": "stead.local/v1", "kind": "SetBackup",
-                "metadata": {"name": name, "annotations": {HOOKS_ONLY: now.to_string()}},
-                "spec": {"statefulSet": &*set.name}});
+            let metadata = json!({"name": name, "annotations": {HOOKS_ONLY: now.to_string()}});
+            let body = BackupSpec::of_set(&set.name).object(metadata);
             let creation = request(Verb::Create, &Key::new(SET_BACKUP, &set.namespace, ""), "", body);
             hooks.sets.push(HeldSet { backup: Key::new(SET_BACKUP, &set.namespace, &name), set, failure: None });
             if let Err(failure) = context.write(creation).await {

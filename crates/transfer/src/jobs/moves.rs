@@ -8,8 +8,9 @@ use std::time::Duration;
 use stead_api::{Object, Verb};
 use stead_control::facts::finalizers;
 use stead_control::names::NODE;
-use stead_json::json;
-use stead_kinds::persistentvolume::moves::{FINALIZER, Milestone, Move, Phase};
+use stead_kinds::patch;
+use stead_kinds::persistentvolume::moves::{FINALIZER, Milestone, Move, Phase, VolumeMove};
+use stead_kinds::stead::job::JobStatus;
 
 use crate::context::{Backoff, Session};
 use crate::limits::{EARLY_PASSES_MAX, PASS_DELAY, PHASE_TIMEOUT};
@@ -27,8 +28,8 @@ enum Duty {
 }
 
 fn duty(object: &Object) -> Duty {
-    let state = Move::of(object);
-    if state.end_time.is_some() {
+    let Ok(VolumeMove { status: state, .. }) = VolumeMove::of(object) else { return Duty::AwaitController };
+    if state.phase != Phase::Unknown && state.end_time.is_some() {
         Duty::CleanUp
     } else if state.has_job_failed() {
         Duty::AwaitController
@@ -59,7 +60,7 @@ pub async fn run(subject: &Subject<'_>) -> Result<()> {
         // The write of a milestone may have taken place although it seemed to fail.
         if is_due(&*subject.confirmed().await?) {
             let reached = if now_due == Duty::Copy { Milestone::Nothing } else { state.reached };
-            subject.report(Some(&failure), json!({"reached": reached})).await?;
+            subject.report(Some(&failure), patch!(Move { reached })).await?;
             subject.context.wait_for(backoff.next_delay(), is_over).await;
         }
     }
@@ -75,18 +76,18 @@ async fn copy(subject: &Subject<'_>, state: &Move) -> Result<()> {
     let target = context.connect(&state.to).await?;
     target.order(order(subject, Step::Reserve)).await?;
     // A deposed leader fails at this write, before it touches a copy that its successor has completed.
-    subject.write_status(json!({"reached": Milestone::Nothing})).await?;
+    subject.write_status(patch!(Move { reached: Milestone::Nothing }).into()).await?;
     let source = context.connect(&state.from).await?;
     let Answer::Load(load) = source.order(order(subject, Step::Measure)).await? else { return Err(unexpected()) };
     let copied = target.order(order(subject, Step::Expect(load.clone()))).await?.count()?;
-    subject.report(None, json!({"totalBytes": load.bytes, "copiedBytes": copied.min(load.bytes)})).await?;
+    subject.report(None, patch!(Move { total_bytes: load.bytes, copied_bytes: copied.min(load.bytes) })).await?;
     if copied > 0 {
         target.relay(order(subject, Step::SendSurvey), &source, order(subject, Step::ReceiveSurvey)).await?;
     }
 
     let mut stream = Stream { subject, source, target, load, copied };
     stream.catch_up().await?;
-    subject.report(None, json!({"reached": Milestone::FirstCopy, "copiedBytes": stream.load.bytes})).await?;
+    subject.report(None, patch!(Move { reached: Milestone::FirstCopy, copied_bytes: stream.load.bytes })).await?;
     let is_in = |phase: Phase| subject.current().is_ok_and(|object| Move::of(&object).phase >= phase);
     // The delays grow, because an eviction may wait for hours.
     let begin = context.now();
@@ -100,7 +101,7 @@ async fn copy(subject: &Subject<'_>, state: &Move) -> Result<()> {
     };
     stream.pass(true).await?;
     stream.target.order(order(subject, Step::Seal(identities))).await?;
-    subject.report(None, json!({"reached": Milestone::LastCopy})).await
+    subject.report(None, patch!(Move { reached: Milestone::LastCopy })).await
 }
 
 struct Stream<'a> {
@@ -134,7 +135,7 @@ impl Stream<'_> {
         let status = |sent: Progress| {
             let done = self.copied.saturating_add(sent.done).min(self.load.bytes);
             let progress = Progress { done, total: self.load.bytes };
-            json!({"copiedBytes": done, "job": {"progress": progress}})
+            patch!(Move { copied_bytes: done }).with_job(Some(patch!(JobStatus { progress: Some(progress) })))
         };
         let send = order(self.subject, Step::Send { is_last });
         let receive = order(self.subject, Step::Receive { is_last });
@@ -147,7 +148,7 @@ impl Stream<'_> {
 async fn install(subject: &Subject<'_>, state: &Move) -> Result<()> {
     let target = subject.context.connect(&state.to).await?;
     target.order(order(subject, Step::Install)).await?;
-    subject.report(None, json!({"reached": Milestone::Installed})).await
+    subject.report(None, patch!(Move { reached: Milestone::Installed })).await
 }
 
 async fn clean_up(subject: &Subject<'_>, state: &Move) -> Result<()> {

@@ -25,7 +25,7 @@ pub(super) struct Opened {
 }
 
 pub fn access_to(objects: &Snapshot, repository: &Object) -> Result<Access> {
-    let BackupRepository { spec, status } = BackupRepository::of(repository);
+    let BackupRepository { spec, status } = BackupRepository::of(repository)?;
     let SecretReference { namespace, name } = &spec.secret_ref;
     let Some(secret) = objects.find(SECRET, namespace, name) else {
         return Err(refused(format!("secret {namespace}/{name} not found")));

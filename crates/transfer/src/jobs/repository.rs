@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use stead_control::facts::backup::SCHEDULE;
-use stead_control::facts::time;
+use stead_control::facts::whole_seconds;
 use stead_control::names::SET_BACKUP;
 use stead_control::repository::{Operation, next_due};
-use stead_json::{Value, json};
-use stead_kinds::stead::repository::BackupRepository;
-use stead_kinds::stead::set_backup::SetBackup;
+use stead_kinds::patch;
+use stead_kinds::stead::repository::{BackupRepository, RepositoryStatus};
+use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
 use stead_store::Snapshot;
 
 use super::opening::{Opened, access_to, open, opened};
@@ -20,19 +20,20 @@ use crate::repository::{Access, Backup, Mode};
 use crate::subject::{Subject, message_of, status_patch};
 
 pub async fn run(subject: &Subject<'_>) -> Result<()> {
-    let due = next_due(&subject.context.objects(), &subject.object);
+    let repository = BackupRepository::of(&subject.object)?;
+    let due = next_due(&subject.context.objects(), &subject.object, &repository);
     if due.at > subject.context.now() {
         return Ok(());
     }
-    let Some(access) = open_and_report(subject).await? else { return Ok(()) };
+    let Some(access) = open_and_report(subject, &repository.status).await? else { return Ok(()) };
     match due.operation {
         Operation::Open => Ok(()),
-        Operation::BackUp => back_up(subject, &access).await,
-        Operation::Check => check(subject, &access).await,
+        Operation::BackUp => back_up(subject, repository, &access).await,
+        Operation::Check => check(subject, repository, &access).await,
     }
 }
 
-async fn open_and_report(subject: &Subject<'_>) -> Result<Option<Access>> {
+async fn open_and_report(subject: &Subject<'_>, known: &RepositoryStatus) -> Result<Option<Access>> {
     let context = subject.context;
     let before = context.objects();
     let opening = async {
@@ -40,23 +41,26 @@ async fn open_and_report(subject: &Subject<'_>) -> Result<Option<Access>> {
         opened(context.in_repository(&access, Task::Open { may_create: true }).await?)
     };
     let outcome = subject.watch(opening).await;
-    let mut status = json!({"openError": message_of(&outcome), "lastOpenTime": time(context.now()),
-        "observedGeneration": subject.object.meta.generation});
+    let mut status = patch!(RepositoryStatus {
+        open_error: message_of(&outcome),
+        last_open_time: Some(whole_seconds(context.now())),
+        observed_generation: Some(subject.object.meta.generation),
+    });
     let opened = match outcome {
         Ok(opened) => opened,
         Err(failure) => return subject.report(Some(&failure), status).await.map(|()| None),
     };
-    status["id"] = json!(opened.access.id);
-    let damaged = BackupRepository::of(&subject.object).status.damaged_backups.unwrap_or_default();
+    status.extend(patch!(RepositoryStatus { id: opened.access.id.clone() }));
+    let damaged = known.damaged_backups.as_deref().unwrap_or_default();
     if !damaged.is_empty() && opened.backups.iter().all(|backup| !damaged.contains(&backup.id)) {
         // They have been forgotten. An error without the list makes a check due.
-        status["damagedBackups"] = json!(null);
+        status.extend(patch!(RepositoryStatus { damaged_backups: None }));
     }
     let is_own = |backup: &&Backup| backup.series == subject.object.meta.uid && !backup.is_incomplete;
-    let newest = opened.backups.iter().rfind(is_own).map_or(Value::Null, |backup| time(backup.time));
-    if newest.as_str() < subject.object.value()["status"]["lastSuccessfulTime"].as_str() {
+    let newest = opened.backups.iter().rfind(is_own).map(|backup| whole_seconds(backup.time));
+    if newest < known.last_successful_time {
         // Somebody has forgotten the last backup of the cluster.
-        status["lastSuccessfulTime"] = newest;
+        status.extend(patch!(RepositoryStatus { last_successful_time: newest }));
     }
     subject.report(None, status).await?;
     let access = opened.access.clone();
@@ -64,43 +68,47 @@ async fn open_and_report(subject: &Subject<'_>) -> Result<Option<Access>> {
     Ok(Some(access))
 }
 
-async fn back_up(subject: &Subject<'_>, access: &Access) -> Result<()> {
+async fn back_up(subject: &Subject<'_>, repository: BackupRepository, access: &Access) -> Result<()> {
     let context = subject.context;
-    let begin = time(context.now());
-    let schedule = BackupRepository::of(&subject.object).spec.cluster_backups;
-    let retention = schedule.map(|schedule| expiry::retention_of(schedule.rules));
+    let begin = Some(whole_seconds(context.now()));
+    let retention = repository.spec.cluster_backups.map(|schedule| expiry::retention_of(schedule.rules));
     let made = subject.watch(cluster_backup::back_up(context, access, &subject.object.meta.uid, retention)).await;
     let outcome = made.as_ref().map_err(Clone::clone).and_then(|made| made.require_complete());
-    let mut status = json!({"lastScheduleTime": begin, "backupError": message_of(&outcome), "progress": null});
+    let mut status =
+        patch!(RepositoryStatus { last_schedule_time: begin, backup_error: message_of(&outcome), progress: None });
     if outcome.is_ok() {
-        status["lastSuccessfulTime"] = begin;
+        status.extend(patch!(RepositoryStatus { last_successful_time: begin }));
     }
     subject.report(outcome.as_ref().err(), status).await?;
     subject.while_wanted(|_| true, expiry::expire(context, access, &made?.backup)).await
 }
 
-async fn check(subject: &Subject<'_>, access: &Access) -> Result<()> {
+async fn check(subject: &Subject<'_>, repository: BackupRepository, access: &Access) -> Result<()> {
     let context = subject.context;
-    let repository = BackupRepository::of(&subject.object);
-    let checks = repository.status.checks;
+    let checks = repository.status.checks.unwrap_or(0);
     let parts = repository.spec.check.and_then(|check| check.parts).unwrap_or(1).max(1);
     let task = Task::Check { part: checks.rem_euclid(parts.into()) as u32, parts };
     let outcome = subject.watch(context.in_repository(access, task)).await;
-    let mut status =
-        json!({"lastCheckTime": time(context.now()), "checkFailure": message_of(&outcome), "progress": null});
+    let mut status = patch!(RepositoryStatus {
+        last_check_time: Some(whole_seconds(context.now())),
+        check_failure: message_of(&outcome),
+        progress: None,
+    });
     let report = match outcome {
         Ok(Answer::Checked(report)) => report,
         Ok(_) => return Err(unexpected()),
         // A check that has not run to its end says nothing about the backups.
         Err(failure) => return subject.report(Some(&failure), status).await,
     };
-    let damaged: Vec<&String> = report.damaged.iter().map(|backup| &backup.id).collect();
+    let damaged: Vec<String> = report.damaged.iter().map(|backup| backup.id.clone()).collect();
     // Only the repository's own notes would remember a corrupt pack while other parts are read.
     let is_read_again = access.mode == Mode::ReadOnly && !damaged.is_empty();
     let damage = report.summary().map(|summary| crate::FailureKind::Damaged.because(summary));
-    status["checks"] = json!(checks.saturating_add(i64::from(!is_read_again)));
-    status["checkError"] = json!(report.summary());
-    status["damagedBackups"] = json!(damage.is_some().then_some(damaged));
+    status.extend(patch!(RepositoryStatus {
+        checks: Some(checks.saturating_add(i64::from(!is_read_again))),
+        check_error: report.summary(),
+        damaged_backups: damage.is_some().then_some(damaged),
+    }));
     subject.report(damage.as_ref(), status).await?;
     let before = context.objects();
     update_set_backups(subject, &before, open(context, access).await?)?;
@@ -117,7 +125,7 @@ fn update_set_backups(subject: &Subject, before: &Snapshot, opened: Opened) -> R
     expiry::add_damage(&*subject.current()?, &mut backups);
     let by_id: BTreeMap<&String, &Backup> = backups.iter().map(|backup| (&backup.id, backup)).collect();
     for object in before.list(SET_BACKUP, "") {
-        let SetBackup { spec, status } = SetBackup::of(object);
+        let Ok(SetBackup { spec, status }) = SetBackup::of(object) else { continue };
         let Some(id) = &status.id else { continue };
         if spec.repository.as_deref() != Some(&*subject.object.key.name) {
             continue;
@@ -137,7 +145,8 @@ fn update_set_backups(subject: &Subject, before: &Snapshot, opened: Opened) -> R
             None => Some("the repository no longer has it".into()),
         };
         if status.repository_error != error {
-            subject.context.write_and_forget(status_patch(object, json!({"repositoryError": error})));
+            let status = patch!(BackupStatus { repository_error: error });
+            subject.context.write_and_forget(status_patch(object, status.into()));
         }
     }
     Ok(())

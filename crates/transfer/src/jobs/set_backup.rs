@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use stead_api::Object;
 use stead_control::facts::backup::schedule_of;
-use stead_control::facts::list;
 use stead_control::names::{CLAIM, SNAPSHOT_CONTENT};
 use stead_control::{configuration, repository};
-use stead_json::{Value, json};
-use stead_kinds::defaulting::put;
+use stead_json::Value;
+use stead_kinds::patch;
 use stead_kinds::persistentvolume::directory;
 use stead_kinds::persistentvolume::exclusions::Exclusions;
-use stead_kinds::stead::Phase;
-use stead_kinds::stead::set_backup::{BackupStatus, LeftOut, SetBackup};
+use stead_kinds::stead::job::JobStatus;
+use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, ConfigurationEntry, LeftOut, SetBackup};
+use stead_kinds::stead::{Phase, Status};
 
 use super::expiry;
 use super::opening::{Opened, cluster_identity, open_for};
@@ -30,42 +30,40 @@ pub fn member(claim: &str) -> String {
 }
 
 pub(super) async fn run(subject: &Subject<'_>) -> Result<()> {
-    let status = SetBackup::of(&subject.object).status;
+    let status = SetBackup::of(&subject.object)?.status;
     if status.phase != Phase::Uploading || status.id.is_some() || status.repository_error.is_some() {
         return Ok(());
     }
     let outcome = subject.watch(subject.context.retry(&[FailureKind::Unreachable], async || save(subject).await)).await;
-    let id = outcome.as_ref().ok().map(|(_, backup)| &backup.id);
-    let status = json!({"id": id, "repositoryError": message_of(&outcome), "progress": null});
+    let id = outcome.as_ref().ok().map(|(_, backup)| backup.id.clone());
+    let status = patch!(BackupStatus { id, repository_error: message_of(&outcome), progress: None });
     subject.report(outcome.as_ref().err(), status).await?;
     let (access, backup) = outcome?;
     expiry::expire(subject.context, &access, &backup).await
 }
 
-/// A tenant can write the annotation, so the schedule has to be one that makes such backups.
-fn schedule(subject: &Subject) -> Option<Arc<Object>> {
+/// A tenant can write the annotation, so the schedule has to be one that makes such backups. A backup
+/// whose schedule cannot be read joins no series, so nothing expires on its account.
+fn schedule(subject: &Subject, own: &BackupSpec) -> Option<Arc<Object>> {
     let schedule = subject.context.objects().get(schedule_of(&subject.object).first()?).cloned()?;
-    let theirs = SetBackup::of(&schedule).spec;
-    let own = SetBackup::of(&subject.object).spec;
-    let is_alike =
-        theirs.stateful_set == own.stateful_set && theirs.repository == own.repository && theirs.ordinal == own.ordinal;
-    (theirs.schedule.is_some() && is_alike).then_some(schedule)
+    let theirs = BackupSpec::of(&schedule).ok()?;
+    (theirs.schedule.is_some() && theirs.is_like(own)).then_some(schedule)
 }
 
 async fn save(subject: &Subject<'_>) -> Result<(Access, Backup)> {
     let Subject { context, object } = subject;
-    let SetBackup { spec, status } = SetBackup::of(object);
+    let SetBackup { spec, status } = SetBackup::of(object)?;
     let Opened { access, backups } = open_for(context, object).await?;
     let started = status.start_time.ok_or_else(|| refused("it has no start time"))?;
     let mut backup = Backup::new(context.unique(), &object.key.name, "", started);
     backup.namespace = object.key.namespace.to_string();
-    backup.set = spec.stateful_set;
+    backup.set = spec.stateful_set.clone();
     backup.cluster = cluster_identity(context).await?;
-    if let Some(schedule) = schedule(subject) {
+    if let Some(schedule) = schedule(subject, &spec) {
         let objects = context.objects();
         let repository = repository::of(&objects, object).map_err(refused)?;
         backup.series = schedule.meta.uid.clone();
-        backup.policy = Some(expiry::policy_of_set(&schedule, repository, &backups, &backup));
+        backup.policy = Some(expiry::policy_of_set(&schedule, repository, &backups, &backup)?);
     }
     // The server may have died between the record and the status.
     for other in backups {
@@ -75,19 +73,21 @@ async fn save(subject: &Subject<'_>) -> Result<(Access, Backup)> {
         }
     }
     let excluded = announce_exclusions(subject).await?;
-    let mut value = subject.current()?.value();
-    for field in ["job", "progress"] {
-        put(&mut value["status"], field, None);
-    }
+    let saved = record_of(&*subject.current()?);
     backup.bytes = upload(subject, &status, &access, &backup, excluded).await?;
     let members: Vec<String> = status.volumes.iter().map(|volume| member(&volume.claim)).collect();
     backup.volumes = members.len() as u64;
-    let record = Record::Set(SetRecord {
-        backup: json!({"spec": value["spec"], "status": value["status"]}),
-        configuration: read_configuration(subject)?,
-    });
+    let record = Record::Set(SetRecord { backup: saved, configuration: read_configuration(subject, &status)? });
     context.in_repository(&access, Task::Commit { backup: Box::new(backup.clone()), members, record }).await?;
     Ok((access, backup))
+}
+
+/// The spec and the status as they are stored, without the progress of this job.
+fn record_of(backup: &Object) -> Value {
+    let mut value = backup.value();
+    let status = BackupStatus { job: JobStatus::default(), progress: None, ..BackupStatus::of(backup) };
+    status.write_to(&mut value);
+    Value::from_iter(["spec", "status"].map(|part| (part, value[part].take())))
 }
 
 /// Returns the bytes of all snapshots.
@@ -101,8 +101,8 @@ async fn upload(
     let mut by_node = BTreeMap::<String, BTreeMap<String, String>>::new();
     for volume in &status.volumes {
         let objects = subject.context.objects();
-        let content =
-            objects.find(SNAPSHOT_CONTENT, "", &volume.content).ok_or_else(|| refused("a snapshot is gone"))?;
+        let content = volume.content.as_ref().and_then(|name| objects.find(SNAPSHOT_CONTENT, "", name));
+        let content = content.ok_or_else(|| refused("a snapshot is gone"))?;
         let node = stead_node::node_of_directory(content).unwrap_or_default();
         by_node.entry(node).or_default().insert(member(&volume.claim), directory::name(content));
     }
@@ -125,7 +125,7 @@ async fn upload(
 /// Names the paths in the status that the claims keep out of a repository, and returns them by member.
 async fn announce_exclusions(subject: &Subject<'_>) -> Result<BTreeMap<String, Exclusions>> {
     let objects = subject.context.objects();
-    let status = SetBackup::of(&*subject.current()?).status;
+    let status = SetBackup::of(&*subject.current()?)?.status;
     let mut left_out = status.left_out.clone();
     let mut all = BTreeMap::new();
     for claim in status.volumes.into_iter().map(|volume| volume.claim) {
@@ -143,20 +143,20 @@ async fn announce_exclusions(subject: &Subject<'_>) -> Result<BTreeMap<String, E
         }
     }
     if left_out != status.left_out {
-        subject.write_status(json!({"leftOut": (!left_out.is_empty()).then_some(left_out)})).await?;
+        subject.write_status(patch!(BackupStatus { left_out }).into()).await?;
     }
     Ok(all)
 }
 
-fn read_configuration(subject: &Subject) -> Result<Value> {
+fn read_configuration(subject: &Subject, status: &BackupStatus) -> Result<Value> {
     let objects = subject.context.objects();
-    let read = |entry: &Value| {
-        if entry["copy"].is_null() {
+    let read = |entry: &ConfigurationEntry| {
+        if entry.copy.is_none() {
             return Ok(Value::Null);
         }
         let copy = configuration::find_copy(&objects, &subject.object.key.namespace, entry);
-        let copy = copy.ok_or_else(|| refused(format!("the copy of {} was deleted", entry["name"])))?;
+        let copy = copy.ok_or_else(|| refused(format!("the copy of {:?} was deleted", entry.name)))?;
         Ok(configuration::data_of(&copy.value()))
     };
-    list(&subject.object.value()["status"]["configuration"]).iter().map(read).collect()
+    status.configuration.iter().map(read).collect()
 }

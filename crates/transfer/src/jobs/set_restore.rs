@@ -3,8 +3,11 @@
 use stead_api::{Key, Verb};
 use stead_control::facts::list;
 use stead_control::{configuration, stored_backup};
-use stead_json::{Value, json};
-use stead_kinds::stead::set_backup::SetRestore;
+use stead_json::Value;
+use stead_kinds::patch;
+use stead_kinds::stead::Status;
+use stead_kinds::stead::set_backup::{ConfigurationEntry, SetBackup};
+use stead_kinds::stead::set_restore::{RestoreSpec, RestoreStatus, SetRestore};
 
 use super::opening::{Opened, cluster_identity, open_for};
 use crate::job::Task;
@@ -14,17 +17,17 @@ use crate::subject::{Subject, message_of, request};
 use crate::{Result, refused};
 
 pub async fn run(subject: &Subject<'_>) -> Result<()> {
-    if SetRestore::of(&subject.object).status.backup.is_some() {
+    if SetRestore::of(&subject.object)?.status.backup.is_some() {
         return Ok(());
     }
     let outcome = subject.while_wanted(|object| !object.meta.is_deleting(), read_record(subject)).await;
-    let status = json!({"repositoryError": message_of(&outcome), "backup": outcome.as_ref().ok()});
+    let status = patch!(RestoreStatus { repository_error: message_of(&outcome), backup: outcome.clone().ok() });
     subject.report(outcome.as_ref().err(), status).await
 }
 
 async fn read_record(subject: &Subject<'_>) -> Result<Value> {
     let Subject { context, object } = subject;
-    let spec = SetRestore::of(object).spec;
+    let spec = RestoreSpec::of(object)?;
     let namespace = spec.from_namespace.as_deref().unwrap_or(&object.key.namespace);
     let Opened { access, mut backups } = open_for(context, object).await?;
     backups.retain(|one| !one.set.is_empty() && one.namespace == namespace);
@@ -36,31 +39,31 @@ async fn read_record(subject: &Subject<'_>) -> Result<Value> {
     };
     let answer = context.in_repository(&access, Task::ReadSetRecord { backup: backup.id.clone() }).await?;
     let Answer::SetRecord(mut record) = answer else { return Err(unexpected()) };
-    let status = &mut record.backup["status"];
-    status["id"] = json!(backup.id);
-    status["cluster"] = json!(backup.cluster.label());
-    stored_backup::refer_to(status, "SetRestore", &object.key.name);
-    if !list(&status["configuration"]).is_empty() {
-        write_configuration(subject, &mut status["configuration"], &record.configuration).await;
-    }
+    let saved = SetBackup::of_value(&record.backup).map_err(|why| refused(format!("the backup is unusable: {why}")))?;
+    let mut status = saved.status;
+    status.id = Some(backup.id);
+    status.cluster = Some(backup.cluster.label());
+    stored_backup::refer_to(&mut status, "SetRestore", &object.key.name);
+    write_configuration(subject, &mut status.configuration, &record.configuration).await;
+    status.write_to(&mut record.backup);
     Ok(record.backup)
 }
 
 /// Gives a SetRestore the copies of Secrets and ConfigMaps that its author may have.
-async fn write_configuration(subject: &Subject<'_>, entries: &mut Value, data: &Value) {
+async fn write_configuration(subject: &Subject<'_>, entries: &mut [ConfigurationEntry], data: &Value) {
     let Subject { context, object: restore } = subject;
-    for (entry, data) in entries.as_array_mut().into_iter().flatten().zip(list(data)) {
+    for (entry, data) in entries.iter_mut().zip(list(data)) {
         let kind = configuration::kind_of(entry);
         if data.is_null() || !configuration::may_copy(restore, kind) {
             continue;
         }
         let copy = configuration::new_copy(restore, entry, data);
-        entry["copy"] = copy["metadata"]["name"].clone();
+        entry.copy = Some(configuration::copy_name(restore, entry));
         let creation = request(Verb::Create, &Key::new(kind, &restore.key.namespace, ""), "", copy);
         if configuration::find_copy(&context.objects(), &restore.key.namespace, entry).is_none()
             && let Err(failure) = context.write(creation).await
         {
-            entry["reason"] = json!(failure.message);
+            entry.reason = Some(failure.message);
         }
     }
 }
