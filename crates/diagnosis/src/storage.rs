@@ -9,6 +9,11 @@ use stead_kinds::persistentvolume::identity::{NOTICE, Record, State};
 use stead_kinds::persistentvolume::is_reserved_for;
 use stead_kinds::persistentvolume::replicas::{DETAILS, STATE, is_replicated};
 use stead_kinds::persistentvolume::{directory, disks};
+use stead_kinds::stead::condition::HEALTHY;
+use stead_kinds::stead::repository::BackupRepository;
+use stead_kinds::stead::set_backup::SetBackup;
+use stead_kinds::stead::set_restore::SetRestore;
+use stead_kinds::stead::{Phase, Unreadable};
 
 use crate::{Advice, Cluster, advice, joined, message, text};
 
@@ -210,27 +215,52 @@ fn suspended() -> Option<Advice> {
 }
 
 pub fn repository(cluster: &Cluster, repository: &Object, value: &Value) -> Option<Advice> {
+    let status = match BackupRepository::of_value(value) {
+        Ok(read) => read.status,
+        Err(why) => return unreadable(&why),
+    };
     let why = stead_control::repository::errors(cluster.snapshot, repository)?;
-    if value["status"]["openError"].is_null() && stead_control::repository::is_suspended(cluster.snapshot, repository) {
+    if status.open_error.is_none() && stead_control::repository::is_suspended(cluster.snapshot, repository) {
         return suspended();
     }
     advice!("does not work: {why}", "check its URL, its Secret and the room in it")
 }
 
 pub fn backup(cluster: &Cluster, backup: &Object, value: &Value) -> Option<Advice> {
-    match (message(value, "Healthy", "False"), value["status"]["message"].as_str()) {
-        _ if value["status"]["phase"] == "Suspended" => suspended(),
+    let status = match SetBackup::of_value(value) {
+        Ok(read) => read.status,
+        Err(why) => return unreadable(&why),
+    };
+    match (status.conditions.why_not(HEALTHY), &status.message) {
+        _ if status.phase == Phase::Suspended => suspended(),
         (Some(why), _) => advice!("has no current backup: {why}", "correct that before its next turn"),
         // Its schedule speaks for it.
         _ if cluster.controller_of(backup).is_some() => None,
-        (_, Some(why)) if value["status"]["phase"] == "Pending" && !cluster.is_new(value) => {
+        (_, Some(why)) if status.phase == Phase::Pending && !cluster.is_new(value) => {
             advice!("has not begun: {why}", "correct that")
         }
-        _ => failed(cluster, backup, value),
+        (_, Some(why)) if status.phase == Phase::Failed => failed(why),
+        _ => None,
     }
 }
 
-pub fn failed(_: &Cluster, _: &Object, value: &Value) -> Option<Advice> {
-    let why = value["status"]["message"].as_str().filter(|_| value["status"]["phase"] == "Failed")?;
+pub fn restore(_: &Cluster, _: &Object, value: &Value) -> Option<Advice> {
+    let status = match SetRestore::of_value(value) {
+        Ok(read) => read.status,
+        Err(why) => return unreadable(&why),
+    };
+    if status.phase == Phase::Failed { failed(&status.message?) } else { None }
+}
+
+pub fn volume(_: &Cluster, _: &Object, value: &Value) -> Option<Advice> {
+    let status = &value["status"];
+    if status["phase"] == "Failed" { failed(status["message"].as_str()?) } else { None }
+}
+
+fn unreadable(why: &Unreadable) -> Option<Advice> {
+    advice!("is left alone: {why}", "correct that, or upgrade to the release that has written it")
+}
+
+fn failed(why: &str) -> Option<Advice> {
     advice!("has failed: {why}", "correct that, and create it anew")
 }

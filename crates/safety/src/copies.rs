@@ -10,7 +10,7 @@ use stead_kinds::persistentvolume::directory::LAST_BACKUP;
 use stead_kinds::persistentvolume::exclusions::Exclusions;
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::repository::BackupRepository;
-use stead_kinds::stead::set_backup::SetBackup;
+use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
 use stead_store::Snapshot;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub struct DataCopy {
     pub doubt: Option<&'static str>,
 }
 
-pub fn time_in(value: &Value) -> Option<Timestamp> {
+fn time_in(value: &Value) -> Option<Timestamp> {
     value.as_str()?.parse().ok()
 }
 
@@ -57,13 +57,13 @@ impl Copies {
         let mut all = Copies::default();
         let mut failed_drills = BTreeSet::new();
         for object in objects.list(SET_BACKUP, namespace) {
-            let status = &object.value()["status"];
-            if status["drillError"].is_string() {
-                failed_drills.insert(status["drill"]["backup"].as_str().unwrap_or(&object.key.name).to_owned());
+            let status = BackupStatus::of(object);
+            if status.drill_error.is_some() {
+                failed_drills.insert(status.drill.backup.unwrap_or_else(|| object.key.name.to_string()));
             }
         }
         for object in objects.list(SET_BACKUP, namespace).filter(|one| !one.meta.is_deleting()) {
-            let backup = SetBackup::of(object);
+            let Ok(backup) = SetBackup::of(object) else { continue };
             let Some(mut copy) = of_set(objects, object, &backup) else { continue };
             copy.doubt = failed_drills.contains(&*object.key.name).then_some(", whose drill has failed");
             for volume in backup.status.volumes {
@@ -90,10 +90,13 @@ impl Copies {
             }
         }
         for object in objects.list(REPOSITORY, "") {
-            let repository = BackupRepository::of(object);
+            let Ok(repository) = BackupRepository::of(object) else {
+                all.has_failing_repository = true;
+                continue;
+            };
             if repository.status.open_error.is_some() || repository.status.check_error.is_some() {
                 all.has_failing_repository = true;
-            } else if let Some(time) = time_in(&object.value()["status"]["lastSuccessfulTime"]) {
+            } else if let Some(time) = repository.status.last_successful_time {
                 all.of_cluster.push(DataCopy {
                     time,
                     place: Place::of(&repository),
@@ -133,10 +136,10 @@ fn of_set(objects: &Snapshot, object: &Object, backup: &SetBackup) -> Option<Dat
     }
     let place = match &backup.spec.repository {
         Some(name) => {
-            let repository = BackupRepository::of(objects.find(REPOSITORY, "", name)?);
+            let repository = BackupRepository::of(objects.find(REPOSITORY, "", name)?).ok()?;
             repository.status.open_error.is_none().then(|| Place::of(&repository))?
         }
-        None if object.value()["spec"]["whenNamespaceDeleted"] == "Retain" => Place::Disk,
+        None if backup.spec.is_retained() => Place::Disk,
         None => Place::Namespace,
     };
     Some(DataCopy { time: backup.status.start_time?, place, name: format!("backup {}", object.key.name), doubt: None })

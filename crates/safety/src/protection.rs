@@ -1,6 +1,9 @@
 //! The SetBackups that `stead protect` and the dashboard create.
 
 use stead_json::{Value, json};
+use stead_kinds::stead::KeepRules;
+use stead_kinds::stead::drill::DrillSpec;
+use stead_kinds::stead::set_backup::{BackupSpec, DeletionPolicy};
 
 pub struct Protection<'a> {
     pub namespace: &'a str,
@@ -19,39 +22,39 @@ impl Protection<'_> {
 
     /// One backup, taken now.
     pub fn backup(&self) -> Value {
-        self.object(json!({"namespace": self.namespace, "generateName": format!("{}-", self.name())}))
+        self.taken_now(None)
     }
 
     /// The same with the drill of a new schedule, so that a mistake in either shows at once.
     pub fn first_backup(&self, schedule: &Value) -> Value {
-        let mut backup = self.backup();
-        let command = schedule["spec"]["drill"].get("command");
-        backup["spec"]["drill"] = command.map_or(json!({}), |command| json!({"command": command}));
-        backup
+        // A drill without the schedule's command would prove too little, so an unreadable schedule gets none.
+        let drill = BackupSpec::of_value(schedule).ok().map(|spec| spec.drill.unwrap_or_default());
+        self.taken_now(drill.map(|drill| DrillSpec { command: drill.command, ..DrillSpec::default() }))
     }
 
     pub fn schedule(&self) -> Value {
-        let mut object = self.object(json!({"namespace": self.namespace, "name": self.name()}));
-        let spec = &mut object["spec"];
-        spec["drill"] = json!({"schedule": "30 4 * * 0"});
+        let mut spec = self.spec(Some(DrillSpec { schedule: Some("30 4 * * 0".into()), ..DrillSpec::default() }));
         if self.repository.is_some() {
-            spec["schedule"] = json!("0 * * * *");
-            spec["keep"] = json!(24);
-            spec["keepDaily"] = json!(7);
-            spec["keepWeekly"] = json!(4);
+            spec.schedule = Some("0 * * * *".into());
+            spec.rules = KeepRules { keep: Some(24), keep_daily: Some(7), keep_weekly: Some(4), keep_monthly: None };
         } else {
             // Without reflinks, each of these takes as much of the disk as the volumes do.
-            spec["schedule"] = json!("0 3 * * *");
-            spec["keep"] = json!(3);
+            spec.schedule = Some("0 3 * * *".into());
+            spec.rules.keep = Some(3);
         }
-        object
+        spec.object(json!({"namespace": self.namespace, "name": self.name()}))
     }
 
-    fn object(&self, metadata: Value) -> Value {
-        let spec = match self.repository {
-            Some(repository) => json!({"statefulSet": self.set, "repository": repository}),
-            None => json!({"statefulSet": self.set, "whenNamespaceDeleted": "Retain"}),
-        };
-        json!({"apiVersion": "stead.local/v1", "kind": "SetBackup", "metadata": metadata, "spec": spec})
+    fn taken_now(&self, drill: Option<DrillSpec>) -> Value {
+        self.spec(drill).object(json!({"namespace": self.namespace, "generateName": format!("{}-", self.name())}))
+    }
+
+    fn spec(&self, drill: Option<DrillSpec>) -> BackupSpec {
+        BackupSpec {
+            repository: self.repository.map(str::to_owned),
+            when_namespace_deleted: self.repository.is_none().then_some(DeletionPolicy::Retain),
+            drill,
+            ..BackupSpec::of_set(self.set)
+        }
     }
 }

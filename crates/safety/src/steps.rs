@@ -5,11 +5,13 @@ use stead_api::{Object, Quantity};
 use stead_control::facts::backup::DRILL_REQUEST;
 use stead_control::names::REPOSITORY;
 use stead_json::{Value, json};
+use stead_kinds::patch;
 use stead_kinds::persistentvolume::directory::is_excluded_from_backup;
 use stead_kinds::persistentvolume::moves::FOLLOW_POD;
-use stead_kinds::stead::Phase;
-use stead_kinds::stead::repository::{BackupRepository, Mode};
-use stead_kinds::stead::set_backup::{DrillPhase, SetBackup};
+use stead_kinds::stead::condition::HEALTHY;
+use stead_kinds::stead::repository::{BackupRepository, ClusterBackups, Mode, RepositorySpec};
+use stead_kinds::stead::set_backup::{BackupStatus, SetBackup};
+use stead_kinds::stead::{KeepRules, Phase};
 use stead_store::Snapshot;
 
 use crate::copies::Place;
@@ -72,14 +74,18 @@ pub fn of_claim(claim: &Object, facts: &Facts, fill: Option<&Fill>) -> Vec<Step>
 
 /// The best repository that a namespace may write to.
 fn repository_for<'a>(objects: &'a Snapshot, namespace: &str) -> Option<&'a str> {
-    let usable = objects.list(REPOSITORY, "").filter(|object| {
-        let BackupRepository { spec, status } = BackupRepository::of(object);
-        status.open_error.is_none()
-            && spec.access != Mode::ReadOnly
-            && spec.namespaces.is_none_or(|all| all.iter().any(|one| one == namespace))
-    });
-    let best = usable.min_by_key(|object| Place::of(&BackupRepository::of(object)) != Place::Bucket)?;
-    Some(&best.key.name)
+    let mut first = None;
+    for object in objects.list(REPOSITORY, "") {
+        let Ok(repository) = BackupRepository::of(object) else { continue };
+        let BackupRepository { spec, status } = &repository;
+        if status.open_error.is_none() && spec.access != Mode::ReadOnly && spec.is_for(namespace) {
+            if Place::of(&repository) == Place::Bucket {
+                return Some(&object.key.name);
+            }
+            first.get_or_insert(&*object.key.name);
+        }
+    }
+    first
 }
 
 fn has_copy_against(subject: &Subject, hazard: Hazard) -> bool {
@@ -101,8 +107,8 @@ pub fn of_lone_claim(objects: &Snapshot, subject: &Subject, claim: &Object, fact
         return Vec::new();
     }
     let has_copy = has_copy_against(subject, Hazard::LostSite);
-    let mut repositories = objects.list(REPOSITORY, "");
-    if let Some(repository) = repositories.find(|one| BackupRepository::of(one).spec.cluster_backups.is_some()) {
+    let has_schedule = |one: &Object| RepositorySpec::of(one).is_ok_and(|spec| spec.cluster_backups.is_some());
+    if let Some(repository) = objects.list(REPOSITORY, "").find(|one| has_schedule(one)) {
         let command = format!("kubectl describe backuprepository {}", repository.key.name);
         let effect = "The next backup of the cluster that succeeds will have this claim.";
         return Vec::from_iter((!has_copy).then(|| advice(subject, effect, command)));
@@ -120,7 +126,9 @@ pub fn of_lone_claim(objects: &Snapshot, subject: &Subject, claim: &Object, fact
 }
 
 fn back_up_cluster(claim: &Subject, repository: &str) -> Step {
-    let body = json!({"spec": {"clusterBackups": {"schedule": "0 2 * * *", "keepDaily": 7, "keepWeekly": 4}}});
+    let rules = KeepRules { keep_daily: Some(7), keep_weekly: Some(4), ..KeepRules::default() };
+    let cluster_backups = Some(ClusterBackups { schedule: "0 2 * * *".into(), rules });
+    let body = Value::from_iter([("spec", patch!(RepositorySpec { cluster_backups }))]);
     let url = format!("/apis/stead.local/v1/backuprepositories/{repository}");
     Step {
         verb: "Protect".into(),
@@ -149,7 +157,7 @@ fn snapshot(claim: &Subject) -> Step {
 pub fn of_set(objects: &Snapshot, set: &Subject, backups: &[&Object]) -> Vec<Step> {
     let repository = repository_for(objects, &set.namespace);
     let schedule = backups.iter().find(|object| {
-        let spec = SetBackup::of(object).spec;
+        let Ok(SetBackup { spec, .. }) = SetBackup::of(object) else { return false };
         spec.schedule.is_some() && (spec.repository.is_some() || repository.is_none())
     });
     let mut all = Vec::new();
@@ -186,19 +194,15 @@ fn protect(protection: &Protection) -> Step {
 /// What is left to do for a set that has a schedule.
 fn follow_up(set: &Subject, schedule: &Object, backups: &[&Object]) -> Option<Step> {
     let namespace = &set.namespace;
-    let spec = SetBackup::of(schedule).spec;
+    let SetBackup { spec, status } = SetBackup::of(schedule).ok()?;
     let protection = Protection { namespace, set: &set.name, repository: spec.repository.as_deref() };
-    let value = schedule.value();
-    let conditions = stead_control::facts::list(&value["status"]["conditions"]);
-    if Phase::of(schedule) == Phase::Suspended
-        || conditions.iter().any(|one| one["type"] == "Healthy" && one["status"] == "False")
-    {
+    if status.phase == Phase::Suspended || status.conditions.why_not(HEALTHY).is_some() {
         let command = format!("kubectl -n {namespace} describe setbackup {}", schedule.key.name);
         return Some(advice(set, "The schedule takes no backups at present.", command));
     }
     let is_busy = |backup: &&Object| {
         matches!(Phase::of(backup), Phase::Preparing | Phase::Copying | Phase::Resuming | Phase::Uploading)
-            || matches!(DrillPhase::of(&backup.value()), Some(DrillPhase::Restoring | DrillPhase::Checking))
+            || BackupStatus::of(backup).drill.is_running()
     };
     if backups.iter().any(is_busy) {
         return None;
@@ -222,7 +226,7 @@ fn follow_up(set: &Subject, schedule: &Object, backups: &[&Object]) -> Option<St
     // The result on a schedule outlasts the backup that it has tried.
     let ready = backups.iter().copied().filter(|backup| Phase::of(backup) == Phase::Ready);
     let newest = ready.max_by_key(|backup| backup.meta.creation_timestamp)?;
-    let tried = if value["status"]["lastSuccessfulTime"].is_string() { schedule } else { newest };
+    let tried = if status.last_successful_time.is_some() { schedule } else { newest };
     let name = &tried.key.name;
     let version = tried.value()["metadata"]["resourceVersion"].clone();
     Some(Step {

@@ -6,10 +6,11 @@ use stead_api::{Key, Object};
 use stead_control::facts;
 use stead_control::names::{CLAIM, SET_BACKUP, STATEFUL_SET, VOLUME};
 use stead_kinds::persistentvolume::is_reserved_for;
-use stead_kinds::stead::set_backup::DrillPhase;
+use stead_kinds::stead::drill::DrillPhase;
+use stead_kinds::stead::set_backup::{BackupSpec, BackupStatus, SetBackup};
 use stead_store::Snapshot;
 
-use crate::copies::{Copies, time_in};
+use crate::copies::Copies;
 use crate::fill::Fill;
 use crate::verdicts::Facts;
 use crate::{Claim, Hazard, Proof, Subject, steps};
@@ -60,7 +61,9 @@ fn of_namespace(objects: &Snapshot, namespace: &str, fill_of: &dyn Fn(&Object) -
     }
     let mut backups: BTreeMap<String, Vec<&Object>> = BTreeMap::new();
     for backup in objects.list(SET_BACKUP, namespace) {
-        backups.entry(facts::backup::set_of(backup).name.to_string()).or_default().push(backup);
+        if let Ok(SetBackup { spec, .. }) = SetBackup::of(backup) {
+            backups.entry(spec.stateful_set).or_default().push(backup);
+        }
     }
     for set in sets.values_mut() {
         sum_up(objects, set, &backups.remove(&set.name).unwrap_or_default());
@@ -80,21 +83,24 @@ fn sum_up(objects: &Snapshot, set: &mut Subject, backups: &[&Object]) {
 }
 
 fn failure_since(backup: &Object, proof: Option<&Proof>) -> Option<String> {
-    let status = &backup.value()["status"];
-    let why = status["drillError"].as_str()?;
-    (time_in(&status["drill"]["startTime"]) >= proof.map(|proof| proof.time)).then(|| why.into())
+    let status = BackupStatus::of(backup);
+    if status.drill.start_time >= proof.map(|proof| proof.time) { status.drill_error } else { None }
 }
 
 /// The backups without a schedule whose drill has failed, with the reason, unless one of their set has passed since.
 pub fn failed_single_drills(objects: &Snapshot) -> Vec<(&Key, String)> {
     let mut by_set: BTreeMap<Key, Vec<&Object>> = BTreeMap::new();
-    for backup in objects.list(SET_BACKUP, "").filter(|backup| backup.value()["status"]["drill"].is_object()) {
-        by_set.entry(facts::backup::set_of(backup)).or_default().push(backup);
+    for backup in objects.list(SET_BACKUP, "") {
+        let status = BackupStatus::of(backup);
+        let has_result = status.drill_error.is_some() || status.last_proven_restore_time.is_some();
+        if has_result && let Some(set) = facts::backup::set_of(backup) {
+            by_set.entry(set).or_default().push(backup);
+        }
     }
     let mut failed = Vec::new();
     for backups in by_set.into_values() {
         let proof = proof(&backups);
-        for backup in backups.into_iter().filter(|backup| backup.value()["spec"]["schedule"].is_null()) {
+        for backup in backups.into_iter().filter(|one| BackupSpec::of(one).is_ok_and(|spec| spec.schedule.is_none())) {
             failed.extend(failure_since(backup, proof.as_ref()).map(|why| (&backup.key, why)));
         }
     }
@@ -109,11 +115,11 @@ fn lasting_volume<'a>(objects: &'a Snapshot, claim: &Object) -> Option<&'a Objec
 }
 
 fn proof(backups: &[&Object]) -> Option<Proof> {
-    let values: Vec<_> = backups.iter().map(|backup| backup.value()).collect();
-    let newest = values.iter().max_by_key(|value| time_in(&value["status"]["lastProvenRestoreTime"]))?;
-    let time = time_in(&newest["status"]["lastProvenRestoreTime"])?;
-    let has_passed = DrillPhase::of(newest) == Some(DrillPhase::Passed);
-    Some(Proof { time, restore_seconds: newest["status"]["drill"]["restoreSeconds"].as_u64().filter(|_| has_passed) })
+    let newest =
+        backups.iter().map(|backup| BackupStatus::of(backup)).max_by_key(|one| one.last_proven_restore_time)?;
+    let seconds = if newest.drill.phase == Some(DrillPhase::Passed) { newest.drill.restore_seconds } else { None };
+    let restore_seconds = seconds.and_then(|seconds| u64::try_from(seconds).ok());
+    Some(Proof { time: newest.last_proven_restore_time?, restore_seconds })
 }
 
 /// The sets, by the claims that their backups copy. A claim that a scale-down has left is not among them.

@@ -19,6 +19,9 @@ fn change(world: &mut World, kind: &'static str, name: &str, patch: Value) {
     let namespace = if [VOLUME, REPOSITORY, "nodes"].contains(&kind) { "" } else { "default" };
     let old = world.store.snapshot().find(kind, namespace, name).map(|old| old.value());
     let mut value = old.unwrap_or(json!({"metadata": {"namespace": namespace, "name": name, "uid": name}}));
+    if kind == REPOSITORY {
+        value["spec"]["secretRef"] = json!({"namespace": "default", "name": "key"});
+    }
     merge(&mut value, &patch);
     world.put(kind, value);
 }
@@ -224,4 +227,17 @@ fn a_volume_does_not_follow_a_pod_that_may_run_nowhere_else() {
     let affinity = json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": on_a}});
     change(world, STATEFUL_SET, "db", json!({"spec": {"template": {"spec": {"affinity": affinity}}}}));
     assert_eq!(outcomes(world)[1], Waits);
+}
+
+#[test]
+fn an_unreadable_backup_or_repository_promises_nothing() {
+    for (kind, odd) in [(SET_BACKUP, json!({"ordinal": "leader"})), (REPOSITORY, json!({"access": "Sealed"}))] {
+        let world = &mut world();
+        let unprotected = outcomes(world);
+        change(world, REPOSITORY, "far", json!({"spec": {"url": "s3://backups"}}));
+        back_up(world, "far", 100, Some("far"));
+        assert_ne!(outcomes(world), unprotected);
+        change(world, kind, "far", json!({"spec": odd}));
+        assert_eq!(outcomes(world), unprotected);
+    }
 }
