@@ -10,6 +10,10 @@ use stead_api::Object;
 use stead_control::names::{REPOSITORY, SET_BACKUP, SNAPSHOT, SNAPSHOT_CONTENT};
 use stead_control::{facts, retained_backup};
 use stead_json::{Value, json};
+use stead_kinds::stead::Phase;
+use stead_kinds::stead::condition::HEALTHY;
+use stead_kinds::stead::repository::{RepositorySpec, RepositoryStatus};
+use stead_kinds::stead::set_backup::{BackupStatus, RetainedRecord, SetBackup};
 use stead_store::Snapshot;
 
 /// In the data directory: the outcome for each directory of archives.
@@ -43,30 +47,37 @@ pub fn all(snapshot: &Snapshot, data_dir: Option<&PathBuf>) -> Vec<Schedule> {
 }
 
 fn of_set(backup: &Object) -> Option<Schedule> {
-    let value = Some(backup.value()).filter(|value| value["spec"]["schedule"].is_string())?;
-    let failing = facts::list(&value["status"]["conditions"])
-        .iter()
-        .find(|one| one["type"] == "Healthy" && one["status"] == "False");
-    let has_drills =
-        value["spec"]["drill"].is_object() || backup.meta.annotation(facts::backup::DRILL_REQUEST).is_some();
-    Some(Schedule {
+    let mut schedule = Schedule {
         namespace: backup.key.namespace.to_string(),
         name: backup.key.name.to_string(),
-        last_success: value["status"]["lastSuccessfulTime"].as_str().and_then(|text| text.parse().ok()),
-        trouble: failing.map(|condition| condition["message"].as_str().unwrap_or_default().to_owned()),
-        drills: has_drills.then(|| Drills {
-            last_success: value["status"]["lastProvenRestoreTime"].as_str().and_then(|text| text.parse().ok()),
-            trouble: value["status"]["drillError"].as_str().map(str::to_owned),
-        }),
-    })
+        ..Schedule::default()
+    };
+    match SetBackup::of(backup) {
+        Ok(SetBackup { spec, status }) => {
+            schedule.last_success = status.last_successful_time;
+            schedule.trouble = status.conditions.why_not(HEALTHY).map(str::to_owned);
+            if spec.drill.is_some() || backup.meta.annotation(facts::backup::DRILL_REQUEST).is_some() {
+                schedule.drills =
+                    Some(Drills { last_success: status.last_proven_restore_time, trouble: status.drill_error });
+            }
+            spec.schedule.is_some().then_some(schedule)
+        }
+        // Such a schedule takes no backups, so it must not drop out of the metrics.
+        Err(why) => {
+            let status = BackupStatus::of(backup);
+            schedule.last_success = status.last_successful_time;
+            schedule.trouble = Some(why.to_string());
+            matches!(status.phase, Phase::Scheduled | Phase::Suspended).then_some(schedule)
+        }
+    }
 }
 
 fn of_repository(snapshot: &Snapshot, repository: &Object) -> Option<Schedule> {
-    let value = repository.value();
+    let has_schedule = RepositorySpec::of(repository).is_ok_and(|spec| spec.cluster_backups.is_some());
     let trouble = stead_control::repository::errors(snapshot, repository);
     let name = format!("backuprepository/{}", repository.key.name);
-    let last_success = value["status"]["lastSuccessfulTime"].as_str().and_then(|text| text.parse().ok());
-    (trouble.is_some() || value["spec"]["clusterBackups"].is_object()).then(|| Schedule {
+    let last_success = RepositoryStatus::of(repository).last_successful_time;
+    (trouble.is_some() || has_schedule).then(|| Schedule {
         namespace: String::new(),
         name,
         last_success,
@@ -103,10 +114,11 @@ pub fn retained(snapshot: &Snapshot) -> Vec<Value> {
         let is_free = snapshot
             .find(SNAPSHOT, reference["namespace"].as_str()?, reference["name"].as_str()?)
             .is_none_or(|one| reference["uid"] != *one.meta.uid);
-        let record: Value = serde_json::from_str(Some(record).filter(|_| is_free)?).ok()?;
-        Some(
-            json!({"namespace": reference["namespace"], "name": record["name"], "statefulSet": record["statefulSet"], "id": id}),
-        )
+        if !is_free {
+            return None;
+        }
+        let RetainedRecord { name, stateful_set, .. } = RetainedRecord::parse(record)?;
+        Some(json!({"namespace": reference["namespace"], "name": name, "statefulSet": stateful_set, "id": id}))
     };
     snapshot.list(SNAPSHOT_CONTENT, "").filter_map(|content| describe(content)).collect()
 }

@@ -102,7 +102,7 @@ fn volumes(page: &mut Page, snapshot: &Snapshot) {
     let mut of_moves = |name: &'static str, help: &str, value: fn(&Move) -> u64| {
         page.gauge(name, help);
         for (object, state) in all.iter().filter(|(_, state)| !state.has_ended()) {
-            let MoveSpec { namespace, claim, .. } = MoveSpec::of(object);
+            let Ok(MoveSpec { namespace, claim, .. }) = MoveSpec::of(object) else { continue };
             page.sample(&[("move", &object.key.name), ("namespace", &namespace), ("claim", &claim)], value(state));
         }
     };

@@ -158,8 +158,9 @@ fn of_objects(snapshot: &Snapshot) -> Vec<Problem> {
         }
     }
     for object in snapshot.list(moves::KIND, "") {
-        if is_failing(&Move::of(object)) {
-            let spec = MoveSpec::of(object);
+        if is_failing(&Move::of(object))
+            && let Ok(spec) = MoveSpec::of(object)
+        {
             let text = format!("its move keeps failing; see `kubectl describe volumemove {}`", object.key.name);
             all.push(Problem::new("MoveFailing", &spec.claim, text).in_namespace(&spec.namespace));
         }

@@ -12,6 +12,7 @@ use stead_control::snapshot_content::{SIZE, TAKEN_AT};
 use stead_host::workspace::new_uuid;
 use stead_json::{Value, json};
 use stead_kinds::defaulting::put;
+use stead_kinds::stead::set_backup::{RetainedRecord, SetBackup};
 
 use super::api::Api;
 use super::directories::{Directories, Directory};
@@ -49,13 +50,13 @@ pub fn create(api: Api, all: &Objects, directories: &Directories, key: &Key, obj
         new["spec"]["source"] = json!({"volumeSnapshotContentName": contents[0]["metadata"]["name"]});
     } else {
         let id = new_uuid()?;
-        let mut status = object["status"].clone();
-        for (index, content) in contents.iter_mut().enumerate() {
-            status["volumes"][index]["content"] = content["metadata"]["name"].clone();
+        let mut backup = SetBackup::of_value(object)?;
+        for (volume, content) in backup.status.volumes.iter_mut().zip(&mut contents) {
+            volume.content = content["metadata"]["name"].as_str().map(str::to_owned);
             content["metadata"]["labels"][stead_control::facts::backup::RETAINED_ID] = json!(id);
         }
         contents[0]["metadata"]["annotations"][retained_backup::RECORD] =
-            json!(retained_backup::record(object, &status));
+            json!(RetainedRecord::new(&key.name, backup).to_json());
         new["spec"]["retainedFrom"] = json!(id);
     }
     for ((_, directory), content) in found.into_iter().zip(contents) {
