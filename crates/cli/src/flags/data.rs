@@ -87,7 +87,7 @@ pub struct Backup {
 pub struct Repair {
     #[command(flatten)]
     pub cluster: Cluster,
-    /// List what is lost, and change nothing (the default)
+    /// List what is lost, and change nothing (the default without a terminal)
     #[arg(long, conflicts_with = "yes")]
     pub dry_run: bool,
     /// Replace the store, and keep the old files beside it
@@ -220,7 +220,7 @@ pub struct Promote {
     /// Term in that replica's replica.json, if the objects were restored and its node does not report it
     #[arg(long, value_name = "N")]
     pub term: Option<u64>,
-    /// Do it; without this, only say what would happen
+    /// Do it without asking; a script without this only learns what would happen
     #[arg(long)]
     pub yes: bool,
     /// Namespace of the claim

@@ -19,7 +19,7 @@ pub fn run(asked: &flags::Repair) -> Result<()> {
     for line in &repair.precautions {
         tell!("{line}");
     }
-    if Consent::of(asked.yes).ask("Repair the store?")? {
+    if !asked.dry_run && Consent::of(asked.yes).ask("Repair the store?")? {
         let aside = repair.perform()?;
         tell!("the store is repaired; its old files are in {}", aside.display());
     } else {
