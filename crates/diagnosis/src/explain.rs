@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use stead_api::{KindName, Object};
 use stead_control::facts::has_final_phase;
 use stead_control::names::*;
@@ -33,7 +33,8 @@ const RULES: [(KindName, Rule); 12] = [
     (NETWORK_POLICY, selection::policy),
 ];
 
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Explanation {
     pub items: Vec<Finding>,
     /// These need no attention by themselves: they are over, intended, or not known to do harm.

@@ -31,7 +31,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use stead_api::{KindName, Object};
 use stead_control::facts::list;
 use stead_control::facts::selector::selector_of;
@@ -91,7 +91,7 @@ pub struct Cluster<'a> {
     is_asked: bool,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Finding {
     pub kind: String,
     pub namespace: String,
@@ -106,10 +106,13 @@ pub struct Finding {
 }
 
 /// The log that explains the finding of a pod. Clients read it through the API, which checks their rights.
-#[derive(Debug, PartialEq, Serialize)]
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub struct Log {
     pub container: String,
     pub previous: bool,
+    /// Its last lines, once a client has read them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lines: Vec<String>,
 }
 
 struct Advice {
@@ -125,7 +128,7 @@ fn note_unless(is_fault: bool, advice: Option<Advice>) -> Option<Advice> {
 }
 
 fn with_log(advice: Option<Advice>, container: &str, previous: bool) -> Option<Advice> {
-    Some(Advice { log: Some(Log { container: container.into(), previous }), ..advice? })
+    Some(Advice { log: Some(Log { container: container.into(), previous, lines: Vec::new() }), ..advice? })
 }
 
 /// What is wrong and what to do, both as format strings.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use stead_api::Object;
 use stead_control::facts::list;
 use stead_control::facts::selector::selector_of;
@@ -18,26 +18,35 @@ use crate::{
 /// The walk looks at this many of a Service's ready pods, and of an Ingress's backends.
 const SAMPLE_MAX: usize = 10;
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Path {
     pub service: String,
     pub steps: Vec<Step>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Step {
-    pub name: &'static str,
+    pub name: String,
     pub outcome: Outcome,
     pub detail: String,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
     Ok,
     Untested,
     Waits,
     Fails,
+    /// One that a server of a later release has sent.
+    #[serde(untagged)]
+    Other(String),
+}
+
+impl std::fmt::Display for Outcome {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.serialize(f)
+    }
 }
 
 /// The port of a pod that a port of a Service leads to.
@@ -98,7 +107,7 @@ impl<'a> Walk<'a> {
     }
 
     fn record(&mut self, name: &'static str, outcome: Outcome, detail: impl Into<String>) {
-        self.steps.push(Step { name, outcome, detail: detail.into() });
+        self.steps.push(Step { name: name.into(), outcome, detail: detail.into() });
     }
 
     fn end<T>(&mut self, name: &'static str, outcome: Outcome, detail: impl Into<String>) -> Option<T> {
@@ -263,7 +272,7 @@ impl<'a> Walk<'a> {
         }
         let is_seen = ready.iter().any(|pod| self.cluster.observer.listeners(pod).is_some());
         let outcome = if is_seen { Outcome::Ok } else { Outcome::Untested };
-        self.record("ports", outcome, joined(mappings));
+        self.record("ports", outcome.clone(), joined(mappings));
         let protocols: BTreeSet<String> = ports.iter().map(|port| text(&port["protocol"]).to_owned()).collect();
         self.record("protocol", outcome, joined(protocols));
         Some(())
@@ -434,7 +443,7 @@ pub fn all(cluster: &Cluster, object: &Object) -> Vec<Path> {
         if let Some(walk) = Walk::of_backend(cluster, object, backend) {
             paths.push(Path { service, steps: walk.steps });
         } else if cluster.beside(object, SERVICE, &service).is_none() {
-            let step = Step { name: "name", outcome: Outcome::Fails, detail: "there is no such Service".into() };
+            let step = Step { name: "name".into(), outcome: Outcome::Fails, detail: "there is no such Service".into() };
             paths.push(Path { service, steps: vec![step] });
         }
     }

@@ -40,6 +40,9 @@ pub enum MemberState {
     Voter,
     #[serde(rename = "does not answer")]
     Unreachable,
+    /// A state that a later release has added.
+    #[serde(other, rename = "is in an unknown state")]
+    Unknown,
 }
 
 impl Status {

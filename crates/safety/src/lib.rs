@@ -26,6 +26,7 @@ pub struct Subject {
     pub namespace: String,
     pub name: String,
     /// For each hazard, the worst verdict of its claims.
+    #[serde(deserialize_with = "known_verdicts")]
     pub verdicts: Vec<Verdict>,
     pub claims: Vec<Claim>,
     pub proof: Option<Proof>,
@@ -39,10 +40,17 @@ pub struct Claim {
     pub name: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
+    #[serde(deserialize_with = "known_verdicts")]
     pub verdicts: Vec<Verdict>,
     /// Only claims of running pods are measured.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fill: Option<fill::Fill>,
+}
+
+/// Leaves out those with a hazard or an outcome of a later release.
+fn known_verdicts<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<Verdict>, D::Error> {
+    let all = Vec::<stead_json::Value>::deserialize(from)?;
+    Ok(all.iter().filter_map(|verdict| Verdict::deserialize(verdict).ok()).collect())
 }
 
 /// The last drill that has passed.
