@@ -7,14 +7,14 @@ use std::path::Path;
 
 use anyhow::{Error, Result, anyhow, bail};
 
-use crate::client;
+use crate::RUN;
 
 /// Fails if this user may not open the cluster's socket; without this check the cluster would seem to be down.
 ///
 /// # Errors
 /// Who owns the cluster, and what to do.
 pub fn check(data_dir: &Path) -> Result<()> {
-    match fs::read_dir(data_dir.join(client::RUN)) {
+    match fs::read_dir(data_dir.join(RUN)) {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {}
         _ => return Ok(()),
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use crate::client;
+use crate::Client;
 
 /// Beginnings of flags that count for one start: the command for the next start has to repeat them.
 const OF_ONE_START: [&str; 2] = ["--audit-", "--log-"];
@@ -24,9 +24,8 @@ impl Running {
     /// # Errors
     /// When the server does not answer.
     pub fn of(data_dir: &Path) -> Result<Running> {
-        let status = client::get(data_dir, "/-/status")?;
-        let settings = stead_json::from_value(status["settings"].clone()).unwrap_or_default();
-        Ok(Running { settings, is_service: status["service"] == true })
+        let status = Client::new(data_dir).status()?;
+        Ok(Running { settings: status.settings.unwrap_or_default(), is_service: status.is_service })
     }
 
     /// Which pods a restart with these flags stops, though containers are kept.
