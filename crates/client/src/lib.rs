@@ -14,6 +14,8 @@ pub mod rights;
 pub mod routes;
 pub mod settings;
 mod socket;
+#[cfg(test)]
+mod tests;
 
 pub use error::{Error, Result};
 pub use exchange::Body;
