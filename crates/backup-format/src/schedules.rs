@@ -5,11 +5,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use jiff::Timestamp;
-use serde::{Deserialize, Serialize};
 use stead_api::Object;
+pub use stead_client::routes::status::{Drills, RetainedBackup, Schedule};
 use stead_control::names::{REPOSITORY, SET_BACKUP, SNAPSHOT, SNAPSHOT_CONTENT};
 use stead_control::{facts, retained_backup};
-use stead_json::{Value, json};
 use stead_kinds::stead::Phase;
 use stead_kinds::stead::condition::HEALTHY;
 use stead_kinds::stead::repository::{RepositorySpec, RepositoryStatus};
@@ -19,26 +18,6 @@ use stead_store::Snapshot;
 /// In the data directory: the outcome for each directory of archives.
 pub const FILE: &str = "archives.json";
 const DIRECTORIES_MAX: usize = 8;
-
-#[derive(Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Schedule {
-    /// Empty unless it is a SetBackup.
-    pub namespace: String,
-    pub name: String,
-    pub last_success: Option<Timestamp>,
-    pub trouble: Option<String>,
-    /// Only if the schedule asks for drills, or somebody has requested one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub drills: Option<Drills>,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Drills {
-    pub last_success: Option<Timestamp>,
-    pub trouble: Option<String>,
-}
 
 pub fn all(snapshot: &Snapshot, data_dir: Option<&PathBuf>) -> Vec<Schedule> {
     let of_sets = snapshot.list(SET_BACKUP, "").filter_map(|backup| of_set(backup));
@@ -106,7 +85,7 @@ pub fn record(data_dir: &Path, place: &str, trouble: Option<String>) -> Result<(
 }
 
 /// The SetBackups that have outlived their namespace.
-pub fn retained(snapshot: &Snapshot) -> Vec<Value> {
+pub fn retained(snapshot: &Snapshot) -> Vec<RetainedBackup> {
     let describe = |content: &Object| {
         let record = content.meta.annotation(retained_backup::RECORD)?;
         let id = content.meta.label(stead_control::facts::backup::RETAINED_ID)?;
@@ -118,7 +97,7 @@ pub fn retained(snapshot: &Snapshot) -> Vec<Value> {
             return None;
         }
         let RetainedRecord { name, stateful_set, .. } = RetainedRecord::parse(record)?;
-        Some(json!({"namespace": reference["namespace"], "name": name, "statefulSet": stateful_set, "id": id}))
+        Some(RetainedBackup { namespace: reference["namespace"].as_str()?.into(), name, stateful_set, id: id.into() })
     };
     snapshot.list(SNAPSHOT_CONTENT, "").filter_map(|content| describe(content)).collect()
 }

@@ -1,15 +1,15 @@
 //! Reads the cluster through this machine's server. Every call has a timeout, and none needs a quorum.
 
-use std::io::BufReader;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use serde_json::Value;
-use stead_client::client;
+use stead_client::routes::status::{RunningServer, Status};
+use stead_client::{Client, List};
 use stead_kinds::machine::{ENDPOINT, JOINED, SERVER};
 
-const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The order is that of an upgrade. The leader comes after the other servers, so that the lead changes only once.
@@ -29,31 +29,14 @@ pub struct Machine {
     pub is_ready: bool,
 }
 
-/// Gives up on a blocking call. Its thread ends when the other side does.
-pub fn within<T: Send + 'static>(timeout: Duration, call: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-    let (sender, outcome) = std::sync::mpsc::channel();
-    std::thread::Builder::new().spawn(move || sender.send(call()))?;
-    outcome.recv_timeout(timeout).ok().with_context(|| format!("no answer within {} s", timeout.as_secs()))?
-}
-
-fn get(data_dir: &Path, path: String, timeout: Duration) -> Result<Value> {
-    let data_dir = data_dir.to_owned();
-    within(timeout, move || {
-        let answer = client::open(&data_dir, "GET", &path, "", "")?;
-        let body: Value = serde_json::from_reader(BufReader::new(answer.body))?;
-        ensure!(answer.code == 200, "{}", text(&body["message"]));
-        Ok(body)
-    })
-}
-
-pub fn status(data_dir: &Path) -> Result<Value> {
-    get(data_dir, "/-/status".into(), STATUS_TIMEOUT)
+pub fn status(data_dir: &Path) -> Result<Status> {
+    Ok(Client::new(data_dir).within(STATUS_TIMEOUT).status()?)
 }
 
 /// The objects as the server last knew them.
 pub fn list(data_dir: &Path, path: &str) -> Result<Vec<Value>> {
-    let mut list = get(data_dir, format!("{path}?resourceVersion=0"), LIST_TIMEOUT)?;
-    Ok(list["items"].as_array_mut().map(std::mem::take).unwrap_or_default())
+    let body = Client::new(data_dir).within(LIST_TIMEOUT).open(&format!("{path}?resourceVersion=0"))?;
+    Ok(body.json::<List<Value>>()?.items)
 }
 
 pub fn text(value: &Value) -> &str {
@@ -73,9 +56,9 @@ fn is_ready(node: &Value) -> bool {
     items(&node["status"]["conditions"]).iter().any(|one| one["type"] == "Ready" && one["status"] == "True")
 }
 
-fn machines_of(status: &Value, nodes: &[Value]) -> Vec<Machine> {
+fn machines_of(status: &Status, nodes: &[Value]) -> Vec<Machine> {
     let mut machines = Vec::new();
-    let mut without_node: Vec<&Value> = items(&status["servers"]).iter().collect();
+    let mut without_node: Vec<&RunningServer> = status.servers.iter().flatten().collect();
     let mut own_nodes = Vec::new();
     for node in nodes {
         let meta = &node["metadata"];
@@ -88,20 +71,20 @@ fn machines_of(status: &Value, nodes: &[Value]) -> Vec<Machine> {
         }
         let mut role = Role::Node;
         if meta["annotations"][SERVER].is_string() {
-            let is_its = |server: &Value| server["address"] == meta["annotations"][ENDPOINT];
-            let leads = without_node.iter().any(|server| is_its(server) && server["leader"] == true);
+            let is_its = |server: &RunningServer| meta["annotations"][ENDPOINT] == server.address;
+            let leads = without_node.iter().any(|server| is_its(server) && server.is_leader);
             role = if leads { Role::Leader } else { Role::Follower };
             without_node.retain(|server| !is_its(server));
         }
-        let target = if status["settings"]["--node-name"] == name { "" } else { name };
+        let target = if status.setting("--node-name") == Some(name) { "" } else { name };
         machines.push(Machine { name: name.into(), target: target.into(), role, is_ready: is_ready(node) });
     }
     for server in without_node {
-        let address = text(&server["address"]);
-        let role = if server["leader"] == true { Role::Leader } else { Role::Follower };
+        let address = &server.address;
+        let role = if server.is_leader { Role::Leader } else { Role::Follower };
         machines.push(Machine { name: address.into(), target: address.into(), role, is_ready: true });
     }
-    if status["servers"].is_null() && machines.iter().all(|machine| !machine.target.is_empty()) {
+    if status.servers.is_none() && machines.iter().all(|machine| !machine.target.is_empty()) {
         let name = own_nodes.first().map_or("server", |node| text(&node["metadata"]["name"]));
         let is_ready = own_nodes.iter().all(|node| is_ready(node));
         machines.push(Machine { name: name.into(), target: String::new(), role: Role::Leader, is_ready });
@@ -128,7 +111,8 @@ mod tests {
     use super::*;
 
     fn shown(status: &Value, nodes: &[Value]) -> Vec<String> {
-        machines_of(status, nodes).iter().map(|one| format!("{} {:?} ({})", one.name, one.role, one.target)).collect()
+        let status = serde_json::from_value(status.clone()).unwrap();
+        machines_of(&status, nodes).iter().map(|one| format!("{} {:?} ({})", one.name, one.role, one.target)).collect()
     }
 
     #[test]

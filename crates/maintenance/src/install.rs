@@ -110,7 +110,7 @@ fn permit(running: &Running, data_dir: &Path, asker: Asker) -> Result<Launcher> 
     );
     let owns = |manager: &&PackageManager| stead_host::program::run(manager.query, path).is_ok();
     if let Some(owner) = OWNER.get_or_init(|| PACKAGE_MANAGERS.iter().find(owns)) {
-        let restart = if running.status["service"] == true {
+        let restart = if running.status.is_service {
             format!("systemctl restart {}", stead_client::profile::unit(data_dir))
         } else {
             format!("stead down --keep-containers{place} && stead up{place}")

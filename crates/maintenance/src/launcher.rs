@@ -50,7 +50,7 @@ pub struct Launcher {
 
 impl Launcher {
     pub fn of(running: &Running, data_dir: &Path) -> Result<Launcher> {
-        if running.status["service"] == true {
+        if running.status.is_service {
             let unit = unit_of(&running.process, data_dir)?;
             ensure!(
                 property(&unit, "KillMode")? == "process",
@@ -77,7 +77,7 @@ impl Launcher {
         {
             arguments.push(format!("{flag}={value}"));
         }
-        if running.status["settings"]["--nodes"] == "0" {
+        if running.status.setting("--nodes") == Some("0") {
             arguments.push("--no-node".into());
         }
         let environment = fs::read(running.process.file("environ"))?;

@@ -8,6 +8,7 @@ use std::{fs, io};
 
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
+use stead_client::{Client, routes};
 use stead_io::channel::Channel;
 
 use crate::log_files::PAUSE;
@@ -60,7 +61,7 @@ pub fn send(data_dir: &Path, request: Request, channel: &Channel) -> Result<bool
     match request.source {
         Source::Server => {
             let status = cluster::status(data_dir).ok();
-            if status.as_ref().is_some_and(|status| status["service"] == true) {
+            if status.as_ref().is_some_and(|status| status.is_service) {
                 send_journal(data_dir, request, channel)?;
                 return Ok(true);
             }
@@ -75,7 +76,9 @@ pub fn send(data_dir: &Path, request: Request, channel: &Channel) -> Result<bool
         Source::Etcd => send_file(&data_dir.join("etcd/etcd.log"), request, channel),
         Source::Upgrade => send_file(&data_dir.join(install::LOG), request, channel),
         Source::Status => {
-            channel.send_data(&serde_json::to_vec(&cluster::status(data_dir)?)?)?;
+            // As the server wrote it: its release may have other fields.
+            let status = Client::new(data_dir).within(cluster::STATUS_TIMEOUT).get(routes::status::PATH)?;
+            channel.send_data(&status.to_bytes())?;
             Ok(true)
         }
         Source::System => {

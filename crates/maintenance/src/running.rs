@@ -9,9 +9,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
-use serde_json::Value;
+use stead_client::routes::status::Status;
 
-use crate::cluster::{self, items, text};
+use crate::cluster;
 
 /// The directory beside the installed binary in which a new one waits until it has proven itself.
 const STAGE: &str = ".stead-upgrade";
@@ -56,7 +56,7 @@ pub fn is_same_file(one: &Path, other: &Path) -> bool {
 
 pub struct Running {
     pub process: Process,
-    pub status: Value,
+    pub status: Status,
     /// They begin with `server`.
     pub arguments: Vec<String>,
     /// The file that its next start takes.
@@ -67,7 +67,7 @@ impl Running {
     pub fn find(data_dir: &Path) -> Result<Running> {
         const ELSEWHERE: &str = "the server runs as another user or in other namespaces: run the command there";
         let status = cluster::status(data_dir)?;
-        let process = status["pid"].as_u64().and_then(|pid| Process::open(pid as u32)).context(ELSEWHERE)?;
+        let process = Process::open(status.pid).context(ELSEWHERE)?;
         let words = fs::read_to_string(process.file("cmdline"))?;
         let arguments: Vec<String> = words.split_terminator('\0').skip(1).map(str::to_owned).collect();
         ensure!(
@@ -91,8 +91,8 @@ impl Running {
 
     /// Why it should not be restarted now.
     pub fn trouble(&self) -> Option<String> {
-        if let Some(member) = items(&self.status["etcd"]["members"]).iter().find(|member| !votes(member)) {
-            return Some(format!("etcd's member {} {}", text(&member["name"]), text(&member["state"])));
+        if let Some(member) = self.status.etcd_members().iter().find(|member| !member.votes()) {
+            return Some(format!("etcd's member {} {}", member.name, member.state));
         }
         own_trouble(&self.status)
     }
@@ -103,17 +103,13 @@ fn installed_path(link: &str) -> PathBuf {
     link.trim_end_matches(" (deleted)").replace(&format!("/{STAGE}/"), "/").into()
 }
 
-fn votes(member: &Value) -> bool {
-    serde_json::from_value::<stead_io::etcd_status::Member>(member.clone()).is_ok_and(|member| member.votes())
-}
-
 /// Why a process with this status does not do its part in the cluster.
-pub fn own_trouble(status: &Value) -> Option<String> {
-    if let Some(trouble) = status["trouble"].as_str() {
+pub fn own_trouble(status: &Status) -> Option<String> {
+    if let Some(trouble) = &status.trouble {
         return Some(trouble.into());
     }
-    let has_vote = items(&status["etcd"]["members"]).iter().any(|member| member["own"] == true && votes(member));
-    (status["etcd"].is_object() && !has_vote).then(|| "its member of etcd does not vote".into())
+    let has_vote = status.etcd_members().iter().any(|member| member.is_own && member.votes());
+    (status.etcd.is_some() && !has_vote).then(|| "its member of etcd does not vote".into())
 }
 
 #[cfg(test)]

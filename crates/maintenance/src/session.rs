@@ -9,13 +9,11 @@ use std::time::Duration;
 use anyhow::Result;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use stead_client::client;
+use stead_client::Client;
 use stead_io::channel::Channel;
 
-use crate::{cluster, install, logs};
+use crate::{install, logs};
 
-/// On the administrator's socket. The machine follows it.
-pub const ADMIN_ROUTE: &str = "/-/machines/";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -68,9 +66,7 @@ pub fn serve(data_dir: &Path, socket: UnixStream) -> Result<()> {
 
 /// Gives `None` if the machine, or the server on the way, runs a release without sessions.
 pub fn open(data_dir: &Path, target: &str) -> Result<Option<Channel>> {
-    let data_dir = data_dir.to_owned();
-    let path = format!("{ADMIN_ROUTE}{}", client::encoded(target));
-    let socket = cluster::within(CONNECT_TIMEOUT, move || client::upgrade(&data_dir, &path))?;
+    let socket = Client::new(data_dir).within(CONNECT_TIMEOUT).maintenance_session(target)?;
     Ok(socket.map(Channel::new).transpose()?)
 }
 

@@ -1,14 +1,19 @@
-//! The endpoints for the administrator of this machine: `/-/status`, `/-/pause`, `/-/unpause` and `/-/down`, on the
-//! socket in the data directory. `for_users.rs` has those that the API serves, too.
+//! Serves the routes of [`stead_client::routes`] on the socket in the data directory. `for_users.rs` has those that the
+//! API serves, too.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use http::Response;
 use stead_backup_format::schedules;
+use stead_client::routes::pause::{PAUSE, UNPAUSE};
+use stead_client::routes::status::{self, Status};
+use stead_client::routes::{self, certificates, down, network};
 use stead_host::rootless;
 use stead_json::json;
 use tokio::sync::oneshot;
 
+use crate::auth::rotation;
 use crate::bodies::{Out, json_response, refusal};
 use crate::down::{Containers, Down};
 use crate::process::is_service;
@@ -29,16 +34,16 @@ mod safety;
 /// Serves an endpoint for the administrator. `None` for other paths.
 pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Option<Response<Out>> {
     match path {
-        "/-/status" => {
+        status::PATH => {
             let mut status = status(server);
-            if query == Some("problems") {
-                status["problems"] = json!(problems::for_status(server));
-                status["alerts"] = json!(crate::alerts::targets(server));
+            if query == Some(status::WITH_PROBLEMS) {
+                status.problems = Some(problems::for_status(server));
+                status.alerts = Some(crate::alerts::targets(server));
             }
-            Some(json_response(status))
+            Some(json_response(json!(status)))
         }
-        stead_client::routes::paths::ROUTE => Some(json_response(json!(server.machines.paths.probe_now().await))),
-        "/-/reconnect" => {
+        network::PATHS => Some(json_response(json!(server.machines.paths.probe_now().await))),
+        network::RECONNECT => {
             let address = query?;
             let done = match &server.role {
                 Role::Joined(link) => {
@@ -50,32 +55,25 @@ pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Option<R
             };
             Some(outcome(done.map(|()| json!(null))))
         }
-        _ if !server.role.is_server() && !["/-/down", "/-/pause", "/-/unpause"].contains(&path) => {
+        _ if !server.role.is_server() && ![down::PATH, PAUSE, UNPAUSE].contains(&path) => {
             let why = format!("this machine is a node of {}: run the command there", server.admin.url);
             Some(refusal(http::StatusCode::BAD_REQUEST, &why))
         }
-        _ if path.starts_with("/-/workspaces/") || path == "/-/backup" => {
-            Some(match backup::serve(server, path, query).await {
-                Ok(outcome) => json_response(outcome),
-                Err(why) => refusal(http::StatusCode::INTERNAL_SERVER_ERROR, &why),
-            })
-        }
-        "/-/pause" | "/-/unpause" => {
-            Some(match pause::set(server, path == "/-/pause", query.unwrap_or_default()).await {
-                Ok(outcome) => json_response(outcome),
-                Err(why) => refusal(http::StatusCode::INTERNAL_SERVER_ERROR, &why),
-            })
-        }
-        "/-/forwards" if rootless::is_inside() => {
+        PAUSE | UNPAUSE => Some(match pause::set(server, path == PAUSE, query.unwrap_or_default()).await {
+            Ok(changed) => json_response(json!(changed)),
+            Err(why) => refusal(http::StatusCode::INTERNAL_SERVER_ERROR, &why),
+        }),
+        network::FORWARDS if rootless::is_inside() => {
             let head = server.plane.head();
             let port = forwards::open(server.admin.data_dir.get()?, &head.store.snapshot, query?.parse().ok()?);
             Some(outcome(port.map(|port| json!(port))))
         }
-        "/-/certificates/revoke" => Some(outcome(crate::auth::rotation::revoke(server).await)),
-        "/-/certificates/rotate" => {
-            Some(outcome(crate::auth::rotation::rotate(server, query == Some("force=true")).await))
+        certificates::REVOKE => Some(outcome(rotation::revoke(server).await)),
+        certificates::ROTATE => {
+            let late = rotation::rotate(server, certificates::is_forced(query)).await;
+            Some(outcome(late.map(|late| json!(late))))
         }
-        "/-/down" => {
+        down::PATH => {
             let Some(containers) = Containers::of_query(query) else {
                 return Some(refusal(http::StatusCode::BAD_REQUEST, "the query is not understood"));
             };
@@ -87,15 +85,18 @@ pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Option<R
                 Err(_) => Err("the server is stopping already".into()),
             };
             Some(match outcome {
-                Ok(()) => json_response(json!({"stopped": true})),
+                Ok(()) => json_response(json!(down::Stopped { stopped: true })),
                 Err(why) => refusal(http::StatusCode::INTERNAL_SERVER_ERROR, &why),
             })
         }
-        _ => None,
+        _ => Some(match backup::serve(server, routes::backup::Request::parse(path, query)?).await {
+            Ok(outcome) => json_response(outcome),
+            Err(why) => refusal(http::StatusCode::INTERNAL_SERVER_ERROR, &why),
+        }),
     }
 }
 
-fn status(server: &Server) -> stead_json::Value {
+fn status(server: &Server) -> Status {
     let seconds = server.admin.started.elapsed().as_secs();
     let uptime = match seconds {
         0..60 => format!("{seconds} s"),
@@ -103,21 +104,39 @@ fn status(server: &Server) -> stead_json::Value {
         3600..86400 => format!("{} h {} min", seconds / 3600, seconds % 3600 / 60),
         _ => format!("{} d {} h", seconds / 86400, seconds % 86400 / 3600),
     };
-    let machines: Vec<_> = server.machines.ways.load().iter().map(|route| route.for_status()).collect();
-    json!({"server": server.admin.url, "uptime": uptime, "pid": rootless::visible_pid(), "memoryMegabytes": resident_megabytes(),
-        "runsDrills": true, "containersSince": containers_since(server),
-        "backups": schedules::all(&server.plane.head().store.snapshot, server.admin.data_dir.get()), "retainedBackups": schedules::retained(&server.plane.head().store.snapshot),
-        "paused": pause::paused(server), "machines": machines, "node": server.role.link().map(|link| &link.name),
-        "servers": server.role.servers().map(|servers| servers.status()), "etcd": server.role.own_etcd().map(|etcd| etcd.status.borrow().clone()), "addresses": crate::site::status(server),
-        "notes": notes(server),
-        "uptimeSeconds": seconds, "settings": server.admin.settings.get(), "service": is_service(),
-        "trouble": server.plane.outage().map(|why| why.to_string()).or_else(|| server.plane.shortage())})
+    let head = server.plane.head();
+    let settings = server.admin.settings.get();
+    Status {
+        server: server.admin.url.clone(),
+        uptime,
+        pid: rootless::visible_pid(),
+        memory_megabytes: resident_megabytes(),
+        runs_drills: true,
+        containers_since: containers_since(server),
+        backups: schedules::all(&head.store.snapshot, server.admin.data_dir.get()),
+        retained_backups: schedules::retained(&head.store.snapshot),
+        paused: pause::paused(server),
+        machines: server.machines.ways.load().iter().map(|route| route.for_status()).collect(),
+        node: server.role.link().map(|link| link.name.clone()),
+        servers: server.role.servers().map(|servers| servers.status()),
+        etcd: server.role.own_etcd().map(|etcd| etcd.status.borrow().clone()),
+        addresses: crate::site::status(server),
+        notes: notes(server).into_iter().map(|(subject, text)| (subject.to_owned(), text)).collect(),
+        uptime_seconds: seconds,
+        settings: settings.map(|all| all.iter().map(|(flag, value)| (flag.to_string(), value.clone())).collect()),
+        is_service: is_service(),
+        trouble: server.plane.outage().map(|why| why.to_string()).or_else(|| server.plane.shortage()),
+        problems: None,
+        alerts: None,
+        is_waiting: false,
+    }
 }
 
-/// For each node of this machine, a second before which none of its running containers has started.
-fn containers_since(server: &Server) -> std::collections::BTreeMap<&String, i64> {
+fn containers_since(server: &Server) -> BTreeMap<String, i64> {
     let hosts = server.hosts.get().into_iter().flatten();
-    hosts.map(|(name, host)| (name, host.earliest_start().map_or(i64::MAX, |start| start.as_second()))).collect()
+    hosts
+        .map(|(name, host)| (name.clone(), host.earliest_start().map_or(i64::MAX, |start| start.as_second())))
+        .collect()
 }
 
 /// Pairs of a subject and a sentence.

@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, anyhow, ensure};
 use arc_swap::ArcSwapOption;
+use stead_client::routes::alerts::Changes;
 use stead_client::routes::problems::Problem;
 use stead_io::{clock, task};
 
@@ -48,7 +49,7 @@ pub(crate) fn targets(server: &Server) -> Option<String> {
 
 /// `stead alerts set`. Settings that the body leaves out stay as they are.
 pub(crate) async fn set(server: &Arc<Server>, body: &[u8]) -> Result<String> {
-    let given: BTreeMap<String, Option<String>> = serde_json::from_slice(body)?;
+    let given: Changes = serde_json::from_slice(body)?;
     server.role.catch_up().await.map_err(|status| anyhow!(status.message))?;
     let mut all = secret::read(server, secret::SETTINGS);
     let mut changes = BTreeMap::new();

@@ -196,7 +196,7 @@ async fn answer<'a>(
     let extension = crate::outbound::aggregator::route(server, parts.uri.path());
     let is_proxied = extension.is_none() && stead_apiserver::is_proxied(parts.uri.path());
     let is_of_usage = extension.is_none() && crate::node::metrics_api::is_asked(server, parts.uri.path());
-    let is_of_commands = parts.uri.path().starts_with(crate::peers::ADMIN_PREFIX);
+    let is_of_commands = parts.uri.path().starts_with(stead_client::routes::PREFIX);
     let is_of_others = extension.is_some() || is_of_commands || is_proxied || is_of_usage || is_of_machines;
     let mut request = understand(server, peer, &parts, is_of_others, followed)?;
     // A request takes no seat while its body is being sent. Otherwise a few slow clients could take all seats.

@@ -43,7 +43,7 @@ async fn connect(server: &Server, machine: &str, parts: Parts) -> Result<Respons
     let opened = if let Some(remote) = Remote::find(server, machine) {
         pipe::open_if_served(&server.outbound, &remote.peer, &remote.url(ROUTE)).await
     } else if let Some(servers) = server.role.servers()
-        && servers.status().as_array().into_iter().flatten().any(|one| one["address"].as_str() == Some(machine))
+        && servers.status().iter().any(|one| one.address == machine)
     {
         let peer = stead_io::client::Peer { only_http1: true, ..servers.peer() };
         pipe::open_if_served(&server.outbound, &peer, &format!("https://{machine}{ROUTE}")).await

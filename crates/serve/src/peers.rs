@@ -11,9 +11,6 @@ use stead_api::{Status, Target, User};
 pub use self::remote::Remote;
 use crate::Server;
 
-/// The routes of the administrator, which each server answers itself.
-pub const ADMIN_PREFIX: &str = "/-/";
-
 pub const PREFIX: &str = "/stead/v1/";
 
 /// The name in the certificate of every machine. Each has a CA of its own.

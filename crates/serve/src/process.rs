@@ -9,6 +9,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use stead_client::{RUN, SOCKET};
 
 /// How long the lock of a killed server may still exist: the kernel needs some time to end a large process.
 const DYING_WAIT: Duration = Duration::from_secs(2);
@@ -43,11 +44,11 @@ pub(crate) fn leave_terminal(dir: &Path) -> Result<()> {
 }
 
 pub(crate) fn bind_admin(dir: &Path) -> Result<tokio::net::UnixListener> {
-    let path = dir.join("run/api.sock");
+    let path = dir.join(RUN).join(SOCKET);
     let _ = fs::remove_file(&path);
     // By file descriptor: a socket's path is limited to 107 bytes, which a data directory may exceed.
     let run = File::open(dir.join("run"))?;
-    let short = format!("/proc/self/fd/{}/api.sock", run.as_raw_fd());
+    let short = format!("/proc/self/fd/{}/{SOCKET}", run.as_raw_fd());
     let listener = tokio::net::UnixListener::bind(short).with_context(|| format!("listen on {}", path.display()))?;
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600))?;
     Ok(listener)

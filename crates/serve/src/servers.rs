@@ -25,10 +25,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use stead_api::Status;
+use stead_client::routes::status::RunningServer;
 use stead_etcd::{Client, OwnEtcd};
 use stead_io::client::Outbound;
 use stead_io::task;
-use stead_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -212,11 +212,11 @@ impl Servers {
     }
 
     /// The servers for `stead status`.
-    pub fn status(&self) -> Value {
+    pub fn status(&self) -> Vec<RunningServer> {
         let session = self.session.borrow();
         let shown = |member: &Member| {
             let is_leader = session.leader.as_ref().is_some_and(|leader| leader.id == member.id);
-            json!({"name": member.name, "address": member.address.to_string(), "leader": is_leader})
+            RunningServer { name: member.name.clone(), address: member.address.to_string(), is_leader }
         };
         session.servers.iter().map(shown).collect()
     }

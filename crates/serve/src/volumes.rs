@@ -13,6 +13,7 @@ use http::Response;
 use http::request::Parts;
 use ring::hmac;
 use stead_api::{Key, Object, Request, Status, Verb};
+use stead_client::routes::sessions::volume_session_in;
 use stead_control::names::{NODE, VOLUME};
 use stead_host::Host;
 use stead_json::{Value, json};
@@ -108,7 +109,7 @@ pub fn serve_session(server: &Server, route: Route, parts: Parts) -> Result<Resp
 
 /// The route and the node in the path with which a command asks for a session.
 pub fn session_in(path: &str) -> Option<(Route, &str)> {
-    let (route, node) = path.strip_prefix("/-/")?.split_once('/')?;
+    let (route, node) = volume_session_in(path)?;
     Some((Route::named(route)?, node))
 }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use stead_backup_format::staging::write_record;
+use stead_client::routes::backup::Prepared;
 use stead_host::workspace::Workspace;
-use stead_json::{Value, json};
 use stead_transfer::jobs::cluster_backup::{Archive, stage_archive};
 use stead_transfer::manifest::Manifest;
 use stead_transfer::moment::Moment;
@@ -22,7 +22,7 @@ pub struct ArchiveRequest {
     pub is_in_one_directory: bool,
 }
 
-pub fn prepare(server: &Arc<dyn Server>, request: ArchiveRequest) -> Result<Value> {
+pub fn prepare(server: &Arc<dyn Server>, request: ArchiveRequest) -> Result<Prepared> {
     let ArchiveRequest { workspace, has_volumes, is_in_one_directory } = request;
     let Archive { moment, manifest, places } = if has_volumes {
         let destination = Destination::Archive { workspace: workspace.name().into(), is_in_one_directory };
@@ -42,14 +42,14 @@ pub fn prepare(server: &Arc<dyn Server>, request: ArchiveRequest) -> Result<Valu
         workspace.hand_over();
     }
     let members = manifest.volumes.iter().filter_map(|volume| volume.member.as_ref());
-    let staged: Vec<Value> = members.map(|member| json!([member, places[member]])).collect();
-    Ok(json!({
-        "directory": directory,
-        "objects": objects,
-        "volumes": staged.len(),
-        "staged": staged,
-        "volumeBytes": manifest.volumes.iter().map(|volume| volume.bytes).sum::<u64>(),
-        "pausedMilliseconds": moment.paused.as_millis() as u64,
-        "revision": moment.objects.revision(),
-    }))
+    let staged: Vec<_> = members.map(|member| (member.clone(), places[member].clone())).collect();
+    Ok(Prepared {
+        directory,
+        objects,
+        volumes: staged.len(),
+        staged: Some(staged),
+        volume_bytes: manifest.volumes.iter().map(|volume| volume.bytes).sum(),
+        paused_milliseconds: moment.paused.as_millis() as u64,
+        revision: moment.objects.revision(),
+    })
 }

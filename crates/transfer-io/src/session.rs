@@ -7,6 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use stead_client::Client;
 use stead_io::channel::{Channel, Frame, Watcher};
 use stead_transfer::protocol::{Answer, Hello, Order, VERSION};
 use stead_transfer::{Failure, FailureKind};
@@ -73,9 +74,7 @@ impl Session {
     pub fn of_command(data_dir: &Path, node: &str) -> Result<Session> {
         let data_dir = data_dir.to_owned();
         let node = node.to_owned();
-        Session::open(Box::new(move |route| {
-            stead_client::client::upgrade(&data_dir, &format!("/-/{}/{node}", route.name()))
-        }))
+        Session::open(Box::new(move |route| Ok(Client::new(&data_dir).volume_session(route.name(), &node)?)))
     }
 
     pub fn call(&mut self, order: Order, watcher: Watcher) -> Result<Answer> {

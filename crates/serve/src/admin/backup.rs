@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use stead_client::routes::backup::Request;
 use stead_host::workspace::Workspace;
 use stead_io::task;
 use stead_json::{Value, json};
@@ -9,23 +10,19 @@ use stead_transfer_io::archive::{self, ArchiveRequest};
 
 use crate::Server;
 
-/// `/-/workspaces/NAME` removes a command's workspace when that command has ended, and `/-/workspaces/NAME/backup`
-/// prepares a backup in it. `/-/backup` prepares one in a single directory, which the caller removes. With
-/// `volumes=true` it has the contents of the volumes.
-pub async fn serve(server: &Server, path: &str, query: Option<&str>) -> Result<Value, String> {
+pub async fn serve(server: &Server, request: Request<'_>) -> Result<Value, String> {
     let data_dir = server.admin.data_dir.get().cloned().ok_or("the server is still starting")?;
-    let name = path.strip_prefix("/-/workspaces/").map(|rest| rest.trim_end_matches("/backup"));
+    let name = request.workspace;
     let workspace = name.map_or_else(|| Workspace::create(&data_dir), |name| Workspace::join(&data_dir, name));
     let workspace = workspace.map_err(|error| error.to_string())?;
-    if !path.ends_with("/backup") {
+    if !request.prepares_backup {
         task::spawn_blocking(move || workspace.outlive_others());
         return Ok(json!({}));
     }
     server.role.catch_up().await.map_err(|status| status.message)?;
     let volumes: Arc<dyn stead_transfer_io::Server> = crate::volumes::of(server).map_err(|status| status.message)?;
-    let request =
-        ArchiveRequest { workspace, has_volumes: query == Some("volumes=true"), is_in_one_directory: name.is_none() };
+    let request = ArchiveRequest { workspace, has_volumes: request.has_volumes, is_in_one_directory: name.is_none() };
     let prepare = move || archive::prepare(&volumes, request);
     let prepared = task::spawn_blocking(prepare).await.map_err(|error| error.to_string())?;
-    prepared.map_err(|error| format!("{error:#}"))
+    prepared.map(|prepared| json!(prepared)).map_err(|error| format!("{error:#}"))
 }

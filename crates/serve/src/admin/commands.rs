@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Result, ensure};
 use stead_api::User;
+use stead_client::routes::delegated;
 
 use crate::Server;
 
@@ -14,7 +15,7 @@ pub fn start(server: &Server, user: &User, data_dir: &Path, order: &[u8]) -> Res
     ensure!(has_node && user.groups.iter().any(|group| group == "system:masters"), "run this with sudo");
     let mut command =
         Command::new(std::env::current_exe().ok().filter(|path| path.exists()).unwrap_or("/proc/self/exe".into()));
-    command.arg(stead_client::routes::delegated::COMMAND).arg(data_dir).arg(std::str::from_utf8(order)?);
+    command.arg(delegated::COMMAND).arg(data_dir).arg(std::str::from_utf8(order)?);
     let mut child = command.env_remove("NOTIFY_SOCKET").stdin(Stdio::null()).spawn()?;
     std::thread::spawn(move || child.wait());
     Ok(String::new())

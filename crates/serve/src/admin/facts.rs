@@ -22,7 +22,7 @@ pub fn own_name(server: &Server) -> String {
 /// Whether this server reaches its store and knows a leader.
 pub fn has_quorum(server: &Server) -> bool {
     let Some(servers) = server.role.servers() else { return true };
-    !servers.is_cut_off() && list(&servers.status()).iter().any(|one| one["leader"] == true)
+    !servers.is_cut_off() && servers.status().iter().any(|one| one.is_leader)
 }
 
 /// Whether each server is running. Without a quorum that is not known.
@@ -35,8 +35,8 @@ pub fn servers(server: &Server) -> BTreeMap<String, bool> {
                 all.insert(node.key.name.to_string(), false);
             }
         }
-        for running in list(&servers.status()) {
-            all.insert(running["name"].as_str().unwrap_or_default().to_owned(), true);
+        for running in servers.status() {
+            all.insert(running.name, true);
         }
     }
     all

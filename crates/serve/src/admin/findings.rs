@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use stead_api::{KindName, Request, Status};
 use stead_apiserver::Head;
+use stead_client::List;
 use stead_client::routes::problems::Problem;
 use stead_control::names::{EVENT, INGRESS, POD, SERVICE};
 use stead_diagnosis::{Cluster, Finding};
@@ -50,7 +51,7 @@ fn find(server: &Server, request: &Request, connects: bool) -> Result<Value, Sta
         let cluster = Cluster::new(snapshot, now, &observer);
         let all = stead_diagnosis::kinds().into_iter().flat_map(|kind| snapshot.list(kind, namespace));
         let found = all.filter(|one| cluster.is_visible(one)).flat_map(|one| cluster.examine(one));
-        return Ok(json!({"items": Vec::from_iter(found.take(FINDINGS_MAX))}));
+        return Ok(json!(List { items: found.take(FINDINGS_MAX).collect() }));
     };
     let (kind, is_namespaced) = kind_of(&head, &word.to_lowercase())?;
     let namespace = if is_namespaced { namespace } else { "" };

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use serde::{Deserialize, Serialize};
+use stead_client::routes::images::Order;
 use stead_file_tree::room::Room;
 use stead_host::ImageStore;
 use stead_host::workspace::Workspace;
@@ -23,14 +23,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(600);
 /// Stands for the name of an image that was loaded without one, or whose name another image has now.
 const UNNAMED: &str = "<none>";
 const SHORT_ID_DIGITS: usize = 12;
-
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Order {
-    List,
-    Remove(String),
-    Pull { name: String, login: Option<(String, String)> },
-}
 
 type Progress<'a> = &'a (dyn Fn(u64, u64) + Sync);
 

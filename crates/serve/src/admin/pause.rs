@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use stead_client::routes::pause::{Changed, namespaces_in};
 use stead_host::Host;
 use stead_io::task;
-use stead_json::{Value, json};
 
 use crate::Server;
 
@@ -28,9 +28,8 @@ pub fn paused(server: &Server) -> BTreeMap<String, usize> {
 ///
 /// # Errors
 /// Why a container does not stand still. Others may.
-pub async fn set(server: &Server, is_paused: bool, query: &str) -> Result<Value, String> {
-    let names = query.split('&').filter_map(|pair| pair.strip_prefix("namespace="));
-    let names: Vec<String> = names.map(stead_api::request::decode_plus).collect();
+pub async fn set(server: &Server, is_paused: bool, query: &str) -> Result<Changed, String> {
+    let names = namespaces_in(query);
     let hosts: Vec<Arc<Host>> = hosts(server).cloned().collect();
     let change = task::spawn_blocking(move || {
         let names = Some(&names[..]).filter(|names| !names.is_empty());
@@ -38,7 +37,7 @@ pub async fn set(server: &Server, is_paused: bool, query: &str) -> Result<Value,
         hosts.iter().map(change).sum::<std::io::Result<usize>>()
     });
     match change.await {
-        Ok(Ok(count)) => Ok(json!({"containers": count})),
+        Ok(Ok(count)) => Ok(Changed { containers: count }),
         Ok(Err(error)) => Err(error.to_string()),
         Err(error) => Err(error.to_string()),
     }

@@ -4,6 +4,7 @@
 use k8s_openapi::api::core::v1::Node;
 use stead_api::Object;
 use stead_backup_format::schedules;
+use stead_client::routes::network::PATH_BROKEN;
 use stead_client::routes::problems::Problem;
 use stead_control::facts::state::is_node_ready;
 use stead_control::names::{NODE, VOLUME};
@@ -119,10 +120,7 @@ fn of_servers(server: &Server) -> Vec<Problem> {
 }
 
 fn broken_paths(machine: &str, faults: &Faults) -> Vec<Problem> {
-    faults
-        .iter()
-        .map(|(step, text)| Problem::new(stead_client::routes::paths::PROBLEM, &format!("{machine} to {step}"), text))
-        .collect()
+    faults.iter().map(|(step, text)| Problem::new(PATH_BROKEN, &format!("{machine} to {step}"), text)).collect()
 }
 
 /// The report of a machine that is not Ready is outdated.

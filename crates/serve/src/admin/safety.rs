@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use stead_api::{KindName, Request, Status};
 use stead_apiserver::Attributes;
+use stead_client::routes::safety::Safety;
 use stead_control::names::{CLAIM, NODE, SET_BACKUP, STATEFUL_SET};
 use stead_json::{Value, json};
 
@@ -26,8 +27,12 @@ pub async fn serve(server: &Arc<Server>, request: &Request) -> Result<Value, Sta
     let answer = move || {
         let head = server.plane.head();
         let items = stead_safety::assess(&head.store.snapshot, &namespace, &|claim| server.fills.of_claim(claim));
-        json!({"items": items, "disks": sees_nodes.then(|| server.fills.disks()),
-            "namedDisks": sees_nodes.then(|| server.fills.named_disks()), "syncs": server.fills.syncs(&namespace)})
+        json!(Safety {
+            items,
+            disks: sees_nodes.then(|| server.fills.disks()),
+            named_disks: sees_nodes.then(|| server.fills.named_disks()),
+            syncs: server.fills.syncs(&namespace),
+        })
     };
     stead_io::task::spawn_blocking(answer).await.map_err(|error| Status::internal(error.to_string()))
 }

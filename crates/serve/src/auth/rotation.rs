@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use stead_api::Object;
+use stead_client::routes::certificates::LateNodes;
 use stead_io::clock;
 use stead_json::{Value, json};
 use stead_kinds::machine::is_server;
@@ -38,7 +39,7 @@ pub async fn revoke(server: &Server) -> Result<Value> {
 }
 
 /// Returns the machines that were left behind.
-pub async fn rotate(server: &Server, is_forced: bool) -> Result<Value> {
+pub async fn rotate(server: &Server, is_forced: bool) -> Result<LateNodes> {
     let _turn = ONE_AT_A_TIME.lock().await;
     let files = change(server, |files, state| {
         if state.retiring.is_empty() {
@@ -78,7 +79,7 @@ pub async fn rotate(server: &Server, is_forced: bool) -> Result<Value> {
         Ok(())
     })
     .await
-    .map(|_| json!(late()))
+    .map(|_| late())
 }
 
 /// Returns the new files once all running servers use them.

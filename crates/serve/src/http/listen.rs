@@ -11,6 +11,7 @@ use hyper_util::server::conn::auto::Builder;
 use rustix::net::sockopt;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use stead_api::User;
+use stead_client::routes::sessions;
 use stead_io::accept::{self, Stream};
 use stead_io::task;
 use stead_pki::client_trust::ClientTrust;
@@ -207,7 +208,7 @@ async fn connection(server: Arc<Server>, stream: Box<dyn Stream>, peer: Option<A
                 }
                 Origin::AdminSocket => {
                     let uri = request.uri().clone();
-                    if let Some(machine) = uri.path().strip_prefix(stead_maintenance::session::ADMIN_ROUTE) {
+                    if let Some(machine) = uri.path().strip_prefix(sessions::MAINTENANCE) {
                         return Ok(Box::pin(crate::maintenance::serve_command(
                             &server,
                             machine,

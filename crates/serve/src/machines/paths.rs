@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 use k8s_openapi::api::core::v1::Service;
+pub use stead_client::routes::network::Faults;
 use stead_host::network::probe::{Probe, ProbePod};
 use stead_host::network::{Network, NetworkError, Way};
 use stead_json::json;
@@ -40,8 +41,6 @@ const PORTS_WITHIN: Duration = Duration::from_secs(10);
 /// etcd logs each probe, so its ports get few once they have answered.
 const ROUNDS_PER_PROBE_OF_ETCD: u64 = 60;
 const VERDICT_WITHIN: Duration = Duration::from_secs(30);
-
-pub type Faults = BTreeMap<String, String>;
 
 #[derive(Default)]
 pub struct Paths {

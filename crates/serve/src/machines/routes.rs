@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use stead_api::{Cidr, Object};
+use stead_client::routes::status::Machine;
 use stead_control::facts::state::is_node_ready;
 use stead_host::network::probe::ProbeAddresses;
 use stead_host::network::{Network, Peer, Way};
-use stead_json::{Value, json};
 use stead_kinds::machine::{TUNNEL, WIREGUARD_KEY, has_joined, is_server};
 use stead_kinds::statefulset::options::ADDRESS;
 use stead_store::Snapshot;
@@ -44,14 +44,14 @@ pub struct Route {
 }
 
 impl Route {
-    pub fn for_status(&self) -> Value {
+    pub fn for_status(&self) -> Machine {
         let route = match &self.way {
             Ok(Way::Direct) => "direct",
             Ok(Way::Tunnel) => "VXLAN",
             Ok(Way::WireGuard) => "WireGuard",
             Err(why) => why,
         };
-        json!({"name": self.name, "address": self.peer.address, "route": route})
+        Machine { name: self.name.clone(), address: self.peer.address.to_string(), route: route.into() }
     }
 }
 

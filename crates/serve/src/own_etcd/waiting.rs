@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Result, anyhow};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use stead_client::routes::{down, network, status};
 use stead_etcd::OwnEtcd;
 use stead_json::{Value, json};
 
@@ -54,15 +55,18 @@ impl<'a> Waiting<'a> {
 async fn answer(etcd: Option<&OwnEtcd>, data_dir: &Path, why: &Reason, socket: tokio::net::UnixListener) -> Result<()> {
     let down = OnceLock::new();
     let respond = |uri: &http::Uri| match (uri.path(), uri.query()) {
-        ("/-/status", _) => Ok(
-            json!({"waiting": true, "trouble": *why.borrow(), "pid": std::process::id(), "service": crate::process::is_service()}),
-        ),
-        ("/-/reconnect", Some(server)) => etcd.map_or(Ok(()), |etcd| etcd.add_peer(server)).map(|()| Value::Null),
-        ("/-/down", query) => {
+        (status::PATH, _) => Ok(json!(status::Waiting {
+            is_waiting: true,
+            trouble: why.borrow().clone(),
+            pid: std::process::id(),
+            is_service: crate::process::is_service(),
+        })),
+        (network::RECONNECT, Some(server)) => etcd.map_or(Ok(()), |etcd| etcd.add_peer(server)).map(|()| Value::Null),
+        (down::PATH, query) => {
             if Containers::of_query(query) != Some(Containers::Keep) {
                 tokio::task::block_in_place(|| crate::node::sweep(data_dir))?;
             }
-            Ok(json!({"stopped": down.set(()).is_ok()}))
+            Ok(json!(down::Stopped { stopped: down.set(()).is_ok() }))
         }
         _ => Err(anyhow!(why.borrow().clone())),
     };

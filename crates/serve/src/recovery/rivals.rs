@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use stead_client::routes::status::{self, Status};
 use stead_io::client::{Outbound, Peer};
 use stead_io::tls_client::{ClientIdentity, Trust};
 use stead_json::Value;
@@ -27,8 +28,8 @@ const POLL_EVERY: Duration = Duration::from_secs(5);
 pub(crate) struct Working {
     pub address: SocketAddrV4,
     pub timeline: Timeline,
-    /// Its `/-/status`. It is null if the CA was rotated since these keys were saved.
-    pub status: Value,
+    /// It is empty if the CA was rotated since these keys were saved.
+    pub status: Status,
 }
 
 impl Working {
@@ -52,14 +53,14 @@ async fn get(peer: &Peer, server: SocketAddrV4, path: &str) -> Option<Value> {
 async fn ask(peer: Peer, address: SocketAddrV4) -> Option<Working> {
     let anonymous = Peer { identity: None, ..peer.clone() };
     get(&anonymous, address, "/readyz").await?;
-    let Some(status) = get(&peer, address, "/-/status").await else {
+    let Some(status) = get(&peer, address, status::PATH).await else {
         // It refuses these keys, unless it has just stopped.
         get(&anonymous, address, "/readyz").await?;
-        return Some(Working { address, timeline: Timeline::default(), status: Value::Null });
+        return Some(Working { address, timeline: Timeline::default(), status: Status::default() });
     };
     // A server answers this only with a quorum.
     let namespace = get(&peer, address, &format!("/api/v1/namespaces/{NODE_LEASES}")).await?;
-    Some(Working { address, timeline: timeline::of_namespace(&namespace), status })
+    Some(Working { address, timeline: timeline::of_namespace(&namespace), status: Status::of(&status) })
 }
 
 /// `dir` has the keys of the cluster.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use stead_api::Object;
+use stead_client::routes::status::RunningServer;
 use stead_control::facts::list;
 use stead_control::names::NODE;
 use stead_io::addresses::is_local;
@@ -174,13 +175,13 @@ fn ask_all(found: &mut Findings, dir: &Path, config: &Config) -> Result<()> {
         found.here = Here::Split;
     }
     found.working_server = rival.or(working.first()).map(|server| {
-        let is_namesake = |other: &stead_json::Value| {
-            let address = other["address"].as_str().and_then(|text| text.parse::<SocketAddrV4>().ok());
-            other["name"] == *config.node_name(0) && address.is_some_and(|address| !is_local((*address.ip()).into()))
+        let is_namesake = |other: &RunningServer| {
+            let address = other.address.parse::<SocketAddrV4>().ok();
+            other.name == *config.node_name(0) && address.is_some_and(|address| !is_local((*address.ip()).into()))
         };
-        let can_be_joined = server.status["etcd"].is_object()
+        let can_be_joined = server.status.etcd.is_some()
             && dir.join("pki/etcd").exists()
-            && !list(&server.status["servers"]).iter().any(is_namesake);
+            && !server.status.servers.iter().flatten().any(is_namesake);
         WorkingServer { address: server.address, can_be_joined }
     });
     Ok(())

@@ -37,7 +37,7 @@ pub fn is_for_leader(server: &Server, parts: &Parts) -> bool {
     let path = parts.uri.path();
     ![Method::GET, Method::HEAD, Method::OPTIONS].contains(&parts.method)
         && stead_io::upgrade::upgrade_of(&parts.headers).is_none()
-        && !path.starts_with(crate::peers::ADMIN_PREFIX)
+        && !path.starts_with(stead_client::routes::PREFIX)
         && !stead_apiserver::is_proxied(path)
         && crate::outbound::aggregator::route(server, path).is_none()
 }

@@ -2,21 +2,22 @@
 //! down; other users ask the server.
 
 use std::fs::File;
+use std::io::Read;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Error, Result, bail, ensure};
 use stead_cli::flags::{Build, Image, Pull};
-use stead_client::{client, rights};
+use stead_client::routes::images::Order;
+use stead_client::{Client, profile, rights};
 use stead_node::image::name::ImageName;
-use stead_serve::admin::images::{self, Order};
+use stead_serve::admin::images;
 
 use crate::terminal::{out, progress};
 use crate::umask;
 
 pub const LOADER: &str = "load-image";
-const ROUTE: &str = "/-/images";
 /// Programs that may have an image that was built on this machine. Both know `image inspect` and `save`.
 const STORES: [&str; 2] = ["docker", "podman"];
 /// Those that need no daemon come first.
@@ -44,25 +45,14 @@ pub fn is_installed(program: &str) -> bool {
 
 /// Without a user namespace an ordinary user cannot give files their owners.
 fn needless(data_dir: &Path, name: &str) -> Option<String> {
-    let is_users = !rustix::process::geteuid().is_root() && stead_client::profile::description(data_dir)["nodes"] == 0;
+    let is_users = !rustix::process::geteuid().is_root() && profile::description(data_dir)["nodes"] == 0;
     is_users.then(|| format!("skipped {name}: this cluster runs no containers, so it needs no images\n"))
-}
-
-fn output(answer: stead_json::Value) -> String {
-    answer["output"].as_str().unwrap_or_default().into()
 }
 
 fn perform(data_dir: &Path, order: &Order) -> Result<String> {
     rights::check_api(data_dir)?;
     let work = |progress: &(dyn Fn(u64, u64) + Sync)| match rights::is_foreign(data_dir) {
-        true => client::accepted(client::request(
-            data_dir,
-            "POST",
-            ROUTE,
-            "application/json",
-            &serde_json::to_string(order)?,
-        )?)
-        .map(output),
+        true => Ok(Client::new(data_dir).images(order)?),
         false => umask::with_usual(|| images::perform(data_dir, order, progress)),
     };
     let Order::Pull { name, .. } = order else { return work(&|_, _| {}) };
@@ -164,22 +154,24 @@ fn load_archive(data_dir: &Path, name: &str, path: &Path) -> Result<String> {
 fn unpack(data_dir: &Path, name: &str, path: &Path) -> Result<String> {
     let loaded = progress::during(&format!("loading {name}"), |bar| match needless(data_dir, name) {
         Some(note) => Ok(note),
-        None if rights::is_foreign(data_dir) => send(data_dir, path).map(output),
+        None if rights::is_foreign(data_dir) => send(data_dir, path),
         None => umask::with_usual(|| images::load(data_dir, path, &|done, all| bar.set(done, all))),
     });
     loaded.with_context(|| format!("load {name}"))
 }
 
-fn send(data_dir: &Path, path: &Path) -> Result<stead_json::Value> {
-    let route = format!("{ROUTE}?file={}", client::encoded(&path.file_name().unwrap_or_default().to_string_lossy()));
-    // Another user's pipe cannot be opened again.
-    if path == "/dev/stdin" {
-        return client::upload(data_dir, &route, std::io::stdin());
-    } else if !path.is_dir() {
-        return client::upload(data_dir, &route, File::open(path)?);
-    }
-    let ((reader, writer), directory) = (std::io::pipe()?, path.to_owned());
-    // The server notices what is missing.
-    std::thread::spawn(move || tar::Builder::new(writer).append_dir_all(".", directory));
-    client::upload(data_dir, &route, reader)
+fn send(data_dir: &Path, path: &Path) -> Result<String> {
+    let archive: Box<dyn Read> = if path == "/dev/stdin" {
+        // Another user's pipe cannot be opened again.
+        Box::new(std::io::stdin())
+    } else if path.is_dir() {
+        let (reader, writer) = std::io::pipe()?;
+        let directory = path.to_owned();
+        // The server notices what is missing.
+        std::thread::spawn(move || tar::Builder::new(writer).append_dir_all(".", directory));
+        Box::new(reader)
+    } else {
+        Box::new(File::open(path)?)
+    };
+    Ok(Client::new(data_dir).load_images(&path.file_name().unwrap_or_default().to_string_lossy(), archive)?)
 }

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 use stead_cli::flags::Upgrade;
+use stead_client::rights;
 use stead_io::channel::Channel;
 use stead_kinds::machine::FENCE;
 use stead_maintenance::cluster::{Machine, Role, text};
@@ -38,13 +39,13 @@ const ON_TRIAL: &str = "this machine is trying a new binary";
 
 pub fn run(asked: &Upgrade) -> Result<()> {
     let data_dir = &asked.cluster.data_dir;
-    stead_client::rights::check(data_dir)?;
+    rights::check(data_dir)?;
     if install::is_on_trial(data_dir) {
         tell!("waiting: {ON_TRIAL}");
         install::await_trial(data_dir)?;
     }
     let status = cluster::status(data_dir)?;
-    ensure!(status["waiting"] != true, "the cluster has to be healthy first: {}", text(&status["trouble"]));
+    ensure!(!status.is_waiting, "the cluster has to be healthy first: {}", status.trouble.unwrap_or_default());
     if asked.local {
         return this_machine(asked);
     }
